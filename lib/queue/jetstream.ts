@@ -26,7 +26,8 @@
  *
  * **Doubtful deliveries.** The server cannot tell a lost process from a lost connection, so every repeated delivery is
  * doubtful. A killed server forgets the deliveries and acknowledgements of its last moments, and delivers those jobs as
- * if for the first time. So all jobs that existed when the server started are doubtful as well.
+ * if for the first time. So all jobs that existed when the server started are doubtful as well. It can also bring back
+ * finished jobs that it never delivers; see `jetstream/leftovers.ts`.
  *
  * **Messages per job.** The job is published and confirmed, then delivered. Its outcome is published and confirmed,
  * then the job is acknowledged. Nothing waits for the acknowledgement: if it is lost, the next consumer finds the
@@ -41,6 +42,7 @@ import type {
   OutcomeListener,
 } from './engine.js'
 import { Leases } from './jetstream/leases.js'
+import { Leftovers } from './jetstream/leftovers.js'
 import { StreamLocks } from './jetstream/locks.js'
 import { StreamRecords } from './jetstream/records.js'
 import {
@@ -69,7 +71,7 @@ interface StreamDelivery extends Delivery {
   /** The subject for acknowledgements. */
   readonly reply: string
   readonly sequence: number
-  readonly puller: Puller
+  puller: Puller
   isDoubtful: boolean
   /** How often the job was returned without an attempt. */
   hops: number
@@ -123,6 +125,7 @@ export class JetStreamEngine implements Engine {
   readonly #messages: Messages
   readonly #streams: Streams
   readonly #leases: Leases
+  readonly #leftovers: Leftovers
   readonly #locks: StreamLocks
   readonly #records: StreamRecords
   readonly #pullers = new Set<Puller>()
@@ -140,6 +143,7 @@ export class JetStreamEngine implements Engine {
     this.#messages = new Messages(nc, jsm, newHeaders, name)
     this.#streams = new Streams(nc, jsm, this.#messages, keepMs)
     this.#leases = new Leases(nc, this.#messages)
+    this.#leftovers = new Leftovers(this.#messages, this.#streams)
     this.#locks = new StreamLocks(nc, this.#messages, this.#streams)
     this.#records = new StreamRecords(this.#messages, this.#streams, (job) => this.add(job))
     this.#extension = setInterval(() => this.#extend(), ackWaitMs / extensions)
@@ -149,7 +153,7 @@ export class JetStreamEngine implements Engine {
   /** Creates the streams that are missing. */
   async prepare(replicas: number): Promise<void> {
     await this.#streams.prepare(replicas)
-    this.#doubtfulJobs.connected(this.#streams.lastBeforeStart())
+    await this.#connected()
   }
 
   /** Calls `lost` if the client gives up the connection, unless the engine is closed. */
@@ -170,15 +174,27 @@ export class JetStreamEngine implements Engine {
       ...(delayMs > 0 && { Due: String(Date.now() + delayMs) }),
     }
     const subject = ['job', encodeName(service), token]
+    if (!isKeyed) return void await this.#publish(subject, bytes, headers, { id: token })
+    let leftover: StoredMessage | undefined
     // the stream refuses a second job with the same key, but only until the first one is done
-    if (isKeyed && (await this.outcome(token)) !== undefined) return
-    await this.#publish(subject, bytes, headers, isKeyed ? { lastSubjectSequence: 0 } : { id: token })
+    for (const until = Date.now() + persistMs; (await this.outcome(token)) === undefined;) {
+      if (Date.now() > until) throw new TelepathineError('ERR_QUEUE', `JetStream keeps refusing the job ${token}`)
+      if (await this.#publish(subject, bytes, headers, { lastSubjectSequence: leftover?.seq ?? 0 }) > 0) {
+        if (leftover !== undefined) await this.#messages.remove('jobs', leftover.seq)
+        return
+      }
+      leftover = await this.#last('jobs', ...subject)
+      if (leftover !== undefined && !(await this.#leftovers.isAcknowledged(leftover))) return
+    }
   }
 
   async consume(
     service: string, concurrency: number, deliver: (delivery: Delivery) => void,
   ): Promise<EngineConsumer> {
     const consumer = await this.#streams.consumer(service)
+    // what a stopped consumer still holds, as after a pause, leaves less room for this one
+    const running = [...this.#held.values()]
+      .filter((held) => held.service === service && !this.#pullers.has(held.puller))
     const puller: Puller = new Puller({
       nc: this.#nc,
       subject: `$JS.API.CONSUMER.MSG.NEXT.${this.#messages.stream('jobs')}.${consumer}`,
@@ -187,7 +203,8 @@ export class JetStreamEngine implements Engine {
         this.#streams.forgetConsumers()
         return this.#streams.consumer(service)
       },
-    }, concurrency)
+    }, concurrency - running.length)
+    for (const delivery of running) delivery.puller = puller
     this.#pullers.add(puller)
     return {
       stop: async () => {
@@ -244,7 +261,7 @@ export class JetStreamEngine implements Engine {
 
   async has(token: string): Promise<boolean> {
     // in this order, as a job's outcome is stored before the job is removed
-    return (await this.#last('jobs', 'job', '*', token)) !== undefined || (await this.outcome(token)) !== undefined
+    return (await this.#unfinished(token)) !== undefined || (await this.outcome(token)) !== undefined
   }
 
   watch(token: string, listener: OutcomeListener): Promise<() => void> {
@@ -288,11 +305,11 @@ export class JetStreamEngine implements Engine {
       this.#last('jobs', ...subject), this.#last('outcomes', 'outcome', token),
     ])
     // the buried job itself, if its acknowledgement was lost: it has no attempts left
-    const isBuried = copy !== undefined && copy.seq === Number(message.headers.get('Job'))
+    const isBuried = copy !== undefined && copy.seq <= Number(message.headers.get('Job'))
     if (isBuried) await this.#messages.remove('jobs', copy.seq)
     // a doubtful delivery of the revived job would be taken for done
     if (known !== undefined) await this.#messages.remove('outcomes', known.seq)
-    await this.#publish(subject, letter.job, {}, { lastSubjectSequence: 0 })
+    await this.#publish(subject, letter.job, { Revived: String(message.seq) }, { lastSubjectSequence: 0 })
     // false if the job was buried again meanwhile, which replaced the dead letter
     await this.#messages.remove('dead', message.seq)
     return true
@@ -306,7 +323,7 @@ export class JetStreamEngine implements Engine {
   }
 
   async cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
-    const job = await this.#last('jobs', 'job', '*', token)
+    const job = await this.#unfinished(token)
     if (job === undefined || (await this.outcome(token)) !== undefined) return undefined
     await this.#publish(['outcome', token], outcome)
     await this.#messages.remove('jobs', job.seq)
@@ -420,11 +437,24 @@ export class JetStreamEngine implements Engine {
     if (isDoubtful) [delivery.hops, delivery.tried] = await this.#hopsOf(sequence)
     const dueAt = Number(headers?.get('Due') || 0)
     if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), false)
+    if (headers?.has('Revived')) await this.#completeRevival(token, Number(headers.get('Revived')))
     // `add` may have looked for an outcome just before the first job with this key was done
     const isKeyed = headers?.get('Keyed') === '1'
     if (isKeyed && (await this.outcome(token)) !== undefined) return this.#settle(delivery)
     const attempt = Math.max(1, delivery.attempt - delivery.hops, delivery.tried + 1)
     deliver({ id, token, service, bytes, attempt, isDoubtful })
+  }
+
+  /** Removes the dead letter of a revived job if `revive` was interrupted. It would count as the job's outcome. */
+  async #completeRevival(token: string, letterSequence: number): Promise<void> {
+    const letter = await this.#last('dead', 'dead', '*', token)
+    if (letter?.seq === letterSequence) await this.#messages.remove('dead', letterSequence)
+  }
+
+  /** A job that waits or runs. */
+  async #unfinished(token: string): Promise<StoredMessage | undefined> {
+    const job = await this.#last('jobs', 'job', '*', token)
+    return job === undefined || await this.#leftovers.isAcknowledged(job) ? undefined : job
   }
 
   /** Whether the stream still has this job, which means that no process has acknowledged it. */
@@ -473,12 +503,20 @@ export class JetStreamEngine implements Engine {
   #publish(
     subject: readonly string[], bytes: Uint8Array, headers?: Readonly<Record<string, string>>,
     condition?: StoreCondition,
-  ): Promise<void> {
+  ): Promise<number> {
     return this.#messages.publish(this.#messages.subject(...subject), bytes, headers, condition)
   }
 
   #last(kind: StreamKind, ...subject: readonly string[]): Promise<StoredMessage | undefined> {
     return this.#messages.last(kind, this.#messages.subject(...subject))
+  }
+
+  /** Finds the jobs from before the server's start. Resolves when the stream for leases exists again. */
+  async #connected(): Promise<void> {
+    const lastBeforeStart = this.#streams.lastBeforeStart()
+    this.#doubtfulJobs.connected(lastBeforeStart)
+    this.#leftovers.connected(lastBeforeStart)
+    await lastBeforeStart
   }
 
   /** After a reconnect, the server may be another one, or have lost its memory. */
@@ -488,10 +526,7 @@ export class JetStreamEngine implements Engine {
       if (type === 'disconnect') this.#doubtfulJobs.disconnected()
       if (type !== 'reconnect') continue
       this.#streams.forgetConsumers()
-      const lastBeforeStart = this.#streams.lastBeforeStart()
-      this.#doubtfulJobs.connected(lastBeforeStart)
-      // it has created the stream for leases again by then
-      void lastBeforeStart.then(() => this.#leases.renew())
+      void this.#connected().then(() => this.#leases.renew())
       for (const puller of this.#pullers) void puller.renew()
       // outcomes may have been published while the connection was down
       for (const listener of this.#watches) listener()

@@ -147,6 +147,39 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     })
   }
 
+  await t.test('a revived job is not taken for done although its revival was interrupted', async (t) => {
+    const nc = await plain(t)
+    const jsm = await jetstreamManager(nc)
+    const interrupted = new JetStreamEngine(nc, jsm, headers, { name: 'interrupted', keepMs: 60_000 })
+    await interrupted.prepare(1)
+    await interrupted.add(job('dying'))
+    await interrupted.bury(await received(interrupted), dead)
+    const remove = jsm.streams.deleteMessage.bind(jsm.streams)
+    jsm.streams.deleteMessage = async (stream, seq) => {
+      if (stream === 'interrupted_dead') await interrupted.close()
+      return remove(stream, seq)
+    }
+    await t.rejects(interrupted.revive('dying'), { code: 'ERR_QUEUE' })
+    const other = await engine(t, 'interrupted')
+    t.equal((await received(other)).token, 'dying')
+    t.equal(await other.outcome('dying'), undefined)
+  })
+
+  await t.test('jobs that run on through a pause count against the next consumer', async (t) => {
+    const paused = await engine(t, 'paused')
+    const arrivals = new EventEmitter()
+    const next = async (): Promise<Delivery> => (await once(arrivals, 'job'))[0] as Delivery
+    const consume = () => paused.consume('s', 1, (delivery) => arrivals.emit('job', delivery))
+    const consumer = await consume()
+    const [running] = await Promise.all([next(), paused.add(job('long'))])
+    await consumer.stop()
+    await consume()
+    for (const token of ['second', 'third']) await paused.add(job(token))
+    t.equal((await received(await engine(t, 'paused'))).token, 'second')
+    const [third] = await Promise.all([next(), paused.finish(running, done)])
+    t.equal(third.token, 'third', 'the slot of the finished job is free again')
+  })
+
   await t.test('a revived job loses its old outcome', async (t) => {
     const nc = await plain(t)
     const reviving = await engine(t, 'stale')

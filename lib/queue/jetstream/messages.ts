@@ -102,13 +102,13 @@ export class Messages {
     }
   }
 
-  /** Resolves when the message is stored, or one that violates the condition exists. */
-  async publish(
+  /** Resolves to the sequence number of the stored message; to 0 if the last one of its subject is not as expected. */
+  publish(
     subject: string, bytes: Uint8Array, headers: Readonly<Record<string, string>> = {}, condition: StoreCondition = {},
-  ): Promise<void> {
+  ): Promise<number> {
     const { lastSubjectSequence, id } = condition
     const allHeaders = { ...headers, ...(id !== undefined && { 'Nats-Msg-Id': id }) }
-    await this.persist(() => this.store(subject, bytes, allHeaders, lastSubjectSequence).catch((error: unknown) => {
+    return this.persist(() => this.store(subject, bytes, allHeaders, lastSubjectSequence).catch((error: unknown) => {
       // the message exists already; perhaps an earlier try succeeded although its answer was lost
       if (lastSubjectSequence === undefined || codeOf(error) !== ServerCode.wrongSequence) throw error
       return 0

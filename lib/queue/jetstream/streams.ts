@@ -231,6 +231,11 @@ export class Streams {
     return name
   }
 
+  async consumerInfo(service: string): Promise<ConsumerInfo> {
+    const name = await this.consumer(service)
+    return this.#messages.persist(() => this.#jsm.consumers.info(this.#messages.stream('jobs'), name))
+  }
+
   consumersOf(kind: StreamKind): Promise<ConsumerInfo[]> {
     return this.#messages.persist(async () => {
       const all: ConsumerInfo[] = []

@@ -1,0 +1,90 @@
+import type { ConsumerInfo } from '@nats-io/jetstream'
+import { createDebug } from '../../common/debug.js'
+import type { Messages, StoredMessage } from './messages.js'
+import { decodeName, type Streams } from './streams.js'
+
+const log = createDebug('telepathine:queue')
+
+/** On the message `started`, once a process has removed the leftovers of that start. */
+const sweptHeader = 'Swept'
+
+type StoredJob = Pick<StoredMessage, 'subject' | 'seq'>
+
+/**
+ * Finished jobs that a killed server has brought back.
+ *
+ * The server stores an acknowledgement and the removal of its job separately. If only the acknowledgement survives, the
+ * job stays in the stream and is never delivered. It would count as running, and block its key for ever.
+ */
+export class Leftovers {
+  readonly #messages: Messages
+  readonly #streams: Streams
+  /** Sequence number of the last job that was stored before the server started. */
+  #upTo = Promise.resolve(0)
+
+  constructor(messages: Messages, streams: Streams) {
+    this.#messages = messages
+    this.#streams = streams
+  }
+
+  /** Removes leftovers in the background. If that fails, the next connection of any process tries again. */
+  connected(lastBeforeStart: Promise<number>): void {
+    this.#upTo = lastBeforeStart
+    this.#sweep(lastBeforeStart).catch((error: unknown) => log('leftovers: %O', error))
+  }
+
+  /**
+   * Whether the consumer counts a job as acknowledged. This finds leftovers whose outcome expired before a process
+   * connected. It does not justify a removal: a late acknowledgement can move the floor of 2.9 past an unfinished job.
+   */
+  async isAcknowledged({ subject, seq }: StoredJob): Promise<boolean> {
+    if (seq > await this.#upTo) return false
+    const { ack_floor: floor } = await this.#streams.consumerInfo(decodeName(subject.split('.').at(-2) as string))
+    return seq <= floor.stream_seq
+  }
+
+  async #sweep(lastBeforeStart: Promise<number>): Promise<void> {
+    const messages = this.#messages
+    const upTo = await lastBeforeStart
+    if (upTo === 0) return
+    const started = await messages.last('leases', messages.subject('started'))
+    if (started?.headers.has(sweptHeader)) return
+    for (const consumer of await this.#streams.consumersOf('jobs')) {
+      for await (const job of this.#delivered(consumer, upTo)) {
+        const isFinished = consumer.num_ack_pending === 0 || await this.#isFinished(job)
+        // after a reconnect, the same sequence number may belong to another job
+        if (this.#upTo !== lastBeforeStart) return
+        if (isFinished) await messages.remove('jobs', job.seq)
+      }
+    }
+    if (started === undefined || this.#upTo !== lastBeforeStart) return
+    await messages.store(started.subject, started.data, { [sweptHeader]: '1' }, started.seq)
+  }
+
+  /** The jobs in the stream that a consumer has delivered, up to a sequence number. */
+  async *#delivered({ config, delivered }: ConsumerInfo, upTo: number): AsyncGenerator<StoredJob> {
+    const subject = this.#messages.subject('job', config.description ?? '', '*')
+    // the consumer of another program
+    if (config.filter_subject !== subject) return
+    const end = Math.min(upTo, delivered.stream_seq)
+    for (let seq = 1; seq <= end;) {
+      const job = await this.#messages.next('jobs', subject, seq)
+      if (job === undefined || job.seq > end) return
+      yield job
+      seq = job.seq + 1
+    }
+  }
+
+  /** Whether an outcome, a dead letter or a later job with the same token has replaced a job. */
+  async #isFinished({ subject, seq }: StoredJob): Promise<boolean> {
+    const messages = this.#messages
+    const [service = '', token = ''] = subject.split('.').slice(-2)
+    const [latest, outcome, letter] = await Promise.all([
+      messages.last('jobs', subject),
+      messages.last('outcomes', messages.subject('outcome', token)),
+      messages.last('dead', messages.subject('dead', service, token)),
+    ])
+    // a job that is being revived is later than its dead letter
+    return outcome !== undefined || (latest?.seq ?? 0) > seq || Number(letter?.headers.get('Job')) >= seq
+  }
+}

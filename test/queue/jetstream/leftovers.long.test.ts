@@ -1,0 +1,89 @@
+import { jetstreamManager } from '@nats-io/jetstream'
+import { connect } from '@nats-io/transport-node'
+import t, { type Test } from 'tap'
+import type { Delivery, Engine } from '../../../lib/queue/engine.js'
+import { open } from '../../../lib/queue/jetstream.js'
+import { until } from '../../fixtures/until.js'
+import { missing, nats } from '../fixtures/servers.js'
+
+t.setTimeout(120_000)
+
+const outcome = Uint8Array.of(1)
+const job = (token: string) =>
+  ({ token, service: 's', bytes: new Uint8Array(10), delayMs: 0, priority: 0, isKeyed: true })
+
+t.test('finished jobs that a killed server has kept', { skip: missing('nats-server') ?? false }, async (t) => {
+  const server = await nats()
+  const nc = await connect({ servers: server.url })
+  t.teardown(async () => {
+    await nc.close()
+    await server.remove()
+  })
+  const { streams, consumers } = await jetstreamManager(nc)
+
+  /** A queue whose stream keeps all acknowledged jobs, as a killed server does with some. Holds one job per token. */
+  const keeping = async (t: Test, name: string, tokens: readonly string[]) => {
+    await streams.add({ name: `${name}_jobs`, subjects: [`${name}.job.*.*`], allow_direct: true })
+    const newEngine = async (): Promise<Engine> => {
+      const opened = await open(server.url, { name, keepMs: 60_000 })
+      t.teardown(() => opened.close())
+      return opened
+    }
+    const engine = await newEngine()
+    const deliveries: Delivery[] = []
+    const consumer = await engine.consume('s', tokens.length, (delivery) => deliveries.push(delivery))
+    for (const token of tokens) await engine.add(job(token))
+    await until(() => deliveries.length === tokens.length)
+    await consumer.stop()
+    return {
+      engine,
+      held: (token: string) => deliveries.find((each) => each.token === token) as Delivery,
+      /** Opens the queue as the first process after a start of the server, and waits for its sweep. */
+      afterStart: async (unfinished: number): Promise<Engine> => {
+        await until(async () => (await consumers.list(`${name}_jobs`).next())[0]?.num_ack_pending === unfinished)
+        await streams.purge(`${name}_leases`)
+        const later = await newEngine()
+        const started = () => streams.getMessage(`${name}_leases`, { last_by_subj: `${name}.started` })
+        await until(async () => (await started())?.header.has('Swept') === true)
+        return later
+      },
+      /** The number of jobs in the stream, by token. */
+      stored: async () => {
+        const { subjects = {} } = (await streams.info(`${name}_jobs`, { subjects_filter: '>' })).state
+        return Object.fromEntries(Object.entries(subjects).map(([subject, n]) => [subject.split('.').at(-1), n]))
+      },
+    }
+  }
+
+  await t.test('are removed, while jobs that run, wait or are delayed stay', async (t) => {
+    const { engine, held, afterStart, stored } = await keeping(t, 'mixed', ['running', 'done', 'delayed', 'dead'])
+    await engine.finish(held('done'), outcome)
+    await engine.requeue(held('delayed'), 3_600_000, false)
+    await engine.bury(held('dead'), outcome)
+    await engine.add(job('waiting'))
+    await afterStart(2)
+    t.strictSame(await stored(), { running: 1, delayed: 1, waiting: 1 })
+  })
+
+  await t.test('are removed after their outcome has expired, if no job is unacknowledged', async (t) => {
+    const { engine, held, afterStart, stored } = await keeping(t, 'idle', ['done'])
+    await engine.finish(held('done'), outcome)
+    await engine.add(job('waiting'))
+    await streams.purge('idle_outcomes')
+    await afterStart(0)
+    t.strictSame(await stored(), { waiting: 1 })
+  })
+
+  await t.test('do not block their key after their outcome has expired', async (t) => {
+    const { engine, held, afterStart, stored } = await keeping(t, 'busy', ['nightly', 'running'])
+    await engine.finish(held('nightly'), outcome)
+    await streams.purge('busy_outcomes')
+    const later = await afterStart(1)
+    t.strictSame([await later.has?.('nightly'), await later.has?.('running')], [false, true])
+    t.equal(await later.cancel?.('nightly', outcome), undefined)
+    await Promise.all(['running', 'nightly', 'nightly'].map((token) => later.add(job(token))))
+    t.strictSame(await stored(), { nightly: 1, running: 1 })
+    t.match(await later.depths(), [{ waiting: 1, running: 1 }])
+    t.match(await new Promise((resolve) => void later.consume('s', 1, resolve)), { token: 'nightly', attempt: 1 })
+  })
+})
