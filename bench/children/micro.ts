@@ -172,7 +172,7 @@ const parts: Record<PartName, () => Work> = {
     const owner = new KeySpace(nameOf(0), defaultConfig, expiry, ignoreChanges)
     return n => {
       owner.write(Kind.set, keyName(n % 10_000), value, n + 500, n)
-      expiry.due(n, (held, entry) => held.expire(entry, n))
+      expiry.run(n)
       return owner.stateBytes
     }
   },

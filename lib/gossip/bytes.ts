@@ -196,7 +196,8 @@ export function copyBytes(source: Uint8Array, start: number, end: number, target
   for (let i = start; i < end; i++) target[at++] = source[i] as number
 }
 
-function writeText(text: string, bytes: Uint8Array, at: number): number {
+/** Encodes a text, in at most three bytes per character. Returns where it ends. */
+export function writeText(text: string, bytes: Uint8Array, at: number): number {
   for (let i = 0; i < text.length; i++) {
     let code = text.charCodeAt(i)
     if (code < 0x80) {
@@ -346,7 +347,20 @@ function readText(source: Uint8Array, start: number, end: number): string {
   return text
 }
 
-function decodeText(source: Uint8Array, start: number, end: number): string {
+/** Room for the characters of a short text, by its length. Changing the length of one array takes longer. */
+const shortCodes: (number[] | undefined)[] = Array.from({ length: 65 }, () => undefined)
+
+/** Throws {@link Malformed}. */
+export function decodeText(source: Uint8Array, start: number, end: number): string {
+  const length = end - start
+  if (length >= shortCodes.length) return decodeAnyText(source, start, end)
+  const ascii = (shortCodes[length] ??= Array.from({ length }, () => 0))
+  let bits = 0
+  for (let i = 0; i < length; i++) bits |= ascii[i] = source[start + i] as number
+  return bits < 0x80 ? String.fromCharCode.apply(null, ascii) : decodeAnyText(source, start, end)
+}
+
+function decodeAnyText(source: Uint8Array, start: number, end: number): string {
   let text = ''
   let count = 0
   for (let at = start; at < end; ) {

@@ -45,6 +45,8 @@ export interface GossipConfig {
   readonly maxValueBytes: number
   /** Bound on the keys and values of one peer. Each entry adds {@link entryOverheadBytes}. */
   readonly maxStateBytes: number
+  /** Seed of the hash tables for keys. It is random, so that no sender can choose keys that collide. */
+  readonly hashSeed: number
   /** Bound on the events of one peer that are kept for others. The oldest are dropped first. */
   readonly maxEventBytes: number
   /** Bound on the known peers, including dead ones. */
@@ -57,6 +59,9 @@ export interface GossipConfig {
 
 /** What each entry counts towards `maxStateBytes` or `maxEventBytes`, besides its key and value. */
 export const entryOverheadBytes = 100
+
+/** Highest `maxKeyBytes`. */
+export const keyBytesMax = 16_384
 
 /**
  * Regular heartbeats with these defaults lead to a suspicion after 500 + 750 + 5.6 × 125 ≈ 1,950 ms of silence, and
@@ -84,6 +89,7 @@ export const defaultConfig: GossipConfig = {
   maxKeyBytes: 1_024,
   maxValueBytes: 8 << 20,
   maxStateBytes: 64 << 20,
+  hashSeed: 0,
   maxEventBytes: 64 << 20,
   maxPeers: 20_000,
   sendBudgetBytes: 1 << 20,

@@ -56,14 +56,12 @@ export function isInherited(key: string): boolean {
   return key.charCodeAt(0) === 0 && letter >= 0x41 && letter <= 0x5a
 }
 
-/**
- * One versioned entry of a log. The owner's next entry for the same key replaces it. `gone` marks entries that were
- * replaced or dropped, and that some list still contains.
- */
+/** One versioned entry of a log, as it is written or read. The owner's next entry for the same key replaces it. */
 export class Entry {
   key: string
   version: number
   kind: Kind
+  /** Whether it was replaced before it was signed. */
   gone = false
   /** Number among all events of the owner; 0 if it is not an event. */
   sequence = 0
@@ -71,22 +69,13 @@ export class Entry {
   chunk: ValueChunk | undefined = undefined
   offset = 0
   length = 0
-  /** Undefined: never. Most keys never expire, and in a field of numbers V8 would store Infinity once for each. */
-  #deadline: number | undefined
+  /** When it expires, on the local clock; Infinity: never. For tombstones: when they can be collected. */
+  deadline = Infinity
 
   constructor(kind: Kind, key: string, version: number, deadline: number) {
     this.kind = kind
     this.key = key
     this.version = version
     this.deadline = deadline
-  }
-
-  /** When it expires, on the local clock; Infinity: never. For tombstones: when they can be collected. */
-  get deadline(): number {
-    return this.#deadline ?? Infinity
-  }
-
-  set deadline(deadline: number) {
-    this.#deadline = deadline === Infinity ? undefined : deadline
   }
 }

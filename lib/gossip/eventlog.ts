@@ -193,7 +193,7 @@ export class EventLog {
   }
 
   #newBlock(bytes: Uint8Array, isMessage: boolean, room: number): EventBlock {
-    const chunk = { bytes, used: 0, live: 0, signed: this.#signed, entries: [] }
+    const chunk = { bytes, used: 0, live: 0, signed: this.#signed }
     const numbers = new Float64Array(room * columns)
     const places = new Int32Array(room * columns)
     return { keys: [], numbers, places, chunk, isMessage, head: 0, count: 0, dueAt: Infinity }

@@ -1,18 +1,28 @@
-import type { Entry } from './entry.js'
-import type { KeySpace } from './keyspace.js'
-
 /** Width of a bucket: entries expire up to this much late. Reads check the exact deadline. */
 const bucketMs = 16
 
+/** The deadline of an entry. */
+export interface Timer {
+  readonly owner: TimerOwner
+  readonly deadline: number
+  /** Where the owner keeps the entry. */
+  row: number
+  /** False once it was due or cancelled. */
+  isPending: boolean
+}
+
+export interface TimerOwner {
+  expire(timer: Timer, now: number): void
+}
+
 interface Bucket {
   readonly number: number
-  entries: Entry[]
-  spaces: KeySpace[]
+  timers: Timer[]
 }
 
 /**
  * Schedules the expiry of entries. Entries with close deadlines share a bucket, and a heap orders the buckets. So a
- * hundred thousand events with one lifetime need one heap operation per bucket. Replaced entries are skipped when due,
+ * hundred thousand events with one lifetime need one heap operation per bucket. Cancelled timers are skipped when due,
  * or swept once they are the majority.
  */
 export class Expiry {
@@ -21,23 +31,24 @@ export class Expiry {
   #held = 0
   #gone = 0
 
-  add(space: KeySpace, entry: Entry): void {
-    if (entry.deadline === Infinity) return
-    const number = Math.ceil(entry.deadline / bucketMs)
+  /** `deadline` must be finite. */
+  add(owner: TimerOwner, deadline: number, row = 0): Timer {
+    const number = Math.ceil(deadline / bucketMs)
     let bucket = this.#buckets.get(number)
     if (bucket === undefined) {
-      bucket = { number, entries: [], spaces: [] }
+      bucket = { number, timers: [] }
       this.#buckets.set(number, bucket)
       this.#push(bucket)
     }
-    bucket.entries.push(entry)
-    bucket.spaces.push(space)
+    const timer = { owner, deadline, row, isPending: true }
+    bucket.timers.push(timer)
     this.#held++
+    return timer
   }
 
-  /** Called when an added entry was replaced or dropped. */
-  forget(entry: Entry): void {
-    if (entry.deadline === Infinity) return
+  cancel(timer: Timer): void {
+    if (!timer.isPending) return
+    timer.isPending = false
     this.#gone++
     if (this.#gone > 1024 && this.#gone * 2 > this.#held) this.#sweep()
   }
@@ -48,18 +59,19 @@ export class Expiry {
     return first === undefined ? Infinity : first.number * bucketMs
   }
 
-  /** Removes all expired entries and calls `each` for them. */
-  due(now: number, each: (space: KeySpace, entry: Entry) => void): void {
+  /** Passes all timers that are due to their owners. */
+  run(now: number): void {
     for (;;) {
       const bucket = this.#heap[0]
       if (bucket === undefined || bucket.number * bucketMs > now) return
       this.#pop()
       this.#buckets.delete(bucket.number)
-      this.#held -= bucket.entries.length
-      for (let i = 0; i < bucket.entries.length; i++) {
-        const entry = bucket.entries[i] as Entry
-        if (entry.gone) this.#gone--
-        else each(bucket.spaces[i] as KeySpace, entry)
+      this.#held -= bucket.timers.length
+      for (const timer of bucket.timers) {
+        if (timer.isPending) {
+          timer.isPending = false
+          timer.owner.expire(timer, now)
+        } else this.#gone--
       }
     }
   }
@@ -69,18 +81,9 @@ export class Expiry {
     this.#gone = 0
     const buckets = this.#heap.splice(0)
     for (const bucket of buckets) {
-      const entries: Entry[] = []
-      const spaces: KeySpace[] = []
-      for (let i = 0; i < bucket.entries.length; i++) {
-        const entry = bucket.entries[i] as Entry
-        if (entry.gone) continue
-        entries.push(entry)
-        spaces.push(bucket.spaces[i] as KeySpace)
-      }
-      bucket.entries = entries
-      bucket.spaces = spaces
-      this.#held += entries.length
-      if (entries.length === 0) this.#buckets.delete(bucket.number)
+      bucket.timers = bucket.timers.filter(({ isPending }) => isPending)
+      this.#held += bucket.timers.length
+      if (bucket.timers.length === 0) this.#buckets.delete(bucket.number)
     }
     // A sorted array is a heap.
     for (const bucket of [...this.#buckets.values()].sort((a, b) => a.number - b.number)) this.#heap.push(bucket)

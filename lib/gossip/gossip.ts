@@ -442,7 +442,7 @@ export class Gossip {
     if (running === undefined) return
     this.#now = now
     const { mesh, broadcast, liveness, antiEntropy, flow, joining } = running
-    this.#expiry.due(now, (space, entry) => space.expire(entry, now))
+    this.#expiry.run(now)
     if (this.#hasNewEntries) {
       this.#hasNewEntries = false
       mesh.markChanged(mesh.self, now)
@@ -508,8 +508,8 @@ export class Gossip {
     this.#checkValue(value)
     const { maxStateBytes } = this.config
     // The announced capabilities do not count towards the user's limit.
-    const held = this.#own.stateBytes - this.#own.sizeOf(capabilitiesKey)
-    const size = held + sizeOfKeyValue(key, value)
+    let size = this.#own.stateBytes + sizeOfKeyValue(key, value)
+    if (size > maxStateBytes) size -= this.#own.sizeOf(capabilitiesKey)
     if (size > maxStateBytes && size - this.#own.sizeOf(key) > maxStateBytes) {
       const limit = `maxStateBytes is ${maxStateBytes}`
       throw new TelepathineError('ERR_TOO_LARGE', `this peer's keys and values would take ${size} bytes; ${limit}`)

@@ -5,12 +5,13 @@ import { entryOverheadBytes } from './config.js'
 import type { LastValue } from './effects.js'
 import { Entry, isForNewcomers, isInherited, Kind, kindMax, reservedKey, reservedLength, timedFlag } from './entry.js'
 import { EventLog } from './eventlog.js'
-import type { Expiry } from './expiry.js'
+import type { Expiry, Timer, TimerOwner } from './expiry.js'
+import { KeyTable } from './keytable.js'
 import { batchMax, proofOf, withoutProof } from './logsignature.js'
 import type { EntryProofs, LogSignature } from './logsignature.js'
 import { endOfRecords, lifetimeMsMax, writeRecord } from './records.js'
 import type { LogOpening } from './records.js'
-import { copyOfValue, ValueHeap } from './valueheap.js'
+import { copyOfValue } from './valueheap.js'
 
 /** Longest time that a transfer can delay the collection of tombstones, as a multiple of their grace. */
 const tombstoneHoldGraces = 10
@@ -38,6 +39,7 @@ export interface KeySpaceLimits {
   readonly maxStateBytes: number
   readonly maxEventBytes: number
   readonly tombstoneGraceMs: number
+  readonly hashSeed: number
 }
 
 /** How much of a log a peer knows. */
@@ -77,7 +79,7 @@ export function needsResync(ours: LogPosition, max: number, gc: number): boolean
  *
  * The pair (`gcVersion`, `maxVersion`) therefore only rises, in lexicographic order, and no deleted key reappears.
  */
-export class KeySpace implements LogPosition {
+export class KeySpace implements LogPosition, TimerOwner {
   /** Name of the owner. Only the local peer's own name can change, when it starts under another address. */
   name: string
   maxVersion = 0
@@ -96,20 +98,17 @@ export class KeySpace implements LogPosition {
   readonly #limits: KeySpaceLimits
   readonly #expiry: Expiry
   readonly #listener: KeySpaceListener
-  readonly #heap: ValueHeap
+  readonly #isSigned: boolean
   /** Bounded by `maxStateBytes`: each key counts at least `entryOverheadBytes`. */
-  #keys: Map<string, Entry> | undefined
-  /** Entries with keys, in version order. Replaced entries are swept once they are the majority. */
-  #log: Entry[] = []
-  #logGone = 0
+  #keys: KeyTable | undefined
   /** Events and membership messages, bounded by `maxEventBytes`. Most logs have none. */
   #events: EventLog | undefined
   /** Stands for the events in the expiry queue: none expires before its deadline. */
-  #eventAlarm: Entry | undefined
+  #eventAlarm: Timer | undefined
   /** Whether this copy has ever been complete. Only events after that moment count as missed. */
   #hasBeenComplete = false
   /** Set during a resync. `extraBytes` is room for the old entries, on top of the usual bound. */
-  #resync: { readonly unconfirmed: Entry[]; readonly extraBytes: number } | undefined
+  #resync: { readonly hadEntries: boolean; readonly extraBytes: number } | undefined
   /** Highest version that this copy had without a gap before its latest resync. */
   #versionBeforeResync = 0
   /** First version that was dropped because the key space was full. */
@@ -127,7 +126,7 @@ export class KeySpace implements LogPosition {
     listener: KeySpaceListener,
     isSigned = false,
   ) {
-    this.#heap = new ValueHeap(isSigned)
+    this.#isSigned = isSigned
     this.name = name
     this.#limits = limits
     this.#expiry = expiry
@@ -143,10 +142,9 @@ export class KeySpace implements LogPosition {
 
   keys(now: number): string[] {
     const keys: string[] = []
-    if (this.#keys === undefined) return keys
-    for (const entry of this.#keys.values()) {
+    this.#keys?.forEach((entry) => {
       if (entry.kind === Kind.set && entry.deadline > now && !isOpening(entry.key)) keys.push(entry.key)
-    }
+    })
     return keys
   }
 
@@ -166,10 +164,10 @@ export class KeySpace implements LogPosition {
   /** The keys that can outlive this log, with their values. */
   inherited(): { readonly key: string; readonly last: LastValue }[] {
     const found: { readonly key: string; readonly last: LastValue }[] = []
-    for (const entry of this.#keys?.values() ?? []) {
+    this.#keys?.forEach((entry) => {
       const last = entry.kind === Kind.set ? this.#lastValue(entry) : undefined
       if (last !== undefined) found.push({ key: entry.key, last })
-    }
+    })
     return found
   }
 
@@ -202,7 +200,7 @@ export class KeySpace implements LogPosition {
 
   /** Whether unconfirmed entries are still readable. */
   get isResyncing(): boolean {
-    return this.#resync !== undefined && this.#resync.unconfirmed.length > 0
+    return this.#resync?.hadEntries === true
   }
 
   // ---- writing, as the owner
@@ -225,11 +223,7 @@ export class KeySpace implements LogPosition {
     if (kind > Kind.tombstone) {
       this.#openEvents().append(entry, stored, 0, stored.length)
       this.#eventStored(entry)
-    } else {
-      this.#heap.put(entry, stored, 0, stored.length)
-      this.#replace(entry)
-      this.#expiry.add(this, entry)
-    }
+    } else this.#replace(before, entry, stored, 0, stored.length)
     this.#signLater(entry)
     return entry
   }
@@ -237,10 +231,7 @@ export class KeySpace implements LogPosition {
   /** Leaves out a version, as if its entry had been replaced. */
   #skipVersion(): void {
     this.maxVersion++
-    if (this.signature === undefined) return
-    const entry = new Entry(Kind.tombstone, '', this.maxVersion, 0)
-    entry.gone = true
-    this.#signLater(entry)
+    if (this.signature !== undefined) this.#signLater(new Entry(Kind.tombstone, '', this.maxVersion, 0))
   }
 
   #signLater(entry: Entry): void {
@@ -250,12 +241,13 @@ export class KeySpace implements LogPosition {
   /** Signs the entries since the last signature. Does nothing in clusters without certificates. */
   sign(): void {
     if (this.#unsigned.length === 0) return
-    this.signature?.sign(this.#unsigned.splice(0), this.eventSequence, (entry, value) => {
-      if (entry.kind > Kind.tombstone) return this.#events?.replaceValue(entry.version, value)
-      const before = entry.length
-      this.#heap.release(entry)
-      this.#heap.put(entry, value, 0, value.length)
-      this.stateBytes += entry.length - before
+    const entries = this.#unsigned.splice(0)
+    for (const entry of entries) {
+      entry.gone = entry.kind <= Kind.tombstone && this.#keys?.get(entry.key)?.version !== entry.version
+    }
+    this.signature?.sign(entries, this.eventSequence, (entry, value) => {
+      if (entry.kind > Kind.tombstone) this.#events?.replaceValue(entry.version, value)
+      else this.#replaceValue(entry, value)
     })
   }
 
@@ -264,7 +256,11 @@ export class KeySpace implements LogPosition {
    * are events, unless `keepEvents` says that no peer has received them.
    */
   restart(opening: LogOpening, keepEvents: boolean, now: number): void {
-    const keys = this.#log.filter((entry) => !entry.gone && entry.kind === Kind.set && !isOpening(entry.key))
+    const keys: Entry[] = []
+    const next = this.#keys?.after(0) ?? noEntries
+    for (let entry = next(); entry !== undefined; entry = next()) {
+      if (entry.kind === Kind.set && !isOpening(entry.key)) keys.push(entry)
+    }
     const events = this.#events?.ofKinds(Kind.event, Kind.event) ?? []
     const kept = (keepEvents ? [...keys, ...events] : keys).map((entry) => ({ entry, value: copyOfValue(entry) }))
     this.clear()
@@ -285,12 +281,8 @@ export class KeySpace implements LogPosition {
 
   /** Drops all entries without calling the listener. */
   clear(): void {
-    for (const list of [this.#log, this.#resync?.unconfirmed ?? []]) {
-      for (const entry of list) this.#release(entry)
-    }
+    this.#keys?.close()
     this.#keys = undefined
-    this.#log = []
-    this.#logGone = 0
     this.#clearEvents()
     this.#resync = undefined
     this.highestReported = 0
@@ -317,15 +309,13 @@ export class KeySpace implements LogPosition {
     now: number,
     proofs?: EntryProofs,
   ): number {
-    const log = this.#log
-    const nextEvent = this.#events?.after(from) ?? noEvents
-    let i = firstAfter(log, from)
+    const nextKeyed = this.#keys?.after(from) ?? noEntries
+    const nextEvent = this.#events?.after(from) ?? noEntries
+    let keyed = nextKeyed()
     let event = nextEvent()
     let last = from
     let reached = this.maxVersion
     for (;;) {
-      while (i < log.length && (log[i] as Entry).gone) i++
-      const keyed = log[i]
       const entry = keyed === undefined ? event : event === undefined || keyed.version < event.version ? keyed : event
       if (entry === undefined) break
       const start = writer.length
@@ -341,7 +331,7 @@ export class KeySpace implements LogPosition {
         break
       }
       last = entry.version
-      if (entry === keyed) i++
+      if (entry === keyed) keyed = nextKeyed()
       else event = nextEvent()
     }
     writer.u8(endOfRecords)
@@ -370,9 +360,8 @@ export class KeySpace implements LogPosition {
 
   /** Begins a resync with a sender that has collected tombstones up to `gc`. */
   resync(gc: number): void {
-    const current = this.#log.filter((entry) => !entry.gone)
     this.#resync = {
-      unconfirmed: this.#resync === undefined ? current : current.concat(this.#resync.unconfirmed),
+      hadEntries: this.holdsEntries,
       extraBytes: Math.min(this.stateBytes, 2 * this.#limits.maxStateBytes),
     }
     this.#versionBeforeResync = Math.max(
@@ -380,8 +369,7 @@ export class KeySpace implements LogPosition {
       Math.min(this.maxVersion, this.#firstDropped - 1),
     )
     this.#firstDropped = Infinity
-    this.#log = []
-    this.#logGone = 0
+    this.#keys?.unconfirmAll()
     this.#clearEvents()
     this.gcVersion = gc
     this.maxVersion = 0
@@ -438,10 +426,7 @@ export class KeySpace implements LogPosition {
     const entry = kind === Kind.event ? eventEntry(key, version, deadline) : new Entry(kind, key, version, deadline)
     entry.sequence = sequence
     if (kind > Kind.tombstone) this.#applyEvent(entry, source, start, start + length, now)
-    else {
-      this.#heap.put(entry, source, start, start + length)
-      this.#apply(entry, now)
-    }
+    else this.#apply(entry, source, start, start + length, now)
     return version
   }
 
@@ -455,7 +440,7 @@ export class KeySpace implements LogPosition {
     if (eventSequence === undefined || to < this.maxVersion) return
     // Senders omit replaced entries. Below the highest reported version, a missing key may have been replaced, not
     // deleted.
-    if (this.#resync !== undefined && to >= this.highestReported) this.#removeUnconfirmed(this.#resync.unconfirmed)
+    if (this.#resync !== undefined && to >= this.highestReported) this.#removeUnconfirmed()
     this.#countEvents(eventSequence)
     this.#hasBeenComplete = true
   }
@@ -482,14 +467,14 @@ export class KeySpace implements LogPosition {
     return held > version || (version <= this.#versionBeforeResync && held !== version)
   }
 
-  #apply(entry: Entry, now: number): void {
+  #apply(entry: Entry, source: Uint8Array, start: number, end: number, now: number): void {
+    entry.length = end - start
     const before = this.#keys?.get(entry.key)
     const growth = sizeOfEntry(entry) - (before === undefined ? 0 : sizeOfEntry(before))
     // The owner keeps to `maxStateBytes`. A copy can hold more for a while, because it collects tombstones later.
     const limit = 2 * this.#limits.maxStateBytes + (this.#resync === undefined ? 0 : this.#resync.extraBytes)
     if (growth > 0 && this.stateBytes + growth > limit) {
       this.#firstDropped = Math.min(this.#firstDropped, entry.version)
-      this.#heap.release(entry)
       return
     }
     const isRepeated = before !== undefined && before.version === entry.version
@@ -505,10 +490,9 @@ export class KeySpace implements LogPosition {
       entry.kind = Kind.tombstone
       entry.deadline = now + this.#limits.tombstoneGraceMs
     }
-    if (entry.kind === Kind.tombstone && this.signature === undefined) this.#heap.release(entry)
+    const hasValue = entry.kind === Kind.set || this.signature !== undefined
     const last = hadValue && entry.kind === Kind.tombstone ? this.#lastValue(before) : undefined
-    this.#replace(entry)
-    this.#expiry.add(this, entry)
+    this.#replace(before, entry, source, start, hasValue ? end : start)
     if (isRepeated && hadValue) return
     if (entry.key === '') this.#listener.aboutPeer(this, entry)
     else if (entry.kind === Kind.set) this.#listener.changed(this, entry)
@@ -536,59 +520,54 @@ export class KeySpace implements LogPosition {
   // ---- expiry
 
   /** Handles an entry whose deadline has passed: values become tombstones, all others are dropped. */
-  expire(entry: Entry, now: number): void {
-    if (entry === this.#eventAlarm) {
-      this.#eventAlarm = undefined
-      this.#expireEventsAt(this.#events?.expire(now) ?? Infinity)
-      return
-    }
-    if (entry.kind === Kind.tombstone) {
-      if (this.#areTombstonesHeld(now)) {
-        entry.deadline = now + this.#limits.tombstoneGraceMs / 4
-        this.#expiry.add(this, entry)
-        return
-      }
+  expire(timer: Timer, now: number): void {
+    if (timer === this.#eventAlarm) return this.#expireEventsAt(this.#events?.expire(now) ?? Infinity)
+    const keys = this.#keys as KeyTable
+    const entry = keys.of(timer)
+    if (entry.kind === Kind.set) {
+      this.#expireIfDue(entry, now)
+      keys.postpone(timer, now + this.#limits.tombstoneGraceMs)
+    } else if (this.#areTombstonesHeld(now)) {
+      keys.postpone(timer, now + this.#limits.tombstoneGraceMs / 4)
+    } else {
       if (entry.version <= this.maxVersion) this.gcVersion = Math.max(this.gcVersion, entry.version)
-      this.#keys?.delete(entry.key)
-      this.stateBytes -= sizeOfEntry(entry)
-      this.#release(entry, false)
-      this.#compactLog()
-      return
+      this.#delete(entry)
     }
-    this.#expireIfDue(entry, now)
-    entry.deadline = now + this.#limits.tombstoneGraceMs
-    this.#expiry.add(this, entry)
   }
 
   /** Turns a value into a tombstone if its lifetime has ended. {@link Expiry} can be up to 16 ms late. */
   #expireIfDue(entry: Entry, now: number): void {
     if (entry.kind !== Kind.set || entry.deadline > now) return
     this.#listener.expired(this, entry)
-    entry.kind = Kind.tombstone
+    this.#keys?.entomb(entry)
     this.valueCount--
     // The owner signed the value, not its end. So a signed value is kept, and relayed with no time left.
-    if (this.signature !== undefined) return
-    this.stateBytes -= entry.length
-    this.#heap.release(entry)
+    if (this.signature === undefined) this.#replaceValue(entry, noValue)
   }
 
   // ---- storage
 
   /** Stores an entry in place of the previous one with its key. */
-  #replace(entry: Entry): void {
-    const keys = (this.#keys ??= new Map())
-    const before = keys.get(entry.key)
-    if (before !== undefined) {
-      this.stateBytes -= sizeOfEntry(before)
-      if (before.kind === Kind.set) this.valueCount--
-      this.#release(before)
-      // Unconfirmed entries are no longer in `#log`.
-      if (this.#resync === undefined || before.version <= this.maxVersion) this.#compactLog()
-    }
-    keys.set(entry.key, entry)
-    this.#log.push(entry)
-    this.stateBytes += sizeOfEntry(entry)
-    if (entry.kind === Kind.set) this.valueCount++
+  #replace(before: Entry | undefined, entry: Entry, source: Uint8Array, start: number, end: number): void {
+    if (before !== undefined) this.#count(before, -1)
+    this.#keys ??= new KeyTable(this.#expiry, this, this.#limits.hashSeed, this.#isSigned)
+    this.#keys.put(entry, source, start, end)
+    this.#count(entry, 1)
+  }
+
+  #replaceValue(entry: Entry, value: Uint8Array): void {
+    this.stateBytes += value.length - entry.length
+    this.#keys?.replaceValue(entry, value)
+  }
+
+  #delete(entry: Entry): void {
+    this.#count(entry, -1)
+    this.#keys?.delete(entry)
+  }
+
+  #count(entry: Entry, sign: 1 | -1): void {
+    this.stateBytes += sign * sizeOfEntry(entry)
+    if (entry.kind === Kind.set) this.valueCount += sign
   }
 
   #openEvents(): EventLog {
@@ -603,9 +582,8 @@ export class KeySpace implements LogPosition {
 
   /** Sets when the next event expires; Infinity: never. */
   #expireEventsAt(deadline: number): void {
-    if (this.#eventAlarm !== undefined) this.#release(this.#eventAlarm)
-    this.#eventAlarm = deadline === Infinity ? undefined : new Entry(Kind.event, '', 0, deadline)
-    if (this.#eventAlarm !== undefined) this.#expiry.add(this, this.#eventAlarm)
+    if (this.#eventAlarm !== undefined) this.#expiry.cancel(this.#eventAlarm)
+    this.#eventAlarm = deadline === Infinity ? undefined : this.#expiry.add(this, deadline)
   }
 
   #clearEvents(): void {
@@ -613,35 +591,13 @@ export class KeySpace implements LogPosition {
     this.#expireEventsAt(Infinity)
   }
 
-  /** Frees an entry's value. `isScheduled`: the entry is still in the expiry queue. */
-  #release(entry: Entry, isScheduled = true): void {
-    if (entry.gone) return
-    entry.gone = true
-    this.#heap.release(entry)
-    if (isScheduled) this.#expiry.forget(entry)
-  }
-
-  /** Counts one more removed entry in `#log`, and sweeps them once they are the majority. */
-  #compactLog(): void {
-    this.#logGone++
-    if (this.#logGone > 64 && this.#logGone * 2 > this.#log.length) {
-      this.#log = this.#log.filter((entry) => !entry.gone)
-      this.#logGone = 0
-    }
-  }
-
   /** Ends a resync. The complete log did not name these entries, so their keys were deleted. */
-  #removeUnconfirmed(unconfirmed: readonly Entry[]): void {
+  #removeUnconfirmed(): void {
     this.#resync = undefined
-    for (const entry of unconfirmed) {
-      if (entry.gone) continue
-      this.#keys?.delete(entry.key)
-      this.stateBytes -= sizeOfEntry(entry)
-      const hadValue = entry.kind === Kind.set
-      const last = hadValue ? this.#lastValue(entry) : undefined
-      if (hadValue) this.valueCount--
-      this.#release(entry)
-      if (hadValue && !isOpening(entry.key)) this.#listener.removed(this, entry.key, last)
+    for (const entry of this.#keys?.unconfirmed() ?? []) {
+      this.#delete(entry)
+      const { kind, key } = entry
+      if (kind === Kind.set && !isOpening(key)) this.#listener.removed(this, key, this.#lastValue(entry))
     }
   }
 }
@@ -671,18 +627,5 @@ function eventEntry(key: string, version: number, deadline: number): Entry {
 
 const sharedEntry = new Entry(Kind.event, '', 0, 0)
 
-const noEvents = (): undefined => undefined
-
-/** Index of the first entry above `version`. */
-function firstAfter(entries: readonly Entry[], version: number): number {
-  let low = 0
-  let high = entries.length
-  // Most callers ask for the newest entries.
-  if (high > low && (entries[high - 1] as Entry).version <= version) return high
-  while (low < high) {
-    const middle = (low + high) >> 1
-    if ((entries[middle] as Entry).version <= version) low = middle + 1
-    else high = middle
-  }
-  return low
-}
+const noEntries = (): undefined => undefined
+const noValue = new Uint8Array(0)

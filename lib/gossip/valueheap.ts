@@ -1,4 +1,5 @@
 import { copyBytes } from './bytes.js'
+import { grown } from './columns.js'
 import type { Entry } from './entry.js'
 
 /**
@@ -12,8 +13,6 @@ export interface ValueChunk {
   live: number
   /** Whether its values end with a proof; see `logsignature.ts`. */
   readonly signed: boolean
-  /** All entries ever stored here. Those with another `chunk` have moved or were removed. */
-  readonly entries: Entry[]
 }
 
 /** Length field at the end of a proof. */
@@ -22,11 +21,20 @@ export const tailLengthBytes = 2
 const chunkBytesMin = 128
 const chunkBytesMax = 64 << 10
 
-/** Stores the values of one peer's entries. */
+/** Before each value: its row and its length. So the values of a chunk can be found without a list. */
+export const valueHeadBytes = 8
+
+/** Stores the values of one peer's keys, by row; see `keyindex.ts`. A value that was read is never overwritten. */
 export class ValueHeap {
   readonly #signed: boolean
-  #current: ValueChunk | undefined
-  /** Size of all values. */
+  /** By number. No chunk has the number 0. */
+  readonly #chunks: (ValueChunk | undefined)[] = [undefined, undefined]
+  readonly #freeNumbers = [1]
+  /** Number of the chunk that takes new values. */
+  #current = 0
+  /** For each row: the number of its chunk, and where its head begins. */
+  #places = new Uint32Array(16)
+  /** Size of all values with their heads. */
   #live = 0
 
   /** `signed`: all values end with a proof; see `logsignature.ts`. */
@@ -34,64 +42,101 @@ export class ValueHeap {
     this.#signed = signed
   }
 
-  /** Copies a value into the heap and points the entry to it. */
-  put(entry: Entry, source: Uint8Array, start: number, end: number): void {
-    const length = end - start
-    if (length === 0) return
+  /** Copies a value into the heap. The row must not have one. */
+  put(row: number, source: Uint8Array, start: number, end: number): void {
+    if (2 * row + 2 > this.#places.length) this.#places = grown(this.#places, 2 * row + 2)
+    if (start === end) return
+    const size = valueHeadBytes + end - start
     const before = this.#current
-    const chunk = this.#room(length)
-    copyBytes(source, start, end, chunk.bytes, chunk.used)
-    entry.chunk = chunk
-    entry.offset = chunk.used
-    entry.length = length
-    chunk.used += length
-    chunk.live += length
-    this.#live += length
-    chunk.entries.push(entry)
+    const number = this.#room(size)
+    const chunk = this.#chunks[number] as ValueChunk
+    const { bytes, used } = chunk
+    writeU32(bytes, used, row)
+    writeU32(bytes, used + 4, end - start)
+    copyBytes(source, start, end, bytes, used + valueHeadBytes)
+    this.#places[2 * row] = number
+    this.#places[2 * row + 1] = used
+    chunk.used += size
+    chunk.live += size
+    this.#live += size
     // The previous chunk was not checked while it was the current one.
-    if (before !== undefined && before !== this.#current) this.#tidy(before)
+    if (before !== 0 && before !== this.#current) this.#tidy(before)
   }
 
-  /** Frees the value of an entry. */
-  release(entry: Entry): void {
-    const chunk = entry.chunk
+  /** Points an entry to the value of a row. */
+  point(entry: Entry, row: number): void {
+    const chunk = this.#chunks[this.#places[2 * row] as number]
+    const head = this.#places[2 * row + 1] as number
+    entry.chunk = chunk
+    entry.offset = head + valueHeadBytes
+    entry.length = chunk === undefined ? 0 : readU32(chunk.bytes, head + 4)
+  }
+
+  /** Frees the value of a row. */
+  release(row: number): void {
+    const number = this.#places[2 * row] as number
+    const chunk = this.#chunks[number]
     if (chunk === undefined) return
-    entry.chunk = undefined
-    chunk.live -= entry.length
-    this.#live -= entry.length
-    entry.length = 0
-    if (chunk === this.#current) {
-      if (chunk.live === 0) this.#current = undefined
-    } else this.#tidy(chunk)
+    const size = valueHeadBytes + readU32(chunk.bytes, (this.#places[2 * row + 1] as number) + 4)
+    this.#places[2 * row] = 0
+    chunk.live -= size
+    this.#live -= size
+    if (number === this.#current && chunk.live === 0) this.#current = 0
+    if (number !== this.#current) this.#tidy(number)
+  }
+
+  /** Numbers the rows again. `kept` has the former number of each; all other rows must be without a value. */
+  renumber(kept: Uint32Array): void {
+    const places = new Uint32Array(2 * kept.length)
+    kept.forEach((former, row) => {
+      const number = (places[2 * row] = this.#places[2 * former] as number)
+      const head = (places[2 * row + 1] = this.#places[2 * former + 1] as number)
+      const chunk = this.#chunks[number]
+      if (chunk !== undefined) writeU32(chunk.bytes, head, row)
+    })
+    this.#places = places
   }
 
   /** Frees a chunk that is less than half in use, by moving its values. */
-  #tidy(chunk: ValueChunk): void {
-    if (chunk.live > 0 && chunk.live * 2 < chunk.bytes.length) this.#empty(chunk)
+  #tidy(number: number): void {
+    const { bytes, used, live } = this.#chunks[number] as ValueChunk
+    if (live * 2 >= bytes.length) return
+    for (let head = 0, end; head < used; head = end) {
+      const row = readU32(bytes, head)
+      end = head + valueHeadBytes + readU32(bytes, head + 4)
+      if (this.#places[2 * row] !== number || this.#places[2 * row + 1] !== head) continue
+      this.#live -= end - head
+      this.put(row, bytes, head + valueHeadBytes, end)
+    }
+    this.#chunks[number] = undefined
+    this.#freeNumbers.push(number)
   }
 
-  #room(length: number): ValueChunk {
-    const current = this.#current
-    if (current !== undefined && current.bytes.length - current.used >= length) return current
+  /** The number of a chunk with this many free bytes. */
+  #room(length: number): number {
+    const current = this.#chunks[this.#current]
+    if (current !== undefined && current.bytes.length - current.used >= length) return this.#current
     // A new chunk is as large as all current values. So a log with one small key stays small, however often that
     // changes.
     const size = Math.min(chunkBytesMax, Math.max(chunkBytesMin, this.#live))
-    const bytes = new Uint8Array(Math.max(size, length))
-    const chunk: ValueChunk = { bytes, used: 0, live: 0, signed: this.#signed, entries: [] }
+    const number = this.#freeNumbers.pop() ?? this.#chunks.length
+    this.#chunks[number] = { bytes: new Uint8Array(Math.max(size, length)), used: 0, live: 0, signed: this.#signed }
     // A large value gets its own chunk. The current one stays open for smaller values.
-    if (length < size || current === undefined) this.#current = chunk
-    return chunk
+    if (length < size || current === undefined) this.#current = number
+    return number
   }
+}
 
-  #empty(chunk: ValueChunk): void {
-    for (const entry of chunk.entries) {
-      if (entry.chunk !== chunk) continue
-      const { offset, length } = entry
-      chunk.live -= length
-      this.#live -= length
-      this.put(entry, chunk.bytes, offset, offset + length)
-    }
-  }
+function writeU32(bytes: Uint8Array, at: number, n: number): void {
+  bytes[at] = n
+  bytes[at + 1] = n >>> 8
+  bytes[at + 2] = n >>> 16
+  bytes[at + 3] = n >>> 24
+}
+
+function readU32(bytes: Uint8Array, at: number): number {
+  const low = (bytes[at] as number) | ((bytes[at + 1] as number) << 8)
+  return (low | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24)) >>> 0
 }
 
 /** An entry's value without a copy. Valid until the entry is replaced. */

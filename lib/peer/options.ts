@@ -1,6 +1,6 @@
 import { networkInterfaces } from 'node:os'
 import { Server as TLSServer } from 'node:tls'
-import { defaultConfig, type GossipConfig } from '../gossip/config.js'
+import { defaultConfig, keyBytesMax, type GossipConfig } from '../gossip/config.js'
 import { refuse } from '../common/arguments.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { plainPEM, secretLengthMin } from '../common/handwritten.js'
@@ -247,7 +247,7 @@ export function checkOptions(options: TelepathineOptions = {}): Settings {
   const bind = read.text('bind')
   const addressMap = read.table('addressMap')
   addressLookup(addressMap)
-  const maxKeyBytes = read.whole('maxKeyBytes', 1, 16_384, defaultConfig.maxKeyBytes)
+  const maxKeyBytes = read.whole('maxKeyBytes', 1, keyBytesMax, defaultConfig.maxKeyBytes)
   const frameAsked = read.whole('maxFrameBytes', 1 << 16, 2 ** 31, 0)
   const frameBytesBeside = maxKeyBytes + frameOverheadBytes
   const valueMax = Math.min(2 ** 30, frameAsked === 0 ? Infinity : frameAsked - frameBytesBeside)
@@ -278,6 +278,7 @@ export function checkOptions(options: TelepathineOptions = {}): Settings {
       forgetAfterMs: read.number('forgetAfterMS', 1_000, Number.MAX_SAFE_INTEGER, defaultConfig.forgetAfterMs),
       maxFrameBytes: frameAsked || Math.max(defaultConfig.maxFrameBytes, maxValueBytes + frameBytesBeside),
       maxKeyBytes,
+      hashSeed: Math.floor(Math.random() * 2 ** 31),
       maxValueBytes: maxValueBytes + stampBytes,
       maxStateBytes: read.whole('maxStateBytes', 1 << 16, Number.MAX_SAFE_INTEGER, defaultConfig.maxStateBytes),
       maxEventBytes: read.whole('maxEventBytes', 1 << 16, Number.MAX_SAFE_INTEGER, defaultConfig.maxEventBytes),

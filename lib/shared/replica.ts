@@ -63,12 +63,13 @@ export interface TableListener {
 export class Table {
   /** What the stored names of its keys begin with. */
   readonly prefix: string
-  readonly held = new Winners()
+  readonly held: Winners
   listener: TableListener | undefined
   /** Whether the program uses it. Others can go when they are empty. */
   isAsked = false
 
-  constructor(prefix: string) {
+  constructor(prefix: string, hashSeed: number) {
+    this.held = new Winners(hashSeed)
     this.prefix = prefix
   }
 
@@ -132,7 +133,7 @@ export class Replica {
 
   #table(prefix: string): Table {
     let table = this.#tables.get(prefix)
-    if (table === undefined) this.#tables.set(prefix, (table = new Table(prefix)))
+    if (table === undefined) this.#tables.set(prefix, (table = new Table(prefix, this.#logs.config.hashSeed)))
     return table
   }
 
@@ -358,11 +359,11 @@ export class Replica {
   #adopt(
     table: Table, stored: string, held: Winner | undefined, carrier: string, stamp: number, isDeleted: boolean,
   ): void {
-    if (held === undefined) return table.held.add(stored, carrier, stamp, isDeleted)
+    table.held.set(stored, carrier, stamp, isDeleted)
+    if (held === undefined) return
     const wasLost = this.#lost.delete(stored)
     if (carrier === self) this.#surplus.delete(stored)
     else if (held.carrier === self && !wasLost) this.#surplus.add(stored)
-    table.held.replace(stored, carrier, stamp, isDeleted)
   }
 
   /** A record is no longer in its log. */
@@ -397,7 +398,7 @@ export class Replica {
     }
     const isNeeded = isLasting(record) || undefined
     const deadline = now + (isNeeded ? deletedMs : endedMs)
-    table.held.replace(stored, held.carrier, held.stamp, true)
+    table.held.set(stored, held.carrier, held.stamp, true)
     const end = endOf(record)
     this.#lost.set(stored, { record: end, proof: undefined, deadline, since: now, isNeeded })
     this.#report(table, stored, held.carrier, { record: end, deadline })
@@ -469,8 +470,8 @@ export class Replica {
       if (gone.isDone || now < gone.from) continue
       gone.isDone = true
       for (const table of this.#tables.values()) {
-        for (const [stored, held] of table.held) {
-          if (held.carrier !== peer || this.#lost.has(stored)) continue
+        for (const [stored, held] of table.held.carriedBy(peer)) {
+          if (this.#lost.has(stored)) continue
           const isTaken = left > 0 && isDue(stored, held, gone.from + settleMs) &&
             this.#takeOver(table, stored, held, live, now)
           if (isTaken) left--
@@ -547,5 +548,3 @@ export class Replica {
     }
   }
 }
-
-

@@ -1,25 +1,15 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { Entry, Kind } from '../../lib/gossip/entry.js'
-import { Expiry } from '../../lib/gossip/expiry.js'
-import type { KeySpace } from '../../lib/gossip/keyspace.js'
+import { Expiry, type Timer, type TimerOwner } from '../../lib/gossip/expiry.js'
 import { holds } from './fixtures/holds.js'
-import { nameOf, stranger } from './fixtures/members.js'
 
-const { space } = stranger(nameOf(1))
-const entryAt = (deadline: number): Entry => new Entry(Kind.set, 'key', 1, deadline)
+const expired: Timer[] = []
+const owner: TimerOwner = { expire: (timer) => void expired.push(timer) }
 
-const due = (expiry: Expiry, now: number): Entry[] => {
-  const taken: Entry[] = []
-  expiry.due(now, (_, entry) => taken.push(entry))
-  return taken
-}
-
-/** Drops an entry like a key space does. */
-const drop = (expiry: Expiry, entry: Entry): void => {
-  entry.gone = true
-  expiry.forget(entry)
+const due = (expiry: Expiry, now: number): Timer[] => {
+  expiry.run(now)
+  return expired.splice(0)
 }
 
 t.test('every entry expires once, in order, never early and at most 16 ms late', async () => {
@@ -31,18 +21,16 @@ t.test('every entry expires once, in order, never early and at most 16 ms late',
   holds(
     fc.property(fc.array(step, { maxLength: 200, size: 'max' }), (steps) => {
       const expiry = new Expiry()
-      const held = new Set<Entry>()
+      const held = new Set<Timer>()
       let now = 1_000
       for (const step of steps) {
         if (step.do === 'add') {
-          const entry = entryAt(now + step.in)
-          held.add(entry)
-          expiry.add(space, entry)
+          held.add(expiry.add(owner, now + step.in))
         } else if (step.do === 'drop') {
           const entry = [...held][step.pick % Math.max(1, held.size)]
           if (entry === undefined) continue
           held.delete(entry)
-          drop(expiry, entry)
+          expiry.cancel(entry)
         } else {
           now += step.ms
           let last = 0
@@ -64,57 +52,38 @@ t.test('every entry expires once, in order, never early and at most 16 ms late',
   )
 })
 
-t.test('an entry without a deadline is never due', async (t) => {
+t.test('each timer is passed to its owner, with its row', async (t) => {
   const expiry = new Expiry()
-  const entry = entryAt(Infinity)
-  expiry.add(space, entry)
-  t.equal(expiry.nextDue, Infinity)
-  t.same(due(expiry, Infinity), [])
-  drop(expiry, entry)
-})
-
-t.test('entries are returned with their key space', async (t) => {
-  const expiry = new Expiry()
-  const other = stranger(nameOf(2)).space
-  expiry.add(space, entryAt(100))
-  expiry.add(other, entryAt(100))
-  const spaces: KeySpace[] = []
-  expiry.due(200, (space) => spaces.push(space))
-  t.same(
-    spaces.map(({ name }) => name),
-    [nameOf(1), nameOf(2)],
-  )
+  const rows: number[] = []
+  const mine = expiry.add(owner, 100, 1)
+  expiry.add({ expire: ({ row }) => void rows.push(row) }, 100, 2)
+  t.strictSame([due(expiry, 200), rows], [[mine], [2]])
 })
 
 t.test('an expired entry can be added again with a later deadline', async (t) => {
   const expiry = new Expiry()
-  expiry.add(space, entryAt(100))
-  expiry.due(112, (space, entry) => {
-    entry.deadline = 500
-    expiry.add(space, entry)
-  })
+  expiry.add({ expire: () => void expiry.add(owner, 500) }, 100)
+  expiry.run(112)
   t.same(due(expiry, 400), [])
   t.equal(due(expiry, 512).length, 1)
 })
 
 t.test('buckets of replaced entries are dropped once they are the majority', async (t) => {
   const expiry = new Expiry()
-  expiry.add(space, entryAt(16_000))
-  const replaced = Array.from({ length: 1_025 }, () => entryAt(3_200))
-  for (const entry of replaced) expiry.add(space, entry)
+  expiry.add(owner, 16_000)
+  const replaced = Array.from({ length: 1_025 }, () => expiry.add(owner, 3_200))
   t.equal(expiry.nextDue, 3_200)
-  for (const entry of replaced) drop(expiry, entry)
+  for (const entry of replaced) expiry.cancel(entry)
   t.equal(expiry.nextDue, 16_000)
 })
 
 t.test('remaining entries expire in time after thousands were replaced', async (t) => {
   const expiry = new Expiry()
-  const kept: Entry[] = []
+  const kept: Timer[] = []
   for (let i = 0; i < 10_000; i++) {
-    const entry = entryAt(1_000 + (i % 700))
-    expiry.add(space, entry)
+    const entry = expiry.add(owner, 1_000 + (i % 700))
     if (i % 100 === 0) kept.push(entry)
-    else drop(expiry, entry)
+    else expiry.cancel(entry)
   }
   t.same(new Set(due(expiry, 2_000)), new Set(kept))
   t.equal(expiry.nextDue, Infinity)

@@ -39,7 +39,7 @@ class Held {
   }
 
   expire(now: number): void {
-    this.expiry.due(now, (space, entry) => space.expire(entry, now))
+    this.expiry.run(now)
   }
 
   /** Calls to the listener since the last call. */

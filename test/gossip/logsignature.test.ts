@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { Malformed } from '../../lib/gossip/bytes.js'
+import { Malformed, Writer } from '../../lib/gossip/bytes.js'
 import { Kind, type Entry } from '../../lib/gossip/entry.js'
 import type { KeySpace } from '../../lib/gossip/keyspace.js'
 import type { Member } from '../../lib/gossip/member.js'
@@ -72,9 +72,9 @@ class Scene {
     return impostor.delta(from, 10_000, true, now) as Uint8Array
   }
 
-  /** Relays the hostile holder's copy from a version on. */
-  passOn(from: number): Uint8Array {
-    return this.hostile.delta(from, 10_000, true, now) as Uint8Array
+  /** Relays the hostile holder's copy from a version on, with the lifetimes that are left at a time. */
+  passOn(from: number, at = now): Uint8Array {
+    return this.hostile.delta(from, 10_000, true, at) as Uint8Array
   }
 }
 
@@ -122,10 +122,18 @@ const attacks: Readonly<Record<string, (scene: Scene) => Uint8Array>> = {
     return scene.passOn(0)
   },
   'the collection of all keys': (scene) => {
-    for (const key of ['colour', 'shape']) scene.entry(key).gone = true
     scene.owner.write(Kind.set, 'next', '', Infinity, now)
     scene.hostile.take(scene.owner.delta(5, 10_000, true, now) as Uint8Array, now)
-    scene.loot.space.gcVersion = scene.loot.space.maxVersion
+    const { space } = scene.loot
+    const write = space.writeRecords.bind(space)
+    // Leaves out all records but the newest. Its version is written relative to 5, and must be to 0.
+    space.writeRecords = (writer, _from, ...rest) => {
+      const records = new Writer()
+      const to = write(records, 5, ...rest)
+      writer.raw(records.take().with(1, to))
+      return to
+    }
+    space.gcVersion = space.maxVersion
     return scene.passOn(0)
   },
   'collected tombstones beyond the log': (scene) => {
@@ -189,15 +197,12 @@ t.test('a peer without a trusted certificate is not added', async (t) => {
 
 t.test('a relay cannot shorten the lifetime of a key that the receiver holds, nor extend any lifetime', async (t) => {
   const scene = new Scene(true)
-  const mood = scene.entry('mood')
-  mood.deadline = now
-  scene.honest.take(scene.passOn(0), now, nameOfHostile)
-  scene.newcomer.take(scene.passOn(0), now, nameOfHostile)
+  scene.honest.take(scene.passOn(0, now + 100_000), now, nameOfHostile)
+  scene.newcomer.take(scene.passOn(0, now + 100_000), now, nameOfHostile)
   t.equal(scene.honest.visible(now).get('mood')?.value, 'merry')
   t.notOk(scene.newcomer.visible(now).has('mood'))
-  mood.deadline = now + 10 ** 9
   const late = new Holder(4, {}, new VirtualSignatureProvider(nameOf(4)))
-  late.take(scene.passOn(0), now, nameOfHostile)
+  late.take(scene.passOn(0, now - 10 ** 9), now, nameOfHostile)
   t.equal(late.space?.get('mood', now)?.deadline, now + 100_000, "no longer than the owner's lifetime")
 })
 
@@ -361,9 +366,7 @@ t.test("a key that expired earlier by its owner's clock expires here by the loca
   const { owner, honest } = new Scene(true)
   owner.write(Kind.tombstone, 'colour', '', now + graceMs, now)
   owner.home.expire(now + graceMs + 16)
-  const mood = owner.space?.get('mood', now) as Entry
-  mood.deadline = now
-  honest.take(owner.delta(0, 10_000, true, now) as Uint8Array, now)
+  honest.take(owner.delta(0, 10_000, true, now + 100_000) as Uint8Array, now)
   t.equal(honest.position.gc, owner.position.gc, 'a resync')
   t.equal(honest.visible(now).get('mood')?.value, 'merry')
   honest.home.expire(now + 200_000)

@@ -2,21 +2,22 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { Entry, Kind } from '../../lib/gossip/entry.js'
-import { copyOfValue, ValueHeap, valueOf, type ValueChunk } from '../../lib/gossip/valueheap.js'
+import { copyOfValue, ValueHeap, valueHeadBytes, valueOf, type ValueChunk } from '../../lib/gossip/valueheap.js'
 import { holds } from './fixtures/holds.js'
 
 const chunkBytesMax = 64 << 10
 
-/** A heap, and a map with the same values to compare. */
+/** A heap, and a map with the same values to compare. The version of an entry is its row. */
 class Model {
   readonly heap = new ValueHeap()
   readonly values = new Map<Entry, Uint8Array>()
   #next = 0
 
   put(length: number): Entry {
-    const entry = new Entry(Kind.set, `k${this.#next}`, ++this.#next, Infinity)
+    const entry = new Entry(Kind.set, '', this.#next++, Infinity)
     const value = new Uint8Array(length + 2).fill(this.#next & 255)
-    this.heap.put(entry, value, 1, 1 + length)
+    this.heap.put(entry.version, value, 1, 1 + length)
+    this.heap.point(entry, entry.version)
     this.values.set(entry, value.slice(1, 1 + length))
     return entry
   }
@@ -24,8 +25,9 @@ class Model {
   release(pick: number): void {
     const entry = [...this.values.keys()][pick % this.values.size]
     if (entry === undefined) return
-    this.heap.release(entry)
+    this.heap.release(entry.version)
     this.values.delete(entry)
+    this.heap.point(entry, entry.version)
     assert.equal(valueOf(entry).length, 0)
   }
 
@@ -33,9 +35,10 @@ class Model {
     const chunks = new Set<ValueChunk>()
     let live = 0
     for (const [entry, value] of this.values) {
+      this.heap.point(entry, entry.version)
       assert.deepEqual(valueOf(entry), value)
       if (entry.chunk !== undefined) chunks.add(entry.chunk)
-      live += value.length
+      live += valueHeadBytes + value.length
     }
     let held = 0
     for (const chunk of chunks) held += chunk.bytes.length
@@ -70,7 +73,7 @@ t.test('memory is freed after most values are released', async () => {
     const entries = Array.from({ length: 20_000 }, () => model.put(50))
     entries.forEach((entry, i) => {
       if (i % stride === 0) return
-      model.heap.release(entry)
+      model.heap.release(entry.version)
       model.values.delete(entry)
     })
     model.check()
@@ -82,7 +85,7 @@ t.test('a value larger than a chunk gets its own, and the current one stays open
   const { chunk } = model.put(10)
   const large = model.put(chunkBytesMax + 1)
   const next = model.put(10)
-  t.equal(large.chunk?.bytes.length, chunkBytesMax + 1)
+  t.equal(large.chunk?.bytes.length, valueHeadBytes + chunkBytesMax + 1)
   t.ok(chunk)
   t.equal(next.chunk, chunk)
   model.check()
@@ -93,15 +96,15 @@ t.test('an empty value takes no memory', async (t) => {
   const entry = model.put(0)
   t.equal(entry.chunk, undefined)
   t.same(valueOf(entry), new Uint8Array(0))
-  model.heap.release(entry)
+  model.heap.release(entry.version)
 })
 
 t.test('a second release has no effect', async (t) => {
   const model = new Model()
   const [kept, gone] = [model.put(40), model.put(40)]
-  model.heap.release(gone)
-  model.heap.release(gone)
-  t.equal(kept.chunk?.live, 40)
+  model.heap.release(gone.version)
+  model.heap.release(gone.version)
+  t.equal(kept.chunk?.live, valueHeadBytes + 40)
 })
 
 t.test('copyOfValue returns an independent copy', async (t) => {

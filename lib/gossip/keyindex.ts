@@ -1,0 +1,166 @@
+import { copyBytes, decodeText, writeText } from './bytes.js'
+import { grown } from './columns.js'
+import { keyBytesMax } from './config.js'
+import { seededHash } from './hash.js'
+
+const slotsMin = 16
+/** Fewer deleted rows are not worth a compaction. */
+const deletedMin = 32
+/** In place of the hash of a deleted row. The hashes of keys are odd. */
+const deleted = 0
+
+/** The time between two compactions. An iteration that began in it finds its place again by `kept`. */
+interface Numbering {
+  ended?: { readonly kept: Uint32Array; readonly next: Numbering }
+}
+
+/**
+ * Numbers keys in the order in which they were added. The number is the key's **row** in the columns of the owner.
+ *
+ * Keys are stored as bytes, end to end, and found through a hash table with linear probing. That takes a third of the
+ * memory of a Map with its strings, and leaves the garbage collector nothing to copy.
+ */
+export class KeyIndex {
+  /** Number of keys. */
+  size = 0
+  readonly #seed: number
+  /** Number of rows, deleted ones included. */
+  #rowCount = 0
+  /** The keys. Behind them is the key of the latest lookup, ready to be added. */
+  #bytes = new Uint8Array(64)
+  /** For each row: where its key begins, and its hash. Then where the last key ends. */
+  #cells = new Uint32Array(16)
+  /** A row plus 1, or 0 if the slot is free. At most half are in use. */
+  #slots = new Uint32Array(slotsMin)
+  #numbering: Numbering = {}
+  // The latest lookup. Most callers read a key and then change it.
+  #key: string | undefined = undefined
+  #keyRow = -1
+  #keyEnd = 0
+  #keyHash = 0
+
+  /** @param seed keeps senders from choosing keys with equal hashes; it changes no result */
+  constructor(seed: number) {
+    this.#seed = seed
+  }
+
+  /** The row of a key, or -1. */
+  find(key: string): number {
+    if (key === this.#key) return this.#keyRow
+    const cells = this.#cells
+    const start = cells[2 * this.#rowCount] as number
+    // Longer keys are never stored, so a lookup of one must not enlarge the memory.
+    if (key.length > keyBytesMax) return -1
+    if (start + 3 * key.length > this.#bytes.length) this.#bytes = grown(this.#bytes, start + 3 * key.length)
+    const end = writeText(key, this.#bytes, start)
+    const hash = (seededHash(this.#bytes, start, end, this.#seed) >>> 1) | 1
+    this.#key = key
+    this.#keyEnd = end
+    this.#keyHash = hash
+    const slots = this.#slots
+    const mask = slots.length - 1
+    for (let slot = (hash >>> 1) & mask; ; slot = (slot + 1) & mask) {
+      const row = (slots[slot] as number) - 1
+      if (row < 0 || (cells[2 * row + 1] === hash && this.#hasKey(row, start, end))) return (this.#keyRow = row)
+    }
+  }
+
+  #hasKey(row: number, start: number, end: number): boolean {
+    const bytes = this.#bytes
+    let at = this.#cells[2 * row] as number
+    if ((this.#cells[2 * row + 2] as number) - at !== end - start) return false
+    for (let i = start; i < end; i++) if (bytes[i] !== bytes[at++]) return false
+    return true
+  }
+
+  /** The row of a key of at most {@link keyBytesMax}. A new key gets the row after all others. */
+  add(key: string): number {
+    const found = this.find(key)
+    if (found >= 0) return found
+    if (key.length > keyBytesMax) throw new RangeError(`key must have at most ${keyBytesMax} bytes, got ${key.length}`)
+    const row = this.#rowCount++
+    if (2 * row + 3 > this.#cells.length) this.#cells = grown(this.#cells, 2 * row + 3)
+    this.#cells[2 * row + 1] = this.#keyHash
+    this.#cells[2 * row + 2] = this.#keyEnd
+    this.size++
+    if (2 * this.#rowCount > this.#slots.length) this.#rehash()
+    else this.#link(row)
+    return (this.#keyRow = row)
+  }
+
+  /**
+   * Deletes a row. Once most rows are deleted, the others are numbered from 0 again.
+   *
+   * @returns in that case the former number of each row, so that the owner can move its columns
+   */
+  delete(row: number): Uint32Array | undefined {
+    this.#cells[2 * row + 1] = deleted
+    this.#key = undefined
+    this.size--
+    return this.#rowCount - this.size > Math.max(deletedMin, this.size) ? this.#keep(this.rows()) : undefined
+  }
+
+  clear(): void {
+    this.#keep([])
+  }
+
+  keyAt(row: number): string {
+    return decodeText(this.#bytes, this.#cells[2 * row] as number, this.#cells[2 * row + 2] as number)
+  }
+
+  /** All rows in order. As with a Map, keys may be added and deleted meanwhile. */
+  *rows(): IterableIterator<number> {
+    let numbering = this.#numbering
+    for (let row = 0; ; row++) {
+      for (; numbering.ended !== undefined; numbering = numbering.ended.next) {
+        row = countBelow(numbering.ended.kept, row)
+      }
+      if (row >= this.#rowCount) return
+      if (this.#cells[2 * row + 1] !== deleted) yield row
+    }
+  }
+
+  /** Frees the memory of all other rows. */
+  #keep(rows: Iterable<number>): Uint32Array {
+    const kept = Uint32Array.from(rows)
+    const cells = new Uint32Array(2 * kept.length + 1)
+    let at = 0
+    kept.forEach((former, row) => {
+      const start = this.#cells[2 * former] as number
+      const end = this.#cells[2 * former + 2] as number
+      copyBytes(this.#bytes, start, end, this.#bytes, at)
+      at += end - start
+      cells[2 * row + 1] = this.#cells[2 * former + 1] as number
+      cells[2 * row + 2] = at
+    })
+    this.#bytes = this.#bytes.slice(0, at)
+    this.#cells = cells
+    this.size = this.#rowCount = kept.length
+    this.#key = undefined
+    this.#rehash()
+    this.#numbering.ended = { kept, next: {} }
+    this.#numbering = this.#numbering.ended.next
+    return kept
+  }
+
+  #rehash(): void {
+    let length = slotsMin
+    while (length < 2 * this.#rowCount) length *= 2
+    this.#slots = new Uint32Array(length)
+    for (let row = 0; row < this.#rowCount; row++) if (this.#cells[2 * row + 1] !== deleted) this.#link(row)
+  }
+
+  /** Puts a row into the first slot that is free or holds a deleted row. */
+  #link(row: number): void {
+    const slots = this.#slots
+    const cells = this.#cells
+    const mask = slots.length - 1
+    let slot = ((cells[2 * row + 1] as number) >>> 1) & mask
+    while (slots[slot] !== 0 && cells[2 * (slots[slot] as number) - 1] !== deleted) slot = (slot + 1) & mask
+    slots[slot] = row + 1
+  }
+}
+
+function countBelow(rising: Uint32Array, limit: number): number {
+  return rising.findLastIndex((each) => each < limit) + 1
+}
