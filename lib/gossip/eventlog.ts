@@ -1,7 +1,7 @@
 import { copyBytes } from './bytes.js'
 import { entryOverheadBytes } from './config.js'
 import { Entry, Kind } from './entry.js'
-import type { ValueChunk } from './valueheap.js'
+import { newChunk, type ValueChunk } from './valueheap.js'
 
 /** Columns of {@link EventBlock.numbers} and {@link EventBlock.places}, and how many there are of each. */
 const column = { version: 0, deadline: 1, sequence: 2, kind: 0, offset: 1, length: 2 } as const
@@ -193,7 +193,7 @@ export class EventLog {
   }
 
   #newBlock(bytes: Uint8Array, isMessage: boolean, room: number): EventBlock {
-    const chunk = { bytes, used: 0, live: 0, signed: this.#signed }
+    const chunk = newChunk(bytes, this.#signed)
     const numbers = new Float64Array(room * columns)
     const places = new Int32Array(room * columns)
     return { keys: [], numbers, places, chunk, isMessage, head: 0, count: 0, dueAt: Infinity }
@@ -260,7 +260,7 @@ export class EventLog {
 
 /** Whether the values in force are a small part of the memory of their block. */
 function isSparse({ chunk }: EventBlock): boolean {
-  return chunk.live < chunk.bytes.buffer.byteLength * sparseShare && chunk.bytes.length > blockBytesMin
+  return chunk.live < chunk.buffer.byteLength * sparseShare && chunk.bytes.length > blockBytesMin
 }
 
 /** Appends an event whose value is in the memory of the block. */
@@ -292,7 +292,7 @@ function reserve(block: EventBlock, length: number): void {
   if (needed <= chunk.bytes.length) return
   const bytes = new Uint8Array(Math.max(needed, chunk.bytes.length * 2))
   bytes.set(chunk.bytes.subarray(0, chunk.used))
-  block.chunk = { ...chunk, bytes }
+  block.chunk = Object.assign(newChunk(bytes, chunk.signed), { used: chunk.used, live: chunk.live })
 }
 
 /** An event as an entry; undefined if it was dropped. */

@@ -20,13 +20,3 @@ export function hash32(text: string, seed: number): number {
   for (let i = 0; i < text.length; i++) h = Math.imul(h ^ text.charCodeAt(i), 0x01000193)
   return mix32(h)
 }
-
-/** 32-bit hash for hash tables. Each step folds the high bits down, so that collisions depend on all of the seed. */
-export function seededHash(bytes: Uint8Array, start: number, end: number, seed: number): number {
-  let h = seed
-  for (let i = start; i < end; i++) {
-    h = Math.imul(h ^ (bytes[i] as number), 0x9e3779b1)
-    h ^= h >>> 15
-  }
-  return mix32(h)
-}

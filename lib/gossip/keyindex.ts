@@ -1,12 +1,11 @@
 import { copyBytes, decodeText, writeText } from './bytes.js'
 import { grown } from './columns.js'
 import { keyBytesMax } from './config.js'
-import { seededHash } from './hash.js'
 
 const slotsMin = 16
 /** Fewer deleted rows are not worth a compaction. */
 const deletedMin = 32
-/** In place of the hash of a deleted row. The hashes of keys are odd. */
+/** In place of the hash of a deleted row. No key has this hash. */
 const deleted = 0
 
 /** The time between two compactions. An iteration that began in it finds its place again by `kept`. */
@@ -24,13 +23,17 @@ export class KeyIndex {
   /** Number of keys. */
   size = 0
   readonly #seed: number
+  readonly #prefix: string
   /** Number of rows, deleted ones included. */
   #rowCount = 0
   /** The keys. Behind them is the key of the latest lookup, ready to be added. */
   #bytes = new Uint8Array(64)
   /** For each row: where its key begins, and its hash. Then where the last key ends. */
   #cells = new Uint32Array(16)
-  /** A row plus 1, or 0 if the slot is free. At most half are in use. */
+  /**
+   * A row plus 1, or 0 if the slot is free. At most half are in use. The bits that no row needs come from the hash, so
+   * that most mismatches are found without reading the row.
+   */
   #slots = new Uint32Array(slotsMin)
   #numbering: Numbering = {}
   // The latest lookup. Most callers read a key and then change it.
@@ -39,30 +42,52 @@ export class KeyIndex {
   #keyEnd = 0
   #keyHash = 0
 
-  /** @param seed keeps senders from choosing keys with equal hashes; it changes no result */
-  constructor(seed: number) {
+  /**
+   * @param seed keeps senders from choosing keys with equal hashes; it changes no result
+   * @param prefix what all keys begin with, which is neither stored nor compared
+   */
+  constructor(seed: number, prefix = '') {
     this.#seed = seed
+    this.#prefix = prefix
   }
 
   /** The row of a key, or -1. */
   find(key: string): number {
     if (key === this.#key) return this.#keyRow
-    const cells = this.#cells
-    const start = cells[2 * this.#rowCount] as number
     // Longer keys are never stored, so a lookup of one must not enlarge the memory.
     if (key.length > keyBytesMax) return -1
-    if (start + 3 * key.length > this.#bytes.length) this.#bytes = grown(this.#bytes, start + 3 * key.length)
-    const end = writeText(key, this.#bytes, start)
-    const hash = (seededHash(this.#bytes, start, end, this.#seed) >>> 1) | 1
-    this.#key = key
-    this.#keyEnd = end
-    this.#keyHash = hash
+    const cells = this.#cells
+    const start = cells[2 * this.#rowCount] as number
+    this.#encode(key, start)
+    const hash = this.#keyHash
     const slots = this.#slots
     const mask = slots.length - 1
-    for (let slot = (hash >>> 1) & mask; ; slot = (slot + 1) & mask) {
-      const row = (slots[slot] as number) - 1
-      if (row < 0 || (cells[2 * row + 1] === hash && this.#hasKey(row, start, end))) return (this.#keyRow = row)
+    for (let slot = hash & mask; slots[slot] !== 0; slot = (slot + 1) & mask) {
+      if (((slots[slot] as number) ^ hash) > mask) continue
+      const row = ((slots[slot] as number) & mask) - 1
+      if (cells[2 * row + 1] === hash && this.#hasKey(row, start, this.#keyEnd)) return (this.#keyRow = row)
     }
+    return (this.#keyRow = -1)
+  }
+
+  /** Writes a key behind the others, and computes its hash of 30 bits. */
+  #encode(key: string, start: number): void {
+    if (start + 3 * key.length > this.#bytes.length) this.#bytes = grown(this.#bytes, start + 3 * key.length)
+    const bytes = this.#bytes
+    let end = start
+    let hash = this.#seed
+    let bits = 0
+    for (let i = this.#prefix.length; i < key.length; i++) {
+      const code = key.charCodeAt(i)
+      bytes[end++] = code
+      bits |= code
+      hash = Math.imul(hash ^ code, 0x85ebca6b)
+      // Without this, the low bits would depend only on those of the seed.
+      hash ^= hash >>> 15
+    }
+    this.#key = key
+    this.#keyEnd = bits < 0x80 ? end : writeText(key.slice(this.#prefix.length), bytes, start)
+    this.#keyHash = Math.imul(hash, 0x2c1b3c6d) >>> 2 || 1
   }
 
   #hasKey(row: number, start: number, end: number): boolean {
@@ -105,7 +130,7 @@ export class KeyIndex {
   }
 
   keyAt(row: number): string {
-    return decodeText(this.#bytes, this.#cells[2 * row] as number, this.#cells[2 * row + 2] as number)
+    return this.#prefix + decodeText(this.#bytes, this.#cells[2 * row] as number, this.#cells[2 * row + 2] as number)
   }
 
   /** All rows in order. As with a Map, keys may be added and deleted meanwhile. */
@@ -155,9 +180,13 @@ export class KeyIndex {
     const slots = this.#slots
     const cells = this.#cells
     const mask = slots.length - 1
-    let slot = ((cells[2 * row + 1] as number) >>> 1) & mask
-    while (slots[slot] !== 0 && cells[2 * (slots[slot] as number) - 1] !== deleted) slot = (slot + 1) & mask
-    slots[slot] = row + 1
+    const hash = cells[2 * row + 1] as number
+    const hasDeleted = this.size < this.#rowCount
+    let slot = hash & mask
+    for (; slots[slot] !== 0; slot = (slot + 1) & mask) {
+      if (hasDeleted && cells[2 * ((slots[slot] as number) & mask) - 1] === deleted) break
+    }
+    slots[slot] = (hash & ~mask) | (row + 1)
   }
 }
 

@@ -90,7 +90,9 @@ export class Post {
 }
 
 /** Opens a received message. Returns undefined if the checksum of a datagram is wrong. */
-export function open(bytes: Uint8Array, via: Send['via']): Reader | undefined {
+export function open(message: Uint8Array, via: Send['via']): Reader | undefined {
+  // Sockets deliver Buffers, whose `subarray` is slow and whose `slice` does not copy.
+  const bytes = new Uint8Array(message.buffer, message.byteOffset, message.length)
   if (via === 'stream') return new Reader(bytes)
   const end = bytes.length - checksumBytes
   if (end < 0 || new Reader(bytes, end).u32() !== sumBytes(sumStart, bytes, 0, end)) return undefined

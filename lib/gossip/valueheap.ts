@@ -9,10 +9,16 @@ import type { Entry } from './entry.js'
  */
 export interface ValueChunk {
   readonly bytes: Uint8Array
+  /** That of `bytes`, whose getter takes as long as making a view. */
+  readonly buffer: ArrayBufferLike
   used: number
   live: number
   /** Whether its values end with a proof; see `logsignature.ts`. */
   readonly signed: boolean
+}
+
+export function newChunk(bytes: Uint8Array, signed: boolean): ValueChunk {
+  return { bytes, buffer: bytes.buffer, used: 0, live: 0, signed }
 }
 
 /** Length field at the end of a proof. */
@@ -120,7 +126,7 @@ export class ValueHeap {
     // changes.
     const size = Math.min(chunkBytesMax, Math.max(chunkBytesMin, this.#live))
     const number = this.#freeNumbers.pop() ?? this.#chunks.length
-    this.#chunks[number] = { bytes: new Uint8Array(Math.max(size, length)), used: 0, live: 0, signed: this.#signed }
+    this.#chunks[number] = newChunk(new Uint8Array(Math.max(size, length)), this.#signed)
     // A large value gets its own chunk. The current one stays open for smaller values.
     if (length < size || current === undefined) this.#current = number
     return number
@@ -143,8 +149,7 @@ function readU32(bytes: Uint8Array, at: number): number {
 export function valueOf(entry: Entry): Uint8Array {
   const { chunk, offset } = entry
   if (chunk === undefined) return nothing
-  // `subarray` takes longer if the memory is a Buffer.
-  return new Uint8Array(chunk.bytes.buffer, chunk.bytes.byteOffset + offset, valueEnd(entry, chunk) - offset)
+  return new Uint8Array(chunk.buffer, chunk.bytes.byteOffset + offset, valueEnd(entry, chunk) - offset)
 }
 
 /** A copy of an entry's value. */

@@ -147,13 +147,14 @@ function encodeText(text: string, headBytes: number): Uint8Array | undefined {
   textScratch[headBytes] = isShort ? 0xd9 : 0xda
   if (!isShort) textScratch[headBytes + 1] = size >> 8
   textScratch[at - 1] = size
-  return new Uint8Array(textScratch.buffer, 0, at + size)
+  return new Uint8Array(textMemory, 0, at + size)
 }
 
 const textLengthMax = 4_096
 const textHeadBytesMax = 1_024
 /** Room for the head, the length, and characters with three bytes each. */
-const textScratch = Buffer.allocUnsafeSlow(textHeadBytesMax + 3 + 3 * textLengthMax)
+const textMemory = new ArrayBuffer(textHeadBytesMax + 3 + 3 * textLengthMax)
+const textScratch = Buffer.from(textMemory)
 
 /** Decodes a text three times as fast as `unpack`. Undefined for other types, and for malformed bytes. */
 function decodeText(bytes: Uint8Array, start: number, end: number): string | undefined {

@@ -69,7 +69,7 @@ export class Table {
   isAsked = false
 
   constructor(prefix: string, hashSeed: number) {
-    this.held = new Winners(hashSeed)
+    this.held = new Winners(hashSeed, prefix)
     this.prefix = prefix
   }
 

@@ -22,8 +22,9 @@ export class Winners {
   /** Rises with each change, so that a result computed from all keys can be kept. */
   changes = 0
 
-  constructor(hashSeed: number) {
-    this.#index = new KeyIndex(hashSeed)
+  /** All keys must begin with `prefix`. */
+  constructor(hashSeed: number, prefix: string) {
+    this.#index = new KeyIndex(hashSeed, prefix)
   }
 
   /** Number of keys, deleted ones included. */
