@@ -33,14 +33,10 @@ export class Leftovers {
     this.#sweep(lastBeforeStart).catch((error: unknown) => log('leftovers: %O', error))
   }
 
-  /**
-   * Whether the consumer counts a job as acknowledged. This finds leftovers whose outcome expired before a process
-   * connected. It does not justify a removal: a late acknowledgement can move the floor of 2.9 past an unfinished job.
-   */
+  /** Whether a job is certain to be acknowledged. Finds leftovers whose outcome had expired before the sweep. */
   async isAcknowledged({ subject, seq }: StoredJob): Promise<boolean> {
     if (seq > await this.#upTo) return false
-    const { ack_floor: floor } = await this.#streams.consumerInfo(decodeName(subject.split('.').at(-2) as string))
-    return seq <= floor.stream_seq
+    return seq <= acknowledgedUpTo(await this.#streams.consumerInfo(decodeName(subject.split('.').at(-2) as string)))
   }
 
   async #sweep(lastBeforeStart: Promise<number>): Promise<void> {
@@ -51,7 +47,7 @@ export class Leftovers {
     if (started?.headers.has(sweptHeader)) return
     for (const consumer of await this.#streams.consumersOf('jobs')) {
       for await (const job of this.#delivered(consumer, upTo)) {
-        const isFinished = consumer.num_ack_pending === 0 || await this.#isFinished(job)
+        const isFinished = job.seq <= acknowledgedUpTo(consumer) || await this.#isFinished(job)
         // after a reconnect, the same sequence number may belong to another job
         if (this.#upTo !== lastBeforeStart) return
         if (isFinished) await messages.remove('jobs', job.seq)
@@ -87,4 +83,9 @@ export class Leftovers {
     // a job that is being revived is later than its dead letter
     return outcome !== undefined || (latest?.seq ?? 0) > seq || Number(letter?.headers.get('Job')) >= seq
   }
+}
+
+/** `ack_floor` is no proof: after a restart of 2.9, a late acknowledgement can move it past a job that still runs. */
+function acknowledgedUpTo({ num_ack_pending: unacknowledged, delivered }: ConsumerInfo): number {
+  return unacknowledged === 0 ? delivered.stream_seq : 0
 }

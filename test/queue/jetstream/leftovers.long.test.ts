@@ -79,11 +79,25 @@ t.test('finished jobs that a killed server has kept', { skip: missing('nats-serv
     await engine.finish(held('nightly'), outcome)
     await streams.purge('busy_outcomes')
     const later = await afterStart(1)
-    t.strictSame([await later.has?.('nightly'), await later.has?.('running')], [false, true])
+    await engine.finish(held('running'), outcome)
+    await until(async () => await later.has?.('nightly') === false)
     t.equal(await later.cancel?.('nightly', outcome), undefined)
     await Promise.all(['running', 'nightly', 'nightly'].map((token) => later.add(job(token))))
     t.strictSame(await stored(), { nightly: 1, running: 1 })
-    t.match(await later.depths(), [{ waiting: 1, running: 1 }])
+    t.match(await later.depths(), [{ waiting: 1, running: 0 }])
     t.match(await new Promise((resolve) => void later.consume('s', 1, resolve)), { token: 'nightly', attempt: 1 })
+  })
+
+  await t.test('are not confused with a running job below the floor of acknowledgements', async (t) => {
+    const { afterStart } = await keeping(t, 'floor', ['running'])
+    const [consumer] = await consumers.list('floor_jobs').next()
+    // for a delivery of job 2 that the server has forgotten: it has given the same number to that of job 1
+    nc.publish(`$JS.ACK.floor_jobs.${consumer?.name}.1.2.1.0.0`, '+ACK')
+    // newer servers ignore that without an answer, but all handle acknowledgements in order
+    await nc.request(`$JS.ACK.floor_jobs.${consumer?.name}.1.1.1.0.0`, '+WPI')
+    const later = await afterStart(1)
+    t.equal(await later.has?.('running'), true)
+    await later.add(job('running'))
+    t.match((await streams.info('floor_jobs')).state, { messages: 1, last_seq: 1 })
   })
 })
