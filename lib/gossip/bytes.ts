@@ -348,7 +348,7 @@ function readText(source: Uint8Array, start: number, end: number): string {
 }
 
 /** Room for the characters of a short text, by its length. Changing the length of one array takes longer. */
-const shortCodes: (number[] | undefined)[] = Array.from({ length: 65 }, () => undefined)
+const shortCodes: (number[] | undefined)[] = Array.from({ length: 129 }, () => undefined)
 
 /** Throws {@link Malformed}. */
 export function decodeText(source: Uint8Array, start: number, end: number): string {

@@ -3,8 +3,10 @@ import { grown } from './columns.js'
 import { keyBytesMax } from './config.js'
 
 const slotsMin = 16
-/** Fewer deleted rows are not worth a compaction. */
-const deletedMin = 32
+/** About the memory of a row without its key, here and in the owner's columns. */
+const rowBytes = 32
+/** Less deleted memory is not worth a compaction. */
+const deletedBytesMin = 1_024
 /** In place of the hash of a deleted row. No key has this hash. */
 const deleted = 0
 
@@ -26,6 +28,8 @@ export class KeyIndex {
   readonly #prefix: string
   /** Number of rows, deleted ones included. */
   #rowCount = 0
+  /** Memory of the deleted rows with their keys. */
+  #deletedBytes = 0
   /** The keys. Behind them is the key of the latest lookup, ready to be added. */
   #bytes = new Uint8Array(64)
   /** For each row: where its key begins, and its hash. Then where the last key ends. */
@@ -114,15 +118,18 @@ export class KeyIndex {
   }
 
   /**
-   * Deletes a row. Once most rows are deleted, the others are numbered from 0 again.
+   * Deletes a row. Once deleted rows take most of the memory, the others are numbered from 0 again.
    *
    * @returns in that case the former number of each row, so that the owner can move its columns
    */
   delete(row: number): Uint32Array | undefined {
-    this.#cells[2 * row + 1] = deleted
+    const cells = this.#cells
+    cells[2 * row + 1] = deleted
     this.#key = undefined
     this.size--
-    return this.#rowCount - this.size > Math.max(deletedMin, this.size) ? this.#keep(this.rows()) : undefined
+    this.#deletedBytes += rowBytes + (cells[2 * row + 2] as number) - (cells[2 * row] as number)
+    const allBytes = rowBytes * this.#rowCount + (cells[2 * this.#rowCount] as number)
+    return this.#deletedBytes > Math.max(deletedBytesMin, allBytes / 2) ? this.#keep(this.rows()) : undefined
   }
 
   clear(): void {
@@ -161,6 +168,7 @@ export class KeyIndex {
     this.#bytes = this.#bytes.slice(0, at)
     this.#cells = cells
     this.size = this.#rowCount = kept.length
+    this.#deletedBytes = 0
     this.#key = undefined
     this.#rehash()
     this.#numbering.ended = { kept, next: {} }

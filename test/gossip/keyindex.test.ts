@@ -26,6 +26,18 @@ t.test('keys with equal hashes stay apart', async (t) => {
   t.equal(index.size, 200_000)
 })
 
+t.test('a deleted key that is longer than all others together frees its memory', async (t) => {
+  const index = new KeyIndex(7)
+  for (let i = 0; i < 100; i++) index.add(String(i))
+  t.equal(index.delete(index.add('x'.repeat(10_000)))?.length, 100)
+})
+
+t.test('keys with a common prefix are returned whole', async (t) => {
+  const index = new KeyIndex(7, 'größe:')
+  const keys = ['größe:', 'größe:a', 'größe:ä']
+  t.strictSame(keys.map((key) => index.add(key)).map((row) => index.keyAt(row)), keys)
+})
+
 t.test('an iteration continues like that of a Set while rows are deleted, added and numbered again', async (t) => {
   const visit = (keys: Iterable<string>, add: (key: string) => unknown, remove: (key: string) => unknown): string[] => {
     for (let i = 0; i < 1_000; i++) add(String(i))
