@@ -65,6 +65,8 @@ const reconnectOptions = {
   maxReconnectAttempts: -1, reconnectTimeWait: 250, ignoreAuthErrorAbort: true, timeout: persistMs,
   pingInterval: 5_000,
 }
+/** How often a keyed job is published while the job in its place keeps changing. */
+const triesMax = 100
 const pieceBytes = 256 << 10
 
 interface StreamDelivery extends Delivery {
@@ -177,8 +179,8 @@ export class JetStreamEngine implements Engine {
     if (!isKeyed) return void await this.#publish(subject, bytes, headers, { id: token })
     let leftover: StoredMessage | undefined
     // the stream refuses a second job with the same key, but only until the first one is done
-    for (const until = Date.now() + persistMs; (await this.outcome(token)) === undefined;) {
-      if (Date.now() > until) throw new TelepathineError('ERR_QUEUE', `JetStream keeps refusing the job ${token}`)
+    for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
+      if (tries === triesMax) throw new TelepathineError('ERR_QUEUE', `JetStream keeps refusing the job ${token}`)
       if (await this.#publish(subject, bytes, headers, { lastSubjectSequence: leftover?.seq ?? 0 }) > 0) {
         if (leftover !== undefined) await this.#messages.remove('jobs', leftover.seq)
         return

@@ -12,6 +12,8 @@ const log = createDebug('telepathine:queue')
 export const tryMs = 3_000
 /** How long a request is repeated. */
 export const persistMs = 10_000
+/** The same with replicas. Their election takes up to 9 s, and as long again after each split vote. */
+const replicatedPersistMs = 30_000
 const againMs = 100
 /** Answers of the server if a message to be removed does not exist. */
 const absent: ReadonlySet<unknown> = new Set([ServerCode.noMessage, ServerCode.noSequence, ServerCode.notDeleted])
@@ -57,7 +59,7 @@ interface PublishAnswer {
 
 /** Reads and writes messages in the streams of a queue. Requests are repeated while the server is away. */
 export class Messages {
-  /** Whether the streams have replicas. */
+  /** Whether the streams have replicas, or are about to get them. */
   isReplicated = false
   isClosed = false
   /** Creates missing streams. Set by the owner of the streams. */
@@ -273,8 +275,9 @@ export class Messages {
   }
 
   /** Repeats a request while the server is away, and creates missing streams. */
-  persist<T>(request: () => Promise<T>): Promise<T> {
-    return persist(request, () => this.isClosed, this.restore)
+  persist<T>(request: () => Promise<T>, restores = true): Promise<T> {
+    const ms = this.isReplicated ? replicatedPersistMs : persistMs
+    return persist(request, () => this.isClosed, restores ? this.restore : undefined, ms)
   }
 }
 
@@ -287,12 +290,12 @@ export function afterOf(headers: MsgHdrs | undefined): number {
  * Repeats a request while the server is away.
  *
  * @param restore creates missing streams
- * @throws TelepathineError `ERR_QUEUE` by rejection after a permanent error, or after `persistMs`
+ * @throws TelepathineError `ERR_QUEUE` by rejection after a permanent error, or after `ms`
  */
 export async function persist<T>(
-  request: () => Promise<T>, isClosed: () => boolean = () => false, restore?: () => Promise<void>,
+  request: () => Promise<T>, isClosed: () => boolean = () => false, restore?: () => Promise<void>, ms = persistMs,
 ): Promise<T> {
-  const until = Date.now() + persistMs
+  const until = Date.now() + ms
   for (;;) {
     let repair: (() => Promise<void>) | undefined
     try {

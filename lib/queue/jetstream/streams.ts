@@ -4,7 +4,7 @@ import type { NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../gossip/errors.js'
 import { codeOf, ServerCode } from './codes.js'
-import { type Messages, persist, type StreamKind } from './messages.js'
+import type { Messages, StreamKind } from './messages.js'
 import { nanos } from './puller.js'
 
 const log = createDebug('telepathine:queue')
@@ -66,6 +66,8 @@ export class Streams {
    */
   async prepare(replicas: number): Promise<void> {
     this.#replicas = replicas
+    // a new cluster may need more than 10 s to learn of all its servers
+    this.#messages.isReplicated ||= replicas > 1
     for (const stream of await this.#layout()) await this.#persist(() => this.#ensure(stream))
   }
 
@@ -159,7 +161,7 @@ export class Streams {
   }
 
   #persist(act: () => Promise<void>): Promise<void> {
-    return persist(act, () => this.#messages.isClosed)
+    return this.#messages.persist(act, false)
   }
 
   /** Creates a stream if it is missing, and updates one that does not satisfy this queue. */

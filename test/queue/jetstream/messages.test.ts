@@ -1,5 +1,6 @@
 import type { JetStreamManager } from '@nats-io/jetstream'
 import { headers } from '@nats-io/transport-node'
+import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { Messages } from '../../../lib/queue/jetstream/messages.js'
 import { FakeNatsConnection } from '../fixtures/natsconnection.js'
@@ -32,6 +33,21 @@ t.test('a message counts as stored if its subject has one, as an earlier try may
   const { nats, messages } = answering(t, refusal(10_164), refusal(10_071))
   await messages.publish('q.job.s.token', none, {}, { lastSubjectSequence: 0 })
   t.equal(nats.requests.length, 2)
+})
+
+t.test('a request outlasts two elections if there are replicas, and fails sooner without', async (t) => {
+  const clock = sinon.useFakeTimers({ toFake: ['Date'] })
+  t.teardown(() => clock.restore())
+  const { messages } = answering(t)
+  const afterElections = (left: number): Promise<string> => messages.persist(async () => {
+    if (left-- === 0) return 'answered'
+    clock.tick(9_000)
+    throw new Error('no leader')
+  })
+  await t.rejects(afterElections(2), { code: 'ERR_QUEUE' })
+  messages.isReplicated = true
+  t.equal(await afterElections(2), 'answered')
+  await t.rejects(afterElections(4), { code: 'ERR_QUEUE' })
 })
 
 t.test('a permanent error is reported at once', async (t) => {

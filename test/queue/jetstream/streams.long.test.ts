@@ -4,6 +4,7 @@ import t, { type Test } from 'tap'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
 import { open } from '../../../lib/queue/jetstream.js'
 import { openQueue } from '../../../lib/queue/queue.js'
+import { until } from '../../fixtures/until.js'
 import { runTicks } from '../../work/fixtures/ticks.js'
 import { freePort, missing, nats, type NatsServer } from '../fixtures/servers.js'
 
@@ -184,6 +185,11 @@ t.test('streams of a cluster get replicas when a process asks for them', { skip 
   while (!(await replicas()).every((count) => count === 3)) await new Promise((resolve) => setTimeout(resolve, 20))
   t.equal(await doOne(client, 'replicated'), 'replicated')
 
+  // the servers add replicas in the background, and a group without them cannot elect another leader
+  await until(async () => {
+    const groups = [...await jsm.streams.list().next(), ...await jsm.consumers.list('grown_jobs').next()]
+    return groups.every((group) => group.cluster?.replicas?.filter(({ current }) => current).length === 2)
+  }, 60_000)
   await servers[0]?.kill()
   t.equal(await doOne(client, 'degraded'), 'degraded')
 })
