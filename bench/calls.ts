@@ -201,7 +201,7 @@ report('calls', [
   speed('calls of 100 bytes, 64 at a time', '/s', 'at64', { better: 'more' }),
   speed('calls of 100 bytes, 256 at a time', '/s', 'at256', { better: 'more' }),
   {
-    name: '64 at a time, by the floor', unit: 'times', better: 'more', target: { atLeast: 0.6 },
+    name: '64 at a time, by the floor', unit: 'times', better: 'more', target: { atLeast: 0.8 },
     ours: sample(ratios(ours.at64, floor.at64)),
   },
   {
@@ -227,7 +227,7 @@ report('calls', [
   },
   { name: '50 MB there and back', unit: 'ms', ours: sample(large.map(({ ms }) => ms)) },
   {
-    name: 'p99 of small calls meanwhile', unit: 'ms', target: { atMost: 50 }, ours: sample(large.map(({ p99 }) => p99)),
+    name: 'p99 of small calls meanwhile', unit: 'ms', target: { atMost: 15 }, ours: sample(large.map(({ p99 }) => p99)),
     note: '1,000 a second on the same connection',
   },
   {

@@ -139,8 +139,22 @@ async function measureAll(subscribers: number): Promise<Partial<Record<Side | 's
   return measured
 }
 
+/** Measures the CPU time of an event that a peer keeps for repairs, but has no other peer to send to. */
+async function measureAlone(): Promise<Figure> {
+  const setup = await peers('ours', 0)
+  const rates = newRates()
+  for (let i = 0; i <= repetitions; i++) await measure(setup, rates)
+  await endAll(setup.ended)
+  return {
+    name: 'CPU per event where it is said, without a network', unit: 'µs', ours: sample(rates.saying.slice(1)),
+    note: 'making, encoding and storing it. Sender and subscribers keep each event with its version and lifetime, '
+      + 'so that any of them can repair a loss. The floor, NATS and Redis keep none. All processes share two '
+      + 'cores, so this CPU time also limits the rates above',
+  }
+}
+
 const figures: Figure[] = []
-for (const [subscribers, atLeast, to] of [[1, 200_000, 'one subscriber'], [4, 100_000, 'each of four']] as const) {
+for (const [subscribers, atLeast, to] of [[1, 600_000, 'one subscriber'], [4, 300_000, 'each of four']] as const) {
   const { sealed, ...measured } = await measureAll(subscribers)
   const each = (pick: (rates: Rates) => Sample | undefined): Pick<Figure, 'ours' | 'floor' | 'rivals'> => {
     const { ours, floor, ...rest } = measured
@@ -163,10 +177,17 @@ for (const [subscribers, atLeast, to] of [[1, 200_000, 'one subscriber'], [4, 10
       name: `lost or out of order, to ${to}`, unit: 'count', target: { atMost: 0 },
       ...each(({ faults }) => sample([faults])),
     },
-    { name: `CPU per event where it is said, to ${to}`, unit: 'µs', ...each(({ saying }) => sample(saying)) },
-    { name: `CPU per event where it is heard, to ${to}`, unit: 'µs', ...each(({ hearing }) => sample(hearing)) },
+    {
+      name: `CPU per event where it is said, to ${to}`, unit: 'µs', ...each(({ saying }) => sample(saying)),
+      ...subscribers === 1 ? { target: { atMost: 1.2 } } : {},
+    },
+    {
+      name: `CPU per event where it is heard, to ${to}`, unit: 'µs', ...each(({ hearing }) => sample(hearing)),
+      ...subscribers === 1 ? { target: { atMost: 1.3 } } : {},
+    },
   )
 }
+if (args.wants('ours')) figures.push(await measureAlone())
 
 report('events', figures, args)
 process.exit()

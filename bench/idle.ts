@@ -1,15 +1,13 @@
 /**
  * Measures traffic, CPU time and memory of 32 idle peers in their own processes, with default options: for 15 s, after
- * a wait of 8 s. The system counts the bytes, on a loopback interface in its own network namespace.
+ * a wait of 40 s. The system counts the bytes, on a loopback interface in its own network namespace.
  *
  *     node --import tsx bench/idle.ts [--rivals] [--quick] [--json] [--only side …]
  */
 import { readFileSync } from 'node:fs'
-import type { LinkCommands } from './children/floor-links.js'
-import type { Child } from './lib/child.js'
-import { endAll, spawnChildren } from './lib/child.js'
 import { Cluster } from './lib/cluster.js'
 import { ownNetwork } from './lib/network.js'
+import { plainCluster } from './lib/plaincluster.js'
 import { readArguments, report, log, type Figure, type Side } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { now, sleep } from './lib/time.js'
@@ -19,7 +17,8 @@ import { usageOf } from './lib/usage.js'
 const args = readArguments()
 const isAlone = await ownNetwork()
 const count = args.quick ? 8 : 32
-const settleMs = args.quick ? 3_000 : 8_000
+/** V8 shrinks its heap in the first half minute of a process. That takes as much CPU time as all else, but once. */
+const settleMs = args.quick ? 3_000 : 40_000
 const windowMs = args.quick ? 5_000 : 15_000
 
 /**
@@ -72,12 +71,6 @@ async function measureOurs(): Promise<{ cost: Cost; payload: number[]; datagrams
   }
 }
 
-/** Measures idle Node.js processes. */
-async function measureFloor(): Promise<Cost> {
-  const children: Child<LinkCommands>[] = await spawnChildren(count, 'floor-links')
-  return measure('floor', { pids: children.map(({ pid }) => pid), end: () => endAll(children) }, 1_000)
-}
-
 /** Bytes sent over loopback so far, with IP, UDP and TCP headers; NaN: the system has no such counter. */
 function loopbackBytes(): number {
   try {
@@ -88,7 +81,7 @@ function loopbackBytes(): number {
   }
 }
 
-const floor = args.wants('floor') ? await measureFloor() : undefined
+const floor = args.wants('floor') ? await measure('floor', await plainCluster(count, count)) : undefined
 const ours = args.wants('ours') ? await measureOurs() : undefined
 const costs = new Map<Side, Cost>()
 for (const side of ['original', 'moleculerTcp', 'moleculerNats', 'serf'] as const) {
@@ -108,14 +101,16 @@ report('idle', [
       + (isAlone ? '' : '; an upper bound, as the whole machine is counted'),
   }),
   figure('CPU of each', '% of a core', 'cpu', {
-    target: { atMost: 1 }, floor: floor && sample(floor.cpu),
-    note: 'spread is over the peers; moleculer NATS: with a share in what the server takes; floor: Node.js with '
-      + 'nothing to do. Half of ours is what Node.js takes to send and receive four datagrams a second: 0.27 of 0.58 %',
+    target: { atMost: 0.15 }, floor: floor && sample(floor.cpu),
+    note: 'spread is over the peers; moleculer NATS: with a share in what the server takes; floor: Node.js with the '
+      + 'same sockets, which sends and receives four heartbeats a second without reading them. Ours needs these '
+      + 'to notice silence within 2.5 s; see *death* for the rivals. The rest is code that runs too rarely for V8 '
+      + 'to optimise it',
   }),
   figure('private memory of each process', 'MB', 'memory', {
-    floor: floor && sample(floor.memory),
-    note: 'without the pages that processes share; serf is a program of its own; Node.js with one TCP and one UDP '
-      + 'socket takes 10 MB, and V8 up to 4 for speed, which its flag `--optimize-for-size` saves',
+    target: { atMost: 14 }, floor: floor && sample(floor.memory),
+    note: 'without the pages that processes share; serf is a native program, and the floor shows what Node.js takes '
+      + 'without the library',
   }),
   {
     name: 'sent by each, as its sockets say', unit: 'kB/s', target: { atMost: 2 }, ours: ours && sample(ours.payload),

@@ -63,9 +63,15 @@ try {
       ours: sample([megabytes(join(folder, 'node_modules'))]),
       rivals: { ws: args.wants('ws') ? sample([megabytes(join(rivals, 'node_modules/ws'))]) : undefined },
     },
-    { name: 'import in a new process', unit: 'ms', ours: sample(times.ours), rivals: { ws: sample(times.ws) } },
     {
-      name: 'telepathine --help', unit: 'ms', ours: sample(times.help), floor: sample(times.node),
+      name: 'import in a new process', unit: 'ms', target: { atMost: 60 },
+      ours: sample(times.ours), rivals: { ws: sample(times.ws) },
+      note: 'by a CPU profile, V8 parses the 460 kB of the peer for 25 ms, and the modules of Node.js for 12. The '
+        + 'constructor and methods such as `map` are synchronous, so they cannot import their code later',
+    },
+    {
+      name: 'telepathine --help', unit: 'ms', target: { atMost: 200 },
+      ours: sample(times.help), floor: sample(times.node),
       note: 'floor: a Node.js process that does nothing',
     },
   ], args)

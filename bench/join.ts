@@ -80,16 +80,20 @@ const ratio = (all: Elapsed[]): Sample | undefined =>
 
 report('join', [
   {
-    name: 'start until 100,000 keys of 100 bytes are known', unit: 'ms',
+    name: 'start until 100,000 keys of 100 bytes are known', unit: 'ms', target: { atMost: 300 },
     ours: time(silent), floor: time(floor),
     rivals: { redis: time(redis), original: time(original) },
     ...args.wants('original') && original.length === 0
       ? { gaveUp: { original: `not within ${originalMsMax / 1_000} s` } }
       : {},
-    note: 'Redis: one HGETALL of a hash, with connecting; what is set later, it is not told',
+    note: 'Redis: one HGETALL of a hash, with connecting; it gets no later changes. Floor: the same values '
+      + 'over one connection, by msgpackr. A new process spends half of its CPU time on compiling, by `--trace-opt`',
   },
   { name: 'by the floor', unit: 'times', target: { atMost: 2.5 }, ours: ratio(silent) },
-  { name: 'CPU of the newcomer', unit: 'ms', ours: cpu(silent), floor: cpu(floor), rivals: { redis: cpu(redis) } },
+  {
+    name: 'CPU of the newcomer', unit: 'ms', target: { atMost: 330 },
+    ours: cpu(silent), floor: cpu(floor), rivals: { redis: cpu(redis) },
+  },
   {
     name: 'with a handler for every set', unit: 'ms', ours: time(listening), floor: time(floor),
     note: 'every value decoded and handed over, as on the floor',

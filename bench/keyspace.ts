@@ -32,25 +32,28 @@ async function fill(kind: 'ours' | 'original' | 'map' | 'redis'): Promise<Filled
   return filled
 }
 
+const alone: number[] = []
+
 /** Returns the memory per peer of a cluster in one process. */
-async function gather(kind: 'ours' | 'original' | 'moleculerTcp'): Promise<number> {
+async function gather(kind: 'ours' | 'original' | 'moleculerTcp' | 'floor'): Promise<number> {
   const child = await spawnChild<PeerMemoryCommands>('peer-memory', { execArgv })
   // The first cluster loads and compiles the code, which all peers of a process share.
   const withCode = await child.call('gather', kind, await freePorts(peersTogether))
   const bytes = await child.call('gather', kind, await freePorts(peersTogether))
+  if (kind === 'ours') alone.push(await child.call('alone', await freePorts(peersTogether)))
   await child.end()
   log(`${kind}: ${Math.round(bytes / 1_000)} kB a peer, with the code ${Math.round(withCode / 1_000)}`)
   return bytes
 }
 
 const filled = { ours: [] as Filled[], floor: [] as Filled[], original: [] as Filled[], redis: [] as Filled[] }
-const peers = { ours: [] as number[], original: [] as number[], moleculerTcp: [] as number[] }
+const peers = { ours: [] as number[], floor: [] as number[], original: [] as number[], moleculerTcp: [] as number[] }
 for (let i = 0; i < repetitions; i++) {
   if (args.wants('floor')) filled.floor.push(await fill('map'))
   if (args.wants('ours')) filled.ours.push(await fill('ours'))
   if (args.wants('original')) filled.original.push(await fill('original'))
   if (args.wants('redis')) filled.redis.push(await fill('redis'))
-  for (const kind of ['ours', 'original', 'moleculerTcp'] as const) {
+  for (const kind of ['ours', 'floor', 'original', 'moleculerTcp'] as const) {
     // moleculer only once, because its nodes are slow to find each other
     if (args.wants(kind) && (kind !== 'moleculerTcp' || i === 0)) peers[kind].push(await gather(kind))
   }
@@ -72,24 +75,27 @@ report('keyspace', [
       + 'another process, over its socket',
   },
   {
-    name: 'memory per key', unit: 'bytes', target: { atMost: 600 }, ...each(({ bytes }) => bytes / count),
-    note: 'heap and external, with array buffers, after gc; Redis: its own `used_memory`; ours: value 110, key 36, '
-      + 'version and lifetime 97, indexes 46; the floor, a Map of V8 without versions, takes as much',
+    name: 'memory per key', unit: 'bytes', target: { atMost: 180 }, ...each(({ bytes }) => bytes / count),
+    note: 'heap and external, with array buffers, after gc; Redis: its own `used_memory`; ours: value and stamp '
+      + '109, key 10, version and indexes the rest. These grow in steps, so other numbers of keys can take a '
+      + 'tenth more',
   },
   {
     name: 'resident memory per key', unit: 'bytes', ...each(({ residentBytes }) => residentBytes / count),
-    note: 'what the operating system sees, with what the heap keeps in reserve',
+    note: 'what the operating system sees, with what V8 and the allocator keep in reserve',
   },
   {
     name: `memory of each of ${peersTogether} peers that know each other`, unit: 'kB',
-    ours: sample(kilobytes(peers.ours)),
+    target: { atMost: 60 }, ours: sample(kilobytes(peers.ours)), floor: sample(kilobytes(peers.floor)),
     rivals: {
       original: sample(kilobytes(peers.original)), moleculerTcp: sample(kilobytes(peers.moleculerTcp)),
     },
-    note: 'all in one process, heap and external after gc; a second such cluster is counted, because the first loads '
-      + 'and compiles the code; ours have about 15 connections each, by which a death is noticed at once: 2.8 kB for '
-      + 'each, of which a plain socket of Node.js takes 1.1',
+    note: 'all in one process, heap and external after gc; a second such cluster is counted, because the first '
+      + 'loads the code; floor: the plain sockets. The next row is the part that does not grow with the cluster. '
+      + 'By a heap snapshot, 15 kB are code that V8 compiles meanwhile. Another 15 are six open connections, by '
+      + 'which a crash is noticed at once; 0.3.3 takes 10 s for that',
   },
+  { name: 'memory of a peer that is alone', unit: 'kB', ours: sample(kilobytes(alone)) },
 ], args)
 process.exit()
 

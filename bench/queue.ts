@@ -9,13 +9,15 @@ import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import type { FloorQueueCommands } from './children/floor-queue.js'
 import type { QueueCommands } from './children/queue.js'
-import { endAll, spawnChildren, type Child } from './lib/child.js'
+import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, log } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { start, startRedis } from './lib/servers.js'
 import { sleep, until } from './lib/time.js'
+import { usageOf } from './lib/usage.js'
 
 const args = readArguments()
 const repetitions = args.repetitions ?? (args.quick ? 2 : 5)
@@ -23,7 +25,7 @@ const awaitedMs = args.quick ? 1_500 : 4_000
 const jobs = args.quick ? 4_000 : 20_000
 const inflight = 64
 
-interface Speed { awaited: number[]; unawaited: number[] }
+interface Speed { awaited: number[]; unawaited: number[]; cpu: number[] }
 interface Side { name: string; speed: Speed; client: Child<QueueCommands>; worker: Child<QueueCommands> }
 
 const sides: Side[] = []
@@ -34,7 +36,7 @@ async function addSide(name: string, prepare: (pair: Child<QueueCommands>[]) => 
   const pair = await spawnChildren<QueueCommands>(2, 'queue')
   await prepare(pair)
   const [client, worker] = pair as [Child<QueueCommands>, Child<QueueCommands>]
-  sides.push({ name, speed: { awaited: [], unawaited: [] }, client, worker })
+  sides.push({ name, speed: { awaited: [], unawaited: [], cpu: [] }, client, worker })
   ends.push(() => endAll(pair))
 }
 
@@ -46,7 +48,10 @@ async function addOurs(name: string, url: string): Promise<void> {
 }
 
 async function measure({ name, speed, client, worker }: Side): Promise<void> {
+  const cpuMs = (): number => usageOf(client.pid).cpuMs + usageOf(worker.pid).cpuMs
+  const [cpuBefore, doneBefore] = [cpuMs(), await worker.call('done')]
   const { perSecond } = await client.call('awaited', inflight, awaitedMs)
+  speed.cpu.push((cpuMs() - cpuBefore) * 1_000 / (await worker.call('done') - doneBefore))
   await sleep(200)
   const before = await worker.call('done')
   const begun = performance.now()
@@ -80,10 +85,20 @@ if (args.wants('bullmq')) {
   })
 }
 
+const plain = args.wants('floor') ? await spawnChild<FloorQueueCommands>('floor-queue') : undefined
+const floor: number[] = []
+
+async function measureAll(): Promise<void> {
+  if (plain !== undefined) floor.push(await plain.call('commit', join(folder, 'floor'), jobs, inflight))
+  for (const side of sides) await measure(side)
+}
+
 // the first round warms up; the sides take turns, so that other load affects them alike
-for (const side of sides) await measure(side)
-for (const { speed } of sides) speed.awaited.length = speed.unawaited.length = 0
-for (let i = 0; i < repetitions; i++) for (const side of sides) await measure(side)
+await measureAll()
+floor.length = 0
+for (const { speed } of sides) speed.awaited.length = speed.unawaited.length = speed.cpu.length = 0
+for (let i = 0; i < repetitions; i++) await measureAll()
+await plain?.end()
 for (const end of ends.toReversed()) await end()
 rmSync(folder, { recursive: true, force: true })
 
@@ -94,9 +109,16 @@ const [embedded, jetstream, bullmq] = [of('embedded'), of('JetStream'), of('Bull
 report('queue', [
   {
     name: 'durable jobs, each waited for', unit: '1/s', better: 'more',
+    target: { atLeast: 16_200 }, floor: sample(floor),
     ours: sample(embedded?.awaited ?? []), rivals: { bullmq: sample(bullmq?.awaited ?? []) },
     note: '64 at a time, another process does them; ours embedded, on disk before it counts; BullMQ on a Redis that '
-      + 'writes nothing to disk',
+      + 'writes nothing to disk; floor: three commits for each 64 jobs with plain LMDB, in one process. LMDB has '
+      + 'one writer at a time, and the caller waits for its jobs, so the two processes mostly take turns. The '
+      + 'time of a job is therefore about their CPU time, in the next row',
+  },
+  {
+    name: 'CPU of caller and worker for each', unit: 'µs',
+    ours: sample(embedded?.cpu ?? []), rivals: { bullmq: sample(bullmq?.cpu ?? []) }, note: 'without that of Redis',
   },
   {
     name: 'by BullMQ', unit: 'times', better: 'more', target: { atLeast: 2 },
@@ -104,8 +126,9 @@ report('queue', [
   },
   {
     name: 'durable jobs, not waited for', unit: '1/s', better: 'more',
+    target: { atLeast: 38_200 }, floor: sample(floor),
     ours: sample(embedded?.unawaited ?? []), rivals: { bullmq: sample(bullmq?.unawaited ?? []) },
-    note: 'from the first stored to the last done',
+    note: 'from the first stored to the last done. The commits alone, the floor, are slower than the target',
   },
   {
     name: 'by BullMQ, not waited for', unit: 'times', better: 'more', target: { atLeast: 2 },

@@ -1,31 +1,70 @@
 /**
  * Measures how long a value takes from one of 60 participants to the last one: as a key, in a shared map, and in a hash
- * of Redis with a message for all. Then, how much work 100,000 keys and as many entries are for a newcomer.
+ * of Redis with a message for all. Then, how much work 100,000 keys and as many entries are for a newcomer,
+ * and how entries compare with keys in memory and traffic.
  *
  *     node --import tsx bench/shared.ts [--rivals] [--quick] [--json] [--repetitions 30] [--only side …]
  */
 import type { SharedCommands, Way } from './children/shared.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
 import { freePorts } from './lib/peers.js'
-import { readArguments, report } from './lib/report.js'
+import { readArguments, report, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { startRedis } from './lib/servers.js'
-import { sleep, until } from './lib/time.js'
+import { sleep, until, type Elapsed } from './lib/time.js'
 
 const args = readArguments()
 const size = 60
 const processes = 4
 const rounds = args.repetitions ?? (args.quick ? 5 : 30)
 
+async function startPeers(children: readonly Child<SharedCommands>[], each: number): Promise<void> {
+  const ports = await freePorts(children.length * each)
+  const seeds = ports.slice(0, 3).map(port => `127.0.0.1:${port}`)
+  await Promise.all(children.map((child, i) => child.call('start', ports.slice(i * each, (i + 1) * each), seeds)))
+  await until('all peers know each other', async () => {
+    const known = await Promise.all(children.map(child => child.call('fewestKnown')))
+    return Math.min(...known) === ports.length - 1
+  }, 60_000, 200)
+}
+
+/** Measures by how much 5,000 values raise the memory and the traffic of 20 processes. */
+async function measureCost(way: 'set' | 'map', writers: number): Promise<{ memory: number; traffic: number }> {
+  const values = 5_000
+  const children = await spawnChildren<SharedCommands>(20, 'shared', { execArgv: ['--expose-gc'] })
+  const total = async () => (await Promise.all(children.map(child => child.call('cost'))))
+    .reduce((a, b) => ({ memory: a.memory + b.memory, traffic: a.traffic + b.traffic }))
+  // begins to count the traffic
+  await total()
+  await startPeers(children, 1)
+  await sleep(3_000)
+  const before = await total()
+  const share = values / writers
+  await Promise.all(children.slice(0, writers).map((child, i) => child.call('fill', way, i * share, share)))
+  await sleep(3_000)
+  await until('all have the values', async () =>
+    (await Promise.all(children.map(child => child.call('held')))).every(held => held === values), 60_000, 500)
+  const after = await total()
+  await endAll(children)
+  return { memory: after.memory - before.memory, traffic: after.traffic - before.traffic }
+}
+
+async function compareCosts(writers: number): Promise<Figure[]> {
+  const ratios = { memory: [] as number[], traffic: [] as number[] }
+  const costs = ['memory', 'traffic'] as const
+  for (let round = 0; round < (args.quick ? 1 : 3); round++) {
+    const [keys, entries] = [await measureCost('set', writers), await measureCost('map', writers)]
+    for (const cost of costs) ratios[cost].push(entries[cost] / keys[cost])
+  }
+  return costs.map(cost => ({
+    name: `${cost} of 5,000 entries by that of keys, ${writers} of 20 processes writing`, unit: 'times',
+    target: { atMost: 1.5 }, ours: sample(ratios[cost]),
+  }))
+}
+
 const children: Child<SharedCommands>[] = await spawnChildren(processes, 'shared')
-const ports = await freePorts(size)
-const seeds = ports.slice(0, 3).map(port => `127.0.0.1:${port}`)
 const each = size / processes
-await Promise.all(children.map((child, i) => child.call('start', ports.slice(i * each, (i + 1) * each), seeds)))
-await until('all peers know each other', async () => {
-  const known = await Promise.all(children.map(child => child.call('fewestKnown')))
-  return Math.min(...known) === size - 1
-}, 60_000, 200)
+await startPeers(children, each)
 const redis = args.wants('redis') ? await startRedis() : undefined
 if (redis !== undefined) await Promise.all(children.map(child => child.call('connect', redis.port, each)))
 await sleep(3_000)
@@ -55,14 +94,14 @@ await endAll(children)
 await redis?.end()
 
 const count = 100_000
-const joined = { set: [] as number[], map: [] as number[] }
-for (let round = 0; round < (args.quick ? 1 : 5); round++) {
+const joined = { set: [] as Elapsed[], map: [] as Elapsed[] }
+for (let round = 0; round < (args.quick ? 1 : 21); round++) {
   for (const way of round % 2 === 0 ? ['set', 'map'] as const : ['map', 'set'] as const) {
     const [ownerPort = 0, port = 0] = await freePorts(2)
     const owner = await spawnChild<SharedCommands>('shared')
     await owner.call('own', way, ownerPort, count)
     const newcomer = await spawnChild<SharedCommands>('shared')
-    joined[way].push((await newcomer.call('join', way, port, `127.0.0.1:${ownerPort}`, count)).cpuMs)
+    joined[way].push(await newcomer.call('join', way, port, `127.0.0.1:${ownerPort}`, count))
     await endAll([owner, newcomer])
   }
 }
@@ -73,7 +112,11 @@ report('shared', [
     rivals: times.redis.length > 0 ? { redis: sample(times.redis) } : {},
     note: 'Redis: HSET and PUBLISH with the value; each client has a subscription',
   },
-  { name: 'CPU of a newcomer to 100,000 keys', unit: 'ms', ours: sample(joined.set) },
-  { name: 'CPU of a newcomer to 100,000 entries of a shared map', unit: 'ms', ours: sample(joined.map) },
+  ...([['set', 'keys'], ['map', 'entries of a shared map']] as const).flatMap(([way, what]) => [
+    { name: `start until 100,000 ${what} are known`, unit: 'ms', ours: sample(joined[way].map(({ ms }) => ms)) },
+    { name: `CPU of a newcomer to 100,000 ${what}`, unit: 'ms', ours: sample(joined[way].map(({ cpuMs }) => cpuMs)) },
+  ]),
+  ...await compareCosts(1),
+  ...await compareCosts(20),
 ], args)
 process.exit()

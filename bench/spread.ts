@@ -5,24 +5,32 @@
  */
 import type { DatagramCommands } from './children/floor-datagrams.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
+import { plainCluster } from './lib/plaincluster.js'
 import { readArguments, report, log, type Figure, type Side } from './lib/report.js'
 import { rivals } from './lib/rivals.js'
 import { sample } from './lib/sample.js'
-import { moleculerCluster, peerCluster, serfCluster, type SpreadCluster } from './lib/spreadclusters.js'
+import { moleculerCluster, peerCluster, processes, serfCluster, type SpreadCluster } from './lib/spreadclusters.js'
 import { now, sleep } from './lib/time.js'
 
 const args = readArguments()
 const sizes = [8, 32, 60]
-const processes = 4
 /** Number of clusters of each size and side. */
 const clusters = args.repetitions ?? 3
 /** Number of values that are set in each cluster. */
 const sets = args.quick ? 2 : 6
+/** Number of values after which V8 has compiled the code that spreads them. */
+const warmSets = args.quick ? 100 : 2_000
+/** By size: the time of a value, and its multiple of the floor with a process for each peer. */
+const targets: Readonly<Record<number, { ms: number; byFloor?: number }>> = {
+  8: { ms: 1.5, byFloor: 2 }, 32: { ms: 3.5, byFloor: 2.3 }, 60: { ms: 12 },
+}
 /** Time limits. A cluster or message that exceeds one counts with the limit itself. */
 const joinMsMax = args.quick ? 10_000 : 30_000
 const publishMsMax = 20_000
 
-interface Measured { joins: number[]; cpus: number[]; spreads: number[] }
+interface Measured { joins: number[]; cpus: number[]; spreads: number[]; warm: number[] }
+
+const newMeasured = (): Measured => ({ joins: [], cpus: [], spreads: [], warm: [] })
 
 const clusterStarters: Partial<Record<Side, (size: number) => Promise<SpreadCluster>>> = {
   ours: size => peerCluster('ours', size),
@@ -30,6 +38,9 @@ const clusterStarters: Partial<Record<Side, (size: number) => Promise<SpreadClus
   moleculerTcp: moleculerCluster,
   serf: serfCluster,
 }
+
+/** The same before each value on all sides, because a core that has slept for longer answers more slowly. */
+const pause = (): Promise<void> => sleep(20 + Math.random() * 200)
 
 /** Calls `ask` until it returns a value; undefined: not within `ms`. */
 async function within<T>(ms: number, pauseMs: number, ask: () => Promise<T | undefined>): Promise<T | undefined> {
@@ -40,7 +51,7 @@ async function within<T>(ms: number, pauseMs: number, ask: () => Promise<T | und
   return undefined
 }
 
-async function measure(cluster: SpreadCluster, result: Measured): Promise<void> {
+async function measure(cluster: SpreadCluster, result: Measured, warms: boolean): Promise<void> {
   const before = await cluster.cpuMs()
   const begun = await cluster.join()
   const joined = await within(joinMsMax, 100, () => cluster.joinedAt())
@@ -51,32 +62,48 @@ async function measure(cluster: SpreadCluster, result: Measured): Promise<void> 
   result.joins.push(joined - begun)
   result.cpus.push(await cluster.cpuMs() - before)
   await sleep(2_000)
-  for (let round = 1; round <= sets; round++) {
+  await measureSets(cluster, 1, result.spreads)
+  if (!warms) return
+  await warmUp(round => cluster.publish(sets + round))
+  await measureSets(cluster, sets + warmSets + 1, result.warm)
+}
+
+async function warmUp(publish: (round: number) => Promise<unknown>): Promise<void> {
+  for (let round = 1; round <= warmSets; round++) {
+    await publish(round)
+    await sleep(1)
+  }
+  await sleep(4_000)
+}
+
+async function measureSets(cluster: SpreadCluster, first: number, times: number[]): Promise<void> {
+  for (let round = first; round < first + sets; round++) {
     await cluster.prepare(round)
-    await sleep(20 + Math.random() * 200)
+    await pause()
     const said = await cluster.publish(round)
     // wait for the usual duration first, because the processes need the cores for the message itself
     await sleep(150)
     const received = await within(publishMsMax, 100, () => cluster.receivedAt(round))
-    result.spreads.push(received === undefined ? publishMsMax : received - said)
+    times.push(received === undefined ? publishMsMax : received - said)
     if (received === undefined) return
   }
 }
 
-/** Measures one datagram to each other socket, in as many processes. */
-async function measureFloor(size: number): Promise<number[]> {
-  const children: Child<DatagramCommands>[] = await spawnChildren(processes, 'floor-datagrams')
-  const ports = await Promise.all(children.map(child => child.call('open', size / processes)))
+/** Measures one datagram to each other socket. `count` is that of processes. */
+async function measureFloor(size: number, count: number, isWarm = false): Promise<number[]> {
+  const children: Child<DatagramCommands>[] = await spawnChildren(count, 'floor-datagrams')
+  const ports = await Promise.all(children.map(child => child.call('open', size / count)))
+  const send = (own: number): Promise<number> =>
+    (children[own] as Child<DatagramCommands>).call('send', ports.flat().filter(port => port !== ports[own]?.[0]))
+  if (isWarm) await warmUp(round => send(round % count))
   const times: number[] = []
   for (let i = 0; i < clusters * sets; i++) {
     await Promise.all(children.map(child => child.call('clear')))
-    await sleep(20)
-    const own = i % processes
-    const others = ports.flat().filter(port => port !== ports[own]?.[0])
-    const begun = await (children[own] as Child<DatagramCommands>).call('send', others)
+    await pause()
+    const begun = await send(i % count)
     await sleep(50)
     const received = await Promise.all(children.map(child => child.call('received')))
-    if (received.reduce((sum, { count }) => sum + count, 0) === size - 1) {
+    if (received.reduce((sum, each) => sum + each.count, 0) === size - 1) {
       times.push(Math.max(...received.map(({ last }) => last)) - begun)
     }
   }
@@ -85,24 +112,31 @@ async function measureFloor(size: number): Promise<number[]> {
 }
 
 async function measureSize(size: number): Promise<Figure[]> {
-  const floor = args.wants('floor') ? await measureFloor(size) : []
+  const floor = args.wants('floor') ? await measureFloor(size, processes) : []
+  const warmFloor = args.wants('floor') ? await measureFloor(size, processes, true) : []
+  const floorCpus: number[] = []
   const sides = (Object.entries(clusterStarters) as [Side, (size: number) => Promise<SpreadCluster>][])
     .filter(([side]) => args.wants(side))
-    .map(([side, make]) => ({ side, make, measured: { joins: [], cpus: [], spreads: [] } as Measured }))
+    .map(([side, make]) => ({ side, make, measured: newMeasured() }))
   for (let i = 0; i < clusters; i++) {
+    if (args.wants('floor')) {
+      const plain = await plainCluster(size, processes)
+      floorCpus.push(plain.joinCpuMs)
+      await plain.end()
+    }
     for (const { side, make, measured } of sides) {
       // measure slow rivals only once, and those that never join only twice
       const [first = 0] = measured.joins
       if (first === joinMsMax ? i > 1 : first > 5_000) continue
       const cluster = await make(size)
-      await measure(cluster, measured)
+      await measure(cluster, measured, side === 'ours' || side === 'moleculerTcp')
       await cluster.end()
       const { joins, spreads } = measured
       log(`${side}: ${size} know each other after ${joins.at(-1)?.toFixed(0)} ms, `
         + `the last of ${spreads.length} sets took ${spreads.at(-1)?.toFixed(1)} ms`)
     }
   }
-  const each = (of: 'joins' | 'cpus' | 'spreads'): Pick<Figure, 'ours' | 'rivals' | 'gaveUp'> => {
+  const each = (of: keyof Measured): Pick<Figure, 'ours' | 'rivals' | 'gaveUp'> => {
     const figure: Required<Pick<Figure, 'rivals' | 'gaveUp'>> & Pick<Figure, 'ours'> = { rivals: {}, gaveUp: {} }
     for (const { side, measured } of sides) {
       const isLost = measured.joins.every(ms => ms === joinMsMax)
@@ -133,19 +167,49 @@ async function measureSize(size: number): Promise<Figure[]> {
     },
     {
       name: `set until the last of ${size} knows`, unit: 'ms', ...each('spreads'), floor: sample(floor),
-      ...size === 60 ? { target: { atMost: 12 } } : {},
+      target: { atMost: targets[size]?.ms ?? NaN },
       ...withNote(missed('spreads', publishMsMax), 'telepathine: a key; moleculer: an event, sent to each by its '
         + 'speaker; serf: a user event; floor: a datagram to each of the others'),
     },
     {
+      name: `the same for ${size}, warm`, unit: 'ms', ...each('warm'), gaveUp: {}, floor: sample(warmFloor),
+      ...withNote([], `after ${warmSets} values. `
+        + 'The row above has the first values of new processes, while V8 still parses and interprets the code. '
+        + 'Both rows send the same datagrams, so that is what keeps the first from its target'),
+    },
+    {
       name: `CPU of all processes until all ${size} know each other`, unit: 'ms', ...each('cpus'),
-      ...withNote([], 'two thirds of ours is code that runs for the first time: the third cluster of the same '
-        + 'processes takes 96 instead of 304 ms. As many sockets and messages without the library take Node.js 58 ms'),
+      floor: sample(floorCpus), ...size === 8 ? { target: { atMost: 60 } } : {},
+      ...withNote([],
+        'floor: Node.js opens the same ports and connections, and exchanges one message over each. That alone '
+          + 'takes longer than serf, a native program. Most of the rest is code that runs for the first time'),
     },
   ]
 }
 
+/** Measures this library and the floor with a process for each peer. */
+async function measureApart(size: number): Promise<Figure[]> {
+  const byFloor = targets[size]?.byFloor
+  if (byFloor === undefined || !args.wants('ours') || !args.wants('floor')) return []
+  const floor = sample(await measureFloor(size, size))
+  const warmFloor = sample(await measureFloor(size, size, true))
+  const measured = newMeasured()
+  for (let i = 0; i < clusters; i++) {
+    const cluster = await peerCluster('ours', size, size)
+    await measure(cluster, measured, true)
+    await cluster.end()
+  }
+  return [
+    {
+      name: `set until the last of ${size} processes knows`, unit: 'ms', ours: sample(measured.spreads), floor,
+      target: { atMost: byFloor * (floor?.median ?? NaN) },
+      note: `a process for each peer; the target is ${byFloor} times the floor`,
+    },
+    { name: `the same for ${size} processes, warm`, unit: 'ms', ours: sample(measured.warm), floor: warmFloor },
+  ]
+}
+
 const figures: Figure[] = []
-for (const size of sizes) figures.push(...await measureSize(size))
+for (const size of sizes) figures.push(...await measureSize(size), ...await measureApart(size))
 report('spread', figures, args)
 process.exit()

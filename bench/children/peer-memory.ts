@@ -1,8 +1,10 @@
 /** Many peers in one process, to measure the memory of each. */
 import { loadPeer, type BenchPeer } from '../lib/peers.js'
+import { plainPeer } from '../lib/plainpeer.js'
 import { requireRival } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 import { sleep, until } from '../lib/time.js'
+import { usedBytes } from '../lib/usage.js'
 
 interface Broker {
   start(): Promise<void>
@@ -18,19 +20,31 @@ const kept: unknown[] = []
 
 const commands = {
   /** Starts a cluster with a peer on each port. Returns the memory per peer once all know each other. */
-  async gather(kind: 'ours' | 'original' | 'moleculerTcp', ports: readonly number[]): Promise<number> {
-    const before = await used()
-    const start = kind === 'moleculerTcp' ? moleculerStarter(ports) : await peerStarter(kind, ports)
-    const known: Known[] = []
-    for (let i = 0; i < ports.length; i++) known.push(await start(i))
-    await until('all know each other', () => known.every(count => count() === ports.length - 1), 120_000, 250)
+  async gather(kind: 'ours' | 'original' | 'moleculerTcp' | 'floor', ports: readonly number[]): Promise<number> {
+    const before = await usedBytes()
+    if (kind === 'floor') {
+      for (const peer of await Promise.all(ports.map(port => plainPeer(port, ports)))) await peer.join()
+    } else await join(kind === 'moleculerTcp' ? moleculerStarter(ports) : await peerStarter(kind, ports), ports.length)
     await sleep(5_000)
-    return (await used() - before) / ports.length
+    return (await usedBytes() - before) / ports.length
+  },
+
+  /** Returns the memory per peer of peers that know no other. */
+  async alone(ports: readonly number[]): Promise<number> {
+    const before = await usedBytes()
+    for (const port of ports) await join(await peerStarter('ours', [port]), 1)
+    return (await usedBytes() - before) / ports.length
   },
 }
 
 /** Commands for the parent process. */
 export type PeerMemoryCommands = typeof commands
+
+async function join(start: Start, size: number): Promise<void> {
+  const known: Known[] = []
+  for (let i = 0; i < size; i++) known.push(await start(i))
+  await until('all know each other', () => known.every(count => count() === size - 1), 120_000, 250)
+}
 
 async function peerStarter(kind: 'ours' | 'original', ports: readonly number[]): Promise<Start> {
   const Peer = await loadPeer(kind)
@@ -52,15 +66,6 @@ function moleculerStarter(ports: readonly number[]): Start {
     await broker.start()
     return () => broker.registry.getNodeList({ onlyAvailable: true }).length - 1
   }
-}
-
-async function used(): Promise<number> {
-  const collect = globalThis.gc
-  if (collect === undefined) throw new Error('needs --expose-gc')
-  await sleep(100)
-  collect(); collect()
-  const { heapUsed, external } = process.memoryUsage()
-  return heapUsed + external
 }
 
 serve(commands)

@@ -4,12 +4,15 @@ import { connectRedis, type Redis } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
 import { keyName, payload } from '../lib/payload.js'
 import { now, stopwatch, type Elapsed } from '../lib/time.js'
+import { countTraffic, type Sent } from '../lib/traffic.js'
+import { usedBytes } from '../lib/usage.js'
 
 /** How a value is shared: as a key of its writer, in a shared map, or in a hash of Redis with a message for all. */
 export type Way = 'set' | 'map' | 'redis'
 
 /** The part of a peer that only this release has. */
 interface Sharing extends BenchPeer {
+  readonly name: string
   joined(): Promise<unknown>
   map(name: string): {
     readonly size: number
@@ -21,6 +24,7 @@ interface Sharing extends BenchPeer {
 const roomy = { maxStateBytes: 1 << 30 }
 const peers: Sharing[] = []
 const clients: Redis[] = []
+let sent: Sent | undefined
 let received = { value: '', count: 0, last: 0 }
 
 function note(value: unknown): void {
@@ -57,10 +61,30 @@ const commands = {
     const Peer = await loadPeer('ours')
     const peer = new Peer(port, [], roomy) as Sharing
     await new Promise(resolve => { peer.once('start', resolve); peer.start() })
+    peers.push(peer)
+    await commands.fill(way, 0, count)
+  },
+
+  /** The first peer here shares numbered values. */
+  async fill(way: 'set' | 'map', first: number, count: number): Promise<void> {
+    const peer = peers[0] as Sharing
     const to = way === 'map' ? peer.map('bench') : peer
-    for (let n = 0; n < count; n++) {
+    for (let n = first; n < first + count; n++) {
       if (to.set(keyName(n), payload(n)) === false) await new Promise(resolve => peer.once('drain', resolve))
     }
+  },
+
+  /** Number of keys and entries that the first peer here can read. */
+  held(): number {
+    const peer = peers[0] as Sharing
+    const keys = [peer.name, ...peer.livePeers()].reduce((sum, name) => sum + peer.getRemoteKeys(name).length, 0)
+    return keys + peer.map('bench').size
+  },
+
+  /** Memory of this process, and the bytes that it has sent over sockets opened since the first call. */
+  async cost(): Promise<{ memory: number; traffic: number }> {
+    sent ??= countTraffic()
+    return { memory: await usedBytes(), traffic: sent.datagramBytes + sent.streamBytes }
   },
 
   /** Starts a peer that receives them. Returns how long that took. */

@@ -80,11 +80,13 @@ export async function spawnChild<C extends Commands>(script: string, options: Ch
 }
 
 /** Starts several children, four at a time. With more, they would compete for the cores and time out. */
-export async function spawnChildren<C extends Commands>(count: number, script: string): Promise<Child<C>[]> {
+export async function spawnChildren<C extends Commands>(
+  count: number, script: string, options: ChildOptions = {},
+): Promise<Child<C>[]> {
   const children: Child<C>[] = []
   while (children.length < count) {
     const batch = Math.min(4, count - children.length)
-    children.push(...await Promise.all(Array.from({ length: batch }, () => spawnChild<C>(script))))
+    children.push(...await Promise.all(Array.from({ length: batch }, () => spawnChild<C>(script, options))))
   }
   return children
 }

@@ -29,12 +29,12 @@ export interface SpreadCluster {
 }
 
 /** Number of processes for the members of a cluster, except for serf. */
-const processes = 4
+export const processes = 4
 
-/** Peers of this library or of the original. `size` must be a multiple of four. */
-export async function peerCluster(kind: Kind, size: number): Promise<SpreadCluster> {
-  const each = size / processes
-  const children: Child<PeersCommands>[] = await spawnChildren(processes, 'peers')
+/** Peers of this library or of the original. `size` must be a multiple of `count`, that of processes. */
+export async function peerCluster(kind: Kind, size: number, count = processes): Promise<SpreadCluster> {
+  const each = size / count
+  const children: Child<PeersCommands>[] = await spawnChildren(count, 'peers')
   await Promise.all(children.map(child => child.call('load', kind)))
   const ports = await freePorts(size)
   const value = (round: number): string => `value ${round} `.padEnd(100, '.')
@@ -44,12 +44,12 @@ export async function peerCluster(kind: Kind, size: number): Promise<SpreadClust
       child.call('start', ports.slice(i * each, (i + 1) * each), [`127.0.0.1:${ports[0]}`])))),
     joinedAt: async () => allKnow(await Promise.all(children.map(child => child.call('known'))), size),
     prepare: round => Promise.all(children.map(child => child.call('listenFor', value(round)))),
-    publish: round => (children[round % processes] as Child<PeersCommands>)
+    publish: round => (children[round % count] as Child<PeersCommands>)
       .call('set', Math.floor(Math.random() * each), `key${round}`, value(round)),
     async receivedAt() {
       const received = await Promise.all(children.map(child => child.call('received')))
-      const count = received.reduce((sum, one) => sum + one.count, 0)
-      return count >= size - 1 ? Math.max(...received.map(({ last }) => last)) : undefined
+      const total = received.reduce((sum, one) => sum + one.count, 0)
+      return total >= size - 1 ? Math.max(...received.map(({ last }) => last)) : undefined
     },
     cpuMs: () => computed(children),
     end: () => endAll(children),

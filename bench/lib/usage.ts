@@ -1,4 +1,5 @@
 import { readdirSync, readFileSync } from 'node:fs'
+import { sleep } from './time.js'
 
 /** CPU time of a process so far, and its private memory. */
 export interface ProcessUsage { cpuMs: number; privateBytes: number }
@@ -15,6 +16,16 @@ export function usageOf(pid: number): ProcessUsage {
   } catch {
     return { cpuMs: NaN, privateBytes: NaN }
   }
+}
+
+/** Heap and external memory of this process after a garbage collection, which needs `--expose-gc`. */
+export async function usedBytes(): Promise<number> {
+  const collect = globalThis.gc
+  if (collect === undefined) throw new Error('needs --expose-gc')
+  await sleep(100)
+  collect(); collect()
+  const { heapUsed, external } = process.memoryUsage()
+  return heapUsed + external
 }
 
 const sum = (numbers: readonly number[]): number => numbers.reduce((total, each) => total + each, 0)
