@@ -66,7 +66,7 @@ export class Streams {
    */
   async prepare(replicas: number): Promise<void> {
     this.#replicas = replicas
-    // a new cluster may need more than 10 s to learn of all its servers
+    // the cluster may be electing a leader just now
     this.#messages.isReplicated ||= replicas > 1
     for (const stream of await this.#layout()) await this.#persist(() => this.#ensure(stream))
   }
