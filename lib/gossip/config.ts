@@ -65,7 +65,7 @@ export const keyBytesMax = 16_384
 
 /**
  * Regular heartbeats with these defaults lead to a suspicion after 500 + 750 + 5.6 × 125 ≈ 1,950 ms of silence, and
- * 100 ms later if observers take turns. Death follows 400 ms later with two confirmations, and 2.5 s later with none.
+ * 100 ms later if observers take turns. Death follows at 2,350 ms with two confirmations, and at 4.5 s with none.
  */
 export const defaultConfig: GossipConfig = {
   cluster: 'telepathine',

@@ -290,6 +290,13 @@ export class Liveness {
     return message.take()
   }
 
+  /** Asks a member for an answer by the cheapest route, unless it was asked just before. */
+  #ping(member: Member, now: number): void {
+    if (now - member.contact.probedAt < this.#config.heartbeatIntervalMs / 2) return
+    member.editContact().probedAt = now
+    this.#post.send('liveness', member, [this.#writeHeartbeat(true, now)])
+  }
+
   /** Asks a member for an answer, by datagram and over the connection. */
   #probe(member: Member, now: number): void {
     member.editContact().probedAt = now
@@ -313,15 +320,17 @@ export class Liveness {
     let lateAt = Infinity
     for (const list of [this.#watched, this.#watchedForNow]) {
       for (const member of list) {
-        const { detector } = member.contact
+        const { detector, watchedForNow } = member.contact
         if (!member.isLive || detector === undefined) {
           this.#watchedForNow.delete(member)
           continue
         }
         if (stalled) detector.forgive(stalledMs, now)
         const quietUntil = (detector.lastHeartbeat ?? now) + this.#usualSilenceMs
-        lateAt = Math.min(lateAt, quietUntil)
+        // A member that is watched for now sends no heartbeats here unless it is asked.
+        lateAt = Math.min(lateAt, watchedForNow ? now : quietUntil)
         if (now >= quietUntil) this.#onSilence(member, detector, now)
+        else if (watchedForNow) this.#ping(member, now)
       }
     }
     for (const member of this.#suspects) {
@@ -354,14 +363,17 @@ export class Liveness {
     return heartbeatIntervalMs * (this.#alternates ? 2.2 : 1.2) + acceptablePauseMs / 2
   }
 
+  /** Observers that take turns begin to probe later, so they also suspect later. */
+  get #patienceMs(): number {
+    return this.#alternates ? this.#config.suspicionMinMs / 4 : 0
+  }
+
   /** Probes a silent member, and suspects it once phi reaches the threshold. */
   #onSilence(member: Member, detector: PhiAccrualDetector, now: number): void {
-    const { heartbeatIntervalMs, phiThreshold, suspicionMinMs } = this.#config
+    const { heartbeatIntervalMs, phiThreshold } = this.#config
     const { probedAt, suspicion } = member.contact
     if (now - probedAt >= heartbeatIntervalMs / 2) this.#probe(member, now)
-    // The other half of the observers received a later heartbeat. Their suspicion shall not end the wait of this half.
-    const patienceMs = this.#alternates ? suspicionMinMs / 4 : 0
-    if (detector.phi(now - patienceMs) >= phiThreshold && !suspicion?.observers.has(this.#mesh.self.name)) {
+    if (detector.phi(now - this.#patienceMs) >= phiThreshold && !suspicion?.observers.has(this.#mesh.self.name)) {
       const beat = this.#latestBeat(member)
       this.#announce(Kind.suspect, this.#encodeSubject(member, beat), membershipEntryMs, now)
       this.#suspect(member, beat, this.#mesh.self.name, now)
@@ -380,14 +392,33 @@ export class Liveness {
   #suspect(member: Member, beat: number, by: string, now: number): void {
     const contact = member.editContact()
     if (contact.suspicion === undefined) {
-      contact.suspicion = { since: now, beat, observers: new Set() }
+      contact.suspicion = { since: now, beat, latestBeat: beat, observers: new Set() }
       member.state = 'suspect'
       this.#suspects.add(member)
       if (member.introduced) this.#effects.notify({ kind: 'suspected', peer: member.name, by })
       this.#nextCheck = Math.min(this.#nextCheck, now + lateCheckMs)
-      if (this.#suspects.size >= suspectsInPartition && now >= this.#nextSurvey) this.#survey(now)
     }
-    if (contact.suspicion.observers.size < observersMax) contact.suspicion.observers.add(by)
+    const { suspicion } = contact
+    if (this.#alternates && beat > suspicion.latestBeat && beat <= suspicion.beat + othersBeats) {
+      // This observer had the later turn. The silence began only after its heartbeat, so the timeout begins again.
+      suspicion.latestBeat = beat
+      suspicion.since = Math.max(suspicion.since, now - this.#patienceMs)
+    }
+    if (suspicion.observers.size < observersMax) suspicion.observers.add(by)
+    if (now >= this.#nextSurvey && this.#looksPartitioned()) this.#survey(now)
+  }
+
+  /**
+   * A suspicion by one other observer does not count. A large cluster with losses always has some of these, and each
+   * survey would cause more.
+   */
+  #looksPartitioned(): boolean {
+    let count = 0
+    for (const { contact: { suspicion } } of this.#suspects) {
+      const counts = suspicion && (suspicion.observers.size > 1 || suspicion.observers.has(this.#mesh.self.name))
+      if (counts === true && ++count === suspectsInPartition) return true
+    }
+    return false
   }
 
   /** Watches some random peers. In a partition, all observers of a peer can be on its own side. */
@@ -502,14 +533,14 @@ export class Liveness {
     this.#watch(member, this.#alternates ? now - this.#config.heartbeatIntervalMs : now)
     member.editContact().watchedForNow = true
     this.#watchedForNow.add(member)
+    this.#nextCheck = Math.min(this.#nextCheck, now + lateCheckMs)
   }
 
   /** Another peer disagrees on whether a member is alive. Checks it directly. */
   verify(member: Member, now: number): void {
     if (member.isLive) this.watchForNow(member, now)
     else if (member.state === 'dead' && now - member.contact.probedAt >= this.#config.heartbeatIntervalMs) {
-      member.editContact().probedAt = now
-      this.#post.send('liveness', member, [this.#writeHeartbeat(true, now)])
+      this.#ping(member, now)
     }
   }
 

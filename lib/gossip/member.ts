@@ -10,6 +10,8 @@ export interface Suspicion {
   since: number
   /** The suspected heartbeat. A higher one refutes the suspicion. */
   readonly beat: number
+  /** The highest heartbeat that its regular observers suspected. */
+  latestBeat: number
   /** Names of the observers that confirm it. Each one shortens the timeout. Bounded by `observersMax`. */
   readonly observers: Set<string>
 }

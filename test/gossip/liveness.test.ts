@@ -113,3 +113,13 @@ t.test('observers that take turns notice a silent peer within 2.5 seconds, and d
   const isNoticed = (): boolean => others.every((other) => other.reported('peer:stop').length === 1)
   t.ok(cluster.until(isNoticed, 5_000) <= 2_500)
 })
+
+t.test('a peer survives a stall of 1.75 seconds, whenever it begins', async (t) => {
+  const cluster = Cluster.formed(12, {}, 3)
+  for (let i = 0; i < 48; i++) {
+    cluster.peers[i % 12]!.stalledUntil = cluster.now + 1_750
+    cluster.run(5_000 + 50 * i)
+  }
+  t.ok(cluster.peers.some((peer) => peer.reported('suspected').length > 0), 'the stalls are long enough to be noticed')
+  t.same(cluster.peers.flatMap((peer) => peer.reported('peer:stop')), [])
+})
