@@ -32,8 +32,9 @@ report('simulator', [
   {
     name: `${many} started, and idle for 25 virtual seconds`, unit: 's',
     ours: sample(outcomes.map(each => each.wallMs / 1_000)),
-    note: 'each peer holds 125 bytes about every other, and takes 5 µs of CPU to learn of it: 10,000 peers would need '
-      + '13.5 GB and 8 minutes (computed from runs of 1,000 and 2,200)',
+    note: 'each simulated peer runs the real protocol, with 125 bytes of its own about every other. 10,000 peers are '
+      + '100 million pairs, which do not fit the goal of 8 GB and five minutes: `simulate converge --peers 10000 '
+      + '--updates 5` took 19 GB and 22 minutes of CPU',
   },
 ], args)
 process.exit()
