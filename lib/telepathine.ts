@@ -127,7 +127,9 @@ export class Telepathine extends Emitter {
     })
     const randomSource = random ?? systemRandom()
     const signatures = security instanceof Certificates ? new CertificateSignatures(security) : undefined
-    this.#gossip = new Gossip(gossip, randomSource, signatures)
+    // not from `randomSource`: the seed changes no result, so repeatable runs do not need it
+    const hashSeed = Math.floor(Math.random() * 2 ** 31)
+    this.#gossip = new Gossip({ ...gossip, hashSeed }, randomSource, signatures)
     this.#refusals = new SeedRefusals({
       now: () => this.#clock.now(),
       seeds: () => this.#host.seeds(),

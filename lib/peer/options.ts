@@ -278,7 +278,6 @@ export function checkOptions(options: TelepathineOptions = {}): Settings {
       forgetAfterMs: read.number('forgetAfterMS', 1_000, Number.MAX_SAFE_INTEGER, defaultConfig.forgetAfterMs),
       maxFrameBytes: frameAsked || Math.max(defaultConfig.maxFrameBytes, maxValueBytes + frameBytesBeside),
       maxKeyBytes,
-      hashSeed: Math.floor(Math.random() * 2 ** 31),
       maxValueBytes: maxValueBytes + stampBytes,
       maxStateBytes: read.whole('maxStateBytes', 1 << 16, Number.MAX_SAFE_INTEGER, defaultConfig.maxStateBytes),
       maxEventBytes: read.whole('maxEventBytes', 1 << 16, Number.MAX_SAFE_INTEGER, defaultConfig.maxEventBytes),
