@@ -7,7 +7,7 @@ import { TlsHandshakes } from './handshakes.js'
 import type { Keyring, NetworkKey } from './keyring.js'
 
 /**
- * TLS 1.3 with an external pre-shared key and no certificates. OpenSSL combines the key with an X25519 exchange
+ * TLS 1.3 with an external pre-shared key and no certificates. OpenSSL combines the key with an ephemeral exchange
  * (`psk_dhe_ke`, its default), which gives forward secrecy: a key that leaks later does not decrypt recorded traffic.
  */
 const tlsOptions: SecureContextOptions = {

@@ -18,7 +18,8 @@ t.test('a peer with the key is accepted, and the session has forward secrecy', a
   const client = (await dial(t, withKey(), port)) as TLSSocket
   const server = (await next()) as TLSSocket
   t.equal(client.getProtocol(), 'TLSv1.3')
-  t.match(client.getEphemeralKeyInfo(), { type: 'ECDH', name: 'X25519' })
+  // the configuration of OpenSSL on this machine chooses among these
+  t.match(client.getEphemeralKeyInfo(), { type: 'ECDH', name: /^(X25519|X448|prime256v1|secp384r1|secp521r1)$/ })
   t.equal(authenticator.objection(server), undefined)
   t.equal(withKey().objection(client), noCommonKey, 'the connection of another authenticator')
   client.write('hello')
