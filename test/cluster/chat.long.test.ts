@@ -4,6 +4,7 @@ import type { Page } from 'playwright-core'
 import t, { type Test } from 'tap'
 import { openBrowser } from '../dashboard/fixtures/browser.js'
 import { freePorts, Script, scriptFile, sourceOf } from '../fixtures/script.js'
+import { until } from '../fixtures/until.js'
 
 const chat = readFileSync(join(import.meta.dirname, 'fixtures/chat.js'), 'utf8')
 /** Lines of the chat, and what takes their place when its processes become a cluster. */
@@ -32,9 +33,13 @@ async function openChats(t: Test, code: string): Promise<[Page, Page]> {
     const script = new Script(t, file, [`${port}`, `127.0.0.1:${first}`])
     const page = await browser.newPage()
     t.teardown(() => page.close())
-    while (!await page.goto(`http://127.0.0.1:${port}/`).then(() => true, () => false)) {
+    const url = `http://127.0.0.1:${port}/`
+    // the browser must not poll: after a refused navigation, each new one is interrupted by the one before
+    await until(() => {
       if (script.child.exitCode !== null) throw new Error(script.stderr)
-    }
+      return fetch(url, { method: 'HEAD' }).then(({ ok }) => ok, () => false)
+    })
+    await page.goto(url)
     await page.waitForFunction("document.title === 'connected'")
     return page
   })
