@@ -200,9 +200,12 @@ export class Broadcast {
 
   #sendStream(now: number): void {
     const { self } = this.#mesh
+    // Any burst fills the connections for a moment. On another route, later batches would overtake earlier ones.
+    const isWorthWaitingFor = ({ state, contact }: Member): boolean =>
+      state === 'alive' && now < contact.fullSince + congestedMs
     while (this.#sentVersion < self.maxVersion) {
       if (this.#flow.allowance(now) <= 0) return
-      const arcs = this.#arcs(0, self.identity.places[0])
+      const arcs = this.#arcs(0, self.identity.places[0], isWorthWaitingFor)
       const full = arcs.filter((arc) => arc.head.contact.queuedBytes >= queuedBytesHigh)
       if (full.length > 0) {
         for (const { head } of full) {
@@ -258,8 +261,8 @@ export class Broadcast {
     return writer.take()
   }
 
-  #arcs(ring: 0 | 1, until: number): Arc[] {
-    return this.#mesh.rings[ring].arcs(this.#mesh.self, until, this.#config.arcs, isReachable)
+  #arcs(ring: 0 | 1, until: number, canRelay = isReachable): Arc[] {
+    return this.#mesh.rings[ring].arcs(this.#mesh.self, until, this.#config.arcs, canRelay)
   }
 
   #sendAround(message: Uint8Array, ring: 0 | 1, via: 'stream' | undefined): void {
@@ -293,7 +296,7 @@ export class Broadcast {
     const { self } = this.#mesh
     // This peer is the last of its arc. Splitting from here to here would mean the whole ring.
     if (until === self.identity.places[ring]) return
-    const arcs = this.#arcs(ring, until)
+    const arcs = this.#arcs(ring, until, body.length > this.#post.datagramBytesMax ? takesBatches : isReachable)
     if (arcs.length === 0) return
     const writer = this.#post.begin(Message.news, this.#writer)
     writer.u8(ring)
@@ -311,4 +314,9 @@ export class Broadcast {
 /** Whether a member can relay: suspects and peers with a congested connection cannot. */
 function isReachable(member: Member): boolean {
   return member.state === 'alive' && member.contact.queuedBytes < queuedBytesHigh
+}
+
+/** The same for relayed batches, which keep their route for as long as they can. */
+function takesBatches(member: Member): boolean {
+  return member.state === 'alive' && member.contact.queuedBytes <= relayBytesMax
 }

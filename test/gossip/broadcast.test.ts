@@ -2,7 +2,7 @@ import t from 'tap'
 import { Reader } from '../../lib/gossip/bytes.js'
 import { clusterTag, Message, readHeader } from '../../lib/gossip/message.js'
 import { defaultConfig } from '../../lib/gossip/config.js'
-import { Cluster } from './fixtures/cluster.js'
+import { Cluster, type Peer } from './fixtures/cluster.js'
 
 /** The first byte after the header of each broadcast: ring 0 or 1, or 2 for a message that is not relayed. */
 function routes(cluster: Cluster): number[] {
@@ -75,3 +75,33 @@ for (const [what, cluster] of [
     t.same(new Set(routes(cluster)), new Set([0, 1]))
   })
 }
+
+/** Sets 5,000 keys of 100 bytes in one turn, more than a connection takes at once. */
+function burst(cluster: Cluster, origin: Peer): void {
+  for (let i = 0; i < 5_000; i++) origin.gossip.set(`k${i}`, new Uint8Array(100), undefined, cluster.now)
+  origin.tick()
+}
+
+for (const size of [20, 100]) {
+  t.test(`a burst reaches each of ${size} peers by broadcast alone`, async (t) => {
+    const cluster = Cluster.formed(size)
+    const [origin, ...others] = cluster.peers as [Peer, ...Peer[]]
+    // relays read many batches in one turn
+    for (const other of others) other.stalledUntil = cluster.now + 30
+    burst(cluster, origin)
+    cluster.run(1_000)
+    t.same(others.filter(({ gossip }) => gossip.stats.received.news.bytes < 5_000 * 100).map(({ name }) => name), [])
+    t.ok(others.every((other) => other.get(origin, 'k4999') !== undefined))
+  })
+}
+
+t.test('a burst waits 100 ms for a congested connection, and then goes around it', async (t) => {
+  for (let i = 1; i < 20; i += 3) {
+    const cluster = Cluster.formed(20)
+    const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]
+    origin.gossip.backlog(slow.name, 1 << 20, cluster.now)
+    burst(cluster, origin)
+    cluster.run(130)
+    t.ok(cluster.peers.every((peer) => peer === slow || peer.get(origin, 'k4999') !== undefined), slow.name)
+  }
+})
