@@ -6,7 +6,7 @@ import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } fro
 import { join } from 'node:path'
 import { rolldown, type OutputChunk, type Plugin } from 'rolldown'
 import { inPage, programs } from './contents.js'
-import { latin, packages, writePackages } from './plugins.js'
+import { builtins, latin, packages, writePackages } from './plugins.js'
 
 interface Manifest {
   readonly exports: Readonly<Record<string, string | { readonly default: string }>>
@@ -49,7 +49,7 @@ const bundle = await rolldown({
   transform: { target: 'node20.19' },
   // the file that tar exports contains other packages, without their licences
   resolve: { symlinks: false, alias: { tar: join(root, 'node_modules/tar/dist/esm/index.js') } },
-  plugins: [pageFiles, packages, latin],
+  plugins: [pageFiles, packages, builtins, latin],
   logLevel: 'warn',
 })
 const { output } = await bundle.write({

@@ -43,6 +43,19 @@ export const packages: Plugin = {
 }
 
 /**
+ * Lets the chunks that every peer loads get the modules of Node.js directly. `import` would first read all their
+ * exports, which loads the root certificates, Web Crypto and more.
+ */
+export const builtins: Plugin = {
+  name: 'builtins',
+  renderChunk(code, { name }) {
+    if (name !== 'peer' && name !== 'basics') return null
+    return code.replace(/^import (\{.*\}) from ("node:.*");$/gm, (_, names: string, from: string) =>
+      `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${from});`)
+  },
+}
+
+/**
  * Escapes all characters beyond Latin-1. V8 keeps the source of each module, with two bytes for every character if one
  * of them needs it.
  */

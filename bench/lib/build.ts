@@ -2,7 +2,7 @@ import { readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { programs } from '../../build/contents.js'
-import { latin, packages, writePackages } from '../../build/plugins.js'
+import { builtins, latin, packages, writePackages } from '../../build/plugins.js'
 import { benchFolder } from './folders.js'
 
 let building: Promise<void> | undefined
@@ -23,7 +23,7 @@ async function bundle(): Promise<void> {
     input: Object.fromEntries(files.map((file) => [file.replace(/\.ts$/, ''), `./${file}`])),
     platform: 'node',
     transform: { target: 'node20.19' },
-    plugins: [packages, latin],
+    plugins: [packages, builtins, latin],
     logLevel: 'warn',
   })
   const dist = join(benchFolder, 'dist')
