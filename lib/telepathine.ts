@@ -40,14 +40,12 @@ import type { Counter } from './shared/counter.js'
 import type { SharedMap, SharedMapOptions } from './shared/map.js'
 import type { Presence } from './shared/presence.js'
 import { Shared } from './shared/shared.js'
-import { encodeValue, loadNativeDecoder } from './peer/values.js'
+import { encodeValue } from './peer/values.js'
 
 const log = createDebug('telepathine:peer')
 
 /** Longest delay that the system's timers accept. */
 const delayMsMax = 2 ** 31 - 1
-/** When native code is loaded after the start: the processor is needed for joining first. */
-const decoderDelayMs = 1_000
 
 /**
  * A peer of a cluster. It finds the others through its seeds, observes which of them are alive, shares keys with all,
@@ -661,7 +659,6 @@ export class Telepathine extends Emitter {
       warnIfOpen(this.#settings)
       this.#phase = 'running'
       this.#agenda.start()
-      this.#clock.after(decoderDelayMs, loadNativeDecoder)
       this.#layers.started()
       this.#greet()
       // a callback may have stopped the peer

@@ -89,11 +89,15 @@ function pack(value: unknown, bytesMax: number, headBytes: number): Uint8Array {
   return bytes
 }
 
+/** Bytes to decode before native code is worth loading. */
+let bytesUntilNative = 256 << 10
+
 /**
- * Loads native code that decodes strings within objects several times as fast, if its package is installed. Only peers
- * that run need it, and loading it takes as long as the rest of the library.
+ * Loads native code that decodes strings within objects several times as fast, if its package is installed. Only busy
+ * processes gain by it: loading it takes as long as the rest of the library.
  */
-export function loadNativeDecoder(): void {
+function loadNativeDecoder(): void {
+  bytesUntilNative = Infinity
   import('msgpackr').catch(() => undefined)
 }
 
@@ -123,6 +127,7 @@ function unpack(decoder: Packr, bytes: Uint8Array, start: number, end: number): 
     const text = decodeText(bytes, start, end)
     if (text !== undefined) return text
     const source = Buffer.from(bytes.buffer, bytes.byteOffset + start, Math.max(0, end - start))
+    if ((bytesUntilNative -= source.length) < 0) loadNativeDecoder()
     if (isWellFormed(source)) return decoder.unpack(source)
   } catch (error) {
     cause = error
