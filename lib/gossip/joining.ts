@@ -21,13 +21,15 @@ export class Joining {
   readonly #joined: () => void
   /** Versions still to be reached, by id of the log. */
   readonly #missing = new Map<number, number>()
-  /** Seeds from which nothing more is expected: they have listed their logs, or cannot be reached. */
-  readonly #settled = new Set<string>()
+  /** Seeds that cannot be reached. */
+  readonly #failed = new Set<string>()
   #nextCheck = Infinity
   #hasJoined = false
   #firstAnswerAt = Infinity
-  /** A seed of the first release has answered, so the peer lists the logs itself. */
-  #needsList = false
+  /** Seeds that have listed their logs. Their answers in regular exchanges have no list. */
+  readonly #listed = new Set<string>()
+  /** Seeds that have answered only without a list, as the first release does. The peer then lists the logs itself. */
+  readonly #unlisted = new Set<string>()
   /** When the patience ends; Infinity before the first check. */
   #patientUntil = Infinity
   /** Number of versions that were missing at the last check. */
@@ -42,9 +44,10 @@ export class Joining {
   /** Begins to join, after the start or with the first seed of a peer that is alone. */
   start(): void {
     this.#missing.clear()
-    this.#settled.clear()
+    this.#failed.clear()
     this.#firstAnswerAt = Infinity
-    this.#needsList = false
+    this.#listed.clear()
+    this.#unlisted.clear()
     this.#patientUntil = Infinity
     this.#versionsLeft = Infinity
     this.#nextCheck = -Infinity
@@ -64,8 +67,9 @@ export class Joining {
   /** A seed or a newcomer has answered. `logs` are those that it holds; undefined from seeds of the first release. */
   answered(peer: string, logs: readonly DigestEntry[] | undefined, now: number): void {
     if (!this.#mesh.isJoining) return
-    if (logs === undefined) this.#needsList = true
-    else this.#settled.add(peer)
+    if (logs !== undefined) this.#listed.add(peer)
+    if (this.#listed.has(peer)) this.#unlisted.delete(peer)
+    else this.#unlisted.add(peer)
     for (const { id, max } of logs ?? []) this.#expect(id, max)
     this.#firstAnswerAt = Math.min(this.#firstAnswerAt, now)
     this.#versionsLeft = Infinity
@@ -74,13 +78,13 @@ export class Joining {
 
   /** A seed cannot be reached. If it is about to start, it holds nothing yet. */
   failed(seed: string): void {
-    if (this.#mesh.isJoining) this.#settled.add(seed)
+    if (this.#mesh.isJoining) this.#failed.add(seed)
   }
 
   tick(now: number): void {
     if (now < this.#nextCheck) return
-    if (this.#needsList && now >= this.#firstAnswerAt + othersMs) {
-      this.#needsList = false
+    if (this.#unlisted.size > 0 && now >= this.#firstAnswerAt + othersMs) {
+      this.#unlisted.clear()
       for (const { identity, space } of this.#mesh.members()) this.#expect(identity.id, space?.highestReported ?? 0)
     }
     const versionsLeft = this.#countMissing()
@@ -102,9 +106,10 @@ export class Joining {
   #hasAllAnswers(now: number): boolean {
     if (this.#seeds.size === 0) return true
     if (now >= this.#firstAnswerAt + othersMs) return true
-    if (this.#firstAnswerAt === Infinity || this.#needsList) return false
+    if (this.#firstAnswerAt === Infinity || this.#unlisted.size > 0) return false
     // A seed that the others know holds what they hold.
-    return this.#seeds.addresses().every((seed) => this.#settled.has(seed) || this.#mesh.named(seed) !== undefined)
+    return this.#seeds.addresses().every((seed) =>
+      this.#listed.has(seed) || this.#failed.has(seed) || this.#mesh.named(seed) !== undefined)
   }
 
   #expect(id: number, version: number): void {

@@ -149,3 +149,19 @@ t.test('a new peer holds all that was set before it came, while datagrams are lo
     t.equal(early.length, 120, `seed ${seed}`)
   }
 })
+
+t.test('a regular exchange with the seed during the transfer does not delay the join', async (t) => {
+  const cluster = Cluster.formed(1)
+  const seed = cluster.peers[0] as Peer
+  for (let i = 0; i < 100; i++) seed.set(`key ${i}`, 'x'.repeat(1_000))
+  cluster.streamBytesPerMs = 1_000
+  const late = join(cluster, seed)
+  cluster.run(20)
+  // the seed answers with a request for this key, and without a list
+  late.gossip.set('own', new Uint8Array(1), undefined, cluster.now)
+  late.gossip.exchange(cluster.now)
+  late.perform()
+  const ms = untilJoined(cluster, late)
+  t.ok(ms < 200, `${ms} ms`)
+  t.equal(keysOf(late, [seed]), 100)
+})
