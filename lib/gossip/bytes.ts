@@ -268,6 +268,14 @@ export class Reader {
   }
 
   varint(): number {
+    const first = this.at < this.end ? (this.source[this.at] as number) : 0x80
+    if (first >= 0x80) return this.#longVarint()
+    this.at++
+    return first
+  }
+
+  /** Apart from the common case, because it computes with floating-point numbers. */
+  #longVarint(): number {
     const bytes = this.source
     let at = this.at
     let n = 0

@@ -19,6 +19,8 @@ const wallStampMax = 2 ** 52
 export class Stamps {
   readonly #wall: () => number
   #last = 0
+  /** Stamps below this are at most a millisecond after one that was compared with the wall clock. */
+  #checkedUntil = 0
 
   /** @param wall Unix time in milliseconds; may jump */
   constructor(wall: () => number) {
@@ -47,7 +49,12 @@ export class Stamps {
   /** Advances the clock to a stamp of another peer. */
   see(bytes: Uint8Array): void {
     const stamp = (setAt(bytes) ?? 0) * stepsPerMs
-    if (stamp > this.#last && stamp < this.#wall() * stepsPerMs + aheadMax) this.#last = stamp
+    if (stamp <= this.#last) return
+    if (stamp >= this.#checkedUntil) {
+      if (stamp >= this.#wall() * stepsPerMs + aheadMax) return
+      this.#checkedUntil = stamp + stepsPerMs
+    }
+    this.#last = stamp
   }
 }
 

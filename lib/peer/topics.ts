@@ -35,7 +35,8 @@ export class Topics<Handler> {
    * handler removed since then is no longer `active`.
    */
   find(name: string): readonly Subscription<Handler>[] {
-    const exact = this.#exact.get(name) ?? none
+    // even an empty Map would hash the name
+    const exact = this.#exact.size === 0 ? none : (this.#exact.get(name) ?? none)
     if (this.#wild.length === 0) return exact
     const wild = this.#wild.filter((subscription) => subscription.matches?.(name))
     return exact.length === 0 ? wild : [...exact, ...wild]
