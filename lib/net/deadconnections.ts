@@ -39,17 +39,17 @@ export async function findDeadConnections<C extends UnansweredConnection>(
 
 /** Reads the state of all TCP connections. Only Linux provides it, in /proc; elsewhere the result is undefined. */
 export async function readUnacknowledged(): Promise<(socket: Socket) => Unacknowledged | undefined> {
-  const found = new Map<string, Unacknowledged>()
+  let table = ''
   for (const file of ['/proc/self/net/tcp', '/proc/self/net/tcp6']) {
-    const table = await readFile(file, 'latin1').catch(() => '')
-    for (const line of table.split('\n').slice(1)) {
-      const [, local, remote, , queues = '', , retransmits = ''] = line.trim().split(/\s+/)
-      if (remote === undefined) continue
-      found.set(`${local} ${remote}`, { bytes: parseInt(queues, 16), retransmits: parseInt(retransmits, 16) })
-    }
+    table += await readFile(file, 'latin1').catch(() => '')
   }
-  return ({ localAddress, localPort, remoteAddress, remotePort }) =>
-    found.get(`${socketKey(localAddress, localPort)} ${socketKey(remoteAddress, remotePort)}`)
+  // A busy server has tens of thousands of lines, so only the wanted ones are parsed.
+  return ({ localAddress, localPort, remoteAddress, remotePort }) => {
+    const at = table.indexOf(` ${socketKey(localAddress, localPort)} ${socketKey(remoteAddress, remotePort)} `)
+    if (at < 0) return undefined
+    const [, , , queues = '', , retransmits = ''] = table.slice(at + 1, table.indexOf('\n', at)).split(/\s+/)
+    return { bytes: parseInt(queues, 16), retransmits: parseInt(retransmits, 16) }
+  }
 }
 
 /** Formats an address as /proc does: 32-bit words in the machine's byte order. */

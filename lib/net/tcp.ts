@@ -424,9 +424,11 @@ export class ConnectionPool implements ConnectionHandlers {
       const link = connection.link
       if (link !== undefined) handlers.unanswered?.(link.name, connection.unansweredMs)
     }
-    if (this.#isCheckingDead) return
+    // Most peers just had nothing to say. Asking the system is expensive, so it waits until a request has failed.
+    const asked = unanswered.filter(({ unansweredMs }) => unansweredMs >= limits.answerMs + limits.sweepMs)
+    if (this.#isCheckingDead || asked.length === 0) return
     this.#isCheckingDead = true
-    const dead = await findDeadConnections(unanswered, limits.deadMs)
+    const dead = await findDeadConnections(asked, limits.deadMs)
     this.#isCheckingDead = false
     for (const connection of dead) {
       const link = connection.link

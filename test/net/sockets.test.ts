@@ -1,7 +1,10 @@
 import { createSocket, Socket as DatagramSocket } from 'node:dgram'
 import { type EventEmitter, once } from 'node:events'
+import files from 'node:fs/promises'
 import { createServer as createHttpServer } from 'node:http'
+import { syncBuiltinESMExports } from 'node:module'
 import { connect, createServer, Server, type Socket } from 'node:net'
+import { stub } from 'sinon'
 import t, { type Test } from 'tap'
 import { seededRandom } from '../../lib/gossip/random.js'
 import { Certificates } from '../../lib/net/certificates.js'
@@ -415,6 +418,23 @@ t.test('a connection that a firewall drops silently is replaced, and the queue g
   while (a.transport.backlog(b.name) > 0) await new Promise((resolve) => setImmediate(resolve))
   t.strictSame([...a.all('linkDown'), ...b.all('linkDown')], [])
   t.notOk(a.texts().includes('lost'))
+})
+
+t.test('the list of all connections of the system is read only after a request for an answer has failed', async (t) => {
+  const a = await openTransport(t, {}, { sweepMs: 10, answerMs: 20 })
+  const b = await openTransport(t)
+  const read = stub(files, 'readFile').callThrough()
+  syncBuiltinESMExports()
+  t.teardown(() => {
+    read.restore()
+    syncBuiltinESMExports()
+  })
+  a.transport.sendFrame(b.name, message('news'))
+  const requests = await new Promise((resolve) => read.withArgs('/proc/self/net/tcp').callsFake(async () => {
+    resolve(a.all('unanswered').map(({ ms }) => ms))
+    return ''
+  }))
+  t.strictSame(requests, [20, 30])
 })
 
 t.test('a connection is not replaced while the peer answers', async (t) => {
