@@ -210,7 +210,10 @@ report('calls', [
   },
   speed('one at a time, p50', 'ms', 'p50'),
   speed('one at a time, p99', 'ms', 'p99'),
-  { name: 'p50 by the floor', unit: 'times', target: { atMost: 1.5 }, ours: sample(ratios(ours.p50, floor.p50)) },
+  {
+    name: 'p50 by the floor', unit: 'times', target: { atMost: 1.5 }, ours: sample(ratios(ours.p50, floor.p50)),
+    reason: 'a call also chooses a worker, takes a slot and has a deadline; the floor is an echo',
+  },
   { name: 'p99, one of four workers five times slower, 70 % load', unit: 'ms', ours: sample(slow) },
   { name: 'the same with select: random', unit: 'ms', ours: sample(slowRandom) },
   {

@@ -147,9 +147,7 @@ async function measureAlone(): Promise<Figure> {
   await endAll(setup.ended)
   return {
     name: 'CPU per event where it is said, without a network', unit: 'µs', ours: sample(rates.saying.slice(1)),
-    note: 'making, encoding and storing it. Sender and subscribers keep each event with its version and lifetime, '
-      + 'so that any of them can repair a loss. The floor, NATS and Redis keep none. All processes share two '
-      + 'cores, so this CPU time also limits the rates above',
+    note: 'making, encoding and storing it',
   }
 }
 
@@ -165,6 +163,7 @@ for (const [subscribers, atLeast, to] of [[1, 600_000, 'one subscriber'], [4, 30
     {
       name: `say to hear, to ${to}`, unit: '/s', better: 'more', target: { atLeast },
       ...each(({ rates }) => sample(rates)),
+      reason: 'all processes share the cores, so the CPU times below limit the rate',
       note: `${count} events a time, at the slowest; telepathine 0.3.3 and moleculer, which do not say when they have `
         + `enough: ${smallCount}; NATS and Redis are a process more on the same cores; floor: frames by msgpackr over `
         + 'TCP',
@@ -180,10 +179,14 @@ for (const [subscribers, atLeast, to] of [[1, 600_000, 'one subscriber'], [4, 30
     {
       name: `CPU per event where it is said, to ${to}`, unit: 'µs', ...each(({ saying }) => sample(saying)),
       ...subscribers === 1 ? { target: { atMost: 1.2 } } : {},
+      reason: 'the sender keeps each event with its version and lifetime, to repair losses. The last row has the time '
+        + 'before anything is sent. The floor, NATS and Redis keep no event',
     },
     {
       name: `CPU per event where it is heard, to ${to}`, unit: 'µs', ...each(({ hearing }) => sample(hearing)),
       ...subscribers === 1 ? { target: { atMost: 1.3 } } : {},
+      reason: 'the floor only decodes an event and calls the handler. A peer also checks its order, and keeps it to '
+        + 'repair the losses of others',
     },
   )
 }

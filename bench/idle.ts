@@ -11,7 +11,7 @@ import { plainCluster } from './lib/plaincluster.js'
 import { readArguments, report, log, type Figure, type Side } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { now, sleep } from './lib/time.js'
-import { failureClusters } from './lib/failureclusters.js'
+import { failureCluster, failureClusters } from './lib/failureclusters.js'
 import { usageOf } from './lib/usage.js'
 
 const args = readArguments()
@@ -20,6 +20,8 @@ const count = args.quick ? 8 : 32
 /** V8 shrinks its heap in the first half minute of a process. That takes as much CPU time as all else, but once. */
 const settleMs = args.quick ? 3_000 : 40_000
 const windowMs = args.quick ? 5_000 : 15_000
+/** With heartbeats at this interval, ours notices silence about as late as serf. */
+const patientMs = 1_500
 
 /**
  * Per process: kB/s, percent of a core, and private memory in MB. The cost of a server is divided among the processes.
@@ -71,6 +73,28 @@ async function measureOurs(): Promise<{ cost: Cost; payload: number[]; datagrams
   }
 }
 
+/** Measures what rarer heartbeats save, and how much later silence is noticed. */
+async function measurePatient(): Promise<Figure[]> {
+  const options = { heartbeatIntervalMS: patientMs, gossipIntervalMS: patientMs }
+  const cluster = failureCluster(await Cluster.start('ours', count, options))
+  const { cpu } = await measure('ours, patient', { pids: cluster.pids, end: async () => {} })
+  const times: number[] = []
+  for (let i = 0; i < 3; i++) {
+    const begun = now()
+    const noticed = await cluster.lose(1, 'SIGSTOP', 30_000)
+    if (noticed === undefined) throw new Error('silence was not noticed within 30 s')
+    times.push(noticed - begun)
+  }
+  await cluster.end()
+  return [
+    {
+      name: `the same with heartbeats every ${patientMs / 1_000} s`, unit: '% of a core', ours: sample(cpu),
+      note: `\`heartbeatIntervalMS\` and \`gossipIntervalMS\` are ${patientMs}`,
+    },
+    { name: 'with these, SIGSTOP until the last has peer:stop', unit: 'ms', ours: sample(times) },
+  ]
+}
+
 /** Bytes sent over loopback so far, with IP, UDP and TCP headers; NaN: the system has no such counter. */
 function loopbackBytes(): number {
   try {
@@ -83,6 +107,7 @@ function loopbackBytes(): number {
 
 const floor = args.wants('floor') ? await measure('floor', await plainCluster(count, count)) : undefined
 const ours = args.wants('ours') ? await measureOurs() : undefined
+const patient = args.wants('ours') ? await measurePatient() : []
 const costs = new Map<Side, Cost>()
 for (const side of ['original', 'moleculerTcp', 'moleculerNats', 'serf'] as const) {
   if (args.wants(side)) costs.set(side, await measure(side, await failureClusters[side](count)))
@@ -103,14 +128,15 @@ report('idle', [
   figure('CPU of each', '% of a core', 'cpu', {
     target: { atMost: 0.15 }, floor: floor && sample(floor.cpu),
     note: 'spread is over the peers; moleculer NATS: with a share in what the server takes; floor: Node.js with the '
-      + 'same sockets, which sends and receives four heartbeats a second without reading them. Ours needs these '
-      + 'to notice silence within 2.5 s; see *death* for the rivals. The rest is code that runs too rarely for V8 '
-      + 'to optimise it',
+      + 'same sockets, which sends and receives four heartbeats a second without reading them',
+    reason: 'the default notices silence within 2.5 s, and each heartbeat for that wakes processes. The next two rows '
+      + 'trade that speed for CPU time. See *death* for how long the rivals take',
   }),
+  ...patient,
   figure('private memory of each process', 'MB', 'memory', {
     target: { atMost: 14 }, floor: floor && sample(floor.memory),
-    note: 'without the pages that processes share; serf is a native program, and the floor shows what Node.js takes '
-      + 'without the library',
+    note: 'without the pages that processes share',
+    reason: 'serf is a native program, and the floor shows what Node.js takes without the library',
   }),
   {
     name: 'sent by each, as its sockets say', unit: 'kB/s', target: { atMost: 2 }, ours: ours && sample(ours.payload),

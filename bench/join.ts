@@ -13,7 +13,7 @@ import { startRedis } from './lib/servers.js'
 import { sleep, type Elapsed } from './lib/time.js'
 
 const args = readArguments()
-const repetitions = args.repetitions ?? 5
+const repetitions = args.repetitions ?? 11
 const count = 100_000
 /** Time limit for the original. */
 const originalMsMax = args.quick ? 10_000 : 30_000
@@ -78,6 +78,9 @@ const cpu = (all: Elapsed[]): Sample | undefined => sample(all.map(({ cpuMs }) =
 const ratio = (all: Elapsed[]): Sample | undefined =>
   sample(all.flatMap(({ ms }, i) => floor[i] === undefined ? [] : [ms / floor[i].ms]))
 
+const reason = 'a peer stores each key by name and in version order, to pass it on; the floor only by name. '
+  + 'A new process spends half of its CPU time on compiling, by `--trace-opt`'
+
 report('join', [
   {
     name: 'start until 100,000 keys of 100 bytes are known', unit: 'ms', target: { atMost: 300 },
@@ -87,12 +90,13 @@ report('join', [
       ? { gaveUp: { original: `not within ${originalMsMax / 1_000} s` } }
       : {},
     note: 'Redis: one HGETALL of a hash, with connecting; it gets no later changes. Floor: the same values '
-      + 'over one connection, by msgpackr. A new process spends half of its CPU time on compiling, by `--trace-opt`',
+      + 'over one connection, by msgpackr',
+    reason,
   },
   { name: 'by the floor', unit: 'times', target: { atMost: 2.5 }, ours: ratio(silent) },
   {
     name: 'CPU of the newcomer', unit: 'ms', target: { atMost: 330 },
-    ours: cpu(silent), floor: cpu(floor), rivals: { redis: cpu(redis) },
+    ours: cpu(silent), floor: cpu(floor), rivals: { redis: cpu(redis) }, reason,
   },
   {
     name: 'with a handler for every set', unit: 'ms', ours: time(listening), floor: time(floor),

@@ -91,7 +91,8 @@ report('keyspace', [
       original: sample(kilobytes(peers.original)), moleculerTcp: sample(kilobytes(peers.moleculerTcp)),
     },
     note: 'all in one process, heap and external after gc; a second such cluster is counted, because the first '
-      + 'loads the code; floor: the plain sockets. The next row is the part that does not grow with the cluster. '
+      + 'loads the code; floor: the plain sockets',
+    reason: 'the next row is the part that does not grow with the cluster. '
       + 'By a heap snapshot, 15 kB are code that V8 compiles meanwhile. Another 15 are six open connections, by '
       + 'which a crash is noticed at once; 0.3.3 takes 10 s for that',
   },

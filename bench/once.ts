@@ -113,6 +113,7 @@ report('once', [
     name: `a lock taken and released, ${processes} processes`, unit: '1/s', better: 'more',
     ours: sample(ours?.rates ?? []), rivals: { redis: sample(theirs?.rates ?? []) },
     note: 'ours in a folder, on disk before it counts; Redis: SET NX PX, tried again every 2 ms',
+    reason: 'requests take turns, and each request and each release waits for the disk. Redis writes nothing to disk',
   },
   {
     name: 'SIGKILL of the holder until the next has the lock', unit: 'ms', target: { atMost: 1_000 },

@@ -112,9 +112,9 @@ report('queue', [
     target: { atLeast: 16_200 }, floor: sample(floor),
     ours: sample(embedded?.awaited ?? []), rivals: { bullmq: sample(bullmq?.awaited ?? []) },
     note: '64 at a time, another process does them; ours embedded, on disk before it counts; BullMQ on a Redis that '
-      + 'writes nothing to disk; floor: three commits for each 64 jobs with plain LMDB, in one process. LMDB has '
-      + 'one writer at a time, and the caller waits for its jobs, so the two processes mostly take turns. The '
-      + 'time of a job is therefore about their CPU time, in the next row',
+      + 'writes nothing to disk; floor: three commits for each 64 jobs with plain LMDB, in one process',
+    reason: 'LMDB has one writer at a time, and the caller waits for its jobs, so the two processes mostly take turns. '
+      + 'The time of a job is therefore about their CPU time, in the next row',
   },
   {
     name: 'CPU of caller and worker for each', unit: 'µs',
@@ -128,7 +128,8 @@ report('queue', [
     name: 'durable jobs, not waited for', unit: '1/s', better: 'more',
     target: { atLeast: 38_200 }, floor: sample(floor),
     ours: sample(embedded?.unawaited ?? []), rivals: { bullmq: sample(bullmq?.unawaited ?? []) },
-    note: 'from the first stored to the last done. The commits alone, the floor, are slower than the target',
+    note: 'from the first stored to the last done',
+    reason: 'each job is on disk when it is stored, taken and finished. The floor has the rate of these commits alone',
   },
   {
     name: 'by BullMQ, not waited for', unit: 'times', better: 'more', target: { atLeast: 2 },

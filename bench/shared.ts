@@ -111,11 +111,18 @@ report('shared', [
     name: `an entry of a shared map until the last of ${size} knows`, unit: 'ms', ours: sample(times.map),
     rivals: times.redis.length > 0 ? { redis: sample(times.redis) } : {},
     note: 'Redis: HSET and PUBLISH with the value; each client has a subscription',
+    reason: 'each peer stores and merges the entry, and can read it without a request. A client of Redis keeps nothing',
   },
   ...([['set', 'keys'], ['map', 'entries of a shared map']] as const).flatMap(([way, what]) => [
     { name: `start until 100,000 ${what} are known`, unit: 'ms', ours: sample(joined[way].map(({ ms }) => ms)) },
     { name: `CPU of a newcomer to 100,000 ${what}`, unit: 'ms', ours: sample(joined[way].map(({ cpuMs }) => cpuMs)) },
   ]),
+  {
+    name: 'time of a newcomer to entries by that to keys', unit: 'times', target: { atMost: 1 },
+    ours: sample(joined.map.map(({ ms }, round) => ms / (joined.set[round]?.ms ?? NaN))),
+    reason: 'an entry is stored like a key, and then compared with the writes of all other peers. That takes a second '
+      + 'index, for which the rows above have the CPU time',
+  },
   ...await compareCosts(1),
   ...await compareCosts(20),
 ], args)

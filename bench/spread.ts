@@ -28,6 +28,11 @@ const targets: Readonly<Record<number, { ms: number; byFloor?: number }>> = {
 const joinMsMax = args.quick ? 10_000 : 30_000
 const publishMsMax = 20_000
 
+/** Number of earlier joins of warm processes. */
+const warmJoins = args.quick ? 3 : 50
+const coldReason = 'these are the first values of new processes, so V8 still compiles and interprets the code. '
+  + 'The next row sends the same datagrams with compiled code'
+
 interface Measured { joins: number[]; cpus: number[]; spreads: number[]; warm: number[] }
 
 const newMeasured = (): Measured => ({ joins: [], cpus: [], spreads: [], warm: [] })
@@ -51,16 +56,18 @@ async function within<T>(ms: number, pauseMs: number, ask: () => Promise<T | und
   return undefined
 }
 
-async function measure(cluster: SpreadCluster, result: Measured, warms: boolean): Promise<void> {
+/** Returns whether all know each other. */
+async function measureJoin(cluster: SpreadCluster, result: Measured): Promise<boolean> {
   const before = await cluster.cpuMs()
   const begun = await cluster.join()
   const joined = await within(joinMsMax, 100, () => cluster.joinedAt())
-  if (joined === undefined) {
-    result.joins.push(joinMsMax)
-    return
-  }
-  result.joins.push(joined - begun)
-  result.cpus.push(await cluster.cpuMs() - before)
+  result.joins.push(joined === undefined ? joinMsMax : joined - begun)
+  if (joined !== undefined) result.cpus.push(await cluster.cpuMs() - before)
+  return joined !== undefined
+}
+
+async function measure(cluster: SpreadCluster, result: Measured, warms: boolean): Promise<void> {
+  if (!await measureJoin(cluster, result)) return
   await sleep(2_000)
   await measureSets(cluster, 1, result.spreads)
   if (!warms) return
@@ -141,14 +148,15 @@ async function measureSize(size: number): Promise<Figure[]> {
     for (const { side, measured } of sides) {
       const isLost = measured.joins.every(ms => ms === joinMsMax)
       if (side === 'ours') figure.ours = sample(measured[of])
-      else if (side === 'floor') continue
+      else if (side === 'floor' || (of === 'warm' && measured.warm.length === 0)) continue
       else if (isLost) figure.gaveUp[side] = `not within ${joinMsMax / 1_000} s`
+      else if (sample(measured[of])?.min === publishMsMax) figure.gaveUp[side] = `not within ${publishMsMax / 1_000} s`
       else figure.rivals[side] = sample(measured[of])
     }
     return figure
   }
   /** Describes the sides that exceeded a limit sometimes, but not always. */
-  const missed = (of: 'joins' | 'spreads', msMax: number): string[] => sides.flatMap(({ side, measured }) => {
+  const missed = (of: keyof Measured, msMax: number): string[] => sides.flatMap(({ side, measured }) => {
     const missing = measured[of].filter(ms => ms === msMax).length
     if (missing === 0 || measured.joins.every(ms => ms === joinMsMax)) return []
     const who = side === 'ours' || side === 'floor' ? side : rivals[side].title
@@ -162,27 +170,27 @@ async function measureSize(size: number): Promise<Figure[]> {
     {
       name: `start until all ${size} know each other`, unit: 'ms', ...each('joins'),
       ...size === 60 ? { target: { atMost: 1_000, statistic: 'max' } } : {},
+      reason: 'all peers share the cores of one machine; see their CPU time below',
       ...withNote(missed('joins', joinMsMax),
         'ours, 0.3.3 and moleculer are in four processes, serf in one each; serf is asked every 100 ms'),
     },
     {
       name: `set until the last of ${size} knows`, unit: 'ms', ...each('spreads'), floor: sample(floor),
-      target: { atMost: targets[size]?.ms ?? NaN },
-      ...withNote(missed('spreads', publishMsMax), 'telepathine: a key; moleculer: an event, sent to each by its '
-        + 'speaker; serf: a user event; floor: a datagram to each of the others'),
+      target: { atMost: targets[size]?.ms ?? NaN }, reason: coldReason,
+      ...withNote(missed('spreads', publishMsMax), 'telepathine: a key, set by each process in turn; moleculer: an '
+        + 'event, always of the same node; serf: a user event; floor: a datagram to each of the others'),
     },
     {
-      name: `the same for ${size}, warm`, unit: 'ms', ...each('warm'), gaveUp: {}, floor: sample(warmFloor),
-      ...withNote([], `after ${warmSets} values. `
-        + 'The row above has the first values of new processes, while V8 still parses and interprets the code. '
-        + 'Both rows send the same datagrams, so that is what keeps the first from its target'),
+      name: `the same for ${size}, warm`, unit: 'ms', ...each('warm'), floor: sample(warmFloor),
+      ...withNote(missed('warm', publishMsMax), `after ${warmSets} values`),
+      reason: 'each peer stores the key with its version, for repairs and newcomers. The others keep nothing',
     },
     {
       name: `CPU of all processes until all ${size} know each other`, unit: 'ms', ...each('cpus'),
       floor: sample(floorCpus), ...size === 8 ? { target: { atMost: 60 } } : {},
-      ...withNote([],
-        'floor: Node.js opens the same ports and connections, and exchanges one message over each. That alone '
-          + 'takes longer than serf, a native program. Most of the rest is code that runs for the first time'),
+      ...withNote([], 'floor: Node.js opens the same ports and connections, and exchanges one message over each'),
+      reason: 'serf is a native program. Node.js needs the time of the floor for the sockets alone, and compiles all '
+        + 'code at its first use. The last row has the same work with code that has run before',
     },
   ]
 }
@@ -202,14 +210,30 @@ async function measureApart(size: number): Promise<Figure[]> {
   return [
     {
       name: `set until the last of ${size} processes knows`, unit: 'ms', ours: sample(measured.spreads), floor,
-      target: { atMost: byFloor * (floor?.median ?? NaN) },
+      target: { atMost: byFloor * (floor?.median ?? NaN) }, reason: coldReason,
       note: `a process for each peer; the target is ${byFloor} times the floor`,
     },
     { name: `the same for ${size} processes, warm`, unit: 'ms', ours: sample(measured.warm), floor: warmFloor },
   ]
 }
 
+/** Measures the CPU time of joining in processes that have run the code before. */
+async function measureWarmJoin(size: number): Promise<Figure> {
+  const cluster = await peerCluster('ours', size)
+  const measured = newMeasured()
+  for (let i = 0; i < warmJoins + 3 * clusters; i++) {
+    await measureJoin(cluster, i < warmJoins ? newMeasured() : measured)
+    await cluster.leave()
+  }
+  await cluster.end()
+  return {
+    name: `CPU until all ${size} know each other, warm`, unit: 'ms', ours: sample(measured.cpus),
+    note: `new peers in processes where ${warmJoins} clusters have formed before`,
+  }
+}
+
 const figures: Figure[] = []
 for (const size of sizes) figures.push(...await measureSize(size), ...await measureApart(size))
+if (args.wants('ours')) figures.push(await measureWarmJoin(8))
 report('spread', figures, args)
 process.exit()

@@ -25,15 +25,20 @@ const commands = {
   },
 
   /** Starts a peer on each port, all with the same seeds, and returns the start time. */
-  start(ports: number[], seeds: string[]): number {
+  start(ports: number[], seeds: string[], options: Record<string, unknown> = {}): number {
     const begun = now()
     for (const port of ports) {
       const name = `127.0.0.1:${port}`
-      const peer = new PeerClass(port, seeds.filter(seed => seed !== name), {})
+      const peer = new PeerClass(port, seeds.filter(seed => seed !== name), options)
       members.push(follow({ peer, name, live: 0 }))
       peer.start()
     }
     return begun
+  },
+
+  /** Stops all peers. */
+  async stop(): Promise<void> {
+    await Promise.all(members.splice(0).map(({ peer }) => peer.stop()))
   },
 
   /** Returns the lowest number of live peers that a peer here knows, and the time of the last change. */

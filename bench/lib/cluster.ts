@@ -10,14 +10,16 @@ export interface Member { name: string; child: Child<PeersCommands> }
 export class Cluster {
   readonly members: Member[] = []
   readonly kind: Kind
+  readonly #options: Record<string, unknown>
 
-  constructor(kind: Kind) {
+  constructor(kind: Kind, options: Record<string, unknown> = {}) {
     this.kind = kind
+    this.#options = options
   }
 
   /** Starts `count` peers and waits until all know each other. */
-  static async start(kind: Kind, count: number): Promise<Cluster> {
-    const cluster = new Cluster(kind)
+  static async start(kind: Kind, count: number, options?: Record<string, unknown>): Promise<Cluster> {
+    const cluster = new Cluster(kind, options)
     const children = await spawnChildren<PeersCommands>(count, 'peers')
     const ports = await freePorts(count)
     await Promise.all(children.map((child, i) => cluster.#add(child, ports[i] ?? 0, `127.0.0.1:${ports[0]}`)))
@@ -59,6 +61,6 @@ export class Cluster {
   async #add(child: Child<PeersCommands>, port: number, seed: string): Promise<void> {
     this.members.push({ name: `127.0.0.1:${port}`, child })
     await child.call('load', this.kind)
-    await child.call('start', [port], [seed])
+    await child.call('start', [port], [seed], this.#options)
   }
 }

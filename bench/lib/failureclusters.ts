@@ -29,8 +29,8 @@ async function lastOf(ask: Ask, msMax: number): Promise<number | undefined> {
   return undefined
 }
 
-async function original(count: number): Promise<FailureCluster> {
-  const cluster = await Cluster.start('original', count)
+/** Peers of this library or of the original. */
+export function failureCluster(cluster: Cluster): FailureCluster {
   return {
     pids: cluster.members.map(({ child }) => child.pid),
     async lose(index, signal, msMax) {
@@ -103,7 +103,7 @@ async function serf(count: number): Promise<FailureCluster> {
 
 /** Starts a cluster with `count` members, by rival. */
 export const failureClusters = {
-  original,
+  original: (count: number): Promise<FailureCluster> => Cluster.start('original', count).then(failureCluster),
   serf,
   moleculerTcp: (count: number): Promise<FailureCluster> => moleculer(count, false),
   moleculerNats: (count: number): Promise<FailureCluster> => moleculer(count, true),

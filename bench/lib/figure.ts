@@ -16,6 +16,19 @@ export interface Figure {
   gaveUp?: Partial<Record<RivalName, string | undefined>>
   /** Details of the measurement, printed below the table. */
   note?: string
+  /** What keeps ours from its target or behind a rival, and which measurement shows that. */
+  reason?: string
+}
+
+/** Medians that differ by more than this factor are not level. Otherwise one outlier could hide any difference. */
+export const levelTimesMax = 1.2
+
+/** The texts below the table. The reason is there only if ours misses its target, or a rival wins. */
+export function notesOf(figure: Figure): string[] {
+  const { note, reason } = figure
+  const isBehind = meetsTarget(figure) === false || compareWithRivals(figure)?.result === 'behind'
+  const why = isBehind && reason !== undefined ? `Why it is behind: ${reason}` : undefined
+  return [note, why].filter(text => text !== undefined)
 }
 
 /** Whether ours meets the target; undefined: there is no target or no value. */
@@ -35,7 +48,7 @@ export interface RivalComparison {
 
 /**
  * Compares ours with the best rival; undefined: there is nothing to compare. Both are level if the median of one lies
- * within the extremes of the other.
+ * within the extremes of the other, and within {@link levelTimesMax} of its median.
  */
 export function compareWithRivals({ unit, better, ours, rivals: theirs = {} }: Figure): RivalComparison | undefined {
   if (ours === undefined || unit === 'count') return undefined
@@ -46,13 +59,14 @@ export function compareWithRivals({ unit, better, ours, rivals: theirs = {} }: F
   if (best === undefined) return undefined
   const { name, measured } = best
   const isWithin = (value: number, { min, max }: Sample): boolean => value >= min && value <= max
-  const isLevel = isWithin(ours.median, measured) || isWithin(measured.median, ours)
   const isAhead = sign * (ours.median - measured.median) < 0
-  const by = ours.median / measured.median
+  const by = ours.median === measured.median ? 1 : ours.median / measured.median
+  const times = by < 1 ? 1 / by : by
+  const isLevel = times <= levelTimesMax && (isWithin(ours.median, measured) || isWithin(measured.median, ours))
   return {
     rival: rivals[name].title,
     result: isLevel ? 'level' : isAhead ? 'ahead' : 'behind',
-    times: by < 1 ? 1 / by : by,
+    times,
     theirs: measured,
   }
 }

@@ -1,4 +1,4 @@
-import { meetsTarget, compareWithRivals, type Figure } from './figure.js'
+import { compareWithRivals, levelTimesMax, meetsTarget, notesOf, type Figure } from './figure.js'
 import type { Machine } from './machine.js'
 import { rivalNames, rivals, type Presence, type Rival, type RivalName } from './rivals.js'
 import { markdown, writeNumber } from './table.js'
@@ -34,8 +34,10 @@ export function writePage({ machine, rivals: found, results }: Results): string 
     '',
     'Each cell is the median of the repetitions, with its extremes. Sides are measured in turn in the same run where',
     'a repetition is short. *Beside the best rival* compares medians: `2.3× NATS` means that ours is 2.3 times better',
-    'than the best of them; where a rival is better, it says **NATS wins**; *level* means that the median of one lies',
-    'within the extremes of the other. *Floor* is what the same machine does in the same run with plain sockets or a',
+    'than the best of them; where a rival is better, it says **NATS wins**. *Level* means that the median of one lies',
+    `within the extremes of the other, and that the medians differ by at most ${levelTimesMax} times.`,
+    '',
+    '*Floor* is what the same machine does in the same run with plain sockets or a',
     'Map, without any library. Servers (NATS, Redis) share the cores with those who use them; on a machine of their',
     'own they would cost a way over the network instead.',
     '',
@@ -49,7 +51,7 @@ export function writePage({ machine, rivals: found, results }: Results): string 
 }
 
 function section({ bench, about, command, date, commit, figures }: Result): string[] {
-  const notes = figures.flatMap(({ name, note }) => note === undefined ? [] : [`- *${name}*: ${note}`])
+  const notes = figures.flatMap(figure => notesOf(figure).map(note => `- *${figure.name}*: ${note}`))
   return [
     '', `## ${bench}: ${about}`, '',
     `\`${command}\`, ${date.slice(0, 16).replace('T', ' ')} UTC, commit ${commit}`, '',
@@ -74,7 +76,7 @@ function inShort(results: readonly Result[]): string[] {
     ...part('**Where a rival wins:**', lines('behind')),
     ...part('**Level with the best rival:**', lines('level')),
     ...part('**Ahead of every rival measured:**', lines('ahead')),
-    ...part('**Own targets missed:**', missed),
+    ...part('**Own targets missed** (the reasons are below the tables):', missed),
   ].slice(0, -1)
 }
 

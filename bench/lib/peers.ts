@@ -8,7 +8,7 @@ export type Kind = 'ours' | 'sealed' | 'original'
 
 /** Methods that all kinds have and the benchmarks use. */
 export type BenchPeer = Pick<Telepathine,
-  'start' | 'on' | 'once' | 'set' | 'get' | 'say' | 'hear' | 'livePeers' | 'getRemote' | 'getRemoteKeys'>
+  'start' | 'stop' | 'on' | 'once' | 'set' | 'get' | 'say' | 'hear' | 'livePeers' | 'getRemote' | 'getRemoteKeys'>
 
 /** Constructor of a peer of any kind. */
 export type PeerClass = new (port: number, seeds: string[], options: Record<string, unknown>) => BenchPeer

@@ -5,7 +5,7 @@ import { writeNumber } from './table.js'
 
 /** Figures in README.md, in this order. */
 const shown: readonly (readonly [bench: string, figure: string])[] = [
-  ['spread', 'start until all 60 know each other'],
+  ['spread', 'start until all 8 know each other'],
   ['spread', 'set until the last of 60 knows'],
   ['death', 'SIGKILL until the last of 7 survivors has peer:stop'],
   ['events', 'say to hear, to one subscriber'],

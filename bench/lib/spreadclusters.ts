@@ -28,11 +28,16 @@ export interface SpreadCluster {
   end(): Promise<void>
 }
 
+/** A cluster that can join again in the same processes. */
+interface PeerCluster extends SpreadCluster {
+  leave(): Promise<unknown>
+}
+
 /** Number of processes for the members of a cluster, except for serf. */
 export const processes = 4
 
 /** Peers of this library or of the original. `size` must be a multiple of `count`, that of processes. */
-export async function peerCluster(kind: Kind, size: number, count = processes): Promise<SpreadCluster> {
+export async function peerCluster(kind: Kind, size: number, count = processes): Promise<PeerCluster> {
   const each = size / count
   const children: Child<PeersCommands>[] = await spawnChildren(count, 'peers')
   await Promise.all(children.map(child => child.call('load', kind)))
@@ -43,6 +48,7 @@ export async function peerCluster(kind: Kind, size: number, count = processes): 
     join: async () => Math.min(...await Promise.all(children.map((child, i) =>
       child.call('start', ports.slice(i * each, (i + 1) * each), [`127.0.0.1:${ports[0]}`])))),
     joinedAt: async () => allKnow(await Promise.all(children.map(child => child.call('known'))), size),
+    leave: () => Promise.all(children.map(child => child.call('stop'))),
     prepare: round => Promise.all(children.map(child => child.call('listenFor', value(round)))),
     publish: round => (children[round % count] as Child<PeersCommands>)
       .call('set', Math.floor(Math.random() * each), `key${round}`, value(round)),
