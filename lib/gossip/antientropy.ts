@@ -593,14 +593,15 @@ export class AntiEntropy {
 
   /**
    * After a broadcast over a connection or a slow link, expects more of the same log for a while and requests no
-   * repair. A gap ends that.
+   * repair. A gap ends that, also for the late batches of a slow relay.
    */
   expectMore({ member, gap, reached, latest }: SectionOutcome, via: Send['via'], now: number): void {
     if (member === undefined) return
-    const { incomingUntil } = member.contact
+    const { incomingUntil, disorderedVersion } = member.contact
     if (gap) {
       if (incomingUntil > now) member.editContact().incomingUntil = -Infinity
-    } else if (via === 'stream' || this.#graceMs(now) > slowGraceMs) {
+      if (via === 'stream') member.editContact().disorderedVersion = latest
+    } else if (reached >= disorderedVersion && (via === 'stream' || this.#graceMs(now) > slowGraceMs)) {
       const ms = reached < latest ? incomingMs : Math.max(moreExpectedMs, 2 * this.#graceMs(now))
       if (now + ms > incomingUntil) member.editContact().incomingUntil = now + ms
     }

@@ -59,6 +59,10 @@ export class Broadcast {
   #pendingBytes = 0
   /** Nothing is sent before this time, because connections are congested. A drained connection resets it. */
   #blockedUntil = -Infinity
+  /** The arcs that the broadcast waits for, while others could take more. */
+  #delaying: { readonly arcs: readonly Arc[]; readonly since: number } | undefined
+  /** How long each peer has delayed the others in total, since all entries were last sent. */
+  readonly #delays = new Map<Member, number>()
   /** When to send the next entries, or Infinity. */
   #dueAt = Infinity
   #headBytes = 0
@@ -127,7 +131,10 @@ export class Broadcast {
       this.#pendingBytes = 0
     } else if (now < Math.max(this.#dueAt, this.#blockedUntil)) return
     else if (!this.#sendDatagram(now)) this.#sendStream(now)
-    if (this.#sentVersion === self.maxVersion) this.#dueAt = Infinity
+    if (this.#sentVersion < self.maxVersion) return
+    this.#dueAt = Infinity
+    this.#delaying = undefined
+    if (this.#delays.size > 0) this.#delays.clear()
   }
 
   /**
@@ -200,9 +207,12 @@ export class Broadcast {
 
   #sendStream(now: number): void {
     const { self } = this.#mesh
+    this.#countDelays(now)
     // Any burst fills the connections for a moment. On another route, later batches would overtake earlier ones.
-    const isWorthWaitingFor = ({ state, contact }: Member): boolean =>
-      state === 'alive' && now < contact.fullSince + congestedMs
+    const isWorthWaitingFor = (member: Member): boolean => {
+      const waitedMs = Math.max(now - member.contact.fullSince, this.#delays.get(member) ?? 0)
+      return waitedMs < congestedMs ? member.state === 'alive' : isReachable(member)
+    }
     while (this.#sentVersion < self.maxVersion) {
       if (this.#flow.allowance(now) <= 0) return
       const arcs = this.#arcs(0, self.identity.places[0], isWorthWaitingFor)
@@ -213,7 +223,10 @@ export class Broadcast {
         }
         const waited = Math.max(...full.map(({ head }) => head.contact.fullSince)) + congestedMs
         this.#blockedUntil = full.length === arcs.length ? now + congestedMs : waited
-        if (this.#blockedUntil > now) return
+        if (this.#blockedUntil > now) {
+          if (full.length < arcs.length) this.#delaying = { arcs: full, since: now }
+          return
+        }
       }
       const writer = this.#begin()
       const start = writer.length
@@ -227,6 +240,13 @@ export class Broadcast {
       const open = arcs.filter((arc) => arc.head.contact.queuedBytes < queuedBytesHigh)
       this.#sendToArcs(this.#finish(writer), 0, open, 'stream')
     }
+  }
+
+  #countDelays(now: number): void {
+    if (this.#delaying === undefined) return
+    const { arcs, since } = this.#delaying
+    for (const { head } of arcs) this.#delays.set(head, (this.#delays.get(head) ?? 0) + now - since)
+    this.#delaying = undefined
   }
 
   /** Broadcasts the beginning of each newcomer's log, which holds its metadata. */
@@ -311,7 +331,7 @@ export class Broadcast {
   }
 }
 
-/** Whether a member can relay: suspects and peers with a congested connection cannot. */
+/** Whether a member can relay at once: suspects and peers with a congested connection cannot. */
 function isReachable(member: Member): boolean {
   return member.state === 'alive' && member.contact.queuedBytes < queuedBytesHigh
 }

@@ -42,6 +42,8 @@ export class Contact {
   fullSince = Infinity
   /** A transfer of its log to this peer is expected to last until then. */
   incomingUntil = -Infinity
+  /** Batches of its log came out of order. Up to this version, a batch does not mean that the rest follows. */
+  disorderedVersion = 0
 }
 
 const noContact: Readonly<Contact> = Object.freeze(new Contact())

@@ -105,3 +105,17 @@ t.test('a burst waits 100 ms for a congested connection, and then goes around it
     t.ok(cluster.peers.every((peer) => peer === slow || peer.get(origin, 'k4999') !== undefined), slow.name)
   }
 })
+
+t.test('a slow connection that keeps draining does not set the pace for the others', async (t) => {
+  for (let i = 1; i < 20; i += 3) {
+    const cluster = Cluster.formed(20)
+    const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]
+    slow.streamBytesPerMs = 2_000
+    for (let k = 0; k < 300; k++) origin.gossip.set(`k${k}`, new Uint8Array(10_000), undefined, cluster.now)
+    origin.tick()
+    const hasAll = (peer: Peer): boolean => peer.get(origin, 'k299') !== undefined
+    const ms = cluster.until(() => cluster.peers.every((peer) => peer === slow || hasAll(peer)), 5_000)
+    t.ok(ms < 500, `${ms} ms beside ${slow.name}, which needs 1,500`)
+    cluster.until(() => hasAll(slow), 10_000)
+  }
+})
