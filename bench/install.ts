@@ -66,7 +66,7 @@ try {
     {
       name: 'import in a new process', unit: 'ms', target: { atMost: 60 },
       ours: sample(times.ours), rivals: { ws: sample(times.ws) },
-      reason: 'by a CPU profile, V8 parses the 460 kB of the peer for 25 ms, and the modules of Node.js for 12. The '
+      reason: 'by a CPU profile, V8 spends a third of the time on parsing the 460 kB of the peer. The '
         + 'constructor and methods such as `map` are synchronous, so they cannot import their code later',
     },
     {

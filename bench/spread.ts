@@ -183,14 +183,14 @@ async function measureSize(size: number): Promise<Figure[]> {
     {
       name: `the same for ${size}, warm`, unit: 'ms', ...each('warm'), floor: sample(warmFloor),
       ...withNote(missed('warm', publishMsMax), `after ${warmSets} values`),
-      reason: 'each peer stores the key with its version, for repairs and newcomers. The others keep nothing',
+      reason: 'each peer stores the key with its version, for repairs and newcomers. moleculer and the floor do not',
     },
     {
       name: `CPU of all processes until all ${size} know each other`, unit: 'ms', ...each('cpus'),
       floor: sample(floorCpus), ...size === 8 ? { target: { atMost: 60 } } : {},
       ...withNote([], 'floor: Node.js opens the same ports and connections, and exchanges one message over each'),
       reason: 'serf is a native program. Node.js needs the time of the floor for the sockets alone, and compiles all '
-        + 'code at its first use. The last row has the same work with code that has run before',
+        + 'code at its first use. The last row shows 8 peers with code that has run before',
     },
   ]
 }

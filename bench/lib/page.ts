@@ -76,7 +76,7 @@ function inShort(results: readonly Result[]): string[] {
     ...part('**Where a rival wins:**', lines('behind')),
     ...part('**Level with the best rival:**', lines('level')),
     ...part('**Ahead of every rival measured:**', lines('ahead')),
-    ...part('**Own targets missed** (the reasons are below the tables):', missed),
+    ...part('**Own targets missed** (known reasons are below the tables):', missed),
   ].slice(0, -1)
 }
 
