@@ -23,6 +23,8 @@ async function bundle(): Promise<void> {
     input: Object.fromEntries(files.map((file) => [file.replace(/\.ts$/, ''), `./${file}`])),
     platform: 'node',
     transform: { target: 'node20.19' },
+    // CommonJS that calls `require`, which the bundle does not have
+    external: /^socket\.io/,
     plugins: [packages, builtins, latin],
     logLevel: 'warn',
   })
