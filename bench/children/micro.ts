@@ -1,5 +1,6 @@
 /** Measures single parts of this library. */
 import { hash, randomBytes } from 'node:crypto'
+import { repeatAfterMs } from '../../lib/gossip/broadcast.js'
 import { Reader, Writer } from '../../lib/gossip/bytes.js'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { readEntries, writeEntries } from '../../lib/gossip/digest.js'
@@ -151,10 +152,11 @@ const parts: Record<PartName, () => Work> = {
       const origin = cluster.peers[n % 32] as Gossip
       origin.set('key', value, undefined, cluster.now)
       origin.tick(cluster.now)
-      const messages = cluster.deliver()
-      // the second ring follows later
-      if (messages < 31) throw new Error(`${messages} messages: not everybody was told`)
-      cluster.now += 1
+      let messages = cluster.deliver()
+      cluster.now += repeatAfterMs
+      origin.tick(cluster.now)
+      messages += cluster.deliver()
+      if (messages < 2 * 31) throw new Error(`${messages} messages: not every peer received both copies`)
       return messages
     }
   },

@@ -27,7 +27,7 @@ const directPeersMax = 64
 /** In place of the ring number: the receiver does not relay the message. */
 const directMark = 2
 /** Time after which the second ring repeats what was sent directly. */
-const repeatAfterMs = 10
+export const repeatAfterMs = 10
 
 /**
  * Sends new entries to all live peers at once, by **arc broadcast**.
