@@ -4,7 +4,8 @@ import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { buildPage, complaints, openBrowser } from '../dashboard/fixtures/browser.js'
 import { readPage } from '../fixtures/markdown.js'
-import { freePort, runProxy, without } from '../fixtures/proxy.js'
+import { runProxy, without } from '../fixtures/proxy.js'
+import { freePorts } from '../fixtures/script.js'
 
 const host = 'cluster.example'
 const token = 'token-of-the-tests'
@@ -12,7 +13,7 @@ const options = { http: { hosts: [host], token } }
 
 /** The configuration of a proxy in the guide, for other ports. */
 async function configured(language: string, peers: readonly Telepathine[]) {
-  const port = await freePort()
+  const port = await freePorts(1)
   const block = readPage('docs/http.md').blocks.find((each) => each.language === language)
   const places = new Map([['8080', port], ...peers.map((peer, i) => [`900${i}`, peer.port] as const)])
   const config = (block?.code ?? '').replaceAll(/\b(8080|900\d)\b/g, (shown) => String(places.get(shown)))
@@ -78,7 +79,7 @@ t.test('through the proxies of the guide', async (t) => {
 
   t.test('the page says why it has no data', without('nginx'), async (t) => {
     const [peer] = await peersFor(t, 1) as [Telepathine]
-    const [plain, foreign] = [await freePort(), await freePort()]
+    const [plain, foreign] = [await freePorts(1), await freePorts(1)]
     const location = `location / { proxy_pass http://127.0.0.1:${peer.port}; }`
     const headers = ['Upgrade $http_upgrade', 'Connection upgrade'].map((header) => `proxy_set_header ${header};`)
     const upgrade = `proxy_http_version 1.1; ${headers.join(' ')}`

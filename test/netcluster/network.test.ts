@@ -1,8 +1,7 @@
-import { createSocket } from 'node:dgram'
-import { once } from 'node:events'
 import t, { type Test } from 'tap'
 import type { NCConfig, NCServer } from '../../lib/netcluster/index.js'
 import { Telepathine } from '../../lib/telepathine.js'
+import { freePorts } from '../fixtures/script.js'
 import { type TestAgent, on, serve, until } from './fixtures/channels.js'
 
 const channels = {
@@ -12,17 +11,8 @@ const channels = {
 /** A server with a network on loopback, by default with a multicast port of its own. */
 async function inNetwork(t: Test, more: Partial<NCConfig> = {}): Promise<NCServer> {
   return serve(t, channels, {
-    connecttonet: true, listen: '127.0.0.1:0', port: await freePort(), addr: '239.255.44.54', ...more,
+    connecttonet: true, listen: '127.0.0.1:0', port: await freePorts(1), addr: '239.255.44.54', ...more,
   })
-}
-
-/** An unused UDP port. */
-async function freePort(): Promise<number> {
-  const socket = createSocket('udp4').bind(0, '127.0.0.1')
-  await once(socket, 'listening')
-  const { port } = socket.address()
-  socket.close()
-  return port
 }
 
 /** Waits until messages from one agent reach the other. */
@@ -74,7 +64,7 @@ function isOurs(event: string): boolean {
 }
 
 t.test('servers find each other by multicast', async t => {
-  const port = await freePort()
+  const port = await freePorts(1)
   const one = await inNetwork(t, { port })
   const warned = new Promise<Error>(resolve => one.once('error', resolve))
   const two = await inNetwork(t, { port })
@@ -157,7 +147,7 @@ t.test('invalid messages from a peer are ignored, and cannot reach control', asy
 })
 
 t.test('only servers with a common key connect', async t => {
-  const port = await freePort()
+  const port = await freePorts(1)
   const [key, other] = ['a key of sixteen characters', 'another of sixteen characters']
   const one = await inNetwork(t, { port, network: key })
   const stranger = await inNetwork(t, { port, seeds: [one.address ?? ''], network: other })

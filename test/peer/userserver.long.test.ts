@@ -15,7 +15,8 @@ import { io as connectIO } from 'socket.io-client'
 import t, { type Test } from 'tap'
 import { Telepathine, type TelepathineOptions } from '../../lib/index.js'
 import { readPage } from '../fixtures/markdown.js'
-import { freePort, runProxy, without } from '../fixtures/proxy.js'
+import { runProxy, without } from '../fixtures/proxy.js'
+import { freePorts } from '../fixtures/script.js'
 
 // many processes, one after the other
 t.setTimeout(600_000)
@@ -104,7 +105,7 @@ t.test('a Socket.IO application becomes a peer by a few changed lines', (t) => {
 t.test('workers of node:cluster with the same port are refused', async (t) => {
   const resultsOf = async (mode: string): Promise<string[]> => {
     const file = join(import.meta.dirname, 'fixtures/workers.js')
-    const args = ['--import', 'tsx', file, String(await freePort()), mode]
+    const args = ['--import', 'tsx', file, String(await freePorts(1)), mode]
     const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
     const [line] = await once(createInterface(child.stdout), 'line') as [string]
     await once(child, 'exit')
@@ -193,7 +194,7 @@ t.test('behind nginx, peers restart one after the other without a lost request',
   const servers = [createServer(app), createServer(app)]
   for (const server of servers) new IOServer(server).on('connection', (socket) => socket.emit('said', 'hello'))
   const peers = await cluster(t, servers, { http: { path: '/cluster', private: false } })
-  const port = await freePort()
+  const port = await freePorts(1)
   const ports = new Map([['8080', port], ...peers.map((peer, i) => [`900${i}`, peer.port] as const)])
   const config = readPage('docs/server.md').blocks.find(({ language }) => language === 'nginx')?.code ?? ''
   await runProxy(t, 'nginx', config.replaceAll(/\b(8080|900\d)\b/g, (shown) => String(ports.get(shown))), port)

@@ -6,7 +6,8 @@ import { open } from '../../../lib/queue/jetstream.js'
 import { openQueue } from '../../../lib/queue/queue.js'
 import { until } from '../../fixtures/until.js'
 import { runTicks } from '../../work/fixtures/ticks.js'
-import { freePort, missing, nats, type NatsServer } from '../fixtures/servers.js'
+import { freePorts } from '../../fixtures/script.js'
+import { missing, nats, type NatsServer } from '../fixtures/servers.js'
 
 t.setTimeout(300_000)
 
@@ -111,7 +112,7 @@ t.test('streams of one server', { skip }, async (t) => {
 
 /** Starts a cluster of three servers. */
 async function cluster(t: Test): Promise<{ readonly servers: readonly NatsServer[]; readonly url: string }> {
-  const ports = [await freePort(), await freePort(), await freePort()]
+  const ports = [await freePorts(1), await freePorts(1), await freePorts(1)]
   const routes = ports.map((port) => `nats://127.0.0.1:${port}`)
   const servers: NatsServer[] = await Promise.all(routes.map((route, at) => nats([
     '-n', `s${at}`, '--cluster_name', 'c', '--cluster', route, '--routes', routes.join(','),
