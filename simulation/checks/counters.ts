@@ -1,43 +1,27 @@
 import type { Check, CheckContext, ObservedPeer } from '../checker.js'
+import type { Knowledge } from './agreement.js'
 import { Pairs } from './pairs.js'
 
 /** What each incarnation of a peer has added to a counter, by its name. */
 export type Shares = ReadonlyMap<string, number>
 
-/** Two peers that can reach each other without a break must agree within this time. */
-export const agreeMaxMs = 15_000
-
-/** What {@link Counters} reads of the run. */
-export interface CounterReadings {
-  /** The counter at a peer. Undefined: the peer has left, and no longer knows the others. */
-  read(observer: ObservedPeer): Shares | undefined
-  /** Whether two peers run, and messages pass between them in both directions. */
-  reach(one: ObservedPeer, other: ObservedPeer): boolean
-}
-
-/** What one peer knew at some time, and another did not. */
-interface Debt {
-  readonly epoch: number
-  readonly sinceMs: number
-  readonly shares: Shares
-}
+/** The counter at a peer. Undefined: the peer has left, and no longer knows the others. */
+export type ReadCounter = (observer: ObservedPeer) => Shares | undefined
 
 /**
- * Checks a counter to which all peers add, never less than nothing: no share exceeds what was added, none falls at a
- * peer that knew it, and peers that can reach each other agree in time.
+ * Checks a counter to which all peers add, never less than nothing: no share exceeds what was added, and none falls at
+ * a peer that knew it.
  */
 export class Counters implements Check {
   readonly #context: CheckContext
-  readonly #readings: CounterReadings
+  readonly #read: ReadCounter
   readonly #added = new Map<string, number>()
   /** The shares that each peer has read. */
   readonly #seen = new Pairs<number>()
-  /** What a peer should learn from another one. */
-  readonly #debts = new Pairs<Debt>()
 
-  constructor(context: CheckContext, readings: CounterReadings) {
+  constructor(context: CheckContext, read: ReadCounter) {
     this.#context = context
-    this.#readings = readings
+    this.#read = read
   }
 
   /** A peer has added to its share. */
@@ -49,46 +33,33 @@ export class Counters implements Check {
   }
 
   stepped(observer: ObservedPeer): void {
-    const shares = this.#readings.read(observer)
+    const shares = this.#read(observer)
     if (shares === undefined) return
     for (const [share, added] of this.#added) {
       const value = shares.get(share) ?? 0
       const seen = this.#seen.get(observer, share) ?? 0
-      if (value < seen) this.#report('a counter never falls', [observer], `${share}: at least ${seen}`, value)
-      if (value > added) this.#report('nothing made up', [observer], `${share}: at most ${added}`, value)
+      if (value < seen) this.#report('a counter never falls', observer, `${share}: at least ${seen}`, value)
+      if (value > added) this.#report('nothing made up', observer, `${share}: at most ${added}`, value)
       if (value !== seen) this.#seen.set(observer, share, value)
     }
     for (const [share, value] of shares) {
-      if (!this.#added.has(share)) this.#report('nothing made up', [observer], `no share ${share}`, value)
+      if (!this.#added.has(share)) this.#report('nothing made up', observer, `no share ${share}`, value)
     }
   }
 
-  swept(up: readonly ObservedPeer[]): void {
-    for (const observer of up) for (const other of up) if (other !== observer) this.#compare(observer, other)
+  /** Other peers must reach the shares that a peer has now. */
+  knowledgeOf(peer: ObservedPeer): Knowledge {
+    const shares = this.#read(peer) ?? []
+    return (observer) => {
+      for (const [share, value] of shares) {
+        const seen = this.#seen.get(observer, share) ?? 0
+        if (seen < value) return { expected: `${share}: ${value}`, found: String(seen) }
+      }
+      return undefined
+    }
   }
 
-  /** Notes what the observer lacks, and reports it if it still does after {@link agreeMaxMs}. */
-  #compare(observer: ObservedPeer, other: ObservedPeer): void {
-    const known = this.#readings.read(observer)
-    const shares = this.#readings.read(other)
-    if (known === undefined || shares === undefined || !this.#readings.reach(observer, other)) {
-      return this.#debts.delete(observer, other.name)
-    }
-    const lacks = (owed: Shares): string | undefined =>
-      [...owed.keys()].find((share) => (known.get(share) ?? 0) < (owed.get(share) ?? 0))
-    const nowMs = this.#context.nowMs()
-    const debt = this.#debts.get(observer, other.name)
-    const share = debt?.epoch === other.epoch ? lacks(debt.shares) : undefined
-    if (debt !== undefined && share !== undefined) {
-      if (nowMs - debt.sinceMs <= agreeMaxMs) return
-      const expected = `${share}: ${debt.shares.get(share)}, known since ${debt.sinceMs} ms`
-      this.#report('counters agree', [observer, other], expected, known.get(share) ?? 0)
-    }
-    if (lacks(shares) === undefined) this.#debts.delete(observer, other.name)
-    else this.#debts.set(observer, other.name, { epoch: other.epoch, sinceMs: nowMs, shares })
-  }
-
-  #report(invariant: string, peers: readonly ObservedPeer[], expected: string, found: number): void {
-    this.#context.report(invariant, peers.map(({ name }) => name), expected, String(found))
+  #report(invariant: string, observer: ObservedPeer, expected: string, found: number): void {
+    this.#context.report(invariant, [observer.name], expected, String(found))
   }
 }

@@ -1,4 +1,5 @@
 import type { Check, CheckContext, ObservedPeer } from '../checker.js'
+import type { Knowledge } from './agreement.js'
 import { Pairs } from './pairs.js'
 
 /** An expired value may be readable for so long, because its lifetime travels with the messages. */
@@ -67,6 +68,19 @@ export class Maps implements Check {
 
   stepped(observer: ObservedPeer): void {
     for (const key of this.#writes.keys()) this.#check(observer, key)
+  }
+
+  /** Other peers must read the writes that a peer reads now, or later ones. Values that expire may never reach them. */
+  knowledgeOf(peer: ObservedPeer): Knowledge {
+    const writes = [...this.#writes.keys()].flatMap((key) => this.#seen.get(peer, key)?.write ?? [])
+    return (observer) => {
+      for (const write of writes) {
+        const seen = this.#seen.get(observer, write.key)?.write
+        if (write.deadlineMs !== Infinity || (seen !== undefined && seen.stamp >= write.stamp)) continue
+        return { expected: `${write.key}: write ${write.id}`, found: `write ${seen?.id}` }
+      }
+      return undefined
+    }
   }
 
   #check(observer: ObservedPeer, key: string): void {

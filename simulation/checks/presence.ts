@@ -1,4 +1,5 @@
 import type { ObservedPeer, Report } from '../checker.js'
+import type { Knowledge } from './agreement.js'
 import { Pairs } from './pairs.js'
 
 /** Checks that each entry of a presence list joins and leaves in turn, and only if some peer tracked it. */
@@ -6,24 +7,42 @@ export class Presences {
   readonly #violated: Report
   /** Whether an entry is listed, by observer and entry. */
   readonly #listed = new Pairs<boolean>()
-  readonly #tracked = new Set<string>()
+  /** The name of the peer that tracks an entry, or did. */
+  readonly #tracked = new Map<string, string>()
 
   constructor(report: Report) {
     this.#violated = report
   }
 
   /** A peer tracks an entry from now on. */
-  tracks(entry: string): void {
-    this.#tracked.add(entry)
+  tracks(peer: ObservedPeer, entry: string): void {
+    this.#tracked.set(entry, peer.name)
   }
 
   /** A list reports a change to its user. */
   reported(observer: ObservedPeer, change: 'join' | 'leave', entry: string): void {
-    const isListed = this.#listed.get(observer, entry) === true
+    const isListed = this.#isListed(observer, entry)
     if (isListed === (change === 'join')) {
       this.#report('join and leave alternate', observer, entry, isListed ? 'leave' : 'join', change)
     } else if (!this.#tracked.has(entry)) this.#report('nothing made up', observer, entry, 'an entry of a peer', change)
     this.#listed.set(observer, entry, change === 'join')
+  }
+
+  /** Other peers must list the own entries of a peer as it does now, except those that it changes meanwhile. */
+  knowledgeOf(peer: ObservedPeer): Knowledge {
+    const own = [...this.#tracked].filter(([, owner]) => owner === peer.name)
+      .map(([entry]) => ({ entry, isListed: this.#isListed(peer, entry) }))
+    return (observer) => {
+      for (const { entry, isListed } of own) {
+        if (this.#isListed(peer, entry) !== isListed || this.#isListed(observer, entry) === isListed) continue
+        return { expected: `${entry}: ${isListed ? 'join' : 'leave'}`, found: 'none' }
+      }
+      return undefined
+    }
+  }
+
+  #isListed(observer: ObservedPeer, entry: string): boolean {
+    return this.#listed.get(observer, entry) === true
   }
 
   #report(invariant: string, observer: ObservedPeer, entry: string, expected: string, found: string): void {

@@ -6,6 +6,7 @@ import { headBytes, valueStart } from '../../lib/shared/record.js'
 import { Replica, type Table } from '../../lib/shared/replica.js'
 import type { BarePeer } from '../barepeer.js'
 import type { ObservedPeer } from '../checker.js'
+import { Agreement } from '../checks/agreement.js'
 import { Counters } from '../checks/counters.js'
 import { Maps, type MapReading } from '../checks/maps.js'
 import { Presences } from '../checks/presence.js'
@@ -34,7 +35,7 @@ interface Shared {
 /** Gives every peer of a cluster a shared map, in which all write to a few keys, a counter and a presence list. */
 export class SharedMaps {
   /** Clocks jump by days, but not those that number the incarnations: a forgotten peer must have a higher one. */
-  readonly weights = { put: 30, lease: 8, remove: 12, count: 8, track: 8, untrack: 6, clock: 3, jump: 0 }
+  readonly weights = { put: 30, lease: 8, remove: 12, count: 8, track: 14, untrack: 14, clock: 3, jump: 0 }
   readonly #skewMs = new Map<ObservedPeer, number>()
   readonly #cluster: Cluster
   readonly #check: Maps
@@ -48,13 +49,17 @@ export class SharedMaps {
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster
-    const read = (observer: ObservedPeer, key: string): MapReading | undefined => this.#read(observer, key)
-    this.#check = cluster.world.checker.add((context) => new Maps(context, read))
-    this.#counters = cluster.world.checker.add((context) => new Counters(context, {
-      read: (observer) => this.#shares(observer),
-      reach: (one, other) => this.#reach(one.index, other.index),
-    }))
-    this.#presences = new Presences(cluster.world.checker.report)
+    const { checker } = cluster.world
+    this.#check = checker.add((context) => new Maps(context, (observer, key) => this.#read(observer, key)))
+    this.#counters = checker.add((context) => new Counters(context, (observer) => this.#shares(observer)))
+    this.#presences = new Presences(checker.report)
+    const checks = { 'maps': this.#check, 'counters': this.#counters, 'presence lists': this.#presences }
+    for (const [what, check] of Object.entries(checks)) {
+      checker.add((context) => new Agreement(context, `${what} agree`, {
+        knowledgeOf: (peer) => check.knowledgeOf(peer),
+        reach: (one, other) => this.#reach(one.index, other.index),
+      }))
+    }
     for (const peer of cluster.peers) {
       peer.layer = (notices) => {
         if (!takesPart(peer)) return
@@ -78,12 +83,12 @@ export class SharedMaps {
     if (kind === 'count') return this.#count(peer, shared, dice.below(100))
     if (kind === 'track') {
       const name = String(++this.#ids)
-      this.#presences.tracks(`${peer.name} ${name}`)
+      this.#presences.tracks(peer, `${peer.name} ${name}`)
       return peer.act(() => void shared.untracks.push(shared.tracked.track('list', name, new Uint8Array(0))))
     }
     if (kind === 'untrack') {
       return peer.act(() => {
-        for (const untrack of shared.untracks.splice(dice.below(9), 1)) untrack()
+        for (const untrack of shared.untracks.splice(dice.below(shared.untracks.length + 1), 1)) untrack()
       })
     }
     const key = this.#keys[dice.below(this.#keys.length)] as string
@@ -123,10 +128,11 @@ export class SharedMaps {
     }))
   }
 
-  /** Whether messages pass between two running peers, in both directions. */
+  /** Whether two running peers take part, and messages pass between them in both directions. */
   #reach(one: number, other: number): boolean {
     const { network } = this.#cluster.world
-    const [a, b] = [this.#cluster.peers[one], this.#cluster.peers[other]].map((peer) => peer?.machine)
+    const [a, b] = [this.#cluster.peers[one], this.#cluster.peers[other]]
+      .map((peer) => (peer !== undefined && takesPart(peer) ? peer.machine : undefined))
     if (a === undefined || b === undefined || a.isPaused || b.isPaused) return false
     return (['datagram', 'stream'] as const).every((via) => network.passes(a, b, via) && network.passes(b, a, via))
   }

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { agreeMaxMs, Counters } from '../../../simulation/checks/counters.js'
+import { Counters } from '../../../simulation/checks/counters.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
 interface Harness {
@@ -8,19 +8,14 @@ interface Harness {
   add(amount: number): void
   /** The observer reads other shares. */
   reads(shares: Readonly<Record<string, number>>): void
-  /** Time passes, with a sweep each second. */
-  waits(ms: number): void
-  isCut: boolean
+  /** What the observer lacks of the owner's shares. */
+  lacks(): string | undefined
 }
 
 function harness(): Harness {
   const known = [new Map(), new Map()] as Map<string, number>[]
-  const c = new CheckHarness((context) => new Counters(context, {
-    read: ({ index }) => new Map(known[index]),
-    reach: () => !harnessed.isCut,
-  }))
-  const harnessed: Harness = {
-    isCut: false,
+  const c = new CheckHarness((context) => new Counters(context, ({ index }) => new Map(known[index])))
+  return {
     get found() {
       return c.found
     },
@@ -32,11 +27,8 @@ function harness(): Harness {
       known[0] = new Map(Object.entries(shares))
       c.check.stepped(c.observer)
     },
-    waits: (ms) => {
-      for (const untilMs = c.nowMs + ms; c.nowMs < untilMs; c.nowMs += 1_000) c.sweeps()
-    },
+    lacks: () => c.check.knowledgeOf(c.owner)(c.observer)?.expected,
   }
-  return harnessed
 }
 
 t.test('shares that rise to what was added pass', async (t) => {
@@ -44,10 +36,9 @@ t.test('shares that rise to what was added pass', async (t) => {
   c.add(2)
   c.reads({ a: 2 })
   c.add(3)
-  c.waits(agreeMaxMs - 1_000)
+  t.equal(c.lacks(), 'a: 5')
   c.reads({ a: 5 })
-  c.add(1)
-  c.waits(agreeMaxMs - 1_000)
+  t.equal(c.lacks(), undefined)
   t.strictSame(c.found, [])
 })
 
@@ -62,17 +53,4 @@ t.test('catches shares that fall, vanish, exceed what was added or never were', 
     c.reads(shares)
     t.strictSame(c.found, [invariant], JSON.stringify(shares))
   }
-})
-
-t.test('catches a peer that does not learn what another one knows, unless they are apart', async (t) => {
-  const c = harness()
-  c.isCut = true
-  c.add(2)
-  c.waits(agreeMaxMs * 2)
-  t.strictSame(c.found, [])
-  c.isCut = false
-  c.waits(agreeMaxMs)
-  t.strictSame(c.found, [])
-  c.waits(2_000)
-  t.strictSame(c.found, ['counters agree'])
 })

@@ -6,7 +6,7 @@ t.test('joins and leaves in turn pass, others are violations', async (t) => {
   const found: string[] = []
   const check = new Presences((invariant, peers) => found.push(`${invariant} ${peers.join()}`))
   const [first, second] = [new FakePeer(0), new FakePeer(1)]
-  check.tracks('anna')
+  check.tracks(first, 'anna')
   for (const observer of [first, second]) check.reported(observer, 'join', 'anna')
   check.reported(first, 'leave', 'anna')
   check.reported(first, 'join', 'anna')

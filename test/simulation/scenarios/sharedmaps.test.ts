@@ -1,11 +1,21 @@
 import t from 'tap'
+import type { Notice } from '../../../lib/gossip/effects.js'
 import { Stamps } from '../../../lib/peer/stamps.js'
+import { Tracked } from '../../../lib/shared/presence.js'
 import { Replica } from '../../../lib/shared/replica.js'
 import { maps } from '../../../simulation/scenarios/chaos.js'
 import type { Outcome } from '../../../simulation/scenarios/scenario.js'
 import { defaultSettings } from '../fixtures/settings.js'
 
 const run = (seed: number): Outcome | Promise<Outcome> => maps.run({ ...defaultSettings, seed }, () => {})
+
+/** Whether a planted fault violates an invariant in one of the first runs. */
+async function isViolated(name: string): Promise<boolean> {
+  for (let seed = 1; seed <= 20; seed++) {
+    if ((await run(seed)).violations.some(({ invariant }) => invariant === name)) return true
+  }
+  return false
+}
 
 t.test('maps, counters and presence lists keep their promises under random faults', async (t) => {
   for (const seed of [5, 16, 44, 85, 199]) {
@@ -21,14 +31,20 @@ t.test('a write that ignores the one it replaces is found', async (t) => {
       write.call(this, bytes)
     },
   })
-  const found = new Set<string>()
-  for (const seed of [1, 2, 3]) for (const { invariant } of (await run(seed)).violations) found.add(invariant)
-  t.ok(found.has('a later write wins'), [...found].join(', '))
+  t.ok(await isViolated('a later write wins'))
 })
 
-t.test('shares of a counter that no peer takes over are found', async (t) => {
+t.test('entries and shares that no peer takes over are found', async (t) => {
   t.intercept(Replica.prototype, 'nextTick', { value: () => Infinity })
-  const found = new Set<string>()
-  for (const seed of [1, 2, 3]) for (const { invariant } of (await run(seed)).violations) found.add(invariant)
-  t.ok(found.has('counters agree'), [...found].join(', '))
+  for (const invariant of ['maps agree', 'counters agree']) t.ok(await isViolated(invariant), invariant)
+})
+
+t.test('presence lists that miss the end of an entry are found', async (t) => {
+  const { notices } = Tracked.prototype
+  t.intercept(Tracked.prototype, 'notices', {
+    value(this: Tracked, batch: readonly Notice[]) {
+      notices.call(this, batch.filter(({ kind }) => kind !== 'delete'))
+    },
+  })
+  t.ok(await isViolated('presence lists agree'))
 })

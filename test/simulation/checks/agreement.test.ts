@@ -1,0 +1,59 @@
+import t from 'tap'
+import { Agreement, agreeMaxMs } from '../../../simulation/checks/agreement.js'
+import { CheckHarness } from '../fixtures/harness.js'
+
+/** Two peers, each with a number that only rises. */
+class Pair {
+  readonly known = { observer: 0, owner: 0 }
+  isCut = false
+  readonly harness = new CheckHarness((context) => new Agreement(context, 'numbers agree', {
+    knowledgeOf: ({ index }) => {
+      const known = this.#at(index)
+      return (observer) => (this.#at(observer.index) < known ? { expected: String(known), found: 'less' } : undefined)
+    },
+    reach: () => !this.isCut,
+  }))
+
+  #at(index: number): number {
+    return index === 0 ? this.known.observer : this.known.owner
+  }
+
+  /** Time passes, with a sweep each second. */
+  waits(ms: number, eachSecond = (): void => {}): string[] {
+    const { harness } = this
+    for (const untilMs = harness.nowMs + ms; harness.nowMs < untilMs; harness.nowMs += 1_000) {
+      eachSecond()
+      harness.sweeps()
+    }
+    return harness.found
+  }
+}
+
+t.test('a peer that is always a little behind passes', async (t) => {
+  const pair = new Pair()
+  t.strictSame(pair.waits(agreeMaxMs * 3, () => (pair.known.observer = pair.known.owner++)), [])
+})
+
+t.test('catches a peer that learns nothing while the other one goes on', async (t) => {
+  const pair = new Pair()
+  t.strictSame(pair.waits(agreeMaxMs + 2_000, () => pair.known.owner++), ['numbers agree'])
+})
+
+t.test('time counts only while the peers can reach each other', async (t) => {
+  const pair = new Pair()
+  pair.isCut = true
+  pair.known.owner = 2
+  t.strictSame(pair.waits(agreeMaxMs * 2), [])
+  pair.isCut = false
+  t.strictSame(pair.waits(agreeMaxMs), [])
+  t.strictSame(pair.waits(2_000), ['numbers agree'])
+})
+
+t.test('what a peer knew before its restart is not expected of others', async (t) => {
+  const pair = new Pair()
+  pair.known.owner = 2
+  pair.waits(agreeMaxMs)
+  pair.harness.owner.epoch++
+  pair.known.owner = 0
+  t.strictSame(pair.waits(agreeMaxMs * 2), [])
+})
