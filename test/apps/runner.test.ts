@@ -113,7 +113,7 @@ t.test('an app that exits or is killed loses its tasks', async t => {
   await runner.run({}, task())
   const never = runner.run({ never: true }, task())
   await runner.run({}, task())
-  process.kill(runner.pid ?? 0, 'SIGKILL')
+  process.kill(runner.pid as number, 'SIGKILL')
   await t.rejects(never, { code: 'ERR_PEER_LOST', message: /signal SIGKILL/ })
 })
 

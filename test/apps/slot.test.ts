@@ -113,7 +113,7 @@ t.test('the state of an old version is never published for a new order', async t
   t.match(await ask(), { pid: before?.pid }, 'it still runs')
   // lost when its end is known; what is asked before that would be lost as well
   const lost = t.rejects(ask('say nothing'), { code: 'ERR_PEER_LOST' })
-  process.kill(before?.pid ?? 0, 'SIGKILL')
+  process.kill(before?.pid as number, 'SIGKILL')
   await lost
   t.not((await ask())?.pid, before?.pid, 'and comes back after a crash')
   t.match(slot.standing, { order: bad.order, state: 'failed', error: /bad/ })

@@ -14,8 +14,8 @@ import { mutate } from '../fuzz/mutate.js'
 interface Health {
   readonly name: string
   readonly rss: number
-  /** 99th percentile of the delay of its event loop so far. */
-  readonly delayMs: number
+  /** 99th percentile of its CPU time between two timers so far. */
+  readonly busyMs: number
   readonly rejections: number
   readonly rejected: number
   readonly live: readonly string[]
@@ -107,7 +107,6 @@ for (const [title, key] of [['with a network key', network], ['without one', '']
   t.test(`a peer ${title} stands what strangers throw at it, and serves its own`, { timeout: 120_000 }, async (t) => {
     const options = key === '' ? {} : { network: key }
     const { script, health, port } = await victimOf(t, key)
-    // not attacked: shows what the machine itself costs
     const bystander = await victimOf(t, key, health().name)
     const relay = await recordedTalk(t, port, options)
     const before = health()
@@ -120,10 +119,9 @@ for (const [title, key] of [['with a network key', network], ['without one', '']
     t.ok(after.rejections > 1_000, `${after.rejections} rejected`)
     const grownMiB = (after.rss - before.rss) / 2 ** 20
     t.ok(grownMiB < 100, `grew by ${grownMiB.toFixed(1)} MiB`)
-    const delayMs = after.delayMs - bystander.health().delayMs
-    t.ok(delayMs < 200, `event loop delay ${delayMs.toFixed(1)} ms above that of another`)
+    t.ok(after.busyMs < 200, `${after.busyMs.toFixed(1)} ms of CPU time between two timers (p99)`)
     t.ok(bystander.health().live.includes(before.name), 'who knew it before still does')
-    t.comment(`${after.rejections} rejected, ${grownMiB.toFixed(1)} MiB more, ${delayMs.toFixed(1)} ms more delay`)
+    t.comment(`${after.rejections} rejected, ${grownMiB.toFixed(1)} MiB more`)
 
     const neighbour = new Telepathine(0, [`127.0.0.1:${port}`], options)
     t.teardown(() => neighbour.stop())

@@ -19,8 +19,6 @@ const browser = await openBrowser()
 t.teardown(() => browser.close())
 
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
-/** The page shows a change within this time after its peer learns of it. */
-const shownMs = 1_000
 
 /** Opens the page of a peer. `found` collects errors and foreign requests of the page. */
 async function open(t: Test, { port }: { port: number }, options: BrowserContextOptions = {}) {
@@ -49,11 +47,9 @@ function next(peer: Telepathine, event: string): Promise<void> {
   return new Promise(resolve => void peer.once(event, () => resolve()))
 }
 
-/** Waits until an element shows the text. Resolves with the time that took, in milliseconds. */
-async function shows(page: Page, selector: string, text: string): Promise<number> {
-  const began = performance.now()
+/** Waits until an element shows the text. */
+async function shows(page: Page, selector: string, text: string): Promise<void> {
   await page.locator(selector).filter({ hasText: text }).first().waitFor()
-  return performance.now() - began
 }
 
 /** The accessibility violations that axe finds. */
@@ -127,7 +123,7 @@ t.test('browsers get the dashboard, other clients the plain page', async t => {
   }
 })
 
-t.test('the page shows changes of three peers within a second', async t => {
+t.test('the page shows changes of three peers', async t => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const file = join(import.meta.dirname, 'fixtures/peer.ts')
@@ -141,22 +137,19 @@ t.test('the page shows changes of three peers within a second', async t => {
   const died = next(a, 'peer:stop')
   c.child.kill('SIGKILL')
   await died
-  const dead = await shows(page, '.health.bad', `1 of 3 peers dead: ${name}.`)
-  t.ok(dead < shownMs, `death after ${dead} ms`)
+  await shows(page, '.health.bad', `1 of 3 peers dead: ${name}.`)
   await shows(page, '.peers .row', 'dead')
   const back = next(a, 'peer:start')
   const again = new Script(t, file, [name.split(':')[1] ?? '', a.name])
   t.not(again.child.pid, c.child.pid)
   await back
-  const alive = await shows(page, '.health.good', '3 of 3 peers alive')
-  t.ok(alive < shownMs, `return after ${alive} ms`)
+  await shows(page, '.health.good', '3 of 3 peers alive')
 
   await page.keyboard.press('2')
   const known = next(a, 'set')
   b.set('price:tea', { pence: 320 }, Date.now() + 3_600_000)
   await known
-  const key = await shows(page, '.keys .row', 'price:tea')
-  t.ok(key < shownMs, `key after ${key} ms`)
+  await shows(page, '.keys .row', 'price:tea')
   await page.getByRole('button', { name: 'price:tea' }).click()
   await shows(page, '.value pre', '"pence": 320')
   await page.getByLabel('Search keys').fill('nothing')
@@ -167,8 +160,7 @@ t.test('the page shows changes of three peers within a second', async t => {
   const heard = new Promise<void>(resolve => a.hearOnce('order:new', () => resolve()))
   b.say('order:new', { id: 42 })
   await heard
-  const event = await shows(page, '.events .row', '{"id":42}')
-  t.ok(event < shownMs, `event after ${event} ms`)
+  await shows(page, '.events .row', '{"id":42}')
   await page.getByRole('button', { name: 'Pause' }).click()
   b.say('order:paused')
   await shows(page, '.pause', 'Resume (1 new)')

@@ -149,7 +149,7 @@ t.test('an agent that stops while its peer is stopped does not return with the p
   t.strictSame(cluster.peer(0).keys(), [])
 })
 
-t.test('choosing one of 1,000 agents takes less than 50 microseconds', async (t) => {
+t.test('choosing one of 1,000 agents takes one pass over them at most', async (t) => {
   const sim = new Simulation({ peers: 2 })
   const [peer] = sim.peers
   if (!peer) throw new Error('no peer')
@@ -165,19 +165,21 @@ t.test('choosing one of 1,000 agents takes less than 50 microseconds', async (t)
     registry.published(name, 'nanite:agent', { services: ['/mock/list', '/mock/other'], tags: [], pingMs: 1_000 })
     registry.published(name, 'nanite:status', 1 + (i * 7_919) % 1_000)
   }
-  t.equal(registry.candidates('/mock/list').length, 1_000)
+  const candidates = registry.candidates('/mock/list')
+  t.equal(candidates.length, 1_000)
+  t.equal(registry.candidates('/mock/list'), candidates, 'the list is not made again')
+  let reads = 0
+  const counted = new Proxy(candidates, {
+    get(list, key) {
+      if (key !== 'length') reads++
+      return Reflect.get(list, key) as unknown
+    },
+  })
   const agentSelector = new AgentSelector(port.random)
-  for (const selector of ['least_loaded', 'random', 'rr'] as const) {
-    const choose = (): number => {
-      const began = performance.now()
-      for (let i = 0; i < 200; i++) agentSelector.choose(selector, '/mock/list', registry.candidates('/mock/list'))
-      return (performance.now() - began) * 1_000 / 200
-    }
-    const best = Math.min(...Array.from({ length: 20 }, choose))
-    t.comment(`${selector}: ${best.toFixed(2)} microseconds`)
-    t.equal(agentSelector.choose(selector, '/mock/list', registry.candidates('/mock/list')).length, 1)
-    // The best of 20 runs, because the others depend on the load of the machine.
-    t.ok(best < 50)
+  for (const [selector, wanted] of [['least_loaded', 1_000], ['random', 1], ['rr', 1]] as const) {
+    reads = 0
+    t.equal(agentSelector.choose(selector, '/mock/list', counted).length, 1)
+    t.equal(reads, wanted, selector)
   }
 })
 

@@ -28,12 +28,8 @@ t.test('a server that stood still misses nothing, and one that was killed is not
   await know(members.map(({ server }) => server), 3)
 
   script.child.kill('SIGKILL')
-  const begun = performance.now()
-  const sockets = await server.fetchSockets()
-  const tookMs = performance.now() - begun
-  t.equal(sockets.length, 2)
-  // without an answer, Socket.IO gives up after 5 s
-  t.ok(tookMs < 2_500, `${tookMs} ms`)
+  // this rejects if it waits for the killed server
+  t.equal((await server.fetchSockets()).length, 2)
 })
 
 t.test('a peer of the first release takes part beside servers and gets none of their frames', async (t) => {

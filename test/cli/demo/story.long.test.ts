@@ -2,11 +2,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { Script } from '../../fixtures/script.js'
-import { isAlive, pidsOf } from '../fixtures/demo.js'
+import { demoMs, isAlive, pidsOf } from '../fixtures/demo.js'
 
-t.test('--stay keeps the cluster up until it is interrupted, and says how to join it', { timeout: 40_000 }, async t => {
+t.test('--stay keeps the cluster up until it is interrupted, and says how to join it', async t => {
   const script = new Script(t, 'lib/cli/main.ts', ['demo', '--stay'])
-  const isUp = await script.prints(() => script.stdout.includes('From your own program'), 30_000)
+  const isUp = await script.prints(() => script.stdout.includes('From your own program'), demoMs)
   t.ok(isUp, script.stdout + script.stderr)
   const pids = pidsOf(script.stdout).filter(isAlive)
   t.equal(pids.length, 5)
@@ -20,9 +20,9 @@ t.test('--stay keeps the cluster up until it is interrupted, and says how to joi
   t.strictSame(pids.filter(isAlive), [])
 })
 
-t.test('the peers do not outlive a demo that is killed', { timeout: 40_000 }, async t => {
+t.test('the peers do not outlive a demo that is killed', async t => {
   const script = new Script(t, 'lib/cli/main.ts', ['demo', '--stay'])
-  t.ok(await script.prints(() => pidsOf(script.stdout).length === 5, 30_000), script.stdout + script.stderr)
+  t.ok(await script.prints(() => pidsOf(script.stdout).length === 5, demoMs), script.stdout + script.stderr)
   const pids = pidsOf(script.stdout)
   t.equal(pids.length, 5)
   script.child.kill('SIGKILL')
