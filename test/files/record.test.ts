@@ -1,6 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { isNewer, isVersion, newest, toRecord, versionOf, type FileRecord } from '../../lib/files/record.js'
+import { holds } from '../fixtures/holds.js'
 
 const bytes = (text: string): Uint8Array => Buffer.from(text)
 
@@ -28,10 +29,10 @@ t.test('the later version wins, and at the same time a file wins over its deleti
 t.test('the same version wins in any order of arrival', async t => {
   const record = fc.record({ data: fc.uint8Array({ maxLength: 2 }), time: fc.integer({ min: 0, max: 2 }) })
   const some = fc.array(record, { minLength: 1, maxLength: 8 })
-  fc.assert(fc.property(some, fc.infiniteStream(fc.nat()), (records, dice) => {
+  holds(fc.property(some, fc.infiniteStream(fc.nat()), (records, dice) => {
     const shuffled = [...records].sort(() => (dice.next().value as number) % 3 - 1)
     const [one, other] = [newest(records), newest(shuffled)]
     t.strictSame(versionOf(one as FileRecord), versionOf(other as FileRecord))
     t.notOk(records.some(each => isNewer(versionOf(each), versionOf(one as FileRecord))))
-  }), { numRuns: 50 })
+  }), 50)
 })

@@ -10,7 +10,7 @@ import {
   varintLength,
   Writer,
 } from '../../lib/gossip/bytes.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 
 const written = (write: (writer: Writer) => void): Uint8Array => {
   const writer = new Writer(1)

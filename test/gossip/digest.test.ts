@@ -11,7 +11,7 @@ import {
   writeEntry,
   writeUnknown,
 } from '../../lib/gossip/digest.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 import { nameOf, stranger } from './fixtures/members.js'
 
 t.test('an entry survives encoding, within its size bounds', async () => {

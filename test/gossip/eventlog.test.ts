@@ -5,7 +5,7 @@ import { entryOverheadBytes } from '../../lib/gossip/config.js'
 import { Entry, Kind } from '../../lib/gossip/entry.js'
 import { EventLog } from '../../lib/gossip/eventlog.js'
 import { copyOfValue, valueOf } from '../../lib/gossip/valueheap.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 
 interface Event {
   readonly version: number

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { Expiry, type Timer, type TimerOwner } from '../../lib/gossip/expiry.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 
 const expired: Timer[] = []
 const owner: TimerOwner = { expire: (timer) => void expired.push(timer) }

@@ -8,8 +8,8 @@ import { Expiry } from '../../lib/gossip/expiry.js'
 import { sizeOfKeyValue, KeySpace, needsResync, type KeySpaceLimits } from '../../lib/gossip/keyspace.js'
 import { skipRecords } from '../../lib/gossip/records.js'
 import { valueOf } from '../../lib/gossip/valueheap.js'
+import { holds } from '../fixtures/holds.js'
 import { bytesOf, textOf, Witness, type Told } from './fixtures/members.js'
-import { holds } from './fixtures/holds.js'
 
 const graceMs = 1_000
 const start = 1_600

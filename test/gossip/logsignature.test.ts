@@ -9,7 +9,7 @@ import type { Signer } from '../../lib/gossip/signatureprovider.js'
 import { batchMax } from '../../lib/gossip/logsignature.js'
 import { valueOf } from '../../lib/gossip/valueheap.js'
 import { VirtualSignatureProvider } from '../../simulation/signatureprovider.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 import { bytesOf, nameOf, textOf } from './fixtures/members.js'
 import { graceMs, Holder, Owner } from './fixtures/relay.js'
 

@@ -5,7 +5,7 @@ import { Reader, Writer } from '../../lib/gossip/bytes.js'
 import { areEqual, AuditPaths, depthOf, leafMark, MerkleTree, siblingsBelow } from '../../lib/gossip/merkle.js'
 import { hashBytes } from '../../lib/gossip/signatureprovider.js'
 import { VirtualSignatureProvider } from '../../simulation/signatureprovider.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 
 const provider = new VirtualSignatureProvider('tree')
 const leafOf = (i: number): Uint8Array => provider.hash(Uint8Array.of(0, i & 255, i >> 8), new Uint8Array(0))

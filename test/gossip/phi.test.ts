@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { PhiAccrualDetector, phiOfNormal } from '../../lib/gossip/phi.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 
 /** -log10 of the upper normal tail, by Simpson's rule. The peak is factored out, so that nothing underflows. */
 function phiBySumming(z: number): number {

@@ -5,7 +5,7 @@ import type { Send } from '../../lib/gossip/effects.js'
 import type { Member } from '../../lib/gossip/member.js'
 import { Message, readHeader } from '../../lib/gossip/message.js'
 import { open, Post } from '../../lib/gossip/post.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 import { Home, nameOf } from './fixtures/members.js'
 
 class Office {

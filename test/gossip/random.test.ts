@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { happens, pick, seededRandom, shuffle } from '../../lib/gossip/random.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 
 const numbers = (seed: number, count = 20): number[] => {
   const random = seededRandom(seed)

@@ -4,7 +4,7 @@ import t from 'tap'
 import { identify } from '../../lib/gossip/identity.js'
 import { Member } from '../../lib/gossip/member.js'
 import { Ring } from '../../lib/gossip/ring.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 import { nameOf, stranger } from './fixtures/members.js'
 
 const everybody = Array.from({ length: 300 }, (_, i) => stranger(nameOf(i)))

@@ -4,7 +4,7 @@ import t from 'tap'
 import { identify } from '../../lib/gossip/identity.js'
 import { Member } from '../../lib/gossip/member.js'
 import { Roster } from '../../lib/gossip/roster.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 import { nameOf } from './fixtures/members.js'
 
 /** Few distinct positions and ids, so that most collide. */

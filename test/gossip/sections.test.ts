@@ -6,8 +6,8 @@ import { Kind } from '../../lib/gossip/entry.js'
 import { identify } from '../../lib/gossip/identity.js'
 import { Member } from '../../lib/gossip/member.js'
 import type { SectionOutcome } from '../../lib/gossip/sections.js'
+import { holds } from '../fixtures/holds.js'
 import type { Told } from './fixtures/members.js'
-import { holds } from './fixtures/holds.js'
 import { graceMs, Holder, Owner, stepMs, type Position, type WrittenEntry } from './fixtures/relay.js'
 
 /** One step of a random run. Numbers are reduced to the available choices. */

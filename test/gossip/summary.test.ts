@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import type { Member } from '../../lib/gossip/member.js'
 import { Summary } from '../../lib/gossip/summary.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 import { nameOf, stranger, type Speaker } from './fixtures/members.js'
 
 const all = (): boolean => true

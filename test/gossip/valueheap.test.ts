@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { Entry, Kind } from '../../lib/gossip/entry.js'
 import { copyOfValue, ValueHeap, valueHeadBytes, valueOf, type ValueChunk } from '../../lib/gossip/valueheap.js'
-import { holds } from './fixtures/holds.js'
+import { holds } from '../fixtures/holds.js'
 
 const chunkBytesMax = 64 << 10
 

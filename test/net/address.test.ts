@@ -4,6 +4,7 @@ import { isName } from '../../lib/gossip/identity.js'
 import {
   addressLookup, familyOf, formatAddress, isLoopback, parseAddress, parseHost, remoteHost,
 } from '../../lib/net/address.js'
+import { holds } from '../fixtures/holds.js'
 
 t.test('addresses are parsed, and formatted canonically', async (t) => {
   const table: Record<string, [host: string, port: number, written: string]> = {
@@ -91,9 +92,9 @@ t.test('every peer name that the protocol accepts is an address', async (t) => {
     fc.tuple(text, fc.nat(70_000)).map(([host, port]) => `${host}:${port}`),
     fc.tuple(text, text).map(([host, port]) => `[${host}]:${port}`),
   )
-  fc.assert(fc.property(name, (each) => !isName(each) || parseAddress(each).port >= 0), { numRuns: 20_000 })
+  holds(fc.property(name, (each) => !isName(each) || parseAddress(each).port >= 0), 20_000)
   const hosts = fc.oneof(fc.ipV4(), fc.ipV6(), fc.domain())
-  fc.assert(fc.property(hosts, fc.nat(65_535), (host, port) => isName(formatAddress(parseHost(host), port))))
+  holds(fc.property(hosts, fc.nat(65_535), (host, port) => isName(formatAddress(parseHost(host), port))))
   t.pass()
 })
 

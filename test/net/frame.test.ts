@@ -3,6 +3,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { bulkBit, type FrameChunk, chunkBytesMax, encodeChunks, FrameDecoder, moreBit } from '../../lib/net/frame.js'
 import { FrameQueue } from '../../lib/net/framequeue.js'
+import { holds } from '../fixtures/holds.js'
 
 const limitBytes = 1 << 20
 
@@ -37,7 +38,7 @@ t.test('frames are decoded from a stream cut anywhere', async () => {
   // Small frames overtake bulk; among themselves each kind keeps its order.
   const inOrder = (frames: Buffer[]): string =>
     [...frames.filter((each) => !bulk(each)), ...frames.filter(bulk)].map(digest).join()
-  fc.assert(
+  holds(
     fc.property(fc.array(frame, { maxLength: 8 }), lengths, (sent, cuts) => {
       const queue = new FrameQueue()
       for (const each of sent) queue.add([each.subarray(0, 5), each.subarray(5)])
@@ -52,7 +53,7 @@ t.test('frames are decoded from a stream cut anywhere', async () => {
       }
       return !decoder.pending && decoder.heldBytes === 0 && inOrder(frames) === inOrder(sent)
     }),
-    { numRuns: 150 },
+    150,
   )
 })
 
@@ -66,7 +67,7 @@ t.test('frames are decoded from single bytes', async (t) => {
 
 t.test('a truncated stream yields its complete frames and is pending', async () => {
   const bytes = wire([small(Buffer.from('first')), small(Buffer.from('second'))])
-  fc.assert(
+  holds(
     fc.property(fc.nat(bytes.length), (length) => {
       const { frames, decoder } = decoderOf()
       const refusal = decoder.push(bytes.subarray(0, length))
@@ -80,7 +81,7 @@ t.test('a truncated stream yields its complete frames and is pending', async () 
 t.test('invalid bytes never throw, and memory stays proportional to them', async () => {
   const headers = fc.oneof(fc.nat(0xffff_ffff), fc.constantFrom(3, 70_000, bulkBit + 9, 65_536)).map(header)
   const hostile = fc.array(fc.oneof(fc.uint8Array({ maxLength: 300 }), headers))
-  fc.assert(
+  holds(
     fc.property(hostile, (pieces) => {
       const { decoder } = decoderOf()
       let total = 0
@@ -91,7 +92,7 @@ t.test('invalid bytes never throw, and memory stays proportional to them', async
       }
       return true
     }),
-    { numRuns: 500 },
+    500,
   )
 })
 

@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { decodeHello, encodeHello } from '../../lib/net/hello.js'
 import { preamble } from '../../lib/net/sniff.js'
+import { holds } from '../fixtures/holds.js'
 
 const hello = { instance: '0123456789abcdef', serial: 0xfeed_beef, cluster: 'Größe 1', name: '[::1]:9000' }
 
@@ -37,5 +38,5 @@ t.test('a name that cannot be dialled or is not canonical is refused', async (t)
 
 t.test('invalid bytes never throw', async () => {
   const bytes = fc.uint8Array({ maxLength: 80 })
-  fc.assert(fc.property(bytes, (rest) => typeof decodeHello(Uint8Array.of(1, ...rest)) === 'string'))
+  holds(fc.property(bytes, (rest) => typeof decodeHello(Uint8Array.of(1, ...rest)) === 'string'))
 })

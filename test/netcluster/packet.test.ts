@@ -4,6 +4,7 @@ import {
   decodeCount, decodeNote, decodePacket, encodeCount, encodeHead, encodeNote, kinds, messageParts,
 } from '../../lib/netcluster/packet.js'
 import { encodeValue } from '../../lib/peer/values.js'
+import { holds } from '../fixtures/holds.js'
 
 function message(channel: string, event: string, data: unknown, broadcast = false): Uint8Array {
   const head = encodeHead(channel, event, broadcast)
@@ -31,7 +32,7 @@ t.test('malformed messages are refused', async t => {
   t.equal(messageParts(Buffer.of(kinds.message, 0, 0, 0, 1, 65, 0xc0)), undefined, 'no channel')
   t.equal(messageParts(Buffer.of(kinds.message, 0, 1, 65, 0, 0, 0xc0)), undefined, 'no event')
   t.equal(messageParts(Buffer.of(kinds.message, 2, 1, 65, 0, 1, 65, 0xc0)), undefined, 'unknown flags')
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 40 }), bytes => {
+  holds(fc.property(fc.uint8Array({ maxLength: 40 }), bytes => {
     bytes[0] = kinds.message
     try {
       decodePacket(bytes)

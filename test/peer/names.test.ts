@@ -1,10 +1,11 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { isSystems, storedKey, systemKey, systemName, userKey } from '../../lib/peer/names.js'
+import { holds } from '../fixtures/holds.js'
 
 t.test('any key of a user comes back, and none is taken for the system\'s', async (t) => {
   const key = fc.oneof(fc.string({ minLength: 1 }), fc.string().map((rest) => `\0${rest}`))
-  fc.assert(fc.property(key, (text) => userKey(storedKey(text)) === text))
+  holds(fc.property(key, (text) => userKey(storedKey(text)) === text))
   t.equal(storedKey('plain'), 'plain')
 })
 

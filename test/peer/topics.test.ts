@@ -1,6 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { compile, Topics } from '../../lib/peer/topics.js'
+import { holds } from '../fixtures/holds.js'
 
 function fits(pattern: string, name: string): boolean {
   return compile(pattern)?.(name) ?? pattern === name
@@ -30,7 +31,7 @@ t.test('* matches one segment, ** any number including none', async (t) => {
 t.test('a pattern matches if its segments match', async () => {
   const segment = fc.constantFrom('a', 'b', '', '*', '**')
   const names = fc.array(segment, { minLength: 1, maxLength: 5 })
-  fc.assert(fc.property(names, names, (pattern, name) => {
+  holds(fc.property(names, names, (pattern, name) => {
     return fits(pattern.join(':'), name.join(':')) === model(pattern, name)
   }))
 })

@@ -3,6 +3,7 @@ import { Packr } from 'msgpackr'
 import t from 'tap'
 import { TelepathineError } from '../../lib/gossip/errors.js'
 import { decodeValue, encodeValue } from '../../lib/peer/values.js'
+import { holds } from '../fixtures/holds.js'
 
 const bytesMax = 1 << 20
 
@@ -49,7 +50,7 @@ t.test('a value arrives whole behind a head of any length', async (t) => {
 })
 
 t.test('any JSON value arrives unchanged', async () => {
-  fc.assert(fc.property(fc.jsonValue(), (value) => {
+  holds(fc.property(fc.jsonValue(), (value) => {
     const expected: unknown = JSON.parse(JSON.stringify(value))
     return JSON.stringify(roundTrip(expected)) === JSON.stringify(expected).replaceAll('"__proto__":', '"__proto_":')
   }))
@@ -139,12 +140,12 @@ t.test('invalid bytes are refused: wrong counts, deep nesting, unknown extension
 })
 
 t.test('any bytes are decoded or refused with a coded error', async () => {
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
+  holds(fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
     try {
       decodeValue(bytes)
     } catch (error) {
       return error instanceof TelepathineError && error.code === 'ERR_VALUE'
     }
     return true
-  }), { numRuns: 2_000 })
+  }), 2_000)
 })

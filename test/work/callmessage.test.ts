@@ -4,10 +4,11 @@ import {
   addressAttempt, CallFlag, type CallHead, callMessage, readCall, traceBytesMax,
 } from '../../lib/work/callmessage.js'
 import { frameHead, messageHeadBytes, MessageKind, newMessage, readMessages } from '../../lib/work/frame.js'
+import { holds } from '../fixtures/holds.js'
 
 t.test('a call reads as it was written, at each of its attempts', async (t) => {
   const text = fc.string({ minLength: 1, maxLength: 40, unit: 'grapheme' })
-  fc.assert(fc.property(
+  holds(fc.property(
     text, fc.option(text, { nil: undefined }), fc.uint8Array({ maxLength: 300 }), fc.nat(2 ** 32 - 1),
     fc.integer({ min: 1, max: 255 }), fc.option(fc.nat(1e6), { nil: Infinity }),
     fc.option(fc.uint8Array({ maxLength: traceBytesMax }), { nil: undefined }),
@@ -31,7 +32,7 @@ t.test('a call reads as it was written, at each of its attempts', async (t) => {
       ])
       return isWell
     },
-  ), { numRuns: 50 })
+  ), 50)
 })
 
 t.test('a trace context that is too long makes a call malformed', async (t) => {
@@ -44,8 +45,8 @@ t.test('a trace context that is too long makes a call malformed', async (t) => {
 })
 
 t.test('hostile bytes never throw, and the input begins within the message', async () => {
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
+  holds(fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
     const head = readCall(Buffer.from(bytes), 0, bytes.length)
     return head === undefined || head.inputAt <= bytes.length
-  }), { numRuns: 2_000 })
+  }), 2_000)
 })

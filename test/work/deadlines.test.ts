@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import type { Clock } from '../../lib/common/clock.js'
 import { Deadlines, type Timed } from '../../lib/work/deadlines.js'
+import { holds } from '../fixtures/holds.js'
 
 class Item implements Timed {
   readonly dueAt: number
@@ -50,7 +51,7 @@ t.test('each item is reported once, when it is due, the earliest first; removed 
     fc.record({ remove: fc.nat(50) }),
     fc.record({ wait: fc.nat(1_000) }),
   )
-  fc.assert(fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
+  holds(fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
     const reported: Item[] = []
     const { clock, deadlines } = newDeadlines((item) => reported.push(item))
     let model: Item[] = []

@@ -4,6 +4,7 @@ import {
   countMessage, frameHead, incarnation32, messageHeadBytes, MessageKind, readFrameHead, readMessages, readSerials,
   readU32, Refusal, refusalBytes, refusalMessage, serialsMessages,
 } from '../../lib/work/frame.js'
+import { holds } from '../fixtures/holds.js'
 
 t.test('a frame head names two incarnations; other bytes have no head', async (t) => {
   t.strictSame(readFrameHead(frameHead(5, 0)), { sender: 5, receiver: 0 })
@@ -32,12 +33,12 @@ t.test('numbers and serials read as they were written', async (t) => {
 })
 
 t.test('hostile bytes never throw, and each message ends within its frame', async () => {
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), (tail) => {
+  holds(fc.property(fc.uint8Array({ maxLength: 100 }), (tail) => {
     const bytes = Buffer.concat([frameHead(1, 1), tail])
     readMessages(bytes, (_kind, _serial, at, end) => {
       if (at > end || end > bytes.length) throw new Error('beyond the end')
       return true
     })
     return true
-  }), { numRuns: 2_000 })
+  }), 2_000)
 })

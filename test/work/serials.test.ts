@@ -1,11 +1,12 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { SerialTable } from '../../lib/work/serials.js'
+import { holds } from '../fixtures/holds.js'
 
 t.test('a serial table behaves as a map', async () => {
   const [add, remove] = [fc.record({ add: fc.nat(500) }), fc.record({ remove: fc.nat(500) })]
   const step = fc.oneof(add, remove, fc.constant('next' as const))
-  fc.assert(fc.property(fc.array(step, { maxLength: 300 }), fc.nat(2 ** 32 - 1), (steps, start) => {
+  holds(fc.property(fc.array(step, { maxLength: 300 }), fc.nat(2 ** 32 - 1), (steps, start) => {
     const serials = new SerialTable<{ serial: number }>()
     const model = new Map<number, { serial: number }>()
     let last = start
@@ -18,8 +19,10 @@ t.test('a serial table behaves as a map', async () => {
         model.set(last, item)
       } else if ('add' in one) {
         const item = { serial: one.add }
-        if (serials.add(item) === model.has(one.add)) return false
-        if (!model.has(one.add)) model.set(one.add, item)
+        // the largest table tells serials apart by 20 bits
+        const isTaken = [...model.keys()].some((serial) => serial % 2 ** 20 === one.add)
+        if (serials.add(item) === isTaken) return false
+        if (!isTaken) model.set(one.add, item)
       } else {
         const item = model.get(one.remove)
         serials.delete(item ?? { serial: one.remove })

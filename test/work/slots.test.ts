@@ -1,6 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { Slots } from '../../lib/work/slots.js'
+import { holds } from '../fixtures/holds.js'
 
 t.test('items beyond the concurrency wait in order, and beyond the queue they are refused', async (t) => {
   const slots = new Slots<number>(2, 2)
@@ -20,7 +21,7 @@ t.test('without a queue, an item is refused when all slots are taken', async (t)
 t.test('the bounds hold in any order of steps, and no item is lost', async () => {
   const sizes = fc.tuple(fc.integer({ min: 1, max: 5 }), fc.integer({ min: 0, max: 5 }))
   const steps = fc.array(fc.constantFrom('take', 'release', 'leave'), { maxLength: 200 })
-  fc.assert(fc.property(sizes, steps, ([concurrency, queue], todo) => {
+  holds(fc.property(sizes, steps, ([concurrency, queue], todo) => {
     const slots = new Slots<number>(concurrency, queue)
     const running: number[] = []
     const waiting: number[] = []

@@ -4,6 +4,7 @@ import { bytesOf, compose, type Scene } from '../../../lib/cli/top/screen.js'
 import { draw } from '../../../lib/cli/top/style.js'
 import { Mirror } from '../../../lib/http/live/mirror.js'
 import type { Happening, LiveSnapshot, Tables } from '../../../lib/http/live/protocol.js'
+import { holds } from '../../fixtures/holds.js'
 
 const at = Date.UTC(2026, 0, 1)
 
@@ -86,7 +87,7 @@ t.test('shows totals of services, failed apps first, and suspicions', async (t) 
 
 t.test('the output always fits the rows and columns', async () => {
   const hostile = '\u001b[2J\u202e漢字\n\r\u0000'
-  fc.assert(fc.property(
+  holds(fc.property(
     fc.nat(60), fc.nat(20), fc.nat(20), fc.nat(20), fc.nat(100), fc.integer({ min: 1, max: 60 }),
     fc.integer({ min: 1, max: 120 }), fc.nat(80), (peers, services, apps, rumours, events, rows, columns, scrolled) => {
       const many = <T>(count: number, make: (i: number) => T): T[] => Array.from({ length: count }, (_, i) => make(i))
@@ -106,7 +107,7 @@ t.test('the output always fits the rows and columns', async () => {
       // eslint-disable-next-line no-control-regex
       if (lines.some((line) => /[\u0000-\u001f\u202e]/.test(line))) throw new Error('control characters')
     },
-  ), { numRuns: 200 })
+  ), 200)
 })
 
 t.test('hidden rows are counted and can be scrolled, and events keep their place', async (t) => {
