@@ -254,6 +254,19 @@ export class Replica {
 
   // ---- what other peers did
 
+  /**
+   * For `Gossip.absorb`: adopts the first record of a key, unless the change must be reported. A newcomer receives
+   * little else, and saves a notice for each. Earlier notices may follow, but stamps decide in any order.
+   */
+  readonly absorb = (peer: string, stored: string, record: Uint8Array): boolean => {
+    const table = this.#tableOf(stored)
+    const stamp = stampOfRecord(record)
+    if (table === undefined || stamp === undefined || this.#isWatched(table) || table.held.has(stored)) return false
+    if (this.#gone.size > 0 && this.#gone.has(peer)) return false
+    table.held.set(stored, peer, stamp, isDeletion(record))
+    return true
+  }
+
   /** Handles the notices of the protocol, in order. */
   notices(batch: readonly Notice[], now: number): void {
     for (const notice of batch) {
@@ -413,9 +426,13 @@ export class Replica {
     }
   }
 
+  #isWatched(table: Table): boolean {
+    return this.changed !== undefined || table.listener?.isWanted() === true
+  }
+
   /** The winning write of a key is another one now. */
   #report(table: Table, stored: string, carrier: string, reading: Reading): void {
-    if (this.changed === undefined && table.listener?.isWanted() !== true) return
+    if (!this.#isWatched(table)) return
     const key = stored.slice(table.prefix.length)
     this.changed?.(table.prefix.charAt(1) as TableKind, table.prefix.slice(2, -1), key)
     if (table.listener?.isWanted() !== true) return

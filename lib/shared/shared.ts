@@ -207,9 +207,11 @@ export class Shared implements PeerObserver {
 
   started(): void {
     this.#replica.reset(this.clock.now())
+    this.#parts.gossip.absorb = this.#replica.absorb
   }
 
   stopping(): void {
+    this.#parts.gossip.absorb = undefined
     this.tracked.stop()
     this.#replica.reset(this.clock.now())
     this.#cancelTick?.()

@@ -32,6 +32,10 @@ export class Winners {
     return this.#index.size
   }
 
+  has(key: string): boolean {
+    return this.#index.find(key) >= 0
+  }
+
   get(key: string): Winner | undefined {
     const row = this.#index.find(key)
     return row < 0 ? undefined : this.#at(row)

@@ -185,6 +185,7 @@ export class SharedMaps {
     const { time } = this.#cluster.world
     const { gossip } = peer
     const replica = new Replica(gossip, new Stamps(() => time.wallMs + (this.#skewMs.get(peer) ?? 0)))
+    gossip.absorb = replica.absorb
     const listed = new Set<string>()
     const report = (change: 'join' | 'leave') => (name: string, entry: PresenceEntry): void => {
       this.#presences.reported(peer, change, `${entry.peer} ${name}`)
