@@ -64,9 +64,9 @@ t.test('a newcomer merges most entries without notices, and with the same result
 
   for (const [ms, size] of [[5_000, 5_400], [60_000, 3_800]] as const) {
     await world.run(ms)
-    const expected = JSON.stringify([...b.map('m')].toSorted())
+    const expected = JSON.stringify(Array.from(b.map('m')).toSorted())
     t.strictSame([b, quiet, listening].map((peer) => peer.map('m').size), [size, size, size])
-    t.ok(JSON.stringify([...quiet.map('m')].toSorted()) === expected, 'the map without a listener is right')
+    t.ok(JSON.stringify(Array.from(quiet.map('m')).toSorted()) === expected, 'the map without a listener is right')
     t.ok(JSON.stringify([...reported].toSorted()) === expected, 'the listener has heard of every entry')
   }
   await world.stop()
