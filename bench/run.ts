@@ -56,11 +56,8 @@ for (const name of values.rivals ? rivalNames : []) {
 // determined now, because the sources can change while the benchmarks run
 const built = commit()
 const kept = existsSync(resultsFile) ? JSON.parse(readFileSync(resultsFile, 'utf8')) as Partial<Results> : {}
-const here = machine()
-// Benchmarks that do not run now keep their figures, date and commit, but only if those come from this machine.
-const isSame = kept.machine?.cpu === here.cpu && kept.machine.cores === here.cores && kept.machine.node === here.node
-if (kept.results !== undefined && !isSame) log('the figures kept are of another machine, and are dropped')
-const results = new Map((isSame ? kept.results ?? [] : []).map(result => [result.bench, result]))
+// Benchmarks that do not run now keep their figures, with their date, commit and machine.
+const results = new Map((kept.results ?? []).map(result => [result.bench, result]))
 const chosen = list.filter(({ name }) => positionals.length === 0 || positionals.includes(name))
 const failed: string[] = []
 for (const [i, entry] of chosen.entries()) {
@@ -90,7 +87,8 @@ async function runOne(entry: Entry): Promise<void> {
   if (values.quick) return
   results.set(entry.name, {
     bench: entry.name, about: entry.about, command: `npm run bench -- ${[...flags, entry.name].join(' ')}`,
-    date: new Date().toISOString(), commit: built, seconds: Math.round((Date.now() - begun) / 1_000), figures,
+    date: new Date().toISOString(), commit: built, machine: machine(),
+    seconds: Math.round((Date.now() - begun) / 1_000), figures,
   })
   write()
 }
@@ -131,7 +129,7 @@ function secondsOf({ name, seconds: [alone, withRivals] }: Entry): number {
 function write(): void {
   const sorted = list.flatMap(({ name }) => results.get(name) ?? [])
   const found = Object.fromEntries(rivalNames.map(name => [name, presence(name)])) as Record<RivalName, Presence>
-  const all: Results = { machine: here, rivals: values.rivals ? found : kept.rivals, results: sorted }
+  const all: Results = { rivals: values.rivals ? found : kept.rivals, results: sorted }
   writeFileSync(resultsFile, `${JSON.stringify(all, undefined, 1)}\n`)
   writeFileSync(join(folder, 'RESULTS.md'), writePage(all))
   const readme = join(folder, '..', 'README.md')

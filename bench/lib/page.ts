@@ -10,6 +10,7 @@ export interface Result {
   command: string
   date: string
   commit: string
+  machine: Machine
   /** Duration of the benchmark. */
   seconds?: number
   figures: Figure[]
@@ -17,20 +18,18 @@ export interface Result {
 
 /** Content of bench/results.json. */
 export interface Results {
-  machine: Machine
   /** Rivals that the last run with `--rivals` found; undefined: there was no such run. */
   rivals: Record<RivalName, Presence> | undefined
   results: Result[]
 }
 
 /** Writes the text of bench/RESULTS.md. */
-export function writePage({ machine, rivals: found, results }: Results): string {
-  const { cores, cpu, memoryBytes, node, system } = machine
+export function writePage({ rivals: found, results }: Results): string {
   return [
     '# Results',
     '',
-    'Written by `npm run bench -- --rivals`. Real processes and sockets on loopback of one machine:',
-    `${cores} cores of ${cpu}, ${Math.round(memoryBytes / 2 ** 30)} GB, ${system}, Node ${node}.`,
+    'Written by `npm run bench -- --rivals`. Real processes and sockets on loopback of one machine, which each section',
+    'names. Compare only figures of one section.',
     '',
     'Each cell is the median of the repetitions, with its extremes. Sides are measured in turn in the same run where',
     'a repetition is short. *Beside the best rival* compares medians: `2.3× NATS` means that ours is 2.3 times better',
@@ -50,11 +49,13 @@ export function writePage({ machine, rivals: found, results }: Results): string 
   ].join('\n')
 }
 
-function section({ bench, about, command, date, commit, figures }: Result): string[] {
+function section({ bench, about, command, date, commit, machine, figures }: Result): string[] {
+  const { cores, cpu, memoryBytes, node, system } = machine
   const notes = figures.flatMap(figure => notesOf(figure).map(note => `- *${figure.name}*: ${note}`))
   return [
     '', `## ${bench}: ${about}`, '',
-    `\`${command}\`, ${date.slice(0, 16).replace('T', ' ')} UTC, commit ${commit}`, '',
+    `\`${command}\`, ${date.slice(0, 16).replace('T', ' ')} UTC, commit ${commit};`,
+    `${cores} cores of ${cpu}, ${Math.round(memoryBytes / 2 ** 30)} GB, ${system}, Node ${node}`, '',
     ...markdown(figures), ...notes.length > 0 ? ['', ...notes] : [],
   ]
 }
