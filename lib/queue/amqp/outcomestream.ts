@@ -49,10 +49,12 @@ export class OutcomeStream {
     const kept = await this.#broker
       .persist((connection) => connection.queues.difference(this.#queue, this.#options, 'x-max-age'))
       .catch(() => undefined)
-    if (kept === undefined || Number.parseInt(String(kept), 10) * 1_000 >= this.#keepMs) return
-    process.emitWarning(
-      `keep is ${this.#keepMs} ms, but RabbitMQ drops outcomes after ${kept}, with which ${this.#queue} was created`,
-    )
+    if (kept === undefined) return
+    // RabbitMQ 4.3 answers with milliseconds, earlier versions with the declared text, such as `60s`
+    const seconds = typeof kept === 'number' ? kept / 1_000 : Number.parseInt(kept, 10)
+    if (seconds * 1_000 >= this.#keepMs) return
+    const dropped = `RabbitMQ drops outcomes after ${seconds}s, with which ${this.#queue} was created`
+    process.emitWarning(`keep is ${this.#keepMs} ms, but ${dropped}`)
   }
 
   /** Stores an outcome. An empty one revokes the outcome before it. */
