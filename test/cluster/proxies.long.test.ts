@@ -105,15 +105,17 @@ for (const [program, folder] of programs) {
     t.teardown(() => agent.destroy())
     const statuses = new Map<number | string, number>()
     const over = new AbortController()
-    const client = async (method: string, way: string): Promise<void> => {
-      while (!over.signal.aborted) {
+    // Each client sends both methods. With one each, round robin can keep all events away from one peer.
+    const client = async (): Promise<void> => {
+      for (let count = 0; !over.signal.aborted; count++) {
+        const [method, way] = count % 3 === 0 ? ['GET', 'peers'] : ['POST', 'events/x']
         const headers = { authorization: `Bearer ${token}` }
         const answer = statusOf(port, `${folder}${way}`, method, headers, agent)
         const status = await answer.catch((error: Error) => error.message)
         statuses.set(status, (statuses.get(status) ?? 0) + 1)
       }
     }
-    const clients = [client('GET', 'peers'), client('POST', 'events/x')]
+    const clients = [client(), client()]
     for (const peer of peers) {
       await peer.stop({ drainMS: 3_000 })
       const [other] = peers.filter((each) => each !== peer) as [Telepathine]
