@@ -1,5 +1,5 @@
 /**
- * Measures how long a value takes from one of 60 participants to the last one: as a key, in a shared map, and in a hash
+ * Measures how long a value takes from one of 60 processes to the last one: as a key, in a shared map, and in a hash
  * of Redis with a message for all. Then, how much work 100,000 keys and as many entries are for a newcomer,
  * and how entries compare with keys in memory and traffic.
  *
@@ -15,15 +15,14 @@ import { sleep, until, type Elapsed } from './lib/time.js'
 
 const args = readArguments()
 const size = 60
-const processes = 4
 const rounds = args.repetitions ?? (args.quick ? 5 : 30)
 
-async function startPeers(children: readonly Child<SharedCommands>[], each: number): Promise<void> {
-  const ports = await freePorts(children.length * each)
+async function startPeers(children: readonly Child<SharedCommands>[]): Promise<void> {
+  const ports = await freePorts(children.length)
   const seeds = ports.slice(0, 3).map(port => `127.0.0.1:${port}`)
-  await Promise.all(children.map((child, i) => child.call('start', ports.slice(i * each, (i + 1) * each), seeds)))
+  await Promise.all(children.map((child, i) => child.call('start', ports[i] as number, seeds)))
   await until('all peers know each other', async () => {
-    const known = await Promise.all(children.map(child => child.call('fewestKnown')))
+    const known = await Promise.all(children.map(child => child.call('known')))
     return Math.min(...known) === ports.length - 1
   }, 60_000, 200)
 }
@@ -36,7 +35,7 @@ async function measureCost(way: 'set' | 'map', writers: number): Promise<{ memor
     .reduce((a, b) => ({ memory: a.memory + b.memory, traffic: a.traffic + b.traffic }))
   // begins to count the traffic
   await total()
-  await startPeers(children, 1)
+  await startPeers(children)
   await sleep(3_000)
   const before = await total()
   const share = values / writers
@@ -62,11 +61,10 @@ async function compareCosts(writers: number): Promise<Figure[]> {
   }))
 }
 
-const children: Child<SharedCommands>[] = await spawnChildren(processes, 'shared')
-const each = size / processes
-await startPeers(children, each)
+const children: Child<SharedCommands>[] = await spawnChildren(size, 'shared')
+await startPeers(children)
 const redis = args.wants('redis') ? await startRedis() : undefined
-if (redis !== undefined) await Promise.all(children.map(child => child.call('connect', redis.port, each)))
+if (redis !== undefined) await Promise.all(children.map(child => child.call('connect', redis.port)))
 await sleep(3_000)
 
 const ways: Way[] = redis === undefined ? ['set', 'map'] : ['set', 'map', 'redis']
@@ -77,7 +75,7 @@ for (let round = 0; round < rounds; round++) {
     const value = `${way} ${round}`
     await Promise.all(children.map(child => child.call('listenFor', value)))
     await sleep(20 + Math.random() * 100)
-    const begun = await (children[round % processes] as Child<SharedCommands>).call('write', way, value)
+    const begun = await (children[round % size] as Child<SharedCommands>).call('write', way, value)
     await sleep(100)
     // a client of Redis hears its own message too
     const wanted = way === 'redis' ? size : size - 1
@@ -106,9 +104,9 @@ for (let round = 0; round < (args.quick ? 1 : 21); round++) {
   }
 }
 report('shared', [
-  { name: `a key until the last of ${size} knows`, unit: 'ms', ours: sample(times.set), rivals: {} },
+  { name: `a key until the last of ${size} processes knows`, unit: 'ms', ours: sample(times.set), rivals: {} },
   {
-    name: `an entry of a shared map until the last of ${size} knows`, unit: 'ms', ours: sample(times.map),
+    name: `an entry of a shared map until the last of ${size} processes knows`, unit: 'ms', ours: sample(times.map),
     rivals: times.redis.length > 0 ? { redis: sample(times.redis) } : {},
     note: 'Redis: HSET and PUBLISH with the value; each client has a subscription',
     reason: 'each peer stores and merges the entry, and can read it without a request. A client of Redis keeps nothing',
@@ -121,7 +119,7 @@ report('shared', [
     name: 'time of a newcomer to entries by that to keys', unit: 'times', target: { atMost: 1 },
     ours: sample(joined.map.map(({ ms }, round) => ms / (joined.set[round]?.ms ?? NaN))),
     reason: 'an entry is stored like a key, and then compared with the writes of all other peers. That takes a second '
-      + 'index. In a CPU profile of the newcomer, merging takes 50 ms',
+      + 'index. In CPU profiles, the indexes take twice as long for entries as for keys',
   },
   ...await compareCosts(1),
   ...await compareCosts(20),

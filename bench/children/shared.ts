@@ -1,4 +1,4 @@
-/** Several participants in one process that share data: peers with keys and maps, or clients of Redis. */
+/** A process that shares data: a peer with keys and maps, and a client of Redis. */
 import { loadPeer, type BenchPeer } from '../lib/peers.js'
 import { connectRedis, type Redis } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
@@ -22,8 +22,8 @@ interface Sharing extends BenchPeer {
 }
 
 const roomy = { maxStateBytes: 1 << 30 }
-const peers: Sharing[] = []
-const clients: Redis[] = []
+let peer: Sharing
+let client: Redis | undefined
 let sent: Sent | undefined
 let received = { value: '', count: 0, last: 0 }
 
@@ -34,49 +34,41 @@ function note(value: unknown): void {
 }
 
 const commands = {
-  async start(ports: number[], seeds: string[]): Promise<void> {
+  async start(port: number, seeds: string[]): Promise<void> {
     const Peer = await loadPeer('ours')
-    for (const port of ports) {
-      const name = `127.0.0.1:${port}`
-      const peer = new Peer(port, seeds.filter(seed => seed !== name), {}) as Sharing
-      peer.on('set', (_owner: string, _key: string, value: unknown) => note(value))
-      peer.map('bench').on('change', (_key, value, by) => by === name || note(value))
-      peers.push(peer)
-      peer.start()
-    }
+    const name = `127.0.0.1:${port}`
+    peer = new Peer(port, seeds.filter(seed => seed !== name), {}) as Sharing
+    peer.on('set', (_owner: string, _key: string, value: unknown) => note(value))
+    peer.map('bench').on('change', (_key, value, by) => by === name || note(value))
+    peer.start()
   },
 
-  /** Connects clients to a Redis server. Each has a subscription and another connection for commands. */
-  async connect(port: number, count: number): Promise<void> {
-    for (let i = 0; i < count; i++) {
-      const subscriber = await connectRedis(port)
-      subscriber.on('message', (_channel, value) => note(value))
-      await subscriber.subscribe('bench')
-      clients.push(await connectRedis(port))
-    }
+  /** Connects to a Redis server: once for a subscription, and once for commands. */
+  async connect(port: number): Promise<void> {
+    const subscriber = await connectRedis(port)
+    subscriber.on('message', (_channel, value) => note(value))
+    await subscriber.subscribe('bench')
+    client = await connectRedis(port)
   },
 
   /** Starts a peer that shares many values. */
   async own(way: 'set' | 'map', port: number, count: number): Promise<void> {
     const Peer = await loadPeer('ours')
-    const peer = new Peer(port, [], roomy) as Sharing
+    peer = new Peer(port, [], roomy) as Sharing
     await new Promise(resolve => { peer.once('start', resolve); peer.start() })
-    peers.push(peer)
     await commands.fill(way, 0, count)
   },
 
-  /** The first peer here shares numbered values. */
+  /** Shares numbered values. */
   async fill(way: 'set' | 'map', first: number, count: number): Promise<void> {
-    const peer = peers[0] as Sharing
     const to = way === 'map' ? peer.map('bench') : peer
     for (let n = first; n < first + count; n++) {
       if (to.set(keyName(n), payload(n)) === false) await new Promise(resolve => peer.once('drain', resolve))
     }
   },
 
-  /** Number of keys and entries that the first peer here can read. */
+  /** Number of keys and entries that the peer can read. */
   held(): number {
-    const peer = peers[0] as Sharing
     const keys = [peer.name, ...peer.livePeers()].reduce((sum, name) => sum + peer.getRemoteKeys(name).length, 0)
     return keys + peer.map('bench').size
   },
@@ -90,7 +82,7 @@ const commands = {
   /** Starts a peer that receives them. Returns how long that took. */
   async join(way: 'set' | 'map', port: number, owner: string, count: number): Promise<Elapsed> {
     const Peer = await loadPeer('ours')
-    const peer = new Peer(port, [owner], roomy) as Sharing
+    peer = new Peer(port, [owner], roomy) as Sharing
     const map = peer.map('bench')
     const watch = stopwatch()
     peer.start()
@@ -101,20 +93,20 @@ const commands = {
     return taken
   },
 
-  fewestKnown: () => Math.min(...peers.map(peer => peer.livePeers().length)),
+  known: () => peer.livePeers().length,
 
   listenFor(value: string): void {
     received = { value, count: 0, last: 0 }
   },
 
-  /** The first participant here shares a value. Returns the time before it did. */
+  /** Shares a value. Returns the time before it did. */
   write(way: Way, value: string): number {
     const begun = now()
-    if (way === 'set') peers[0]?.set('bench', value)
-    else if (way === 'map') peers[0]?.map('bench').set('bench', value)
+    if (way === 'set') peer.set('bench', value)
+    else if (way === 'map') peer.map('bench').set('bench', value)
     else {
-      void clients[0]?.hset('bench', 'bench', value)
-      void clients[0]?.publish('bench', value)
+      void client?.hset('bench', 'bench', value)
+      void client?.publish('bench', value)
     }
     return begun
   },
