@@ -309,7 +309,8 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   await page.getByRole('link', { name: 'queues' }).click()
   const row = (name: string) => page.locator('.queues .row').filter({ hasText: name })
   const cells = (name: string) => row(name).locator('.cell').allTextContents()
-  await shows(page, '.queues .row', 'mail/send')
+  // the last job: an earlier count may have only some of them
+  await shows(page, '.queues .row', 'report')
   t.strictSame([await cells('mail/send'), await cells('report')], [
     ['mail/send', '2', '0', '0', '0', '0', ''], ['report', '0', '1', '0', '0', '0', ''],
   ])
