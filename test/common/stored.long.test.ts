@@ -13,6 +13,7 @@ import * as telepathineWork from '../../lib/work/index.js'
 import { signedApp } from '../apps/fixtures/hosts.js'
 import { deployKeys } from '../apps/fixtures/keys.js'
 import { releasedPackage } from '../fixtures/release.js'
+import { childEnv, tsx } from '../fixtures/script.js'
 import { World } from '../fixtures/world.js'
 import { copyOf, unwritten, written } from './fixtures/written.js'
 
@@ -79,7 +80,8 @@ t.test('the previous release runs jobs that this one stored in a folder', { time
   const folder = t.testdir()
   const writer = join(import.meta.dirname, '../fixtures/queuewriter.ts')
   const sources = join(import.meta.dirname, '../../lib')
-  await once(spawn(process.execPath, [...process.execArgv, writer, sources, folder], { stdio: 'inherit' }), 'exit')
+  const child = spawn(process.execPath, [...tsx, writer, sources, folder], { env: childEnv(), stdio: 'inherit' })
+  await once(child, 'exit')
   const before = join(await releasedPackage(), 'dist/lib')
   const old = await import(join(before, 'index.js')) as typeof telepathine
   await finishJobs(t, folder, old, await import(join(before, 'work/index.js')) as typeof telepathineWork)

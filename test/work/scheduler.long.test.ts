@@ -3,6 +3,7 @@ import { extname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { openQueue } from '../../lib/work/index.js'
 import { releasedPackage } from '../fixtures/release.js'
+import { childEnv, tsx } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { missing, nats } from '../queue/fixtures/servers.js'
 import { folder, peerWith } from './fixtures/queued.js'
@@ -19,8 +20,8 @@ t.test('each of 300 seconds has one job while processes come and go', async (t) 
 /** Starts a worker of the first release. Returns the lines that it prints. */
 async function releasedWorker(t: Test, url: string): Promise<{ child: ChildProcess, lines: readonly string[] }> {
   const script = join(import.meta.dirname, `fixtures/releasedworker${extname(import.meta.url)}`)
-  const args = [...process.execArgv, script, join(await releasedPackage(), 'dist/lib'), url]
-  const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
+  const args = [...tsx, script, join(await releasedPackage(), 'dist/lib'), url]
+  const child = spawn(process.execPath, args, { env: childEnv(), stdio: ['ignore', 'pipe', 'inherit'] })
   t.teardown(() => child.kill('SIGKILL'))
   const lines: string[] = []
   child.stdout.setEncoding('utf8').on('data', (text: string) => lines.push(...text.trim().split('\n')))
