@@ -123,6 +123,7 @@ export interface Engine {
   /**
    * Delivers jobs of a service, the oldest of the highest priority first, with at most `concurrency` unsettled ones.
    * A held job MUST NOT be delivered to another consumer while this process lives, even if its event loop is blocked.
+   * If it rejects, jobs MAY have been delivered, but the consumer MUST end by itself.
    */
   consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer>
   /**

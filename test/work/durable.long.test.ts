@@ -1,12 +1,12 @@
-import { fork, type ChildProcess } from 'node:child_process'
+import { fork, type ChildProcess, type StdioOptions } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { extname, join } from 'node:path'
 import t, { type Test } from 'tap'
-import { TelepathineError } from '../../lib/index.js'
-import type { Engine } from '../../lib/queue/engine.js'
+import type { Engine, EngineConsumer } from '../../lib/queue/engine.js'
 import { Queue } from '../../lib/queue/queue.js'
 import { openQueue } from '../../lib/work/index.js'
+import { childEnv, tsx } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { contract } from '../queue/fixtures/contract.js'
 import { Faults, faulty } from '../queue/fixtures/faulty.js'
@@ -23,7 +23,8 @@ class WorkerProcess {
 
   constructor(t: Test, url: string, seed: string) {
     const script = new URL(`fixtures/workerprocess${extname(import.meta.url)}`, import.meta.url)
-    this.child = fork(script, [url, seed], { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
+    const stdio: StdioOptions = ['ignore', 'inherit', 'inherit', 'ipc']
+    this.child = fork(script, [url, seed], { execArgv: tsx, env: childEnv(), stdio })
     this.child.on('message', (report: WorkerReport) => this.reports.push(report))
     t.teardown(() => this.signal('SIGKILL'))
   }
@@ -105,27 +106,27 @@ t.test('a job that kills its worker in each attempt becomes a dead letter', asyn
   t.match(await work.dead('suicide'), [{ token, attempts: 2, error: { code: 'ERR_PEER_LOST' } }])
 })
 
-t.test('a leftover consumer of a failed engine does not win jobs from others', async (t) => {
+t.test('a job that arrives after its service was withdrawn goes to another worker', async (t) => {
   const url = `file://${await folder(t)}`
   const [one, two] = [await openQueue(url), await openQueue(url)]
   const engine = faulty(one, new Faults(1), { isQuiet: true })
-  let consumers = 0
+  let late: EngineConsumer | undefined
   let deliveries = 0
   const consume: Engine['consume'] = async (service, concurrency, deliver) => {
-    const consumer = await engine.consume(service, concurrency, (delivery) => {
+    late = await engine.consume(service, concurrency, (delivery) => {
       deliveries++
       deliver(delivery)
     })
-    if (++consumers === 1) throw new TelepathineError('ERR_QUEUE', 'the consumer exists, but the engine failed')
-    return consumer
+    return { stop: async () => undefined }
   }
-  const a = await peerWith(t, new Queue('failing', { ...engine, consume }))
+  const a = await peerWith(t, new Queue('late', { ...engine, consume }))
   const b = await peerWith(t, two, [a.peer.name])
   const withdraw = a.work.serve('contested', () => 'by a', { durable: true })
-  await until(() => consumers === 2)
+  await until(() => late !== undefined)
   await withdraw()
   const token = await a.work.enqueue('contested', '')
   await until(() => deliveries > 0)
-  b.work.serve('contested', () => 'by b', { durable: true })
-  t.equal(await b.work.outcome(token), 'by b')
+  await late?.stop()
+  b.work.serve('contested', (_, { attempt }) => `by b, attempt ${attempt}`, { durable: true })
+  t.equal(await b.work.outcome(token), 'by b, attempt 1')
 })
