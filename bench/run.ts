@@ -128,7 +128,10 @@ function secondsOf({ name, seconds: [alone, withRivals] }: Entry): number {
 
 function write(): void {
   const sorted = list.flatMap(({ name }) => results.get(name) ?? [])
-  const found = Object.fromEntries(rivalNames.map(name => [name, presence(name)])) as Record<RivalName, Presence>
+  // a rival that is missing now may still have figures from an earlier run
+  const known = (name: RivalName, there = presence(name)): Presence =>
+    ('missing' in there ? kept.rivals?.[name] : undefined) ?? there
+  const found = Object.fromEntries(rivalNames.map(name => [name, known(name)])) as Record<RivalName, Presence>
   const all: Results = { rivals: values.rivals ? found : kept.rivals, results: sorted }
   writeFileSync(resultsFile, `${JSON.stringify(all, undefined, 1)}\n`)
   writeFileSync(join(folder, 'RESULTS.md'), writePage(all))
