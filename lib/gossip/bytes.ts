@@ -196,6 +196,13 @@ export function copyBytes(source: Uint8Array, start: number, end: number, target
   for (let i = start; i < end; i++) target[at++] = source[i] as number
 }
 
+/** Whether a range of ASCII bytes begins with a text. */
+export function startsWithAscii(source: Uint8Array, start: number, end: number, text: string): boolean {
+  if (text.length > end - start) return false
+  for (let i = 0; i < text.length; i++) if (source[start + i] !== text.charCodeAt(i)) return false
+  return true
+}
+
 /** Encodes a text, in at most three bytes per character. Returns where it ends. */
 export function writeText(text: string, bytes: Uint8Array, at: number): number {
   for (let i = 0; i < text.length; i++) {

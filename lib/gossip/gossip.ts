@@ -3,7 +3,7 @@ import type { Reader } from './bytes.js'
 import { type Capabilities, capabilitiesKey } from './capabilities.js'
 import type { GossipConfig } from './config.js'
 import type { Effects, LastValue } from './effects.js'
-import { isForNewcomers, isInherited, Kind } from './entry.js'
+import { isForNewcomers, Kind } from './entry.js'
 import type { Entry } from './entry.js'
 import { TelepathineError } from './errors.js'
 import { AntiEntropy } from './antientropy.js'
@@ -138,11 +138,6 @@ export interface HeldAmount {
  */
 export class Gossip {
   readonly config: GossipConfig
-  /**
-   * Gets each received value of a key that can outlive its log, ahead of all notices that wait. It returns true if the
-   * value needs no notice, and must not call this object.
-   */
-  absorb: ((peer: string, key: string, value: Uint8Array) => boolean) | undefined
   readonly #tag: readonly [number, number]
   readonly #random: Random
   readonly #signatureProvider: SignatureProvider | undefined
@@ -191,6 +186,11 @@ export class Gossip {
 
   get incarnation(): number {
     return this.#running?.mesh.self.identity.incarnation ?? 0
+  }
+
+  /** Sets a function that can take new keys in place of their notices, ahead of all notices that wait. */
+  set absorb(absorb: KeySpaceListener['absorb']) {
+    this.#listener.absorb = absorb
   }
 
   // ---- start and stop
@@ -727,11 +727,8 @@ export class Gossip {
         if (owner?.space === space) this.#running?.mesh.setCapabilities(owner, copyOfValue(entry))
         return
       }
-      const { key } = entry
-      const value = valueOf(entry)
-      if (isInherited(key) && this.absorb?.(space.name, key, value) === true) return
       const deadline = entry.deadline === Infinity ? undefined : entry.deadline
-      this.#effects.notify({ kind: 'set', peer: space.name, key, value, deadline })
+      this.#effects.notify({ kind: 'set', peer: space.name, key: entry.key, value: valueOf(entry), deadline })
     },
     removed: (space, key, last) => {
       this.#effects.notify({ kind: 'delete', peer: space.name, key, ...(last && { last }) })

@@ -60,22 +60,28 @@ export class KeyIndex {
     if (key === this.#key) return this.#keyRow
     // Longer keys are never stored, so a lookup of one must not enlarge the memory.
     if (key.length > keyBytesMax) return -1
+    this.#encode(key)
+    return (this.#keyRow = this.#probe())
+  }
+
+  /** The row of the key behind the others, or -1. */
+  #probe(): number {
     const cells = this.#cells
     const start = cells[2 * this.#rowCount] as number
-    this.#encode(key, start)
     const hash = this.#keyHash
     const slots = this.#slots
     const mask = slots.length - 1
     for (let slot = hash & mask; slots[slot] !== 0; slot = (slot + 1) & mask) {
       if (((slots[slot] as number) ^ hash) > mask) continue
       const row = ((slots[slot] as number) & mask) - 1
-      if (cells[2 * row + 1] === hash && this.#hasKey(row, start, this.#keyEnd)) return (this.#keyRow = row)
+      if (cells[2 * row + 1] === hash && this.#hasKey(row, start, this.#keyEnd)) return row
     }
-    return (this.#keyRow = -1)
+    return -1
   }
 
-  /** Writes a key behind the others, and computes its hash of 30 bits. */
-  #encode(key: string, start: number): void {
+  /** Writes a key behind the others, and computes its hash. */
+  #encode(key: string): void {
+    const start = this.#cells[2 * this.#rowCount] as number
     if (start + 3 * key.length > this.#bytes.length) this.#bytes = grown(this.#bytes, start + 3 * key.length)
     const bytes = this.#bytes
     let end = start
@@ -85,13 +91,11 @@ export class KeyIndex {
       const code = key.charCodeAt(i)
       bytes[end++] = code
       bits |= code
-      hash = Math.imul(hash ^ code, 0x85ebca6b)
-      // Without this, the low bits would depend only on those of the seed.
-      hash ^= hash >>> 15
+      hash = mixed(hash, code)
     }
     this.#key = key
     this.#keyEnd = bits < 0x80 ? end : writeText(key.slice(this.#prefix.length), bytes, start)
-    this.#keyHash = Math.imul(hash, 0x2c1b3c6d) >>> 2 || 1
+    this.#keyHash = finished(hash)
   }
 
   #hasKey(row: number, start: number, end: number): boolean {
@@ -107,6 +111,33 @@ export class KeyIndex {
     const found = this.find(key)
     if (found >= 0) return found
     if (key.length > keyBytesMax) throw new RangeError(`key must have at most ${keyBytesMax} bytes, got ${key.length}`)
+    return (this.#keyRow = this.#append())
+  }
+
+  /**
+   * Adds a key from its bytes, which saves making a string. Returns -1, and adds nothing, if the key is there or is not
+   * ASCII: other text needs a check, and can have two encodings.
+   */
+  addNew(source: Uint8Array, start: number, end: number): number {
+    let at = this.#cells[2 * this.#rowCount] as number
+    if (at + end - start > this.#bytes.length) this.#bytes = grown(this.#bytes, at + end - start)
+    const bytes = this.#bytes
+    let hash = this.#seed
+    let bits = 0
+    for (let i = start + this.#prefix.length; i < end; i++) {
+      const code = source[i] as number
+      bytes[at++] = code
+      bits |= code
+      hash = mixed(hash, code)
+    }
+    this.#key = undefined
+    this.#keyEnd = at
+    this.#keyHash = finished(hash)
+    return bits < 0x80 && this.#probe() < 0 ? this.#append() : -1
+  }
+
+  /** Gives the key behind the others a row. */
+  #append(): number {
     const row = this.#rowCount++
     if (2 * row + 3 > this.#cells.length) this.#cells = grown(this.#cells, 2 * row + 3)
     this.#cells[2 * row + 1] = this.#keyHash
@@ -114,7 +145,7 @@ export class KeyIndex {
     this.size++
     if (2 * this.#rowCount > this.#slots.length) this.#rehash()
     else this.#link(row)
-    return (this.#keyRow = row)
+    return row
   }
 
   /**
@@ -196,6 +227,18 @@ export class KeyIndex {
     }
     slots[slot] = (hash & ~mask) | (row + 1)
   }
+}
+
+/** Adds a character to a hash. */
+function mixed(hash: number, code: number): number {
+  const product = Math.imul(hash ^ code, 0x85ebca6b)
+  // Without the shift, the low bits would depend only on those of the seed.
+  return product ^ (product >>> 15)
+}
+
+/** The final hash: 30 bits, and never `deleted`. */
+function finished(hash: number): number {
+  return Math.imul(hash, 0x2c1b3c6d) >>> 2 || 1
 }
 
 function countBelow(rising: Uint32Array, limit: number): number {

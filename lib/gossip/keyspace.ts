@@ -9,6 +9,7 @@ import type { Expiry, Timer, TimerOwner } from './expiry.js'
 import { KeyTable } from './keytable.js'
 import { batchMax, proofOf, withoutProof } from './logsignature.js'
 import type { EntryProofs, LogSignature } from './logsignature.js'
+import { RawRecord } from './rawrecord.js'
 import { endOfRecords, lifetimeMsMax, writeRecord } from './records.js'
 import type { LogOpening } from './records.js'
 import { copyOfValue } from './valueheap.js'
@@ -20,6 +21,11 @@ const tombstoneHoldGraces = 10
 export interface KeySpaceListener {
   /** A key has a new value. */
   changed(space: KeySpace, entry: Entry): void
+  /**
+   * Is offered new keys of the first copy, if they are ASCII and begin with a NUL. If it returns true, `changed` is
+   * not called. It must not call the protocol.
+   */
+  absorb?: ((owner: string, raw: RawRecord) => boolean) | undefined
   /** The owner deleted a key that had a value. */
   removed(space: KeySpace, key: string, last: LastValue | undefined): void
   /** The lifetime of a key ended. The entry still holds its value. */
@@ -380,9 +386,17 @@ export class KeySpace implements LogPosition, TimerOwner {
    * records. Throws {@link Malformed}; the records before the malformed one stay applied.
    */
   readRecords(reader: Reader, from: number, now: number, proofs?: EntryProofs): void {
+    // Until a copy is complete for the first time, nearly all keys are new to it.
+    const raw = this.#hasBeenComplete || proofs !== undefined ? undefined : new RawRecord(reader, this.#limits)
     let version = from
     try {
       for (;;) {
+        const { at } = reader
+        if (raw?.read(version) === true && this.#addNew(raw, now)) {
+          version = raw.version
+          continue
+        }
+        reader.at = at
         const next = this.#readRecord(reader, version, now, proofs)
         if (next === version) return
         version = next
@@ -391,6 +405,21 @@ export class KeySpace implements LogPosition, TimerOwner {
       this.#events?.endMessage()
       this.#advance(version)
     }
+  }
+
+  /** A shortcut through `#apply`, for a value of a new key. Returns false, and changes nothing, in all other cases. */
+  #addNew(raw: RawRecord, now: number): boolean {
+    const keyLength = raw.keyEnd - raw.keyStart
+    const stateBytes = this.stateBytes + entryOverheadBytes + keyLength + raw.valueEnd - raw.valueStart
+    if (keyLength === 0 || raw.leftMs === 0 || stateBytes > 2 * this.#limits.maxStateBytes) return false
+    if (this.#keys === undefined || raw.version <= Math.max(this.maxVersion, this.#versionBeforeResync)) return false
+    const row = this.#keys.putNew(raw, now + raw.leftMs)
+    if (row < 0) return false
+    this.stateBytes = stateBytes
+    this.valueCount++
+    const isAbsorbed = raw.source[raw.keyStart] === 0 && this.#listener.absorb?.(this.name, raw) === true
+    if (!isAbsorbed) this.#listener.changed(this, this.#keys.at(row))
+    return true
   }
 
   /** Reads one record and returns its version, or `previous` at the end of the records. */

@@ -2,6 +2,7 @@ import { grown } from './columns.js'
 import { Entry, Kind } from './entry.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
 import { KeyIndex } from './keyindex.js'
+import type { RawRecord } from './rawrecord.js'
 import { ValueHeap } from './valueheap.js'
 
 /** In the log, in place of the row of an entry that was replaced or deleted. */
@@ -47,17 +48,17 @@ export class KeyTable {
 
   get(key: string): Entry | undefined {
     const row = this.#index.find(key)
-    return row < 0 ? undefined : this.#at(row, key)
+    return row < 0 ? undefined : this.at(row, key)
   }
 
   /** The entry that a timer belongs to. */
   of({ row }: Timer): Entry {
-    return this.#at(row)
+    return this.at(row)
   }
 
   /** Calls a function for all entries, in the order in which their keys first came. */
   forEach(each: (entry: Entry) => void): void {
-    for (const row of this.#index.rows()) each(this.#at(row))
+    for (const row of this.#index.rows()) each(this.at(row))
   }
 
   /** Returns a function that reads the confirmed entries after `version`: one with each call, then undefined. */
@@ -71,7 +72,7 @@ export class KeyTable {
     return () => {
       while (position < this.#length) {
         const row = this.#rows[position++] as number
-        if (row !== noRow) return this.#at(row)
+        if (row !== noRow) return this.at(row)
       }
       return undefined
     }
@@ -79,10 +80,11 @@ export class KeyTable {
 
   /** The entries that were not put again since {@link KeyTable.unconfirmAll}. */
   unconfirmed(): Entry[] {
-    return Array.from(this.#rows.subarray(0, this.#start).filter((row) => row !== noRow), (row) => this.#at(row))
+    return Array.from(this.#rows.subarray(0, this.#start).filter((row) => row !== noRow), (row) => this.at(row))
   }
 
-  #at(row: number, key = this.#index.keyAt(row)): Entry {
+  /** The entry in a row. */
+  at(row: number, key = this.#index.keyAt(row)): Entry {
     const state = this.#states[row] as number
     const version = this.#versions[state >>> 1] as number
     const entry = new Entry((state & 1) as Kind, key, version, this.#timers[row]?.deadline ?? Infinity)
@@ -97,18 +99,32 @@ export class KeyTable {
     const { size } = this.#index
     const row = this.#index.add(entry.key)
     if (size === this.#index.size) this.#release(row)
-    else if (row === this.#states.length) this.#states = grown(this.#states, row + 1)
+    this.#log(row, entry.kind, entry.version, entry.deadline)
+    this.#heap.put(row, source, start, end)
+    this.#heap.point(entry, row)
+  }
+
+  /** Stores a record if {@link KeyIndex.addNew} takes its key. Returns its row, or -1. */
+  putNew(raw: RawRecord, deadline: number): number {
+    const row = this.#index.addNew(raw.source, raw.keyStart, raw.keyEnd)
+    if (row < 0) return row
+    this.#log(row, Kind.set, raw.version, deadline)
+    this.#heap.put(row, raw.source, raw.valueStart, raw.valueEnd)
+    return row
+  }
+
+  /** Appends a row to the log, and starts its timer. */
+  #log(row: number, kind: Kind, version: number, deadline: number): void {
+    if (row === this.#states.length) this.#states = grown(this.#states, row + 1)
     const position = this.#length++
     if (position === this.#rows.length) {
       this.#versions = grown(this.#versions, position + 1)
       this.#rows = grown(this.#rows, position + 1)
     }
-    this.#versions[position] = entry.version
+    this.#versions[position] = version
     this.#rows[position] = row
-    this.#states[row] = 2 * position + entry.kind
-    this.#heap.put(row, source, start, end)
-    this.#heap.point(entry, row)
-    if (entry.deadline !== Infinity) this.#timers[row] = this.#expiry.add(this.#owner, entry.deadline, row)
+    this.#states[row] = 2 * position + kind
+    if (deadline !== Infinity) this.#timers[row] = this.#expiry.add(this.#owner, deadline, row)
   }
 
   /** Replaces the value of a stored entry, which keeps its version. Points the entry to the copy. */

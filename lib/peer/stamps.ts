@@ -63,10 +63,10 @@ export function setAt(value: Uint8Array): number | undefined {
   return value.length < stampBytes ? undefined : stampOf(value) / stepsPerMs
 }
 
-/** The stamp in the first bytes, as a number. */
-export function stampOf(value: Uint8Array): number {
+/** The stamp of a value that begins at `start`, as a number. */
+export function stampOf(value: Uint8Array, start = 0): number {
   let stamp = 0
-  for (let i = 0; i < stampBytes; i++) stamp = stamp * 256 + (value[i] as number)
+  for (let i = start; i < start + stampBytes; i++) stamp = stamp * 256 + (value[i] as number)
   return stamp
 }
 

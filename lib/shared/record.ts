@@ -31,15 +31,17 @@ const proofBytesMax = 32_768
 /** Highest valid stamp. Beyond it, later stamps could not be counted exactly. */
 const stampMax = Number.MAX_SAFE_INTEGER - 1
 
-/** The stamp of a record; undefined if the bytes are no record. */
-export function stampOfRecord(record: Uint8Array): number | undefined {
-  if (record.length < headBytes || (flagsOf(record) & ~knownFlags) !== 0) return undefined
-  const stamp = stampOf(record)
-  return stamp > 0 && stamp <= stampMax && isComplete(record) ? stamp : undefined
+/** The stamp of a record; undefined if the bytes in this range are no record. */
+export function stampOfRecord(bytes: Uint8Array, start = 0, end = bytes.length): number | undefined {
+  if (end - start < headBytes) return undefined
+  const flags = flagsOf(bytes, start)
+  const stamp = stampOf(bytes, start)
+  if ((flags & ~knownFlags) !== 0 || stamp === 0 || stamp > stampMax) return undefined
+  return (flags & (Flag.origin | Flag.proof)) === 0 || hasOrigin(bytes.subarray(start, end)) ? stamp : undefined
 }
 
-function isComplete(record: Uint8Array): boolean {
-  if ((flagsOf(record) & (Flag.origin | Flag.proof)) === 0) return true
+/** Whether a record names its origin, and has all fields that its flags announce. */
+function hasOrigin(record: Uint8Array): boolean {
   try {
     return (flagsOf(record) & Flag.origin) !== 0 && read(record).start <= record.length
   } catch (error) {
@@ -56,12 +58,12 @@ function read(record: Uint8Array): { origin: string; proof: Uint8Array | undefin
   return { origin, proof, start: reader.at }
 }
 
-function flagsOf(record: Uint8Array): number {
-  return record[stampBytes] as number
+function flagsOf(record: Uint8Array, start = 0): number {
+  return record[start + stampBytes] as number
 }
 
-export function isDeletion(record: Uint8Array): boolean {
-  return (flagsOf(record) & Flag.deleted) !== 0
+export function isDeletion(record: Uint8Array, start = 0): boolean {
+  return (flagsOf(record, start) & Flag.deleted) !== 0
 }
 
 /** Whether the end of the record's lifetime must be remembered like a deletion. */

@@ -1,8 +1,10 @@
+import { decodeText, startsWithAscii } from '../gossip/bytes.js'
 import type { LastValue, Notice } from '../gossip/effects.js'
 import { isInherited } from '../gossip/entry.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { hash32 } from '../gossip/hash.js'
+import type { RawRecord } from '../gossip/rawrecord.js'
 import type { Stamps } from '../peer/stamps.js'
 import {
   compareContent, deletion, endOf, inherited, isDeletion, isLasting, markValue, originOf, proofIn, stampOfRecord,
@@ -151,6 +153,14 @@ export class Replica {
     return (this.#latest = this.#table(stored.slice(0, end + 1)))
   }
 
+  /** The table of a record with an ASCII key, if it belongs to one. */
+  #tableOfRaw({ source, keyStart, keyEnd }: RawRecord): Table | undefined {
+    const latest = this.#latest
+    if (latest !== undefined && startsWithAscii(source, keyStart, keyEnd, latest.prefix)) return latest
+    const stored = decodeText(source, keyStart, keyEnd)
+    return isInherited(stored) ? this.#tableOf(stored) : undefined
+  }
+
   // ---- reading
 
   /** The winning write of a key; undefined if it has no value. */
@@ -258,13 +268,11 @@ export class Replica {
    * For `Gossip.absorb`: adopts the first record of a key, unless the change must be reported. A newcomer receives
    * little else, and saves a notice for each. Earlier notices may follow, but stamps decide in any order.
    */
-  readonly absorb = (peer: string, stored: string, record: Uint8Array): boolean => {
-    const table = this.#tableOf(stored)
-    const stamp = stampOfRecord(record)
-    if (table === undefined || stamp === undefined || this.#isWatched(table) || table.held.has(stored)) return false
-    if (this.#gone.size > 0 && this.#gone.has(peer)) return false
-    table.held.set(stored, peer, stamp, isDeletion(record))
-    return true
+  readonly absorb = (peer: string, raw: RawRecord): boolean => {
+    const table = this.#tableOfRaw(raw)
+    if (table === undefined || this.#isWatched(table) || (this.#gone.size > 0 && this.#gone.has(peer))) return false
+    const stamp = stampOfRecord(raw.source, raw.valueStart, raw.valueEnd)
+    return stamp !== undefined && table.held.setNew(raw, peer, stamp, isDeletion(raw.source, raw.valueStart))
   }
 
   /** Handles the notices of the protocol, in order. */

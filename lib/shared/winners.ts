@@ -1,4 +1,7 @@
+import { grown } from '../gossip/columns.js'
 import { KeyIndex } from '../gossip/keyindex.js'
+import type { RawRecord } from '../gossip/rawrecord.js'
+import { Carriers } from './carriers.js'
 
 /** The winning write of a key. */
 export interface Winner {
@@ -15,8 +18,8 @@ export interface Winner {
 export class Winners {
   readonly #index: KeyIndex
   /** Negative: the key was deleted. */
-  #stamps: number[] = []
-  #carriers: string[] = []
+  #stamps = new Float64Array(0)
+  #carriers = new Carriers()
   /** Number of keys with a value. */
   valueCount = 0
   /** Rises with each change, so that a result computed from all keys can be kept. */
@@ -32,10 +35,6 @@ export class Winners {
     return this.#index.size
   }
 
-  has(key: string): boolean {
-    return this.#index.find(key) >= 0
-  }
-
   get(key: string): Winner | undefined {
     const row = this.#index.find(key)
     return row < 0 ? undefined : this.#at(row)
@@ -43,16 +42,27 @@ export class Winners {
 
   #at(row: number): Winner {
     const stamp = this.#stamps[row] as number
-    return { carrier: this.#carriers[row] as string, stamp: Math.abs(stamp), isDeleted: stamp < 0 }
+    return { carrier: this.#carriers.at(row), stamp: Math.abs(stamp), isDeleted: stamp < 0 }
   }
 
   set(key: string, carrier: string, stamp: number, isDeleted: boolean): void {
+    this.#put(this.#index.add(key), carrier, stamp, isDeleted)
+  }
+
+  /** Like `set`, for a record with an ASCII key. Returns false, and changes nothing, if the key is there. */
+  setNew({ source, keyStart, keyEnd }: RawRecord, carrier: string, stamp: number, isDeleted: boolean): boolean {
+    const row = this.#index.addNew(source, keyStart, keyEnd)
+    if (row >= 0) this.#put(row, carrier, stamp, isDeleted)
+    return row >= 0
+  }
+
+  #put(row: number, carrier: string, stamp: number, isDeleted: boolean): void {
     this.changes++
-    const row = this.#index.add(key)
-    if (row < this.#stamps.length && (this.#stamps[row] as number) > 0) this.valueCount--
+    if (row === this.#stamps.length) this.#stamps = grown(this.#stamps, row + 1)
+    if ((this.#stamps[row] as number) > 0) this.valueCount--
     if (!isDeleted) this.valueCount++
-    this.#carriers[row] = carrier
     this.#stamps[row] = isDeleted ? -stamp : stamp
+    this.#carriers.set(row, carrier)
   }
 
   delete(key: string): void {
@@ -60,18 +70,19 @@ export class Winners {
     if (row < 0) return
     this.changes++
     if ((this.#stamps[row] as number) > 0) this.valueCount--
+    this.#carriers.delete(row)
     const kept = this.#index.delete(row)
     if (kept === undefined) return
-    this.#stamps = Array.from(kept, (former) => this.#stamps[former] as number)
-    this.#carriers = Array.from(kept, (former) => this.#carriers[former] as string)
+    this.#stamps = Float64Array.from(kept, (former) => this.#stamps[former] as number)
+    this.#carriers.renumber(kept)
   }
 
   clear(): void {
     this.changes++
     this.#index.clear()
     this.valueCount = 0
-    this.#stamps = []
-    this.#carriers = []
+    this.#stamps = new Float64Array(0)
+    this.#carriers = new Carriers()
   }
 
   *[Symbol.iterator](): IterableIterator<[key: string, winner: Winner]> {
@@ -81,7 +92,7 @@ export class Winners {
   /** The winners that one peer carries. */
   *carriedBy(peer: string): IterableIterator<[key: string, winner: Winner]> {
     for (const row of this.#index.rows()) {
-      if (this.#carriers[row] === peer) yield [this.#index.keyAt(row), this.#at(row)]
+      if (this.#carriers.at(row) === peer) yield [this.#index.keyAt(row), this.#at(row)]
     }
   }
 }

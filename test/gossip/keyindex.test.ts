@@ -1,6 +1,7 @@
 import t from 'tap'
 import { keyBytesMax } from '../../lib/gossip/config.js'
 import { KeyIndex } from '../../lib/gossip/keyindex.js'
+import { bytesOf } from './fixtures/members.js'
 
 t.test('any string is a key of its own', async (t) => {
   const keys = ['', '\0', 'a', 'a\0', 'é', 'e\u0301', '€', '😀', '\ud83d', '\ude00', '\ufffd', 'x'.repeat(keyBytesMax)]
@@ -36,6 +37,16 @@ t.test('keys with a common prefix are returned whole', async (t) => {
   const index = new KeyIndex(7, 'größe:')
   const keys = ['größe:', 'größe:a', 'größe:ä']
   t.strictSame(keys.map((key) => index.add(key)).map((row) => index.keyAt(row)), keys)
+})
+
+t.test('a new ASCII key can be added from its bytes, and no other', async (t) => {
+  const index = new KeyIndex(7, 'p:')
+  const addNew = (key: string): number => index.addNew(bytesOf(`<${key}>`), 1, 1 + bytesOf(key).length)
+  index.add('p:a')
+  t.equal(index.find('p:b'), -1)
+  t.strictSame(['p:a', 'p:b', 'p:b', 'p:ä', 'p:'].map(addNew), [-1, 1, -1, -1, 2])
+  t.strictSame(['p:b', 'p:ä', 'p:'].map((key) => index.add(key)), [1, 3, 2])
+  t.strictSame([...index.rows()].map((row) => index.keyAt(row)), ['p:a', 'p:b', 'p:', 'p:ä'])
 })
 
 t.test('an iteration continues like that of a Set while rows are deleted, added and numbered again', async (t) => {

@@ -71,3 +71,26 @@ t.test('a newcomer merges most entries without notices, and with the same result
   }
   await world.stop()
 })
+
+t.test('a newcomer keeps maps with similar names apart, in any script', async (t) => {
+  const world = new World(1)
+  const [a] = (await world.cluster(1)) as [Telepathine]
+  // The last name is the one before it, with its UTF-8 read as Latin-1.
+  const names = ['m', 'mm', 'n', 'm', 'ö', 'Ã¶']
+  for (let i = 0; i < 600; i++) {
+    const key = i % 7 === 0 ? `ключ ${i}` : i === 1 ? 'm' : `key ${i}`
+    a.map(names[i % names.length] as string).set(key, i)
+    if (i % 5 === 0) a.set(`\0Mm\0own ${i}`, 0)
+    if (i % 11 === 0) a.counter('m').add(1)
+  }
+  const newcomer = world.peer(0, [a.name])
+  let ownKeys = 0
+  newcomer.on('set', () => ownKeys++)
+  await world.settle(newcomer.start().joined())
+  const contents = (peer: Telepathine) => names.map((name) => Array.from(peer.map(name)).toSorted())
+  t.strictSame(contents(newcomer), contents(a))
+  t.strictSame(names.map((name) => newcomer.map(name).size), [200, 100, 100, 200, 100, 100])
+  t.equal(newcomer.counter('m').value, 55)
+  t.equal(ownKeys, 120, 'keys that only look like entries are reported')
+  await world.stop()
+})

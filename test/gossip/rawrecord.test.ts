@@ -1,0 +1,97 @@
+import assert from 'node:assert/strict'
+import fc from 'fast-check'
+import t from 'tap'
+import { counterMax, decodeText, Malformed, Reader, Writer } from '../../lib/gossip/bytes.js'
+import { defaultConfig } from '../../lib/gossip/config.js'
+import { Kind, timedFlag } from '../../lib/gossip/entry.js'
+import { Expiry } from '../../lib/gossip/expiry.js'
+import { KeySpace } from '../../lib/gossip/keyspace.js'
+import type { RawRecord } from '../../lib/gossip/rawrecord.js'
+import { endOfRecords } from '../../lib/gossip/records.js'
+import { holds } from '../fixtures/holds.js'
+import { bytesOf, textOf, Witness } from './fixtures/members.js'
+
+const limits = { ...defaultConfig, maxKeyBytes: 8, maxValueBytes: 40, maxStateBytes: 400, tombstoneGraceMs: 100 }
+
+/** Takes the keys that it is offered, and records them like changes. */
+class Absorber extends Witness {
+  count = 0
+
+  absorb(_owner: string, { source, keyStart, keyEnd, valueStart, valueEnd, version }: RawRecord): boolean {
+    const value = textOf(source.subarray(valueStart, valueEnd))
+    this.reported.push({ kind: 'changed', key: decodeText(source, keyStart, keyEnd), value, version })
+    this.count++
+    return true
+  }
+}
+
+const rarely = <T>(usual: fc.Arbitrary<T>, ...rare: T[]): fc.Arbitrary<T> =>
+  fc.oneof({ arbitrary: usual, weight: 40 }, fc.constantFrom(...rare))
+
+const texts = ['', 'a', 'b', 'c', 'd', 'e', 'eight by', '\0a', '\0Mm\0a', '\0Mm\0b', 'é', '\0é', '😀']
+/** The last emoji again, as two surrogates. */
+const splitPair = Uint8Array.of(0xed, 0xa0, 0xbd, 0xed, 0xb8, 0x80)
+
+const record = fc.record({
+  kind: fc.constantFrom<number>(Kind.set, Kind.set, Kind.set, Kind.set, Kind.tombstone, 20),
+  step: rarely(fc.integer({ min: 1, max: 2 }), 0, counterMax),
+  key: rarely(fc.constantFrom(splitPair, ...texts.map(bytesOf)), Uint8Array.of(0xff), bytesOf('nine byte')),
+  leftMs: fc.constantFrom(Infinity, Infinity, 0, 1, 50, 2 ** 50),
+  value: rarely(fc.string({ maxLength: 40 }), 'x'.repeat(41)),
+})
+
+const delta = fc.record({
+  records: fc.array(record, { maxLength: 12 }),
+  overlap: fc.nat(3),
+  missingBytes: rarely(fc.constant(0), 1, 2, 5),
+  resyncs: fc.constantFrom(false, false, false, true),
+})
+
+type Delta = typeof delta extends fc.Arbitrary<infer T> ? T : never
+
+function encode({ records, missingBytes }: Delta): Uint8Array {
+  const writer = new Writer()
+  for (const { kind, step, key, leftMs, value } of records) {
+    writer.u8(leftMs === Infinity ? kind : kind | timedFlag)
+    writer.varint(step)
+    writer.bytes(key)
+    if (leftMs !== Infinity) writer.varint(leftMs)
+    if (kind !== Kind.tombstone) writer.bytes(bytesOf(value))
+  }
+  writer.u8(endOfRecords)
+  writer.truncate(Math.max(0, writer.length - missingBytes))
+  return writer.take()
+}
+
+/** All that can be seen of a copy after each delta. */
+function outcomes(deltas: readonly Delta[], witness: Witness, hasBeenComplete: boolean): unknown[] {
+  const expiry = new Expiry()
+  const space = new KeySpace('a:1', limits, expiry, witness)
+  if (hasBeenComplete) space.finishDelta(0, 0, 0)
+  return deltas.map((each, i) => {
+    const now = 30 * i
+    expiry.run(now)
+    if (each.resyncs) space.resync(space.maxVersion)
+    let isRefused = false
+    try {
+      space.readRecords(new Reader(encode(each)), Math.max(0, space.maxVersion - each.overlap), now)
+    } catch (error) {
+      if (!(error instanceof Malformed)) throw error
+      isRefused = true
+    }
+    const relayed = new Writer()
+    space.writeRecords(relayed, 0, 1e6, false, now)
+    const { maxVersion, stateBytes, valueCount } = space
+    const reported = witness.reported.splice(0)
+    return { isRefused, maxVersion, stateBytes, valueCount, reported, keys: space.keys(now), relayed: relayed.take() }
+  })
+}
+
+t.test('the first copy of a log reads raw records, with the same result as later copies', async (t) => {
+  const [first, later] = [new Absorber(), new Absorber()]
+  holds(fc.property(fc.array(delta, { maxLength: 8 }), (deltas) => {
+    assert.deepEqual(outcomes(deltas, first, false), outcomes(deltas, later, true))
+  }), 2_000)
+  t.ok(first.count > 500, `${first.count} keys were absorbed`)
+  t.equal(later.count, 0)
+})
