@@ -61,6 +61,25 @@ async function compareCosts(writers: number): Promise<Figure[]> {
   }))
 }
 
+/** Measures how long newcomers need for 100,000 keys and entries in turn. `ratios` compares the times of each round. */
+async function measureJoins(
+  fullRounds: number, listens: boolean,
+): Promise<Record<'set' | 'map', Elapsed[]> & { ratios: number[] }> {
+  const count = 100_000
+  const taken = { set: [] as Elapsed[], map: [] as Elapsed[] }
+  for (let round = 0; round < (args.quick ? 1 : fullRounds); round++) {
+    for (const way of round % 2 === 0 ? ['set', 'map'] as const : ['map', 'set'] as const) {
+      const [ownerPort = 0, port = 0] = await freePorts(2)
+      const owner = await spawnChild<SharedCommands>('shared')
+      await owner.call('own', way, ownerPort, count)
+      const newcomer = await spawnChild<SharedCommands>('shared')
+      taken[way].push(await newcomer.call('join', way, port, `127.0.0.1:${ownerPort}`, count, listens))
+      await endAll([owner, newcomer])
+    }
+  }
+  return { ...taken, ratios: taken.map.map(({ ms }, round) => ms / (taken.set[round]?.ms ?? NaN)) }
+}
+
 const children: Child<SharedCommands>[] = await spawnChildren(size, 'shared')
 await startPeers(children)
 const redis = args.wants('redis') ? await startRedis() : undefined
@@ -91,18 +110,8 @@ for (let round = 0; round < rounds; round++) {
 await endAll(children)
 await redis?.end()
 
-const count = 100_000
-const joined = { set: [] as Elapsed[], map: [] as Elapsed[] }
-for (let round = 0; round < (args.quick ? 1 : 21); round++) {
-  for (const way of round % 2 === 0 ? ['set', 'map'] as const : ['map', 'set'] as const) {
-    const [ownerPort = 0, port = 0] = await freePorts(2)
-    const owner = await spawnChild<SharedCommands>('shared')
-    await owner.call('own', way, ownerPort, count)
-    const newcomer = await spawnChild<SharedCommands>('shared')
-    joined[way].push(await newcomer.call('join', way, port, `127.0.0.1:${ownerPort}`, count))
-    await endAll([owner, newcomer])
-  }
-}
+const joined = await measureJoins(61, false)
+const heard = await measureJoins(15, true)
 report('shared', [
   { name: `a key until the last of ${size} processes knows`, unit: 'ms', ours: sample(times.set), rivals: {} },
   {
@@ -117,9 +126,11 @@ report('shared', [
   ]),
   {
     name: 'time of a newcomer to entries by that to keys', unit: 'times', target: { atMost: 1 },
-    ours: sample(joined.map.map(({ ms }, round) => ms / (joined.set[round]?.ms ?? NaN))),
-    reason: 'an entry is stored like a key, and then compared with the writes of all other peers. That takes a second '
-      + 'index. In CPU profiles, the indexes take twice as long for entries as for keys',
+    ours: sample(joined.ratios), note: 'ASCII keys, no listeners, no certificates',
+  },
+  {
+    name: 'the same with a listener that hears each', unit: 'times', ours: sample(heard.ratios),
+    note: 'an entry is stored and reported like a key, and is also compared with the writes of all other peers',
   },
   ...await compareCosts(1),
   ...await compareCosts(20),

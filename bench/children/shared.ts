@@ -79,16 +79,19 @@ const commands = {
     return { memory: await usedBytes(), traffic: sent.datagramBytes + sent.streamBytes }
   },
 
-  /** Starts a peer that receives them. Returns how long that took. */
-  async join(way: 'set' | 'map', port: number, owner: string, count: number): Promise<Elapsed> {
+  /** Starts a peer that receives them, with or without a listener for each. Returns how long that took. */
+  async join(way: 'set' | 'map', port: number, owner: string, count: number, listens: boolean): Promise<Elapsed> {
     const Peer = await loadPeer('ours')
     peer = new Peer(port, [owner], roomy) as Sharing
     const map = peer.map('bench')
+    let heard = 0
+    if (listens && way === 'map') map.on('change', () => heard++)
+    if (listens && way === 'set') peer.on('set', () => heard++)
     const watch = stopwatch()
     peer.start()
     await peer.joined()
     const taken = watch()
-    const known = way === 'map' ? map.size : peer.getRemoteKeys(owner).length
+    const known = listens ? heard : way === 'map' ? map.size : peer.getRemoteKeys(owner).length
     if (known !== count) throw new Error(`${known} of ${count} values`)
     return taken
   },
