@@ -290,7 +290,8 @@ export class Shared implements PeerObserver {
   /** Calls handlers after the present batch: they find all layers and all maps up to date. */
   later(deliver: () => void): void {
     if (this.#deliveries.push(deliver) > 1) return
-    queueMicrotask(() => {
+    // `queueMicrotask` takes longer, most of all in a process that rarely calls it.
+    void Promise.resolve().then(() => {
       const deliveries = this.#deliveries
       this.#deliveries = []
       for (const each of deliveries) each()
