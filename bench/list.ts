@@ -9,7 +9,7 @@ export interface Entry {
 /** All benchmark scripts, in the order of bench/RESULTS.md. */
 export const list: readonly Entry[] = [
   { name: 'spread', about: 'until all know each other, and what one of them sets', seconds: [300, 560] },
-  { name: 'shared', about: 'a value that all can change, until the last knows it', seconds: [400, 410] },
+  { name: 'shared', about: 'a value that all can change, until the last knows it', seconds: [700, 750] },
   { name: 'death', about: 'until a killed or silent process is noticed', seconds: [140, 400] },
   { name: 'idle', about: 'what peers cost that have nothing to say', seconds: [130, 420] },
   { name: 'steady', about: 'whether busy peers take each other for dead', seconds: [70, 70] },

@@ -3,7 +3,7 @@
  * of Redis with a message for all. Then, how much work 100,000 keys and as many entries are for a newcomer,
  * and how entries compare with keys in memory and traffic.
  *
- *     node --import tsx bench/shared.ts [--rivals] [--quick] [--json] [--repetitions 30] [--only side …]
+ *     node --import tsx bench/shared.ts [--rivals] [--quick] [--json] [--repetitions 120] [--only side …]
  */
 import type { SharedCommands, Way } from './children/shared.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
@@ -15,7 +15,7 @@ import { sleep, until, type Elapsed } from './lib/time.js'
 
 const args = readArguments()
 const size = 60
-const rounds = args.repetitions ?? (args.quick ? 5 : 30)
+const rounds = args.repetitions ?? (args.quick ? 5 : 120)
 
 async function startPeers(children: readonly Child<SharedCommands>[]): Promise<void> {
   const ports = await freePorts(children.length)
@@ -51,13 +51,14 @@ async function measureCost(way: 'set' | 'map', writers: number): Promise<{ memor
 async function compareCosts(writers: number): Promise<Figure[]> {
   const ratios = { memory: [] as number[], traffic: [] as number[] }
   const costs = ['memory', 'traffic'] as const
-  for (let round = 0; round < (args.quick ? 1 : 3); round++) {
+  for (let round = 0; round < (args.quick ? 1 : 7); round++) {
     const [keys, entries] = [await measureCost('set', writers), await measureCost('map', writers)]
     for (const cost of costs) ratios[cost].push(entries[cost] / keys[cost])
   }
   return costs.map(cost => ({
     name: `${cost} of 5,000 entries by that of keys, ${writers} of 20 processes writing`, unit: 'times',
     target: { atMost: 1.5 }, ours: sample(ratios[cost]),
+    ...(cost === 'traffic' && { note: 'peers that lag get a part twice, so single rounds differ widely' }),
   }))
 }
 
@@ -119,6 +120,10 @@ report('shared', [
     rivals: times.redis.length > 0 ? { redis: sample(times.redis) } : {},
     note: 'Redis: HSET and PUBLISH with the value; each client has a subscription',
     reason: 'each peer stores and merges the entry, and can read it without a request. A client of Redis keeps nothing',
+  },
+  {
+    name: 'time of an entry by that of a key', unit: 'times',
+    ours: sample(times.map.map((ms, round) => ms / (times.set[round] ?? NaN))),
   },
   ...([['set', 'keys'], ['map', 'entries of a shared map']] as const).flatMap(([way, what]) => [
     { name: `start until 100,000 ${what} are known`, unit: 'ms', ours: sample(joined[way].map(({ ms }) => ms)) },
