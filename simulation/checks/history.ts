@@ -29,11 +29,8 @@ interface Removal {
 const lateExpiryMs = 20_000
 const earlyExpiryMs = 10
 
-/**
- * A new incarnation removes the keys of the previous one, but observers report it only once they have its metadata. So
- * an unexplained removal is a violation only if no new incarnation is reported within this time.
- */
-const newIncarnationMs = 5_000
+/** The notice of a new incarnation or a forgotten peer follows those of its removed keys. It has this much time. */
+const explanationMs = 5_000
 
 /**
  * Notices about a key match the changes by its owner, in the same order. Changes can be skipped, but not repeated or
@@ -42,7 +39,7 @@ const newIncarnationMs = 5_000
 export class History implements Check {
   readonly #context: CheckContext
   readonly #seen = new Pairs<Seen>()
-  /** Removals that only a new incarnation can explain, in order of time. */
+  /** Removals that only a later notice can explain, in order of time. */
   #unexplained: Removal[] = []
   #turn = 0
 
@@ -138,12 +135,21 @@ export class History implements Check {
         (order > last && hash === undefined) || (order >= last && deadlineMs <= nowMs + earlyExpiryMs),
     )
     if (end !== undefined) seen.orders.set(key, end.order)
-    else this.#unexplained.push({ observer, peer, key, atMs: nowMs })
+    else if (!this.#isSuperseded(observer, peer, seen)) this.#unexplained.push({ observer, peer, key, atMs: nowMs })
   }
 
-  /** Reports removals that no new incarnation has explained in time. */
+  /**
+   * Whether the observer has moved on to a higher incarnation that the peer really had. It reports that only with the
+   * metadata, which faults can delay for any time, and it can crash before.
+   */
+  #isSuperseded(observer: ObservedPeer, peer: string, seen: Seen): boolean {
+    const incarnation = observer.view(peer)?.incarnation ?? 0
+    return incarnation > seen.incarnation && this.#context.truth.record(peer, incarnation) !== undefined
+  }
+
+  /** Reports removals that no notice has explained in time. */
   #reportUnexplained(): void {
-    const untilMs = this.#context.nowMs() - newIncarnationMs
+    const untilMs = this.#context.nowMs() - explanationMs
     const recent = this.#unexplained.findIndex(({ atMs }) => atMs >= untilMs)
     for (const removal of this.#unexplained.splice(0, recent < 0 ? this.#unexplained.length : recent)) {
       const { observer, peer, key, atMs } = removal

@@ -15,11 +15,11 @@ for (const seed of seeds) {
   })
 }
 
-for (const seed of [9, 23]) {
-  t.test(`signed succeeds with seed ${seed}`, async (t) => {
+for (const [scenario, seed] of [[signed, 9], [signed, 23], [chaos, 1798248996]] as const) {
+  t.test(`${scenario.name} succeeds with seed ${seed} and all kinds of step`, async (t) => {
     const settings = { ...defaultSettings, seed }
-    const outcome = await signed.run(settings, () => {})
-    t.strictSame(outcome.violations.slice(0, 3), [], replay(signed, settings, 'npm run simulate --'))
+    const outcome = await scenario.run(settings, () => {})
+    t.strictSame(outcome.violations.slice(0, 3), [], replay(scenario, settings, 'npm run simulate --'))
     t.ok(isWell(outcome), 'and the cluster converges')
   })
 }
