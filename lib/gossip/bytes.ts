@@ -196,11 +196,11 @@ export function copyBytes(source: Uint8Array, start: number, end: number, target
   for (let i = start; i < end; i++) target[at++] = source[i] as number
 }
 
-/** Whether a range of ASCII bytes begins with a text. */
-export function startsWithAscii(source: Uint8Array, start: number, end: number, text: string): boolean {
-  if (text.length > end - start) return false
-  for (let i = 0; i < text.length; i++) if (source[start + i] !== text.charCodeAt(i)) return false
-  return true
+/** The bytes of a text, without its length. */
+export function encodeText(text: string): Uint8Array {
+  const bytes = new Uint8Array(textLength(text))
+  writeText(text, bytes, 0)
+  return bytes
 }
 
 /** Encodes a text, in at most three bytes per character. Returns where it ends. */

@@ -1,4 +1,4 @@
-import { copyBytes, decodeText, writeText } from './bytes.js'
+import { copyBytes, decodeText, textLength, writeText } from './bytes.js'
 import { grown } from './columns.js'
 import { keyBytesMax } from './config.js'
 
@@ -26,6 +26,7 @@ export class KeyIndex {
   size = 0
   readonly #seed: number
   readonly #prefix: string
+  readonly #prefixBytes: number
   /** Number of rows, deleted ones included. */
   #rowCount = 0
   /** Memory of the deleted rows with their keys. */
@@ -53,6 +54,7 @@ export class KeyIndex {
   constructor(seed: number, prefix = '') {
     this.#seed = seed
     this.#prefix = prefix
+    this.#prefixBytes = textLength(prefix)
   }
 
   /** The row of a key, or -1. */
@@ -86,15 +88,18 @@ export class KeyIndex {
     const bytes = this.#bytes
     let end = start
     let hash = this.#seed
-    let bits = 0
-    for (let i = this.#prefix.length; i < key.length; i++) {
+    let i = this.#prefix.length
+    for (; i < key.length; i++) {
       const code = key.charCodeAt(i)
+      if (code >= 0x80) break
       bytes[end++] = code
-      bits |= code
       hash = mixed(hash, code)
     }
+    if (i < key.length) {
+      for (const last = writeText(key.slice(i), bytes, end); end < last; end++) hash = mixed(hash, bytes[end] as number)
+    }
     this.#key = key
-    this.#keyEnd = bits < 0x80 ? end : writeText(key.slice(this.#prefix.length), bytes, start)
+    this.#keyEnd = end
     this.#keyHash = finished(hash)
   }
 
@@ -114,26 +119,21 @@ export class KeyIndex {
     return (this.#keyRow = this.#append())
   }
 
-  /**
-   * Adds a key from its bytes, which saves making a string. Returns -1, and adds nothing, if the key is there or is not
-   * ASCII: other text needs a check, and can have two encodings.
-   */
+  /** Adds a key from well-formed UTF-8, which saves making a string. Returns its row, or -1 if it was there. */
   addNew(source: Uint8Array, start: number, end: number): number {
     let at = this.#cells[2 * this.#rowCount] as number
     if (at + end - start > this.#bytes.length) this.#bytes = grown(this.#bytes, at + end - start)
     const bytes = this.#bytes
     let hash = this.#seed
-    let bits = 0
-    for (let i = start + this.#prefix.length; i < end; i++) {
-      const code = source[i] as number
-      bytes[at++] = code
-      bits |= code
-      hash = mixed(hash, code)
+    for (let i = start + this.#prefixBytes; i < end; i++) {
+      const byte = source[i] as number
+      bytes[at++] = byte
+      hash = mixed(hash, byte)
     }
     this.#key = undefined
     this.#keyEnd = at
     this.#keyHash = finished(hash)
-    return bits < 0x80 && this.#probe() < 0 ? this.#append() : -1
+    return this.#probe() < 0 ? this.#append() : -1
   }
 
   /** Gives the key behind the others a row. */
@@ -229,9 +229,9 @@ export class KeyIndex {
   }
 }
 
-/** Adds a character to a hash. */
-function mixed(hash: number, code: number): number {
-  const product = Math.imul(hash ^ code, 0x85ebca6b)
+/** Adds a byte to a hash. */
+function mixed(hash: number, byte: number): number {
+  const product = Math.imul(hash ^ byte, 0x85ebca6b)
   // Without the shift, the low bits would depend only on those of the seed.
   return product ^ (product >>> 15)
 }

@@ -22,8 +22,8 @@ export interface KeySpaceListener {
   /** A key has a new value. */
   changed(space: KeySpace, entry: Entry): void
   /**
-   * Is offered new keys of the first copy, if they are ASCII and begin with a NUL. If it returns true, `changed` is
-   * not called. It must not call the protocol.
+   * Is offered new keys of the first copy, if they begin with a NUL. If it returns true, `changed` is not called. It
+   * must not call the protocol.
    */
   absorb?: ((owner: string, raw: RawRecord) => boolean) | undefined
   /** The owner deleted a key that had a value. */
@@ -409,7 +409,7 @@ export class KeySpace implements LogPosition, TimerOwner {
 
   /** A shortcut through `#apply`, for a value of a new key. Returns false, and changes nothing, in all other cases. */
   #addNew(raw: RawRecord, now: number): boolean {
-    const keyLength = raw.keyEnd - raw.keyStart
+    const { keyLength } = raw
     const stateBytes = this.stateBytes + entryOverheadBytes + keyLength + raw.valueEnd - raw.valueStart
     if (keyLength === 0 || raw.leftMs === 0 || stateBytes > 2 * this.#limits.maxStateBytes) return false
     if (this.#keys === undefined || raw.version <= Math.max(this.maxVersion, this.#versionBeforeResync)) return false

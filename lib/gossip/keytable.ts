@@ -104,7 +104,7 @@ export class KeyTable {
     this.#heap.point(entry, row)
   }
 
-  /** Stores a record if {@link KeyIndex.addNew} takes its key. Returns its row, or -1. */
+  /** Stores a record if its key is new. Returns its row, or -1. */
   putNew(raw: RawRecord, deadline: number): number {
     const row = this.#index.addNew(raw.source, raw.keyStart, raw.keyEnd)
     if (row < 0) return row

@@ -12,6 +12,8 @@ export class RawRecord {
   version = 0
   keyStart = 0
   keyEnd = 0
+  /** The `length` that the key has as a string. */
+  keyLength = 0
   /** Remaining lifetime; Infinity: it does not expire. */
   leftMs = Infinity
   valueStart = 0
@@ -26,8 +28,8 @@ export class RawRecord {
   }
 
   /**
-   * Reads the next record of an unsigned log, without checking the text of its key. Throws `Malformed`. Returns false
-   * for another kind of record, or an invalid version; the reader is then within that record.
+   * Reads the next record of an unsigned log. Throws `Malformed`. Returns false for another kind of record, an invalid
+   * version, or a key that is not UTF-8; the reader is then within that record.
    */
   read(previous: number): boolean {
     const reader = this.#reader
@@ -37,9 +39,38 @@ export class RawRecord {
     if (this.version === previous || this.version > counterMax) return false
     this.keyStart = reader.skip(reader.length(this.#limits.maxKeyBytes))
     this.keyEnd = reader.at
+    this.keyLength = stringLength(this.source, this.keyStart, this.keyEnd)
+    if (this.keyLength < 0) return false
     this.leftMs = head === Kind.set ? Infinity : Math.min(reader.varint(), lifetimeMsMax)
     this.valueStart = reader.skip(reader.length(this.#limits.maxValueBytes))
     this.valueEnd = reader.at
     return true
   }
+
+  keyStartsWith(prefix: Uint8Array): boolean {
+    const { source, keyStart } = this
+    if (prefix.length > this.keyEnd - keyStart) return false
+    for (let i = 0; i < prefix.length; i++) if (source[keyStart + i] !== prefix[i]) return false
+    return true
+  }
+}
+
+/**
+ * The length of UTF-8 as a string, or -1 if it is not well-formed (Unicode Standard, table 3-7). That excludes encoded
+ * surrogates, which keys may contain: a pair of them would be a second encoding of the same key.
+ */
+export function stringLength(source: Uint8Array, start: number, end: number): number {
+  let length = 0
+  for (let at = start; at < end; length++) {
+    const lead = source[at++] as number
+    if (lead < 0x80) continue
+    const last = at + (lead >= 0xf0 ? 2 : lead >= 0xe0 ? 1 : 0)
+    if (lead < 0xc2 || lead > 0xf4 || last >= end) return -1
+    const second = source[at++] as number
+    if (second < (lead === 0xe0 ? 0xa0 : lead === 0xf0 ? 0x90 : 0x80)) return -1
+    if (second > (lead === 0xed ? 0x9f : lead === 0xf4 ? 0x8f : 0xbf)) return -1
+    while (at <= last) if (((source[at++] as number) & 0xc0) !== 0x80) return -1
+    if (lead >= 0xf0) length++
+  }
+  return length
 }

@@ -1,4 +1,4 @@
-import { decodeText, startsWithAscii } from '../gossip/bytes.js'
+import { decodeText, encodeText } from '../gossip/bytes.js'
 import type { LastValue, Notice } from '../gossip/effects.js'
 import { isInherited } from '../gossip/entry.js'
 import { TelepathineError } from '../gossip/errors.js'
@@ -65,6 +65,7 @@ export interface TableListener {
 export class Table {
   /** What the stored names of its keys begin with. */
   readonly prefix: string
+  readonly prefixBytes: Uint8Array
   readonly held: Winners
   listener: TableListener | undefined
   /** Whether the program uses it. Others can go when they are empty. */
@@ -73,6 +74,7 @@ export class Table {
   constructor(prefix: string, hashSeed: number) {
     this.held = new Winners(hashSeed, prefix)
     this.prefix = prefix
+    this.prefixBytes = encodeText(prefix)
   }
 
   /** Number of keys with a value. */
@@ -153,11 +155,10 @@ export class Replica {
     return (this.#latest = this.#table(stored.slice(0, end + 1)))
   }
 
-  /** The table of a record with an ASCII key, if it belongs to one. */
-  #tableOfRaw({ source, keyStart, keyEnd }: RawRecord): Table | undefined {
-    const latest = this.#latest
-    if (latest !== undefined && startsWithAscii(source, keyStart, keyEnd, latest.prefix)) return latest
-    const stored = decodeText(source, keyStart, keyEnd)
+  /** The table of a received record, if it belongs to one. */
+  #tableOfRaw(raw: RawRecord): Table | undefined {
+    if (this.#latest !== undefined && raw.keyStartsWith(this.#latest.prefixBytes)) return this.#latest
+    const stored = decodeText(raw.source, raw.keyStart, raw.keyEnd)
     return isInherited(stored) ? this.#tableOf(stored) : undefined
   }
 

@@ -49,7 +49,7 @@ export class Winners {
     this.#put(this.#index.add(key), carrier, stamp, isDeleted)
   }
 
-  /** Like `set`, for a record with an ASCII key. Returns false, and changes nothing, if the key is there. */
+  /** Like `set`, for a received record. Returns false, and changes nothing, if the key is there. */
   setNew({ source, keyStart, keyEnd }: RawRecord, carrier: string, stamp: number, isDeleted: boolean): boolean {
     const row = this.#index.addNew(source, keyStart, keyEnd)
     if (row >= 0) this.#put(row, carrier, stamp, isDeleted)

@@ -39,14 +39,17 @@ t.test('keys with a common prefix are returned whole', async (t) => {
   t.strictSame(keys.map((key) => index.add(key)).map((row) => index.keyAt(row)), keys)
 })
 
-t.test('a new ASCII key can be added from its bytes, and no other', async (t) => {
-  const index = new KeyIndex(7, 'p:')
-  const addNew = (key: string): number => index.addNew(bytesOf(`<${key}>`), 1, 1 + bytesOf(key).length)
-  index.add('p:a')
-  t.equal(index.find('p:b'), -1)
-  t.strictSame(['p:a', 'p:b', 'p:b', 'p:ä', 'p:'].map(addNew), [-1, 1, -1, -1, 2])
-  t.strictSame(['p:b', 'p:ä', 'p:'].map((key) => index.add(key)), [1, 3, 2])
-  t.strictSame([...index.rows()].map((row) => index.keyAt(row)), ['p:a', 'p:b', 'p:', 'p:ä'])
+t.test('a key is the same from its bytes and from its string, in any script', async (t) => {
+  for (const prefix of ['', 'p:', 'größe:']) {
+    const index = new KeyIndex(7, prefix)
+    const named = (...keys: string[]): string[] => keys.map((key) => prefix + key)
+    const addNew = (key: string): number => index.addNew(bytesOf(`<${key}>`), 1, 1 + bytesOf(key).length)
+    for (const key of named('a', 'a键b')) index.add(key)
+    t.equal(index.find(`${prefix}b`), -1)
+    t.strictSame(named('a', 'a键b', 'b', 'b', 'ä', 'x😀', '').map(addNew), [-1, -1, 2, -1, 3, 4, 5])
+    t.strictSame(named('b', 'ä', 'x😀', '').map((key) => index.add(key)), [2, 3, 4, 5])
+    t.strictSame([...index.rows()].map((row) => index.keyAt(row)), named('a', 'a键b', 'b', 'ä', 'x😀', ''))
+  }
 })
 
 t.test('an iteration continues like that of a Set while rows are deleted, added and numbered again', async (t) => {

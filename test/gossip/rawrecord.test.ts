@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { isUtf8 } from 'node:buffer'
 import fc from 'fast-check'
 import t from 'tap'
 import { counterMax, decodeText, Malformed, Reader, Writer } from '../../lib/gossip/bytes.js'
@@ -6,7 +7,7 @@ import { defaultConfig } from '../../lib/gossip/config.js'
 import { Kind, timedFlag } from '../../lib/gossip/entry.js'
 import { Expiry } from '../../lib/gossip/expiry.js'
 import { KeySpace } from '../../lib/gossip/keyspace.js'
-import type { RawRecord } from '../../lib/gossip/rawrecord.js'
+import { stringLength, type RawRecord } from '../../lib/gossip/rawrecord.js'
 import { endOfRecords } from '../../lib/gossip/records.js'
 import { holds } from '../fixtures/holds.js'
 import { bytesOf, textOf, Witness } from './fixtures/members.js'
@@ -28,7 +29,7 @@ class Absorber extends Witness {
 const rarely = <T>(usual: fc.Arbitrary<T>, ...rare: T[]): fc.Arbitrary<T> =>
   fc.oneof({ arbitrary: usual, weight: 40 }, fc.constantFrom(...rare))
 
-const texts = ['', 'a', 'b', 'c', 'd', 'e', 'eight by', '\0a', '\0Mm\0a', '\0Mm\0b', 'é', '\0é', '😀']
+const texts = ['', 'a', 'b', 'c', 'd', 'e', 'eight by', '\0a', '\0Mm\0a', '\0Mm\0b', 'é', '\0é', '键a', '😀']
 /** The last emoji again, as two surrogates. */
 const splitPair = Uint8Array.of(0xed, 0xa0, 0xbd, 0xed, 0xb8, 0x80)
 
@@ -94,4 +95,22 @@ t.test('the first copy of a log reads raw records, with the same result as later
   }), 2_000)
   t.ok(first.count > 500, `${first.count} keys were absorbed`)
   t.equal(later.count, 0)
+})
+
+t.test('the length of a key is that of its string, and only well-formed UTF-8 has one', async (t) => {
+  // the first and the last byte of each range in UTF-8
+  const edges = [
+    0, 0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc0, 0xc1, 0xc2, 0xdf,
+    0xe0, 0xe1, 0xec, 0xed, 0xee, 0xef, 0xf0, 0xf1, 0xf3, 0xf4, 0xf5, 0xff,
+  ]
+  const wrong: number[][] = []
+  const extend = (key: number[]): void => {
+    // bytes beyond the end of the key must not complete it
+    const source = Buffer.from([0xff, ...key, 0x80, 0x80, 0x80])
+    const bytes = source.subarray(1, 1 + key.length)
+    if (stringLength(source, 1, 1 + key.length) !== (isUtf8(bytes) ? bytes.toString().length : -1)) wrong.push(key)
+    if (key.length < 4) for (const byte of edges) extend([...key, byte])
+  }
+  extend([])
+  t.strictSame(wrong.slice(0, 5), [])
 })

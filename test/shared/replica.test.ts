@@ -45,17 +45,18 @@ t.test('a newcomer merges most entries without notices, and with the same result
   const world = new World(1)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const count = 6_000
+  const keyOf = (i: number): string => `${i % 4 === 0 ? 'key' : 'ключ 😀'} ${i}`
   const soon = world.clock.wall() + 60_000
-  for (let i = 0; i < count; i++) a.map('m').set(`key ${i}`, 'x'.repeat(100), i % 3 === 0 ? soon : undefined)
+  for (let i = 0; i < count; i++) a.map('größe').set(keyOf(i), 'x'.repeat(100), i % 3 === 0 ? soon : undefined)
   await world.run(2_000)
-  for (let i = 0; i < count; i += 10) b.map('m').delete(`key ${i}`)
-  for (let i = 1; i < count; i += 10) b.map('m').set(`key ${i}`, i)
+  for (let i = 0; i < count; i += 10) b.map('größe').delete(keyOf(i))
+  for (let i = 1; i < count; i += 10) b.map('größe').set(keyOf(i), i)
 
   const [quiet, listening] = [world.peer(0, [a.name]), world.peer(0, [a.name])]
   let notices = 0
   portOf(quiet).observe({ notices: (batch) => (notices += batch.length) })
   const reported = new Map<string, unknown>()
-  listening.map('m').on('change', (key, value) => {
+  listening.map('größe').on('change', (key, value) => {
     if (value === undefined) reported.delete(key)
     else reported.set(key, value)
   })
@@ -64,9 +65,9 @@ t.test('a newcomer merges most entries without notices, and with the same result
 
   for (const [ms, size] of [[5_000, 5_400], [60_000, 3_800]] as const) {
     await world.run(ms)
-    const expected = JSON.stringify(Array.from(b.map('m')).toSorted())
-    t.strictSame([b, quiet, listening].map((peer) => peer.map('m').size), [size, size, size])
-    t.ok(JSON.stringify(Array.from(quiet.map('m')).toSorted()) === expected, 'the map without a listener is right')
+    const expected = JSON.stringify(Array.from(b.map('größe')).toSorted())
+    t.strictSame([b, quiet, listening].map((peer) => peer.map('größe').size), [size, size, size])
+    t.ok(JSON.stringify(Array.from(quiet.map('größe')).toSorted()) === expected, 'the map without a listener is right')
     t.ok(JSON.stringify([...reported].toSorted()) === expected, 'the listener has heard of every entry')
   }
   await world.stop()
