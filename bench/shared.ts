@@ -64,7 +64,7 @@ async function compareCosts(writers: number): Promise<Figure[]> {
 
 /** Measures how long newcomers need for 100,000 keys and entries in turn. `ratios` compares the times of each round. */
 async function measureJoins(
-  fullRounds: number, listens: boolean,
+  fullRounds: number, listens: boolean, prefix = '',
 ): Promise<Record<'set' | 'map', Elapsed[]> & { ratios: number[] }> {
   const count = 100_000
   const taken = { set: [] as Elapsed[], map: [] as Elapsed[] }
@@ -72,7 +72,7 @@ async function measureJoins(
     for (const way of round % 2 === 0 ? ['set', 'map'] as const : ['map', 'set'] as const) {
       const [ownerPort = 0, port = 0] = await freePorts(2)
       const owner = await spawnChild<SharedCommands>('shared')
-      await owner.call('own', way, ownerPort, count)
+      await owner.call('own', way, ownerPort, count, prefix)
       const newcomer = await spawnChild<SharedCommands>('shared')
       taken[way].push(await newcomer.call('join', way, port, `127.0.0.1:${ownerPort}`, count, listens))
       await endAll([owner, newcomer])
@@ -112,6 +112,7 @@ await endAll(children)
 await redis?.end()
 
 const joined = await measureJoins(61, false)
+const cyrillic = await measureJoins(31, false, 'ключ ')
 const heard = await measureJoins(15, true)
 report('shared', [
   { name: `a key until the last of ${size} processes knows`, unit: 'ms', ours: sample(times.set), rivals: {} },
@@ -131,8 +132,9 @@ report('shared', [
   ]),
   {
     name: 'time of a newcomer to entries by that to keys', unit: 'times', target: { atMost: 1 },
-    ours: sample(joined.ratios), note: 'ASCII keys, no listeners, no certificates',
+    ours: sample(joined.ratios), note: 'no listeners, no certificates',
   },
+  { name: 'the same with keys that are not ASCII', unit: 'times', ours: sample(cyrillic.ratios) },
   {
     name: 'the same with a listener that hears each', unit: 'times', ours: sample(heard.ratios),
     note: 'an entry is stored and reported like a key, and is also compared with the writes of all other peers',

@@ -51,19 +51,19 @@ const commands = {
     client = await connectRedis(port)
   },
 
-  /** Starts a peer that shares many values. */
-  async own(way: 'set' | 'map', port: number, count: number): Promise<void> {
+  /** Starts a peer that shares many values. Their keys begin with `prefix`. */
+  async own(way: 'set' | 'map', port: number, count: number, prefix: string): Promise<void> {
     const Peer = await loadPeer('ours')
     peer = new Peer(port, [], roomy) as Sharing
     await new Promise(resolve => { peer.once('start', resolve); peer.start() })
-    await commands.fill(way, 0, count)
+    await commands.fill(way, 0, count, prefix)
   },
 
   /** Shares numbered values. */
-  async fill(way: 'set' | 'map', first: number, count: number): Promise<void> {
+  async fill(way: 'set' | 'map', first: number, count: number, prefix = ''): Promise<void> {
     const to = way === 'map' ? peer.map('bench') : peer
     for (let n = first; n < first + count; n++) {
-      if (to.set(keyName(n), payload(n)) === false) await new Promise(resolve => peer.once('drain', resolve))
+      if (to.set(prefix + keyName(n), payload(n)) === false) await new Promise(resolve => peer.once('drain', resolve))
     }
   },
 
