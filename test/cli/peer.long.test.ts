@@ -153,6 +153,32 @@ t.test('commands read and write what a peer knows', { timeout: 400_000 }, async 
   t.equal(peer.get('load'), undefined)
 })
 
+t.test('with --map, commands change a shared map at one peer and read it at another', { timeout: 400_000 }, async t => {
+  const [one, other] = [await served(t), await served(t)]
+  other.addPeer(one.name)
+  const name = 'größe/1'
+  const map = other.map(name)
+  const run = async (...args: string[]) => telepathine(t, [...args, '--map', name])
+  const written = await Promise.all([run('set', one.name, 'a/b?', '{"n":1}'), run('set', one.name, 'mode', 'night')])
+  for (const result of written) t.strictSame(result, { code: 0, stdout: '', stderr: '' })
+  await until(() => map.size === 2, patienceMs)
+  t.strictSame(map.get('a/b?'), { n: 1 })
+  t.equal(one.get('mode'), undefined, 'the keys of the peer are not touched')
+  const [mode, keys, nothing, both] = await Promise.all([
+    run('get', other.name, 'mode'),
+    run('keys', other.name),
+    run('get', other.name, 'nothing'),
+    run('get', other.name, 'mode', '--peer', one.name),
+  ])
+  t.strictSame(mode, { code: 0, stdout: 'night\n', stderr: '' })
+  t.equal(keys.stdout, 'a/b?\nmode\n')
+  t.match(nothing, { code: 1, stdout: '', stderr: /has no key "nothing"/ })
+  t.match(both, { code: 2, stdout: '', stderr: /--peer.*cannot be used with.*--map/ })
+  t.equal((await run('set', other.name, 'mode', '--delete')).code, 0)
+  await until(() => !one.map(name).has('mode'), patienceMs)
+  t.strictSame([...one.map(name).keys()], ['a/b?'])
+})
+
 t.test('what is said and set can be followed', { timeout: 400_000 }, async t => {
   const peer = await served(t)
   const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name, 'order:*', '--count', '2'])
