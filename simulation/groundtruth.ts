@@ -41,6 +41,8 @@ export interface IncarnationRecord {
 
 /** What each peer really did. Checks compare it with the state of the other peers. */
 export class GroundTruth {
+  /** When a recorded message was last sent again, virtual milliseconds. Such a message can be of any age. */
+  replayedAtMs = -Infinity
   readonly #records = new Map<string, IncarnationRecord[]>()
 
   readonly #nowMs: () => number

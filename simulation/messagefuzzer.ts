@@ -25,11 +25,13 @@ interface RecordedMessage {
  * truncated, damaged, repeated or moved to another cluster. Peers must not be affected.
  */
 export class MessageFuzzer {
+  readonly #world: World
   readonly #random: Random
   readonly #transport: VirtualTransport
   readonly #recorded: RecordedMessage[] = []
 
   constructor(world: World, random: Random) {
+    this.#world = world
     this.#random = random
     const machine = world.addMachine()
     machine.boot()
@@ -57,6 +59,8 @@ export class MessageFuzzer {
     const recorded = pick(this.#random, this.#recorded)
     if (mutation === 'noise' || recorded === undefined) return this.#send(peer, this.#noise())
     const { via, bytes } = recorded
+    // a frame that was cut still has its first records
+    if (mutation === 'replay' || mutation === 'cut') this.#world.checker.truth.replayedAtMs = this.#world.time.nowMs
     if (mutation === 'replay') return this.#send(peer, recorded)
     if (mutation === 'cut') return this.#send(peer, { via, bytes: bytes.subarray(0, this.#random.below(bytes.length)) })
     // frames have no checksum, so a peer cannot detect these two mutations in them

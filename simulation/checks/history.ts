@@ -10,6 +10,8 @@ interface Seen {
   incarnation: number
   /** Order of the last reported write of each key; see {@link Write.order}. */
   readonly orders: Map<string, number>
+  /** When the value of each key was reported. */
+  readonly arrivalsMs: Map<string, number>
   /** Highest version of a reported key. */
   version: number
 }
@@ -95,6 +97,7 @@ export class History implements Check {
     const hash = fingerprint(value)
     const last = seen.orders.get(key) ?? -1
     const write = writes.find((candidate) => candidate.order > last && candidate.hash === hash)
+    seen.arrivalsMs.set(key, this.#context.nowMs())
     if (write === undefined) {
       if (record.canAdopt && this.#context.truth.wasSet(key, hash)) return
       this.#explain(observer, peer, key, writes, hash, last)
@@ -170,15 +173,20 @@ export class History implements Check {
       const write = record.keys.get(key)?.find((candidate) => candidate.order >= last && candidate.hash === hash)
       if (write === undefined) {
         this.#report('deleted stays deleted', observer, owner.name, `${key} as after write ${last}`, `hash ${hash}`)
-      } else if (write.deadlineMs + lateExpiryMs < this.#context.nowMs()) {
+      } else if (this.#endOf(write, seen.arrivalsMs.get(key)) + lateExpiryMs < this.#context.nowMs()) {
         const expected = `${key} to be gone at ${write.deadlineMs} ms`
         this.#report('deleted stays deleted', observer, owner.name, expected, 'it can be read')
       }
     }
   }
 
+  /** When a copy must expire. A replay can deliver a write at any time, with up to its whole lifetime left. */
+  #endOf({ atMs, deadlineMs }: Write, arrivalMs = atMs): number {
+    return this.#context.truth.replayedAtMs < atMs ? deadlineMs : deadlineMs + arrivalMs - atMs
+  }
+
   #forget(observer: ObservedPeer, peer: string, incarnation: number): void {
-    this.#seen.set(observer, peer, { incarnation, orders: new Map(), version: 0 })
+    this.#seen.set(observer, peer, { incarnation, orders: new Map(), arrivalsMs: new Map(), version: 0 })
   }
 
   #recordOf(observer: ObservedPeer, peer: string, seen: Seen): IncarnationRecord | undefined {

@@ -2,7 +2,7 @@ import type { Notice } from '../../lib/gossip/effects.js'
 import type { CheckContext, Check, ObservedPeer } from '../checker.js'
 import { Pairs } from './pairs.js'
 
-/** Time after a crash in which delayed messages can still make the peer look alive. */
+/** Time after a crash, or after a replay, in which delayed messages can still make the peer look alive. */
 const lateMessagesMs = 60_000
 
 interface Membership {
@@ -61,7 +61,8 @@ export class Liveness implements Check {
       this.#beat(observer, peer, known)
     }
     const record = this.#context.truth.record(peer, incarnation)
-    if (record?.ended === 'crashed' && this.#context.nowMs() > record.endedAtMs + lateMessagesMs) {
+    const sentUntilMs = Math.max(record?.endedAtMs ?? 0, this.#context.truth.replayedAtMs)
+    if (record?.ended === 'crashed' && this.#context.nowMs() > sentUntilMs + lateMessagesMs) {
       const found = `it returned ${this.#context.nowMs() - record.endedAtMs} ms after its end`
       this.#report('the dead stay dead', observer, peer, 'a newer incarnation', found)
     }

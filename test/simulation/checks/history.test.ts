@@ -126,6 +126,25 @@ t.test('an expired key that can be read long after is a violation', async (t) =>
   t.ok(c.found.includes('deleted stays deleted'))
 })
 
+t.test('only a replay lets a lifetime count from the arrival of the key', async (t) => {
+  const isViolated = (replayedAtMs: number, readAtMs: number): boolean => {
+    const c = harness()
+    c.nowMs = 1_000
+    c.wrote('k', '1', 2_000)
+    c.nowMs = 50_000
+    c.checker.truth.replayedAtMs = replayedAtMs
+    c.hears(c.set('k', '1'))
+    c.observer.has('peer1', 'k', '1')
+    c.nowMs = readAtMs
+    c.sweeps()
+    c.sweeps()
+    return c.found.includes('deleted stays deleted')
+  }
+  t.notOk(isViolated(50_000, 50_500))
+  t.ok(isViolated(50_000, 80_000), 'the copy must still expire')
+  t.ok(isViolated(500, 50_500), 'a replay before the write explains nothing')
+})
+
 t.test('an unknown incarnation and the return of an old one are violations', async (t) => {
   const c = harness()
   c.meets(7)

@@ -74,6 +74,19 @@ t.test('a crashed peer that returns long after its last message is a violation',
   t.strictSame(c.found, ['the dead stay dead'])
 })
 
+t.test('a replayed message can make a crashed peer look alive, but not long after', async (t) => {
+  const c = harness()
+  c.checker.ended(c.owner, 'crashed')
+  c.hears(failed)
+  c.nowMs = c.checker.truth.replayedAtMs = 100_000
+  c.hears(start)
+  t.strictSame(c.found, [])
+  c.hears(failed)
+  c.nowMs = 200_000
+  c.hears(start)
+  t.strictSame(c.found, ['the dead stay dead'])
+})
+
 t.test('two starts or two stops in a row are a violation', async (t) => {
   const c = harness()
   c.hears(start)

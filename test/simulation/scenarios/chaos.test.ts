@@ -15,7 +15,7 @@ for (const seed of seeds) {
   })
 }
 
-for (const [scenario, seed] of [[signed, 9], [signed, 23], [chaos, 1798248996]] as const) {
+for (const [scenario, seed] of [[signed, 9], [signed, 23], [chaos, 201167], [chaos, 1798248996]] as const) {
   t.test(`${scenario.name} succeeds with seed ${seed} and all kinds of step`, async (t) => {
     const settings = { ...defaultSettings, seed }
     const outcome = await scenario.run(settings, () => {})
