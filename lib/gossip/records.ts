@@ -103,14 +103,24 @@ function readAnnouncement(reader: Reader): Uint8Array | undefined {
 const announcementHead = [Kind.set, 1, capabilitiesKey.length, ...Array.from(capabilitiesKey, (c) => c.charCodeAt(0))]
 
 /**
- * Whether the first record is the metadata. Throws {@link Malformed} if that record is truncated: the member would be
- * added, but never become visible to users.
+ * Whether the first record is the metadata. Throws {@link Malformed} if it could not be applied: the member would be
+ * added and block its name, but never become visible to users. Signed logs need `proofs`.
  */
-export function startsWithMetadata(reader: Reader, limits: Pick<KeySpaceLimits, 'maxValueBytes'>): boolean {
+export function startsWithMetadata(
+  reader: Reader,
+  limits: Pick<KeySpaceLimits, 'maxValueBytes'>,
+  proofs?: EntryProofs,
+): boolean {
   const { source, at, end } = reader
   if (at + 3 > end || source[at] !== Kind.set || source[at + 1] !== 1 || source[at + 2] !== 0) return false
   reader.skip(3)
-  reader.skip(reader.length(limits.maxValueBytes))
+  const start = reader.skip(reader.length(limits.maxValueBytes))
+  // `readOpening` applies the metadata only together with the capabilities.
+  if (proofs === undefined) readAnnouncement(reader)
+  else {
+    const value = source.subarray(start, reader.at)
+    proofs.read(reader, { kind: Kind.set, version: 1, sequence: 0, lifetimeMs: 0, key: '', value }, value, 0, 0)
+  }
   reader.at = at
   return true
 }

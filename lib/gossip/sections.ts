@@ -153,8 +153,11 @@ export class Sections {
     }
     const isFromOwner = heading === undefined || name === sender
     const isReturning = known === undefined && this.#mesh.isPast(identify(name, incarnation).id)
+    const head = signature === undefined ? counterMax : signature.head
+    if (gc > head) throw new Malformed('beyond what its owner signed')
+    const proofs = (): EntryProofs | undefined => heading && new EntryProofs(signature, heading.signedHead)
     // A new member must come with the beginning of its log, which holds its metadata.
-    const canAdd = isVerified && (isKnown || (from === 0 && startsWithMetadata(reader, this.#config)))
+    const canAdd = isVerified && (isKnown || (from === 0 && startsWithMetadata(reader, this.#config, proofs())))
     const provenBeat = isFromOwner ? beat : heading.signedHead.beat
     const end = isFromOwner || stopped === undefined ? stopped : { how: 'dead' as const, agoMs: stopped.agoMs }
     const member = canAdd ? this.#mesh.getOrAdd(name, incarnation, provenBeat, end, now) : undefined
@@ -194,8 +197,6 @@ export class Sections {
       reader.at = records
     }
     const space = this.#mesh.spaceOf(member, now)
-    const head = signature === undefined ? counterMax : signature.head
-    if (gc > head) throw new Malformed('beyond what its owner signed')
     if (needsResync) space.resync(gc)
     // This peer joins, and started later than the owner: all that the log holds is from before its time.
     const isOlder = incarnation < self.identity.incarnation
@@ -205,7 +206,7 @@ export class Sections {
       reader.at = records
     }
     try {
-      space.readRecords(reader, from, now, heading && new EntryProofs(signature, heading.signedHead))
+      space.readRecords(reader, from, now, proofs())
       const to = reader.counter()
       const latest = reader.counter()
       if (to < from || latest < to || latest > head) throw new Malformed('versions do not rise, or too far')

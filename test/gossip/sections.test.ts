@@ -2,12 +2,14 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { Malformed, Writer } from '../../lib/gossip/bytes.js'
+import { capabilitiesKey } from '../../lib/gossip/capabilities.js'
 import { Kind } from '../../lib/gossip/entry.js'
 import { identify } from '../../lib/gossip/identity.js'
 import { Member } from '../../lib/gossip/member.js'
 import type { SectionOutcome } from '../../lib/gossip/sections.js'
+import { VirtualSignatureProvider } from '../../simulation/signatureprovider.js'
 import { holds } from '../fixtures/holds.js'
-import type { Told } from './fixtures/members.js'
+import { nameOf, type Told } from './fixtures/members.js'
 import { graceMs, Holder, Owner, stepMs, type Position, type WrittenEntry } from './fixtures/relay.js'
 
 /** One step of a random run. Numbers are reduced to the available choices. */
@@ -473,19 +475,36 @@ t.test('a peer is added only with the beginning of its log, and never in an olde
 })
 
 t.test('a peer is added only with its metadata, wherever the section is truncated', async (t) => {
-  const [short, long] = [new Owner(), new Owner()]
-  long.write(Kind.set, 'a', '1', Infinity)
-  for (const owner of [short, long]) {
+  for (const [isSigned, keys] of [[false, []], [false, ['a']], [false, [capabilitiesKey]], [true, ['a']]] as const) {
+    const provider = (i: number) => isSigned ? new VirtualSignatureProvider(nameOf(i)) : undefined
+    const owner = new Owner({}, provider(0))
+    for (const key of keys) owner.write(Kind.set, key, 'some bytes', Infinity)
     const bytes = owner.delta(0, 1_000, false, 1_600) as Uint8Array
-    const outcomes = new Set<boolean>()
+    const outcomes = new Set<string>()
     for (let cut = 0; cut < bytes.length; cut++) {
-      const other = new Holder(1)
-      t.throws(() => other.take(bytes.subarray(0, cut), 1_600), Malformed)
-      t.equal(other.position.max > 0, other.owner !== undefined, `${cut} of ${bytes.length} bytes`)
-      outcomes.add(other.owner !== undefined)
+      const other = new Holder(1, {}, provider(1))
+      assert.throws(() => other.take(bytes.subarray(0, cut), 1_600), Malformed)
+      outcomes.add(other.owner === undefined ? 'unknown' : other.position.max > 0 ? 'known' : `empty at ${cut} bytes`)
     }
-    t.strictSame([...outcomes], [false, true])
+    t.strictSame([...outcomes], ['unknown', 'known'], JSON.stringify({ isSigned, keys }))
   }
+})
+
+t.test('a signed peer is added only with its metadata, whichever bit a relay changes', async (t) => {
+  const owner = new Owner({}, new VirtualSignatureProvider(nameOf(0)))
+  owner.write(Kind.set, 'a', '1', Infinity)
+  const bytes = owner.delta(0, 1_000, false, 1_600) as Uint8Array
+  const outcomes = new Set<string>()
+  for (let bit = 0; bit < 8 * bytes.length; bit++) {
+    const other = new Holder(1, {}, new VirtualSignatureProvider(nameOf(1)))
+    try {
+      other.take(bytes.map((byte, at) => at === bit >> 3 ? byte ^ (1 << (bit & 7)) : byte), 1_600, nameOf(2))
+    } catch (error) {
+      if (!(error instanceof Malformed)) throw error
+    }
+    outcomes.add(other.owner === undefined ? 'unknown' : other.position.max > 0 ? 'known' : `empty at byte ${bit >> 3}`)
+  }
+  t.strictSame([...outcomes].toSorted(), ['known', 'unknown'])
 })
 
 t.test('a peer ignores copies of its own log, but notes a higher incarnation of its name', async (t) => {
