@@ -2,7 +2,7 @@ import type { ObservedPeer } from '../checker.js'
 
 /**
  * Describes at most `max` differences between running peers; none: they have converged. Each must consider exactly the
- * others alive, and have the same keys and values for each owner as the owner itself.
+ * others alive, and have the same incarnation, keys and values for each owner as the owner itself.
  */
 export function differences(up: readonly ObservedPeer[], max = 5): string[] {
   const found: string[] = []
@@ -25,6 +25,8 @@ export function agrees(observer: ObservedPeer, owner: ObservedPeer): boolean {
 }
 
 function keyDifferences(observer: ObservedPeer, owner: ObservedPeer): string[] {
+  const [held, real] = [observer, owner].map((peer) => peer.view(owner.name)?.incarnation)
+  if (held !== real) return [`${observer.name} has incarnation ${held} of ${owner.name}, not ${real}`]
   const found: string[] = []
   const keys = owner.keys(owner.name)
   const about = `of ${owner.name} at ${observer.name}`

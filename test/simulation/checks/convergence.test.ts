@@ -7,6 +7,7 @@ function pair(): [FakePeer, FakePeer] {
   two[0].others = ['peer1']
   two[1].others = ['peer0']
   for (const witness of two) witness.has('peer1', 'k', 'v', 3)
+  for (const witness of two) witness.sees('peer1', { incarnation: 1 })
   return two
 }
 
@@ -20,6 +21,7 @@ t.test('each difference is described', async (t) => {
   const faults: [(a: FakePeer) => void, string][] = [
     [(a) => (a.others = []), 'peer0 does not consider peer1 alive'],
     [(a) => (a.others = ['peer1', 'peer9']), 'peer0 considers peer9 alive'],
+    [(a) => a.sees('peer1', { incarnation: 7 }), 'peer0 has incarnation 7 of peer1, not 1'],
     [(a) => a.readings.clear(), 'k of peer1 at peer0 is missing'],
     [(a) => a.has('peer1', 'k', 'v', 2), 'k of peer1 at peer0 is 2, not 3'],
     [(a) => a.has('peer1', 'k', 'w', 3), 'k of peer1 at peer0 has another value'],

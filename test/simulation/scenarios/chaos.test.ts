@@ -15,9 +15,12 @@ for (const seed of seeds) {
   })
 }
 
-for (const [scenario, seed] of [[signed, 9], [signed, 23], [chaos, 201167], [chaos, 1798248996]] as const) {
+/** Runs with all kinds of step, and the number of peers unless the seed chooses it. */
+const runs = [[signed, 9], [signed, 23], [chaos, 201167], [chaos, 1798248996], [chaos, 500283, 3]] as const
+
+for (const [scenario, seed, peers] of runs) {
   t.test(`${scenario.name} succeeds with seed ${seed} and all kinds of step`, async (t) => {
-    const settings = { ...defaultSettings, seed }
+    const settings = { ...defaultSettings, seed, peers }
     const outcome = await scenario.run(settings, () => {})
     t.strictSame(outcome.violations.slice(0, 3), [], replay(scenario, settings, 'npm run simulate --'))
     t.ok(isWell(outcome), 'and the cluster converges')
