@@ -558,6 +558,7 @@ export class AntiEntropy {
     const token = reader.varint()
     const asks = reader.u8() === 1
     if (!asks && this.#isProbeAnswer(token, sender, via)) return
+    if (!asks && this.#pending.get(token)?.partner === header.name) this.#mesh.admit(header.name, header.incarnation)
     this.#readRates(reader, now)
     let hasNew = false
     let hasRepeats = false
@@ -608,8 +609,10 @@ export class AntiEntropy {
   }
 
   #onSection(outcome: SectionOutcome, header: Header, via: Send['via'], now: number): void {
-    const { member, gap, reached, latest } = outcome
+    const { member, gap, reached, latest, doubted } = outcome
     if (gap) this.sectionIncomplete(outcome, header.name, now)
+    // Only an answer tells a peer whose clock went back from a late message.
+    if (doubted !== undefined) this.missingFrom(doubted, now)
     if (member === undefined) return
     const until = reached < latest && via === 'stream' ? now + incomingMs : -Infinity
     if (!gap && member.contact.incomingUntil !== until) member.editContact().incomingUntil = until

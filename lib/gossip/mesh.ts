@@ -111,6 +111,16 @@ export class Mesh {
     return incarnation < last.incarnation || (incarnation === last.incarnation && beat <= last.beat)
   }
 
+  /** Whether a higher incarnation was forgotten. Then this one is either over, or it started with an earlier clock. */
+  isBelowForgotten(name: string, incarnation: number): boolean {
+    return incarnation < (this.#forgotten.get(name)?.incarnation ?? 0)
+  }
+
+  /** An incarnation has answered a request, so it runs. A higher one that was forgotten no longer keeps it out. */
+  admit(name: string, incarnation: number): void {
+    if (this.isBelowForgotten(name, incarnation)) this.#forgotten.delete(name)
+  }
+
   /** Whether this incarnation was forgotten or replaced. If it is alive after all, it will contact this peer itself. */
   isPast(id: number): boolean {
     return this.#pastIds.has(id)

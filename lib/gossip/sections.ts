@@ -36,6 +36,8 @@ export interface SectionOutcome {
   readonly introduced: boolean
   /** Only the owner of the log can send the missing entries. */
   readonly onlyOwner?: true
+  /** Name of a peer that is said to be alive, but was ignored because a higher incarnation of it was forgotten. */
+  readonly doubted?: string | undefined
 }
 
 /** Receives the heartbeats in sections: `beat` is proven, `claimed` is what the sender reported. */
@@ -165,7 +167,8 @@ export class Sections {
       const to = this.#skip(reader, from, heading)
       const isOlder = known !== undefined && known.identity.incarnation >= incarnation
       const gap = from > 0 && !isOlder
-      return { member: undefined, gap, latest: to, reached: 0, advanced: false, introduced: false }
+      const doubted = stopped === undefined && this.#mesh.isBelowForgotten(name, incarnation) ? name : undefined
+      return { member: undefined, gap, latest: to, reached: 0, advanced: false, introduced: false, doubted }
     }
     if (signature !== undefined) this.#mesh.spaceOf(member, now).signature = signature
     if (stopped === undefined) this.#heardOf(member, provenBeat, beat, now)

@@ -6,6 +6,7 @@ import { Gossip } from '../../lib/gossip/gossip.js'
 import { sumBytes, sumStart } from '../../lib/gossip/hash.js'
 import { kindName } from '../../lib/gossip/message.js'
 import { seededRandom } from '../../lib/gossip/random.js'
+import { VirtualSignatureProvider } from '../../simulation/signatureprovider.js'
 import { Cluster, type Peer } from './fixtures/cluster.js'
 import { bytesOf, nameOf, textOf } from './fixtures/members.js'
 
@@ -472,6 +473,56 @@ t.test('failure and return', async (t) => {
       t.equal(other.gossip.peer(lower.name)?.incarnation, lower.gossip.incarnation)
       t.same(other.keys(lower), ['b'])
     }
+  })
+
+  t.test('a peer that raises its incarnation keeps the events that all others ignored', async (t) => {
+    const cluster = new Cluster()
+    const other = cluster.add().start(1)
+    const old = cluster.add().start(5_000, [other])
+    cluster.run(1_000)
+    old.crash()
+    const lower = cluster.again(old).start(40, [other])
+    lower.say('hello')
+    cluster.run(3_000)
+    t.ok(lower.gossip.incarnation > 5_000)
+    t.equal(other.reported('event').length, 1)
+  })
+
+  t.test('a forgotten peer is added again if it returns with a lower incarnation', async (t) => {
+    for (const [count, identified] of [[2, false], [30, false], [4, true]] as const) {
+      const cluster = new Cluster({ forgetAfterMs: 4_000, identified, udp: !identified })
+      const add = (i: number): Peer =>
+        cluster.add({}, nameOf(i), identified ? new VirtualSignatureProvider(nameOf(i)) : undefined)
+      for (let i = 0; i < count; i++) add(i).start(5_000, cluster.peers.slice(0, 1))
+      cluster.until(() => cluster.isWhole(), 5_000)
+      const old = cluster.peers.pop() as Peer
+      const others = [...cluster.peers]
+      old.crash()
+      cluster.until(() => others.every((other) => other.gossip.peer(old.name) === undefined), 12_000)
+      const lower = add(count - 1).start(40, others.slice(0, 1))
+      lower.set('a', '1')
+      cluster.until(() => cluster.isWhole() && others.every((other) => other.get(lower, 'a') === '1'), 10_000)
+      t.equal(lower.gossip.incarnation, 40, `${count} peers`)
+    }
+  })
+
+  t.test('late messages do not bring back a lower incarnation of a forgotten peer', async (t) => {
+    const cluster = new Cluster({ forgetAfterMs: 4_000 })
+    cluster.keepsMessages = true
+    const other = cluster.add().start(1)
+    const lower = cluster.add().start(40, [other])
+    cluster.run(1_000)
+    const late = cluster.messages.splice(0)
+    lower.crash()
+    const higher = cluster.again(lower).start(5_000, [other])
+    cluster.run(1_000)
+    higher.crash()
+    cluster.until(() => other.toldAt('peer:forgotten', higher) !== undefined, 12_000)
+    for (const { via, bytes } of [...late, ...late]) {
+      other.receive(bytes, via, lower.name)
+      cluster.run(50)
+    }
+    t.strictSame(other.reported('peer:new').map(({ incarnation }) => incarnation), [40, 5_000])
   })
 
   t.test('dead peers are forgotten in time, and do not reappear when peers forget at different times', async (t) => {
