@@ -160,6 +160,10 @@ export class Sections {
     const proofs = (): EntryProofs | undefined => heading && new EntryProofs(signature, heading.signedHead)
     // A new member must come with the beginning of its log, which holds its metadata.
     const canAdd = isVerified && (isKnown || (from === 0 && startsWithMetadata(reader, this.#config, proofs())))
+    // This peer joins, and started later than the owner: all that the log holds is from before its time.
+    const isPast = canAdd && !isKnown && !isReturning && this.#mesh.isJoining && incarnation < self.identity.incarnation
+    const pastVersion = isPast ? this.#peek(reader, from, heading) : undefined
+    // Nothing may throw between adding a member and applying its metadata.
     const provenBeat = isFromOwner ? beat : heading.signedHead.beat
     const end = isFromOwner || stopped === undefined ? stopped : { how: 'dead' as const, agoMs: stopped.agoMs }
     const member = canAdd ? this.#mesh.getOrAdd(name, incarnation, provenBeat, end, now) : undefined
@@ -191,23 +195,14 @@ export class Sections {
       return { member, gap: true, latest, reached: before, advanced: false, introduced: false }
     }
     // During a resync, a sender that is itself behind the collected tombstones could bring back deleted keys.
-    if (before < member.gcVersion && gc < member.gcVersion && !needsResync) {
-      const records = reader.at
+    const mayBeBehind = before < member.gcVersion && gc < member.gcVersion && !needsResync
+    if (mayBeBehind && this.#peek(reader, from, heading) < member.gcVersion) {
       const latest = this.#skip(reader, from, heading)
-      if (latest < member.gcVersion) {
-        return { member, gap: false, latest, reached: before, advanced: false, introduced: false }
-      }
-      reader.at = records
+      return { member, gap: false, latest, reached: before, advanced: false, introduced: false }
     }
     const space = this.#mesh.spaceOf(member, now)
     if (needsResync) space.resync(gc)
-    // This peer joins, and started later than the owner: all that the log holds is from before its time.
-    const isOlder = incarnation < self.identity.incarnation
-    if (this.#mesh.isJoining && !wasIntroduced && !isReturning && isOlder) {
-      const records = reader.at
-      space.pastVersion = this.#skip(reader, from, heading)
-      reader.at = records
-    }
+    if (pastVersion !== undefined) space.pastVersion = pastVersion
     try {
       space.readRecords(reader, from, now, proofs())
       const to = reader.counter()
@@ -287,6 +282,11 @@ export class Sections {
     if (to < from || latest < to) throw new Malformed('versions do not rise')
     if (to === latest) reader.varint()
     return latest
+  }
+
+  /** Like `#skip`, but the reader stays where it is. */
+  #peek({ source, at, end }: Reader, from: number, heading: SignatureHeading | undefined): number {
+    return this.#skip(new Reader(source, at, end), from, heading)
   }
 
   #park(member: Member, sender: string, from: number, bytes: Uint8Array): void {

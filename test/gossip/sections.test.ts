@@ -482,9 +482,12 @@ t.test('a peer is added only with its metadata, wherever the section is truncate
     const bytes = owner.delta(0, 1_000, false, 1_600) as Uint8Array
     const outcomes = new Set<string>()
     for (let cut = 0; cut < bytes.length; cut++) {
-      const other = new Holder(1, {}, provider(1))
-      assert.throws(() => other.take(bytes.subarray(0, cut), 1_600), Malformed)
-      outcomes.add(other.owner === undefined ? 'unknown' : other.position.max > 0 ? 'known' : `empty at ${cut} bytes`)
+      for (const isJoining of [false, true]) {
+        const other = new Holder(1, {}, provider(1), 2)
+        other.home.mesh.isJoining = isJoining
+        assert.throws(() => other.take(bytes.subarray(0, cut), 1_600), Malformed)
+        outcomes.add(other.owner === undefined ? 'unknown' : other.position.max > 0 ? 'known' : `empty at ${cut} bytes`)
+      }
     }
     t.strictSame([...outcomes], ['unknown', 'known'], JSON.stringify({ isSigned, keys }))
   }
