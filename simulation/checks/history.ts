@@ -138,16 +138,7 @@ export class History implements Check {
         (order > last && hash === undefined) || (order >= last && deadlineMs <= nowMs + earlyExpiryMs),
     )
     if (end !== undefined) seen.orders.set(key, end.order)
-    else if (!this.#isSuperseded(observer, peer, seen)) this.#unexplained.push({ observer, peer, key, atMs: nowMs })
-  }
-
-  /**
-   * Whether the observer has moved on to a higher incarnation that the peer really had. It reports that only with the
-   * metadata, which faults can delay for any time, and it can crash before.
-   */
-  #isSuperseded(observer: ObservedPeer, peer: string, seen: Seen): boolean {
-    const incarnation = observer.view(peer)?.incarnation ?? 0
-    return incarnation > seen.incarnation && this.#context.truth.record(peer, incarnation) !== undefined
+    else this.#unexplained.push({ observer, peer, key, atMs: nowMs })
   }
 
   /** Reports removals that no notice has explained in time. */

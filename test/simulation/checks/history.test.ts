@@ -86,20 +86,6 @@ t.test('a removal without a cause is a violation, an expiry is not', async (t) =
   t.strictSame(expired.found, [])
 })
 
-t.test('a higher incarnation explains a removal, even if its metadata never arrives', async (t) => {
-  for (const [incarnation, found] of [[2, []], [1, ['nothing made up']], [3, ['nothing made up']]] as const) {
-    const c = harness()
-    c.checker.truth.addIncarnation(c.owner.name, 2)
-    c.wrote('k', '1')
-    c.hears(c.set('k', '1'))
-    c.observer.sees(c.owner.name, { incarnation })
-    c.hears(c.deleted('k'))
-    c.nowMs = 60_000
-    c.sweeps()
-    t.strictSame(c.found, found, `the observer holds incarnation ${incarnation}; the owner had 1 and 2`)
-  }
-})
-
 t.test('a deleted key that can still be read is a violation', async (t) => {
   const c = harness()
   c.wrote('k', '1')
