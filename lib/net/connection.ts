@@ -131,6 +131,14 @@ export class Connection {
     this.#startTimer(this.#limits.helloMs, () => this.socket.destroy())
   }
 
+  /** Gives up a dial before its hello. A TLS handshake is completed first, or the peer would report it as rejected. */
+  withdraw(): void {
+    const { socket } = this
+    this.finished = true
+    if (socket instanceof TLSSocket && !socket.connecting) socket.once('secureConnect', () => socket.end())
+    else socket.destroy()
+  }
+
   destroy(): void {
     this.socket.destroy()
   }
@@ -224,7 +232,7 @@ export class Connection {
   #expectHello(): void {
     this.#startTimer(this.#limits.helloMs, () => {
       // Port scans and health checks connect and send nothing. They are not reported.
-      if (this.socket.bytesRead > 0) this.reject(`no hello within ${this.#limits.helloMs} ms`)
+      if (this.socket.bytesRead > 0 && !this.finished) this.reject(`no hello within ${this.#limits.helloMs} ms`)
       this.socket.destroy(fault('ETIMEDOUT', `no answer from ${this.remote}`))
     })
   }

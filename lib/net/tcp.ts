@@ -167,7 +167,7 @@ export class ConnectionPool implements ConnectionHandlers {
     }
     for (const connection of this.#connections) {
       const link = connection.link
-      if (connection.hello === undefined && !connection.outbound) connection.destroy()
+      if (connection.hello === undefined && (!connection.outbound || connection.finished)) connection.destroy()
       else if (link?.connection === connection && link.backlogBytes === 0) connection.finish()
     }
     const timer = setTimeout(() => {
@@ -216,7 +216,11 @@ export class ConnectionPool implements ConnectionHandlers {
     if (isSameInstance) current?.finish()
     else current?.destroy()
     // Once our hello is sent on a dialled connection, the peer answers it, and both sides compare the ranks.
-    if (link.dialled?.serial === undefined) link.dialled?.destroy()
+    if (link.dialled !== undefined && link.dialled.serial === undefined) {
+      link.dialled.withdraw()
+      link.dialled.link = undefined
+      link.dialled = undefined
+    }
     clearTimeout(link.retry)
     link.retry = undefined
     link.defersDial = false
@@ -291,7 +295,9 @@ export class ConnectionPool implements ConnectionHandlers {
     const socket = authenticator === undefined ? connect(where) : authenticator.dial(where)
     socket.once('connect', () => socket.setNoDelay().setKeepAlive(true, limits.idleMs))
     const connection = new Connection(socket, link.name, maxFrameBytes, limits, traffic, this)
-    socket.once(authenticator === undefined ? 'connect' : 'secureConnect', () => this.#sendHello(connection))
+    socket.once(authenticator === undefined ? 'connect' : 'secureConnect', () => {
+      if (!connection.finished) this.#sendHello(connection)
+    })
     link.dialled = connection
     this.#connections.add(connection)
     connection.link = link

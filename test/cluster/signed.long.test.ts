@@ -93,9 +93,11 @@ t.test('a new peer receives 100,000 signed keys from a peer that is not their ow
   for (let i = 0; i < 100_000; i++) owner.set(`key:${i}`, i)
   await until(() => relay.getRemote(owner.name, 'key:99999') === 99_999, 60_000)
   const newcomer = await peerOn(t, [relay.name], { tls })
+  const reasons: string[] = []
+  newcomer.on('peer:rejected', ({ reason }) => reasons.push(reason))
   await until(() => newcomer.getRemote(owner.name, 'key:99999') === 99_999, 60_000)
   t.equal(newcomer.getRemoteKeys(owner.name).length, 100_000)
-  t.equal(newcomer.rejections, 0)
+  t.equal(newcomer.rejections, 0, `nothing is rejected: ${reasons.join(', ')}`)
 })
 
 t.test('the authority can be replaced step by step, and peers begin a new incarnation', async (t) => {

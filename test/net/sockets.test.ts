@@ -181,6 +181,36 @@ t.test('HTTP connections reach their handler, also with a network key, and close
   }
 })
 
+t.test('a dial that becomes superfluous during its TLS handshake is not reported as rejected', async (t) => {
+  for (const { open } of [keyed, certified]) {
+    const b = await openTransport(t, open())
+    const proxy = createServer().listen(0, '127.0.0.1')
+    t.teardown(() => proxy.close())
+    await once(proxy, 'listening')
+    const { port } = proxy.address() as { port: number }
+    const a = await openTransport(t, { ...open(), addressMap: { [b.name]: `127.0.0.1:${port}` } })
+    a.transport.sendFrame(b.name, message('ping'))
+    const [near] = (await once(proxy, 'connection')) as [Socket]
+    const far = connect(b.port, '127.0.0.1')
+    const closed = Promise.all([near, far].map((socket) =>
+      new Promise((resolve) => socket.on('error', () => {}).on('close', resolve))))
+    near.pipe(far)
+    // The answer of b is held back until its own dial has succeeded.
+    await once(far, 'readable')
+    b.transport.keep([a.name])
+    await b.until('frame')
+    far.pipe(near)
+    far.on('close', () => near.destroy())
+    near.on('close', () => far.resume())
+    await closed
+    a.transport.sendFrame(b.name, message('last'))
+    await b.until('frame', ({ text }) => text === 'last')
+    t.strictSame([...a.all('rejected'), ...b.all('rejected')], [])
+    t.strictSame(b.texts(), ['ping', 'last'])
+    t.equal(a.all('linkUp').length + b.all('linkUp').length, 2)
+  }
+})
+
 t.test('of two connections dialled at the same time, both peers keep the same one', async (t) => {
   for (let round = 0; round < 10; round++) {
     const a = await openTransport(t)
