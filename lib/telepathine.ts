@@ -21,8 +21,8 @@ import { Certificates, type CertificateOptions } from './net/certificates.js'
 import { Keyring } from './net/keyring.js'
 import { CertificateSignatures } from './net/certificatesignatures.js'
 import {
-  checkCertificates, checkKeys, checkOptions, checkSayOptions, eventDurationMs, type HTTPSettings, type Settings,
-  type TelepathineOptions,
+  checkCertificates, checkKeys, checkOptions, checkSayOptions, checkStopOptions, eventDurationMs, type HTTPSettings,
+  type Settings, type TelepathineOptions,
 } from './peer/options.js'
 import { warnIfOpen } from './peer/opencluster.js'
 import { Counters } from './peer/counters.js'
@@ -33,8 +33,8 @@ import { hasStarted, Readiness, warnIfUnstarted } from './peer/readiness.js'
 import { SeedRefusals } from './peer/seedrefusals.js'
 import { kindOf, Rejections } from './peer/rejections.js'
 import { stampBytes, Stamps } from './peer/stamps.js'
-import { Stream, type StreamOptions } from './peer/stream.js'
-import { checkDuration, checkMoment } from './common/times.js'
+import { Stream, streamOptions, type StreamOptions } from './peer/stream.js'
+import { coerceDuration, tolerateDuration, tolerateMoment } from './common/times.js'
 import type { Heard, Known, PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
 import { UserServer } from './peer/userserver.js'
 import type { Counter } from './shared/counter.js'
@@ -306,8 +306,7 @@ export class Telepathine extends Emitter {
    * @throws TelepathineError `ERR_OPTION`
    */
   stop(options?: StopOptions): Promise<void> {
-    const { drainMS = 0 } = options ?? {}
-    checkDuration('option drainMS', drainMS, 'ERR_OPTION')
+    const { drainMS } = checkStopOptions(options)
     if (drainMS > 0 && this.#running) return this.#drain(drainMS)
     this.#drained?.()
     if (this.#phase === 'stopping') return this.#ended
@@ -339,7 +338,8 @@ export class Telepathine extends Emitter {
   /**
    * Sets a key of this peer; all other peers receive it. Functions, symbols and circular values are refused.
    *
-   * @param expiresAt unix time in milliseconds at which the key expires everywhere; default never
+   * @param expiresAt unix time in milliseconds at which the key expires everywhere; default never. A number that
+   * looks like a duration or like seconds has passed, so the key expires at once, with a process warning.
    * @returns false if too much waits to be sent: the key is set, but wait for `drain` before you continue
    * @throws TelepathineError `ERR_KEY`, `ERR_VALUE` (also for an invalid `expiresAt`), `ERR_TOO_LARGE`, `ERR_OVERLOAD`
    * at the hard limit, `ERR_STOPPED`. Nothing has changed then.
@@ -444,12 +444,11 @@ export class Telepathine extends Emitter {
    */
   say(event: string, data?: unknown, options: number | SayOptions = eventDurationMs, buffer = false): boolean {
     this.#checkName(event, 'event')
-    if (typeof options === 'object') {
+    if (typeof options === 'object' && options !== null) {
       const checked = checkSayOptions(options)
       return this.#say(event, data, checked.durationMS, checked.buffer, checked.newcomers)
     }
-    checkDuration('durationMS', options, 'ERR_OPTION')
-    return this.#say(event, data, options, buffer, true)
+    return this.#say(event, data, tolerateDuration('durationMS', coerceDuration('durationMS', options)), buffer, true)
   }
 
   #say(event: string, data: unknown, durationMS: number, buffer: boolean, newcomers: boolean): boolean {
@@ -566,14 +565,14 @@ export class Telepathine extends Emitter {
    * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`
    */
   watch(key: string, options: StreamOptions = {}): Stream<Known> {
-    return this.#stream(options, (push) =>
+    return this.#stream(streamOptions.watch.read(options), (push) =>
       this.know(key, (peer, value, name, expiresAt) => push({ peer, key: name, value, expiresAt })),
     )
   }
 
   /** Events of other peers as an async iterator; as {@link Telepathine.watch}. */
   listen(event: string, options: StreamOptions = {}): Stream<Heard> {
-    return this.#stream(options, (push) =>
+    return this.#stream(streamOptions.listen.read(options), (push) =>
       this.hear(event, function (data, from) {
         push({ event: this.event, data, from })
       }),
@@ -741,7 +740,7 @@ export class Telepathine extends Emitter {
   #timeLeft(expiresAt: number | undefined): number | undefined {
     if (expiresAt === undefined || expiresAt === Infinity) return undefined
     const wall = this.#clock.wall()
-    return checkMoment('expiresAt', expiresAt, wall, 'ERR_VALUE') - wall
+    return tolerateMoment('expiresAt', expiresAt, wall, 'ERR_VALUE') - wall
   }
 
   #checkName(name: unknown, what: string): void {
@@ -752,9 +751,10 @@ export class Telepathine extends Emitter {
     throw refuse(what, name, 'a string that is not empty', 'ERR_KEY')
   }
 
-  #schedule(ms: number, run: (this: this) => unknown, repeats: boolean): this {
+  #schedule(given: number, run: (this: this) => unknown, repeats: boolean): this {
+    const ms = coerceDuration(repeats ? 'ms of every()' : 'ms of after()', given)
     if (typeof ms !== 'number' || !(ms >= 0 && ms <= delayMsMax)) {
-      throw refuse('ms', ms, `milliseconds from 0 to ${delayMsMax}`)
+      throw refuse('ms', given, `milliseconds from 0 to ${delayMsMax}`)
     }
     handler(run)
     this.#agenda.add(ms, () => this.call(run, '', []), repeats)

@@ -1,3 +1,5 @@
+import type { ErrorCode } from '../gossip/errors.js'
+
 /** Remembered origins. Beyond this number, warnings can repeat. */
 const placesMax = 1_000
 const places = new Set<string>()
@@ -8,9 +10,24 @@ export function warnUnheard(error: Error): void {
   const lines = (error.stack ?? '').split('\n')
   const frames = lines.slice(lines.findIndex((line) => /^\s+at /.test(line))).join('\n')
   const place = frames === '' ? `${name}: ${message}` : frames
-  if (places.has(place)) return
-  if (places.size >= placesMax) places.clear()
-  places.add(place)
+  if (!isFirst(place)) return
   const detail = `${frames}\n(there is no listener for the event error)`
   process.emitWarning(message, code === undefined ? { type: name, detail } : { type: name, detail, code })
+}
+
+/** Prints a probable mistake in a call as a process warning, once for each `place`. */
+export function warnOnce(place: string, message: string, code: ErrorCode = 'ERR_OPTION'): void {
+  if (isFirst(place)) process.emitWarning(message, { code })
+}
+
+/** Lets all warnings be printed again. For tests, which share a process. */
+export function forgetWarnings(): void {
+  places.clear()
+}
+
+function isFirst(place: string): boolean {
+  if (places.has(place)) return false
+  if (places.size >= placesMax) places.clear()
+  places.add(place)
+  return true
 }

@@ -6,7 +6,10 @@ import { TelepathineError } from '../gossip/errors.js'
 import { plainPEM, secretLengthMin } from '../common/handwritten.js'
 import type { Random } from '../gossip/random.js'
 import type { Clock } from '../common/clock.js'
-import { checkDuration } from '../common/times.js'
+import {
+  checkChoice, checkFlag, checkInteger, checkNumber, checkText, checkTexts, OptionReader,
+} from '../common/options.js'
+import { checkDuration, tolerateDuration } from '../common/times.js'
 import { addressLookup, familyOf, isLoopback, parseHost } from '../net/address.js'
 import { type CertificateOptions, Certificates } from '../net/certificates.js'
 import { Keyring } from '../net/keyring.js'
@@ -14,7 +17,7 @@ import { sealBytes } from '../net/seal.js'
 import type { Security, Transport } from '../net/transport.js'
 import { stampBytes } from './stamps.js'
 import { checkIdle, type SharedServer } from './userserver.js'
-import type { SayOptions } from './types.js'
+import type { SayOptions, StopOptions } from './types.js'
 import { encodeValue } from './values.js'
 
 /**
@@ -226,6 +229,7 @@ const presets = {
 /** Default duration of an event. */
 export const eventDurationMs = 20_000
 
+const stopTimeoutMs = 10_000
 const metadataBytesMax = 1_024
 /** Bytes of a message besides the key and value of one entry. */
 const frameOverheadBytes = 4_096
@@ -236,74 +240,116 @@ const frameOverheadBytes = 4_096
  * @throws TelepathineError `ERR_OPTION` names the option, the rule and the value; `ERR_ADDRESS`, `ERR_VALUE` and
  * `ERR_TOO_LARGE` concern addresses and metadata
  */
-export function checkOptions(options: TelepathineOptions = {}): Settings {
-  const read = new OptionReader(options, optionNames, '')
-  const preset = presets[read.oneOf('preset', Object.keys(presets) as (keyof typeof presets)[], 'lan')]
-  const heartbeatIntervalMs = read.number('heartbeatIntervalMS', 20, 60_000, preset.heartbeatIntervalMs)
-  const phi = read.phi()
-  const pauseMs = preset.pauseMs ?? Math.max(300, 1.5 * heartbeatIntervalMs)
-  const address = parseHost(read.text('address') ?? '127.0.0.1')
+export function checkOptions(given: TelepathineOptions = {}): Settings {
+  const options = peerOptions.read(given)
+  const preset = presets[checkChoice('option preset', options.preset ?? 'lan', presetNames)]
+  const {
+    heartbeatIntervalMS = preset.heartbeatIntervalMs, gossipIntervalMS = preset.gossipIntervalMs,
+    forgetAfterMS = defaultConfig.forgetAfterMs, maxKeyBytes = defaultConfig.maxKeyBytes, maxFrameBytes,
+    maxStateBytes = defaultConfig.maxStateBytes, maxEventBytes = defaultConfig.maxEventBytes,
+    maxPeers = defaultConfig.maxPeers, cluster = defaultConfig.cluster, bind, snapshot,
+  } = options
+  const heartbeatIntervalMs = checkNumber('option heartbeatIntervalMS', heartbeatIntervalMS, 20, 60_000)
+  const address = parseHost(options.address === undefined ? '127.0.0.1' : checkText('option address', options.address))
   if (isUnspecified(address)) throw refuse('option address', address, 'one that others can reach (see bind)')
-  const bind = read.text('bind')
-  const addressMap = read.table('addressMap')
-  addressLookup(addressMap)
-  const maxKeyBytes = read.whole('maxKeyBytes', 1, keyBytesMax, defaultConfig.maxKeyBytes)
-  const frameAsked = read.whole('maxFrameBytes', 1 << 16, 2 ** 31, 0)
-  const frameBytesBeside = maxKeyBytes + frameOverheadBytes
-  const valueMax = Math.min(2 ** 30, frameAsked === 0 ? Infinity : frameAsked - frameBytesBeside)
-  const maxValueBytes = read.whole('maxValueBytes', 16, valueMax, Math.min(valueMax, defaultConfig.maxValueBytes))
-  const cluster = read.text('cluster', 255) ?? defaultConfig.cluster
-  const transport = read.withMethods('transport', options.transport, ['open', 'sendDatagram', 'sendFrame', 'close'])
+  const addressMap = checkAddressMap(options.addressMap ?? {})
+  const frameBytesBeside = checkInteger('option maxKeyBytes', maxKeyBytes, 1, keyBytesMax) + frameOverheadBytes
+  if (maxFrameBytes !== undefined) checkInteger('option maxFrameBytes', maxFrameBytes, 1 << 16, 2 ** 31)
+  const valueMax = Math.min(2 ** 30, (maxFrameBytes ?? Infinity) - frameBytesBeside)
+  const { maxValueBytes = Math.min(valueMax, defaultConfig.maxValueBytes) } = options
+  checkInteger('option maxValueBytes', maxValueBytes, 16, valueMax)
+  checkText('option cluster', cluster, 255)
+  const transport = withMethods('transport', options.transport, ['open', 'sendDatagram', 'sendFrame', 'close'])
   const security = checkSecurity(options, cluster, address)
   if (security !== undefined && transport !== undefined && transport.renew === undefined) {
     throw new TelepathineError('ERR_OPTION', 'options network and tls are for sockets, not for the transport given')
   }
-  const host = bind === undefined ? bindFor(address) : parseHost(bind)
+  const host = bind === undefined ? bindFor(address) : parseHost(checkText('option bind', bind))
   const settings: Settings = {
     gossip: Object.freeze({
       ...defaultConfig,
       cluster,
       metadata: encodeMetadata(options.metadata),
       // All peers would share a key for datagrams, so these could not prove their sender.
-      udp: read.flag('udp', true) && !(security instanceof Certificates),
+      udp: checkFlag('option udp', options.udp ?? true) && !(security instanceof Certificates),
       identified: security instanceof Certificates,
       maxDatagramBytes: defaultConfig.maxDatagramBytes - (security instanceof Keyring ? sealBytes : 0),
-      gossipIntervalMs: read.number('gossipIntervalMS', 20, 600_000, preset.gossipIntervalMs),
+      gossipIntervalMs: checkNumber('option gossipIntervalMS', gossipIntervalMS, 20, 600_000),
       heartbeatIntervalMs,
-      phiThreshold: phi.number('threshold', 1, 100, defaultConfig.phiThreshold),
-      acceptablePauseMs: phi.number('acceptablePauseMS', 0, 600_000, pauseMs),
-      minDeviationMs: phi.number('minDeviationMS', 1, 60_000, Math.max(20, heartbeatIntervalMs / 4)),
+      ...checkPhi(options.phi ?? {}, heartbeatIntervalMs, preset.pauseMs),
       suspicionMinMs: 0.8 * heartbeatIntervalMs,
       suspicionMaxMs: 5 * heartbeatIntervalMs,
-      forgetAfterMs: read.number('forgetAfterMS', 1_000, Number.MAX_SAFE_INTEGER, defaultConfig.forgetAfterMs),
-      maxFrameBytes: frameAsked || Math.max(defaultConfig.maxFrameBytes, maxValueBytes + frameBytesBeside),
+      forgetAfterMs: checkNumber('option forgetAfterMS', forgetAfterMS, 1_000, Number.MAX_SAFE_INTEGER),
+      maxFrameBytes: maxFrameBytes ?? Math.max(defaultConfig.maxFrameBytes, maxValueBytes + frameBytesBeside),
       maxKeyBytes,
       maxValueBytes: maxValueBytes + stampBytes,
-      maxStateBytes: read.whole('maxStateBytes', 1 << 16, Number.MAX_SAFE_INTEGER, defaultConfig.maxStateBytes),
-      maxEventBytes: read.whole('maxEventBytes', 1 << 16, Number.MAX_SAFE_INTEGER, defaultConfig.maxEventBytes),
-      maxPeers: read.whole('maxPeers', 1, 1_000_000, defaultConfig.maxPeers),
+      maxStateBytes: checkInteger('option maxStateBytes', maxStateBytes, 1 << 16, Number.MAX_SAFE_INTEGER),
+      maxEventBytes: checkInteger('option maxEventBytes', maxEventBytes, 1 << 16, Number.MAX_SAFE_INTEGER),
+      maxPeers: checkInteger('option maxPeers', maxPeers, 1, 1_000_000),
     }),
     maxValueBytes,
     address,
     bind: host,
-    http: checkHTTP(read, address, options.server !== undefined),
+    http: checkHTTP(options.http ?? false, address, options.server !== undefined),
     addressMap,
     security,
-    emitValueOnHeartBeat: read.flag('emitValueOnHeartBeat', false),
-    snapshot: read.text('snapshot'),
-    clock: read.withMethods('clock', options.clock, ['now', 'wall', 'after', 'soon']),
-    random: read.withMethods('random', options.random, ['below', 'unit', 'fork']),
+    emitValueOnHeartBeat: checkFlag('option emitValueOnHeartBeat', options.emitValueOnHeartBeat ?? false),
+    snapshot: snapshot === undefined ? undefined : checkText('option snapshot', snapshot),
+    clock: withMethods('clock', options.clock, ['now', 'wall', 'after', 'soon']),
+    random: withMethods('random', options.random, ['below', 'unit', 'fork']),
     transport,
     server: options.server === undefined ? undefined : checkServer(options, host, security),
   }
   return Object.freeze(settings)
 }
 
-const optionNames: readonly (keyof TelepathineOptions)[] = [
+const presetNames = Object.keys(presets) as (keyof typeof presets)[]
+
+const peerOptions = new OptionReader<TelepathineOptions>([
   'address', 'bind', 'addressMap', 'cluster', 'network', 'tls', 'http', 'udp', 'preset', 'gossipIntervalMS',
   'heartbeatIntervalMS', 'phi', 'forgetAfterMS', 'emitValueOnHeartBeat', 'metadata', 'maxKeyBytes', 'maxValueBytes',
   'maxFrameBytes', 'maxPeers', 'maxStateBytes', 'maxEventBytes', 'snapshot', 'clock', 'random', 'transport', 'server',
-]
+], { refusesArrays: true })
+const phiOptions = new OptionReader<PhiOptions>(
+  ['threshold', 'acceptablePauseMS', 'minDeviationMS'], { path: 'phi', refusesArrays: true },
+)
+const httpOptions = new OptionReader<HTTPOptions>(
+  ['path', 'token', 'private', 'hosts', 'maxBodyBytes', 'legacy', 'processMetrics'],
+  { path: 'http', refusesArrays: true },
+)
+const certificateNames = ['cert', 'key', 'ca'] as const
+const tlsOptions = new OptionReader<CertificateOptions>(certificateNames, { path: 'tls', refusesArrays: true })
+const sayOptions = new OptionReader<SayOptions>(['durationMS', 'buffer', 'newcomers'], { refusesArrays: true })
+const stopOptions = new OptionReader<StopOptions>(['drainMS', 'timeoutMS'], { warnsIn: 'stop()' })
+
+function checkPhi(phi: number | PhiOptions, heartbeatIntervalMs: number, pauseMs: number | undefined) {
+  const {
+    threshold = defaultConfig.phiThreshold,
+    acceptablePauseMS = pauseMs ?? Math.max(300, 1.5 * heartbeatIntervalMs),
+    minDeviationMS = Math.max(20, heartbeatIntervalMs / 4),
+  } = phiOptions.read(typeof phi === 'number' ? { threshold: phi } : phi)
+  return {
+    phiThreshold: checkNumber('option phi.threshold', threshold, 1, 100),
+    acceptablePauseMs: checkNumber('option phi.acceptablePauseMS', acceptablePauseMS, 0, 600_000),
+    minDeviationMs: checkNumber('option phi.minDeviationMS', minDeviationMS, 1, 60_000),
+  }
+}
+
+function checkAddressMap(map: Readonly<Record<string, string>>): Readonly<Record<string, string>> {
+  if (typeof map !== 'object' || !Object.values(map).every((to) => typeof to === 'string')) {
+    throw refuse('option addressMap', map, 'an object that maps host to host or host:port to host:port')
+  }
+  const copy = Object.freeze({ ...map })
+  addressLookup(copy)
+  return copy
+}
+
+function withMethods<T>(name: string, value: T | undefined, methods: readonly string[]): T | undefined {
+  if (value === undefined) return undefined
+  const object = value as Record<string, unknown> | null
+  if (object && methods.every((method) => typeof object[method] === 'function')) return value
+  throw refuse(`option ${name}`, value, `an object with the methods ${methods.join(', ')}`)
+}
 
 const keyLengthMax = 4_096
 const keysMax = 8
@@ -334,19 +380,18 @@ export function checkKeys(network: unknown): readonly string[] {
  * @throws TelepathineError `ERR_OPTION`
  */
 export function checkCertificates<T>(tls: unknown, use: (options: CertificateOptions) => T): T {
-  const names: readonly (keyof CertificateOptions)[] = ['cert', 'key', 'ca']
   if (typeof tls !== 'object' || tls === null) {
-    const allowed = `an object with ${names.join(', ')}`
+    const allowed = `an object with ${certificateNames.join(', ')}`
     throw new TelepathineError('ERR_OPTION', `option tls must be ${allowed}, got a ${typeof tls}`)
   }
-  const read = new OptionReader(tls, names, 'tls.')
-  for (const name of names) {
-    const value = read.value(name)
+  const options = tlsOptions.read(tls)
+  for (const name of certificateNames) {
+    const value: unknown = options[name]
     if ((typeof value === 'string' || value instanceof Uint8Array) && value.length > 0) continue
     throw new TelepathineError('ERR_OPTION', `option tls.${name} must be a PEM text, as a string or a Buffer`)
   }
   try {
-    const { cert, key, ca } = tls as CertificateOptions
+    const { cert, key, ca } = options
     return use({ cert: plainPEM(cert), key: plainPEM(key), ca: plainPEM(ca) })
   } catch (error) {
     throw new TelepathineError('ERR_OPTION', `option tls: ${(error as Error).message}`, { cause: error })
@@ -383,20 +428,17 @@ function checkServer({ server, transport }: TelepathineOptions, bind: string, se
   return server
 }
 
-function checkHTTP(options: OptionReader, address: string, isShared: boolean): HTTPSettings | undefined {
-  const value = options.value('http') ?? false
-  if (value === false) return undefined
-  const names = [
-    'path', 'token', 'private', 'hosts', 'maxBodyBytes', 'legacy', 'processMetrics',
-  ] satisfies (keyof HTTPOptions)[]
-  const read = new OptionReader(value === true ? {} : value, names, 'http.')
+function checkHTTP(http: boolean | HTTPOptions, address: string, isShared: boolean): HTTPSettings | undefined {
+  if (http === false) return undefined
+  const options = httpOptions.read(http === true ? {} : http)
+  const { maxBodyBytes = 1 << 20 } = options
   // a token from a file may end in a line break
-  const token = read.text('token')?.trim()
+  const token = options.token === undefined ? undefined : checkText('option http.token', options.token).trim()
   if (token !== undefined && (token.length < secretLengthMin.token || /[^\x21-\x7e]/.test(token))) {
     const allowed = `${secretLengthMin.token} characters or more without spaces`
     throw new TelepathineError('ERR_OPTION', `option http.token must have ${allowed}, got ${token.length}`)
   }
-  const path = (read.text('path') ?? '').replace(/\/$/, '')
+  const path = (options.path === undefined ? '' : checkText('option http.path', options.path)).replace(/\/$/, '')
   if (!/^(\/[\w.~-]+)*$/.test(path) || /\/\.\.?(\/|$)/.test(path)) {
     throw refuse('option http.path', path, 'a path of letters, digits, hyphens and dots, such as /cluster')
   }
@@ -404,16 +446,16 @@ function checkHTTP(options: OptionReader, address: string, isShared: boolean): H
     const rule = 'option http.path must be set with the option server, which answers all other paths'
     throw new TelepathineError('ERR_OPTION', `${rule}: for example http: { path: '/cluster' }`)
   }
-  const pages = read.texts('hosts').map(parseHost)
+  const pages = checkTexts('option http.hosts', options.hosts ?? []).map(parseHost)
   return Object.freeze({
     path,
     token,
-    private: read.flag('private', isShared),
+    private: checkFlag('option http.private', options.private ?? isShared),
     hosts: [address, ...pages],
     pages,
-    maxBodyBytes: read.whole('maxBodyBytes', 1_024, 2 ** 30, 1 << 20),
-    legacy: read.flag('legacy', false),
-    processMetrics: read.flag('processMetrics', false),
+    maxBodyBytes: checkInteger('option http.maxBodyBytes', maxBodyBytes, 1_024, 2 ** 30),
+    legacy: checkFlag('option http.legacy', options.legacy ?? false),
+    processMetrics: checkFlag('option http.processMetrics', options.processMetrics ?? false),
   })
 }
 
@@ -423,10 +465,28 @@ function checkHTTP(options: OptionReader, address: string, isShared: boolean): H
  * @throws TelepathineError `ERR_OPTION`
  */
 export function checkSayOptions(options: SayOptions): Required<SayOptions> {
-  const names = ['durationMS', 'buffer', 'newcomers'] satisfies (keyof SayOptions)[]
-  const read = new OptionReader(options, names, '')
-  const durationMS = checkDuration('option durationMS', options.durationMS ?? eventDurationMs, 'ERR_OPTION')
-  return { durationMS, buffer: read.flag('buffer', false), newcomers: read.flag('newcomers', true) }
+  const { durationMS, buffer, newcomers } = sayOptions.read(options)
+  return {
+    durationMS: tolerateDuration('option durationMS', durationMS ?? eventDurationMs),
+    buffer: checkFlag('option buffer', buffer ?? false),
+    newcomers: checkFlag('option newcomers', newcomers ?? true),
+  }
+}
+
+/**
+ * Checks the options of `stop`.
+ *
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function checkStopOptions(options: StopOptions | undefined): Required<StopOptions> {
+  // as a listener of a signal, `stop` receives the signal's name
+  const isSignal = typeof options === 'string' && /^SIG[A-Z]/.test(options)
+  const { drainMS = 0, timeoutMS = stopTimeoutMs } = stopOptions.read(isSignal ? {} : options ?? {})
+  if (timeoutMS === Infinity) throw refuse('option timeoutMS', timeoutMS, 'a finite duration in milliseconds')
+  return {
+    drainMS: checkDuration('option drainMS', drainMS, 'ERR_OPTION'),
+    timeoutMS: checkDuration('option timeoutMS', timeoutMS, 'ERR_OPTION'),
+  }
 }
 
 function encodeMetadata(metadata: unknown): Uint8Array {
@@ -448,105 +508,4 @@ function bindFor(address: string): string {
 /** Whether a canonical host means all addresses of a machine. */
 export function isUnspecified(host: string): boolean {
   return host === '0.0.0.0' || host === '::'
-}
-
-/** Reads options of a given type, and throws an error for invalid ones. */
-class OptionReader {
-  readonly #options: Readonly<Record<string, unknown>>
-  readonly #prefix: string
-
-  constructor(options: unknown, names: readonly string[], prefix: string) {
-    if (typeof options !== 'object' || options === null || Array.isArray(options)) {
-      throw refuse(prefix === '' ? 'options' : `option ${prefix.slice(0, -1)}`, options, 'an object')
-    }
-    this.#options = options as Record<string, unknown>
-    this.#prefix = prefix
-    for (const name of Object.keys(options)) {
-      if (names.includes(name)) continue
-      const near = names.reduce((best, other) => (distance(name, other) < distance(name, best) ? other : best))
-      throw new TelepathineError('ERR_OPTION', `unknown option ${prefix}${name}: the nearest known is ${prefix}${near}`)
-    }
-  }
-
-  value(name: string): unknown {
-    return this.#options[name]
-  }
-
-  number(name: string, min: number, max: number, otherwise: number): number {
-    const value = this.#options[name]
-    if (value === undefined) return otherwise
-    if (typeof value === 'number' && value >= min && value <= max) return value
-    throw this.#refuse(name, `a number from ${min} to ${max}`)
-  }
-
-  whole(name: string, min: number, max: number, otherwise: number): number {
-    const value = this.number(name, min, max, otherwise)
-    if (Number.isInteger(value)) return value
-    throw this.#refuse(name, `an integer from ${min} to ${max}`)
-  }
-
-  flag(name: string, otherwise: boolean): boolean {
-    const value = this.#options[name] ?? otherwise
-    if (typeof value === 'boolean') return value
-    throw this.#refuse(name, 'true or false')
-  }
-
-  text(name: string, lengthMax = 4_096): string | undefined {
-    const value = this.#options[name]
-    if (value === undefined) return undefined
-    if (typeof value === 'string' && value.length > 0 && value.length <= lengthMax) return value
-    throw this.#refuse(name, `a string of 1 to ${lengthMax} characters`)
-  }
-
-  texts(name: string): readonly string[] {
-    const value = this.#options[name] ?? []
-    if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return value
-    throw this.#refuse(name, 'a list of strings')
-  }
-
-  oneOf<T extends string>(name: string, allowed: readonly T[], otherwise: T): T {
-    const value = this.#options[name] ?? otherwise
-    const found = allowed.find((item) => item === value)
-    if (found === undefined) throw this.#refuse(name, allowed.join(', '))
-    return found
-  }
-
-  table(name: string): Readonly<Record<string, string>> {
-    const value = this.#options[name] ?? {}
-    if (typeof value === 'object' && Object.values(value).every((to) => typeof to === 'string')) {
-      return Object.freeze({ ...(value as Record<string, string>) })
-    }
-    throw this.#refuse(name, 'an object that maps host to host or host:port to host:port')
-  }
-
-  phi(): OptionReader {
-    const value = this.#options['phi'] ?? {}
-    const names = ['threshold', 'acceptablePauseMS', 'minDeviationMS'] satisfies (keyof PhiOptions)[]
-    return new OptionReader(typeof value === 'number' ? { threshold: value } : value, names, 'phi.')
-  }
-
-  withMethods<T>(name: string, value: T | undefined, methods: readonly string[]): T | undefined {
-    if (value === undefined) return undefined
-    const object = value as Record<string, unknown> | null
-    if (object && methods.every((method) => typeof object[method] === 'function')) return value
-    throw this.#refuse(name, `an object with the methods ${methods.join(', ')}`)
-  }
-
-  #refuse(name: string, allowed: string): TelepathineError {
-    return refuse(`option ${this.#prefix}${name}`, this.#options[name], allowed)
-  }
-}
-
-/** How many letters must be changed, added or taken out to make one word of the other (Levenshtein), capitals aside. */
-function distance(a: string, b: string): number {
-  let row = Array.from({ length: b.length + 1 }, (_, j) => j)
-  for (let i = 1; i <= a.length; i++) {
-    const above = row
-    row = [i]
-    for (let j = 1; j <= b.length; j++) {
-      const same = a[i - 1]?.toLowerCase() === b[j - 1]?.toLowerCase()
-      row[j] = Math.min((above[j - 1] ?? 0) + (same ? 0 : 1), (above[j] ?? 0) + 1, (row[j - 1] ?? 0) + 1)
-    }
-  }
-  return row[b.length] ?? 0
 }

@@ -1,4 +1,4 @@
-import { refuse } from '../common/arguments.js'
+import { checkInteger, checkSignal, OptionReader } from '../common/options.js'
 
 /** Options of a {@link Stream}. */
 export interface StreamOptions {
@@ -9,6 +9,15 @@ export interface StreamOptions {
 }
 
 const bufferDefault = 1_024
+
+/** Readers of {@link StreamOptions}, for each call that returns a stream. */
+export const streamOptions = {
+  watch: readerFor('watch()'), listen: readerFor('listen()'), map: readerFor('map.watch()'),
+}
+
+function readerFor(call: string): OptionReader<StreamOptions> {
+  return new OptionReader<StreamOptions>(['signal', 'buffer'], { warnsIn: call })
+}
 
 /**
  * Incoming items as an async iterator. It collects from its creation on. It ends when its signal aborts, when the loop
@@ -33,17 +42,9 @@ export class Stream<T> implements AsyncIterableIterator<T> {
     subscribe: (push: (item: T) => void) => () => void,
     closed: (stream: Stream<T>) => void = () => undefined,
   ) {
-    if (typeof options !== 'object' || options === null) {
-      throw refuse('options', options, 'an object')
-    }
     const { signal, buffer = bufferDefault } = options
-    if (!Number.isInteger(buffer) || buffer < 1 || buffer > 1_000_000) {
-      throw refuse('buffer', buffer, 'an integer from 1 to 1000000')
-    }
-    if (signal !== undefined && !(signal instanceof AbortSignal)) {
-      throw refuse('signal', signal, 'an AbortSignal')
-    }
-    this.#bufferMax = buffer
+    this.#bufferMax = checkInteger('buffer', buffer, 1, 1_000_000)
+    checkSignal(signal)
     const abort = (): void => void this.return()
     const unsubscribe = subscribe((item) => this.#push(item))
     this.#close = () => {

@@ -54,6 +54,11 @@ export interface StopOptions {
    * requests elsewhere. Default 0.
    */
   readonly drainMS?: number
+  /**
+   * How long `stop()` waits for the other peers to confirm the last writes, in milliseconds; not Infinity. Default
+   * 10,000.
+   */
+  readonly timeoutMS?: number
 }
 
 /** A message or connection that this peer refused. */

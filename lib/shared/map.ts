@@ -1,14 +1,17 @@
 import { EventEmitter } from 'node:events'
 import { refuse } from '../common/arguments.js'
+import { OptionReader } from '../common/options.js'
 import { checkDuration, checkMoment } from '../common/times.js'
 import { nameBytesMax } from '../gossip/identity.js'
-import type { Stream, StreamOptions } from '../peer/stream.js'
+import { type Stream, streamOptions, type StreamOptions } from '../peer/stream.js'
 import { stampBytes } from '../peer/stamps.js'
 import { compile } from '../peer/topics.js'
 import { encodeValue } from '../peer/values.js'
 import { headBytes, valueStart } from './record.js'
 import { deletedMs, type Reading, type Table } from './replica.js'
 import type { Shared } from './shared.js'
+
+const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
 
 /** Options of {@link SharedMap}. */
 export interface SharedMapOptions {
@@ -69,11 +72,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
 
   /** @internal */
   configure(options: SharedMapOptions): void {
-    if (typeof options !== 'object' || options === null) throw refuse('options', options, 'an object')
-    for (const name of Object.keys(options)) {
-      if (name !== 'deletionMS') throw refuse('options', name, 'an object with deletionMS')
-    }
-    const { deletionMS } = options
+    const { deletionMS } = mapOptions.read(options)
     if (deletionMS !== undefined) this.#deletionMs = checkDuration('option deletionMS', deletionMS, 'ERR_OPTION')
   }
 
@@ -165,7 +164,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
       throw refuse('pattern', pattern, 'a string that is not empty', 'ERR_KEY')
     }
     const matches = compile(pattern) ?? ((key: string) => key === pattern)
-    return this.#shared.stream<SharedChange<V>>(options, (push) => {
+    return this.#shared.stream<SharedChange<V>>(streamOptions.map.read(options), (push) => {
       const watcher = (change: SharedChange<V>): void => {
         if (matches(change.key)) push(change)
       }

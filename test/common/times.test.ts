@@ -1,5 +1,4 @@
 import t from 'tap'
-import { Telepathine } from '../../lib/index.js'
 import { checkDuration, checkMoment } from '../../lib/common/times.js'
 
 const now = 1_766_000_000_000
@@ -18,20 +17,5 @@ t.test('a duration must be milliseconds from 0, not a time or another type', asy
   }
   for (const value of [-1, NaN, now + 60_000, '20000', null]) {
     t.throws(() => checkDuration('ms', value, 'ERR_OPTION'), { code: 'ERR_OPTION', message: /^ms must be a duration/ })
-  }
-})
-
-t.test('set, say, after and every refuse a time in the wrong unit or type', async (t) => {
-  const peer = new Telepathine(0)
-  t.throws(() => peer.set('lease', 1, 60_000), {
-    code: 'ERR_VALUE',
-    message: 'expiresAt must be unix time in milliseconds, got 60000; for a minute from now pass Date.now() + 60_000',
-  })
-  t.equal(peer.get('lease'), undefined)
-  t.ok(peer.set('lease', 1, Date.now() - 1), 'a deadline that has just passed is legal')
-  t.throws(() => peer.say('event', 1, '20000' as unknown as number), { code: 'ERR_OPTION' })
-  t.throws(() => peer.say('event', 1, Date.now() + 60_000), { code: 'ERR_OPTION', message: /which is a moment$/ })
-  for (const schedule of ['after', 'every'] as const) {
-    t.throws(() => peer[schedule]('5' as unknown as number, () => undefined), { code: 'ERR_OPTION' })
   }
 })

@@ -60,14 +60,14 @@ t.test('a frame always has room for a key and a value', async (t) => {
   const small = checkOptions({ maxFrameBytes: 1 << 20 }).gossip
   t.ok(small.maxFrameBytes > small.maxValueBytes + small.maxKeyBytes)
   t.throws(() => checkOptions({ maxFrameBytes: 1 << 20, maxValueBytes: 1 << 20 }), {
-    code: 'ERR_OPTION', message: /maxValueBytes must be a number from 16 to .*, got 1048576/,
+    code: 'ERR_OPTION', message: /maxValueBytes must be an integer from 16 to .*, got 1048576/,
   })
 })
 
 t.test('an unknown option is refused, and the nearest known one named', async (t) => {
   const wrong: [object, RegExp][] = [
     [{ gossipInterval: 1 }, /unknown option gossipInterval: the nearest known is gossipIntervalMS/],
-    [{ heartbeatIntervalMs: 1 }, /the nearest known is heartbeatIntervalMS/],
+    [{ heartbeatInterval: 1 }, /the nearest known is heartbeatIntervalMS/],
     [{ phi: { treshold: 1 } }, /unknown option phi\.treshold: the nearest known is phi\.threshold/],
   ]
   for (const [options, message] of wrong) t.throws(() => checkOptions(options), { code: 'ERR_OPTION', message })

@@ -1,0 +1,157 @@
+import { describe, refuse } from './arguments.js'
+import { TelepathineError } from '../gossip/errors.js'
+import { warnOnce } from './warnings.js'
+
+/** How an {@link OptionReader} differs from the usual one. */
+export interface ReaderRules {
+  /** Path of a nested object in messages, such as `http`. */
+  readonly path?: string
+  /**
+   * The call that takes the options, if a release ignored unknown ones there. They then cause a warning instead of an
+   * error, because programs may pass them.
+   */
+  readonly warnsIn?: string
+  /** Whether an array is refused, even an empty one. */
+  readonly refusesArrays?: boolean
+  /** Converts a further spelling of a name to the declared one. */
+  readonly respell?: (name: string) => string
+}
+
+/** Reads the names of one kind of options object. The functions below check the values. */
+export class OptionReader<T extends object> {
+  readonly #names: readonly string[]
+  readonly #rules: ReaderRules
+
+  constructor(names: readonly (keyof T & string)[], rules: ReaderRules = {}) {
+    this.#names = names
+    this.#rules = rules
+  }
+
+  /**
+   * Returns the options under their declared names; the units `Ms` and `MS` are alike. If all names are the declared
+   * ones, it returns the same object and allocates nothing.
+   *
+   * @throws TelepathineError `ERR_OPTION` for a value that is no object, an unknown name, or two spellings of a name
+   * with different values
+   */
+  read(options: unknown): T {
+    if (typeof options !== 'object' || options === null || (this.#rules.refusesArrays && Array.isArray(options))) {
+      return this.#withoutObject(options)
+    }
+    for (const name in options) {
+      if (!this.#names.includes(name)) return this.#respelled(options as Record<string, unknown>)
+    }
+    return options as T
+  }
+
+  #withoutObject(options: unknown): T {
+    const { path, warnsIn } = this.#rules
+    const name = path === undefined ? 'options' : `option ${path}`
+    if (warnsIn === undefined || options === null) throw refuse(name, options, 'an object')
+    warnOnce(warnsIn, `${name} of ${warnsIn} must be an object, got ${describe(options)}; it is ignored`)
+    return {} as T
+  }
+
+  #respelled(options: Record<string, unknown>): T {
+    const found: Record<string, unknown> = {}
+    for (const name of this.#names) if (options[name] !== undefined) found[name] = options[name]
+    for (const given in options) {
+      if (this.#names.includes(given)) continue
+      const spelling = this.#rules.respell?.(given) ?? given
+      const name = this.#names.find((known) => withOneUnit(known) === withOneUnit(spelling))
+      if (name === undefined) {
+        if (Object.hasOwn(options, given)) this.#unknown(given, spelling)
+      } else if (found[name] === undefined) {
+        if (options[given] !== undefined) found[name] = options[given]
+      } else if (options[given] !== undefined && !isSame(found[name], options[given])) {
+        const values = `${describe(found[name])} and ${describe(options[given])} as ${given}`
+        throw new TelepathineError('ERR_OPTION', `option ${this.#full(name)} is given twice, got ${values}`)
+      }
+    }
+    return found as T
+  }
+
+  #unknown(given: string, spelling: string): void {
+    // a name may come from the network, and the distance takes time for each letter
+    const name = this.#full(given.length > nameLengthMax ? `${given.slice(0, nameLengthMax)}…` : given)
+    const hint = `the nearest known is ${this.#full(nearest(spelling.slice(0, nameLengthMax), this.#names))}`
+    const { warnsIn } = this.#rules
+    if (warnsIn === undefined) throw new TelepathineError('ERR_OPTION', `unknown option ${name}: ${hint}`)
+    warnOnce(`${warnsIn} ${name}`, `${warnsIn} ignores the unknown option ${name}: ${hint}`)
+  }
+
+  #full(name: string): string {
+    return this.#rules.path === undefined ? name : `${this.#rules.path}.${name}`
+  }
+}
+
+const nameLengthMax = 100
+
+/** @throws TelepathineError `ERR_OPTION` */
+export function checkNumber(name: string, value: unknown, min: number, max: number): number {
+  if (typeof value === 'number' && value >= min && value <= max) return value
+  throw refuse(name, value, `a number from ${min} to ${max}`)
+}
+
+/** @throws TelepathineError `ERR_OPTION` */
+export function checkInteger(name: string, value: unknown, min: number, max: number): number {
+  if (typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max) return value
+  throw refuse(name, value, `an integer from ${min} to ${max}`)
+}
+
+/** @throws TelepathineError `ERR_OPTION` */
+export function checkFlag(name: string, value: unknown): boolean {
+  if (typeof value === 'boolean') return value
+  throw refuse(name, value, 'true or false')
+}
+
+/** @throws TelepathineError `ERR_OPTION` */
+export function checkText(name: string, value: unknown, lengthMax = 4_096): string {
+  if (typeof value === 'string' && value.length > 0 && value.length <= lengthMax) return value
+  throw refuse(name, value, `a string of 1 to ${lengthMax} characters`)
+}
+
+/** Returns a copy. @throws TelepathineError `ERR_OPTION` */
+export function checkTexts(name: string, value: unknown): readonly string[] {
+  if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return [...value]
+  throw refuse(name, value, 'an array of strings')
+}
+
+/** @throws TelepathineError `ERR_OPTION` */
+export function checkChoice<C extends string>(name: string, value: unknown, choices: readonly C[]): C {
+  if (choices.includes(value as C)) return value as C
+  throw refuse(name, value, choices.join(', '))
+}
+
+/** @throws TelepathineError `ERR_OPTION` */
+export function checkSignal(signal: unknown): AbortSignal | undefined {
+  if (signal === undefined || signal instanceof AbortSignal) return signal
+  throw refuse('signal', signal, 'an AbortSignal')
+}
+
+function withOneUnit(name: string): string {
+  return name.replace(/Ms$/, 'MS')
+}
+
+function isSame(a: unknown, b: unknown): boolean {
+  if (!Array.isArray(a) || !Array.isArray(b)) return a === b
+  return a.length === b.length && a.every((item, i) => item === b[i])
+}
+
+function nearest(name: string, names: readonly string[]): string {
+  return names.reduce((best, other) => (distance(name, other) < distance(name, best) ? other : best))
+}
+
+/** How many letters must be changed, added or taken out to make one word of the other (Levenshtein), capitals aside. */
+function distance(a: string, b: string): number {
+  let row = Array.from({ length: b.length + 1 }, (_, j) => j)
+  for (let i = 1; i <= a.length; i++) {
+    const above = row
+    row = [i]
+    for (let j = 1; j <= b.length; j++) {
+      const same = a[i - 1]?.toLowerCase() === b[j - 1]?.toLowerCase()
+      row[j] = Math.min((above[j - 1] ?? 0) + (same ? 0 : 1), (above[j] ?? 0) + 1, (row[j - 1] ?? 0) + 1)
+    }
+  }
+  return row[b.length] ?? 0
+}

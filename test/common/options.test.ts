@@ -1,0 +1,92 @@
+import t from 'tap'
+import { OptionReader } from '../../lib/common/options.js'
+import { checkOptions, checkSayOptions, checkStopOptions } from '../../lib/peer/options.js'
+import { warningsOf } from '../fixtures/warnings.js'
+import { World } from '../fixtures/world.js'
+
+interface Sample {
+  drainMS?: number
+  latencyMs?: number[]
+  signal?: string
+}
+
+const names = ['drainMS', 'latencyMs', 'signal'] as const
+const strict = new OptionReader<Sample>(names)
+
+t.test('the reader returns the same object if all names are right', async (t) => {
+  const options = { drainMS: 1, signal: 'a' }
+  t.equal(strict.read(options), options)
+})
+
+t.test('the reader takes Ms and MS alike, and leaves the given object as it is', async (t) => {
+  const options = Object.freeze({ drainMs: 1, latencyMS: [2], signal: 'a' })
+  t.strictSame(strict.read(options), { drainMS: 1, latencyMs: [2], signal: 'a' })
+  t.strictSame(strict.read({ drainMs: 1, drainMS: 1, latencyMs: [2], latencyMS: [2] }), { drainMS: 1, latencyMs: [2] })
+  t.strictSame(strict.read({ drainMs: undefined, drainMS: 1 }), { drainMS: 1 })
+  t.strictSame(strict.read({ drainMs: 1, drainMS: undefined }), { drainMS: 1 })
+  t.throws(() => strict.read({ drainMs: 1, drainMS: 2 }), {
+    code: 'ERR_OPTION', message: 'option drainMS is given twice, got 2 and 1 as drainMs',
+  })
+})
+
+t.test('the reader keeps inherited options, and ignores other inherited names', async (t) => {
+  const options = Object.assign(Object.create({ signal: 'a', other: 1 }), { drainMs: 1 })
+  t.strictSame(strict.read(options), { signal: 'a', drainMS: 1 })
+})
+
+t.test('the reader refuses an unknown name, and suggests the nearest', async (t) => {
+  t.throws(() => strict.read({ drain: 1 }), {
+    code: 'ERR_OPTION', message: 'unknown option drain: the nearest known is drainMS',
+  })
+  t.throws(() => strict.read({ ['x'.repeat(1 << 20)]: 1 }), { message: /^unknown option x{100}…: / })
+  t.throws(() => strict.read(5), { code: 'ERR_OPTION', message: 'options must be an object, got 5' })
+})
+
+t.test('a tolerant reader warns once for each name and place', async (t) => {
+  const readers = ['a()', 'b()'].map((warnsIn) => new OptionReader<Sample>(names, { warnsIn }))
+  const warnings = await warningsOf(() => {
+    for (const reader of [...readers, ...readers]) {
+      t.strictSame(reader.read({ drain: 1, signl: 2, drainMS: 3 }), { drainMS: 3 })
+    }
+  })
+  t.strictSame(warnings, ['a()', 'b()'].flatMap((call) => [
+    `${call} ignores the unknown option drain: the nearest known is drainMS`,
+    `${call} ignores the unknown option signl: the nearest known is signal`,
+  ]))
+})
+
+t.test('a peer takes Ms and MS alike in all its options', async (t) => {
+  const { gossip } = checkOptions({ gossipIntervalMs: 77, phi: { minDeviationMs: 33 } } as object)
+  t.match(gossip, { gossipIntervalMs: 77, minDeviationMs: 33 })
+  t.equal(checkSayOptions({ durationMs: 5 } as object).durationMS, 5)
+  const world = new World()
+  const peer = world.peer().start()
+  await world.settle(peer.ready())
+  t.throws(() => peer.map('m', { deletionMs: -1 } as object), { message: /^option deletionMS must be a duration/ })
+  const began = world.now
+  await world.settle(peer.stop({ drainMs: 200 } as object))
+  t.ok(world.now - began >= 200, 'stop() drains')
+})
+
+t.test('stop takes a finite timeoutMS, and the name of a signal', async (t) => {
+  t.strictSame(checkStopOptions(undefined), { drainMS: 0, timeoutMS: 10_000 })
+  t.equal(checkStopOptions({ timeoutMs: 0 } as object).timeoutMS, 0)
+  for (const timeoutMS of [Infinity, -1, NaN, '5']) {
+    t.throws(() => checkStopOptions({ timeoutMS } as object), { code: 'ERR_OPTION', message: /^option timeoutMS must/ })
+  }
+  t.strictSame(await warningsOf(() => checkStopOptions('SIGTERM' as never)), [])
+})
+
+t.test('calls that ignored unknown options warn of them', async (t) => {
+  const peer = new World().peer()
+  const calls: Record<string, (options: object) => unknown> = {
+    'watch()': (options) => peer.watch('k', options),
+    'listen()': (options) => peer.listen('e', options),
+    'map.watch()': (options) => peer.map('m').watch('k', options),
+    'stop()': (options) => peer.stop(options),
+  }
+  for (const [name, call] of Object.entries(calls)) {
+    const warnings = await warningsOf(() => call({ odd: 1 }))
+    t.strictSame(warnings.map((text) => text.split(':')[0]), [`${name} ignores the unknown option odd`])
+  }
+})
