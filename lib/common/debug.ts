@@ -16,20 +16,27 @@ const units = [[86_400_000, 'd'], [3_600_000, 'h'], [60_000, 'm'], [1_000, 's']]
 /**
  * Returns the log of a part of the library. It does nothing unless the environment variable `DEBUG` selects the name:
  * `telepathine:peer`, `telepathine:*,-telepathine:host`. Variables and lines are those of the package `debug`, which
- * takes long to load.
+ * takes long to load. Each call reads the variable, so hot paths must not log.
  */
 export function createDebug(name: string, env = process.env, output?: Output): Debug {
-  const { DEBUG = '', DEBUG_COLORS, DEBUG_DEPTH, DEBUG_HIDE_DATE } = env
-  if (DEBUG === '' || !isSelected(name, DEBUG.split(/[\s,]+/))) return ignore
-  const depth = DEBUG_DEPTH === undefined ? {} : { depth: Number(DEBUG_DEPTH) }
   const color = `\u001B[3${colors[Buffer.from(name).reduce((sum, byte) => sum + byte, 0) % colors.length]}`
-  let last = Date.now()
+  let patterns: string | undefined
+  let isEnabled = false
+  let last: number | undefined
   return (format, ...values) => {
+    // `enable()` and `disable()` of the package `debug` change the variable at any time
+    if (env['DEBUG'] !== patterns) {
+      patterns = env['DEBUG']
+      isEnabled = isSelected(name, patterns?.split(/[\s,]+/) ?? [])
+    }
+    if (!isEnabled) return
+    const { DEBUG_COLORS, DEBUG_DEPTH, DEBUG_HIDE_DATE } = env
+    const depth = DEBUG_DEPTH === undefined ? {} : { depth: Number(DEBUG_DEPTH) }
     const { isTTY = false } = output ?? process.stderr
     const hasColors = DEBUG_COLORS === undefined ? isTTY : isOn.test(DEBUG_COLORS)
     const text = formatWithOptions({ colors: hasColors, ...depth }, format, ...values)
     const now = Date.now()
-    const sinceMs = now - last
+    const sinceMs = now - (last ?? now)
     last = now
     const start = `  ${color};1m${name} \u001B[0m`
     const date = isOn.test(DEBUG_HIDE_DATE ?? '') ? '' : `${new Date(now).toISOString()} `
@@ -52,5 +59,3 @@ function duration(ms: number): string {
   const [unitMs, unit] = units.find(([atLeastMs]) => ms >= atLeastMs) ?? [1, 'ms']
   return `${Math.round(ms / unitMs)}${unit}`
 }
-
-function ignore(): void {}

@@ -1,3 +1,4 @@
+import { createRequire } from 'node:module'
 import t from 'tap'
 import { createDebug } from '../../lib/common/debug.js'
 
@@ -28,4 +29,18 @@ t.test('further variables and the terminal decide about the form', async t => {
   const colored = /^ {2}\u001B\[3\d;1mtelepathine:peer \u001B\[0ma has .*\u001B\[3\dm\+\d+ms\u001B\[0m\n$/
   t.match(written({ DEBUG }, true), colored)
   t.match(written({ DEBUG, DEBUG_COLORS: 'no' }, true), /^\d{4}-/)
+})
+
+t.test('enable() and disable() of the package debug switch a log that exists', async t => {
+  const { enable, disable } = createRequire(import.meta.url)('debug') as { enable(to: string): void; disable(): string }
+  const lines: string[] = []
+  const log = createDebug('sample:log', process.env, { write: (line) => lines.push(line) })
+  const before = disable()
+  log('early')
+  enable('sample:*')
+  log('on')
+  disable()
+  log('late')
+  enable(before)
+  t.strictSame(lines.map((line) => line.trim().split(' ').at(-1)), ['on'])
 })
