@@ -2,10 +2,11 @@ import { isUtf8 } from 'node:buffer'
 import JSON5 from 'json5'
 import { TelepathineError } from '../gossip/errors.js'
 import { decodeUTF16, readBytes } from './handwritten.js'
+import { warnOnce } from './warnings.js'
 
 /**
  * Reads settings from a JSON file in the forms that people and editors save: with comments and trailing commas, with a
- * byte-order mark, in UTF-8 or UTF-16.
+ * byte-order mark, in UTF-8 or UTF-16. A value in another encoding causes a process warning.
  *
  * @param part selects the needed part; the rest may be damaged
  * @throws TelepathineError `ERR_OPTION` names file and line. Errors of the system are passed on.
@@ -19,10 +20,10 @@ export async function readSettings(path: string, part = (content: unknown): unkn
   try {
     settings = part(parse(text, path))
   } catch (error) {
-    throw isDamaged ? notUTF8(bytes, path) : error
+    throw isDamaged ? new TelepathineError('ERR_OPTION', notUTF8(bytes, path)) : error
   }
   // a damaged comment does no harm
-  if (isDamaged && JSON.stringify(settings)?.includes('\uFFFD')) throw notUTF8(bytes, path)
+  if (isDamaged && JSON.stringify(settings)?.includes('\uFFFD')) warnOnce(path, notUTF8(bytes, path))
   return settings
 }
 
@@ -41,10 +42,10 @@ function parse(text: string, path: string): unknown {
   }
 }
 
-function notUTF8(bytes: Buffer, path: string): TelepathineError {
+function notUTF8(bytes: Buffer, path: string): string {
   const before = bytes.toString().split('\uFFFD', 1)[0] ?? ''
   const line = before.split(/\r\n?|\n/).length
   const byte = bytes[Buffer.byteLength(before)]?.toString(16).toUpperCase()
   const given = `got byte 0x${byte} in line ${line}`
-  return new TelepathineError('ERR_OPTION', `${path} must be UTF-8, ${given}: save it as UTF-8`)
+  return `${path} must be UTF-8, ${given}: save it as UTF-8`
 }

@@ -2,6 +2,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { readSettings } from '../../lib/common/settings.js'
+import { warningsOf } from '../fixtures/warnings.js'
 
 const settings = { cluster: 'büro', seeds: ['a:1', 'b:2'] }
 const json = JSON.stringify(settings, null, 2)
@@ -32,11 +33,20 @@ t.test('reads the same settings from every encoding and syntax that editors save
   }
 })
 
+t.test('a value in another encoding is read, with a warning that names file and line', async t => {
+  const file = join(t.testdir(), 'settings.json')
+  for (const text of [json, json.replaceAll('\n', '\r\n')]) {
+    await writeFile(file, latin1(text))
+    t.strictSame(await warningsOf(() => readSettings(file)), [
+      `${file} must be UTF-8, got byte 0xFC in line 2: save it as UTF-8`,
+    ])
+  }
+})
+
 t.test('names file, line and remedy for what it cannot read', async t => {
   const file = join(t.testdir(), 'settings.json')
   const faults: readonly [content: string | Buffer, message: RegExp][] = [
-    [latin1(json), /settings\.json must be UTF-8, got byte 0xFC in line 2: save it as UTF-8$/],
-    [latin1(json.replaceAll('\n', '\r\n')), /byte 0xFC in line 2/],
+    [latin1(json.replace(',', '')), /settings\.json must be UTF-8, got byte 0xFC in line 2: save it as UTF-8$/],
     [json.replace(',', ''), /settings\.json: invalid character .* at 3:3$/],
     [' \n', /settings\.json must hold an object, got nothing$/],
     [Buffer.alloc((16 << 20) + 1), /settings\.json must have at most 16777216 bytes$/],
