@@ -9,7 +9,8 @@ import type { HearHandler, KnowHandler, TelepathineEvents } from './telepathine.
 
 export { Telepathine, Telepathine as default } from './telepathine.js'
 export { errorCodes, TelepathineError, type ErrorCode } from './gossip/errors.js'
-export { PhiAccrualDetector, type PhiAccrualOptions } from './gossip/phi.js'
+export type { PhiAccrualOptions } from './gossip/phi.js'
+export { PhiAccrualDetector } from './peer/detector.js'
 export type { StopReason } from './gossip/effects.js'
 export type { Random } from './gossip/random.js'
 export type { Clock } from './common/clock.js'

@@ -1,3 +1,4 @@
+import { OptionReader } from '../lib/common/options.js'
 import { happens, type Random } from '../lib/gossip/random.js'
 import { checkConditions, localNetwork, type Conditions } from './conditions.js'
 import type { Machine } from './machine.js'
@@ -22,6 +23,10 @@ export interface TrafficListener {
 
 /** Longest queue in front of a slow uplink, milliseconds of sending. Beyond it, datagrams are dropped. */
 const uplinkQueueMs = 100
+
+const conditionNames = Object.keys(localNetwork) as (keyof Conditions)[]
+const setOptions = new OptionReader<Partial<Conditions>>(conditionNames, { warnsIn: 'network.set()' })
+const linkOptions = new OptionReader<Partial<Conditions>>(conditionNames, { warnsIn: 'network.link()' })
 
 /**
  * The virtual network between all machines. Each direction of a link has its {@link Conditions}, by default
@@ -117,7 +122,7 @@ export class Network {
    * @throws RangeError if a condition is out of range
    */
   set(changes: Partial<Conditions>): void {
-    this.#usual = checkConditions({ ...this.#usual, ...changes })
+    this.#usual = checkConditions({ ...this.#usual, ...setOptions.read(changes ?? {}) })
     for (const link of this.#overrides.values()) link.result = { ...this.#usual, ...link.changes }
     this.#changed()
   }
@@ -129,7 +134,7 @@ export class Network {
    */
   link(from: number, to: number, changes: Partial<Conditions>): void {
     const key = this.#key(from, to)
-    const all = { ...this.#overrides.get(key)?.changes, ...changes }
+    const all = { ...this.#overrides.get(key)?.changes, ...linkOptions.read(changes ?? {}) }
     this.#overrides.set(key, { changes: all, result: checkConditions({ ...this.#usual, ...all }) })
     this.#changed()
   }

@@ -1,3 +1,4 @@
+import { OptionReader } from '../lib/common/options.js'
 import type { TelepathineOptions } from '../lib/peer/options.js'
 import type { Telepathine } from '../lib/telepathine.js'
 import { agrees, areSame, differences } from './checks/convergence.js'
@@ -12,6 +13,11 @@ import { World } from './world.js'
 
 /** Peers through which all others join. */
 const seedsMax = 3
+
+const simulationOptions = new OptionReader<SimulationOptions>(
+  ['peers', 'seed', 'loss', 'latencyMs', 'options', 'releaseOf'], { warnsIn: 'new Simulation()' },
+)
+const crashOptions = new OptionReader<{ silent?: boolean }>(['silent'], { warnsIn: 'Simulation.crash()' })
 
 /** Settings of a simulated cluster. */
 export interface SimulationOptions {
@@ -82,12 +88,13 @@ export class Simulation {
 
   /** @throws RangeError if a setting is out of range */
   constructor(settings: SimulationOptions = {}) {
-    const { peers = 5, seed = 1, loss = 0, latencyMs = [0.5, 1.5], options = {} } = settings
+    const { peers = 5, seed = 1, loss = 0, latencyMs = [0.5, 1.5], options = {}, releaseOf } =
+      simulationOptions.read(settings)
     if (!Number.isSafeInteger(peers) || peers < 1) throw new RangeError(`peers must be an integer from 1, got ${peers}`)
     if (!Number.isSafeInteger(seed)) throw new RangeError(`seed must be an integer, got ${seed}`)
     this.#world = new World({ seed, conditions: { loss, latencyMs }, checks: standardChecks })
     this.#options = options
-    this.#releaseOf = settings.releaseOf
+    this.#releaseOf = releaseOf
     for (let i = 0; i < peers; i++) this.#add()
   }
 
@@ -154,7 +161,8 @@ export class Simulation {
    * Kills a peer without a leave message. By default only the process dies, and its host refuses connections. With
    * `silent`, the host is down too and never answers.
    */
-  crash(index: number, { silent = false }: { silent?: boolean } = {}): void {
+  crash(index: number, options: { silent?: boolean } = {}): void {
+    const { silent = false } = crashOptions.read(options)
     this.#fullPeer(index).crash(silent)
   }
 

@@ -1,5 +1,6 @@
 import { createReadStream } from 'node:fs'
 import { Readable } from 'node:stream'
+import { OptionReader } from '../common/options.js'
 import { manifestHash, type Manifest, signManifest, type SignedManifest } from './manifest.js'
 import type { PackedApp } from './pack.js'
 import { AppRunner } from './runner.js'
@@ -34,6 +35,10 @@ export interface Deployment {
 /** Time that an app must stay up locally before it is sent to a peer. */
 const trialMs = 500
 
+const deployOptions = new OptionReader<DeployOptions>(
+  ['app', 'version', 'cluster', 'privateKey', 'expires'], { warnsIn: 'deployApp()' },
+)
+
 /**
  * Signs a packed app. For a rollback, `packed` comes from an earlier manifest and has no archive: peers still have it.
  *
@@ -41,8 +46,9 @@ const trialMs = 500
  */
 export function deployApp(
   packed: Pick<Manifest, 'sha256' | 'bytes' | 'unpackedBytes' | 'files'> & Partial<Pick<PackedApp, 'archive'>>,
-  { app, version, cluster, privateKey, expires }: DeployOptions,
+  options: DeployOptions,
 ): Deployment {
+  const { app, version, cluster, privateKey, expires } = deployOptions.read(options)
   const { sha256, bytes, unpackedBytes, files, archive } = packed
   const manifest: Manifest = {
     app, version, cluster, sha256, bytes, unpackedBytes, files, ...(expires !== undefined && { expires }),

@@ -3,6 +3,7 @@ import { join, resolve } from 'node:path'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { refuse } from '../common/arguments.js'
+import { checkInteger, OptionReader } from '../common/options.js'
 import { channels } from '../diagnostics.js'
 import { routesOf } from '../http/routes.js'
 import { familiesOf } from '../metrics/families.js'
@@ -96,6 +97,12 @@ const checkMs = 2_000
 /** After a start, newer orders of other peers can arrive for this long before stored ones take effect. */
 const storedOrdersDelayMs = 2_000
 
+const hostOptions = new OptionReader<AppHostOptions>(
+  ['apps', 'data', 'deployKeys', 'env', 'maxApps', 'grace', 'legacy'], { warnsIn: 'new AppHost()' },
+)
+const stopOptions = new OptionReader<WithdrawOptions>(['grace'], { warnsIn: 'AppHost.stop()' })
+const runOptions = new OptionReader<StartOptions>(['peers', 'hash'], { warnsIn: 'AppHost.run()' })
+
 /**
  * Runs worker apps on a peer, one process each. An app receives tasks with `process.on('message')` and answers with
  * `process.send()`.
@@ -133,16 +140,14 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   /** @throws TelepathineError `ERR_OPTION` */
   constructor(peer: Telepathine, options: AppHostOptions = {}) {
     super()
-    const { apps = 'apps', data = '.telepathine/apps', deployKeys = [], env = [], maxApps = 64 } = options
-    if (!Number.isInteger(maxApps) || maxApps < 1 || maxApps > 1_000) {
-      const allowed = 'an integer from 1 to 1000'
-      throw refuse('maxApps', maxApps, allowed)
-    }
+    const { apps = 'apps', data = '.telepathine/apps', deployKeys = [], env = [], maxApps = 64, legacy, grace } =
+      hostOptions.read(options)
+    checkInteger('maxApps', maxApps, 1, 1_000)
     findShim()
     this.#peer = peer
     this.#maxApps = maxApps
-    this.#legacy = options.legacy ?? false
-    this.#graceMs = graceMs(options.grace === undefined ? {} : { grace: options.grace })
+    this.#legacy = legacy ?? false
+    this.#graceMs = graceMs(grace === undefined ? {} : { grace })
     this.#work = new Dispatcher(peer)
     const verifier = new ManifestVerifier(deployKeys, peer.cluster)
     this.#store = new Store(resolve(data), verifier, (sha256) => this.#runs(sha256))
@@ -202,7 +207,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
    * @throws TelepathineError `ERR_OPTION`
    */
   stop(options: WithdrawOptions = {}): Promise<void> {
-    const ms = options.grace === undefined ? this.#graceMs : graceMs(options)
+    const { grace } = stopOptions.read(options ?? {})
+    const ms = grace === undefined ? this.#graceMs : graceMs({ grace })
     if (this.#stopped && ms === 0) void Promise.all([...this.#slots.values()].map((slot) => slot.abandon()))
     return (this.#stopped ??= this.#stop(ms))
   }
@@ -225,7 +231,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
    */
   run(app: string, options: StartOptions = {}): string {
     const before = this.#wantOf(checkAppName(app))
-    const { peers, hash = before?.hash } = options
+    const { peers, hash = before?.hash } = runOptions.read(options)
     if (peers !== undefined && !(Number.isInteger(peers) && peers >= 1)) {
       throw refuse('peers', peers, 'an integer from 1')
     }

@@ -2,6 +2,7 @@ import { realpath, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { TelepathineError } from '../gossip/errors.js'
 import { refuse } from '../common/arguments.js'
+import { checkChoice, checkInteger, OptionReader } from '../common/options.js'
 import { readSettings } from '../common/settings.js'
 
 /** Settings of an app: the field `telepathine` in the package.json of its folder. */
@@ -89,26 +90,17 @@ async function readConfig(folder: string): Promise<AppConfig> {
 
 /** Checks the settings and adds defaults. */
 function checkConfig(given: object): AppConfig {
-  const values = new Map(Object.entries(given))
-  const known = ['concurrency', 'queue', 'memoryMB', 'idleMS', 'serialization']
-  const unknown = [...values.keys()].find((name) => !known.includes(name))
-  if (unknown !== undefined) {
-    throw refuse('package.json: keys of telepathine', unknown, `among ${known.join(', ')}`)
-  }
-  const whole = (name: string, min: number, max: number, otherwise: number): number => {
-    const value = values.get(name) ?? otherwise
-    if (Number.isInteger(value) && value >= min && value <= max) return value as number
-    throw refuse(`package.json: telepathine.${name}`, value, `an integer from ${min} to ${max}`)
-  }
-  const serialization: unknown = values.get('serialization') ?? 'json'
-  if (serialization !== 'json' && serialization !== 'advanced') {
-    throw refuse('package.json: telepathine.serialization', serialization, 'json or advanced')
-  }
+  const { concurrency, queue, memoryMB, idleMS, serialization } = configKeys.read({ ...given })
   return {
-    concurrency: whole('concurrency', 1, 10_000, 32),
-    queue: whole('queue', 0, 100_000, 1_024),
-    memoryMB: whole('memoryMB', 16, 65_536, 512),
-    idleMS: whole('idleMS', 0, 86_400_000, 2_000),
-    serialization,
+    concurrency: checkInteger('package.json: telepathine.concurrency', concurrency ?? 32, 1, 10_000),
+    queue: checkInteger('package.json: telepathine.queue', queue ?? 1_024, 0, 100_000),
+    memoryMB: checkInteger('package.json: telepathine.memoryMB', memoryMB ?? 512, 16, 65_536),
+    idleMS: checkInteger('package.json: telepathine.idleMS', idleMS ?? 2_000, 0, 86_400_000),
+    serialization: checkChoice('package.json: telepathine.serialization', serialization ?? 'json', serializations),
   }
 }
+
+const serializations = ['json', 'advanced'] as const
+const configKeys = new OptionReader<Partial<AppConfig>>(
+  ['concurrency', 'queue', 'memoryMB', 'idleMS', 'serialization'], { source: 'package.json', path: 'telepathine' },
+)

@@ -4,6 +4,8 @@ import { warnOnce } from './warnings.js'
 
 /** How an {@link OptionReader} differs from the usual one. */
 export interface ReaderRules {
+  /** Where the options were written, such as `package.json`. Errors begin with it. */
+  readonly source?: string
   /** Path of a nested object in messages, such as `http`. */
   readonly path?: string
   /**
@@ -47,7 +49,11 @@ export class OptionReader<T extends object> {
   #withoutObject(options: unknown): T {
     const { path, warnsIn } = this.#rules
     const name = path === undefined ? 'options' : `option ${path}`
-    if (warnsIn === undefined || options === null) throw refuse(name, options, 'an object')
+    if (warnsIn === undefined || options === null) {
+      throw this.#error(`${name} must be an object, got ${describe(options)}`)
+    }
+    // as a listener of a signal, a method receives the signal's name
+    if (typeof options === 'string' && /^SIG[A-Z]/.test(options)) return {} as T
     warnOnce(warnsIn, `${name} of ${warnsIn} must be an object, got ${describe(options)}; it is ignored`)
     return {} as T
   }
@@ -65,19 +71,23 @@ export class OptionReader<T extends object> {
         if (options[given] !== undefined) found[name] = options[given]
       } else if (options[given] !== undefined && !isSame(found[name], options[given])) {
         const values = `${describe(found[name])} and ${describe(options[given])} as ${given}`
-        throw new TelepathineError('ERR_OPTION', `option ${this.#full(name)} is given twice, got ${values}`)
+        throw this.#error(`option ${this.#full(name)} is given twice, got ${values}`)
       }
     }
     return found as T
   }
 
   #unknown(given: string, spelling: string): void {
-    // a name may come from the network, and the distance takes time for each letter
     const name = this.#full(given.length > nameLengthMax ? `${given.slice(0, nameLengthMax)}…` : given)
-    const hint = `the nearest known is ${this.#full(nearest(spelling.slice(0, nameLengthMax), this.#names))}`
+    const hint = `the nearest known is ${this.#full(nearest(spelling, this.#names))}`
     const { warnsIn } = this.#rules
-    if (warnsIn === undefined) throw new TelepathineError('ERR_OPTION', `unknown option ${name}: ${hint}`)
+    if (warnsIn === undefined) throw this.#error(`unknown option ${name}: ${hint}`)
     warnOnce(`${warnsIn} ${name}`, `${warnsIn} ignores the unknown option ${name}: ${hint}`)
+  }
+
+  #error(message: string): TelepathineError {
+    const { source } = this.#rules
+    return new TelepathineError('ERR_OPTION', source === undefined ? message : `${source}: ${message}`)
   }
 
   #full(name: string): string {
@@ -138,7 +148,10 @@ function isSame(a: unknown, b: unknown): boolean {
   return a.length === b.length && a.every((item, i) => item === b[i])
 }
 
-function nearest(name: string, names: readonly string[]): string {
+/** The known name that is most like a given one. */
+export function nearest(given: string, names: readonly string[]): string {
+  // a name may come from the network, and the distance takes time for each letter
+  const name = given.slice(0, nameLengthMax)
   return names.reduce((best, other) => (distance(name, other) < distance(name, best) ? other : best))
 }
 

@@ -1,4 +1,5 @@
-import { refuse } from '../common/arguments.js'
+import { checkFlag, checkInteger, checkText, OptionReader } from '../common/options.js'
+import { keyBytesMax } from '../gossip/config.js'
 
 /** Options of {@link FileInput}. */
 export interface FileInputOptions {
@@ -36,15 +37,6 @@ export interface FileSyncOptions extends FileInputOptions {
 /** All options of `lib/files` with their defaults. */
 export type FileConfig = Required<FileSyncOptions & FileOutputOptions>
 
-const defaults: FileConfig = {
-  keyPrefix: 'file:',
-  maxFileSize: 1 << 20,
-  maxTotalSize: 1 << 30,
-  settleMS: 200,
-  rememberDeletedMS: 24 * 3_600_000,
-  peerSubdirectory: false,
-}
-
 /**
  * Checks options and adds defaults.
  *
@@ -54,20 +46,17 @@ export function fileConfig(
   options: FileSyncOptions & FileOutputOptions,
   allowed: readonly (keyof FileConfig)[],
 ): FileConfig {
-  const config: Record<string, unknown> = { ...defaults }
-  for (const [option, value] of Object.entries(options)) {
-    if (!(allowed as readonly string[]).includes(option)) {
-      throw refuse('option', option, `one of ${allowed.join(', ')}`)
-    }
-    if (value === undefined) continue
-    const type = typeof defaults[option as keyof FileConfig]
-    const isInteger = Number.isSafeInteger(value) && (value as number) >= 0
-    if (type === 'number' && !isInteger) throw refuse(`option ${option}`, value, 'an integer from 0')
-    if (type === 'string' && (typeof value !== 'string' || value === '')) {
-      throw refuse(`option ${option}`, value, 'a string that is not empty')
-    }
-    if (typeof value !== type) throw refuse(`option ${option}`, value, `a ${type}`)
-    config[option] = value
+  const {
+    keyPrefix = 'file:', maxFileSize = 1 << 20, maxTotalSize = 1 << 30, settleMS = 200,
+    rememberDeletedMS = 24 * 3_600_000, peerSubdirectory = false,
+  } = new OptionReader<Partial<FileConfig>>(allowed).read({ ...options })
+  const amount = (name: string, value: number) => checkInteger(`option ${name}`, value, 0, Number.MAX_SAFE_INTEGER)
+  return {
+    keyPrefix: checkText('option keyPrefix', keyPrefix, keyBytesMax),
+    maxFileSize: amount('maxFileSize', maxFileSize),
+    maxTotalSize: amount('maxTotalSize', maxTotalSize),
+    settleMS: amount('settleMS', settleMS),
+    rememberDeletedMS: amount('rememberDeletedMS', rememberDeletedMS),
+    peerSubdirectory: checkFlag('option peerSubdirectory', peerSubdirectory),
   }
-  return config as unknown as FileConfig
 }

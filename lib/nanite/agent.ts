@@ -1,5 +1,6 @@
 import { createDebug } from '../common/debug.js'
 import { refuse } from '../common/arguments.js'
+import { checkTexts } from '../common/options.js'
 import { type PeerPort, portOf } from '../peer/port.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Telepathine } from '../telepathine.js'
@@ -8,7 +9,7 @@ import { attach, type Actor } from './actor.js'
 import type { Advert } from './agentregistry.js'
 import { FileExchange, type BroadcastOptions, type FileDelivery, type FileReader } from './files.js'
 import { Mapper } from './mapper.js'
-import { agentSettings, checkStatus, stopSettings, texts, type AgentSettings } from './options.js'
+import { agentSettings, checkStatus, stopSettings, type AgentSettings } from './options.js'
 import { exceptionHandlerOf, perform, Routes, type Action } from './routes.js'
 import { StatusPublisher } from './statuspublisher.js'
 import type { AgentOptions, Authorize, Deliverable, StopOptions } from './types.js'
@@ -126,7 +127,7 @@ export class Agent {
 
   /** Adds tags. */
   tag(...tags: readonly string[]): this {
-    for (const tag of texts('tags', tags)) this.#tags.add(tag)
+    for (const tag of checkTexts('tags', tags)) this.#tags.add(tag)
     this.#publisher.advertise()
     return this
   }

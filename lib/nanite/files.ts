@@ -7,7 +7,7 @@ import { nameFault } from '../files/name.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Telepathine } from '../telepathine.js'
 import type { CallError, Call, Dispatcher, Withdraw } from '../work/index.js'
-import { camel, checkFunction } from './options.js'
+import { checkFunction, snakeReader } from './options.js'
 import type { MissingAgent } from './types.js'
 
 /** The service from which receivers read an offered file. */
@@ -91,7 +91,7 @@ export class FileExchange {
 
   /** See {@link Agent.broadcast_file}. */
   async broadcast(path: string, options: BroadcastOptions = {}): Promise<FileDelivery> {
-    const { domain = 'global', meta, timeout = timeoutMsDefault, ...rest } = broadcastOptions(options)
+    const { domain = 'global', meta, timeout = timeoutMsDefault, ...rest } = broadcastOptions.read(options)
     const destination = checkDestination(rest.destination ?? basename(path))
     const service = serviceOf(domain)
     if (this.#open.size >= sendingMax) {
@@ -215,9 +215,7 @@ export class FileExchange {
   }
 }
 
-function broadcastOptions(options: BroadcastOptions): BroadcastOptions {
-  return camel(options, ['domain', 'destination', 'meta', 'timeout'])
-}
+const broadcastOptions = snakeReader<BroadcastOptions>(['domain', 'destination', 'meta', 'timeout'])
 
 function serviceOf(domain: unknown): string {
   if (typeof domain === 'string' && domain !== '' && domain.length <= domainMax) return `nanite files ${domain}`

@@ -1,14 +1,25 @@
 import { refuse } from '../common/arguments.js'
-import { TelepathineError } from '../gossip/errors.js'
-import { checkDuration } from '../common/times.js'
+import { checkFlag, checkInteger, checkTexts, OptionReader } from '../common/options.js'
+import { tolerateDuration } from '../common/times.js'
 import type { Queue } from '../work/index.js'
 import { isSelectorName, type SelectorName } from './selectors.js'
 import type {
-  AgentOptions, How, IntermediateHandler, MapperCallbacks, MapperOptions, PushOptions, RequestOptions, Selector,
+  AgentOptions, How, IntermediateHandler, MapperCallbacks, MapperOptions, RequestOptions, Selector,
 } from './types.js'
 
 const secondsMax = 86_400
 const timeoutMsDefault = 30_000
+
+const agentOptions = snakeReader(['pingTime', 'statusProc', 'tags', 'prefetch', 'fileRoot', 'maxFileBytes', 'queue'])
+const mapperOptions = snakeReader([
+  'agentTimeout', 'offlineFailsafe', 'persistent', 'queue', 'offlineRedeliveryFrequency', 'timeout', 'callbacks',
+])
+const callbackOptions = snakeReader<MapperCallbacks>(['register', 'unregister', 'timeout'], 'callbacks')
+const pushNames = ['selector', 'target', 'tags', 'offlineFailsafe', 'persistent', 'timeout']
+const pushOptions = snakeReader(pushNames)
+const requestOptions = snakeReader([...pushNames, 'intermediateHandler'])
+const tagOptions = snakeReader(['any', 'all'], 'tags')
+const stopOptions = snakeReader(['grace'])
 
 /** The options of an agent, with all defaults. */
 export interface AgentSettings {
@@ -23,16 +34,16 @@ export interface AgentSettings {
 
 /** @throws TelepathineError `ERR_OPTION` */
 export function agentSettings(options: AgentOptions): AgentSettings {
-  const given = camel(options, ['pingTime', 'statusProc', 'tags', 'prefetch', 'fileRoot', 'maxFileBytes', 'queue'])
+  const given = agentOptions.read(options)
   const { statusProc, fileRoot, tags = [], prefetch = 256, maxFileBytes = 64 << 20 } = given
   if (fileRoot !== undefined && typeof fileRoot !== 'string') throw refuse('file_root', fileRoot, 'a path')
   return {
     pingMs: seconds('ping_time', given['pingTime'] ?? 15),
     status: checkStatus(statusProc),
-    tags: texts('tags', tags),
-    prefetch: whole('prefetch', prefetch, 1, 1_000_000),
+    tags: checkTexts('tags', tags),
+    prefetch: checkInteger('prefetch', prefetch, 1, 1_000_000),
     fileRoot,
-    maxFileBytes: whole('max_file_bytes', maxFileBytes, 0, 2 ** 30),
+    maxFileBytes: checkInteger('max_file_bytes', maxFileBytes, 0, 2 ** 30),
     queue: given['queue'] as Queue | undefined,
   }
 }
@@ -50,16 +61,15 @@ export interface MapperSettings {
 
 /** @throws TelepathineError `ERR_OPTION` */
 export function mapperSettings(options: MapperOptions): MapperSettings {
-  const names = [
-    'agentTimeout', 'offlineFailsafe', 'persistent', 'queue', 'offlineRedeliveryFrequency', 'timeout', 'callbacks',
-  ]
-  const given = camel(options, names)
-  const callbacks = camel(given['callbacks'] ?? {}, ['register', 'unregister', 'timeout'])
-  for (const [name, callback] of Object.entries(callbacks)) checkFunction(`callbacks.${name}`, callback)
+  const given = mapperOptions.read(options)
+  const callbacks = { ...callbackOptions.read(given['callbacks'] ?? {}) }
+  for (const [name, callback] of Object.entries(callbacks)) {
+    if (callback !== undefined) checkFunction(`callbacks.${name}`, callback)
+  }
   return {
     agentTimeoutMs: seconds('agent_timeout', given['agentTimeout'] ?? 15),
-    offlineFailsafe: flag('offline_failsafe', given['offlineFailsafe'] ?? false),
-    persistent: flag('persistent', given['persistent'] ?? false),
+    offlineFailsafe: checkFlag('offline_failsafe', given['offlineFailsafe'] ?? false),
+    persistent: checkFlag('persistent', given['persistent'] ?? false),
     queue: given['queue'] as Queue | undefined,
     redeliveryMs: seconds('offline_redelivery_frequency', given['offlineRedeliveryFrequency'] ?? 10),
     timeoutMs: timeout(given['timeout'] ?? timeoutMsDefault),
@@ -84,18 +94,15 @@ export function requestSettings(
   how: How<RequestOptions> | undefined, isPush: boolean, { offlineFailsafe, persistent }: MapperSettings,
 ): RequestSettings {
   const options = typeof how === 'string' || typeof how === 'function' ? { selector: how } : (how ?? {})
-  const names: (keyof (PushOptions & RequestOptions))[] = [
-    'selector', 'target', 'tags', 'offlineFailsafe', 'persistent', 'timeout',
-  ]
-  const given = camel(options, isPush ? names : [...names, 'intermediateHandler'])
+  const given = (isPush ? pushOptions : requestOptions).read(options)
   const { target, tags, timeout: ms, intermediateHandler: handler } = given
   if (target !== undefined && typeof target !== 'string') throw refuse('target', target, 'the identity of an agent')
   return {
     selector: checkSelector(given['selector'] ?? 'least_loaded'),
     target,
     tags: tags === undefined ? undefined : tagsWanted(tags),
-    offlineFailsafe: flag('offline_failsafe', given['offlineFailsafe'] ?? offlineFailsafe),
-    persistent: flag('persistent', given['persistent'] ?? persistent),
+    offlineFailsafe: checkFlag('offline_failsafe', given['offlineFailsafe'] ?? offlineFailsafe),
+    persistent: checkFlag('persistent', given['persistent'] ?? persistent),
     timeoutMs: ms === undefined ? undefined : timeout(ms),
     handler: handler === undefined ? undefined : checkHandler(handler),
   }
@@ -103,8 +110,8 @@ export function requestSettings(
 
 /** Returns the option `grace` in ms. @throws TelepathineError `ERR_OPTION` */
 export function stopSettings(options: unknown = {}, graceMsDefault: number): number {
-  const { grace = graceMsDefault } = camel(options, ['grace'])
-  return checkDuration('option grace', grace, 'ERR_OPTION')
+  const { grace = graceMsDefault } = stopOptions.read(options)
+  return tolerateDuration('option grace', grace)
 }
 
 /** The arguments of a request after its type. */
@@ -129,38 +136,17 @@ export function checkStatus(status: unknown): (() => unknown) | undefined {
 }
 
 /** @throws TelepathineError `ERR_OPTION` */
-export function texts(name: string, value: unknown): readonly string[] {
-  if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return [...value]
-  throw refuse(name, value, 'an array of strings')
-}
-
-/** @throws TelepathineError `ERR_OPTION` */
 export function checkFunction<F extends (...values: never[]) => unknown>(name: string, value: unknown): F {
   if (typeof value === 'function') return value as F
   throw refuse(name, value, 'a function')
 }
 
-/**
- * Returns options with their names in camelCase. Names in snake_case, as in the original, are accepted as well.
- *
- * @throws TelepathineError `ERR_OPTION` for an unknown option, or one given in both forms
- */
-export function camel(options: unknown, allowed: readonly string[]): Record<string, unknown> {
-  if (typeof options !== 'object' || options === null) throw refuse('options', options, 'an object')
-  const found: Record<string, unknown> = {}
-  for (const [name, value] of Object.entries(options)) {
-    const key = name.replaceAll(/_([a-z])/g, (_, letter: string) => letter.toUpperCase())
-    if (!allowed.includes(key)) {
-      throw new TelepathineError('ERR_OPTION', `unknown option ${name}: known are ${allowed.map(snake).join(', ')}`)
-    }
-    if (key in found) throw new TelepathineError('ERR_OPTION', `option ${snake(key)} is given twice`)
-    if (value !== undefined) found[key] = value
-  }
-  return found
-}
-
-function snake(name: string): string {
-  return name.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
+/** A reader that also takes names in snake_case, as the original has them. */
+export function snakeReader<T extends object = Record<string, unknown>>(
+  names: readonly (keyof NoInfer<T> & string)[], path?: string,
+): OptionReader<T> {
+  const respell = (name: string): string => name.replaceAll(/_([a-z])/g, (_, letter: string) => letter.toUpperCase())
+  return new OptionReader<T>(names, path === undefined ? { respell } : { respell, path })
 }
 
 function checkSelector(selector: unknown): SelectorName | Selector {
@@ -169,9 +155,9 @@ function checkSelector(selector: unknown): SelectorName | Selector {
 }
 
 function tagsWanted(tags: unknown): NonNullable<RequestSettings['tags']> {
-  if (Array.isArray(tags)) return { any: texts('tags', tags), all: [] }
-  const { any = [], all = [] } = camel(tags, ['any', 'all'])
-  return { any: texts('tags.any', any), all: texts('tags.all', all) }
+  if (Array.isArray(tags)) return { any: checkTexts('tags', tags), all: [] }
+  const { any = [], all = [] } = tagOptions.read(tags)
+  return { any: checkTexts('tags.any', any), all: checkTexts('tags.all', all) }
 }
 
 function checkHandler(handler: unknown): NonNullable<RequestSettings['handler']> {
@@ -184,21 +170,11 @@ function checkHandler(handler: unknown): NonNullable<RequestSettings['handler']>
 }
 
 function timeout(ms: unknown): number {
-  return checkDuration('option timeout', ms, 'ERR_OPTION') || Infinity
+  return tolerateDuration('option timeout', ms) || Infinity
 }
 
 /** Converts seconds to milliseconds. */
 function seconds(name: string, value: unknown): number {
   if (typeof value === 'number' && value > 0 && value <= secondsMax) return value * 1_000
   throw refuse(name, value, `a number of seconds above 0 and up to ${secondsMax}`)
-}
-
-function whole(name: string, value: unknown, min: number, max: number): number {
-  if (Number.isInteger(value) && (value as number) >= min && (value as number) <= max) return value as number
-  throw refuse(name, value, `an integer from ${min} to ${max}`)
-}
-
-function flag(name: string, value: unknown): boolean {
-  if (typeof value === 'boolean') return value
-  throw refuse(name, value, 'true or false')
 }

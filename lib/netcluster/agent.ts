@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { describe, refuse } from '../common/arguments.js'
+import { checkInteger, checkText, OptionReader } from '../common/options.js'
 import { dropOldest } from '../gossip/bounded.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { encodeValue } from '../peer/values.js'
@@ -11,6 +12,8 @@ import { PersistentConnection } from './persistentconnection.js'
 
 /** Most encoded message heads in the cache. */
 const headsMax = 256
+
+const agentOptions = new OptionReader<NCAgentOptions>(['socketdir', 'maxBufferBytes'])
 
 /** Options of {@link NCAgent}. */
 export interface NCAgentOptions {
@@ -67,14 +70,12 @@ export class NCAgent {
 
   /** @throws TelepathineError `ERR_OPTION` */
   constructor(options: NCAgentOptions = {}) {
-    for (const [name, value] of Object.entries(options)) {
-      if (value === undefined) continue
-      if (name === 'socketdir' && typeof value === 'string' && value !== '') continue
-      if (name === 'maxBufferBytes' && Number.isSafeInteger(value) && Number(value) > 0) continue
-      const known = 'socketdir, the path of a folder, or maxBufferBytes, an integer from 1'
-      throw refuse(`option ${name}`, value, known)
-    }
-    this.#options = options
+    // an unknown name without a value is no error here
+    const given = Object.entries(options).filter(([, value]) => value !== undefined)
+    this.#options = agentOptions.read(Object.fromEntries(given))
+    const { socketdir, maxBufferBytes = 1 } = this.#options
+    if (socketdir !== undefined) checkText('option socketdir', socketdir)
+    checkInteger('option maxBufferBytes', maxBufferBytes, 1, Number.MAX_SAFE_INTEGER)
   }
 
   /** The channel in use, also while the agent connects or reconnects; otherwise undefined. */

@@ -1,5 +1,6 @@
 import ipaddr from 'ipaddr.js'
 import { refuse } from '../common/arguments.js'
+import { checkFlag, checkInteger, checkText, OptionReader } from '../common/options.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { parseAddress } from '../net/address.js'
 import { checkKeys, isUnspecified } from '../peer/options.js'
@@ -89,24 +90,34 @@ export async function readConfig(path: string): Promise<NCConfig> {
  * @throws TelepathineError `ERR_OPTION`
  */
 export function checkConfig(config: unknown): ServerSettings {
-  const read = new Keys(config, '', [
-    'channels', 'connecttonet', 'addr', 'port', 'seeds', 'listen', 'cluster', 'network', 'dumpnet', 'startcontrol',
-    'socketdir',
-  ] satisfies (keyof NCConfig)[])
+  if (!isObject(config)) throw refuse('configuration', config, 'an object with the key channels')
+  const {
+    channels, connecttonet = true, addr = '224.0.0.0', port = 4454, seeds = [], listen, cluster = 'netcluster', network,
+    dumpnet = true, startcontrol = true, socketdir,
+  } = configKeys.read(config)
+  if (!isMulticast(addr)) throw refuseKey('addr', addr, 'an IPv4 multicast address, 224.0.0.0 to 239.255.255.255')
+  if (listen !== undefined && !isReachable(listen)) {
+    throw refuseKey('listen', listen, 'an address host:port that other machines can dial')
+  }
   return Object.freeze({
-    channels: checkChannels(read.value('channels')),
-    connecttonet: read.flag('connecttonet', true),
-    addr: read.fit('addr', '224.0.0.0', isMulticast, 'an IPv4 multicast address, 224.0.0.0 to 239.255.255.255'),
-    port: read.fit('port', 4454, isPort, 'an integer from 1 to 65535'),
-    seeds: checkSeeds(read.value('seeds', [])),
-    listen: read.fit('listen', undefined, isReachable, 'an address host:port that other machines can dial'),
-    cluster: read.fit('cluster', 'netcluster', isText(255), 'a string of 1 to 255 characters'),
-    network: checkNetwork(read.value('network')),
-    dumpnet: read.flag('dumpnet', true),
-    startcontrol: read.flag('startcontrol', true),
-    socketdir: read.fit('socketdir', undefined, isText(4_096), 'the path of a folder'),
+    channels: checkChannels(channels),
+    connecttonet: checkFlag('configuration: connecttonet', connecttonet),
+    addr,
+    port: checkInteger('configuration: port', port, 1, 65_535),
+    seeds: checkSeeds(seeds),
+    listen,
+    cluster: checkText('configuration: cluster', cluster, 255),
+    network: checkNetwork(network),
+    dumpnet: checkFlag('configuration: dumpnet', dumpnet),
+    startcontrol: checkFlag('configuration: startcontrol', startcontrol),
+    socketdir: socketdir === undefined ? undefined : checkText('configuration: socketdir', socketdir),
   })
 }
+
+const configKeys = new OptionReader<NCConfig>([
+  'channels', 'connecttonet', 'addr', 'port', 'seeds', 'listen', 'cluster', 'network', 'dumpnet', 'startcontrol',
+  'socketdir',
+], { source: 'configuration' })
 
 function checkChannels(value: unknown): ServerSettings['channels'] {
   const channels = new Map<string, Readonly<Required<NCChannelConfig>>>()
@@ -143,65 +154,23 @@ function checkNetwork(network: unknown): ServerSettings['network'] {
 
 function checkRules(name: string, value: unknown): Readonly<Required<NCChannelConfig>> {
   const prefix = `channels.${name}`
-  const read = new Keys(value, prefix, [
-    'propagatetochannels', 'propagatetonet', 'dumptoconsole',
-  ] satisfies (keyof NCChannelConfig)[])
-  const to = read.value('propagatetochannels', false)
+  const { propagatetochannels: to = false, propagatetonet = false, dumptoconsole = false } =
+    new OptionReader<NCChannelConfig>(
+      ['propagatetochannels', 'propagatetonet', 'dumptoconsole'],
+      { source: 'configuration', path: prefix, refusesArrays: true },
+    ).read(value)
   const fault = to === false ? undefined : patternFault(to)
   if (fault !== undefined) throw refuseKey(`${prefix}.propagatetochannels`, to, `false or ${fault}`)
-  const propagatetonet = read.flag('propagatetonet', false)
+  checkFlag(`configuration: ${prefix}.propagatetonet`, propagatetonet)
   if (propagatetonet && name === controlChannel) {
     throw refuseKey(`${prefix}.propagatetonet`, true, 'false: a server cannot be controlled from the network')
   }
-  const dumptoconsole = read.flag('dumptoconsole', false)
-  return Object.freeze({ propagatetochannels: to as false | string, propagatetonet, dumptoconsole })
-}
-
-/** Reads the keys of an object, and refuses unknown keys and invalid values. */
-class Keys {
-  readonly #object: Readonly<Record<string, unknown>>
-  readonly #prefix: string
-
-  constructor(object: unknown, prefix: string, known: readonly string[]) {
-    if (!isObject(object)) throw refuseKey(prefix, object, `an object with the keys ${known.join(', ')}`)
-    this.#object = object
-    this.#prefix = prefix === '' ? '' : `${prefix}.`
-    for (const key of Object.keys(object)) {
-      if (known.includes(key)) continue
-      const keys = known.join(', ')
-      throw new TelepathineError('ERR_OPTION', `configuration: ${this.#prefix}${key} must be one of the keys ${keys}`)
-    }
-  }
-
-  value(key: string, defaultValue?: unknown): unknown {
-    const value = this.#object[key]
-    return value === undefined ? defaultValue : value
-  }
-
-  flag(key: string, defaultValue: boolean): boolean {
-    return this.fit(key, defaultValue, value => typeof value === 'boolean', 'true or false')
-  }
-
-  fit<T>(key: string, defaultValue: T, fits: (value: unknown) => boolean, rule: string): T
-  fit<T>(key: string, defaultValue: undefined, fits: (value: unknown) => boolean, rule: string): T | undefined
-  fit<T>(key: string, defaultValue: T, fits: (value: unknown) => boolean, rule: string): T {
-    const value = this.value(key)
-    if (value === undefined) return defaultValue
-    if (!fits(value)) throw refuseKey(`${this.#prefix}${key}`, value, rule)
-    return value as T
-  }
+  checkFlag(`configuration: ${prefix}.dumptoconsole`, dumptoconsole)
+  return Object.freeze({ propagatetochannels: to, propagatetonet, dumptoconsole })
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
-}
-
-function isText(lengthMax: number): (value: unknown) => boolean {
-  return value => typeof value === 'string' && value.length > 0 && value.length <= lengthMax
-}
-
-function isPort(value: unknown): boolean {
-  return Number.isInteger(value) && Number(value) >= 1 && Number(value) <= 65_535
 }
 
 function isMulticast(value: unknown): boolean {
@@ -222,6 +191,5 @@ function isReachable(value: unknown): boolean {
 }
 
 function refuseKey(key: string, value: unknown, rule: string): TelepathineError {
-  const what = key === '' ? 'configuration' : `configuration: ${key}`
-  return refuse(what, value, rule)
+  return refuse(`configuration: ${key}`, value, rule)
 }

@@ -479,9 +479,7 @@ export function checkSayOptions(options: SayOptions): Required<SayOptions> {
  * @throws TelepathineError `ERR_OPTION`
  */
 export function checkStopOptions(options: StopOptions | undefined): Required<StopOptions> {
-  // as a listener of a signal, `stop` receives the signal's name
-  const isSignal = typeof options === 'string' && /^SIG[A-Z]/.test(options)
-  const { drainMS = 0, timeoutMS = stopTimeoutMs } = stopOptions.read(isSignal ? {} : options ?? {})
+  const { drainMS = 0, timeoutMS = stopTimeoutMs } = stopOptions.read(options ?? {})
   if (timeoutMS === Infinity) throw refuse('option timeoutMS', timeoutMS, 'a finite duration in milliseconds')
   return {
     drainMS: checkDuration('option drainMS', drainMS, 'ERR_OPTION'),

@@ -1,4 +1,5 @@
 import { describe, refuse } from '../common/arguments.js'
+import { checkSignal, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/times.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Engine, EngineLock } from './engine.js'
@@ -119,15 +120,11 @@ export interface LockSettings {
   readonly signal: AbortSignal | undefined
 }
 
+const lockOptions = new OptionReader<LockOptions>(['wait', 'signal'])
+
 function lockSettings(options: LockOptions): LockSettings {
-  if (typeof options !== 'object' || options === null) throw refuse('lock options', options, 'an object')
-  for (const name of Object.keys(options)) {
-    if (name === 'wait' || name === 'signal') continue
-    throw new TelepathineError('ERR_OPTION', `unknown option ${name}; known are wait, signal`)
-  }
-  const { wait = waitMsDefault, signal } = options
-  if (signal !== undefined && !(signal instanceof AbortSignal)) throw refuse('signal', signal, 'an AbortSignal')
-  return { waitMs: Math.ceil(checkDuration('wait', wait, 'ERR_OPTION')), signal }
+  const { wait = waitMsDefault, signal } = lockOptions.read(options)
+  return { signal: checkSignal(signal), waitMs: Math.ceil(checkDuration('wait', wait, 'ERR_OPTION')) }
 }
 
 function checkName(name: unknown): void {

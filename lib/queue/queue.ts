@@ -1,4 +1,5 @@
 import { refuse } from '../common/arguments.js'
+import { OptionReader } from '../common/options.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Engine, EngineSettings } from './engine.js'
 import { type LockHold, type LockOptions, Locks } from './locks.js'
@@ -170,13 +171,10 @@ function decoded(text: string): string {
   }
 }
 
+const queueOptions = new OptionReader<QueueOptions>(['name', 'keep'])
+
 function settingsOf(options: QueueOptions): EngineSettings {
-  if (typeof options !== 'object' || options === null) throw refuse('queue options', options, 'an object')
-  for (const name of Object.keys(options)) {
-    if (name === 'name' || name === 'keep') continue
-    throw new TelepathineError('ERR_OPTION', `unknown option ${name}: known are name, keep`)
-  }
-  const { name = 'telepathine', keep = keepMsDefault } = options
+  const { name = 'telepathine', keep = keepMsDefault } = queueOptions.read(options)
   if (typeof name !== 'string' || !/^[\w-]{1,32}$/.test(name)) {
     throw refuse('queue name', name, '1 to 32 letters, digits, - or _')
   }

@@ -1,6 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { TelepathineError } from '../gossip/errors.js'
-import { checkDuration } from '../common/times.js'
+import { tolerateDuration } from '../common/times.js'
 import { CallError, type GatherOutcome, type Missing } from '../work/index.js'
 import { warnUnheard } from '../common/warnings.js'
 import { emitSafely, toError } from './safely.js'
@@ -64,7 +64,7 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
    * @throws TelepathineError `ERR_OPTION` for an invalid duration, and after `run`
    */
   setTTL(ms: number): this {
-    checkDuration('ms', ms, 'ERR_OPTION')
+    tolerateDuration('ms', ms)
     this.#checkNotRun('setTTL')
     this.#ttlMs = ms === 0 ? Infinity : ms
     return this

@@ -5,6 +5,7 @@
  */
 import type { Adapter } from 'socket.io-adapter'
 import { refuse } from '../common/arguments.js'
+import { OptionReader } from '../common/options.js'
 import { portOf } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
 import { type Namespace, TelepathineAdapter } from './adapter.js'
@@ -15,6 +16,8 @@ export interface SocketIOAdapterOptions {
   /** Servers with the same name act as one. Only needed for several Socket.IO clusters on the same peers. */
   readonly name?: string
 }
+
+const adapterOptions = new OptionReader<SocketIOAdapterOptions>(['name'], { warnsIn: 'createAdapter()' })
 
 /**
  * Creates the value of Socket.IO's option `adapter`.
@@ -27,7 +30,7 @@ export interface SocketIOAdapterOptions {
  * @throws TelepathineError `ERR_OPTION`
  */
 export function createAdapter(peer: Telepathine, options: SocketIOAdapterOptions = {}): (namespace: object) => Adapter {
-  const { name = '' } = options
+  const { name = '' } = adapterOptions.read(options)
   if (typeof name !== 'string') throw refuse('option name', name, 'a string')
   const hub = AdapterHub.of(portOf(peer))
   // Socket.IO calls it with `new`, so it must not be an arrow function

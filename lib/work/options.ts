@@ -1,14 +1,15 @@
 import { describe, refuse } from '../common/arguments.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { Queue } from '../queue/queue.js'
-import { checkDuration, checkMoment } from '../common/times.js'
+import { checkFlag, checkInteger, checkSignal, checkTexts, OptionReader } from '../common/options.js'
+import { tolerateDuration, tolerateMoment } from '../common/times.js'
 import { missedChoices } from './schedule.js'
 import type { TagFilter } from './selection.js'
 import type { ServerLimits } from './server.js'
 import type { ServiceSettings } from './service.js'
 import type {
   CallOptions, DeadOptions, DispatcherOptions, EnqueueOptions, GatherOptions, JobsOptions, OutcomeOptions, Select,
-  ServeOptions, ScheduleOptions, WaitOptions,
+  ServeOptions, ScheduleOptions, WaitOptions, WithdrawOptions,
 } from './types.js'
 
 /**
@@ -27,49 +28,75 @@ const probesMax = 8
 const attemptsMax = 1_000
 const yearMs = 365 * 86_400_000
 
+const dispatcherOptions = new OptionReader<DispatcherOptions>(
+  ['maxPending', 'maxPayloadBytes', 'maxHeldBytes', 'stacks', 'queue'],
+)
+const serveOptions = new OptionReader<ServeOptions>(
+  ['concurrency', 'queue', 'tags', 'version', 'onCallerLost', 'durable'],
+)
+const withdrawOptions = new OptionReader<WithdrawOptions>(['grace'])
+const waitOptions = new OptionReader<WaitOptions>(['count', 'timeout', 'signal'])
+const gatherOptions = new OptionReader<GatherOptions>(
+  ['select', 'target', 'tags', 'ttl', 'signal', 'need', 'allowEmpty'],
+)
+const enqueueOptions = new OptionReader<EnqueueOptions>(
+  ['key', 'delay', 'attempts', 'backoff', 'priority', 'expiresAt', 'timeout', 'after'],
+)
+const scheduleOptions = new OptionReader<ScheduleOptions>(
+  ['timeZone', 'missed', 'attempts', 'backoff', 'priority', 'timeout'],
+)
+const outcomeOptions = new OptionReader<OutcomeOptions>(['timeout', 'signal'])
+const jobsOptions = new OptionReader<JobsOptions>(['state', 'limit', 'from'])
+const deadOptions = new OptionReader<DeadOptions>(['limit', 'large'])
+const callOptions = new OptionReader<CallOptions>(
+  ['select', 'target', 'tags', 'timeout', 'signal', 'idempotent', 'key', 'probe', 'wait'],
+)
+const tagOptions = new OptionReader<{ any?: unknown; all?: unknown }>(['any', 'all'], { path: 'tags' })
+const beginOptions = new OptionReader<{ isPaused?: unknown; perSecond?: unknown }>(['isPaused', 'perSecond'])
+
 export interface DispatcherSettings extends ServerLimits {
   readonly maxPending: number
 }
 
-export function dispatcherSettings(options: DispatcherOptions): DispatcherSettings {
-  checkNames(options, ['maxPending', 'maxPayloadBytes', 'maxHeldBytes', 'stacks', 'queue'])
+export function dispatcherSettings(given: DispatcherOptions): DispatcherSettings {
+  const options = dispatcherOptions.read(given)
   const { queue } = options
   if (queue !== undefined && !(queue instanceof Queue)) throw refuse('queue', queue, 'the result of openQueue()')
   return {
-    maxPending: integer('maxPending', options.maxPending ?? 10_000, 1, 10_000_000),
-    maxPayloadBytes: integer('maxPayloadBytes', options.maxPayloadBytes ?? 64 << 20, 1_024, 2 ** 30),
-    maxHeldBytes: integer('maxHeldBytes', options.maxHeldBytes ?? 256 << 20, 1_024, Number.MAX_SAFE_INTEGER),
-    stacks: boolean('stacks', options.stacks ?? false),
+    maxPending: checkInteger('maxPending', options.maxPending ?? 10_000, 1, 10_000_000),
+    maxPayloadBytes: checkInteger('maxPayloadBytes', options.maxPayloadBytes ?? 64 << 20, 1_024, 2 ** 30),
+    maxHeldBytes: checkInteger('maxHeldBytes', options.maxHeldBytes ?? 256 << 20, 1_024, Number.MAX_SAFE_INTEGER),
+    stacks: checkFlag('stacks', options.stacks ?? false),
   }
 }
 
-export function serviceSettings(options: ServeOptions): ServiceSettings {
-  checkNames(options, ['concurrency', 'queue', 'tags', 'version', 'onCallerLost', 'durable'])
+export function serviceSettings(given: ServeOptions): ServiceSettings {
+  const options = serveOptions.read(given)
   const { version, onCallerLost = 'cancel', durable = false } = options
   if (version !== undefined && typeof version !== 'string') throw refuse('version', version, 'a string')
   if (onCallerLost !== 'cancel' && onCallerLost !== 'finish') {
     throw refuse('onCallerLost', onCallerLost, 'cancel or finish')
   }
   return {
-    concurrency: integer('concurrency', options.concurrency ?? 256, 1, slotsMax),
-    queue: integer('queue', options.queue ?? 1_024, 0, slotsMax),
-    tags: strings('tags', options.tags ?? []),
+    concurrency: checkInteger('concurrency', options.concurrency ?? 256, 1, slotsMax),
+    queue: checkInteger('queue', options.queue ?? 1_024, 0, slotsMax),
+    tags: checkTexts('tags', options.tags ?? []),
     version,
     onCallerLost,
-    durable: boolean('durable', durable),
+    durable: checkFlag('durable', durable),
   }
 }
 
-export function graceMs(options: { grace?: number } = {}): number {
-  checkNames(options, ['grace'])
-  return duration('grace', options.grace ?? timeoutMsDefault)
+export function graceMs(given: WithdrawOptions = {}): number {
+  const options = withdrawOptions.read(given)
+  return tolerateDuration('grace', options.grace ?? timeoutMsDefault)
 }
 
-export function waitSettings(options: WaitOptions) {
-  checkNames(options, ['count', 'timeout', 'signal'])
-  const { count = 1, timeout = timeoutMsDefault, signal } = options
+export function waitSettings(given: WaitOptions) {
+  const { count = 1, timeout = timeoutMsDefault, signal } = waitOptions.read(given)
   checkSignal(signal)
-  return { count: integer('count', count, 1, slotsMax), timeoutMs: duration('timeout', timeout) || Infinity, signal }
+  const timeoutMs = tolerateDuration('timeout', timeout) || Infinity
+  return { count: checkInteger('count', count, 1, slotsMax), timeoutMs, signal }
 }
 
 /** The checked options of a call. */
@@ -88,8 +115,6 @@ export interface CallSettings {
   readonly wait: boolean
 }
 
-const callOptionNames = ['select', 'target', 'tags', 'timeout', 'signal', 'idempotent', 'key', 'probe', 'wait']
-
 const defaultCallSettings: CallSettings = {
   select: undefined, target: undefined, tags: undefined, timeoutMs: undefined, signal: undefined, idempotent: false,
   key: undefined, keyText: undefined, probe: 0, wait: false,
@@ -97,8 +122,8 @@ const defaultCallSettings: CallSettings = {
 
 export function callSettings(options: CallOptions | undefined): CallSettings {
   if (options === undefined) return defaultCallSettings
-  checkNames(options, callOptionNames)
-  const { select, target, tags, timeout, signal, idempotent = false, key, probe, wait = false } = options
+  const { select, target, tags, timeout, signal, idempotent = false, key, probe, wait = false } =
+    callOptions.read(options)
   if (probe !== undefined && (target ?? key ?? (select === 'p2c' ? undefined : select)) !== undefined) {
     throw new TelepathineError('ERR_OPTION', 'probe must be without target, key, and select other than p2c')
   }
@@ -108,23 +133,23 @@ export function callSettings(options: CallOptions | undefined): CallSettings {
     select: select === undefined ? undefined : checkSelect(select),
     target,
     tags: tags === undefined ? undefined : tagFilter(tags),
-    timeoutMs: timeout === undefined ? undefined : duration('timeout', timeout) || Infinity,
+    timeoutMs: timeout === undefined ? undefined : tolerateDuration('timeout', timeout) || Infinity,
     signal,
-    idempotent: boolean('idempotent', idempotent),
+    idempotent: checkFlag('idempotent', idempotent),
     key: key === undefined ? undefined : nameBytes('key', key, 'ERR_OPTION'),
     keyText: key,
-    probe: probe === undefined ? 0 : integer('probe', probe, 2, probesMax),
-    wait: boolean('wait', wait),
+    probe: probe === undefined ? 0 : checkInteger('probe', probe, 2, probesMax),
+    wait: checkFlag('wait', wait),
   }
 }
 
-export function gatherSettings(options: GatherOptions): CallSettings & { need: number; allowEmpty: boolean } {
-  checkNames(options, ['select', 'target', 'tags', 'ttl', 'signal', 'need', 'allowEmpty'])
-  const { ttl = timeoutMsDefault, need, allowEmpty = false, ...rest } = options
+export function gatherSettings(given: GatherOptions): CallSettings & { need: number; allowEmpty: boolean } {
+  const { ttl = timeoutMsDefault, need, allowEmpty = false, ...rest } = gatherOptions.read(given)
   return {
-    ...callSettings({ ...rest, timeout: duration('ttl', ttl) }),
-    need: need === undefined ? Infinity : integer('need', need, 1, Number.MAX_SAFE_INTEGER),
-    allowEmpty: boolean('allowEmpty', allowEmpty),
+    ...callSettings(rest),
+    timeoutMs: tolerateDuration('ttl', ttl) || Infinity,
+    need: need === undefined ? Infinity : checkInteger('need', need, 1, Number.MAX_SAFE_INTEGER),
+    allowEmpty: checkFlag('allowEmpty', allowEmpty),
   }
 }
 
@@ -132,29 +157,28 @@ export function gatherSettings(options: GatherOptions): CallSettings & { need: n
  * @param priorityMax the highest priority of the engine; 0 when it has none
  * @param wall the time now, Unix time in milliseconds
  */
-export function enqueueSettings(options: EnqueueOptions, priorityMax: number, wall: number) {
-  checkNames(options, ['key', 'delay', 'attempts', 'backoff', 'priority', 'expiresAt', 'timeout', 'after'])
+export function enqueueSettings(given: EnqueueOptions, priorityMax: number, wall: number) {
+  const options = enqueueOptions.read(given)
   const { key, delay = 0, attempts = 5, backoff = 1_000, priority = 0, expiresAt = Infinity } = options
-  const timeoutMs = duration('timeout', options.timeout ?? Infinity) || Infinity
+  const timeoutMs = tolerateDuration('timeout', options.timeout ?? Infinity) || Infinity
   if (priority !== 0 && priorityMax === 0) {
     throw refuse('priority', priority, '0, as only a queue in a folder (file:) has priorities')
   }
   if (key !== undefined) nameBytes('key', key, 'ERR_OPTION')
   return {
     key,
-    delayMs: Math.min(Math.round(duration('delay', delay)), yearMs),
-    attempts: integer('attempts', attempts, 1, attemptsMax),
-    backoffMs: Math.min(Math.round(duration('backoff', backoff)), yearMs),
-    priority: integer('priority', priority, 0, priorityMax),
-    expiresAt: checkMoment('expiresAt', expiresAt, wall, 'ERR_OPTION'),
+    delayMs: Math.min(Math.round(tolerateDuration('delay', delay)), yearMs),
+    attempts: checkInteger('attempts', attempts, 1, attemptsMax),
+    backoffMs: Math.min(Math.round(tolerateDuration('backoff', backoff)), yearMs),
+    priority: checkInteger('priority', priority, 0, priorityMax),
+    expiresAt: tolerateMoment('expiresAt', expiresAt, wall, 'ERR_OPTION'),
     timeoutMs: timeoutMs === Infinity ? undefined : Math.ceil(timeoutMs),
     after: options.after === undefined || options.after.length === 0 ? undefined : tokens(options.after),
   }
 }
 
-export function scheduleSettings(options: ScheduleOptions, priorityMax: number) {
-  checkNames(options, ['timeZone', 'missed', 'attempts', 'backoff', 'priority', 'timeout'])
-  const { timeZone, missed = 'last', ...rest } = options
+export function scheduleSettings(given: ScheduleOptions, priorityMax: number) {
+  const { timeZone, missed = 'last', ...rest } = scheduleOptions.read(given)
   if (!missedChoices.includes(missed)) throw refuse('missed', missed, missedChoices.join(', '))
   const { attempts, backoffMs, priority, timeoutMs } = enqueueSettings(rest, priorityMax, 0)
   return { timeZone, missed, attempts, backoffMs, priority, timeoutMs }
@@ -164,7 +188,7 @@ export function scheduleSettings(options: ScheduleOptions, priorityMax: number) 
 const afterMax = 1_000
 
 function tokens(after: unknown): readonly string[] {
-  const given = strings('after', after)
+  const given = checkTexts('after', after)
   if (given.length > afterMax) throw refuse('after', given.length, `at most ${afterMax} tokens`)
   return given.map(checkToken)
 }
@@ -176,36 +200,32 @@ export function checkRate(perSecond: unknown): number {
 
 /** Checks how the jobs of a name are to begin, as it comes over HTTP. JSON has no Infinity, so null is no limit. */
 export function beginSettings(change: { readonly isPaused?: unknown; readonly perSecond?: unknown }) {
-  checkNames(change, ['isPaused', 'perSecond'])
-  const { isPaused, perSecond } = change
+  const { isPaused, perSecond } = beginOptions.read(change)
   return {
-    isPaused: isPaused === undefined ? undefined : boolean('isPaused', isPaused),
+    isPaused: isPaused === undefined ? undefined : checkFlag('isPaused', isPaused),
     perSecond: perSecond === undefined ? undefined : checkRate(perSecond ?? Infinity),
   }
 }
 
-export function outcomeSettings(options: OutcomeOptions) {
-  checkNames(options, ['timeout', 'signal'])
-  const { timeout = Infinity, signal } = options
+export function outcomeSettings(given: OutcomeOptions) {
+  const { timeout = Infinity, signal } = outcomeOptions.read(given)
   checkSignal(signal)
-  return { timeoutMs: duration('timeout', timeout) || Infinity, signal }
+  return { timeoutMs: tolerateDuration('timeout', timeout) || Infinity, signal }
 }
 
-export function jobsSettings(options: JobsOptions) {
-  checkNames(options, ['state', 'limit', 'from'])
-  const { state = 'waiting', limit = 100, from } = options
+export function jobsSettings(given: JobsOptions) {
+  const { state = 'waiting', limit = 100, from } = jobsOptions.read(given)
   const states = ['waiting', 'delayed', 'running', 'dead']
   if (!states.includes(state)) throw refuse('state', state, states.join(', '))
   const next = state === 'running' ? /^[\w-]{24}$/ : /^\d{1,16}(-\d{1,16})?$/
   const isPage = from === undefined || (typeof from === 'string' && next.test(from))
   if (!isPage) throw refuse('from', from, `the next of another page of ${state} jobs`)
-  return { state, limit: integer('limit', limit, 1, 1_000), from }
+  return { state, limit: checkInteger('limit', limit, 1, 1_000), from }
 }
 
-export function deadSettings(options: DeadOptions): Required<DeadOptions> {
-  checkNames(options, ['limit', 'large'])
-  const { limit = 100, large = true } = options
-  return { limit: integer('limit', limit, 1, 10_000), large: boolean('large', large) }
+export function deadSettings(given: DeadOptions): Required<DeadOptions> {
+  const { limit = 100, large = true } = deadOptions.read(given)
+  return { limit: checkInteger('limit', limit, 1, 10_000), large: checkFlag('large', large) }
 }
 
 /** Checks the token of a job. */
@@ -236,40 +256,8 @@ function checkSelect(select: unknown): Select {
 }
 
 function tagFilter(tags: unknown): TagFilter {
-  if (Array.isArray(tags)) return { any: strings('tags', tags), all: [] }
+  if (Array.isArray(tags)) return { any: checkTexts('tags', tags), all: [] }
   if (typeof tags !== 'object' || tags === null) throw refuse('tags', tags, 'an array of strings or { any, all }')
-  checkNames(tags, ['any', 'all'])
-  const { any = [], all = [] } = tags as { any?: unknown; all?: unknown }
-  return { any: strings('tags.any', any), all: strings('tags.all', all) }
-}
-
-function strings(name: string, value: unknown): readonly string[] {
-  if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return [...value]
-  throw refuse(name, value, 'an array of strings')
-}
-
-function checkSignal(signal: unknown): void {
-  if (signal !== undefined && !(signal instanceof AbortSignal)) throw refuse('signal', signal, 'an AbortSignal')
-}
-
-function boolean(name: string, value: unknown): boolean {
-  if (typeof value === 'boolean') return value
-  throw refuse(name, value, 'true or false')
-}
-
-function integer(name: string, value: unknown, min: number, max: number): number {
-  if (Number.isInteger(value) && (value as number) >= min && (value as number) <= max) return value as number
-  throw refuse(name, value, `an integer from ${min} to ${max}`)
-}
-
-function duration(name: string, value: unknown): number {
-  return checkDuration(name, value, 'ERR_OPTION')
-}
-
-function checkNames(options: object, known: readonly string[]): void {
-  if (typeof options !== 'object' || options === null) throw refuse('options', options, 'an object')
-  for (const name of Object.keys(options)) {
-    if (known.includes(name)) continue
-    throw new TelepathineError('ERR_OPTION', `unknown option ${name}; known are ${known.join(', ')}`)
-  }
+  const { any = [], all = [] } = tagOptions.read(tags)
+  return { any: checkTexts('tags.any', any), all: checkTexts('tags.all', all) }
 }

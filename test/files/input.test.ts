@@ -166,7 +166,7 @@ t.test('refuses a missing path and unknown options', async t => {
   await t.rejects(input.ready(), { code: 'ENOENT' })
   await input.close()
   const sizes = [{ maxFileSize: -1 }, { maxFileSize: 1.5 }, { maxFileSize: '1' }]
-  const wrong: object[] = [...sizes, { keyPrefix: '' }, { settleMs: 5 }, { peerSubdirectory: true }]
+  const wrong: object[] = [...sizes, { keyPrefix: '' }, { settle: 5 }, { peerSubdirectory: true }]
   for (const options of wrong) {
     t.throws(() => new FileInput(peer, folder, options), { code: 'ERR_OPTION' }, JSON.stringify(options))
   }

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Agent, Mapper } from '../../lib/nanite/index.js'
-import { agentSettings, camel, mapperSettings, requestArguments } from '../../lib/nanite/options.js'
+import { agentSettings, mapperSettings, requestArguments } from '../../lib/nanite/options.js'
 import { Simulation } from '../../simulation/index.js'
 import { Mock, SimulatedAgents } from './fixtures/simulatedagents.js'
 
@@ -14,7 +14,7 @@ t.test('options have names in snake_case and camelCase', async (t) => {
     agentTimeoutMs: 15_000, offlineFailsafe: false, redeliveryMs: 10_000, timeoutMs: 30_000,
   })
   t.match(mapperSettings({ timeout: 0 }), { timeoutMs: Infinity })
-  t.throws(() => camel({ a_b: 1, aB: 2 }, ['aB']), { code: 'ERR_OPTION', message: 'option a_b is given twice' })
+  t.throws(() => agentSettings({ ping_time: 1, pingTime: 2 }), { code: 'ERR_OPTION', message: /given twice/ })
 })
 
 t.test('the payload, the options and the callback of a request are optional', async (t) => {

@@ -24,8 +24,8 @@ const wrong: [config: unknown, message: RegExp][] = [
   [{}, /channels must be an object .*, got undefined/],
   [{ channels: { A: {} } }, /channels must be an object that includes control, got "A"/],
   [{ channels: { control: {}, ['x'.repeat(65)]: {} } }, /each key of channels must be a channel name .*, got "x+/],
-  [{ channels: { control: {}, A: 7 } }, /channels\.A must be an object .*, got 7/],
-  [{ channels: { control: {}, A: { propagate: 1 } } }, /channels\.A\.propagate must be one of the keys prop/],
+  [{ channels: { control: {}, A: 7 } }, /channels\.A must be an object, got 7/],
+  [{ channels: { control: {}, A: { propagate: 1 } } }, /unknown option channels\.A\.propagate: .*\.propagatetonet/],
   [{ channels: { control: {}, A: { propagatetochannels: true } } }, /channels\.A\.propagateto\w+ must be .*, got true/],
   [{ channels: { control: {}, A: { propagatetochannels: '(' } } }, / must be false or a regular .*, got "\("/],
   [{ channels: { control: {}, A: { propagatetonet: 'yes' } } }, /propagatetonet must be true or false, got "yes"/],
@@ -40,8 +40,8 @@ const wrong: [config: unknown, message: RegExp][] = [
   [{ channels: { control: {} }, listen: '0.0.0.0:0' }, /listen must be .* can dial, got "0\.0\.0\.0:0"/],
   [{ channels: { control: {} }, network: [] }, /configuration: network must be a string of 16.*, got a list of 0/],
   [{ channels: { control: {} }, listen: '10.0.0.1' }, /listen must be an address host:port .*, got "10\.0\.0\.1"/],
-  [{ channels: { control: {} }, conecttonet: true }, /conecttonet must be one of the keys channels, /],
-  [JSON.parse('{"channels":{"control":{}},"__proto__":1}'), /__proto__ must be one of the keys/],
+  [{ channels: { control: {} }, conecttonet: true }, /conecttonet: the nearest known is connecttonet/],
+  [JSON.parse('{"channels":{"control":{}},"__proto__":1}'), /unknown option __proto__/],
 ]
 
 for (const [config, message] of wrong) {

@@ -68,7 +68,7 @@ t.test('a name is paused, resumed and limited, also before it has jobs', async (
   for (const [json, message] of [
     [{ isPaused: 1, perSecond: 7 }, /^isPaused must be true or false, got 1$/],
     [{ isPaused: true, perSecond: 0 }, /^perSecond must be a number from 0.001, or Infinity, got 0$/],
-    [{ paused: true }, /^unknown option paused; known are isPaused, perSecond$/],
+    [{ paused: true }, /^unknown option paused: the nearest known is isPaused$/],
     [5, /must be an object, got 5$/],
   ] as const) t.match(await change(json), { status: 400, json: { error: { code: 'ERR_OPTION', message } } })
   t.strictSame(await list(), [], 'a refused change has no effect')
