@@ -1,3 +1,5 @@
+import { describe } from '../common/arguments.js'
+import { warnOnce } from '../common/warnings.js'
 import type { Dispatcher, EnqueueOptions } from '../work/index.js'
 import { Refusal, refusalOf } from './errors.js'
 import { integer, type Exchange } from './exchange.js'
@@ -16,40 +18,34 @@ const selectionHeaders = ['x-telepathine-target', 'x-telepathine-tags', 'x-telep
  * Whether to store a task in the queue. That is so if its headers demand it, or if the client does not wait for the
  * result and the service has durable workers.
  *
- * @throws Refusal 400 for headers that exclude each other
+ * Headers that exclude each other cause a process warning. Such a task is stored only if its client does not wait.
  */
 export function isDurableTask(work: Dispatcher, exchange: Exchange, name: string): boolean {
   const given = (headers: readonly string[]): string | undefined => headers.find((each) => exchange.header(each))
   const isDurable = flag(exchange, durable)
-  const [queueHeader, selectionHeader] = [given(queueHeaders), given(selectionHeaders)]
-  if (isDurable === false && queueHeader !== undefined) throw conflict(queueHeader, `${durable}: false`)
-  if (isDurable ?? queueHeader !== undefined) {
-    if (selectionHeader !== undefined) throw conflict(selectionHeader, isDurable ? durable : (queueHeader ?? durable))
-    return true
+  const queueHeader = given(queueHeaders) ?? (isDurable === true ? durable : undefined)
+  const directHeader = given(selectionHeaders) ?? (isDurable === false ? `${durable}: false` : undefined)
+  if (queueHeader === undefined && directHeader !== undefined) return false
+  if (queueHeader !== undefined) {
+    if (directHeader === undefined) return true
+    const conflict = `${directHeader} must not be given together with ${queueHeader}; one of them is ignored`
+    warnOnce(conflict, conflict)
   }
-  if (isDurable === false || selectionHeader !== undefined || !exchange.prefers('respond-async')) return false
-  return work.hasQueue && work.isDurable(name)
+  return exchange.prefers('respond-async') && (isDurable === true || (work.hasQueue && work.isDurable(name)))
 }
 
-/**
- * Parses a header that is true or false. Undefined if it is absent.
- *
- * @throws Refusal 400 for any other text
- */
+/** Parses a header that is true or false. Undefined if it is absent; also, with a process warning, for other text. */
 export function flag(exchange: Exchange, header: string): boolean | undefined {
   const text = exchange.header(header)
   if (text === undefined) return undefined
   const value = text.toLowerCase()
   if (value === 'true' || value === 'false') return value === 'true'
-  throw new Refusal(400, 'ERR_OPTION', `${header} must be true or false, got ${JSON.stringify(text)}`)
+  warnOnce(header, `${header} must be true or false, got ${describe(text)}; it is ignored`)
+  return undefined
 }
 
 function flagIn(exchange: Exchange, name: string): boolean {
   return exchange.query(name) === 'true'
-}
-
-function conflict(header: string, other: string): Refusal {
-  return new Refusal(400, 'ERR_OPTION', `${header} must not be given together with ${other}`)
 }
 
 /** Stores a task in the queue, and answers with its token. The token stays valid if this peer stops. */

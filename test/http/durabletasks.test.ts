@@ -1,4 +1,5 @@
 import t from 'tap'
+import { warningsOf } from '../fixtures/warnings.js'
 import { ask, served } from './fixtures/ask.js'
 import { queued } from './fixtures/queued.js'
 
@@ -91,22 +92,33 @@ t.test('headers that need the queue store the task, even if the client waits', a
   t.strictSame(Object.keys(chosen.json as object), ['token', 'done'], 'not stored, because it names a worker')
 })
 
-t.test('headers that would have no effect are refused', async t => {
-  const { peer } = await queued(t)
+t.test('headers that have no effect cause a warning, and the task runs', async t => {
+  const { peer, work } = await queued(t)
+  work.serve('job', (n: number) => n, { tags: ['gpu'] })
   const durable = { 'x-telepathine-durable': 'true' }
-  const wrong: readonly (readonly [headers: Readonly<Record<string, string>>, message: RegExp])[] = [
+  const odd: readonly (readonly [headers: Readonly<Record<string, string>>, message: RegExp])[] = [
     [{ 'x-telepathine-durable': 'yes' }, /x-telepathine-durable must be true or false, got "yes"/],
     [{ 'x-telepathine-idempotent': '1' }, /x-telepathine-idempotent must be true or false, got "1"/],
-    [{ 'x-telepathine-delay': '5' }, /must be among .*X-Telepathine-Delay-Ms.* got x-telepathine-delay$/],
+    [{ 'x-telepathine-request-id': '7' }, /the unknown header "x-telepathine-request-id" is ignored/],
+    [{ 'x-telepathine-delay': '5' }, /the nearest known is X-Telepathine-Delay-Ms$/],
     [{ ...durable, 'x-telepathine-target': peer.name }, /target must not be given together with .*durable/],
     [{ 'x-telepathine-delay-ms': '5', 'x-telepathine-tags': 'gpu' }, /tags must not be given together with .*delay-ms/],
-    [{ 'x-telepathine-durable': 'false', 'x-telepathine-attempts': '2' }, /attempts must not .*-durable: false/],
+    [{ 'x-telepathine-durable': 'false', 'x-telepathine-attempts': '2' }, /-durable: false must not .*-attempts/],
   ]
-  for (const [headers, message] of wrong) {
-    const answer = await ask(peer, '/jobs/job', { method: 'POST', json: 1, headers })
-    t.match(answer, { status: 400, json: { error: { code: 'ERR_OPTION', message } } })
+  for (const [headers, message] of odd) {
+    const warnings = await warningsOf(async () => {
+      for (const json of [1, 2]) {
+        t.match(await ask(peer, '/jobs/job', { method: 'POST', json, headers }), { status: 200, json })
+      }
+    })
+    t.equal(warnings.length, 1)
+    t.match(warnings[0], message)
   }
   t.strictSame((await ask(peer, '/queues')).json, [])
+  await warningsOf(async () => {
+    const answer = await ask(peer, '/jobs/job', post(1, { ...durable, 'x-telepathine-target': peer.name }))
+    t.match(answer, { status: 202, json: { durable: true } }, 'stored, because the client does not wait')
+  })
 })
 
 t.test('a token that the queue does not know is answered with 404', async t => {

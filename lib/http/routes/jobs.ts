@@ -1,4 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import { describe } from '../../common/arguments.js'
+import { nearest } from '../../common/options.js'
+import { warnOnce } from '../../common/warnings.js'
 import { TelepathineError } from '../../gossip/errors.js'
 import type { CallOptions, Dispatcher, GatherOptions, GatherOutcome } from '../../work/index.js'
 import { Refusal, refusalOf } from '../errors.js'
@@ -11,7 +14,7 @@ import type { Route } from '../routes.js'
 
 const timeoutMsMax = 86_400_000
 const selections = ['p2c', 'least-loaded', 'random', 'round-robin', 'all'] as const
-/** The headers of this API. Others with their prefix are refused, because a mistyped header would have no effect. */
+/** The headers of this API. Others with their prefix cause a warning, because they may be mistyped. */
 const ownHeaders = ['Timeout-Ms', 'Target', 'Tags', 'Select', 'Idempotent', 'Durable', 'Delay-Ms', 'Attempts']
   .map((name) => `X-Telepathine-${name}`)
 const ownNames = ownHeaders.map((header) => header.toLowerCase())
@@ -209,12 +212,7 @@ function answerAsync(task: Task, results: Results, exchange: Exchange): void {
 }
 
 function optionsOf(exchange: Exchange): CallOptions {
-  const isUnknown = (name: string): boolean => name.startsWith('x-telepathine-') && !ownNames.includes(name)
-  const unknown = Object.keys(exchange.request.headers).find(isUnknown)
-  if (unknown !== undefined) {
-    const rule = `headers that begin with X-Telepathine- must be among ${ownHeaders.join(', ')}`
-    throw new Refusal(400, 'ERR_OPTION', `${rule}, got ${unknown}`)
-  }
+  warnOfUnknownHeaders(exchange)
   const timeout = exchange.header('x-telepathine-timeout-ms')
   const target = exchange.header('x-telepathine-target')
   const tags = exchange.header('x-telepathine-tags')
@@ -227,6 +225,16 @@ function optionsOf(exchange: Exchange): CallOptions {
     ...(tags !== undefined && { tags: tags.split(',').map((tag) => tag.trim()) }),
     ...(select !== undefined && { select: selection(select) }),
     ...(key !== undefined && { key }),
+  }
+}
+
+function warnOfUnknownHeaders(exchange: Exchange): void {
+  for (const name in exchange.request.headers) {
+    if (!name.startsWith('x-telepathine-') || ownNames.includes(name)) continue
+    const known = nearest(name, ownHeaders)
+    // once for each known header, because a client can send any number of names
+    warnOnce(`like ${known}`, `the unknown header ${describe(name)} is ignored: the nearest known is ${known}`)
+    return
   }
 }
 
