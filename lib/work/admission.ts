@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Clock } from '../common/clock.js'
-import { delayMsMax } from './deadlines.js'
+import { afterLong } from './deadlines.js'
 
 interface QueuedCall {
   start(): void
@@ -50,7 +50,7 @@ export class AdmissionQueue {
     const startHere = AsyncResource.bind(start)
     const leave = (): void => {
       this.#queue.delete(call)
-      cancelTimer?.()
+      cancelTimer()
       signal?.removeEventListener('abort', onAbort)
     }
     const onAbort = (): void => {
@@ -69,8 +69,7 @@ export class AdmissionQueue {
     const onTimeout = (): void => {
       call.fail(new TelepathineError('ERR_TIMEOUT', `the call waited ${timeoutMs} ms for room`))
     }
-    const timerMs = Math.min(timeoutMs, delayMsMax)
-    const cancelTimer = timeoutMs === Infinity ? undefined : this.#clock.after(timerMs, onTimeout)
+    const cancelTimer = afterLong(this.#clock, timeoutMs, onTimeout)
     signal?.addEventListener('abort', onAbort)
     this.#queue.add(call)
   }

@@ -18,7 +18,7 @@ export const callFormShift = 5
 export const traceBytesMax = 537
 
 const fixedBytes = 7
-/** Some 49 days. */
+/** Some 49 days. A longer budget is sent as no limit, and the caller cancels the call at its deadline. */
 const budgetMsMax = 2 ** 32 - 1
 
 /** A call message without its input. */
@@ -70,7 +70,7 @@ export function callMessage(
 export function addressAttempt(message: Buffer, serial: number, attempt: number, budgetMs: number): void {
   writeU32(message, 4, serial)
   message[messageHeadBytes + 1] = Math.min(attempt, 255)
-  writeU32(message, messageHeadBytes + 2, budgetMs === Infinity ? 0 : Math.min(Math.max(1, budgetMs), budgetMsMax))
+  writeU32(message, messageHeadBytes + 2, budgetMs > budgetMsMax ? 0 : Math.max(1, budgetMs))
 }
 
 /** Reads a call message that lies between `at` and `end`; undefined when it is malformed. */

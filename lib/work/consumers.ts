@@ -4,7 +4,7 @@ import { type ErrorCode, TelepathineError } from '../gossip/errors.js'
 import type { PeerPort } from '../peer/port.js'
 import type { Delivery, EngineConsumer } from '../queue/engine.js'
 import type { JobClaims } from './claims.js'
-import { delayMsMax, settledWithin } from './deadlines.js'
+import { afterLong, settledWithin } from './deadlines.js'
 import { CallError, refusalCode } from './errors.js'
 import { emitAll, iteratorOf, refusalOf, runHandler } from './handler.js'
 import { decodeJob, decodeOutcome, decodeStoredValue, type JobRecord, type StoredValue } from './job.js'
@@ -136,7 +136,7 @@ export class Consumers {
       settlement.release(delivery).finally(() => claims.release(delivery.token)))
     if (consumer.running.size > 0) {
       await new Promise<void>((resolve) => {
-        const cancelTimer = clock.after(Math.min(Math.max(0, graceEndsAt - clock.now()), delayMsMax), resolve)
+        const cancelTimer = afterLong(clock, graceEndsAt - clock.now(), resolve)
         consumer.onIdle = () => {
           cancelTimer()
           resolve()
@@ -354,7 +354,7 @@ export class Consumers {
     call.dueAt = clock.now() + timeoutMs
     call.deadline = clock.wall() + timeoutMs
     return new Promise((resolve, reject) => {
-      const cancelTimer = clock.after(Math.min(timeoutMs, delayMsMax), () => {
+      const cancelTimer = afterLong(clock, timeoutMs, () => {
         const why = new CallError('ERR_TIMEOUT', `the attempt took longer than ${timeoutMs} ms`)
         call.end(why)
         reject(why)

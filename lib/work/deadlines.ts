@@ -11,7 +11,7 @@ export interface Timed {
 /** Deadlines within the same span of time share a list. */
 const spanMs = 256
 /** Longest delay of the system's timers. A timer with a longer one fires at once. */
-export const delayMsMax = 2 ** 31 - 1
+const delayMsMax = 2 ** 31 - 1
 
 /** A circular list; the span itself links its last item to its first. */
 class TimeSpan implements Timed {
@@ -132,10 +132,20 @@ export class Deadlines<T extends Timed> {
   }
 }
 
+/** Like {@link Clock.after}, also for a delay that one system timer cannot hold. Infinity is never. */
+export function afterLong(clock: Clock, ms: number, run: () => void): () => void {
+  if (ms === Infinity) return () => undefined
+  if (ms <= delayMsMax) return clock.after(Math.max(0, ms), run)
+  let cancel = clock.after(delayMsMax, () => {
+    cancel = afterLong(clock, ms - delayMsMax, run)
+  })
+  return () => cancel()
+}
+
 /** Resolves when all steps have settled, or after `ms`. */
 export function settledWithin(clock: Clock, ms: number, steps: readonly Promise<unknown>[]): Promise<void> {
   return new Promise((resolve) => {
-    const cancelTimer = clock.after(Math.min(Math.max(0, ms), delayMsMax), resolve)
+    const cancelTimer = afterLong(clock, ms, resolve)
     void Promise.allSettled(steps).then(() => {
       cancelTimer()
       resolve()

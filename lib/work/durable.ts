@@ -7,7 +7,7 @@ import type { LockHold, Locks } from '../queue/locks.js'
 import type { Queue } from '../queue/queue.js'
 import { type AskHolders, JobClaims } from './claims.js'
 import { Consumers } from './consumers.js'
-import { delayMsMax } from './deadlines.js'
+import { afterLong } from './deadlines.js'
 import { CallError } from './errors.js'
 import {
   decodeJob, decodeOutcome, encodeJob, encodeOutcome, jobError, type JobRecord, keyedToken, newToken,
@@ -153,11 +153,9 @@ export class DurableJobs {
     const onAbort = (): void => reject(new CallError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason }))
     if (signal?.aborted === true) onAbort()
     signal?.addEventListener('abort', onAbort)
-    const cancelTimer = timeoutMs === Infinity
-      ? () => undefined
-      : this.#port.clock.after(Math.min(timeoutMs, delayMsMax), () => {
-          reject(new CallError('ERR_TIMEOUT', `job ${token} had no outcome within ${timeoutMs} ms; it goes on`))
-        })
+    const cancelTimer = afterLong(this.#port.clock, timeoutMs, () => {
+      reject(new CallError('ERR_TIMEOUT', `job ${token} had no outcome within ${timeoutMs} ms; it goes on`))
+    })
     const look = (known?: Uint8Array): void => {
       if (known === undefined) engine.outcome(token).then((found) => found && resolve(found), reject)
       else resolve(known)

@@ -17,13 +17,14 @@ export class LoadEstimate {
   status: unknown
   /** Recent statistics of its services; undefined when it advertises none. */
   stats: ReadonlyMap<string, ServiceStats> | undefined
-  #stamp = -1
+  #stamp: number | undefined
   #reported = 0
   #sentSince = 0
 
   /** The worker reports how many calls run or wait there. A report with a lower stamp is outdated. */
   report(stamp: number, inflight: number): void {
-    if (stamp <= this.#stamp) return
+    // Replies carry 32 bits of the stamp, which a busy worker uses up in hours. Its adverts keep the gaps small.
+    if (this.#stamp !== undefined && ((stamp - this.#stamp) | 0) <= 0) return
     this.#stamp = stamp
     this.#reported = inflight
     this.#sentSince = 0
@@ -31,7 +32,7 @@ export class LoadEstimate {
 
   /** The worker was restarted, and its stamps with it. */
   reset(): void {
-    this.#stamp = -1
+    this.#stamp = undefined
     this.#reported = 0
     this.#sentSince = 0
   }

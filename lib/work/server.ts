@@ -4,7 +4,7 @@ import type { PeerPort } from '../peer/port.js'
 import { ownBytes } from '../peer/values.js'
 import { ActiveCalls, type ServerCounts } from './activecalls.js'
 import { readCall } from './callmessage.js'
-import { delayMsMax } from './deadlines.js'
+import { afterLong } from './deadlines.js'
 import { refusalCode } from './errors.js'
 import { countMessage, MessageKind, readU32, Refusal } from './frame.js'
 import { IncomingCall, type IncomingParts } from './incoming.js'
@@ -155,7 +155,7 @@ export class Server {
     this.#draining.add(service)
     if (service.calls.size > 0) {
       await new Promise<void>((resolve) => {
-        const cancelTimer = this.#port.clock.after(Math.min(graceMs, delayMsMax), () => {
+        const cancelTimer = afterLong(this.#port.clock, graceMs, () => {
           this.abort(service)
           resolve()
         })

@@ -1,6 +1,6 @@
 import type { Clock } from '../common/clock.js'
 import { TelepathineError } from '../gossip/errors.js'
-import { delayMsMax } from './deadlines.js'
+import { afterLong } from './deadlines.js'
 
 interface Waiter {
   readonly owner: object
@@ -35,15 +35,13 @@ export class Waiters {
       const onTimeout = (): void => {
         waiter.settle(new TelepathineError('ERR_TIMEOUT', `${what} took longer than ${timeoutMs} ms`))
       }
-      const cancelTimer = timeoutMs === Infinity
-        ? undefined
-        : this.#clock.after(Math.min(timeoutMs, delayMsMax), onTimeout)
+      const cancelTimer = afterLong(this.#clock, timeoutMs, onTimeout)
       const waiter: Waiter = {
         owner,
         isMet,
         settle: (error) => {
           this.#waiters.delete(waiter)
-          cancelTimer?.()
+          cancelTimer()
           signal?.removeEventListener('abort', onAbort)
           if (error === undefined) resolve()
           else reject(error)

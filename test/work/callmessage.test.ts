@@ -50,3 +50,9 @@ t.test('hostile bytes never throw, and the input begins within the message', asy
     return head === undefined || head.inputAt <= bytes.length
   }), 2_000)
 })
+
+t.test('a time limit beyond 32 bits is sent as none, so that the worker does not end the call early', async (t) => {
+  const message = callMessage(0, Buffer.from('a'), undefined, undefined)
+  addressAttempt(message, 1, 1, 2 ** 32 + 5)
+  t.equal(readCall(message, 8, message.length)?.budgetMs, 0)
+})

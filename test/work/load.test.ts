@@ -30,3 +30,15 @@ t.test('reports count anew after a restart of the worker', async (t) => {
   load.report(1, 7)
   t.equal(load.inflight, 7)
 })
+
+t.test('reports count on when their stamps exceed the 32 bits of a reply', async (t) => {
+  const load = new LoadEstimate()
+  load.report(2 ** 32 - 1, 1)
+  load.report(0, 2)
+  t.equal(load.inflight, 2)
+  load.report(2 ** 32 + 5, 3)
+  load.report(4, 100)
+  t.equal(load.inflight, 3, 'an advert has the whole stamp')
+  load.report(6, 4)
+  t.equal(load.inflight, 4)
+})

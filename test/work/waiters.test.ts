@@ -45,10 +45,12 @@ t.test('a waiter fails after its timeout, when its signal aborts, and when its o
   await t.rejects(other as Promise<void>, { message: 'all stopped' })
 })
 
-t.test('a timeout of more than 24 days does not overflow the system timer', async (t) => {
+t.test('a timeout of more than 24 days neither overflows the system timer nor ends early', async (t) => {
   const { timers, clock } = manualClock()
   const wait = new Waiters(clock).wait(t, { ...waiting, isMet: () => false, timeoutMs: 3e9 })
   t.equal(timers[0]?.ms, 2 ** 31 - 1)
   timers[0]?.run()
+  t.equal(timers[1]?.ms, 3e9 - (2 ** 31 - 1))
+  timers[1]?.run()
   await t.rejects(wait, { code: 'ERR_TIMEOUT' })
 })
