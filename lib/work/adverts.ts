@@ -1,3 +1,4 @@
+import { createDebug } from '../common/debug.js'
 import type { PeerPort } from '../peer/port.js'
 import { decodeValue, encodeValue } from '../peer/values.js'
 import { loadAverage } from './load.js'
@@ -5,6 +6,8 @@ import type { Roster } from './roster.js'
 import type { Server } from './server.js'
 import type { Service } from './service.js'
 import { type ServiceStats, statsToAdvert } from './stats.js'
+
+const log = createDebug('telepathine:work')
 
 /** What a worker advertises of a service. */
 export interface Offer {
@@ -41,7 +44,7 @@ export class Advertiser {
   #wasBusy = false
   #statsSince = 0
   #cancelTimer: (() => void) | undefined
-  /** Adverts that did not fit into the peer's unsent changes; sent with the next load. */
+  /** Adverts that the peer refused; sent with the next load. */
   readonly #unsent = new Map<string, Uint8Array | undefined>()
 
   constructor(port: PeerPort, server: Server, roster: Roster) {
@@ -61,9 +64,18 @@ export class Advertiser {
     this.#schedule()
   }
 
-  offer({ name, offer: { version, concurrency, tags, durable } }: Service): void {
-    this.#send(offerPrefix + name, ownEncoded([version, concurrency, tags, durable]))
-    this.#schedule()
+  /** Advertises a new service. @throws TelepathineError `ERR_TOO_LARGE`, and nothing has changed then */
+  offer(service: Service): void {
+    const name = offerPrefix + service.name
+    const value = encodeOffer(service.offer)
+    if (this.#port.advertise(name, value)) this.#unsent.delete(name)
+    else this.#unsent.set(name, value)
+    this.#startTimer()
+  }
+
+  /** Advertises a service again, after a start of the peer. */
+  renew({ name, offer }: Service): void {
+    this.#send(offerPrefix + name, encodeOffer(offer))
   }
 
   withdraw({ name }: Service): void {
@@ -77,19 +89,30 @@ export class Advertiser {
   }
 
   #send(name: string, value: Uint8Array | undefined): void {
-    if (this.#port.advertise(name, value)) return
-    this.#unsent.set(name, value)
+    if (this.#advertise(name, () => value)) this.#unsent.delete(name)
+    else this.#unsent.set(name, value)
     this.#schedule()
   }
 
+  /** Returns false if the advert is refused. Timers and callbacks of the peer have no caller to throw to. */
+  #advertise(name: string, encode: () => Uint8Array | undefined): boolean {
+    try {
+      return this.#port.advertise(name, encode())
+    } catch (error) {
+      log('cannot advertise %s: %O', name, error)
+      return false
+    }
+  }
+
   /** Checks the load now, and then every second as long as there are services. */
-  #schedule(delayMs = this.#advertised === undefined ? 0 : loadMs): void {
+  #schedule(delayMs?: number): void {
+    if (this.#server.services.size > 0 || this.#unsent.size > 0) this.#startTimer(delayMs)
+  }
+
+  #startTimer(delayMs = this.#advertised === undefined ? 0 : loadMs): void {
     if (this.#cancelTimer !== undefined || !this.#port.isRunning) return
-    if (this.#server.services.size === 0 && this.#unsent.size === 0) return
     this.#cancelTimer = this.#port.clock.after(delayMs, () => {
-      const unsent = [...this.#unsent]
-      this.#unsent.clear()
-      for (const [name, value] of unsent) this.#send(name, value)
+      for (const [name, value] of this.#unsent) this.#send(name, value)
       this.#advertiseLoad()
       this.#cancelTimer = undefined
       // also when nothing could be sent: at once would be a busy loop
@@ -110,7 +133,10 @@ export class Advertiser {
     if (!areStatsDue && !this.#hasChanged(inflight, status, statusBytes)) return
     const stats = isBusy ? this.#takeStats(busy, now) : noStats
     const { stamp } = this.#server.replies.load()
-    if (!this.#port.advertise(loadAdvertName, encodeLoad(stamp, inflight, status, stats))) return
+    const advertise = (some: ReadonlyMap<string, ServiceStats>): boolean =>
+      this.#advertise(loadAdvertName, () => encodeLoad(stamp, inflight, status, some))
+    // callers need the load even if the statistics of many services do not fit
+    if (!advertise(stats) && !(isBusy && advertise(noStats))) return
     this.#advertised = { inflight, status, statusBytes }
     this.#advertisedAt = now
     this.#wasBusy = isBusy
@@ -150,6 +176,10 @@ const noStats: ReadonlyMap<string, ServiceStats> = new Map()
 function isChange(value: number, last: number, least: number): boolean {
   const difference = Math.abs(value - last)
   return difference >= least && difference > changeShareMin * Math.max(Math.abs(value), Math.abs(last))
+}
+
+function encodeOffer({ version, concurrency, tags, durable }: Offer): Uint8Array {
+  return ownEncoded([version, concurrency, tags, durable])
 }
 
 function encodeLoad(

@@ -83,7 +83,8 @@ export class Dispatcher {
    * and resolves when the admitted ones have finished.
    *
    * @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION`, `ERR_STOPPED`; `ERR_BUSY` when this peer
-   * serves the name already, or with `durable` while it closes its queue
+   * serves the name already, or with `durable` while it closes its queue; `ERR_TOO_LARGE` when `tags` and `version`
+   * exceed 16 KiB
    */
   serve<I = unknown>(name: string, handler: Handler<I>, options: ServeOptions = {}): Withdraw {
     nameBytes('name', name, 'ERR_KEY')
@@ -98,8 +99,8 @@ export class Dispatcher {
     }
     if (settings.durable) this.#checkKeepsQueue(this.#jobs())
     const service = new Service(name, handler, settings)
-    this.#services.add(service)
     this.#board.offer(service)
+    this.#services.add(service)
     let withdrawn: Promise<void> | undefined
     return (withdrawal) => (withdrawn ??= this.#withdraw(service, graceMs(withdrawal)))
   }

@@ -122,12 +122,17 @@ export class Switchboard implements PeerObserver {
 
   // ---- services
 
+  /** @throws TelepathineError `ERR_TOO_LARGE`, and the service is not served then */
   offer(service: Service): void {
+    this.#adverts.offer(service)
+    this.#serve(service)
+  }
+
+  #serve(service: Service): void {
     const { name, offer, settings } = service
     const { port } = this
     this.server.services.set(name, service)
     if (port.isRunning) this.roster.offer(port.name, name, offer)
-    this.#adverts.offer(service)
     if (settings.durable && port.isRunning) this.durable?.serve(service)
   }
 
@@ -161,7 +166,10 @@ export class Switchboard implements PeerObserver {
     this.#isOpen = true
     this.#sessions.incarnation = incarnation32(this.port.incarnation)
     this.roster.setAlive(this.port.name, true)
-    for (const service of this.server.services.values()) this.offer(service)
+    for (const service of this.server.services.values()) {
+      this.#adverts.renew(service)
+      this.#serve(service)
+    }
     this.durable?.started()
   }
 

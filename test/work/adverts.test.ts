@@ -1,10 +1,12 @@
 import t from 'tap'
+import { TelepathineError } from '../../lib/gossip/errors.js'
 import type { PeerPort } from '../../lib/peer/port.js'
 import { Advertiser } from '../../lib/work/adverts.js'
 import { serviceSettings } from '../../lib/work/options.js'
 import { Roster } from '../../lib/work/roster.js'
 import { Server } from '../../lib/work/server.js'
 import { Service } from '../../lib/work/service.js'
+import { Crew } from './fixtures/crew.js'
 
 /** A port with a clock of its own, whose adverts are refused while `isOverloaded`. */
 class FakePort {
@@ -12,6 +14,7 @@ class FakePort {
   readonly isRunning = true
   readonly isReal = false
   isOverloaded = false
+  error: Error | undefined
   readonly adverts: string[] = []
   #now = 0
   readonly #timers = new Set<{ readonly at: number; readonly run: () => void }>()
@@ -26,6 +29,7 @@ class FakePort {
 
   advertise(name: string): boolean {
     this.adverts.push(name)
+    if (this.error !== undefined) throw this.error
     return !this.isOverloaded
   }
 
@@ -66,4 +70,48 @@ t.test('adverts that are refused are sent again every second', async (t) => {
   port.adverts.length = 0
   port.run(5_000)
   t.strictSame(port.adverts, ['wsdouble', 'wl'])
+})
+
+t.test('an advert that throws in a timer is sent again later', async (t) => {
+  for (const code of ['ERR_TOO_LARGE', 'ERR_STOPPED'] as const) {
+    const { port, adverts, service } = newAdvertiser()
+    port.isOverloaded = true
+    adverts.offer(service)
+    port.error = new TelepathineError(code, 'refused')
+    port.run(3_000)
+    Object.assign(port, { error: undefined, isOverloaded: false, adverts: [] })
+    port.run(3_000)
+    t.strictSame(port.adverts, ['wsdouble', 'wl'])
+  }
+})
+
+t.test('a refused offer is not sent after its withdrawal', async (t) => {
+  const { port, adverts, service } = newAdvertiser()
+  port.isOverloaded = true
+  adverts.offer(service)
+  port.isOverloaded = false
+  adverts.withdraw(service)
+  port.adverts.length = 0
+  port.run(3_000)
+  t.strictSame(port.adverts, ['wl'])
+})
+
+t.test('the load is advertised without statistics that do not fit', async (t) => {
+  const crew = await Crew.of(2)
+  const name = 'n'.repeat(150)
+  crew.work(1).serve(name, () => 1)
+  await crew.sim.run(100)
+  await crew.value(crew.work(0).request(name))
+  const status = 's'.repeat(16_300)
+  crew.work(1).status = () => status
+  await crew.sim.run(2_000)
+  t.ok(crew.work(0).workers(name)[0]?.load === status)
+})
+
+t.test('a service whose offer is too large is not served', async (t) => {
+  const crew = await Crew.of(1)
+  t.throws(() => crew.work(0).serve('a', () => 1, { version: 'v'.repeat(20_000) }), { code: 'ERR_TOO_LARGE' })
+  t.strictSame(crew.work(0).workers('a'), [])
+  crew.work(0).serve('a', () => 2)
+  t.equal(await crew.value(crew.work(0).request('a')), 2)
 })
