@@ -1,5 +1,5 @@
 import { highWaterBytes, type PeerPort } from '../peer/port.js'
-import { frameBytesMax, frameHead, frameHeadBytes, pieceHead } from './frame.js'
+import { frameBytesMax, frameHead, frameHeadBytes, incarnation32, pieceHead } from './frame.js'
 import type { IncomingCall } from './incoming.js'
 import type { OutgoingCall } from './outgoing.js'
 import { PieceSender } from './payload.js'
@@ -13,6 +13,8 @@ export class PeerSession {
   readonly name: string
   /** The other peer's latest known incarnation, in 32 bits; 0 while it is unknown. */
   incarnation = 0
+  /** The incarnation that it replaced; 0 for none. */
+  formerIncarnation = 0
   /** Whether a connection is open, as far as the port has reported. */
   isConnected: boolean
   /** Calls from here to the other peer. Bounded by `maxPending`. */
@@ -115,8 +117,6 @@ export class PeerSessions {
   readonly port: PeerPort
   /** Delivers a frame that this peer sends to itself. */
   readonly loopBack: (frame: Uint8Array, from: string) => void
-  /** This peer's incarnation, in 32 bits. */
-  incarnation = 0
   readonly #sessions = new Map<string, PeerSession>()
   /** Sessions that send a frame at the end of this turn of the event loop. */
   #scheduled: PeerSession[] = []
@@ -125,6 +125,11 @@ export class PeerSessions {
   constructor(port: PeerPort, loopBack: (frame: Uint8Array, from: string) => void) {
     this.port = port
     this.loopBack = loopBack
+  }
+
+  /** This peer's incarnation, in 32 bits. It can rise while the peer runs, as after a clock that went back. */
+  get incarnation(): number {
+    return incarnation32(this.port.incarnation)
   }
 
   /** Returns the session with a peer, or undefined. */

@@ -50,6 +50,8 @@ export class Switchboard implements PeerObserver {
   readonly #waiters: Waiters
   /** Whether the peer runs and takes frames. */
   #isOpen = false
+  /** The own incarnation in which the calls of the sessions were last verified. */
+  #incarnation = 0
 
   /** Returns the switchboard of a peer. The first dispatcher creates it, and its limits apply to all. */
   static of(port: PeerPort, limits: ServerLimits): Switchboard {
@@ -164,7 +166,7 @@ export class Switchboard implements PeerObserver {
 
   started(): void {
     this.#isOpen = true
-    this.#sessions.incarnation = incarnation32(this.port.incarnation)
+    this.#incarnation = this.port.incarnation
     this.roster.setAlive(this.port.name, true)
     for (const service of this.server.services.values()) {
       this.#adverts.renew(service)
@@ -194,9 +196,12 @@ export class Switchboard implements PeerObserver {
     const head = readFrameHead(bytes)
     if (head === undefined) return this.port.rejected(from, 'not a frame of work')
     const session = this.#sessions.open(from)
-    if (!this.#isCurrent(session, head.sender)) return
-    // meant for a predecessor of this peer: answer, so that the sender learns the new incarnation
-    if (head.receiver !== 0 && head.receiver !== this.#sessions.incarnation) return session.greet()
+    this.#followOwnIncarnation()
+    if (from !== this.port.name) {
+      if (!this.#isCurrent(session, head.sender)) return
+      // meant for a predecessor of this peer: answer, so that the sender learns the new incarnation
+      if (head.receiver !== 0 && head.receiver !== this.#sessions.incarnation) return session.greet()
+    }
     const frame = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     const isWellFormed = receiveMessages(this, session, frame)
     if (!isWellFormed) this.port.rejected(from, 'malformed frame of work')
@@ -226,6 +231,7 @@ export class Switchboard implements PeerObserver {
   }
 
   notices(batch: readonly Notice[]): void {
+    this.#followOwnIncarnation()
     for (const notice of batch) {
       switch (notice.kind) {
         case 'peer:start':
@@ -255,7 +261,9 @@ export class Switchboard implements PeerObserver {
     if (session === undefined) return
     this.#parting.get(session)?.()
     this.#parting.delete(session)
-    this.#isCurrent(session, incarnation32(this.port.state.standing(peer)?.incarnation ?? 0))
+    const incarnation = this.#memberIncarnation(peer)
+    // a frame can bring a new incarnation before the membership does
+    if (incarnation !== undefined && incarnation !== session.formerIncarnation) this.#isCurrent(session, incarnation)
   }
 
   #peerDown(peer: string, hasLeft: boolean): void {
@@ -308,21 +316,33 @@ export class Switchboard implements PeerObserver {
     this.client.workerLost(session, isUnreached)
   }
 
-  /** Whether an incarnation of the other peer is the current one. A later one ends the calls of its predecessor. */
+  /**
+   * Whether an incarnation of the other peer is the current one. A new one ends the calls of its predecessor.
+   *
+   * Their 32 bits cannot order incarnations. The connection does: that of a new process replaces the old one. Only the
+   * membership can be ahead of it, so the incarnation replaced last is refused unless the membership lists it.
+   */
   #isCurrent(session: PeerSession, incarnation: number): boolean {
     const known = session.incarnation
     if (incarnation === known) return true
-    if (known !== 0 && !isLater(incarnation, known)) return false
+    if (incarnation === session.formerIncarnation && incarnation !== this.#memberIncarnation(session.name)) return false
+    session.formerIncarnation = known
     session.incarnation = incarnation
     if (known === 0) return true
-    this.server.callerLost(session)
-    this.client.workerLost(session, false)
     this.roster.load(session.name).reset()
+    this.#peerLost(session, false)
     return true
   }
-}
 
-/** Whether one incarnation began after another. In 32 bits they wrap around every 49 days. */
-function isLater(incarnation: number, other: number): boolean {
-  return (incarnation - other) >>> 0 < 2 ** 31
+  #memberIncarnation(peer: string): number | undefined {
+    const standing = this.port.state.standing(peer)
+    return standing && incarnation32(standing.incarnation)
+  }
+
+  /** Other peers take a new incarnation for a restart and drop their calls with this peer, even if it went on. */
+  #followOwnIncarnation(): void {
+    if (this.#incarnation === this.port.incarnation) return
+    this.#incarnation = this.port.incarnation
+    for (const session of this.#sessions.values()) if (session.name !== this.port.name) this.#connectionLost(session)
+  }
 }
