@@ -1,4 +1,4 @@
-import type { Clock } from '../common/clock.js'
+import { type Clock, systemClock } from '../common/clock.js'
 
 /** An item with a deadline. {@link Deadlines} links it into a list. */
 export interface Timed {
@@ -151,4 +151,24 @@ export function settledWithin(clock: Clock, ms: number, steps: readonly Promise<
       resolve()
     })
   })
+}
+
+/** Turns of the event loop without a change after which a virtual clock counts as not driven. */
+const stillTurnsMax = 5_000
+
+/**
+ * Resolves when a step has settled, or when a virtual clock stands still: a test may await the step without running its
+ * simulation. Counting turns instead of real time keeps a run repeatable.
+ */
+export async function settledOrStill(clock: Clock, step: Promise<void>): Promise<void> {
+  let cancel = (): void => undefined
+  const still = new Promise<void>((resolve) => {
+    const look = (last: number, turns: number): void => {
+      const now = clock.now()
+      if (turns >= stillTurnsMax) resolve()
+      else cancel = systemClock.soon(() => look(now, now === last ? turns + 1 : 0))
+    }
+    look(NaN, 0)
+  })
+  await Promise.race([step, still]).finally(() => cancel())
 }

@@ -11,7 +11,7 @@ import { CallFlag } from './callmessage.js'
 import { workerInfo } from './chooser.js'
 import { ChunkStream } from './chunks.js'
 import { holdersName } from './claims.js'
-import { settledWithin } from './deadlines.js'
+import { settledOrStill, settledWithin } from './deadlines.js'
 import { DurableJobs, type JobAnswer, type JobQuestion } from './durable.js'
 import { noWorker } from './errors.js'
 import { Gathering } from './gather.js'
@@ -501,9 +501,11 @@ export class Dispatcher {
     }
     const services = [...this.#services]
     await Promise.all([...services.map((service) => this.#withdraw(service, grace)), ledLast])
-    const { isReal, isRunning } = board.port
-    // a simulation may not advance its clock before this resolves
-    if (services.length > 0 && isReal && isRunning) await board.callersRedirected()
+    const { clock, isReal, isRunning } = board.port
+    if (services.length > 0 && isRunning) {
+      const redirected = board.callersRedirected()
+      await (isReal ? redirected : settledOrStill(clock, redirected))
+    }
     this.#caller.isStopped = true
     board.durable?.stopWaits(admission, stoppedMessage)
     admission.stop(stoppedMessage)
