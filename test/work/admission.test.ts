@@ -37,12 +37,14 @@ t.test('queued calls start in order once there is room, in a later turn', async 
   t.equal(queue.waiting, 0)
 })
 
-t.test('a timeout of more than 24 days does not overflow the system timer', async (t) => {
+t.test('a timeout of more than 24 days neither overflows the system timer nor ends early', async (t) => {
   const { clock, timers } = manualClock()
   const queue = new AdmissionQueue(clock, 1)
   queue.pending = 1
   queue.wait(3e9, undefined, () => t.fail('started'), (error) => t.equal(error.code, 'ERR_TIMEOUT'))
   t.equal(timers[0]?.ms, 2 ** 31 - 1)
   timers[0]?.run()
+  t.equal(queue.waiting, 1)
+  timers[1]?.run()
   t.equal(queue.waiting, 0)
 })
