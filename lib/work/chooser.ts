@@ -48,9 +48,15 @@ export class EndpointChooser {
     const { policy } = routing
     let endpoints = this.candidates(service, routing)
     if (tried !== undefined) endpoints = endpoints.filter(({ peer }) => !tried.has(peer))
-    if (endpoints.length > 1) endpoints = this.healthy(endpoints)
+    // only the membership moves a key
+    if (endpoints.length > 1 && typeof policy !== 'object') endpoints = this.healthy(endpoints)
     if (typeof policy === 'function') return select(call, policy, endpoints)
     return choose(policy, endpoints, this.#random, () => this.#nextTurn(service))
+  }
+
+  /** Whether more than one endpoint could serve a call. */
+  hasChoice({ spec: { service, routing } }: OutgoingCall): boolean {
+    return this.candidates(service, routing).length > 1
   }
 
   /** The endpoints that are not ejected. */

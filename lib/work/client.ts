@@ -11,11 +11,12 @@ import {
   replyPieces,
 } from './frame.js'
 import { chunkCost } from './incoming.js'
+import { type KeyLane, KeyLanes } from './keylanes.js'
 import { LoadProbes } from './load.js'
 import { type CallOwner, type CallSpec, OutgoingCall, type ResultSink } from './outgoing.js'
 import { decodePayload, PieceReceiver } from './payload.js'
 import { readRecord } from './record.js'
-import { type AttemptFailure, backoffMs, nextStep, RetryBudget } from './retry.js'
+import { type AttemptFailure, backoffMs, isUnavailable, nextStep, RetryBudget } from './retry.js'
 import type { Endpoint, Roster } from './roster.js'
 import { leastBusy, sample } from './selection.js'
 import type { PeerSession, PeerSessions } from './session.js'
@@ -25,7 +26,7 @@ import { publishAttempt } from './tracing.js'
 /** Counters of the calls from this peer. */
 export interface ClientCounts {
   called: number
-  /** Retries elsewhere because a worker was busy. */
+  /** Retries because a worker was busy. */
   bounced: number
   /** Retries because a worker was lost or leaving. */
   retried: number
@@ -44,8 +45,8 @@ export interface ClientParts {
 /**
  * Makes calls and settles each exactly once, with replies that are late, repeated or missing.
  *
- * An unsettled call is in one place: in the session of its current attempt, or among the pausing calls. Settling it
- * removes it from there, so that a late reply finds nothing.
+ * An unsettled call is in one place: in the session of its current attempt, among the pausing calls, or held in the
+ * lane of its key. Settling it removes it from there, so that a late reply finds nothing.
  */
 export class Client {
   readonly chooser: EndpointChooser
@@ -58,6 +59,7 @@ export class Client {
   readonly #deadlines: Deadlines<OutgoingCall>
   readonly #budget = new RetryBudget()
   readonly #probes: LoadProbes
+  readonly #lanes: KeyLanes
   /** Calls between two attempts, or waiting for answers to probes. */
   readonly #pausing = new Set<OutgoingCall>()
   #lastSerial = 0
@@ -67,6 +69,13 @@ export class Client {
     this.#parts = parts
     this.chooser = new EndpointChooser(parts.roster, random, clock)
     this.#probes = new LoadProbes(clock)
+    this.#lanes = new KeyLanes({
+      clock,
+      random,
+      chooser: this.chooser,
+      send: (call, endpoint) => this.#send(call, endpoint),
+      giveUp: (call) => this.#fail(call, call.lastError?.() ?? noWorker(call.spec.service, call.spec.routing)),
+    })
     this.#deadlines = new Deadlines(clock, (call) => this.#timedOut(call))
   }
 
@@ -84,7 +93,9 @@ export class Client {
     spec.owner.pending++
     if (spec.signal !== undefined || spec.parent !== undefined) this.#abortWith(call)
     this.#deadlines.add(call)
-    if (spec.routing.probe === 0 || !this.#probe(call)) this.#begin(call)
+    const { policy, probe } = spec.routing
+    if (typeof policy === 'object') this.#lanes.add(call, policy.key)
+    else if (probe === 0 || !this.#probe(call)) this.#begin(call)
     return call
   }
 
@@ -105,8 +116,8 @@ export class Client {
   /** Fails the calls of one owner, or all, with `ERR_STOPPED`. */
   stop(owner: CallOwner | undefined, why: string): void {
     const sessions = this.#parts.sessions.values()
-    const calls = [[...this.#pausing], ...Array.from(sessions, ({ outgoing }) => outgoing.values())].flat()
-    for (const call of calls) {
+    const sent = Array.from(sessions, ({ outgoing }) => outgoing.values()).flat()
+    for (const call of [...this.#pausing, ...this.#lanes.held(), ...sent]) {
       if (owner === undefined || call.spec.owner === owner) this.cancel(call, 'ERR_STOPPED', why)
     }
     if (this.pending === 0) this.#deadlines.stop()
@@ -127,7 +138,8 @@ export class Client {
     if (call === 'malformed') return false
     if (call === undefined) return true
     const why = frame[at] as Refusal
-    this.#budget.answered(why === Refusal.busy)
+    // calls that wait for the worker of their key do not show how busy the others are
+    if (call.lane === undefined) this.#budget.answered(why === Refusal.busy)
     if (why === Refusal.lost) this.#attemptFailed(call, { kind: 'lost' })
     else this.#attemptFailed(call, { kind: 'refused', why, retryAfterMs: readU32(frame, at + replyHeadBytes) })
     return true
@@ -187,6 +199,7 @@ export class Client {
     if (end - at !== replyHeadBytes) return false
     this.#parts.roster.load(session.name).report(readU32(frame, at + 1), readU32(frame, at + 5))
     this.#probes.answered(session.name)
+    session.probeAnswered()
     return true
   }
 
@@ -207,6 +220,7 @@ export class Client {
       this.#sendCancel(call)
       this.#attemptFailed(call, { kind: 'lost' })
     }
+    session.probesLost()
   }
 
   /** @param isUnreached whether no connection came about, so that calls sent meanwhile cannot have arrived */
@@ -216,6 +230,7 @@ export class Client {
       this.#attemptFailed(call, { kind: isUnreached && !call.mayHaveLeft ? 'unsent' : 'lost' })
     }
     // last, as calls that this starts are not among the lost ones
+    session.probesLost()
     this.#probes.answered(session.name)
   }
 
@@ -243,7 +258,7 @@ export class Client {
       if (endpoint === undefined) this.#begin(call)
       else this.#send(call, endpoint)
     })
-    for (const { peer } of probed) sessions.open(peer).post(newMessage(MessageKind.probe, 0, 0))
+    for (const { peer } of probed) sessions.open(peer).probe()
     return true
   }
 
@@ -252,7 +267,7 @@ export class Client {
     if (sessions.length === 0) return
     await new Promise<void>((resolve) => {
       this.#probes.start(sessions.map(({ name }) => name), resolve, msMax)
-      for (const session of sessions) session.post(newMessage(MessageKind.probe, 0, 0))
+      for (const session of sessions) session.probe()
     })
   }
 
@@ -285,7 +300,8 @@ export class Client {
     if (call.attempt > 1) call.message = Buffer.from(call.message)
     addressAttempt(call.message, serial, call.attempt, budgetMs)
     session.post(call.message)
-    if (call.input !== undefined) session.pieces.add(MessageKind.inputPiece, serial, call.input, () => undefined)
+    if (call.input === undefined) return
+    session.pieces.add(MessageKind.inputPiece, serial, call.input, () => call.lane?.uploaded(call))
   }
 
   #attemptFailed(call: OutgoingCall, failure: AttemptFailure): void {
@@ -293,21 +309,44 @@ export class Client {
     const peer = endpoint?.peer ?? ''
     this.#endAttempt(call)
     if (failure.kind === 'lost' && endpoint !== undefined) this.chooser.failed(spec.service, endpoint)
-    const step = nextStep(failure, call, this.#budget)
     const error = (): TelepathineError => {
       if (failure.kind === 'refused') return refusalError(failure.why, spec.service, peer, failure.retryAfterMs)
       const maybeExecuted = failure.kind === 'lost'
       const what = maybeExecuted ? 'the call may have been executed' : 'the call was not begun'
       return new CallError('ERR_PEER_LOST', `${peer} was lost; ${what}`, { peer, maybeExecuted })
     }
+    if (call.lane !== undefined) return this.#retryInLane(call, call.lane, failure, error)
+    const step = nextStep(failure, call, this.#budget)
     if (step === 'settle') return this.#fail(call, error())
     ;(call.tried ??= new Set()).add(peer)
     if (step === 'later') return this.#retryLater(call, error)
     const next = this.chooser.choose(call)
     if (next === undefined) return this.#fail(call, call.selectorError ?? error())
+    this.#countRetry(failure)
+    this.#send(call, next)
+  }
+
+  /**
+   * A call with a key goes elsewhere only if its worker has withdrawn the service. It waits for a worker that is full
+   * or out of reach, where a call without a key would try another. Without another, both kinds fail at once.
+   */
+  #retryInLane(call: OutgoingCall, lane: KeyLane, failure: AttemptFailure, error: () => TelepathineError): void {
+    if (isUnavailable(failure)) {
+      const isStillChosen = this.chooser.choose(call)?.peer === call.endpoint?.peer
+      if (isStillChosen && !this.chooser.hasChoice(call)) return this.#fail(call, error())
+    } else {
+      const step = nextStep(failure, call, this.#budget)
+      if (step === 'settle') return this.#fail(call, error())
+      if (step === 'elsewhere') (call.tried ??= new Set()).add(call.endpoint?.peer ?? '')
+    }
+    call.lastError = error
+    this.#countRetry(failure)
+    lane.putBack(call, failure)
+  }
+
+  #countRetry(failure: AttemptFailure): void {
     if (failure.kind === 'refused' && failure.why === Refusal.busy) this.counts.bounced++
     else this.counts.retried++
-    this.#send(call, next)
   }
 
   /** Retries after a pause, at another worker if there is one. */
@@ -385,7 +424,7 @@ export class Client {
 
   #timedOut(call: OutgoingCall): void {
     const { endpoint, spec: { service } } = call
-    if (endpoint !== undefined) this.chooser.failed(service, endpoint)
+    if (endpoint !== undefined && !call.isHeld) this.chooser.failed(service, endpoint)
     const where = endpoint === undefined ? '' : ` at ${endpoint.peer}`
     this.cancel(call, 'ERR_TIMEOUT', `the call of ${JSON.stringify(service)}${where} timed out`)
   }
@@ -416,6 +455,7 @@ export class Client {
       call.cancelPause()
       this.#pausing.delete(call)
     }
+    call.lane?.remove(call)
     this.pending--
     owner.pending--
     owner.freed()

@@ -3,6 +3,7 @@ import type { Routing } from './chooser.js'
 import type { Timed } from './deadlines.js'
 import { MessageKind } from './frame.js'
 import type { HandlerContext } from './handler.js'
+import type { KeyLane } from './keylanes.js'
 import type { PieceReceiver } from './payload.js'
 import type { AttemptHistory } from './retry.js'
 import type { Endpoint } from './roster.js'
@@ -73,6 +74,12 @@ export class OutgoingCall implements Timed, AttemptHistory {
   outputKind: MessageKind = MessageKind.result
   outputForm = 0
   selectorError: TelepathineError | undefined
+  /** For a call with a key: its lane, its place there, and whether the lane holds it back. */
+  lane: KeyLane | undefined
+  place = 0
+  isHeld = false
+  /** Creates the error of the last attempt of a held call. */
+  lastError: (() => TelepathineError) | undefined
   /** Called when the signal aborts or the handler that made the call ends. */
   abort: (reason: unknown) => void = ignore
   /** Cancels the pause before the next attempt, or the probes. */
@@ -96,6 +103,8 @@ export class OutgoingCall implements Timed, AttemptHistory {
     this.input = undefined
     this.endpoint = undefined
     this.selectorError = undefined
+    this.lane = undefined
+    this.lastError = undefined
     this.abort = ignore
   }
 }

@@ -49,6 +49,11 @@ export function nextStep(failure: AttemptFailure, history: AttemptHistory, budge
   return isGone && history.moves++ < movesMax ? 'elsewhere' : 'settle'
 }
 
+/** Whether the worker is full or out of reach. It is still a member then, and keeps its keys. */
+export function isUnavailable(failure: AttemptFailure): boolean {
+  return failure.kind === 'unsent' || (failure.kind === 'refused' && failure.why === Refusal.busy)
+}
+
 /** The pause before the next attempt: random up to 50 ms, doubled with each further loss (full jitter). */
 export function backoffMs(losses: number, random: Random): number {
   return random.unit() * backoffBaseMs * 2 ** (losses - 1)

@@ -1,5 +1,5 @@
 import { highWaterBytes, type PeerPort } from '../peer/port.js'
-import { frameBytesMax, frameHead, frameHeadBytes, incarnation32, pieceHead } from './frame.js'
+import { frameBytesMax, frameHead, frameHeadBytes, incarnation32, MessageKind, newMessage, pieceHead } from './frame.js'
 import type { IncomingCall } from './incoming.js'
 import type { OutgoingCall } from './outgoing.js'
 import { PieceSender } from './payload.js'
@@ -30,6 +30,8 @@ export class PeerSession {
   #isScheduled = false
   #unsentFrames: Uint8Array[][] = []
   #isCongested = false
+  /** A callback for each unanswered probe. The other peer answers in order. */
+  readonly #probes: (() => void)[] = []
 
   constructor(name: string, isSelf: boolean, owner: PeerSessions) {
     this.name = name
@@ -56,6 +58,20 @@ export class PeerSession {
     this.#frame.push(message)
     if (rest !== undefined) this.#frame.push(rest)
     this.#frameBytes += bytes
+  }
+
+  /** Asks for the other peer's load. Calls `ended` when the answer has arrived or is lost. */
+  probe(ended: () => void = ignore): void {
+    this.#probes.push(ended)
+    this.post(newMessage(MessageKind.probe, 0, 0))
+  }
+
+  probeAnswered(): void {
+    this.#probes.shift()?.()
+  }
+
+  probesLost(): void {
+    for (const ended of this.#probes.splice(0)) ended()
   }
 
   /** Sends a frame at the end of the turn even without messages, as its head carries the incarnations. */
@@ -109,6 +125,8 @@ export class PeerSession {
     if (this.#owner.port.send(this.name, frame) > highWaterBytes) this.#isCongested = true
   }
 }
+
+function ignore(): void {}
 
 const headPlaceholder = new Uint8Array(0)
 

@@ -88,13 +88,16 @@ export type Selector = (
  * - `p2c`, the default: the less busy of two random workers
  * - `least-loaded`: the worker that reports the least load
  * - `random`, `round-robin`
- * - `{ key }`: the same worker for the same key, as long as it is alive
+ * - `{ key }`: the same worker for the same key, until a worker joins or leaves
  * - `all`: every worker, for {@link Dispatcher.gather} and {@link Dispatcher.push}
  * - a function
  */
 export type Select = Policy | 'all' | ByKey | Selector
 
-/** Chooses the same worker for the same key, as long as it is alive (rendezvous hashing). */
+/**
+ * Chooses the same worker for the same key, until a worker joins or leaves (rendezvous hashing). The worker begins the
+ * calls of one caller and key in order. While it is full they wait, or fail with `ERR_BUSY`.
+ */
 export interface ByKey {
   /** Any text. */
   readonly key: string
@@ -132,7 +135,7 @@ export interface CallOptions {
    * Idempotency key of 1 to 200 bytes. A worker that gets a call with the same key again returns the same result, or
    * waits for the running call; it refuses another input (`ERR_KEY_REUSED`).
    *
-   * Workers do not share their keys, so calls with the same key go to the same worker as long as it is alive.
+   * Workers do not share their keys, so calls with the same key go to the same worker, as with {@link ByKey}.
    */
   key?: string
   /**
@@ -429,7 +432,7 @@ export interface DeadJob {
 export interface WorkStats {
   /** Calls made by this peer. */
   readonly called: number
-  /** Retries elsewhere because a worker was busy. */
+  /** Retries because a worker was busy. */
   readonly bounced: number
   /** Retries because a worker was lost or leaving. */
   readonly retried: number
