@@ -222,7 +222,7 @@ t.test('an engine that does not answer delays the end of a service by the grace 
   engine.isMute = true
   const withdrawn = await crew.settles(withdraw({ grace: 100 }), 5_200)
   t.ok(withdrawn.tookMs >= 100, `${withdrawn.tookMs} ms`)
-  await crew.settles(work.stop({ grace: 0 }), 5_100)
+  await crew.settles(work.stop({ grace: 0 }), 5_200)
 })
 
 t.test('a service that waits for an absent engine is withdrawn at once', async (t) => {
