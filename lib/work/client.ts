@@ -73,6 +73,7 @@ export class Client {
       clock,
       random,
       chooser: this.chooser,
+      sessions: parts.sessions,
       send: (call, endpoint) => this.#send(call, endpoint),
       giveUp: (call) => this.#fail(call, call.lastError?.() ?? noWorker(call.spec.service, call.spec.routing)),
     })

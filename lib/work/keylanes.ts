@@ -1,9 +1,11 @@
 import type { Clock } from '../common/clock.js'
 import type { Random } from '../gossip/random.js'
 import type { EndpointChooser } from './chooser.js'
+import { frameBytesMax, frameHeadBytes } from './frame.js'
 import type { OutgoingCall } from './outgoing.js'
 import { type AttemptFailure, backoffMs, isUnavailable } from './retry.js'
 import type { Endpoint } from './roster.js'
+import type { PeerSessions } from './session.js'
 
 /** Longest pause before a call is sent again, and longest wait for the answer to a probe. */
 const pauseMsMax = 1_000
@@ -13,6 +15,7 @@ export interface LaneParts {
   readonly clock: Clock
   readonly random: Random
   readonly chooser: EndpointChooser
+  readonly sessions: PeerSessions
   send(call: OutgoingCall, endpoint: Endpoint): void
   /** Fails a call with the error of its last attempt, or for lack of a worker. */
   giveUp(call: OutgoingCall): void
@@ -49,7 +52,8 @@ export class KeyLanes {
  * Sends the calls of one key in order, and holds them while their worker is full or out of reach.
  *
  * A worker admits calls as they arrive, and acknowledges none. While it has free slots, calls are sent at once.
- * Otherwise they go in rounds. A probe follows each round, and its answer arrives after all refusals of that round.
+ * Otherwise they go in rounds of one frame. The worker reads a frame in one turn, so no slot frees up between two of
+ * its calls. A probe follows each round, and its answer arrives after all refusals of that round.
  *
  * The order does not depend on the probe: a refused call is never sent again if a later one may have been admitted.
  */
@@ -176,6 +180,7 @@ export class KeyLane {
     this.#adaptWindow()
     let admittedPlace = this.#executedPlace
     for (const { isHeld, place } of this.#calls) if (!isHeld) admittedPlace = Math.max(admittedPlace, place)
+    let frameBytes = frameHeadBytes
     // `cancelWait` is still set, so calls that are made meanwhile join the end of this loop
     for (const call of this.#calls) {
       if (!call.isHeld) continue
@@ -183,8 +188,14 @@ export class KeyLane {
       const endpoint = this.#parts.chooser.choose(call)
       // the caller of an idempotent call has allowed its repetition after a loss
       const isOvertaken = call.place < admittedPlace && call.losses === 0 && endpoint?.peer === call.endpoint?.peer
-      if (endpoint === undefined || isOvertaken) this.#parts.giveUp(call)
-      else this.#send(call, endpoint)
+      if (endpoint === undefined || isOvertaken) {
+        this.#parts.giveUp(call)
+        continue
+      }
+      if (this.#sent === 0 && this.#calls.size > 1) this.#parts.sessions.find(endpoint.peer)?.flush()
+      frameBytes += call.message.length
+      if (frameBytes > frameBytesMax && endpoint.pressure >= 1) break
+      this.#send(call, endpoint)
     }
     this.#cancelWait = undefined
     if (this.#sent > 0 && this.#calls.size > 0) this.#continueSoon()

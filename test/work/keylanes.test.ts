@@ -154,3 +154,10 @@ t.test('an idempotent call that a live worker has lost is repeated at that worke
   serve(owner)
   t.equal(await crew.value(call), owner)
 })
+
+t.test('no call of a burst is refused when the inputs take several frames', async (t) => {
+  const { crew, apply, order } = await workshop({ concurrency: 2, queue: 2 }, 0.01)
+  const calls = upTo(200).map((n) => crew.watch(apply(n, byKey, 0, new Uint8Array(20_000))))
+  for (const call of calls) await crew.settles(call)
+  t.strictSame(order(), upTo(200))
+})
