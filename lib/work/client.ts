@@ -263,13 +263,10 @@ export class Client {
     return true
   }
 
-  /** Resolves when these peers have answered a message, or after `msMax`. */
-  async answers(sessions: readonly PeerSession[], msMax: number): Promise<void> {
-    if (sessions.length === 0) return
-    await new Promise<void>((resolve) => {
-      this.#probes.start(sessions.map(({ name }) => name), resolve, msMax)
-      for (const session of sessions) session.probe()
-    })
+  /** Calls `done` when these peers have answered a message, or after `msMax`. Returns a function that cancels. */
+  whenAnswered(sessions: readonly PeerSession[], msMax: number, done: () => void): () => void {
+    for (const session of sessions) session.probe()
+    return this.#probes.start(sessions.map(({ name }) => name), done, sessions.length === 0 ? 0 : msMax)
   }
 
   /** Aborts the call when its signal aborts, or when the handler that made it ends. */

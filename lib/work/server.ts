@@ -170,14 +170,19 @@ export class Server {
   }
 
   /**
-   * Resolves when callers seem to know which services were withdrawn. Until then their calls are refused, and go to
-   * other workers. A call on its way would be lost if the peer closed its connections.
+   * Calls `done` when callers seem to know which services were withdrawn. Until then their calls are refused, and go to
+   * other workers. A call on its way would be lost if the peer closed its connections. Returns a function that cancels.
    */
-  async callersRedirected(): Promise<void> {
+  whenRedirected(done: () => void): () => void {
     const { clock } = this.#port
     const beganAt = clock.now()
-    do await new Promise<void>((resolve) => void clock.after(quietMs, resolve))
-    while (clock.now() - this.#missedAt < quietMs && clock.now() - beganAt < quietMsMax)
+    const look = (): void => {
+      const now = clock.now()
+      if (now - this.#missedAt < quietMs && now - beganAt < quietMsMax) cancel = clock.after(quietMs, look)
+      else done()
+    }
+    let cancel = clock.after(quietMs, look)
+    return () => cancel()
   }
 
   /** Aborts the calls of a service and refuses their callers. */

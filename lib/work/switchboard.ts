@@ -46,6 +46,8 @@ export class Switchboard implements PeerObserver {
   readonly #sessions: PeerSessions
   /** Sessions with peers that have left, while results may still arrive, and functions that cancel their timers. */
   readonly #parting = new Map<PeerSession, () => void>()
+  /** Functions that end the waits of {@link callersRedirected}. */
+  readonly #redirections = new Set<() => void>()
   readonly #names = new Map<string, Uint8Array>()
   readonly #waiters: Waiters
   /** Whether the peer runs and takes frames. */
@@ -143,14 +145,23 @@ export class Switchboard implements PeerObserver {
     this.#adverts.withdraw(service)
   }
 
-  /** Resolves when callers seem to know which services were withdrawn; see {@link Server.callersRedirected}. */
+  /** Resolves when callers seem to know which services were withdrawn; see {@link Server.whenRedirected}. */
   async callersRedirected(): Promise<void> {
     if (this.server.counts.served === 0) return
     // A caller that stands still sends no calls either. They would come later.
     const others = [...this.#sessions.values()].filter(({ name }) => name !== this.port.name)
     const callers = others.filter(({ isConnected }) => isConnected)
-    await this.client.answers(callers, quietMsMax)
-    await this.server.callersRedirected()
+    await new Promise<void>((resolve) => {
+      const end = (): void => {
+        cancel()
+        this.#redirections.delete(end)
+        resolve()
+      }
+      let cancel = this.client.whenAnswered(callers, quietMsMax, () => {
+        cancel = this.server.whenRedirected(end)
+      })
+      this.#redirections.add(end)
+    })
   }
 
   /** The user's measure of the peer's load; undefined for the machine's load average. */
@@ -183,6 +194,7 @@ export class Switchboard implements PeerObserver {
     this.stopCalls(undefined, why)
     this.#waiters.stop(undefined, why)
     for (const user of this.#users) user.stop(why)
+    for (const end of this.#redirections) end()
     this.#adverts.stop()
     this.#sessions.flush()
     this.roster.forget(this.port.name)

@@ -70,3 +70,17 @@ t.test('a dispatcher stops although its simulation is not run', async (t) => {
   await crew.value(crew.work(0).request('name'))
   await t.resolves(crew.work(1).stop())
 })
+
+t.test('the wait for callers ends when the peer stops', async (t) => {
+  for (const stallMs of [0, 500]) {
+    const crew = await Crew.of(2)
+    crew.work(1).serve('name', () => 'worker')
+    await crew.sim.run(100)
+    await crew.value(crew.work(0).request('name'))
+    crew.sim.pause(0, stallMs)
+    const stopped = crew.watch(crew.work(1).stop())
+    await crew.sim.run(20)
+    void crew.peer(1).stop()
+    t.ok((await crew.settles(stopped)).tookMs < 50)
+  }
+})
