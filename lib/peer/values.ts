@@ -3,26 +3,17 @@ import { type BorrowedBytes, forOneCall, Lender } from '../gossip/borrowed.js'
 import { checks } from '../gossip/checks.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { crossings, thresholds } from '../gossip/thresholds.js'
+import { depthMax, Pairs, prepare, tooLarge } from './preparation.js'
 
 /**
  * Encodes values as MessagePack. These types keep their type: strings, numbers, booleans, null, undefined, bigint,
  * Date, Buffer and typed arrays, arrays, plain objects, Map, Set, Error and RegExp. An instance of a class arrives as a
  * plain object, or as the result of its `toJSON`. Functions, symbols, promises, circular values and values nested
- * deeper than {@link depthMax} are refused.
+ * deeper than {@link depthMax} are refused. A lone surrogate becomes U+FFFD.
  *
  * Bytes from the network are checked before they are decoded: lengths must fit, nesting is limited, and only the
  * extensions that this encoder writes are accepted.
  */
-const depthMax = 100
-
-/** A Map for MessagePack, whose own maps represent objects. */
-class Pairs {
-  readonly list: readonly (readonly [unknown, unknown])[]
-
-  constructor(list: readonly (readonly [unknown, unknown])[]) {
-    this.list = list
-  }
-}
 
 /** Types of MessagePack extensions. */
 const ext = {
@@ -69,8 +60,7 @@ export function encodeValue(value: unknown, bytesMax: number, headBytes = 0): Bo
     const text = encodeText(value, headBytes)
     if (text !== undefined && text.length - headBytes <= bytesMax) return lend(text)
   }
-  const simple = typeof value !== 'object' && typeof value !== 'function' && typeof value !== 'symbol'
-  return pack(simple || value === null ? value : new Preparation(bytesMax).prepare(value), bytesMax, headBytes)
+  return pack(prepare(value, bytesMax), bytesMax, headBytes)
 }
 
 /** A value that {@link encodeFields} encodes as it is. */
@@ -157,10 +147,6 @@ function unpack(decoder: Packr, bytes: Uint8Array, start: number, end: number): 
   throw new TelepathineError('ERR_VALUE', `not an encoded value: ${end - start} bytes`, { cause })
 }
 
-function tooLarge(bytes: number | string, bytesMax: number): TelepathineError {
-  return new TelepathineError('ERR_TOO_LARGE', `value takes ${bytes} bytes, allowed are ${bytesMax}`)
-}
-
 /**
  * Encodes a text as `pack` does, in less time. Undefined for a text that is short, long, follows a long head, or takes
  * more bytes than its length suggests.
@@ -195,77 +181,6 @@ function decodeText(bytes: Uint8Array, start: number, end: number): string | und
 /** What `toString` of a Buffer calls. It needs no Buffer, which takes longer to make than a short text. */
 const { utf8Slice } = Buffer.prototype as unknown as {
   utf8Slice(this: Uint8Array, start: number, end: number): string
-}
-
-/** Checks a value before it is packed, and wraps Maps. Copies only the parts that contain a Map. */
-class Preparation {
-  readonly #path: (string | number)[] = []
-  readonly #bytesMax: number
-  #count = 0
-
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax
-  }
-
-  prepare(value: unknown): unknown {
-    // each item takes at least one byte; this stops structures that refer to the same part many times
-    if (++this.#count > this.#bytesMax) throw tooLarge(`more than ${this.#bytesMax}`, this.#bytesMax)
-    if (typeof value === 'function' || typeof value === 'symbol') throw this.#refuse(`a ${typeof value}`)
-    if (typeof value !== 'object' || value === null) return value
-    if (this.#path.length > depthMax) throw this.#refuse(`nested deeper than ${depthMax}, or refers to itself`)
-    if (Array.isArray(value)) return this.#array(value)
-    if (value instanceof Map) return new Pairs(this.#array([...value]) as [unknown, unknown][])
-    if (value instanceof Set) {
-      const items = [...value]
-      const prepared = this.#array(items)
-      return prepared === items ? value : new Set(prepared)
-    }
-    if (value instanceof Date || value instanceof RegExp || value instanceof ArrayBuffer || ArrayBuffer.isView(value)) {
-      return value
-    }
-    if (value instanceof Error) {
-      this.#at('cause', value.cause)
-      return value
-    }
-    if ('toJSON' in value && typeof value.toJSON === 'function') return this.#at('toJSON()', value.toJSON())
-    return this.#object(value as Record<string, unknown>)
-  }
-
-  #array(array: readonly unknown[]): readonly unknown[] {
-    let result = array as unknown[]
-    for (let i = 0; i < array.length; i++) {
-      const prepared = this.#at(i, array[i])
-      if (prepared === array[i] || Number.isNaN(prepared)) continue
-      if (result === array) result = [...array]
-      result[i] = prepared
-    }
-    return result
-  }
-
-  #object(object: Record<string, unknown>): Record<string, unknown> {
-    const kind = Object.prototype.toString.call(object).slice(8, -1)
-    if (kind !== 'Object') throw this.#refuse(`a ${kind}`)
-    let result = object
-    for (const key of Object.keys(object)) {
-      const prepared = this.#at(key, object[key])
-      if (prepared === object[key] || Number.isNaN(prepared)) continue
-      if (result === object) result = { ...object }
-      result[key] = prepared
-    }
-    return result
-  }
-
-  #at(place: string | number, value: unknown): unknown {
-    this.#path.push(place)
-    const prepared = this.prepare(value)
-    this.#path.pop()
-    return prepared
-  }
-
-  #refuse(what: string): TelepathineError {
-    const where = this.#path.slice(0, 8).join('.') + (this.#path.length > 8 ? '…' : '')
-    return new TelepathineError('ERR_VALUE', `value cannot be serialised: ${what}${where ? ` at ${where}` : ''}`)
-  }
 }
 
 /** Whether the bytes are exactly one value within the limits. Allocates nothing. */

@@ -35,8 +35,8 @@ t.test('a text of any length and characters has the bytes of MessagePack', async
     for (const count of [1, 31, 32, 63, 64, 85, 86, 127, 128, 255, 256, 4_095, 4_096, 4_097, 21_845, 65_535, 65_536]) {
       const text = character.repeat(count)
       const bytes = Uint8Array.from(encodeValue(text, bytesMax, 7)).subarray(7)
-      t.ok(packr.pack(text).equals(bytes), `${count} times ${JSON.stringify(character)}`)
-      if (character !== '\ud800') t.equal(decodeValue(bytes), text)
+      t.ok(packr.pack(text.toWellFormed()).equals(bytes), `${count} times ${JSON.stringify(character)}`)
+      t.equal(decodeValue(bytes), text.toWellFormed())
     }
   }
   t.throws(() => encodeValue('x'.repeat(100), 101), { code: 'ERR_TOO_LARGE' })
