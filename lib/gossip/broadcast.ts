@@ -1,6 +1,7 @@
 import type { Reader } from './bytes.js'
 import { Writer } from './bytes.js'
 import type { GossipConfig } from './config.js'
+import { Detours } from './detours.js'
 import type { FlowControl } from './flow.js'
 import type { Member } from './member.js'
 import type { Mesh } from './mesh.js'
@@ -23,6 +24,8 @@ const relayBacklogMax = 4
 const arcBytes = 5
 /** In place of the ring number: the receiver does not relay the message. */
 const directMark = 2
+/** Up to this many live peers, a death is sent to each directly. More datagrams at once would stall the sender. */
+const deathPeersMax = 2_000
 /** Time after which the second ring repeats what was sent directly. */
 export const repeatAfterMs = 10
 
@@ -38,6 +41,9 @@ export const repeatAfterMs = 10
  *
  * In a small cluster the origin sends the same datagram to every peer, which saves the time of the relays. The second
  * ring repeats it a little later, also for peers that the origin does not know yet.
+ *
+ * Relays may have crashed. So a death goes to every peer directly, also in a large cluster. A small message that took a
+ * connection is sent to the rest of the arc if its relay turns out to be dead.
  *
  * All entries written between two ticks travel together.
  */
@@ -66,6 +72,9 @@ export class Broadcast {
   /** When to repeat the entries after `#repeatFrom`, the latest that were sent directly; Infinity: never. */
   #repeatDue = Infinity
   #repeatFrom = 0
+  /** Own entries up to this version include a death. */
+  #deathVersion = 0
+  readonly #detours = new Detours()
 
   constructor(config: GossipConfig, mesh: Mesh, post: Post, sections: Sections, flow: FlowControl) {
     this.#config = config
@@ -78,6 +87,7 @@ export class Broadcast {
   /** Nothing is pending at the start of an incarnation: peers that join ask for the whole log. */
   start(): void {
     this.#sentVersion = 0
+    this.#deathVersion = 0
     this.#flow.restart()
     this.#dueAt = -Infinity
     this.#pendingBytes = 0
@@ -107,6 +117,16 @@ export class Broadcast {
     this.#newcomers.add(member)
   }
 
+  /** The latest own entry is a death. Others may have died at the same time, so it must not depend on relays. */
+  avoidRelays(): void {
+    this.#deathVersion = this.#mesh.self.maxVersion
+  }
+
+  /** A member has died or left. Sends what it had to relay lately to the rest of its arc. */
+  reroute(relay: Member): void {
+    for (const { body, ring, until } of this.#detours.through(relay)) this.#relay(body, ring, relay, until)
+  }
+
   /** Called when a connection has drained. */
   unblock(): void {
     this.#blockedUntil = -Infinity
@@ -120,6 +140,7 @@ export class Broadcast {
 
   flush(now: number): void {
     const { self } = this.#mesh
+    this.#detours.expire(now)
     if (this.#newcomers.size > 0 && now >= this.#newcomersDue) this.#sendNewcomers(now)
     if (now >= this.#repeatDue) this.#repeat(now)
     if (this.#sentVersion === self.maxVersion) return
@@ -171,7 +192,9 @@ export class Broadcast {
       this.#repeatFrom = this.#sentVersion
       this.#sendDirectly(message)
     } else {
-      this.#sendAround(message, 0, undefined)
+      const hasDeath = this.#deathVersion > this.#sentVersion && this.#mesh.liveCount <= deathPeersMax
+      if (hasDeath) this.#sendToEach(message)
+      else this.#sendAround(message, 0, undefined)
       this.#sendAround(message, 1, undefined)
     }
     this.#sentVersion = to
@@ -191,6 +214,13 @@ export class Broadcast {
       else this.#post.stream('news', member.name, [message])
     }
     this.#post.datagrams('news', names, [message])
+  }
+
+  /** Sends each live peer an arc that ends at that peer. Every release understands it, and relays it to no other. */
+  #sendToEach(message: Uint8Array): void {
+    const { rings: [ring], self } = this.#mesh
+    const arcs = ring.following(self, Infinity).map((head) => ({ head, until: head.identity.places[0] }))
+    this.#sendToArcs(message, 0, arcs, undefined)
   }
 
   /** Sends the latest entries that left directly once more, on the second ring. */
@@ -238,7 +268,9 @@ export class Broadcast {
       // Skip a peer whose connection stays congested, so that it does not delay the others. Anti-entropy updates it
       // later.
       const open = arcs.filter((arc) => arc.head.contact.queuedBytes < thresholds.queuedBytesHigh)
-      this.#sendToArcs(this.#finish(writer), 0, open, 'stream')
+      const message = this.#finish(writer)
+      this.#sendToArcs(message, 0, open, 'stream')
+      this.#detours.keep({ body: message.subarray(start), ring: 0, arcs: open })
     }
   }
 
@@ -309,15 +341,17 @@ export class Broadcast {
     const start = reader.at
     readBody()
     if (!isFresh || ring === directMark) return
-    this.#relay(reader.source.subarray(start, reader.end), ring === 1 ? 1 : 0, until)
+    this.#relay(reader.source.subarray(start, reader.end), ring === 1 ? 1 : 0, this.#mesh.self, until)
   }
 
-  #relay(body: Uint8Array, ring: 0 | 1, until: number): void {
-    const { self } = this.#mesh
-    // This peer is the last of its arc. Splitting from here to here would mean the whole ring.
-    if (until === self.identity.places[ring]) return
-    const arcs = this.#arcs(ring, until, body.length > this.#post.datagramBytesMax ? takesBatches : isReachable)
+  /** Sends a broadcast to the members after `first`, up to the position `until`. */
+  #relay(body: Uint8Array, ring: 0 | 1, first: Member, until: number): void {
+    // It is the last of its arc. Splitting from there to there would mean the whole ring.
+    if (until === first.identity.places[ring]) return
+    const isBatch = body.length > this.#post.datagramBytesMax
+    const arcs = this.#mesh.rings[ring].arcs(first, until, this.#config.arcs, isBatch ? takesBatches : isReachable)
     if (arcs.length === 0) return
+    if (isBatch || !this.#config.udp) this.#detours.keep({ body, ring, arcs })
     const writer = this.#post.begin(Message.news, this.#writer)
     writer.u8(ring)
     const base = writer.take()
