@@ -14,6 +14,8 @@ export interface Suspicion {
   latestBeat: number
   /** Names of the observers that confirm it. Each one shortens the timeout. Bounded by `observersMax`. */
   readonly observers: Set<string>
+  /** Since when this peer has probed the suspect as a stand-in, without an answer. */
+  unansweredSince?: number | undefined
 }
 
 /** State of the direct communication with a member. Most members are known only through others, and have none. */
@@ -24,6 +26,8 @@ export class Contact {
   watchedForNow = false
   /** Heartbeat at its death. Only a higher one revives it. */
   deadBeat = 0
+  /** Heartbeat of its latest refutation. */
+  refutedBeat = 0
   /** When it died or left. */
   stoppedAt = Infinity
   /** When it was last probed. */
