@@ -5,15 +5,17 @@ import type { DigestEntry } from './digest.js'
 import type { Send } from './effects.js'
 import { Kind } from './entry.js'
 import type { Entry } from './entry.js'
-import type { Member } from './member.js'
+import type { Member, Suspicion } from './member.js'
 import type { Mesh } from './mesh.js'
 import { Message, readName } from './message.js'
 import type { Header } from './message.js'
 import type { EffectQueue } from './effectqueue.js'
+import { connectedUsual, Neighbours } from './neighbours.js'
 import { PhiAccrualDetector } from './phi.js'
 import type { Post } from './post.js'
 import { happens, shuffle } from './random.js'
 import type { Random } from './random.js'
+import { StandIn } from './standin.js'
 import { crossings, thresholds } from './thresholds.js'
 import { valueOf } from './valueheap.js'
 
@@ -31,8 +33,6 @@ const alternatingMin = 4
  */
 const othersBeats = 3
 const partnersBeats = 10
-/** Connections to keep in each direction of the ring. A broken one shows at once that a process has ended. */
-const connectedMax = 2
 /** Up to this many live peers, neighbours are looked up again after `settleMsSmall`. */
 const smallCluster = 8
 /** Bound on the observers counted for one suspicion. */
@@ -62,6 +62,10 @@ const retryDatagramChance = 0.1
 const unansweredMsMin = 1_500
 /** Time between two checks while a heartbeat is late. */
 const lateCheckMs = 100
+/** Bound on the pings of one member. With fewer, a lossy network would lose all that precede a suspicion. */
+const pingsPerInterval = 6
+/** Peers that receive a follow-up heartbeat. With one, a single further loss would defeat it. */
+const followUps = 2
 
 /** What a heartbeat says about the logs that its sender knows. */
 export interface HeartbeatSummary {
@@ -86,7 +90,8 @@ export type Announce = (kind: Kind, value: Uint8Array, lifetimeMs: number, now: 
  *
  * Suspicions spread to all peers as entries of the observer's log. Each further observer that confirms one shortens its
  * timeout (Lifeguard: Dadgar, Phillips, Currey, arXiv 1707.00788). The suspect refutes it with a higher heartbeat. A
- * refused connection shows that the process has ended, so the peer is dead at once.
+ * refused connection shows that the process has ended, so the peer is dead at once. `neighbours.ts` and `standin.ts`
+ * find the peers that fail together with their observers.
  *
  * A dead peer becomes alive only with a heartbeat above the one at its death. So late or replayed messages cannot
  * revive it.
@@ -99,6 +104,9 @@ export class Liveness {
   readonly #random: Random
   readonly #announce: Announce
   readonly #revived: (member: Member, now: number) => void
+  readonly #stopped: ((member: Member) => void) | undefined
+  readonly #neighbours: Neighbours
+  readonly #standIn: StandIn
   /** Peers that follow this one on the ring, and receive its heartbeats. At most `observers`. */
   #observers: Member[] = []
   /** Whether the observers take turns; see `alternatingMin`. */
@@ -112,7 +120,6 @@ export class Liveness {
   #closures = 0
   /** Peers that precede this one on the ring. At most `observers`. */
   #watched: Member[] = []
-  #neighbours: ReadonlySet<Member> = new Set()
   /** Other peers, watched because they left an exchange unanswered. */
   readonly #watchedForNow = new Set<Member>()
   readonly #suspects = new Set<Member>()
@@ -129,6 +136,9 @@ export class Liveness {
   /** When the rings began to change, and when to look up the neighbours again. */
   #changedAt: number | undefined
   #neighboursDue = Infinity
+  /** When to send the next follow-up heartbeat, and when the last one left; see `followUp`. */
+  #followUpDue = Infinity
+  #followedUpAt = -Infinity
   #nextHeartbeat = 0
   #nextCheck = 0
   #lastCheck = 0
@@ -142,6 +152,8 @@ export class Liveness {
     announce: Announce
     /** Called when a dead member has contacted this peer: the others may not know that it is alive. */
     revived: (member: Member, now: number) => void
+    /** Called when a member has died or left. */
+    stopped?: (member: Member) => void
   }) {
     this.#config = parts.config
     this.#mesh = parts.mesh
@@ -150,6 +162,9 @@ export class Liveness {
     this.#random = parts.random
     this.#announce = parts.announce
     this.#revived = parts.revived
+    this.#stopped = parts.stopped
+    this.#neighbours = new Neighbours(parts.mesh, parts.effects)
+    this.#standIn = new StandIn(parts.config, parts.mesh)
   }
 
   start(now: number): void {
@@ -163,7 +178,6 @@ export class Liveness {
     this.#observers = []
     this.#datagramNamesUntil = -Infinity
     this.#watched = []
-    this.#neighbours = new Set()
     this.#watchedForNow.clear()
     this.#suspects.clear()
     this.#unansweredSince.clear()
@@ -172,11 +186,11 @@ export class Liveness {
 
   /** The nearest peers on the ring. The host keeps a connection to each. */
   get neighbours(): ReadonlySet<Member> {
-    return this.#neighbours
+    return this.#neighbours.members
   }
 
   get nextWake(): number {
-    return Math.min(this.#nextHeartbeat, this.#nextCheck, this.#neighboursDue)
+    return Math.min(this.#nextHeartbeat, this.#nextCheck, this.#neighboursDue, this.#neighbours.due, this.#followUpDue)
   }
 
   // ---- timers
@@ -188,7 +202,9 @@ export class Liveness {
       const few = this.#mesh.liveCount <= smallCluster
       this.#neighboursDue = few ? now + settleMsSmall : Math.min(this.#changedAt + settleMsMax, now + settleMs)
     }
+    if (now >= this.#neighbours.due) this.#replaceNeighbours(now)
     if (now >= this.#neighboursDue) this.#updateNeighbours(now)
+    if (now >= this.#followUpDue) this.#sendFollowUp(now)
     const isHeartbeatDue = now >= this.#nextHeartbeat
     if (isHeartbeatDue) {
       this.#sendHeartbeats(now)
@@ -197,6 +213,13 @@ export class Liveness {
     }
     // Checking with each heartbeat saves most of the wake-ups for checks.
     if (isHeartbeatDue || now >= this.#nextCheck) this.#check(now)
+  }
+
+  #replaceNeighbours(now: number): void {
+    // Without a message to send, the host may wait for the other side to dial.
+    for (const { name } of this.#neighbours.replace()) {
+      this.#post.stream('liveness', name, [this.#writeHeartbeat(true, now)])
+    }
   }
 
   #updateNeighbours(now: number): void {
@@ -218,9 +241,8 @@ export class Liveness {
     for (const member of watched) this.#watch(member, now)
     this.#watched = watched
     // Peers of earlier releases keep more connections. They must receive the leave message over each.
-    const kept = areEnough ? connectedMax : Infinity
-    this.#neighbours = new Set([...this.#observers.slice(0, kept), ...watched.slice(0, kept)])
-    this.#effects.link([...this.#neighbours].map((member) => member.name))
+    const kept = areEnough ? connectedUsual : Infinity
+    this.#neighbours.set([...this.#observers.slice(0, kept), ...watched.slice(0, kept)])
     for (const member of this.#observers) if (!before.has(member)) this.#sendHeartbeat(member, now, false)
   }
 
@@ -275,6 +297,26 @@ export class Liveness {
     this.#post.datagram('liveness', member.name, parts)
   }
 
+  /**
+   * Schedules an extra heartbeat after a broadcast. It lists the changed log, so a peer that both rings missed repairs
+   * the loss without waiting for a regular one. Small clusters have too few hops for that to be worth it.
+   */
+  followUp(now: number): void {
+    if (this.#followUpDue < Infinity || this.#mesh.liveCount <= smallCluster) return
+    const { heartbeatIntervalMs } = this.#config
+    // An earlier one could overtake the broadcast, and cause needless repairs.
+    this.#followUpDue = Math.max(now + heartbeatIntervalMs / 4, this.#followedUpAt + heartbeatIntervalMs / 2)
+  }
+
+  /** It goes against the direction of heartbeats, so that it disturbs the intervals of no detector. */
+  #sendFollowUp(now: number): void {
+    this.#followUpDue = Infinity
+    this.#followedUpAt = now
+    const parts = [this.#writeHeartbeat(false, now)]
+    const { rings: [ring], self } = this.#mesh
+    for (const member of ring.preceding(self, followUps)) this.#post.send('liveness', member, parts)
+  }
+
   #writeHeartbeat(wantsEcho: boolean, now: number): Uint8Array {
     const message = this.#post.begin(Message.heartbeat)
     message.u8(wantsEcho ? 1 : 0)
@@ -292,7 +334,7 @@ export class Liveness {
 
   /** Asks a member for an answer by the cheapest route, unless it was asked just before. */
   #ping(member: Member, now: number): void {
-    if (now - member.contact.probedAt < this.#config.heartbeatIntervalMs / 2) return
+    if (now - member.contact.probedAt < this.#config.heartbeatIntervalMs / pingsPerInterval) return
     member.editContact().probedAt = now
     this.#post.send('liveness', member, [this.#writeHeartbeat(true, now)])
   }
@@ -318,6 +360,11 @@ export class Liveness {
     const stalled = stalledMs > this.#config.heartbeatIntervalMs / 2
     // Earliest time at which a heartbeat can be late.
     let lateAt = Infinity
+    if (stalled) this.#forgive(stalledMs, now)
+    if (now >= this.#standIn.dueAt(this.#watched, this.#overdueMs)) {
+      this.#standIn.asked(now)
+      for (const member of this.#observers) this.#ping(member, now)
+    }
     for (const list of [this.#watched, this.#watchedForNow]) {
       for (const member of list) {
         const { detector, watchedForNow } = member.contact
@@ -325,7 +372,6 @@ export class Liveness {
           this.#watchedForNow.delete(member)
           continue
         }
-        if (stalled) detector.forgive(stalledMs, now)
         const quietUntil = (detector.lastHeartbeat ?? now) + this.#usualSilenceMs
         // A member that is watched for now sends no heartbeats here unless it is asked.
         lateAt = Math.min(lateAt, watchedForNow ? now : quietUntil)
@@ -339,8 +385,8 @@ export class Liveness {
         this.#suspects.delete(member)
         continue
       }
-      if (stalled) suspicion.since += stalledMs
       lateAt = now
+      this.#confirmAsStandIn(member, suspicion, now)
       const mine = suspicion.observers.has(this.#mesh.self.name)
       // Peers that do not observe the suspect leave the decision to its observers for twice as long.
       if (now - suspicion.since < this.#suspicionTimeoutMs(suspicion.observers.size) * (mine ? 1 : 2)) continue
@@ -357,13 +403,30 @@ export class Liveness {
     const { heartbeatIntervalMs } = this.#config
     const soonest = now + (lateAt <= now ? lateCheckMs : heartbeatIntervalMs / 2)
     // The next heartbeat, with its check, comes within 1.05 intervals.
-    this.#nextCheck = Math.max(soonest, Math.min(lateAt, now + heartbeatIntervalMs * 1.1))
+    const standInAt = this.#standIn.dueAt(this.#watched, this.#overdueMs)
+    this.#nextCheck = Math.max(soonest, Math.min(lateAt, standInAt, now + heartbeatIntervalMs * 1.1))
+  }
+
+  /** Subtracts an own stall from all silences and suspicions. Some began only after it, with the input that waited. */
+  #forgive(stalledMs: number, now: number): void {
+    for (const { contact } of new Set([...this.#watched, ...this.#watchedForNow])) {
+      contact.detector?.forgive(stalledMs, now)
+    }
+    for (const { contact: { suspicion } } of this.#suspects) {
+      if (suspicion === undefined) continue
+      suspicion.since = Math.min(now, suspicion.since + stalledMs)
+      suspicion.unansweredSince = undefined
+    }
+  }
+
+  /** After this silence, a heartbeat is lost or late. */
+  get #overdueMs(): number {
+    return this.#config.heartbeatIntervalMs * (this.#alternates ? 2.2 : 1.2)
   }
 
   /** Shorter silences cause no probe. */
   get #usualSilenceMs(): number {
-    const { heartbeatIntervalMs, acceptablePauseMs } = this.#config
-    return heartbeatIntervalMs * (this.#alternates ? 2.2 : 1.2) + acceptablePauseMs / 2
+    return this.#overdueMs + this.#config.acceptablePauseMs / 2
   }
 
   /** Observers that take turns begin to probe later, so they also suspect later. */
@@ -377,10 +440,26 @@ export class Liveness {
     const { probedAt, suspicion } = member.contact
     if (now - probedAt >= heartbeatIntervalMs / 2) this.#probe(member, now)
     if (detector.phi(now - this.#patienceMs) >= phiThreshold && !suspicion?.observers.has(this.#mesh.self.name)) {
-      const beat = this.#latestBeat(member)
-      this.#announce(Kind.suspect, this.#encodeSubject(member, beat), membershipEntryMs, now)
-      this.#suspect(member, beat, this.#mesh.self.name, now)
+      this.#announceSuspicion(member, this.#latestBeat(member), now)
     }
+  }
+
+  /** Probes a suspect in place of an observer that is a suspect too. Confirms the suspicion if no answer comes. */
+  #confirmAsStandIn(member: Member, suspicion: Suspicion, now: number): void {
+    const { observers } = suspicion
+    if (observers.size > confirmationsWanted || observers.has(this.#mesh.self.name)) return
+    if (this.#watched.includes(member) || !this.#standIn.isNeededFor(member, confirmationsWanted + 1)) return
+    if (suspicion.unansweredSince === undefined) {
+      suspicion.unansweredSince = now
+      this.#probe(member, now)
+    } else if (this.#standIn.canConfirm(suspicion.since, suspicion.unansweredSince, now)) {
+      this.#announceSuspicion(member, suspicion.beat, now)
+    } else this.#ping(member, now)
+  }
+
+  #announceSuspicion(member: Member, beat: number, now: number): void {
+    this.#announce(Kind.suspect, this.#encodeSubject(member, beat), membershipEntryMs, now)
+    this.#suspect(member, beat, this.#mesh.self.name, now)
   }
 
   /** Time from suspicion to death with this number of confirming observers (Lifeguard, section IV-B). */
@@ -434,12 +513,19 @@ export class Liveness {
   /** Declares a member dead. `isOwn`: also announces it to all other peers. */
   #declareDead(member: Member, isOwn: boolean, now: number): void {
     if (isOwn) {
-      member.beat = this.#latestBeat(member)
+      member.beat = Math.max(this.#latestBeat(member), member.contact.suspicion?.beat ?? 0)
       this.#announce(Kind.dead, this.#encodeSubject(member), membershipEntryMs, now)
     }
-    this.#mesh.stop(member, 'dead', now)
+    this.#stop(member, 'dead', now)
     this.#suspects.delete(member)
     this.#effects.drop(member.name)
+  }
+
+  #stop(member: Member, how: 'dead' | 'left', now: number): void {
+    if (!member.isLive) return
+    this.#mesh.stop(member, how, now)
+    this.#neighbours.stopped(member, now)
+    this.#stopped?.(member)
   }
 
   /**
@@ -465,6 +551,8 @@ export class Liveness {
   heardFrom(member: Member, beat: number, now: number): void {
     const wasDead = member.state === 'dead'
     this.learnHeartbeat(member, beat, now)
+    const { suspicion } = member.contact
+    if (suspicion !== undefined) suspicion.unansweredSince = undefined
     if (!wasDead || !member.isLive) return
     this.#revived(member, now)
     // A partition may have healed. Then other dead members are back too.
@@ -505,6 +593,7 @@ export class Liveness {
     reader.varint()
     if (via === 'datagram') this.#post.answered(member, now)
     else this.#unansweredSince.delete(member.name)
+    for (const other of this.#standIn.answered(this.#watched, this.#overdueMs, now)) this.watchForNow(other, now)
   }
 
   /** Bytes sent over a connection have been unanswered for `ms`. Asks for an answer over the same connection. */
@@ -579,7 +668,7 @@ export class Liveness {
   /** Handles a membership message in another peer's log. */
   onMembershipEntry(sender: Member, entry: Entry, now: number): void {
     if (entry.kind === Kind.leave) {
-      this.#mesh.stop(sender, 'left', now)
+      this.#stop(sender, 'left', now)
       this.#parting.set(sender.name, now)
       return
     }
@@ -589,17 +678,30 @@ export class Liveness {
     const subject = this.#mesh.named(about.name)
     if (subject === undefined || subject.identity.incarnation !== about.incarnation) return
     if (entry.kind === Kind.alive) {
-      if (subject === sender) this.learnHeartbeat(subject, beat, now)
+      if (subject !== sender) return
+      subject.editContact().refutedBeat = beat
+      this.learnHeartbeat(subject, beat, now)
       return
     }
     if (beat > claimedBeatMax) return
-    if (subject === this.#mesh.self) this.#refute(beat, now)
-    else if (!subject.isLive || beat < subject.beat) return
-    else if (entry.kind === Kind.suspect) this.#suspect(subject, beat, sender.name, now)
-    else {
-      subject.beat = beat
-      this.#declareDead(subject, false, now)
+    if (subject === this.#mesh.self) return this.#refute(beat, now)
+    if (!subject.isLive) return
+    if (beat < subject.beat) {
+      // Only observers know the latest heartbeat. So a lower one does not show that a new message is outdated.
+      const ageMs = now - (entry.deadline - membershipEntryMs)
+      if (ageMs >= this.#config.heartbeatIntervalMs || beat < subject.contact.refutedBeat) return
+      if (this.#hearsRegularly(subject, now)) return entry.kind === Kind.dead ? this.#probe(subject, now) : undefined
     }
+    const latest = Math.max(beat, subject.beat)
+    if (entry.kind === Kind.suspect) return this.#suspect(subject, latest, sender.name, now)
+    subject.beat = latest
+    this.#declareDead(subject, false, now)
+  }
+
+  /** Whether this peer observes a member whose heartbeat is not overdue. */
+  #hearsRegularly(member: Member, now: number): boolean {
+    const heardAt = member.contact.detector?.lastHeartbeat ?? -Infinity
+    return this.#watched.includes(member) && now < heardAt + this.#overdueMs
   }
 
   /** Refutes a suspicion with a heartbeat above the suspected one. */
