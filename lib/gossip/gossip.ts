@@ -218,10 +218,12 @@ export class Gossip {
     const transfers = new Transfers(mesh, post, sections)
     const announce = (kind: Kind, value: Uint8Array, lifetimeMs: number, at: number): void => {
       this.#write(kind, '', value, at + lifetimeMs, at)
+      if (kind === Kind.dead) broadcast.avoidRelays()
     }
     const introduce = (member: Member, at: number): void => broadcast.introduce(member, at)
     const effects = this.#effects
-    const liveness = new Liveness({ config, mesh, post, effects, random, announce, revived: introduce })
+    const stopped = (member: Member): void => broadcast.reroute(member)
+    const liveness = new Liveness({ config, mesh, post, effects, random, announce, revived: introduce, stopped })
     const seeds = this.#seeds
     const listedSeeds = new ListedSeeds(mesh, random)
     const joining = new Joining(mesh, seeds, () => effects.notify({ kind: 'joined' }))
@@ -356,6 +358,7 @@ export class Gossip {
         antiEntropy.onDelta(reader, header, sender, via, now)
         break
       case Message.news:
+        if (via === 'datagram') liveness.followUp(now)
         broadcast.receive(reader, sender === undefined || header.beat >= sender.beat - staleBeats, () => {
           sections.readAll(reader, header.name, now, (outcome) => {
             antiEntropy.expectMore(outcome, via, now)
