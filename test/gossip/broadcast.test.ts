@@ -3,6 +3,7 @@ import { Reader } from '../../lib/gossip/bytes.js'
 import { clusterTag, Message, readHeader } from '../../lib/gossip/message.js'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { Cluster, type Peer } from './fixtures/cluster.js'
+import { fail } from './fixtures/failures.js'
 
 /** The first byte after the header of each broadcast: ring 0 or 1, or 2 for a message that is not relayed. */
 function routes(cluster: Cluster): number[] {
@@ -118,4 +119,10 @@ t.test('a slow connection that keeps draining does not set the pace for the othe
     t.ok(ms < 500, `${ms} ms beside ${slow.name}, which needs 1,500`)
     cluster.until(() => hasAll(slow), 10_000)
   }
+})
+
+t.test('a death reaches every peer although most relays have crashed too', async (t) => {
+  // As beside an older release, other entries take the rings.
+  const cluster = Cluster.formed(40, { capabilities: undefined })
+  t.ok(fail(cluster, cluster.peers.slice(15), 'crash') <= 10)
 })

@@ -3,6 +3,7 @@ import { defaultConfig } from '../../lib/gossip/config.js'
 import { Reader } from '../../lib/gossip/bytes.js'
 import { clusterTag, Message, readHeader } from '../../lib/gossip/message.js'
 import { Cluster, type Peer } from './fixtures/cluster.js'
+import { ringOf } from './fixtures/failures.js'
 
 /** To how many peers each heartbeat of a peer goes, on average. */
 function recipients(cluster: Cluster, { name }: Peer): number {
@@ -122,4 +123,61 @@ t.test('a peer survives a stall of 1.75 seconds, whenever it begins', async (t) 
   }
   t.ok(cluster.peers.some((peer) => peer.reported('suspected').length > 0), 'the stalls are long enough to be noticed')
   t.same(cluster.peers.flatMap((peer) => peer.reported('peer:stop')), [])
+})
+
+t.test('a peer that slept finds within seconds that another one fell silent meanwhile', async (t) => {
+  const cluster = Cluster.formed(3)
+  const [sleeper, victim] = [cluster.peers[1]!, cluster.peers[2]!]
+  sleeper.stalledUntil = cluster.now + 70_000
+  victim.silent = true
+  // The suspicion waits in its socket, and the death is lost.
+  cluster.until(() => cluster.peers[0]!.toldAt('suspected', victim) !== undefined, 5_000)
+  cluster.run(20)
+  cluster.cut(sleeper, cluster.peers[0]!)
+  cluster.run(sleeper.stalledUntil - cluster.now - 1)
+  cluster.cut(sleeper, cluster.peers[0]!, false)
+  // Like a host, it reads its input before it ticks.
+  sleeper.stalledUntil += 1
+  t.ok(cluster.until(() => !sleeper.live().includes(victim.name), 100_000) <= 5_000)
+})
+
+t.test('a death counts at peers that know a later heartbeat than its sender', async (t) => {
+  const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
+  const ring = ringOf(cluster)
+  const [victim, caller] = [ring[0]!, ring[7]!]
+  cluster.cut(victim, caller)
+  cluster.run(5_000)
+  // The caller alone notices the crash, and only the others have received this broadcast.
+  victim.set('k', '1')
+  cluster.run(3)
+  victim.up = false
+  caller.refused(victim.name)
+  cluster.run(10)
+  t.same(ring.filter((peer) => peer.up && peer.live().includes(victim.name)).map(({ name }) => name), [])
+})
+
+t.test('a peer that both rings missed has the key within 200 ms', async (t) => {
+  const cluster = Cluster.formed(12)
+  const origin = cluster.peers[0]!
+  for (const peer of cluster.peers.slice(1)) {
+    peer.silent = true
+    origin.set('k', peer.name)
+    cluster.run(20)
+    peer.silent = false
+    cluster.run(180)
+    t.equal(peer.get(origin, 'k'), peer.name)
+    cluster.run(1_000)
+  }
+})
+
+t.test('constant changes cause at most four follow-up heartbeats a second', async (t) => {
+  const cluster = Cluster.formed(12)
+  const [origin, other] = [cluster.peers[0]!, cluster.peers[1]!]
+  const before = other.gossip.stats.sent.liveness.messages
+  for (let i = 0; i < 100; i++) {
+    origin.set('k', String(i))
+    cluster.run(20)
+  }
+  const perSecond = (other.gossip.stats.sent.liveness.messages - before) / 2
+  t.ok(perSecond <= 14, `${perSecond} messages a second; each heartbeat goes to two peers, and two are regular`)
 })
