@@ -678,9 +678,7 @@ export class Liveness {
     const subject = this.#mesh.named(about.name)
     if (subject === undefined || subject.identity.incarnation !== about.incarnation) return
     if (entry.kind === Kind.alive) {
-      if (subject !== sender) return
-      subject.editContact().refutedBeat = beat
-      this.learnHeartbeat(subject, beat, now)
+      if (subject === sender) this.#onRefutation(subject, beat, now)
       return
     }
     if (beat > claimedBeatMax) return
@@ -692,10 +690,18 @@ export class Liveness {
       if (ageMs >= this.#config.heartbeatIntervalMs || beat < subject.contact.refutedBeat) return
       if (this.#hearsRegularly(subject, now)) return entry.kind === Kind.dead ? this.#probe(subject, now) : undefined
     }
-    const latest = Math.max(beat, subject.beat)
-    if (entry.kind === Kind.suspect) return this.#suspect(subject, latest, sender.name, now)
-    subject.beat = latest
+    if (entry.kind === Kind.suspect) return this.#suspect(subject, beat, sender.name, now)
+    subject.beat = Math.max(beat, subject.beat)
     this.#declareDead(subject, false, now)
+  }
+
+  #onRefutation(member: Member, beat: number, now: number): void {
+    member.editContact().refutedBeat = beat
+    this.learnHeartbeat(member, beat, now)
+    // Its heartbeat can be known already, from a message that overtook both the suspicion and the refutation.
+    const { suspicion } = member.contact
+    if (suspicion !== undefined && beat > suspicion.beat) this.#clearSuspicion(member)
+    if (member.state === 'dead') this.verify(member, now)
   }
 
   /** Whether this peer observes a member whose heartbeat is not overdue. */

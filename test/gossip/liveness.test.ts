@@ -5,6 +5,11 @@ import { clusterTag, Message, readHeader } from '../../lib/gossip/message.js'
 import { Cluster, type Peer } from './fixtures/cluster.js'
 import { ringOf } from './fixtures/failures.js'
 
+function kindOf(bytes: Uint8Array): number | undefined {
+  const header = readHeader(new Reader(bytes), clusterTag(defaultConfig.cluster))
+  return typeof header === 'string' ? undefined : header.kind
+}
+
 /** To how many peers each heartbeat of a peer goes, on average. */
 function recipients(cluster: Cluster, { name }: Peer): number {
   const beats: number[] = []
@@ -180,4 +185,28 @@ t.test('constant changes cause at most four follow-up heartbeats a second', asyn
   }
   const perSecond = (other.gossip.stats.sent.liveness.messages - before) / 2
   t.ok(perSecond <= 14, `${perSecond} messages a second; each heartbeat goes to two peers, and two are regular`)
+})
+
+t.test('a refutation ends a suspicion at a peer that learned its heartbeat earlier', async (t) => {
+  const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
+  const ring = ringOf(cluster)
+  const [suspect, other] = [ring[0]!, ring[7]!]
+  // The other peer is deaf for a while, and then receives the messages in the worst order.
+  const held: Parameters<Peer['receive']>[] = []
+  const receive = other.receive.bind(other)
+  const accuser = ring[1]!
+  cluster.cut(suspect, accuser)
+  other.receive = (...message) => {
+    if (kindOf(message[0]) === Message.news) held.push(message)
+    else if (accuser.toldAt('suspected', suspect) === undefined) receive(...message)
+  }
+  cluster.until(() => accuser.toldAt('trusted', suspect) !== undefined, 5_000)
+  cluster.cut(suspect, accuser, false)
+  suspect.set('k', '1')
+  cluster.run(2)
+  const from = (peer: Peer): typeof held => held.filter((message) => message[2] === peer.name)
+  for (const message of [from(suspect).at(-1)!, from(accuser)[0]!]) receive(...message)
+  t.equal(other.gossip.peer(suspect.name)?.state, 'suspect')
+  receive(...from(suspect)[0]!)
+  t.equal(other.gossip.peer(suspect.name)?.state, 'alive')
 })
