@@ -6,12 +6,13 @@ import { refuse } from './common/arguments.js'
 import { applyChecksVariable } from './common/selfcheck.js'
 import { channels } from './diagnostics.js'
 import { Delivery } from './peer/delivery.js'
+import { Departure } from './peer/departure.js'
 import { EarlyEvents } from './peer/earlyevents.js'
 import { Emitter } from './peer/emitter.js'
 import type { StopReason } from './gossip/effects.js'
 import { TelepathineError } from './gossip/errors.js'
 import { Gossip, type PeerView } from './gossip/gossip.js'
-import { systemClock, type Clock } from './common/clock.js'
+import { afterLong, awaited, delayMsMax, systemClock, type Clock } from './common/clock.js'
 import { systemRandom } from './host/entropy.js'
 import { Host } from './host/host.js'
 import { storedKey } from './peer/names.js'
@@ -46,9 +47,6 @@ import { encodeValue } from './peer/values.js'
 const log = createDebug('telepathine:peer')
 
 applyChecksVariable()
-
-/** Longest delay that the system's timers accept. */
-const delayMsMax = 2 ** 31 - 1
 
 /**
  * A peer of a cluster. It finds the others through its seeds, observes which of them are alive, shares keys with all,
@@ -91,6 +89,8 @@ export class Telepathine extends Emitter {
   #starting = new AbortController()
   #begun: Promise<void> = Promise.resolve()
   #ended: Promise<void> = Promise.resolve()
+  /** The latest stop of a running peer, or the one that follows a drain. */
+  #departure: Departure | undefined
   /** Pending while `/readyz` answers 503 before a stop, and what ends that early. */
   #draining: Promise<void> | undefined
   #drained: (() => void) | undefined
@@ -207,6 +207,7 @@ export class Telepathine extends Emitter {
       random: randomSource,
       stamps: this.#stamps,
       state: this.#state,
+      name: () => this.#name,
       maxValueBytes: this.#settings.maxValueBytes,
       wrote: () => this.#host.kick(),
       deleted: (key) => this.#delivery.beliefs.deleted(key),
@@ -268,6 +269,7 @@ export class Telepathine extends Emitter {
     } else if (this.#phase !== 'starting') {
       hasStarted(this)
       this.#phase = 'starting'
+      this.#left = false
       this.#ready = this.#ready.renewed()
       this.#joined = this.#joined.renewed()
       this.#starting = new AbortController()
@@ -288,7 +290,7 @@ export class Telepathine extends Emitter {
   /**
    * Resolves once this peer holds what its cluster held when it came: all peers, with their keys. Handlers of `know`
    * have been called for them. Resolves at once without seeds, and alone if no seed answers within 5 seconds. If a
-   * transfer stalls for 5 seconds, it resolves with what has arrived.
+   * transfer stalls for 5 seconds, it resolves with what has arrived; {@link Telepathine.isComplete} is false then.
    *
    * Waits for `start()`, and rejects like {@link Telepathine.ready}.
    */
@@ -297,17 +299,33 @@ export class Telepathine extends Emitter {
   }
 
   /**
-   * Leaves the cluster and closes everything: sockets, timers, streams. Emits `stop` and resolves when done. Other
-   * peers see `peer:stop` at once.
+   * Whether this peer holds what its cluster held when it came, or is alone. False while it joins, and after
+   * {@link Telepathine.joined} has given up with a part, until the rest has arrived.
+   */
+  get isComplete(): boolean {
+    return this.#running && this.#gossip.isComplete
+  }
+
+  /**
+   * Leaves the cluster, waits until the live peers have confirmed all own writes, and closes everything: sockets,
+   * timers, streams. Emits `stop` and resolves when done. Other peers see `peer:stop` right after the last write.
    *
    * Own keys stay readable, and no other peer is known. `set`, `delete` and `say` throw `ERR_STOPPED` until the next
    * `start`. Handlers, own keys, seeds and repeated timers are kept for that.
    *
-   * @throws TelepathineError `ERR_OPTION`
+   * @throws TelepathineError `ERR_OPTION`. With the option `timeoutMS`, `ERR_TIMEOUT` (by rejection) if some peers have
+   * not confirmed the last writes by then. The peer has stopped all the same.
    */
   stop(options?: StopOptions): Promise<void> {
-    const { drainMS } = checkStopOptions(options)
-    if (drainMS > 0 && this.#running) return this.#drain(drainMS)
+    const { drainMS, timeoutMS, isTimeoutGiven } = checkStopOptions(options)
+    if (this.#running && this.#draining === undefined) this.#departure = new Departure(timeoutMS)
+    const departure = this.#phase === 'running' || this.#phase === 'stopping' ? this.#departure : undefined
+    if (isTimeoutGiven) departure?.limit(timeoutMS)
+    const stopped = drainMS > 0 && this.#running ? this.#drain(drainMS) : this.#stop()
+    return isTimeoutGiven && departure !== undefined ? stopped.then(() => departure.check()) : stopped
+  }
+
+  #stop(): Promise<void> {
     this.#drained?.()
     if (this.#phase === 'stopping') return this.#ended
     for (const stream of this.#streams) stream.end()
@@ -315,6 +333,7 @@ export class Telepathine extends Emitter {
     const stopped = new TelepathineError('ERR_STOPPED', `${this.#name} was stopped`)
     if (this.#phase === 'starting') {
       this.#phase = 'stopping'
+      this.#left = this.#departure !== undefined
       this.#starting.abort(stopped)
       this.#ended = this.#begun.then(() => this.#close())
     } else if (this.#phase === 'running') {
@@ -454,7 +473,7 @@ export class Telepathine extends Emitter {
   #say(event: string, data: unknown, durationMS: number, buffer: boolean, newcomers: boolean): boolean {
     const bytes = encodeValue(data, this.#settings.maxValueBytes)
     const now = this.#clock.now()
-    if (this.#gossip.incarnation === 0) {
+    if (!this.#gossip.isMember) {
       this.#earlyEvents.add({ name: event, expiresAt: now + durationMS, forNewcomers: newcomers }, bytes)
     }
     const room = this.#gossip.say(event, bytes, durationMS, buffer, now, newcomers)
@@ -623,15 +642,16 @@ export class Telepathine extends Emitter {
   /** Reports the peer as not ready, and stops it after `ms` or at the next `stop()`. */
   #drain(ms: number): Promise<void> {
     this.#http?.drain()
-    this.#draining ??= new Promise<void>((resolve) => {
-      const cancel = this.#clock.after(Math.min(ms, delayMsMax), resolve)
+    this.#draining ??= awaited(this.#clock, new Promise<void>((resolve) => {
+      const cancel = afterLong(this.#clock, ms, resolve)
       this.#drained = () => {
         cancel()
         resolve()
       }
-    }).then(() => {
+    })).then(() => {
+      const stopped = this.stop()
       this.#draining = this.#drained = undefined
-      return this.stop()
+      return stopped
     })
     return this.#draining
   }
@@ -650,7 +670,6 @@ export class Telepathine extends Emitter {
       this.#name = await this.#host.start(this.#port, signal).catch((error: unknown) => {
         throw this.#server?.failed(error) ?? error
       })
-      this.#left = false
       const now = this.#clock.now()
       for (const { name, data, expiresAt, forNewcomers } of this.#earlyEvents.take(now)) {
         this.#gossip.say(name, data, expiresAt - now, false, now, forNewcomers)
@@ -710,7 +729,9 @@ export class Telepathine extends Emitter {
   async #close(): Promise<void> {
     // HTTP answers with a refusal until the port is closed
     await this.#http?.close()
-    await this.#host.stop()
+    const departure = this.#departure
+    const unconfirmed = await this.#host.stop(departure?.timeoutMs ?? 0)
+    departure?.ended(this.#name, unconfirmed)
     this.#http = undefined
     if (this.#phase === 'stopping') this.#phase = 'idle'
   }

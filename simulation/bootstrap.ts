@@ -48,5 +48,6 @@ const ignoreChanges: KeySpaceListener = {
   expired() {},
   event() {},
   eventsMissed() {},
+  omitted() {},
   aboutPeer() {},
 }

@@ -38,6 +38,21 @@ export class VirtualClock implements Clock {
     return this.#set(0, 'soon', run)
   }
 
+  awaited(promise: Promise<void>): Promise<void> {
+    const machine = this.#machine
+    if (machine.epoch !== this.#epoch) return Promise.resolve()
+    // After a crash nothing would settle it.
+    return new Promise((resolve) => {
+      const end = (): void => {
+        machine.awaited.delete(end)
+        resolve()
+      }
+      machine.awaited.add(end)
+      machine.onAwaited()
+      void promise.then(end)
+    })
+  }
+
   #set(delayUs: number, phase: 'timer' | 'soon', run: () => void): () => void {
     const machine = this.#machine
     if (machine.epoch !== this.#epoch) return () => {}

@@ -1,8 +1,8 @@
 import type { Notice } from '../lib/gossip/effects.js'
 import type { PeerView } from '../lib/gossip/gossip.js'
-import type { TelepathineOptions } from '../lib/peer/options.js'
+import { checkStopOptions, type TelepathineOptions } from '../lib/peer/options.js'
 import type { KnowHandler, Telepathine } from '../lib/telepathine.js'
-import type { PeerInfo, SayOptions } from '../lib/peer/types.js'
+import type { PeerInfo, SayOptions, StopOptions } from '../lib/peer/types.js'
 import { encodeValue } from '../lib/peer/values.js'
 import { checkLeftovers } from './checks/leftovers.js'
 import type { VirtualClock } from './clock.js'
@@ -213,9 +213,10 @@ function watch(Base: typeof Telepathine) {
       return super.viewOf(peer)
     }
 
-    override stop(): Promise<void> {
-      this.#watcher?.leaves()
-      return super.stop()
+    override stop(options?: StopOptions): Promise<void> {
+      // After a drain, the peer calls this again.
+      if (checkStopOptions(options).drainMS === 0) this.#watcher?.leaves()
+      return super.stop(options)
     }
 
     protected override isHeard(name: string): boolean {

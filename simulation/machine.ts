@@ -58,6 +58,10 @@ export class Machine {
   readonly sent: Readonly<Record<TrafficClass, Count>> = noTraffic()
   /** Called before any code runs on this machine. The simulation then lets promises settle. */
   beforeRun: () => void = nothing
+  /** What its program waits for, such as the end of `stop()`. Each function ends one wait. */
+  readonly awaited = new Set<() => void>()
+  /** Called when such a wait begins. */
+  onAwaited: () => void = nothing
   #pausedUntilUs = 0
   #pausedAtUs = 0
   #stalledUs = 0
@@ -135,6 +139,7 @@ export class Machine {
     this.epoch++
     this.#pausedUntilUs = 0
     this.#takeHeld()
+    for (const end of this.awaited) end()
   }
 
   #takeHeld(): Record<Phase, ScheduledEvent[]> {

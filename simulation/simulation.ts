@@ -72,7 +72,8 @@ export interface SimulationStats extends Count {
  * ```
  *
  * The first {@link Simulation.run} starts the peers. Virtual time applies to a peer's timers (`after`, `every`),
- * events and promises, but not to `setTimeout` or the file system. A simulation needs no closing.
+ * events and promises, but not to `setTimeout` or the file system. Between two runs it stands still,
+ * except while a `stop()` is in progress, so that a program can await that. A simulation needs no closing.
  */
 export class Simulation {
   readonly #world: World
@@ -81,6 +82,8 @@ export class Simulation {
   readonly #fullPeers: FullPeer[] = []
   #isStarted = false
   #isRunning = false
+  /** Whether time advances by itself, for a program that waits for `stop()`. */
+  #isCoasting = false
   /** Peers that ran code since promises last had a chance to settle. */
   readonly #touched = new Set<FullPeer>()
   /** The peers, in the order of their creation. {@link Simulation.restart} replaces one. */
@@ -139,11 +142,31 @@ export class Simulation {
       while (time.step(untilUs)) {
         if (this.#touched.size === 0) continue
         await settle()
-        for (const fullPeer of this.#touched) if (fullPeer.isUp) this.#world.stepped(fullPeer)
-        this.#touched.clear()
+        this.#checkTouched()
       }
     } finally {
       this.#isRunning = false
+      void this.#coast()
+    }
+  }
+
+  #checkTouched(): void {
+    for (const fullPeer of this.#touched) if (fullPeer.isUp) this.#world.stepped(fullPeer)
+    this.#touched.clear()
+  }
+
+  /** Advances time outside {@link Simulation.run} for as long as a peer stops: that takes some messages. */
+  async #coast(): Promise<void> {
+    const isAwaited = (): boolean => !this.#isRunning && this.#fullPeers.some(({ machine }) => machine.awaited.size > 0)
+    if (this.#isCoasting || !isAwaited()) return
+    this.#isCoasting = true
+    try {
+      for (await settle(); isAwaited(); await settle()) {
+        this.#checkTouched()
+        while (this.#touched.size === 0 && this.#world.time.step(Infinity));
+      }
+    } finally {
+      this.#isCoasting = false
     }
   }
 
@@ -231,6 +254,7 @@ export class Simulation {
     fullPeer.machine.beforeRun = () => {
       this.#touched.add(fullPeer)
     }
+    fullPeer.machine.onAwaited = () => void this.#coast()
     this.#fullPeers.push(fullPeer)
     this.peers.push(fullPeer.peer)
     return fullPeer.peer

@@ -28,7 +28,7 @@ import { serve } from '../lib/serve.js'
 type Work = (n: number) => unknown
 
 const ignoreChanges: KeySpaceListener = {
-  changed() {}, removed() {}, expired() {}, event() {}, eventsMissed() {}, aboutPeer() {},
+  changed() {}, removed() {}, expired() {}, event() {}, eventsMissed() {}, omitted() {}, aboutPeer() {},
 }
 const nameOf = (n: number): string => `10.0.${n >> 8}.${n & 255}:9000`
 const memberOf = (n: number): Member => new Member(identify(nameOf(n), 1_700_000_000_000 + n))

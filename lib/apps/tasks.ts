@@ -1,3 +1,4 @@
+import { delayMsMax } from '../common/clock.js'
 import { TelepathineError } from '../gossip/errors.js'
 
 /** The caller's side of a task. */
@@ -85,7 +86,7 @@ export class Tasks {
   async done(graceMs: number): Promise<void> {
     if (this.#tasks.size === 0) return
     await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, graceMs)
+      const timer = setTimeout(resolve, Math.min(graceMs, delayMsMax))
       this.#emptied = () => {
         clearTimeout(timer)
         resolve()

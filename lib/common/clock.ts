@@ -10,6 +10,50 @@ export interface Clock {
   after(ms: number, run: () => void): () => void
   /** Calls `run` once after pending input has been read; returns a function that cancels it. */
   soon(run: () => void): () => void
+  /**
+   * For virtual time: the program may await this promise instead of advancing the clock, so the clock must advance by
+   * itself. Returns the promise to wait for.
+   *
+   * @internal
+   */
+  awaited?(promise: Promise<void>): Promise<void>
+}
+
+/** Longest delay that one timer of the system can hold, about 25 days. A longer one would end at once. */
+export const delayMsMax = 2 ** 31 - 1
+
+/** Like {@link Clock.after}, also beyond {@link delayMsMax}. Infinity is never. */
+export function afterLong(clock: Pick<Clock, 'after'>, ms: number, run: () => void): () => void {
+  if (ms === Infinity) return () => undefined
+  if (ms <= delayMsMax) return clock.after(Math.max(0, ms), run)
+  let cancel = clock.after(delayMsMax, () => {
+    cancel = afterLong(clock, ms - delayMsMax, run)
+  })
+  return () => cancel()
+}
+
+/** A clock that has not advanced for so long is driven by a test, which waits. */
+const stillMs = 250
+
+/**
+ * A promise that takes time on a clock, for a program to wait for; see {@link Clock.awaited}. A test may await it
+ * instead of advancing its own clock. The result then resolves early.
+ */
+export function awaited(clock: Clock, promise: Promise<void>): Promise<void> {
+  if (clock === systemClock) return promise
+  if (clock.awaited !== undefined) return clock.awaited(promise)
+  return new Promise((resolve) => {
+    let last = clock.now()
+    const end = (): void => {
+      clearInterval(timer)
+      resolve()
+    }
+    const timer = setInterval(() => {
+      if (clock.now() === last) end()
+      last = clock.now()
+    }, stillMs)
+    void promise.then(end)
+  })
 }
 
 /** Smallest jump of the wall clock that may be a suspend. Smaller ones are adjustments. */

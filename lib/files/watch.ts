@@ -2,6 +2,7 @@ import { isUtf8 } from 'node:buffer'
 import { lstat, readdir, realpath } from 'node:fs/promises'
 import { basename, dirname, join, relative, sep } from 'node:path'
 import { watch, type FSWatcher } from 'chokidar'
+import { delayMsMax } from '../common/clock.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { FileOnDisk } from './folder.js'
 import { partialPrefix } from './name.js'
@@ -121,7 +122,7 @@ export class Watch {
       if (!isOld && !isSame(state, before)) return this.#check(path, this.#settleMs, state)
       this.#unsettled.delete(path)
       this.#report(path, state)
-    }, afterMs)
+    }, Math.min(afterMs, delayMsMax))
     this.#unsettled.set(path, timer)
   }
 

@@ -10,6 +10,7 @@ import type { Joining } from './joining.js'
 import { canAdvance, needsResync } from './keyspace.js'
 import type { ListedSeeds } from './listedseeds.js'
 import type { HeartbeatSummary, Liveness } from './liveness.js'
+import { readLogList, writeLogList } from './loglist.js'
 import type { Member } from './member.js'
 import type { Mesh } from './mesh.js'
 import { Message } from './message.js'
@@ -54,8 +55,11 @@ const incomingMs = 1_000
 /** After a broadcast over a connection, more of the same log is expected for this long. */
 const moreExpectedMs = 100
 
-/** `joins`: the answer shall list all logs, so that a new peer knows when it has them. */
-const digestFlags = { answer: 1, range: 2, joins: 4 } as const
+/**
+ * `joins`: the answer shall list all logs, so that a new peer knows when it has them. `receipt`: it shall say how much
+ * the partner holds of the sender's log.
+ */
+const digestFlags = { answer: 1, range: 2, joins: 4, receipt: 8 } as const
 
 interface PendingExchange {
   readonly partner: string
@@ -63,6 +67,8 @@ interface PendingExchange {
   readonly isProbe: boolean
   /** Begun because of a difference, not at the regular interval. */
   readonly isRepair: boolean
+  /** Asks for a list of all logs. */
+  readonly joins: boolean
   readonly at: number
 }
 
@@ -110,6 +116,7 @@ export class AntiEntropy {
   readonly #joining: Joining
   readonly #introduced: (member: Member, now: number) => void
   readonly #blocked: (address: string) => void
+  readonly #answeredBy: (member: Member, askedAt: number, now: number) => void
   /** Seeds that answered a probe since their last connection. A seed that is just starting may answer one probe. */
   readonly #probed = new Set<string>()
   readonly #pending = new Map<number, PendingExchange>()
@@ -149,6 +156,8 @@ export class AntiEntropy {
     introduced: (member: Member, now: number) => void
     /** Called with the address of a seed that answers datagrams, although no connection to it succeeds. */
     blocked: (address: string) => void
+    /** Called when a member has answered a request. */
+    answered: (member: Member, askedAt: number, now: number) => void
   }) {
     this.#config = parts.config
     this.#mesh = parts.mesh
@@ -163,6 +172,7 @@ export class AntiEntropy {
     this.#joining = parts.joining
     this.#introduced = parts.introduced
     this.#blocked = parts.blocked
+    this.#answeredBy = parts.answered
     this.#nextPlace = parts.random.below(2 ** 32)
   }
 
@@ -252,11 +262,13 @@ export class AntiEntropy {
    *
    * @returns false if both know the same and nothing has changed lately
    */
-  compareSummary(name: string, { summary, recent }: HeartbeatSummary, now: number): boolean {
+  compareSummary(partner: Member, { summary, recent }: HeartbeatSummary, now: number): boolean {
+    const { name } = partner
     const isEqual = summary === this.#mesh.summaryValue(now)
+    if (isEqual) partner.editContact().heldVersion = this.#mesh.self.maxVersion
     if (isEqual && recent.length === 0 && this.#flow.isIdle(now)) return false
     if (isEqual) this.#flow.reported(name, this.#mesh.self.maxVersion, now)
-    for (const entry of recent) this.#reportLag(name, entry, now)
+    for (const entry of recent) this.#reportLag(partner, entry, now)
     if (isEqual || this.#mesh.summary.passed(summary)) return true
     const due = now + this.#graceMs(now)
     for (const entry of recent) this.#compareLiveness(entry, now)
@@ -297,9 +309,10 @@ export class AntiEntropy {
    * Reports to flow control how far a partner knows the own log. A partner that has none of it yet says nothing about
    * the rate.
    */
-  #reportLag(partner: string, entry: DigestEntry, now: number): void {
-    const { self } = this.#mesh
-    if (entry.id === self.identity.id && entry.max > 0) this.#flow.reported(partner, entry.max, now)
+  #reportLag(partner: Member, entry: DigestEntry, now: number): void {
+    if (entry.id !== this.#mesh.self.identity.id || entry.max === 0) return
+    partner.editContact().heldVersion = Math.max(partner.contact.heldVersion, entry.max)
+    this.#flow.reported(partner.name, entry.max, now)
   }
 
   /** Checks a member that the partner holds for alive and this peer for dead, or the reverse. */
@@ -318,17 +331,52 @@ export class AntiEntropy {
 
   #requestLogs(partner: Member, wants: readonly number[], now: number): void {
     const header = { name: partner.name, incarnation: partner.identity.incarnation, beat: 0, kind: Message.delta }
-    const token = this.#register(partner.name, true, now)
+    const token = this.#register(partner.name, now, { isRepair: true })
     this.#respond({ token, asks: true }, header, partner, [], wants, 'datagram', now)
   }
 
   #sendDigest(partner: Member, pulls: boolean, now: number): void {
     const everything = this.#failedRepairs >= failedRepairsMax
     if (everything) this.#failedRepairs = 0
-    const writer = this.#writeDigest(this.#register(partner.name, pulls, now), 0, everything, now)
+    const writer = this.#writeDigest(this.#register(partner.name, now, { isRepair: pulls }), 0, everything, now)
     const bytes = writer.take()
     if (bytes.length <= this.#post.datagramBytesMax && this.#post.datagramsReach(partner)) this.#post.asked(partner)
     this.#post.send('repair', partner, [bytes])
+  }
+
+  /** Begins an exchange with this partner. */
+  exchangeWith(partner: Member, now: number): void {
+    this.#sendDigest(partner, false, now)
+  }
+
+  /** Requests a list of all logs. Without `withLogs`, a partner that can do so sends nothing else. */
+  askForList(address: string, withLogs: boolean, now: number): void {
+    if (withLogs || this.#mesh.named(address)?.capabilities?.additions.has('receipts') !== true) {
+      return this.#sendFullDigest(address, 'stream', now)
+    }
+    const token = this.#register(address, now, { joins: true })
+    this.#post.stream('repair', address, [this.#writeQuestion(token, digestFlags.joins, now)])
+  }
+
+  /** Asks a partner how much it holds of the own log. */
+  askForReceipt(partner: Member, overConnection: boolean, now: number): void {
+    const parts = [this.#writeQuestion(this.#register(partner.name, now), 0, now)]
+    if (overConnection) this.#post.stream('repair', partner.name, parts)
+    else this.#post.send('repair', partner, parts)
+  }
+
+  /**
+   * A digest with the own log alone, which asks for a receipt. Its summary matches none. So an earlier release, which
+   * ignores the flag, either requests that log or lists what it holds.
+   */
+  #writeQuestion(token: number, flags: number, now: number): Uint8Array {
+    const writer = this.#post.begin(Message.digest)
+    writer.varint(token)
+    writer.u8(flags | digestFlags.receipt)
+    writer.u48(0)
+    this.#writeRates(writer, now)
+    writeEntries(writer, [this.#mesh.self], now)
+    return writer.take()
   }
 
   /** A connection to a peer is open. */
@@ -357,17 +405,18 @@ export class AntiEntropy {
 
   /** Compares all logs with a seed, or with a peer that is not known yet. */
   #sendFullDigest(address: string, via: Send['via'], now: number, probes = false): void {
-    const flags = via === 'stream' && this.#mesh.isJoining ? digestFlags.joins : 0
-    const bytes = this.#writeDigest(this.#register(address, false, now, probes), flags, true, now).take()
+    const joins = via === 'stream' && this.#mesh.isJoining
+    const token = this.#register(address, now, { isProbe: probes, joins })
+    const bytes = this.#writeDigest(token, joins ? digestFlags.joins : 0, true, now).take()
     const fits = bytes.length <= this.#post.datagramBytesMax && this.#config.udp
     if (via === 'datagram' && fits) this.#post.datagram('repair', address, [bytes])
     else this.#post.stream('repair', address, [bytes])
   }
 
-  #register(partner: string, pulls: boolean, now: number, probes = false): number {
+  #register(partner: string, now: number, { isRepair = false, isProbe = false, joins = false } = {}): number {
     const token = this.#nextToken++
-    this.#pending.set(token, { partner, isRepair: pulls, isProbe: probes, at: now })
-    if (pulls) this.counts.pulled++
+    this.#pending.set(token, { partner, isRepair, isProbe, joins, at: now })
+    if (isRepair) this.counts.pulled++
     else this.counts.regular++
     if (dropOldest(this.#pending, thresholds.exchangesMax)) crossings.exchangesMax++
     return token
@@ -444,8 +493,10 @@ export class AntiEntropy {
     const { needs, wants } = this.#compare(entries, range, header, sender, now)
     const differs = summary !== this.#mesh.summaryValue(now)
     const isWhole = range !== undefined && range.from === range.until
-    // Another new peer came first, which also lists all that it holds.
-    if (isWhole && sender === undefined) this.#joining.answered(header.name, entries, now)
+    if (isWhole && sender === undefined && via === 'stream') this.#joining.met(header.name, now)
+    if (!differs && sender !== undefined) sender.editContact().heldVersion = this.#mesh.self.maxVersion
+    const asksReceipt = (flags & digestFlags.receipt) !== 0
+    if (asksReceipt && wants.length === 0) wants.push(identify(header.name, header.incarnation).id)
     if (differs && needs.length === 0 && wants.length === 0 && !isAnswer && !isWhole) {
       // The partner's list did not explain the difference. The own list may.
       this.#failedRepairs++
@@ -489,7 +540,7 @@ export class AntiEntropy {
       if (member === undefined || listed.has(member)) continue
       listed.add(member)
       this.#compareLiveness(entry, now)
-      if (sender !== undefined) this.#reportLag(sender.name, entry, now)
+      if (sender !== undefined) this.#reportLag(sender, entry, now)
       // The sender owns this log, or another peer is already sending it.
       const isUseful = member !== sender && !entry.incoming && this.#mesh.isShared(member, now)
       if (isUseful && canAdvance(member, entry)) {
@@ -517,11 +568,12 @@ export class AntiEntropy {
     { token, asks, lists }: { readonly token: number; readonly asks: boolean; readonly lists?: boolean },
     header: Header,
     sender: Member | undefined,
-    needs: readonly Need[],
+    allNeeds: readonly Need[],
     wants: readonly number[],
     via: Send['via'],
     now: number,
   ): void {
+    const needs = allNeeds.filter(({ member }) => !this.#mesh.isWithheld(member, now))
     const writer = this.#post.begin(Message.delta)
     writer.varint(token)
     writer.u8(asks ? 1 : 0)
@@ -533,7 +585,7 @@ export class AntiEntropy {
     if (fits) {
       for (const { member, from } of needs) {
         const end = this.#post.datagramBytesMax - listBytes
-        fits = this.#sections.write(writer, member, from, end, false, now) === member.maxVersion
+        fits = this.#sections.write(writer, member, from, end, false, now, sender) === member.maxVersion
         if (!fits) break
       }
     }
@@ -547,9 +599,9 @@ export class AntiEntropy {
     }
     // The partner is not sent the logs of its earlier incarnations, so these are left out.
     const isListed = (member: Member): boolean => member.name !== header.name
-    if (lists === true) writeEntries(writer, this.#sharedMembers(now).filter(isListed), now)
+    if (lists) writeLogList(writer, this.#sharedMembers(now).filter(isListed), this.#joining.progress(now), now)
     this.#reply(header, sender, writer.take(), via)
-    if (!fits) this.#transfers.start(header.name, needs, now)
+    if (!fits) this.#transfers.start(header.name, needs, now, header.incarnation)
   }
 
   #reply(header: Header, sender: Member | undefined, bytes: Uint8Array, via: Send['via']): void {
@@ -579,6 +631,7 @@ export class AntiEntropy {
     if (this.#mesh.isJoining && !asks) this.#seedAnswered(token, reader, header.name, now)
     // An unknown sender may have introduced itself in this delta.
     const from = sender ?? this.#mesh.named(header.name)
+    const isSender = from?.identity.incarnation === header.incarnation
     const pulled = asks || from === undefined ? false : this.#answered(token, from, via, now)
     if (hasNew || hasRepeats || entries.length > 0) {
       this.#repairPauseMs = repairPauseMsMin
@@ -588,12 +641,18 @@ export class AntiEntropy {
     const requested = new Set<Member>()
     for (const entry of entries) {
       const member = this.#mesh.withId(entry.id)
-      if (member === undefined || member === from || requested.has(member) || !canAdvance(member, entry)) continue
+      if (member === undefined || member === from || requested.has(member)) continue
+      if (member === this.#mesh.self) {
+        if (isSender) from.editContact().heldVersion = Math.max(from.contact.heldVersion, entry.max)
+        // This is a receipt, and the rest is on its way.
+        if (entry.incoming && !asks) continue
+      }
+      if (!canAdvance(member, entry)) continue
       requested.add(member)
       needs.push({ member, from: needsResync(member, entry.max, entry.gc) ? 0 : entry.max })
     }
     if (needs.length === 0 && !asks) return
-    this.#respond({ token: asks ? token : 0, asks: false }, header, from, needs, [], via, now)
+    this.#respond({ token: asks ? token : 0, asks: false }, header, isSender ? from : undefined, needs, [], via, now)
   }
 
   /**
@@ -624,11 +683,9 @@ export class AntiEntropy {
   }
 
   #seedAnswered(token: number, reader: Reader, name: string, now: number): void {
-    const asked = this.#pending.get(token)?.partner
-    if (reader.left > 0) this.#joining.answered(asked ?? name, readEntries(reader), now)
-    else if (asked !== undefined && (this.#seeds.has(asked) || this.#listedSeeds.has(asked))) {
-      this.#joining.answered(asked, undefined, now)
-    }
+    const asked = this.#pending.get(token)
+    if (reader.left > 0) this.#joining.answered(asked?.partner ?? name, name, readLogList(reader), now)
+    else if (asked?.joins === true) this.#joining.answered(asked.partner, name, undefined, now)
   }
 
   /** Handles an answer. Returns whether it belongs to a repair. */
@@ -639,6 +696,7 @@ export class AntiEntropy {
     if (via === 'datagram') this.#post.answered(from, now)
     this.#seeds.answered(requested.partner, from.name)
     this.#listedSeeds.answered(requested.partner, from)
+    this.#answeredBy(from, requested.at, now)
     return requested.isRepair
   }
 }

@@ -19,7 +19,17 @@ export const versions = { gossip: [1, 1], hello: [1, 1], calls: [1, 1], datagram
  * Additions that this release understands: fields, messages and entries that came after version 1 of their protocol. An
  * addition is sent only to peers that announced it. Broadcasts use it only if all live peers did.
  */
-const additions: readonly string[] = ['causes', 'newcomers', 'direct', 'observers']
+const additions: readonly string[] = ['causes', 'newcomers', 'direct', 'observers', 'omissions', 'receipts']
+
+/** What a peer accepts. One with the addition `omissions` announces those that differ from these, as `name=bytes`. */
+export interface AnnouncedLimits {
+  readonly maxKeyBytes: number
+  readonly maxValueBytes: number
+  readonly maxFrameBytes: number
+}
+
+const usualLimits: AnnouncedLimits = { maxKeyBytes: 1_024, maxValueBytes: (8 << 20) + 7, maxFrameBytes: 16 << 20 }
+const limitNames = { key: 'maxKeyBytes', value: 'maxValueBytes', frame: 'maxFrameBytes' } as const
 
 /** Longest accepted announcement, in bytes. */
 export const capabilitiesBytesMax = 1_024
@@ -33,6 +43,8 @@ export class Capabilities {
   readonly versions: Readonly<Partial<Record<Protocol, VersionRange>>>
   /** Names of the additions that the peer understands. */
   readonly additions: ReadonlySet<string>
+  /** Undefined for releases that cannot leave out an entry. */
+  readonly limits: AnnouncedLimits | undefined
 
   /** Decodes an announcement. Never throws: unknown and malformed parts count as not announced. */
   constructor(bytes: Uint8Array) {
@@ -53,7 +65,27 @@ export class Capabilities {
     } catch {
       // The parts before the malformed one stay valid.
     }
+    this.limits = names.has('omissions') ? readLimits(names) : undefined
   }
+
+  /** The same announcement for a peer with these limits. */
+  withLimits(limits: AnnouncedLimits): Capabilities {
+    const unusual = Object.entries(limitNames).filter(([, limit]) => limits[limit] !== usualLimits[limit])
+    if (this.limits === undefined || unusual.length === 0) return this
+    const writer = new Writer()
+    writer.raw(this.bytes)
+    for (const [name, limit] of unusual) writer.text(`${name}=${limits[limit]}`)
+    return new Capabilities(writer.take())
+  }
+}
+
+function readLimits(names: ReadonlySet<string>): AnnouncedLimits {
+  const limits = { ...usualLimits }
+  for (const text of names) {
+    const [, name, bytes] = /^(key|value|frame)=(\d{1,15})$/.exec(text) ?? []
+    if (name !== undefined) limits[limitNames[name as keyof typeof limitNames]] = Number(bytes)
+  }
+  return limits
 }
 
 /** Encodes an announcement: number of protocols, version range of each, names of the additions. */

@@ -43,7 +43,7 @@ export interface GossipConfig {
   readonly maxFrameBytes: number
   readonly maxKeyBytes: number
   readonly maxValueBytes: number
-  /** Bound on the keys and values of one peer. Each entry adds {@link entryOverheadBytes}. */
+  /** Bound on the keys and values of one peer, and on its tombstones. Each entry adds {@link entryOverheadBytes}. */
   readonly maxStateBytes: number
   /** Seed of the hash tables for keys. It is random, so that no sender can choose keys that collide. */
   readonly hashSeed: number
@@ -59,6 +59,12 @@ export interface GossipConfig {
 
 /** What each entry counts towards `maxStateBytes` or `maxEventBytes`, besides its key and value. */
 export const entryOverheadBytes = 100
+
+/** Room beyond `maxStateBytes` for the library's own entries. */
+export const libraryBytes = 16 << 20
+
+/** The opening of a log and its membership messages can have this size under any `maxValueBytes`. */
+export const protocolValueBytesMax = 1_024
 
 /** Highest `maxKeyBytes`. */
 export const keyBytesMax = 16_384

@@ -1,3 +1,5 @@
+import type { Omission, OmissionCause } from './omissions.js'
+
 /**
  * What the host has to do after a call to {@link Gossip}, in this order: update links, send messages in the given
  * order, deliver notices.
@@ -81,3 +83,12 @@ export type Notice =
   | { readonly kind: 'drain' }
   /** This peer has joined: it holds what the cluster held when it came, or is alone. */
   | { readonly kind: 'joined' }
+  /** The peer `by` has left out entries of `owner`, which exceed its `limit`. One of the two is this peer. */
+  | {
+    readonly kind: 'incomplete'; readonly owner: string; readonly by: string
+    readonly cause: OmissionCause; readonly limit: number
+  }
+  /** A value that can outlive its log was left out here. */
+  | { readonly kind: 'omitted'; readonly peer: string; readonly omission: Omission; readonly cause: OmissionCause }
+  /** A peer is back in the same incarnation, after more than an hour without contact. */
+  | { readonly kind: 'reunited'; readonly peer: string; readonly apartMs: number }

@@ -26,6 +26,19 @@ export const kindMax = Kind.leave
 /** Added to the kind on the wire if the entry has a lifetime. */
 export const timedFlag = 0x80
 
+/**
+ * On the wire, in place of the kind: a value or an event that exceeds a limit of the receiver, and is left out. Only
+ * for receivers that announced the addition `omissions`.
+ */
+export const omittedSet = 0x7d
+export const omittedEvent = 0x7e
+
+/** The kind that the first byte of a record stands for. */
+export function kindOfHead(head: number): number {
+  const kind = head & ~timedFlag
+  return kind === omittedSet ? Kind.set : kind === omittedEvent ? Kind.event : kind
+}
+
 const reservedPrefix = '\0\u0001'
 /** Length of the prefix that {@link reservedKey} adds. */
 export const reservedLength = reservedPrefix.length + 1
@@ -54,6 +67,14 @@ export function isForNewcomers(version: number, sequence: number): boolean {
 export function isInherited(key: string): boolean {
   const letter = key.charCodeAt(1)
   return key.charCodeAt(0) === 0 && letter >= 0x41 && letter <= 0x5a
+}
+
+/**
+ * Whether a key is one of the library's own, such as a service of the dispatcher. It has room beyond `maxStateBytes`.
+ * Keys that hold users' data have not: escaped own keys, maps, counters and presence.
+ */
+export function isLibrarys(key: string): boolean {
+  return key === '' || (key.charCodeAt(0) === 0 && !'\0MCp'.includes(key.charAt(1)))
 }
 
 /** One versioned entry of a log, as it is written or read. The owner's next entry for the same key replaces it. */

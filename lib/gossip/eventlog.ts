@@ -14,8 +14,10 @@ const columns = 3
 const dropped = 0xff
 
 const blockBytesMin = 128
-/** A block whose values fill less than this part of its memory is copied. */
-const sparseShare = 1 / 4
+/** A block is copied if its events count for less than this part of its memory, so that `maxEventBytes` bounds that. */
+const sparseShare = 3 / 4
+/** It is also copied if fewer of its events are in force. */
+const inForceShare = 1 / 4
 
 /** Consecutive events. */
 interface EventBlock {
@@ -266,7 +268,7 @@ export class EventLog {
   #tidy(at: number): void {
     const block = this.#blocks[at] as EventBlock
     const { chunk, keys } = block
-    if (!isSparse(block) && block.count >= keys.length * sparseShare) return
+    if (!isSparse(block) && block.count >= keys.length * inForceShare) return
     const copy = this.#newBlock(new Uint8Array(chunk.live), false, block.count)
     for (let i = block.head; i < keys.length; i++) {
       const entry = entryAt(block, i)
@@ -298,9 +300,10 @@ export class EventLog {
   }
 }
 
-/** Whether the values in force are a small part of the memory of their block. */
-function isSparse({ chunk }: EventBlock): boolean {
-  return chunk.live < chunk.buffer.byteLength * sparseShare && chunk.bytes.length > blockBytesMin
+/** Whether a block takes much more memory than its events count for. */
+function isSparse({ chunk, count }: EventBlock): boolean {
+  const counted = chunk.live + count * entryOverheadBytes
+  return counted < chunk.buffer.byteLength * sparseShare && chunk.bytes.length > blockBytesMin
 }
 
 /** Appends an event whose value is in the memory of the block. */

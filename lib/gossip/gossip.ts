@@ -1,19 +1,21 @@
 import { counterMax, Malformed, textLength } from './bytes.js'
 import type { Reader } from './bytes.js'
 import { type Capabilities, capabilitiesKey } from './capabilities.js'
-import type { GossipConfig } from './config.js'
+import { libraryBytes, type GossipConfig } from './config.js'
 import type { Effects, LastValue } from './effects.js'
-import { isForNewcomers, Kind } from './entry.js'
+import { isForNewcomers, isInherited, isLibrarys, Kind } from './entry.js'
 import type { Entry } from './entry.js'
 import { TelepathineError } from './errors.js'
 import { AntiEntropy } from './antientropy.js'
 import type { BorrowedBytes } from './borrowed.js'
 import { Expiry } from './expiry.js'
 import { FlowControl } from './flow.js'
+import { decodeFormer, encodeFormer, formerKey, HeardEvents } from './heardevents.js'
 import { identify } from './identity.js'
 import { Joining } from './joining.js'
 import { KeySpace, sizeOfKeyValue } from './keyspace.js'
 import type { KeySpaceListener } from './keyspace.js'
+import { Leaving } from './leaving.js'
 import { ListedSeeds } from './listedseeds.js'
 import { Liveness, readSubject, membershipEntryMs } from './liveness.js'
 import { Member } from './member.js'
@@ -25,11 +27,13 @@ import { Broadcast } from './broadcast.js'
 import type { SignatureProvider } from './signatureprovider.js'
 import { EffectQueue } from './effectqueue.js'
 import type { ClassTraffic, TrafficClass } from './effectqueue.js'
+import { OmissionReports } from './omissionreports.js'
 import { open, Post } from './post.js'
 import type { Random } from './random.js'
 import { lifetimeMsMax } from './records.js'
 import { Sections } from './sections.js'
 import { Seeds } from './seeds.js'
+import { Sleep } from './sleep.js'
 import { isProven, LogSignature } from './logsignature.js'
 import { crossings, thresholds } from './thresholds.js'
 import { Transfers } from './transfers.js'
@@ -149,7 +153,12 @@ export class Gossip {
   readonly #seeds: Seeds
   /** The own log. It survives `leave` and `start`. */
   readonly #own: KeySpace
+  readonly #heard: HeardEvents
   #running: Components | undefined
+  /** Set from the leave message until the peer has stopped. */
+  #leaving: Leaving | undefined
+  /** Version of the user's last write in the own log; 0: there is none. */
+  #writtenVersion = 0
   #rejected = 0
   #unknown = 0
   #held = 0
@@ -174,7 +183,9 @@ export class Gossip {
    * connections.
    */
   constructor(config: GossipConfig, random: Random, provider?: SignatureProvider) {
-    this.config = config
+    const capabilities = config.capabilities?.withLimits(config)
+    this.config = capabilities === config.capabilities ? config : { ...config, capabilities }
+    this.#heard = new HeardEvents(config.maxPeers)
     this.#tag = clusterTag(config.cluster)
     this.#random = random
     this.#signatureProvider = provider
@@ -189,6 +200,11 @@ export class Gossip {
 
   get incarnation(): number {
     return this.#running?.mesh.self.identity.incarnation ?? 0
+  }
+
+  /** Whether this peer has started, and has not begun to leave. */
+  get isMember(): boolean {
+    return this.#running !== undefined && this.#leaving === undefined
   }
 
   /** Sets a function that can take new keys in place of their notices, ahead of all notices that wait. */
@@ -207,7 +223,7 @@ export class Gossip {
     this.#own.name = name
     const { config } = this
     const random = this.#random
-    const mesh = new Mesh(config, this.#expiry, this.#listener, this.#effects, this.#signatureProvider)
+    const mesh = new Mesh(config, this.#expiry, this.#listener, this.#effects, this.#signatureProvider, this.#heard)
     const post = new Post(config, mesh, this.#effects)
     const sections = new Sections(mesh, config, (member, beat, claimed, at) => {
       liveness.learnHeartbeat(member, beat, at)
@@ -217,22 +233,39 @@ export class Gossip {
     const broadcast = new Broadcast(config, mesh, post, sections, flow)
     const transfers = new Transfers(mesh, post, sections)
     const announce = (kind: Kind, value: Uint8Array, lifetimeMs: number, at: number): void => {
+      // A peer that leaves gets no heartbeats any more, and its leave message must remain its last entry.
+      if (this.#leaving !== undefined) return
       this.#write(kind, '', value, at + lifetimeMs, at)
       if (kind === Kind.dead) broadcast.avoidRelays()
     }
-    const introduce = (member: Member, at: number): void => broadcast.introduce(member, at)
+    const introduce = (member: Member, at: number): void => {
+      if (!mesh.isWithheld(member, at)) broadcast.introduce(member, at)
+    }
     const effects = this.#effects
     const stopped = (member: Member): void => broadcast.reroute(member)
     const liveness = new Liveness({ config, mesh, post, effects, random, announce, revived: introduce, stopped })
     const seeds = this.#seeds
     const listedSeeds = new ListedSeeds(mesh, random)
-    const joining = new Joining(mesh, seeds, () => effects.notify({ kind: 'joined' }))
+    const joining: Joining = new Joining({
+      mesh,
+      seeds,
+      listedSeeds,
+      forgetAfterMs: config.forgetAfterMs,
+      ask: (address, withLogs, at) => antiEntropy.askForList(address, withLogs, at),
+      joined: () => effects.notify({ kind: 'joined' }),
+    })
+    const sleep = new Sleep(config, mesh, (member, at) => antiEntropy.exchangeWith(member, at), now)
+    const omissions = new OmissionReports(config, mesh, post, effects)
     const parts = { config, mesh, post, sections, transfers, liveness, flow, random, seeds, listedSeeds, joining }
     const blocked = (address: string): void => {
       this.#reject(listedSeeds.blamedFor(address) ?? address, 'answers datagrams, but TCP does not get through')
     }
-    const antiEntropy = new AntiEntropy({ ...parts, introduced: introduce, blocked })
-    this.#running = { mesh, post, sections, flow, broadcast, transfers, liveness, antiEntropy, listedSeeds, joining }
+    const answered = (member: Member, askedAt: number, at: number): void => {
+      sleep.answered(member, askedAt, at)
+      this.#leaving?.answered(member)
+    }
+    const antiEntropy: AntiEntropy = new AntiEntropy({ ...parts, introduced: introduce, blocked, answered })
+    this.#running = { ...parts, broadcast, antiEntropy, sleep, omissions }
     this.#startIncarnation(incarnation, false)
     broadcast.start()
     liveness.start(now)
@@ -249,12 +282,21 @@ export class Gossip {
     // Heartbeats continue from the previous incarnation. A higher one refutes suspicions of it.
     let beat = (): number => this.#beat
     this.#own.signature = this.#signatureProvider && LogSignature.forSelf(this.#signatureProvider, owner, () => beat())
-    this.#own.restart(this.config, keepEvents, this.#now)
+    const former = keepEvents ? [...decodeFormer(this.#valueOf(this.#own, formerKey)), this.incarnation] : undefined
+    this.#own.restart(this.config, former && encodeFormer(former), this.#now)
+    if (this.#writtenVersion > 0) this.#writtenVersion = this.#own.maxVersion
     const self = new Member(identify(this.#own.name, incarnation), this.#own)
     self.beat = beat()
     beat = () => self.beat
     mesh.setSelf(self)
+    for (const member of mesh.members()) if (member.contact.heldVersion > 0) member.editContact().heldVersion = 0
     this.#hasNewEntries = true
+    if (this.#leaving !== undefined) this.beginLeave(this.#now, this.#leaving.until)
+  }
+
+  #valueOf(space: KeySpace, key: string): Uint8Array | undefined {
+    const entry = space.get(key, this.#now)
+    return entry && valueOf(entry)
   }
 
   get #runningOrThrow(): Components {
@@ -262,15 +304,34 @@ export class Gossip {
     throw new TelepathineError('ERR_STOPPED', 'the peer is not running: call start() first')
   }
 
-  /** Announces that this peer leaves. The host performs the drained effects and closes; `start` may follow. */
+  /**
+   * Announces that this peer leaves, and asks the others to confirm its log. The host goes on until
+   * {@link Gossip.unconfirmed} is set, at `until` at the latest. Then it calls `leave`.
+   */
+  beginLeave(now: number, until: number): void {
+    const { mesh, antiEntropy, joining } = this.#runningOrThrow
+    this.#write(Kind.leave, '', new Uint8Array(0), until + leaveEntryMs, now)
+    this.#leaving = new Leaving({
+      mesh,
+      ask: (member, overConnection, at) => antiEntropy.askForReceipt(member, overConnection, at),
+      awaitsSeeds: () => joining.awaitsSeeds,
+    }, this.#writtenVersion, now, until)
+  }
+
+  /** After `beginLeave`: the peers that may lack own writes. Undefined while this peer must go on. */
+  get unconfirmed(): readonly string[] | undefined {
+    return this.#leaving?.unconfirmed
+  }
+
+  /** Leaves at once. The host performs the drained effects and closes; `start` may follow. */
   leave(now: number): void {
     const { broadcast, mesh, transfers, liveness } = this.#runningOrThrow
     this.#now = now
-    this.#write(Kind.leave, '', new Uint8Array(0), now + leaveEntryMs, now)
-    if (mesh.liveCount > 0) broadcast.leave(liveness.neighbours, now)
+    if (this.#leaving === undefined) this.#write(Kind.leave, '', new Uint8Array(0), now + leaveEntryMs, now)
+    if (mesh.liveCount > 0 && this.#leaving?.isUnheard !== false) broadcast.leave(liveness.neighbours, now)
     transfers.clear()
-    for (const member of mesh.members()) if (member !== mesh.self) member.space?.clear()
-    this.#running = undefined
+    mesh.close(now)
+    this.#running = this.#leaving = undefined
   }
 
   /** Adds a seed, which is contacted until it answers. Returns false for a known seed and for the own address. */
@@ -285,9 +346,19 @@ export class Gossip {
     this.#running?.listedSeeds.set(seed, addresses, now)
   }
 
-  /** Whether this peer holds what the cluster held when it came, or is alone. */
+  /** Whether host names of seeds are being looked up. */
+  set isLookingUp(isLookingUp: boolean) {
+    if (this.#running !== undefined) this.#running.joining.isLookingUp = isLookingUp
+  }
+
+  /** Whether this peer holds what the cluster held when it came, is alone, or has given up waiting. */
   get hasJoined(): boolean {
     return this.#running?.joining.hasJoined === true
+  }
+
+  /** Whether it has joined, and lacks nothing of what the cluster held. */
+  get isComplete(): boolean {
+    return this.#running?.joining.isComplete === true
   }
 
   /** Whether any seed was added. */
@@ -312,6 +383,7 @@ export class Gossip {
     const running = this.#running
     if (running === undefined) return false
     this.#now = now
+    running.sleep.notice(now)
     try {
       const reader = open(bytes, via)
       if (reader === undefined) throw new Malformed('damaged on the way')
@@ -326,6 +398,7 @@ export class Gossip {
       this.#reject(from, error.message)
     }
     if (running.sections.higherIncarnation > 0) this.#skipPastIncarnation(running)
+    this.#leaving?.changed(now)
     return true
   }
 
@@ -344,7 +417,7 @@ export class Gossip {
       case Message.heartbeat:
         if (sender !== undefined) {
           const knowledge = liveness.onHeartbeat(reader, header, sender, via)
-          return antiEntropy.compareSummary(header.name, knowledge, now) || !this.#effects.isEmpty
+          return antiEntropy.compareSummary(sender, knowledge, now) || !this.#effects.isEmpty
         }
         if (isStranger) antiEntropy.missingFrom(header.name, now)
         break
@@ -357,15 +430,20 @@ export class Gossip {
       case Message.delta:
         antiEntropy.onDelta(reader, header, sender, via, now)
         break
-      case Message.news:
+      case Message.news: {
         if (via === 'datagram') liveness.followUp(now)
-        broadcast.receive(reader, sender === undefined || header.beat >= sender.beat - staleBeats, () => {
+        const isFresh = sender === undefined || header.beat >= sender.beat - staleBeats
+        broadcast.receive(reader, isFresh && !mesh.mayBeStale(now), () => {
           sections.readAll(reader, header.name, now, (outcome) => {
             antiEntropy.expectMore(outcome, via, now)
             const missing = outcome.gap || (outcome.introduced && outcome.reached < outcome.latest)
             if (missing) antiEntropy.sectionIncomplete(outcome, header.name, now)
           })
         })
+        break
+      }
+      case Message.omission:
+        if (sender !== undefined) running.omissions.receive(reader, sender)
         break
       default:
         reader.unknown++
@@ -419,7 +497,8 @@ export class Gossip {
     if (this.#running === undefined) return
     this.#now = now
     const { mesh, liveness, transfers, broadcast, antiEntropy, listedSeeds, joining } = this.#running
-    if (how !== 'closed') joining.failed(peer)
+    this.#leaving?.changed(now)
+    if (how !== 'closed') joining.failed(peer, now)
     transfers.stop(peer)
     liveness.streamReplaced(peer)
     const seed = how === 'closed' ? undefined : listedSeeds.blamedFor(peer)
@@ -462,7 +541,8 @@ export class Gossip {
     const running = this.#running
     if (running === undefined) return
     this.#now = now
-    const { mesh, broadcast, liveness, antiEntropy, flow, joining } = running
+    const { mesh, broadcast, liveness, antiEntropy, flow, joining, sleep } = running
+    sleep.notice(now)
     this.#expiry.run(now)
     if (this.#hasNewEntries) {
       this.#hasNewEntries = false
@@ -472,6 +552,8 @@ export class Gossip {
     broadcast.flush(now)
     antiEntropy.tick(now)
     joining.tick(now)
+    sleep.tick(now)
+    this.#leaving?.tick(now)
     if (now >= this.#nextForget) {
       this.#nextForget = now + forgetCheckMs
       this.#forget(mesh, now)
@@ -487,19 +569,19 @@ export class Gossip {
     const running = this.#running
     if (running === undefined) return Infinity
     if (this.#hasNewEntries || !this.#effects.isEmpty) return this.#now
-    const { liveness, antiEntropy, broadcast, mesh, joining } = running
+    const { liveness, antiEntropy, broadcast, mesh, joining, sleep } = running
     const forget = mesh.stopped.size > 0 ? this.#nextForget : Infinity
+    const leaving = this.#leaving?.nextWake ?? Infinity
     const wake = Math.min(liveness.nextWake, antiEntropy.nextWake, broadcast.nextWake(this.#now))
-    return Math.min(wake, this.#expiry.nextDue, forget, joining.nextWake)
+    return Math.min(wake, this.#expiry.nextDue, forget, joining.nextWake, sleep.nextWake, leaving)
   }
 
   #forget(mesh: Mesh, now: number): void {
     const { forgetAfterMs } = this.config
     for (const member of mesh.stopped) {
       // The summary excludes a dead member after half of `forgetAfterMs`.
-      const { stoppedAt } = member.contact
-      if (now >= stoppedAt + forgetAfterMs / 2) mesh.summary.touch(member)
-      if (now >= stoppedAt + forgetAfterMs) mesh.forget(member)
+      if (now >= member.lostAt + forgetAfterMs / 2) mesh.summary.touch(member)
+      if (now >= member.contact.stoppedAt + forgetAfterMs) mesh.forget(member, now)
     }
   }
 
@@ -520,22 +602,15 @@ export class Gossip {
    * Sets an own key. Without `ttlMs` it never expires.
    *
    * Throws `ERR_TOO_LARGE` if the key, the value or all keys together exceed their limit. Throws `ERR_OVERLOAD` if more
-   * than `maxBacklogBytes` wait to be sent.
+   * than `maxBacklogBytes` wait to be sent. The library's own keys have further room.
    *
    * @returns false if more waits to be sent than the budget; a `drain` notice follows
    */
   set(key: string, value: BorrowedBytes, ttlMs: number | undefined, now: number): boolean {
     this.#checkKey(key)
     this.#checkValue(value)
-    const { maxStateBytes } = this.config
-    // The announced capabilities do not count towards the user's limit.
-    let size = this.#own.stateBytes + sizeOfKeyValue(key, value)
-    if (size > maxStateBytes) size -= this.#own.sizeOf(capabilitiesKey)
-    if (size > maxStateBytes && size - this.#own.sizeOf(key) > maxStateBytes) {
-      const limit = `maxStateBytes is ${maxStateBytes}`
-      throw new TelepathineError('ERR_TOO_LARGE', `this peer's keys and values would take ${size} bytes; ${limit}`)
-    }
-    this.#checkBacklog()
+    this.#checkRoom(key, value)
+    if (!isLibrarys(key)) this.#checkBacklog()
     this.#write(Kind.set, key, value, ttlMs === undefined ? Infinity : now + Math.max(0, ttlMs), now)
     return this.#isWithinBudget()
   }
@@ -557,6 +632,8 @@ export class Gossip {
     this.#checkKey(event)
     this.#checkValue(value)
     this.#checkBacklog()
+    // An event does not outlast its incarnation, so the caller keeps it for the next one.
+    if (this.#leaving !== undefined) return true
     this.#write(Kind.event, event, value, now + lifetimeMs, now, mayWait, forNewcomers)
     return this.#isWithinBudget()
   }
@@ -567,6 +644,9 @@ export class Gossip {
     this.#now = now
     const latest = deadline === Infinity ? Infinity : now + lifetimeMsMax
     this.#own.write(kind, key, value, Math.min(deadline, latest), now, forNewcomers)
+    if (kind === Kind.event || (kind < Kind.event && (isInherited(key) || !isLibrarys(key)))) {
+      this.#writtenVersion = this.#own.maxVersion
+    }
     this.#hasNewEntries = true
     this.#running?.broadcast.queue(key.length + value.length + 16, mayWait, now)
   }
@@ -578,6 +658,21 @@ export class Gossip {
     this.#saturated = true
     this.#held++
     return false
+  }
+
+  #checkRoom(key: string, value: BorrowedBytes): void {
+    const { maxStateBytes } = this.config
+    const own = this.#own
+    const added = sizeOfKeyValue(key, value)
+    if (own.stateBytes + added <= maxStateBytes) return
+    const replaced = own.sizeOf(key)
+    // Copies of earlier releases count tombstones too, and silently drop what exceeds their limit.
+    const countsTombstones = own.tombstoneBytes > 0 && this.#running?.mesh.allUnderstand('omissions') === false
+    // The announced capabilities do not count towards the user's limit.
+    const size = (countsTombstones ? own.stateBytes : own.valueBytes) - own.sizeOf(capabilitiesKey) - replaced + added
+    if (added <= replaced || size <= maxStateBytes + (isLibrarys(key) ? libraryBytes : 0)) return
+    const limit = `maxStateBytes is ${maxStateBytes}`
+    throw new TelepathineError('ERR_TOO_LARGE', `this peer's keys and values would take ${size} bytes; ${limit}`)
   }
 
   #checkKey(key: string): void {
@@ -669,7 +764,7 @@ export class Gossip {
     const { incarnation, places: [place] } = identity
     const { detector } = member.contact
     const phi = now === undefined ? 0 : (detector?.phi(Math.max(now, this.#now)) ?? 0)
-    const stateBytes = member.space?.stateBytes ?? 0
+    const stateBytes = member.space?.valueBytes ?? 0
     const isWatched = detector !== undefined
     const muteMs = now === undefined ? 0 : (this.#running?.liveness.unansweredMs(Math.max(now, this.#now), name) ?? 0)
     return { name, incarnation, state, maxVersion, gcVersion, beat, phi, isWatched, muteMs, place, stateBytes }
@@ -722,10 +817,10 @@ export class Gossip {
       const { space } = member
       if (space === undefined || space === this.#own) continue
       others.keys += Math.max(0, space.valueCount - openingLength(member))
-      others.stateBytes += space.stateBytes
+      others.stateBytes += space.valueBytes
       others.eventBytes += space.eventBytes
     }
-    const { valueCount, stateBytes, eventBytes } = this.#own
+    const { valueCount, valueBytes: stateBytes, eventBytes } = this.#own
     const keys = Math.max(0, valueCount - openingLength(this.config))
     return { members, phiMax, own: { keys, stateBytes, eventBytes }, others }
   }
@@ -742,6 +837,10 @@ export class Gossip {
         const owner = this.#running?.mesh.named(space.name)
         if (owner?.space === space) this.#running?.mesh.setCapabilities(owner, copyOfValue(entry))
         return
+      }
+      if (entry.key === formerKey) {
+        const heard = this.#heard.latest(space.name, decodeFormer(valueOf(entry)))
+        space.heardSequence = Math.max(space.heardSequence, heard)
       }
       const deadline = entry.deadline === Infinity ? undefined : entry.deadline
       this.#effects.notify({ kind: 'set', peer: space.name, key: entry.key, value: valueOf(entry), deadline })
@@ -762,6 +861,7 @@ export class Gossip {
     eventsMissed: (space, count) => {
       this.#effects.notify({ kind: 'missed', peer: space.name, count })
     },
+    omitted: (space, omission, cause) => this.#running?.omissions.leftOut(space.name, omission, cause, this.#now),
     aboutPeer: (space, entry) => this.#announced(space, entry),
   }
 
@@ -803,4 +903,6 @@ interface Components {
   readonly antiEntropy: AntiEntropy
   readonly listedSeeds: ListedSeeds
   readonly joining: Joining
+  readonly sleep: Sleep
+  readonly omissions: OmissionReports
 }

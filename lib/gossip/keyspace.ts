@@ -1,20 +1,25 @@
 import type { BorrowedBytes } from './borrowed.js'
 import type { Reader, Writer } from './bytes.js'
-import { counterMax, Malformed } from './bytes.js'
+import { copyBytes, counterMax, Malformed } from './bytes.js'
 import { capabilitiesKey } from './capabilities.js'
-import { entryOverheadBytes } from './config.js'
+import { entryOverheadBytes, keyBytesMax, libraryBytes } from './config.js'
 import type { LastValue } from './effects.js'
-import { Entry, isForNewcomers, isInherited, Kind, kindMax, reservedKey, reservedLength, timedFlag } from './entry.js'
+import {
+  Entry, isForNewcomers, isInherited, isLibrarys, Kind, kindMax, kindOfHead, reservedKey, reservedLength, timedFlag,
+} from './entry.js'
 import { EventLog } from './eventlog.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
+import { formerKey } from './heardevents.js'
 import { KeyTable } from './keytable.js'
 import { proofOf, withoutProof } from './logsignature.js'
 import type { EntryProofs, LogSignature } from './logsignature.js'
+import { exceededLimit, Omissions, omittedHeadBytes } from './omissions.js'
+import type { EntryLimits, Omission, OmissionCause } from './omissions.js'
 import { RawRecord } from './rawrecord.js'
-import { endOfRecords, lifetimeMsMax, writeRecord } from './records.js'
+import { endOfRecords, essentialBytesMax, isOpening, lifetimeMsMax, writeOmission, writeRecord } from './records.js'
 import type { LogOpening } from './records.js'
 import { crossings, thresholds } from './thresholds.js'
-import { copyOfValue } from './valueheap.js'
+import { copyOfValue, valueOf } from './valueheap.js'
 
 /** Longest time that a transfer can delay the collection of tombstones, as a multiple of their grace. */
 const tombstoneHoldGraces = 10
@@ -36,6 +41,8 @@ export interface KeySpaceListener {
   event(space: KeySpace, entry: Entry): void
   /** The owner dropped `count` consecutive events before they arrived here. */
   eventsMissed(space: KeySpace, count: number): void
+  /** An entry exceeds a limit of this peer, and was left out. An older value of its key has been removed. */
+  omitted(space: KeySpace, omission: Omission, cause: OmissionCause): void
   /** The owner's metadata or one of its membership messages arrived. */
   aboutPeer(space: KeySpace, entry: Entry): void
 }
@@ -94,11 +101,17 @@ export class KeySpace implements LogPosition, TimerOwner {
   gcVersion = 0
   /** Number of the owner's latest event. */
   eventSequence = 0
+  /** Events up to this number were heard from an earlier copy; see `heardevents.ts`. */
+  heardSequence = 0
+  /** Until when any event lasts that has arrived. */
+  eventsUntil = -Infinity
   /** Highest version that any sender has reported. The copy is complete when it reaches this version. */
   highestReported = 0
   /** Length of the log when this peer first learned of it, as a newcomer. Earlier events are from before its time. */
   pastVersion = 0
+  /** Size of all keyed entries, and of the tombstones among them. */
   stateBytes = 0
+  tombstoneBytes = 0
   /** Keys with a value, including the metadata and the announced capabilities. */
   valueCount = 0
   /** Proves that the owner wrote this log. Undefined in clusters without certificates. */
@@ -119,8 +132,8 @@ export class KeySpace implements LogPosition, TimerOwner {
   #resync: { readonly hadEntries: boolean; readonly extraBytes: number } | undefined
   /** Highest version that this copy had without a gap before its latest resync. */
   #versionBeforeResync = 0
-  /** First version that was dropped because the key space was full. */
-  #firstDropped = Infinity
+  /** Undefined while no entry was left out. */
+  #omissions: Omissions | undefined
   /** Transfers in progress that delay the collection of tombstones. */
   #tombstoneHolds: Set<{ readonly until: number }> | undefined
   /** The owner's entries since its last signature. At most `signedBatchMax`. */
@@ -195,10 +208,20 @@ export class KeySpace implements LogPosition, TimerOwner {
     return this.#hasBeenComplete && isComplete ? this.eventSequence + 1 : 0
   }
 
-  /** What a key counts towards `maxStateBytes`; 0 if there is no entry for it. */
+  /** What the keys with a value count towards `maxStateBytes`. Tombstones have a budget of their own. */
+  get valueBytes(): number {
+    return this.stateBytes - this.tombstoneBytes
+  }
+
+  /** What a key counts towards `maxStateBytes`; 0 if it has no value. */
   sizeOf(key: string): number {
-    const entry = this.#keys?.get(key)
-    return entry === undefined ? 0 : sizeOfEntry(entry)
+    return sizeOfValue(this.#keys?.get(key))
+  }
+
+  /** Whether entries were left out for lack of room, and there is plenty now. */
+  get canRefill(): boolean {
+    const hasRoom = this.valueBytes <= (this.#omissions?.fullAtBytes ?? -Infinity) - this.#limits.maxStateBytes / 2
+    return hasRoom && this.#resync === undefined && this.maxVersion >= this.highestReported
   }
 
   /** Whether a resync could remove something. */
@@ -219,6 +242,7 @@ export class KeySpace implements LogPosition, TimerOwner {
    */
   write(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number, forNewcomers = true): Entry {
     this.#hasBeenComplete = true
+    if (this.tombstoneBytes > this.#limits.maxStateBytes) this.#collectOldest(now)
     if (kind === Kind.event && isForNewcomers(this.maxVersion, this.eventSequence) !== forNewcomers) this.#skipVersion()
     const before = kind <= Kind.tombstone ? this.#keys?.get(key) : undefined
     if (before !== undefined) this.#expireIfDue(before, now)
@@ -253,7 +277,11 @@ export class KeySpace implements LogPosition, TimerOwner {
     if (this.#unsigned.length === 0) return
     const entries = this.#unsigned.splice(0)
     for (const entry of entries) {
-      entry.gone = entry.kind <= Kind.tombstone && this.#keys?.get(entry.key)?.version !== entry.version
+      if (entry.kind > Kind.tombstone) continue
+      const held = this.#keys?.get(entry.key)
+      entry.gone = held?.version !== entry.version
+      // A value may have expired since.
+      entry.kind = held?.kind ?? entry.kind
     }
     this.signature?.sign(entries, this.eventSequence, (entry, value) => {
       if (entry.kind > Kind.tombstone) this.#events?.replaceValue(entry.version, value)
@@ -262,25 +290,29 @@ export class KeySpace implements LogPosition, TimerOwner {
   }
 
   /**
-   * Renumbers the entries in force from version 1, for a new incarnation of the owner. Tombstones are dropped, and so
-   * are events, unless `keepEvents` says that no peer has received them.
+   * Renumbers the entries in force from version 1, for a new incarnation of the owner. Tombstones are dropped. So are
+   * events, unless `former` names the incarnations that have had them: then they keep their numbers.
    */
-  restart(opening: LogOpening, keepEvents: boolean, now: number): void {
+  restart(opening: LogOpening, former: Uint8Array | undefined, now: number): void {
     const keys: Entry[] = []
     const next = this.#keys?.after(0) ?? noEntries
     for (let entry = next(); entry !== undefined; entry = next()) {
-      if (entry.kind === Kind.set && !isOpening(entry.key)) keys.push(entry)
+      if (entry.kind === Kind.set && !isOpening(entry.key) && entry.key !== formerKey) keys.push(entry)
     }
-    const events = this.#events?.ofKinds(Kind.event, Kind.event) ?? []
-    const kept = (keepEvents ? [...keys, ...events] : keys).map((entry) => ({ entry, value: copyOfValue(entry) }))
+    const events = former === undefined ? [] : (this.#events?.ofKinds(Kind.event, Kind.event) ?? [])
+    const kept = [...keys, ...events].map((entry) => ({ entry, value: copyOfValue(entry) }))
+    const eventSequence = former === undefined ? 0 : this.eventSequence
     this.clear()
     this.maxVersion = 0
     this.gcVersion = 0
     this.eventSequence = 0
     this.writeOpening(opening, now)
+    if (former !== undefined && eventSequence > 0) this.write(Kind.set, formerKey, former, Infinity, now)
     for (const { entry, value } of kept) {
+      if (entry.kind === Kind.event) this.eventSequence = entry.sequence - 1
       this.write(entry.kind, entry.key, value, entry.deadline, now, isForNewcomers(entry.version, entry.sequence))
     }
+    this.eventSequence = eventSequence
   }
 
   /** Writes the entries that every log begins with. */
@@ -297,19 +329,25 @@ export class KeySpace implements LogPosition, TimerOwner {
     this.#resync = undefined
     this.highestReported = 0
     this.#versionBeforeResync = 0
-    this.#firstDropped = Infinity
+    this.#omissions = undefined
     this.#unsigned = []
     this.stateBytes = 0
+    this.tombstoneBytes = 0
     this.valueCount = 0
   }
 
   // ---- sending deltas
 
+  /** The version up to which a delta after `from` has all entries for a receiver; see {@link Omissions}. */
+  completeUntil(from: number, receiver: EntryLimits | undefined): number {
+    return Math.min(this.maxVersion, this.#omissions?.completeUntil(from, receiver) ?? Infinity)
+  }
+
   /**
    * Writes the records after `from` while the writer stays below the length `end`. With `atLeastOne` the first record
-   * is written regardless of its size. Signed logs need `proofs`.
+   * is written regardless of its size. Signed logs need `proofs`. Entries beyond the limits of `receiver` are left out.
    *
-   * @returns the version reached: `maxVersion` if all records fitted, `from` if none did
+   * @returns the version reached: {@link KeySpace.completeUntil} if all records fitted, `from` if none did
    */
   writeRecords(
     writer: Writer,
@@ -318,21 +356,24 @@ export class KeySpace implements LogPosition, TimerOwner {
     atLeastOne: boolean,
     now: number,
     proofs?: EntryProofs,
+    receiver?: EntryLimits,
   ): number {
     const nextKeyed = this.#keys?.after(from) ?? noEntries
     const nextEvent = this.#events?.after(from) ?? noEntries
     let keyed = nextKeyed()
     let event = nextEvent()
     let last = from
-    let reached = this.maxVersion
+    let reached = this.completeUntil(from, receiver)
     for (;;) {
       const entry = keyed === undefined ? event : event === undefined || keyed.version < event.version ? keyed : event
-      if (entry === undefined) break
+      if (entry === undefined || entry.version > reached) break
+      const omission = receiver && (this.#omissions?.get(entry.version) ?? omissionFor(entry, receiver))
       const start = writer.length
       const isForced = atLeastOne && last === from
-      const fits = start + entry.length + 1 <= end
+      const fits = omission !== undefined || start + entry.length + 1 <= end
       if (fits || isForced) {
-        if (proofs === undefined) writeRecord(writer, entry, last, now)
+        if (omission !== undefined) writeOmission(writer, entry, omission, last, now)
+        else if (proofs === undefined) writeRecord(writer, entry, last, now)
         else proofs.write(writer, entry, last, now)
       }
       if (!isForced && (!fits || writer.length + 1 > end)) {
@@ -372,13 +413,13 @@ export class KeySpace implements LogPosition, TimerOwner {
   resync(gc: number): void {
     this.#resync = {
       hadEntries: this.holdsEntries,
-      extraBytes: Math.min(this.stateBytes, 2 * this.#limits.maxStateBytes),
+      extraBytes: Math.min(this.valueBytes, 2 * this.#limits.maxStateBytes),
     }
     this.#versionBeforeResync = Math.max(
       this.#versionBeforeResync,
-      Math.min(this.maxVersion, this.#firstDropped - 1),
+      Math.min(this.maxVersion, (this.#omissions?.firstUnlisted ?? Infinity) - 1),
     )
-    this.#firstDropped = Infinity
+    this.#omissions = undefined
     this.#keys?.unconfirmAll()
     this.#clearEvents()
     this.gcVersion = gc
@@ -387,9 +428,10 @@ export class KeySpace implements LogPosition, TimerOwner {
 
   /**
    * Applies the records of a delta that starts at `from`, which must not exceed `maxVersion`. Skips known
-   * records. Throws {@link Malformed}; the records before the malformed one stay applied.
+   * records. Throws {@link Malformed}; the records before the malformed one stay applied. Only a sender that
+   * `isTrusted` can leave out an entry, because that has no proof.
    */
-  readRecords(reader: Reader, from: number, now: number, proofs?: EntryProofs): void {
+  readRecords(reader: Reader, from: number, now: number, proofs?: EntryProofs, isTrusted = true): void {
     // Until a copy is complete for the first time, nearly all keys are new to it.
     const raw = this.#hasBeenComplete || proofs !== undefined ? undefined : new RawRecord(reader, this.#limits)
     let version = from
@@ -401,13 +443,14 @@ export class KeySpace implements LogPosition, TimerOwner {
           continue
         }
         reader.at = at
-        const next = this.#readRecord(reader, version, now, proofs)
+        const next = this.#readRecord(reader, version, now, proofs, isTrusted)
         if (next === version) return
         version = next
       }
     } finally {
       this.#events?.endMessage()
       this.#advance(version)
+      if (this.tombstoneBytes > this.#limits.maxStateBytes) this.#collectOldest(now)
     }
   }
 
@@ -415,7 +458,8 @@ export class KeySpace implements LogPosition, TimerOwner {
   #addNew(raw: RawRecord, now: number): boolean {
     const { keyLength } = raw
     const stateBytes = this.stateBytes + entryOverheadBytes + keyLength + raw.valueEnd - raw.valueStart
-    if (keyLength === 0 || raw.leftMs === 0 || stateBytes > 2 * this.#limits.maxStateBytes) return false
+    const isFull = stateBytes - this.tombstoneBytes > 2 * this.#limits.maxStateBytes
+    if (keyLength === 0 || raw.leftMs === 0 || isFull) return false
     if (this.#keys === undefined || raw.version <= Math.max(this.maxVersion, this.#versionBeforeResync)) return false
     const row = this.#keys.putNew(raw, now + raw.leftMs)
     if (row < 0) return false
@@ -427,27 +471,36 @@ export class KeySpace implements LogPosition, TimerOwner {
   }
 
   /** Reads one record and returns its version, or `previous` at the end of the records. */
-  #readRecord(reader: Reader, previous: number, now: number, proofs: EntryProofs | undefined): number {
+  #readRecord(
+    reader: Reader, previous: number, now: number, proofs: EntryProofs | undefined, isTrusted: boolean,
+  ): number {
     const head = reader.u8()
     if (head === endOfRecords) return previous
-    const wireKind = head & ~timedFlag
+    const wireKind = kindOfHead(head)
+    const isOmitted = wireKind !== (head & ~timedFlag)
     const isLater = wireKind > kindMax
     if (isLater) reader.unknown++
     const kind = isLater ? Kind.set : (wireKind as Kind)
     const version = previous + reader.varint()
     if (version === previous || version > counterMax) throw new Malformed('versions do not rise')
-    const maxKeyBytes = isLater ? this.#limits.maxKeyBytes - reservedLength : this.#limits.maxKeyBytes
+    const maxKeyBytes = isLater ? keyBytesMax - reservedLength : keyBytesMax
     const wireKey =
       kind === Kind.event ? reader.text(maxKeyBytes) : kind < Kind.event ? reader.rareText(maxKeyBytes) : ''
     const key = isLater ? reservedKey(wireKind, wireKey) : wireKey
     const sequence = kind === Kind.event ? reader.varint() : 0
     let leftMs = (head & timedFlag) === 0 ? Infinity : Math.min(reader.varint(), lifetimeMsMax)
-    const lifetimeMs = proofs === undefined || leftMs === Infinity ? 0 : reader.counter()
-    const length = kind === Kind.tombstone ? 0 : reader.length(this.#limits.maxValueBytes)
+    const lifetimeMs = proofs === undefined || leftMs === Infinity || isOmitted ? 0 : reader.counter()
+    const omittedBytes = isOmitted ? reader.counter() : 0
+    const isEssential = kind !== Kind.event && isOpening(key)
+    const lengthMax = isOmitted ? omittedHeadBytes : isEssential ? essentialBytesMax(this.#limits) : Infinity
+    const length = kind === Kind.tombstone ? 0 : reader.length(lengthMax)
     const start = reader.skip(length)
     const { source } = reader
+    const valueBytes = isOmitted ? omittedBytes : length
+    const cause = isEssential || kind === Kind.tombstone ? undefined : exceededLimit(key, valueBytes, this.#limits)
+    if (isOmitted && (cause === undefined || !isTrusted)) throw new Malformed('leaves out an entry without a reason')
     let proven: BorrowedBytes | undefined
-    if (proofs !== undefined) {
+    if (proofs !== undefined && !isOmitted) {
       const value = source.subarray(start, start + length)
       const fields = { kind: head, version, sequence, lifetimeMs, key: wireKey, value }
       proven = proofs.read(reader, fields, source, start, start + length)
@@ -457,10 +510,39 @@ export class KeySpace implements LogPosition, TimerOwner {
     const deadline = kind === Kind.tombstone ? now + this.#limits.tombstoneGraceMs : now + leftMs
     const entry = kind === Kind.event ? eventEntry(key, version, deadline) : new Entry(kind, key, version, deadline)
     entry.sequence = sequence
-    if (kind > Kind.tombstone) this.#applyEvent(entry, source, start, start + length, proven, now)
+    if (cause !== undefined) this.#omit(entry, omissionOf(entry, source, start, length, valueBytes), cause, now)
+    else if (kind > Kind.tombstone) this.#applyEvent(entry, source, start, start + length, proven, now)
     else if (proven === undefined) this.#apply(entry, source, start, start + length, now)
     else this.#apply(entry, proven, 0, proven.length, now)
     return version
+  }
+
+  /** Stores an entry without its value: a key as a tombstone that lasts as long as the value would. */
+  #omit(entry: Entry, omission: Omission, cause: OmissionCause, now: number): void {
+    if (omission.isEvent) {
+      this.#countEvents(entry.sequence)
+      if (entry.deadline <= now) return
+      this.#openEvents().append(entry, noValue, 0, 0)
+      this.#eventStored(entry)
+    } else {
+      entry.kind = Kind.tombstone
+      entry.deadline += this.#limits.tombstoneGraceMs
+      this.#apply(entry, noValue, 0, 0, now)
+    }
+    this.#omissions ??= new Omissions()
+    this.#omissions.add(entry.version, omission)
+    if (omission.deadline > now) this.#listener.omitted(this, omission, cause)
+  }
+
+  /** Leaves out a value for lack of room, and removes the one that it replaces. */
+  #drop(entry: Entry, before: Entry | undefined, omission: Omission, now: number): void {
+    if (before !== undefined) this.#expireIfDue(before, now)
+    const last = before?.kind === Kind.set ? this.#lastValue(before) : undefined
+    if (before !== undefined) this.#delete(before)
+    this.#omissions ??= new Omissions()
+    this.#omissions.dropped(entry.version, this.valueBytes)
+    if (before?.kind === Kind.set) this.#listener.removed(this, entry.key, last)
+    this.#listener.omitted(this, omission, 'maxStateBytes')
   }
 
   /**
@@ -484,10 +566,10 @@ export class KeySpace implements LogPosition, TimerOwner {
 
   /** Reports the events up to `sequence` that never arrived. */
   #countEvents(sequence: number): void {
-    const missing = sequence - this.eventSequence
-    if (missing <= 0) return
+    if (sequence <= this.eventSequence) return
+    const missing = sequence - Math.max(this.eventSequence, this.heardSequence)
     this.eventSequence = sequence
-    if (this.#hasBeenComplete) this.#listener.eventsMissed(this, missing)
+    if (this.#hasBeenComplete && missing > 0) this.#listener.eventsMissed(this, missing)
   }
 
   /**
@@ -503,12 +585,9 @@ export class KeySpace implements LogPosition, TimerOwner {
   #apply(entry: Entry, source: BorrowedBytes, start: number, end: number, now: number): void {
     entry.length = end - start
     const before = this.#keys?.get(entry.key)
-    const growth = sizeOfEntry(entry) - (before === undefined ? 0 : sizeOfEntry(before))
-    // The owner keeps to `maxStateBytes`. A copy can hold more for a while, because it collects tombstones later.
-    const limit = 2 * this.#limits.maxStateBytes + (this.#resync === undefined ? 0 : this.#resync.extraBytes)
-    if (growth > 0 && this.stateBytes + growth > limit) {
-      this.#firstDropped = Math.min(this.#firstDropped, entry.version)
-      return
+    const growth = entry.deadline > now ? sizeOfValue(entry) - sizeOfValue(before) : 0
+    if (growth > 0 && this.valueBytes + growth > this.#roomFor(entry.key)) {
+      return this.#drop(entry, before, omissionOf(entry, source, start, end - start, end - start), now)
     }
     const isRepeated = before !== undefined && before.version === entry.version
     if (before !== undefined) this.#expireIfDue(before, now)
@@ -532,15 +611,21 @@ export class KeySpace implements LogPosition, TimerOwner {
     else if (hadValue) this.#listener.removed(this, entry.key, last)
   }
 
+  /** The owner keeps to `maxStateBytes`. A copy can hold more for a while: values whose deletion is on its way. */
+  #roomFor(key: string): number {
+    return 2 * this.#limits.maxStateBytes + (this.#resync?.extraBytes ?? 0) + (isLibrarys(key) ? libraryBytes : 0)
+  }
+
   /** The value is a range of the message. In a signed log it is `proven` instead, which ends with its proof. */
   #applyEvent(
     entry: Entry, message: Uint8Array, start: number, end: number, proven: BorrowedBytes | undefined, now: number,
   ): void {
     const isEvent = entry.kind === Kind.event
-    const isNew = !isEvent || entry.sequence > this.eventSequence
-    if (isEvent && isNew) {
+    const isNew = !isEvent || (entry.sequence > this.eventSequence && entry.sequence > this.heardSequence)
+    if (isEvent && entry.sequence > this.eventSequence) {
       this.#countEvents(entry.sequence - 1)
       this.eventSequence = entry.sequence
+      if (entry.deadline > this.eventsUntil) this.eventsUntil = entry.deadline
     }
     if (entry.deadline <= now) {
       if (isEvent && isNew && this.#hasBeenComplete) this.#listener.eventsMissed(this, 1)
@@ -558,7 +643,10 @@ export class KeySpace implements LogPosition, TimerOwner {
 
   /** Handles an entry whose deadline has passed: values become tombstones, all others are dropped. */
   expire(timer: Timer, now: number): void {
-    if (timer === this.#eventAlarm) return this.#expireEventsAt(this.#events?.expire(now) ?? Infinity)
+    if (timer === this.#eventAlarm) {
+      this.#omissions?.expire(now)
+      return this.#expireEventsAt(this.#events?.expire(now) ?? Infinity)
+    }
     const keys = this.#keys as KeyTable
     const entry = keys.of(timer)
     if (entry.kind === Kind.set) {
@@ -566,10 +654,29 @@ export class KeySpace implements LogPosition, TimerOwner {
       keys.postpone(timer, now + this.#limits.tombstoneGraceMs)
     } else if (this.#areTombstonesHeld(now)) {
       keys.postpone(timer, now + this.#limits.tombstoneGraceMs / 4)
-    } else {
-      if (entry.version <= this.maxVersion) this.gcVersion = Math.max(this.gcVersion, entry.version)
-      this.#delete(entry)
+    } else this.#collect(entry, now)
+  }
+
+  #collect(tombstone: Entry, now: number): void {
+    if (tombstone.version <= this.maxVersion) this.gcVersion = Math.max(this.gcVersion, tombstone.version)
+    this.#omissions?.collected(tombstone.version, now)
+    this.#delete(tombstone)
+  }
+
+  /** Collects a quarter of the budget for tombstones before their time. Copies that lack them must resync. */
+  #collectOldest(now: number): void {
+    const oldest: Entry[] = []
+    let excess = this.tombstoneBytes - 0.75 * this.#limits.maxStateBytes
+    const take = (entry: Entry): void => {
+      if (entry.kind !== Kind.tombstone || excess <= 0) return
+      oldest.push(entry)
+      excess -= sizeOfEntry(entry)
     }
+    const keys = this.#keys as KeyTable
+    const next = keys.after(0)
+    for (let entry = next(); entry !== undefined && excess > 0; entry = next()) take(entry)
+    if (excess > 0) keys.unconfirmed().forEach(take)
+    for (const entry of oldest) this.#collect(entry, now)
   }
 
   /** Turns a value into a tombstone if its lifetime has ended. {@link Expiry} can be up to 16 ms late. */
@@ -578,6 +685,7 @@ export class KeySpace implements LogPosition, TimerOwner {
     this.#listener.expired(this, entry)
     this.#keys?.entomb(entry)
     this.valueCount--
+    this.tombstoneBytes += sizeOfEntry(entry)
     // The owner signed the value, not its end. So a signed value is kept, and relayed with no time left.
     if (this.signature === undefined) this.#replaceValue(entry, noValue)
   }
@@ -594,6 +702,7 @@ export class KeySpace implements LogPosition, TimerOwner {
 
   #replaceValue(entry: Entry, value: BorrowedBytes): void {
     this.stateBytes += value.length - entry.length
+    if (entry.kind === Kind.tombstone) this.tombstoneBytes += value.length - entry.length
     this.#keys?.replaceValue(entry, value)
   }
 
@@ -605,6 +714,8 @@ export class KeySpace implements LogPosition, TimerOwner {
   #count(entry: Entry, sign: 1 | -1): void {
     this.stateBytes += sign * sizeOfEntry(entry)
     if (entry.kind === Kind.set) this.valueCount += sign
+    else this.tombstoneBytes += sign * sizeOfEntry(entry)
+    if (sign < 0) this.#omissions?.replaced(entry.version)
   }
 
   #openEvents(): EventLog {
@@ -639,9 +750,24 @@ export class KeySpace implements LogPosition, TimerOwner {
   }
 }
 
-/** Whether a key belongs to the entries that every log begins with. Users never see these keys. */
-function isOpening(key: string): boolean {
-  return key === '' || key === capabilitiesKey
+/** What stands for an entry that exceeds the limits of a receiver; undefined if it does not. */
+function omissionFor(entry: Entry, receiver: EntryLimits): Omission | undefined {
+  // With its proof, the stored value is longer than the one that counts.
+  if (exceededLimit(entry.key, entry.length, receiver) === undefined) return undefined
+  if (entry.kind !== Kind.event && (entry.kind !== Kind.set || isOpening(entry.key))) return undefined
+  const value = valueOf(entry)
+  return exceededLimit(entry.key, value.length, receiver) && omissionOf(entry, value, 0, value.length, value.length)
+}
+
+function omissionOf(entry: Entry, source: BorrowedBytes, start: number, length: number, valueBytes: number): Omission {
+  const head = new Uint8Array(Math.min(length, omittedHeadBytes))
+  copyBytes(source, start, start + head.length, head, 0)
+  return { key: entry.key, valueBytes, head, deadline: entry.deadline, isEvent: entry.kind === Kind.event }
+}
+
+/** The same as {@link sizeOfEntry} for a value, and 0 otherwise. */
+function sizeOfValue(entry: Entry | undefined): number {
+  return entry?.kind === Kind.set ? sizeOfEntry(entry) : 0
 }
 
 /** What an entry counts towards the bounds. Each character of a key counts as one byte. */

@@ -50,6 +50,11 @@ export class ListedSeeds {
     if (added.length > 0) this.#nextRound = Math.min(this.#nextRound, now + roundMs)
   }
 
+  /** All addresses, except those of a seed that is the name of a peer. */
+  addresses(): string[] {
+    return [...this.#addresses].filter(([, { seed }]) => this.#mesh.named(seed) === undefined).map(([each]) => each)
+  }
+
   has(address: string): boolean {
     return this.#addresses.has(address)
   }

@@ -1,6 +1,7 @@
 import type { Capabilities } from './capabilities.js'
 import type { Identity } from './identity.js'
 import type { KeySpace, LogPosition } from './keyspace.js'
+import type { OmissionCause } from './omissions.js'
 import type { PhiAccrualDetector } from './phi.js'
 
 /** For users, a suspect is still alive. */
@@ -48,6 +49,12 @@ export class Contact {
   incomingUntil = -Infinity
   /** Batches of its log came out of order. Up to this version, a batch does not mean that the rest follows. */
   disorderedVersion = 0
+  /** How much of this peer's log it is known to hold. */
+  heldVersion = 0
+  /** This peer has slept since then, and has no later word of it; Infinity: it has. See `sleep.ts`. */
+  unheardSince = Infinity
+  /** When it was last reported that entries of its log were left out, by the limit that they exceed. */
+  omittedAt: Partial<Record<OmissionCause, number>> | undefined = undefined
 }
 
 const noContact: Readonly<Contact> = Object.freeze(new Contact())
@@ -82,6 +89,12 @@ export class Member implements LogPosition {
 
   get isLive(): boolean {
     return this.state === 'alive' || this.state === 'suspect'
+  }
+
+  /** Since when it may have been gone, if it has stopped; Infinity for a live one. */
+  get lostAt(): number {
+    const { stoppedAt, unheardSince } = this.contact
+    return stoppedAt === Infinity ? Infinity : Math.min(stoppedAt, unheardSince)
   }
 
   /** Whether its metadata has arrived, and users know it. */

@@ -3,6 +3,7 @@ import { Capabilities } from './capabilities.js'
 import type { GossipConfig } from './config.js'
 import { isInherited } from './entry.js'
 import type { Expiry } from './expiry.js'
+import { HeardEvents } from './heardevents.js'
 import { areEqual } from './merkle.js'
 import { identify } from './identity.js'
 import { KeySpace } from './keyspace.js'
@@ -19,11 +20,20 @@ import { crossings, thresholds } from './thresholds.js'
 const recentMs = 3_000
 /** Distinct capability announcements that are shared between members. A cluster has two during an upgrade. */
 const announcementsMax = 16
+/** The return of a member is reported after so long without contact. */
+const apartMsMin = 3_600_000
 
 /** How an incarnation ended, and how long ago. */
 export interface StoppedState {
   readonly how: 'dead' | 'left'
   readonly agoMs: number
+}
+
+interface Forgotten {
+  readonly incarnation: number
+  readonly beat: number
+  /** When contact with it ended. */
+  readonly lostAt: number
 }
 
 /** The membership list, including the local peer. At most `maxPeers` other members. */
@@ -43,7 +53,7 @@ export class Mesh {
   /** Recently changed members and when they changed, the latest last. Bounded by `recentChangesMax`. */
   readonly #recent = new Map<Member, number>()
   /** The last incarnation of each forgotten member, by name. Bounded by `forgottenMax`. */
-  readonly #forgotten = new Map<string, { readonly incarnation: number; readonly beat: number }>()
+  readonly #forgotten = new Map<string, Forgotten>()
   /** Ids of forgotten and replaced incarnations, whose logs are not requested any more. Bounded by `forgottenMax`. */
   readonly #pastIds = new Set<number>()
   /** Recent capability announcements, the own one first. At most `announcementsMax`. */
@@ -52,6 +62,9 @@ export class Mesh {
   isJoining = false
   /** Set when a ring or what its members understand has changed, and neighbours must be looked up again. */
   ringsChanged = true
+  /** Until `until`, messages may have waited since `from`, because this peer has slept; see `sleep.ts`. */
+  backlog = { from: -Infinity, until: -Infinity }
+  readonly #heard: HeardEvents
 
   constructor(
     config: GossipConfig,
@@ -59,7 +72,9 @@ export class Mesh {
     listener: KeySpaceListener,
     effects: EffectQueue,
     signatureProvider?: SignatureProvider,
+    heard = new HeardEvents(config.maxPeers),
   ) {
+    this.#heard = heard
     this.#config = config
     this.#expiry = expiry
     this.#listener = listener
@@ -144,14 +159,21 @@ export class Mesh {
       }
     }
     if (this.isForgotten(name, incarnation, beat)) return undefined
-    if (stopped !== undefined && stopped.agoMs >= this.#config.forgetAfterMs / 2) return undefined
-    if (known === undefined && !this.#hasRoomFor(name, stopped)) return undefined
     const identity = identify(name, incarnation)
+    const isTooOld = stopped !== undefined && stopped.agoMs >= this.#config.forgetAfterMs / 2
+    if (isTooOld || (known === undefined && !this.#hasRoomFor(name, stopped, now))) {
+      // Other peers can share a stopped member for longer. It must not be requested, nor waited for, all that time.
+      if (stopped !== undefined) this.#addPast(identity.id)
+      return undefined
+    }
+    const forgotten = this.#forgotten.get(name)
+    if (forgotten?.incarnation === incarnation && stopped === undefined) this.#reunited(name, now - forgotten.lostAt)
     this.#forgotten.delete(name)
     this.#pastIds.delete(identity.id)
     if (known !== undefined) this.#supersede(known, now)
     const member = new Member(identity)
     member.beat = beat
+    if (now < this.backlog.until) member.editContact().unheardSince = this.backlog.from
     if (stopped !== undefined) {
       member.state = stopped.how
       member.editContact().deadBeat = beat
@@ -163,7 +185,7 @@ export class Mesh {
   }
 
   /** Whether one more member fits. A live one can take the place of the member that stopped first. */
-  #hasRoomFor(name: string, stopped: StoppedState | undefined): boolean {
+  #hasRoomFor(name: string, stopped: StoppedState | undefined, now: number): boolean {
     const { maxPeers } = this.#config
     if (this.#roster.size <= maxPeers) return true
     if (stopped !== undefined) return false
@@ -171,7 +193,7 @@ export class Mesh {
     for (const member of this.stopped) {
       if (first === undefined || member.contact.stoppedAt < first.contact.stoppedAt) first = member
     }
-    if (first !== undefined) this.forget(first)
+    if (first !== undefined) this.forget(first, now)
     else this.#effects.notify({ kind: 'rejected', from: name, reason: `too many peers: maxPeers is ${maxPeers}` })
     return first !== undefined
   }
@@ -181,6 +203,7 @@ export class Mesh {
     if (member.space === undefined) {
       const signed = this.signatureProvider !== undefined
       member.space = new KeySpace(member.name, this.#config, this.#expiry, this.#listener, signed)
+      member.space.heardSequence = this.#heard.latest(member.name, [member.identity.incarnation])
       const { metadata, capabilities } = member
       if (metadata !== undefined) member.space.writeOpening({ metadata, capabilities }, now)
     }
@@ -229,6 +252,7 @@ export class Mesh {
 
   /** Marks a dead member as alive. */
   revive(member: Member, now: number): void {
+    this.#reunited(member.name, now - member.contact.stoppedAt)
     member.state = 'alive'
     member.editContact().stoppedAt = Infinity
     member.editContact().suspicion = undefined
@@ -239,11 +263,35 @@ export class Mesh {
     this.#effects.notify({ kind: 'peer:start', peer: member.name })
   }
 
+  /** This peer has slept, and learns that a member was alive at this time. */
+  heardAt(member: Member, at: number, now: number): void {
+    const { unheardSince } = member.contact
+    if (at <= unheardSince) return
+    if (at >= now) this.#reunited(member.name, now - unheardSince)
+    member.editContact().unheardSince = at >= now ? Infinity : at
+    this.summary.touch(member)
+  }
+
+  #reunited(peer: string, apartMs: number): void {
+    if (apartMs > apartMsMin) this.#effects.notify({ kind: 'reunited', peer, apartMs })
+  }
+
+  /** Drops the logs of all other members, without a notice: this peer stops. */
+  close(now: number): void {
+    for (const member of this.members()) if (member !== this.self) this.#dropLog(member, now)
+  }
+
+  #dropLog({ identity, space }: Member, now: number): void {
+    if (space === undefined) return
+    this.#heard.remember(identity.id, Math.max(space.eventSequence, space.heardSequence), space.eventsUntil, now)
+    space.clear()
+  }
+
   /** Removes a member and its log. */
-  forget(member: Member): void {
-    this.#remove(member)
+  forget(member: Member, now: number): void {
+    this.#remove(member, now)
     const { name, incarnation } = member.identity
-    this.#forgotten.set(name, { incarnation, beat: member.beat })
+    this.#forgotten.set(name, { incarnation, beat: member.beat, lostAt: member.lostAt })
     if (dropOldest(this.#forgotten, thresholds.forgottenMax)) crossings.forgottenMax++
     if (member.introduced) this.#effects.notify({ kind: 'peer:forgotten', peer: member.name })
   }
@@ -274,7 +322,17 @@ export class Mesh {
 
   /** Whether digests include a member. Dead members are included for half of `forgetAfterMs`. */
   isShared(member: Member, now: number): boolean {
-    return member.introduced && now < member.contact.stoppedAt + this.#config.forgetAfterMs / 2
+    return member.introduced && now < member.lostAt + this.#config.forgetAfterMs / 2
+  }
+
+  /** Whether a message that arrives now may be about members that the others have forgotten since it was sent. */
+  mayBeStale(now: number): boolean {
+    return now < this.backlog.until && now >= this.backlog.from + this.#config.forgetAfterMs / 2
+  }
+
+  /** Whether the log of a member must not be passed on: the others may have forgotten it while this peer slept. */
+  isWithheld(member: Member, now: number): boolean {
+    return now >= member.contact.unheardSince + this.#config.forgetAfterMs / 2
   }
 
   /** One number for the state of all shared members. */
@@ -292,14 +350,14 @@ export class Mesh {
   /** Removes an older incarnation and its keys. */
   #supersede(member: Member, now: number): void {
     this.stop(member, 'dead', now)
-    this.#remove(member)
+    this.#remove(member, now)
   }
 
   /**
    * Removes a member, and reports that its keys are gone. If it returns, all its keys are reported as new. So handlers
    * always know what can be read.
    */
-  #remove(member: Member): void {
+  #remove(member: Member, now: number): void {
     if (member.introduced) {
       // also those whose lifetime has just ended: their expiry will not be reported any more
       for (const key of member.space?.keys(-Infinity) ?? []) {
@@ -315,7 +373,7 @@ export class Mesh {
     for (const { key, last } of member.space?.inherited() ?? []) {
       this.#effects.notify({ kind: 'delete', peer: member.name, key, last })
     }
-    member.space?.clear()
+    this.#dropLog(member, now)
   }
 
   #addPast(id: number): void {

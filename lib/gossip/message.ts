@@ -21,6 +21,8 @@ export const Message = {
   delta: 4,
   /** A broadcast of new entries, to be relayed along an arc. */
   news: 5,
+  /** The sender leaves out entries of the receiver. Only for receivers that announced the addition `omissions`. */
+  omission: 6,
 } as const
 
 export type MessageKind = (typeof Message)[keyof typeof Message]

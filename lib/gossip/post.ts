@@ -69,8 +69,11 @@ export class Post {
   }
 
   stream(kind: TrafficClass, to: string, parts: readonly Uint8Array[]): void {
-    const bytes = this.#effects.send(kind, to, 'stream', parts)
     const member = this.#mesh.named(to)
+    // The receiver would close the connection. It requests what it lacks, and gets that without the oversized entries.
+    const frameBytesMax = kind === 'news' ? member?.capabilities?.limits?.maxFrameBytes : undefined
+    if (frameBytesMax !== undefined && parts.reduce((sum, { length }) => sum + length, 0) > frameBytesMax) return
+    const bytes = this.#effects.send(kind, to, 'stream', parts)
     if (member !== undefined) member.editContact().queuedBytes += bytes
   }
 

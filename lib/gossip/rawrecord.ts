@@ -29,7 +29,7 @@ export class RawRecord {
 
   /**
    * Reads the next record of an unsigned log. Throws `Malformed`. Returns false for another kind of record, an invalid
-   * version, or a key that is not UTF-8; the reader is then within that record.
+   * version, a key that is not UTF-8, or a size over a limit; the reader is then within that record.
    */
   read(previous: number): boolean {
     const reader = this.#reader
@@ -37,14 +37,15 @@ export class RawRecord {
     if ((head & ~timedFlag) !== Kind.set) return false
     this.version = previous + reader.varint()
     if (this.version === previous || this.version > counterMax) return false
-    this.keyStart = reader.skip(reader.length(this.#limits.maxKeyBytes))
+    this.keyStart = reader.skip(reader.length(Infinity))
     this.keyEnd = reader.at
+    if (this.keyEnd - this.keyStart > this.#limits.maxKeyBytes) return false
     this.keyLength = stringLength(this.source, this.keyStart, this.keyEnd)
     if (this.keyLength < 0) return false
     this.leftMs = head === Kind.set ? Infinity : Math.min(reader.varint(), lifetimeMsMax)
-    this.valueStart = reader.skip(reader.length(this.#limits.maxValueBytes))
+    this.valueStart = reader.skip(reader.length(Infinity))
     this.valueEnd = reader.at
-    return true
+    return this.valueEnd - this.valueStart <= this.#limits.maxValueBytes
   }
 
   keyStartsWith(prefix: Uint8Array): boolean {

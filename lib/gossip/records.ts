@@ -1,8 +1,10 @@
 import { counterMax, Malformed, type Reader, type Writer } from './bytes.js'
 import { type Capabilities, capabilitiesBytesMax, capabilitiesKey } from './capabilities.js'
-import { Kind, kindMax, reservedLength, timedFlag, type Entry } from './entry.js'
+import { keyBytesMax, protocolValueBytesMax } from './config.js'
+import { Kind, kindMax, kindOfHead, omittedEvent, omittedSet, reservedLength, timedFlag, type Entry } from './entry.js'
 import type { KeySpaceLimits } from './keyspace.js'
 import type { EntryProofs } from './logsignature.js'
+import { omittedHeadBytes, type Omission } from './omissions.js'
 
 /** Longer lifetimes are shortened to this, about a thousand years. */
 export const lifetimeMsMax = 2 ** 45
@@ -32,6 +34,29 @@ export function writeRecord(writer: Writer, entry: Entry, previous: number, now:
   if (kind === Kind.tombstone) return
   if (entry.chunk === undefined) writer.u8(0)
   else writer.bytes(entry.chunk.bytes, entry.offset, entry.offset + entry.length)
+}
+
+/** Writes what stands for an entry that the receiver would leave out. It has no proof. */
+export function writeOmission(writer: Writer, entry: Entry, omission: Omission, previous: number, now: number): void {
+  const { key, valueBytes, head, deadline } = omission
+  const kind = entry.kind === Kind.event ? omittedEvent : omittedSet
+  writer.u8(deadline === Infinity ? kind : kind | timedFlag)
+  writer.varint(entry.version - previous)
+  writer.text(key)
+  if (entry.kind === Kind.event) writer.varint(entry.sequence)
+  if (deadline !== Infinity) writer.varint(Math.max(0, Math.ceil(deadline - now)))
+  writer.varint(valueBytes)
+  writer.bytes(head)
+}
+
+/** Whether a key belongs to the entries that every log begins with. Users never see these keys. */
+export function isOpening(key: string): boolean {
+  return key === '' || key === capabilitiesKey
+}
+
+/** Bound on the value of an entry that cannot be left out: the opening and membership messages. */
+export function essentialBytesMax({ maxValueBytes }: Pick<KeySpaceLimits, 'maxValueBytes'>): number {
+  return Math.max(maxValueBytes, protocolValueBytesMax)
 }
 
 /**
@@ -80,7 +105,7 @@ export function readOpening(
   const { source, at } = reader
   if (!startsWithMetadata(reader, limits)) return undefined
   reader.skip(3)
-  const length = reader.length(limits.maxValueBytes)
+  const length = reader.length(essentialBytesMax(limits))
   const start = reader.skip(length)
   const capabilities = readAnnouncement(reader)
   const isAlone = reader.left > 0 && reader.u8() === endOfRecords
@@ -114,7 +139,7 @@ export function startsWithMetadata(
   const { source, at, end } = reader
   if (at + 3 > end || source[at] !== Kind.set || source[at + 1] !== 1 || source[at + 2] !== 0) return false
   reader.skip(3)
-  const start = reader.skip(reader.length(limits.maxValueBytes))
+  const start = reader.skip(reader.length(essentialBytesMax(limits)))
   // `readOpening` applies the metadata only together with the capabilities.
   if (proofs === undefined) readAnnouncement(reader)
   else {
@@ -130,7 +155,7 @@ const nothing = new Uint8Array(0)
 /** Skips the records of a delta. Rejects all that {@link KeySpace.readRecords} rejects. */
 export function skipRecords(
   reader: Reader,
-  limits: Pick<KeySpaceLimits, 'maxKeyBytes' | 'maxValueBytes'>,
+  limits: Pick<KeySpaceLimits, 'maxValueBytes'>,
   from = 0,
   run?: EntryProofs,
 ): void {
@@ -138,21 +163,27 @@ export function skipRecords(
   for (;;) {
     const head = reader.u8()
     if (head === endOfRecords) return
-    const kind = head & ~timedFlag
+    const kind = kindOfHead(head)
+    const isOmitted = kind !== (head & ~timedFlag)
     const isLater = kind > kindMax
     if (isLater) reader.unknown++
     const previous = version
     version += reader.varint()
     if (version === previous || version > counterMax) throw new Malformed('versions do not rise')
     // Check the text too, because a skipped record can still be relayed.
-    if (kind <= Kind.event) reader.text(limits.maxKeyBytes)
-    else if (isLater) reader.text(limits.maxKeyBytes - reservedLength)
+    const key = kind <= Kind.event || isLater ? reader.text(keyBytesMax - (isLater ? reservedLength : 0)) : ''
     if (kind === Kind.event) reader.varint()
     if ((head & timedFlag) !== 0) {
       reader.varint()
-      if (run !== undefined) reader.counter()
+      if (run !== undefined && !isOmitted) reader.counter()
     }
-    if (kind !== Kind.tombstone) reader.skip(reader.length(limits.maxValueBytes))
+    if (isOmitted) {
+      reader.counter()
+      reader.skip(reader.length(omittedHeadBytes))
+      continue
+    }
+    const isEssential = !isLater && kind !== Kind.event && isOpening(key)
+    if (kind !== Kind.tombstone) reader.skip(reader.length(isEssential ? essentialBytesMax(limits) : Infinity))
     run?.skip(reader, version)
   }
 }

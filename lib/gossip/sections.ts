@@ -78,11 +78,13 @@ export class Sections {
 
   /**
    * Writes the entries of a member's log after `from`, while the writer stays below the length `end`. With `atLeastOne`
-   * the first record is written regardless of its size.
+   * the first record is written regardless of its size. With a `receiver`, entries beyond its limits are left out.
    *
    * @returns the version reached; if it equals `from`, nothing was written
    */
-  write(writer: Writer, member: Member, from: number, end: number, atLeastOne: boolean, now: number): number {
+  write(
+    writer: Writer, member: Member, from: number, end: number, atLeastOne: boolean, now: number, receiver?: Member,
+  ): number {
     const { space, identity, metadata, capabilities } = member
     space?.sign()
     const start = writer.length
@@ -92,7 +94,7 @@ export class Sections {
     if (member.isLive) writer.u8(0)
     else {
       writer.u8(member.state === 'dead' ? 1 : 2)
-      writer.varint(Math.max(0, Math.round(now - member.contact.stoppedAt)))
+      writer.varint(Math.max(0, Math.round(now - member.lostAt)))
     }
     writer.varint(member.beat)
     writer.varint(member.gcVersion)
@@ -100,15 +102,19 @@ export class Sections {
     const run = space?.signature?.write(writer, from === 0)
     const until = end - closingBytes
     let to = from
-    if (space !== undefined) to = space.writeRecords(writer, from, until, atLeastOne, now, run)
+    const limits = run === undefined || member === this.#mesh.self ? receiver?.capabilities?.limits : undefined
+    if (space !== undefined) to = space.writeRecords(writer, from, until, atLeastOne, now, run, limits)
     else if (metadata !== undefined) to = writeOpening(writer, { metadata, capabilities }, from, until, atLeastOne)
     if (to === from) {
       writer.truncate(start)
       return from
     }
     writer.varint(to)
-    writer.varint(member.maxVersion)
-    if (to === member.maxVersion) writer.varint(space === undefined ? noEventsSaid : space.eventCountField)
+    // The receiver must not wait for entries that this peer cannot send.
+    const latest = space?.completeUntil(from, limits) ?? member.maxVersion
+    writer.varint(latest)
+    if (to < latest) return to
+    writer.varint(to < member.maxVersion ? 0 : space === undefined ? noEventsSaid : space.eventCountField)
     return to
   }
 
@@ -174,6 +180,7 @@ export class Sections {
     }
     if (signature !== undefined) this.#mesh.spaceOf(member, now).signature = signature
     if (stopped === undefined) this.#heardOf(member, provenBeat, beat, now)
+    else if (now >= this.#mesh.backlog.until) this.#mesh.heardAt(member, now - stopped.agoMs - 1, now)
     const before = member.maxVersion
     if (from === 0 && gc === 0 && member.space === undefined) {
       const to = this.#readOpening(member, reader, now)
@@ -202,7 +209,7 @@ export class Sections {
     if (needsResync) space.resync(gc)
     if (pastVersion !== undefined) space.pastVersion = pastVersion
     try {
-      space.readRecords(reader, from, now, proofs())
+      space.readRecords(reader, from, now, proofs(), isFromOwner)
       const to = reader.counter()
       const latest = reader.counter()
       if (to < from || latest < to || latest > head) throw new Malformed('versions do not rise, or too far')
@@ -214,7 +221,9 @@ export class Sections {
       space.finishDelta(to, latest, sequence)
       const introduced = !wasIntroduced && member.introduced
       const advanced = needsResync || space.maxVersion > before
-      return { member, gap: false, latest, reached: to, advanced, introduced }
+      if (!space.canRefill || !member.isLive) return { member, gap: false, latest, reached: to, advanced, introduced }
+      space.resync(space.gcVersion)
+      return { member, gap: true, latest, reached: 0, advanced, introduced, onlyOwner: true }
     } finally {
       if (space.maxVersion !== before) {
         this.#mesh.markChanged(member, now)

@@ -71,6 +71,10 @@ export const thresholds = {
   deadProbesMax: 16,
   /** Bound on the forgotten incarnations that are remembered. Late messages cannot bring these back. */
   forgottenMax: 4_096,
+  /** Bound on the oversized entries of one log that are remembered. */
+  omissionsMax: 4_096,
+  /** Peers that are asked at a time: by a peer that leaves, and by one that has slept. */
+  askedMax: 64,
 
   // ---- shared tables
 

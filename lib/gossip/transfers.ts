@@ -21,6 +21,7 @@ interface LogTransfer extends Need {
 }
 
 interface Transfer {
+  readonly incarnation: number
   /** Backlog of the connection to the partner. */
   queuedBytes: number
   /** The first log is being sent. */
@@ -51,11 +52,11 @@ export class Transfers {
   }
 
   /** Begins a transfer, unless one to this partner is already in progress. */
-  start(partner: string, needs: readonly Need[], now: number): void {
+  start(partner: string, needs: readonly Need[], now: number, incarnation = 0): void {
     if (this.#transfers.has(partner) || needs.length === 0) return
     if (this.#transfers.size >= thresholds.transfersMax) return void crossings.transfersMax++
     const queue = needs.map(({ member, from }) => ({ member, from, gc: member.gcVersion }))
-    this.#transfers.set(partner, { queuedBytes: 0, needs: queue })
+    this.#transfers.set(partner, { incarnation, queuedBytes: 0, needs: queue })
     this.#introduce(partner, queue, now)
     this.pump(partner, 0, now)
   }
@@ -65,6 +66,8 @@ export class Transfers {
     const transfer = this.#transfers.get(partner)
     if (transfer === undefined) return
     transfer.queuedBytes = queuedBytes
+    const named = this.#mesh.named(partner)
+    const receiver = named?.identity.incarnation === transfer.incarnation ? named : undefined
     const windowBytes = thresholds.queuedBytesHigh / 2
     while (transfer.needs.length > 0 && transfer.queuedBytes < windowBytes) {
       const writer = this.#post.begin(Message.delta, this.#writer)
@@ -82,10 +85,12 @@ export class Transfers {
           need.gc = gcVersion
         }
         if (need.from < maxVersion) {
-          const to = this.#sections.write(writer, need.member, need.from, thresholds.transferBatchBytes, !some, now)
-          if (to === need.from) break
-          some = true
-          need.from = to
+          const end = thresholds.transferBatchBytes
+          const to = this.#sections.write(writer, need.member, need.from, end, !some, now, receiver)
+          if (to === need.from && some) break
+          some ||= to > need.from
+          // Not even one record: the next entry was left out here, and the partner needs it from another peer.
+          need.from = to > need.from ? to : Infinity
         }
         if (need.from < maxVersion) break
         need.releaseTombstones?.()

@@ -9,7 +9,7 @@ import { formatAddress } from '../net/address.js'
 import type {
   LinkDown, OpenOptions, PortServer, Security, Transport, TransportHandlers,
 } from '../net/transport.js'
-import type { Clock } from '../common/clock.js'
+import { awaited, type Clock } from '../common/clock.js'
 import { SeedAddresses } from './seedaddresses.js'
 import { SeedLookups } from './seedlookups.js'
 import { Snapshot } from './snapshot.js'
@@ -78,6 +78,8 @@ export class Host {
   /** Live peers when they were last known, to rejoin through. */
   #knownPeers: readonly string[] = []
   #performing = false
+  /** Set while the peer leaves; called when it need not wait for the others any longer. */
+  #hasLeft: (() => void) | undefined
   #cancelSoon: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
   #timerAt = Infinity
@@ -143,6 +145,7 @@ export class Host {
       transport,
       clock,
       isLive: (peer) => gossip.peer(peer)?.state === 'alive',
+      busy: (isBusy) => (gossip.isLookingUp = isBusy),
       found: (seed, addresses) => {
         gossip.listSeed(seed, addresses, clock.now())
         this.#arm()
@@ -151,14 +154,24 @@ export class Host {
     for (const seed of this.#seeds.of(name)) this.#lookups.follow(seed)
   }
 
-  /** Leaves the cluster and closes everything. The handlers are not called any more. */
-  async stop(): Promise<void> {
+  /**
+   * Leaves the cluster, waits at most `timeoutMs` until the live peers hold the own log, and closes everything.
+   * Resolves with the peers that may lack own writes.
+   */
+  async stop(timeoutMs: number): Promise<readonly string[]> {
     const { gossip, transport, clock } = this.#parts
     // If a handler calls this, finish performing its batch of effects first.
     await Promise.resolve()
-    if (!this.#running) return
+    if (!this.#running) return []
     this.#knownPeers = this.#peersToRejoin()
+    gossip.beginLeave(clock.now(), clock.now() + timeoutMs)
     gossip.tick(clock.now())
+    const left = new Promise<void>((resolve) => (this.#hasLeft = resolve))
+    this.#perform()
+    if (gossip.unconfirmed === undefined) await awaited(clock, left)
+    const unconfirmed = gossip.unconfirmed ?? []
+    this.#hasLeft = undefined
+    this.#incarnation = Math.max(this.#incarnation, gossip.incarnation)
     gossip.leave(clock.now())
     this.#perform()
     this.#running = false
@@ -173,6 +186,7 @@ export class Host {
     await transport.close(lingerMs)
     this.#connected.clear()
     log('closed')
+    return unconfirmed
   }
 
   /** Applies replaced keys or certificates. */
@@ -294,6 +308,7 @@ export class Host {
     } finally {
       // Also after an exception: otherwise this peer would never perform an effect again.
       this.#performing = false
+      if (this.#hasLeft !== undefined && gossip.unconfirmed !== undefined) this.#hasLeft()
       this.#arm()
     }
   }

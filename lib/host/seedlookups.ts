@@ -19,6 +19,8 @@ export interface SeedLookupParts {
   readonly clock: Clock
   /** Whether a name is that of a live peer. */
   isLive(name: string): boolean
+  /** Called when the first look-up begins, and when the last one has ended. */
+  busy(isBusy: boolean): void
   /** Receives the present addresses of a seed, with the peer's name in place of its own ones. */
   found(seed: string, addresses: readonly string[]): void
 }
@@ -56,6 +58,7 @@ export class SeedLookups {
     const { name, seeds, transport } = this.#parts
     let addresses: string[]
     this.#pending.add(seed)
+    this.#parts.busy(true)
     try {
       const hosts = (await transport.addressesOf?.(host)) ?? []
       addresses = hosts.map((each) => formatAddress(parseHost(each), port))
@@ -64,6 +67,7 @@ export class SeedLookups {
       return
     } finally {
       this.#pending.delete(seed)
+      if (!this.#isStopped) this.#parts.busy(this.#pending.size > 0)
     }
     const listed = addresses.map((each) => (seeds.isOwn(each, name) ? name : each))
     // A peer with a host name does not know its own address, which may be any of several.

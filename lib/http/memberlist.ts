@@ -65,6 +65,11 @@ export class MemberList {
     return this.#port.hasJoined
   }
 
+  /** Whether it also lacks nothing. */
+  get isComplete(): boolean {
+    return this.#port.isComplete
+  }
+
   /** Why this peer is running but not ready: most of its seeds refuse it. */
   get obstacle(): string | undefined {
     return this.#port.state.refusals.obstacle

@@ -1,9 +1,13 @@
 import { TelepathineError } from '../gossip/errors.js'
 import type { Gossip, HeldValue } from '../gossip/gossip.js'
 import type { Clock } from '../common/clock.js'
+import { warnOnce } from '../common/warnings.js'
 import { storedKey, userKey } from './names.js'
 import { isLater, isSameValue, stampOf } from './stamps.js'
 import { Topics, type Subscription } from './topics.js'
+
+/** How long the deletion of a believed key holds. */
+export const beliefDeletionMs = 24 * 3_600_000
 
 /** The user's handler, called with `(peer, value, key, expiresAt)`. */
 type Believed = (...values: never[]) => unknown
@@ -45,14 +49,15 @@ export class Beliefs {
   /** Adopts matching keys from now on, and those known already. Returns a function that ends it. */
   add(pattern: string, handler: Believed): () => void {
     const off = this.#topics.add(pattern, handler)
-    const { gossip, clock } = this.#believer
     // the caller continues before its handler is called
-    queueMicrotask(() => {
-      const peers = gossip.peers('all')
-      const keys = peers.flatMap((peer) => gossip.keys(peer, clock.now())).flatMap((key) => userKey(key) ?? [])
-      for (const key of new Set(keys)) this.#reconsider(key)
-    })
+    queueMicrotask(() => this.#reconsiderAll(this.#believer.gossip.peers('all')))
     return off
+  }
+
+  #reconsiderAll(peers: readonly string[]): void {
+    const { gossip, clock } = this.#believer
+    const keys = peers.flatMap((peer) => gossip.keys(peer, clock.now())).flatMap((key) => userKey(key) ?? [])
+    for (const key of new Set(keys)) this.#reconsider(key)
   }
 
   /** Another peer set a key. */
@@ -83,6 +88,16 @@ export class Beliefs {
     if (known === 0 || known > this.#believer.deletionOf(key)) return
     const { gossip, clock } = this.#believer
     if (gossip.delete(storedKey(key), clock.now())) this.#believer.wrote()
+  }
+
+  /** A peer is back after a long time without contact. It may hold values whose deletion has ended meanwhile. */
+  reunited(peer: string, apartMs: number): void {
+    if (this.#topics.isEmpty) return
+    this.#reconsiderAll([peer])
+    if (apartMs <= beliefDeletionMs) return
+    const [{ name }, hours] = [this.#believer.gossip, Math.floor(apartMs / 3_600_000)]
+    const effect = 'believed keys that were deleted meanwhile can return, because a deletion holds for 24 hours'
+    warnOnce(`${name} apart ${hours}`, `${name} was apart from ${peer} for ${hours} hours: ${effect}`, 'ERR_PEER_LOST')
   }
 
   /** The stamp of the own value of a key that this peer believes; otherwise 0. */

@@ -1,5 +1,6 @@
 import { type BackpressureMessage, channels } from '../diagnostics.js'
 import type { Clock } from '../common/clock.js'
+import { warnOnce } from '../common/warnings.js'
 import type { Notice } from '../gossip/effects.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { parseAddress } from '../net/address.js'
@@ -116,9 +117,22 @@ export class Delivery {
         return void announcer.announce('drain')
       case 'joined':
         return this.#parts.joined()
+      case 'incomplete':
+        return this.#deliverIncomplete(notice)
+      case 'reunited':
+        return this.beliefs.reunited(notice.peer, notice.apartMs)
+      case 'omitted':
+        return
       default:
         return kind satisfies never
     }
+  }
+
+  #deliverIncomplete({ owner, by, cause, limit }: Extract<Notice, { kind: 'incomplete' }>): void {
+    const bytes = cause === 'maxValueBytes' ? limit - stampBytes : limit
+    const reason = `${by} leaves out entries of ${owner} that are over the limit: its ${cause} is ${bytes}`
+    this.#parts.rejected(by === this.#parts.gossip.name ? owner : by, reason)
+    warnOnce(reason, `${reason}; give all peers the same limits`, 'ERR_TOO_LARGE')
   }
 
   #deliverSet(peer: string, key: string, value: Uint8Array, deadline: number | undefined): void {

@@ -15,6 +15,7 @@ interface EarlyEvent {
 export class EarlyEvents {
   readonly #bytesMax: number
   #events: EarlyEvent[] = []
+  #bytes = 0
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
@@ -22,10 +23,11 @@ export class EarlyEvents {
 
   /** @throws TelepathineError `ERR_OVERLOAD` when all together are too large */
   add(event: Omit<EarlyEvent, 'data'>, bytes: BorrowedBytes): void {
-    const size = this.#events.reduce((sum, { data }) => sum + data.length + entryOverheadBytes, bytes.length)
+    const size = this.#bytes + bytes.length
     if (size > this.#bytesMax) {
       throw new TelepathineError('ERR_OVERLOAD', `${size} bytes of events wait for the start, over maxEventBytes`)
     }
+    this.#bytes = size + entryOverheadBytes
     this.#events.push({ ...event, data: Uint8Array.from(bytes) })
   }
 
@@ -33,6 +35,7 @@ export class EarlyEvents {
   take(now: number): readonly EarlyEvent[] {
     const events = this.#events.filter((event) => event.expiresAt > now)
     this.#events = []
+    this.#bytes = 0
     return events
   }
 }

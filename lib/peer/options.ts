@@ -478,12 +478,14 @@ export function checkSayOptions(options: SayOptions): Required<SayOptions> {
  *
  * @throws TelepathineError `ERR_OPTION`
  */
-export function checkStopOptions(options: StopOptions | undefined): Required<StopOptions> {
-  const { drainMS = 0, timeoutMS = stopTimeoutMs } = stopOptions.read(options ?? {})
+export function checkStopOptions(options?: StopOptions): Required<StopOptions> & { isTimeoutGiven: boolean } {
+  const { drainMS = 0, timeoutMS: given } = stopOptions.read(options ?? {})
+  const timeoutMS = given === undefined ? stopTimeoutMs : given
   if (timeoutMS === Infinity) throw refuse('option timeoutMS', timeoutMS, 'a finite duration in milliseconds')
   return {
     drainMS: checkDuration('option drainMS', drainMS, 'ERR_OPTION'),
     timeoutMS: checkDuration('option timeoutMS', timeoutMS, 'ERR_OPTION'),
+    isTimeoutGiven: given !== undefined,
   }
 }
 

@@ -146,6 +146,11 @@ export class PeerPort {
     return this.#parts.gossip.hasJoined
   }
 
+  /** Whether it also lacks nothing: `joined()` has not given up with a part. */
+  get isComplete(): boolean {
+    return this.#parts.gossip.isComplete
+  }
+
   /** Whether the peer has addresses to join through. */
   get hasSeeds(): boolean {
     return this.#parts.gossip.hasSeeds

@@ -26,6 +26,7 @@ export type RejectionKind = (typeof rejectionKinds)[number]
 /** Patterns of the reasons; the first match decides. */
 const signs: readonly (readonly [RejectionKind, RegExp])[] = [
   ['blocked', /^answers datagrams, but/],
+  ['size', / leaves out entries of /],
   ['slow', /^slow|within \d+ ms|for \d+ ms/],
   ['limit', /connections|too many/],
   ['security', /\bkey\b|seal|sign|certificate|authority|vouch|TLS|replayed|in the name of|our own name|forged/i],

@@ -55,8 +55,8 @@ export interface StopOptions {
    */
   readonly drainMS?: number
   /**
-   * How long `stop()` waits for the other peers to confirm the last writes, in milliseconds; not Infinity. Default
-   * 10,000.
+   * How long `stop()` waits for the other peers to confirm the last writes, in milliseconds; not Infinity. With this
+   * option, `stop()` rejects with `ERR_TIMEOUT` if some have not. Without it, it waits 10 seconds and prints a warning.
    */
   readonly timeoutMS?: number
 }

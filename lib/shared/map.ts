@@ -66,7 +66,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     this.#table = table
     table.listener = {
       isWanted: () => this.#watchers.size > 0 || this.listenerCount('change') > 0,
-      changed: (key, reading, by) => shared.later(() => this.#deliver(key, reading, by)),
+      changed: (key, reading, by) => shared.later(() => this.#deliver(key, reading, shared.nameOf(by))),
     }
   }
 

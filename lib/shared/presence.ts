@@ -114,7 +114,9 @@ const returnMs = 1_000
 
 /** What {@link Tracked} uses of its peer. */
 export interface TrackedParts {
-  readonly gossip: Pick<Gossip, 'name' | 'get' | 'keys' | 'set' | 'delete'>
+  readonly gossip: Pick<Gossip, 'get' | 'keys' | 'set' | 'delete'>
+  /** Name of this peer. */
+  name(): string
   now(): number
   /** The own log has changed. */
   wrote(): void
@@ -214,12 +216,12 @@ export class Tracked {
     if (entries?.has(key) === true) return
     const [list, name] = key.slice(mark.length).split('\0')
     if (list === undefined || name === undefined) return
-    const owner = peer === '' ? this.#parts.gossip : undefined
+    const owner = peer === '' ? this.#parts : undefined
     const decoded = this.#parts.decode(peer, value)
     const entry: PresenceEntry = {
       // the own name is final once the peer has started
       get peer() {
-        return owner?.name ?? peer
+        return owner?.name() ?? peer
       },
       meta: decoded,
     }

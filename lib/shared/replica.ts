@@ -5,11 +5,13 @@ import { isInherited } from '../gossip/entry.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { hash32 } from '../gossip/hash.js'
+import type { Omission } from '../gossip/omissions.js'
 import type { RawRecord } from '../gossip/rawrecord.js'
 import { crossings, thresholds } from '../gossip/thresholds.js'
 import { stampOf, type Stamps } from '../peer/stamps.js'
 import {
-  compareContent, deletion, endOf, inherited, isDeletion, isLasting, markValue, originOf, proofIn, stampOfRecord,
+  compareContent, deletion, endOf, headBytes, inherited, isDeletion, isLasting, markValue, originOf, proofIn,
+  stampOfRecord,
 } from './record.js'
 import { type Winner, Winners } from './winners.js'
 
@@ -290,6 +292,9 @@ export class Replica {
         case 'expired':
           if (isInherited(notice.key)) this.#expired(notice.peer, notice.key, notice.value, now)
           break
+        case 'omitted':
+          this.#omitted(notice.peer, notice.omission, notice.cause === 'maxStateBytes')
+          break
         case 'peer:new':
           // one that is dead already is not reported as stopped
           this.#gone.set(notice.peer, { from: now + this.#deadMs, isDone: false })
@@ -350,6 +355,16 @@ export class Replica {
     }
     this.#adopt(table, stored, held, peer, stamp, isDeletion(record))
     this.#report(table, stored, peer, { record, deadline })
+  }
+
+  /** A record exceeds a limit of this peer. It still hides earlier ones; without room, only those that are here. */
+  #omitted(peer: string, { key: stored, head }: Omission, lacksRoom: boolean): void {
+    const table = this.#tableOf(stored)
+    const held = table?.held.get(stored)
+    if (table === undefined || head.length < headBytes || (lacksRoom && held === undefined)) return
+    if (stampOf(head) <= (held?.stamp ?? 0)) return
+    this.#adopt(table, stored, held, peer, stampOf(head), true)
+    if (held?.isDeleted === false) this.#report(table, stored, peer, { record: deletion(), deadline: undefined })
   }
 
   /** An earlier record has turned up. If only a memory hides it, that must go to a log. */

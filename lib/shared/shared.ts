@@ -1,9 +1,10 @@
 import { refuse } from '../common/arguments.js'
-import type { Clock } from '../common/clock.js'
+import { afterLong, type Clock } from '../common/clock.js'
 import type { BorrowedBytes } from '../gossip/borrowed.js'
 import type { Notice } from '../gossip/effects.js'
 import type { Gossip } from '../gossip/gossip.js'
 import type { Random } from '../gossip/random.js'
+import { beliefDeletionMs } from '../peer/beliefs.js'
 import type { PeerObserver } from '../peer/port.js'
 import type { Stamps } from '../peer/stamps.js'
 import { type ClusterState, type Held, undecodable } from '../peer/state.js'
@@ -12,7 +13,7 @@ import { Counter } from './counter.js'
 import { SharedMap, type SharedMapOptions } from './map.js'
 import { Presence, Tracked } from './presence.js'
 import { valueStart } from './record.js'
-import { deletedMs, type Reading, Replica, type Table } from './replica.js'
+import { type Reading, Replica, type Table } from './replica.js'
 
 /** What {@link Shared} uses of its peer. */
 export interface SharedParts {
@@ -21,6 +22,8 @@ export interface SharedParts {
   readonly random: Random
   readonly stamps: Stamps
   readonly state: ClusterState
+  /** Name of the peer, also before its start. */
+  name(): string
   /** Largest encoded value. */
   readonly maxValueBytes: number
   /** The own log has changed. */
@@ -75,6 +78,7 @@ export class Shared implements PeerObserver {
     }
     this.tracked = new Tracked({
       gossip: parts.gossip,
+      name: () => parts.name(),
       now: () => this.clock.now(),
       wrote: () => parts.wrote(),
       after: (ms, run) => void this.clock.after(ms, run),
@@ -200,7 +204,7 @@ export class Shared implements PeerObserver {
   /** Makes all peers that believe a key delete it. `stamp` is that of the deleted value. */
   rememberDeletion(key: string, stamp: number): void {
     try {
-      this.#replica.mark(this.#disbelieved, key, deletedMs, this.clock.now(), stamp)
+      this.#replica.mark(this.#disbelieved, key, beliefDeletionMs, this.clock.now(), stamp)
     } catch (error) {
       this.#parts.failed(error)
     }
@@ -231,7 +235,7 @@ export class Shared implements PeerObserver {
     if (at >= this.#tickAt) return
     this.#cancelTick?.()
     this.#tickAt = at
-    this.#cancelTick = this.clock.after(at - now, () => {
+    this.#cancelTick = afterLong(this.clock, at - now, () => {
       this.#tickAt = Infinity
       this.#replica.tick(this.clock.now())
       this.#parts.wrote()
@@ -267,7 +271,12 @@ export class Shared implements PeerObserver {
 
   /** The peer that made a write. */
   writerOf(table: Table, key: string, reading: Reading): string {
-    return this.#replica.writerOf(table, key, reading)
+    return this.nameOf(this.#replica.writerOf(table, key, reading))
+  }
+
+  /** The own log has no name before the first start. */
+  nameOf(writer: string): string {
+    return writer || this.#parts.name()
   }
 
   /** Decodes a value; undefined if that is impossible. */

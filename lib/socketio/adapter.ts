@@ -3,6 +3,7 @@ import {
   Adapter, type BroadcastFlags, type BroadcastOptions, ClusterAdapter, type ClusterMessage, type ClusterResponse,
   MessageType, type Session,
 } from 'socket.io-adapter'
+import { afterLong, systemClock } from '../common/clock.js'
 import type { AdapterHub, LocalServer } from './hub.js'
 import { type ClosedSession, SessionLog } from './sessionlog.js'
 
@@ -194,7 +195,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     if (requestId === undefined) return
     const uids = this.#hub.others(this.#server)
     this.#awaited.set(requestId, { type: message.type, servers: new Set(uids), missing: new Set(uids) })
-    setTimeout(() => this.#awaited.delete(requestId), opts?.flags.timeout || responseMs).unref()
+    afterLong(systemClock, opts?.flags.timeout || responseMs, () => this.#awaited.delete(requestId))
     // the base class has counted the servers a moment ago: since then some may have gone, and others come
     const request = (this['requests'] as Map<string, { expected: number }>).get(requestId)
     if (request === undefined) return

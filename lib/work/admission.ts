@@ -1,7 +1,6 @@
 import { AsyncResource } from 'node:async_hooks'
 import { TelepathineError } from '../gossip/errors.js'
-import type { Clock } from '../common/clock.js'
-import { afterLong } from './deadlines.js'
+import { afterLong, type Clock } from '../common/clock.js'
 
 interface QueuedCall {
   start(): void

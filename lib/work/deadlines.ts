@@ -1,4 +1,4 @@
-import { type Clock, systemClock } from '../common/clock.js'
+import { afterLong, type Clock, delayMsMax } from '../common/clock.js'
 
 /** An item with a deadline. {@link Deadlines} links it into a list. */
 export interface Timed {
@@ -10,8 +10,6 @@ export interface Timed {
 
 /** Deadlines within the same span of time share a list. */
 const spanMs = 256
-/** Longest delay of the system's timers. A timer with a longer one fires at once. */
-const delayMsMax = 2 ** 31 - 1
 
 /** A circular list; the span itself links its last item to its first. */
 class TimeSpan implements Timed {
@@ -132,16 +130,6 @@ export class Deadlines<T extends Timed> {
   }
 }
 
-/** Like {@link Clock.after}, also for a delay that one system timer cannot hold. Infinity is never. */
-export function afterLong(clock: Clock, ms: number, run: () => void): () => void {
-  if (ms === Infinity) return () => undefined
-  if (ms <= delayMsMax) return clock.after(Math.max(0, ms), run)
-  let cancel = clock.after(delayMsMax, () => {
-    cancel = afterLong(clock, ms - delayMsMax, run)
-  })
-  return () => cancel()
-}
-
 /** Resolves when all steps have settled, or after `ms`. */
 export function settledWithin(clock: Clock, ms: number, steps: readonly Promise<unknown>[]): Promise<void> {
   return new Promise((resolve) => {
@@ -151,24 +139,4 @@ export function settledWithin(clock: Clock, ms: number, steps: readonly Promise<
       resolve()
     })
   })
-}
-
-/** Turns of the event loop without a change after which a virtual clock counts as not driven. */
-const stillTurnsMax = 5_000
-
-/**
- * Resolves when a step has settled, or when a virtual clock stands still: a test may await the step without running its
- * simulation. Counting turns instead of real time keeps a run repeatable.
- */
-export async function settledOrStill(clock: Clock, step: Promise<void>): Promise<void> {
-  let cancel = (): void => undefined
-  const still = new Promise<void>((resolve) => {
-    const look = (last: number, turns: number): void => {
-      const now = clock.now()
-      if (turns >= stillTurnsMax) resolve()
-      else cancel = systemClock.soon(() => look(now, now === last ? turns + 1 : 0))
-    }
-    look(NaN, 0)
-  })
-  await Promise.race([step, still]).finally(() => cancel())
 }

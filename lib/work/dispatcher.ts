@@ -7,11 +7,12 @@ import type { LockHold } from '../queue/locks.js'
 import type { Queue } from '../queue/queue.js'
 import type { Telepathine } from '../telepathine.js'
 import { Caller, stoppedError, stoppedMessage } from './caller.js'
+import { awaited } from '../common/clock.js'
 import { CallFlag } from './callmessage.js'
 import { workerInfo } from './chooser.js'
 import { ChunkStream } from './chunks.js'
 import { holdersName } from './claims.js'
-import { settledOrStill, settledWithin } from './deadlines.js'
+import { settledWithin } from './deadlines.js'
 import { DurableJobs, type JobAnswer, type JobQuestion } from './durable.js'
 import { noWorker } from './errors.js'
 import { Gathering } from './gather.js'
@@ -501,11 +502,8 @@ export class Dispatcher {
     }
     const services = [...this.#services]
     await Promise.all([...services.map((service) => this.#withdraw(service, grace)), ledLast])
-    const { clock, isReal, isRunning } = board.port
-    if (services.length > 0 && isRunning) {
-      const redirected = board.callersRedirected()
-      await (isReal ? redirected : settledOrStill(clock, redirected))
-    }
+    const { clock, isRunning } = board.port
+    if (services.length > 0 && isRunning) await awaited(clock, board.callersRedirected())
     this.#caller.isStopped = true
     board.durable?.stopWaits(admission, stoppedMessage)
     admission.stop(stoppedMessage)

@@ -1,3 +1,4 @@
+import { afterLong } from '../common/clock.js'
 import { refuse } from '../common/arguments.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { PeerPort } from '../peer/port.js'
@@ -7,7 +8,6 @@ import type { LockHold, Locks } from '../queue/locks.js'
 import type { Queue } from '../queue/queue.js'
 import { type AskHolders, JobClaims } from './claims.js'
 import { Consumers } from './consumers.js'
-import { afterLong } from './deadlines.js'
 import { CallError } from './errors.js'
 import {
   decodeJob, decodeOutcome, encodeJob, encodeOutcome, jobError, type JobRecord, keyedToken, newToken,

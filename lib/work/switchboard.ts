@@ -46,6 +46,8 @@ export class Switchboard implements PeerObserver {
   readonly #sessions: PeerSessions
   /** Sessions with peers that have left, while results may still arrive, and functions that cancel their timers. */
   readonly #parting = new Map<PeerSession, () => void>()
+  /** The incarnation of each member that stopped last, which outlives its session. Bounded by the members. */
+  readonly #endedIncarnations = new Map<string, number>()
   /** Functions that end the waits of {@link callersRedirected}. */
   readonly #redirections = new Set<() => void>()
   readonly #names = new Map<string, Uint8Array>()
@@ -200,6 +202,7 @@ export class Switchboard implements PeerObserver {
     this.roster.forget(this.port.name)
     for (const cancelTimer of this.#parting.values()) cancelTimer()
     this.#parting.clear()
+    this.#endedIncarnations.clear()
     this.#sessions.clear()
   }
 
@@ -254,6 +257,7 @@ export class Switchboard implements PeerObserver {
           break
         case 'peer:forgotten':
           this.roster.forget(notice.peer)
+          this.#endedIncarnations.delete(notice.peer)
           break
         case 'set':
           this.#advert(notice.peer, notice.key, notice.value)
@@ -283,6 +287,7 @@ export class Switchboard implements PeerObserver {
     this.durable?.peerLost(peer)
     const session = this.#sessions.find(peer)
     if (session === undefined) return
+    this.#endedIncarnations.set(peer, session.incarnation)
     if (!hasLeft || !session.isConnected || session.isIdle) return this.#ended(session)
     // The news that it leaves can overtake its last results.
     this.#parting.set(session, this.port.clock.after(partingMs, () => this.#parted(session)))
@@ -337,7 +342,8 @@ export class Switchboard implements PeerObserver {
   #isCurrent(session: PeerSession, incarnation: number): boolean {
     const known = session.incarnation
     if (incarnation === known) return true
-    if (incarnation === session.formerIncarnation && incarnation !== this.#memberIncarnation(session.name)) return false
+    const former = session.formerIncarnation || this.#endedIncarnations.get(session.name)
+    if (incarnation === former && incarnation !== this.#memberIncarnation(session.name)) return false
     session.formerIncarnation = known
     session.incarnation = incarnation
     if (known === 0) return true

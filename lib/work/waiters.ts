@@ -1,6 +1,5 @@
-import type { Clock } from '../common/clock.js'
+import { afterLong, type Clock } from '../common/clock.js'
 import { TelepathineError } from '../gossip/errors.js'
-import { afterLong } from './deadlines.js'
 
 interface Waiter {
   readonly owner: object

@@ -200,6 +200,7 @@ export class SharedMaps {
       tracked: new Tracked({
         gossip,
         now: () => this.#cluster.nowMs,
+        name: () => gossip.name,
         wrote: () => {},
         after: (ms, run) => time.after(ms * 1_000, {
           run: () => {

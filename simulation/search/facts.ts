@@ -43,6 +43,8 @@ type Membership =
   | { readonly is: 'peer:new' | 'peer:start' | 'peer:forgotten'; readonly peer: string }
   | { readonly is: 'peer:stop'; readonly peer: string; readonly reason: string }
   | { readonly is: 'peer:rejected'; readonly reason: string }
+  /** `stop()` has rejected, because some peers did not confirm the last writes. */
+  | { readonly is: 'unconfirmed'; readonly message: string }
   /** A handler threw on purpose. */
   | { readonly is: 'threw' }
   /** The peer emitted `error`. `isOwn`: with an error that a handler threw on purpose. */

@@ -9,7 +9,11 @@ export function prepare(world: World, crashed: (error: unknown) => void): () => 
   takeCrossings()
   checks.isOn = true
   process.on('uncaughtException', crashed)
+  // Peers warn of what the plans do on purpose.
+  const printers = process.listeners('warning')
+  process.removeAllListeners('warning')
   return () => {
+    for (const printer of printers) process.on('warning', printer)
     process.off('uncaughtException', crashed)
     Object.assign(thresholds, before.thresholds)
     Object.assign(checks, before.checks)

@@ -133,7 +133,10 @@ export class Program {
     this.#reactions.clear()
     this.#around.report({ is: 'stopping', view: this.#view() })
     if (drains) await this.#work?.stop()
-    await this.#peer.stop()
+    await this.#peer.stop({ timeoutMS: 10_000 * paces[this.#setup.world.pace].slowness }).catch((error: unknown) => {
+      if (codeOf(error) !== 'ERR_TIMEOUT') throw error
+      this.#around.report({ is: 'unconfirmed', message: String(error) })
+    })
     this.#around.report({ is: 'stopped', view: this.#view() })
   }
 

@@ -33,6 +33,8 @@ export const smallValues: Record<Threshold, readonly number[]> = {
   // Beyond these two bounds old state can return by design, so they stay above what one fault affects.
   forgottenMax: [16, 64],
   endedMs: [10_000, 30_000],
+  omissionsMax: [1, 16],
+  askedMax: [1, 3],
   takenOverMax: [1, 3, 16],
   serialSlotsMin: [1, 2, 4],
   listedSerialsMax: [1, 3],

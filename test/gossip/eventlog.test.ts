@@ -133,3 +133,16 @@ t.test('events that outlive their neighbours do not keep the memory of these', a
   const held = [...buffers].reduce((sum, { byteLength }) => sum + byteLength, 0)
   t.ok(held <= 10_000 + (64 << 10), `${held} bytes are held for 10 values of 1,000`)
 })
+
+t.test('the memory of the events stays close to what they count, whatever else their messages held', async (t) => {
+  for (const share of [0.1, 0.26, 0.5, 0.8]) {
+    const log = new EventLog()
+    for (let version = 1; version <= 50; version++) {
+      log.appendReceived(new Entry(Kind.event, 'event', version, Infinity), new Uint8Array(58_000), 0, 58_000 * share)
+      log.endMessage()
+    }
+    const buffers = new Set(log.ofKinds(Kind.event, Kind.event).map((entry) => valueOf(entry).buffer))
+    const held = [...buffers].reduce((sum, { byteLength }) => sum + byteLength, 0)
+    t.ok(held < 1.4 * log.bytes, `${held} bytes for ${log.bytes}, at a share of ${share}`)
+  }
+})

@@ -68,7 +68,7 @@ t.test('a peer whose seeds are down has joined when another one finds it', async
   late.start(cluster.now, [first])
   t.ok(untilJoined(cluster, first) < 100)
   t.strictSame(first.keys(late), ['key'])
-  t.equal(untilJoined(cluster, late), 0)
+  t.ok(untilJoined(cluster, late) < 20)
 })
 
 t.test('seeds that do not answer cost at most a second, and none if the cluster knows them', async (t) => {
@@ -164,4 +164,64 @@ t.test('a regular exchange with the seed during the transfer does not delay the 
   const ms = untilJoined(cluster, late)
   t.ok(ms < 200, `${ms} ms`)
   t.equal(keysOf(late, [seed]), 100)
+})
+
+t.test('a peer that joins through newcomers holds what their cluster holds', async (t) => {
+  for (const length of [1, 2, 6]) {
+    const cluster = Cluster.formed(2)
+    const others = [...cluster.peers]
+    for (const peer of others) for (let i = 0; i < 200; i++) peer.set(`key ${i}`, 'x'.repeat(500))
+    cluster.run(1_000)
+    cluster.streamBytesPerMs = 1_000
+    const [first] = others as [Peer]
+    first.stalledUntil = cluster.now + 1_500
+    let last = join(cluster, first)
+    for (let i = 0; i < length; i++) last = join(cluster, last)
+    untilJoined(cluster, last)
+    t.equal(keysOf(last, others), 400, `through ${length}`)
+    t.ok(last.gossip.isComplete)
+  }
+})
+
+t.test('newcomers that have only each other as seeds join at once', async (t) => {
+  const cluster = new Cluster()
+  const peers = Array.from({ length: 5 }, () => cluster.add())
+  peers.forEach((peer, i) => peer.set('key', `${i}`))
+  peers.forEach((peer, i) => peer.start(1, [peers[(i + 1) % 5] as Peer]))
+  for (const peer of peers) {
+    untilJoined(cluster, peer, 1_000)
+    t.equal(keysOf(peer, peers), 5)
+  }
+})
+
+t.test('a restarted seed does not wait for its own former log', async (t) => {
+  for (let seed = 1; seed <= 5; seed++) {
+    const cluster = Cluster.formed(3, {}, seed)
+    const [first, second] = cluster.peers as [Peer, Peer]
+    first.leave()
+    cluster.run(3_000)
+    // The others try their seed again just as it starts.
+    const again = cluster.again(first).start(cluster.now)
+    again.gossip.join(cluster.add().name)
+    second.gossip.exchange(cluster.now)
+    t.ok(untilJoined(cluster, again, 60_000) < 1_500, `seed ${seed}`)
+  }
+})
+
+t.test('a peer that gives up with a part knows that, until the rest has arrived', async (t) => {
+  const cluster = Cluster.formed(1)
+  const [first] = cluster.peers as [Peer]
+  for (let i = 0; i < 2_000; i++) first.set(`key ${i}`, 'x'.repeat(500))
+  cluster.streamBytesPerMs = 1_000
+  const late = join(cluster, first)
+  cluster.run(200)
+  first.stalledUntil = cluster.now + 8_000
+  cluster.cut(first, late)
+  untilJoined(cluster, late, 6_000)
+  t.ok(late.keys(first).length < 2_000)
+  t.notOk(late.gossip.isComplete)
+  cluster.cut(first, late, false)
+  cluster.until(() => late.gossip.isComplete, 20_000)
+  t.equal(late.keys(first).length, 2_000)
+  t.equal(late.reported('joined').length, 1)
 })

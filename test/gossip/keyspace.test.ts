@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { Malformed, Reader, Writer } from '../../lib/gossip/bytes.js'
 import { defaultConfig, entryOverheadBytes } from '../../lib/gossip/config.js'
-import { Kind } from '../../lib/gossip/entry.js'
+import { Kind, omittedSet } from '../../lib/gossip/entry.js'
 import { Expiry } from '../../lib/gossip/expiry.js'
 import { sizeOfKeyValue, KeySpace, needsResync, type KeySpaceLimits } from '../../lib/gossip/keyspace.js'
 import { skipRecords } from '../../lib/gossip/records.js'
@@ -298,7 +298,7 @@ t.test('a new incarnation numbers its keys from version 1, after the metadata, a
   owner.set('c', '3', start + 5_000)
   owner.delete('b')
   owner.say('e', 'x')
-  owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, false, start)
+  owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, undefined, start)
   t.same(owner.state(), { a: '1', c: '3' })
   t.equal(owner.space.maxVersion, 3)
   t.equal(owner.space.eventSequence, 0)
@@ -309,12 +309,12 @@ t.test('a new incarnation numbers its keys from version 1, after the metadata, a
   t.same(kinds(other.reported()), ['aboutPeer', 'changed', 'changed'])
 })
 
-t.test('a new incarnation keeps and renumbers events that no peer has received', async (t) => {
+t.test('a new incarnation can keep events, with their numbers', async (t) => {
   const [owner, other] = [new Held(), new Held()]
   owner.set('a', '1')
   owner.say('e', 'x')
   owner.say('e', 'y')
-  owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, true, start)
+  owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, Uint8Array.of(1), start)
   t.equal(owner.space.eventSequence, 2)
   other.follow(owner)
   t.same(
@@ -452,7 +452,8 @@ t.test('a resync', async (t) => {
       const writer = new Writer()
       owner.space.writeRecords(writer, 0, 3_000, true, start)
       other.space.readRecords(new Reader(writer.take()), 0, start)
-      t.ok(other.space.stateBytes <= 4 * maxStateBytes, `${other.space.stateBytes} bytes`)
+      const { valueBytes, tombstoneBytes } = other.space
+      t.ok(valueBytes <= 4 * maxStateBytes && tombstoneBytes <= maxStateBytes, `${valueBytes}, ${tombstoneBytes} bytes`)
       for (let i = 0; i < 100; i++) owner.set(`key ${gc} ${i}`, 'x')
       for (let i = 0; i < 100; i++) owner.delete(gc === 1 ? `key ${i}` : `key ${gc - 1} ${i}`)
     }
@@ -558,7 +559,7 @@ t.test('tombstones are held while the log is sent, up to a time limit', async (t
   const owner = new Held()
   const collected = (key: string, now: number): boolean => {
     owner.expire(now)
-    return owner.space.sizeOf(key) === 0
+    return owner.space.tombstoneBytes < sizeOfKeyValue(key, bytesOf(''))
   }
   owner.set('a', '1')
   owner.set('b', '2')
@@ -603,8 +604,11 @@ t.test('invalid records are rejected', async (t) => {
       writer.bytes(bytesOf(value))
     }
   refused(record(Kind.set, 0, 'a', 'b'), /do not rise/)
-  refused(record(Kind.set, 1, 'nine byte', 'b'), /over the limit/)
-  refused(record(Kind.set, 1, 'a', 'nine byte'), /over the limit/)
+  refused(record(Kind.set, 1, 'k'.repeat(16_385), 'b'), /over the limit/)
+  refused(record(Kind.set, 1, '', 'm'.repeat(1_025)), /over the limit/)
+  refused((writer) => {
+    writer.raw(Uint8Array.of(omittedSet, 1, 1, 0x61, 8, 0, 0xff))
+  }, /leaves out an entry without a reason/)
   refused((writer) => record(Kind.set, 1, 'a', 'b')(writer), /ends too early/)
   refused((writer) => {
     record(Kind.set, 1, 'a', 'b')(writer)
@@ -674,7 +678,7 @@ t.test('valueCount equals the number of keys after any sequence of changes', asy
       if (what === 'set') space.write(Kind.set, `k${key}`, bytesOf('x'), Infinity, now)
       else if (what === 'brief') space.write(Kind.set, `k${key}`, bytesOf('x'), now + 50, now)
       else if (what === 'delete') space.write(Kind.tombstone, `k${key}`, bytesOf(''), now + graceMs, now)
-      else if (what === 'renew') space.restart({ metadata: bytesOf(''), capabilities: undefined }, false, now)
+      else if (what === 'renew') space.restart({ metadata: bytesOf(''), capabilities: undefined }, undefined, now)
       else if (what === 'over') other.space.resync(space.gcVersion)
       else if (what === 'wait') now += 400
       else {

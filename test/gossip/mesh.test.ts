@@ -106,7 +106,7 @@ t.test('a forgotten member returns only with a higher heartbeat or incarnation',
   const member = met(home)
   home.mesh.stop(member, 'dead', 2_000)
   home.notices()
-  home.mesh.forget(member)
+  home.mesh.forget(member, 0)
   t.same(home.notices(), [
     { kind: 'delete', peer: nameOf(1), key: 'key' }, { kind: 'peer:forgotten', peer: nameOf(1) },
   ])
@@ -116,7 +116,7 @@ t.test('a forgotten member returns only with a higher heartbeat or incarnation',
 
   const other = new Home()
   const gone = met(other)
-  other.mesh.forget(gone)
+  other.mesh.forget(gone, 0)
   t.ok(other.mesh.getOrAdd(nameOf(1), 2, 0, undefined, 3_000))
 })
 
@@ -142,7 +142,7 @@ t.test('the number of remembered forgotten members is bounded', async (t) => {
   for (let i = 1; i <= 5_000; i++) {
     const member = home.mesh.getOrAdd(nameOf(i), 1, 1, dead, 1_000) as Member
     names.push(member.name)
-    home.mesh.forget(member)
+    home.mesh.forget(member, 0)
   }
   const remembered = names.filter((name) => home.mesh.isForgotten(name, 1, 1)).length
   t.equal(remembered, 4_096)
@@ -207,7 +207,7 @@ t.test('a forgotten member leaves nothing in the expiry queue or the summary', a
   home.mesh.markChanged(member, 1_000)
   home.mesh.summaryValue(1_000)
   home.notices()
-  home.mesh.forget(member)
+  home.mesh.forget(member, 0)
   home.expire(10_000)
   t.same(kinds(home), ['delete', 'delete', 'peer:forgotten'], 'the key with a lifetime is reported too')
   t.same(home.witness.reported, [])

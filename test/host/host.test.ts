@@ -21,6 +21,9 @@ function scripted(snapshot?: string) {
     name: '127.0.0.1:9000',
     start: (name: string, incarnation: number) => log.push(`start ${name} ${incarnation}`),
     join: (address: string) => log.push(`join ${address}`) > 0,
+    beginLeave: () => log.push('beginLeave'),
+    unconfirmed: [],
+    incarnation: 0,
     leave: () => log.push('leave'),
     receive: (bytes: Uint8Array, via: string, from: string) => {
       machine.received = bytes
@@ -182,7 +185,7 @@ t.test('stop sends the last changes, leaves, and closes; nothing happens afterwa
   host.kick()
   effects.sends.push({ to: 'a:1', via: 'stream', parts })
   await host.stop()
-  t.strictSame(taken(), ['tick 0', 'leave', 'frame a:1', 'backlog a:1 5', 'close'])
+  t.strictSame(taken(), ['beginLeave', 'tick 0', 'frame a:1', 'backlog a:1 5', 'leave', 'close'])
   network.handlers?.frame(Uint8Array.of(1), 'a:1')
   network.handlers?.linkUp('a:1')
   t.equal(host.send('a:1', parts), 0)

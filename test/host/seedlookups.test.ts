@@ -142,6 +142,7 @@ t.test('a peer with a host name counts as listed by a name with several addresse
       transport: { addressesOf: async () => hosts },
       clock: new World({ seed: 1 }).addMachine().boot(),
       isLive: () => false,
+      busy: () => {},
       found: (_, addresses) => resolve(addresses),
     }).follow('peers:9000')
   })

@@ -3,6 +3,8 @@ import { Beliefs } from '../../lib/peer/beliefs.js'
 import { TelepathineError } from '../../lib/gossip/errors.js'
 import type { Gossip } from '../../lib/gossip/gossip.js'
 import type { Telepathine } from '../../lib/telepathine.js'
+import { Simulation } from '../../simulation/simulation.js'
+import { warningsOf } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
 
 t.test('concurrent writers settle on one value everywhere, and traffic ends', async (t) => {
@@ -180,4 +182,29 @@ t.test('a value without room is adopted when there is room', async (t) => {
   refusal = new TelepathineError('ERR_TOO_LARGE', 'the key space is full')
   beliefs.take('other', 'x', held.value, undefined)
   t.strictSame(failed, [refusal], 'what will never find room is reported')
+})
+
+t.test('a deletion holds for a day; after a longer separation the sides merge, and both warn', async (t) => {
+  for (const [hours, value, count] of [[23, undefined, 0], [25, 'day', 2]] as const) {
+    for (const isAsleep of [false, true]) {
+      const sim = new Simulation({ peers: 2, options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 } })
+      const [a, b] = sim.peers as [Telepathine, Telepathine]
+      for (const peer of sim.peers) peer.believe('mode')
+      a.set('mode', 'day')
+      await sim.run(1_000)
+      const warnings = await warningsOf(async () => {
+        sim.partition([0], [1])
+        a.delete('mode')
+        for (const index of [0, 1]) sim.pause(index, isAsleep ? hours * 3_600_000 : 0)
+        await sim.run(isAsleep ? 0 : 600_000)
+        for (const index of [0, 1]) sim.pause(index, isAsleep ? 0 : hours * 3_600_000)
+        await sim.run(hours * 3_600_000 - 1)
+        await sim.run(isAsleep ? 0 : 2_000)
+        sim.heal()
+        await sim.run(300_000)
+      })
+      t.strictSame([a.get('mode'), b.get('mode')], [value, value], `${hours} hours`)
+      t.equal(warnings.filter((text) => text.includes('a deletion holds for 24 hours')).length, count)
+    }
+  }
 })

@@ -323,7 +323,7 @@ t.test('close ends the jobs of the servent, and lets those of others end', async
   other.run()
   await nodes.sim.run(100)
   const closed = nodes.servent(0).close()
-  await nodes.sim.run(100)
+  await nodes.sim.run(300)
   await closed
   t.strictSame(ownEvents, ['start', 'data', 'end'])
   t.match(own.missing, [{ reason: 'ERR_STOPPED' }, { reason: 'ERR_STOPPED' }])

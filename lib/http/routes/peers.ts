@@ -46,8 +46,9 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteParts): Ro
           const reason = mayRead(exchange.request) ? obstacle : 'the seeds refuse this peer'
           throw new Refusal(503, 'ERR_DENIED', reason, retry)
         }
-        if (members.hasJoined) return exchange.json(200, { status: 'ok' })
-        throw new Refusal(503, 'ERR_OVERLOAD', 'this peer is still joining its cluster', retry)
+        if (members.isComplete) return exchange.json(200, { status: 'ok' })
+        const state = members.hasJoined ? 'holds only a part of the state of' : 'is still joining'
+        throw new Refusal(503, 'ERR_OVERLOAD', `this peer ${state} its cluster`, retry)
       },
     },
   ]

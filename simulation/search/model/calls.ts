@@ -24,6 +24,8 @@ export class Calls implements Part {
   readonly #open = new Set<Call>()
   /** The worker of each key in this round. */
   readonly #workers = new Map<string, Process>()
+  /** The last call that was begun in this round, by caller and key. */
+  readonly #lastBegun = new Map<string, number>()
 
   constructor(truth: Truth, check: Check) {
     this.#truth = truth
@@ -57,6 +59,10 @@ export class Calls implements Part {
     this.#workers.set(key, worker)
     this.#check('callKey', former === worker, () =>
       `key ${key} moves from ${former.label} to ${worker.label} with call ${id}`)
+    const lane = `${call.caller.number} ${key}`
+    const last = this.#lastBegun.get(lane) ?? id
+    this.#lastBegun.set(lane, id)
+    this.#check('callOrder', last <= id, () => `${worker.label} begins call ${id} of key ${key} after call ${last}`)
   }
 
   #ended(call: Call, failure: FactOf<'failed'> | undefined): void {
@@ -74,6 +80,7 @@ export class Calls implements Part {
 
   settled(): void {
     this.#workers.clear()
+    this.#lastBegun.clear()
     for (const call of this.#open) {
       const { id, caller } = call
       if (caller.end !== undefined) this.#open.delete(call)

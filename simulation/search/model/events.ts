@@ -12,6 +12,7 @@ interface Said extends Timed {
   readonly id: number
   readonly sender: Process
   readonly newcomers: boolean
+  readonly bytes: number
 }
 
 /** What one process has heard from one name. */
@@ -40,8 +41,8 @@ export class Events implements Part {
     if (fact.is === 'heard') this.#hear(fact, process)
     if (fact.is === 'missed') this.#heardBy(process, fact.peer).missed += fact.count
     if (fact.is !== 'said') return
-    const { id, at, newcomers } = fact
-    const said = { id, at, newcomers, sender: process, expiresAt: at + fact.durationMs }
+    const { id, at, newcomers, bytes } = fact
+    const said = { id, at, newcomers, bytes, sender: process, expiresAt: at + fact.durationMs }
     this.#said.set(id, said)
     this.#open.push(said)
     this.#bytes.set(process, (this.#bytes.get(process) ?? 0) + eventBytes + fact.bytes)
@@ -87,6 +88,7 @@ export class Events implements Part {
     const truth = this.#truth
     const { sender, at } = said
     if (sender === receiver || sender.startedAt > at || !(sender.isRunning || sender.hasHandedOver)) return false
+    if (receiver.omissions.own.size > 0 && receiver.mayLeaveOut(sender, '', said.bytes)) return false
     const areMembers = truth.isSettled(sender) && truth.isSettled(receiver) && at >= truth.settledAt
     const lasts = said.expiresAt - at >= repairMs * truth.slowness
     // A gap can be reported only while the sender's log is there.

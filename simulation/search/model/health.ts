@@ -64,7 +64,10 @@ export class Health implements Part {
       case 'peer:rejected':
         // the report of a blocked link is right if the network has had a fault
         if (!this.#truth.isCalm && fact.reason.includes('does not get through')) return
-        return this.#check('rejection', this.#hasLowerLimit(process), () => `${process.label} rejected: ${fact.reason}`)
+        return this.#check('rejection', fact.reason.includes('leaves out') && this.#hasOtherLimits(process), () =>
+          `${process.label} rejected: ${fact.reason}`)
+      case 'unconfirmed':
+        return this.#check('lastKeys', !this.#truth.isCalm, () => `stop() of ${process.label} threw ${fact.message}`)
       default:
     }
   }
@@ -77,9 +80,9 @@ export class Health implements Part {
     }
   }
 
-  #hasLowerLimit({ limits }: Process): boolean {
+  #hasOtherLimits({ limits }: Process): boolean {
     const sizes = ['maxKeyBytes', 'maxValueBytes', 'maxStateBytes'] as const
-    return this.#truth.processes.some((other) => sizes.some((size) => other.limits[size] > limits[size]))
+    return this.#truth.processes.some((other) => sizes.some((size) => other.limits[size] !== limits[size]))
   }
 }
 

@@ -6,6 +6,7 @@ import { entryOf, writerOf, type Part, type Process, type Truth } from './truth.
 interface Write extends Timed {
   readonly id: number
   readonly key: string
+  readonly bytes: number
   deletedAt: number
 }
 
@@ -47,7 +48,7 @@ export class Keys implements Part {
     const current = this.#keysOf(process)
     entryOf(this.#changedAt, process, () => new Map()).set(key, at)
     if (fact.is === 'set') {
-      const write = { id: fact.id, key, at, expiresAt: at + fact.ttlMs, deletedAt: Infinity }
+      const write = { id: fact.id, key, bytes: fact.bytes, at, expiresAt: at + fact.ttlMs, deletedAt: Infinity }
       this.#writes.set(fact.id, write)
       current.set(key, write)
     } else {
@@ -125,13 +126,19 @@ export class Keys implements Part {
     const ids = view.keys.get(owner.name) ?? new Map<string, number>()
     const current = this.#keysOf(owner)
     const changedAt = this.#changedAt.get(owner)
+    const { settledAt } = this.#truth
     const compare = (key: string): void => {
       if (until !== Infinity && (changedAt?.get(key) ?? 0) >= until) return
       const write = current.get(key)
       const id = ids.get(key)
       const isRight = id === write?.id || (id === undefined && write !== undefined && !isInForce(this.#truth, write))
-      this.#check(rule, isRight, () =>
-        `${observer.label} reads ${key} of ${owner.label} as ${id} instead of ${write?.id}`)
+      const reads = (): string => `${observer.label} reads ${key} of ${owner.label} as ${id} instead of ${write?.id}`
+      if (isRight || id !== undefined || !observer.mayLeaveOut(owner, key, write?.bytes ?? 0)) {
+        return this.#check(rule, isRight, reads)
+      }
+      const hasMet = rule === 'keysAgree' && this.#truth.isSteady && (write?.at ?? 0) > settledAt
+      const isReported = observer.omissions.own.size > 0 && (!hasMet || owner.omissions.others.size > 0)
+      this.#check('omission', isReported, () => `${reads()}, without a report`)
     }
     for (const key of current.keys()) compare(key)
     for (const key of ids.keys()) if (!current.has(key)) compare(key)

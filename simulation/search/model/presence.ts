@@ -36,9 +36,13 @@ export class Presence implements Part {
     const listed = new Set(view.presence.map(([id]) => id))
     for (const [id, at] of this.#tracked) {
       const owner = writerOf(truth, id)
-      if (at >= truth.settledAt || !owner?.isRunning || !truth.isSettled(owner)) continue
+      if (at >= truth.settledAt || !owner?.isRunning || !truth.isSettled(owner) || this.#mayLack(process, id)) continue
       this.#check('joinedShared', listed.has(id), () => `${process.label} lacks presence entry ${id}`)
     }
+  }
+
+  #mayLack(process: Process, id: number): boolean {
+    return process.mayLeaveOut(writerOf(this.#truth, id) as Process, '', 0)
   }
 
   settled(views: ReadonlyMap<Process, View>): void {
@@ -48,7 +52,9 @@ export class Presence implements Part {
       const listed = view.presence.map(([id]) => id)
       const reported = [...(this.#copies.get(process) ?? [])]
       for (const [rule, ids] of [['presence', listed], ['handlers', reported]] as const) {
-        const isRight = ids.length === expected.size && ids.every((id) => expected.has(id))
+        const present = new Set(ids)
+        const isWhole = [...expected].every((id) => present.has(id) || this.#mayLack(process, id))
+        const isRight = isWhole && present.size === ids.length && ids.every((id) => expected.has(id))
         this.#check(rule, isRight, () =>
           `${process.label} has ${ids.length} presence entries instead of ${expected.size}`)
       }

@@ -8,6 +8,9 @@ const clocksMs = 1_000
 /** A cluster needs up to this long to settle after a peer has returned. */
 const returnMs = 5_000
 
+/** How long the deletion of a believed key holds. */
+const beliefDeletionMs = 86_400_000
+
 /** A value, or without `id` a deletion. */
 interface Write extends Timed {
   readonly id: number | undefined
@@ -15,6 +18,7 @@ interface Write extends Timed {
   readonly order: number
   readonly key: string
   readonly writer: Process
+  readonly bytes: number
   /** What the writer read before. */
   readonly over: number | undefined
   /** Processes whose handlers have reported it. */
@@ -28,6 +32,8 @@ interface Register {
   writes: Write[]
   /** Whether its writes could be lost or undone in an earlier round that could not be judged. */
   isDoubtful: boolean
+  /** Whether some process could not hold one of its writes. */
+  hadOversized?: boolean
 }
 
 /** Keys of which the last write wins: those of shared maps, or those that all peers believe. */
@@ -56,9 +62,10 @@ export class Registers implements Part {
     if (!('space' in fact) || fact.space !== this.#space) return
     if (fact.is === 'saw') return this.#saw(fact, process)
     const { key, at, over } = fact
-    const [id, ttlMs] = fact.is === 'set' ? [fact.id, fact.ttlMs] : [undefined, Infinity]
+    const [id, ttlMs, bytes] = fact.is === 'set' ? [fact.id, fact.ttlMs, fact.bytes] : [undefined, Infinity, 0]
     const order = this.#count++
-    const write = { id, order, key, at, over, expiresAt: at + ttlMs, writer: process, readers: new Set<Process>() }
+    const readers = new Set<Process>()
+    const write = { id, order, key, at, over, bytes, expiresAt: at + ttlMs, writer: process, readers }
     if (id !== undefined) this.#values.set(id, write)
     entryOf(this.#registers, key, () => ({ winner: undefined, writes: [], isDoubtful: false })).writes.push(write)
   }
@@ -77,6 +84,7 @@ export class Registers implements Part {
   #joined(process: Process, view: View): void {
     for (const [key, { winner, writes }] of this.#registers) {
       if (writes.length > 0 || winner?.id === undefined || !isInForce(this.#truth, winner)) continue
+      if (this.#isOversized(winner)) continue
       const id = view[this.#space].get(key)
       this.#check('joinedShared', id === winner.id, () => `${this.#reads(process, key, id)} instead of ${winner.id}`)
     }
@@ -98,6 +106,12 @@ export class Registers implements Part {
     if (first === undefined) return
     for (const [process, view] of views) this.#checkView(process, view)
     for (const [key, register] of this.#registers) {
+      const all = register.winner === undefined ? register.writes : [register.winner, ...register.writes]
+      if (all.some((write) => this.#isOversized(write))) register.hadOversized = true
+      if (register.hadOversized === true) {
+        this.#judgeOversized(key, register, views)
+        continue
+      }
       const ids = views.map(([, view]) => view[this.#space].get(key))
       const [id] = ids
       // Peers expire a value at different times. Judge it when all have.
@@ -111,6 +125,30 @@ export class Registers implements Part {
       })
       this.#judge(register, id, () => this.#reads(first[0], key, id))
     }
+  }
+
+  /** Whether a write exceeds the limits of any process so far. */
+  #isOversized({ writer, key, bytes }: Write): boolean {
+    return this.#truth.processes.some((process) => process.mayLeaveOut(writer, key, bytes))
+  }
+
+  /**
+   * An oversized write lasts only while a process runs that can hold it, and others hide the key for it. So the key is
+   * judged only by the last write of a steady round: no process reads another value.
+   */
+  #judgeOversized(key: string, register: Register, views: readonly (readonly [Process, View])[]): void {
+    const last = register.writes.at(-1)
+    const isDecided = register.writes.every((write) => write === last || this.#beats(last as Write, write, undefined))
+    const isAboveAll = !this.#truth.areClocksWrong && isDecided && this.#truth.isSteady
+    if (last !== undefined && isAboveAll && isInForce(this.#truth, last)) {
+      for (const [process, view] of views) {
+        const id = view[this.#space].get(key)
+        const isRight = id === last.id || (id === undefined && process.mayLeaveOut(last.writer, key, last.bytes))
+        this.#check('lastWrite', isRight, () => `${this.#reads(process, key, id)} instead of ${last.id}`)
+      }
+    }
+    register.winner = undefined
+    register.writes = []
   }
 
   #checkView(process: Process, view: View): void {
@@ -161,7 +199,7 @@ export class Registers implements Part {
   /** Whether a peer was away for longer than a deletion holds. The guide lets the key return then. */
   #wasLongApart(): boolean {
     const truth = this.#truth
-    return this.#space === 'maps' && truth.separatedMs + returnMs > truth.world.deletionMS
+    return truth.separatedMs + returnMs > (this.#space === 'maps' ? truth.world.deletionMS : beliefDeletionMs)
   }
 
   /** Whether the cluster must still have a write of this round, unless a later one has replaced it. */

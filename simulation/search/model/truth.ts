@@ -6,6 +6,10 @@ import { idsPerProcess } from '../values.js'
 /** How long a faulty network can hold a message back: a stream breaks before, and clogs are shorter. */
 const heldBackMs = 30_000
 
+/** What the library can add to a key, and to a value. */
+const keyHeadBytes = 16
+const valueHeadBytes = 310
+
 /** What is true of a process. */
 export class Process {
   readonly number: number
@@ -25,6 +29,8 @@ export class Process {
   hasHandedOver = false
   /** The running processes that its seeds led to. */
   seeds: readonly Process[] = []
+  /** What it has reported about entries that it leaves out, and about its own that others leave out. */
+  readonly omissions = { own: new Set<string>(), others: new Set<string>() }
 
   constructor({ by, name, limits, listens, features, isFirstRelease }: FactOf<'launched'>) {
     this.number = by
@@ -37,6 +43,14 @@ export class Process {
 
   get isRunning(): boolean {
     return this.startedAt !== Infinity && this.end === undefined
+  }
+
+  /** Whether it may leave out an entry of a writer with higher limits. `bytes` is the size before encoding. */
+  mayLeaveOut(writer: Process, key: string, bytes: number): boolean {
+    const isLower = (limit: keyof Limits): boolean => this.limits[limit] < writer.limits[limit]
+    if (isLower('maxStateBytes') && this.omissions.own.has('maxStateBytes')) return true
+    if (isLower('maxKeyBytes') && Buffer.byteLength(key) + keyHeadBytes > this.limits.maxKeyBytes) return true
+    return isLower('maxValueBytes') && bytes + valueHeadBytes > this.limits.maxValueBytes
   }
 
   get label(): string {
@@ -115,6 +129,11 @@ export class Truth {
         process.joinedAt = fact.at
         process.isHolder ||= this.isCalm && this.#canHold(process)
         return
+      case 'peer:rejected': {
+        const [, by, limit] = /^(\S+) leaves out entries .* its (\w+) is/.exec(fact.reason) ?? []
+        if (limit !== undefined) process.omissions[by === process.name ? 'own' : 'others'].add(limit)
+        return
+      }
       case 'stopping':
         return this.#ended(process, 'stop')
       case 'killed':

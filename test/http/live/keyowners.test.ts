@@ -37,7 +37,7 @@ t.test('presence lists and counters are found too, and their changes are reporte
   t.strictSame(owners.shared(), [{ key: 'counters', size: 1 }, { key: 'presence users', size: 1 }])
   const found = new KeySearch(port, {}).flush()?.set ?? []
   t.strictSame(found.map(({ peer: owner, key, text }) => [owner, key, text]), [
-    ['counters', 'served', '3'], ['presence users', 'anna', '[{"peer":"","meta":{"tab":1}}]'],
+    ['counters', 'served', '3'], ['presence users', 'anna', '[{"peer":"127.0.0.1:0","meta":{"tab":1}}]'],
   ])
   gone()
   t.equal(owners.held('presence users', 'anna', 100), undefined)

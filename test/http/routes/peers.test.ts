@@ -7,7 +7,7 @@ import { peerRoutes } from '../../../lib/http/routes/peers.js'
 function readiness(
   members: Partial<MemberList>, isDraining = false, mayRead = true,
 ): { status: number, message?: string } {
-  const list = { hasJoined: true, obstacle: undefined, ...members } as MemberList
+  const list = { hasJoined: true, isComplete: true, obstacle: undefined, ...members } as MemberList
   const parts = { members: list, isDraining: () => isDraining, mayRead: () => mayRead }
   const route = peerRoutes(parts).find(({ path }) => path === '/readyz')
   let status = 0
@@ -21,7 +21,8 @@ function readiness(
 
 t.test('a peer is ready when it has joined', async t => {
   t.match(readiness({}), { status: 200 })
-  t.match(readiness({ hasJoined: false }), { status: 503 })
+  t.match(readiness({ hasJoined: false, isComplete: false }), { status: 503, message: 'still joining' })
+  t.match(readiness({ isComplete: false }), { status: 503, message: 'holds only a part' })
 })
 
 t.test('a peer is not ready while it drains, or while its seeds refuse it', async t => {

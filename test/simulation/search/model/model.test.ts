@@ -82,6 +82,8 @@ const twice = (fact: Fact) => [fact, fact]
 const beside = (other: object) => (fact: Fact) => [fact, { at: fact.at, by: fact.by, ...other }]
 const sawKey = (key: string) => (fact: FactOf<'saw'>) => fact.space === 'keys' && fact.key === key
 const isOwn = (fact: FactOf<'executed' | 'answered'>) => !first(right, 'called', ({ id }) => id === fact.id).isProbe
+const lowerLimit = edit('launched', (fact) =>
+  [{ ...fact, limits: { ...fact.limits, maxValueBytes: 16 } }], ({ by }) => by === 2)
 
 const planted: Record<Rule, Plant[]> = {
   crash: [edit('said', beside({ is: 'error', message: 'no', isOwn: false }))],
@@ -94,6 +96,7 @@ const planted: Record<Rule, Plant[]> = {
     edit('answered', (fact) => [{ ...fact, result: fact.id + 1 }]),
   ],
   rejection: [edit('said', beside({ is: 'peer:rejected', reason: 'malformed' }))],
+  omission: [(facts) => views('viewed', 2, noKeysOf(0))(lowerLimit(facts))],
   refusal: [edit('said', beside({ is: 'refused', op: 'set', code: 'ERR_OVERLOAD', bytes: 9, keyBytes: 1 }))],
   members: [views('viewed', 2, () => ({ live: [] }))],
   falseDeath: [edit('said', beside({ is: 'peer:stop', peer: '10.0.0.1:9000', reason: 'failed' }))],
@@ -106,7 +109,7 @@ const planted: Record<Rule, Plant[]> = {
   keyOrder: [edit('saw', later(75), sawKey('a'))],
   keyReturns: [edit('saw', (fact) => [fact, ...later(500)(fact)], sawKey('c'))],
   keysAgree: [views('viewed', 2, noKeysOf(0))],
-  lastKeys: [views('viewed', 2, noKeysOf(2))],
+  lastKeys: [views('viewed', 2, noKeysOf(2)), edit('said', beside({ is: 'unconfirmed', message: 'no' }))],
   handlers: [edit('saw', () => [], sawKey('a')), edit('saw', () => [], ({ space }) => space === 'maps')],
   eventOnce: [edit('heard', twice)],
   eventOrder: [edit('heard', later(75))],
@@ -119,6 +122,7 @@ const planted: Record<Rule, Plant[]> = {
   callEnds: [edit('answered', () => []), edit('answered', later(2_000))],
   callSucceeds: [edit('answered', (fact) => [{ ...fact, is: 'failed', code: 'ERR_TIMEOUT', maybeExecuted: true }])],
   callKey: [edit('executed', (fact) => [{ ...fact, by: (fact.by % 4) + 1 }], isOwn)],
+  callOrder: [edit('executed', later(75), isOwn)],
   sharedAgrees: [{ maps: new Map() }, { counter: 3 + 1e-12 }].map((part) => views('viewed', 2, () => part, 2)),
   sharedSurvives: [{ maps: new Map() }, { counter: 0 }].map((part) => views('viewed', undefined, () => part, 4)),
   lastWrite: [views('viewed', undefined, entry('b', written('maps', 'b')), 2)],

@@ -1,0 +1,60 @@
+import t from 'tap'
+import type { Telepathine } from '../../lib/telepathine.js'
+import { Simulation } from '../../simulation/simulation.js'
+import { warningsOf } from '../fixtures/warnings.js'
+import { World } from '../fixtures/world.js'
+
+/** A peer with a write that its only partner cannot receive. */
+async function cutOff(): Promise<{ sim: Simulation; peer: Telepathine; other: Telepathine }> {
+  const sim = new Simulation({ peers: 2 })
+  await sim.run(2_000)
+  const [peer, other] = sim.peers as [Telepathine, Telepathine]
+  sim.partition([0], [1])
+  peer.set('key', 'value')
+  return { sim, peer, other }
+}
+
+t.test('with timeoutMS, stop() rejects at that time and names the peers that have not confirmed', async (t) => {
+  for (const drainMS of [0, 100]) {
+    const { sim, peer, other } = await cutOff()
+    const began = sim.now()
+    let hasStopped = false
+    peer.on('stop', () => (hasStopped = true))
+    const message = `${peer.name} has stopped, but ${other.name} did not confirm its last writes in time`
+    await t.rejects(peer.stop({ timeoutMS: 700, drainMS }), { code: 'ERR_TIMEOUT', message })
+    t.equal(Math.round((sim.now() - began) / 10) * 10, 700 + drainMS)
+    t.ok(hasStopped)
+    await t.resolves(peer.stop({ timeoutMS: 700 }), 'a stopped peer has nothing to wait for')
+  }
+})
+
+t.test('without it, stop() resolves after ten seconds with a warning', async (t) => {
+  const { sim, peer } = await cutOff()
+  const began = sim.now()
+  const warnings = await warningsOf(() => peer.stop())
+  t.equal(Math.round((sim.now() - began) / 100), 100)
+  t.match(warnings, [/did not confirm its last writes/])
+})
+
+t.test('a peer can write right after it is started again, also while it still leaves', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  await sim.run(2_000)
+  const [peer, other] = sim.peers as [Telepathine, Telepathine]
+  const heard: unknown[] = []
+  other.hear('event', (data) => heard.push(data))
+  for (const leavingMs of [0, 0.3, 100]) {
+    void peer.stop()
+    await sim.run(leavingMs)
+    peer.start().set('key', leavingMs)
+    peer.say('event', leavingMs)
+    await sim.run(2_000)
+    t.equal(other.getRemote(peer.name, 'key'), leavingMs)
+  }
+  t.strictSame(heard, [0, 0.3, 100])
+})
+
+t.test('a test with a clock of its own can await stop() without advancing it', async (t) => {
+  const [peer] = await new World().cluster(2) as [Telepathine]
+  peer.set('key', 'value')
+  await t.resolves(peer.stop())
+})
