@@ -5,96 +5,18 @@
  *
  * The switches apply in this order. Those that turn a stop into a kill come before those about kills.
  */
-import { defaultLimits, type Command, type Plan, type Step } from './plan.js'
+import type { Plan, Step } from './plan.js'
+import { commands, does, has, limits, settle, steps, when, type Rewrite, type Switch } from './rewrite.js'
 import {
-  commands, commandsIn, does, has, limits, rangeOf, settle, steps, when, type Rewrite, type Switch,
-} from './rewrite.js'
-import { bytesOf, isNested } from './values.js'
+  isAbsence, isBulky, isCrash, isEnd, isStart, noStopInHandlers, roomy, settleBeforeSleep,
+} from './triggers.js'
 
 const dayMs = 86_400_000
-const wait = (ms: number): Step => ({ op: 'wait', ms })
 const hasShared = has('maps', 'counters', 'beliefs')
-const roomy = limits(() => ({ maxStateBytes: defaultLimits.maxStateBytes }))
-const noStopInHandlers = commands((command) => (command.op === 'stop' ? undefined : command))
-const settleBeforeSleep = steps((step, round) => (step.op === 'suspend' && round.length > 1 ? [settle, step] : step))
-const noCallKeys = commands((command) => {
-  if (command.op !== 'call') return command
-  const { key: _, ...rest } = command
-  return rest
-})
 
 export const openFaults: Readonly<Record<string, Switch>> = {
-  // ---- limits
-
-  /** A deeply nested value is accepted, and no peer can read it. */
-  'deep-value-lost': commands((command) =>
-    'shape' in command && isNested(command) ? { ...command, size: Math.min(command.size, 30) } : command),
-  /** An entry above a receiver's limit blocks all later ones of its writer. */
-  'lower-limit-blocks-log': limits((_, plan) => ({
-    maxKeyBytes: rangeOf(plan, 'maxKeyBytes')[0],
-    maxValueBytes: rangeOf(plan, 'maxValueBytes')[0],
-    maxStateBytes: rangeOf(plan, 'maxStateBytes')[0],
-  })),
-  /** At `maxStateBytes`, the dispatcher throws from a timer. */
-  'full-state-crashes-worker': when(has('calls'), roomy),
-  /** Tombstones keep the room of their keys for a minute. */
-  'deleting-makes-no-room': when(does(({ op }) => op === 'delete' || op === 'untrack'), roomy),
   /** Entries of peers that are gone count against the survivor's limit. */
   'takeover-fills-survivor': when(hasShared, roomy),
-
-  // ---- stopping and joining
-
-  /** `stop()` drops what waits to be sent, and the leave with it. */
-  'stop-drops-last-writes': when(does(isBulky), noStopInHandlers, steps((step, round) => {
-    if (!isStop(step) || !commandsIn(round).some(isBulky)) return step
-    return step.op === 'end' ? { ...step, how: 'kill' } : [settle, step]
-  })),
-  /** An orderly stop is reported as failed: after a burst, or if other peers stop at the same time. */
-  'stop-seems-failed': 'leave',
-  /** After a restart on the same address, `joined()` can take many seconds, or never resolve. */
-  'joined-slow-after-restart': 'joinTime',
-  /** Right after a second `start()`, writes throw `ERR_STOPPED`. */
-  'write-after-restart-refused': steps((step) => (step.op === 'cycle' ? [step, wait(1)] : step)),
-  /** What a peer writes right after `start()` is reported with an empty `by` or `peer`. */
-  'own-name-empty-at-start': when(has('presence', 'maps'), steps((step, round) => {
-    const isStarting = round.findLast(({ op }) => op === 'start' || op === 'wait')?.op === 'start'
-    return step.op === 'run' && isStarting ? [wait(1), step] : step
-  })),
-  /** Peers that crash together are noticed late. */
-  'neighbours-noticed-late': steps((step, round) =>
-    isCrash(step) && round.some(isEnd) && !round.some(isAbsence) ? [wait(5_000), step] : step),
-  /** A peer that slept for over a minute lists one that crashed meanwhile for as long again. */
-  'sleeper-keeps-dead-peer': when((plan) => plan.steps.some(isCrash), shortStalls(() => 30_000)),
-
-  // ---- events and keys
-
-  /** A peer that slept passes on the keys and events of one that the others have forgotten. */
-  'sleeper-passes-on-old-keys': when(
-    (plan) => has('keys', 'beliefs', 'events')(plan) && plan.steps.some(isEnd),
-    shortStalls((plan) => Math.min(rangeOf(plan, 'forgetAfterMS')[0], 30_000) / 2),
-  ),
-  /** A receiver that has forgotten a sender hears its lasting events again. */
-  'event-twice-after-forget': commands((command, plan) => {
-    const [forgetMs] = rangeOf(plan, 'forgetAfterMS')
-    return command.op === 'say' ? { ...command, durationMS: Math.min(command.durationMS, forgetMs) } : command
-  }),
-  /** So does one that stops and starts. */
-  'event-twice-after-restart': when(has('events'), steps((step) => (step.op === 'cycle' ? [] : step))),
-  /** The deletion of a believed key holds for a day only. */
-  'believed-key-returns': when(has('beliefs'), settleBeforeSleep),
-
-  // ---- calls
-
-  /** Calls to a peer fail for good if its incarnation has risen by 25 to 49 days. */
-  'calls-after-25-days': when(has('calls'), steps((step) =>
-    step.op === 'suspend' || step.op === 'skew' ? { ...step, ms: step.ms % dayMs } : step)),
-  /** Five failures in a row move the keys of a worker. */
-  'key-moves-after-errors': when(does(mayFail), noCallKeys),
-  /** So does a full queue. */
-  'key-moves-when-busy': when(({ world: { calls } }) => calls.concurrency + calls.queue < 1_000, noCallKeys),
-
-  // ---- shared data
-
   /** Each peer adds the shares in another order. */
   'counter-peers-disagree': commands((command) =>
     command.op === 'add' ? { ...command, amount: Math.ceil(command.amount) } : command),
@@ -115,7 +37,10 @@ export const openFaults: Readonly<Record<string, Switch>> = {
   /** A value with a renewed lifetime expires without a deletion, so a peer that was away brings an old one back. */
   'renewed-lifetime-revives-old-value': when((plan) => plan.steps.some(isAbsence), mapLifetimesFrom(30 * dayMs)),
   /** A value that expires on its way leaves the former one readable for seconds. */
-  'old-value-lingers': when((plan) => plan.steps.some(({ op }) => op === 'stall'), mapLifetimesFrom(1_000)),
+  'old-value-lingers': when(
+    (plan) => plan.world.pace === 'wan' || plan.steps.some(({ op }) => op === 'stall'),
+    mapLifetimesFrom(3_000),
+  ),
   /** If a deletion ends while it is on its way, the peers disagree for good. */
   'maps-disagree-after-sleep': when(has('maps'), settleBeforeSleep),
   /** Entries are lost if peers are replaced faster than they take them over. */
@@ -130,12 +55,6 @@ export const openFaults: Readonly<Record<string, Switch>> = {
     (plan) => hasShared(plan) && plan.steps.some(isCrash) && plan.world.pace !== 'slow',
     limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.min(forgetAfterMS, 30_000) })),
   ),
-
-  // ---- after all that add a `settle`
-
-  /** `joined()` resolves with a part if the seed is still joining. */
-  'joined-through-newcomer': steps((step, round) =>
-    step.op === 'start' && round[0]?.op === 'settle' && round.some(isStart) ? [{ op: 'ready' }, step] : step),
 }
 
 /** Settling takes CPU time, so a plan with many ends runs without shared data instead. */
@@ -152,10 +71,6 @@ function withRealTakeover(plan: Plan): Plan {
   return { ...plan, world: { ...plan.world, thresholds } }
 }
 
-function shortStalls(msMax: (plan: Plan) => number): Rewrite {
-  return steps((step, _, plan) => (step.op === 'stall' ? { ...step, ms: Math.min(step.ms, msMax(plan)) } : step))
-}
-
 function mapLifetimesFrom(ms: number): Rewrite {
   return commands((command) => {
     const isShort = command.op === 'set' && command.space === 'maps' && (command.ttlMs ?? ms) < ms
@@ -163,34 +78,6 @@ function mapLifetimesFrom(ms: number): Rewrite {
   })
 }
 
-function isBulky(command: Command): boolean {
-  return 'count' in command && command.count * (100 + ('shape' in command ? bytesOf(command) : 0)) > 2_000
-}
-
-function mayFail(command: Command): boolean {
-  return command.op === 'call' && (command.fails || command.timeout < 1_000 + command.takesMs)
-}
-
-function isStart({ op }: Step): boolean {
-  return op === 'start' || op === 'cycle'
-}
-
-function isEnd({ op }: Step): boolean {
-  return op === 'end' || op === 'cycle'
-}
-
 function isChange(step: Step): boolean {
   return isStart(step) || isEnd(step)
-}
-
-function isCrash(step: Step): boolean {
-  return step.op === 'end' && (step.how === 'kill' || step.how === 'vanish')
-}
-
-function isStop(step: Step): boolean {
-  return isEnd(step) && !isCrash(step)
-}
-
-function isAbsence(step: Step): boolean {
-  return step.op === 'partition' || step.op === 'link' || (step.op === 'stall' && step.ms > 1_000)
 }

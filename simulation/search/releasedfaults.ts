@@ -1,9 +1,23 @@
-import { commands, does, has, steps, when, type Switch } from './rewrite.js'
+/**
+ * Faults that are mended here, and that an earlier release has. Their switches apply only to runs beside releases, in
+ * this order and before those of `openfaults.ts`.
+ */
+import { commands, commandsIn, does, has, limits, rangeOf, settle, steps, when, type Switch } from './rewrite.js'
+import {
+  isAbsence, isBulky, isCrash, isEnd, isStart, isStop, mayFail, noStopInHandlers, roomy, settleBeforeSleep, shortStalls,
+  wait,
+} from './triggers.js'
+import { isNested } from './values.js'
 
+const dayMs = 86_400_000
 const releasesDoNotListen = steps((step) =>
   step.op === 'start' && step.release !== undefined ? { ...step, listens: false } : step)
+const noCallKeys = commands((command) => {
+  if (command.op !== 'call') return command
+  const { key: _, ...rest } = command
+  return rest
+})
 
-/** Faults that are mended here, and that an earlier release has. Their switches apply only to runs beside releases. */
 export const releasedFaults: Readonly<Record<string, Switch>> = {
   'long-log-stops': commands((command) =>
     'count' in command ? { ...command, count: Math.min(command.count, 50_000) } : command),
@@ -16,4 +30,64 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
     const started = plan.steps.slice(0, plan.steps.indexOf(step)).filter((each) => each.op === 'start')
     return { ...step, seeds: started.slice(-3).map(({ machine }) => machine) }
   }),
+  /** A deeply nested value is accepted, and no peer can read it. */
+  'deep-value-lost': commands((command) =>
+    'shape' in command && isNested(command) ? { ...command, size: Math.min(command.size, 30) } : command),
+  /** An entry above a receiver's limit blocks all later ones of its writer. */
+  'lower-limit-blocks-log': limits((_, plan) => ({
+    maxKeyBytes: rangeOf(plan, 'maxKeyBytes')[0],
+    maxValueBytes: rangeOf(plan, 'maxValueBytes')[0],
+    maxStateBytes: rangeOf(plan, 'maxStateBytes')[0],
+  })),
+  /** At `maxStateBytes`, the dispatcher throws from a timer. */
+  'full-state-crashes-worker': when(has('calls'), roomy),
+  /** Tombstones keep the room of their keys for a minute. */
+  'deleting-makes-no-room': when(does(({ op }) => op === 'delete' || op === 'untrack'), roomy),
+  /** `stop()` drops what waits to be sent, and the leave with it. */
+  'stop-drops-last-writes': when(does(isBulky), noStopInHandlers, steps((step, round) => {
+    if (!isStop(step) || !commandsIn(round).some(isBulky)) return step
+    return step.op === 'end' ? { ...step, how: 'kill' } : [settle, step]
+  })),
+  /** An orderly stop is reported as failed: after a burst, or if other peers stop at the same time. */
+  'stop-seems-failed': 'leave',
+  /** After a restart on the same address, `joined()` can take many seconds, or never resolve. */
+  'joined-slow-after-restart': 'joinTime',
+  /** Right after a second `start()`, writes throw `ERR_STOPPED`. */
+  'write-after-restart-refused': steps((step) => (step.op === 'cycle' ? [step, wait(1)] : step)),
+  /** What a peer writes right after `start()` is reported with an empty `by` or `peer`. */
+  'own-name-empty-at-start': when(has('presence', 'maps'), steps((step, round) => {
+    const isStarting = round.findLast(({ op }) => op === 'start' || op === 'wait')?.op === 'start'
+    return step.op === 'run' && isStarting ? [wait(1), step] : step
+  })),
+  /** Peers that crash together are noticed late. */
+  'neighbours-noticed-late': steps((step, round) =>
+    isCrash(step) && round.some(isEnd) && !round.some(isAbsence) ? [wait(5_000), step] : step),
+  /** A peer that slept for over a minute lists one that crashed meanwhile for as long again. */
+  'sleeper-keeps-dead-peer': when((plan) => plan.steps.some(isCrash), shortStalls(() => 30_000)),
+  /** A peer that slept passes on the keys and events of one that the others have forgotten. */
+  'sleeper-passes-on-old-keys': when(
+    (plan) => has('keys', 'beliefs', 'events')(plan) && plan.steps.some(isEnd),
+    shortStalls((plan) => Math.min(rangeOf(plan, 'forgetAfterMS')[0], 30_000) / 2),
+  ),
+  /** A receiver that has forgotten a sender hears its lasting events again. */
+  'event-twice-after-forget': commands((command, plan) => {
+    const [forgetMs] = rangeOf(plan, 'forgetAfterMS')
+    return command.op === 'say' ? { ...command, durationMS: Math.min(command.durationMS, forgetMs) } : command
+  }),
+  /** So does one that stops and starts. */
+  'event-twice-after-restart': when(has('events'), steps((step) => (step.op === 'cycle' ? [] : step))),
+  /** The deletion of a believed key holds for a day only. */
+  'believed-key-returns': when(has('beliefs'), settleBeforeSleep),
+  /** Calls to a peer fail for good if its incarnation has risen by 25 to 49 days. */
+  'calls-after-25-days': when(has('calls'), steps((step) =>
+    step.op === 'suspend' || step.op === 'skew' ? { ...step, ms: step.ms % dayMs } : step)),
+  /** Five failures in a row move the keys of a worker. */
+  'key-moves-after-errors': when(does(mayFail), noCallKeys),
+  /** A call overtakes an earlier one of its key. */
+  'key-order-lost': 'callOrder',
+  /** A full queue moves a key too. */
+  'key-moves-when-busy': when(({ world: { calls } }) => calls.concurrency + calls.queue < 1_000, noCallKeys),
+  /** `joined()` resolves with a part if the seed is still joining. This applies last; see `switches.ts`. */
+  'joined-through-newcomer': steps((step, round) =>
+    step.op === 'start' && round[0]?.op === 'settle' && round.some(isStart) ? [{ op: 'ready' }, step] : step),
 }

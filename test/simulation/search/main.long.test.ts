@@ -24,15 +24,15 @@ for (const { version, commit } of releases) {
 }
 
 t.test('a finding ends with 1 and a command that repeats it, and shrinks to a plan that has it too', async (t) => {
-  const allowed = ['--allow', 'deep-value-lost']
+  const allowed = ['--allow', 'counter-peers-disagree']
   const file = join(t.testdir(), 'plan.json')
-  const kept = 'test/simulation/search/kept/deep-value-lost.json'
+  const kept = 'test/simulation/search/kept/counter-peers-disagree.json'
   const { code, output } = await search(t, '--plan', kept, ...allowed, '--shrink', file)
   t.equal(code, 1)
-  t.match(output, `again: npm run search -- --plan ${kept} --allow deep-value-lost\n`)
-  t.match(await search(t, '--plan', file, ...allowed), { code: 1, output: /^violated: .* rejection /m })
+  t.match(output, `again: npm run search -- --plan ${kept} --allow counter-peers-disagree\n`)
+  t.match(await search(t, '--plan', file, ...allowed), { code: 1, output: /^violated: .* sharedAgrees /m })
 })
 
 t.test('an unknown switch is refused with the names of the known ones', async (t) => {
-  t.match(await search(t, '--allow', 'nothing'), { code: 1, output: /a list of .*deep-value-lost/ })
+  t.match(await search(t, '--allow', 'nothing'), { code: 1, output: /a list of .*counter-peers-disagree/ })
 })

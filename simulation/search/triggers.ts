@@ -1,0 +1,42 @@
+/** What the switches of several faults look for in a plan, and how they change it. */
+import { defaultLimits, type Command, type Plan, type Step } from './plan.js'
+import { commands, limits, settle, steps, type Rewrite } from './rewrite.js'
+import { bytesOf } from './values.js'
+
+export const wait = (ms: number): Step => ({ op: 'wait', ms })
+export const roomy = limits(() => ({ maxStateBytes: defaultLimits.maxStateBytes }))
+export const noStopInHandlers = commands((command) => (command.op === 'stop' ? undefined : command))
+export const settleBeforeSleep = steps((step, round) =>
+  step.op === 'suspend' && round.length > 1 ? [settle, step] : step)
+
+export function shortStalls(msMax: (plan: Plan) => number): Rewrite {
+  return steps((step, _, plan) => (step.op === 'stall' ? { ...step, ms: Math.min(step.ms, msMax(plan)) } : step))
+}
+
+export function isBulky(command: Command): boolean {
+  return 'count' in command && command.count * (100 + ('shape' in command ? bytesOf(command) : 0)) > 2_000
+}
+
+export function mayFail(command: Command): boolean {
+  return command.op === 'call' && (command.fails || command.timeout < 1_000 + command.takesMs)
+}
+
+export function isStart({ op }: Step): boolean {
+  return op === 'start' || op === 'cycle'
+}
+
+export function isEnd({ op }: Step): boolean {
+  return op === 'end' || op === 'cycle'
+}
+
+export function isCrash(step: Step): boolean {
+  return step.op === 'end' && (step.how === 'kill' || step.how === 'vanish')
+}
+
+export function isStop(step: Step): boolean {
+  return isEnd(step) && !isCrash(step)
+}
+
+export function isAbsence(step: Step): boolean {
+  return step.op === 'partition' || step.op === 'link' || (step.op === 'stall' && step.ms > 1_000)
+}
