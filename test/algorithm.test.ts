@@ -17,10 +17,13 @@ const names = ['10.0.0.1:9000', '10.0.0.2:9000'] as const
 
 interface Sent { readonly via: 'datagram' | 'stream', readonly bytes: Buffer }
 
+/** As in a peer with the default options, where each value also has a stamp. */
+const config = { ...defaultConfig, maxValueBytes: defaultConfig.maxValueBytes + stampBytes }
+
 /** Two peers that meet, and what they send. */
 class Pair {
-  readonly a = new Gossip(defaultConfig, seededRandom(1))
-  readonly b = new Gossip(defaultConfig, seededRandom(2))
+  readonly a = new Gossip(config, seededRandom(1))
+  readonly b = new Gossip(config, seededRandom(2))
   readonly notices: Notice[] = []
   now = 0
 
@@ -83,7 +86,7 @@ t.test('peers send the messages in ALGORITHM.md', async t => {
 })
 
 t.test('peers understand the bytes in ALGORITHM.md', async t => {
-  const b = new Gossip(defaultConfig, seededRandom(2))
+  const b = new Gossip(config, seededRandom(2))
   b.start(names[1], began + 1, 0)
   const [, delta, set, say] = shown.map(hex => Buffer.from(hex, 'hex'))
   b.receive(delta!, 'stream', names[0], 0)

@@ -667,15 +667,17 @@ export class KeySpace implements LogPosition, TimerOwner {
   #collectOldest(now: number): void {
     const oldest: Entry[] = []
     let excess = this.tombstoneBytes - 0.75 * this.#limits.maxStateBytes
-    const take = (entry: Entry): void => {
-      if (entry.kind !== Kind.tombstone || excess <= 0) return
+    const keys = this.#keys as KeyTable
+    // The entries from before a resync are the oldest.
+    const unconfirmed = keys.unconfirmed().reverse()
+    const next = keys.after(0)
+    while (excess > 0) {
+      const entry = unconfirmed.pop() ?? next()
+      if (entry === undefined) break
+      if (entry.kind !== Kind.tombstone) continue
       oldest.push(entry)
       excess -= sizeOfEntry(entry)
     }
-    const keys = this.#keys as KeyTable
-    const next = keys.after(0)
-    for (let entry = next(); entry !== undefined && excess > 0; entry = next()) take(entry)
-    if (excess > 0) keys.unconfirmed().forEach(take)
     for (const entry of oldest) this.#collect(entry, now)
   }
 
