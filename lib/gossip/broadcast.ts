@@ -96,6 +96,11 @@ export class Broadcast {
     this.#newcomers.clear()
   }
 
+  /** Own entries up to this version have been sent. */
+  get sentVersion(): number {
+    return this.#sentVersion
+  }
+
   /** Size of the own entries that wait to be sent. */
   get pendingBytes(): number {
     return this.#pendingBytes
@@ -106,7 +111,7 @@ export class Broadcast {
    * `gossipIntervalMs`.
    */
   queue(bytes: number, mayWait: boolean, now: number): void {
-    this.#flow.made(bytes, this.#mesh.self.maxVersion, now)
+    this.#flow.made(bytes, now)
     if (this.#mesh.liveCount > 0) this.#pendingBytes += bytes
     this.#dueAt = mayWait ? Math.min(this.#dueAt, now + this.#config.gossipIntervalMs) : -Infinity
   }
@@ -183,6 +188,7 @@ export class Broadcast {
     const to = this.#sections.write(writer, self, this.#sentVersion, this.#post.datagramBytesMax, false, now)
     if (to !== self.maxVersion) return false
     const message = this.#finish(writer)
+    this.#flow.leaving(to, now)
     this.#flow.spend(message.length, now)
     const isSmall = this.#mesh.liveCount <= thresholds.directPeersMax
     if (!isSmall) crossings.directPeersMax++
@@ -263,6 +269,7 @@ export class Broadcast {
       this.#sentVersion = this.#sections.write(writer, self, this.#sentVersion, end, true, now)
       if (this.#sentVersion < self.maxVersion) crossings.broadcastBatchBytes++
       const bytes = writer.length - start
+      this.#flow.leaving(this.#sentVersion, now)
       this.#flow.spend(bytes, now)
       this.#pendingBytes = this.#sentVersion === self.maxVersion ? 0 : Math.max(0, this.#pendingBytes - bytes)
       // Skip a peer whose connection stays congested, so that it does not delay the others. Anti-entropy updates it

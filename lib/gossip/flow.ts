@@ -35,7 +35,7 @@ const burstBytesMin = 16 << 10
 const shareMin = 16
 /** Time constant of the moving averages. */
 const averageMs = 2_000
-/** Resolution of the marks that record when updates were made. */
+/** Resolution of the marks that record when updates were sent. */
 const markEveryMs = 50
 
 /** Limits the rate at which a peer sends its own updates. */
@@ -66,9 +66,16 @@ export class FlowControl {
     return this.#demand.at(now)
   }
 
-  /** Records an own update of `bytes` with its version. */
-  made(bytes: number, version: number, now: number): void {
+  /** Records an own update of `bytes`. */
+  made(bytes: number, now: number): void {
     this.#demand.add(bytes, now)
+  }
+
+  /**
+   * The updates up to this version leave now. Their age counts from here: if it included their wait for the rate
+   * limit, a low rate would lower itself for ever.
+   */
+  leaving(version: number, now: number): void {
     const last = this.#marks[this.#marks.length - 1]
     if (last !== undefined && now < last.at + markEveryMs) return
     this.#marks.push({ version, at: now })
@@ -130,7 +137,7 @@ export class FlowControl {
     if (this.isIdle(now)) return
     const sent = this.#sent.at(now)
     this.#reports.delete(partner)
-    this.#reports.set(partner, { behindMs: Math.max(0, now - this.#madeAfter(version)), at: now })
+    this.#reports.set(partner, { behindMs: Math.max(0, now - this.#sentAfter(version)), at: now })
     dropOldest(this.#reports, reportsMax)
     if (now < this.#nextLook) return
     this.#nextLook = now + lookEveryMs
@@ -155,8 +162,8 @@ export class FlowControl {
     return lagMs
   }
 
-  /** When the first update after `version` was made, or Infinity. */
-  #madeAfter(version: number): number {
+  /** When the first update after `version` was sent, or Infinity. */
+  #sentAfter(version: number): number {
     for (const mark of this.#marks) if (mark.version > version) return mark.at
     return Infinity
   }

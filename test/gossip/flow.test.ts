@@ -3,6 +3,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { FlowControl } from '../../lib/gossip/flow.js'
 import { holds } from '../fixtures/holds.js'
+import { Cluster, type Peer } from './fixtures/cluster.js'
 
 const rateMin = 4 << 10
 const rateMax = 512 << 20
@@ -13,8 +14,8 @@ const mega = 1 << 20
 /** A peer that has just sent `bytesPerSecond`. Version 2 is one and a half seconds old at `now`. */
 const sending = (bytesPerSecond: number, now = 10_000): FlowControl => {
   const flow = new FlowControl()
-  flow.made(1, 1, now - 3_000)
-  flow.made(1, 2, now - 1_500)
+  flow.leaving(1, now - 3_000)
+  flow.leaving(2, now - 1_500)
   flow.spend(2 * bytesPerSecond, now)
   return flow
 }
@@ -53,7 +54,7 @@ t.test('one slow partner among several does not change the rate', async (t) => {
     t.ok(flow.rate >= rateFirst)
   }
   const young = new FlowControl()
-  young.made(1, 1, 9_500)
+  young.leaving(1, 9_500)
   young.spend(mega, 10_000)
   for (const at of [10_000, 10_400]) young.reported('a', 0, at)
   t.ok(young.rate >= rateFirst, 'the missing update is less than a second old')
@@ -124,8 +125,8 @@ t.test('partners share the total rate by demand, and the total stays the same', 
     fc.property(bytes, bytes, bytes, bytes, (beforeA, beforeB, madeA, madeB) => {
       const [a, b] = [slowed(beforeA), slowed(beforeB)]
       const now = 60_000
-      a.made(madeA, 3, now)
-      b.made(madeB, 3, now)
+      a.made(madeA, now)
+      b.made(madeB, now)
       const [demandA, demandB, rateA, rateB] = [a.demand(now), b.demand(now), a.rate, b.rate]
       const total = rateA + rateB
       a.share(demandB, rateB, now)
@@ -157,7 +158,7 @@ t.test('after a decrease, partners cannot raise the rate for five seconds', asyn
 
 t.test('demand decays', async (t) => {
   const flow = new FlowControl()
-  flow.made(2_000, 1, 0)
+  flow.made(2_000, 0)
   t.equal(flow.demand(0), 1_000)
   t.ok(Math.abs(flow.demand(2_000) - 1_000 / Math.E) < 0.001)
   t.ok(flow.demand(60_000) < 1e-6)
@@ -165,7 +166,7 @@ t.test('demand decays', async (t) => {
 
 t.test('a steady flow has its rate as demand', async (t) => {
   const flow = new FlowControl()
-  for (let now = 0; now <= 20_000; now += 10) flow.made(1_000, now, now)
+  for (let now = 0; now <= 20_000; now += 10) flow.made(1_000, now)
   t.ok(Math.abs(flow.demand(20_000) - 100_000) < 2_000, String(flow.demand(20_000)))
 })
 
@@ -243,4 +244,24 @@ t.test('lagMs is the age of the oldest update that any partner lacked lately', a
   flow.reported('c', 2, 10_100)
   t.equal(flow.lagMs(10_100), 1_500)
   t.equal(flow.lagMs(13_050), 0)
+})
+
+t.test('the wait for the own rate limit does not lower that limit', async (t) => {
+  const cluster = Cluster.formed(2)
+  const [writer] = cluster.peers as [Peer]
+  const rateAfter = (streamBytesPerMs: number, ms: number): number => {
+    cluster.streamBytesPerMs = streamBytesPerMs
+    for (let i = 0, until = cluster.now + ms; cluster.now < until; cluster.run(50)) {
+      // Three seconds of writes wait all the time.
+      const { bytesPerSecondMax } = writer.gossip.stats
+      while (writer.gossip.stats.pendingBytes < Math.min(3 * bytesPerSecondMax, 600_000)) {
+        writer.gossip.say('event', new Uint8Array(5_000 + (i++ % 2)), 60_000, false, cluster.now)
+      }
+      writer.tick()
+    }
+    return writer.gossip.stats.bytesPerSecondMax
+  }
+  const congested = rateAfter(50, 13_000)
+  t.ok(congested < 100_000, `${congested} bytes a second`)
+  t.ok(rateAfter(2_000, 15_000) > 1_000_000)
 })
