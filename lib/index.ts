@@ -20,7 +20,7 @@ export type {
   BoundAddress, LinkDown, OpenOptions, PortServer, Security, Traffic, Transport, TransportHandlers,
 } from './net/transport.js'
 export type { HTTPOptions, PhiOptions, TelepathineOptions } from './peer/options.js'
-export type { Counter } from './shared/counter.js'
+export type { Counter, CounterEvents } from './shared/counter.js'
 export type { Presence, PresenceEntry, PresenceEvents } from './shared/presence.js'
 export type { SharedChange, SharedMap, SharedMapEvents, SharedMapOptions } from './shared/map.js'
 export type { Stream, StreamOptions } from './peer/stream.js'

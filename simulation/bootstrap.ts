@@ -49,5 +49,7 @@ const ignoreChanges: KeySpaceListener = {
   event() {},
   eventsMissed() {},
   omitted() {},
+  shared() {},
+  sharedMissed() {},
   aboutPeer() {},
 }

@@ -20,6 +20,8 @@ export interface Violation {
 
 /** State of a peer that checks can read. */
 export interface ObservedPeer {
+  /** Its epoch stays while the process runs, also through a stop and start of the peer. */
+  readonly machine?: { readonly epoch: number }
   readonly index: number
   readonly name: string
   /** Rises with every start. A restarted observer knows nothing that it saw before. */

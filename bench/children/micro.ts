@@ -29,6 +29,7 @@ type Work = (n: number) => unknown
 
 const ignoreChanges: KeySpaceListener = {
   changed() {}, removed() {}, expired() {}, event() {}, eventsMissed() {}, omitted() {}, aboutPeer() {},
+  shared() {}, sharedMissed() {},
 }
 const nameOf = (n: number): string => `10.0.${n >> 8}.${n & 255}:9000`
 const memberOf = (n: number): Member => new Member(identify(nameOf(n), 1_700_000_000_000 + n))

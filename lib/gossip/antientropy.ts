@@ -20,6 +20,7 @@ import { happens, pick } from './random.js'
 import type { Random } from './random.js'
 import type { SectionOutcome, Sections } from './sections.js'
 import type { Seeds } from './seeds.js'
+import type { Replication } from './tables/replication.js'
 import { crossings, thresholds } from './thresholds.js'
 import type { Need, Transfers } from './transfers.js'
 
@@ -57,9 +58,9 @@ const moreExpectedMs = 100
 
 /**
  * `joins`: the answer shall list all logs, so that a new peer knows when it has them. `receipt`: it shall say how much
- * the partner holds of the sender's log.
+ * the partner holds of the sender's log. `tables`: the newcomer fetches shared tables itself.
  */
-const digestFlags = { answer: 1, range: 2, joins: 4, receipt: 8 } as const
+const digestFlags = { answer: 1, range: 2, joins: 4, receipt: 8, tables: 16 } as const
 
 interface PendingExchange {
   readonly partner: string
@@ -114,6 +115,7 @@ export class AntiEntropy {
   readonly #seeds: Seeds
   readonly #listedSeeds: ListedSeeds
   readonly #joining: Joining
+  readonly #tables: Replication
   readonly #introduced: (member: Member, now: number) => void
   readonly #blocked: (address: string) => void
   readonly #answeredBy: (member: Member, askedAt: number, now: number) => void
@@ -152,6 +154,7 @@ export class AntiEntropy {
     seeds: Seeds
     listedSeeds: ListedSeeds
     joining: Joining
+    tables: Replication
     /** Called when a peer that contacted this one first has sent its metadata. */
     introduced: (member: Member, now: number) => void
     /** Called with the address of a seed that answers datagrams, although no connection to it succeeds. */
@@ -170,6 +173,7 @@ export class AntiEntropy {
     this.#seeds = parts.seeds
     this.#listedSeeds = parts.listedSeeds
     this.#joining = parts.joining
+    this.#tables = parts.tables
     this.#introduced = parts.introduced
     this.#blocked = parts.blocked
     this.#answeredBy = parts.answered
@@ -191,6 +195,11 @@ export class AntiEntropy {
   /** Number of suspected losses that are being looked into. */
   get differences(): number {
     return this.#differences.size
+  }
+
+  /** Whether a peer has made contact whose log has not arrived yet. It may count itself as joined already. */
+  get awaitsStrangers(): boolean {
+    return [...this.#strangers].some((name) => this.#mesh.named(name)?.isLive !== true)
   }
 
   // ---- starting exchanges
@@ -243,6 +252,8 @@ export class AntiEntropy {
     const pauseMs = this.#isQuiet ? this.#pauseMs * quietFactor : this.#pauseMs
     this.#nextExchange = now + pauseMs * (0.9 + 0.2 * this.#random.unit())
     this.#strangersMet = 0
+    // Another peer has introduced these.
+    for (const name of this.#strangers) if (this.#mesh.named(name)?.isLive === true) this.#strangers.delete(name)
     const ring = this.#mesh.rings[0]
     if (ring.size > 1) {
       let partner = ring.at(this.#random.below(ring.size))
@@ -355,7 +366,7 @@ export class AntiEntropy {
       return this.#sendFullDigest(address, 'stream', now)
     }
     const token = this.#register(address, now, { joins: true })
-    this.#post.stream('repair', address, [this.#writeQuestion(token, digestFlags.joins, now)])
+    this.#post.stream('repair', address, [this.#writeQuestion(token, digestFlags.joins | digestFlags.tables, now)])
   }
 
   /** Asks a partner how much it holds of the own log. */
@@ -384,6 +395,11 @@ export class AntiEntropy {
     this.#probed.delete(peer)
   }
 
+  /** The connection to a peer has ended. */
+  disconnected(peer: string): void {
+    this.#strangers.delete(peer)
+  }
+
   /** Connections to a seed fail. Tests whether it answers datagrams. */
   probe(seed: string, now: number): void {
     if (this.#config.udp) this.#sendFullDigest(seed, 'datagram', now, true)
@@ -407,7 +423,7 @@ export class AntiEntropy {
   #sendFullDigest(address: string, via: Send['via'], now: number, probes = false): void {
     const joins = via === 'stream' && this.#mesh.isJoining
     const token = this.#register(address, now, { isProbe: probes, joins })
-    const bytes = this.#writeDigest(token, joins ? digestFlags.joins : 0, true, now).take()
+    const bytes = this.#writeDigest(token, joins ? digestFlags.joins | digestFlags.tables : 0, true, now).take()
     const fits = bytes.length <= this.#post.datagramBytesMax && this.#config.udp
     if (via === 'datagram' && fits) this.#post.datagram('repair', address, [bytes])
     else this.#post.stream('repair', address, [bytes])
@@ -440,7 +456,14 @@ export class AntiEntropy {
     writer.u48(summary)
     this.#writeRates(writer, now)
     writeEntries(writer, [self, ...listed], now)
-    if (rest <= 0) return writer
+    if (rest > 0) this.#writeRange(writer, rest, now)
+    const { sum } = this.#tables
+    if (sum !== undefined) writer.u32(sum)
+    return writer
+  }
+
+  /** Lists up to `rest` logs, from where the last digest ended. */
+  #writeRange(writer: Writer, rest: number, now: number): void {
     const shared = this.#sharedMembers(now)
     const whole = shared.length <= rest
     const place = whole ? shared : this.#inRingOrder(shared)
@@ -451,7 +474,6 @@ export class AntiEntropy {
     writer.u32(from)
     writer.u32(until)
     writeEntries(writer, covered, now)
-    return writer
   }
 
   #sharedMembers(now: number): Member[] {
@@ -490,8 +512,10 @@ export class AntiEntropy {
     }
     const isAnswer = (flags & digestFlags.answer) !== 0
     if (isAnswer && sender !== undefined) this.#answered(token, sender, via, now)
+    if ((flags & (digestFlags.joins | digestFlags.tables)) === digestFlags.joins) this.#tables.copyToLog(now)
     const { needs, wants } = this.#compare(entries, range, header, sender, now)
     const differs = summary !== this.#mesh.summaryValue(now)
+    if (reader.left >= 4 && sender !== undefined) this.#tables.compare(sender, reader.u32(), !differs, now)
     const isWhole = range !== undefined && range.from === range.until
     if (isWhole && sender === undefined && via === 'stream') this.#joining.met(header.name, now)
     if (!differs && sender !== undefined) sender.editContact().heldVersion = this.#mesh.self.maxVersion
@@ -507,7 +531,9 @@ export class AntiEntropy {
     }
     if (isAnswer && needs.length === 0 && wants.length === 0) return
     const lists = (flags & digestFlags.joins) !== 0 && via === 'stream'
-    this.#respond({ token: isAnswer ? 0 : token, asks: false, lists }, header, sender, needs, wants, via, now)
+    // A receipt must not overtake the report that entries were left out.
+    const route = asksReceipt && sender?.contact.omittedAt !== undefined ? 'stream' : via
+    this.#respond({ token: isAnswer ? 0 : token, asks: false, lists }, header, sender, needs, wants, route, now)
   }
 
   /** Finds the logs that the partner lacks, unknown and longest ones first, and those that this peer lacks. */
@@ -599,7 +625,10 @@ export class AntiEntropy {
     }
     // The partner is not sent the logs of its earlier incarnations, so these are left out.
     const isListed = (member: Member): boolean => member.name !== header.name
-    if (lists) writeLogList(writer, this.#sharedMembers(now).filter(isListed), this.#joining.progress(now), now)
+    if (lists) {
+      const listed = this.#sharedMembers(now).filter(isListed)
+      writeLogList(writer, listed, this.#joining.progress(now), this.#tables.deepSum, now)
+    }
     this.#reply(header, sender, writer.take(), via)
     if (!fits) this.#transfers.start(header.name, needs, now, header.incarnation)
   }

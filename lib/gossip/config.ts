@@ -45,6 +45,8 @@ export interface GossipConfig {
   readonly maxValueBytes: number
   /** Bound on the keys and values of one peer, and on its tombstones. Each entry adds {@link entryOverheadBytes}. */
   readonly maxStateBytes: number
+  /** Bound on the values of all shared tables, for own writes. Undefined: it depends on the number of peers. */
+  readonly maxSharedBytes?: number | undefined
   /** Seed of the hash tables for keys. It is random, so that no sender can choose keys that collide. */
   readonly hashSeed: number
   /** Bound on the events of one peer that are kept for others. The oldest are dropped first. */

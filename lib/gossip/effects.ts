@@ -1,4 +1,4 @@
-import type { Omission, OmissionCause } from './omissions.js'
+import type { OmissionCause } from './omissions.js'
 
 /**
  * What the host has to do after a call to {@link Gossip}, in this order: update links, send messages in the given
@@ -39,22 +39,11 @@ export interface SetNotice {
   readonly deadline: number | undefined
 }
 
-/** The value that a key had when it was deleted. Only for keys that can outlive their log; see `entry.ts`. */
-export interface LastValue {
-  readonly value: Uint8Array
-  /** On the clock of `now`; undefined: the key does not expire. */
-  readonly deadline: number | undefined
-  /** Shows who wrote it, if logs are signed; see `logsignature.ts`. */
-  readonly proof: Uint8Array | undefined
-}
-
 /** A key was deleted, or its log was dropped. */
 export interface DeleteNotice {
   readonly kind: 'delete'
   readonly peer: string
   readonly key: string
-  /** Only for keys that can outlive their log. */
-  readonly last?: LastValue
 }
 
 /** The lifetime of a key has ended. `value` was its last value. */
@@ -88,7 +77,7 @@ export type Notice =
     readonly kind: 'incomplete'; readonly owner: string; readonly by: string
     readonly cause: OmissionCause; readonly limit: number
   }
-  /** A value that can outlive its log was left out here. */
-  | { readonly kind: 'omitted'; readonly peer: string; readonly omission: Omission; readonly cause: OmissionCause }
+  /** A key was left out here. */
+  | { readonly kind: 'omitted'; readonly key: string; readonly head: Uint8Array }
   /** A peer is back in the same incarnation, after more than an hour without contact. */
   | { readonly kind: 'reunited'; readonly peer: string; readonly apartMs: number }

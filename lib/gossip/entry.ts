@@ -61,20 +61,20 @@ export function isForNewcomers(version: number, sequence: number): boolean {
 }
 
 /**
- * Whether a key can outlive the log that holds it: its name begins with a NUL and a capital letter. When such a key is
- * deleted or its log is dropped, the notice includes the last value, so that a layer can write it to another log.
+ * Whether a key belongs to a shared table: its name begins with a NUL and a capital letter. A log holds such a record
+ * only until it has spread; see `tables/retention.ts`.
  */
-export function isInherited(key: string): boolean {
+export function isShared(key: string): boolean {
   const letter = key.charCodeAt(1)
   return key.charCodeAt(0) === 0 && letter >= 0x41 && letter <= 0x5a
 }
 
 /**
  * Whether a key is one of the library's own, such as a service of the dispatcher. It has room beyond `maxStateBytes`.
- * Keys that hold users' data have not: escaped own keys, maps, counters and presence.
+ * Keys that hold users' data have not: escaped own keys, shared tables and presence.
  */
 export function isLibrarys(key: string): boolean {
-  return key === '' || (key.charCodeAt(0) === 0 && !'\0MCp'.includes(key.charAt(1)))
+  return key === '' || (key.charCodeAt(0) === 0 && !isShared(key) && key[1] !== '\0' && key[1] !== 'p')
 }
 
 /** One versioned entry of a log, as it is written or read. The owner's next entry for the same key replaces it. */

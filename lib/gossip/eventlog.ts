@@ -100,11 +100,12 @@ export class EventLog {
     changed(this)
   }
 
-  /** Drops the oldest events, until all count at most `bytesMax` or only the newest is left. */
-  dropOldest(bytesMax: number): void {
+  /** Drops the oldest events up to `version`, until all count at most `bytesMax` or only the newest is left. */
+  dropOldest(bytesMax: number, version = Infinity): void {
     while (this.bytes > bytesMax) {
       const block = this.#blocks[0] as EventBlock
       if (block.count === 1 && this.#blocks.length === 1) return
+      if (block.numbers.at(block.head * columns + column.version) > version) return
       this.#drop(block, block.head)
       if (block.count === 0) this.#blocks.shift()
     }

@@ -1,9 +1,9 @@
-import { counterMax, Malformed, textLength } from './bytes.js'
+import { counterMax, Malformed } from './bytes.js'
 import type { Reader } from './bytes.js'
 import { type Capabilities, capabilitiesKey } from './capabilities.js'
-import { libraryBytes, type GossipConfig } from './config.js'
-import type { Effects, LastValue } from './effects.js'
-import { isForNewcomers, isInherited, isLibrarys, Kind } from './entry.js'
+import type { GossipConfig } from './config.js'
+import type { Effects } from './effects.js'
+import { isForNewcomers, isLibrarys, isShared, Kind } from './entry.js'
 import type { Entry } from './entry.js'
 import { TelepathineError } from './errors.js'
 import { AntiEntropy } from './antientropy.js'
@@ -13,7 +13,7 @@ import { FlowControl } from './flow.js'
 import { decodeFormer, encodeFormer, formerKey, HeardEvents } from './heardevents.js'
 import { identify } from './identity.js'
 import { Joining } from './joining.js'
-import { KeySpace, sizeOfKeyValue } from './keyspace.js'
+import { KeySpace } from './keyspace.js'
 import type { KeySpaceListener } from './keyspace.js'
 import { Leaving } from './leaving.js'
 import { ListedSeeds } from './listedseeds.js'
@@ -28,13 +28,20 @@ import type { SignatureProvider } from './signatureprovider.js'
 import { EffectQueue } from './effectqueue.js'
 import type { ClassTraffic, TrafficClass } from './effectqueue.js'
 import { OmissionReports } from './omissionreports.js'
+import { checkRoom, checkRoomOfRelease, checkSizes, fitsAsCopy } from './ownlimits.js'
 import { open, Post } from './post.js'
 import type { Random } from './random.js'
+import { RawRecord } from './rawrecord.js'
 import { lifetimeMsMax } from './records.js'
 import { Sections } from './sections.js'
 import { Seeds } from './seeds.js'
 import { Sleep } from './sleep.js'
-import { isProven, LogSignature } from './logsignature.js'
+import { LogSignature } from './logsignature.js'
+import { LogRecords } from './tables/logrecords.js'
+import { Flag, flagsOf } from './tables/record.js'
+import { Replication } from './tables/replication.js'
+import { TableStore } from './tables/store.js'
+import type { Table } from './tables/table.js'
 import { crossings, thresholds } from './thresholds.js'
 import { Transfers } from './transfers.js'
 import { copyOfValue, valueOf } from './valueheap.js'
@@ -145,6 +152,9 @@ export interface HeldAmount {
  */
 export class Gossip {
   readonly config: GossipConfig
+  /** The shared tables. They survive `leave` and `start`. */
+  readonly tables: TableStore
+  readonly #records: LogRecords
   readonly #tag: readonly [number, number]
   readonly #random: Random
   readonly #signatureProvider: SignatureProvider | undefined
@@ -157,6 +167,8 @@ export class Gossip {
   #running: Components | undefined
   /** Set from the leave message until the peer has stopped. */
   #leaving: Leaving | undefined
+  /** When the peer last stopped; Infinity: never. */
+  #leftAt = Infinity
   /** Version of the user's last write in the own log; 0: there is none. */
   #writtenVersion = 0
   #rejected = 0
@@ -185,6 +197,8 @@ export class Gossip {
   constructor(config: GossipConfig, random: Random, provider?: SignatureProvider) {
     const capabilities = config.capabilities?.withLimits(config)
     this.config = capabilities === config.capabilities ? config : { ...config, capabilities }
+    this.tables = new TableStore(config, this.#expiry, provider)
+    this.#records = new LogRecords(this.tables, provider !== undefined)
     this.#heard = new HeardEvents(config.maxPeers)
     this.#tag = clusterTag(config.cluster)
     this.#random = random
@@ -207,11 +221,6 @@ export class Gossip {
     return this.#running !== undefined && this.#leaving === undefined
   }
 
-  /** Sets a function that can take new keys in place of their notices, ahead of all notices that wait. */
-  set absorb(absorb: KeySpaceListener['absorb']) {
-    this.#listener.absorb = absorb
-  }
-
   // ---- start and stop
 
   /**
@@ -221,6 +230,7 @@ export class Gossip {
   start(name: string, incarnation: number, now: number): void {
     this.#now = now
     this.#own.name = name
+    this.tables.named(name)
     const { config } = this
     const random = this.#random
     const mesh = new Mesh(config, this.#expiry, this.#listener, this.#effects, this.#signatureProvider, this.#heard)
@@ -252,8 +262,34 @@ export class Gossip {
       listedSeeds,
       forgetAfterMs: config.forgetAfterMs,
       ask: (address, withLogs, at) => antiEntropy.askForList(address, withLogs, at),
-      joined: () => effects.notify({ kind: 'joined' }),
+      tableSum: () => this.tables.sums.deep,
+      fetch: (peer) => tables.fetch(peer),
+      joined: () => {
+        for (const { name: peer } of mesh.members()) if (peer !== name) mesh.reunited(peer, now - this.#leftAt)
+        effects.notify({ kind: 'joined' })
+      },
     })
+    const tables: Replication = new Replication({
+      config,
+      store: this.tables,
+      mesh,
+      post,
+      isSigned: this.#signatureProvider !== undefined,
+      own: {
+        maxValueBytes: config.maxValueBytes,
+        copy: (key, record, deadline, at) => this.#copy(key, record, deadline, at),
+        withdraw: (key, at) => void this.delete(key, at, true),
+      },
+      sentVersion: () => broadcast.sentVersion,
+      isJoining: () => !joining.hasJoined,
+      progressed: (at) => joining.progressed(at),
+      pulled: (peer, at) => joining.pulled(peer, at),
+      learned: (at) => {
+        mesh.markChanged(mesh.self, at)
+        if (joining.hasJoined) antiEntropy.exchange(at)
+      },
+    }, incarnation)
+    mesh.returned = (member) => tables.returned(member)
     const sleep = new Sleep(config, mesh, (member, at) => antiEntropy.exchangeWith(member, at), now)
     const omissions = new OmissionReports(config, mesh, post, effects)
     const parts = { config, mesh, post, sections, transfers, liveness, flow, random, seeds, listedSeeds, joining }
@@ -264,8 +300,8 @@ export class Gossip {
       sleep.answered(member, askedAt, at)
       this.#leaving?.answered(member)
     }
-    const antiEntropy: AntiEntropy = new AntiEntropy({ ...parts, introduced: introduce, blocked, answered })
-    this.#running = { ...parts, broadcast, antiEntropy, sleep, omissions }
+    const antiEntropy: AntiEntropy = new AntiEntropy({ ...parts, tables, introduced: introduce, blocked, answered })
+    this.#running = { ...parts, broadcast, antiEntropy, sleep, omissions, tables }
     this.#startIncarnation(incarnation, false)
     broadcast.start()
     liveness.start(now)
@@ -277,7 +313,7 @@ export class Gossip {
 
   /** Begins a new incarnation: the own entries are numbered from 1 again. */
   #startIncarnation(incarnation: number, keepEvents: boolean): void {
-    const { mesh } = this.#runningOrThrow
+    const { mesh, tables } = this.#runningOrThrow
     const owner = { cluster: this.config.cluster, name: this.#own.name, incarnation }
     // Heartbeats continue from the previous incarnation. A higher one refutes suspicions of it.
     let beat = (): number => this.#beat
@@ -291,6 +327,7 @@ export class Gossip {
     mesh.setSelf(self)
     for (const member of mesh.members()) if (member.contact.heldVersion > 0) member.editContact().heldVersion = 0
     this.#hasNewEntries = true
+    if (this.#own.sharedBytes > 0) tables.logged(this.#own, this.#now)
     if (this.#leaving !== undefined) this.beginLeave(this.#now, this.#leaving.until)
   }
 
@@ -309,12 +346,17 @@ export class Gossip {
    * {@link Gossip.unconfirmed} is set, at `until` at the latest. Then it calls `leave`.
    */
   beginLeave(now: number, until: number): void {
-    const { mesh, antiEntropy, joining } = this.#runningOrThrow
+    const { mesh, antiEntropy, joining, tables } = this.#runningOrThrow
+    tables.beginLeave(now)
     this.#write(Kind.leave, '', new Uint8Array(0), until + leaveEntryMs, now)
     this.#leaving = new Leaving({
       mesh,
       ask: (member, overConnection, at) => antiEntropy.askForReceipt(member, overConnection, at),
+      lacksTables: (member, isDeep) => tables.mayLack(member, isDeep),
+      handOver: (member, overConnection) => tables.handOver(member, overConnection),
+      hasTables: !this.tables.isEmpty,
       awaitsSeeds: () => joining.awaitsSeeds,
+      awaitsStrangers: () => antiEntropy.awaitsStrangers,
     }, this.#writtenVersion, now, until)
   }
 
@@ -325,12 +367,15 @@ export class Gossip {
 
   /** Leaves at once. The host performs the drained effects and closes; `start` may follow. */
   leave(now: number): void {
-    const { broadcast, mesh, transfers, liveness } = this.#runningOrThrow
+    const { broadcast, mesh, transfers, liveness, tables } = this.#runningOrThrow
     this.#now = now
     if (this.#leaving === undefined) this.#write(Kind.leave, '', new Uint8Array(0), now + leaveEntryMs, now)
     if (mesh.liveCount > 0 && this.#leaving?.isUnheard !== false) broadcast.leave(liveness.neighbours, now)
     transfers.clear()
+    tables.close()
     mesh.close(now)
+    this.#own.sent(Infinity)
+    this.#leftAt = now
     this.#running = this.#leaving = undefined
   }
 
@@ -442,6 +487,9 @@ export class Gossip {
         })
         break
       }
+      case Message.table:
+        running.tables.receive(reader, header.name, sender, via, now)
+        break
       case Message.omission:
         if (sender !== undefined) running.omissions.receive(reader, sender)
         break
@@ -500,6 +548,8 @@ export class Gossip {
     this.#leaving?.changed(now)
     if (how !== 'closed') joining.failed(peer, now)
     transfers.stop(peer)
+    antiEntropy.disconnected(peer)
+    this.#running.tables.disconnected(peer)
     liveness.streamReplaced(peer)
     const seed = how === 'closed' ? undefined : listedSeeds.blamedFor(peer)
     if (seed !== undefined && this.#seeds.has(seed) && !this.#seeds.isJoined(seed)) antiEntropy.probe(peer, now)
@@ -509,7 +559,9 @@ export class Gossip {
     contact.queuedBytes = 0
     contact.fullSince = Infinity
     broadcast.unblock()
-    if (how === 'refused') liveness.connectionRefused(member, now)
+    if (how !== 'refused') return
+    if (member.state === 'dead' && this.#leaving !== undefined) contact.wasRefused = true
+    liveness.connectionRefused(member, now)
   }
 
   /** Bytes sent over a connection have been unanswered for `ms`. */
@@ -532,6 +584,7 @@ export class Gossip {
       else crossings.queuedBytesHigh++
     }
     transfers.pump(peer, bytes, now)
+    this.#running.tables.backlog(peer, bytes, now)
   }
 
   // ---- timers
@@ -541,7 +594,7 @@ export class Gossip {
     const running = this.#running
     if (running === undefined) return
     this.#now = now
-    const { mesh, broadcast, liveness, antiEntropy, flow, joining, sleep } = running
+    const { mesh, broadcast, liveness, antiEntropy, flow, joining, sleep, tables } = running
     sleep.notice(now)
     this.#expiry.run(now)
     if (this.#hasNewEntries) {
@@ -550,8 +603,11 @@ export class Gossip {
     }
     liveness.tick(now)
     broadcast.flush(now)
+    // A peer that leaves keeps what it may have to send again.
+    if (this.#leaving === undefined) this.#own.sent(mesh.liveCount === 0 ? Infinity : broadcast.sentVersion)
     antiEntropy.tick(now)
     joining.tick(now)
+    tables.tick(now)
     sleep.tick(now)
     this.#leaving?.tick(now)
     if (now >= this.#nextForget) {
@@ -569,10 +625,10 @@ export class Gossip {
     const running = this.#running
     if (running === undefined) return Infinity
     if (this.#hasNewEntries || !this.#effects.isEmpty) return this.#now
-    const { liveness, antiEntropy, broadcast, mesh, joining, sleep } = running
+    const { liveness, antiEntropy, broadcast, mesh, joining, sleep, tables } = running
     const forget = mesh.stopped.size > 0 ? this.#nextForget : Infinity
     const leaving = this.#leaving?.nextWake ?? Infinity
-    const wake = Math.min(liveness.nextWake, antiEntropy.nextWake, broadcast.nextWake(this.#now))
+    const wake = Math.min(liveness.nextWake, antiEntropy.nextWake, broadcast.nextWake(this.#now), tables.nextWake)
     return Math.min(wake, this.#expiry.nextDue, forget, joining.nextWake, sleep.nextWake, leaving)
   }
 
@@ -590,6 +646,7 @@ export class Gossip {
     const effects = this.#effects.drain()
     for (const peer of effects.drops) {
       this.#running?.transfers.stop(peer)
+      this.#running?.tables.disconnected(peer)
       this.#running?.liveness.streamReplaced(peer)
     }
     if (effects.drops.length > 0) this.#running?.broadcast.unblock()
@@ -607,12 +664,35 @@ export class Gossip {
    * @returns false if more waits to be sent than the budget; a `drain` notice follows
    */
   set(key: string, value: BorrowedBytes, ttlMs: number | undefined, now: number): boolean {
-    this.#checkKey(key)
-    this.#checkValue(value)
-    this.#checkRoom(key, value)
-    if (!isLibrarys(key)) this.#checkBacklog()
+    checkSizes(this.config, key, value)
+    checkRoom(this.config, this.#own, key, value, this.#hasEarlierRelease)
+    if (!isLibrarys(key)) this.#checkSending(key, value, now)
     this.#write(Kind.set, key, value, ttlMs === undefined ? Infinity : now + Math.max(0, ttlMs), now)
     return this.#isWithinBudget()
+  }
+
+  /**
+   * Writes a record to a shared table; see `tables/record.ts`. Returns and throws like `set`. The limit is
+   * `maxSharedBytes`, and it refuses no deletion.
+   */
+  share(table: Table, key: string, record: BorrowedBytes, ttlMs: number | undefined, now: number): boolean {
+    const stored = table.prefix + key
+    checkSizes(this.config, stored, record)
+    if ((flagsOf(record) & Flag.deleted) === 0) this.tables.checkRoom(table, key, record.length)
+    this.#checkSending(stored, record, now)
+    const entry = this.#write(Kind.set, stored, record, ttlMs === undefined ? Infinity : now + ttlMs, now)
+    this.#records.mergeOwn(entry, now)
+    this.#running?.tables.logged(this.#own, now)
+    this.tables.keepBudgets(now)
+    return this.#isWithinBudget()
+  }
+
+  /** Writes an entry of a table to the own log, for release 1.1.0. Returns false if there is no room for it. */
+  #copy(key: string, record: Uint8Array, deadline: number, now: number): boolean {
+    if (!fitsAsCopy(this.config, this.#own, key, record)) return false
+    this.#write(Kind.set, key, record, deadline, now)
+    this.#running?.tables.logged(this.#own, now)
+    return true
   }
 
   /** Deletes an own key. Returns false if there was none. With `mayWait` others learn it at the next exchange. */
@@ -629,8 +709,7 @@ export class Gossip {
   say(
     event: string, value: BorrowedBytes, lifetimeMs: number, mayWait: boolean, now: number, forNewcomers = true,
   ): boolean {
-    this.#checkKey(event)
-    this.#checkValue(value)
+    checkSizes(this.config, event, value)
     this.#checkBacklog()
     // An event does not outlast its incarnation, so the caller keeps it for the next one.
     if (this.#leaving !== undefined) return true
@@ -640,15 +719,14 @@ export class Gossip {
 
   #write(
     kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number, mayWait = false, forNewcomers = true,
-  ): void {
+  ): Entry {
     this.#now = now
     const latest = deadline === Infinity ? Infinity : now + lifetimeMsMax
-    this.#own.write(kind, key, value, Math.min(deadline, latest), now, forNewcomers)
-    if (kind === Kind.event || (kind < Kind.event && (isInherited(key) || !isLibrarys(key)))) {
-      this.#writtenVersion = this.#own.maxVersion
-    }
+    const entry = this.#own.write(kind, key, value, Math.min(deadline, latest), now, forNewcomers)
+    if (kind === Kind.event || (kind < Kind.event && !isLibrarys(key))) this.#writtenVersion = this.#own.maxVersion
     this.#hasNewEntries = true
     this.#running?.broadcast.queue(key.length + value.length + 16, mayWait, now)
+    return entry
   }
 
   #isWithinBudget(): boolean {
@@ -660,35 +738,11 @@ export class Gossip {
     return false
   }
 
-  #checkRoom(key: string, value: BorrowedBytes): void {
-    const { maxStateBytes } = this.config
-    const own = this.#own
-    const added = sizeOfKeyValue(key, value)
-    if (own.stateBytes + added <= maxStateBytes) return
-    const replaced = own.sizeOf(key)
-    // Copies of earlier releases count tombstones too, and silently drop what exceeds their limit.
-    const countsTombstones = own.tombstoneBytes > 0 && this.#running?.mesh.allUnderstand('omissions') === false
-    // The announced capabilities do not count towards the user's limit.
-    const size = (countsTombstones ? own.stateBytes : own.valueBytes) - own.sizeOf(capabilitiesKey) - replaced + added
-    if (added <= replaced || size <= maxStateBytes + (isLibrarys(key) ? libraryBytes : 0)) return
-    const limit = `maxStateBytes is ${maxStateBytes}`
-    throw new TelepathineError('ERR_TOO_LARGE', `this peer's keys and values would take ${size} bytes; ${limit}`)
-  }
+  readonly #hasEarlierRelease = (): boolean => this.#running?.mesh.allUnderstand('omissions') === false
 
-  #checkKey(key: string): void {
-    const { maxKeyBytes } = this.config
-    if (key.length * 3 > maxKeyBytes && textLength(key) > maxKeyBytes) {
-      const limit = `maxKeyBytes is ${maxKeyBytes}`
-      throw new TelepathineError('ERR_TOO_LARGE', `a name of ${textLength(key)} bytes is too long; ${limit}`)
-    }
-  }
-
-  #checkValue(value: BorrowedBytes): void {
-    const { maxValueBytes } = this.config
-    if (value.length > maxValueBytes) {
-      const limit = `maxValueBytes is ${maxValueBytes}`
-      throw new TelepathineError('ERR_TOO_LARGE', `a value of ${value.length} bytes is too large; ${limit}`)
-    }
+  #checkSending(key: string, value: BorrowedBytes, now: number): void {
+    if (this.#running?.tables.needsCopies === true) checkRoomOfRelease(this.config, this.#own, key, value, now)
+    this.#checkBacklog()
   }
 
   #checkBacklog(): void {
@@ -712,17 +766,6 @@ export class Gossip {
     if (entry === undefined) return undefined
     const deadline = entry.deadline === Infinity ? undefined : entry.deadline
     return { value: valueOf(entry), version: entry.version, deadline }
-  }
-
-  /** The same for a key that can outlive its log, with a proof of who wrote it if logs are signed. */
-  last(peer: string, key: string, now: number): LastValue | undefined {
-    return this.#space(peer)?.last(key, now)
-  }
-
-  /** Whether a proof shows that a peer wrote this key and value. */
-  isProven(peer: string, proof: Uint8Array, key: string, value: Uint8Array): boolean {
-    const provider = this.#signatureProvider
-    return provider !== undefined && isProven(provider, { cluster: this.config.cluster, name: peer }, proof, key, value)
   }
 
   /** Whether the peer has announced its capabilities. They are then an entry of its log. */
@@ -845,11 +888,22 @@ export class Gossip {
       const deadline = entry.deadline === Infinity ? undefined : entry.deadline
       this.#effects.notify({ kind: 'set', peer: space.name, key: entry.key, value: valueOf(entry), deadline })
     },
-    removed: (space, key, last) => {
-      this.#effects.notify({ kind: 'delete', peer: space.name, key, ...(last && { last }) })
+    shared: (space, record) => {
+      if (this.#leaving !== undefined && space !== this.#own) return
+      this.#running?.tables.logged(space, this.#now)
+      if (record instanceof RawRecord) this.#records.mergeRaw(space, record, this.#now)
+      else this.#records.mergeEntry(space, record, this.#now)
+    },
+    sharedMissed: (space) => {
+      const owner = this.#running?.mesh.named(space.name)
+      if (owner !== undefined) this.#running?.tables.missed(owner)
+    },
+    removed: (space, key) => {
+      if (!isShared(key)) this.#effects.notify({ kind: 'delete', peer: space.name, key })
     },
     expired: (space, entry) => {
       const { key, deadline } = entry
+      if (isShared(key)) return
       this.#effects.notify({ kind: 'expired', peer: space.name, key, value: copyOfValue(entry), deadline })
     },
     event: (space, entry) => {
@@ -888,7 +942,7 @@ function openingLength({ capabilities }: { readonly capabilities: Capabilities |
 /** Class of traffic that a message counts for. */
 function classOf(kind: number): TrafficClass {
   if (kind === Message.news) return 'news'
-  return kind === Message.digest || kind === Message.delta ? 'repair' : 'liveness'
+  return kind === Message.digest || kind === Message.delta || kind === Message.table ? 'repair' : 'liveness'
 }
 
 /** Parts of a running peer. Each start makes new ones. */
@@ -904,5 +958,6 @@ interface Components {
   readonly listedSeeds: ListedSeeds
   readonly joining: Joining
   readonly sleep: Sleep
+  readonly tables: Replication
   readonly omissions: OmissionReports
 }

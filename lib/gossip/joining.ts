@@ -30,6 +30,8 @@ interface Source {
   peer: string | undefined
   /** Versions still to be reached, by id of the log. */
   missing: Map<number, number>
+  /** Whether its shared tables are still to be fetched. */
+  hasTables: boolean
   /** Whether a peer has named it as complete. */
   isPromising: boolean
   askedAt: number
@@ -45,6 +47,10 @@ export interface JoiningParts {
   readonly forgetAfterMs: number
   /** Requests a list of logs. Without `withLogs`, the logs themselves are left to the regular exchanges. */
   ask(address: string, withLogs: boolean, now: number): void
+  /** The deep sum of the own shared tables. */
+  tableSum(): number
+  /** Fetches the shared tables of a peer, unless that is under way. {@link Joining.pulled} follows. */
+  fetch(peer: string): void
   joined(): void
 }
 
@@ -127,25 +133,38 @@ export class Joining {
     const source = this.#sourceAt(peer)
     // A seed can be another address than the name of its peer.
     if (address !== peer) this.#sourceAt(address).state = 'alias'
+    const before = this.#countMissing()
     const missing = new Map(list?.logs.map(({ id, max }) => [id, max]))
     // What a complete source has received since its first list is not from before this peer came.
     if (source.state === 'complete' && list?.state === 'complete') {
       for (const [id, version] of missing) missing.set(id, Math.min(version, source.missing.get(id) ?? 0))
-    }
+    } else if (list !== undefined) source.hasTables = list.tableSum !== 0 && list.tableSum !== this.#parts.tableSum()
     const state = list?.state ?? (source.state === 'complete' ? 'complete' : 'unlisted')
     if (source.state === 'unlisted' && state === 'unlisted') return
-    const before = this.#countMissing()
     Object.assign(source, { state, peer, answeredAt: now, missing: list === undefined ? source.missing : missing })
     if (isWhole(source)) {
       this.#firstCompleteAt = Math.min(this.#firstCompleteAt, now)
       // What only a lost source held is lost to the cluster.
-      for (const other of this.#sources.values()) if (other !== source && this.#isLost(other)) other.missing.clear()
+      for (const other of this.#sources.values()) if (other !== source && this.#isLost(other)) giveUp(other)
     }
     for (const name of list?.sources ?? []) this.#consider(name, list?.state === 'receiving')
     if (before < this.#versionsLeft || before === 0) this.#progressAt = now
     this.#versionsLeft = this.#countMissing()
     if (this.#firstAnswerAt === Infinity) this.#answersUntil = now + patienceMs
     this.#firstAnswerAt = Math.min(this.#firstAnswerAt, now)
+    this.#nextCheck = now
+  }
+
+  /** Entries of shared tables have arrived. */
+  progressed(now: number): void {
+    this.#progressAt = now
+  }
+
+  /** This peer holds the shared tables of a source. */
+  pulled(peer: string, now: number): void {
+    const source = this.#sources.get(peer)
+    if (source?.hasTables !== true) return
+    source.hasTables = false
     this.#nextCheck = now
   }
 
@@ -181,11 +200,19 @@ export class Joining {
     const hasGivenUp = versionsLeft === 0 ? !isPatient : now >= this.#progressAt + patienceMs
     if (hasGivenUp || this.#parts.seeds.size === 0) this.#announce()
     this.#ask(awaited, now)
+    this.#fetchTables(awaited.length > 0)
     const isBusy = !this.#hasJoined && !isAlone && now < Math.max(this.#progressAt, this.#firstAnswerAt) + idlePauseMs
     const logs = [...this.#sources.values()].reduce((sum, { missing }) => sum + missing.size, 0)
     const deadlines = [this.#answersUntil, this.#firstCompleteAt + othersMs].filter((at) => at > now)
     this.#nextCheck = Math.min(now + (isBusy ? Math.max(pauseMsMin, logs / 100) : idlePauseMs / 5), ...deadlines)
     if (this.#hasJoined || isAlone) this.#nextCheck = Math.min(now + idlePauseMs, ...deadlines)
+  }
+
+  /** The tables of other newcomers come last, because a complete peer has most of theirs. */
+  #fetchTables(awaitsAnswers: boolean): void {
+    const sources = [...this.#sources.values()].filter((source) => source.hasTables && !this.#isLost(source))
+    const peer = (sources.find(isWhole) ?? (awaitsAnswers ? undefined : sources[0]))?.peer
+    if (peer !== undefined) this.#parts.fetch(peer)
   }
 
   /** A late check means that this process was stalled, and could not receive anything. */
@@ -203,7 +230,7 @@ export class Joining {
       source.state = 'complete'
       source.missing = new Map(this.#mesh.members().map((each) => [each.identity.id, each.space?.highestReported ?? 0]))
     }
-    if (this.#isLost(source) && now >= source.answeredAt + this.#parts.forgetAfterMs) source.missing.clear()
+    if (this.#isLost(source) && now >= source.answeredAt + this.#parts.forgetAfterMs) giveUp(source)
   }
 
   /** Whether a peer with seeds may yet learn of further addresses, or be found by another peer. */
@@ -311,7 +338,7 @@ export class Joining {
     let source = this.#sources.get(address)
     if (source !== undefined) return source
     source = {
-      state: undefined, peer: undefined, missing: new Map(), isPromising: false,
+      state: undefined, peer: undefined, missing: new Map(), hasTables: false, isPromising: false,
       askedAt: -Infinity, answeredAt: -Infinity, pauseMs: askAgainMs,
     }
     this.#sources.set(address, source)
@@ -320,7 +347,8 @@ export class Joining {
 
   #countMissing(): number {
     let left = 0
-    for (const { missing } of this.#sources.values()) {
+    for (const { missing, hasTables } of this.#sources.values()) {
+      if (hasTables) left++
       for (const [id, version] of missing) {
         const held = this.#mesh.withId(id)?.maxVersion ?? (this.#mesh.isPast(id) ? version : 0)
         if (held >= version) missing.delete(id)
@@ -332,6 +360,11 @@ export class Joining {
 }
 
 const complete: JoinProgress = { state: 'complete', sources: [] }
+
+function giveUp(source: Source): void {
+  source.missing.clear()
+  source.hasTables = false
+}
 
 function isWhole({ state }: Source): boolean {
   return state === 'complete' || state === 'unlisted'

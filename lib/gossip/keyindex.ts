@@ -1,4 +1,5 @@
-import { copyBytes, decodeText, textLength, writeText } from './bytes.js'
+import type { BorrowedBytes } from './borrowed.js'
+import { copyBytes, decodeText, writeText, type Writer } from './bytes.js'
 import { assert } from './checks.js'
 import { Column, grown } from './columns.js'
 import { keyBytesMax } from './config.js'
@@ -25,8 +26,6 @@ export class KeyIndex {
   /** Number of keys. */
   size = 0
   readonly #seed: number
-  readonly #prefix: string
-  readonly #prefixBytes: number
   /** Number of rows, deleted ones included. */
   #rowCount = 0
   /** Memory of the deleted rows with their keys. */
@@ -47,14 +46,9 @@ export class KeyIndex {
   #keyEnd = 0
   #keyHash = 0
 
-  /**
-   * @param seed keeps senders from choosing keys with equal hashes; it changes no result
-   * @param prefix what all keys begin with, which is neither stored nor compared
-   */
-  constructor(seed: number, prefix = '') {
+  /** @param seed keeps senders from choosing keys with equal hashes; it changes no result */
+  constructor(seed: number) {
     this.#seed = seed
-    this.#prefix = prefix
-    this.#prefixBytes = textLength(prefix)
   }
 
   /** The row of a key, or -1. */
@@ -91,7 +85,7 @@ export class KeyIndex {
     const bytes = this.#bytes
     let end = start
     let hash = this.#seed
-    let i = this.#prefix.length
+    let i = 0
     for (; i < key.length; i++) {
       const code = key.charCodeAt(i)
       if (code >= 0x80) break
@@ -124,11 +118,21 @@ export class KeyIndex {
 
   /** Adds a key from well-formed UTF-8, which saves making a string. Returns its row, or -1 if it was there. */
   addNew(source: Uint8Array, start: number, end: number): number {
+    return this.#findBytes(source, start, end) < 0 ? this.#append() : -1
+  }
+
+  /** The same, but returns the row of a key that was there. */
+  addBytes(source: BorrowedBytes, start: number, end: number): number {
+    const row = this.#findBytes(source, start, end)
+    return row < 0 ? this.#append() : row
+  }
+
+  #findBytes(source: BorrowedBytes, start: number, end: number): number {
     let at = this.#cells.at(2 * this.#rowCount)
     if (at + end - start > this.#bytes.length) this.#bytes = grown(this.#bytes, at + end - start)
     const bytes = this.#bytes
     let hash = this.#seed
-    for (let i = start + this.#prefixBytes; i < end; i++) {
+    for (let i = start; i < end; i++) {
       const byte = source[i] as number
       bytes[at++] = byte
       hash = mixed(hash, byte)
@@ -136,7 +140,7 @@ export class KeyIndex {
     this.#key = undefined
     this.#keyEnd = at
     this.#keyHash = finished(hash)
-    return this.#probeLatest() < 0 ? this.#append() : -1
+    return this.#probeLatest()
   }
 
   /** Gives the key behind the others a row. */
@@ -184,7 +188,17 @@ export class KeyIndex {
   }
 
   keyAt(row: number): string {
-    return this.#prefix + decodeText(this.#bytes, this.#cells.at(2 * row), this.#cells.at(2 * row + 2))
+    return decodeText(this.#bytes, this.#cells.at(2 * row), this.#cells.at(2 * row + 2))
+  }
+
+  /** Size of a key. */
+  keyBytesAt(row: number): number {
+    return this.#cells.at(2 * row + 2) - this.#cells.at(2 * row)
+  }
+
+  /** Writes a key as a text. */
+  writeKey(row: number, writer: Writer): void {
+    writer.bytes(this.#bytes, this.#cells.at(2 * row), this.#cells.at(2 * row + 2))
   }
 
   /** All rows in order. As with a Map, keys may be added and deleted meanwhile. */

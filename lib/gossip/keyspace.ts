@@ -3,18 +3,17 @@ import type { Reader, Writer } from './bytes.js'
 import { copyBytes, counterMax, Malformed } from './bytes.js'
 import { capabilitiesKey } from './capabilities.js'
 import { entryOverheadBytes, keyBytesMax, libraryBytes } from './config.js'
-import type { LastValue } from './effects.js'
 import {
-  Entry, isForNewcomers, isInherited, isLibrarys, Kind, kindMax, kindOfHead, reservedKey, reservedLength, timedFlag,
+  Entry, isForNewcomers, isLibrarys, isShared, Kind, kindMax, kindOfHead, reservedKey, reservedLength, timedFlag,
 } from './entry.js'
 import { EventLog } from './eventlog.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
 import { formerKey } from './heardevents.js'
 import { KeyTable } from './keytable.js'
-import { proofOf, withoutProof } from './logsignature.js'
+import { withoutProof } from './logsignature.js'
 import type { EntryProofs, LogSignature } from './logsignature.js'
 import { exceededLimit, Omissions, omittedHeadBytes } from './omissions.js'
-import type { EntryLimits, Omission, OmissionCause } from './omissions.js'
+import type { EntryLimits, Omission, OmissionCause, Receiver } from './omissions.js'
 import { RawRecord } from './rawrecord.js'
 import { endOfRecords, essentialBytesMax, isOpening, lifetimeMsMax, writeOmission, writeRecord } from './records.js'
 import type { LogOpening } from './records.js'
@@ -23,18 +22,19 @@ import { copyOfValue, valueOf } from './valueheap.js'
 
 /** Longest time that a transfer can delay the collection of tombstones, as a multiple of their grace. */
 const tombstoneHoldGraces = 10
+/** Least room of a copy for the records of shared tables. Those beyond it come by a repair of the tables. */
+const sharedBytesMin = 128 << 20
 
 /** Receives the changes of a key space, in version order. */
 export interface KeySpaceListener {
   /** A key has a new value. */
   changed(space: KeySpace, entry: Entry): void
-  /**
-   * Is offered new keys of the first copy, if they begin with a NUL. If it returns true, `changed` is not called. It
-   * must not call the protocol.
-   */
-  absorb?: ((owner: string, raw: RawRecord) => boolean) | undefined
+  /** A record of a shared table has arrived, or an own one has been signed. It must not call the protocol. */
+  shared(space: KeySpace, record: Entry | RawRecord): void
+  /** Such a record has come without its value, or there is no room for it. */
+  sharedMissed(space: KeySpace): void
   /** The owner deleted a key that had a value. */
-  removed(space: KeySpace, key: string, last: LastValue | undefined): void
+  removed(space: KeySpace, key: string): void
   /** The lifetime of a key ended. The entry still holds its value. */
   expired(space: KeySpace, entry: Entry): void
   /** An event arrived. Each event is reported once. */
@@ -56,6 +56,9 @@ export interface KeySpaceLimits {
   readonly tombstoneGraceMs: number
   readonly hashSeed: number
 }
+
+/** Which entries a sender may leave out: none, those beyond the limits here, or also those that it lacks itself. */
+export type Leaves = 'none' | 'oversized' | 'any'
 
 /** How much of a log a peer knows. */
 export interface LogPosition {
@@ -109,9 +112,10 @@ export class KeySpace implements LogPosition, TimerOwner {
   highestReported = 0
   /** Length of the log when this peer first learned of it, as a newcomer. Earlier events are from before its time. */
   pastVersion = 0
-  /** Size of all keyed entries, and of the tombstones among them. */
+  /** Size of all keyed entries, and of the tombstones and the records of shared tables among them. */
   stateBytes = 0
   tombstoneBytes = 0
+  sharedBytes = 0
   /** Keys with a value, including the metadata and the announced capabilities. */
   valueCount = 0
   /** Proves that the owner wrote this log. Undefined in clusters without certificates. */
@@ -134,12 +138,16 @@ export class KeySpace implements LogPosition, TimerOwner {
   #versionBeforeResync = 0
   /** Undefined while no entry was left out. */
   #omissions: Omissions | undefined
+  /** The records of shared tables up to this version have been dropped. */
+  #sharedFrom = 0
+  /** Later events have not been sent, so `maxEventBytes` drops none of them. */
+  #sentVersion = Infinity
   /** Transfers in progress that delay the collection of tombstones. */
   #tombstoneHolds: Set<{ readonly until: number }> | undefined
   /** The owner's entries since its last signature. At most `signedBatchMax`. */
   #unsigned: Entry[] = []
 
-  /** With `isSigned`, `signature` must be set before the first entry. */
+  /** With `isSigned`, `signature` must be set before the log is sent or received. */
   constructor(
     name: string,
     limits: KeySpaceLimits,
@@ -169,29 +177,6 @@ export class KeySpace implements LogPosition, TimerOwner {
     return keys
   }
 
-  /** A value that can outlive this log. */
-  last(key: string, now: number): LastValue | undefined {
-    const entry = this.get(key, now)
-    return entry && this.#lastValue(entry)
-  }
-
-  /** A copy of a value, which may be about to be removed, if its key can outlive the log. */
-  #lastValue(entry: Entry): LastValue | undefined {
-    if (!isInherited(entry.key)) return undefined
-    const proof = this.signature && proofOf(entry, this.signature)
-    return { value: copyOfValue(entry), deadline: entry.deadline === Infinity ? undefined : entry.deadline, proof }
-  }
-
-  /** The keys that can outlive this log, with their values. */
-  inherited(): { readonly key: string; readonly last: LastValue }[] {
-    const found: { readonly key: string; readonly last: LastValue }[] = []
-    this.#keys?.forEach((entry) => {
-      const last = entry.kind === Kind.set ? this.#lastValue(entry) : undefined
-      if (last !== undefined) found.push({ key: entry.key, last })
-    })
-    return found
-  }
-
   /** The owner's current suspect, dead and alive messages, oldest first. */
   membershipEntries(now: number): Entry[] {
     return this.#events?.ofKinds(Kind.suspect, kindMax).filter((entry) => entry.deadline > now) ?? []
@@ -208,9 +193,9 @@ export class KeySpace implements LogPosition, TimerOwner {
     return this.#hasBeenComplete && isComplete ? this.eventSequence + 1 : 0
   }
 
-  /** What the keys with a value count towards `maxStateBytes`. Tombstones have a budget of their own. */
+  /** What the keys with a value count towards `maxStateBytes`. Tombstones and tables have their own limits. */
   get valueBytes(): number {
-    return this.stateBytes - this.tombstoneBytes
+    return this.stateBytes - this.tombstoneBytes - this.sharedBytes
   }
 
   /** What a key counts towards `maxStateBytes`; 0 if it has no value. */
@@ -248,10 +233,12 @@ export class KeySpace implements LogPosition, TimerOwner {
     if (before !== undefined) this.#expireIfDue(before, now)
     const version = this.maxVersion + 1
     this.maxVersion = version
-    const isShared = kind === Kind.event && this.signature === undefined
-    const entry = isShared ? eventEntry(key, version, deadline) : new Entry(kind, key, version, deadline)
+    const isPlain = kind === Kind.event && this.signature === undefined
+    const entry = isPlain ? eventEntry(key, version, deadline) : new Entry(kind, key, version, deadline)
     if (kind === Kind.event) entry.sequence = ++this.eventSequence
-    const stored = this.signature === undefined ? value : withoutProof(value, kind, deadline - now)
+    // Before the first start there is no signature, but the table of keys has the signed format already.
+    const hasTail = this.signature !== undefined || (this.#isSigned && kind <= Kind.tombstone)
+    const stored = hasTail ? withoutProof(value, kind, deadline - now) : value
     if (kind > Kind.tombstone) {
       this.#openEvents().append(entry, stored, 0, stored.length)
       this.#eventStored(entry)
@@ -284,8 +271,9 @@ export class KeySpace implements LogPosition, TimerOwner {
       entry.kind = held?.kind ?? entry.kind
     }
     this.signature?.sign(entries, this.eventSequence, (entry, value) => {
-      if (entry.kind > Kind.tombstone) this.#events?.replaceValue(entry.version, value)
-      else this.#replaceValue(entry, value)
+      if (entry.kind > Kind.tombstone) return this.#events?.replaceValue(entry.version, value)
+      this.#replaceValue(entry, value)
+      if (entry.kind === Kind.set && isShared(entry.key)) this.#listener.shared(this, entry)
     })
   }
 
@@ -321,6 +309,24 @@ export class KeySpace implements LogPosition, TimerOwner {
     if (capabilities !== undefined) this.write(Kind.set, capabilitiesKey, capabilities.bytes, Infinity, now)
   }
 
+  /** The own log has been sent up to this version; Infinity: there is no peer to send it to. */
+  sent(version: number): void {
+    this.#sentVersion = version
+    this.#events?.dropOldest(this.#limits.maxEventBytes, version)
+  }
+
+  /** Drops the records of shared tables up to a version, without a tombstone. */
+  dropShared(version: number): void {
+    this.sign()
+    const records: Entry[] = []
+    const next = this.sharedBytes > 0 ? (this.#keys?.after(this.#sharedFrom) ?? noEntries) : noEntries
+    for (let entry = next(); entry !== undefined && entry.version <= version; entry = next()) {
+      if (entry.kind === Kind.set && isShared(entry.key)) records.push(entry)
+    }
+    this.#sharedFrom = Math.max(this.#sharedFrom, Math.min(version, this.maxVersion))
+    for (const entry of records) this.#delete(entry)
+  }
+
   /** Drops all entries without calling the listener. */
   clear(): void {
     this.#keys?.close()
@@ -333,13 +339,15 @@ export class KeySpace implements LogPosition, TimerOwner {
     this.#unsigned = []
     this.stateBytes = 0
     this.tombstoneBytes = 0
+    this.sharedBytes = 0
+    this.#sharedFrom = 0
     this.valueCount = 0
   }
 
   // ---- sending deltas
 
   /** The version up to which a delta after `from` has all entries for a receiver; see {@link Omissions}. */
-  completeUntil(from: number, receiver: EntryLimits | undefined): number {
+  completeUntil(from: number, receiver: Receiver | undefined): number {
     return Math.min(this.maxVersion, this.#omissions?.completeUntil(from, receiver) ?? Infinity)
   }
 
@@ -356,7 +364,7 @@ export class KeySpace implements LogPosition, TimerOwner {
     atLeastOne: boolean,
     now: number,
     proofs?: EntryProofs,
-    receiver?: EntryLimits,
+    receiver?: Receiver,
   ): number {
     const nextKeyed = this.#keys?.after(from) ?? noEntries
     const nextEvent = this.#events?.after(from) ?? noEntries
@@ -367,7 +375,7 @@ export class KeySpace implements LogPosition, TimerOwner {
     for (;;) {
       const entry = keyed === undefined ? event : event === undefined || keyed.version < event.version ? keyed : event
       if (entry === undefined || entry.version > reached) break
-      const omission = receiver && (this.#omissions?.get(entry.version) ?? omissionFor(entry, receiver))
+      const omission = receiver && (this.#omissions?.get(entry.version) ?? omissionFor(entry, receiver.limits))
       const start = writer.length
       const isForced = atLeastOne && last === from
       const fits = omission !== undefined || start + entry.length + 1 <= end
@@ -420,6 +428,7 @@ export class KeySpace implements LogPosition, TimerOwner {
       Math.min(this.maxVersion, (this.#omissions?.firstUnlisted ?? Infinity) - 1),
     )
     this.#omissions = undefined
+    this.#sharedFrom = 0
     this.#keys?.unconfirmAll()
     this.#clearEvents()
     this.gcVersion = gc
@@ -428,10 +437,10 @@ export class KeySpace implements LogPosition, TimerOwner {
 
   /**
    * Applies the records of a delta that starts at `from`, which must not exceed `maxVersion`. Skips known
-   * records. Throws {@link Malformed}; the records before the malformed one stay applied. Only a sender that
-   * `isTrusted` can leave out an entry, because that has no proof.
+   * records. Throws {@link Malformed}; the records before the malformed one stay applied. `leaves` says which
+   * entries the sender may leave out.
    */
-  readRecords(reader: Reader, from: number, now: number, proofs?: EntryProofs, isTrusted = true): void {
+  readRecords(reader: Reader, from: number, now: number, proofs?: EntryProofs, leaves: Leaves = 'oversized'): void {
     // Until a copy is complete for the first time, nearly all keys are new to it.
     const raw = this.#hasBeenComplete || proofs !== undefined ? undefined : new RawRecord(reader, this.#limits)
     let version = from
@@ -443,7 +452,7 @@ export class KeySpace implements LogPosition, TimerOwner {
           continue
         }
         reader.at = at
-        const next = this.#readRecord(reader, version, now, proofs, isTrusted)
+        const next = this.#readRecord(reader, version, now, proofs, leaves)
         if (next === version) return
         version = next
       }
@@ -457,22 +466,25 @@ export class KeySpace implements LogPosition, TimerOwner {
   /** A shortcut through `#apply`, for a value of a new key. Returns false, and changes nothing, in all other cases. */
   #addNew(raw: RawRecord, now: number): boolean {
     const { keyLength } = raw
-    const stateBytes = this.stateBytes + entryOverheadBytes + keyLength + raw.valueEnd - raw.valueStart
-    const isFull = stateBytes - this.tombstoneBytes > 2 * this.#limits.maxStateBytes
-    if (keyLength === 0 || raw.leftMs === 0 || isFull) return false
+    const bytes = entryOverheadBytes + keyLength + raw.valueEnd - raw.valueStart
+    const { maxStateBytes } = this.#limits
+    const hasRoom = raw.isShared ? this.#hasRoomForShared(bytes) : this.valueBytes + bytes <= 2 * maxStateBytes
+    if (keyLength === 0 || raw.leftMs === 0 || !hasRoom) return false
     if (this.#keys === undefined || raw.version <= Math.max(this.maxVersion, this.#versionBeforeResync)) return false
     const row = this.#keys.putNew(raw, now + raw.leftMs)
     if (row < 0) return false
-    this.stateBytes = stateBytes
+    this.stateBytes += bytes
     this.valueCount++
-    const isAbsorbed = raw.source[raw.keyStart] === 0 && this.#listener.absorb?.(this.name, raw) === true
-    if (!isAbsorbed) this.#listener.changed(this, this.#keys.at(row))
+    if (raw.isShared) {
+      this.sharedBytes += bytes
+      this.#listener.shared(this, raw)
+    } else this.#listener.changed(this, this.#keys.at(row))
     return true
   }
 
   /** Reads one record and returns its version, or `previous` at the end of the records. */
   #readRecord(
-    reader: Reader, previous: number, now: number, proofs: EntryProofs | undefined, isTrusted: boolean,
+    reader: Reader, previous: number, now: number, proofs: EntryProofs | undefined, leaves: Leaves,
   ): number {
     const head = reader.u8()
     if (head === endOfRecords) return previous
@@ -497,8 +509,10 @@ export class KeySpace implements LogPosition, TimerOwner {
     const start = reader.skip(length)
     const { source } = reader
     const valueBytes = isOmitted ? omittedBytes : length
-    const cause = isEssential || kind === Kind.tombstone ? undefined : exceededLimit(key, valueBytes, this.#limits)
-    if (isOmitted && (cause === undefined || !isTrusted)) throw new Malformed('leaves out an entry without a reason')
+    const limit = isEssential || kind === Kind.tombstone ? undefined : exceededLimit(key, valueBytes, this.#limits)
+    const isAllowed = leaves === 'any' ? !isEssential : leaves === 'oversized' && limit !== undefined
+    if (isOmitted && !isAllowed) throw new Malformed('leaves out an entry without a reason')
+    const cause = limit ?? (isOmitted ? 'source' : undefined)
     let proven: BorrowedBytes | undefined
     if (proofs !== undefined && !isOmitted) {
       const value = source.subarray(start, start + length)
@@ -510,11 +524,17 @@ export class KeySpace implements LogPosition, TimerOwner {
     const deadline = kind === Kind.tombstone ? now + this.#limits.tombstoneGraceMs : now + leftMs
     const entry = kind === Kind.event ? eventEntry(key, version, deadline) : new Entry(kind, key, version, deadline)
     entry.sequence = sequence
-    if (cause !== undefined) this.#omit(entry, omissionOf(entry, source, start, length, valueBytes), cause, now)
+    const isRecord = kind === Kind.set && isShared(key)
+    if (isRecord && (cause !== undefined || !this.#hasRoomForShared(length))) this.#listener.sharedMissed(this)
+    else if (cause !== undefined) this.#omit(entry, omissionOf(entry, source, start, length, valueBytes), cause, now)
     else if (kind > Kind.tombstone) this.#applyEvent(entry, source, start, start + length, proven, now)
     else if (proven === undefined) this.#apply(entry, source, start, start + length, now)
     else this.#apply(entry, proven, 0, proven.length, now)
     return version
+  }
+
+  #hasRoomForShared(bytes: number): boolean {
+    return this.sharedBytes + bytes <= Math.max(2 * this.#limits.maxStateBytes, sharedBytesMin)
   }
 
   /** Stores an entry without its value: a key as a tombstone that lasts as long as the value would. */
@@ -537,11 +557,10 @@ export class KeySpace implements LogPosition, TimerOwner {
   /** Leaves out a value for lack of room, and removes the one that it replaces. */
   #drop(entry: Entry, before: Entry | undefined, omission: Omission, now: number): void {
     if (before !== undefined) this.#expireIfDue(before, now)
-    const last = before?.kind === Kind.set ? this.#lastValue(before) : undefined
     if (before !== undefined) this.#delete(before)
     this.#omissions ??= new Omissions()
     this.#omissions.dropped(entry.version, this.valueBytes)
-    if (before?.kind === Kind.set) this.#listener.removed(this, entry.key, last)
+    if (before?.kind === Kind.set) this.#listener.removed(this, entry.key)
     this.#listener.omitted(this, omission, 'maxStateBytes')
   }
 
@@ -603,12 +622,13 @@ export class KeySpace implements LogPosition, TimerOwner {
       entry.deadline = now + this.#limits.tombstoneGraceMs
     }
     const hasValue = entry.kind === Kind.set || this.signature !== undefined
-    const last = hadValue && entry.kind === Kind.tombstone ? this.#lastValue(before) : undefined
     this.#replace(before, entry, source, start, hasValue ? end : start)
     if (isRepeated && hadValue) return
     if (entry.key === '') this.#listener.aboutPeer(this, entry)
+    else if (isShared(entry.key) && entry.kind === Kind.set) this.#listener.shared(this, entry)
+    else if (isShared(entry.key)) this.#listener.sharedMissed(this)
     else if (entry.kind === Kind.set) this.#listener.changed(this, entry)
-    else if (hadValue) this.#listener.removed(this, entry.key, last)
+    else if (hadValue) this.#listener.removed(this, entry.key)
   }
 
   /** The owner keeps to `maxStateBytes`. A copy can hold more for a while: values whose deletion is on its way. */
@@ -685,9 +705,9 @@ export class KeySpace implements LogPosition, TimerOwner {
   #expireIfDue(entry: Entry, now: number): void {
     if (entry.kind !== Kind.set || entry.deadline > now) return
     this.#listener.expired(this, entry)
+    this.#count(entry, -1)
     this.#keys?.entomb(entry)
-    this.valueCount--
-    this.tombstoneBytes += sizeOfEntry(entry)
+    this.#count(entry, 1)
     // The owner signed the value, not its end. So a signed value is kept, and relayed with no time left.
     if (this.signature === undefined) this.#replaceValue(entry, noValue)
   }
@@ -703,9 +723,9 @@ export class KeySpace implements LogPosition, TimerOwner {
   }
 
   #replaceValue(entry: Entry, value: BorrowedBytes): void {
-    this.stateBytes += value.length - entry.length
-    if (entry.kind === Kind.tombstone) this.tombstoneBytes += value.length - entry.length
+    this.#count(entry, -1)
     this.#keys?.replaceValue(entry, value)
+    this.#count(entry, 1)
   }
 
   #delete(entry: Entry): void {
@@ -716,7 +736,8 @@ export class KeySpace implements LogPosition, TimerOwner {
   #count(entry: Entry, sign: 1 | -1): void {
     this.stateBytes += sign * sizeOfEntry(entry)
     if (entry.kind === Kind.set) this.valueCount += sign
-    else this.tombstoneBytes += sign * sizeOfEntry(entry)
+    if (entry.kind !== Kind.set) this.tombstoneBytes += sign * sizeOfEntry(entry)
+    else if (isShared(entry.key)) this.sharedBytes += sign * sizeOfEntry(entry)
     if (sign < 0) this.#omissions?.replaced(entry.version)
   }
 
@@ -726,7 +747,7 @@ export class KeySpace implements LogPosition, TimerOwner {
 
   /** Drops the oldest events beyond `maxEventBytes`, and schedules the expiry of the new one. */
   #eventStored(entry: Entry): void {
-    this.#events?.dropOldest(this.#limits.maxEventBytes)
+    this.#events?.dropOldest(this.#limits.maxEventBytes, this.#sentVersion)
     if (entry.deadline < (this.#eventAlarm?.deadline ?? Infinity)) this.#expireEventsAt(entry.deadline)
   }
 
@@ -747,7 +768,7 @@ export class KeySpace implements LogPosition, TimerOwner {
     for (const entry of this.#keys?.unconfirmed() ?? []) {
       this.#delete(entry)
       const { kind, key } = entry
-      if (kind === Kind.set && !isOpening(key)) this.#listener.removed(this, key, this.#lastValue(entry))
+      if (kind === Kind.set && !isOpening(key)) this.#listener.removed(this, key)
     }
   }
 }
@@ -769,7 +790,7 @@ function omissionOf(entry: Entry, source: BorrowedBytes, start: number, length: 
 
 /** The same as {@link sizeOfEntry} for a value, and 0 otherwise. */
 function sizeOfValue(entry: Entry | undefined): number {
-  return entry?.kind === Kind.set ? sizeOfEntry(entry) : 0
+  return entry?.kind === Kind.set && !isShared(entry.key) ? sizeOfEntry(entry) : 0
 }
 
 /** What an entry counts towards the bounds. Each character of a key counts as one byte. */

@@ -15,6 +15,9 @@ interface Question {
   dueAt: number
   pauseMs: number
   hasAnswered: boolean
+  hasOffered: boolean
+  /** Whether the member was live at some time since the leave. */
+  wasLive: boolean
 }
 
 /** What {@link Leaving} uses of its peer. */
@@ -22,13 +25,22 @@ export interface LeavingParts {
   readonly mesh: Mesh
   /** Asks a member how much it holds of the own log. Its answer also requests the rest. */
   ask(member: Member, overConnection: boolean, now: number): void
+  /** Whether a member may lack values of the shared tables. With `isDeep`, also deletions. */
+  lacksTables(member: Member, isDeep: boolean): boolean
+  /** Asks a member to fetch these, and to confirm that. */
+  handOver(member: Member, overConnection: boolean): void
+  /** Whether there are any. */
+  readonly hasTables: boolean
   /** Whether a seed may still turn out to be a peer. */
   awaitsSeeds(): boolean
+  /** Whether a newcomer has made contact that is no member yet. */
+  awaitsStrangers(): boolean
 }
 
 /**
  * Keeps a peer running after its leave message, until all live peers have confirmed its whole log. The message is the
- * last entry, so a peer that has it has all writes too.
+ * last entry, so a peer that has it has all writes too. Then each confirms the shared tables, which may hold entries
+ * that no other peer has.
  *
  * A peer that falls silent meanwhile is not waited for if another one has confirmed: it gets the log from that one.
  */
@@ -38,7 +50,7 @@ export class Leaving {
   readonly #writtenVersion: number
   readonly #since: number
   readonly #until: number
-  /** The members that were live at some time since the leave, and have not confirmed the whole log. */
+  /** The members that have not confirmed everything. */
   readonly #questions = new Map<Member, Question>()
   #nextCheck = -Infinity
   /** The peers that may lack writes; undefined while this peer waits. */
@@ -84,28 +96,47 @@ export class Leaving {
     if (now < this.#nextCheck) return
     const { mesh } = this.#parts
     const { self } = mesh
-    let isKept = this.#writtenVersion === 0
+    let isKept = this.#writtenVersion === 0 && !this.#parts.hasTables
     for (const member of mesh.members()) {
       if (member === self || !member.introduced) continue
-      isKept ||= member.isLive && member.contact.heldVersion >= this.#writtenVersion
-      if (!member.isLive || this.#questions.has(member) || member.contact.heldVersion >= self.maxVersion) continue
-      this.#questions.set(member, { firstAt: Infinity, dueAt: now, pauseMs: askAgainMs, hasAnswered: false })
+      isKept ||= member.isLive && !this.#lacksWrites(member)
+      if (member.isLive) this.#add(member, now)
     }
+    // With no live peer, those that fell silent get a moment to show that they run.
+    if (!isKept && mesh.liveCount === 0) for (const member of mesh.stopped) this.#add(member, now)
     for (const member of this.#questions.keys()) if (this.#isSettled(member)) this.#questions.delete(member)
-    const lacks = (member: Member): boolean => member.contact.heldVersion < this.#writtenVersion
-    const lacking = [...this.#questions.keys()].filter((member) => lacks(member) && (member.isLive || !isKept))
+    const politeUntil = this.#since + leaveMs
+    const lacking = [...this.#questions.keys()].filter((each) => this.#lacksWrites(each) && (each.isLive || !isKept))
+    const isAwaited = lacking.some((each) => this.#questions.get(each)?.wasLive === true || now < politeUntil)
     const isSeeking = !isKept && mesh.liveCount === 0 && this.#parts.awaitsSeeds()
-    const isPolite = this.isUnheard && now < this.#since + leaveMs
-    if (now >= this.#until || (lacking.length === 0 && !isSeeking && !isPolite)) {
+    const isPolite = (this.isUnheard || this.#parts.awaitsStrangers()) && now < politeUntil
+    if (now >= this.#until || (!isAwaited && !isSeeking && !isPolite)) {
       this.#unconfirmed = lacking.map(({ name }) => name)
       this.#nextCheck = Infinity
-    } else this.#nextCheck = Math.min(this.#until, this.#ask(now), isPolite ? this.#since + leaveMs : Infinity)
+    } else this.#nextCheck = Math.min(this.#until, this.#ask(now), now < politeUntil ? politeUntil : Infinity)
   }
 
-  /** Whether a member has confirmed the whole log, or has ended for certain. */
+  #add(member: Member, now: number): void {
+    if (this.#isSettled(member)) return
+    const question = this.#questions.get(member) ??
+      { firstAt: Infinity, dueAt: now, pauseMs: askAgainMs, hasAnswered: false, hasOffered: false, wasLive: false }
+    question.wasLive ||= member.isLive
+    this.#questions.set(member, question)
+  }
+
+  #lacksWrites(member: Member): boolean {
+    return member.contact.heldVersion < this.#writtenVersion || this.#parts.lacksTables(member, false)
+  }
+
+  #holdsLog(member: Member): boolean {
+    return member.contact.heldVersion >= this.#parts.mesh.self.maxVersion
+  }
+
+  /** Whether a member has confirmed everything, or has ended for certain. */
   #isSettled(member: Member): boolean {
     const { mesh } = this.#parts
-    if (member.contact.heldVersion >= mesh.self.maxVersion || mesh.named(member.name) !== member) return true
+    if (mesh.named(member.name) !== member) return true
+    if (this.#holdsLog(member) && !this.#parts.lacksTables(member, true)) return true
     return member.state === 'left' || (member.state === 'dead' && member.contact.wasRefused)
   }
 
@@ -120,8 +151,13 @@ export class Leaving {
         next = Math.min(next, now + askAgainMs)
         continue
       }
-      if (now >= question.dueAt) {
-        this.#parts.ask(member, !question.hasAnswered && now >= question.firstAt + silentMs, now)
+      const offers = this.#holdsLog(member)
+      if (now >= question.dueAt || (offers && !question.hasOffered)) {
+        const overConnection = !question.hasAnswered && now >= question.firstAt + silentMs
+        if (offers) this.#parts.handOver(member, overConnection)
+        // Its answers also show that it runs.
+        if (!offers || question.hasOffered) this.#parts.ask(member, overConnection, now)
+        question.hasOffered = offers
         question.firstAt = Math.min(question.firstAt, now)
         question.dueAt = now + question.pauseMs
         question.pauseMs = Math.min(askAgainMsMax, 2 * question.pauseMs)

@@ -27,24 +27,29 @@ export interface JoinProgress {
 /** The answer to a newcomer: all logs that the sender holds. */
 export interface LogList extends JoinProgress {
   readonly logs: readonly DigestEntry[]
+  /** The deep sum of its shared tables; 0: they are empty, or in the logs. */
+  readonly tableSum: number
 }
 
 /** Writes a list at the end of a message. */
-export function writeLogList(writer: Writer, members: readonly Member[], progress: JoinProgress, now: number): void {
+export function writeLogList(
+  writer: Writer, members: readonly Member[], progress: JoinProgress, tableSum: number, now: number,
+): void {
   writeEntries(writer, members, now)
-  if (progress.state === 'complete') return
+  if (progress.state === 'complete' && tableSum === 0) return
   const sources = progress.sources.slice(0, sourcesMax)
   writer.u8(joinStates.indexOf(progress.state))
   writer.varint(sources.length)
   for (const name of sources) writer.text(name)
+  writer.u32(tableSum)
 }
 
 /** Throws {@link Malformed}. */
 export function readLogList(reader: Reader): LogList {
   const logs = readEntries(reader)
-  if (reader.left === 0) return { logs, state: 'complete', sources: [] }
+  if (reader.left === 0) return { logs, state: 'complete', sources: [], tableSum: 0 }
   const state = joinStates[reader.u8()] ?? 'gathering'
   const count = reader.varint()
   if (count > sourcesMax) throw new Malformed('over the limit')
-  return { logs, state, sources: Array.from({ length: count }, () => readName(reader)) }
+  return { logs, state, sources: Array.from({ length: count }, () => readName(reader)), tableSum: reader.u32() }
 }

@@ -279,15 +279,31 @@ export class EntryProofs {
 }
 
 /**
- * Proves who wrote an entry to peers that do not have its log: the certificate, what was signed beside key and value,
- * and the path to the signature.
+ * A proof shows who wrote an entry to peers that do not have its log. It begins with this credential, which is the same
+ * for the whole log: the incarnation and its certificate.
  */
-export function proofOf(entry: Entry, { certificate, incarnation }: LogSignature): Uint8Array {
-  const { bytes } = entry.chunk as { bytes: Uint8Array }
-  const { kind, lifetimeMs, siblingsAt, signedHeadAt, end } = tailOf(entry)
+export function credentialOf({ certificate, incarnation }: LogSignature): Uint8Array {
   const writer = new Writer()
   writer.varint(incarnation)
   writer.bytes(certificate)
+  return writer.take()
+}
+
+/** Size of the credential at the beginning of a proof; 0 if there is none. */
+export function credentialLength(proof: Uint8Array): number {
+  return unlessMalformed(() => {
+    const reader = new Reader(proof)
+    reader.counter()
+    reader.bytes(certificateBytesMax)
+    return reader.at
+  }) ?? 0
+}
+
+/** The rest of a proof: what was signed beside key and value, and the path to the signature. */
+export function proofOf(entry: Entry): Uint8Array {
+  const { bytes } = entry.chunk as { bytes: Uint8Array }
+  const { kind, lifetimeMs, siblingsAt, signedHeadAt, end } = tailOf(entry)
+  const writer = new Writer()
   writer.u8(kind)
   writer.varint(entry.version)
   writer.varint(lifetimeMs)
@@ -296,25 +312,47 @@ export function proofOf(entry: Entry, { certificate, incarnation }: LogSignature
   return writer.take()
 }
 
-/** Whether a proof shows that a peer wrote this key and value. Never throws. */
-export function isProven(
-  provider: SignatureProvider, owner: Omit<LogOwner, 'incarnation'>, proof: Uint8Array, key: string, value: Uint8Array,
-): boolean {
-  try {
-    const reader = new Reader(proof)
-    const incarnation = reader.counter()
-    const signature = LogSignature.forPeer(provider, { ...owner, incarnation }, reader.bytes(certificateBytesMax))
+/** Checks the proofs that begin with one credential. Those of one batch in a row cost one signature. */
+export class ProofChecker {
+  readonly #signature: LogSignature | undefined
+  #accepted: { readonly signedHead: Uint8Array; readonly root: Uint8Array } | undefined
+
+  constructor(provider: SignatureProvider, owner: Omit<LogOwner, 'incarnation'>, credential: Uint8Array) {
+    this.#signature = unlessMalformed(() => {
+      const reader = new Reader(credential)
+      const incarnation = reader.counter()
+      return LogSignature.forPeer(provider, { ...owner, incarnation }, reader.bytes(certificateBytesMax))
+    })
+  }
+
+  /** Whether the rest of a proof shows that the owner wrote this key and value. Never throws. */
+  holds(proof: Uint8Array, key: string, value: Uint8Array): boolean {
+    const signature = this.#signature
     if (signature === undefined) return false
+    return unlessMalformed(() => this.#check(signature, new Reader(proof), key, value)) === true
+  }
+
+  #check(signature: LogSignature, reader: Reader, key: string, value: Uint8Array): boolean {
     const signed = { kind: reader.u8(), version: reader.counter(), lifetimeMs: reader.counter() }
     const fields = { ...signed, sequence: 0, key, value }
     const signedHead = new SignedHead(reader.bytes(signedHeadBytesMax).slice())
     const index = fields.version - (signedHead.head - signedHead.count) - 1
     if (index < 0 || index >= signedHead.count) return false
     const paths = new AuditPaths(signedHead.count)
-    paths.read(reader, index, signature.leaf(fields, signedHead.salt), provider)
-    return signature.accept(signedHead, paths.root)
+    paths.read(reader, index, signature.leaf(fields, signedHead.salt), signature.provider)
+    const before = this.#accepted
+    if (before !== undefined && areEqual(before.signedHead, signedHead.bytes)) return areEqual(before.root, paths.root)
+    if (!signature.accept(signedHead, paths.root)) return false
+    this.#accepted = { signedHead: signedHead.bytes, root: paths.root.slice() }
+    return true
+  }
+}
+
+function unlessMalformed<T>(read: () => T): T | undefined {
+  try {
+    return read()
   } catch (error) {
-    if (error instanceof Malformed) return false
+    if (error instanceof Malformed) return undefined
     throw error
   }
 }

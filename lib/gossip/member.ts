@@ -51,6 +51,10 @@ export class Contact {
   disorderedVersion = 0
   /** How much of this peer's log it is known to hold. */
   heldVersion = 0
+  /** It held the same shared values as this peer after so many changes of the tables here. */
+  heldChanges = -1
+  /** This peer leaves, and the member has confirmed that it holds its tables. */
+  holdsTables = false
   /** This peer has slept since then, and has no later word of it; Infinity: it has. See `sleep.ts`. */
   unheardSince = Infinity
   /** When it was last reported that entries of its log were left out, by the limit that they exceed. */

@@ -1,7 +1,7 @@
 import { dropOldest } from './bounded.js'
 import { Capabilities } from './capabilities.js'
 import type { GossipConfig } from './config.js'
-import { isInherited } from './entry.js'
+import { isShared } from './entry.js'
 import type { Expiry } from './expiry.js'
 import { HeardEvents } from './heardevents.js'
 import { areEqual } from './merkle.js'
@@ -62,8 +62,14 @@ export class Mesh {
   isJoining = false
   /** Set when a ring or what its members understand has changed, and neighbours must be looked up again. */
   ringsChanged = true
+  /** Rises when a member comes, goes or announces what it understands. */
+  changes = 0
+  /** Called when a member is alive again that was dead or forgotten. */
+  returned: (member: Member) => void = () => undefined
   /** Until `until`, messages may have waited since `from`, because this peer has slept; see `sleep.ts`. */
   backlog = { from: -Infinity, until: -Infinity }
+  /** Forgotten members that are back, until it is known what they understand. */
+  readonly #returning = new WeakSet<Member>()
   readonly #heard: HeardEvents
 
   constructor(
@@ -167,7 +173,7 @@ export class Mesh {
       return undefined
     }
     const forgotten = this.#forgotten.get(name)
-    if (forgotten?.incarnation === incarnation && stopped === undefined) this.#reunited(name, now - forgotten.lostAt)
+    if (forgotten?.incarnation === incarnation && stopped === undefined) this.reunited(name, now - forgotten.lostAt)
     this.#forgotten.delete(name)
     this.#pastIds.delete(identity.id)
     if (known !== undefined) this.#supersede(known, now)
@@ -181,6 +187,7 @@ export class Mesh {
       this.stopped.add(member)
     }
     this.#roster.add(member)
+    if (forgotten?.incarnation === incarnation && stopped === undefined) this.#returning.add(member)
     return member
   }
 
@@ -216,6 +223,7 @@ export class Mesh {
     member.metadata = metadata
     const { name, incarnation } = member.identity
     this.#effects.notify({ kind: 'peer:new', peer: name, incarnation, metadata })
+    this.changes++
     if (!member.isLive) return
     this.#joinRings(member)
     this.#effects.notify({ kind: 'peer:start', peer: name })
@@ -225,8 +233,10 @@ export class Mesh {
   setCapabilities(member: Member, bytes: Uint8Array): void {
     // The number of observers depends on it, and it can arrive after the neighbours were looked up.
     this.ringsChanged = true
+    this.changes++
     const known = this.#announcements.find((capabilities) => areEqual(capabilities.bytes, bytes))
     member.capabilities = known ?? new Capabilities(bytes.slice())
+    if (this.#returning.delete(member)) this.returned(member)
     if (known !== undefined) return
     if (this.#announcements.push(member.capabilities) > announcementsMax) this.#announcements.splice(1, 1)
   }
@@ -252,7 +262,7 @@ export class Mesh {
 
   /** Marks a dead member as alive. */
   revive(member: Member, now: number): void {
-    this.#reunited(member.name, now - member.contact.stoppedAt)
+    this.reunited(member.name, now - member.contact.stoppedAt)
     member.state = 'alive'
     member.editContact().stoppedAt = Infinity
     member.editContact().suspicion = undefined
@@ -260,6 +270,7 @@ export class Mesh {
     this.markChanged(member, now)
     if (!member.introduced) return
     this.#joinRings(member)
+    this.returned(member)
     this.#effects.notify({ kind: 'peer:start', peer: member.name })
   }
 
@@ -267,12 +278,13 @@ export class Mesh {
   heardAt(member: Member, at: number, now: number): void {
     const { unheardSince } = member.contact
     if (at <= unheardSince) return
-    if (at >= now) this.#reunited(member.name, now - unheardSince)
+    if (at >= now) this.reunited(member.name, now - unheardSince)
     member.editContact().unheardSince = at >= now ? Infinity : at
     this.summary.touch(member)
   }
 
-  #reunited(peer: string, apartMs: number): void {
+  /** Reports that there is contact with a peer again, if it had ended long ago. */
+  reunited(peer: string, apartMs: number): void {
     if (apartMs > apartMsMin) this.#effects.notify({ kind: 'reunited', peer, apartMs })
   }
 
@@ -361,7 +373,7 @@ export class Mesh {
     if (member.introduced) {
       // also those whose lifetime has just ended: their expiry will not be reported any more
       for (const key of member.space?.keys(-Infinity) ?? []) {
-        if (!isInherited(key)) this.#effects.notify({ kind: 'delete', peer: member.name, key })
+        if (!isShared(key)) this.#effects.notify({ kind: 'delete', peer: member.name, key })
       }
     }
     this.#leaveRings(member)
@@ -370,9 +382,6 @@ export class Mesh {
     this.stopped.delete(member)
     this.#addPast(member.identity.id)
     this.summary.touch(member)
-    for (const { key, last } of member.space?.inherited() ?? []) {
-      this.#effects.notify({ kind: 'delete', peer: member.name, key, last })
-    }
     this.#dropLog(member, now)
   }
 
@@ -385,6 +394,7 @@ export class Mesh {
     this.rings[0].add(member)
     this.rings[1].add(member)
     this.ringsChanged = true
+    this.changes++
   }
 
   #leaveRings(member: Member): void {
@@ -397,5 +407,6 @@ export class Mesh {
     contact.queuedBytes = 0
     contact.fullSince = Infinity
     this.ringsChanged = true
+    this.changes++
   }
 }

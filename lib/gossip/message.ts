@@ -23,6 +23,8 @@ export const Message = {
   news: 5,
   /** The sender leaves out entries of the receiver. Only for receivers that announced the addition `omissions`. */
   omission: 6,
+  /** A step of a repair of the shared tables. Only between peers that announced the addition `tables`. */
+  table: 7,
 } as const
 
 export type MessageKind = (typeof Message)[keyof typeof Message]

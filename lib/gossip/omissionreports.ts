@@ -1,7 +1,6 @@
 import type { Reader } from './bytes.js'
 import type { GossipConfig } from './config.js'
 import type { EffectQueue } from './effectqueue.js'
-import { isInherited } from './entry.js'
 import type { Member } from './member.js'
 import type { Mesh } from './mesh.js'
 import { Message } from './message.js'
@@ -26,16 +25,14 @@ export class OmissionReports {
   }
 
   /** This peer has left out an entry. */
-  leftOut(owner: string, omission: Omission, cause: OmissionCause, now: number): void {
-    if (!omission.isEvent && isInherited(omission.key)) {
-      this.#effects.notify({ kind: 'omitted', peer: owner, omission, cause })
-    }
+  leftOut(owner: string, { key, head, isEvent }: Omission, cause: OmissionCause, now: number): void {
+    if (!isEvent) this.#effects.notify({ kind: 'omitted', key, head })
     const member = this.#mesh.named(owner)
     if (member === undefined || now < (member.contact.omittedAt?.[cause] ?? -Infinity) + reportEveryMs) return
     member.editContact().omittedAt = { ...member.contact.omittedAt, [cause]: now }
-    const limit = this.#config[cause]
+    const limit = cause === 'source' ? 0 : this.#config[cause]
     this.#effects.notify({ kind: 'incomplete', owner, by: this.#mesh.self.name, cause, limit })
-    if (!member.isLive || member.capabilities?.additions.has('omissions') !== true) return
+    if (cause === 'source' || !member.isLive || member.capabilities?.additions.has('omissions') !== true) return
     const writer = this.#post.begin(Message.omission)
     writer.u8(omissionCauses.indexOf(cause))
     writer.varint(limit)

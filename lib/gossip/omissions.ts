@@ -10,7 +10,15 @@ export interface EntryLimits {
 /** The limits for which a peer leaves out entries of others, as numbered on the wire. */
 export const omissionCauses = ['maxKeyBytes', 'maxValueBytes', 'maxStateBytes'] as const
 
-export type OmissionCause = (typeof omissionCauses)[number]
+/** `source`: the owner is gone, and the peer that sent its log had left the entry out. */
+export type OmissionCause = (typeof omissionCauses)[number] | 'source'
+
+/** A peer that can be sent a delta with omissions. */
+export interface Receiver {
+  readonly limits: EntryLimits
+  /** Whether the owner is gone, so that the receiver may never get a missing entry. It then takes the rest. */
+  readonly takesAny: boolean
+}
 
 /** How much of a value stays known when it is left out: enough for its stamp. */
 export const omittedHeadBytes = 8
@@ -85,11 +93,12 @@ export class Omissions {
   }
 
   /** The last version up to which a delta that begins after `from` is complete for a receiver. */
-  completeUntil(from: number, receiver: EntryLimits | undefined): number {
+  completeUntil(from: number, receiver: Receiver | undefined): number {
     let first = this.firstUnlisted
     for (const [version, { key, valueBytes }] of this.#listed) {
       if (version <= from || version >= first) continue
-      if (receiver === undefined || exceededLimit(key, valueBytes, receiver) === undefined) first = version
+      if (receiver?.takesAny === true) continue
+      if (receiver === undefined || exceededLimit(key, valueBytes, receiver.limits) === undefined) first = version
     }
     return Math.max(from, first - 1)
   }

@@ -48,11 +48,10 @@ export class RawRecord {
     return this.valueEnd - this.valueStart <= this.#limits.maxValueBytes
   }
 
-  keyStartsWith(prefix: Uint8Array): boolean {
-    const { source, keyStart } = this
-    if (prefix.length > this.keyEnd - keyStart) return false
-    for (let i = 0; i < prefix.length; i++) if (source[keyStart + i] !== prefix[i]) return false
-    return true
+  /** Whether its key belongs to a shared table; see `entry.ts`. */
+  get isShared(): boolean {
+    const letter = this.source[this.keyStart + 1] as number
+    return this.keyLength > 1 && this.source[this.keyStart] === 0 && letter >= 0x41 && letter <= 0x5a
   }
 }
 

@@ -102,7 +102,10 @@ export class Sections {
     const run = space?.signature?.write(writer, from === 0)
     const until = end - closingBytes
     let to = from
-    const limits = run === undefined || member === this.#mesh.self ? receiver?.capabilities?.limits : undefined
+    // An omission has no proof. In a signed log only the owner may send one, for as long as it lives.
+    const mayOmit = run === undefined || member === this.#mesh.self || !member.isLive
+    const accepted = mayOmit ? receiver?.capabilities?.limits : undefined
+    const limits = accepted && { limits: accepted, takesAny: !member.isLive }
     if (space !== undefined) to = space.writeRecords(writer, from, until, atLeastOne, now, run, limits)
     else if (metadata !== undefined) to = writeOpening(writer, { metadata, capabilities }, from, until, atLeastOne)
     if (to === from) {
@@ -209,7 +212,8 @@ export class Sections {
     if (needsResync) space.resync(gc)
     if (pastVersion !== undefined) space.pastVersion = pastVersion
     try {
-      space.readRecords(reader, from, now, proofs(), isFromOwner)
+      const isGone = stopped !== undefined && (isFromOwner || !member.isLive)
+      space.readRecords(reader, from, now, proofs(), isGone ? 'any' : isFromOwner ? 'oversized' : 'none')
       const to = reader.counter()
       const latest = reader.counter()
       if (to < from || latest < to || latest > head) throw new Malformed('versions do not rise, or too far')

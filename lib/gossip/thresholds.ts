@@ -47,7 +47,7 @@ export const thresholds = {
   queuedBytesHigh: 256 << 10,
   /** Up to this many live peers, the origin sends its datagrams to each of them itself. */
   directPeersMax: 64,
-  /** Marks that record when own updates were made, for flow control. */
+  /** Marks that record when own updates were sent, for flow control. */
   updateMarksMax: 400,
   /** Most entries under one signature. The wire format allows no more than 256. */
   signedBatchMax: 256,
@@ -78,10 +78,12 @@ export const thresholds = {
 
   // ---- shared tables
 
-  /** Most writes taken over in one check, so that none stalls the process. */
-  takenOverMax: 2_000,
-  /** How long an expired value is remembered, in case an earlier one turns up. */
-  endedMs: 60_000,
+  /** How long a log keeps a record, so that it can repair a lost broadcast. */
+  recordsKeptMs: 1_500,
+  /** About the most fingerprints in one request for entries. */
+  fingerprintsMax: 500_000,
+  /** Most entries that are examined in one tick for release 1.1.0, so that none stalls the process. */
+  copiedMax: 2_000,
 
   // ---- calls
 

@@ -181,6 +181,11 @@ export function copyOfValue(entry: Entry): Uint8Array {
   return entry.chunk === undefined ? nothing : entry.chunk.bytes.slice(entry.offset, valueEnd(entry, entry.chunk))
 }
 
+/** Size of an entry's value, without its proof. */
+export function valueLength(entry: Entry): number {
+  return entry.chunk === undefined ? 0 : valueEnd(entry, entry.chunk) - entry.offset
+}
+
 function valueEnd(entry: Entry, chunk: ValueChunk): number {
   const end = entry.offset + entry.length
   return chunk.signed ? end - tailLength(chunk.bytes, end) : end

@@ -53,7 +53,7 @@ export interface HostHandlers {
   readonly server?: PortServer | undefined
 }
 
-/** Time to send queued frames after the peer has left. */
+/** Time to send queued frames after the peer has left. After a stop that has run out of time it gets less. */
 const lingerMs = 1_000
 /** Incarnations are unix times in ms. A larger one in a snapshot is ignored as damaged. */
 const incarnationMax = 2 ** 47
@@ -183,7 +183,7 @@ export class Host {
     this.#timerAt = Infinity
     await this.#snapshot?.flush()
     this.#snapshot?.cancel()
-    await transport.close(lingerMs)
+    await transport.close(unconfirmed.length > 0 ? lingerMs / 20 : lingerMs)
     this.#connected.clear()
     log('closed')
     return unconfirmed

@@ -3,7 +3,7 @@ import type { Gossip, HeldValue } from '../gossip/gossip.js'
 import type { Clock } from '../common/clock.js'
 import { warnOnce } from '../common/warnings.js'
 import { storedKey, userKey } from './names.js'
-import { isLater, isSameValue, stampOf } from './stamps.js'
+import { isLater, isSameValue, stampBytes, stampOf } from './stamps.js'
 import { Topics, type Subscription } from './topics.js'
 
 /** How long the deletion of a believed key holds. */
@@ -86,6 +86,14 @@ export class Beliefs {
   deleted(key: string): void {
     const known = this.knownStamp(key)
     if (known === 0 || known > this.#believer.deletionOf(key)) return
+    const { gossip, clock } = this.#believer
+    if (gossip.delete(storedKey(key), clock.now())) this.#believer.wrote()
+  }
+
+  /** A value exceeds a limit of this peer. An earlier own one must not stand in for it. */
+  omitted(key: string, head: Uint8Array): void {
+    const known = this.knownStamp(key)
+    if (known === 0 || head.length < stampBytes || known >= stampOf(head)) return
     const { gossip, clock } = this.#believer
     if (gossip.delete(storedKey(key), clock.now())) this.#believer.wrote()
   }

@@ -62,6 +62,11 @@ export class Delivery {
     for (const notice of batch) if (this.#parts.isRunning()) this.#deliver(notice)
   }
 
+  /** While the peer leaves, it reports only that others leave out its last writes. */
+  leaving(batch: readonly Notice[]): void {
+    for (const notice of batch) if (notice.kind === 'incomplete') this.#deliverIncomplete(notice)
+  }
+
   /** Reports a key of another peer. */
   set(peer: string, key: string, value: unknown, expiresAt: number | undefined): void {
     const { announcer } = this.#parts
@@ -119,10 +124,10 @@ export class Delivery {
         return this.#parts.joined()
       case 'incomplete':
         return this.#deliverIncomplete(notice)
+      case 'omitted':
+        return this.beliefs.omitted(key, notice.head)
       case 'reunited':
         return this.beliefs.reunited(notice.peer, notice.apartMs)
-      case 'omitted':
-        return
       default:
         return kind satisfies never
     }
@@ -130,7 +135,8 @@ export class Delivery {
 
   #deliverIncomplete({ owner, by, cause, limit }: Extract<Notice, { kind: 'incomplete' }>): void {
     const bytes = cause === 'maxValueBytes' ? limit - stampBytes : limit
-    const reason = `${by} leaves out entries of ${owner} that are over the limit: its ${cause} is ${bytes}`
+    const why = cause === 'source' ? 'that of the peer that passed them on' : `its ${cause} is ${bytes}`
+    const reason = `${by} leaves out entries of ${owner} that are over the limit: ${why}`
     this.#parts.rejected(by === this.#parts.gossip.name ? owner : by, reason)
     warnOnce(reason, `${reason}; give all peers the same limits`, 'ERR_TOO_LARGE')
   }

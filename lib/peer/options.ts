@@ -120,6 +120,12 @@ export interface TelepathineOptions {
    */
   maxStateBytes?: number
   /**
+   * Limit for the values of all shared maps and counters, with 100 bytes added for each. It refuses own writes that add
+   * to them. A quarter of it is the budget for deletions. From 65,536; default 256 MiB, or `maxStateBytes` for each
+   * peer if that is more.
+   */
+  maxSharedBytes?: number
+  /**
    * Limit for the stored events of one peer, which serve peers that join or missed them. The oldest are dropped first.
    * From 65,536, default 64 MiB.
    */
@@ -247,7 +253,7 @@ export function checkOptions(given: TelepathineOptions = {}): Settings {
     heartbeatIntervalMS = preset.heartbeatIntervalMs, gossipIntervalMS = preset.gossipIntervalMs,
     forgetAfterMS = defaultConfig.forgetAfterMs, maxKeyBytes = defaultConfig.maxKeyBytes, maxFrameBytes,
     maxStateBytes = defaultConfig.maxStateBytes, maxEventBytes = defaultConfig.maxEventBytes,
-    maxPeers = defaultConfig.maxPeers, cluster = defaultConfig.cluster, bind, snapshot,
+    maxPeers = defaultConfig.maxPeers, cluster = defaultConfig.cluster, bind, snapshot, maxSharedBytes,
   } = options
   const heartbeatIntervalMs = checkNumber('option heartbeatIntervalMS', heartbeatIntervalMS, 20, 60_000)
   const address = parseHost(options.address === undefined ? '127.0.0.1' : checkText('option address', options.address))
@@ -284,6 +290,9 @@ export function checkOptions(given: TelepathineOptions = {}): Settings {
       maxKeyBytes,
       maxValueBytes: maxValueBytes + stampBytes,
       maxStateBytes: checkInteger('option maxStateBytes', maxStateBytes, 1 << 16, Number.MAX_SAFE_INTEGER),
+      ...(maxSharedBytes !== undefined && {
+        maxSharedBytes: checkInteger('option maxSharedBytes', maxSharedBytes, 1 << 16, Number.MAX_SAFE_INTEGER),
+      }),
       maxEventBytes: checkInteger('option maxEventBytes', maxEventBytes, 1 << 16, Number.MAX_SAFE_INTEGER),
       maxPeers: checkInteger('option maxPeers', maxPeers, 1, 1_000_000),
     }),
@@ -309,6 +318,7 @@ const peerOptions = new OptionReader<TelepathineOptions>([
   'address', 'bind', 'addressMap', 'cluster', 'network', 'tls', 'http', 'udp', 'preset', 'gossipIntervalMS',
   'heartbeatIntervalMS', 'phi', 'forgetAfterMS', 'emitValueOnHeartBeat', 'metadata', 'maxKeyBytes', 'maxValueBytes',
   'maxFrameBytes', 'maxPeers', 'maxStateBytes', 'maxEventBytes', 'snapshot', 'clock', 'random', 'transport', 'server',
+  'maxSharedBytes',
 ], { refusesArrays: true })
 const phiOptions = new OptionReader<PhiOptions>(
   ['threshold', 'acceptablePauseMS', 'minDeviationMS'], { path: 'phi', refusesArrays: true },

@@ -3,12 +3,12 @@ import { refuse } from '../common/arguments.js'
 import { OptionReader } from '../common/options.js'
 import { checkDuration, checkMoment } from '../common/times.js'
 import { nameBytesMax } from '../gossip/identity.js'
+import { headBytes } from '../gossip/tables/record.js'
+import { State, type Reading, type Table } from '../gossip/tables/table.js'
 import { type Stream, streamOptions, type StreamOptions } from '../peer/stream.js'
 import { stampBytes } from '../peer/stamps.js'
 import { compile } from '../peer/topics.js'
 import { encodeValue } from '../peer/values.js'
-import { headBytes, valueStart } from './record.js'
-import { deletedMs, type Reading, type Table } from './replica.js'
 import type { Shared } from './shared.js'
 
 const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
@@ -16,8 +16,8 @@ const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
 /** Options of {@link SharedMap}. */
 export interface SharedMapOptions {
   /**
-   * How long a deletion holds, in milliseconds; default a day. A peer that was cut off for longer can bring the key
-   * back. Each deleted key takes up to 500 bytes for that time.
+   * How long a deletion holds, in milliseconds; default a day, and at least 10 seconds. A peer that was cut off for
+   * longer can bring the key back.
    */
   deletionMS?: number
 }
@@ -40,7 +40,7 @@ export interface SharedMapEvents<V = unknown> {
   change: [key: string, value: V | undefined, by: string, expiresAt: number | undefined]
 }
 
-/** Room that a value needs when another peer takes it over: flags and the name of its writer. */
+/** Room that a value needs when it is copied for release 1.1.0: flags and the name of its writer. */
 const takenOverBytes = headBytes - stampBytes + 2 + nameBytesMax
 
 /**
@@ -56,7 +56,6 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   readonly #shared: Shared
   readonly #table: Table
   readonly #watchers = new Set<(change: SharedChange<V>) => void>()
-  #deletionMs = deletedMs
 
   /** @internal */
   constructor(shared: Shared, table: Table, name: string) {
@@ -64,16 +63,18 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     this.name = name
     this.#shared = shared
     this.#table = table
-    table.listener = {
-      isWanted: () => this.#watchers.size > 0 || this.listenerCount('change') > 0,
-      changed: (key, reading, by) => shared.later(() => this.#deliver(key, reading, shared.nameOf(by))),
-    }
+    shared.observe(table, (row) => {
+      if (this.#watchers.size === 0 && this.listenerCount('change') === 0) return
+      const [key, reading] = [table.keyAt(row), table.at(row)]
+      shared.later(() => this.#deliver(key, reading))
+    })
   }
 
   /** @internal */
   configure(options: SharedMapOptions): void {
     const { deletionMS } = mapOptions.read(options)
-    if (deletionMS !== undefined) this.#deletionMs = checkDuration('option deletionMS', deletionMS, 'ERR_OPTION')
+    if (deletionMS === undefined) return
+    this.#shared.setDeletionMs(this.#table, checkDuration('option deletionMS', deletionMS, 'ERR_OPTION'))
   }
 
   /** Number of keys. */
@@ -126,13 +127,23 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   }
 
   /**
-   * Deletes a key for all peers. Returns whether it had a value.
+   * Deletes a key for all peers, also an earlier value that has not arrived here yet. Returns whether it had a value.
    *
-   * @throws TelepathineError `ERR_KEY`, `ERR_TOO_LARGE`, `ERR_OVERLOAD`, `ERR_STOPPED`
+   * @throws TelepathineError `ERR_KEY`, `ERR_TOO_LARGE` for too long a key, `ERR_OVERLOAD`, `ERR_STOPPED`
    */
   delete(key: string): boolean {
     this.#shared.checkName(key, 'key')
-    return this.#shared.delete(this.#table, key, this.#deletionMs)
+    return this.#shared.delete(this.#table, key)
+  }
+
+  /**
+   * Deletes all keys that this peer knows, for all peers. Each is reported by `change`.
+   *
+   * @throws TelepathineError as {@link SharedMap.delete}. After `ERR_OVERLOAD`, call it again at `drain`.
+   */
+  clear(): void {
+    this.#shared.checkName(this.name, 'name')
+    for (const key of this.keys()) this.#shared.delete(this.#table, key)
   }
 
   /** The keys, in no particular order. */
@@ -146,6 +157,17 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
       const reading = this.#shared.read(this.#table, key)
       if (reading !== undefined) yield [key, this.#decode(reading) as V]
     }
+  }
+
+  /** The values, in the order of the keys. */
+  *values(): IterableIterator<V> {
+    for (const [, value] of this.entries()) yield value
+  }
+
+  /** Calls a function for each key, as a Map does. */
+  forEach(each: (value: V, key: string, map: this) => unknown, thisArg?: unknown): void {
+    if (typeof each !== 'function') throw refuse('each', each, 'a function')
+    for (const [key, value] of this.entries()) each.call(thisArg, value, key, this)
   }
 
   /** The same as {@link SharedMap.entries}. */
@@ -174,13 +196,15 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   }
 
   #decode({ record }: Reading): V | undefined {
-    return this.#shared.decode(record, valueStart(record)) as V | undefined
+    return this.#shared.decode(record, headBytes) as V | undefined
   }
 
-  #deliver(key: string, reading: Reading | undefined, by: string): void {
+  #deliver(key: string, reading: Reading): void {
     const listeners = this.rawListeners('change')
-    const value = reading && this.#decode(reading)
-    const expiresAt = this.#shared.unixTime(reading?.deadline)
+    const by = this.#shared.writerOf(this.#table, key, reading)
+    const hasValue = reading.state === State.value
+    const value = hasValue ? this.#decode(reading) : undefined
+    const expiresAt = hasValue ? this.#shared.unixTime(reading.deadline) : undefined
     for (const watcher of this.#watchers) watcher({ key, value, by, expiresAt })
     for (const listener of listeners) this.#shared.call(listener, this.name, [key, value, by, expiresAt])
   }

@@ -37,7 +37,7 @@ export class Presence<M = unknown> extends EventEmitter<PresenceEvents<M>> {
    */
   isAsked = false
   readonly #shared: Shared
-  readonly #listed = new Map<string, PresenceEntry<M>[]>()
+  readonly #listed = new Map<string, Set<PresenceEntry<M>>>()
 
   /** @internal */
   constructor(shared: Shared, name: string) {
@@ -85,16 +85,16 @@ export class Presence<M = unknown> extends EventEmitter<PresenceEvents<M>> {
   /** @internal */
   joined(name: string, entry: PresenceEntry): void {
     const entries = this.#listed.get(name)
-    if (entries === undefined) this.#listed.set(name, [entry as PresenceEntry<M>])
-    else entries.push(entry as PresenceEntry<M>)
+    if (entries === undefined) this.#listed.set(name, new Set([entry as PresenceEntry<M>]))
+    else entries.add(entry as PresenceEntry<M>)
     this.#report('join', name, entry)
   }
 
   /** @internal */
   left(name: string, entry: PresenceEntry): void {
-    const rest = this.#listed.get(name)?.filter((other) => other !== entry) ?? []
-    if (rest.length > 0) this.#listed.set(name, rest)
-    else this.#listed.delete(name)
+    const entries = this.#listed.get(name)
+    entries?.delete(entry as PresenceEntry<M>)
+    if (entries?.size === 0) this.#listed.delete(name)
     this.#report('leave', name, entry)
   }
 

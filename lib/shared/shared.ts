@@ -1,8 +1,13 @@
 import { refuse } from '../common/arguments.js'
-import { afterLong, type Clock } from '../common/clock.js'
+import type { Clock } from '../common/clock.js'
+import { warnOnce } from '../common/warnings.js'
 import type { BorrowedBytes } from '../gossip/borrowed.js'
 import type { Notice } from '../gossip/effects.js'
 import type { Gossip } from '../gossip/gossip.js'
+import { hash32 } from '../gossip/hash.js'
+import { deletion, Flag, flagsOf, headBytes, setFlags, stampOf } from '../gossip/tables/record.js'
+import type { TableStore } from '../gossip/tables/store.js'
+import { State, type Reading, type Table } from '../gossip/tables/table.js'
 import type { Random } from '../gossip/random.js'
 import { beliefDeletionMs } from '../peer/beliefs.js'
 import type { PeerObserver } from '../peer/port.js'
@@ -12,8 +17,6 @@ import type { Stream, StreamOptions } from '../peer/stream.js'
 import { Counter } from './counter.js'
 import { SharedMap, type SharedMapOptions } from './map.js'
 import { Presence, Tracked } from './presence.js'
-import { valueStart } from './record.js'
-import { type Reading, Replica, type Table } from './replica.js'
 
 /** What {@link Shared} uses of its peer. */
 export interface SharedParts {
@@ -45,12 +48,19 @@ export interface SharedParts {
  */
 export type SharedWatcher = (kind: 'map' | 'presence' | 'counter', name: string, key: string) => void
 
-/** What all peers share and can change: connects the {@link Replica} to the peer, its clock and the user's handlers. */
+/** Hears of the changes of one table. It must not call the protocol. */
+export type TableObserver = (row: number) => void
+
+/** A deletion must hold at least until all peers have it. Otherwise a repair would bring its value back. */
+const deletionMsMin = 10_000
+
+/** What all peers share and can change: connects the tables to the peer, its clock and the user's handlers. */
 export class Shared implements PeerObserver {
   readonly clock: Clock
   readonly maxValueBytes: number
   readonly #parts: SharedParts
-  readonly #replica: Replica
+  readonly #store: TableStore
+  readonly #observers = new Map<Table, TableObserver>()
   /** Deletions of keys that peers believe; see `Beliefs`. */
   readonly #disbelieved: Table
   readonly #maps = new Map<string, SharedMap>()
@@ -60,22 +70,22 @@ export class Shared implements PeerObserver {
   /** What all peers track. */
   readonly tracked: Tracked
   #origin: string | undefined
-  #cancelTick: (() => void) | undefined
-  #tickAt = Infinity
   #deliveries: (() => void)[] = []
 
   constructor(parts: SharedParts) {
     this.#parts = parts
     this.clock = parts.clock
     this.maxValueBytes = parts.maxValueBytes
-    this.#replica = new Replica(parts.gossip, parts.stamps)
-    this.#disbelieved = this.#replica.table('B', '')
-    this.#disbelieved.listener = {
-      isWanted: () => true,
-      changed: (key, _, by) => {
-        if (by !== parts.gossip.name) parts.deleted(key)
-      },
+    this.#store = parts.gossip.tables
+    this.#store.listener = {
+      changed: (table, row) => this.#changed(table, row),
+      evicted: (_, budgetBytes) => warnOnce('deletions', evictionWarning(budgetBytes), 'ERR_TOO_LARGE'),
     }
+    this.#disbelieved = this.#store.open('B', '')
+    this.observe(this.#disbelieved, (row) => {
+      const key = this.#disbelieved.keyAt(row)
+      this.later(() => parts.deleted(key))
+    })
     this.tracked = new Tracked({
       gossip: parts.gossip,
       name: () => parts.name(),
@@ -98,7 +108,7 @@ export class Shared implements PeerObserver {
   map(name: string, options: SharedMapOptions = {}): SharedMap {
     let map = this.#maps.get(checked(name))
     if (map === undefined) {
-      map = new SharedMap(this, this.#replica.table('M', name), name)
+      map = new SharedMap(this, this.#store.open('M', name), name)
       this.#maps.set(name, map)
     }
     map.configure(options)
@@ -109,7 +119,7 @@ export class Shared implements PeerObserver {
   counter(name: string): Counter {
     let counter = this.#counters.get(checked(name))
     if (counter === undefined) {
-      counter = new Counter(this, this.#replica.table('C', name), name)
+      counter = new Counter(this, this.#store.open('C', name), name)
       this.#counters.set(name, counter)
     }
     return counter
@@ -130,16 +140,16 @@ export class Shared implements PeerObserver {
 
   /** Names of the maps that have entries or were asked for. */
   mapNames(): string[] {
-    return this.#replica.tables('M').map(({ name }) => name)
+    return this.#store.ofKind('M').map(({ name }) => name)
   }
 
   counterNames(): string[] {
-    return this.#replica.tables('C').map(({ name }) => name)
+    return this.#store.ofKind('C').map(({ name }) => name)
   }
 
   /** The maps with their numbers of keys. */
   mapSizes(): { readonly name: string; readonly size: number }[] {
-    return this.#replica.tables('M').map(({ name, table }) => ({ name, size: table.size }))
+    return this.#store.ofKind('M').map(({ name, size }) => ({ name, size }))
   }
 
   /** The presence lists with their numbers of names. */
@@ -154,32 +164,36 @@ export class Shared implements PeerObserver {
 
   /** The keys of a map; none if it is unknown. */
   mapKeys(name: string): Iterable<string> {
-    const table = this.#replica.known('M', name)
+    const table = this.#store.known('M', name)
     return table === undefined ? [] : this.keys(table)
   }
 
   /** A key of a map, as the dashboard shows it. Its value is decoded if the record takes at most `bytesMax`. */
   held(name: string, key: string, bytesMax: number): Held | undefined {
-    const table = this.#replica.known('M', name)
+    const table = this.#store.known('M', name)
     const reading = table && this.read(table, key)
     if (table === undefined || reading === undefined) return undefined
     const { record, deadline } = reading
-    const value = record.length > bytesMax ? undefined : this.decode(record, valueStart(record))
-    const version = this.#replica.stampOf(table, key)
-    return { value, bytes: record.length, version, expiresAt: this.unixTime(deadline) }
+    const value = record.length > bytesMax ? undefined : this.decode(record, headBytes)
+    return { value, bytes: record.length, version: stampOf(record), expiresAt: this.unixTime(deadline) }
   }
 
   /** Calls a function for each change of anything shared. Returns a function that ends it. */
   watch(changed: SharedWatcher): () => void {
     this.#watchers.add(changed)
-    this.#replica.changed = (kind, name, key) => {
-      if (kind === 'M') this.changed('map', name, key)
-      else if (kind === 'C') this.changed('counter', name, name)
-    }
-    return () => {
-      this.#watchers.delete(changed)
-      if (this.#watchers.size === 0) this.#replica.changed = undefined
-    }
+    return () => void this.#watchers.delete(changed)
+  }
+
+  /** Sets the observer of a table. */
+  observe(table: Table, observer: TableObserver): void {
+    this.#observers.set(table, observer)
+  }
+
+  #changed(table: Table, row: number): void {
+    this.#observers.get(table)?.(row)
+    if (this.#watchers.size === 0) return
+    if (table.prefix[1] === 'M') this.changed('map', table.name, table.keyAt(row))
+    else if (table.prefix[1] === 'C') this.changed('counter', table.name, table.name)
   }
 
   /** Reports a change to those who watch. */
@@ -189,80 +203,81 @@ export class Shared implements PeerObserver {
 
   /** Number of entries of each kind. */
   census(): { map: number; counter: number; presence: number } {
-    const count = (kind: 'M' | 'C'): number =>
-      this.#replica.tables(kind).reduce((sum, { table }) => sum + table.size, 0)
+    const count = (kind: 'M' | 'C'): number => this.#store.ofKind(kind).reduce((sum, { size }) => sum + size, 0)
     return { map: count('M'), counter: count('C'), presence: this.tracked.size }
+  }
+
+  /** Sizes of maps and counters, and their limit. */
+  get stats(): TableStore['stats'] {
+    return this.#store.stats
   }
 
   // ---- for the peer
 
   /** The stamp of the latest deletion of a believed key; 0: none that is remembered. */
   deletionOf(key: string): number {
-    return this.#disbelieved.held.size === 0 ? 0 : this.#replica.stampOf(this.#disbelieved, key)
+    const reading = this.#disbelieved.isEmpty ? undefined : this.read(this.#disbelieved, key)
+    return reading === undefined ? 0 : stampOf(reading.record)
   }
 
   /** Makes all peers that believe a key delete it. `stamp` is that of the deleted value. */
   rememberDeletion(key: string, stamp: number): void {
     try {
-      this.#replica.mark(this.#disbelieved, key, beliefDeletionMs, this.clock.now(), stamp)
+      this.#write(this.#disbelieved, key, deletion(), beliefDeletionMs, stamp)
     } catch (error) {
       this.#parts.failed(error)
     }
   }
 
-  started(): void {
-    this.#replica.reset(this.clock.now())
-    this.#parts.gossip.absorb = this.#replica.absorb
-  }
-
   stopping(): void {
-    this.#parts.gossip.absorb = undefined
     this.tracked.stop()
-    this.#replica.reset(this.clock.now())
-    this.#cancelTick?.()
-    this.#tickAt = Infinity
   }
 
   notices(batch: readonly Notice[]): void {
-    this.#replica.notices(batch, this.clock.now())
     this.tracked.notices(batch)
-    this.#tickLater()
   }
 
-  #tickLater(): void {
-    const now = this.clock.now()
-    const at = this.#replica.nextTick(now)
-    if (at >= this.#tickAt) return
-    this.#cancelTick?.()
-    this.#tickAt = at
-    this.#cancelTick = afterLong(this.clock, at - now, () => {
-      this.#tickAt = Infinity
-      this.#replica.tick(this.clock.now())
-      this.#parts.wrote()
-      this.#tickLater()
-    })
-  }
-
-  // ---- for maps
+  // ---- for maps and counters
 
   read(table: Table, key: string): Reading | undefined {
-    return this.#replica.read(table, key, this.clock.now())
+    return typeof key === 'string' ? table.get(key, this.clock.now()) : undefined
   }
 
   keys(table: Table): IterableIterator<string> {
-    return this.#replica.keys(table, this.clock.now())
+    return table.keys(this.clock.now())
   }
 
+  /** Writes a value. The record has `headBytes` free bytes at its beginning. Returns and throws like `Gossip.share`. */
   write(table: Table, key: string, record: BorrowedBytes, ttlMs: number | undefined): boolean {
-    const hasRoom = this.#replica.write(table, key, record, ttlMs, this.clock.now())
+    const row = ttlMs === undefined ? -1 : table.find(key)
+    const before = row < 0 ? undefined : table.at(row)
+    const outlasts = before !== undefined && before.state !== State.ended &&
+      (before.deadline > this.clock.now() + (ttlMs ?? 0) || (flagsOf(before.record) & Flag.lasting) !== 0)
+    setFlags(record, outlasts ? Flag.lasting : 0)
+    return this.#write(table, key, record, ttlMs)
+  }
+
+  /** Writes a deletion, also if there is no value: one may be on its way. Returns whether there was one. */
+  delete(table: Table, key: string): boolean {
+    const existed = this.read(table, key) !== undefined
+    this.#write(table, key, deletion(), table.deletionMs)
+    return existed
+  }
+
+  setDeletionMs(table: Table, ms: number): void {
+    table.deletionMs = Math.max(deletionMsMin, ms)
+  }
+
+  /** A write gets a stamp above that of the one that it replaces. So it wins, even if a clock is wrong. */
+  #write(table: Table, key: string, record: BorrowedBytes, ttlMs: number | undefined, above = 0): boolean {
+    const { gossip, stamps } = this.#parts
+    const row = table.find(key)
+    // The step differs by peer, so that two concurrent writes rarely get the same stamp.
+    const known = (row < 0 ? table.floor : table.stampAt(row)) + (hash32(gossip.name, 0) & 0x3ff)
+    stamps.write(record, Math.max(above, known))
+    const hasRoom = gossip.share(table, key, record, ttlMs, this.clock.now())
     this.#parts.wrote()
     return hasRoom
-  }
-
-  delete(table: Table, key: string, lastsMs: number): boolean {
-    const existed = this.#replica.delete(table, key, lastsMs, this.clock.now())
-    if (existed) this.#parts.wrote()
-    return existed
   }
 
   checkName(name: unknown, what: string): void {
@@ -271,12 +286,8 @@ export class Shared implements PeerObserver {
 
   /** The peer that made a write. */
   writerOf(table: Table, key: string, reading: Reading): string {
-    return this.nameOf(this.#replica.writerOf(table, key, reading))
-  }
-
-  /** The own log has no name before the first start. */
-  nameOf(writer: string): string {
-    return writer || this.#parts.name()
+    // The own writes have no name before the first start.
+    return this.#store.writerOf(table, key, reading) || this.#parts.name()
   }
 
   /** Decodes a value; undefined if that is impossible. */
@@ -285,8 +296,8 @@ export class Shared implements PeerObserver {
     return value === undecodable ? undefined : value
   }
 
-  unixTime(deadline: number | undefined): number | undefined {
-    return this.#parts.state.unixTime(deadline)
+  unixTime(deadline: number): number | undefined {
+    return deadline === Infinity ? undefined : this.#parts.state.unixTime(deadline)
   }
 
   call(handler: (...values: never[]) => unknown, name: string, values: readonly unknown[]): void {
@@ -307,6 +318,11 @@ export class Shared implements PeerObserver {
       for (const each of deliveries) each()
     })
   }
+}
+
+function evictionWarning(budgetBytes: number): string {
+  const cause = `deletions of shared maps exceed their budget of ${budgetBytes} bytes, so the oldest go early`
+  return `${cause}: a peer that was cut off can bring those keys back; lower deletionMS, or raise maxSharedBytes`
 }
 
 function checked(name: unknown): string {

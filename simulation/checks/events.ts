@@ -17,6 +17,8 @@ interface Progress {
 export class Events implements Check {
   readonly #context: CheckContext
   readonly #progress = new Pairs<Progress>()
+  /** By process and incarnation of the sender: the events before this index were heard, or passed. */
+  readonly #heard = new Map<string, number>()
 
   constructor(context: CheckContext) {
     this.#context = context
@@ -44,7 +46,11 @@ export class Events implements Check {
       return
     }
     const nowMs = this.#context.nowMs()
-    for (const { untilMs, forNewcomers, atMs } of events.slice(progress.next, index)) {
+    // A process that has stopped and started, or had forgotten the sender, skips what it has heard.
+    const pair = `${observer.index} ${observer.machine?.epoch} ${peer} ${progress.incarnation}`
+    const heard = this.#heard.get(pair) ?? 0
+    this.#heard.set(pair, index + 1)
+    for (const { untilMs, forNewcomers, atMs } of events.slice(Math.max(progress.next, heard), index)) {
       if (untilMs > nowMs && (forNewcomers || atMs > progress.metAtMs)) progress.unreported++
     }
     progress.next = index + 1

@@ -2,15 +2,14 @@ import { Stamps } from '../../lib/peer/stamps.js'
 import { Gossip } from '../../lib/gossip/gossip.js'
 import type { Random } from '../../lib/gossip/random.js'
 import { type Presence, type PresenceEntry, Tracked } from '../../lib/shared/presence.js'
-import { headBytes, valueStart } from '../../lib/shared/record.js'
-import { Replica, type Table } from '../../lib/shared/replica.js'
+import { deletion, headBytes } from '../../lib/gossip/tables/record.js'
+import type { Table } from '../../lib/gossip/tables/table.js'
 import type { BarePeer } from '../barepeer.js'
 import type { ObservedPeer } from '../checker.js'
 import { Agreement } from '../checks/agreement.js'
 import { Counters } from '../checks/counters.js'
 import { Maps, type MapReading } from '../checks/maps.js'
 import { Presences } from '../checks/presence.js'
-import type { ScheduledEvent } from '../queue.js'
 import type { Cluster } from './cluster.js'
 
 /** How long deletions hold in these runs: longer than a run lasts. */
@@ -20,7 +19,7 @@ const deletedMs = 3_600_000
 interface Shared {
   readonly epoch: number
   readonly gossip: Gossip
-  readonly replica: Replica
+  readonly stamps: Stamps
   readonly table: Table
   /** One counter. Each incarnation of a peer has a share, under a key of its own. */
   readonly shares: Table
@@ -29,7 +28,6 @@ interface Shared {
   readonly listed: Set<string>
   /** End the own entries. */
   readonly untracks: (() => void)[]
-  tickAtMs: number
 }
 
 /** Gives every peer of a cluster a shared map, in which all write to a few keys, a counter and a presence list. */
@@ -46,6 +44,8 @@ export class SharedMaps {
   /** What each incarnation of a peer has added, by its key. */
   readonly #added = new Map<string, number>()
   #ids = 0
+  /** Whether a peer of an earlier release has run. */
+  #hadEarlier = false
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster
@@ -62,11 +62,8 @@ export class SharedMaps {
     }
     for (const peer of cluster.peers) {
       peer.layer = (notices) => {
-        if (!takesPart(peer)) return
-        const shared = this.#of(peer)
-        shared.replica.notices(notices, cluster.nowMs)
-        shared.tracked.notices(notices)
-        this.#tickLater(peer, shared)
+        if (takesPart(peer)) this.#of(peer).tracked.notices(notices)
+        else this.#hadEarlier = true
       }
     }
   }
@@ -92,27 +89,24 @@ export class SharedMaps {
       })
     }
     const key = this.#keys[dice.below(this.#keys.length)] as string
-    const { replica, table } = shared
+    const { table } = shared
     const id = ++this.#ids
     const bytes = dice.below(100)
     const ttlMs = kind === 'lease' ? 1 + dice.below(8_000) : undefined
-    let isDone = true
     peer.act((_, nowMs) => {
-      if (kind === 'remove') isDone = replica.delete(table, key, deletedMs, nowMs)
-      else replica.write(table, key, recordOf(id, bytes), ttlMs, nowMs)
+      if (kind === 'remove') write(shared, table, key, deletion(), deletedMs, nowMs)
+      else write(shared, table, key, recordOf(id, bytes), ttlMs, nowMs)
     })
-    if (!isDone) return
     const deadlineMs = cluster.nowMs + (ttlMs ?? Infinity)
-    const stamp = replica.stampOf(table, key)
+    const stamp = stampIn(table, key)
     this.#check.wrote(peer, { key, id, isDeletion: kind === 'remove', stamp, bytes, deadlineMs })
-    this.#tickLater(peer, shared)
   }
 
-  #count(peer: BarePeer, { replica, shares }: Shared, amount: number): void {
+  #count(peer: BarePeer, shared: Shared, amount: number): void {
     const key = `${peer.name} ${peer.epoch}`
     const sum = (this.#added.get(key) ?? 0) + amount
     this.#added.set(key, sum)
-    peer.act((_, nowMs) => replica.write(shares, key, recordOf(sum, 0), undefined, nowMs))
+    peer.act((_, nowMs) => write(shared, shared.shares, key, recordOf(sum, 0), undefined, nowMs))
     this.#counters.added(peer, key, amount)
   }
 
@@ -120,11 +114,11 @@ export class SharedMaps {
   #shares(observer: ObservedPeer): ReadonlyMap<string, number> | undefined {
     const shared = this.#shared.get(observer)
     if (shared === undefined || shared.epoch !== observer.epoch) return new Map()
-    const { gossip, replica, shares } = shared
+    const { gossip, shares } = shared
     if (gossip.incarnation === 0) return undefined
     const { nowMs } = this.#cluster
-    return new Map([...replica.keys(shares, nowMs)].map((key) => {
-      return [key, idOf(replica.read(shares, key, nowMs)?.record as Uint8Array)]
+    return new Map([...shares.keys(nowMs)].map((key) => {
+      return [key, idOf(shares.get(key, nowMs)?.record as Uint8Array)]
     }))
   }
 
@@ -154,7 +148,7 @@ export class SharedMaps {
     ]
   }
 
-  /** Where running peers read different values, or where a key is in several logs. */
+  /** Where running peers read different values, or where a log still holds a record. */
   differences(): string[] {
     const up = this.#cluster.peers.filter((peer) => peer.isUp && takesPart(peer))
     const first = up[0]
@@ -165,18 +159,19 @@ export class SharedMaps {
       if (differing !== undefined) return [`${key} differs at ${first.name} and ${differing.name}`]
       const stored = this.#of(first).table.prefix + key
       const copies = up.filter(({ gossip, name }) => gossip.get(name, stored, this.#cluster.nowMs) !== undefined)
-      const isRight = copies.length === 1 || (copies.length === 0 && expected === undefined)
-      return isRight ? [] : [`${key} is in the logs of ${copies.map(({ name }) => name).join(', ') || 'no peer'}`]
+      // Logs keep their records for earlier releases.
+      const isRight = copies.length === 0 || this.#hadEarlier
+      return isRight ? [] : [`${key} is in the logs of ${copies.map(({ name }) => name).join(', ')}`]
     }))
   }
 
   #read(observer: ObservedPeer, key: string): MapReading | undefined {
     const shared = this.#shared.get(observer)
     if (shared === undefined || shared.epoch !== observer.epoch) return { id: undefined, stamp: 0 }
-    const { gossip, replica, table } = shared
+    const { gossip, table } = shared
     if (gossip.incarnation === 0) return undefined
-    const record = replica.read(table, key, this.#cluster.nowMs)?.record
-    return { id: record && idOf(record), stamp: replica.stampOf(table, key) }
+    const record = table.get(key, this.#cluster.nowMs)?.record
+    return { id: record && idOf(record), stamp: stampIn(table, key) }
   }
 
   #of(peer: BarePeer): Shared {
@@ -184,8 +179,7 @@ export class SharedMaps {
     if (known !== undefined && known.epoch === peer.epoch) return known
     const { time } = this.#cluster.world
     const { gossip } = peer
-    const replica = new Replica(gossip, new Stamps(() => time.wallMs + (this.#skewMs.get(peer) ?? 0)))
-    gossip.absorb = replica.absorb
+    const stamps = new Stamps(() => time.wallMs + (this.#skewMs.get(peer) ?? 0))
     const listed = new Set<string>()
     const report = (change: 'join' | 'leave') => (name: string, entry: PresenceEntry): void => {
       this.#presences.reported(peer, change, `${entry.peer} ${name}`)
@@ -194,9 +188,9 @@ export class SharedMaps {
     }
     const list = { joined: report('join'), left: report('leave'), isAsked: true }
     const shared: Shared = {
-      epoch: peer.epoch, gossip, replica, listed, untracks: [], tickAtMs: Infinity,
-      table: replica.table('M', 'map'),
-      shares: replica.table('C', 'counter'),
+      epoch: peer.epoch, gossip, stamps, listed, untracks: [],
+      table: gossip.tables.open('M', 'map'),
+      shares: gossip.tables.open('C', 'counter'),
       tracked: new Tracked({
         gossip,
         now: () => this.#cluster.nowMs,
@@ -215,24 +209,18 @@ export class SharedMaps {
     this.#shared.set(peer, shared)
     return shared
   }
+}
 
-  #tickLater(peer: BarePeer, shared: Shared): void {
-    const cluster = this.#cluster
-    const atMs = shared.replica.nextTick(cluster.nowMs)
-    if (atMs >= shared.tickAtMs) return
-    shared.tickAtMs = atMs
-    const tick: ScheduledEvent = {
-      run: () => {
-        if (peer.epoch !== shared.epoch || !peer.isUp || shared.tickAtMs !== atMs) return
-        if (peer.machine.defers('timer', tick)) return
-        shared.tickAtMs = Infinity
-        peer.act((_, nowMs) => shared.replica.tick(nowMs))
-        this.#check.stepped(peer)
-        this.#tickLater(peer, shared)
-      },
-    }
-    cluster.world.time.after((atMs - cluster.nowMs) * 1_000, tick)
-  }
+function write(
+  { gossip, stamps }: Shared, table: Table, key: string, record: Uint8Array, ttlMs: number | undefined, nowMs: number,
+): void {
+  stamps.write(record, stampIn(table, key))
+  gossip.share(table, key, record, ttlMs, nowMs)
+}
+
+function stampIn(table: Table, key: string): number {
+  const row = table.find(key)
+  return row < 0 ? 0 : table.stampAt(row)
 }
 
 /** Whether a peer runs this release. Earlier ones only store and relay what the others share. */
@@ -241,7 +229,7 @@ function takesPart({ gossip }: BarePeer): boolean {
 }
 
 function idOf(record: Uint8Array): number {
-  return new DataView(record.buffer, record.byteOffset + valueStart(record)).getFloat64(0)
+  return new DataView(record.buffer, record.byteOffset + headBytes).getFloat64(0)
 }
 
 function recordOf(id: number, padding: number): Uint8Array {

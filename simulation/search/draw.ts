@@ -36,6 +36,7 @@ function drawWorld(seed: number, size: Size, random: Random): World {
     // a believer without room reports an error, and cannot agree with the others
     maxStateBytes: chosen.includes('beliefs') ? 64 << 20 : oneOf(64 << 20, 1 << 20, 1 << 16),
     maxEventBytes: oneOf(64 << 20, 64 << 20, 1 << 20, 1 << 16),
+    ...(!chosen.includes('beliefs') && happens(random, 0.15) && { maxSharedBytes: oneOf(1 << 20, 1 << 18) }),
     forgetAfterMS: pace === 'slow' ? oneOf(900_000, 86_400_000) : oneOf(900_000, 120_000, 30_000, 10_000),
   })
   const thresholds: Partial<Record<Threshold, number>> = {}

@@ -18,6 +18,8 @@ export interface Abilities {
   readonly features: readonly Feature[]
   /** That one has no `joined()`, does not know newcomers, and emits no `delete` for a peer that it forgets. */
   readonly isFirstRelease: boolean
+  /** Whether it is any earlier release. */
+  readonly isReleased: boolean
 }
 
 type Operating =
@@ -64,8 +66,8 @@ type Data =
     readonly id: number | undefined
   }
   | {
-    readonly is: 'refused'; readonly op: string; readonly code: string; readonly message: string
-    readonly keyBytes: number; readonly bytes: number; readonly isNested: boolean
+    readonly is: 'refused'; readonly op: string; readonly isShared: boolean; readonly code: string
+    readonly message: string; readonly keyBytes: number; readonly bytes: number; readonly isNested: boolean
   }
   /** A write returned false; `drain` was emitted. */
   | { readonly is: 'held' | 'drained' }

@@ -43,12 +43,14 @@ export interface Limits {
   readonly maxKeyBytes: number
   readonly maxValueBytes: number
   readonly maxStateBytes: number
+  /** Earlier releases do not have it. */
+  readonly maxSharedBytes?: number
   readonly maxEventBytes: number
   readonly maxPeers: number
   readonly forgetAfterMS: number
 }
 
-export const defaultLimits: Limits = {
+export const defaultLimits: Omit<Limits, 'maxSharedBytes'> = {
   maxKeyBytes: 1_024,
   maxValueBytes: 8 << 20,
   maxStateBytes: 64 << 20,

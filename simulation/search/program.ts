@@ -61,7 +61,9 @@ export class Program {
     this.#setup = setup
     this.#around = around
     this.#lastId = setup.number * idsPerProcess
-    const { world, limits, seeds } = setup
+    const { world, seeds } = setup
+    const { maxSharedBytes: _, ...released } = setup.limits
+    const limits = setup.isReleased ? released : setup.limits
     const options = { ...paces[world.pace].options, udp: world.udp, ...limits, ...around.options }
     const peer = (this.#peer = new around.release.Telepathine(around.port, seeds, options))
     if (this.#has('maps')) this.#maps = ['even', 'odd'].map((name) => peer.map(name, { deletionMS: world.deletionMS }))
@@ -232,7 +234,7 @@ export class Program {
       } catch (error) {
         const sizes = { keyBytes: Buffer.byteLength(numbered), bytes: bytesOf({ shape, size }) }
         const facts = { op, code: codeOf(error), message: String(error), isNested: isNested({ shape, size }) }
-        return report({ is: 'refused', ...facts, ...sizes })
+        return report({ is: 'refused', isShared: op === 'add' || order.space === 'maps', ...facts, ...sizes })
       }
       if (!isHeld) report({ is: 'held' })
       isHeld = true
@@ -325,7 +327,9 @@ export class Program {
   }
 }
 
-type Repeated = Partial<Payload & { key: string; count: number; heedsDrain: boolean }> & { readonly op: string }
+type Repeated = Partial<Payload & { key: string; space: string; count: number; heedsDrain: boolean }> & {
+  readonly op: string
+}
 
 const probe = { op: 'call', shape: 'number', size: 0, count: 1, takesMs: 0, fails: false, idempotent: false } as const
 

@@ -1,6 +1,6 @@
 /** The means by which a switch takes its trigger out of a plan. */
 import type { Rule } from './model/rules.js'
-import type { Command, Feature, Limits, Plan, Step } from './plan.js'
+import type { Command, defaultLimits, Feature, Limits, Plan, Step } from './plan.js'
 
 export type Rewrite = (plan: Plan) => Plan
 
@@ -69,7 +69,7 @@ function innerOf(command: Command): Command {
 }
 
 /** The lowest and highest value of a limit. */
-export function rangeOf({ world }: Plan, limit: keyof Limits): [least: number, most: number] {
+export function rangeOf({ world }: Plan, limit: keyof typeof defaultLimits): [least: number, most: number] {
   const values = world.profiles.map((profile) => profile[limit])
   return [Math.min(...values), Math.max(...values)]
 }

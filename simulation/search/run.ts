@@ -81,7 +81,9 @@ function firstRounds(steps: readonly Step[]): readonly Step[] {
 }
 
 function abilities(world: World, { Telepathine }: Release): Abilities {
-  if ('joined' in Telepathine.prototype) return { isFirstRelease: false, features: world.features }
+  const isReleased = Telepathine !== present.Telepathine
+  if ('joined' in Telepathine.prototype) return { isFirstRelease: false, isReleased, features: world.features }
   // It has no shared data, and does not pass on the deletion of a believed key.
-  return { isFirstRelease: true, features: world.features.filter((name) => /keys|events|calls/.test(name)) }
+  const features = world.features.filter((name) => /keys|events|calls/.test(name))
+  return { isFirstRelease: true, isReleased, features }
 }

@@ -43,7 +43,7 @@ function simplifications({ features, thresholds }: World): ((world: World) => Wo
     (world) => ({ ...world, udp: true }),
     (world) => ({ ...world, deletionMS: 86_400_000 }),
     (world) => ({ ...world, calls: { concurrency: 256, queue: 1_024, maxPending: 10_000 } }),
-    ...Object.entries(defaultLimits).map(([name, value]) => withLimit(name, value as number)),
+    ...Object.entries(defaultLimits).map(([name, value]) => withLimit(name, value)),
     ...features.map((name) => (world: World) => ({ ...world, features: world.features.filter((f) => f !== name) })),
     ...Object.keys(thresholds).map(without),
   ]

@@ -4,9 +4,7 @@ import type { Plan } from './plan.js'
 import { releasedFaults } from './releasedfaults.js'
 import type { Switch } from './rewrite.js'
 
-// The switch for newcomers must follow all that add a `settle`.
-const { 'joined-through-newcomer': last, ...others } = releasedFaults
-const switches: Record<string, Switch | undefined> = { ...others, ...openFaults, 'joined-through-newcomer': last }
+const switches = { ...releasedFaults, ...openFaults }
 
 /** The names of the faults that a run must avoid. */
 export function switchesFor(isBesideRelease: boolean): string[] {

@@ -30,12 +30,13 @@ export const smallValues: Record<Threshold, readonly number[]> = {
   exchangesMax: [16, 32],
   strangersMax: [1, 2],
   deadProbesMax: [1, 2],
-  // Beyond these two bounds old state can return by design, so they stay above what one fault affects.
+  // Beyond this bound old state can return by design, so it stays above what one fault affects.
   forgottenMax: [16, 64],
-  endedMs: [10_000, 30_000],
   omissionsMax: [1, 16],
   askedMax: [1, 3],
-  takenOverMax: [1, 3, 16],
+  recordsKeptMs: [0, 500],
+  fingerprintsMax: [64, 1_024],
+  copiedMax: [1, 3, 16],
   serialSlotsMin: [1, 2, 4],
   listedSerialsMax: [1, 3],
   windowBytesMin: [1_024, 49_152],

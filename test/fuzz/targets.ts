@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { defaultConfig } from '../../lib/gossip/config.js'
+import type { Gossip } from '../../lib/gossip/gossip.js'
 import { sumBytes, sumStart } from '../../lib/gossip/hash.js'
 import { TelepathineError } from '../../lib/gossip/errors.js'
 import { offersNetworkKey } from '../../lib/net/clienthello.js'
@@ -46,11 +47,22 @@ function recorded(): Uint8Array[] {
     one.set(`k${i % 7}`, 'x'.repeat(i * 9), i % 3 === 0 ? 200 : undefined)
     other.say(`e${i % 3}`, 'y'.repeat(i))
     if (i % 5 === 0) one.delete(`k${i % 7}`)
+    share(other.gossip, `s${i % 4}`, i + 1, cluster.now)
     cluster.run(60)
   }
+  const late = cluster.add({ maxValueBytes: 100 })
+  share(late.gossip, 'own', 1, cluster.now)
+  late.start(1, [one])
+  cluster.run(100)
+  late.gossip.beginLeave(cluster.now, cluster.now + 100)
+  late.tick()
   cluster.peers[3]!.leave()
   cluster.run(4_000)
   return cluster.messages.map(({ via, bytes }) => (via === 'datagram' ? bytes.slice(0, -4) : bytes))
+}
+
+function share(machine: Gossip, key: string, stamp: number, now: number): void {
+  machine.share(machine.tables.open('M', 'map'), key, Uint8Array.of(0, 0, 0, 0, 0, 0, stamp, 0, 1), undefined, now)
 }
 
 /** A member of a cluster of two. What it is fed comes as a frame, and as a datagram with a checksum that fits. */
@@ -59,6 +71,7 @@ function gossip(): (bytes: Uint8Array) => void {
   const cluster = Cluster.formed(2, limits, 7)
   const victim = cluster.peers[0]!
   victim.set('mine', 'still')
+  share(victim.gossip, 'mine', 1, cluster.now)
   let now = cluster.now
   let turn = 0
   return (bytes) => {

@@ -8,7 +8,9 @@ import { identify } from '../../lib/gossip/identity.js'
 import { KeyTable } from '../../lib/gossip/keytable.js'
 import { Member } from '../../lib/gossip/member.js'
 import { Roster } from '../../lib/gossip/roster.js'
-import { Winners } from '../../lib/shared/winners.js'
+import { Gossip } from '../../lib/gossip/gossip.js'
+import { defaultConfig } from '../../lib/gossip/config.js'
+import { seededRandom } from '../../lib/gossip/random.js'
 import { SerialTable } from '../../lib/work/serials.js'
 import { tune } from '../fixtures/checks.js'
 
@@ -73,9 +75,10 @@ const damages: Record<string, () => (i: number) => unknown> = {
     return (i) => (i % 2 === 1 ? roster.add(other) : roster.remove(other))
   },
   'a table counts its values': () => {
-    const winners = new Winners(1, '')
-    winners.valueCount++
-    return (i) => winners.set(`k${i}`, 'peer', i, false)
+    const gossip = new Gossip(defaultConfig, seededRandom(1))
+    const table = gossip.tables.open('M', 'map')
+    table.size++
+    return (i) => gossip.share(table, `k${i}`, Uint8Array.of(0, 0, 0, 0, 0, 0, 1, 0, 1), undefined, 0)
   },
   'each item is found by its serial': () => {
     const table = new SerialTable()

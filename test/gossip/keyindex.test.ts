@@ -33,23 +33,15 @@ t.test('a deleted key that is longer than all others together frees its memory',
   t.equal(index.delete(index.add('x'.repeat(10_000)))?.length, 100)
 })
 
-t.test('keys with a common prefix are returned whole', async (t) => {
-  const index = new KeyIndex(7, 'größe:')
-  const keys = ['größe:', 'größe:a', 'größe:ä']
-  t.strictSame(keys.map((key) => index.add(key)).map((row) => index.keyAt(row)), keys)
-})
-
 t.test('a key is the same from its bytes and from its string, in any script', async (t) => {
-  for (const prefix of ['', 'p:', 'größe:']) {
-    const index = new KeyIndex(7, prefix)
-    const named = (...keys: string[]): string[] => keys.map((key) => prefix + key)
-    const addNew = (key: string): number => index.addNew(bytesOf(`<${key}>`), 1, 1 + bytesOf(key).length)
-    for (const key of named('a', 'a键b')) index.add(key)
-    t.equal(index.find(`${prefix}b`), -1)
-    t.strictSame(named('a', 'a键b', 'b', 'b', 'ä', 'x😀', '').map(addNew), [-1, -1, 2, -1, 3, 4, 5])
-    t.strictSame(named('b', 'ä', 'x😀', '').map((key) => index.add(key)), [2, 3, 4, 5])
-    t.strictSame([...index.rows()].map((row) => index.keyAt(row)), named('a', 'a键b', 'b', 'ä', 'x😀', ''))
-  }
+  const index = new KeyIndex(7)
+  const addNew = (key: string): number => index.addNew(bytesOf(`<${key}>`), 1, 1 + bytesOf(key).length)
+  for (const key of ['a', 'a键b']) index.add(key)
+  t.equal(index.find('b'), -1)
+  t.strictSame(['a', 'a键b', 'b', 'b', 'ä', 'x😀', ''].map(addNew), [-1, -1, 2, -1, 3, 4, 5])
+  t.strictSame(['b', 'ä', 'x😀', ''].map((key) => index.add(key)), [2, 3, 4, 5])
+  t.strictSame(['ä', 'new'].map((key) => index.addBytes(bytesOf(key), 0, bytesOf(key).length)), [3, 6])
+  t.strictSame([...index.rows()].map((row) => index.keyAt(row)), ['a', 'a键b', 'b', 'ä', 'x😀', '', 'new'])
 })
 
 t.test('an iteration continues like that of a Set while rows are deleted, added and numbered again', async (t) => {

@@ -94,3 +94,39 @@ t.test('a simulated crash ends the wait for a stop', async (t) => {
   await stopped
   t.equal(sim.now(), began)
 })
+
+t.test('maxEventBytes drops no event before it is sent', async (t) => {
+  const sim = new Simulation({ peers: 2, options: { maxEventBytes: 100_000 } })
+  await sim.run(1_000)
+  let heard = 0
+  sim.peers[1]?.hear('event', () => heard++)
+  for (let i = 0; i < 600; i++) sim.peers[0]?.say('event', 'x'.repeat(1_000))
+  await sim.peers[0]?.stop({ timeoutMS: 5_000 })
+  t.equal(heard, 600)
+})
+
+t.test('a peer whose partners all count as dead learns that they lack its writes, unless they ended', async (t) => {
+  for (const silent of [true, false]) {
+    const { sim } = await formed(3)
+    for (const index of [1, 2]) sim.crash(index, { silent })
+    await sim.run(10_000)
+    const began = sim.now()
+    sim.peers[0]?.set('key', 'value')
+    const code = await sim.peers[0]?.stop({ timeoutMS: 60_000 }).catch((error: { code: string }) => error.code)
+    t.strictSame([code, sim.now() - began <= 1_010], [silent ? 'ERR_TIMEOUT' : undefined, true])
+  }
+})
+
+t.test('a seed that stops waits for a newcomer that has only just joined', async (t) => {
+  const sim = new Simulation({ peers: 1 })
+  await sim.run(6_000)
+  const [seed, late] = [sim.peers[0] as Telepathine, sim.add()]
+  sim.network.link(1, 0, { latencyMs: [20, 20] })
+  late.once('peer:start', () => {
+    seed.set('key', 'value')
+    seed.map('m').set('key', 'value')
+    void seed.stop()
+  })
+  await sim.run(2_000)
+  t.strictSame([late.getRemote(seed.name, 'key'), late.map('m').get('key')], ['value', 'value'])
+})

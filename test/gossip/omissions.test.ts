@@ -61,14 +61,19 @@ for (const isSigned of [false, true]) {
   })
 }
 
-t.test('without such another one, a newcomer is complete only if it has the same limits', async (t) => {
-  const { cluster, writer, limited, add } = pair(low)
-  writeAround(cluster, writer)
-  writer.crash()
-  const [same, higher] = [add(low, limited), add({}, limited)]
-  cluster.run(7_000)
-  t.strictSame([same.gossip.isComplete, same.keys(writer)], [true, ['after', 'before']])
-  t.strictSame([higher.gossip.hasJoined, higher.gossip.isComplete, higher.keys(writer)], [true, false, ['before']])
+t.test('if the owner is gone too, a newcomer gets the rest of its log, and reports what it lacks', async (t) => {
+  for (const isSigned of [false, true]) {
+    const { cluster, writer, limited, add } = pair(low, isSigned)
+    writeAround(cluster, writer)
+    writer.crash()
+    cluster.run(100)
+    for (const [limits, cause] of [[low, 'maxValueBytes'], [{}, 'source']] as const) {
+      const late = add(limits, limited)
+      cluster.run(1_000)
+      t.strictSame([late.gossip.isComplete, late.keys(writer)], [true, ['after', 'before']])
+      t.match(late.reported('incomplete')[0], { owner: writer.name, cause })
+    }
+  }
 })
 
 t.test('no message exceeds the maxFrameBytes of a known peer', async (t) => {
@@ -120,7 +125,7 @@ t.test("the library's own entries have room when the user's have none", async (t
   const cluster = Cluster.formed(2, { maxStateBytes: 1 << 16 })
   const [writer, other] = cluster.peers as [Peer, Peer]
   writer.set('all', 'x'.repeat(65_300))
-  for (const key of ['key', '\0\0escaped', '\0Mmap\0key', '\0plist']) t.throws(() => writer.set(key, large))
+  for (const key of ['key', '\0\0escaped', '\0plist']) t.throws(() => writer.set(key, large))
   for (let i = 0; i < 40; i++) writer.set(`\0service ${i}`, large)
   cluster.run(1_000)
   t.equal(other.keys(writer).length, 41)

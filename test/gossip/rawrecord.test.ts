@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { counterMax, decodeText, Malformed, Reader, Writer } from '../../lib/gossip/bytes.js'
 import { defaultConfig } from '../../lib/gossip/config.js'
-import { Kind, timedFlag } from '../../lib/gossip/entry.js'
+import { Entry, Kind, timedFlag } from '../../lib/gossip/entry.js'
 import { Expiry } from '../../lib/gossip/expiry.js'
 import { KeySpace } from '../../lib/gossip/keyspace.js'
 import { stringLength, type RawRecord } from '../../lib/gossip/rawrecord.js'
@@ -14,15 +14,16 @@ import { bytesOf, textOf, Witness } from './fixtures/members.js'
 
 const limits = { ...defaultConfig, maxKeyBytes: 8, maxValueBytes: 40, maxStateBytes: 400, tombstoneGraceMs: 100 }
 
-/** Takes the keys that it is offered, and records them like changes. */
+/** Records the records of shared tables like changes, and counts the raw ones. */
 class Absorber extends Witness {
   count = 0
 
-  absorb(_owner: string, { source, keyStart, keyEnd, valueStart, valueEnd, version }: RawRecord): boolean {
+  override shared(space: KeySpace, record: Entry | RawRecord): void {
+    if (record instanceof Entry) return this.changed(space, record)
+    const { source, keyStart, keyEnd, valueStart, valueEnd, version } = record
     const value = textOf(source.subarray(valueStart, valueEnd))
     this.reported.push({ kind: 'changed', key: decodeText(source, keyStart, keyEnd), value, version })
     this.count++
-    return true
   }
 }
 
@@ -93,7 +94,7 @@ t.test('the first copy of a log reads raw records, with the same result as later
   holds(fc.property(fc.array(delta, { maxLength: 8 }), (deltas) => {
     assert.deepEqual(outcomes(deltas, first, false), outcomes(deltas, later, true))
   }), 2_000)
-  t.ok(first.count > 500, `${first.count} keys were absorbed`)
+  t.ok(first.count > 250, `${first.count} records were raw`)
   t.equal(later.count, 0)
 })
 

@@ -208,3 +208,32 @@ t.test('a deletion holds for a day; after a longer separation the sides merge, a
     }
   }
 })
+
+t.test('a believer that starts again after a day warns, and skips the events that it has heard', async (t) => {
+  const sim = new Simulation({ peers: 2, options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 } })
+  const [a, b] = sim.peers as [Telepathine, Telepathine]
+  b.believe('mode')
+  await sim.run(1_000)
+  a.say('heard', 1, 30 * 3_600_000)
+  await sim.run(1_000)
+  await b.stop()
+  sim.pause(0, 25 * 3_600_000)
+  await sim.run(25 * 3_600_000 + 1)
+  a.say('new')
+  const warnings = await warningsOf(() => sim.run(b.start() && 5_000))
+  t.match(warnings, [/for 25 hours: believed keys/])
+  t.strictSame(sim.violations, [])
+})
+
+t.test('a believer gives up its value for a later one that exceeds its limit', async (t) => {
+  const world = new World(1)
+  const [a] = await world.cluster(1) as [Telepathine]
+  const b = world.peer(0, [a.name], { maxValueBytes: 1_000 }).start()
+  b.believe('mode')
+  a.set('mode', 'old')
+  await world.until(() => b.get('mode') === 'old')
+  a.set('mode', 'x'.repeat(5_000))
+  await warningsOf(() => world.run(100))
+  t.equal(b.get('mode'), undefined)
+  await world.stop()
+})

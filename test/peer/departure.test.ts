@@ -58,3 +58,16 @@ t.test('a test with a clock of its own can await stop() without advancing it', a
   peer.set('key', 'value')
   await t.resolves(peer.stop())
 })
+
+t.test('a writer that stops still learns that a peer leaves out its last write', async (t) => {
+  const world = new World()
+  const [writer] = await world.cluster(1) as [Telepathine]
+  await world.settle(world.peer(0, [writer.name], { maxValueBytes: 1_000 }).start().joined())
+  await world.run(100)
+  const reasons: string[] = []
+  writer.on('peer:rejected', ({ reason }) => reasons.push(reason))
+  writer.set('key', 'x'.repeat(5_000))
+  await warningsOf(() => world.settle(writer.stop()))
+  t.match(reasons, [/leaves out entries .* its maxValueBytes is 1000/])
+  await world.stop()
+})

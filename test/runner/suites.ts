@@ -17,7 +17,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
     'test/queue/jetstream.', 'test/work/scheduler.',
   ],
   simulation: ['test/simulation/scenarios/cluster.'],
-  upgrade: ['test/cluster/upgrade.deep.'],
+  upgrade: ['test/cluster/upgrade.deep.', 'test/cluster/restarts.'],
   network: ['test/cluster/namespaces.', 'test/cluster/proxies.'],
   browser: ['test/dashboard/', 'test/cluster/chat.'],
   programs: ['test/docs.', 'test/examples.', 'test/cluster/apps.', 'test/cli/'],

@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import t from 'tap'
-import type { SharedChange, Telepathine } from '../../lib/index.js'
+import type { SharedChange, SharedMap, Telepathine } from '../../lib/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { World } from '../fixtures/world.js'
 
@@ -182,5 +182,78 @@ t.test('the writer hears each of its changes with the value that it wrote', asyn
   for (const [key, value] of written) roles.set(key, value)
   await world.run(50)
   t.strictSame(changes, written)
+  await world.stop()
+})
+
+t.test('a map has values, forEach and clear, and reports each deletion once', async (t) => {
+  const world = new World(1)
+  const [first, second] = (await world.cluster(2)).map((peer) => peer.map<number>('m')) as [SharedMap, SharedMap]
+  first.set('a', 1)
+  first.set('b', 2)
+  await world.run(50)
+  const calls: unknown[] = []
+  second.forEach(function (this: unknown, ...given) {
+    calls.push([this, ...given])
+  }, 'self')
+  t.strictSame(calls, [['self', 1, 'a', second], ['self', 2, 'b', second]])
+  t.strictSame([...second.values()], [1, 2])
+  const changes: unknown[] = []
+  first.on('change', (key, value) => changes.push([key, value]))
+  for (const map of [first, second, first]) map.clear()
+  second.delete('never set')
+  await world.run(5_000)
+  t.strictSame([first.size, second.size, changes], [0, 0, [['a', undefined], ['b', undefined]]])
+  await world.stop()
+})
+
+t.test('a deletion wins over an earlier value that had not arrived', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  await sim.run(1_000)
+  sim.partition([0], [1])
+  sim.peers[0]?.map('m').set('key', 'early')
+  await sim.run(100)
+  t.equal(sim.peers[1]?.map('m').delete('key'), false)
+  sim.heal()
+  await sim.run(3_000)
+  t.strictSame(sim.peers.map((peer) => peer.map('m').get('key')), [undefined, undefined])
+})
+
+t.test('no old value returns after a lifetime, however often that was renewed', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  const [a, b] = sim.peers.map((peer) => peer.map('m')) as [SharedMap, SharedMap]
+  a.set('key', 'old')
+  await sim.run(1_000)
+  sim.partition([0], [1])
+  for (const ms of [1_000, 2_000]) a.set('key', 'new', sim.now() + ms)
+  await sim.run(120_000)
+  sim.heal()
+  await sim.run(3_000)
+  t.strictSame([a.get('key'), b.get('key')], [undefined, undefined])
+})
+
+t.test('a value that expires on its way still replaces the one before it', async (t) => {
+  const sim = new Simulation({ peers: 5 })
+  await sim.run(1_000)
+  sim.peers[0]?.map('m').set('key', 'old')
+  await sim.run(500)
+  sim.peers[0]?.map('m').set('key', 'closing', sim.now() + 20)
+  sim.pause(0, 50)
+  await sim.run(100)
+  t.strictSame(sim.peers.map((peer) => peer.map('m').get('key')), Array(5).fill(undefined))
+})
+
+t.test('after stop() a map reads as it last was, and the next start reports what changed meanwhile', async (t) => {
+  const world = new World(1)
+  const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
+  for (const key of ['stays', 'goes']) a.map('m').set(key, 1)
+  await world.run(50)
+  await world.settle(b.stop())
+  a.map('m').delete('goes')
+  await world.run(10_000)
+  t.strictSame([...b.map('m').keys()], ['stays', 'goes'])
+  const changes: unknown[] = []
+  b.map('m').on('change', (key, value) => changes.push([key, value]))
+  await world.settle(b.start().joined())
+  t.strictSame(changes, [['goes', undefined]])
   await world.stop()
 })

@@ -58,3 +58,10 @@ t.test('entries of a peer end with it, and return when it starts again', async (
   t.strictSame([...a.presence('users').list().keys()].toSorted(), ['anna', 'ben'])
   await world.stop()
 })
+
+t.test('an entry leaves without a look at the others of its name', async (t) => {
+  const list = new World(1).peer().presence('room')
+  const ends = Array.from({ length: 50_000 }, (_, i) => list.track('everyone', i))
+  for (const end of ends.slice(0, -1)) end()
+  t.match(list.get('everyone'), [{ meta: 49_999 }])
+})

@@ -22,6 +22,8 @@ interface Account {
 export class Health implements Part {
   readonly #truth: Truth
   readonly #check: Check
+  /** All that was ever written to maps. */
+  #sharedBytes = 0
   readonly #accounts = new Map<Process, Account>()
 
   constructor(truth: Truth, check: Check) {
@@ -38,18 +40,22 @@ export class Health implements Part {
       this.#check('intact', altered.length === 0, () =>
         `${process.label} kept value ${altered[0]}, and that has changed`)
     }
+    // Earlier releases count shared entries towards the limit of their writer.
+    const isMixed = this.#truth.processes.some(({ isReleased }) => isReleased)
     switch (fact.is) {
       case 'set':
+        if (fact.space === 'maps') this.#sharedBytes += entryBytes + fact.key.length + fact.bytes
+        if (fact.space === 'maps' && !isMixed) return
         return count(account, fact.space + fact.key, entryBytes + fact.key.length + fact.bytes)
       case 'deleted':
-        return count(account, fact.space + fact.key, fact.space === 'keys' ? 0 : deletionBytes)
+        return count(account, fact.space + fact.key, fact.space === 'keys' || !isMixed ? 0 : deletionBytes)
       case 'said':
         return void (account.eventBytes += entryBytes + fact.bytes)
       case 'tracked':
       case 'untracked':
         return count(account, String(fact.id), fact.is === 'tracked' ? 2 * entryBytes : 0)
       case 'refused':
-        return this.#check('refusal', isAtLimit(fact, process, account), () =>
+        return this.#check('refusal', isAtLimit(fact, process, account, isMixed ? undefined : this.#sharedBytes), () =>
           `${process.label} holds about ${account.bytes} bytes, and ${fact.op} of ${fact.bytes} threw ${fact.message}`)
       case 'held':
       case 'drained':
@@ -91,11 +97,13 @@ function count(account: Account, key: string, bytes: number): void {
   account.entries.set(key, bytes)
 }
 
-function isAtLimit(refusal: FactOf<'refused'>, { limits }: Process, account: Account): boolean {
+function isAtLimit(refusal: FactOf<'refused'>, { limits }: Process, account: Account, sharedBytes?: number): boolean {
   const { op, bytes, keyBytes } = refusal
   // half of the limit is left for what the peer stores for itself
   const limit = op === 'say' ? limits.maxEventBytes : limits.maxStateBytes
-  const isFull = 2 * ((op === 'say' ? account.eventBytes : account.bytes) + bytes) > limit
+  const isSharedFull = op !== 'delete' && 2 * ((sharedBytes ?? Infinity) + bytes) > (limits.maxSharedBytes ?? Infinity)
+  const isOwnFull = 2 * ((op === 'say' ? account.eventBytes : account.bytes) + bytes) > limit
+  const isFull = refusal.isShared ? isSharedFull || (sharedBytes === undefined && isOwnFull) : isOwnFull
   switch (refusal.code) {
     case 'ERR_TOO_LARGE':
       return isFull || bytes + sharedHeadBytes > limits.maxValueBytes || keyBytes + 16 > limits.maxKeyBytes

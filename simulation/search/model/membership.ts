@@ -6,6 +6,8 @@ import type { Part, Process, Truth } from './truth.js'
 const crashMs = 200
 const silenceMs = 5_000
 const joinMs = 7_000
+/** Silence if most peers fall silent. Too few remain to confirm a suspicion, and a peer may be the one cut off. */
+const unconfirmedMs = 10_000
 
 /** Who is alive, how soon the others know, and how long joining takes. */
 export class Membership implements Part {
@@ -43,7 +45,9 @@ export class Membership implements Part {
     if (peer.end === 'stop') return this.#check('leave', reason === 'left', () => report)
     if (peer.end === undefined) return
     const ms = truth.now - peer.endedAt
-    const limit = (peer.end === 'kill' ? crashMs : silenceMs * truth.slowness) + truth.delaySince(peer.endedAt)
+    const silent = truth.processes.filter(({ end, endedAt }) => end === 'vanish' && endedAt > truth.settledAt)
+    const silenceLimit = (silent.length > truth.running().length ? unconfirmedMs : silenceMs) * truth.slowness
+    const limit = (peer.end === 'kill' ? crashMs : silenceLimit) + truth.delaySince(peer.endedAt)
     this.#check('detection', ms <= limit, () => `${report} ${ms} ms after its end by ${peer.end}`)
   }
 

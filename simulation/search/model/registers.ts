@@ -11,6 +11,10 @@ const returnMs = 5_000
 /** How long the deletion of a believed key holds. */
 const beliefDeletionMs = 86_400_000
 
+/** What a deletion counts beside its key, and the least share of `maxSharedBytes` that deletions can have. */
+const deletionBytes = 120
+const budgetShare = 1 / 40
+
 /** A value, or without `id` a deletion. */
 interface Write extends Timed {
   readonly id: number | undefined
@@ -18,7 +22,6 @@ interface Write extends Timed {
   readonly order: number
   readonly key: string
   readonly writer: Process
-  readonly bytes: number
   /** What the writer read before. */
   readonly over: number | undefined
   /** Processes whose handlers have reported it. */
@@ -32,8 +35,6 @@ interface Register {
   writes: Write[]
   /** Whether its writes could be lost or undone in an earlier round that could not be judged. */
   isDoubtful: boolean
-  /** Whether some process could not hold one of its writes. */
-  hadOversized?: boolean
 }
 
 /** Keys of which the last write wins: those of shared maps, or those that all peers believe. */
@@ -47,6 +48,8 @@ export class Registers implements Part {
   readonly #copies = new Map<Process, Map<string, number>>()
   readonly #lastViews = new Map<Process, View>()
   #count = 0
+  /** What all deletions and lifetimes so far would count towards their budget. */
+  #deletionBytes = 0
 
   constructor(truth: Truth, check: Check, space: 'maps' | 'beliefs') {
     this.#truth = truth
@@ -62,11 +65,12 @@ export class Registers implements Part {
     if (!('space' in fact) || fact.space !== this.#space) return
     if (fact.is === 'saw') return this.#saw(fact, process)
     const { key, at, over } = fact
-    const [id, ttlMs, bytes] = fact.is === 'set' ? [fact.id, fact.ttlMs, fact.bytes] : [undefined, Infinity, 0]
+    const [id, ttlMs] = fact.is === 'set' ? [fact.id, fact.ttlMs] : [undefined, Infinity]
     const order = this.#count++
     const readers = new Set<Process>()
-    const write = { id, order, key, at, over, bytes, expiresAt: at + ttlMs, writer: process, readers }
+    const write = { id, order, key, at, over, expiresAt: at + ttlMs, writer: process, readers }
     if (id !== undefined) this.#values.set(id, write)
+    if (id === undefined || ttlMs < Infinity) this.#deletionBytes += deletionBytes + key.length
     entryOf(this.#registers, key, () => ({ winner: undefined, writes: [], isDoubtful: false })).writes.push(write)
   }
 
@@ -84,7 +88,6 @@ export class Registers implements Part {
   #joined(process: Process, view: View): void {
     for (const [key, { winner, writes }] of this.#registers) {
       if (writes.length > 0 || winner?.id === undefined || !isInForce(this.#truth, winner)) continue
-      if (this.#isOversized(winner)) continue
       const id = view[this.#space].get(key)
       this.#check('joinedShared', id === winner.id, () => `${this.#reads(process, key, id)} instead of ${winner.id}`)
     }
@@ -106,12 +109,6 @@ export class Registers implements Part {
     if (first === undefined) return
     for (const [process, view] of views) this.#checkView(process, view)
     for (const [key, register] of this.#registers) {
-      const all = register.winner === undefined ? register.writes : [register.winner, ...register.writes]
-      if (all.some((write) => this.#isOversized(write))) register.hadOversized = true
-      if (register.hadOversized === true) {
-        this.#judgeOversized(key, register, views)
-        continue
-      }
       const ids = views.map(([, view]) => view[this.#space].get(key))
       const [id] = ids
       // Peers expire a value at different times. Judge it when all have.
@@ -125,30 +122,6 @@ export class Registers implements Part {
       })
       this.#judge(register, id, () => this.#reads(first[0], key, id))
     }
-  }
-
-  /** Whether a write exceeds the limits of any process so far. */
-  #isOversized({ writer, key, bytes }: Write): boolean {
-    return this.#truth.processes.some((process) => process.mayLeaveOut(writer, key, bytes))
-  }
-
-  /**
-   * An oversized write lasts only while a process runs that can hold it, and others hide the key for it. So the key is
-   * judged only by the last write of a steady round: no process reads another value.
-   */
-  #judgeOversized(key: string, register: Register, views: readonly (readonly [Process, View])[]): void {
-    const last = register.writes.at(-1)
-    const isDecided = register.writes.every((write) => write === last || this.#beats(last as Write, write, undefined))
-    const isAboveAll = !this.#truth.areClocksWrong && isDecided && this.#truth.isSteady
-    if (last !== undefined && isAboveAll && isInForce(this.#truth, last)) {
-      for (const [process, view] of views) {
-        const id = view[this.#space].get(key)
-        const isRight = id === last.id || (id === undefined && process.mayLeaveOut(last.writer, key, last.bytes))
-        this.#check('lastWrite', isRight, () => `${this.#reads(process, key, id)} instead of ${last.id}`)
-      }
-    }
-    register.winner = undefined
-    register.writes = []
   }
 
   #checkView(process: Process, view: View): void {
@@ -196,9 +169,11 @@ export class Registers implements Part {
     register.isDoubtful = false
   }
 
-  /** Whether a peer was away for longer than a deletion holds. The guide lets the key return then. */
+  /** Whether a peer was away for longer than a deletion holds, or it went early. The guide lets the key return then. */
   #wasLongApart(): boolean {
     const truth = this.#truth
+    const limit = Math.min(...truth.world.profiles.map(({ maxSharedBytes = Infinity }) => maxSharedBytes))
+    if (this.#space === 'maps' && this.#deletionBytes > budgetShare * limit) return true
     return truth.separatedMs + returnMs > (this.#space === 'maps' ? truth.world.deletionMS : beliefDeletionMs)
   }
 

@@ -1,6 +1,6 @@
 import type { Fact, FactOf, View } from '../facts.js'
 import { hiccupMs } from '../operator.js'
-import { paces, type Feature, type Limits, type World } from '../plan.js'
+import { paces, type defaultLimits, type Feature, type Limits, type World } from '../plan.js'
 import { idsPerProcess } from '../values.js'
 
 /** How long a faulty network can hold a message back: a stream breaks before, and clogs are shorter. */
@@ -18,6 +18,7 @@ export class Process {
   readonly listens: boolean
   readonly features: readonly Feature[]
   readonly isFirstRelease: boolean
+  readonly isReleased: boolean
   /** Times of its current incarnation. */
   startedAt = Infinity
   joinedAt = Infinity
@@ -32,13 +33,14 @@ export class Process {
   /** What it has reported about entries that it leaves out, and about its own that others leave out. */
   readonly omissions = { own: new Set<string>(), others: new Set<string>() }
 
-  constructor({ by, name, limits, listens, features, isFirstRelease }: FactOf<'launched'>) {
+  constructor({ by, name, limits, listens, features, isFirstRelease, isReleased }: FactOf<'launched'>) {
     this.number = by
     this.name = name
     this.limits = limits
     this.listens = listens
     this.features = features
     this.isFirstRelease = isFirstRelease
+    this.isReleased = isReleased
   }
 
   get isRunning(): boolean {
@@ -47,7 +49,7 @@ export class Process {
 
   /** Whether it may leave out an entry of a writer with higher limits. `bytes` is the size before encoding. */
   mayLeaveOut(writer: Process, key: string, bytes: number): boolean {
-    const isLower = (limit: keyof Limits): boolean => this.limits[limit] < writer.limits[limit]
+    const isLower = (limit: keyof typeof defaultLimits): boolean => this.limits[limit] < writer.limits[limit]
     if (isLower('maxStateBytes') && this.omissions.own.has('maxStateBytes')) return true
     if (isLower('maxKeyBytes') && Buffer.byteLength(key) + keyHeadBytes > this.limits.maxKeyBytes) return true
     return isLower('maxValueBytes') && bytes + valueHeadBytes > this.limits.maxValueBytes

@@ -1,8 +1,8 @@
 import t, { type Test } from 'tap'
 import type { Notice } from '../../../lib/gossip/effects.js'
+import { Pulling } from '../../../lib/gossip/tables/pulling.js'
 import { Stamps } from '../../../lib/peer/stamps.js'
 import { Tracked } from '../../../lib/shared/presence.js'
-import { Replica } from '../../../lib/shared/replica.js'
 import { maps } from '../../../simulation/scenarios/chaos.js'
 import type { Outcome } from '../../../simulation/scenarios/scenario.js'
 import { defaultSettings } from '../fixtures/settings.js'
@@ -39,8 +39,8 @@ t.test('a write that ignores the one it replaces is found', async (t) => {
   t.ok(await isViolated('a later write wins'))
 })
 
-t.test('entries and shares that no peer takes over are found', async (t) => {
-  plant(t, Replica.prototype, 'nextTick', () => Infinity)
+t.test('entries and shares that no peer repairs are found', async (t) => {
+  plant(t, Pulling.prototype, 'want', () => undefined)
   for (const invariant of ['maps agree', 'counters agree']) t.ok(await isViolated(invariant), invariant)
 })
 

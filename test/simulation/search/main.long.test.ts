@@ -1,5 +1,7 @@
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { formatPlan, readPlan } from '../../../simulation/search/planfile.js'
 import { releasedPackage, releases } from '../../fixtures/release.js'
 import { Script, top } from '../../fixtures/script.js'
 
@@ -24,12 +26,15 @@ for (const { version, commit } of releases) {
 }
 
 t.test('a finding ends with 1 and a command that repeats it, and shrinks to a plan that has it too', async (t) => {
-  const allowed = ['--allow', 'counter-peers-disagree']
+  const allowed = ['--beside', await releasedPackage('031fd48'), '--allow', 'counter-peers-disagree']
   const file = join(t.testdir(), 'plan.json')
-  const kept = 'test/simulation/search/kept/counter-peers-disagree.json'
+  const kept = join(t.testdirName, 'released.json')
+  const plan = await readPlan('test/simulation/search/kept/counter-peers-disagree.json')
+  const steps = plan.steps.map((step) => (step.op === 'start' ? { ...step, release: 0 } : step))
+  await writeFile(kept, formatPlan({ ...plan, steps }))
   const { code, output } = await search(t, '--plan', kept, ...allowed, '--shrink', file)
   t.equal(code, 1)
-  t.match(output, `again: npm run search -- --plan ${kept} --allow counter-peers-disagree\n`)
+  t.match(output, `again: npm run search -- --plan ${kept} ${allowed.join(' ')}\n`)
   t.match(await search(t, '--plan', file, ...allowed), { code: 1, output: /^violated: .* sharedAgrees /m })
 })
 

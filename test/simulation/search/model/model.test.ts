@@ -39,12 +39,8 @@ const steps: Step[] = [
   { op: 'end', machine: 3, how: 'kill' }, settle,
 ]
 
-const recorded: Fact[] = []
-await run({ world, steps }, { unchecked: ['afterStop'], trace: (fact) => recorded.push(fact) })
-// The library drops the shared data of others at a stop. The planted faults start from facts without that.
-const right = recorded.map((fact) => fact.is === 'stopped'
-  ? { ...fact, view: { ...first(recorded, 'stopping').view, live: [] } }
-  : fact)
+const right: Fact[] = []
+await run({ world, steps }, { trace: (fact) => right.push(fact) })
 
 type Plant = (facts: Fact[]) => Fact[]
 

@@ -1,15 +1,15 @@
 import t from 'tap'
-import type { Telepathine } from '../../lib/index.js'
-import { portOf } from '../../lib/peer/port.js'
-import { Stamps } from '../../lib/peer/stamps.js'
-import { encodeValue } from '../../lib/peer/values.js'
-import { headBytes, inherited, markValue } from '../../lib/shared/record.js'
-import { certificatesOf } from '../fixtures/tls.js'
-import { MemoryTransport, World } from '../fixtures/world.js'
+import type { Telepathine } from '../../../lib/index.js'
+import { portOf } from '../../../lib/peer/port.js'
+import { Stamps } from '../../../lib/peer/stamps.js'
+import { encodeValue } from '../../../lib/peer/values.js'
+import { headBytes, setFlags, writeCopy } from '../../../lib/gossip/tables/record.js'
+import { certificatesOf } from '../../fixtures/tls.js'
+import { MemoryTransport, World } from '../../fixtures/world.js'
 
 for (const secured of [false, true]) {
   const network = secured ? 'with tls' : 'without tls'
-  t.test(`an entry keeps its writer when another peer takes it over, ${network}`, async (t) => {
+  t.test(`an entry keeps its writer through repairs, ${network}`, async (t) => {
     const world = new World(1)
     world.wallOffset = Date.now()
     const start = (...seeds: string[]): Telepathine => {
@@ -28,20 +28,21 @@ for (const secured of [false, true]) {
     await world.until(() => late.livePeers().length === 1 && late.map('m').size === 5)
     const entry = late.map('m').entry('key 3')
     t.match(entry, { value: 3, by: writer })
-    t.equal(portOf(late).state.keys(writer).length, 0, 'the log of the writer is not needed')
+    const later = await world.settle(start(late.name).joined())
+    t.match(later.map('m').entry('key 4'), { value: 4, by: writer })
     await world.run(100)
 
     const record = Uint8Array.from(encodeValue('forged', 100, headBytes))
     new Stamps(() => world.clock.wall()).write(record)
-    markValue(record, false)
-    portOf(b).advertise('Mm\0key 3', inherited(record, writer))
+    setFlags(record, 0)
+    portOf(b).advertise('Mm\0key 3', writeCopy({ origin: writer, proof: undefined, record }))
     await world.run(500)
     t.match(late.map('m').entry('key 3'), { value: 'forged', by: secured ? b.name : writer })
     await world.stop()
   })
 }
 
-t.test('a newcomer merges most entries without notices, and with the same result', async (t) => {
+t.test('a newcomer merges the same entries with and without a listener', async (t) => {
   const world = new World(1)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const count = 6_000
@@ -53,15 +54,12 @@ t.test('a newcomer merges most entries without notices, and with the same result
   for (let i = 1; i < count; i += 10) b.map('größe').set(keyOf(i), i)
 
   const [quiet, listening] = [world.peer(0, [a.name]), world.peer(0, [a.name])]
-  let notices = 0
-  portOf(quiet).observe({ notices: (batch) => (notices += batch.length) })
   const reported = new Map<string, unknown>()
   listening.map('größe').on('change', (key, value) => {
     if (value === undefined) reported.delete(key)
     else reported.set(key, value)
   })
   await world.settle(Promise.all([quiet.start().joined(), listening.start().joined()]))
-  t.ok(notices < count / 2, `${notices} notices`)
 
   for (const [ms, size] of [[5_000, 5_400], [60_000, 3_800]] as const) {
     await world.run(ms)
@@ -93,5 +91,25 @@ t.test('a newcomer keeps maps with similar names apart, in any script', async (t
   t.strictSame(names.map((name) => newcomer.map(name).size), [200, 100, 100, 200, 100, 100])
   t.equal(newcomer.counter('m').value, 55)
   t.equal(ownKeys, 120, 'keys that only look like entries are reported')
+  await world.stop()
+})
+
+t.test('with tls, keys and entries from before the start are readable, and have their proof', async (t) => {
+  const world = new World(1)
+  world.wallOffset = Date.now()
+  const make = (...seeds: string[]): Telepathine => {
+    const transport = Object.assign(new MemoryTransport(world), { renew: () => {} })
+    return world.peer(0, seeds, { tls: certificatesOf('one'), transport })
+  }
+  const a = make()
+  a.set('key', 'own')
+  a.map('m').set('key', 'shared')
+  t.strictSame([a.get('key'), a.map('m').get('key')], ['own', 'shared'])
+  await world.settle(a.start().joined())
+  const b = await world.settle(make(a.name).start().joined())
+  t.equal(b.getRemote(a.name, 'key'), 'own')
+  await world.run(5_000)
+  const c = await world.settle(make(b.name).start().joined())
+  t.match(c.map('m').entry('key'), { value: 'shared', by: a.name })
   await world.stop()
 })

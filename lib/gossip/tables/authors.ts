@@ -1,0 +1,81 @@
+import { hash32 } from '../hash.js'
+import { ProofChecker } from '../logsignature.js'
+import type { SignatureProvider } from '../signatureprovider.js'
+
+/** The peer that made some writes. */
+export class Author {
+  readonly name: string
+  readonly hash: number
+  /** With certificates: what all its proofs begin with, and the peer from which its writes came. */
+  readonly credential: Uint8Array | undefined
+  readonly sender: string
+  /** Its place among the {@link Authors}; 0 while no entry is its. */
+  number = 0
+  entries = 0
+  #checker: ProofChecker | undefined
+
+  constructor(name: string, sender = name, credential?: Uint8Array) {
+    this.name = name
+    this.hash = hash32(name, 5)
+    this.sender = sender
+    this.credential = credential
+  }
+
+  get id(): string {
+    return `${this.name} ${this.sender} ${this.credential?.join() ?? ''}`
+  }
+
+  /** Whether the rest of a proof shows that this peer wrote a key and value. */
+  wrote(provider: SignatureProvider, cluster: string, proof: Uint8Array, key: string, value: Uint8Array): boolean {
+    if (this.credential === undefined) return false
+    this.#checker ??= new ProofChecker(provider, { cluster, name: this.name }, this.credential)
+    return this.#checker.holds(proof, key, value)
+  }
+}
+
+/** Numbers the authors of entries, so that a row holds a number. An author is kept only while an entry is its. */
+export class Authors {
+  readonly #byNumber: (Author | undefined)[] = [undefined]
+  readonly #byId = new Map<string, Author>()
+  readonly #free: number[] = []
+  /** Authors that are equal to a numbered one. */
+  readonly #equals = new WeakMap<Author, Author>()
+
+  get size(): number {
+    return this.#byId.size
+  }
+
+  at(number: number): Author {
+    return this.#byNumber[number] as Author
+  }
+
+  /** Counts one more entry of an author, and returns its number. */
+  retain(given: Author): number {
+    let author = given.number > 0 ? given : (this.#equals.get(given) ?? given)
+    if (author.number === 0) author = this.#add(given)
+    author.entries++
+    return author.number
+  }
+
+  #add(given: Author): Author {
+    const { id } = given
+    const equal = this.#byId.get(id)
+    if (equal !== undefined) {
+      this.#equals.set(given, equal)
+      return equal
+    }
+    given.number = this.#free.pop() ?? this.#byNumber.length
+    this.#byNumber[given.number] = given
+    this.#byId.set(id, given)
+    return given
+  }
+
+  release(number: number): void {
+    const author = this.at(number)
+    if (--author.entries > 0) return
+    this.#byNumber[number] = undefined
+    this.#byId.delete(author.id)
+    this.#free.push(number)
+    author.number = 0
+  }
+}

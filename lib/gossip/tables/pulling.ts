@@ -1,0 +1,177 @@
+import { Reader, Writer } from '../bytes.js'
+import type { Post } from '../post.js'
+import { crossings, thresholds } from '../thresholds.js'
+import { beginStep, PartReceiver, PartSender, Step } from './steps.js'
+import type { TableStore } from './store.js'
+import { EntryReader, type TableSums } from './stream.js'
+import { bucketCount, bucketOf, Buckets } from './sums.js'
+
+/** A source that sends nothing for so long is given up. */
+const silenceMs = 3_000
+/** Pause before a source that was busy is asked again. */
+const busyMs = 100
+/** Bound on the sources that wait for their turn without a need to hear back. */
+const waitingMax = 4
+/** Largest batch: one value of the highest `maxValueBytes`. */
+const batchBytesMax = 2 ** 30 + (1 << 20)
+
+/** Why entries are fetched from a peer. */
+export interface Wish {
+  /** Whether deletions are compared too. */
+  readonly isDeep: boolean
+  /** Whether the source has offered them. It needs no offer in return. */
+  readonly isOffered?: boolean
+  /** Whether the source leaves, and waits until this peer holds them. */
+  readonly isAwaited?: boolean
+}
+
+interface Pull {
+  readonly source: string
+  readonly wish: Wish
+  number: number
+  parts: PartReceiver
+  entries: EntryReader
+  /** Buckets that are left for a further round. */
+  rest: Buckets | undefined
+  activeAt: number
+}
+
+/** What {@link Pulling} uses of its peer. */
+export interface PullingParts {
+  readonly store: TableStore
+  readonly post: Post
+  readonly isSigned: boolean
+  /** Entries have arrived. */
+  progressed(count: number, now: number): void
+  /** This peer holds all that the source held when it was asked. `sums` are the source's, if they differed. */
+  finished(source: string, wish: Wish, sums: TableSums | undefined, now: number): void
+}
+
+/** The receiver's side of repairs. It asks one source at a time, because the next would send the same again. */
+export class Pulling {
+  readonly #parts: PullingParts
+  readonly #waiting = new Map<string, Wish>()
+  #current: Pull | undefined
+  #number: number
+  #pausedUntil = -Infinity
+
+  /** `first`: the number of the first repair. It differs between incarnations. */
+  constructor(parts: PullingParts, first: number) {
+    this.#parts = parts
+    this.#number = first
+  }
+
+  get isBusy(): boolean {
+    return this.#current !== undefined || this.#waiting.size > 0
+  }
+
+  get nextWake(): number {
+    if (this.#current !== undefined) return this.#current.activeAt + silenceMs
+    return this.#waiting.size > 0 ? this.#pausedUntil : Infinity
+  }
+
+  /** Whether entries are being fetched from a source, for at least this reason. */
+  serves(source: string, { isDeep, isAwaited = false }: Wish): boolean {
+    const wish = this.#current?.source === source ? this.#current.wish : undefined
+    return wish !== undefined && (wish.isDeep || !isDeep) && (wish.isAwaited === true || !isAwaited)
+  }
+
+  want(source: string, wish: Wish): void {
+    const before = this.#waiting.get(source)
+    if (before === undefined && wish.isAwaited !== true && this.#waiting.size >= waitingMax) return
+    this.#waiting.set(source, {
+      isDeep: wish.isDeep || before?.isDeep === true,
+      isOffered: wish.isOffered === true && before?.isOffered !== false,
+      isAwaited: wish.isAwaited === true || before?.isAwaited === true,
+    })
+  }
+
+  /** A source has stopped, or its connection has ended. */
+  lost(source: string): void {
+    this.#waiting.delete(source)
+    if (this.#current?.source === source) this.#current = undefined
+  }
+
+  /** This peer leaves. */
+  clear(): void {
+    this.#waiting.clear()
+    this.#current = undefined
+  }
+
+  tick(now: number): void {
+    if (now < this.nextWake) return
+    this.#current = undefined
+    const waiting = [...this.#waiting]
+    const next = waiting.find(([, { isAwaited }]) => isAwaited) ?? waiting[0]
+    if (next === undefined) return
+    const [source, wish] = next
+    const { store, post } = this.#parts
+    this.#waiting.delete(source)
+    const pull = { source, wish, activeAt: now, ...this.#round(source) }
+    this.#current = pull
+    if (store.isEmpty) return this.#request(pull, new Buckets(new Uint8Array(bucketCount / 8).fill(0xff)))
+    const writer = beginStep(post, Step.groups, pull.number)
+    store.sums.writeGroups(writer, wish.isDeep)
+    post.stream('repair', source, [writer.take()])
+  }
+
+  #round(source: string): Pick<Pull, 'number' | 'parts' | 'entries' | 'rest'> {
+    const entries = new EntryReader(this.#parts.store, this.#parts.isSigned ? source : undefined)
+    return { number: this.#number++, parts: new PartReceiver(batchBytesMax), entries, rest: undefined }
+  }
+
+  /** Handles an answer of a source. */
+  receive(source: string, step: number, number: number, reader: Reader, now: number): void {
+    const pull = this.#current
+    if (pull?.source !== source || pull.number !== number) return
+    pull.activeAt = now
+    if (step === Step.buckets) {
+      const buckets = this.#parts.store.sums.compareBuckets(reader, pull.wish.isDeep)
+      return buckets.isEmpty ? this.#finish(pull, now) : this.#request(pull, buckets)
+    }
+    const batch = step === Step.busy ? 'lost' : pull.parts.receive(reader)
+    if (batch === 'lost') return this.#repeat(pull, now + busyMs)
+    const { merged } = pull.entries
+    if (batch instanceof Reader) pull.entries.read(batch, now)
+    this.#parts.progressed(pull.entries.merged - merged, now)
+    if (pull.entries.sums === undefined) return
+    const { rest } = pull
+    if (rest === undefined) this.#finish(pull, now)
+    else this.#request(Object.assign(pull, this.#round(source)), rest)
+  }
+
+  #repeat({ source, wish }: Pull, at: number): void {
+    this.#current = undefined
+    this.#pausedUntil = at
+    const waiting = this.#waiting.get(source)
+    this.#waiting.set(source, wish)
+    if (waiting !== undefined) this.want(source, waiting)
+  }
+
+  #finish({ source, wish, entries }: Pull, now: number): void {
+    this.#current = undefined
+    this.#parts.finished(source, wish, entries.sums, now)
+  }
+
+  /** Sends the fingerprints of the entries in as many of these buckets as one request can take. */
+  #request(pull: Pull, wanted: Buckets): void {
+    const { store, post } = this.#parts
+    let rows = 0
+    for (const table of store.all()) rows += table.rowCount
+    const [buckets, rest] = wanted.split(Math.max(1, Math.floor((thresholds.fingerprintsMax / rows) * bucketCount)))
+    if (!rest.isEmpty) crossings.fingerprintsMax++
+    pull.rest = rest.isEmpty ? undefined : rest
+    const writer = new Writer()
+    writer.raw(buckets.bits)
+    for (const table of store.all()) {
+      for (const row of table.rows()) {
+        const keyHash = table.keyHashAt(row)
+        if (!buckets.has(bucketOf(keyHash))) continue
+        writer.u32(keyHash)
+        writer.u32(table.fingerprintAt(row))
+      }
+    }
+    const parts = new PartSender(post, pull.source, Step.held, pull.number)
+    for (parts.begin(writer.give()); !parts.isIdle;) parts.send()
+  }
+}

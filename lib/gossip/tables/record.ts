@@ -1,0 +1,120 @@
+import type { BorrowedBytes } from '../borrowed.js'
+import { Malformed, Reader, Writer } from '../bytes.js'
+import { nameBytesMax } from '../identity.js'
+
+const stampBytes = 7
+
+/**
+ * One write to a shared table:
+ *
+ *     stamp (7 bytes)  flags (1)  [origin: length, name]  [proof: length, bytes]  value (MessagePack)
+ *
+ * The origin is the peer that made the write. It is there only in a copy for release 1.1.0, in the log of another peer.
+ * With certificates, the proof shows that the origin wrote the rest under the same key; see `logsignature.ts`.
+ */
+export const headBytes = stampBytes + 1
+
+export const Flag = {
+  /** The key was deleted. There is no value. */
+  deleted: 1,
+  /** The name of the origin follows. */
+  origin: 2,
+  /** An earlier value would have lasted longer, so the end of this one matters like a deletion. */
+  lasting: 4,
+  /** A proof follows the origin. */
+  proof: 8,
+} as const
+
+const knownFlags = Flag.deleted | Flag.origin | Flag.lasting | Flag.proof
+
+/** Longest accepted proof. */
+export const proofBytesMax = 32_768
+
+/** Highest valid stamp. Beyond it, later stamps could not be counted exactly. */
+const stampMax = Number.MAX_SAFE_INTEGER - 1
+
+export function stampOf(record: BorrowedBytes, start = 0): number {
+  let stamp = 0
+  for (let i = start; i < start + stampBytes; i++) stamp = stamp * 256 + (record[i] as number)
+  return stamp
+}
+
+export function flagsOf(record: BorrowedBytes, start = 0): number {
+  return record[start + stampBytes] as number
+}
+
+export function setFlags(record: BorrowedBytes, flags: number): void {
+  record[stampBytes] = flags
+}
+
+/** Whether a range of bytes begins like a record. */
+export function isRecord(bytes: BorrowedBytes, start = 0, end = bytes.length): boolean {
+  if (end - start < headBytes) return false
+  const flags = flagsOf(bytes, start)
+  if ((flags & ~knownFlags) !== 0 || (flags & (Flag.origin | Flag.proof)) === Flag.proof) return false
+  const stamp = stampOf(bytes, start)
+  return stamp > 0 && stamp <= stampMax
+}
+
+/** A write that another peer has copied to its log. */
+export interface Copy {
+  readonly origin: string
+  readonly proof: Uint8Array | undefined
+  /** As its origin wrote it. */
+  readonly record: Uint8Array
+}
+
+/** Reads a record with an origin; undefined if it is malformed. */
+export function readCopy(bytes: Uint8Array): Copy | undefined {
+  try {
+    const reader = new Reader(bytes, headBytes)
+    const origin = reader.text(nameBytesMax)
+    const proof = (flagsOf(bytes) & Flag.proof) === 0 ? undefined : reader.bytes(proofBytesMax)
+    const record = new Uint8Array(headBytes + reader.left)
+    record.set(bytes.subarray(0, headBytes))
+    setFlags(record, flagsOf(bytes) & ~(Flag.origin | Flag.proof))
+    record.set(bytes.subarray(reader.at), headBytes)
+    return { origin, proof, record }
+  } catch (error) {
+    if (error instanceof Malformed) return undefined
+    throw error
+  }
+}
+
+export function writeCopy({ origin, proof, record }: Copy): Uint8Array {
+  const writer = new Writer(record.length + origin.length + 2)
+  writer.raw(record, 0, stampBytes)
+  writer.u8(flagsOf(record) | Flag.origin | (proof === undefined ? 0 : Flag.proof))
+  writer.text(origin)
+  if (proof !== undefined) writer.bytes(proof)
+  writer.raw(record, headBytes)
+  return writer.take()
+}
+
+/** The record of a deletion, without a stamp. */
+export function deletion(): Uint8Array {
+  const record = new Uint8Array(headBytes)
+  setFlags(record, Flag.deleted)
+  return record
+}
+
+/** The deletion that an expired value leaves. */
+export function endOf(expired: BorrowedBytes, start = 0): Uint8Array {
+  const record = deletion()
+  for (let i = 0; i < stampBytes; i++) record[i] = expired[start + i] as number
+  return record
+}
+
+/**
+ * Orders two writes with the same stamp by what they say, so that all peers choose alike. 0: they are copies of one
+ * write, or make no difference.
+ */
+export function compareContent(source: BorrowedBytes, start: number, end: number, other: Uint8Array): number {
+  const deleted = (flagsOf(source, start) & Flag.deleted) - (flagsOf(other) & Flag.deleted)
+  if (deleted !== 0 || end - start !== other.length) return deleted || end - start - other.length
+  for (let i = headBytes; i < other.length; i++) {
+    const difference = (source[start + i] as number) - (other[i] as number)
+    if (difference !== 0) return difference
+  }
+  return 0
+}

@@ -1,0 +1,276 @@
+import type { Reader } from '../bytes.js'
+import type { GossipConfig } from '../config.js'
+import type { Send } from '../effects.js'
+import type { KeySpace } from '../keyspace.js'
+import type { Member } from '../member.js'
+import type { Mesh } from '../mesh.js'
+import type { Post } from '../post.js'
+import { LogCopies, readsOnlyLogs, type OwnLog } from './logcopies.js'
+import { Pulling, type Wish } from './pulling.js'
+import { Retention } from './retention.js'
+import { Serving } from './serving.js'
+import { beginStep, Step } from './steps.js'
+import type { TableStore } from './store.js'
+import type { TableSums } from './stream.js'
+
+/** While writes are on their way, sums always differ. They are then looked into this often. */
+const busyRepairMs = 5_000
+
+const offerFlags = { deep: 1, leaves: 2 } as const
+
+/** What {@link Replication} uses of its peer. */
+export interface ReplicationParts {
+  readonly config: GossipConfig
+  readonly store: TableStore
+  readonly mesh: Mesh
+  readonly post: Post
+  readonly own: OwnLog
+  readonly isSigned: boolean
+  /** The own log has been broadcast up to this version. */
+  sentVersion(): number
+  /** Whether the peer still waits for the state of its cluster. It then chooses its sources itself. */
+  isJoining(): boolean
+  /** Entries have arrived from a source. */
+  progressed(now: number): void
+  /** This peer holds all that a source held when it was asked. */
+  pulled(source: string, now: number): void
+  /** A repair has brought entries, which other peers may lack too. */
+  learned(now: number): void
+}
+
+/**
+ * Keeps the tables of a running peer equal to those of the others.
+ *
+ * A write travels in its writer's log, like a key, but stays there only for a moment. From then on the tables are the
+ * state: each digest carries their sum, and a peer with another sum fetches what it lacks; see `steps.ts`. So no entry
+ * depends on its writer.
+ */
+export class Replication {
+  readonly #parts: ReplicationParts
+  readonly #store: TableStore
+  readonly #serving: Serving
+  readonly #pulling: Pulling
+  readonly #retention = new Retention()
+  readonly #copies: LogCopies
+  /** When the sums last matched, or were looked into. */
+  #comparedAt = -Infinity
+  #hasLearned = false
+  #isLeaving = false
+  /** What the members were when the copies were last reviewed; see `Mesh.changes`. */
+  #meshChanges = -1
+  #areRecordsKept = false
+  #keptCheckAt = Infinity
+  #now = 0
+
+  constructor(parts: ReplicationParts, incarnation: number) {
+    const { store, mesh, post, own, isSigned } = parts
+    this.#parts = parts
+    this.#store = store
+    this.#serving = new Serving(store, post, isSigned)
+    this.#copies = new LogCopies(store, mesh, own)
+    this.#pulling = new Pulling({
+      store,
+      post,
+      isSigned,
+      progressed: (count, now) => {
+        this.#hasLearned ||= count > 0
+        parts.progressed(now)
+      },
+      finished: (source, wish, sums, now) => this.#finished(source, wish, sums, now),
+    }, incarnation % 2 ** 20)
+    store.merged = (table, row) => this.#copies.merged(table, row, this.#now)
+  }
+
+  /** Whether a live peer of release 1.1.0 reads the tables from logs. */
+  get needsCopies(): boolean {
+    return this.#areRecordsKept && this.#copies.areNeeded
+  }
+
+  /** The sum for a digest; undefined: it would only make others fetch in vain. */
+  get sum(): number | undefined {
+    const { values } = this.#store.sums
+    return values === 0 || this.#isLeaving || this.#parts.isJoining() ? undefined : values
+  }
+
+  /** See `Sums.deep`. */
+  get deepSum(): number {
+    return this.#store.sums.deep
+  }
+
+  // ---- timers
+
+  get nextWake(): number {
+    const timers = Math.min(this.#pulling.nextWake, this.#retention.nextWake, this.#store.nextWake)
+    return this.#isLeaving ? Infinity : Math.min(timers, this.#copies.nextWake, this.#keptCheckAt)
+  }
+
+  tick(now: number): void {
+    this.#now = now
+    if (this.#isLeaving) return
+    const { mesh, config } = this.#parts
+    if (!this.#store.isEmpty && (this.#meshChanges !== mesh.changes || now >= this.#keptCheckAt)) this.#review(now)
+    this.#store.tick(now)
+    this.#store.keepBudgets(now)
+    this.#pulling.tick(now)
+    this.#copies.tick(now, this.#areRecordsKept)
+    if (this.#areRecordsKept) return this.#retention.postpone()
+    const own = mesh.self.space as KeySpace
+    const sent = this.#parts.sentVersion()
+    // Alone, or in a long burst, the own log would hold a second copy of everything.
+    if (mesh.liveCount === 0 || own.sharedBytes > config.maxBacklogBytes) own.dropShared(sent)
+    this.#retention.tick(now, (space) => (space === own ? sent : Infinity))
+  }
+
+  #review(now: number): void {
+    const { mesh } = this.#parts
+    this.#meshChanges = mesh.changes
+    this.#keptCheckAt = Infinity
+    this.#store.peersMost = Math.max(this.#store.peersMost, mesh.liveCount + 1)
+    this.#areRecordsKept = this.#copies.areKept(now)
+    if (this.#areRecordsKept) this.#copies.review(now)
+    else this.#retention.resume(now)
+    if (this.#copies.strangerUntil > now) this.#keptCheckAt = this.#copies.strangerUntil
+  }
+
+  // ---- reasons for a repair
+
+  /** A log has got a record. */
+  logged(space: KeySpace, now: number): void {
+    this.#now = now
+    this.#retention.add(space, now)
+  }
+
+  /** A record of a log has not arrived here with its value: it has expired on its way, or exceeds a limit. */
+  missed(owner: Member): void {
+    if (owner.isLive && !readsOnlyLogs(owner)) this.#want(owner.name, { isDeep: false })
+  }
+
+  /** A digest had this sum. With `knowsTheSame`, no write is on its way between the two peers. */
+  compare(partner: Member, sum: number, knowsTheSame: boolean, now: number): void {
+    const isEqual = sum === this.#store.sums.values
+    if (isEqual) partner.editContact().heldChanges = this.#store.changes
+    const isDue = (knowsTheSame || now >= this.#comparedAt + busyRepairMs) && !this.#pulling.isBusy
+    if (!isEqual && !isDue) return
+    this.#comparedAt = now
+    if (!isEqual) this.#want(partner.name, { isDeep: false })
+  }
+
+  /** A member is back that this peer held for dead. Logs no longer hold what was written meanwhile. */
+  returned(member: Member): void {
+    if (!readsOnlyLogs(member) && !this.#store.isEmpty) this.#want(member.name, { isDeep: true })
+  }
+
+  #want(source: string, wish: Wish): void {
+    if (!this.#isLeaving && (wish.isAwaited === true || !this.#parts.isJoining())) this.#pulling.want(source, wish)
+  }
+
+  /** This peer joins, and needs all that a source holds. */
+  fetch(source: string): void {
+    if (!this.#pulling.isBusy && !this.#isLeaving) this.#pulling.want(source, { isDeep: true })
+  }
+
+  /** A newcomer of release 1.1.0 asks for the list of logs. */
+  copyToLog(now: number): void {
+    if (this.#isLeaving || this.#store.isEmpty) return
+    this.#copies.copyAll(now)
+    this.#review(now)
+  }
+
+  #finished(source: string, wish: Wish, sums: TableSums | undefined, now: number): void {
+    const { post, mesh } = this.#parts
+    const own = this.#store.sums
+    if (wish.isDeep) this.#parts.pulled(source, now)
+    if (wish.isAwaited === true) post.stream('repair', source, [beginStep(post, Step.holds, 0).take()])
+    const differs = sums !== undefined && (wish.isDeep ? sums.deep !== own.deep : sums.values !== own.values)
+    const member = mesh.named(source)
+    if (differs && wish.isOffered !== true && member) this.#offer(member, wish.isDeep ? offerFlags.deep : 0)
+    if (!this.#hasLearned) return
+    this.#hasLearned = false
+    if (this.#areRecordsKept) this.#copies.review(now)
+    this.#parts.learned(now)
+  }
+
+  #offer(member: Member, flags: number, overConnection = true): void {
+    const { post } = this.#parts
+    const writer = beginStep(post, Step.offer, 0)
+    writer.u8(flags)
+    writer.u32((flags & offerFlags.deep) === 0 ? this.#store.sums.values : this.#store.sums.deep)
+    if (overConnection) post.stream('repair', member.name, [writer.take()])
+    else post.send('repair', member, [writer.take()])
+  }
+
+  // ---- leaving
+
+  /** This peer is about to write its leave message. Its tables stay as they are from now on. */
+  beginLeave(now: number): void {
+    if (!this.#isLeaving && !this.#store.isEmpty && this.#copies.areNeeded) this.#copies.copyAll(now)
+    this.#isLeaving = true
+    this.#pulling.clear()
+  }
+
+  /** Whether a member may lack values of this peer's tables. With `isDeep`, also deletions. */
+  mayLack(member: Member, isDeep: boolean): boolean {
+    if (this.#store.isEmpty || readsOnlyLogs(member) || member.contact.holdsTables) return false
+    return isDeep || member.contact.heldChanges !== this.#store.changes
+  }
+
+  /** Asks a member to fetch what it lacks, and to confirm that. */
+  handOver(member: Member, overConnection: boolean): void {
+    this.#offer(member, offerFlags.deep | offerFlags.leaves, overConnection)
+  }
+
+  // ---- input
+
+  /** Handles a message. Throws `Malformed`. */
+  receive(reader: Reader, name: string, sender: Member | undefined, via: Send['via'], now: number): void {
+    this.#now = now
+    const step = reader.u8()
+    const number = reader.varint()
+    // A datagram can claim any sender, and must not cause a large answer.
+    if (via === 'datagram' && step < Step.offer) return
+    switch (step) {
+      case Step.groups:
+        return this.#serving.onGroups(name, number, reader)
+      case Step.held:
+        // An entry gets its proof with the signature of the log.
+        this.#parts.mesh.self.space?.sign()
+        return this.#serving.onHeld(name, number, reader, now)
+      case Step.buckets:
+      case Step.entries:
+      case Step.busy:
+        this.#pulling.receive(name, step, number, reader, now)
+        return this.#store.keepBudgets(now)
+      case Step.offer:
+        return sender && this.#onOffer(sender, reader.u8(), reader.u32())
+      case Step.holds:
+        if (sender !== undefined && this.#isLeaving) sender.editContact().holdsTables = true
+        return
+      default:
+        reader.unknown++
+    }
+  }
+
+  #onOffer(sender: Member, flags: number, sum: number): void {
+    const { post } = this.#parts
+    const [isDeep, isAwaited] = [(flags & offerFlags.deep) !== 0, (flags & offerFlags.leaves) !== 0]
+    const wish = { isDeep, isAwaited, isOffered: true }
+    const isEqual = sum === (isDeep ? this.#store.sums.deep : this.#store.sums.values)
+    if (isEqual && isAwaited && !this.#isLeaving) post.send('repair', sender, [beginStep(post, Step.holds, 0).take()])
+    if (!isEqual && !this.#pulling.serves(sender.name, wish)) this.#want(sender.name, wish)
+  }
+
+  /** The bytes that wait for a peer. */
+  backlog(peer: string, bytes: number, now: number): void {
+    this.#serving.pump(peer, bytes, now)
+  }
+
+  /** The connection to a peer has ended. */
+  disconnected(peer: string): void {
+    this.#serving.stop(peer)
+    this.#pulling.lost(peer)
+  }
+
+  close(): void {
+    this.#store.merged = undefined
+  }
+}

@@ -1,0 +1,51 @@
+import type { KeySpace } from '../keyspace.js'
+import { crossings, thresholds } from '../thresholds.js'
+
+/** Time between two marks. */
+const markMs = 500
+
+/**
+ * Drops the records of shared tables from the logs once they have spread: the tables hold them. Until then any peer can
+ * repair a lost broadcast from its copy. No tombstone remains. A peer that comes later gets the entry by a repair of
+ * its tables.
+ */
+export class Retention {
+  /** The logs with such records, and how far each went at the latest marks, the oldest first. */
+  readonly #marks = new Map<KeySpace, number[]>()
+  #nextMark = Infinity
+
+  get nextWake(): number {
+    return this.#nextMark
+  }
+
+  /** A log has got a record. */
+  add(space: KeySpace, now: number): void {
+    if (this.#marks.has(space)) return
+    this.#marks.set(space, [])
+    this.#nextMark = Math.min(this.#nextMark, now + markMs)
+  }
+
+  /** Logs keep their records until `resume`. */
+  postpone(): void {
+    this.#nextMark = Infinity
+    for (const space of this.#marks.keys()) if (space.sharedBytes === 0) this.#marks.delete(space)
+  }
+
+  resume(now: number): void {
+    if (this.#marks.size > 0) this.#nextMark = Math.min(this.#nextMark, now + markMs)
+  }
+
+  /** `limitOf` gives the version up to which a log may drop its records at all. */
+  tick(now: number, limitOf: (space: KeySpace) => number): void {
+    if (now < this.#nextMark) return
+    for (const [space, marks] of this.#marks) {
+      marks.push(space.maxVersion)
+      if (marks.length * markMs > thresholds.recordsKeptMs) {
+        crossings.recordsKeptMs++
+        space.dropShared(Math.min(marks.shift() as number, limitOf(space)))
+      }
+      if (space.sharedBytes === 0) this.#marks.delete(space)
+    }
+    this.#nextMark = this.#marks.size > 0 ? now + markMs : Infinity
+  }
+}

@@ -1,0 +1,93 @@
+import { Malformed, Reader, Writer } from '../bytes.js'
+import { Message } from '../message.js'
+import type { Post } from '../post.js'
+
+/**
+ * The steps of a repair, as numbered on the wire. The receiver begins it, and each step names its number.
+ *
+ *     receiver                       source
+ *       groups   ──────────────▶     the sums of 64 groups
+ *                ◀──────────────     buckets   the sums of the buckets of those that differ
+ *       held     ──────────────▶     the buckets that differ, and its fingerprints there
+ *                ◀──────────────     entries   all others of these buckets; or `busy`
+ *
+ * A receiver without entries begins with `held`. A peer that may have more than another one sends it an `offer` with
+ * its sums. If it leaves, it waits for `holds`.
+ */
+export const Step = { groups: 1, buckets: 2, held: 3, entries: 4, busy: 5, offer: 6, holds: 7 } as const
+
+export type Step = (typeof Step)[keyof typeof Step]
+
+/** Most bytes in one message: below the lowest `maxFrameBytes`, and frames of this size keep their order. */
+export const partBytes = 60 << 10
+
+/** Begins a message. Take its bytes before the next one. */
+export function beginStep(post: Post, step: Step, number: number): Writer {
+  const writer = post.begin(Message.table)
+  writer.u8(step)
+  writer.varint(number)
+  return writer
+}
+
+/** Sends batches of any size in numbered parts. */
+export class PartSender {
+  readonly #post: Post
+  readonly #to: string
+  readonly #step: Step
+  readonly #number: number
+  #count = 0
+  #batch: Uint8Array | undefined
+
+  constructor(post: Post, to: string, step: Step, number: number) {
+    this.#post = post
+    this.#to = to
+    this.#step = step
+    this.#number = number
+  }
+
+  /** Whether the last batch has been sent. */
+  get isIdle(): boolean {
+    return this.#batch === undefined
+  }
+
+  begin(batch: Uint8Array): void {
+    this.#batch = batch
+  }
+
+  /** Sends the next part of the batch, and returns its size. */
+  send(): number {
+    const batch = this.#batch as Uint8Array
+    const part = batch.subarray(0, partBytes)
+    this.#batch = batch.length > partBytes ? batch.subarray(partBytes) : undefined
+    const writer = beginStep(this.#post, this.#step, this.#number)
+    writer.varint(this.#count++)
+    writer.u8(this.isIdle ? 0 : 1)
+    this.#post.stream('repair', this.#to, [writer.take(), part])
+    return part.length
+  }
+}
+
+/** Joins parts to batches. */
+export class PartReceiver {
+  readonly #bytesMax: number
+  #count = 0
+  #parts: Writer | undefined
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax
+  }
+
+  /** Returns a batch once it is whole, and `lost` if a part is missing: its connection was replaced. */
+  receive(reader: Reader): Reader | 'lost' | undefined {
+    if (reader.varint() !== this.#count++) return 'lost'
+    const isLast = reader.u8() === 0
+    if (isLast && this.#parts === undefined) return reader
+    this.#parts ??= new Writer()
+    if (this.#parts.length + reader.left > this.#bytesMax) throw new Malformed('over the limit')
+    this.#parts.raw(reader.source, reader.at, reader.end)
+    if (!isLast) return undefined
+    const batch = this.#parts.give()
+    this.#parts = undefined
+    return new Reader(batch)
+  }
+}

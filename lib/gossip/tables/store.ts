@@ -1,0 +1,223 @@
+import { decodeText, encodeText, textLength } from '../bytes.js'
+import { entryOverheadBytes, type GossipConfig } from '../config.js'
+import { TelepathineError } from '../errors.js'
+import type { Expiry } from '../expiry.js'
+import { stringLength } from '../rawrecord.js'
+import type { SignatureProvider } from '../signatureprovider.js'
+import { Author, Authors } from './authors.js'
+import { Sums } from './sums.js'
+import { State, Table, type Reading, type TableParts, type Write } from './table.js'
+
+/** What tables are for: maps, counters, and the deletions of believed keys. */
+export type TableKind = 'M' | 'C' | 'B'
+
+/** Least default of `maxSharedBytes`. */
+const sharedBytesDefault = 256 << 20
+/** The budgets for deletions, as shares of that limit. */
+const budgetShares = [[State.ended, 1 / 32], [State.deleted, 1 / 4]] as const
+/** Share of the deletions that goes when they exceed their budget. */
+const evictedShare = 1 / 8
+/** Least time between two searches for deletions that have ended. */
+const sweepEveryMs = 10_000
+
+/** Hears of the changes of all tables. It must not call the protocol. */
+export interface TableListener {
+  /** A key has a new value, or no longer has one. */
+  changed(table: Table, row: number): void
+  /** Deletions were forgotten before their time. */
+  evicted(count: number, budgetBytes: number): void
+}
+
+/** Sizes in bytes, and how many deletions went early. */
+export interface TableStats {
+  readonly valueBytes: number
+  readonly limitBytes: number
+  readonly deletionBytes: number
+  readonly evicted: number
+}
+
+/**
+ * All shared tables of a peer, with their limits. This is the state that peers hold, hand to newcomers and repair. It
+ * survives a stop of the peer.
+ */
+export class TableStore {
+  readonly sums = new Sums()
+  /** Rises with each change of any table. */
+  changes = 0
+  listener: TableListener | undefined
+  /** Called when a write has replaced another one, or added a key. */
+  merged: ((table: Table, row: number) => void) | undefined
+  /** This peer as the author of its writes. */
+  self = new Author('')
+  /** Most peers that were alive at a time. Each of them could hold `maxStateBytes` of entries in release 1.1.0. */
+  peersMost = 1
+  readonly #config: GossipConfig
+  readonly #provider: SignatureProvider | undefined
+  readonly #parts: TableParts
+  readonly #tables = new Map<string, Table>()
+  #latest: Table | undefined
+  #evicted = 0
+  #sweptAt = -Infinity
+  #sweepAt = Infinity
+
+  constructor(config: GossipConfig, expiry: Expiry, provider: SignatureProvider | undefined) {
+    this.#config = config
+    this.#provider = provider
+    this.#parts = {
+      expiry,
+      hashSeed: config.hashSeed,
+      isSigned: provider !== undefined,
+      authors: new Authors(),
+      sums: this.sums,
+      bytes: [0, 0, 0],
+      changed: (table, row, hadValue) => {
+        this.changes++
+        this.#sweepAt = Math.min(this.#sweepAt, table.sweepAt)
+        this.merged?.(table, row)
+        if (hadValue || table.stateAt(row) === State.value) this.listener?.changed(table, row)
+      },
+    }
+  }
+
+  get isEmpty(): boolean {
+    return this.#parts.authors.size === 0
+  }
+
+  get stats(): TableStats {
+    const [valueBytes, deleted, ended] = this.#parts.bytes
+    return { valueBytes, limitBytes: this.#limitBytes, deletionBytes: deleted + ended, evicted: this.#evicted }
+  }
+
+  get #limitBytes(): number {
+    const { maxSharedBytes, maxStateBytes } = this.#config
+    return maxSharedBytes ?? Math.max(sharedBytesDefault, this.peersMost * maxStateBytes)
+  }
+
+  // ---- tables
+
+  /** Finds or creates a table for the program. The name must not contain a NUL. */
+  open(kind: TableKind, name: string): Table {
+    const table = this.withPrefix(`\0${kind}${name}\0`)
+    table.isAsked = true
+    return table
+  }
+
+  /** A table that has entries or was opened. */
+  known(kind: TableKind, name: string): Table | undefined {
+    return this.#tables.get(`\0${kind}${name}\0`)
+  }
+
+  withPrefix(prefix: string): Table {
+    let table = this.#tables.get(prefix)
+    if (table === undefined) this.#tables.set(prefix, (table = new Table(prefix, this.#parts)))
+    return table
+  }
+
+  /** The table of a key in a log; undefined if it names none. */
+  ofKey(source: Uint8Array, start: number, end: number): Table | undefined {
+    const latest = this.#latest?.prefixBytes ?? noPrefix
+    let same = 0
+    while (same < latest.length && source[start + same] === latest[same]) same++
+    if (same > 0 && same === latest.length && start + same <= end) return this.#latest
+    let last = start + 2
+    while (last < end && source[last] !== 0) last++
+    if (last >= end) return undefined
+    return (this.#latest = this.withPrefix(decodeText(source, start, last + 1)))
+  }
+
+  all(): IterableIterator<Table> {
+    return this.#tables.values()
+  }
+
+  ofKind(kind: TableKind): Table[] {
+    return [...this.#tables.values()].filter(({ prefix }) => prefix[1] === kind)
+  }
+
+  // ---- writing
+
+  /** The peer has started under a name. Its writes from before had none. */
+  named(name: string): void {
+    const former = this.self
+    if (former.name === name) return
+    this.self = new Author(name)
+    if (former.name !== '' || former.entries === 0) return
+    for (const table of this.all()) table.reassign(former, this.self)
+  }
+
+  /** @throws TelepathineError `ERR_TOO_LARGE` if an own value would raise the size of all values above their limit */
+  checkRoom(table: Table, key: string, recordBytes: number): void {
+    const held = this.#parts.bytes[State.value]
+    const limit = this.#limitBytes
+    if (held + entryOverheadBytes + 3 * key.length + recordBytes <= limit) return
+    const row = table.find(key)
+    const replaced = row >= 0 && table.stateAt(row) === State.value ? table.bytesAt(row) : 0
+    const growth = entryOverheadBytes + textLength(key) + recordBytes - replaced
+    if (growth <= 0 || held + growth <= limit) return
+    const remedy = `maxSharedBytes is ${limit}; delete entries, or raise it`
+    throw new TelepathineError('ERR_TOO_LARGE', `shared maps and counters would take ${held + growth} bytes; ${remedy}`)
+  }
+
+  /** Merges a write whose key may come from the network. Returns whether it is the latest one of its key now. */
+  merge(table: Table, write: Write, now: number): boolean {
+    const { key, keyStart, keyEnd } = write
+    // Only well-formed UTF-8 is sure to be the one encoding of its text.
+    if (stringLength(key, keyStart, keyEnd) >= 0) return table.merge(write, now)
+    const bytes = encodeText(decodeText(key, keyStart, keyEnd))
+    return table.merge({ ...write, key: bytes, keyStart: 0, keyEnd: bytes.length }, now)
+  }
+
+  /** The peer that made a write. With certificates that is proven; without a proof it is the peer that sent it. */
+  writerOf(table: Table, key: string, { author, proof, record }: Reading): string {
+    if (this.#provider === undefined || author.sender === author.name) return author.name
+    const stored = table.prefix + key
+    const isProven = proof !== undefined && author.wrote(this.#provider, this.#config.cluster, proof, stored, record)
+    return isProven ? author.name : author.sender
+  }
+
+  // ---- forgetting deletions
+
+  get nextWake(): number {
+    return Math.max(this.#sweepAt, this.#sweptAt + sweepEveryMs)
+  }
+
+  tick(now: number): void {
+    if (now < this.nextWake) return
+    this.#sweptAt = now
+    this.#sweepAt = Infinity
+    for (const table of this.all()) {
+      if (table.sweepAt <= now) table.sweep(now)
+      this.#sweepAt = Math.min(this.#sweepAt, table.sweepAt)
+      if (!table.isEmpty || table.isAsked) continue
+      this.#tables.delete(table.prefix)
+      this.#latest = undefined
+    }
+  }
+
+  /** Forgets the oldest deletions while they exceed their budget. */
+  keepBudgets(now: number): void {
+    for (const [state, share] of budgetShares) {
+      const budgetBytes = (this.#config.maxSharedBytes ?? sharedBytesDefault) * share
+      while (this.#parts.bytes[state] > budgetBytes) {
+        const count = this.#evict(state, now)
+        if (state === State.ended || count === 0) continue
+        this.#evicted += count
+        this.listener?.evicted(count, budgetBytes)
+      }
+    }
+  }
+
+  #evict(state: State, now: number): number {
+    const stamps: number[] = []
+    for (const table of this.all()) {
+      for (const row of table.rows()) if (table.stateAt(row) === state) stamps.push(table.stampAt(row))
+    }
+    const latest = Float64Array.from(stamps).sort()[Math.floor(stamps.length * evictedShare)] as number
+    let count = 0
+    for (const table of this.all()) {
+      count += table.sweep(now, (row) => table.stateAt(row) === state && table.stampAt(row) <= latest)
+    }
+    return count
+  }
+}
+
+const noPrefix = new Uint8Array(0)

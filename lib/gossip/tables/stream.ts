@@ -1,0 +1,177 @@
+/**
+ * The entries of a repair, as a sequence of items. Each begins with its kind:
+ *
+ *     1 table   its prefix
+ *     2 author  name; credential, which is empty without certificates. Authors are numbered from 0.
+ *     3 entry   author; key; time left plus 1, or 0 for never; record; with certificates, the rest of its proof
+ *     4 end     the same for a deletion that stands for an expired value
+ *     5 done    the sender's sum of values, and its deep sum
+ */
+import { Malformed, type Reader, type Writer } from '../bytes.js'
+import { keyBytesMax } from '../config.js'
+import { isShared } from '../entry.js'
+import { nameBytesMax } from '../identity.js'
+import { lifetimeMsMax } from '../records.js'
+import { Author } from './authors.js'
+import { Flag, flagsOf, isRecord, proofBytesMax } from './record.js'
+import type { TableStore } from './store.js'
+import { bucketOf, type Buckets } from './sums.js'
+import { State, type Table, type Write } from './table.js'
+
+const Item = { table: 1, author: 2, entry: 3, end: 4, done: 5 } as const
+
+/** Rows that one batch looks at, so that a search through a large table does not stall the process. */
+const rowsPerBatch = 50_000
+
+/** The sums of a peer. */
+export interface TableSums {
+  readonly values: number
+  readonly deep: number
+}
+
+/** Writes the entries of some buckets that a receiver lacks. The tables may change between two batches. */
+export class EntryWriter {
+  isDone = false
+  readonly #store: TableStore
+  readonly #isSigned: boolean
+  readonly #buckets: Buckets
+  /** The receiver's fingerprints, by the hash of the key. */
+  readonly #held: ReadonlyMap<number, number>
+  readonly #tables: IterableIterator<Table>
+  #current: { readonly table: Table; readonly rows: IterableIterator<number>; isNamed: boolean } | undefined
+  readonly #authors = new Map<Author, number>()
+
+  constructor(store: TableStore, isSigned: boolean, buckets: Buckets, held: ReadonlyMap<number, number>) {
+    this.#store = store
+    this.#isSigned = isSigned
+    this.#buckets = buckets
+    this.#held = held
+    this.#tables = store.all()
+  }
+
+  /** Writes entries until the writer has reached the length `end`. */
+  write(writer: Writer, end: number, now: number): void {
+    for (let looked = 0; writer.length < end && looked < rowsPerBatch; looked++) {
+      const row = this.#current?.rows.next().value as number | undefined
+      if (this.#current === undefined || row === undefined) {
+        if (this.#nextTable()) continue
+        return this.#finish(writer)
+      }
+      const { table } = this.#current
+      const keyHash = table.keyHashAt(row)
+      if (!this.#buckets.has(bucketOf(keyHash))) continue
+      if (this.#held.size > 0 && this.#held.get(keyHash | 0) === (table.fingerprintAt(row) | 0)) continue
+      if (!this.#current.isNamed) {
+        writer.u8(Item.table)
+        writer.text(table.prefix)
+        this.#current.isNamed = true
+      }
+      this.#writeEntry(writer, table, row, now)
+    }
+  }
+
+  #nextTable(): boolean {
+    const table = this.#tables.next().value as Table | undefined
+    this.#current = table && { table, rows: table.rows(), isNamed: false }
+    return table !== undefined
+  }
+
+  #finish(writer: Writer): void {
+    writer.u8(Item.done)
+    writer.u32(this.#store.sums.values)
+    writer.u32(this.#store.sums.deep)
+    this.isDone = true
+  }
+
+  #writeEntry(writer: Writer, table: Table, row: number, now: number): void {
+    const { record, deadline, state, author, proof } = table.at(row)
+    let number = this.#authors.get(author)
+    if (number === undefined) {
+      this.#authors.set(author, (number = this.#authors.size))
+      writer.u8(Item.author)
+      writer.text(author.name)
+      writer.bytes(author.credential ?? nothing)
+    }
+    writer.u8(state === State.ended ? Item.end : Item.entry)
+    writer.varint(number)
+    table.writeKey(row, writer)
+    writer.varint(deadline === Infinity ? 0 : 1 + Math.min(lifetimeMsMax, Math.max(0, Math.ceil(deadline - now))))
+    writer.bytes(record)
+    if (this.#isSigned) writer.bytes(proof ?? nothing)
+  }
+}
+
+/** Merges the entries of one sender. */
+export class EntryReader {
+  /** Number of entries that were new here. */
+  merged = 0
+  /** The sender's sums, once it is done. */
+  sums: TableSums | undefined
+  readonly #store: TableStore
+  /** Name of the sender, if entries have proofs. */
+  readonly #sender: string | undefined
+  readonly #authors: Author[] = []
+  #prefix: string | undefined
+
+  constructor(store: TableStore, signedBy: string | undefined) {
+    this.#store = store
+    this.#sender = signedBy
+  }
+
+  /** Reads a batch. Throws {@link Malformed}; the entries before the malformed one stay merged. */
+  read(reader: Reader, now: number): void {
+    // An empty table can go between two batches.
+    let table: Table | undefined
+    const { source } = reader
+    const write: Write = {
+      key: source, keyStart: 0, keyEnd: 0, source, start: 0, end: 0,
+      author: this.#store.self, proof: undefined, deadline: Infinity, isEnd: false,
+    }
+    while (reader.left > 0) {
+      const item = reader.u8()
+      if (item === Item.entry || item === Item.end) {
+        if (this.#prefix === undefined) throw new Malformed('an entry without a table')
+        this.#readEntry(reader, write, now)
+        write.isEnd = item === Item.end
+        if (this.#store.merge((table ??= this.#store.withPrefix(this.#prefix)), write, now)) this.merged++
+      } else if (item === Item.table) {
+        this.#prefix = readPrefix(reader)
+        table = undefined
+      } else if (item === Item.author) this.#readAuthor(reader)
+      else if (item === Item.done) this.sums = { values: reader.u32(), deep: reader.u32() }
+      else throw new Malformed('unknown item')
+    }
+  }
+
+  #readAuthor(reader: Reader): void {
+    const name = reader.text(nameBytesMax)
+    const credential = reader.bytes(proofBytesMax)
+    const isSigned = this.#sender !== undefined && credential.length > 0
+    this.#authors.push(new Author(name, this.#sender, isSigned ? credential.slice() : undefined))
+  }
+
+  #readEntry(reader: Reader, write: Write, now: number): void {
+    const author = this.#authors[reader.varint()]
+    if (author === undefined) throw new Malformed('an entry without an author')
+    write.author = author
+    write.keyStart = reader.skip(reader.length(keyBytesMax))
+    write.keyEnd = reader.at
+    const left = reader.varint()
+    write.deadline = left === 0 ? Infinity : now + Math.min(lifetimeMsMax, left - 1)
+    write.start = reader.skip(reader.length(Infinity))
+    write.end = reader.at
+    const isValid = isRecord(reader.source, write.start, write.end)
+    if (!isValid || (flagsOf(reader.source, write.start) & Flag.origin) !== 0) throw new Malformed('not a record')
+    if (this.#sender === undefined) return
+    const proof = reader.bytes(proofBytesMax)
+    write.proof = proof.length > 0 && author.credential !== undefined ? proof : undefined
+  }
+}
+
+function readPrefix(reader: Reader): string {
+  const prefix = reader.text(keyBytesMax)
+  if (!isShared(prefix) || prefix.indexOf('\0', 2) !== prefix.length - 1) throw new Malformed('not a table')
+  return prefix
+}
+
+const nothing = new Uint8Array(0)

@@ -1,0 +1,115 @@
+import { Malformed, type Reader, type Writer } from '../bytes.js'
+import { Column } from '../columns.js'
+import { mix32 } from '../hash.js'
+
+/** Each key belongs to one bucket, by the highest bits of its hash. 64 buckets form a group. */
+export const bucketCount = 4_096
+const groupSize = 64
+const groupCount = bucketCount / groupSize
+
+export function bucketOf(keyHash: number): number {
+  return keyHash >>> 20
+}
+
+/** A set of buckets, one bit each. */
+export class Buckets {
+  readonly bits: Uint8Array
+
+  constructor(bits: Uint8Array = new Uint8Array(bucketCount / 8)) {
+    this.bits = bits
+  }
+
+  get isEmpty(): boolean {
+    return this.bits.every((byte) => byte === 0)
+  }
+
+  has(bucket: number): boolean {
+    return (((this.bits[bucket >> 3] as number) >> (bucket & 7)) & 1) === 1
+  }
+
+  /** The first `count` buckets, and the others. */
+  split(count: number): [Buckets, Buckets] {
+    const [first, rest] = [new Buckets(), new Buckets()]
+    for (let bucket = 0, taken = 0; bucket < bucketCount; bucket++) {
+      if (this.has(bucket)) (taken++ < count ? first : rest).add(bucket)
+    }
+    return [first, rest]
+  }
+
+  add(bucket: number): void {
+    ;(this.bits[bucket >> 3] as number) |= 1 << (bucket & 7)
+  }
+}
+
+/**
+ * The sums of the fingerprints of all entries: in total, by group and by bucket. Peers with equal sums hold the same.
+ *
+ * Values and deletions are summed apart. Each peer forgets deletions in its own time, so most comparisons are of values
+ * alone. A missed deletion shows there too, as long as it matters: by the value that it should have removed. A **deep**
+ * comparison includes the deletions.
+ */
+export class Sums {
+  values = 0
+  deletions = 0
+  /** The sum of the values of each bucket, then that of its deletions. */
+  readonly #cells = new Column(new Uint32Array(0))
+
+  /** One number for all values and deletions; 0 if there are none. */
+  get deep(): number {
+    return (this.values + mix32(this.deletions)) >>> 0
+  }
+
+  count(keyHash: number, fingerprint: number, isDeletion: boolean, sign: 1 | -1): void {
+    const at = Number(isDeletion) * bucketCount + bucketOf(keyHash)
+    this.#cells.set(at, (this.#cells.at(at) + sign * fingerprint) >>> 0)
+    if (isDeletion) this.deletions = (this.deletions + sign * fingerprint) >>> 0
+    else this.values = (this.values + sign * fingerprint) >>> 0
+  }
+
+  #of(bucket: number, lane: number): number {
+    return this.#cells.at(lane * bucketCount + bucket)
+  }
+
+  #ofGroup(group: number, lane: number): number {
+    let sum = 0
+    for (let i = 0; i < groupSize; i++) sum += this.#of(group * groupSize + i, lane)
+    return sum >>> 0
+  }
+
+  writeGroups(writer: Writer, isDeep: boolean): void {
+    writer.u8(Number(isDeep))
+    for (let group = 0; group < groupCount; group++) {
+      for (const lane of lanes(isDeep)) writer.u32(this.#ofGroup(group, lane))
+    }
+  }
+
+  /** Reads the groups of another peer, and writes the buckets of those that differ. */
+  answerGroups(reader: Reader, writer: Writer): void {
+    const isDeep = reader.u8() === 1
+    for (let group = 0; group < groupCount; group++) {
+      const differing = lanes(isDeep).filter((lane) => reader.u32() !== this.#ofGroup(group, lane))
+      if (differing.length === 0) continue
+      writer.u8(group)
+      for (let i = 0; i < groupSize; i++) {
+        for (const lane of lanes(isDeep)) writer.u32(this.#of(group * groupSize + i, lane))
+      }
+    }
+  }
+
+  /** Reads that answer. Returns the buckets in which the other peer may have something new. */
+  compareBuckets(reader: Reader, isDeep: boolean): Buckets {
+    const buckets = new Buckets()
+    while (reader.left > 0) {
+      const group = reader.u8()
+      if (group >= groupCount) throw new Malformed('over the limit')
+      for (let bucket = group * groupSize; bucket < (group + 1) * groupSize; bucket++) {
+        for (const lane of lanes(isDeep)) if (reader.u32() !== this.#of(bucket, lane)) buckets.add(bucket)
+      }
+    }
+    return buckets
+  }
+}
+
+function lanes(isDeep: boolean): readonly number[] {
+  return isDeep ? [0, 1] : [0]
+}

@@ -1,0 +1,379 @@
+import type { BorrowedBytes } from '../borrowed.js'
+import { encodeText, Writer } from '../bytes.js'
+import { assert, changed } from '../checks.js'
+import { Column } from '../columns.js'
+import { entryOverheadBytes } from '../config.js'
+import { Entry, Kind } from '../entry.js'
+import type { Expiry, Timer, TimerOwner } from '../expiry.js'
+import { hash32, mix32, sumBytes } from '../hash.js'
+import { KeyIndex } from '../keyindex.js'
+import { tailLengthBytes, ValueHeap, valueLength, valueOf } from '../valueheap.js'
+import type { Author, Authors } from './authors.js'
+import { compareContent, endOf, Flag, flagsOf, stampOf } from './record.js'
+import type { Sums } from './sums.js'
+
+/** How long deletions hold by default. */
+export const deletionMsDefault = 24 * 3_600_000
+
+/** What an entry is. `ended`: a deletion that stands for an expired value, and hides no value that is known to last. */
+export const State = { value: 0, deleted: 1, ended: 2 } as const
+
+export type State = (typeof State)[keyof typeof State]
+
+/** A write, as ranges of bytes. Its record has no origin. */
+export interface Write {
+  key: Uint8Array
+  keyStart: number
+  keyEnd: number
+  source: Uint8Array
+  start: number
+  end: number
+  author: Author
+  /** What the author's credential lacks of a proof. */
+  proof: Uint8Array | undefined
+  /** When the value ends, or the deletion; Infinity: never. */
+  deadline: number
+  isEnd: boolean
+}
+
+/** The winning write of a key. */
+export interface Reading {
+  readonly record: Uint8Array
+  /** On the clock of `now`; Infinity: it does not expire. */
+  readonly deadline: number
+  readonly state: State
+  readonly author: Author
+  readonly proof: Uint8Array | undefined
+}
+
+/** What the tables of a peer have in common. */
+export interface TableParts {
+  readonly expiry: Expiry
+  readonly hashSeed: number
+  readonly isSigned: boolean
+  readonly authors: Authors
+  readonly sums: Sums
+  /** Size of all entries, by state. */
+  readonly bytes: [number, number, number]
+  /** A row has another write now. `hadValue`: its former one was a value. */
+  changed(table: Table, row: number, hadValue: boolean): void
+}
+
+/** Cells of a row: the hash of its key, the fingerprint of its write, and 4 times its author plus its state. */
+const cell = { keyHash: 0, fingerprint: 1, kind: 2, count: 3 } as const
+
+/**
+ * One shared table: a map or a counter. For each key it holds the write with the highest stamp, whatever became of its
+ * writer. Merging is the same for a write of this peer, from a log and from a repair, in any order.
+ */
+export class Table implements TimerOwner {
+  /** What its keys begin with in a log: a NUL, a letter for its kind, its name, a NUL. */
+  readonly prefix: string
+  readonly prefixBytes: Uint8Array
+  /** Number of keys with a value. */
+  size = 0
+  /** Rises with each change, so that a result computed from all keys can be kept. */
+  changes = 0
+  /** How long the deletions hold that are made here. */
+  deletionMs = deletionMsDefault
+  /** Whether the program uses it. Others can go when they are empty. */
+  isAsked = false
+  /** Highest stamp of the deletions that were forgotten. Later writes must be above it. */
+  floor = 0
+  /** No deletion ends before this time. */
+  sweepAt = Infinity
+  changesUntilCheck = 0
+  /** Whether its records with the flag `deleted` are its content: the deletions of believed keys. */
+  readonly #holdsMarks: boolean
+  readonly #parts: TableParts
+  readonly #seed: number
+  readonly #index: KeyIndex
+  readonly #heap: ValueHeap
+  readonly #cells = new Column(new Uint32Array(0))
+  /** By row; 0: never. */
+  readonly #deadlines = new Column(new Float64Array(0))
+  /** By row, for values with a deadline. Deletions are swept instead. */
+  #timers: (Timer | undefined)[] = []
+
+  constructor(prefix: string, parts: TableParts) {
+    this.prefix = prefix
+    this.prefixBytes = encodeText(prefix)
+    this.#holdsMarks = prefix[1] === 'B'
+    this.#parts = parts
+    this.#seed = hash32(prefix, 6)
+    this.#index = new KeyIndex(parts.hashSeed)
+    this.#heap = new ValueHeap(parts.isSigned)
+  }
+
+  get name(): string {
+    return this.prefix.slice(2, -1)
+  }
+
+  /** Number of values and deletions. */
+  get rowCount(): number {
+    return this.#index.size
+  }
+
+  /** Whether it has neither values nor deletions. */
+  get isEmpty(): boolean {
+    return this.#index.size === 0
+  }
+
+  // ---- reading
+
+  /** The row of a key, or -1. */
+  find(key: string): number {
+    return this.#index.find(key)
+  }
+
+  /** The value of a key, or undefined. */
+  get(key: string, now: number): Reading | undefined {
+    const row = this.find(key)
+    return row >= 0 && this.#hasValue(row, now) ? this.at(row) : undefined
+  }
+
+  /** The keys with a value. As with a Map, the table may change meanwhile. */
+  *keys(now: number): IterableIterator<string> {
+    for (const row of this.rows()) if (this.#hasValue(row, now)) yield this.keyAt(row)
+  }
+
+  #hasValue(row: number, now: number): boolean {
+    return this.stateAt(row) === State.value && this.deadlineAt(row) > now
+  }
+
+  rows(): IterableIterator<number> {
+    return this.#index.rows()
+  }
+
+  at(row: number): Reading {
+    this.#heap.point(pointer, row)
+    const record = valueOf(pointer)
+    const { chunk, offset, length } = pointer
+    const end = length - tailLengthBytes
+    const proof = end > record.length ? chunk?.bytes.subarray(offset + record.length, offset + end) : undefined
+    return { record, deadline: this.deadlineAt(row), state: this.stateAt(row), author: this.#authorAt(row), proof }
+  }
+
+  keyAt(row: number): string {
+    return this.#index.keyAt(row)
+  }
+
+  writeKey(row: number, writer: Writer): void {
+    this.#index.writeKey(row, writer)
+  }
+
+  keyHashAt(row: number): number {
+    return this.#cells.at(cell.count * row + cell.keyHash)
+  }
+
+  fingerprintAt(row: number): number {
+    return this.#cells.at(cell.count * row + cell.fingerprint)
+  }
+
+  stateAt(row: number): State {
+    return (this.#cells.at(cell.count * row + cell.kind) & 3) as State
+  }
+
+  deadlineAt(row: number): number {
+    return this.#deadlines.at(row) || Infinity
+  }
+
+  stampAt(row: number): number {
+    this.#heap.point(pointer, row)
+    return stampOf(pointer.chunk?.bytes as Uint8Array, pointer.offset)
+  }
+
+  /** What a row counts towards the limits. */
+  bytesAt(row: number): number {
+    this.#heap.point(pointer, row)
+    return entryOverheadBytes + this.#index.keyBytesAt(row) + valueLength(pointer)
+  }
+
+  #authorAt(row: number): Author {
+    return this.#parts.authors.at(this.#cells.at(cell.count * row + cell.kind) >>> 2)
+  }
+
+  // ---- writing
+
+  /** Stores a write unless its key has a later one. Returns whether it did. */
+  merge(given: Write, now: number): boolean {
+    const isOver = given.deadline <= now && this.#stateOf(given) === State.value
+    if (isOver && this.#holdsMarks) return false
+    const write = isOver ? this.#endOf(given) : given
+    const { size } = this.#index
+    const row = this.#index.addBytes(write.key, write.keyStart, write.keyEnd)
+    const isNew = this.#index.size > size
+    if (isNew) {
+      const keyHash = mix32(sumBytes(this.#seed, write.key, write.keyStart, write.keyEnd))
+      this.#cells.set(cell.count * row + cell.keyHash, keyHash)
+    } else {
+      const order = this.#compare(write, row)
+      if (order === 0 && write.proof !== undefined && this.at(row).proof === undefined) this.#replace(row, write, false)
+      if (order <= 0) return false
+    }
+    const hadValue = !isNew && this.stateAt(row) === State.value
+    this.#replace(row, write, isNew)
+    this.changes++
+    this.#parts.changed(this, row, hadValue)
+    return true
+  }
+
+  #compare({ source, start, end, author }: Write, row: number): number {
+    const later = stampOf(source, start) - this.stampAt(row)
+    if (later !== 0) return later
+    const held = this.at(row)
+    const { name } = held.author
+    return compareContent(source, start, end, held.record) || (author.name === name ? 0 : author.name < name ? 1 : -1)
+  }
+
+  #stateOf({ source, start, isEnd }: Write): State {
+    if ((flagsOf(source, start) & Flag.deleted) === 0 || this.#holdsMarks) return State.value
+    return isEnd ? State.ended : State.deleted
+  }
+
+  /** The deletion that an expired value leaves, so that no earlier value returns. */
+  #endOf(write: Write): Write {
+    const source = endOf(write.source, write.start)
+    const isEnd = (flagsOf(write.source, write.start) & Flag.lasting) === 0
+    const deadline = write.deadline + this.deletionMs
+    return { ...write, source, start: 0, end: source.length, proof: undefined, deadline, isEnd }
+  }
+
+  #replace(row: number, write: Write, isNew: boolean): void {
+    const { source, start, end, proof, deadline } = write
+    const { authors, expiry, isSigned } = this.#parts
+    const author = authors.retain(write.author)
+    if (!isNew) this.#release(row)
+    const state = this.#stateOf(write)
+    const stamp = stampOf(source, start)
+    const time = mix32(mix32((stamp >>> 0) ^ this.keyHashAt(row)) + Math.floor(stamp / 2 ** 32))
+    const fingerprint = mix32(mix32(time ^ write.author.hash) + (end - start))
+    this.#cells.set(cell.count * row + cell.fingerprint, fingerprint)
+    this.#cells.set(cell.count * row + cell.kind, 4 * author + state)
+    if (isSigned) {
+      const stored = withProof(source, start, end, proof)
+      this.#heap.put(row, stored, 0, stored.length)
+    } else this.#heap.put(row, source, start, end)
+    if (deadline !== Infinity) {
+      // 0 stands for never.
+      this.#deadlines.set(row, deadline || Number.MIN_VALUE)
+      if (state === State.value) this.#timers[row] = expiry.add(this, deadline, row)
+      else this.sweepAt = Math.min(this.sweepAt, deadline)
+    }
+    this.#count(row, entryOverheadBytes + write.keyEnd - write.keyStart + end - start, 1)
+    changed(this)
+  }
+
+  #release(row: number): void {
+    this.#count(row, this.bytesAt(row), -1)
+    this.#parts.authors.release(this.#cells.at(cell.count * row + cell.kind) >>> 2)
+    this.#heap.release(row)
+    if (this.#deadlines.at(row) === 0) return
+    this.#deadlines.set(row, 0)
+    const timer = this.#timers[row]
+    if (timer === undefined) return
+    this.#timers[row] = undefined
+    this.#parts.expiry.cancel(timer)
+  }
+
+  #count(row: number, bytes: number, sign: 1 | -1): void {
+    const state = this.stateAt(row)
+    this.#parts.sums.count(this.keyHashAt(row), this.fingerprintAt(row), state !== State.value, sign)
+    this.#parts.bytes[state] += sign * bytes
+    if (state === State.value) this.size += sign
+  }
+
+  /** The write of a row, to be stored again in another form. */
+  #writeAt(row: number): Write {
+    const { record, deadline, state, author, proof } = this.at(row)
+    const key = encodeText(this.keyAt(row))
+    return { ...wholeWrite(key, record, author, deadline), proof, isEnd: state === State.ended }
+  }
+
+  /** Gives the writes of one author to another: those from before the peer had a name. */
+  reassign(former: Author, author: Author): void {
+    for (const row of this.rows()) {
+      if (this.#authorAt(row) === former) this.#replace(row, { ...this.#writeAt(row), author }, false)
+    }
+  }
+
+  /** The lifetime of a value has ended. */
+  expire({ row }: Timer): void {
+    this.changes++
+    if (this.#holdsMarks) return this.#remove(row)
+    this.#replace(row, this.#endOf(this.#writeAt(row)), false)
+    this.#parts.changed(this, row, true)
+  }
+
+  /** Forgets the deletions that have ended, and those that `isSpare` picks. Returns how many it picked. */
+  sweep(now: number, isSpare: (row: number) => boolean = () => false): number {
+    let count = 0
+    let sweepAt = Infinity
+    for (const row of this.rows()) {
+      if (this.stateAt(row) === State.value) continue
+      const deadline = this.deadlineAt(row)
+      if (deadline > now && !isSpare(row)) sweepAt = Math.min(sweepAt, deadline)
+      else {
+        if (deadline > now) count++
+        this.#remove(row)
+      }
+    }
+    this.sweepAt = sweepAt
+    return count
+  }
+
+  #remove(row: number): void {
+    this.floor = Math.max(this.floor, this.stampAt(row))
+    this.#release(row)
+    const kept = this.#index.delete(row)
+    if (kept !== undefined) this.#renumber(kept)
+    changed(this)
+  }
+
+  #renumber(kept: Uint32Array): void {
+    this.#cells.renumber(kept, cell.count)
+    this.#deadlines.renumber(kept)
+    this.#heap.renumber(kept)
+    const timers = this.#timers
+    this.#timers = []
+    kept.forEach((former, row) => {
+      const timer = timers[former]
+      if (timer === undefined) return
+      timer.row = row
+      this.#timers[row] = timer
+    })
+  }
+
+  /** See `CheckedTable`. */
+  check(): number {
+    let size = 0
+    for (const row of this.rows()) {
+      assert(this.#authorAt(row) !== undefined && this.stampAt(row) > 0, 'each entry has an author and a stamp')
+      assert((this.#timers[row]?.row ?? row) === row, 'each timer knows its row')
+      if (this.stateAt(row) === State.value) size++
+      else assert(this.deadlineAt(row) >= this.sweepAt, 'a table knows when its next deletion ends')
+    }
+    assert(size === this.size, 'a table counts its values')
+    return this.#index.check() + this.#heap.check(this.#index)
+  }
+}
+
+/** A write whose key and record are whole arrays. */
+export function wholeWrite(key: Uint8Array, source: Uint8Array, author: Author, deadline: number): Write {
+  const [keyEnd, end] = [key.length, source.length]
+  return { key, keyStart: 0, keyEnd, source, start: 0, end, author, proof: undefined, deadline, isEnd: false }
+}
+
+/** A record in the stored form of signed tables. The result is valid until the next call. */
+function withProof(source: Uint8Array, start: number, end: number, proof: Uint8Array | undefined): BorrowedBytes {
+  const length = (proof?.length ?? 0) + tailLengthBytes
+  scratch.raw(source, start, end)
+  if (proof !== undefined) scratch.raw(proof)
+  scratch.u8(length >> 8)
+  scratch.u8(length & 0xff)
+  return scratch.lend()
+}
+
+const scratch = new Writer()
+/** Points to one stored record after the other. */
+const pointer = new Entry(Kind.set, '', 0, 0)

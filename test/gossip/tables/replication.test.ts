@@ -1,0 +1,89 @@
+import t from 'tap'
+import type { Telepathine } from '../../../lib/index.js'
+import { portOf } from '../../../lib/peer/port.js'
+import { Simulation } from '../../../simulation/index.js'
+import { World } from '../../fixtures/world.js'
+
+async function filled(count: number, peers = 3): Promise<Simulation> {
+  const sim = new Simulation({ peers })
+  await sim.run(1_000)
+  for (let i = 0; i < count; i++) sim.peers[i % peers]?.map('m').set(`key ${i}`, 'x'.repeat(100))
+  for (const peer of sim.peers) peer.counter('sum').add(2)
+  await sim.run(4_000)
+  return sim
+}
+
+/** Runs until a peer has joined, and returns what it holds then. */
+async function atJoined(sim: Simulation, peer: Telepathine): Promise<unknown> {
+  let held: unknown
+  void peer.joined().then(() => (held = [peer.map('m').size, peer.counter('sum').value]))
+  for (let ms = 0; ms < 6_000; ms++) {
+    await sim.run(1)
+    if (held !== undefined) break
+  }
+  return held
+}
+
+/** Bytes that all peers send during a step. */
+async function trafficOf(sim: Simulation, step: () => Promise<unknown>): Promise<number> {
+  const { bytes } = sim.stats()
+  await step()
+  return sim.stats().bytes - bytes
+}
+
+t.test('restarts that wait only for joined() lose nothing, and a newcomer gets one copy after them', async (t) => {
+  const sim = await filled(1_500)
+  const costs: number[] = []
+  for (let i = 0; i < 12; i++) {
+    if (i % 2 === 0) await sim.peers[i % 3]?.stop()
+    costs.push(await trafficOf(sim, async () => t.strictSame(await atJoined(sim, sim.restart(i % 3)), [1_500, 6])))
+  }
+  t.ok(Math.max(...costs) < 1.15 * 1_500 * 125, `${Math.min(...costs)} to ${Math.max(...costs)} bytes`)
+  t.strictSame(sim.peers.map((peer) => portOf(peer).state.detail(peer.name)?.stateBytes).filter((n = 0) => n > 500), [])
+})
+
+t.test('neither the death of a writer nor idle time costs traffic by the size of a map', async (t) => {
+  const [small, large] = [await filled(3), await filled(3_000)]
+  const costsOf = async (sim: Simulation): Promise<number[]> => [
+    await trafficOf(sim, () => sim.run(30_000)),
+    await trafficOf(sim, async () => sim.run(sim.crash(2) ?? 30_000)),
+  ]
+  const [usual, costs] = [await costsOf(small), await costsOf(large)]
+  t.ok(costs.every((bytes, i) => bytes < 1.2 * (usual[i] as number)), `${costs.join()} against ${usual.join()}`)
+})
+
+t.test('the sides of a partition merge at once, and exchange only what differs', async (t) => {
+  const sim = await filled(4_000, 4)
+  sim.partition([0, 1], [2, 3])
+  sim.peers[0]?.map('m').set('left', 1)
+  sim.peers[3]?.map('m').delete('key 7')
+  await sim.run(20_000)
+  const bytes = await trafficOf(sim, () => sim.run(sim.heal() ?? 2_500))
+  for (const peer of sim.peers) t.strictSame([peer.map('m').get('left'), peer.map('m').has('key 7')], [1, false])
+  t.ok(bytes < 50_000, `${bytes} bytes, where the map has 500,000`)
+})
+
+t.test('a peer that stops hands over entries of others that only it holds', async (t) => {
+  const sim = await filled(3)
+  sim.pause(2, 6_000)
+  sim.partition([0, 1], [2])
+  sim.peers[0]?.map('m').set('last', 1)
+  await sim.run(100)
+  sim.crash(0)
+  await sim.run(5_890)
+  sim.heal()
+  await sim.peers[1]?.stop({ timeoutMS: 5_000 })
+  t.equal(sim.peers[2]?.map('m').get('last'), 1)
+})
+
+t.test('peers with lower limits hold the same entries, however large', async (t) => {
+  const world = new World(1)
+  const [writer] = await world.cluster(1) as [Telepathine]
+  const limits = { maxKeyBytes: 16, maxValueBytes: 1_000, maxFrameBytes: 1 << 16, maxSharedBytes: 1 << 16 }
+  const early = await world.settle(world.peer(0, [writer.name], limits).start().joined())
+  writer.map('m').set('k'.repeat(100), 'x'.repeat(300_000))
+  await world.run(500)
+  const late = await world.settle(world.peer(0, [early.name], limits).start().joined())
+  for (const peer of [early, late]) t.equal(peer.map<string>('m').get('k'.repeat(100))?.length, 300_000)
+  await world.stop()
+})

@@ -1,0 +1,60 @@
+import fc from 'fast-check'
+import t from 'tap'
+import { Malformed, Reader, Writer } from '../../../lib/gossip/bytes.js'
+import { defaultConfig } from '../../../lib/gossip/config.js'
+import { Gossip } from '../../../lib/gossip/gossip.js'
+import { seededRandom } from '../../../lib/gossip/random.js'
+import { EntryReader, EntryWriter } from '../../../lib/gossip/tables/stream.js'
+import { Buckets } from '../../../lib/gossip/tables/sums.js'
+import { VirtualSignatureProvider } from '../../../simulation/signatureprovider.js'
+import { holds } from '../../fixtures/holds.js'
+import '../../fixtures/checks.js'
+
+const name = '10.0.0.1:9000'
+
+function peer(isSigned: boolean): Gossip {
+  const gossip = new Gossip(defaultConfig, seededRandom(1), isSigned ? new VirtualSignatureProvider(name) : undefined)
+  gossip.start(name, 1, 0)
+  return gossip
+}
+
+function streamOf(gossip: Gossip, isSigned: boolean): Uint8Array {
+  const writer = new Writer()
+  const all = new Buckets(new Uint8Array(512).fill(0xff))
+  new EntryWriter(gossip.tables, isSigned, all, new Map()).write(writer, 1e9, 50)
+  return writer.take()
+}
+
+for (const isSigned of [false, true]) {
+  const source = peer(isSigned)
+  for (let i = 1; i <= 12; i++) {
+    const record = i % 4 === 0 ? [0, 0, 0, 0, 0, 0, i, 1] : [0, 0, 0, 0, 0, 0, i, 0, i]
+    const table = source.tables.open(i % 2 === 0 ? 'M' : 'C', 'größe')
+    source.share(table, `ключ \ud800 ${i}`, Uint8Array.from(record), [undefined, 10, 1_000][i % 3], 0)
+  }
+  source.tick(50)
+  const stream = streamOf(source, isSigned)
+  const signed = isSigned ? ', with proofs' : ''
+
+  t.test(`a receiver of all entries has the sums of their source${signed}`, async (t) => {
+    const { tables } = peer(isSigned)
+    const reader = new EntryReader(tables, isSigned ? name : undefined)
+    reader.read(new Reader(stream), 50)
+    t.strictSame([reader.merged, reader.sums?.deep], [11, tables.sums.deep], 'one deletion has ended')
+  })
+
+  t.test(`damaged entries are merged or refused, and can be passed on${signed}`, async () => {
+    holds(fc.property(fc.array(fc.tuple(fc.nat(stream.length - 1), fc.nat(255)), { maxLength: 4 }), (changes) => {
+      const [bytes, receiver] = [stream.slice(), peer(isSigned)]
+      for (const [at, byte] of changes) bytes[at] = byte
+      try {
+        new EntryReader(receiver.tables, isSigned ? name : undefined).read(new Reader(bytes), 50)
+      } catch (error) {
+        if (!(error instanceof Malformed)) throw error
+      }
+      receiver.tick(2_000)
+      const passed = new Reader(streamOf(receiver, isSigned))
+      new EntryReader(peer(isSigned).tables, isSigned ? name : undefined).read(passed, 0)
+    }), 400)
+  })
+}
