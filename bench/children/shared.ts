@@ -1,5 +1,5 @@
 /** A process that shares data: a peer with keys and maps, and a client of Redis. */
-import { loadPeer, type BenchPeer } from '../lib/peers.js'
+import { loadPeer, type BenchPeer, type PeerClass } from '../lib/peers.js'
 import { connectRedis, type Redis } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
 import { keyName, payload } from '../lib/payload.js'
@@ -25,6 +25,7 @@ const roomy = { maxStateBytes: 1 << 30 }
 let peer: Sharing
 let client: Redis | undefined
 let sent: Sent | undefined
+let packageUrl: string | undefined
 let received = { value: '', count: 0, last: 0 }
 
 function note(value: unknown): void {
@@ -33,9 +34,20 @@ function note(value: unknown): void {
   received.last = now()
 }
 
+/** The peer of a built package, if `use` has named one. */
+async function load(): Promise<PeerClass> {
+  if (packageUrl === undefined) return loadPeer('ours')
+  return ((await import(packageUrl)) as { Telepathine: PeerClass }).Telepathine
+}
+
 const commands = {
+  /** Takes the peers from the main file of a package. */
+  use(url: string): void {
+    packageUrl = url
+  },
+
   async start(port: number, seeds: string[]): Promise<void> {
-    const Peer = await loadPeer('ours')
+    const Peer = await load()
     const name = `127.0.0.1:${port}`
     peer = new Peer(port, seeds.filter(seed => seed !== name), {}) as Sharing
     peer.on('set', (_owner: string, _key: string, value: unknown) => note(value))
@@ -53,7 +65,7 @@ const commands = {
 
   /** Starts a peer that shares many values. Their keys begin with `prefix`. */
   async own(way: 'set' | 'map', port: number, count: number, prefix: string): Promise<void> {
-    const Peer = await loadPeer('ours')
+    const Peer = await load()
     peer = new Peer(port, [], roomy) as Sharing
     await new Promise(resolve => { peer.once('start', resolve); peer.start() })
     await commands.fill(way, 0, count, prefix)
@@ -81,7 +93,7 @@ const commands = {
 
   /** Starts a peer that receives them, with or without a listener for each. Returns how long that took. */
   async join(way: 'set' | 'map', port: number, owner: string, count: number, listens: boolean): Promise<Elapsed> {
-    const Peer = await loadPeer('ours')
+    const Peer = await load()
     peer = new Peer(port, [owner], roomy) as Sharing
     const map = peer.map('bench')
     let heard = 0
