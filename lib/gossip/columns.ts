@@ -24,6 +24,11 @@ export class Column {
     this.#cells[index] = value
   }
 
+  add(index: number, term: number): void {
+    if (!(index >= 0 && index < this.#cells.length)) this.#grow(index)
+    ;(this.#cells[index] as number) += term
+  }
+
   #grow(index: number): void {
     assert(index >= 0, 'the index of a cell is not negative')
     this.#cells = grown(this.#cells, index + 1)

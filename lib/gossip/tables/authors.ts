@@ -16,7 +16,7 @@ export class Author {
 
   constructor(name: string, sender = name, credential?: Uint8Array) {
     this.name = name
-    this.hash = hash32(name, 5)
+    this.hash = hash32(name, 5) | 0
     this.sender = sender
     this.credential = credential
   }

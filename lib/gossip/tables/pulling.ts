@@ -167,8 +167,8 @@ export class Pulling {
       for (const row of table.rows()) {
         const keyHash = table.keyHashAt(row)
         if (!buckets.has(bucketOf(keyHash))) continue
-        writer.u32(keyHash)
-        writer.u32(table.fingerprintAt(row))
+        writer.u32(keyHash >>> 0)
+        writer.u32(table.fingerprintAt(row) >>> 0)
       }
     }
     const parts = new PartSender(post, pull.source, Step.held, pull.number)

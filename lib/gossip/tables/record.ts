@@ -1,6 +1,7 @@
 import type { BorrowedBytes } from '../borrowed.js'
 import { Malformed, Reader, Writer } from '../bytes.js'
 import { nameBytesMax } from '../identity.js'
+import { mix } from './sums.js'
 
 const stampBytes = 7
 
@@ -39,6 +40,15 @@ export function stampOf(record: BorrowedBytes, start = 0): number {
   return stamp
 }
 
+/** Continues a hash with the stamp of a record. */
+export function hashOfStamp(record: Uint8Array, start: number, hash: number): number {
+  let high = 0
+  let low = 0
+  for (let i = 0; i < 3; i++) high = (high << 8) | (record[start + i] as number)
+  for (let i = 3; i < stampBytes; i++) low = (low << 8) | (record[start + i] as number)
+  return mix(mix(hash ^ low) ^ high)
+}
+
 export function flagsOf(record: BorrowedBytes, start = 0): number {
   return record[start + stampBytes] as number
 }
@@ -52,6 +62,8 @@ export function isRecord(bytes: BorrowedBytes, start = 0, end = bytes.length): b
   if (end - start < headBytes) return false
   const flags = flagsOf(bytes, start)
   if ((flags & ~knownFlags) !== 0 || (flags & (Flag.origin | Flag.proof)) === Flag.proof) return false
+  // The stamps of all clocks after 1979 pass this test, without the cost of a large number.
+  if ((bytes[start] as number) > 0 && (bytes[start] as number) < 0x1f) return true
   const stamp = stampOf(bytes, start)
   return stamp > 0 && stamp <= stampMax
 }

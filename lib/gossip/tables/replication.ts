@@ -66,7 +66,7 @@ export class Replication {
     const { store, mesh, post, own, isSigned } = parts
     this.#parts = parts
     this.#store = store
-    this.#serving = new Serving(store, post, isSigned)
+    this.#serving = new Serving(store, post)
     this.#copies = new LogCopies(store, mesh, own)
     this.#pulling = new Pulling({
       store,

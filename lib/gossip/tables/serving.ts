@@ -25,15 +25,13 @@ interface Repair {
 export class Serving {
   readonly #store: TableStore
   readonly #post: Post
-  readonly #isSigned: boolean
   /** By name of the receiver. At most `transfersMax`. */
   readonly #repairs = new Map<string, Repair>()
   readonly #writer = new Writer()
 
-  constructor(store: TableStore, post: Post, isSigned: boolean) {
+  constructor(store: TableStore, post: Post) {
     this.#store = store
     this.#post = post
-    this.#isSigned = isSigned
   }
 
   onGroups(peer: string, number: number, reader: Reader): void {
@@ -56,7 +54,7 @@ export class Serving {
     const buckets = new Buckets(request.source.slice(at, request.at))
     const held = new Map<number, number>()
     while (request.left > 0) held.set(request.u32() | 0, request.u32() | 0)
-    repair.entries = new EntryWriter(this.#store, this.#isSigned, buckets, held)
+    repair.entries = new EntryWriter(this.#store, buckets, held)
     this.pump(peer, 0, now)
   }
 

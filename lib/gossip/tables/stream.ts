@@ -33,7 +33,6 @@ export interface TableSums {
 export class EntryWriter {
   isDone = false
   readonly #store: TableStore
-  readonly #isSigned: boolean
   readonly #buckets: Buckets
   /** The receiver's fingerprints, by the hash of the key. */
   readonly #held: ReadonlyMap<number, number>
@@ -41,9 +40,8 @@ export class EntryWriter {
   #current: { readonly table: Table; readonly rows: IterableIterator<number>; isNamed: boolean } | undefined
   readonly #authors = new Map<Author, number>()
 
-  constructor(store: TableStore, isSigned: boolean, buckets: Buckets, held: ReadonlyMap<number, number>) {
+  constructor(store: TableStore, buckets: Buckets, held: ReadonlyMap<number, number>) {
     this.#store = store
-    this.#isSigned = isSigned
     this.#buckets = buckets
     this.#held = held
     this.#tables = store.all()
@@ -60,7 +58,7 @@ export class EntryWriter {
       const { table } = this.#current
       const keyHash = table.keyHashAt(row)
       if (!this.#buckets.has(bucketOf(keyHash))) continue
-      if (this.#held.size > 0 && this.#held.get(keyHash | 0) === (table.fingerprintAt(row) | 0)) continue
+      if (this.#held.size > 0 && this.#held.get(keyHash) === table.fingerprintAt(row)) continue
       if (!this.#current.isNamed) {
         writer.u8(Item.table)
         writer.text(table.prefix)
@@ -84,7 +82,8 @@ export class EntryWriter {
   }
 
   #writeEntry(writer: Writer, table: Table, row: number, now: number): void {
-    const { record, deadline, state, author, proof } = table.at(row)
+    const author = table.authorAt(row)
+    const deadline = table.deadlineAt(row)
     let number = this.#authors.get(author)
     if (number === undefined) {
       this.#authors.set(author, (number = this.#authors.size))
@@ -92,12 +91,11 @@ export class EntryWriter {
       writer.text(author.name)
       writer.bytes(author.credential ?? nothing)
     }
-    writer.u8(state === State.ended ? Item.end : Item.entry)
+    writer.u8(table.stateAt(row) === State.ended ? Item.end : Item.entry)
     writer.varint(number)
     table.writeKey(row, writer)
     writer.varint(deadline === Infinity ? 0 : 1 + Math.min(lifetimeMsMax, Math.max(0, Math.ceil(deadline - now))))
-    writer.bytes(record)
-    if (this.#isSigned) writer.bytes(proof ?? nothing)
+    table.writeRecord(row, writer)
   }
 }
 

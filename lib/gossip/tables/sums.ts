@@ -1,11 +1,17 @@
 import { Malformed, type Reader, type Writer } from '../bytes.js'
 import { Column } from '../columns.js'
-import { mix32 } from '../hash.js'
 
 /** Each key belongs to one bucket, by the highest bits of its hash. 64 buckets form a group. */
 export const bucketCount = 4_096
 const groupSize = 64
 const groupCount = bucketCount / groupSize
+
+/** As `mix32`, but signed: V8 would allocate each larger result, several times for each entry. */
+export function mix(hash: number): number {
+  const first = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b)
+  const second = Math.imul(first ^ (first >>> 13), 0xc2b2ae35)
+  return second ^ (second >>> 16)
+}
 
 export function bucketOf(keyHash: number): number {
   return keyHash >>> 20
@@ -49,21 +55,25 @@ export class Buckets {
  * comparison includes the deletions.
  */
 export class Sums {
-  values = 0
-  deletions = 0
+  #values = 0
+  #deletions = 0
   /** The sum of the values of each bucket, then that of its deletions. */
   readonly #cells = new Column(new Uint32Array(0))
 
+  get values(): number {
+    return this.#values >>> 0
+  }
+
   /** One number for all values and deletions; 0 if there are none. */
   get deep(): number {
-    return (this.values + mix32(this.deletions)) >>> 0
+    return (this.#values + mix(this.#deletions)) >>> 0
   }
 
   count(keyHash: number, fingerprint: number, isDeletion: boolean, sign: 1 | -1): void {
-    const at = Number(isDeletion) * bucketCount + bucketOf(keyHash)
-    this.#cells.set(at, (this.#cells.at(at) + sign * fingerprint) >>> 0)
-    if (isDeletion) this.deletions = (this.deletions + sign * fingerprint) >>> 0
-    else this.values = (this.values + sign * fingerprint) >>> 0
+    const term = Math.imul(sign, fingerprint)
+    this.#cells.add((isDeletion ? bucketCount : 0) + bucketOf(keyHash), term)
+    if (isDeletion) this.#deletions = (this.#deletions + term) | 0
+    else this.#values = (this.#values + term) | 0
   }
 
   #of(bucket: number, lane: number): number {

@@ -5,12 +5,12 @@ import { Column } from '../columns.js'
 import { entryOverheadBytes } from '../config.js'
 import { Entry, Kind } from '../entry.js'
 import type { Expiry, Timer, TimerOwner } from '../expiry.js'
-import { hash32, mix32, sumBytes } from '../hash.js'
+import { hash32, sumBytes } from '../hash.js'
 import { KeyIndex } from '../keyindex.js'
 import { tailLengthBytes, ValueHeap, valueLength, valueOf } from '../valueheap.js'
 import type { Author, Authors } from './authors.js'
-import { compareContent, endOf, Flag, flagsOf, stampOf } from './record.js'
-import type { Sums } from './sums.js'
+import { compareContent, endOf, Flag, flagsOf, hashOfStamp, stampOf } from './record.js'
+import { mix, type Sums } from './sums.js'
 
 /** How long deletions hold by default. */
 export const deletionMsDefault = 24 * 3_600_000
@@ -100,7 +100,7 @@ export class Table implements TimerOwner {
     this.prefixBytes = encodeText(prefix)
     this.#holdsMarks = prefix[1] === 'B'
     this.#parts = parts
-    this.#seed = hash32(prefix, 6)
+    this.#seed = hash32(prefix, 6) | 0
     this.#index = new KeyIndex(parts.hashSeed)
     this.#heap = new ValueHeap(parts.isSigned)
   }
@@ -151,7 +151,7 @@ export class Table implements TimerOwner {
     const { chunk, offset, length } = pointer
     const end = length - tailLengthBytes
     const proof = end > record.length ? chunk?.bytes.subarray(offset + record.length, offset + end) : undefined
-    return { record, deadline: this.deadlineAt(row), state: this.stateAt(row), author: this.#authorAt(row), proof }
+    return { record, deadline: this.deadlineAt(row), state: this.stateAt(row), author: this.authorAt(row), proof }
   }
 
   keyAt(row: number): string {
@@ -162,12 +162,21 @@ export class Table implements TimerOwner {
     this.#index.writeKey(row, writer)
   }
 
+  /** Writes the record of a row with its length, and in a signed table its proof. That makes no object. */
+  writeRecord(row: number, writer: Writer): void {
+    this.#heap.point(pointer, row)
+    const { chunk, offset, length } = pointer
+    const end = offset + valueLength(pointer)
+    writer.bytes(chunk?.bytes as Uint8Array, offset, end)
+    if (this.#parts.isSigned) writer.bytes(chunk?.bytes as Uint8Array, end, offset + length - tailLengthBytes)
+  }
+
   keyHashAt(row: number): number {
-    return this.#cells.at(cell.count * row + cell.keyHash)
+    return this.#cells.at(cell.count * row + cell.keyHash) | 0
   }
 
   fingerprintAt(row: number): number {
-    return this.#cells.at(cell.count * row + cell.fingerprint)
+    return this.#cells.at(cell.count * row + cell.fingerprint) | 0
   }
 
   stateAt(row: number): State {
@@ -189,7 +198,7 @@ export class Table implements TimerOwner {
     return entryOverheadBytes + this.#index.keyBytesAt(row) + valueLength(pointer)
   }
 
-  #authorAt(row: number): Author {
+  authorAt(row: number): Author {
     return this.#parts.authors.at(this.#cells.at(cell.count * row + cell.kind) >>> 2)
   }
 
@@ -197,22 +206,25 @@ export class Table implements TimerOwner {
 
   /** Stores a write unless its key has a later one. Returns whether it did. */
   merge(given: Write, now: number): boolean {
-    const isOver = given.deadline <= now && this.#stateOf(given) === State.value
-    if (isOver && this.#holdsMarks) return false
-    const write = isOver ? this.#endOf(given) : given
+    if (given.deadline <= now && this.#stateOf(given) === State.value) {
+      return !this.#holdsMarks && this.#merge(this.#endOf(given))
+    }
+    return this.#merge(given)
+  }
+
+  #merge(write: Write): boolean {
     const { size } = this.#index
     const row = this.#index.addBytes(write.key, write.keyStart, write.keyEnd)
-    const isNew = this.#index.size > size
-    if (isNew) {
-      const keyHash = mix32(sumBytes(this.#seed, write.key, write.keyStart, write.keyEnd))
-      this.#cells.set(cell.count * row + cell.keyHash, keyHash)
+    let hadValue = false
+    if (this.#index.size > size) {
+      this.#put(row, write, mix(sumBytes(this.#seed, write.key, write.keyStart, write.keyEnd)))
     } else {
       const order = this.#compare(write, row)
-      if (order === 0 && write.proof !== undefined && this.at(row).proof === undefined) this.#replace(row, write, false)
+      if (order === 0 && write.proof !== undefined && this.at(row).proof === undefined) this.#replace(row, write)
       if (order <= 0) return false
+      hadValue = this.stateAt(row) === State.value
+      this.#replace(row, write)
     }
-    const hadValue = !isNew && this.stateAt(row) === State.value
-    this.#replace(row, write, isNew)
     this.changes++
     this.#parts.changed(this, row, hadValue)
     return true
@@ -239,17 +251,27 @@ export class Table implements TimerOwner {
     return { ...write, source, start: 0, end: source.length, proof: undefined, deadline, isEnd }
   }
 
-  #replace(row: number, write: Write, isNew: boolean): void {
+  #replace(row: number, write: Write): void {
+    // Otherwise an author with this one entry would lose its number, and get another.
+    const author = this.#parts.authors.retain(write.author)
+    this.#release(row)
+    this.#put(row, write, this.keyHashAt(row))
+    this.#parts.authors.release(author)
+  }
+
+  /** Fills a row that holds nothing. */
+  #put(row: number, write: Write, keyHash: number): void {
     const { source, start, end, proof, deadline } = write
-    const { authors, expiry, isSigned } = this.#parts
-    const author = authors.retain(write.author)
-    if (!isNew) this.#release(row)
+    const { authors, expiry, isSigned, sums, bytes } = this.#parts
     const state = this.#stateOf(write)
-    const stamp = stampOf(source, start)
-    const time = mix32(mix32((stamp >>> 0) ^ this.keyHashAt(row)) + Math.floor(stamp / 2 ** 32))
-    const fingerprint = mix32(mix32(time ^ write.author.hash) + (end - start))
-    this.#cells.set(cell.count * row + cell.fingerprint, fingerprint)
-    this.#cells.set(cell.count * row + cell.kind, 4 * author + state)
+    const fingerprint = mix((hashOfStamp(source, start, keyHash) ^ write.author.hash) + end - start)
+    const cells = this.#cells
+    cells.set(cell.count * row + cell.kind, 4 * authors.retain(write.author) + state)
+    cells.set(cell.count * row + cell.keyHash, keyHash)
+    cells.set(cell.count * row + cell.fingerprint, fingerprint)
+    sums.count(keyHash, fingerprint, state !== State.value, 1)
+    bytes[state] += entryOverheadBytes + write.keyEnd - write.keyStart + end - start
+    if (state === State.value) this.size++
     if (isSigned) {
       const stored = withProof(source, start, end, proof)
       this.#heap.put(row, stored, 0, stored.length)
@@ -260,12 +282,14 @@ export class Table implements TimerOwner {
       if (state === State.value) this.#timers[row] = expiry.add(this, deadline, row)
       else this.sweepAt = Math.min(this.sweepAt, deadline)
     }
-    this.#count(row, entryOverheadBytes + write.keyEnd - write.keyStart + end - start, 1)
     changed(this)
   }
 
   #release(row: number): void {
-    this.#count(row, this.bytesAt(row), -1)
+    const state = this.stateAt(row)
+    this.#parts.sums.count(this.keyHashAt(row), this.fingerprintAt(row), state !== State.value, -1)
+    this.#parts.bytes[state] -= this.bytesAt(row)
+    if (state === State.value) this.size--
     this.#parts.authors.release(this.#cells.at(cell.count * row + cell.kind) >>> 2)
     this.#heap.release(row)
     if (this.#deadlines.at(row) === 0) return
@@ -274,13 +298,6 @@ export class Table implements TimerOwner {
     if (timer === undefined) return
     this.#timers[row] = undefined
     this.#parts.expiry.cancel(timer)
-  }
-
-  #count(row: number, bytes: number, sign: 1 | -1): void {
-    const state = this.stateAt(row)
-    this.#parts.sums.count(this.keyHashAt(row), this.fingerprintAt(row), state !== State.value, sign)
-    this.#parts.bytes[state] += sign * bytes
-    if (state === State.value) this.size += sign
   }
 
   /** The write of a row, to be stored again in another form. */
@@ -293,7 +310,7 @@ export class Table implements TimerOwner {
   /** Gives the writes of one author to another: those from before the peer had a name. */
   reassign(former: Author, author: Author): void {
     for (const row of this.rows()) {
-      if (this.#authorAt(row) === former) this.#replace(row, { ...this.#writeAt(row), author }, false)
+      if (this.authorAt(row) === former) this.#replace(row, { ...this.#writeAt(row), author })
     }
   }
 
@@ -301,7 +318,7 @@ export class Table implements TimerOwner {
   expire({ row }: Timer): void {
     this.changes++
     if (this.#holdsMarks) return this.#remove(row)
-    this.#replace(row, this.#endOf(this.#writeAt(row)), false)
+    this.#replace(row, this.#endOf(this.#writeAt(row)))
     this.#parts.changed(this, row, true)
   }
 
@@ -348,7 +365,7 @@ export class Table implements TimerOwner {
   check(): number {
     let size = 0
     for (const row of this.rows()) {
-      assert(this.#authorAt(row) !== undefined && this.stampAt(row) > 0, 'each entry has an author and a stamp')
+      assert(this.authorAt(row) !== undefined && this.stampAt(row) > 0, 'each entry has an author and a stamp')
       assert((this.#timers[row]?.row ?? row) === row, 'each timer knows its row')
       if (this.stateAt(row) === State.value) size++
       else assert(this.deadlineAt(row) >= this.sweepAt, 'a table knows when its next deletion ends')

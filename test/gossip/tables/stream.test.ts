@@ -18,10 +18,10 @@ function peer(isSigned: boolean): Gossip {
   return gossip
 }
 
-function streamOf(gossip: Gossip, isSigned: boolean): Uint8Array {
+function streamOf(gossip: Gossip): Uint8Array {
   const writer = new Writer()
   const all = new Buckets(new Uint8Array(512).fill(0xff))
-  new EntryWriter(gossip.tables, isSigned, all, new Map()).write(writer, 1e9, 50)
+  new EntryWriter(gossip.tables, all, new Map()).write(writer, 1e9, 50)
   return writer.take()
 }
 
@@ -33,7 +33,7 @@ for (const isSigned of [false, true]) {
     source.share(table, `ключ \ud800 ${i}`, Uint8Array.from(record), [undefined, 10, 1_000][i % 3], 0)
   }
   source.tick(50)
-  const stream = streamOf(source, isSigned)
+  const stream = streamOf(source)
   const signed = isSigned ? ', with proofs' : ''
 
   t.test(`a receiver of all entries has the sums of their source${signed}`, async (t) => {
@@ -53,7 +53,7 @@ for (const isSigned of [false, true]) {
         if (!(error instanceof Malformed)) throw error
       }
       receiver.tick(2_000)
-      const passed = new Reader(streamOf(receiver, isSigned))
+      const passed = new Reader(streamOf(receiver))
       new EntryReader(peer(isSigned).tables, isSigned ? name : undefined).read(passed, 0)
     }), 400)
   })
