@@ -143,7 +143,7 @@ export class Telepathine extends Emitter {
       ...machine,
       copiesFrames: transport !== undefined,
       owner: {
-        notices: (batch) => (this.#layers.isRunning ? this.#layers.notices(batch) : this.#delivery.leaving(batch)),
+        notices: (batch) => (this.#layers.isRunning ? this.#layers : this.#delivery).notices(batch),
         frame: (bytes, from) => this.#layers.frame(bytes, from),
         linkUp: (peer) => {
           if (channel.linkUp.hasSubscribers) channel.linkUp.publish({ self: this.#name, peer })

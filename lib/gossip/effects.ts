@@ -60,7 +60,11 @@ export type Notice =
   | SetNotice
   | DeleteNotice
   | ExpiredNotice
-  | { readonly kind: 'event'; readonly peer: string; readonly event: string; readonly value: Uint8Array }
+  | {
+    readonly kind: 'event'; readonly peer: string; readonly event: string; readonly value: Uint8Array
+    /** Its number among the events of its sender. */
+    readonly sequence?: number
+  }
   | { readonly kind: 'missed'; readonly peer: string; readonly count: number }
   | { readonly kind: 'peer:new'; readonly peer: string; readonly incarnation: number; readonly metadata: Uint8Array }
   | { readonly kind: 'peer:start'; readonly peer: string }

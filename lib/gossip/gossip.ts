@@ -365,6 +365,12 @@ export class Gossip {
     return this.#leaving?.unconfirmed
   }
 
+  /** An event has reached no handler, because the peer stops. If it starts again in time, it hears the event then. */
+  unheard(peer: string, sequence: number): void {
+    const space = this.#running?.mesh.named(peer)?.space
+    if (space !== undefined) space.unheardSequence = Math.min(space.unheardSequence, sequence)
+  }
+
   /** Leaves at once. The host performs the drained effects and closes; `start` may follow. */
   leave(now: number): void {
     const { broadcast, mesh, transfers, liveness, tables } = this.#runningOrThrow
@@ -910,7 +916,8 @@ export class Gossip {
       if (entry.version <= space.pastVersion && !isForNewcomers(entry.version, entry.sequence)) {
         if (this.understands(space.name, 'newcomers')) return
       }
-      this.#effects.notify({ kind: 'event', peer: space.name, event: entry.key, value: valueOf(entry) })
+      const { key: event, sequence } = entry
+      this.#effects.notify({ kind: 'event', peer: space.name, event, value: valueOf(entry), sequence })
     },
     eventsMissed: (space, count) => {
       this.#effects.notify({ kind: 'missed', peer: space.name, count })

@@ -106,6 +106,8 @@ export class KeySpace implements LogPosition, TimerOwner {
   eventSequence = 0
   /** Events up to this number were heard from an earlier copy; see `heardevents.ts`. */
   heardSequence = 0
+  /** Number of the first event that was reported while the peer was stopping, and so reached no handler. */
+  unheardSequence = Infinity
   /** Until when any event lasts that has arrived. */
   eventsUntil = -Infinity
   /** Highest version that any sender has reported. The copy is complete when it reaches this version. */

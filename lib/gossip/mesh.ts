@@ -295,7 +295,8 @@ export class Mesh {
 
   #dropLog({ identity, space }: Member, now: number): void {
     if (space === undefined) return
-    this.#heard.remember(identity.id, Math.max(space.eventSequence, space.heardSequence), space.eventsUntil, now)
+    const heard = Math.min(space.eventSequence, space.unheardSequence - 1)
+    this.#heard.remember(identity.id, Math.max(heard, space.heardSequence), space.eventsUntil, now)
     space.clear()
   }
 

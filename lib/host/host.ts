@@ -99,11 +99,13 @@ export class Host {
     const address = this.#seeds.add(seed)
     if (this.#seeds.isOwn(address, name)) return false
     this.#lookups?.follow(address)
-    if (this.#parts.gossip.peer(address)) return false
+    const state = this.#parts.gossip.peer(address)?.state
+    if (state === 'alive' || state === 'suspect') return false
     if (!this.#running) return true
+    // A peer that has stopped may run again, and know no other.
     const added = this.#parts.gossip.join(address)
     this.kick()
-    return added
+    return added && state === undefined
   }
 
   /**
@@ -171,6 +173,7 @@ export class Host {
     if (gossip.unconfirmed === undefined) await awaited(clock, left)
     const unconfirmed = gossip.unconfirmed ?? []
     this.#hasLeft = undefined
+    this.#knownPeers = this.#peersToRejoin()
     this.#incarnation = Math.max(this.#incarnation, gossip.incarnation)
     gossip.leave(clock.now())
     this.#perform()

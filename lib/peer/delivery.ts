@@ -58,13 +58,13 @@ export class Delivery {
     })
   }
 
-  notices(batch: readonly Notice[]): void {
-    for (const notice of batch) if (this.#parts.isRunning()) this.#deliver(notice)
-  }
-
   /** While the peer leaves, it reports only that others leave out its last writes. */
-  leaving(batch: readonly Notice[]): void {
-    for (const notice of batch) if (notice.kind === 'incomplete') this.#deliverIncomplete(notice)
+  notices(batch: readonly Notice[]): void {
+    for (const notice of batch) {
+      if (this.#parts.isRunning()) this.#deliver(notice)
+      else if (notice.kind === 'incomplete') this.#deliverIncomplete(notice)
+      else if (notice.kind === 'event') this.#parts.gossip.unheard(notice.peer, notice.sequence ?? Infinity)
+    }
   }
 
   /** Reports a key of another peer. */

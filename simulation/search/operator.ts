@@ -212,7 +212,7 @@ export class Operator {
 
   /**
    * Adds a seed to each group of processes whose seeds are all gone, as their operator would have to. That does not
-   * last, because `addPeer` ignores a peer that is known.
+   * last, because `addPeer` ignores a live peer.
    */
   #connect(): void {
     const running = this.#running()

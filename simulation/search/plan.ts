@@ -38,6 +38,9 @@ export const paces = {
   slow: { options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 }, slowness: 120 },
 } as const
 
+/** The `timeoutMS` of each stop, times the slowness. */
+export const stopMs = 10_000
+
 /** The options that can differ between the peers of a cluster. */
 export interface Limits {
   readonly maxKeyBytes: number

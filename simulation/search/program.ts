@@ -4,7 +4,9 @@ import type { Telepathine } from '../../lib/telepathine.js'
 import type { Dispatcher } from '../../lib/work/index.js'
 import type { Release } from '../release.js'
 import type { Abilities, Happening, View } from './facts.js'
-import { paces, type CallCommand, type Command, type Feature, type Handler, type Limits, type World } from './plan.js'
+import {
+  paces, stopMs, type CallCommand, type Command, type Feature, type Handler, type Limits, type World,
+} from './plan.js'
 import { bytesOf, idOf, idsPerProcess, isNested, makeValue, spoil, type Payload } from './values.js'
 import { believed, readView, sumOf } from './view.js'
 
@@ -135,7 +137,7 @@ export class Program {
     this.#reactions.clear()
     this.#around.report({ is: 'stopping', view: this.#view() })
     if (drains) await this.#work?.stop()
-    await this.#peer.stop({ timeoutMS: 10_000 * paces[this.#setup.world.pace].slowness }).catch((error: unknown) => {
+    await this.#peer.stop({ timeoutMS: stopMs * paces[this.#setup.world.pace].slowness }).catch((error: unknown) => {
       if (codeOf(error) !== 'ERR_TIMEOUT') throw error
       this.#around.report({ is: 'unconfirmed', message: String(error) })
     })

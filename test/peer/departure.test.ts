@@ -71,3 +71,32 @@ t.test('a writer that stops still learns that a peer leaves out its last write',
   t.match(reasons, [/leaves out entries .* its maxValueBytes is 1000/])
   await world.stop()
 })
+
+t.test('events that arrive while a peer stops are heard after its next start, once', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  await sim.run(2_000)
+  const [peer, other] = sim.peers as [Telepathine, Telepathine]
+  const heard: unknown[] = []
+  peer.hear('event', (data) => {
+    heard.push(data)
+    if (data === 1) void peer.stop()
+  })
+  for (const data of [1, 2]) other.say('event', data)
+  await sim.run(0.1)
+  other.say('event', 3)
+  await sim.run(1_000)
+  t.strictSame(heard, [1])
+  peer.start()
+  await sim.run(2_000)
+  t.strictSame(heard, [1, 2, 3])
+})
+
+t.test('addPeer finds a peer that has left and runs again', async (t) => {
+  const world = new World()
+  const [first, second] = await world.cluster(2) as [Telepathine, Telepathine]
+  await world.settle(second.stop())
+  await world.settle(world.peer(second.port).start().joined())
+  t.equal(first.addPeer(second.name), false)
+  await t.resolves(world.until(() => first.livePeers().length === 1))
+  await world.stop()
+})

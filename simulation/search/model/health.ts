@@ -1,4 +1,5 @@
 import type { Fact, FactOf } from '../facts.js'
+import { stopMs } from '../plan.js'
 import type { Check } from './rules.js'
 import { entryOf, type Part, type Process, type Truth } from './truth.js'
 
@@ -73,7 +74,8 @@ export class Health implements Part {
         return this.#check('rejection', fact.reason.includes('leaves out') && this.#hasOtherLimits(process), () =>
           `${process.label} rejected: ${fact.reason}`)
       case 'unconfirmed':
-        return this.#check('lastKeys', !this.#truth.isCalm, () => `stop() of ${process.label} threw ${fact.message}`)
+        return this.#check('lastKeys', !this.#truth.isCalm || this.#isTooMuch(account), () =>
+          `stop() of ${process.label} threw ${fact.message}`)
       default:
     }
   }
@@ -84,6 +86,13 @@ export class Health implements Part {
       this.#check('hang', !isHeld, () => `a write of ${process.label} returned false, and no drain followed`)
       this.#check('errors', unreported === 0, () => `${process.label} threw ${unreported} errors more than it emitted`)
     }
+  }
+
+  /** Whether a lowered threshold leaves so small a window that sending takes a good part of the time of `stop()`. */
+  #isTooMuch({ bytes, eventBytes }: Account): boolean {
+    const { world: { thresholds, latencyMs }, slowness } = this.#truth
+    const roundTrips = (bytes + eventBytes + this.#sharedBytes) / ((thresholds.queuedBytesHigh ?? Infinity) / 2)
+    return roundTrips * 2 * latencyMs[1] > (stopMs * slowness) / 3
   }
 
   #hasOtherLimits({ limits }: Process): boolean {

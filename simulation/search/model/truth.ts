@@ -146,6 +146,8 @@ export class Truth {
       case 'disturbed':
         this.#delays.push({ until: Infinity, ms: heldBackMs })
         return this.#disturbed()
+      case 'unconfirmed':
+        return this.#disturbed()
       case 'skewed':
         this.areClocksWrong = true
         return
