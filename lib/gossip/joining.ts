@@ -49,6 +49,8 @@ export interface JoiningParts {
   ask(address: string, withLogs: boolean, now: number): void
   /** The deep sum of the own shared tables. */
   tableSum(): number
+  /** Whether the program has asked for a map or a counter. */
+  usesTables(): boolean
   /** Fetches the shared tables of a peer, unless that is under way. {@link Joining.pulled} follows. */
   fetch(peer: string): void
   joined(): void
@@ -73,6 +75,8 @@ export class Joining {
   #nextCheck = Infinity
   #hasJoined = false
   #isComplete = false
+  /** Whether a source has shared entries. */
+  #hasMetTables = false
   /** Until when answers are waited for; Infinity before the first check. */
   #answersUntil = Infinity
   #firstAnswerAt = Infinity
@@ -139,6 +143,7 @@ export class Joining {
     if (source.state === 'complete' && list?.state === 'complete') {
       for (const [id, version] of missing) missing.set(id, Math.min(version, source.missing.get(id) ?? 0))
     } else if (list !== undefined) source.hasTables = list.tableSum !== 0 && list.tableSum !== this.#parts.tableSum()
+    this.#hasMetTables ||= list !== undefined && list.tableSum !== 0
     const state = list?.state ?? (source.state === 'complete' ? 'complete' : 'unlisted')
     if (source.state === 'unlisted' && state === 'unlisted') return
     Object.assign(source, { state, peer, answeredAt: now, missing: list === undefined ? source.missing : missing })
@@ -261,10 +266,11 @@ export class Joining {
     const sources = [...this.#sources]
     const unlisted = sources.filter(([, { state }]) => state === 'unlisted').map(([address]) => address)
     if (sources.some(([, source]) => isWhole(source) && !this.#isLost(source))) {
-      if (now >= this.#firstCompleteAt + othersMs) return unlisted
+      const holders = now < this.#answersUntil ? this.#otherHolders() : []
+      if (now >= this.#firstCompleteAt + othersMs) return [...unlisted, ...holders]
       // A seed that a complete peer knows holds what that holds.
       const isUnknown = (seed: string): boolean => this.#isOpen(seed) && this.#mesh.named(seed) === undefined
-      return [...unlisted, ...this.#parts.seeds.addresses().filter(isUnknown)]
+      return [...unlisted, ...holders, ...this.#parts.seeds.addresses().filter(isUnknown)]
     }
     // With the loss of a source, any other peer must say what the cluster still holds.
     const lost = sources.some(([, source]) => source.peer !== undefined && this.#isLost(source))
@@ -284,10 +290,23 @@ export class Joining {
     return awaited.sort((a, b) => rank(a) - rank(b))
   }
 
+  /**
+   * The live peers that have not said what their shared tables hold, up to `sourcesMax` answers in all. An entry may
+   * have reached only one of them, and that one may be the next to be replaced.
+   */
+  #otherHolders(): string[] {
+    if (!this.#hasMetTables && !this.#parts.usesTables()) return []
+    const answers = [...this.#sources.values()].filter(({ peer }) => peer !== undefined).length
+    const others = this.#mesh.members().filter(({ name, isLive, capabilities }) =>
+      isLive && capabilities?.additions.has('tables') === true && this.#isOpen(name))
+    return others.slice(0, Math.max(0, sourcesMax - answers)).map(({ name }) => name)
+  }
+
   #ask(awaited: readonly string[], now: number): void {
     const isStalled = this.#versionsLeft > 0 && now >= this.#progressAt + stalledMs
     const sources = [...this.#sources]
     const stalled = sources.filter(([, each]) => isStalled && each.missing.size > 0 && !this.#isLost(each))
+    const hasWhole = sources.some(([, each]) => isWhole(each) && !this.#isLost(each))
     const isUnanswered = ({ askedAt, answeredAt, state }: Source): boolean => askedAt > answeredAt && state !== 'failed'
     let open = sources.filter(([, each]) => isUnanswered(each) && now < each.askedAt + idlePauseMs).length
     for (const address of [...stalled.map(([each]) => each), ...awaited]) {
@@ -299,7 +318,9 @@ export class Joining {
       source.askedAt = now
       source.pauseMs = Math.min(askAgainMsMax, 2 * source.pauseMs)
       open++
-      this.#parts.ask(source.peer ?? address, source.peer === undefined || source.state === 'seeking', now)
+      // Beside a complete source, a second one would send the same logs again.
+      const withLogs = (source.peer === undefined && !hasWhole) || source.state === 'seeking'
+      this.#parts.ask(source.peer ?? address, withLogs, now)
     }
   }
 

@@ -87,3 +87,13 @@ t.test('peers with lower limits hold the same entries, however large', async (t)
   for (const peer of [early, late]) t.equal(peer.map<string>('m').get('k'.repeat(100))?.length, 300_000)
   await world.stop()
 })
+
+t.test('a newcomer also gets an entry that has reached only a peer that is not its seed', async (t) => {
+  const sim = await filled(5, 5)
+  sim.partition([0, 1, 2], [3, 4])
+  sim.peers[3]?.map('m').set('last', 1)
+  await sim.run(500)
+  sim.crash(3)
+  sim.heal()
+  t.strictSame(await atJoined(sim, sim.restart(3)), [6, 10])
+})
