@@ -17,7 +17,7 @@ interface Progress {
 export class Events implements Check {
   readonly #context: CheckContext
   readonly #progress = new Pairs<Progress>()
-  /** By process and incarnation of the sender: the events before this index were heard, or passed. */
+  /** By process and run of the sender, under any incarnation: the events before this index were heard, or passed. */
   readonly #heard = new Map<string, number>()
 
   constructor(context: CheckContext) {
@@ -34,7 +34,8 @@ export class Events implements Check {
 
   #event(observer: ObservedPeer, { peer, event, value }: Extract<Notice, { kind: 'event' }>): void {
     const progress = this.#of(observer, peer)
-    const events = this.#context.truth.record(peer, progress.incarnation)?.events ?? []
+    const record = this.#context.truth.record(peer, progress.incarnation)
+    const events = record?.events ?? []
     const hash = fingerprint(value)
     const is = (index: number): boolean => events[index]?.event === event && events[index]?.hash === hash
     let index = progress.next
@@ -47,7 +48,7 @@ export class Events implements Check {
     }
     const nowMs = this.#context.nowMs()
     // A process that has stopped and started, or had forgotten the sender, skips what it has heard.
-    const pair = `${observer.index} ${observer.machine?.epoch} ${peer} ${progress.incarnation}`
+    const pair = `${observer.index} ${observer.machine?.epoch} ${peer} ${record?.numbers[0]}`
     const heard = this.#heard.get(pair) ?? 0
     this.#heard.set(pair, index + 1)
     for (const { untilMs, forNewcomers, atMs } of events.slice(Math.max(progress.next, heard), index)) {

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { defaultConfig } from '../../lib/gossip/config.js'
+import { isShared } from '../../lib/gossip/entry.js'
 import type { Gossip } from '../../lib/gossip/gossip.js'
 import { sumBytes, sumStart } from '../../lib/gossip/hash.js'
 import { TelepathineError } from '../../lib/gossip/errors.js'
@@ -89,7 +90,7 @@ function gossip(): (bytes: Uint8Array) => void {
     assert.ok(sent <= 1 << 20, `${sent} bytes in answer to ${bytes.length}`)
     assert.ok(machine.peers('all').length <= limits.maxPeers + 1)
     for (const notice of notices) assert.ok(!('peer' in notice) || notice.peer !== name, `${notice.kind} in our name`)
-    assert.deepEqual(machine.keys(name, now), ['mine'])
+    assert.deepEqual(machine.keys(name, now).filter((key) => !isShared(key)), ['mine'])
     assert.equal(Buffer.from(machine.get(name, 'mine', now)?.value ?? []).toString(), 'still')
   }
 }
