@@ -263,7 +263,6 @@ export class Gossip {
       forgetAfterMs: config.forgetAfterMs,
       ask: (address, withLogs, at) => antiEntropy.askForList(address, withLogs, at),
       tableSum: () => this.tables.sums.deep,
-      usesTables: () => this.tables.ofKind('M').length + this.tables.ofKind('C').length > 0,
       fetch: (peer) => tables.fetch(peer),
       joined: () => {
         for (const { name: peer } of mesh.members()) if (peer !== name) mesh.reunited(peer, now - this.#leftAt)

@@ -49,8 +49,6 @@ export interface JoiningParts {
   ask(address: string, withLogs: boolean, now: number): void
   /** The deep sum of the own shared tables. */
   tableSum(): number
-  /** Whether the program has asked for a map or a counter. */
-  usesTables(): boolean
   /** Fetches the shared tables of a peer, unless that is under way. {@link Joining.pulled} follows. */
   fetch(peer: string): void
   joined(): void
@@ -267,7 +265,8 @@ export class Joining {
     const unlisted = sources.filter(([, { state }]) => state === 'unlisted').map(([address]) => address)
     if (sources.some(([, source]) => isWhole(source) && !this.#isLost(source))) {
       const holders = now < this.#answersUntil ? this.#otherHolders() : []
-      if (now >= this.#firstCompleteAt + othersMs) return [...unlisted, ...holders]
+      // Where no shared entry is known, a silent peer does not hold up the newcomer for long.
+      if (now >= this.#firstCompleteAt + othersMs) return this.#hasMetTables ? [...unlisted, ...holders] : unlisted
       // A seed that a complete peer knows holds what that holds.
       const isUnknown = (seed: string): boolean => this.#isOpen(seed) && this.#mesh.named(seed) === undefined
       return [...unlisted, ...holders, ...this.#parts.seeds.addresses().filter(isUnknown)]
@@ -295,7 +294,6 @@ export class Joining {
    * have reached only one of them, and that one may be the next to be replaced.
    */
   #otherHolders(): string[] {
-    if (!this.#hasMetTables && !this.#parts.usesTables()) return []
     const answers = [...this.#sources.values()].filter(({ peer }) => peer !== undefined).length
     const others = this.#mesh.members().filter(({ name, isLive, capabilities }) =>
       isLive && capabilities?.additions.has('tables') === true && this.#isOpen(name))

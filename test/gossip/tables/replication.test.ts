@@ -97,3 +97,14 @@ t.test('a newcomer also gets an entry that has reached only a peer that is not i
   sim.heal()
   t.strictSame(await atJoined(sim, sim.restart(3)), [6, 10])
 })
+
+t.test('so it does when that is the first entry of the cluster', async (t) => {
+  const sim = new Simulation({ peers: 5 })
+  await sim.run(2_000)
+  sim.partition([0, 1, 2], [3, 4])
+  sim.peers[3]?.map('m').set('first', 1)
+  await sim.run(500)
+  sim.crash(3)
+  sim.heal()
+  t.strictSame(await atJoined(sim, sim.restart(3)), [1, 0])
+})
