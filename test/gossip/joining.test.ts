@@ -71,11 +71,14 @@ t.test('a peer whose seeds are down has joined when another one finds it', async
   t.ok(untilJoined(cluster, late) < 20)
 })
 
-t.test('seeds that do not answer cost at most a second, and none if the cluster knows them', async (t) => {
+t.test('peers that do not answer cost at most a second, and none once they count as failed', async (t) => {
   const cluster = Cluster.formed(4)
   const [a, b] = cluster.peers as [Peer, Peer]
   b.silent = true
-  t.ok(untilJoined(cluster, join(cluster, a, b)) < 100, 'the others know the silent seed')
+  const waitedMs = untilJoined(cluster, join(cluster, a))
+  t.ok(waitedMs >= 1_000 && waitedMs < 1_100, `a silent peer may hold a shared entry: ${waitedMs} ms`)
+  cluster.run(5_000)
+  t.ok(untilJoined(cluster, join(cluster, a, b)) < 100, 'the others know that the seed has failed')
   t.ok(untilJoined(cluster, join(cluster, a, cluster.add())) < 100, 'the port of the seed is closed')
   const gone = cluster.add()
   gone.silent = true
