@@ -120,8 +120,8 @@ export interface TrackedParts {
   now(): number
   /** The own log has changed. */
   wrote(): void
-  /** Calls `run` once after `ms`. */
-  after(ms: number, run: () => void): void
+  /** Calls `run` once after `ms`; returns a function that cancels it. */
+  after(ms: number, run: () => void): () => void
   /** The list of that name. */
   list(name: string): Presence
   /** No peer has entries in a list, and the program never asked for it. */
@@ -138,6 +138,8 @@ export class Tracked {
   /** The valid entries by peer and stored key; '' is this peer. */
   readonly #valid = new Map<string, Map<string, PresenceEntry>>()
   readonly #live = new Set<string>()
+  /** By peer: cancels the return of its entries. */
+  readonly #returning = new Map<string, () => void>()
   #count = 0
 
   constructor(parts: TrackedParts) {
@@ -194,6 +196,8 @@ export class Tracked {
 
   #end(peer: string): void {
     this.#live.delete(peer)
+    this.#returning.get(peer)?.()
+    this.#returning.delete(peer)
     for (const key of this.#valid.get(peer)?.keys() ?? []) this.#leave(peer, key)
   }
 
@@ -202,13 +206,14 @@ export class Tracked {
     const { gossip, now, after } = this.#parts
     const known = gossip.keys(peer, now()).filter((key) => key.startsWith(mark))
     if (known.length === 0) return
-    after(returnMs, () => {
-      if (!this.#live.has(peer)) return
+    this.#returning.get(peer)?.()
+    this.#returning.set(peer, after(returnMs, () => {
+      this.#returning.delete(peer)
       for (const key of known) {
         const value = gossip.get(peer, key, now())?.value
         if (value !== undefined) this.#join(peer, key, value)
       }
-    })
+    }))
   }
 
   #join(peer: string, key: string, value: BorrowedBytes): void {

@@ -91,7 +91,7 @@ export class Shared implements PeerObserver {
       name: () => parts.name(),
       now: () => this.clock.now(),
       wrote: () => parts.wrote(),
-      after: (ms, run) => void this.clock.after(ms, run),
+      after: (ms, run) => this.clock.after(ms, run),
       list: (name) => this.#presence(name),
       unused: (name) => void this.#presences.delete(name),
       decode: (peer, value) => this.decode(value, 0, peer),

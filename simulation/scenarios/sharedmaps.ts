@@ -196,11 +196,15 @@ export class SharedMaps {
         now: () => this.#cluster.nowMs,
         name: () => gossip.name,
         wrote: () => {},
-        after: (ms, run) => time.after(ms * 1_000, {
-          run: () => {
-            if (peer.isUp && peer.epoch === shared.epoch) run()
-          },
-        }),
+        after: (ms, run) => {
+          let isCancelled = false
+          time.after(ms * 1_000, {
+            run: () => {
+              if (!isCancelled && peer.isUp && peer.epoch === shared.epoch) run()
+            },
+          })
+          return () => void (isCancelled = true)
+        },
         list: () => list as unknown as Presence,
         unused: () => {},
         decode: () => undefined,

@@ -1,5 +1,6 @@
 import t from 'tap'
 import type { Presence, Telepathine } from '../../lib/index.js'
+import { Simulation } from '../../simulation/index.js'
 import { World } from '../fixtures/world.js'
 
 /** The joins and leaves that a list reports, in order. */
@@ -64,4 +65,20 @@ t.test('an entry leaves without a look at the others of its name', async (t) => 
   const ends = Array.from({ length: 50_000 }, (_, i) => list.track('everyone', i))
   for (const end of ends.slice(0, -1)) end()
   t.match(list.get('everyone'), [{ meta: 49_999 }])
+})
+
+t.test('a peer that stops while the entries of another are about to return leaves no timer', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  const [a, b] = sim.peers as [Telepathine, Telepathine]
+  await sim.run(1_000)
+  a.presence('users').track('ann')
+  await sim.run(500)
+  sim.partition([0], [1])
+  await sim.run(15_000)
+  t.equal(b.livePeers().includes(a.name), false)
+  const stopped = new Promise((resolve) => b.once('peer:start', () => resolve(b.stop())))
+  sim.heal()
+  await sim.run(15_000)
+  await stopped
+  t.strictSame(sim.violations, [])
 })
