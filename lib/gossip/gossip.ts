@@ -552,7 +552,7 @@ export class Gossip {
     this.#now = now
     const { mesh, liveness, transfers, broadcast, antiEntropy, listedSeeds, joining } = this.#running
     this.#leaving?.changed(now)
-    if (how !== 'closed') joining.failed(peer, now)
+    if (how !== 'closed') joining.failed(peer, how === 'refused', now)
     transfers.stop(peer)
     antiEntropy.disconnected(peer)
     this.#running.tables.disconnected(peer)

@@ -1,3 +1,4 @@
+import { isName } from './identity.js'
 import type { ListedSeeds } from './listedseeds.js'
 import { sourcesMax, type JoinProgress, type JoinState, type LogList } from './loglist.js'
 import type { Mesh } from './mesh.js'
@@ -18,6 +19,8 @@ const askAgainMs = 5
 const askAgainMsMax = 2_000
 /** Questions that may be open at a time. One that is older than `idlePauseMs` does not count. */
 const questionsMax = 4
+/** Such an address means something else on another machine. */
+const loopback = /^(?:127\.|\[::1\]|localhost:)/
 
 /** An address that was asked for its logs, or is to be. */
 interface Source {
@@ -77,6 +80,7 @@ export class Joining {
   #hasMetTables = false
   /** Until when answers are waited for; Infinity before the first check. */
   #answersUntil = Infinity
+  #firstCheckAt = Infinity
   #firstAnswerAt = Infinity
   #firstCompleteAt = Infinity
   /** Number of versions that were missing at the last check, and when it last fell. */
@@ -91,7 +95,7 @@ export class Joining {
   /** Begins to join, after the start or with the first seed of a peer that is alone. */
   start(): void {
     this.#sources.clear()
-    this.#answersUntil = this.#firstAnswerAt = this.#firstCompleteAt = Infinity
+    this.#answersUntil = this.#firstCheckAt = this.#firstAnswerAt = this.#firstCompleteAt = Infinity
     this.#versionsLeft = 0
     this.#nextCheck = -Infinity
     this.#hasJoined = this.#isComplete = false
@@ -126,7 +130,16 @@ export class Joining {
     const sources = (whole.length > 0 ? whole : answered).map(({ peer }) => peer as string)
     if (whole.length > 0) return { state: 'receiving', sources }
     const isOpen = this.isLookingUp || this.#ownAddresses().some((address) => this.#isOpen(address))
-    return { state: isOpen && now < this.#answersUntil ? 'seeking' : 'gathering', sources }
+    if (now >= this.#answersUntil) return { state: 'gathering', sources }
+    return { state: isOpen ? 'seeking' : 'gathering', sources: [...sources, ...this.#leads()] }
+  }
+
+  /** Addresses that have yet to answer, and that a newcomer could not find if this peer went. */
+  #leads(): string[] {
+    const isOnLoopback = loopback.test(this.#mesh.self.name)
+    return [...new Set([...this.#ownAddresses(), ...this.#sources.keys()])].filter((address) =>
+      this.#isOpen(address) && this.#mesh.named(address) === undefined && isName(address) &&
+      (isOnLoopback || !loopback.test(address)))
   }
 
   /** A source has answered. `list` is undefined from the first release. */
@@ -138,7 +151,7 @@ export class Joining {
     const before = this.#countMissing()
     const missing = new Map(list?.logs.map(({ id, max }) => [id, max]))
     // What a complete source has received since its first list is not from before this peer came.
-    if (source.state === 'complete' && list?.state === 'complete') {
+    if (source.state === 'complete' && list?.state === 'complete' && !this.#hasLostSome()) {
       for (const [id, version] of missing) missing.set(id, Math.min(version, source.missing.get(id) ?? 0))
     } else if (list !== undefined) source.hasTables = list.tableSum !== 0 && list.tableSum !== this.#parts.tableSum()
     this.#hasMetTables ||= list !== undefined && list.tableSum !== 0
@@ -180,8 +193,11 @@ export class Joining {
   }
 
   /** An address cannot be reached. If a peer is about to start there, it holds nothing yet. */
-  failed(address: string, now: number): void {
+  failed(address: string, wasRefused: boolean, now: number): void {
     if (!this.#mesh.isJoining) return
+    // A dial that has timed out may have met a stalled peer.
+    const hasTimedOut = !wasRefused && now >= this.#firstCheckAt + othersMs
+    if (hasTimedOut && now < this.#answersUntil && this.#mesh.named(address) === undefined) return
     const isOwn = this.#parts.seeds.has(address) || this.#parts.listedSeeds.has(address)
     if (!isOwn && !this.#sources.has(address)) return
     this.#sourceAt(address).state = 'failed'
@@ -190,6 +206,7 @@ export class Joining {
 
   tick(now: number): void {
     if (now < this.#nextCheck) return
+    this.#firstCheckAt = Math.min(this.#firstCheckAt, now)
     this.#forgiveStall(now)
     for (const source of this.#sources.values()) this.#review(source, now)
     const versionsLeft = this.#countMissing()
@@ -263,7 +280,10 @@ export class Joining {
   #awaited(now: number): string[] {
     const sources = [...this.#sources]
     const unlisted = sources.filter(([, { state }]) => state === 'unlisted').map(([address]) => address)
-    if (sources.some(([, source]) => isWhole(source) && !this.#isLost(source))) {
+    const whole = sources.filter(([, source]) => isWhole(source) && !this.#isLost(source)).map(([address]) => address)
+    if (whole.length > 0) {
+      // They must say whether they have received meanwhile what a lost source held.
+      if (this.#hasLostSome()) return whole
       const holders = now < this.#answersUntil ? this.#otherHolders() : []
       // Where no shared entry is known, a silent peer does not hold up the newcomer for long.
       if (now >= this.#firstCompleteAt + othersMs) return this.#hasMetTables ? [...unlisted, ...holders] : unlisted
@@ -346,6 +366,11 @@ export class Joining {
 
   #isLost({ state, peer }: Source): boolean {
     return state === 'failed' || (peer !== undefined && this.#isGone(peer))
+  }
+
+  /** Whether a source was lost before all that it holds had arrived. */
+  #hasLostSome(): boolean {
+    return [...this.#sources.values()].some((each) => (each.hasTables || each.missing.size > 0) && this.#isLost(each))
   }
 
   #consider(name: string, isPromising: boolean): void {

@@ -18,7 +18,7 @@ export type JoinState = (typeof joinStates)[number]
 /** Most sources in a list. */
 export const sourcesMax = 16
 
-/** How far a peer has come with joining, and the names of the peers that have answered it. */
+/** How far a peer has come with joining, and whom a newcomer should ask: those that answered it, or may. */
 export interface JoinProgress {
   readonly state: JoinState
   readonly sources: readonly string[]

@@ -228,3 +228,17 @@ t.test('a peer that gives up with a part knows that, until the rest has arrived'
   t.equal(late.keys(first).length, 2_000)
   t.equal(late.reported('joined').length, 1)
 })
+
+t.test('a seed that ends while it waits for its own seed has led the newcomer there', async (t) => {
+  const cluster = new Cluster()
+  const holder = cluster.add().start(1)
+  holder.set('key', 'value')
+  cluster.run(100)
+  holder.stalledUntil = cluster.now + 4_000
+  const seed = join(cluster, holder)
+  const late = join(cluster, seed)
+  cluster.run(300)
+  seed.leave()
+  untilJoined(cluster, late)
+  t.strictSame(late.keys(holder), ['key'])
+})

@@ -108,3 +108,26 @@ t.test('so it does when that is the first entry of the cluster', async (t) => {
   sim.heal()
   t.strictSame(await atJoined(sim, sim.restart(3)), [1, 0])
 })
+
+t.test('a newcomer is complete at once, whenever one of its sources ends', async (t) => {
+  for (let afterMs = 1; afterMs < 10; afterMs++) {
+    const sim = await filled(3)
+    await sim.peers[1]?.stop()
+    await sim.run(3_000)
+    const late = sim.restart(1)
+    await sim.run(afterMs)
+    sim.crash(0)
+    await sim.run(1_500)
+    t.strictSame([late.isComplete, late.map('m').size], [true, 3], `after ${afterMs} ms`)
+  }
+})
+
+t.test('two newcomers wait for a stalled seed although a dial to it has timed out', async (t) => {
+  const sim = await filled(3)
+  for (const peer of sim.peers.slice(1)) await peer.stop()
+  await sim.run(3_000)
+  sim.pause(0, 4_000)
+  sim.restart(1)
+  await sim.run(620)
+  t.strictSame(await atJoined(sim, sim.restart(2)), [3, 6])
+})
