@@ -688,7 +688,7 @@ export class Gossip {
     this.#checkSending(stored, record, now)
     const entry = this.#write(Kind.set, stored, record, ttlMs === undefined ? Infinity : now + ttlMs, now)
     this.#records.mergeOwn(entry, now)
-    this.#running?.tables.logged(this.#own, now)
+    this.#running?.tables.wrote(this.#own, now)
     this.tables.keepBudgets(now)
     return this.#isWithinBudget()
   }

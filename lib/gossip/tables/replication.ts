@@ -5,6 +5,7 @@ import type { KeySpace } from '../keyspace.js'
 import type { Member } from '../member.js'
 import type { Mesh } from '../mesh.js'
 import type { Post } from '../post.js'
+import { thresholds } from '../thresholds.js'
 import { LogCopies, readsOnlyLogs, type OwnLog } from './logcopies.js'
 import { Pulling, type Wish } from './pulling.js'
 import { Retention } from './retention.js'
@@ -108,7 +109,7 @@ export class Replication {
     this.#now = now
     if (this.#isLeaving) return
     const { mesh, config } = this.#parts
-    if (!this.#store.isEmpty && (this.#meshChanges !== mesh.changes || now >= this.#keptCheckAt)) this.#review(now)
+    this.#reviewIfDue(now)
     this.#store.tick(now)
     this.#store.keepBudgets(now)
     this.#pulling.tick(now)
@@ -119,6 +120,19 @@ export class Replication {
     // Alone, or in a long burst, the own log would hold a second copy of everything.
     if (mesh.liveCount === 0 || own.sharedBytes > config.maxBacklogBytes) own.dropShared(sent)
     this.#retention.tick(now, (space) => (space === own ? sent : Infinity))
+  }
+
+  /** This peer has written a record. Alone, it drops them during a burst, which is cheaper than all at its end. */
+  wrote(own: KeySpace, now: number): void {
+    this.logged(own, now)
+    if (this.#parts.mesh.liveCount > 0 || own.sharedBytes < thresholds.broadcastBatchBytes || this.#isLeaving) return
+    this.#reviewIfDue(now)
+    if (!this.#areRecordsKept) own.dropShared(own.maxVersion)
+  }
+
+  #reviewIfDue(now: number): void {
+    const isDue = this.#meshChanges !== this.#parts.mesh.changes || now >= this.#keptCheckAt
+    if (isDue && !this.#store.isEmpty) this.#review(now)
   }
 
   #review(now: number): void {

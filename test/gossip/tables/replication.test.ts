@@ -131,3 +131,14 @@ t.test('two newcomers wait for a stalled seed although a dial to it has timed ou
   await sim.run(620)
   t.strictSame(await atJoined(sim, sim.restart(2)), [3, 6])
 })
+
+t.test('a peer that is alone keeps no second copy of a burst in its log', async (t) => {
+  const world = new World(1)
+  const [writer] = await world.cluster(1) as [Telepathine]
+  for (let i = 0; i < 3_000; i++) writer.map('m').set(`key ${i}`, 'x'.repeat(100))
+  const logBytes = portOf(writer).state.detail(writer.name)?.stateBytes ?? NaN
+  t.ok(logBytes < 100_000, `${logBytes} bytes`)
+  const late = await world.settle(world.peer(0, [writer.name]).start().joined())
+  t.equal(late.map('m').size, 3_000)
+  await world.stop()
+})
