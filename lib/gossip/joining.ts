@@ -129,7 +129,7 @@ export class Joining {
     const whole = answered.filter(isWhole)
     const sources = (whole.length > 0 ? whole : answered).map(({ peer }) => peer as string)
     if (whole.length > 0) return { state: 'receiving', sources }
-    const isOpen = this.isLookingUp || this.#ownAddresses().some((address) => this.#isOpen(address))
+    const isOpen = this.isLookingUp || this.#missesSeeds(now) || this.#ownAddresses().some((address) => this.#isOpen(address))
     if (now >= this.#answersUntil) return { state: 'gathering', sources }
     return { state: isOpen ? 'seeking' : 'gathering', sources: [...sources, ...this.#leads()] }
   }
@@ -215,7 +215,8 @@ export class Joining {
     const awaited = this.#awaited(now)
     const isAlone = this.#firstAnswerAt === Infinity
     const isPatient = now < this.#answersUntil
-    const lacksAnswers = awaited.length > 0 || (isPatient && this.#firstCompleteAt === Infinity && this.#seeks(isAlone))
+    const seeks = this.#seeks(isAlone) || this.#missesSeeds(now)
+    const lacksAnswers = awaited.length > 0 || (isPatient && this.#firstCompleteAt === Infinity && seeks)
     if (versionsLeft === 0 && !lacksAnswers) return this.#finish(isAlone)
     const hasGivenUp = versionsLeft === 0 ? !isPatient : now >= this.#progressAt + patienceMs
     if (hasGivenUp || this.#parts.seeds.size === 0) this.#announce()
@@ -258,6 +259,13 @@ export class Joining {
     return this.#parts.seeds.size > 0 && (isAlone || this.isLookingUp)
   }
 
+  /** Whether none of its seeds has answered, and one may be about to start. Other newcomers do not end that wait. */
+  #missesSeeds(now: number): boolean {
+    if (now >= this.#firstCheckAt + patienceMs) return false
+    const states = this.#ownAddresses().map((address) => this.#sources.get(address)?.state)
+    return states.includes('failed') && states.every((state) => state === undefined || state === 'failed')
+  }
+
   #finish(isAlone: boolean): void {
     this.#nextCheck = Infinity
     this.#sources.clear()
@@ -291,9 +299,8 @@ export class Joining {
       const isUnknown = (seed: string): boolean => this.#isOpen(seed) && this.#mesh.named(seed) === undefined
       return [...unlisted, ...holders, ...this.#parts.seeds.addresses().filter(isUnknown)]
     }
-    // With the loss of a source, any other peer must say what the cluster still holds.
-    const lost = sources.some(([, source]) => source.peer !== undefined && this.#isLost(source))
-    const others = lost ? this.#mesh.members().filter(({ isLive }) => isLive).map(({ name }) => name) : []
+    // Without a complete source, any live peer may be one.
+    const others = this.#mesh.members().filter(({ isLive }) => isLive).map(({ name }) => name)
     const hasAskedEnough = sources.filter(([, { peer }]) => peer !== undefined).length >= sourcesMax
     const addresses = new Set([...this.#sources.keys(), ...this.#ownAddresses(), ...others])
     const awaited = [...addresses].filter((address) => {

@@ -95,7 +95,7 @@ export class Counter extends EventEmitter<CounterEvents> {
 
   /**
    * Removes the counter for all peers: it reads 0, and its shares are freed. It can be used again. A process that adds
-   * before it has heard of that keeps its whole share.
+   * later, but has not heard of it yet, keeps its whole share.
    *
    * @returns whether any process had added to it
    * @throws TelepathineError `ERR_OVERLOAD`, `ERR_STOPPED`

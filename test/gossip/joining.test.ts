@@ -242,3 +242,18 @@ t.test('a seed that ends while it waits for its own seed has led the newcomer th
   untilJoined(cluster, late)
   t.strictSame(late.keys(holder), ['key'])
 })
+
+t.test('another newcomer does not end the wait for a seed that starts late', async (t) => {
+  const cluster = new Cluster()
+  const [holder, seed] = [cluster.add().start(1), cluster.add()]
+  holder.set('key', 'value')
+  const first = join(cluster, seed)
+  const second = join(cluster, first)
+  cluster.run(1_000)
+  t.strictSame([first.reported('joined'), second.reported('joined')], [[], []])
+  seed.start(cluster.now, [holder])
+  for (const peer of [first, second]) {
+    untilJoined(cluster, peer)
+    t.strictSame(peer.keys(holder), ['key'])
+  }
+})

@@ -142,3 +142,13 @@ t.test('a peer that is alone keeps no second copy of a burst in its log', async 
   t.equal(late.map('m').size, 3_000)
   await world.stop()
 })
+
+t.test('seeds that restart while all seeds are down get the entries from the other peers', async (t) => {
+  const sim = await filled(6, 6)
+  for (const seed of [1, 2]) sim.crash(seed)
+  await sim.run(10_000)
+  t.strictSame(await atJoined(sim, sim.restart(0)), [6, 12], 'the first')
+  sim.restart(0)
+  await sim.run(1_000)
+  t.strictSame(await atJoined(sim, sim.restart(1)), [6, 12], 'the second')
+})
