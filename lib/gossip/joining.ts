@@ -129,7 +129,7 @@ export class Joining {
     const whole = answered.filter(isWhole)
     const sources = (whole.length > 0 ? whole : answered).map(({ peer }) => peer as string)
     if (whole.length > 0) return { state: 'receiving', sources }
-    const isOpen = this.isLookingUp || this.#missesSeeds(now) || this.#ownAddresses().some((address) => this.#isOpen(address))
+    const isOpen = this.isLookingUp || this.#missesSeeds(now) || this.#ownAddresses().some((own) => this.#isOpen(own))
     if (now >= this.#answersUntil) return { state: 'gathering', sources }
     return { state: isOpen ? 'seeking' : 'gathering', sources: [...sources, ...this.#leads()] }
   }
