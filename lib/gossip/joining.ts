@@ -300,7 +300,7 @@ export class Joining {
       return [...unlisted, ...holders, ...this.#parts.seeds.addresses().filter(isUnknown)]
     }
     // Without a complete source, any live peer may be one.
-    const others = this.#mesh.members().filter(({ isLive }) => isLive).map(({ name }) => name)
+    const others = this.#liveNames()
     const hasAskedEnough = sources.filter(([, { peer }]) => peer !== undefined).length >= sourcesMax
     const addresses = new Set([...this.#sources.keys(), ...this.#ownAddresses(), ...others])
     const awaited = [...addresses].filter((address) => {
@@ -334,7 +334,9 @@ export class Joining {
     const hasWhole = sources.some(([, each]) => isWhole(each) && !this.#isLost(each))
     const isUnanswered = ({ askedAt, answeredAt, state }: Source): boolean => askedAt > answeredAt && state !== 'failed'
     let open = sources.filter(([, each]) => isUnanswered(each) && now < each.askedAt + idlePauseMs).length
-    for (const address of [...stalled.map(([each]) => each), ...awaited]) {
+    // A live peer that was joining may be complete by now, and can then speak for a lost source.
+    const live = isStalled && !hasWhole && this.#hasLostSome() ? this.#liveNames().slice(0, sourcesMax) : []
+    for (const address of [...stalled.map(([each]) => each), ...awaited, ...live]) {
       if (open >= questionsMax) return
       if (this.#isAskedByOthers(address)) continue
       const source = this.#sourceAt(address)
@@ -355,6 +357,11 @@ export class Joining {
     if (this.#sources.get(address)?.peer !== undefined) return false
     if (seeds.has(address)) return !seeds.isJoined(address) && !this.#sources.has(address)
     return listedSeeds.has(address) && this.#firstAnswerAt === Infinity && this.#mesh.liveCount === 0
+  }
+
+  #liveNames(): string[] {
+    const { self } = this.#mesh
+    return this.#mesh.members().filter((member) => member.isLive && member !== self).map(({ name }) => name)
   }
 
   #ownAddresses(): string[] {

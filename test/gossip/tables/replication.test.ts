@@ -152,3 +152,20 @@ t.test('seeds that restart while all seeds are down get the entries from the oth
   await sim.run(1_000)
   t.strictSame(await atJoined(sim, sim.restart(1)), [6, 12], 'the second')
 })
+
+t.test('newcomers whose sources have all died are complete once one of them is', async (t) => {
+  for (const seed of [7, 16, 25]) {
+    const sim = new Simulation({ peers: 3, seed, latencyMs: [20, 150] })
+    await sim.run(3_000)
+    sim.peers[2]?.map('m').set('key', 1)
+    await sim.run(2_000)
+    const survivors = [sim.add(), sim.add()]
+    await sim.run(60)
+    survivors.push(sim.restart(0))
+    sim.crash(2)
+    await sim.run(300)
+    sim.crash(1, { silent: true })
+    await sim.run(25_000)
+    t.strictSame(survivors.map((peer) => peer.isComplete), [true, true, true], `seed ${seed}`)
+  }
+})
