@@ -306,7 +306,8 @@ export class Joining {
     const awaited = [...addresses].filter((address) => {
       const { state, peer = address, isPromising = false } = this.#sources.get(address) ?? {}
       const isLive = this.#mesh.named(peer)?.isLive === true
-      if (state === 'seeking') return !this.#isGone(peer)
+      // One that receives will be complete soon, even if this peer cannot reach its source.
+      if (state === 'seeking' || state === 'receiving') return !this.#isGone(peer)
       if (!this.#isOpen(address)) return false
       return isLive ? isPromising || !hasAskedEnough : now < this.#answersUntil
     })

@@ -169,3 +169,19 @@ t.test('newcomers whose sources have all died are complete once one of them is',
     t.strictSame(survivors.map((peer) => peer.isComplete), [true, true, true], `seed ${seed}`)
   }
 })
+
+t.test('a newcomer that cannot reach the complete peer waits for those that can', async (t) => {
+  const sim = new Simulation({ peers: 4, seed: 75, loss: 0.3, latencyMs: [20, 150] })
+  await sim.run(1_500)
+  sim.peers[0]?.map('m').set('a', 1)
+  sim.peers[0]?.counter('c').add(3)
+  await sim.run(1_000)
+  sim.crash(3, { silent: true })
+  sim.restart(0)
+  const late = sim.restart(2)
+  const held = late.joined().then(() => late.map('m').get('a'))
+  await sim.run(130)
+  sim.add()
+  await sim.run(15_000)
+  t.equal(await held, 1)
+})
