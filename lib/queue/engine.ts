@@ -106,11 +106,71 @@ export interface EngineRecord {
   readonly bytes: Uint8Array | undefined
 }
 
+/** Locks, which one process holds at a time. */
+export interface EngineLocks {
+  /** Waits for a lock. Resolves to undefined if the wait was ended. */
+  lock(request: LockRequest): Promise<EngineLock | undefined>
+}
+
+/** Records that change by compare-and-set. */
+export interface EngineRecords {
+  /** All records, except those of a later release. */
+  all(): Promise<EngineRecord[]>
+  /**
+   * Replaces a record if it still has this revision, and adds jobs: both or neither. All jobs are keyed. Resolves to
+   * the new revision; to undefined if the record has changed.
+   */
+  replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined>
+}
+
+/** Decisions about jobs that are stored already. The engine must be able to find a job by its token. */
+export interface EngineControl {
+  /** Whether a job waits, is held, is a dead letter, or has an outcome that is still stored. */
+  has(token: string): Promise<boolean>
+  /**
+   * Replaces a job that waits by an outcome. Resolves to the job's bytes; to undefined if it does not wait. Some
+   * engines confuse a waiting job with one that is just being delivered, so callers must look for a consumer that holds
+   * it.
+   */
+  cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined>
+}
+
+/** Lists of jobs by state. */
+export interface EngineLists {
+  /**
+   * The jobs of a service in one state, in the order in which they are due.
+   *
+   * @param from the `next` of the page before: numbers with hyphens between them
+   */
+  page(
+    service: string, state: 'waiting' | 'delayed' | 'dead', limit: number, from: string | undefined,
+  ): Promise<JobPage>
+  /** The jobs of a service that consumers hold. */
+  held(service: string): Promise<ListedJob[]>
+}
+
+/** Copies of a queue whose engine has no tools of its own for that. */
+export interface EngineBackup {
+  /** Copies the queue, as it is at one moment, to a new folder. */
+  copyTo(folder: string): Promise<void>
+}
+
+/** What only some engines can do. An engine has a capability whole or not at all; see `capabilities.ts`. */
+export interface Capabilities {
+  readonly locks?: EngineLocks
+  readonly records?: EngineRecords
+  readonly control?: EngineControl
+  readonly lists?: EngineLists
+  readonly backup?: EngineBackup
+}
+
+export type Capability = keyof Capabilities
+
 /**
  * A durable queue. When a promise resolves, its effect survives the crash of any process. When it rejects, the effect
  * may have happened or not; every call MAY then be repeated.
  */
-export interface Engine {
+export interface Engine extends Capabilities {
   /** The highest priority; 0 if the engine has no priorities. */
   readonly priorityMax: number
   /** Publishes for which peer this engine holds jobs. Called before the first {@link Engine.consume}. */
@@ -140,11 +200,6 @@ export interface Engine {
   /** The outcome of a job, or undefined. */
   outcome(token: string): Promise<Uint8Array | undefined>
   /**
-   * Whether a job waits, is held, is a dead letter, or has an outcome that is still stored. Undefined, or no such
-   * method, if the engine cannot tell.
-   */
-  has?(token: string): Promise<boolean | undefined>
-  /**
    * Calls the listener if the job has an outcome, and whenever it may have a new one. No outcome is missed after this
    * resolves. Resolves to a function that ends the watch.
    */
@@ -158,42 +213,12 @@ export interface Engine {
    * if the engine is certain that no copy of the job is left.
    */
   discard(token: string, outcome: Uint8Array): Promise<Uint8Array | boolean>
-  /**
-   * The jobs of a service in one state, in the order in which they are due.
-   *
-   * @param from the `next` of the page before: numbers with hyphens between them
-   */
-  list?(
-    service: string, state: 'waiting' | 'delayed' | 'dead', limit: number, from: string | undefined,
-  ): Promise<JobPage>
-  /** The jobs of a service that consumers hold. Without it, only the consumers know. */
-  held?(service: string): Promise<ListedJob[]>
   /** The number of jobs by service, for the services that the engine knows. */
   depths(): Promise<Depth[]>
   /** Stores a large value; with `expires` only as long as an outcome. */
   putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void>
   blob(id: string): Promise<Uint8Array | undefined>
   dropBlob(id: string): Promise<void>
-  /**
-   * Replaces a job that waits by an outcome. Resolves to the job's bytes; to undefined if it does not wait. Some
-   * engines confuse a waiting job with one that is just being delivered, so callers must look for a consumer that holds
-   * it. Missing if the engine cannot do that.
-   */
-  cancel?(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined>
-  /**
-   * Waits for a lock, which one process holds at a time. Resolves to undefined if the wait was ended. Missing if the
-   * engine cannot decide who holds a lock.
-   */
-  lock?(request: LockRequest): Promise<EngineLock | undefined>
-  /** All records, except those of a later release. These two methods are missing without {@link Engine.lock}. */
-  records?(): Promise<EngineRecord[]>
-  /**
-   * Replaces a record if it still has this revision, and adds jobs: both or neither. All jobs are keyed. Resolves to
-   * the new revision; to undefined if the record has changed.
-   */
-  replace?(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined>
-  /** Copies the queue, as it is at one moment, to a new folder. Missing if the server has tools of its own for that. */
-  backup?(folder: string): Promise<void>
   /** Membership reports a peer as dead: returns the jobs it held to the queue, once its process is certainly gone. */
   lost(peer: string): void
   /** Returns all held jobs to the queue, and releases the engine's resources. */

@@ -38,8 +38,8 @@ import type { Msg, MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type {
-  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineLock, EngineRecord, EngineSettings, LockRequest, NewJob,
-  OutcomeListener,
+  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLocks, EngineRecords, EngineSettings,
+  NewJob, OutcomeListener,
 } from './engine.js'
 import { Leases } from './jetstream/leases.js'
 import { Leftovers } from './jetstream/leftovers.js'
@@ -123,13 +123,17 @@ async function managerOf(nc: NatsConnection): Promise<JetStreamManager> {
 /** @internal */
 export class JetStreamEngine implements Engine {
   readonly priorityMax = 0
+  readonly locks: EngineLocks
+  readonly records: EngineRecords
+  readonly control: EngineControl = {
+    has: (token) => this.#has(token),
+    cancel: (token, outcome) => this.#cancel(token, outcome),
+  }
   readonly #nc: NatsConnection
   readonly #messages: Messages
   readonly #streams: Streams
   readonly #leases: Leases
   readonly #leftovers: Leftovers
-  readonly #locks: StreamLocks
-  readonly #records: StreamRecords
   readonly #pullers = new Set<Puller>()
   readonly #held = new Map<number, StreamDelivery>()
   readonly #watches = new Set<OutcomeListener>()
@@ -146,8 +150,8 @@ export class JetStreamEngine implements Engine {
     this.#streams = new Streams(nc, jsm, this.#messages, keepMs)
     this.#leases = new Leases(nc, this.#messages)
     this.#leftovers = new Leftovers(this.#messages, this.#streams)
-    this.#locks = new StreamLocks(nc, this.#messages, this.#streams)
-    this.#records = new StreamRecords(this.#messages, this.#streams, (job) => this.add(job))
+    this.locks = new StreamLocks(nc, this.#messages, this.#streams)
+    this.records = new StreamRecords(this.#messages, this.#streams, (job) => this.add(job))
     this.#extension = setInterval(() => this.#extend(), ackWaitMs / extensions)
     void this.#watchConnection()
   }
@@ -264,7 +268,7 @@ export class JetStreamEngine implements Engine {
     return known === undefined ? letter && decodeDeadLetter(letter.data)?.outcome : known.data
   }
 
-  async has(token: string): Promise<boolean> {
+  async #has(token: string): Promise<boolean> {
     // in this order, as a job's outcome is stored before the job is removed
     return (await this.#unfinished(token)) !== undefined || (await this.outcome(token)) !== undefined
   }
@@ -327,7 +331,7 @@ export class JetStreamEngine implements Engine {
     return this.#messages.remove('dead', letter.seq)
   }
 
-  async cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
+  async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
     const job = await this.#unfinished(token)
     if (job === undefined || (await this.outcome(token)) !== undefined) return undefined
     await this.#publish(['outcome', token], outcome)
@@ -373,18 +377,6 @@ export class JetStreamEngine implements Engine {
 
   async dropBlob(id: string): Promise<void> {
     await this.#messages.purge('blobs', this.#messages.subject('blob', id, '*'))
-  }
-
-  lock(request: LockRequest): Promise<EngineLock | undefined> {
-    return this.#locks.lock(request)
-  }
-
-  records(): Promise<EngineRecord[]> {
-    return this.#records.all()
-  }
-
-  replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
-    return this.#records.replace(record, jobs)
   }
 
   lost(peer: string): void {

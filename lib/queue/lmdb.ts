@@ -17,8 +17,8 @@ import { unlink } from 'node:fs/promises'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type {
-  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineLock, EngineRecord, EngineSettings, JobPage, ListedJob,
-  LockRequest, NewJob, OutcomeListener,
+  DeadLetter, Delivery, Depth, Engine, EngineBackup, EngineConsumer, EngineControl, EngineLists, EngineLocks,
+  EngineRecord, EngineRecords, EngineSettings, NewJob, OutcomeListener,
 } from './engine.js'
 import { type Database, type Environment, type EnvironmentShare, folderAt, openEnvironment } from './environment.js'
 import { type HeldJob, Ledger, priorityMax } from './ledger.js'
@@ -99,6 +99,20 @@ export async function open(path: string, { keepMs }: EngineSettings): Promise<En
  */
 class LMDBEngine implements Engine {
   readonly priorityMax = priorityMax
+  readonly locks: EngineLocks = { lock: (request) => this.#locks.lock(request) }
+  readonly records: EngineRecords = {
+    all: async () => this.#read(() => this.#records.all()),
+    replace: (record, jobs) => this.#replace(record, jobs),
+  }
+  readonly control: EngineControl = {
+    has: async (token) => this.#read(() => this.#ledger.has(token)),
+    cancel: (token, outcome) => this.#cancel(token, outcome),
+  }
+  readonly lists: EngineLists = {
+    page: async (...args) => this.#read(() => this.#ledger.list(...args)),
+    held: async (service) => this.#read(() => this.#ledger.held(service)),
+  }
+  readonly backup: EngineBackup = { copyTo: (folder) => this.#backup(folder) }
   readonly #share: EnvironmentShare
   readonly #environment: Environment
   readonly #ledger: Ledger
@@ -223,10 +237,6 @@ class LMDBEngine implements Engine {
     return this.#read(() => this.#ledger.outcome(token))
   }
 
-  async has(token: string): Promise<boolean> {
-    return this.#read(() => this.#ledger.has(token))
-  }
-
   async watch(token: string, listener: OutcomeListener): Promise<() => void> {
     let listeners = this.#watches.get(token)
     if (listeners === undefined) this.#watches.set(token, (listeners = new Set()))
@@ -260,7 +270,7 @@ class LMDBEngine implements Engine {
     })
   }
 
-  async cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
+  async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
     // outside the transaction, as it may take long
     const due = this.#read(() => this.#ledger.dueOf(token))
     return this.#writer.write((ledger, now, notices) => {
@@ -268,14 +278,6 @@ class LMDBEngine implements Engine {
       if (bytes !== undefined) notices.add(`out ${token}`)
       return bytes
     })
-  }
-
-  async list(...args: Parameters<Ledger['list']>): Promise<JobPage> {
-    return this.#read(() => this.#ledger.list(...args))
-  }
-
-  async held(service: string): Promise<ListedJob[]> {
-    return this.#read(() => this.#ledger.held(service))
   }
 
   async depths(): Promise<Depth[]> {
@@ -294,15 +296,7 @@ class LMDBEngine implements Engine {
     await this.#writer.write((ledger) => ledger.dropBlob(id))
   }
 
-  lock(request: LockRequest): Promise<EngineLock | undefined> {
-    return this.#locks.lock(request)
-  }
-
-  async records(): Promise<EngineRecord[]> {
-    return this.#read(() => this.#records.all())
-  }
-
-  replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
+  #replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
     return this.#writer.write((ledger, now, notices) => {
       const revision = this.#records.replace(record)
       if (revision === undefined) return undefined
@@ -311,7 +305,7 @@ class LMDBEngine implements Engine {
     })
   }
 
-  async backup(folder: string): Promise<void> {
+  async #backup(folder: string): Promise<void> {
     if (this.#closed !== undefined) throw new TelepathineError('ERR_QUEUE', 'the queue was closed')
     await this.#environment.backup(folder)
   }

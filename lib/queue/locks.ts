@@ -2,6 +2,7 @@ import { describe, refuse } from '../common/arguments.js'
 import { checkSignal, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/times.js'
 import { TelepathineError } from '../gossip/errors.js'
+import { need } from './capabilities.js'
 import type { Engine, EngineLock } from './engine.js'
 import { settled } from './remote.js'
 
@@ -44,11 +45,6 @@ export class Locks {
     checkName(name)
     if (typeof act !== 'function') throw refuse('lock function', act, 'a function')
     return this.hold(`lock ${name}`, act, lockSettings(options))
-  }
-
-  /** @throws TelepathineError `ERR_OPTION` if the engine cannot decide who holds a lock */
-  check(): void {
-    if (this.#engine.lock === undefined) throw noLocks()
   }
 
   /** Runs a function while it holds a lock. The first word of a name tells what the lock is for. */
@@ -101,14 +97,14 @@ export class Locks {
     name: string, wait: AbortController, waitMs: number, lost: (why: string) => void,
   ): Promise<EngineLock | undefined> {
     const { signal } = wait
-    if (this.#engine.lock === undefined) throw noLocks()
+    const locks = need(this.#engine, 'locks', 'lock')
     if (waitMs === 0) wait.abort()
     // also keeps the process alive while it waits
     const timer = waitMs > delayMsMax
       ? setInterval(() => undefined, delayMsMax)
       : setTimeout(() => wait.abort(), waitMs)
     try {
-      return await this.#engine.lock({ name, signal, lost })
+      return await locks.lock({ name, signal, lost })
     } finally {
       clearTimeout(timer)
     }
@@ -130,9 +126,4 @@ function lockSettings(options: LockOptions): LockSettings {
 function checkName(name: unknown): void {
   const isName = typeof name === 'string' && name !== '' && Buffer.byteLength(name) <= nameBytesMax
   if (!isName) throw refuse('lock name', name, `a string of 1 to ${nameBytesMax} bytes`, 'ERR_KEY')
-}
-
-function noLocks(): TelepathineError {
-  const engines = 'a queue in a folder (file:) or on NATS JetStream (nats:)'
-  return new TelepathineError('ERR_OPTION', `this needs ${engines}`)
 }

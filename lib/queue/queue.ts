@@ -94,7 +94,7 @@ export class Queue {
       throw new TelepathineError('ERR_OPTION', `queue backup: ${this.url} is copied by the tools of its server`)
     }
     try {
-      await this.engine.backup(folder)
+      await this.engine.backup.copyTo(folder)
     } catch (cause) {
       if (cause instanceof TelepathineError) throw cause
       throw new TelepathineError('ERR_QUEUE', `no backup in ${folder}: ${(cause as Error).message}`, { cause })

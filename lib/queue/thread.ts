@@ -3,7 +3,8 @@ import { createDebug } from '../common/debug.js'
 import { TelepathineError, type ErrorCode } from '../gossip/errors.js'
 import { packagedProgram } from '../common/packaged.js'
 import type {
-  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineLock, EngineRecord, LockRequest, NewJob, OutcomeListener,
+  Capability, DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLock, EngineLocks, EngineRecord,
+  EngineRecords, LockRequest, NewJob, OutcomeListener,
 } from './engine.js'
 import { detached, Mailbox, type ThreadData, type ThreadError, type ThreadReport, type ThreadRequest }
   from './threadmessages.js'
@@ -61,11 +62,10 @@ function newWorker(options: WorkerOptions): Worker {
  */
 export class ThreadEngine implements Engine {
   priorityMax = 0
-  // missing until the thread reports that its engine has locks
-  lock?: (request: LockRequest) => Promise<EngineLock | undefined>
-  records?: () => Promise<EngineRecord[]>
-  replace?: (record: EngineRecord, jobs: readonly NewJob[]) => Promise<number | undefined>
-  cancel?: (token: string, outcome: Uint8Array) => Promise<Uint8Array | undefined>
+  // missing until the thread reports that its engine has them
+  locks?: EngineLocks
+  records?: EngineRecords
+  control?: EngineControl
   readonly opened: Promise<void>
   readonly #start: () => Worker
   /** Requests without an answer, by serial; 0 is the opening. Bounded by what the peer requests at a time. */
@@ -135,10 +135,6 @@ export class ThreadEngine implements Engine {
 
   outcome(token: string): Promise<Uint8Array | undefined> {
     return this.#request('outcome', token)
-  }
-
-  has(token: string): Promise<boolean | undefined> {
-    return this.#request('has', token)
   }
 
   async watch(token: string, listener: OutcomeListener): Promise<() => void> {
@@ -316,16 +312,25 @@ export class ThreadEngine implements Engine {
     })
   }
 
+  /** Offers the capabilities of the thread's engine. */
+  #offer(capabilities: readonly Capability[]): void {
+    if (capabilities.includes('locks')) this.locks = { lock: (request) => this.#lock(request) }
+    if (capabilities.includes('records')) {
+      this.records = { all: () => this.#request('records'), replace: (record, jobs) => this.#replace(record, jobs) }
+    }
+    if (capabilities.includes('control')) {
+      this.control = {
+        has: (token) => this.#request('has', token),
+        cancel: (token, outcome) => this.#request('cancel', token, detached(outcome)),
+      }
+    }
+  }
+
   #receive(report: ThreadReport): void {
     switch (report.kind) {
       case 'open':
         this.priorityMax = report.priorityMax
-        if (report.hasLocks) {
-          this.lock = (request) => this.#lock(request)
-          this.cancel = (token, outcome) => this.#request('cancel', token, detached(outcome))
-          this.records = () => this.#request('records')
-          this.replace = (record, jobs) => this.#replace(record, jobs)
-        }
+        this.#offer(report.capabilities)
         return this.#settle(0)?.resolve(undefined)
       case 'done':
         return this.#settle(report.serial)?.resolve(report.result)

@@ -1,6 +1,7 @@
 /** The program of an engine's thread; see `thread.ts`. */
 import { parentPort, workerData } from 'node:worker_threads'
 import { TelepathineError } from '../gossip/errors.js'
+import { capabilitiesOf } from './capabilities.js'
 import type { Delivery, Engine, EngineConsumer, EngineLock } from './engine.js'
 import { detached, Mailbox, type ThreadData, type ThreadError, type ThreadReport, type ThreadRequest }
   from './threadmessages.js'
@@ -47,7 +48,7 @@ async function lock(engine: Engine, serial: number, name: string): Promise<numbe
   lockWaits.set(serial, wait)
   try {
     const lost = (why: string): void => report({ kind: 'lost', lock: serial, why })
-    const found = await engine.lock?.({ name, signal: wait.signal, lost })
+    const found = await engine.locks?.lock({ name, signal: wait.signal, lost })
     if (found !== undefined) locks.set(serial, found)
     return found?.token
   } finally {
@@ -80,7 +81,7 @@ async function answer(engine: Engine, { serial, method, args }: ThreadRequest): 
     case 'requeue': return settle(first, (delivery) => engine.requeue(delivery, second, third))
     case 'bury': return settle(first, (delivery) => engine.bury(delivery, second))
     case 'outcome': return detachedIfAny(await engine.outcome(first))
-    case 'has': return engine.has?.(first)
+    case 'has': return engine.control?.has(first)
     case 'watch':
       return void watches.set(serial, await engine.watch(first, (outcome) => {
         report({ kind: 'outcome', watch: serial, outcome: detachedIfAny(outcome) })
@@ -93,9 +94,9 @@ async function answer(engine: Engine, { serial, method, args }: ThreadRequest): 
     case 'unlock':
       await locks.get(first)?.release()
       return void locks.delete(first)
-    case 'cancel': return detachedIfAny(await engine.cancel?.(first, second))
-    case 'records': return engine.records?.()
-    case 'replace': return engine.replace?.(first, second)
+    case 'cancel': return detachedIfAny(await engine.control?.cancel(first, second))
+    case 'records': return engine.records?.all()
+    case 'replace': return engine.records?.replace(first, second)
     case 'dead': return engine.dead(first, second)
     case 'revive': return engine.revive(first)
     case 'discard': return engine.discard(first, second)
@@ -126,7 +127,7 @@ try {
       )
     }
   })
-  report({ kind: 'open', priorityMax: engine.priorityMax, hasLocks: engine.lock !== undefined })
+  report({ kind: 'open', priorityMax: engine.priorityMax, capabilities: capabilitiesOf(engine) })
 } catch (error) {
   report({ kind: 'failed', serial: 0, error: encodeError(error) })
 }

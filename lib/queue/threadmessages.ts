@@ -1,6 +1,6 @@
 /** Messages between a peer and the thread of its queue engine. */
 import type { MessagePort, Worker } from 'node:worker_threads'
-import type { Delivery, EngineSettings } from './engine.js'
+import type { Capability, Delivery, EngineSettings } from './engine.js'
 
 /** The `workerData` of the thread. */
 export interface ThreadData {
@@ -18,7 +18,7 @@ export interface ThreadRequest {
 
 /** What the thread reports. `consumer`, `watch` and `lock` are the serials of the requests that began them. */
 export type ThreadReport =
-  | { readonly kind: 'open'; readonly priorityMax: number; readonly hasLocks: boolean }
+  | { readonly kind: 'open'; readonly priorityMax: number; readonly capabilities: readonly Capability[] }
   | { readonly kind: 'done'; readonly serial: number; readonly result: unknown }
   | { readonly kind: 'failed'; readonly serial: number; readonly error: ThreadError }
   | { readonly kind: 'deliver'; readonly consumer: number; readonly delivery: Delivery }

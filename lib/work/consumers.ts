@@ -253,7 +253,9 @@ export class Consumers {
       for (const token of tokens) {
         const outcome = await engine.outcome(token)
         // an unknown job was done, and its outcome is forgotten
-        if (outcome === undefined && (await engine.has?.(token)) !== false) return await settlement.early(delivery, job)
+        if (outcome === undefined && (await engine.control?.has(token)) !== false) {
+          return await settlement.early(delivery, job)
+        }
         const isFailed = outcome !== undefined && decodeOutcome(outcome)?.isDone !== true
         if (isFailed) return await settlement.predecessorFailed(delivery, token)
       }

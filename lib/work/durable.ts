@@ -3,6 +3,7 @@ import { refuse } from '../common/arguments.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { PeerPort } from '../peer/port.js'
 import { encodeValue } from '../peer/values.js'
+import { need } from '../queue/capabilities.js'
 import type { Engine, EngineRecord, ListedJob } from '../queue/engine.js'
 import type { LockHold, Locks } from '../queue/locks.js'
 import type { Queue } from '../queue/queue.js'
@@ -84,18 +85,18 @@ export class DurableJobs {
     this.#locks = queue.locks
     this.#claims = new JobClaims(port, store, this.askers)
     this.#settlement = new Settlement(port, store, stacks)
-    this.limits = new RateLimits({ port, engine: queue.engine, locks: queue.locks })
+    this.limits = new RateLimits({ port, engine: queue.engine })
     this.#consumers = new Consumers({
       port, runner, store, claims: this.#claims, settlement: this.#settlement, limits: this.limits,
       isPaused: (name) => this.pauses.has(name),
     })
-    this.pauses = new Pauses(queue.engine, queue.locks)
+    this.pauses = new Pauses(queue.engine)
     const observe = (records: readonly EngineRecord[]): void => {
       this.pauses.update(records)
       this.limits.update(records)
       this.#consumers.updatePauses()
     }
-    this.scheduler = new Scheduler({ port, engine: queue.engine, locks: queue.locks, observe })
+    this.scheduler = new Scheduler({ port, engine: queue.engine, observe })
     if (port.isRunning) this.scheduler.start()
     this.#leaveQueue = queue.use((why) => this.#end(why))
   }
@@ -130,8 +131,7 @@ export class DurableJobs {
   ): Promise<string> {
     const { name: from, clock } = this.#port
     const { key, delayMs, priority, attempts, backoffMs, expiresAt, timeoutMs, after } = settings
-    // without it, the engine does not know whether a job exists
-    if (after !== undefined) this.#locks.check()
+    if (after !== undefined) need(this.engine, 'control', 'after')
     const stored = this.#store.put(value, false)
     const input = stored instanceof Promise ? await stored : stored
     const enqueuedAt = clock.wall()
@@ -188,7 +188,7 @@ export class DurableJobs {
   }
 
   async has(token: string): Promise<boolean> {
-    return (await this.engine.has?.(checkToken(token))) !== false
+    return (await this.engine.control?.has(checkToken(token))) !== false
   }
 
   async queues(): Promise<QueueInfo[]> {
@@ -217,13 +217,13 @@ export class DurableJobs {
     const { state, limit, from } = jobsSettings(options)
     const { engine } = this
     if (state !== 'running') {
-      if (engine.list === undefined) throw refuse('state', state, 'running, unless the queue is in a folder (file:)')
-      const { jobs, next } = await engine.list(name, state, limit, from)
+      if (engine.lists === undefined) throw refuse('state', state, 'running, unless the queue is in a folder (file:)')
+      const { jobs, next } = await engine.lists.page(name, state, limit, from)
       return { jobs: jobs.map(infoOf), next }
     }
     const after = from ?? ''
     const [held, answers] = await Promise.all([
-      engine.held?.(name), ask({ want: 'running', service: name, after, limit: limit + 1 }),
+      engine.lists?.held(name), ask({ want: 'running', service: name, after, limit: limit + 1 }),
     ])
     const reported = new Map(answers.flatMap(({ running = [] }) => running).map((job) => [job.token, job]))
     // the engine also knows the jobs of workers that do not answer; those that do may use another queue
@@ -278,7 +278,7 @@ export class DurableJobs {
       isDone: false, peer: this.#port.name, attempt: 0, code: 'ERR_ABORTED', message: cancelledError().message,
       record: undefined,
     })
-    const bytes = await this.engine.cancel?.(token, outcome)
+    const bytes = await this.engine.control?.cancel(token, outcome)
     // a consumer may have taken the job meanwhile
     const isTaken = await elsewhere(token)
     if (bytes === undefined) return isTaken || this.discard(token)
@@ -351,7 +351,7 @@ export class DurableJobs {
 
   schedule(name: string, when: unknown, input: unknown, options: ScheduleOptions): Promise<void> {
     nameBytes('name', name, 'ERR_KEY')
-    this.#locks.check()
+    need(this.engine, 'records', 'a schedule')
     return this.scheduler.define(name, when, input, scheduleSettings(options, this.engine.priorityMax))
   }
 
@@ -361,7 +361,7 @@ export class DurableJobs {
    * @throws TelepathineError `ERR_OPTION` if the engine has no locks
    */
   lead(name: string, act: (hold: LockHold) => unknown, failed: (thrown: unknown) => void): Leader {
-    this.#locks.check()
+    need(this.engine, 'locks', 'lead')
     const leader = new Leader({ name, act, locks: this.#locks, clock: this.#port.clock, failed })
     this.#leaders.add(leader)
     if (this.#port.isRunning) leader.start()

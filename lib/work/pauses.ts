@@ -1,7 +1,7 @@
 import { TelepathineError } from '../gossip/errors.js'
 import { decodeValue, encodeValue, ownBytes } from '../peer/values.js'
+import { need } from '../queue/capabilities.js'
 import type { Engine, EngineRecord } from '../queue/engine.js'
-import type { Locks } from '../queue/locks.js'
 
 const version = 1
 /** The record of all paused names. No schedule has this name, as those begin with another character. */
@@ -11,12 +11,10 @@ const bytesMax = 512 << 10
 /** The names whose jobs wait until they are resumed, for all peers with the queue. */
 export class Pauses {
   readonly #engine: Engine
-  readonly #locks: Locks
   #names: ReadonlySet<string> = new Set()
 
-  constructor(engine: Engine, locks: Locks) {
+  constructor(engine: Engine) {
     this.#engine = engine
-    this.#locks = locks
   }
 
   get names(): Iterable<string> {
@@ -33,15 +31,15 @@ export class Pauses {
   }
 
   async set(name: string, isPaused: boolean): Promise<void> {
+    const store = need(this.#engine, 'records', 'pause')
     for (;;) {
-      this.#locks.check()
-      const records = (await this.#engine.records?.()) ?? []
+      const records = await store.all()
       this.update(records)
       if (this.has(name) === isPaused) return
       const revision = records.find((each) => each.name === pausesName)?.revision ?? 0
       const names = isPaused ? [...this.#names, name] : [...this.#names].filter((each) => each !== name)
       const bytes = ownBytes(encodeValue([version, ...names], bytesMax))
-      await this.#engine.replace?.({ name: pausesName, revision, bytes }, [])
+      await store.replace({ name: pausesName, revision, bytes }, [])
     }
   }
 }

@@ -2,8 +2,8 @@ import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { PeerPort } from '../peer/port.js'
 import { decodeValue, encodeValue, ownBytes } from '../peer/values.js'
+import { need } from '../queue/capabilities.js'
 import type { Engine, EngineRecord } from '../queue/engine.js'
-import type { Locks } from '../queue/locks.js'
 
 const log = createDebug('telepathine:work')
 
@@ -19,7 +19,6 @@ const aheadMs = 1_000
 export interface RateLimitsParts {
   readonly port: PeerPort
   readonly engine: Engine
-  readonly locks: Locks
 }
 
 /** How many jobs of a name may begin in a second, over all workers. */
@@ -117,14 +116,13 @@ export class RateLimits {
       const fields = change(fieldsOf(known))
       if (fields === undefined) return
       const bytes = ownBytes(encodeValue([version, ...fields], bytesMax))
-      const changed = await this.#parts.engine.replace?.({ name, revision: known?.revision ?? 0, bytes }, [])
+      const changed = await this.#parts.engine.records?.replace({ name, revision: known?.revision ?? 0, bytes }, [])
       if (changed !== undefined) return
     }
   }
 
   async #records(): Promise<EngineRecord[]> {
-    this.#parts.locks.check()
-    return (await this.#parts.engine.records?.()) ?? []
+    return need(this.#parts.engine, 'records', 'limit').all()
   }
 
   #pause(ms: number): Promise<void> {

@@ -2,8 +2,8 @@ import { createDebug } from '../common/debug.js'
 import { type Timetable, dueTimes, timetableOf, timeText, whenOf } from '../common/timetable.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { PeerPort } from '../peer/port.js'
+import { need } from '../queue/capabilities.js'
 import type { Engine, EngineRecord, NewJob } from '../queue/engine.js'
-import type { Locks } from '../queue/locks.js'
 import { decodeOutcome, encodeJob, jobError, keyedToken, newToken } from './job.js'
 import type { scheduleSettings } from './options.js'
 import { encodePayload, formOf } from './payload.js'
@@ -33,7 +33,6 @@ interface Schedule extends ScheduleRecord {
 export interface SchedulerParts {
   readonly port: PeerPort
   readonly engine: Engine
-  readonly locks: Locks
   /** Called with all records, at least every five seconds. */
   readonly observe?: (records: readonly EngineRecord[]) => void
 }
@@ -227,14 +226,13 @@ export class Scheduler {
   }
 
   async #records(): Promise<EngineRecord[]> {
-    this.#parts.locks.check()
-    const records = (await this.#parts.engine.records?.()) ?? []
+    const records = await need(this.#parts.engine, 'records', 'a schedule').all()
     this.#parts.observe?.(records)
     return records
   }
 
   async #replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
-    return this.#parts.engine.replace?.(record, jobs)
+    return need(this.#parts.engine, 'records', 'a schedule').replace(record, jobs)
   }
 }
 

@@ -35,7 +35,7 @@ t.test('schedules on JetStream', { skip }, async (t) => {
   t.test('a process adds the jobs that another one has left in a record', async (t) => {
     const engine = await open(server.url, { name: 'left', keepMs: 60_000 })
     t.teardown(() => engine.close())
-    const revision = await engine.replace?.({ name: 'r', revision: 0, bytes: Uint8Array.of(1) }, [])
+    const revision = await engine.records?.replace({ name: 'r', revision: 0, bytes: Uint8Array.of(1) }, [])
     const nc = await connect({ servers: server.url })
     t.teardown(() => nc.close())
     const job = { token: 'j', service: 's', bytes: 'Ag==', delayMs: 0, priority: 0, isKeyed: true }
@@ -45,17 +45,17 @@ t.test('schedules on JetStream', { skip }, async (t) => {
     const taken: Delivery[] = []
     await engine.consume('s', 5, (delivery) => taken.push(delivery))
     await until(async () => {
-      t.match(await engine.records?.(), [{ name: 'r', bytes: Buffer.of(1) }])
+      t.match(await engine.records?.all(), [{ name: 'r', bytes: Buffer.of(1) }])
       return taken.length > 0
     }, patienceMs)
     t.strictSame(taken.map(({ token, bytes }) => [token, [...bytes]]), [['j', [2]]])
-    const [record] = await engine.records?.() ?? []
+    const [record] = await engine.records?.all() ?? []
     t.ok((record?.revision ?? 0) > (revision ?? 0))
     const removed = { name: 'r', revision: record?.revision ?? 0, bytes: undefined }
-    t.equal(await engine.replace?.({ ...removed, revision: 1 }, []), undefined, 'the revision is old')
-    t.ok(await engine.replace?.(removed, []))
-    t.strictSame(await engine.records?.(), [])
-    t.ok(await engine.replace?.({ name: 'r', revision: 0, bytes: Uint8Array.of(3) }, []), 'it can be stored again')
+    t.equal(await engine.records?.replace({ ...removed, revision: 1 }, []), undefined, 'the revision is old')
+    t.ok(await engine.records?.replace(removed, []))
+    t.strictSame(await engine.records?.all(), [])
+    t.ok(await engine.records?.replace({ name: 'r', revision: 0, bytes: Uint8Array.of(3) }, []), 'it can be stored again')
   })
 })
 

@@ -254,7 +254,7 @@ t.test('a queue continues after LMDB has failed, for all of its users in the pro
   await one.engine.add(job('after'))
   await until(() => done.length === 2)
   t.strictSame(done, ['before', 'after'])
-  t.strictSame([await two.engine.has?.('lost'), await two.engine.has?.('after')], [false, true])
+  t.strictSame([await two.engine.control?.has('lost'), await two.engine.control?.has('after')], [false, true])
   await Promise.all([one.close(), two.close()])
 })
 

@@ -26,7 +26,7 @@ class FakeThread extends EventEmitter {
       starts.emit('start', thread)
       return thread as unknown as Worker
     })
-    first.report({ kind: 'open', priorityMax: 0, hasLocks: false })
+    first.report({ kind: 'open', priorityMax: 0, capabilities: [] })
     await engine.opened
     return { engine, first, next: async () => (await once(starts, 'start') as [FakeThread])[0] }
   }
@@ -34,7 +34,7 @@ class FakeThread extends EventEmitter {
   static engine(): { thread: FakeThread; engine: ThreadEngine } {
     const thread = new FakeThread()
     const engine = new ThreadEngine(() => thread as unknown as Worker)
-    thread.report({ kind: 'open', priorityMax: 0, hasLocks: false })
+    thread.report({ kind: 'open', priorityMax: 0, capabilities: [] })
     return { thread, engine }
   }
 
@@ -184,7 +184,7 @@ t.test('a new thread continues the consumers and watches of a failed one', async
   failing.report({ kind: 'failed', serial: 0, error: { code: 'ERR_QUEUE', message: 'no server' } })
   const second = await again
   await t.rejects(engine.depths(), down)
-  second.report({ kind: 'open', priorityMax: 0, hasLocks: false })
+  second.report({ kind: 'open', priorityMax: 0, capabilities: [] })
   const [join, consume, watch, ...others] = await second.take() as [ThreadRequest, ThreadRequest, ThreadRequest]
   t.strictSame([join.method, join.args], ['join', ['peer']])
   second.done(join)
@@ -216,7 +216,7 @@ t.test('a new thread tries to start a consumer until it succeeds, or the consume
   const replaced = next()
   first.emit('exit', 1)
   const second = await replaced
-  second.report({ kind: 'open', priorityMax: 0, hasLocks: false })
+  second.report({ kind: 'open', priorityMax: 0, capabilities: [] })
   second.failed(await second.one('consume'), 'ERR_QUEUE')
   const request = await second.one('consume')
   const stopping = consumer.stop()
@@ -234,7 +234,7 @@ t.test('a closed queue rejects all requests, and its thread is not replaced', as
     started++
     return thread as unknown as Worker
   })
-  thread.report({ kind: 'open', priorityMax: 0, hasLocks: false })
+  thread.report({ kind: 'open', priorityMax: 0, capabilities: [] })
   const pending = engine.depths()
   const closing = engine.close()
   const [, close] = await thread.take() as [ThreadRequest, ThreadRequest]

@@ -135,7 +135,7 @@ t.test('one process at a time holds a lock of a cluster while each server fails 
       const lost = (): void => {
         if (holder === own) holder = undefined
       }
-      const lock = await engine.lock?.({ name: 'x', signal, lost }).catch(() => undefined)
+      const lock = await engine.locks?.lock({ name: 'x', signal, lost }).catch(() => undefined)
       if (lock === undefined) continue
       if (holder !== undefined) t.fail('two holders')
       holder = own

@@ -1,0 +1,32 @@
+import { TelepathineError } from '../gossip/errors.js'
+import type { Capabilities, Capability } from './engine.js'
+
+const folderOrNats = 'a queue in a folder (file:) or on NATS JetStream (nats:)'
+
+/** The engines that have each capability, for the error of one that lacks it. */
+const providers: Readonly<Record<Capability, string>> = {
+  locks: folderOrNats,
+  records: folderOrNats,
+  control: folderOrNats,
+  lists: 'a queue in a folder (file:)',
+  backup: 'a queue in a folder (file:)',
+}
+
+/**
+ * A capability of an engine.
+ *
+ * @param feature what the user asked for, as the subject of the error
+ * @throws TelepathineError `ERR_OPTION` if the engine lacks it
+ */
+export function need<C extends Capability>(
+  engine: Capabilities, capability: C, feature: string,
+): NonNullable<Capabilities[C]> {
+  const found = engine[capability]
+  if (found === undefined) throw new TelepathineError('ERR_OPTION', `${feature} needs ${providers[capability]}`)
+  return found
+}
+
+/** The names of an engine's capabilities. */
+export function capabilitiesOf(engine: Capabilities): Capability[] {
+  return (Object.keys(providers) as Capability[]).filter((capability) => engine[capability] !== undefined)
+}
