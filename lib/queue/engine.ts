@@ -116,6 +116,8 @@ export interface EngineLocks {
 export interface EngineRecords {
   /** All records, except those of a later release. */
   all(): Promise<EngineRecord[]>
+  /** One record, in a time that does not grow with their number. Undefined if {@link EngineRecords.all} lacks it. */
+  get(name: string): Promise<EngineRecord | undefined>
   /**
    * Replaces a record if it still has this revision, and adds jobs: both or neither. All jobs are keyed. Resolves to
    * the new revision; to undefined if the record has changed.

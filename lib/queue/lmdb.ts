@@ -102,6 +102,7 @@ class LMDBEngine implements Engine {
   readonly locks: EngineLocks = { lock: (request) => this.#locks.lock(request) }
   readonly records: EngineRecords = {
     all: async () => this.#read(() => this.#records.all()),
+    get: async (name) => this.#read(() => this.#records.get(name)),
     replace: (record, jobs) => this.#replace(record, jobs),
   }
   readonly control: EngineControl = {

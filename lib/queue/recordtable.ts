@@ -31,6 +31,12 @@ export class RecordTable {
     })
   }
 
+  /** Undefined if there is none, or a later release stored it. */
+  get(name: string): EngineRecord | undefined {
+    const row = this.#table.get(['record', name]) as Row | undefined
+    return row?.[0] === version ? { name, revision: row[1], bytes: row[2] } : undefined
+  }
+
   /** Returns the new revision; undefined if the record has another one than expected. */
   replace({ name, revision, bytes }: EngineRecord): number | undefined {
     const known = this.#table.get(['record', name]) as Row | undefined

@@ -316,7 +316,11 @@ export class ThreadEngine implements Engine {
   #offer(capabilities: readonly Capability[]): void {
     if (capabilities.includes('locks')) this.locks = { lock: (request) => this.#lock(request) }
     if (capabilities.includes('records')) {
-      this.records = { all: () => this.#request('records'), replace: (record, jobs) => this.#replace(record, jobs) }
+      this.records = {
+        all: () => this.#request('records'),
+        get: (name) => this.#request('record', name),
+        replace: (record, jobs) => this.#replace(record, jobs),
+      }
     }
     if (capabilities.includes('control')) {
       this.control = {

@@ -96,6 +96,7 @@ async function answer(engine: Engine, { serial, method, args }: ThreadRequest): 
       return void locks.delete(first)
     case 'cancel': return detachedIfAny(await engine.control?.cancel(first, second))
     case 'records': return engine.records?.all()
+    case 'record': return engine.records?.get(first)
     case 'replace': return engine.records?.replace(first, second)
     case 'dead': return engine.dead(first, second)
     case 'revive': return engine.revive(first)

@@ -45,7 +45,7 @@ t.test('schedules on JetStream', { skip }, async (t) => {
     const taken: Delivery[] = []
     await engine.consume('s', 5, (delivery) => taken.push(delivery))
     await until(async () => {
-      t.match(await engine.records?.all(), [{ name: 'r', bytes: Buffer.of(1) }])
+      t.match(await engine.records?.all(), [{ name: 'r', bytes: Uint8Array.of(1) }])
       return taken.length > 0
     }, patienceMs)
     t.strictSame(taken.map(({ token, bytes }) => [token, [...bytes]]), [['j', [2]]])

@@ -1,4 +1,4 @@
-import type { JetStreamManager, StoredMsg } from '@nats-io/jetstream'
+import type { JetStreamManager, StoredMsg, StreamInfo } from '@nats-io/jetstream'
 import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../gossip/errors.js'
@@ -18,8 +18,6 @@ const againMs = 100
 /** Answers of the server if a message to be removed does not exist. */
 const absent: ReadonlySet<unknown> = new Set([ServerCode.noMessage, ServerCode.noSequence, ServerCode.notDeleted])
 const nothing = new Uint8Array(0)
-/** Pause before a replica that lacks a message is asked again. */
-const behindMs = 20
 /** Sequence number of the message that this one follows. */
 const afterHeader = 'After'
 const expectedHeader = 'Nats-Expected-Last-Subject-Sequence'
@@ -157,8 +155,11 @@ export class Messages {
   /** The first message of a subject with at least this sequence number. */
   next(kind: StreamKind, subject: string, seq: number): Promise<StoredMsg | undefined> {
     return this.persist(async () => {
+      // as in `last`: a replica may lack the message
+      const api = this.isReplicated ? this.#jsm.streams : this.#jsm.direct
+      const query = { seq, next_by_subj: subject }
       try {
-        return (await this.#jsm.direct.getMessage(this.stream(kind), { seq, next_by_subj: subject })) ?? undefined
+        return (await api.getMessage(this.stream(kind), query)) ?? undefined
       } catch (error) {
         if (codeOf(error) === ServerCode.noMessage || codeOf(error) === 404) return undefined
         throw error
@@ -188,13 +189,9 @@ export class Messages {
       throw error
     }
     if (!this.isReplicated) return seq
-    for (const until = Date.now() + persistMs; Date.now() < until;) {
-      const first = await this.next(kind, subject, after + 1)
-      if (first !== undefined) return first.seq === seq ? seq : undefined
-      // a replica answered that has not received the message yet
-      await new Promise((resolve) => setTimeout(resolve, behindMs))
-    }
-    throw new TelepathineError('ERR_QUEUE', 'JetStream: a replica lacks a message that was stored')
+    const first = await this.next(kind, subject, after + 1)
+    if (first === undefined) throw new TelepathineError('ERR_QUEUE', 'JetStream lacks a message that it has stored')
+    return first.seq === seq ? seq : undefined
   }
 
   /** The last message of a subject that counts; see {@link Messages.storeAfter}. */
@@ -262,14 +259,14 @@ export class Messages {
     return state.last_seq
   }
 
-  /** The same; 0 if the stream does not exist. */
-  lastSequenceIfAny(kind: StreamKind): Promise<number> {
+  /** Undefined if the stream does not exist. */
+  infoIfAny(kind: StreamKind): Promise<StreamInfo | undefined> {
     return this.persist(async () => {
       try {
-        return (await this.#jsm.streams.info(this.stream(kind))).state.last_seq
+        return await this.#jsm.streams.info(this.stream(kind))
       } catch (error) {
         if (codeOf(error) !== ServerCode.noStream) throw error
-        return 0
+        return undefined
       }
     })
   }

@@ -10,6 +10,8 @@ const log = createDebug('telepathine:queue')
 const version = 1
 /** A process that has changed a record adds its jobs at once. Others do that if they find them after this time. */
 const leftMs = 2_000
+/** Most records that are requested at a time. */
+const readsMax = 100
 
 /** The last message of a record. */
 interface RecordMessage {
@@ -47,8 +49,15 @@ export class StreamRecords {
   readonly #streams: Streams
   readonly #add: (job: NewJob) => Promise<void>
   readonly #known = new Map<string, KnownRecord>()
-  /** The last sequence number that is known. */
+  /** Names of the records that contain jobs. */
+  readonly #withJobs = new Set<string>()
+  /** The sequence number up to which the stream has been read. */
   #seq = 0
+  /** When the stream that was read had been created. Undefined if it has to be read again. */
+  #created: string | undefined
+  /** The read under way or the last one, and the one that follows it. */
+  #reading: Promise<unknown> = Promise.resolve()
+  #nextReading: Promise<void> | undefined
 
   constructor(messages: Messages, streams: Streams, add: (job: NewJob) => Promise<void>) {
     this.#messages = messages
@@ -57,29 +66,14 @@ export class StreamRecords {
   }
 
   async all(): Promise<EngineRecord[]> {
-    const last = await this.#messages.lastSequenceIfAny('schedules')
-    if (last < this.#seq) {
-      // the server has lost the stream
-      this.#known.clear()
-      this.#seq = 0
-    }
-    const subjects = this.#messages.subject('schedule', '*')
-    while (this.#seq < last) {
-      const next = await this.#messages.next('schedules', subjects, this.#seq + 1)
-      if (next === undefined) break
-      const name = decodeName(next.subject.split('.').at(-1) as string)
-      const known = this.#known.get(name)
-      const counts = known === undefined || !this.#messages.isReplicated || afterOf(next.header) === known.seq
-      const content = counts ? { message: decodeMessage(next.data), seenAt: performance.now() } : known
-      this.#known.set(name, { ...content, name, seq: next.seq })
-      this.#seq = next.seq
-    }
-    this.#seq = Math.max(this.#seq, last)
-    for (const record of this.#known.values()) await this.#addLeft(record)
-    return [...this.#known.values()].flatMap(({ name, seq, message }) =>
-      message.version === version && message.bytes !== null
-        ? [{ name, revision: seq, bytes: Buffer.from(message.bytes, 'base64') }]
-        : [])
+    await this.#refresh()
+    return [...this.#known.values()].flatMap((known) => recordOf(known) ?? [])
+  }
+
+  async get(name: string): Promise<EngineRecord | undefined> {
+    await this.#refresh()
+    const known = this.#known.get(name)
+    return known && recordOf(known)
   }
 
   /** Resolves to the new revision; to undefined if the record has another one than expected. */
@@ -87,8 +81,80 @@ export class StreamRecords {
     await this.#streams.use('schedules')
     const known = this.#known.get(name)
     const text = bytes === undefined ? null : Buffer.from(bytes).toString('base64')
-    const left = known !== undefined && known.seq === revision ? known.message.jobs : []
-    return this.#store(name, text, [...left, ...jobs.map(encodeJob)], revision)
+    if (known?.seq !== revision || known.message.jobs.length === 0) {
+      return this.#store(name, text, jobs.map(encodeJob), revision)
+    }
+    if (jobs.length === 0) return this.#store(name, text, known.message.jobs, revision)
+    // the caller has decided on its jobs while the queue lacked the earlier ones, so it has to decide again
+    await this.#store(name, known.message.bytes, known.message.jobs, revision)
+    return undefined
+  }
+
+  /** Reads all changes that were stored before the call. One read runs at a time, and waiting callers share the next. */
+  #refresh(): Promise<void> {
+    if (this.#nextReading === undefined) {
+      this.#nextReading = this.#reading.then(() => {
+        this.#nextReading = undefined
+        return this.#read()
+      })
+      this.#reading = this.#nextReading.catch(() => undefined)
+    }
+    return this.#nextReading
+  }
+
+  async #read(): Promise<void> {
+    const info = await this.#messages.infoIfAny('schedules')
+    if (info === undefined || info.state.messages === 0) return this.#begin(undefined, 0, [])
+    const { created, config, state: { last_seq: last } } = info
+    this.#messages.isReplicated ||= config.num_replicas > 1
+    // the server may have lost the stream, or its end
+    if (created !== this.#created || last < this.#seq) this.#begin(created, last, await this.#readEach())
+    await this.#readUpTo(last)
+    await Promise.all([...this.#withJobs].map((name) => this.#addLeft(this.#known.get(name) as KnownRecord)))
+  }
+
+  #begin(created: string | undefined, seq: number, records: readonly KnownRecord[]): void {
+    this.#created = created
+    this.#seq = seq
+    this.#known.clear()
+    this.#withJobs.clear()
+    for (const record of records) this.#remember(record)
+  }
+
+  /** Reads the records without their histories, which have many times as many messages. */
+  async #readEach(): Promise<KnownRecord[]> {
+    const subjects = await this.#messages.subjects('schedules', this.#messages.subject('schedule', '*'))
+    const records: KnownRecord[] = []
+    for (let at = 0; at < subjects.length; at += readsMax) {
+      await Promise.all(subjects.slice(at, at + readsMax).map(async (subject) => {
+        const { data, last } = await this.#messages.current('schedules', subject)
+        if (data === undefined) return
+        records.push({ name: nameOf(subject), seq: last, message: decodeMessage(data), seenAt: performance.now() })
+      }))
+    }
+    return records
+  }
+
+  async #readUpTo(last: number): Promise<void> {
+    const subjects = this.#messages.subject('schedule', '*')
+    while (this.#seq < last) {
+      const next = await this.#messages.next('schedules', subjects, this.#seq + 1)
+      if (next === undefined) return
+      this.#seq = next.seq
+      const name = nameOf(next.subject)
+      const known = this.#known.get(name)
+      if (known !== undefined && known.seq >= next.seq) continue
+      const counts = known === undefined || !this.#messages.isReplicated || afterOf(next.header) === known.seq
+      const content = counts ? { message: decodeMessage(next.data), seenAt: performance.now() } : known
+      this.#remember({ ...content, name, seq: next.seq })
+    }
+  }
+
+  #remember(record: KnownRecord): void {
+    const { name, message } = record
+    this.#known.set(name, record)
+    if (message.version === version && message.jobs.length > 0) this.#withJobs.add(name)
+    else this.#withJobs.delete(name)
   }
 
   /** Stores a record with jobs, adds them, and stores the record without them. */
@@ -102,9 +168,10 @@ export class StreamRecords {
   }
 
   async #addLeft({ name, seq, message, seenAt }: KnownRecord): Promise<void> {
-    if (message.version !== version || message.jobs.length === 0 || performance.now() - seenAt < leftMs) return
+    if (performance.now() - seenAt < leftMs) return
     log('%s: a process has left %d jobs', name, message.jobs.length)
-    await this.#store(name, message.bytes, message.jobs, seq)
+    // the records stay readable while the server refuses jobs
+    await this.#store(name, message.bytes, message.jobs, seq).catch((error: unknown) => log('%s: %O', name, error))
   }
 
   /** Resolves to undefined if the last message has another sequence number than expected. */
@@ -125,11 +192,32 @@ export class StreamRecords {
         if (found?.id === message.id) return last
         // a removed record counts as none
         const isRemoved = revision === 0 && found?.bytes === null && last !== expected
-        if (!isRemoved) return undefined
+        if (!isRemoved) return void this.#checkKnown(name, revision, last)
         expected = last
       }
     })
   }
+
+  /**
+   * After a refused change: has the stream read again if no message still to be read explains the refusal. The server
+   * has then lost messages, and the change would be refused for ever.
+   */
+  #checkKnown(name: string, revision: number, last: number): void {
+    const known = this.#known.get(name)
+    const isAsKnown = ((known && recordOf(known))?.revision ?? 0) === revision
+    if (isAsKnown && last <= this.#seq && last !== (known?.seq ?? 0)) this.#created = undefined
+  }
+}
+
+/** Undefined if it was removed, or a later release stored it. */
+function recordOf({ name, seq, message }: KnownRecord): EngineRecord | undefined {
+  if (message.version !== version || message.bytes === null) return undefined
+  // not `Buffer.from`, whose pool would be copied to the peer's thread
+  return { name, revision: seq, bytes: new Uint8Array(Buffer.from(message.bytes, 'base64')) }
+}
+
+function nameOf(subject: string): string {
+  return decodeName(subject.split('.').at(-1) as string)
 }
 
 function newId(): string {

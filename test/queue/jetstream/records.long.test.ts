@@ -1,0 +1,91 @@
+import { jetstreamManager } from '@nats-io/jetstream'
+import { connect, headers } from '@nats-io/transport-node'
+import t, { type Test } from 'tap'
+import type { NewJob } from '../../../lib/queue/engine.js'
+import { Messages } from '../../../lib/queue/jetstream/messages.js'
+import { StreamRecords } from '../../../lib/queue/jetstream/records.js'
+import { Streams } from '../../../lib/queue/jetstream/streams.js'
+import { missing, nats } from '../fixtures/servers.js'
+
+t.setTimeout(120_000)
+
+const job = (token: string): NewJob =>
+  ({ token, service: 's', bytes: Uint8Array.of(1), delayMs: 0, priority: 0, isKeyed: true })
+
+async function put(records: StreamRecords, name: string, byte: number | undefined): Promise<void> {
+  const revision = (await records.all()).find((record) => record.name === name)?.revision ?? 0
+  const bytes = byte === undefined ? undefined : Uint8Array.of(byte)
+  if ((await records.replace({ name, revision, bytes }, [])) === undefined) throw new Error(`${name} has changed`)
+}
+
+async function listed(records: StreamRecords): Promise<string[]> {
+  return (await records.all()).map(({ name, bytes }) => `${name}=${bytes?.[0]}`).toSorted()
+}
+
+t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async (t) => {
+  const server = await nats()
+  t.teardown(() => server.remove())
+
+  const opened = async (t: Test, name: string, add = async (_: NewJob): Promise<void> => undefined) => {
+    const nc = await connect({ servers: server.url })
+    const jsm = await jetstreamManager(nc)
+    const messages = new Messages(nc, jsm, headers, name)
+    t.teardown(async () => {
+      await nc.close()
+      messages.close()
+    })
+    const streams = new Streams(nc, jsm, messages, 60_000)
+    await streams.prepare(1)
+    return { nc, jsm, messages, records: new StreamRecords(messages, streams, add) }
+  }
+
+  await t.test('a reader sees each change although a replica is behind', async (t) => {
+    const [writer, reader] = [await opened(t, 'behind'), await opened(t, 'behind')]
+    writer.messages.isReplicated = reader.messages.isReplicated = true
+    await put(writer.records, 'a', 1)
+    t.strictSame(await listed(reader.records), ['a=1'])
+    reader.jsm.direct.getMessage = async () => null
+    await put(writer.records, 'a', undefined)
+    await put(writer.records, 'b', 2)
+    t.strictSame(await listed(reader.records), ['b=2'])
+  })
+
+  await t.test('a reader notices a new stream that has grown past the lost one', async (t) => {
+    const [writer, reader] = [await opened(t, 'lost'), await opened(t, 'lost')]
+    await put(writer.records, 'old', 1)
+    t.strictSame(await listed(reader.records), ['old=1'])
+    await writer.jsm.streams.delete('lost_schedules')
+    for (const name of ['a', 'b']) await put(writer.records, name, 2)
+    t.strictSame(await listed(reader.records), ['a=2', 'b=2'])
+  })
+
+  await t.test('a record whose messages were purged can be stored again', async (t) => {
+    const { records, jsm } = await opened(t, 'purged')
+    for (const name of ['a', 'b']) await put(records, name, 1)
+    await records.all()
+    await jsm.streams.purge('purged_schedules', { filter: `purged.schedule.${Buffer.from('a').toString('base64url')}` })
+    await t.rejects(put(records, 'a', 2), { message: 'a has changed' })
+    await put(records, 'a', 2)
+    t.strictSame(await listed(records), ['a=2', 'b=1'])
+  })
+
+  await t.test('new jobs are refused while the queue lacks earlier ones of the record', async (t) => {
+    const dying = await opened(t, 'left', () => Promise.reject(new Error('died')))
+    const added: string[] = []
+    const { records } = await opened(t, 'left', async ({ token }) => void added.push(token))
+    await t.rejects(dying.records.replace({ name: 'r', revision: 0, bytes: Uint8Array.of(1) }, [job('first')]))
+    const [{ revision } = { revision: 0 }] = await records.all()
+    t.equal(await records.replace({ name: 'r', revision, bytes: Uint8Array.of(2) }, [job('second')]), undefined)
+    t.strictSame(added, ['first'])
+    t.strictSame(await listed(records), ['r=1'])
+  })
+
+  await t.test('a new reader does not read the histories of records, and concurrent ones share a read', async (t) => {
+    const [writer, reader] = [await opened(t, 'long'), await opened(t, 'long')]
+    for (let round = 0; round < 50; round++) await put(writer.records, 'a', round)
+    const before = reader.nc.stats().outMsgs
+    const lists = await Promise.all([1, 2, 3].map(() => listed(reader.records)))
+    t.strictSame(lists.flat(), ['a=49', 'a=49', 'a=49'])
+    t.ok(reader.nc.stats().outMsgs - before < 10)
+  })
+})
