@@ -1,4 +1,4 @@
-import type { Clock } from '../lib/common/clock.js'
+import type { Clock, SimulatedProcess } from '../lib/common/clock.js'
 import type { ScheduledEvent } from './queue.js'
 import type { Machine } from './machine.js'
 
@@ -10,15 +10,25 @@ export class VirtualClock implements Clock {
   readonly #machine: Machine
   readonly #epoch: number
   #pending = 0
+  #simulated: SimulatedProcess | undefined
 
-  constructor(machine: Machine) {
+  constructor(machine: Machine, epoch = machine.epoch) {
     this.#machine = machine
-    this.#epoch = machine.epoch
+    this.#epoch = epoch
   }
 
   /** Number of timers that are still to run. */
   get pending(): number {
     return this.#pending
+  }
+
+  get simulated(): SimulatedProcess {
+    const machine = this.#machine
+    return (this.#simulated ??= {
+      clock: new VirtualClock(machine, this.#epoch),
+      outside: outsideOf(machine),
+      onCrash: (run) => (machine.epoch === this.#epoch ? void machine.onCrash.push(run) : run()),
+    })
   }
 
   now(): number {
@@ -75,6 +85,32 @@ export class VirtualClock implements Clock {
     machine.time.after(Number.isNaN(delayUs) ? 1 : delayUs, timer)
     return settle
   }
+}
+
+/** A clock on the same virtual time that does not depend on the state of the machine. */
+function outsideOf(machine: Machine): Clock {
+  const { time } = machine
+  const set = (delayUs: number, run: () => void): (() => void) => {
+    let isPending = true
+    time.after(delayUs, {
+      run: () => {
+        if (!isPending) return
+        machine.beforeRun()
+        run()
+      },
+    })
+    return () => void (isPending = false)
+  }
+  const outside: Clock = {
+    now: () => time.nowMs,
+    wall: () => time.wallMs,
+    after: (ms, run) => set(Math.max(1, ms * 1_000), run),
+    soon: (run) => set(0, run),
+    get simulated() {
+      return { clock: outside, outside, onCrash: () => undefined }
+    },
+  }
+  return outside
 }
 
 /** Longer delays count as a year. */

@@ -62,6 +62,8 @@ export class Machine {
   readonly awaited = new Set<() => void>()
   /** Called when such a wait begins. */
   onAwaited: () => void = nothing
+  /** Functions that are called once, when its process is killed. */
+  readonly onCrash: (() => void)[] = []
   #pausedUntilUs = 0
   #pausedAtUs = 0
   #stalledUs = 0
@@ -140,6 +142,7 @@ export class Machine {
     this.#pausedUntilUs = 0
     this.#takeHeld()
     for (const end of this.awaited) end()
+    for (const run of this.onCrash.splice(0)) run()
   }
 
   #takeHeld(): Record<Phase, ScheduledEvent[]> {

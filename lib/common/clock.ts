@@ -17,6 +17,26 @@ export interface Clock {
    * @internal
    */
   awaited?(promise: Promise<void>): Promise<void>
+  /**
+   * For virtual time: the process that this clock belongs to.
+   *
+   * @internal
+   */
+  readonly simulated?: SimulatedProcess | undefined
+}
+
+/**
+ * A process in a simulation, for what it has open beside its peer.
+ *
+ * @internal
+ */
+export interface SimulatedProcess {
+  /** A clock of the process whose timers may outlast the peer. */
+  readonly clock: Clock
+  /** A clock of the simulation itself, which no crash, stall or skew affects. */
+  readonly outside: Clock
+  /** Calls `run` when the process is killed; at once if it is dead. */
+  onCrash(run: () => void): void
 }
 
 /** Longest delay that one timer of the system can hold, about 25 days. A longer one would end at once. */

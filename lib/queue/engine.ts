@@ -5,6 +5,7 @@
  * A job is in one state at a time: waiting (perhaps for its delay to end), held by one consumer, or a dead letter. It
  * leaves the engine through {@link Engine.finish} or {@link Engine.discard}, which store an outcome in its place.
  */
+import type { Random } from '../gossip/random.js'
 
 /** A job to be stored. */
 export interface NewJob {
@@ -175,6 +176,8 @@ export type Capability = keyof Capabilities
 export interface Engine extends Capabilities {
   /** The highest priority; 0 if the engine has no priorities. */
   readonly priorityMax: number
+  /** In a simulation, the source of tokens, so that a seed repeats the run. */
+  readonly random?: Random | undefined
   /** Publishes for which peer this engine holds jobs. Called before the first {@link Engine.consume}. */
   join(peer: string): Promise<void>
   /**

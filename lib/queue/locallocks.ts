@@ -1,3 +1,4 @@
+import type { Clock } from '../common/clock.js'
 import type { EngineLock, LockRequest } from './engine.js'
 import type { LockTable, LockUser } from './locktable.js'
 import type { Step } from './writer.js'
@@ -7,6 +8,7 @@ const againMs = 1_000
 
 export interface LocalLocksParts {
   readonly table: LockTable
+  readonly clock: Clock
   /** The id of this process. */
   readonly process: string
   readonly read: <T>(read: () => T) => T
@@ -84,12 +86,12 @@ export class LocalLocks {
 
   /** Resolves when the request is removed, or the queue is closed, which removes it as well. */
   async #leave(name: string, user: LockUser, turn: number): Promise<void> {
-    const { table, write, isClosed } = this.#parts
+    const { table, clock, write, isClosed } = this.#parts
     while (!isClosed()) {
       try {
         return await write((_, now, notices) => addNotice(notices, table.leave(name, user, turn, now)))
       } catch {
-        await new Promise((resolve) => setTimeout(resolve, againMs).unref())
+        await new Promise<void>((resolve) => clock.after(againMs, resolve))
       }
     }
   }

@@ -1,13 +1,13 @@
 import { describe, refuse } from '../common/arguments.js'
+import type { Clock } from '../common/clock.js'
 import { checkSignal, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/times.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { need } from './capabilities.js'
 import type { Engine, EngineLock } from './engine.js'
 import { settled } from './remote.js'
+import { afterAlive } from './timers.js'
 
-/** Longest delay of a timer. */
-const delayMsMax = 2 ** 31 - 1
 const waitMsDefault = 30_000
 const nameBytesMax = 200
 /** How long functions have to end when the queue is closed, and a lock to be released. */
@@ -34,11 +34,13 @@ export interface LockHold {
 /** The locks that this process holds or waits for. */
 export class Locks {
   readonly #engine: Engine
+  readonly #clock: Clock
   /** Functions that abort a lock or the wait for it, each with a promise that resolves when that has ended. */
   readonly #uses = new Map<(why: TelepathineError) => void, Promise<unknown>>()
 
-  constructor(engine: Engine) {
+  constructor(engine: Engine, clock: Clock) {
     this.#engine = engine
+    this.#clock = clock
   }
 
   async lock<T>(name: string, act: (hold: LockHold) => T | PromiseLike<T>, options: LockOptions): Promise<T> {
@@ -77,7 +79,7 @@ export class Locks {
         }
         return await act({ signal: held.signal, token: lock.token })
       } finally {
-        if (lock !== undefined) await settled(lock.release(), endMs)
+        if (lock !== undefined) await settled(lock.release(), endMs, this.#clock)
       }
     } finally {
       signal?.removeEventListener('abort', onAbort)
@@ -90,7 +92,7 @@ export class Locks {
   async end(why: string): Promise<void> {
     const uses = [...this.#uses]
     for (const [abort] of uses) abort(new TelepathineError('ERR_QUEUE', why))
-    if (uses.length > 0) await settled(Promise.all(uses.map(([, ended]) => ended)), endMs)
+    if (uses.length > 0) await settled(Promise.all(uses.map(([, ended]) => ended)), endMs, this.#clock)
   }
 
   async #acquire(
@@ -99,14 +101,11 @@ export class Locks {
     const { signal } = wait
     const locks = need(this.#engine, 'locks', 'lock')
     if (waitMs === 0) wait.abort()
-    // also keeps the process alive while it waits
-    const timer = waitMs > delayMsMax
-      ? setInterval(() => undefined, delayMsMax)
-      : setTimeout(() => wait.abort(), waitMs)
+    const cancelTimer = afterAlive(this.#clock, waitMs, () => wait.abort())
     try {
       return await locks.lock({ name, signal, lost })
     } finally {
-      clearTimeout(timer)
+      cancelTimer()
     }
   }
 }

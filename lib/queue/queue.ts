@@ -1,6 +1,8 @@
 import { refuse } from '../common/arguments.js'
+import { type Clock, systemClock } from '../common/clock.js'
 import { OptionReader } from '../common/options.js'
 import { TelepathineError } from '../gossip/errors.js'
+import type { Random } from '../gossip/random.js'
 import type { Engine, EngineSettings } from './engine.js'
 import { type LockHold, type LockOptions, Locks } from './locks.js'
 
@@ -13,6 +15,12 @@ export interface QueueOptions {
   name?: string
   /** How long outcomes are kept, milliseconds from 1,000 to 30 days; default one hour. */
   keep?: number
+}
+
+/** What a queue may take from a peer that uses it. */
+export interface QueuePeer {
+  readonly clock: Clock
+  readonly random: Random
 }
 
 const keepMsDefault = 3_600_000
@@ -59,10 +67,10 @@ export class Queue {
   #why: TelepathineError | undefined
 
   /** @internal */
-  constructor(url: string, engine: Engine) {
+  constructor(url: string, engine: Engine, clock: Clock = systemClock) {
     this.url = url
     this.engine = engine
-    this.locks = new Locks(engine)
+    this.locks = new Locks(engine, clock)
   }
 
   /**
@@ -91,7 +99,8 @@ export class Queue {
   async backup(folder: string): Promise<void> {
     if (typeof folder !== 'string' || folder === '') throw refuse('queue backup', folder, 'the path of a folder')
     if (this.engine.backup === undefined) {
-      throw new TelepathineError('ERR_OPTION', `queue backup: ${this.url} is copied by the tools of its server`)
+      const how = this.url === 'memory:' ? 'cannot be copied' : 'is copied by the tools of its server'
+      throw new TelepathineError('ERR_OPTION', `queue backup: ${this.url} ${how}`)
     }
     try {
       await this.engine.backup.copyTo(folder)
@@ -114,6 +123,11 @@ export class Queue {
     }
   }
 
+  /** @internal The queue as this peer uses it. */
+  forPeer(_: QueuePeer): Queue {
+    return this
+  }
+
   /** @internal Calls the listener when the queue ends. Returns a function that removes it. */
   use(listener: (why: TelepathineError) => void): () => void {
     const why = this.#why
@@ -134,20 +148,10 @@ export class Queue {
   }
 }
 
-/**
- * Opens a queue for durable work. The URL selects its engine:
- *
- * - `file:./queue` is a folder, for any number of processes on this machine. Requires the package `lmdb`.
- * - `nats://host:4222` is NATS JetStream. Requires `@nats-io/jetstream` and `@nats-io/transport-node`.
- * - `amqp://user:password@host` is RabbitMQ. Requires `amqplib`.
- *
- * @throws TelepathineError by rejection: `ERR_OPTION` for another URL, or if a package is missing, which the message
- * names; `ERR_QUEUE` if the queue cannot be opened
- */
-export async function openQueue(url: string, options: QueueOptions = {}): Promise<Queue> {
-  const settings = settingsOf(options)
+/** Opens a queue whose engine stores its jobs beyond this process; see `openQueue`. */
+export async function openStored(url: string, settings: EngineSettings): Promise<Queue> {
   const found = typeof url === 'string' ? engines.find(({ scheme }) => scheme.test(url)) : undefined
-  if (found === undefined) throw refuse('queue url', url, 'file:<folder>, nats://<host>, amqp://<host>')
+  if (found === undefined) throw refuse('queue url', url, 'file:<folder>, nats://<host>, amqp://<host>, memory:')
   try {
     return new Queue(url.replace(/^(\w+:\/\/)[^/?#]*@/, '$1'), await found.open(url, settings))
   } catch (error) {
@@ -173,7 +177,7 @@ function decoded(text: string): string {
 
 const queueOptions = new OptionReader<QueueOptions>(['name', 'keep'])
 
-function settingsOf(options: QueueOptions): EngineSettings {
+export function settingsOf(options: QueueOptions): EngineSettings {
   const { name = 'telepathine', keep = keepMsDefault } = queueOptions.read(options)
   if (typeof name !== 'string' || !/^[\w-]{1,32}$/.test(name)) {
     throw refuse('queue name', name, '1 to 32 letters, digits, - or _')

@@ -1,19 +1,21 @@
 /** Shared by the engines that talk to a server. */
+import { type Clock, systemClock } from '../common/clock.js'
 import type { OutcomeListener } from './engine.js'
+import { afterAlive } from './timers.js'
 
 /** Resolves when a promise settles either way, at the latest after `ms`. */
-export async function settled(promise: Promise<unknown>, ms: number): Promise<void> {
-  await within(promise.catch(() => undefined), ms)
+export async function settled(promise: Promise<unknown>, ms: number, clock: Clock = systemClock): Promise<void> {
+  await within(promise.catch(() => undefined), ms, clock)
 }
 
 /** Resolves like the promise; to undefined if that takes longer than `ms`. */
-export async function within<T>(promise: Promise<T>, ms: number): Promise<T | undefined> {
-  let timer: NodeJS.Timeout | undefined
-  const timeout = new Promise<undefined>((resolve) => (timer = setTimeout(() => resolve(undefined), ms)))
+export async function within<T>(promise: Promise<T>, ms: number, clock: Clock = systemClock): Promise<T | undefined> {
+  let cancelTimer = (): void => undefined
+  const timeout = new Promise<undefined>((resolve) => (cancelTimer = afterAlive(clock, ms, () => resolve(undefined))))
   try {
     return await Promise.race([promise, timeout])
   } finally {
-    clearTimeout(timer)
+    cancelTimer()
   }
 }
 

@@ -13,6 +13,10 @@ export type Step<T> = (ledger: Ledger, now: number, notices: Set<string>) => T
 export interface Transactions {
   /** Runs a function in a transaction. Resolves when its changes are on disk. */
   transaction(act: () => void): Promise<unknown>
+  /** Unix time in milliseconds. */
+  wall(): number
+  /** Calls `run` after the steps that are requested together with the current one. */
+  soon(run: () => void): void
 }
 
 /**
@@ -84,7 +88,7 @@ export class Writer {
         resolve: () => settle(),
         reject,
       })
-      this.#writing ??= new Promise((written) => setImmediate(() => void this.#writeAll().then(written)))
+      this.#writing ??= new Promise((written) => this.#transactions.soon(() => void this.#writeAll().then(written)))
     })
   }
 
@@ -100,7 +104,7 @@ export class Writer {
       else for (const { reject } of steps) reject(failure)
       if (notices.size > 0) this.#notify(notices)
       // callers that were waiting now request their next steps, which share the next transaction
-      await new Promise<void>((resolve) => setImmediate(resolve))
+      await new Promise<void>((resolve) => this.#transactions.soon(resolve))
     }
     this.#writing = undefined
   }
@@ -110,7 +114,7 @@ export class Writer {
     if (this.#endedBy !== undefined) return this.#endedBy
     try {
       await this.#transactions.transaction(() => {
-        const now = Date.now()
+        const now = this.#transactions.wall()
         notices.clear()
         this.#ledger.begin(now)
         for (const step of steps) step.run(this.#ledger, now, notices)

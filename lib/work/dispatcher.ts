@@ -76,7 +76,7 @@ export class Dispatcher {
     this.#board = Switchboard.of(portOf(peer), this.#settings)
     this.#caller = new Caller(this.#board, this.#settings)
     this.#board.join(this.#caller.admission)
-    if (options.queue !== undefined) this.#useQueue(options.queue)
+    if (options.queue !== undefined) this.#useQueue(options.queue.forPeer(this.#board.port))
   }
 
   /**

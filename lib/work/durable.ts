@@ -136,7 +136,7 @@ export class DurableJobs {
     const input = stored instanceof Promise ? await stored : stored
     const enqueuedAt = clock.wall()
     const job: JobRecord = { from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, input, timeoutMs, after }
-    const token = key === undefined ? newToken(enqueuedAt) : keyedToken(service, key)
+    const token = key === undefined ? newToken(enqueuedAt, this.engine.random) : keyedToken(service, key)
     const isKeyed = key !== undefined
     const isStored = await this.engine.add({ token, service, bytes: encodeJob(job), delayMs, priority, isKeyed })
     // keep the blob after an error, as the job may be stored all the same

@@ -6,9 +6,12 @@
 export { Dispatcher } from './dispatcher.js'
 export type { LockHold, LockOptions } from '../queue/locks.js'
 export type { ScheduleTimes } from '../common/timetable.js'
-export { openQueue, Queue, type QueueOptions } from '../queue/queue.js'
+export type { QueueFaults } from '../queue/memory/faults.js'
+export { Queue, type QueueOptions } from '../queue/queue.js'
 export { CallError, RemoteError } from './errors.js'
 export type { CallErrorDetails } from './errors.js'
+export type { MemoryQueue } from './memoryqueue.js'
+export { openQueue } from './openqueue.js'
 export type { ErrorRecord } from './record.js'
 export type { Policy } from './selection.js'
 export type {

@@ -4,6 +4,7 @@
  */
 import { createHash, randomFillSync } from 'node:crypto'
 import { TelepathineError, errorCodes, type ErrorCode } from '../gossip/errors.js'
+import type { Random } from '../gossip/random.js'
 import { decodeViews, encodeFields, encodeValue, ownBytes } from '../peer/values.js'
 import { CallError, RemoteError } from './errors.js'
 import { decodePayload, Form } from './payload.js'
@@ -180,8 +181,14 @@ let lastPrefix = ''
  *
  * It begins with the time, so that tokens sort by age. Jobs enqueued together are then neighbours in a sorted store,
  * which changes a few pages at its end instead of one anywhere for each job.
+ *
+ * @param random of a simulation, in place of the system's
  */
-export function newToken(nowMs: number): string {
+export function newToken(nowMs: number, random?: Random): string {
+  if (random !== undefined) {
+    const bytes = Buffer.from(Array.from({ length: randomBytes }, () => random.below(256)))
+    return timePrefix(nowMs) + bytes.toString('base64url')
+  }
   if (poolBytesLeft === 0) poolBytesLeft = randomFillSync(pool).length
   poolBytesLeft -= randomBytes
   return timePrefix(nowMs) + pool.toString('base64url', poolBytesLeft, poolBytesLeft + randomBytes)

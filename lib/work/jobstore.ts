@@ -82,7 +82,7 @@ export class JobStore {
   }
 
   async #putBlob(form: Form, bytes: Uint8Array, isResult: boolean): Promise<StoredValue> {
-    const blob = newToken(this.#port.clock.wall())
+    const blob = newToken(this.#port.clock.wall(), this.engine.random)
     const put = (): Promise<void> => this.engine.putBlob(blob, bytes, isResult)
     await (isResult ? this.persist(put) : put())
     return { form, bytes: new Uint8Array(0), blob }

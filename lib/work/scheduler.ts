@@ -99,7 +99,7 @@ export class Scheduler {
   async trigger(name: string): Promise<string | undefined> {
     const { port: { clock } } = this.#parts
     const issuedAt = clock.wall()
-    const token = newToken(issuedAt)
+    const token = newToken(issuedAt, this.#parts.engine.random)
     const isKnown = await this.#change(name, (known) => known && { ...known, token, issuedAt }, ({ parts }) => [
       this.#job(name, parts, token, undefined),
     ])

@@ -55,7 +55,7 @@ t.test('schedules on JetStream', { skip }, async (t) => {
     t.equal(await engine.records?.replace({ ...removed, revision: 1 }, []), undefined, 'the revision is old')
     t.ok(await engine.records?.replace(removed, []))
     t.strictSame(await engine.records?.all(), [])
-    t.ok(await engine.records?.replace({ name: 'r', revision: 0, bytes: Uint8Array.of(3) }, []), 'it can be stored again')
+    t.ok(await engine.records?.replace({ name: 'r', revision: 0, bytes: Uint8Array.of(3) }, []), 'it is stored again')
   })
 })
 

@@ -1,14 +1,14 @@
 import t from 'tap'
 import type { NewJob } from '../../lib/queue/engine.js'
 import { type HeldJob, Ledger } from '../../lib/queue/ledger.js'
-import { MemoryTable } from './fixtures/memory.js'
+import { UndoableTable } from './fixtures/undoable.js'
 
 /** Counts reads of entries that list what expires. */
-class CountingTable extends MemoryTable {
+class CountingTable extends UndoableTable {
   expiryReads = 0
 
-  override getRange(range: Parameters<MemoryTable['getRange']>[0]): ReturnType<MemoryTable['getRange']> {
-    const rows = super.getRange(range)
+  override getRange(range: Parameters<UndoableTable['getRange']>[0]): ReturnType<UndoableTable['getRange']> {
+    const rows = [...super.getRange(range)]
     if (range.start[0] === 'fade') this.expiryReads += rows.length
     return rows
   }
@@ -36,7 +36,7 @@ t.test('outcomes are removed when they expire, without reading those that have n
 })
 
 t.test('a failed transaction leaves nothing for the next one to write', (t) => {
-  const table = new MemoryTable()
+  const table = new UndoableTable()
   const ledger = new Ledger(table)
   const before = table.copy()
   ledger.begin(0)
@@ -59,7 +59,7 @@ function inOne<T>(ledger: Ledger, step: () => T, now = 0): T {
 }
 
 t.test('jobs of one batch are settled independently', (t) => {
-  const ledger = new Ledger(new MemoryTable())
+  const ledger = new Ledger(new UndoableTable())
   const tokens = Array.from({ length: 200 }, (_, i) => `t${String(i).padStart(3, '0')}`)
   inOne(ledger, () => tokens.forEach((token) => ledger.add(job(token), 0)))
   const taken = inOne(ledger, () => ledger.take('s', 'me', 200))
@@ -85,7 +85,7 @@ t.test('jobs of one batch are settled independently', (t) => {
 })
 
 t.test('a job is requeued once, even if its process leaves in the same transaction', (t) => {
-  const ledger = new Ledger(new MemoryTable())
+  const ledger = new Ledger(new UndoableTable())
   inOne(ledger, () => ['a', 'b', 'c'].forEach((token) => ledger.add(job(token), 0)))
   const [a, b] = inOne(ledger, () => ledger.take('s', 'me', 3)) as [HeldJob, HeldJob]
   inOne(ledger, () => {
@@ -100,7 +100,7 @@ t.test('a job is requeued once, even if its process leaves in the same transacti
 })
 
 t.test('a process that leaves in order costs its jobs no attempt', (t) => {
-  const ledger = new Ledger(new MemoryTable())
+  const ledger = new Ledger(new UndoableTable())
   inOne(ledger, () => ledger.add(job('a'), 0))
   inOne(ledger, () => ledger.take('s', 'me', 1))
   inOne(ledger, () => ledger.leave('me', false, 0))
@@ -109,7 +109,7 @@ t.test('a process that leaves in order costs its jobs no attempt', (t) => {
 })
 
 t.test('jobs that a failed transaction settled are still held', (t) => {
-  const table = new MemoryTable()
+  const table = new UndoableTable()
   const ledger = new Ledger(table)
   inOne(ledger, () => ledger.add(job('a'), 0))
   const [held] = inOne(ledger, () => ledger.take('s', 'me', 1)) as [HeldJob]
@@ -121,7 +121,7 @@ t.test('jobs that a failed transaction settled are still held', (t) => {
 })
 
 t.test('a key is known from when its job is added until its outcome expires', (t) => {
-  const ledger = new Ledger(new MemoryTable())
+  const ledger = new Ledger(new UndoableTable())
   const add = (now = 0): boolean | undefined => inOne(ledger, () => ledger.add(job('k'), now), now)
   t.ok(add())
   t.notOk(add(), 'waiting')
@@ -141,7 +141,7 @@ t.test('a key is known from when its job is added until its outcome expires', (t
 })
 
 t.test('a key can be used again when its outcome expires, however many other entries expire before it', (t) => {
-  const ledger = new Ledger(new MemoryTable())
+  const ledger = new Ledger(new UndoableTable())
   inOne(ledger, () => {
     for (let i = 0; i < 1_000; i++) ledger.putBlob(`b${i}`, new Uint8Array(1), 1_000)
   })
@@ -156,7 +156,7 @@ t.test('a key can be used again when its outcome expires, however many other ent
 })
 
 t.test('a queue in another format is refused', (t) => {
-  const table = new MemoryTable()
+  const table = new UndoableTable()
   const ledger = new Ledger(table)
   ledger.check()
   inOne(ledger, () => ledger.enter('me'))

@@ -4,11 +4,14 @@ import { type LockOptions, openQueue } from '../../lib/work/index.js'
 import { folder, peerWith } from '../work/fixtures/queued.js'
 import { lockContract } from './fixtures/lockcontract.js'
 import { ManualEngine } from './fixtures/manual.js'
+import { memoryQueue } from './fixtures/memory.js'
 
 t.test('locks in a folder', async (t) => {
   const url = `file://${await folder(t)}`
   await lockContract(t, () => openQueue(url))
 })
+
+t.test('locks in memory', (t) => lockContract(t, memoryQueue().open))
 
 t.test('invalid names, functions and options are refused', async (t) => {
   const queue = await openQueue(`file://${await folder(t)}`)

@@ -1,9 +1,9 @@
 import t from 'tap'
 import { type LockUser, LockTable } from '../../lib/queue/locktable.js'
-import { MemoryTable } from './fixtures/memory.js'
+import { UndoableTable } from './fixtures/undoable.js'
 
 function tableWith(...processes: readonly string[]) {
-  const memory = new MemoryTable()
+  const memory = new UndoableTable()
   for (const process of processes) memory.put(['life', process], true)
   return { memory, locks: new LockTable(memory) }
 }

@@ -1,14 +1,16 @@
 import t from 'tap'
 import { Ledger } from '../../lib/queue/ledger.js'
 import { type Transactions, Writer } from '../../lib/queue/writer.js'
-import { MemoryTable } from './fixtures/memory.js'
+import { UndoableTable } from './fixtures/undoable.js'
 
 /** A store whose next `failing` transactions fail when they commit, as in LMDB. */
 class Store implements Transactions {
-  readonly table = new MemoryTable()
+  readonly table = new UndoableTable()
   readonly ledger = new Ledger(this.table)
   committed = 0
   failing = 0
+  readonly wall = Date.now
+  readonly soon = setImmediate
 
   async transaction(act: () => void): Promise<unknown> {
     await new Promise((resolve) => setImmediate(resolve))

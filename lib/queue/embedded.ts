@@ -1,0 +1,459 @@
+/**
+ * The engine for queues whose processes all change one sorted table: a folder (`lmdb.ts`) and memory (`memory/`). No
+ * process owns the queue, so none has to take over when another fails. Any other process returns the jobs of a dead
+ * one to the queue.
+ *
+ * - `ledger.ts` stores jobs and outcomes as entries of the table; `writer.ts` groups changes into transactions
+ * - `locktable.ts` has the locks, and `locallocks.ts` the requests of this process for them
+ * - `recordtable.ts` has the schedules
+ */
+import { afterLong, type Clock } from '../common/clock.js'
+import { createDebug } from '../common/debug.js'
+import { TelepathineError } from '../gossip/errors.js'
+import type {
+  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLists, EngineLocks, EngineRecord,
+  EngineRecords, NewJob, OutcomeListener,
+} from './engine.js'
+import { type HeldJob, Ledger, priorityMax, type Table } from './ledger.js'
+import { LocalLocks } from './locallocks.js'
+import { LockTable } from './locktable.js'
+import { lookLine, type NeighboursListener } from './neighbours.js'
+import { RecordTable } from './recordtable.js'
+import { type Step, Writer } from './writer.js'
+
+const log = createDebug('telepathine:queue')
+
+/** The table of a queue as one process has it open, and its way to the other processes. */
+export interface EmbeddedHost {
+  readonly table: Table
+  /** The id of this process. */
+  readonly process: string
+  readonly clock: Clock
+  /** Calls `run` after the steps that are requested together with the current one. */
+  soon(run: () => void): void
+  /** Runs a function in a transaction. When it rejects, the transaction had no effect. */
+  transaction(act: () => void): Promise<unknown>
+  /** Makes later reads see what other processes have written by now. */
+  refresh(): void
+  /** A read has failed. */
+  failed?(): void
+  /** Sends notices to all other processes. */
+  notify(lines: readonly string[]): void
+  /** A dead process was removed from the table. */
+  forget?(process: string): Promise<void>
+  /** Called after the last transaction. */
+  close(): Promise<void>
+}
+
+/** Pause before a failed step is tried again. */
+const againMs = 1_000
+
+interface LocalConsumer {
+  readonly service: string
+  readonly deliver: (delivery: Delivery) => void
+  /** How many more jobs it may hold. */
+  free: number
+  isTaking: boolean
+  isStopped: boolean
+  /** Whether a job was settled that the current take does not know of, so that another take must follow. */
+  isTakeDue: boolean
+  /** Called when the current take has ended. */
+  readonly onIdle: (() => void)[]
+}
+
+interface LocalDelivery extends Delivery {
+  readonly held: HeldJob
+  consumer: LocalConsumer
+  /** Whether it no longer counts against the consumer, as its settlement is committed or being committed. */
+  isFree: boolean
+}
+
+/**
+ * Notices to the neighbours, one a line: `job <service>` when jobs may be ready, with `*` for any service,
+ * `out <token>` when a job has an outcome, and `lock <process> <id>` when a request has its lock.
+ */
+export class EmbeddedEngine implements Engine, NeighboursListener {
+  readonly priorityMax = priorityMax
+  readonly locks: EngineLocks = { lock: (request) => this.#locks.lock(request) }
+  readonly records: EngineRecords = {
+    all: async () => this.#read(() => this.#records.all()),
+    get: async (name) => this.#read(() => this.#records.get(name)),
+    replace: (record, jobs) => this.#replace(record, jobs),
+  }
+  readonly control: EngineControl = {
+    has: async (token) => this.#read(() => this.#ledger.has(token)),
+    cancel: (token, outcome) => this.#cancel(token, outcome),
+  }
+  readonly lists: EngineLists = {
+    page: async (...args) => this.#read(() => this.#ledger.list(...args)),
+    held: async (service) => this.#read(() => this.#ledger.held(service)),
+  }
+  readonly #host: EmbeddedHost
+  readonly #ledger: Ledger
+  readonly #writer: Writer
+  readonly #locks: LocalLocks
+  readonly #records: RecordTable
+  readonly #keepMs: number
+  readonly #consumers = new Set<LocalConsumer>()
+  readonly #held = new Map<number, LocalDelivery>()
+  readonly #watches = new Map<string, Set<OutcomeListener>>()
+  /** Jobs that this process stores or has just stored, without those whose outcomes it was notified of. */
+  readonly #newTokens = new Set<string>()
+  #storedTokens: string[] = []
+  #ids = 0
+  #cancelTimer: (() => void) | undefined
+  #closed: Promise<void> | undefined
+
+  constructor(host: EmbeddedHost, keepMs: number) {
+    const { table, process, clock } = host
+    this.#host = host
+    this.#ledger = new Ledger(table)
+    const transactions = {
+      transaction: (act: () => void) => host.transaction(act),
+      wall: () => Math.floor(clock.wall()),
+      soon: (run: () => void) => host.soon(run),
+    }
+    this.#writer = new Writer(transactions, this.#ledger, (notices) => this.#notify(notices))
+    this.#keepMs = keepMs
+    this.#records = new RecordTable(table)
+    this.#locks = new LocalLocks({
+      table: new LockTable(table),
+      process,
+      clock,
+      read: (read) => this.#read(read),
+      write: (step) => this.#writer.write(step),
+      isClosed: () => this.#closed !== undefined,
+    })
+  }
+
+  /** Registers this process. Resolves to the ids of all processes that have the queue open. */
+  async enter(): Promise<string[]> {
+    this.#read(() => this.#ledger.check())
+    await this.#writer.write((ledger) => ledger.enter(this.#host.process))
+    return this.#read(() => this.#ledger.processes())
+  }
+
+  async join(): Promise<void> {
+    // not needed: the operating system reports dead processes, and more reliably than membership
+  }
+
+  async add(job: NewJob): Promise<boolean> {
+    const { token, service } = job
+    try {
+      for (;;) {
+        const isNew = await this.#writer.write((ledger, now, notices) => {
+          const isAdded = ledger.add(job, now)
+          if (isAdded === true) {
+            notices.add(`job ${service}`)
+            // others may finish the job before this process knows that it is stored
+            this.#newTokens.add(token)
+          }
+          return isAdded
+        })
+        if (isNew !== undefined) return isNew
+      }
+    } finally {
+      this.#forget(token)
+    }
+  }
+
+  async consume(
+    service: string, concurrency: number, deliver: (delivery: Delivery) => void,
+  ): Promise<EngineConsumer> {
+    const consumer: LocalConsumer = {
+      service, deliver, free: concurrency, isTaking: false, isStopped: false, isTakeDue: false, onIdle: [],
+    }
+    this.#consumers.add(consumer)
+    // what a stopped consumer still holds, as after a pause, leaves less room for this one
+    for (const delivery of this.#held.values()) {
+      if (delivery.service !== service || !delivery.consumer.isStopped) continue
+      delivery.consumer = consumer
+      if (!delivery.isFree) consumer.free--
+    }
+    this.#look()
+    return {
+      stop: async () => {
+        consumer.isStopped = true
+        this.#consumers.delete(consumer)
+        if (consumer.isTaking) await new Promise<void>((resolve) => consumer.onIdle.push(resolve))
+      },
+    }
+  }
+
+  async isCurrent(): Promise<boolean> {
+    return true
+  }
+
+  finish(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    return this.#settle(delivery, (held, ledger, now, notices) => {
+      if (ledger.finish(held, outcome, now + this.#keepMs)) notices.add(`out ${held.token}`)
+    })
+  }
+
+  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
+    const attempt = delivery.attempt + (isCounted ? 1 : 0)
+    return this.#settle(delivery, (held, ledger, now, notices) => {
+      if (ledger.requeue(held, attempt, delayMs, now)) notices.add(`job ${held.service}`)
+    })
+  }
+
+  bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    return this.#settle(delivery, (held, ledger, _, notices) => {
+      if (ledger.bury(held, outcome)) notices.add(`out ${held.token}`)
+    })
+  }
+
+  async outcome(token: string): Promise<Uint8Array | undefined> {
+    return this.#read(() => this.#ledger.outcome(token))
+  }
+
+  async watch(token: string, listener: OutcomeListener): Promise<() => void> {
+    let listeners = this.#watches.get(token)
+    if (listeners === undefined) this.#watches.set(token, (listeners = new Set()))
+    listeners.add(listener)
+    // most callers wait for a job as soon as it is stored
+    const known = this.#newTokens.has(token) ? undefined : await this.outcome(token)
+    if (known !== undefined) listener(known)
+    return () => {
+      listeners.delete(listener)
+      if (listeners.size === 0 && this.#watches.get(token) === listeners) this.#watches.delete(token)
+    }
+  }
+
+  async dead(service: string, limit: number): Promise<DeadLetter[]> {
+    return this.#read(() => this.#ledger.dead(service, limit))
+  }
+
+  async revive(token: string): Promise<boolean> {
+    return this.#writer.write((ledger, now, notices) => {
+      const isRevived = ledger.revive(token, now)
+      if (isRevived) notices.add('job *')
+      return isRevived
+    })
+  }
+
+  async discard(token: string, outcome: Uint8Array): Promise<Uint8Array | false> {
+    return this.#writer.write((ledger, now, notices) => {
+      const bytes = ledger.discard(token, outcome, now + this.#keepMs)
+      if (bytes !== undefined) notices.add(`out ${token}`)
+      return bytes ?? false
+    })
+  }
+
+  async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
+    // outside the transaction, as it may take long
+    const due = this.#read(() => this.#ledger.dueOf(token))
+    return this.#writer.write((ledger, now, notices) => {
+      const bytes = ledger.cancel(token, due, outcome, now + this.#keepMs)
+      if (bytes !== undefined) notices.add(`out ${token}`)
+      return bytes
+    })
+  }
+
+  async depths(): Promise<Depth[]> {
+    return this.#read(() => this.#ledger.depths())
+  }
+
+  async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
+    await this.#writer.write((ledger, now) => ledger.putBlob(id, bytes, expires ? now + this.#keepMs : undefined))
+  }
+
+  async blob(id: string): Promise<Uint8Array | undefined> {
+    return this.#read(() => this.#ledger.blob(id))
+  }
+
+  async dropBlob(id: string): Promise<void> {
+    await this.#writer.write((ledger) => ledger.dropBlob(id))
+  }
+
+  #replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
+    return this.#writer.write((ledger, now, notices) => {
+      const revision = this.#records.replace(record)
+      if (revision === undefined) return undefined
+      for (const job of jobs) if (ledger.add(job, now)) notices.add(`job ${job.service}`)
+      return revision
+    })
+  }
+
+  lost(): void {
+    // as in join
+  }
+
+  close(): Promise<void> {
+    return (this.#closed ??= this.#close())
+  }
+
+  async #close(): Promise<void> {
+    for (const consumer of this.#consumers) consumer.isStopped = true
+    this.#consumers.clear()
+    this.#cancelTimer?.()
+    // if this fails, the neighbours return the held jobs to the queue once this process is gone
+    await this.#writer.write((ledger, now, notices) => {
+      for (const service of ledger.leave(this.#host.process, false, now)) notices.add(`job ${service}`)
+      this.#locks.passOrphans(now, notices)
+    }).catch((error: unknown) => log('%O', error))
+    await this.#writer.end()
+    await this.#host.close()
+  }
+
+  /** Forgets a new token before the next event, so that its sender can watch it first. */
+  #forget(token: string): void {
+    if (this.#storedTokens.push(token) > 1) return
+    process.nextTick(() => {
+      for (const each of this.#storedTokens) this.#newTokens.delete(each)
+      this.#storedTokens = []
+    })
+  }
+
+  protected checkOpen(): void {
+    if (this.#closed !== undefined) throw new TelepathineError('ERR_QUEUE', 'the queue was closed')
+  }
+
+  /** Reads the latest state, which other processes may have changed. */
+  #read<T>(read: () => T): T {
+    this.checkOpen()
+    try {
+      this.#host.refresh()
+      return read()
+    } catch (error) {
+      this.#host.failed?.()
+      throw error
+    }
+  }
+
+  /** Passes notices on to the neighbours and to this process. */
+  #notify(notices: ReadonlySet<string>): void {
+    const lines = [...notices]
+    this.#host.notify(lines)
+    for (const line of lines) this.notified(line)
+  }
+
+  notified(line: string): void {
+    if (line.startsWith('out ')) this.#settled(line.slice(4))
+    else if (line.startsWith('job ')) this.#look()
+    else if (line.startsWith('lock ')) this.#locks.notified(...(line.slice(5).split(' ') as [string, string]))
+    else if (line === lookLine) this.#lookForAll()
+  }
+
+  #settled(token: string): void {
+    this.#newTokens.delete(token)
+    for (const listener of this.#watches.get(token) ?? []) listener()
+  }
+
+  /** Notices may have been missed: looks for jobs and locks, and has all watches look for their outcomes. */
+  #lookForAll(): void {
+    this.#newTokens.clear()
+    this.#look()
+    this.#locks.look()
+    for (const listeners of this.#watches.values()) for (const listener of listeners) listener()
+  }
+
+  // ---- consumers
+
+  /** Takes jobs that are ready, for consumers that may hold more. */
+  #look(): void {
+    if (this.#closed !== undefined || this.#consumers.size === 0) return
+    try {
+      this.#lookNow()
+    } catch (error) {
+      log('%O', error)
+      this.#lookIn(againMs)
+    }
+  }
+
+  #lookNow(): void {
+    const due = this.#read(() => this.#ledger.nextDue())
+    const now = Math.floor(this.#host.clock.wall())
+    const isDue = due <= now
+    for (const consumer of this.#consumers) {
+      if (consumer.isTaking || consumer.free <= 0 || !(isDue || this.#ledger.isReady(consumer.service))) continue
+      void this.#take(consumer)
+    }
+    // if the due jobs were not taken, a consumer looks again when it settles a job
+    if (due !== Infinity && !isDue) this.#lookIn(due - now + 1)
+  }
+
+  #lookIn(ms: number): void {
+    this.#cancelTimer?.()
+    this.#cancelTimer = afterLong(this.#host.clock, ms, () => this.#look())
+  }
+
+  async #take(consumer: LocalConsumer): Promise<void> {
+    consumer.isTaking = true
+    consumer.isTakeDue = false
+    // last, so that jobs which are settled in the same transaction make room for new ones
+    const taken = await this.#writer.writeLast((ledger, now, notices) => {
+      // the jobs may belong to services of other processes
+      if (ledger.ripen(now)) notices.add('job *')
+      if (consumer.isStopped || consumer.free <= 0) return []
+      return ledger.take(consumer.service, this.#host.process, consumer.free)
+    }).catch((error: unknown) => {
+      log('%O', error)
+      return undefined
+    })
+    for (const held of taken ?? []) {
+      const { token, service, bytes, attempt } = held
+      const id = ++this.#ids
+      const delivery: LocalDelivery = {
+        id, token, service, bytes, attempt, isDoubtful: false, held, consumer, isFree: false,
+      }
+      this.#held.set(id, delivery)
+      consumer.free--
+      consumer.deliver(delivery)
+    }
+    // only now, as jobs that were settled during their delivery set `isTakeDue`
+    consumer.isTaking = false
+    for (const resolve of consumer.onIdle.splice(0)) resolve()
+    if (taken === undefined) this.#lookIn(againMs)
+    else if (consumer.isTakeDue && !consumer.isStopped) void this.#take(consumer)
+    else if (consumer.free > 0) this.#look()
+  }
+
+  #settle({ id }: Delivery, settle: (held: HeldJob, ...args: Parameters<Step<void>>) => void): Promise<void> {
+    const delivery = this.#held.get(id)
+    if (delivery === undefined) return Promise.resolve()
+    const { consumer, held } = delivery
+    const settled = this.#writer.write((...args) => {
+      settle(held, ...args)
+      if (!delivery.isFree) delivery.consumer.free++
+      delivery.isFree = true
+    })
+    // takes the next job in the same transaction; if a take is being committed already, in the one after it
+    if (consumer.isTaking) consumer.isTakeDue = true
+    else if (!consumer.isStopped) void this.#take(consumer)
+    return settled.then(() => {
+      this.#held.delete(id)
+      if (delivery.consumer !== consumer) this.#look()
+    }, (error: unknown) => {
+      if (delivery.isFree && this.#held.has(id)) {
+        delivery.isFree = false
+        delivery.consumer.free--
+      }
+      throw error
+    })
+  }
+
+  // ---- neighbours
+
+  died(process: string): void {
+    void this.#reclaim(process)
+  }
+
+  /** Returns the jobs of a dead process to the queue, and passes on its locks. */
+  async #reclaim(process: string): Promise<void> {
+    if (this.#closed !== undefined) return
+    try {
+      // it may have been killed between a commit and its notices
+      this.#lookForAll()
+      if (!this.#read(() => this.#ledger.processes()).includes(process)) return await this.#locks.checkOrphans()
+      await this.#writer.write((ledger, now, notices) => {
+        for (const service of ledger.leave(process, true, now)) notices.add(`job ${service}`)
+        this.#locks.passOrphans(now, notices)
+      })
+      await this.#host.forget?.(process)
+    } catch (error) {
+      log('%s: %O', process, error)
+      this.#host.clock.after(againMs, () => this.died(process))
+    }
+  }
+}

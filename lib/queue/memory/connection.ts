@@ -1,0 +1,184 @@
+import type { Clock } from '../../common/clock.js'
+import { TelepathineError } from '../../gossip/errors.js'
+import { happens, type Random } from '../../gossip/random.js'
+import { EmbeddedEngine, type EmbeddedHost } from '../embedded.js'
+import type { Engine } from '../engine.js'
+import { Ledger } from '../ledger.js'
+import { afterAlive } from '../timers.js'
+import type { Faults } from './faults.js'
+import { MemoryTable } from './table.js'
+
+/** What the processes of a queue in memory share. */
+export class MemoryStore {
+  readonly table = new MemoryTable()
+  readonly connections = new Set<MemoryConnection>()
+  readonly keepMs: number
+  #ids = 0
+
+  constructor(keepMs: number) {
+    this.keepMs = keepMs
+  }
+
+  /** Registers a process, and returns its id. */
+  enter(): string {
+    const process = `p${++this.#ids}`
+    new Ledger(this.table).enter(process)
+    return process
+  }
+}
+
+export interface ConnectionParts {
+  readonly store: MemoryStore
+  readonly clock: Clock
+  readonly random: Random
+  readonly faults: () => Faults
+}
+
+/** What a crashed process waits for. Each wait gets its own, so that nothing keeps its callbacks. */
+const never = (): Promise<never> => new Promise(() => undefined)
+
+/** The way of one process to a queue in memory, with its latency and failures. */
+export class MemoryConnection implements EmbeddedHost {
+  readonly table: MemoryTable
+  readonly process: string
+  readonly clock: Clock
+  readonly engine: Engine
+  readonly #parts: ConnectionParts
+  readonly #embedded: EmbeddedEngine
+  /** Functions that end a delay early. */
+  readonly #delays = new Set<() => void>()
+  #isClosing = false
+  #isCrashed = false
+
+  constructor(parts: ConnectionParts) {
+    const { store, clock } = parts
+    this.#parts = parts
+    this.table = store.table
+    this.process = store.enter()
+    this.clock = clock
+    this.#embedded = new EmbeddedEngine(this, store.keepMs)
+    this.engine = this.#withFaults(this.#embedded)
+    store.connections.add(this)
+  }
+
+  /** The process is killed: it gets no more answers, and the others take back what it held. */
+  crash(): void {
+    this.#isCrashed = true
+    void this.close()
+  }
+
+  soon(run: () => void): void {
+    // virtual time stands still between two runs, and a test may await a call then
+    if (this.clock.simulated === undefined) setImmediate(run)
+    else queueMicrotask(run)
+  }
+
+  async transaction(act: () => void): Promise<void> {
+    await this.#travel()
+    this.refresh()
+    act()
+    await this.#travel()
+  }
+
+  refresh(): void {
+    if (this.#parts.faults().isAway) throw new TelepathineError('ERR_QUEUE', 'the queue is out of reach (isAway)')
+  }
+
+  notify(lines: readonly string[]): void {
+    this.#toOthers((other) => {
+      for (const line of lines) other.notified(line)
+    })
+  }
+
+  async close(): Promise<void> {
+    if (this.#parts.store.connections.delete(this)) this.#toOthers((other) => other.died(this.process))
+  }
+
+  #toOthers(report: (other: EmbeddedEngine) => void): void {
+    for (const other of this.#parts.store.connections) {
+      if (other !== this) other.clock.soon(() => other.#isCrashed || report(other.#embedded))
+    }
+  }
+
+  /** Takes the time of one way. */
+  async #travel(): Promise<void> {
+    const { faults, random } = this.#parts
+    const [shortest, longest] = faults().latencyMs
+    if (longest > 0 && !this.#isClosing) {
+      await new Promise<void>((resolve) => {
+        const end = (): void => {
+          cancelTimer()
+          this.#delays.delete(end)
+          resolve()
+        }
+        const cancelTimer = afterAlive(this.clock, shortest + random.unit() * (longest - shortest), end)
+        this.#delays.add(end)
+      })
+    }
+    if (this.#isCrashed) await never()
+  }
+
+  #failWith(chance: number): void {
+    if (!happens(this.#parts.random, chance)) return
+    throw new TelepathineError('ERR_QUEUE', 'the queue failed by chance (failures)')
+  }
+
+  #withFaults(engine: EmbeddedEngine): Engine {
+    const { clock, random, faults } = this.#parts
+    type Call<A extends unknown[], R> = (...args: A) => Promise<R>
+    /** For a call that begins something which only its result can end. */
+    const begins = <A extends unknown[], R>(call: Call<A, R>): Call<A, R> => async (...args) => {
+      if (this.#isCrashed) await never()
+      this.#failWith(faults().failures)
+      return call.apply(engine, args)
+    }
+    /** Its transaction takes the time. */
+    const writes = <A extends unknown[], R>(call: Call<A, R>): Call<A, R> => async (...args) => {
+      if (this.#isCrashed) await never()
+      const half = faults().failures / 2
+      this.#failWith(half)
+      const result = await call.apply(engine, args)
+      this.#failWith(half / (1 - half))
+      return result
+    }
+    const reads = <A extends unknown[], R>(call: Call<A, R>): Call<A, R> => async (...args) => {
+      await this.#travel()
+      const result = await writes(call)(...args)
+      await this.#travel()
+      return result
+    }
+    const { locks, records, control, lists } = engine
+    return {
+      priorityMax: engine.priorityMax,
+      get random() {
+        return clock.simulated && random
+      },
+      locks: { lock: begins(locks.lock) },
+      records: { all: reads(records.all), get: reads(records.get), replace: writes(records.replace) },
+      control: { has: reads(control.has), cancel: writes(control.cancel) },
+      lists: { page: reads(lists.page), held: reads(lists.held) },
+      join: writes(engine.join),
+      add: writes(engine.add),
+      consume: begins(engine.consume),
+      isCurrent: reads(engine.isCurrent),
+      finish: writes(engine.finish),
+      requeue: writes(engine.requeue),
+      bury: writes(engine.bury),
+      outcome: reads(engine.outcome),
+      watch: begins(engine.watch),
+      dead: reads(engine.dead),
+      revive: writes(engine.revive),
+      discard: writes(engine.discard),
+      depths: reads(engine.depths),
+      putBlob: writes(engine.putBlob),
+      blob: reads(engine.blob),
+      dropBlob: writes(engine.dropBlob),
+      lost: () => engine.lost(),
+      close: async () => {
+        this.#isClosing = true
+        for (const end of this.#delays) end()
+        if (!this.#isCrashed) await engine.close()
+      },
+    }
+  }
+}

@@ -1,0 +1,96 @@
+import type { KeyPart, Table } from '../ledger.js'
+
+interface Row {
+  readonly key: KeyPart[]
+  readonly value: unknown
+}
+
+/** Most rows in a block, so that an insertion moves few of them. */
+const blockMax = 256
+
+/** A sorted table in memory. Like a table on disk, it shares no bytes with its callers. */
+export class MemoryTable implements Table {
+  /** Sorted rows in blocks, none of which is empty. */
+  readonly #blocks: Row[][] = []
+
+  get(key: KeyPart[]): unknown {
+    const [block, at] = this.#find(key)
+    const row = this.#blocks[block]?.[at]
+    return row !== undefined && compare(row.key, key) === 0 ? copyOf(row.value) : undefined
+  }
+
+  put(key: KeyPart[], value: unknown): void {
+    const [block, at] = this.#find(key)
+    const rows = (this.#blocks[block] ??= [])
+    rows.splice(at, isAt(rows, at, key) ? 1 : 0, { key, value: copyOf(value) })
+    if (rows.length > blockMax) this.#blocks.splice(block + 1, 0, rows.splice(blockMax / 2))
+  }
+
+  remove(key: KeyPart[]): void {
+    const [block, at] = this.#find(key)
+    const rows = this.#blocks[block]
+    if (rows === undefined || !isAt(rows, at, key)) return
+    rows.splice(at, 1)
+    if (rows.length === 0) this.#blocks.splice(block, 1)
+  }
+
+  *getRange({ start, end, limit = Infinity }: Parameters<Table['getRange']>[0]): Iterable<Row> {
+    let left = limit
+    for (let [block, at] = this.#find(start); block < this.#blocks.length; block++, at = 0) {
+      for (const rows = this.#blocks[block] as Row[]; at < rows.length; at++) {
+        const { key, value } = rows[at] as Row
+        if (left-- <= 0 || compare(key, end) >= 0) return
+        yield { key, value: copyOf(value) }
+      }
+    }
+  }
+
+  /** The place of a key: that of the first row which does not sort before it, or the end of the last block. */
+  #find(key: KeyPart[]): [block: number, at: number] {
+    const blocks = this.#blocks
+    const block = firstWhere(blocks.length - 1, (at) => compare((blocks[at]?.at(-1) as Row).key, key) >= 0)
+    const rows = blocks[block] ?? []
+    return [block, firstWhere(rows.length, (at) => compare((rows[at] as Row).key, key) >= 0)]
+  }
+}
+
+function isAt(rows: readonly Row[], at: number, key: KeyPart[]): boolean {
+  const row = rows[at]
+  return row !== undefined && compare(row.key, key) === 0
+}
+
+/** Binary search below `end`, which is the result if nothing matches. */
+function firstWhere(end: number, matches: (at: number) => boolean): number {
+  let [low, high] = [0, end]
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (matches(middle)) high = middle
+    else low = middle + 1
+  }
+  return low
+}
+
+/** Numbers sort before texts, and a key before those that it is a prefix of. */
+function compare(a: readonly KeyPart[], b: readonly KeyPart[]): number {
+  for (let at = 0; at < Math.min(a.length, b.length); at++) {
+    const one = a[at] as KeyPart
+    const other = b[at] as KeyPart
+    if (one === other) continue
+    if (typeof one === 'string' && typeof other === 'string') return compareTexts(one, other)
+    if (typeof one !== typeof other) return typeof one === 'number' ? -1 : 1
+    return one < other ? -1 : 1
+  }
+  return a.length - b.length
+}
+
+/** By code points, as LMDB does. `<` compares UTF-16 units, and would put U+FFFD behind the end of every range. */
+function compareTexts(a: string, b: string): number {
+  let at = 0
+  while (a.charCodeAt(at) === b.charCodeAt(at)) at++
+  return (a.codePointAt(at) ?? -1) - (b.codePointAt(at) ?? -1)
+}
+
+function copyOf(value: unknown): unknown {
+  if (value instanceof Uint8Array) return Buffer.from(value)
+  return Array.isArray(value) ? value.map(copyOf) : value
+}

@@ -1,0 +1,6 @@
+import t from 'tap'
+import { contract } from '../queue/fixtures/contract.js'
+import { memoryQueue } from '../queue/fixtures/memory.js'
+
+t.test('a queue in memory keeps the contract', (t) =>
+  contract(t, async () => memoryQueue(), { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }))
