@@ -21,6 +21,7 @@ export function schedules(program: Command): void {
     .option('--remove <name>', 'remove a schedule')
     .option('--json', 'print JSON')
     .addHelpText('after', examples('schedules :1111', 'schedules :1111 --run report', 'schedules :1111 --pause report'))
+    .addHelpText('after', '\nOptions take the id of a schedule, if it has one, in place of the name.')
     .action(async (address: PeerAddress, options: ScheduleOptions) => {
       const client = clientFor(address, options)
       const { run, pause, resume, remove, json } = options
@@ -32,7 +33,9 @@ export function schedules(program: Command): void {
       if (remove !== undefined) return void (await change('DELETE', 'schedules', remove))
       const found = (await client.ask('/schedules')) as readonly ScheduleRow[]
       if (json) return printJSON(found)
-      printTable(['JOB', 'WHEN', 'NEXT', 'LAST', 'OUTCOME'], found.map(rowOf))
+      const head = ['JOB', 'WHEN', 'NEXT', 'LAST', 'OUTCOME']
+      if (found.every(({ name, id = name }) => id === name)) return printTable(head, found.map(rowOf))
+      printTable(['ID', ...head], found.map((row) => [row.id ?? row.name, ...rowOf(row)]))
     })
 }
 

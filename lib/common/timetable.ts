@@ -6,7 +6,8 @@ export type ScheduleTimes = string | number | Date
 
 /** When a schedule is due, as it is stored. */
 export type When =
-  | { readonly cron: string; readonly timeZone: string }
+  /** `written` is the user's expression, if `cron` spells it differently. */
+  | { readonly cron: string; readonly timeZone: string; readonly written?: string }
   | { readonly everyMs: number }
   | { readonly atMs: number }
 
@@ -25,29 +26,50 @@ const everyMsMax = 365 * 86_400_000
  * Checks when a schedule is due.
  *
  * @param timeZone of a cron expression; default UTC, as it must not depend on the machine
+ * @param wall the present time
  * @throws TelepathineError `ERR_OPTION`
  */
-export async function whenOf(value: unknown, timeZone: unknown): Promise<When> {
+export async function whenOf(value: unknown, timeZone: unknown, wall: number): Promise<When> {
   if (timeZone !== undefined && typeof value !== 'string') {
     throw refuse('timeZone', timeZone, 'undefined without a cron expression')
   }
-  if (value instanceof Date) return { atMs: checkMoment('schedule date', value.getTime(), Date.now(), 'ERR_OPTION') }
+  if (value instanceof Date) return { atMs: checkMoment('schedule date', value.getTime(), wall, 'ERR_OPTION') }
   if (typeof value === 'number') {
     if (Number.isInteger(value) && value >= everyMsMin && value <= everyMsMax) return { everyMs: value }
     throw refuse('schedule interval', value, `an integer from ${everyMsMin} to ${everyMsMax} milliseconds`)
   }
   if (typeof value !== 'string') throw refuse('schedule', value, 'a cron expression, milliseconds or a Date')
   if (timeZone !== undefined && typeof timeZone !== 'string') throw refuse('timeZone', timeZone, 'a string')
-  const when = { cron: value, timeZone: timeZone ?? 'UTC' }
-  checkTimeZone(when.timeZone)
+  return cronOf(value, timeZone ?? 'UTC', wall)
+}
+
+async function cronOf(written: string, timeZone: string, wall: number): Promise<When> {
+  checkTimeZone(timeZone)
   // a date in a string would be a time of day in some zone
-  if (/^\s*\d{4}-/.test(value)) throw refuse('schedule', value, 'a cron expression; pass a Date for a single time')
+  if (/^\s*\d{4}-/.test(written)) throw refuse('schedule', written, 'a cron expression; pass a Date for a single time')
+  const cron = withRanges(written)
+  const when = { cron, timeZone, ...(cron !== written && { written }) }
+  let anyTime: number | undefined
   try {
-    ;(await timetableOf(when)).next(Date.now())
+    const timetable = await timetableOf(when)
+    anyTime = timetable.next(wall) ?? timetable.next(0)
   } catch (cause) {
-    throw refuse('schedule', value, `a cron expression (${(cause as Error).message})`, 'ERR_OPTION', { cause })
+    throw refuse('schedule', written, `a cron expression (${(cause as Error).message})`, 'ERR_OPTION', { cause })
   }
+  if (anyTime === undefined) throw refuse('schedule', written, 'a cron expression that matches a day of the calendar')
   return when
+}
+
+/** The highest value of each field, from the seconds to the year. */
+const fieldMaxima = [59, 59, 23, 31, 12, 6, 9_999]
+
+/** Spells steps such as `0/15` as ranges, `0-59/15`. Peers of 1.1.0 would issue no schedule beside the short form. */
+function withRanges(cron: string): string {
+  let at = cron.trim().split(/\s+/).length === 5 ? 1 : 0
+  return cron.replaceAll(/\S+/g, (field) => {
+    const max = fieldMaxima[at++]
+    return field.replaceAll(/(?<=^\+?|,)(\w*)\//g, (_, first: string) => (first === '' ? '*/' : `${first}-${max}/`))
+  })
 }
 
 function checkTimeZone(timeZone: string): void {
@@ -83,7 +105,8 @@ export async function timetableOf(when: When): Promise<Timetable> {
   let timetable = known.get(key)
   if (timetable === undefined) {
     const { Cron } = await import('croner')
-    const times = new Cron(cron, { timezone: timeZone, paused: true })
+    // as in Vixie cron, lists and ranges are times of day: summer time neither skips nor repeats them
+    const times = new Cron(cron, { timezone: timeZone, paused: true, fixedTimeRule: 'no-wildcard' })
     timetable = {
       next: (afterMs) => times.nextRun(new Date(afterMs))?.getTime(),
       previous: (beforeMs) => times.previousRuns(1, new Date(beforeMs))[0]?.getTime(),
@@ -92,29 +115,6 @@ export async function timetableOf(when: When): Promise<Timetable> {
     known.set(key, timetable)
   }
   return timetable
-}
-
-/** What happens to times that passed while no process could issue them. */
-export type Missed = 'last' | 'all' | 'none'
-
-/** A time that passed less than this ago was not missed: it is only late. */
-export const lateMsMax = 10_000
-
-/**
- * The times after `last` for which jobs are due, the earliest first.
- *
- * @param limit at most so many; the rest is due afterwards
- */
-export function dueTimes(timetable: Timetable, last: number, now: number, missed: Missed, limit: number): number[] {
-  const due: number[] = []
-  const lateSince = now - lateMsMax
-  const since = missed === 'all' ? last : Math.max(last, lateSince - 1)
-  for (let at = timetable.next(since); at !== undefined && at <= now && due.length < limit; at = timetable.next(at)) {
-    due.push(at)
-  }
-  if (due.length > 0 || missed !== 'last') return due
-  const latest = timetable.previous(lateSince)
-  return latest !== undefined && latest > last ? [latest] : []
 }
 
 export function timeText(ms: number): string {

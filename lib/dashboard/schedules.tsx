@@ -11,7 +11,7 @@ export function Schedules() {
   if (schedules.length === 0) return null
   return (
     <ul class="schedules" aria-label="Schedules">
-      {schedules.map((schedule) => <ScheduleItem key={schedule.name} schedule={schedule} reload={reload} />)}
+      {schedules.map((row) => <ScheduleItem key={row.id ?? row.name} schedule={row} reload={reload} />)}
     </ul>
   )
 }
@@ -20,12 +20,13 @@ export function Schedules() {
 function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; readonly reload: () => void }) {
   const act = useActions(reload)
   const now = useNow()
-  const { name, when, timeZone, isPaused, nextAt, lastAt, lastOutcome, lastError } = schedule
+  const { name, id = name, when, timeZone, isPaused, nextAt, lastAt, lastOutcome, lastError } = schedule
   const next = isPaused ? 'paused' : nextAt === undefined ? 'over' : `next in ${span(nextAt - now)}, ${date(nextAt)}`
   return (
     <li>
       <p>
         <Text of={name} className="mono" />{' '}
+        {id !== name && <><Text of={`(${id})`} className="mono" />{' '}</>}
         <span class="faint">
           {typeof when === 'number' ? `every ${span(when)}` : <Text of={`${when} ${timeZone ?? ''}`} />}
         </span>
@@ -35,9 +36,9 @@ function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; re
         {lastAt !== undefined && <>; last {span(now - lastAt)} ago: {lastOutcome ?? 'no outcome yet'}</>}
         {lastError && <> <Text of={`${lastError.code}: ${lastError.message}`} className="bad" /></>}
       </p>
-      <Form label="Run now" about={name} act={act('POST', pathOf('schedules', name))}>{null}</Form>
-      <Form label={isPaused ? 'Resume' : 'Pause'} about={name}
-        act={act(isPaused ? 'DELETE' : 'POST', pathOf('pauses', name))}>{null}</Form>
+      <Form label="Run now" about={id} act={act('POST', pathOf('schedules', id))}>{null}</Form>
+      <Form label={isPaused ? 'Resume' : 'Pause'} about={id}
+        act={act(isPaused ? 'DELETE' : 'POST', pathOf('pauses', id))}>{null}</Form>
     </li>
   )
 }

@@ -69,8 +69,17 @@ export class Guard {
 
   /** Whether the request may read the state of the cluster. */
   mayRead(request: IncomingMessage): boolean {
+    return this.#may(request, false)
+  }
+
+  /** Whether the request may change something, and read what jobs contain. */
+  mayWrite(request: IncomingMessage): boolean {
+    return this.#may(request, true)
+  }
+
+  #may(request: IncomingMessage, writes: boolean): boolean {
     try {
-      this.checkAccess(request, { writes: false })
+      this.checkAccess(request, { writes })
       return true
     } catch {
       return false

@@ -81,7 +81,7 @@ export class HTTPServer implements HTTPService {
       ...eventRoutes(port, this.#closing.signal),
       ...jobRoutes(this.#work, (service, target) => this.#isAway(routes, port, service, target), this.#closing.signal),
       ...queueRoutes(this.#work),
-      ...scheduleRoutes(this.#work),
+      ...scheduleRoutes(this.#work, (request) => ownGuard.mayWrite(request)),
       ...this.#feed.routes,
       ...metricRoutes(familiesOf(port), options.processMetrics),
       ...openapiRoutes(routes),

@@ -5,6 +5,7 @@ import { TelepathineError } from '../gossip/errors.js'
 import type { Random } from '../gossip/random.js'
 import type { Engine, EngineSettings } from './engine.js'
 import { type LockHold, type LockOptions, Locks } from './locks.js'
+import { brokerPlace, folderPlace } from './place.js'
 
 /** Options of {@link openQueue}. */
 export interface QueueOptions {
@@ -31,11 +32,13 @@ const engines: readonly {
   readonly scheme: RegExp
   readonly packages: readonly string[]
   readonly open: (url: string, settings: EngineSettings) => Promise<Engine>
+  readonly place?: (url: string, settings: EngineSettings) => Promise<string> | string
 }[] = [
   {
     scheme: /^file:/,
     packages: ['lmdb'],
     open: async (url, settings) => (await import('./lmdb.js')).open(pathOf(url), settings),
+    place: (url) => folderPlace(pathOf(url)),
   },
   {
     scheme: /^nats:/,
@@ -46,6 +49,7 @@ const engines: readonly {
     scheme: /^amqps?:/,
     packages: ['amqplib'],
     open: async (url, settings) => (await import('./thread.js')).openThread({ kind: 'amqp', url, settings }),
+    place: brokerPlace,
   },
 ]
 
@@ -60,6 +64,8 @@ export class Queue {
   readonly engine: Engine
   /** @internal */
   readonly locks: Locks
+  /** @internal See `place.ts`. */
+  place = ''
 
   /** Called when the queue ends. */
   readonly #listeners = new Set<(why: TelepathineError) => void>()
@@ -153,7 +159,9 @@ export async function openStored(url: string, settings: EngineSettings): Promise
   const found = typeof url === 'string' ? engines.find(({ scheme }) => scheme.test(url)) : undefined
   if (found === undefined) throw refuse('queue url', url, 'file:<folder>, nats://<host>, amqp://<host>, memory:')
   try {
-    return new Queue(url.replace(/^(\w+:\/\/)[^/?#]*@/, '$1'), await found.open(url, settings))
+    const queue = new Queue(url.replace(/^(\w+:\/\/)[^/?#]*@/, '$1'), await found.open(url, settings))
+    queue.place = (await found.place?.(url, settings)) ?? ''
+    return queue
   } catch (error) {
     throw isMissing(error) ? missing(url, found.packages, error) : error
   }

@@ -327,8 +327,8 @@ export class Dispatcher {
 
   /**
    * Stores a schedule in the queue, which gives exactly one job for each of its times, however many peers define it. It
-   * survives all peers. A changed definition replaces the old one. The key of a job, `call.key`, ends with its time in
-   * ISO 8601.
+   * survives all peers. A changed definition replaces the one with the same `id`, which is the name by default. The
+   * other methods take that id. The key of a job, `call.key`, ends with its time in ISO 8601.
    *
    * ```ts
    * await work.schedule('report', '0 3 * * *', { to: 'all' }, { timeZone: 'Europe/Berlin' })
@@ -372,7 +372,7 @@ export class Dispatcher {
 
   /**
    * Enqueues a job of a schedule now, also while it is paused. Returns its token; undefined if there is no such
-   * schedule.
+   * schedule. With `overlap: 'skip'`, a job that waits or runs takes the place of the new one.
    *
    * @throws as {@link Dispatcher.schedules}
    */
@@ -542,9 +542,9 @@ export class Dispatcher {
       throw error
     }
     if (board.durable === undefined) {
-      const { port, server: { runner } } = board
+      const { port, roster, server: { runner } } = board
       const { maxPayloadBytes, stacks } = this.#settings
-      const jobs = new DurableJobs({ port, runner, queue, maxPayloadBytes, stacks })
+      const jobs = new DurableJobs({ port, runner, roster, queue, maxPayloadBytes, stacks })
       board.durable = jobs
       // an engine's thread may have delivered the job before the question came: read its message first
       const isHeld = (asked: string | JobQuestion): Promise<boolean | JobAnswer> =>

@@ -20,7 +20,9 @@ import {
 import { cancelledError } from './jobcall.js'
 import { Leader } from './leader.js'
 import { Pauses } from './pauses.js'
+import { QueueIdentity } from './queueidentity.js'
 import { RateLimits } from './ratelimits.js'
+import type { Roster } from './roster.js'
 import type { HandlerRunner } from './runner.js'
 import { Scheduler } from './scheduler.js'
 import type { Service } from './service.js'
@@ -36,6 +38,7 @@ import type {
 export interface DurableParts {
   readonly port: PeerPort
   readonly runner: HandlerRunner
+  readonly roster: Roster
   readonly queue: Queue
   readonly maxPayloadBytes: number
   readonly stacks: boolean
@@ -74,11 +77,13 @@ export class DurableJobs {
   readonly #consumers: Consumers
   /** Functions that reject a wait for an outcome, and the owner of each. */
   readonly #waits = new Map<(why: Error) => void, object>()
-  readonly #leaders = new Set<Leader>()
+  /** With functions that take their names out of the peer's advert. */
+  readonly #leaders = new Map<Leader, () => void>()
+  readonly #identity: QueueIdentity
   readonly #locks: Locks
   readonly #leaveQueue: () => void
 
-  constructor({ port, runner, queue, maxPayloadBytes, stacks }: DurableParts) {
+  constructor({ port, runner, roster, queue, maxPayloadBytes, stacks }: DurableParts) {
     const store = new JobStore(queue.engine, port, maxPayloadBytes)
     this.#port = port
     this.#store = store
@@ -96,7 +101,8 @@ export class DurableJobs {
       this.limits.update(records)
       this.#consumers.updatePauses()
     }
-    this.scheduler = new Scheduler({ port, engine: queue.engine, observe })
+    this.#identity = new QueueIdentity(port, queue, roster)
+    this.scheduler = new Scheduler({ port, engine: queue.engine, identity: this.#identity, observe })
     if (port.isRunning) this.scheduler.start()
     this.#leaveQueue = queue.use((why) => this.#end(why))
   }
@@ -196,7 +202,10 @@ export class DurableJobs {
     const unreadableCounts = this.#settlement.unreadableCounts()
     const limits = this.limits.all
     // a pause and a limit are shown even if no job has the name
-    return [...new Set([...depths.keys(), ...this.pauses.names, ...limits.keys()])].toSorted().map((name) => {
+    const strangers = this.#identity.strangers()
+    const names = new Set([...depths.keys(), ...this.pauses.names, ...limits.keys(), ...strangers.keys()])
+    return [...names].toSorted().map((name) => {
+      const otherQueues = strangers.get(name)
       const unreadable = unreadableCounts.get(name)
       const perSecond = limits.get(name)
       return {
@@ -205,6 +214,7 @@ export class DurableJobs {
         ...(unreadable !== undefined && { unreadable }),
         ...(this.pauses.has(name) && { isPaused: true }),
         ...(perSecond !== undefined && { perSecond }),
+        ...(otherQueues !== undefined && { otherQueues }),
       }
     })
   }
@@ -363,20 +373,21 @@ export class DurableJobs {
   lead(name: string, act: (hold: LockHold) => unknown, failed: (thrown: unknown) => void): Leader {
     need(this.engine, 'locks', 'lead')
     const leader = new Leader({ name, act, locks: this.#locks, clock: this.#port.clock, failed })
-    this.#leaders.add(leader)
+    this.#leaders.set(leader, this.#identity.lead(name))
     if (this.#port.isRunning) leader.start()
     return leader
   }
 
   /** Resolves when the leader's function has ended. */
   stopLeader(leader: Leader, why: string): Promise<void> {
+    this.#leaders.get(leader)?.()
     this.#leaders.delete(leader)
     return leader.stop(why)
   }
 
   started(): void {
     this.scheduler.start()
-    for (const leader of this.#leaders) leader.start()
+    for (const leader of this.#leaders.keys()) leader.start()
   }
 
   // ---- the end
@@ -384,7 +395,7 @@ export class DurableJobs {
   /** The peer stops: gives back all jobs at once. */
   stopping(): void {
     this.scheduler.stop()
-    for (const leader of this.#leaders) void leader.stop(`${this.#port.name} was stopped`)
+    for (const leader of this.#leaders.keys()) void leader.stop(`${this.#port.name} was stopped`)
     void this.#consumers.withdrawAll(0)
   }
 
@@ -396,6 +407,7 @@ export class DurableJobs {
 
   #end(why: TelepathineError): void {
     this.scheduler.stop()
+    this.#identity.end()
     this.#leaveQueue()
     for (const reject of this.#waits.keys()) reject(why)
     this.#consumers.end(why.message)

@@ -1,9 +1,11 @@
 import { describe, refuse } from '../common/arguments.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { Queue } from '../queue/queue.js'
-import { checkFlag, checkInteger, checkSignal, checkTexts, OptionReader } from '../common/options.js'
+import {
+  checkChoice, checkFlag, checkInteger, checkNumber, checkSignal, checkTexts, OptionReader,
+} from '../common/options.js'
 import { tolerateDuration, tolerateMoment } from '../common/times.js'
-import { missedChoices } from './schedule.js'
+import { missedChoices, overlapChoices } from './schedule.js'
 import type { TagFilter } from './selection.js'
 import type { ServerLimits } from './server.js'
 import type { ServiceSettings } from './service.js'
@@ -21,7 +23,7 @@ import type {
 export const timeoutMsDefault = 30_000
 
 /** Longest name of a service, and longest key. */
-const nameBytesMax = 200
+export const nameBytesMax = 200
 const slotsMax = 1_000_000
 const probesMax = 8
 /** Most attempts of a job. */
@@ -43,7 +45,7 @@ const enqueueOptions = new OptionReader<EnqueueOptions>(
   ['key', 'delay', 'attempts', 'backoff', 'priority', 'expiresAt', 'timeout', 'after'],
 )
 const scheduleOptions = new OptionReader<ScheduleOptions>(
-  ['timeZone', 'missed', 'attempts', 'backoff', 'priority', 'timeout'],
+  ['id', 'timeZone', 'missed', 'overlap', 'expiresAfter', 'attempts', 'backoff', 'priority', 'timeout'],
 )
 const outcomeOptions = new OptionReader<OutcomeOptions>(['timeout', 'signal'])
 const jobsOptions = new OptionReader<JobsOptions>(['state', 'limit', 'from'])
@@ -178,10 +180,17 @@ export function enqueueSettings(given: EnqueueOptions, priorityMax: number, wall
 }
 
 export function scheduleSettings(given: ScheduleOptions, priorityMax: number) {
-  const { timeZone, missed = 'last', ...rest } = scheduleOptions.read(given)
-  if (!missedChoices.includes(missed)) throw refuse('missed', missed, missedChoices.join(', '))
+  const options = scheduleOptions.read(given)
+  const { id, timeZone, missed = 'last', overlap = 'allow', expiresAfter = Infinity, ...rest } = options
+  if (id !== undefined) nameBytes('id', id, 'ERR_OPTION')
+  if (id?.startsWith('\0') === true) throw refuse('id', id, 'a string that does not begin with NUL')
+  checkChoice('missed', missed, missedChoices)
+  checkChoice('overlap', overlap, overlapChoices)
+  const expiresAfterMs = expiresAfter === Infinity
+    ? undefined
+    : Math.ceil(checkNumber('expiresAfter', expiresAfter, 1_000, yearMs))
   const { attempts, backoffMs, priority, timeoutMs } = enqueueSettings(rest, priorityMax, 0)
-  return { timeZone, missed, attempts, backoffMs, priority, timeoutMs }
+  return { id, timeZone, missed, overlap, expiresAfterMs, attempts, backoffMs, priority, timeoutMs }
 }
 
 /** Most jobs that another one can wait for. */

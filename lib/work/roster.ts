@@ -84,6 +84,15 @@ export class Roster {
     return [...this.#peers.values()].some(({ endpoints }) => endpoints.has(service))
   }
 
+  isAlive(peer: string): boolean {
+    return this.#peers.get(peer)?.isAlive === true
+  }
+
+  /** The endpoints of a peer, by service. */
+  offersOf(peer: string): ReadonlyMap<string, Endpoint> {
+    return this.#peers.get(peer)?.endpoints ?? new Map()
+  }
+
   summary(): EndpointSummary[] {
     const summaries: EndpointSummary[] = []
     for (const [service, endpoints] of this.#live) {

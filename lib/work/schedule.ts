@@ -1,14 +1,22 @@
-import type { Missed, When } from '../common/timetable.js'
+/**
+ * What the queue stores about a schedule, under its id. Release 1.1.0 ignores fields behind those that it knows. It
+ * keeps them in a definition, and drops them from a record.
+ */
+import type { When } from '../common/timetable.js'
 import { decodeValue, encodeValue, ownBytes } from '../peer/values.js'
+import type { Gap, Missed, Progress } from './duetimes.js'
 import { Form } from './payload.js'
 
 const version = 1
+/** The version of schedules with an id of their own. 1.1.0 leaves them alone, as it would take the id for a name. */
+const idVersion = 2
 /** Largest encoded schedule. */
 const bytesMax = 96 << 10
 /** Largest input, as each job has a copy of it. */
 export const scheduledInputBytesMax = 64 << 10
 
 export const missedChoices: readonly Missed[] = ['last', 'all', 'none']
+export const overlapChoices = ['allow', 'skip'] as const
 
 /** What a user defined. */
 export interface ScheduleDefinition {
@@ -20,14 +28,17 @@ export interface ScheduleDefinition {
   readonly form: Form
   readonly input: Uint8Array
   readonly timeoutMs: number | undefined
+  readonly overlap: typeof overlapChoices[number]
+  /** How long after its time a job may begin. */
+  readonly expiresAfterMs: number | undefined
 }
 
 /** A schedule, as the queue stores it. */
-export interface ScheduleRecord {
+export interface ScheduleRecord extends Progress {
+  /** The name of its jobs, unless that is its id. */
+  readonly service: string | undefined
   /** Encoded, so that two of them can be compared. */
   readonly definition: Uint8Array
-  /** The last time for which jobs were issued, unix milliseconds. Never falls. */
-  readonly lastMs: number
   readonly isPaused: boolean
   /** Token of the last job, and when it was issued. */
   readonly token: string | undefined
@@ -35,26 +46,41 @@ export interface ScheduleRecord {
 }
 
 export function encodeDefinition(definition: ScheduleDefinition): Uint8Array {
-  const { when, missed, attempts, backoffMs, priority, form, input, timeoutMs } = definition
-  return ownBytes(encodeValue([when, missed, attempts, backoffMs, priority, form, input, timeoutMs], bytesMax))
+  const { when, missed, attempts, backoffMs, priority, form, input, timeoutMs, overlap, expiresAfterMs } = definition
+  const fields: unknown[] = [when, missed, attempts, backoffMs, priority, form, input, timeoutMs]
+  // otherwise the bytes equal those of 1.1.0, so that the releases do not replace each other's definitions
+  if (overlap !== 'allow' || expiresAfterMs !== undefined) fields.push(overlap, expiresAfterMs)
+  return ownBytes(encodeValue(fields, bytesMax))
 }
 
-export function encodeSchedule({ definition, lastMs, isPaused, token, issuedAt }: ScheduleRecord): Uint8Array {
-  return ownBytes(encodeValue([version, definition, lastMs, isPaused, token, issuedAt], bytesMax))
+export function encodeSchedule(record: ScheduleRecord): Uint8Array {
+  const { service, definition, lastMs, isPaused, token, issuedAt } = record
+  const gaps = record.gaps.map(({ afterMs, untilMs, isOpen }) => [afterMs, untilMs, isOpen])
+  const fields = [definition, lastMs, isPaused, token, issuedAt, gaps, service]
+  return ownBytes(encodeValue([service === undefined ? version : idVersion, ...fields], bytesMax))
 }
 
 /** Undefined if the bytes are malformed or of a later release. */
 export function decodeSchedule(stored: Uint8Array): ScheduleRecord | undefined {
-  const [storedVersion, definition, lastMs, isPaused, token, issuedAt] = listOf(stored)
-  if (storedVersion !== version || !(definition instanceof Uint8Array) || typeof lastMs !== 'number') return undefined
+  const [storedVersion, definition, lastMs, isPaused, token, issuedAt, gaps, service] = listOf(stored)
+  if (service !== undefined && typeof service !== 'string') return undefined
+  if (storedVersion !== (service === undefined ? version : idVersion)) return undefined
+  if (!(definition instanceof Uint8Array) || typeof lastMs !== 'number') return undefined
   if (typeof isPaused !== 'boolean' || typeof issuedAt !== 'number') return undefined
   if (token !== undefined && typeof token !== 'string') return undefined
-  return { definition, lastMs, isPaused, token, issuedAt }
+  const progress = { lastMs, gaps: Array.isArray(gaps) ? gaps.flatMap(gapOf) : [] }
+  return { ...progress, service, definition, isPaused, token, issuedAt }
+}
+
+function gapOf(fields: unknown): Gap[] {
+  const [afterMs, untilMs, isOpen] = Array.isArray(fields) ? fields as unknown[] : []
+  if (typeof afterMs !== 'number' || typeof untilMs !== 'number') return []
+  return [{ afterMs, untilMs, isOpen: isOpen === true }]
 }
 
 /** Undefined if the bytes are malformed. */
 export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefined {
-  const [when, missed, attempts, backoffMs, priority, form, input, timeoutMs] = listOf(bytes)
+  const [when, missed, attempts, backoffMs, priority, form, input, timeoutMs, overlap, expiresAfterMs] = listOf(bytes)
   const isKnown = isWhen(when) && missedChoices.includes(missed as Missed) && input instanceof Uint8Array
     && [attempts, backoffMs, priority].every((count) => Number.isSafeInteger(count))
     && Object.values(Form).includes(form as Form)
@@ -63,6 +89,8 @@ export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefi
     when, missed: missed as Missed, attempts: attempts as number, backoffMs: backoffMs as number,
     priority: priority as number, form: form as Form, input,
     timeoutMs: typeof timeoutMs === 'number' ? timeoutMs : undefined,
+    overlap: overlap === 'skip' ? overlap : 'allow',
+    expiresAfterMs: typeof expiresAfterMs === 'number' ? expiresAfterMs : undefined,
   }
 }
 

@@ -273,6 +273,11 @@ export interface EnqueueOptions {
 
 /** Options of {@link Dispatcher.schedule}. */
 export interface ScheduleOptions {
+  /**
+   * Identifies the schedule in its queue, so that one name can have several; default: the name. 1 to 200 bytes. An id
+   * that belongs to a schedule of another name is refused.
+   */
+  id?: string
   /** The time zone of a cron expression, such as `Europe/Berlin`; default `UTC`, on every machine. */
   timeZone?: string
   /**
@@ -280,6 +285,10 @@ export interface ScheduleOptions {
    * for each, or none. Default `last`.
    */
   missed?: 'last' | 'all' | 'none'
+  /** With `skip`, a time gets no job while the last job of the schedule waits or runs on any peer. Default `allow`. */
+  overlap?: 'allow' | 'skip'
+  /** Milliseconds after its time at which a job is no longer begun, from 1,000 to a year; default Infinity. */
+  expiresAfter?: number
   /** Attempts of each job, as in {@link EnqueueOptions.attempts}. */
   attempts?: number
   /** Pause after a failed attempt, as in {@link EnqueueOptions.backoff}. */
@@ -292,6 +301,8 @@ export interface ScheduleOptions {
 
 /** A schedule in the queue. Times are unix time in milliseconds. */
 export interface ScheduleInfo {
+  /** See {@link ScheduleOptions.id}. */
+  readonly id: string
   /** The name of its jobs. */
   readonly name: string
   /** The cron expression, the interval in milliseconds, or the date in ISO 8601. */
@@ -300,6 +311,10 @@ export interface ScheduleInfo {
   readonly timeZone: string | undefined
   /** See {@link ScheduleOptions.missed}. */
   readonly missed: 'last' | 'all' | 'none'
+  /** See {@link ScheduleOptions.overlap}. */
+  readonly overlap: 'allow' | 'skip'
+  /** See {@link ScheduleOptions.expiresAfter}; undefined if its jobs do not expire. */
+  readonly expiresAfter: number | undefined
   /** Whether it issues no jobs until it is resumed. */
   readonly isPaused: boolean
   /** The next time; undefined after the last, and while it is paused. */
@@ -362,6 +377,8 @@ export interface QueueInfo {
   readonly isPaused?: boolean
   /** How many of them may begin in a second, if {@link Dispatcher.limit} limits that; otherwise undefined. */
   readonly perSecond?: number
+  /** The peers that serve this name from another queue, and so never get these jobs; undefined without any. */
+  readonly otherQueues?: readonly string[]
 }
 
 /** Options of {@link Dispatcher.jobs}. */

@@ -25,4 +25,6 @@ t.test('schedules are a table, and can be run, paused, resumed and removed', asy
   t.match(await run('--remove', 'a/b'), { code: 0 })
   t.match(JSON.parse((await run('--json')).stdout), [{ name: 'poll', isPaused: false }])
   t.strictSame(await run('--run', 'a/b'), { code: 1, stdout: '', stderr: 'telepathine: no schedule has this name\n' })
+  await work.schedule('poll', 3_600_000, undefined, { id: 'hourly' })
+  t.match((await run()).stdout, /^ID +JOB +WHEN .*\nhourly +poll +every 3600000 ms .*\npoll +poll /)
 })

@@ -2,6 +2,7 @@
 import t from 'tap'
 import { open } from '../../lib/queue/amqp.js'
 import { openQueue } from '../../lib/work/index.js'
+import { scheduleContract } from '../work/fixtures/schedulecontract.js'
 import { job } from './fixtures/broker.js'
 import { contract, services } from './fixtures/contract.js'
 import { lockContract } from './fixtures/lockcontract.js'
@@ -33,4 +34,5 @@ t.test('JetStream keeps the contract', { skip: missing('nats-server') ?? false }
   const traits = { hasPriorities: false, countsAll: false, knowsJobs: true, isFaulty: false }
   await t.test('of durable work', (t) => contract(t, sharedQueue(server), traits))
   await t.test('of locks', (t) => lockContract(t, () => openQueue(server.url)))
+  await t.test('of schedules', (t) => scheduleContract(t, () => openQueue(server.url)))
 })

@@ -1,7 +1,10 @@
+import { once } from 'node:events'
 import t from 'tap'
+import type { LockRequest } from '../../lib/queue/engine.js'
 import { Queue } from '../../lib/queue/queue.js'
 import { type LockOptions, openQueue } from '../../lib/work/index.js'
 import { folder, peerWith } from '../work/fixtures/queued.js'
+import { VirtualClock } from '../work/fixtures/ticks.js'
 import { lockContract } from './fixtures/lockcontract.js'
 import { ManualEngine } from './fixtures/manual.js'
 import { memoryQueue } from './fixtures/memory.js'
@@ -24,6 +27,18 @@ t.test('invalid names, functions and options are refused', async (t) => {
   for (const options of [{ wait: -1 }, { wait: 'long' }, { ttl: 1 }, { signal: {} }, 5, null] as LockOptions[]) {
     await t.rejects(queue.lock('x', act, options), { code: 'ERR_OPTION' })
   }
+})
+
+t.test('a wait of more than 25 days ends', async (t) => {
+  const clock = new VirtualClock(1_800_000_000_000)
+  const locks = { lock: ({ signal }: LockRequest) => once(signal, 'abort').then(() => undefined) }
+  const queue = new Queue('manual', Object.assign(new ManualEngine(), { locks }), clock)
+  const [waitMs, beganAt] = [30 * 86_400_000, clock.ms]
+  const refused = t.rejects(queue.lock('x', () => t.fail('called'), { wait: waitMs }), { code: 'ERR_BUSY' })
+  let endedAt = beganAt
+  while (clock.advance(beganAt + 2 * waitMs)) endedAt = clock.ms
+  t.equal(endedAt - beganAt, waitMs)
+  await refused
 })
 
 t.test('an engine without locks says which engines have them', async (t) => {

@@ -19,10 +19,10 @@ t.test('each of 300 seconds has one job while processes come and go', async (t) 
 
 /** Starts a worker of a release. Returns the lines that it prints. */
 async function releasedWorker(
-  t: Test, commit: string, url: string,
+  t: Test, commit: string, url: string, ...more: readonly string[]
 ): Promise<{ child: ChildProcess, lines: readonly string[] }> {
   const script = join(import.meta.dirname, `fixtures/releasedworker${extname(import.meta.url)}`)
-  const args = [...tsx, script, join(await releasedPackage(commit), 'dist/lib'), url]
+  const args = [...tsx, script, join(await releasedPackage(commit), 'dist/lib'), url, ...more]
   const child = spawn(process.execPath, args, { env: childEnv(), stdio: ['ignore', 'pipe', 'inherit'] })
   t.teardown(() => child.kill('SIGKILL'))
   const lines: string[] = []
@@ -54,3 +54,24 @@ for (const { version, commit } of releases) {
     })
   }
 }
+
+t.test('a peer of 1.1.0 issues schedules with new options, and leaves those with ids to later peers', async (t) => {
+  const url = `file://${await folder(t)}`
+  const first = await peerWith(t, await openQueue(url))
+  await first.work.schedule('tick', '0/1 * * * * *', undefined, { overlap: 'skip', expiresAfter: 60_000 })
+  await first.work.schedule('tick', 1_000, undefined, { id: 'own' })
+  await first.work.stop()
+  const { lines } = await releasedWorker(t, releases[1]?.commit as string, url, 'schedules')
+  t.ok(lines.includes('schedules old,tick'))
+  const plain = (): string[] => lines.filter((line) => /^schedule:\d/.test(line))
+  await until(() => plain().length > 1)
+  const { work } = await peerWith(t, await openQueue(url))
+  await until(() => lines.filter((line) => line.startsWith('schedule:own:')).length > 2)
+  t.equal(new Set(lines).size, lines.length)
+  t.match(await work.schedules(), [
+    { id: 'old', when: '0 3 29 2 *', overlap: 'allow' },
+    { id: 'own', name: 'tick' },
+    { id: 'tick', when: '0/1 * * * * *', overlap: 'skip', expiresAfter: 60_000 },
+  ])
+  t.strictSame((await work.queues()).map(({ name }) => name), ['tick'])
+})

@@ -16,6 +16,8 @@
 
 /** A schedule of durable jobs, as in the answer of `GET /schedules`. */
 export interface ScheduleRow {
+  /** Missing in the answers of 1.1.0, where it is the name. */
+  readonly id?: string
   readonly name: string
   readonly when: string | number
   readonly timeZone?: string

@@ -1,11 +1,16 @@
+import type { IncomingMessage } from 'node:http'
 import { TelepathineError } from '../../gossip/errors.js'
 import type { Dispatcher, ScheduleInfo } from '../../work/index.js'
 import { refusalOf, Refusal } from '../errors.js'
 import type { Exchange } from '../exchange.js'
 import type { Route } from '../routes.js'
 
-/** Routes for the schedules in this peer's queue. */
-export function scheduleRoutes(work: Dispatcher): Route[] {
+/**
+ * Routes for the schedules in this peer's queue. The `name` in their paths is the id of a schedule.
+ *
+ * @param maySeeJobs whether a request may read the outcomes of jobs
+ */
+export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingMessage) => boolean): Route[] {
   /** A route that changes one schedule. */
   const change = (
     method: 'POST' | 'DELETE', path: string, summary: string, act: (name: string) => Promise<boolean>,
@@ -26,7 +31,10 @@ export function scheduleRoutes(work: Dispatcher): Route[] {
       path: '/schedules',
       writes: false,
       summary: 'All schedules: next time, last job and its outcome. An empty list without a queue that has schedules.',
-      answer: async (exchange) => exchange.json(200, (await schedulesOf(work)).map(infoOf)),
+      answer: async (exchange) => {
+        const showsErrors = maySeeJobs(exchange.request)
+        exchange.json(200, (await schedulesOf(work)).map((info) => infoOf(info, showsErrors)))
+      },
     },
     {
       method: 'POST',
@@ -57,8 +65,11 @@ async function schedulesOf(work: Dispatcher): Promise<ScheduleInfo[]> {
   }
 }
 
-function infoOf({ lastError, ...rest }: ScheduleInfo): object {
-  return { ...rest, lastError: lastError && refusalOf(lastError).body }
+function infoOf({ lastError, ...rest }: ScheduleInfo, showsErrors: boolean): object {
+  if (lastError === undefined) return rest
+  const { code, body } = refusalOf(lastError)
+  // the text and the data of an error can contain the job's input
+  return { ...rest, lastError: showsErrors ? body : { code, message: 'the text of the error needs the token' } }
 }
 
 function unknown(): Refusal {

@@ -90,7 +90,7 @@ export class StreamRecords {
     return undefined
   }
 
-  /** Reads all changes that were stored before the call. One read runs at a time, and waiting callers share the next. */
+  /** Reads all changes that were stored before the call. One read runs at a time; waiting callers share the next. */
   #refresh(): Promise<void> {
     if (this.#nextReading === undefined) {
       this.#nextReading = this.#reading.then(() => {
@@ -192,7 +192,10 @@ export class StreamRecords {
         if (found?.id === message.id) return last
         // a removed record counts as none
         const isRemoved = revision === 0 && found?.bytes === null && last !== expected
-        if (!isRemoved) return void this.#checkKnown(name, revision, last)
+        if (!isRemoved) {
+          this.#checkKnown(name, revision, last)
+          return undefined
+        }
         expected = last
       }
     })

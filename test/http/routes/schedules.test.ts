@@ -9,7 +9,7 @@ t.test('schedules are listed, run, paused, resumed and removed', async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
   const headers = { authorization: 'Bearer long-secret' }
   const change = (method: string, path: string) => ask(peer, path, { method, headers })
-  const list = async () => (await ask(peer, '/schedules')).json
+  const list = async () => (await ask(peer, '/schedules', { headers })).json
   t.strictSame(await list(), [])
   await work.schedule('mail/send', '0 3 * * *', 'input', { attempts: 1 })
   work.serve('mail/send', () => {
@@ -35,6 +35,24 @@ t.test('schedules are listed, run, paused, resumed and removed', async (t) => {
   for (const [method = '', path = ''] of paths) {
     t.match(await change(method, path), { status: 404, json: { error: { message: 'no schedule has this name' } } })
   }
+})
+
+t.test('the text and the data of an error need the token', async (t) => {
+  const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
+  work.serve('bill', () => {
+    throw Object.assign(new Error('the card of Anna was declined'), { data: { customer: 'Anna' } })
+  }, { durable: true })
+  await work.schedule('bill', '0 3 1 1 *', undefined, { id: 'yearly', attempts: 1 })
+  const run = await ask(peer, '/schedules/yearly', { method: 'POST', headers: { authorization: 'Bearer long-secret' } })
+  await t.rejects(work.outcome((run.json as { token: string }).token))
+  const listed = async (token?: string): Promise<unknown> =>
+    (await ask(peer, '/schedules', { headers: token === undefined ? {} : { authorization: `Bearer ${token}` } })).json
+  for (const token of [undefined, 'wrong-secret']) {
+    const list = await listed(token)
+    t.match(list, [{ id: 'yearly', name: 'bill', lastOutcome: 'failed', lastError: { code: 'ERR_HANDLER' } }])
+    t.notMatch(JSON.stringify(list), 'Anna')
+  }
+  t.match(await listed('long-secret'), [{ lastError: { message: /Anna/, data: { customer: 'Anna' } } }])
 })
 
 t.test('there are no schedules without a queue, and with an engine that has none', async (t) => {
