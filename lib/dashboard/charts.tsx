@@ -1,37 +1,50 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
 import UPlot from 'uplot'
 import { sampleFields, type Sample } from '../http/live/protocol.js'
-import { bytes, clock, lagged } from './format.js'
+import { bytes, clock, lagged, rate } from './format.js'
 import { useFeed } from './hooks.js'
 import { Panel } from './text.js'
 
 /** A line of a chart, drawn from one field of the samples. */
 interface Line {
-  readonly field: (typeof sampleFields)[number]
+  /** Its index in a sample. The first field is the time. */
+  readonly field: number
   readonly title: string
   /** A CSS variable of style.css. */
   readonly colour: string
 }
 
 const traffic: readonly Line[] = [
-  { field: 'news', title: 'news', colour: '--line-1' },
-  { field: 'repair', title: 'repair', colour: '--line-2' },
-  { field: 'liveness', title: 'heartbeats', colour: '--line-3' },
-  { field: 'work', title: 'calls', colour: '--line-4' },
+  { field: sampleFields.indexOf('news'), title: 'news', colour: '--line-1' },
+  { field: sampleFields.indexOf('repair'), title: 'repair', colour: '--line-2' },
+  { field: sampleFields.indexOf('liveness'), title: 'heartbeats', colour: '--line-3' },
+  { field: sampleFields.indexOf('work'), title: 'calls', colour: '--line-4' },
 ]
 const lag: readonly Line[] = [
-  { field: 'lag99', title: 'p99', colour: '--line-2' },
-  { field: 'lag50', title: 'p50', colour: '--line-1' },
+  { field: sampleFields.indexOf('lag99'), title: 'p99', colour: '--line-2' },
+  { field: sampleFields.indexOf('lag50'), title: 'p50', colour: '--line-1' },
+]
+const throughput: readonly Line[] = [
+  { field: 2, title: 'done', colour: '--line-3' },
+  { field: 3, title: 'failed', colour: '--line-2' },
 ]
 
 /** The bytes that this peer sends, by traffic class. */
 export function Traffic() {
-  return <Chart title="Sent by this peer" unit="per second" lines={traffic} format={bytes} />
+  const { history } = useFeed('history', 'status').mirror
+  return <Chart title="Sent by this peer" unit="per second" lines={traffic} format={bytes} history={history} />
 }
 
 /** The time from `set` at the owner of a key until the key arrives here. */
 export function Lag() {
-  return <Chart title="Update lag" unit="from set to here" lines={lag} format={lagged} />
+  const { history } = useFeed('history', 'status').mirror
+  return <Chart title="Update lag" unit="from set to here" lines={lag} format={lagged} history={history} />
+}
+
+/** The attempts that the workers of a job name end; see `JobSample`. */
+export function Throughput({ name }: { readonly name: string }) {
+  const history = useFeed('history').jobSamples.get(name) ?? []
+  return <Chart title="Throughput" unit="attempts per second" lines={throughput} format={rate} history={history} />
 }
 
 interface ChartProps {
@@ -39,20 +52,19 @@ interface ChartProps {
   readonly unit: string
   readonly lines: readonly Line[]
   readonly format: (value: number) => string
+  readonly history: readonly Sample[]
 }
 
-function Chart({ title, unit, lines, format }: ChartProps) {
-  const { mirror } = useFeed('history', 'status')
+function Chart({ title, unit, lines, format, history }: ChartProps) {
   const place = useRef<HTMLDivElement>(null)
   const plot = useRef<UPlot | null>(null)
   const [pointed, setPointed] = useState<number | null>(null)
   const theme = useTheme()
-  const { history } = mirror
   useEffect(() => {
     const { current } = place
     if (!current) return undefined
     const options = optionsFor(current, lines, format, setPointed)
-    const made = new UPlot(options, dataOf(mirror.history, lines), current)
+    const made = new UPlot(options, dataOf(history, lines), current)
     plot.current = made
     const observer = new ResizeObserver(() => made.setSize(sizeOf(current)))
     observer.observe(current)
@@ -64,7 +76,7 @@ function Chart({ title, unit, lines, format }: ChartProps) {
   useEffect(() => plot.current?.setData(dataOf(history, lines)), [history, lines])
   const sample = pointed === null ? history.at(-1) : history[pointed]
   const values = lines.map(({ field, title: name, colour }) => {
-    const value = sample?.[sampleFields.indexOf(field)]
+    const value = sample?.[field]
     return { name, colour, text: typeof value === 'number' ? format(value) : '–' }
   })
   const spoken = values.map(({ name, text }) => `${name} ${text}`).join(', ')
@@ -134,10 +146,7 @@ function sizeOf(place: HTMLElement): { width: number; height: number } {
 }
 
 function dataOf(history: readonly Sample[], lines: readonly Line[]): UPlot.AlignedData {
-  const column = (field: Line['field']): (number | null)[] => {
-    const at = sampleFields.indexOf(field)
-    return history.map((sample) => sample[at] ?? null)
-  }
-  const times = column('at').map((at) => (at ?? 0) / 1_000)
+  const column = (field: Line['field']): (number | null)[] => history.map((sample) => sample[field] ?? null)
+  const times = column(0).map((at) => (at ?? 0) / 1_000)
   return [times, ...lines.map(({ field }) => column(field))]
 }

@@ -3,7 +3,7 @@ import { sampleFields } from '../http/live/protocol.js'
 import { Lag, Traffic } from './charts.js'
 import { diagnosisOf } from './diagnosis.js'
 import { Disputes } from './disputes.js'
-import { bytes, count, lagged, rate } from './format.js'
+import { bytes, count, lagged, plural, rate } from './format.js'
 import { useFeed } from './hooks.js'
 import { Peers } from './peers.js'
 import { Ring } from './ring.js'
@@ -38,7 +38,7 @@ function Health() {
 
 /** The key figures of the cluster. */
 function Figures() {
-  const { mirror } = useFeed('peers', 'history', 'workers', 'status')
+  const { mirror } = useFeed('peers', 'history', 'workers', 'shared', 'status')
   const peers = [...mirror.peers.values()]
   const workers = [...mirror.workers.values()]
   const sum = (of: (peer: PeerRow) => number): number => peers.reduce((total, peer) => total + of(peer), 0)
@@ -49,10 +49,14 @@ function Figures() {
   const lag = sample('lag99')
   const calls = workers.reduce((all, worker) => all + (worker.calls ?? 0), 0)
   const errors = workers.reduce((all, worker) => all + (worker.errors ?? 0), 0)
+  const shared = [...mirror.shared.values()]
+  const entries = shared.reduce((all, { size }) => all + size, 0)
+  const maps = shared.filter(({ key }) => key.startsWith('map ')).length
   return (
     <dl class="figures">
       <Figure name="Live peers" value={count(live)} />
       <Figure name="Keys" value={count(sum(({ keys }) => keys ?? 0))} note={bytes(sum((peer) => peer.bytes))} />
+      {shared.length > 0 && <Figure name="Shared entries" value={count(entries)} note={plural(maps, 'map')} />}
       <Figure name="Updates" value={rate(sample('arrivals') ?? 0)} note="per second" />
       <Figure name="Update lag" value={lag === null ? '–' : lagged(lag)} note="p99" />
       <Figure name="Sent" value={bytes(sent)} note="per second" />

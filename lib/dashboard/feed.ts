@@ -8,7 +8,7 @@ import { addressOf, findProblem } from './address.js'
 const happeningsMax = 2_000
 const keysMax = 1_000
 /** Samples of each queue: five minutes. */
-const waitingSamplesMax = 150
+const jobSamplesMax = 150
 /** Delay before the page connects again. It doubles with each attempt, up to the maximum. */
 const retryMs = 250
 const retryMsMax = 5_000
@@ -18,6 +18,9 @@ export type Topic = TableName | 'status' | 'history' | 'keys' | 'stream'
 
 /** The state of the connection. `denied` means that reading needs a token, and none or a wrong one was sent. */
 export type Status = 'connecting' | 'live' | 'lost' | 'denied'
+
+/** Figures of one job name at one time. The rates are per second, over all its workers. */
+export type JobSample = readonly [at: number, waiting: number, done: number, failed: number]
 
 /** The connection to the peer and the data from it. Connects again by itself, with the same search and filter. */
 export class Feed {
@@ -31,8 +34,8 @@ export class Feed {
   missed = 0
   /** The keys of the search by {@link keyId}, the latest change last. At most `keysMax`. */
   readonly keys = new Map<string, KeyRow>()
-  /** Waiting jobs by name, sampled since the page was opened, the latest last. At most `waitingSamplesMax` each. */
-  readonly waiting = new Map<string, readonly number[]>()
+  /** By job name, since the page was opened, the latest last. At most `jobSamplesMax` each. */
+  readonly jobSamples = new Map<string, readonly JobSample[]>()
   /** Number of keys that match the search. Undefined until the peer has answered. */
   found: number | undefined
   token: string | undefined
@@ -174,12 +177,18 @@ export class Feed {
   }
 
   #sampleQueues(): void {
-    const { queue, queues } = this.mirror
+    const { queue, queues, workers, at } = this.mirror
     // while the engine is silent, the rows are out of date
     if (queue?.silentSince !== null) return
-    for (const name of this.waiting.keys()) if (!queues.has(name)) this.waiting.delete(name)
+    for (const name of this.jobSamples.keys()) if (!queues.has(name)) this.jobSamples.delete(name)
+    const rates = new Map<string, readonly [done: number, failed: number]>()
+    for (const { service, calls, errors } of workers.values()) {
+      const [done, failed] = rates.get(service) ?? [0, 0]
+      rates.set(service, [done + (calls ?? 0) - (errors ?? 0), failed + (errors ?? 0)])
+    }
     for (const { key, waiting } of queues.values()) {
-      this.waiting.set(key, [...(this.waiting.get(key) ?? []), waiting].slice(-waitingSamplesMax))
+      const sample: JobSample = [at, waiting, ...(rates.get(key) ?? [0, 0])]
+      this.jobSamples.set(key, [...(this.jobSamples.get(key) ?? []), sample].slice(-jobSamplesMax))
     }
   }
 

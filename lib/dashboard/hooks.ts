@@ -37,26 +37,32 @@ export function useFeed(...topics: readonly Topic[]): Feed {
 /** Time from an answer to the next request. */
 const pollMs = 2_000
 
-/** The last JSON answer to a GET request, which is repeated. Also returns a function that repeats it at once. */
-export function usePolled<T>(path: string): readonly [last: T | undefined, reload: () => void] {
+/**
+ * The last JSON answer to a GET request, which is repeated unless the peer refuses its options. Also returns a function
+ * that repeats it at once, and the error of the last request.
+ */
+export function usePolled<T>(path: string): readonly [last: T | undefined, reload: () => void, problem?: string] {
   const { feed } = useShared()
   const [round, setRound] = useState(0)
-  const [last, setLast] = useState<T>()
+  const [last, setLast] = useState<{ readonly path: string; readonly value: T }>()
+  const [problem, setProblem] = useState<string>()
   const reload = (): void => setRound((previous) => previous + 1)
   useEffect(() => {
     let isCurrent = true
     let timer: ReturnType<typeof setTimeout> | undefined
     void request(feed, 'GET', path).then(({ isOk, text }) => {
       if (!isCurrent) return
-      if (isOk) setLast(JSON.parse(text) as T)
-      timer = setTimeout(reload, pollMs)
+      if (isOk) setLast({ path, value: JSON.parse(text) as T })
+      setProblem(isOk ? undefined : text)
+      if (isOk || !text.startsWith('ERR_OPTION')) timer = setTimeout(reload, pollMs)
     })
     return () => {
       isCurrent = false
       clearTimeout(timer)
     }
   }, [feed, path, round])
-  return [last, reload]
+  const value = last?.path === path ? last.value : undefined
+  return problem === undefined ? [value, reload] : [value, reload, problem]
 }
 
 /** The time by the peer's clock, updated once a second. Unix ms. */

@@ -1,12 +1,10 @@
 import { useState } from 'preact/hooks'
 import type { QueueRow } from '../http/live/protocol.js'
-import { count, plural, sortable, span } from './format.js'
+import type { JobSample } from './feed.js'
+import { count, plural, some, sortable, span } from './format.js'
 import { useFeed, useNow } from './hooks.js'
-import { DeadLetters } from './deadletters.js'
-import { Form, useActions, useWriteAccess } from './form.js'
+import { Jobs } from './jobs.js'
 import { List, sorted, type Column, type Sorting } from './list.js'
-import { pathOf } from './request.js'
-import { RunningJobs } from './runningjobs.js'
 import { Schedules } from './schedules.js'
 import { Panel, Text } from './text.js'
 
@@ -17,11 +15,11 @@ const samplesMin = 30
 
 /** The view `queues`: the jobs in the queue of this peer, and its dead letters. */
 export function Queues() {
-  const { mirror, waiting } = useFeed('queues', 'history', 'status')
+  const { mirror, jobSamples } = useFeed('queues', 'history', 'status')
   const [sorting, setSorting] = useState<Sorting>({ id: 'queue', isDown: false })
   const [chosen, setChosen] = useState<string>()
   const { queue, queues } = mirror
-  const columns = columnsFor(waiting)
+  const columns = columnsFor(jobSamples)
   const rows = sorted(queues.values(), columns, sorting, ({ key }) => key)
   const row = chosen === undefined ? undefined : queues.get(chosen)
   const empty = queue === null
@@ -32,6 +30,7 @@ export function Queues() {
     <main class="single">
       <Panel title="Queues" note={queue?.more ? `${count(rows.length)} of ${all}` : all}>
         <QueueAlert />
+        <OtherQueues rows={rows} />
         <div class="split">
           <List label="Jobs in the queue, by name" className="queues" rows={rows} keyOf={({ key }) => key}
             chosen={chosen} onChoose={({ key }) => setChosen(key)}
@@ -45,27 +44,6 @@ export function Queues() {
   )
 }
 
-/** The jobs of one name: those that run, with their progress, and the dead letters. Pauses and resumes the name. */
-function Jobs({ row, close }: { readonly row: QueueRow; readonly close: () => void }) {
-  const { mayWrite, why } = useWriteAccess()
-  const act = useActions()
-  const { key: name, isPaused, perSecond } = row
-  return (
-    <aside class="value" aria-label="Jobs of one name">
-      <header>
-        <h2><Text of={name} className="mono" /></h2>
-        <button type="button" onClick={close} aria-label="Close">✕</button>
-      </header>
-      {perSecond !== null && <p>At most {count(perSecond)} of these jobs begin in a second.</p>}
-      <Form label={isPaused ? 'Resume' : 'Pause'} about={`jobs of ${name}`}
-        act={act('PUT', pathOf('queues', name), { isPaused: !isPaused })}>{null}</Form>
-      {mayWrite
-        ? <>{row.running !== 0 && <RunningJobs name={name} />}<DeadLetters row={row} /></>
-        : <p class="faint">Jobs contain private data. {why}</p>}
-    </aside>
-  )
-}
-
 /** Warns that the queue engine does not answer, and how old its figures are. */
 function QueueAlert() {
   const { silentSince = null } = useFeed('queues').mirror.queue ?? {}
@@ -75,7 +53,20 @@ function QueueAlert() {
   return <p class="lost"><span role="alert">The queue does not answer.</span> The figures are {age} old.</p>
 }
 
-function columnsFor(history: ReadonlyMap<string, readonly number[]>): Column<QueueRow>[] {
+/** Warns of peers that serve the same names from another queue. */
+function OtherQueues({ rows }: { readonly rows: readonly QueueRow[] }) {
+  const split = rows.filter(({ otherQueues = '' }) => otherQueues !== '')
+  if (split.length === 0) return null
+  const peers = new Set(split.flatMap(({ otherQueues = '' }) => otherQueues.split(', ')))
+  return (
+    <p class="lost" role="alert">
+      Another queue serves <Text of={some(split.map(({ key }) => key))} /> on <Text of={some([...peers])} />. Each queue
+      has its own jobs, schedules and leaders: let all peers open the same one.
+    </p>
+  )
+}
+
+function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>): Column<QueueRow>[] {
   const figure = (
     id: 'waiting' | 'delayed' | 'running' | 'dead' | 'unreadable', title: string, level = '',
   ): Column<QueueRow> => ({
@@ -99,7 +90,10 @@ function columnsFor(history: ReadonlyMap<string, readonly number[]>): Column<Que
     figure('running', 'Running'),
     figure('dead', 'Dead', 'bad'),
     figure('unreadable', 'Unreadable', 'bad'),
-    { id: 'trail', title: 'Waiting, recent', cell: ({ key }) => <Sparkline values={history.get(key) ?? []} /> },
+    {
+      id: 'trail', title: 'Waiting, recent',
+      cell: ({ key }) => <Sparkline values={history.get(key)?.map(([, waiting]) => waiting) ?? []} />,
+    },
   ]
 }
 

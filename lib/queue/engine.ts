@@ -51,6 +51,10 @@ export interface ListedJob {
   readonly bytes: Uint8Array
   /** When its delay ends, unix milliseconds; only of delayed jobs. */
   readonly dueAt: number | undefined
+  /** Attempts that were begun; only of waiting and delayed jobs. */
+  readonly attempts?: number
+  /** Only of dead letters. */
+  readonly outcome?: Uint8Array
 }
 
 /** A part of the jobs of a service in one state. */

@@ -231,13 +231,14 @@ export class Ledger {
     let next: string | undefined
     const start = from === undefined ? prefix : [...prefix, ...from.split('-').map(Number), 0]
     for (const { key, value } of this.#table.getRange({ start, end: [...prefix, textMax] })) {
-      const [token] = value as WaitingRow | DeadRow
+      const [token, more] = value as WaitingRow | DeadRow
       const job = this.#job(token)
       if (job?.[0] !== service) continue
       if (jobs.length === limit) return { jobs, next }
       const place = (key as KeyPart[]).slice(prefix.length)
       next = place.join('-')
-      jobs.push({ token, bytes: job[3], dueAt: state === 'delayed' ? (place[0] as number) : undefined })
+      const known = typeof more === 'number' ? { attempts: more - 1 } : { outcome: more }
+      jobs.push({ token, bytes: job[3], dueAt: state === 'delayed' ? (place[0] as number) : undefined, ...known })
     }
     return { jobs, next: undefined }
   }

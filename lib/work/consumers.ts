@@ -367,13 +367,15 @@ export class Consumers {
   }
 
   /** Runs the handler with its trace and metrics. */
-  async #handle({ name, handler }: Service, input: unknown, call: JobCall): Promise<unknown> {
+  async #handle({ name, handler, stats }: Service, input: unknown, call: JobCall): Promise<unknown> {
     const { port, runner } = this.#parts
     const trace = ServeTrace.of(port.name, name, call.from, 'enqueue', call.attempt, call.job.trace)
     const handle = (): unknown => runHandler(call, () => handler(input as never, call))
     const beganAt = port.clock.now()
     const ended = (code: ErrorCode | undefined, thrown: unknown): void => {
-      runner.outcomes?.add(name, code, port.clock.now() - beganAt)
+      const tookMs = port.clock.now() - beganAt
+      stats.finished(tookMs, code !== undefined)
+      runner.outcomes?.add(name, code, tookMs)
       trace?.ended(thrown)
     }
     try {

@@ -1,10 +1,8 @@
 import { afterLong } from '../common/clock.js'
-import { refuse } from '../common/arguments.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { PeerPort } from '../peer/port.js'
-import { encodeValue } from '../peer/values.js'
 import { need } from '../queue/capabilities.js'
-import type { Engine, EngineRecord, ListedJob } from '../queue/engine.js'
+import type { Engine, EngineRecord } from '../queue/engine.js'
 import type { LockHold, Locks } from '../queue/locks.js'
 import type { Queue } from '../queue/queue.js'
 import { type AskHolders, JobClaims } from './claims.js'
@@ -13,9 +11,10 @@ import { CallError } from './errors.js'
 import {
   decodeJob, decodeOutcome, encodeJob, encodeOutcome, jobError, type JobRecord, keyedToken, newToken,
 } from './job.js'
+import { listJobs, listRunning, type RunningQuestion } from './joblists.js'
 import { JobStore } from './jobstore.js'
 import {
-  checkRate, checkToken, deadSettings, enqueueSettings, jobsSettings, nameBytes, outcomeSettings, scheduleSettings,
+  checkRate, checkToken, deadSettings, enqueueSettings, nameBytes, outcomeSettings, scheduleSettings,
 } from './options.js'
 import { cancelledError } from './jobcall.js'
 import { Leader } from './leader.js'
@@ -47,17 +46,13 @@ export interface DurableParts {
 /** A question to the peers that run jobs. Peers of 1.0.0 answer false. */
 export type JobQuestion =
   | { readonly want: 'progress' | 'cancel'; readonly token: string }
-  /** The first jobs of a service behind a token. */
-  | { readonly want: 'running'; readonly service: string; readonly after: string; readonly limit: number }
+  | RunningQuestion
 
 export interface JobAnswer {
   readonly isHeld: boolean
   readonly progress?: unknown
   readonly running?: readonly JobInfo[]
 }
-
-/** Largest progress in a list of jobs, encoded. */
-const progressBytesMax = 16 << 10
 
 /** The durable jobs of a peer: enqueues them, waits for their outcomes, and consumes them for its services. */
 export class DurableJobs {
@@ -224,22 +219,7 @@ export class DurableJobs {
     name: string, options: JobsOptions, ask: (question: JobQuestion) => Promise<readonly JobAnswer[]>,
   ): Promise<JobsPage> {
     nameBytes('name', name, 'ERR_KEY')
-    const { state, limit, from } = jobsSettings(options)
-    const { engine } = this
-    if (state !== 'running') {
-      if (engine.lists === undefined) throw refuse('state', state, 'running, unless the queue is in a folder (file:)')
-      const { jobs, next } = await engine.lists.page(name, state, limit, from)
-      return { jobs: jobs.map(infoOf), next }
-    }
-    const after = from ?? ''
-    const [held, answers] = await Promise.all([
-      engine.lists?.held(name), ask({ want: 'running', service: name, after, limit: limit + 1 }),
-    ])
-    const reported = new Map(answers.flatMap(({ running = [] }) => running).map((job) => [job.token, job]))
-    // the engine also knows the jobs of workers that do not answer; those that do may use another queue
-    const known = held?.map((job) => reported.get(job.token) ?? infoOf(job)) ?? reported.values()
-    const jobs = firstBehind(after, limit + 1, known)
-    return { jobs: jobs.slice(0, limit), next: jobs.length > limit ? jobs[limit - 1]?.token : undefined }
+    return listJobs(this.engine, name, options, ask)
   }
 
   // ---- dead letters
@@ -301,10 +281,7 @@ export class DurableJobs {
   answer(question: JobQuestion): JobAnswer {
     if (question.want === 'cancel') return { isHeld: this.#consumers.cancel(question.token) }
     if (question.want === 'running') {
-      const { service, after, limit } = question
-      const calls = this.#consumers.runningCalls().filter(({ delivery }) => delivery.service === service)
-      const jobs = calls.map(({ delivery, lastChunk }) => ({ ...infoOf(delivery), progress: shortOf(lastChunk) }))
-      return { isHeld: false, running: firstBehind(after, limit, jobs) }
+      return { isHeld: false, running: listRunning(this.#consumers.runningCalls(), this.#port.name, question) }
     }
     const call = this.#consumers.running(question.token)
     return call === undefined ? { isHeld: false } : { isHeld: true, progress: call.lastChunk }
@@ -412,26 +389,6 @@ export class DurableJobs {
     for (const reject of this.#waits.keys()) reject(why)
     this.#consumers.end(why.message)
     this.#store.end()
-  }
-}
-
-function infoOf({ token, bytes, dueAt }: Pick<ListedJob, 'token' | 'bytes'> & Partial<ListedJob>): JobInfo {
-  const job = decodeJob(bytes)
-  return { token, key: job?.key, from: job?.from ?? '', enqueuedAt: job?.enqueuedAt ?? 0, dueAt }
-}
-
-/** The first jobs behind a token, sorted by their tokens. */
-function firstBehind(after: string, limit: number, jobs: Iterable<JobInfo>): readonly JobInfo[] {
-  return [...jobs].filter(({ token }) => token > after).toSorted((a, b) => (a.token < b.token ? -1 : 1)).slice(0, limit)
-}
-
-/** Undefined for a value that is too large for a list, or cannot be sent. */
-function shortOf(progress: unknown): unknown {
-  try {
-    encodeValue(progress, progressBytesMax)
-    return progress
-  } catch {
-    return undefined
   }
 }
 

@@ -48,7 +48,7 @@ const scheduleOptions = new OptionReader<ScheduleOptions>(
   ['id', 'timeZone', 'missed', 'overlap', 'expiresAfter', 'attempts', 'backoff', 'priority', 'timeout'],
 )
 const outcomeOptions = new OptionReader<OutcomeOptions>(['timeout', 'signal'])
-const jobsOptions = new OptionReader<JobsOptions>(['state', 'limit', 'from'])
+const jobsOptions = new OptionReader<JobsOptions>(['state', 'limit', 'from', 'details'])
 const deadOptions = new OptionReader<DeadOptions>(['limit', 'large'])
 const callOptions = new OptionReader<CallOptions>(
   ['select', 'target', 'tags', 'timeout', 'signal', 'idempotent', 'key', 'probe', 'wait'],
@@ -223,13 +223,13 @@ export function outcomeSettings(given: OutcomeOptions) {
 }
 
 export function jobsSettings(given: JobsOptions) {
-  const { state = 'waiting', limit = 100, from } = jobsOptions.read(given)
+  const { state = 'waiting', limit = 100, from, details = false } = jobsOptions.read(given)
   const states = ['waiting', 'delayed', 'running', 'dead']
   if (!states.includes(state)) throw refuse('state', state, states.join(', '))
   const next = state === 'running' ? /^[\w-]{24}$/ : /^\d{1,16}(-\d{1,16})?$/
   const isPage = from === undefined || (typeof from === 'string' && next.test(from))
   if (!isPage) throw refuse('from', from, `the next of another page of ${state} jobs`)
-  return { state, limit: checkInteger('limit', limit, 1, 1_000), from }
+  return { state, limit: checkInteger('limit', limit, 1, 1_000), from, details: checkFlag('details', details) }
 }
 
 export function deadSettings(given: DeadOptions): Required<DeadOptions> {

@@ -389,6 +389,8 @@ export interface JobsOptions {
   limit?: number
   /** The `next` of the page before. */
   from?: string
+  /** Whether jobs also have their input, attempts, worker and error, as far as those are known. Default false. */
+  details?: boolean
 }
 
 /** A page of jobs. */
@@ -413,6 +415,18 @@ export interface JobInfo {
   readonly dueAt: number | undefined
   /** What the handler last passed to `call.emit`, up to 16 KiB; {@link Dispatcher.progress} returns larger values. */
   readonly progress?: unknown
+  /** The input, unless it is large. This field and the following ones need {@link JobsOptions.details}. */
+  readonly input?: unknown
+  /** Whether the input has more than 16 KiB. */
+  readonly isLarge?: boolean
+  /** Attempts that were begun, a running one included. */
+  readonly attempts?: number
+  /** Most attempts. */
+  readonly attemptsMax?: number
+  /** Name of the peer that runs it, or that gave up a dead letter. */
+  readonly worker?: string
+  /** The error of a dead letter. */
+  readonly error?: Error
 }
 
 /** Options of {@link Dispatcher.dead}. */

@@ -49,7 +49,7 @@ function next(peer: Telepathine, event: string): Promise<void> {
 }
 
 /** Waits until an element shows the text. */
-async function shows(page: Page, selector: string, text: string): Promise<void> {
+async function shows(page: Page, selector: string, text: string | RegExp): Promise<void> {
   await page.locator(selector).filter({ hasText: text }).first().waitFor()
 }
 
@@ -282,7 +282,9 @@ t.test('the queues view shows the progress of running jobs, and cancels and paus
     call.signal.addEventListener('abort', resolve)
   }), { durable: true })
   await button('Resume jobs of report')
-  await shows(page, '.letters li', `{"percent":40}${token} from ${a.name}`)
+  await page.getByRole('button', { name: /^running/ }).click()
+  await shows(page, '.letters li', `1progress {"percent":40}${token} from ${a.name}`)
+  await shows(page, '.letters li', `attempt 1 of 5 on ${a.name}`)
   t.strictSame(await flaws(page), [])
   report({ percent: 80 })
   await shows(page, '.letters li', '{"percent":80}')
@@ -290,6 +292,77 @@ t.test('the queues view shows the progress of running jobs, and cancels and paus
   await t.rejects(work.outcome(token), { code: 'ERR_ABORTED' })
   await page.locator('.letters li').waitFor({ state: 'detached' })
   t.strictSame(found, [])
+})
+
+t.test('the queues view lists jobs in pages, shows stacks and throughput, and retries all', async t => {
+  const a = await served(t)
+  a.map('sessions').set('one', 1)
+  const work = new Dispatcher(a, { queue: await openFolder(t), stacks: true })
+  t.teardown(() => work.stop({ grace: 0 }))
+  const tokens = []
+  for (let n = 0; n < 25; n++) tokens.push(await work.enqueue('mail', { n }, { attempts: 1 }))
+  await work.enqueue('mail', 'later', { delay: 3_600_000 })
+  const { page, found } = await open(t, a)
+  await shows(page, '.figures', 'Shared entries1 1 map')
+  await page.getByRole('link', { name: 'queues' }).click()
+  await page.getByRole('button', { name: 'mail' }).click()
+  await shows(page, '.letters li', /^"later".*due in (59|1)/)
+  const choose = (state: string) => page.getByRole('button', { name: new RegExp(`^${state}`) }).click()
+  await choose('waiting')
+  await shows(page, '.letters', '{"n":19}')
+  t.equal(await page.locator('.letters li').count(), 20)
+  await page.getByRole('button', { name: 'Next' }).click()
+  await shows(page, '.letters', '{"n":24}')
+  t.equal(await page.locator('.letters li').count(), 5)
+  let isWell = false
+  work.serve('mail', function sendMail() {
+    if (!isWell) throw new RangeError('no such address')
+  }, { durable: true })
+  await shows(page, '.queues .c-dead', '25')
+  // the chart samples a rate, and could miss one burst
+  const calls = setInterval(() => void work.request('mail').catch(() => undefined), 100).unref()
+  await shows(page, '.jobs .legend', /failed [\d.]*[1-9]/)
+  clearInterval(calls)
+  await choose('dead')
+  await shows(page, '.letters li', `1 attempt on ${a.name}`)
+  await page.getByText('Stack').first().click()
+  t.match(await page.locator('.letters pre').first().innerText(), /^RangeError: no such address\n +at sendMail/)
+  t.strictSame(await flaws(page), [])
+  isWell = true
+  await page.getByRole('form', { name: 'Retry all of mail' }).getByRole('button').click()
+  await shows(page, '.value', 'No dead letters.')
+  await t.resolves(Promise.all(tokens.map(token => work.outcome(token))))
+  t.strictSame(found, [])
+})
+
+t.test('the queues view warns of a peer that serves the same name from another queue', async t => {
+  const a = await served(t)
+  const b = await served(t)
+  b.addPeer(a.name)
+  for (const peer of [a, b]) {
+    const work = new Dispatcher(peer, { queue: await openFolder(t) })
+    t.teardown(() => work.stop({ grace: 0 }))
+    work.serve('mail', () => 'sent', { durable: true })
+  }
+  const { page } = await open(t, a)
+  await page.getByRole('link', { name: 'queues' }).click()
+  await t.resolves(shows(page, '.lost', `Another queue serves mail on ${b.name}.`))
+})
+
+t.test('without lists in the engine, the queues view shows the first dead letters', async t => {
+  const a = await served(t)
+  const queue = await openFolder(t)
+  Object.defineProperty(queue.engine, 'lists', { value: undefined })
+  const work = new Dispatcher(a, { queue })
+  t.teardown(() => work.stop({ grace: 0 }))
+  work.serve('mail', () => Promise.reject(new Error('no such address')), { durable: true })
+  await t.rejects(work.outcome(await work.enqueue('mail', 'to ann', { attempts: 1 })))
+  const { page } = await open(t, a)
+  await page.getByRole('link', { name: 'queues' }).click()
+  await page.getByRole('button', { name: 'mail' }).click()
+  await shows(page, '.letters li', 'no such address"to ann"')
+  await page.getByRole('button', { name: /^waiting/ }).click()
+  await shows(page, '.value', 'This queue engine cannot list waiting jobs.')
 })
 
 t.test('the queues view shows jobs and dead letters, and retries and discards dead letters', async t => {
@@ -416,11 +489,9 @@ t.test('markup in names and values from other peers appears as text in every vie
   t.teardown(() => context.close())
   const page = await context.newPage()
   const letter = { token: evil, input: evil, key: evil, from: evil, enqueuedAt: 0, attempts: 1 }
-  const letters = [{ ...letter, error: { code: evil, message: evil } }]
-  const running = { jobs: [{ ...letter, progress: { [evil]: evil } }] }
-  await page.route(/\/queues\//, route => {
-    return route.fulfill({ json: route.request().url().endsWith('?state=running') ? running : letters })
-  })
+  const error = { code: evil, message: evil, stack: evil }
+  const jobs = [{ ...letter, worker: evil, progress: { [evil]: evil }, error }]
+  await page.route(/\/queues\//, route => route.fulfill({ json: { jobs } }))
   const wrong = complaints(page, `http://127.0.0.1:${a.port}`)
   page.on('dialog', () => t.fail('a dialog came'))
   await page.routeWebSocket(/\/live$/, socket => {
@@ -454,8 +525,9 @@ t.test('markup in names and values from other peers appears as text in every vie
     if (view === '1') t.match(await page.locator('aside.details').textContent(), literal)
     if (view === '5') {
       await page.locator('.queues .row:not(.head)').first().click()
-      t.match(await page.locator('.value h2').textContent(), literal)
-      await shows(page, '[aria-label="Running jobs"] li', literal.slice(0, 18))
+      t.match(await page.locator('.value > header h2').textContent(), literal)
+      await page.getByText('Stack').click()
+      await shows(page, '.letters pre', literal.slice(0, 18))
       await shows(page, '[aria-label^="Dead letters"] li', literal.slice(0, 18))
     }
     t.strictSame(await flaws(page), [])

@@ -1,5 +1,8 @@
 import t from 'tap'
+import { portOf } from '../../lib/peer/port.js'
 import { type ServiceStats, statsFromAdvert, statsToAdvert, StatsWindow } from '../../lib/work/stats.js'
+import { Switchboard } from '../../lib/work/switchboard.js'
+import { queuedCrew } from './fixtures/simulated.js'
 
 const slots = { running: 2, waiting: 1 }
 
@@ -33,4 +36,17 @@ t.test('an advert of statistics is bounded and reads as it was written', async t
 t.test('malformed statistics are ignored', async t => {
   for (const bad of [undefined, null, 1, 'x', {}, [1], [[1, 2]], [[]]]) t.equal(statsFromAdvert(bad).size, 0)
   t.match(statsFromAdvert([['a', -1, 'x', Infinity]]).get('a'), { running: 0, waiting: 0, calls: 0, p50: undefined })
+})
+
+t.test('durable jobs count in the statistics that a worker advertises', async (t) => {
+  const { crew, sim } = await queuedCrew(2)
+  crew.work(1).serve('mail', (n: number) => {
+    if (n % 2 === 1) throw new Error('refused')
+  }, { durable: true })
+  for (let n = 0; n < 120; n++) {
+    void crew.work(0).enqueue('mail', n, { attempts: 1 })
+    await sim.run(100)
+  }
+  const { stats } = portOf(crew.peer(0)).owned(Switchboard)!.roster.summary().find(({ service }) => service === 'mail')!
+  t.strictSame([Math.round(stats!.calls), Math.round(stats!.errors)], [10, 5])
 })

@@ -37,16 +37,25 @@ export interface JobRow {
   readonly from: string
   /** Unix time in milliseconds. 0 for a job of a later release. */
   readonly enqueuedAt: number
+  /** When the delay of a delayed job ends. Unix time in milliseconds. */
+  readonly dueAt?: number
+  /** What the handler of a running job emitted last. */
+  readonly progress?: unknown
+  /** With `?preview=`, the input as a short text, unless it is large. The following fields need that too. */
+  readonly input?: string
+  readonly isLarge?: boolean
+  /** Attempts that were begun, and the most that it has. */
+  readonly attempts?: number
+  readonly attemptsMax?: number
+  /** The peer that runs it, or that gave it up. */
+  readonly worker?: string
+  /** The last error of a dead letter. */
+  readonly error?: { readonly code: string; readonly message: string; readonly peer?: string; readonly stack?: string }
 }
 
 /** The jobs of a name in one state, as in the answer of `GET /queues/<name>?state=`. */
 export interface JobPage {
-  readonly jobs: readonly (JobRow & {
-    /** When the delay of a delayed job ends. Unix time in milliseconds. */
-    readonly dueAt?: number
-    /** What the handler of a running job emitted last. */
-    readonly progress?: unknown
-  })[]
+  readonly jobs: readonly JobRow[]
   /** Absent on the last page. */
   readonly next?: string
 }
@@ -279,6 +288,8 @@ export interface QueueRow {
   readonly isPaused: boolean
   /** How many of them may begin in a second. Null without a limit. */
   readonly perSecond: number | null
+  /** The peers that serve the name from another queue, with commas between them; usually empty. */
+  readonly otherQueues?: string
 }
 
 /** A seed that refuses the peer. */

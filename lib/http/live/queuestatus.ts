@@ -3,6 +3,8 @@ import type { QueuePoller } from '../queuepoller.js'
 import type { QueueRow, QueueState } from './protocol.js'
 
 const rowsMax = 1_000
+/** Most peers that a row names. */
+const peersMax = 10
 
 /** The last known job counts of a peer's queue. Never waits for the queue engine. */
 export class QueueStatus {
@@ -51,5 +53,6 @@ export class QueueStatus {
 function rowOf(info: QueueInfo): QueueRow {
   const { name, waiting, delayed = null, running = null, dead = null, unreadable = 0 } = info
   const { isPaused = false, perSecond = null } = info
-  return { key: name, waiting, delayed, running, dead, unreadable, isPaused, perSecond }
+  const otherQueues = info.otherQueues?.slice(0, peersMax).join(', ') ?? ''
+  return { key: name, waiting, delayed, running, dead, unreadable, isPaused, perSecond, otherQueues }
 }

@@ -88,3 +88,40 @@ t.test('an engine that cannot do it is refused, with the names of those that can
   t.match(await ask(peer, '/queues/x?state=waiting'), refused(/^state must be running, unless .* folder \(file:\)/))
   t.match(await ask(peer, '/queues/x?state=running'), { status: 200, json: { jobs: [] } })
 })
+
+t.test('with a preview, listed jobs have their input, attempts, worker and error', async (t) => {
+  const { peer, work } = await queued(t)
+  const first = async (state: string) => {
+    return ((await ask(peer, `/queues/a?state=${state}&preview=12`)).json as { jobs: object[] }).jobs[0]
+  }
+  const failing = await work.enqueue('a', { text: 'longer than the preview' }, { attempts: 1 })
+  await work.enqueue('a', 'x'.repeat(20_000), { delay: 3_600_000 })
+  t.match(await first('waiting'), { input: '{"text":"lo…', attempts: 0, attemptsMax: 1 })
+  t.match(await first('delayed'), { input: undefined, isLarge: true })
+  const fail = await new Promise<(error: Error) => void>((begun) => {
+    work.serve('a', () => new Promise((_, reject) => begun(reject)), { durable: true })
+  })
+  t.match(await first('running'), { input: '{"text":"lo…', attempts: 1, worker: peer.name })
+  fail(new Error('broken'))
+  await t.rejects(work.outcome(failing))
+  const error = { code: 'ERR_HANDLER', message: 'broken', stack: undefined }
+  t.match(await first('dead'), { token: failing, attempts: 1, worker: peer.name, error })
+})
+
+t.test('all dead letters of a name are retried once, also while they fail again', async (t) => {
+  const { peer, work } = await queued(t)
+  const runs = new Map<unknown, number>()
+  work.serve('a', (n) => {
+    runs.set(n, (runs.get(n) ?? 0) + 1)
+    throw new Error('broken')
+  }, { durable: true })
+  const tokens = await Promise.all(Array.from({ length: 230 }, (_, n) => work.enqueue('a', n, { attempts: 1 })))
+  const failed = () => Promise.allSettled(tokens.map((token) => work.outcome(token)))
+  await failed()
+  const retry = (json: unknown) => ask(peer, '/retries', { method: 'POST', json })
+  t.match(await retry({ name: 'a' }), { status: 200, json: { retried: 230 } })
+  await failed()
+  t.strictSame(new Set(runs.values()), new Set([2]))
+  t.match(await retry({ name: 'other' }), { json: { retried: 0 } })
+  for (const body of [{}, null, 3]) t.match(await retry(body), { status: 400, json: { error: { code: 'ERR_KEY' } } })
+})
