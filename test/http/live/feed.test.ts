@@ -122,7 +122,8 @@ t.test('the feed shows the queue, queries its engine once for all clients, and n
     for (const client of clients) await client.until(() => client.mirror.queues.get('invoice')?.waiting === waiting)
   }
   const invoice = {
-    key: 'invoice', waiting: 3, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null, otherQueues: '',
+    key: 'invoice', waiting: 3, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null,
+    otherQueues: '',
   }
   t.strictSame([...two.mirror.queues.values()], [invoice])
   const seconds = (performance.now() - began) / 1_000

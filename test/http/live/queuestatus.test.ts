@@ -19,7 +19,8 @@ function made() {
 
 const info: QueueInfo = { name: 'a', waiting: 2, delayed: undefined, running: 1, dead: undefined }
 const row = {
-  key: 'a', waiting: 2, delayed: null, running: 1, dead: null, unreadable: 0, isPaused: false, perSecond: null, otherQueues: '',
+  key: 'a', waiting: 2, delayed: null, running: 1, dead: null, unreadable: 0, isPaused: false, perSecond: null,
+  otherQueues: '',
 }
 
 t.test('rows contain the last counts of the engine, and null for counts that it does not report', async t => {
