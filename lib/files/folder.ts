@@ -1,9 +1,13 @@
 import { randomBytes } from 'node:crypto'
 import { constants, type Stats } from 'node:fs'
-import { chmod, lstat, mkdir, open, realpath, rename, rmdir, unlink, utimes } from 'node:fs/promises'
+import { chmod, lstat, mkdir, open, readdir, realpath, rename, rmdir, unlink, utimes } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { TelepathineError } from '../gossip/errors.js'
 import { nameFault, partialPrefix } from './name.js'
+
+const partialName = new RegExp(`^\\${partialPrefix}[\\w-]{12}$`)
+/** A younger unfinished file may belong to a process that still writes it. */
+const writingMs = 60_000
 
 /** Limits in bytes. */
 export interface FolderLimits {
@@ -20,17 +24,24 @@ export interface FileOnDisk {
   readonly time: number
   /** Set if the owner may execute the file. */
   readonly executable?: true
+  /** Permission bits, if they are more restricted than {@link usualMode}. */
+  readonly mode?: number
 }
+
+/** The permissions of a file on disk. */
+export type Permissions = Pick<FileOnDisk, 'executable' | 'mode'>
 
 /** Options of {@link Folder.write}. */
 export interface WriteOptions {
   /** Whether the file can be executed. Default false. */
   readonly executable?: boolean | undefined
+  /** Permission bits. By default a file keeps those of the one that it replaces, except for `executable`. */
+  readonly mode?: number | undefined
   /**
-   * Called before the new file replaces the old one. Resolves to false if the old one has changed since it was read,
-   * and must stay.
+   * Called with the time of the new file on disk, before it replaces the old one. Resolves to false if the old one has
+   * changed since it was read, and must stay.
    */
-  readonly mayReplace?: () => Promise<boolean>
+  readonly mayReplace?: (time: number) => Promise<boolean>
 }
 
 /**
@@ -65,10 +76,15 @@ export class Folder {
     await lstat(this.#root)
   }
 
-  /** Modification time of a file, unix ms; undefined if it does not exist. */
+  /** Creates the folder again if it was removed. */
+  async restore(): Promise<void> {
+    await mkdir(this.#root, { recursive: true })
+  }
+
+  /** Modification time of a file, unix ms; undefined if the name is not a regular file. */
   async timeOf(name: string): Promise<number | undefined> {
     const stats = await this.#stat(this.#path(name))
-    return stats && Math.round(stats.mtimeMs)
+    return stats?.isFile() ? Math.round(stats.mtimeMs) : undefined
   }
 
   /** Sets the modification time of a file. */
@@ -76,16 +92,13 @@ export class Folder {
     await utimes(this.#path(name), time / 1_000, time / 1_000)
   }
 
-  /**
-   * Sets or removes the execute permission for all users who may read the file. Resolves to the resulting permission of
-   * the owner, because some file systems have no such permission.
-   */
-  async setExecutable(name: string, executable: boolean): Promise<boolean> {
+  /** Sets the permissions that are given. Resolves to those that the disk shows then. */
+  async setPermissions(name: string, { executable, mode }: WriteOptions): Promise<Permissions> {
     const path = this.#path(name)
-    const { mode } = await lstat(path)
-    if (isExecutable(mode) === executable) return executable
-    await chmod(path, executable ? mode | ((mode & 0o444) >> 2) : mode & ~0o111)
-    return isExecutable((await lstat(path)).mode)
+    const before = (await lstat(path)).mode & 0o7777
+    const wanted = mode ?? (executable === undefined ? before : withExecutable(before, executable))
+    if (wanted !== before) await chmod(path, writable(wanted))
+    return permissionsOnDisk((await lstat(path)).mode)
   }
 
   /**
@@ -93,23 +106,23 @@ export class Folder {
    *
    * @throws TelepathineError (by rejection) `ERR_TOO_LARGE`, `ERR_BUSY` if the file keeps changing
    */
-  async read(name: string): Promise<FileOnDisk | undefined> {
+  async read(name: string, maxFileSize = this.#limits.maxFileSize): Promise<FileOnDisk | undefined> {
     const path = this.#path(name)
     if (!(await this.#parentsAreFolders(name))) return undefined
-    return readWhole(path, name, this.#limits.maxFileSize)
+    return readWhole(path, name, maxFileSize)
   }
 
   /**
    * Writes a file completely or not at all. After an error the old file is unchanged.
    *
-   * @returns whether the owner may execute the file, which some file systems say of all files or of none; undefined if
-   * `mayReplace` returned false
+   * @returns the permissions that the disk shows, which some file systems do not store; undefined if `mayReplace`
+   * returned false
    * @throws TelepathineError (by rejection) `ERR_KEY` for an invalid name, `ERR_TOO_LARGE`, `ERR_DENIED` if a folder, a
    * link or a device is in the way
    */
   async write(
-    name: string, data: Uint8Array, time: number, { executable = false, mayReplace }: WriteOptions = {},
-  ): Promise<boolean | undefined> {
+    name: string, data: Uint8Array, time: number, { executable = false, mode, mayReplace }: WriteOptions = {},
+  ): Promise<Permissions | undefined> {
     const path = this.#path(name)
     const totalBytes = this.#totalBytes - (this.#sizes.get(name) ?? 0) + data.length
     const { maxFileSize, maxTotalSize } = this.#limits
@@ -120,18 +133,23 @@ export class Folder {
     if (stats?.isDirectory() && !(await removeEmpty(path))) throw inTheWay(name, 'a folder')
     if (stats && !stats.isFile() && !stats.isDirectory()) throw inTheWay(name, 'a link or a device')
     const partial = join(dirname(path), partialPrefix + randomBytes(9).toString('base64url'))
-    let isProgram: boolean
+    const old = stats?.isFile() ? stats : undefined
+    const kept = old && mode === undefined ? withExecutable(old.mode & 0o777, executable) : undefined
+    let written: Stats
     try {
-      const file = await open(partial, 'wx', executable ? 0o755 : 0o644)
+      const file = await open(partial, 'wx', writable(kept ?? mode ?? usualMode(executable)))
       try {
+        // not every user and file system may do these
+        if (old) await file.chown(old.uid, old.gid).catch(() => undefined)
+        if (kept !== undefined) await file.chmod(writable(kept)).catch(() => undefined)
         await file.writeFile(data)
         await file.utimes(time / 1_000, time / 1_000)
-        isProgram = isExecutable((await file.stat()).mode)
+        written = await file.stat()
         await file.sync()
       } finally {
         await file.close()
       }
-      if (mayReplace && !(await mayReplace())) {
+      if (mayReplace && !(await mayReplace(Math.round(written.mtimeMs)))) {
         await unlink(partial)
         return undefined
       }
@@ -142,7 +160,7 @@ export class Folder {
     }
     this.#sizes.set(name, data.length)
     this.#totalBytes = totalBytes
-    return isProgram
+    return permissionsOnDisk(written.mode)
   }
 
   /** Removes a regular file and the folders that become empty. Resolves to false if there was no such file. */
@@ -154,6 +172,19 @@ export class Folder {
     await unlink(path)
     for (let parent = dirname(path); parent !== this.#root && (await removeEmpty(parent)); ) parent = dirname(parent)
     return true
+  }
+
+  /** Removes the unfinished files that killed processes have left in the root and beside the given files. */
+  async removePartials(names: Iterable<string>): Promise<void> {
+    const parents = new Set([this.#root])
+    for (const name of names) if (!nameFault(name)) parents.add(dirname(this.#path(name)))
+    for (const parent of parents) {
+      if ((await realpath(parent).catch(() => undefined)) !== parent) continue
+      for (const entry of await readdir(parent).catch(() => [])) {
+        const stats = partialName.test(entry) ? await this.#stat(join(parent, entry)) : undefined
+        if (stats && Date.now() - stats.ctimeMs > writingMs) await unlink(join(parent, entry)).catch(() => undefined)
+      }
+    }
   }
 
   #path(name: string): string {
@@ -178,7 +209,7 @@ export class Folder {
       const stats = await this.#stat(path)
       if (stats?.isDirectory()) continue
       if (stats) throw inTheWay(name, stats.isFile() ? `the file "${parent}"` : `"${parent}", a link or a device,`)
-      await mkdir(path)
+      await mkdir(path, { recursive: true })
     }
     await this.#mustBeInside(join(this.#root, ...parts))
   }
@@ -217,7 +248,7 @@ export async function readWhole(path: string, name: string, maxFileSize: number)
       const { bytesRead } = await file.read(data, 0, before.size, 0)
       const after = await file.stat()
       if (bytesRead !== after.size || after.mtimeMs !== before.mtimeMs) continue
-      return { data, time: Math.round(after.mtimeMs), ...(isExecutable(after.mode) && { executable: true }) }
+      return { data, time: Math.round(after.mtimeMs), ...permissionsOnDisk(after.mode) }
     }
     throw new TelepathineError('ERR_BUSY', `${name} changes while it is read`)
   } finally {
@@ -227,6 +258,40 @@ export async function readWhole(path: string, name: string, maxFileSize: number)
 
 /** Error codes of `open` for a missing file, a file among the parents, a link, a folder and a socket. */
 const noFile = new Set<string | undefined>(['ENOENT', 'ENOTDIR', 'ELOOP', 'EISDIR', 'ENXIO'])
+
+/** Whether an error of the system says that a path does not exist. */
+export function isMissing(error: unknown): boolean {
+  const { code } = error as NodeJS.ErrnoException
+  return code === 'ENOENT' || code === 'ENOTDIR' || code === 'ELOOP'
+}
+
+/** The mode of a file that has no other. */
+export function usualMode(executable: boolean): number {
+  return executable ? 0o755 : 0o644
+}
+
+/** The bits of a mode that travel. The owner can always read a copy, and nobody else can write it. */
+export function sharedMode(mode: number): number {
+  return (mode & 0o755) | 0o400
+}
+
+function permissionsOnDisk(bits: number): Permissions {
+  const executable = isExecutable(bits)
+  const mode = sharedMode(bits)
+  const isRestricted = process.platform !== 'win32' && (mode & usualMode(executable)) !== usualMode(executable)
+  return { ...(executable && { executable }), ...(isRestricted && { mode }) }
+}
+
+/** Sets or removes the execute permission for all users who may read. */
+function withExecutable(mode: number, executable: boolean): number {
+  if (isExecutable(mode) === executable) return mode
+  return executable ? mode | ((mode & 0o444) >> 2) : mode & ~0o111
+}
+
+/** Windows cannot replace a file that is read-only. */
+function writable(mode: number): number {
+  return process.platform === 'win32' ? mode | 0o200 : mode
+}
 
 /** Whether the owner may execute a file with this mode. */
 function isExecutable(mode: number): boolean {

@@ -1,3 +1,6 @@
+import { resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { refuse } from '../common/arguments.js'
 import { checkFlag, checkInteger, checkText, OptionReader } from '../common/options.js'
 import { keyBytesMax } from '../gossip/config.js'
 
@@ -9,6 +12,11 @@ export interface FileInputOptions {
   readonly maxFileSize?: number
   /** Milliseconds without a change after which a file counts as complete. Default 200. */
   readonly settleMS?: number
+  /**
+   * A name for what a {@link FileInput} shares. An input replaces ended ones with the same name: receivers remove the
+   * files that it lacks. Default: the host name and the absolute path. Set it if a deploy changes either.
+   */
+  readonly source?: string
 }
 
 /** Options of {@link FileOutput}. */
@@ -24,6 +32,11 @@ export interface FileOutputOptions {
    * characters). Default false: all files share one folder, and of two with the same name the later one stays.
    */
   readonly peerSubdirectory?: boolean
+  /**
+   * Folder for the list of written files, by which a restarted receiver removes deleted ones. Default `telepathine` in
+   * `$XDG_STATE_HOME`, `%LOCALAPPDATA%` or `~/.local/state`.
+   */
+  readonly stateDirectory?: string
 }
 
 /** Options of {@link FileSync}. */
@@ -32,10 +45,15 @@ export interface FileSyncOptions extends FileInputOptions {
   readonly maxTotalSize?: number
   /** Milliseconds that a deletion is remembered. A peer that was away for longer restores the file. Default one day. */
   readonly rememberDeletedMS?: number
+  /** Folder that stores deletions across restarts. The default is that of {@link FileOutputOptions.stateDirectory}. */
+  readonly stateDirectory?: string
 }
 
 /** All options of `lib/files` with their defaults. */
-export type FileConfig = Required<FileSyncOptions & FileOutputOptions>
+export type FileConfig = Required<Omit<FileSyncOptions & FileOutputOptions, 'source' | 'stateDirectory'>> & {
+  readonly source: string | undefined
+  readonly stateDirectory: string | undefined
+}
 
 /**
  * Checks options and adds defaults.
@@ -48,7 +66,7 @@ export function fileConfig(
 ): FileConfig {
   const {
     keyPrefix = 'file:', maxFileSize = 1 << 20, maxTotalSize = 1 << 30, settleMS = 200,
-    rememberDeletedMS = 24 * 3_600_000, peerSubdirectory = false,
+    rememberDeletedMS = 24 * 3_600_000, peerSubdirectory = false, source, stateDirectory,
   } = new OptionReader<Partial<FileConfig>>(allowed).read({ ...options })
   const amount = (name: string, value: number) => checkInteger(`option ${name}`, value, 0, Number.MAX_SAFE_INTEGER)
   return {
@@ -58,5 +76,21 @@ export function fileConfig(
     settleMS: amount('settleMS', settleMS),
     rememberDeletedMS: amount('rememberDeletedMS', rememberDeletedMS),
     peerSubdirectory: checkFlag('option peerSubdirectory', peerSubdirectory),
+    source: source === undefined ? undefined : checkText('option source', source),
+    stateDirectory: stateDirectory === undefined
+      ? undefined
+      : resolve(checkText('option stateDirectory', stateDirectory)),
   }
+}
+
+/**
+ * Returns a path that a later change of the working directory does not affect.
+ *
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function absolutePath(path: unknown): string {
+  if (path instanceof URL && path.protocol === 'file:') return resolve(fileURLToPath(path))
+  const text = Buffer.isBuffer(path) ? path.toString() : path
+  if (typeof text === 'string' && text !== '') return resolve(text)
+  throw refuse('path', path, 'a string that is not empty')
 }

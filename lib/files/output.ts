@@ -1,18 +1,46 @@
+import { systemClock } from '../common/clock.js'
 import type { Telepathine } from '../telepathine.js'
+import type { Notice } from '../gossip/effects.js'
 import { TelepathineError } from '../gossip/errors.js'
-import { Folder } from './folder.js'
-import { fileConfig, type FileConfig, type FileOutputOptions } from './options.js'
-import { versionOf, type FileVersion } from './record.js'
+import { portOf, type PeerPort } from '../peer/port.js'
+import { Catalog, type Sharer } from './catalog.js'
+import { Folder, usualMode } from './folder.js'
+import { Ledger } from './ledger.js'
+import { toOrigin } from './listing.js'
+import { absolutePath, fileConfig, type FileConfig, type FileOutputOptions } from './options.js'
+import { hashOf, newest, originOf, versionOf, type FileRecord, type FileVersion, type SharedFile } from './record.js'
 import { FileShare } from './share.js'
+
+/** Time that a peer without a listing gets after its start to share its files again. */
+const graceMs = 30_000
+
+/** Identifies a file on disk. */
+type Print = readonly [hash: string, time: number]
+
+/** A file that the library has written. */
+interface Copy extends Sharer {
+  /** Name under which it is shared. */
+  readonly name: string
+  /** The file, and the one that it was about to replace. After a crash the disk has either. */
+  readonly prints: readonly Print[]
+  readonly executable?: boolean | undefined
+  readonly mode?: number | undefined
+}
+
+/** A record with the peer that shares it. */
+interface Offer extends Sharer {
+  readonly record: FileRecord
+}
 
 /**
  * Writes the files that other peers share into a folder, and removes those that they delete.
  *
- * Nothing is written outside the folder, and links inside it are not followed. A file appears completely or not at all.
- * If two peers share the same name, the later file stays; {@link FileOutputOptions.peerSubdirectory} keeps both.
+ * No file of a peer is written outside the folder, and links inside it are not followed. A file appears completely or
+ * not at all. If two live peers share the same name, the later file stays; {@link FileOutputOptions.peerSubdirectory}
+ * keeps both. The file of a live peer wins over that of an ended one.
  *
- * Only files that this object has written are removed. The files of dead peers stay. The peer's own files are not
- * written.
+ * Only unchanged files that a `FileOutput` has written are removed, also after a restart. Copies stay when their sharer
+ * ends or restarts. The peer's own files are not written.
  *
  * ```ts
  * const output = new FileOutput(peer, 'from-others')
@@ -22,16 +50,24 @@ import { FileShare } from './share.js'
 export class FileOutput extends FileShare {
   readonly #path: string
   readonly #config: FileConfig
-  /**
-   * Name and peer of the file for each target path. `peer` is undefined if the newest file of all peers counts. Bounded
-   * by the keys of all peers.
-   */
-  readonly #targets = new Map<string, { name: string; peer: string | undefined }>()
-  /** Written version of each target path. */
+  readonly #port: PeerPort
+  readonly #catalog: Catalog
+  /** Name and peer of the file for each target path. Bounded by the keys of all peers and by the copies. */
+  readonly #targets = new Map<string, { name: string; peer: string }>()
+  /** Version of each target path that this object has written. */
   readonly #written = new Map<string, FileVersion>()
-  /** Files that could not be written because something was in the way. They are retried when a file is removed. */
-  readonly #blocked = new Set<string>()
+  /** For each ended peer, the names for which another version was chosen. They never return to its version. */
+  readonly #outranked = new Map<string, Set<string>>()
+  /** Incarnation in which each peer last shared a file. */
+  readonly #incarnations = new Map<string, number | undefined>()
+  /** Target paths that a peer without a listing has deleted, with that peer. */
+  readonly #deleted = new Map<string, string>()
+  /** Functions that cancel the grace of each peer. */
+  readonly #graces = new Map<string, () => void>()
+  /** Peers whose listings are not known, because they counted as dead when this object was made. */
+  readonly #unread = new Set<string>()
   #folder: Folder | undefined
+  #copies: Ledger<Copy> | undefined
 
   /**
    * Writes to a folder until {@link close}. Creates it if necessary.
@@ -39,54 +75,215 @@ export class FileOutput extends FileShare {
    * @throws TelepathineError `ERR_OPTION`
    */
   constructor(peer: Telepathine, path: string, options: FileOutputOptions = {}) {
-    const config = fileConfig(options, ['keyPrefix', 'maxFileSize', 'maxTotalSize', 'peerSubdirectory'])
+    const config = fileConfig(
+      options, ['keyPrefix', 'maxFileSize', 'maxTotalSize', 'peerSubdirectory', 'stateDirectory'],
+    )
     super(peer, config.keyPrefix)
-    this.#path = path
+    this.#path = absolutePath(path)
     this.#config = config
+    this.#port = portOf(peer)
+    this.#catalog = new Catalog(config.keyPrefix, {
+      unlisted: (name, from) => this.#schedule(name, from),
+      completed: () => this.#scheduleCopies(),
+    })
+    this.#observe()
     this.begin()
   }
 
   protected async open(): Promise<void> {
+    const { keyPrefix, peerSubdirectory, stateDirectory } = this.#config
     this.#folder = await Folder.open(this.#path, this.#config)
-    this.listenForFiles((name, peer) => {
-      const own = this.#config.peerSubdirectory
-      const target = own ? `${peer.replaceAll(/[^\w.-]/g, '_')}/${name}` : name
-      this.#targets.set(target, { name, peer: own ? peer : undefined })
-      this.queue.add(target)
-    })
-    await this.queue.idle()
+    const purpose = `output ${peerSubdirectory} ${keyPrefix}`
+    this.#copies = await Ledger.open<Copy>(this.#path, purpose, stateDirectory, isCopy)
+    for (const [target, { name, peer }] of this.#copies.entries) this.#targets.set(target, { name, peer })
+    await this.#folder.removePartials(this.#copies.entries.keys())
+    this.listenForFiles((name, peer) => this.#changed(name, peer))
+    this.#scheduleCopies()
+    await this.queue.passed()
   }
 
-  protected async closeResources(): Promise<void> {
-    this.#folder = undefined
-  }
-
-  /** Updates a file to the newest shared version. */
+  /** Updates a file to the version that counts. */
   protected async update(target: string): Promise<void> {
     const source = this.#targets.get(target)
-    if (!source || !this.#folder) return
-    const record = this.newestOf(source.peer === undefined ? this.peer.allPeers() : [source.peer], source.name)
-    try {
-      this.#blocked.delete(target)
-      if (!record || 'deleted' in record) return await this.#remove(target)
-      const version = versionOf(record)
-      const before = this.#written.get(target)
-      const { executable = before?.executable } = record
-      const isSame = before?.hash === version.hash && before.time === version.time
-      if (isSame && before.executable === executable) return
-      await this.#folder.write(target, record.data, record.time, { executable })
-      this.#written.set(target, { ...version, ...(executable !== undefined && { executable }) })
-      this.emit('written', target, record.data.length)
-    } catch (error) {
-      if (error instanceof TelepathineError && error.code === 'ERR_DENIED') this.#blocked.add(target)
-      this.report(error)
+    const [folder, copies] = [this.#folder, this.#copies]
+    if (!source || !folder || !copies || !this.#port.isRunning) return
+    const { name } = source
+    const only = this.#config.peerSubdirectory ? source.peer : undefined
+    const copy = copies.entries.get(target)
+    const live = new Set(this.peer.livePeers())
+    const offers = (only === undefined ? this.peer.allPeers() : [only]).flatMap(peer => {
+      const record = this.remote(peer, name)
+      return record ? [{ peer, record, origin: originOf(record) }] : []
+    })
+    let chosen = newestOffer(offers.filter(({ peer }) => live.has(peer)))
+    // a live peer may have the file, and not be known yet
+    if (!chosen && !this.#port.hasJoined) return
+    const ended = offers.filter(({ peer }) => !live.has(peer))
+    chosen ??= only === undefined ? this.#chooseEnded(name, ended, copy, live) : ended[0]
+    for (const { peer } of ended) {
+      if (chosen && peer !== chosen.peer) this.#outranked.set(peer, (this.#outranked.get(peer) ?? new Set()).add(name))
+    }
+    const deleter = this.#deleted.get(target)
+    this.#deleted.delete(target)
+    if (chosen && !('deleted' in chosen.record)) {
+      return this.#write(target, { name, peer: chosen.peer }, chosen.record, folder, copies)
+    }
+    if (!copy) return void (offers.length === 0 && this.#targets.delete(target))
+    if (!chosen && deleter !== copy.peer && !this.#catalog.isDeleted(name, copy, live, only)) return
+    if (deleter !== undefined) this.#deleted.set(target, deleter)
+    await this.#remove(target, copy, folder, copies)
+    if (offers.length === 0 && !this.queue.has(target)) this.#targets.delete(target)
+  }
+
+  /** Of the ended peers that nothing has overruled, the one that started last counts. */
+  #chooseEnded(name: string, offers: Offer[], copy: Copy | undefined, live: ReadonlySet<string>): Offer | undefined {
+    const sinceOf = (origin: string | undefined): number => toOrigin(origin)?.since ?? 0
+    const valid = offers.filter(({ peer, origin }) => (
+      !this.#outranked.get(peer)?.has(name) && !this.#catalog.isOverruled(name, { peer, origin }, live)
+      && (peer === copy?.peer || sinceOf(origin) >= sinceOf(copy?.origin))
+    ))
+    const latest = Math.max(...valid.map(({ origin }) => sinceOf(origin)))
+    return newestOffer(valid.filter(({ origin }) => sinceOf(origin) === latest))
+  }
+
+  async #write(
+    target: string, { name, peer }: { name: string; peer: string }, record: SharedFile, folder: Folder,
+    copies: Ledger<Copy>,
+  ): Promise<void> {
+    const before = copies.entries.get(target)
+    const written = this.#written.get(target)
+    const { hash, time } = versionOf(record)
+    const { executable = before?.executable, origin } = record
+    // after a restart, an input does not know that the file had a special mode
+    const isReset = origin !== undefined && before?.mode !== undefined && before.origin !== origin
+    const { mode = isReset ? usualMode(executable === true) : undefined } = record
+    const copy = { name, peer, origin, executable, mode: record.mode }
+    const isSame = written?.hash === hash && written.time === time && written.executable === executable
+    if (before && isSame && written.mode === mode) {
+      if (before.peer !== peer || before.origin !== origin) await copies.set(target, { ...before, ...copy })
+      return
+    }
+    // the ledger comes first, so a crash leaves no copy that looks like a file of the user
+    const mayReplace = async (timeOnDisk: number): Promise<boolean> => {
+      const oldTime = before && (await folder.timeOf(target))
+      const old = before?.prints.filter(print => print[1] === oldTime).slice(0, 2) ?? []
+      await copies.set(target, { ...copy, prints: [[hash, timeOnDisk], ...old] })
+      return true
+    }
+    await folder.restore()
+    await folder.write(target, record.data, time, { executable, mode, mayReplace })
+    this.#written.set(target, { hash, time, executable, mode })
+    this.emit('written', target, record.data.length)
+  }
+
+  async #remove(target: string, copy: Copy, folder: Folder, copies: Ledger<Copy>): Promise<void> {
+    const file = await folder.read(target, 2 ** 30)
+    const isOurs = file && copy.prints.some(([hash, time]) => time === file.time && hash === hashOf(file.data))
+    if (isOurs || !file) await folder.remove(target)
+    this.#deleted.delete(target)
+    this.#written.delete(target)
+    await copies.set(target, undefined)
+    this.retryBlocked()
+    if (isOurs) this.emit('removed', target)
+    else if (file) {
+      const reason = 'it was changed in this folder after it was received'
+      this.report(new TelepathineError('ERR_DENIED', `${JSON.stringify(target)} is not removed: ${reason}`))
     }
   }
 
-  async #remove(target: string): Promise<void> {
-    this.#targets.delete(target)
-    if (!this.#written.delete(target)) return
-    if (await this.#folder?.remove(target)) this.emit('removed', target)
-    for (const blocked of this.#blocked) this.queue.add(blocked)
+  /** Follows the listings and the membership. */
+  #observe(): void {
+    const cancelGraces = () => {
+      for (const cancel of this.#graces.values()) cancel()
+    }
+    this.atClose(cancelGraces)
+    this.atClose(this.#port.observe({
+      stopping: () => {
+        cancelGraces()
+        this.#catalog.forget()
+      },
+      notices: batch => {
+        for (const notice of batch) {
+          this.#catalog.take(notice)
+          if (notice.kind === 'joined') for (const target of this.#targets.keys()) this.queue.add(target)
+          if (notice.kind === 'peer:start' || notice.kind === 'peer:stop' || notice.kind === 'peer:forgotten') {
+            this.#peerChanged(notice.peer, notice.kind)
+          }
+        }
+      },
+    }))
+    // the port reports only the adverts of live peers to a new observer
+    for (const peer of this.peer.deadPeers()) {
+      this.#unread.add(peer)
+      for (const name of this.namesOf(peer)) this.#catalog.learn({ peer, origin: originOf(this.remote(peer, name)) })
+    }
   }
+
+  #peerChanged(peer: string, kind: 'peer:start' | 'peer:stop' | 'peer:forgotten'): void {
+    this.#graces.get(peer)?.()
+    this.#graces.delete(peer)
+    if (kind !== 'peer:stop') this.#outranked.delete(peer)
+    if (kind === 'peer:start') this.#graces.set(peer, systemClock.after(graceMs, () => this.#endGrace(peer)))
+    if (kind !== 'peer:stop' && this.#unread.delete(peer) && kind === 'peer:start') this.#readListings(peer)
+    if (kind === 'peer:forgotten') {
+      this.#catalog.forget(peer)
+      this.#incarnations.delete(peer)
+    }
+    for (const name of this.namesOf(peer)) this.#schedule(name, peer)
+    for (const [target, copy] of this.#copies?.entries ?? []) if (copy.peer === peer) this.queue.add(target)
+  }
+
+  #readListings(peer: string): void {
+    const notices = (batch: readonly Notice[]): void => {
+      for (const notice of batch) if (notice.kind === 'set' && notice.peer === peer) this.#catalog.take(notice)
+    }
+    const end = this.#port.observe({ notices })
+    end()
+  }
+
+  /** Removes the copies that a running peer without a listing has not shared again. */
+  #endGrace(peer: string): void {
+    const names = new Set(this.namesOf(peer))
+    if (names.size === 0) return
+    for (const { name, peer: from, origin } of this.#copies?.entries.values() ?? []) {
+      if (from === peer && origin === undefined && !names.has(name)) this.#deletedBy(name, peer)
+    }
+  }
+
+  /** Handles a key that was set or has vanished. */
+  #changed(name: string, peer: string): void {
+    const incarnation = this.#port.state.standing(peer)?.incarnation
+    if (this.remote(peer, name)) this.#incarnations.set(peer, incarnation)
+    // keys also vanish when their peer restarts or is forgotten
+    else if (incarnation !== undefined && incarnation === this.#incarnations.get(peer)) this.#deletedBy(name, peer)
+    this.#schedule(name, peer)
+  }
+
+  /** Notes a deletion by a peer without a listing. A peer that syncs withdraws keys only to hand them over. */
+  #deletedBy(name: string, peer: string): void {
+    const target = this.#schedule(name, peer)
+    const copy = this.#copies?.entries.get(target)
+    if (copy?.origin === undefined && !this.hasSynced(peer)) this.#deleted.set(target, peer)
+  }
+
+  /** Schedules the target path of a file, and returns it. */
+  #schedule(name: string, peer: string): string {
+    const target = this.#config.peerSubdirectory ? `${peer.replaceAll(/[^\w.-]/g, '_')}/${name}` : name
+    this.#targets.set(target, { name, peer })
+    this.queue.add(target)
+    return target
+  }
+
+  #scheduleCopies(): void {
+    for (const target of this.#copies?.entries.keys() ?? []) this.queue.add(target)
+  }
+}
+
+function newestOffer(offers: readonly Offer[]): Offer | undefined {
+  const record = newest(offers.map(offer => offer.record))
+  return offers.find(offer => offer.record === record)
+}
+
+function isCopy({ name, peer, prints }: Partial<Copy>): boolean {
+  return typeof name === 'string' && typeof peer === 'string' && Array.isArray(prints) && prints.every(Array.isArray)
 }

@@ -3,7 +3,7 @@
  * the file when it starts. Bounded by the number of names.
  */
 export class NameQueue {
-  readonly #waiting = new Set<string>()
+  readonly #waiting = new Set<string | (() => void)>()
   readonly #work: (name: string) => Promise<void>
   #running: Promise<void> | undefined
   #closed = false
@@ -20,15 +20,25 @@ export class NameQueue {
     this.#running ??= this.#run()
   }
 
+  /** Whether a name waits. */
+  has(name: string): boolean {
+    return this.#waiting.has(name)
+  }
+
   /** Resolves when the queue is empty and the work is done. */
   async idle(): Promise<void> {
     while (this.#running) await this.#running
   }
 
-  /** Clears the queue, accepts no more names, and resolves when the present work is done. */
+  /** Resolves when the names that wait now are done. Later ones may keep the queue busy for ever. */
+  async passed(): Promise<void> {
+    if (!this.#running) return
+    await new Promise<void>(resolve => this.#waiting.add(resolve))
+  }
+
+  /** Accepts no more names, and resolves when the waiting ones are done. */
   async close(): Promise<void> {
     this.#closed = true
-    this.#waiting.clear()
     await this.idle()
   }
 
@@ -37,7 +47,8 @@ export class NameQueue {
     await Promise.resolve()
     for (const name of this.#waiting) {
       this.#waiting.delete(name)
-      await this.#work(name)
+      if (typeof name === 'string') await this.#work(name)
+      else name()
     }
     this.#running = undefined
   }

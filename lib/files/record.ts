@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import type { FileOnDisk } from './folder.js'
+import { sharedMode, usualMode, type FileOnDisk } from './folder.js'
 
 /**
  * Value of a shared file's key. If two peers share the same name, the record with the later `time` wins.
@@ -18,6 +18,13 @@ export interface SharedFile {
    * releases and systems without this permission leave the field out.
    */
   readonly executable?: boolean
+  /**
+   * Permission bits, for a file that is or was more restricted than 644 or 755. Undefined: those of the file that it
+   * replaces, or the defaults for a new file.
+   */
+  readonly mode?: number
+  /** Identifies the run of the {@link FileInput} that shares the file. */
+  readonly origin?: string
 }
 
 /** A deleted file. */
@@ -35,18 +42,25 @@ export interface DeletedFile {
 export interface FileVersion {
   readonly time: number
   readonly hash: string
-  readonly executable?: boolean
+  readonly executable?: boolean | undefined
+  /** Travels with a version, but does not order versions. */
+  readonly mode?: number | undefined
 }
 
 const timeMax = 8.64e15
+const originMax = 64
 
 /** Reads a file record that a peer published; undefined if it is malformed. A string as `data` counts as UTF-8. */
 export function toRecord(value: unknown): FileRecord | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  const { data, time = 0, deleted, executable } = value as Record<keyof SharedFile | 'deleted', unknown>
+  const { data, time = 0, deleted, executable, mode, origin } = value as Record<keyof SharedFile | 'deleted', unknown>
   if (typeof time !== 'number' || !Number.isSafeInteger(time) || Math.abs(time) > timeMax) return undefined
   if (deleted === true) return { deleted, time }
-  const mark = typeof executable === 'boolean' ? { executable } : {}
+  const mark = {
+    ...(typeof executable === 'boolean' && { executable }),
+    ...(typeof mode === 'number' && { mode: sharedMode(mode) }),
+    ...(typeof origin === 'string' && origin.length <= originMax && { origin }),
+  }
   if (typeof data === 'string') return { data: Buffer.from(data), time, ...mark }
   return data instanceof Uint8Array ? { data, time, ...mark } : undefined
 }
@@ -54,17 +68,29 @@ export function toRecord(value: unknown): FileRecord | undefined {
 /** Returns the version of a record. Hashes the data. */
 export function versionOf(record: FileRecord): FileVersion {
   if ('deleted' in record) return { time: record.time, hash: '' }
-  const { data, time, executable } = record
-  return { time, hash: hashOf(data), ...(executable !== undefined && { executable }) }
+  return { time: record.time, hash: hashOf(record.data), ...permissionsOf(record) }
+}
+
+/** Returns the fields about permissions that have a value. */
+export function permissionsOf(
+  { executable, mode }: Pick<FileVersion, 'executable' | 'mode'>,
+): Pick<SharedFile, 'executable' | 'mode'> {
+  return { ...(executable !== undefined && { executable }), ...(mode !== undefined && { mode }) }
+}
+
+/** Returns the origin of a record, if it has one. */
+export function originOf(record: FileRecord | undefined): string | undefined {
+  return record && 'data' in record ? record.origin : undefined
 }
 
 /**
  * Returns the record of a file whose last version was `before`. Only files that are or were executable have that field,
- * so the records of all others are the same as in earlier releases.
+ * and the same holds for a restricted mode. Receivers otherwise keep the permissions of their copies.
  */
-export function recordOf({ data, time, executable }: FileOnDisk, before: FileVersion | undefined): SharedFile {
+export function recordOf({ data, time, executable, mode }: FileOnDisk, before: FileVersion | undefined): SharedFile {
   const hasField = executable === true || before?.executable !== undefined
-  return { data, time, ...(hasField && { executable: executable === true }) }
+  const bits = mode ?? (before?.mode === undefined ? undefined : usualMode(executable === true))
+  return { data, time, ...permissionsOf({ executable: hasField ? executable === true : undefined, mode: bits }) }
 }
 
 /** Returns the hash of a file's contents. */

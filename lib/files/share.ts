@@ -1,12 +1,19 @@
 import { EventEmitter } from 'node:events'
+import { systemClock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { NameQueue } from './queue.js'
 import { newest, toRecord, type FileRecord } from './record.js'
 import type { Telepathine } from '../telepathine.js'
 import { warnUnheard } from '../common/warnings.js'
+import type { Watch } from './watch.js'
 
 const debug = createDebug('telepathine:files')
+
+/** Pause before failed files are tried again. It doubles while some still fail. */
+const retryMs = { first: 1_000, last: 300_000 }
+/** Time that `close` waits for an overloaded peer. */
+const overloadMs = 5_000
 
 /** Events of {@link FileInput}, {@link FileOutput} and {@link FileSync} with their arguments. */
 export interface FileEvents {
@@ -19,8 +26,9 @@ export interface FileEvents {
   /** A file was removed from this folder because other peers deleted it. */
   removed: [name: string]
   /**
-   * A file was left out: `ERR_TOO_LARGE`, `ERR_KEY` for an invalid name, `ERR_DENIED` if something is in the way, or a
-   * code of the system. Other files are not affected. Without a listener the error becomes a process warning.
+   * A file was left out: `ERR_TOO_LARGE`, `ERR_KEY` for an invalid name, `ERR_DENIED` if something is in the way,
+   * `ERR_BUSY` if it keeps changing, `ERR_STOPPED` if a change was lost to a stop, or a code of the system. Other files
+   * are not affected. Without a listener the error becomes a process warning.
    */
   error: [error: Error]
 }
@@ -32,9 +40,22 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** Prefix of the keys of files. */
   protected readonly keyPrefix: string
   /** @internal Files to update. */
-  protected readonly queue = new NameQueue(name => this.update(name))
+  protected readonly queue = new NameQueue(name => this.#attempt(name))
   /** Files that could not be updated because the peer was stopped. They are updated when it starts again. */
   readonly #missed = new Set<string>()
+  /** The error code of each file whose last update failed. */
+  readonly #failed = new Map<string, string | undefined>()
+  /** Failed files that wait in the queue for another attempt. The same error is not reported again. */
+  readonly #retried = new Set<string>()
+  /** Failed files for which something was in the way. */
+  readonly #blocked = new Set<string>()
+  #retryMs = retryMs.first
+  #cancelRetry: (() => void) | undefined
+  /** Peers that have had the mark of a {@link FileSync}, until they are forgotten. */
+  readonly #syncing = new Set<string>()
+  /** Whether `close` has waited in vain for the peer to drain. */
+  #hasGivenUp = false
+  #hasOpened = false
   #opening: Promise<void> | undefined
   #closing: Promise<void> | undefined
   readonly #undo = new Set<() => void>()
@@ -46,8 +67,8 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   }
 
   /**
-   * Resolves once the peer is bound and the existing files have been handled. Rejects if the path cannot be watched or
-   * written.
+   * Resolves once the peer is bound and the existing files have been handled, except those that are being written.
+   * Rejects if the path cannot be watched or written.
    */
   async ready(): Promise<this> {
     await this.#opening
@@ -55,10 +76,12 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   }
 
   /**
-   * Stops to watch and to write. The files stay on disk. Those of a {@link FileInput} also stay shared; those of a
-   * {@link FileSync} are shared by the other peers that sync.
+   * Shares the changes up to now, writes the files that have arrived, and stops. Await it before the peer stops. The
+   * files stay on disk. Those of a {@link FileInput} also stay shared; those of a {@link FileSync} are shared by the
+   * other peers that sync.
    */
   close(): Promise<void> {
+    if (!this.#closing) this.watch?.mark()
     this.#closing ??= this.#close()
     return this.#closing
   }
@@ -75,10 +98,21 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Opens the resources and handles the existing files. */
   protected abstract open(): Promise<void>
-  /** Updates one file. Must not reject. */
+  /** Updates one file. After an error it is called again later. */
   protected abstract update(name: string): Promise<void>
-  /** Closes the resources, even if {@link open} has failed. Called after the last update. */
-  protected abstract closeResources(): Promise<void>
+
+  /** Called after the last update, even if {@link open} has failed. */
+  protected finish(): void {}
+
+  /** @internal The watch of the folder, once it is open. */
+  protected get watch(): Watch | undefined {
+    return undefined
+  }
+
+  /** Key that marks peers that sync. It does not belong to a file. */
+  protected get syncMark(): string {
+    return `sync:${this.keyPrefix}`
+  }
 
   /** Must be the last call in the constructor of a subclass. */
   protected begin(): void {
@@ -90,18 +124,36 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   protected listen(event: string, handler: (...values: never[]) => void): void {
     const listener = handler as (...values: unknown[]) => void
     this.peer.on(event, listener)
-    this.#undo.add(() => this.peer.off(event, listener))
+    this.atClose(() => this.peer.off(event, listener))
+  }
+
+  /** Calls a function when {@link close} begins. */
+  protected atClose(undo: () => void): void {
+    this.#undo.add(undo)
   }
 
   /** Calls the handler for each present and future change of another peer's files. */
   protected listenForFiles(handler: (name: string, peer: string) => void): void {
     const handle = (peer: string, key: string) => {
-      if (key.startsWith(this.keyPrefix)) handler(key.slice(this.keyPrefix.length), peer)
+      if (key === this.syncMark) this.#syncing.add(peer)
+      else if (key.startsWith(this.keyPrefix)) handler(key.slice(this.keyPrefix.length), peer)
     }
     for (const event of ['set', 'delete', 'key:expired']) this.listen(event, handle)
+    this.listen('peer:forgotten', (peer: string) => this.#syncing.delete(peer))
     for (const peer of this.peer.allPeers()) {
       for (const key of this.peer.getRemoteKeys(peer)) handle(peer, key)
     }
+  }
+
+  /** Whether a peer syncs or has synced. */
+  protected hasSynced(peer: string): boolean {
+    return this.#syncing.has(peer)
+  }
+
+  /** The names that another peer shares. */
+  protected namesOf(peer: string): string[] {
+    const { keyPrefix } = this
+    return this.peer.getRemoteKeys(peer).flatMap(key => (key.startsWith(keyPrefix) ? key.slice(keyPrefix.length) : []))
   }
 
   /** The record that another peer shares under a name. */
@@ -118,11 +170,11 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   protected async share(name: string, record: FileRecord, expiresAt?: number): Promise<void> {
     for (;;) {
       try {
-        if (!this.peer.set(this.keyPrefix + name, record, expiresAt)) await this.#drained()
+        if (!this.peer.set(this.keyPrefix + name, record, expiresAt) && !this.closed) await this.#drained()
         return
       } catch (error) {
         const isOverload = error instanceof TelepathineError && error.code === 'ERR_OVERLOAD'
-        if (!isOverload || this.closed) throw error
+        if (!isOverload || this.#hasGivenUp) throw error
         await this.#drained()
       }
     }
@@ -133,34 +185,76 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     this.peer.delete(this.keyPrefix + name)
   }
 
-  /** Reports an error. If the peer is stopped, schedules the file for its next start instead. */
-  protected report(error: unknown, name?: string): void {
-    if (name !== undefined && isStopped(error)) return void this.#missed.add(name)
+  /** Reports an error. */
+  protected report(error: unknown): void {
     const known = error instanceof Error ? error : new Error(String(error))
     debug('%s', known.message)
     if (this.listenerCount('error') > 0) this.emit('error', known)
     else warnUnheard(known)
   }
 
-  /** Resolves when the peer has drained its buffers, is stopped, or this object is closed. */
+  /** Schedules the files for which something was in the way. Call it after a removal. */
+  protected retryBlocked(): void {
+    for (const name of this.#blocked) this.#retry(name)
+    this.#blocked.clear()
+  }
+
+  async #attempt(name: string): Promise<void> {
+    const isRetry = this.#retried.delete(name)
+    try {
+      await this.update(name)
+      this.#failed.delete(name)
+      this.#blocked.delete(name)
+      if (this.#failed.size === 0) this.#retryMs = retryMs.first
+    } catch (error) {
+      if (isStopped(error)) return void this.#missed.add(name)
+      const { code } = (error ?? {}) as NodeJS.ErrnoException
+      const isKnown = isRetry && this.#failed.get(name) === code
+      if (code !== 'ERR_KEY') this.#retryLater(name, code)
+      if (!isKnown) this.report(error)
+    }
+  }
+
+  #retryLater(name: string, code: string | undefined): void {
+    this.#failed.set(name, code)
+    if (code === 'ERR_DENIED') this.#blocked.add(name)
+    this.#cancelRetry ??= systemClock.after(this.#retryMs, () => {
+      this.#cancelRetry = undefined
+      this.#retryMs = Math.min(2 * this.#retryMs, retryMs.last)
+      for (const failed of this.#failed.keys()) this.#retry(failed)
+    })
+  }
+
+  #retry(name: string): void {
+    if (!this.queue.has(name)) this.#retried.add(name)
+    this.queue.add(name)
+  }
+
+  /** Resolves when the peer has drained its buffers or is stopped, when `close` begins, or when that gives up. */
   #drained(): Promise<void> {
     return new Promise(resolve => {
       const done = () => {
         this.peer.off('drain', done)
         this.peer.off('stop', done)
         this.#undo.delete(done)
+        clearTimeout(timer)
         resolve()
       }
-      if (this.closed) return resolve()
+      const giveUp = () => {
+        this.#hasGivenUp = true
+        done()
+      }
+      const timer = this.closed ? setTimeout(giveUp, overloadMs) : undefined
       this.peer.on('drain', done)
       this.peer.on('stop', done)
-      this.#undo.add(done)
+      if (!this.closed) this.atClose(done)
     })
   }
 
   async #open(): Promise<void> {
     await this.peer.ready()
     if (this.closed) return
+    this.#hasOpened = true
     this.listen('start', () => {
       for (const name of this.#missed) this.queue.add(name)
       this.#missed.clear()
@@ -172,11 +266,19 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     // `closed` must be true before the listeners are removed
     await Promise.resolve()
     this.#removeListeners()
-    await this.queue.close()
-    await this.#opening?.catch(() => undefined)
+    // a peer that was never started has nothing to share
+    if (this.#hasOpened) await this.#opening?.catch(() => undefined)
     // the opening may have added listeners
     this.#removeListeners()
-    await this.closeResources()
+    await this.watch?.close()
+    await this.queue.close()
+    this.#cancelRetry?.()
+    this.finish()
+    const [first, ...others] = [...this.#missed].filter(name => !name.startsWith('\0'))
+    if (first === undefined) return
+    const what = `${JSON.stringify(first)}${others.length > 0 ? ` and ${others.length} more files` : ''}`
+    const remedy = 'await close() before the peer stops'
+    this.report(new TelepathineError('ERR_STOPPED', `the last change of ${what} was not shared: ${remedy}`))
   }
 
   #removeListeners(): void {

@@ -1,11 +1,26 @@
+import { systemClock } from '../common/clock.js'
 import type { Telepathine } from '../telepathine.js'
 import { TelepathineError } from '../gossip/errors.js'
-import { type FileOnDisk, Folder } from './folder.js'
+import { type FileOnDisk, Folder, type Permissions } from './folder.js'
+import { Ledger } from './ledger.js'
 import { nameFault } from './name.js'
-import { fileConfig, type FileConfig, type FileSyncOptions } from './options.js'
-import { hashOf, isNewer, isVersion, recordOf, versionOf, type FileRecord, type FileVersion } from './record.js'
+import { absolutePath, fileConfig, type FileConfig, type FileSyncOptions } from './options.js'
+import {
+  hashOf, isNewer, isVersion, permissionsOf, recordOf, toRecord, versionOf, type FileRecord, type FileVersion,
+} from './record.js'
 import { FileShare, isStopped } from './share.js'
 import { Watch } from './watch.js'
+
+/** Time that each peer before this one gets to take over a file. It may not have the file. */
+const takeOverMs = 2_000
+/** A record stays shared for so long after `close`, if it is younger. It may not have reached other peers yet. */
+const lingerMs = 60_000
+
+/** A file in the ledger. */
+interface Entry {
+  /** Time of its deletion, unix ms; undefined while it exists. */
+  readonly deletedAt?: number
+}
 
 /**
  * Keeps a folder equal on all peers that sync it.
@@ -18,6 +33,9 @@ import { Watch } from './watch.js'
  * One peer shares each file: the one that changed it last, or after its departure the first of the others by name. The
  * others have the file only on disk. Folders are created and removed with their files; empty ones are not kept.
  *
+ * A missing file counts as deleted only if this object sees it vanish. After a restart, or in a replaced folder, it is
+ * restored and reported by an `error` event, because the folder may be a new, empty volume.
+ *
  * ```ts
  * const sync = new FileSync(peer, 'our-folder')
  * await sync.ready()
@@ -28,12 +46,18 @@ export class FileSync extends FileShare {
   readonly #config: FileConfig
   /** Version of each file, including remembered deletions. Bounded by the number of local and shared files. */
   readonly #versions = new Map<string, FileVersion>()
-  /** Files that are executable on this disk. Some file systems say so of all files or of none. */
-  readonly #programs = new Set<string>()
-  /** Versions that this peer shares. */
-  readonly #shared = new Map<string, FileVersion>()
-  /** Files that could not be written because something was in the way. They are retried when a file is removed. */
-  readonly #blocked = new Set<string>()
+  /** Permissions of each file on this disk. Some file systems do not store what they are given. */
+  readonly #permissions = new Map<string, Permissions>()
+  /** Versions that this peer shares, with the time of their publication. */
+  readonly #shared = new Map<string, FileVersion & { readonly at: number }>()
+  /** Files without a sharer that another peer should take over, and whether it has had the time. */
+  readonly #orphans = new Map<string, boolean>()
+  #cancelTakeOver: (() => void) | undefined
+  /** The files and the remembered deletions, for the next start. */
+  #ledger: Ledger<Entry> | undefined
+  /** Files that were known when the folder was replaced. If they are missing, they are fetched again. */
+  readonly #displaced = new Set<string>()
+  #isReplaced = false
   #folder: Folder | undefined
   #watch: Watch | undefined
   /** Whether all existing files have been read. */
@@ -45,65 +69,105 @@ export class FileSync extends FileShare {
    * @throws TelepathineError `ERR_OPTION`
    */
   constructor(peer: Telepathine, path: string, options: FileSyncOptions = {}) {
-    const config = fileConfig(options, ['keyPrefix', 'maxFileSize', 'maxTotalSize', 'settleMS', 'rememberDeletedMS'])
+    const config = fileConfig(
+      options, ['keyPrefix', 'maxFileSize', 'maxTotalSize', 'settleMS', 'rememberDeletedMS', 'stateDirectory'],
+    )
     super(peer, config.keyPrefix)
-    this.#path = path
+    this.#path = absolutePath(path)
     this.#config = config
     this.begin()
   }
 
   protected async open(): Promise<void> {
+    const { keyPrefix, stateDirectory, settleMS } = this.#config
     this.#folder = await Folder.open(this.#path, this.#config)
-    this.#watch = await Watch.open(this.#folder.root, this.#config.settleMS, {
+    const isEntry = ({ deletedAt = 0 }: Entry) => Number.isSafeInteger(deletedAt)
+    this.#ledger = await Ledger.open<Entry>(this.#path, `sync ${keyPrefix}`, stateDirectory, isEntry)
+    for (const [name, { deletedAt }] of this.#ledger.entries) {
+      if (deletedAt !== undefined) this.#versions.set(name, { time: deletedAt, hash: '' })
+    }
+    this.#watch = await Watch.open(this.#path, settleMS, {
       settled: name => this.queue.add(name),
       failed: error => this.report(error),
+      replaced: () => this.#replaced(),
     })
-    await this.queue.idle()
+    await this.queue.passed()
+    await this.#folder.removePartials(this.#versions.keys())
     // local changes are known before remote ones are applied, so neither hides the other
     this.#scanned = true
-    this.peer.set(this.#marker, true)
+    this.peer.set(this.syncMark, true)
     this.listenForFiles(name => this.queue.add(name))
     const handOver = () => {
       for (const name of this.#versions.keys()) this.queue.add(name)
     }
     this.listen('peer:stop', handOver)
     this.listen('peer:start', handOver)
-    await this.queue.idle()
+    this.listen('delete', (_: string, key: string) => key === this.syncMark && handOver())
+    for (const [name, { hash }] of this.#versions) if (hash === '') this.queue.add(name)
+    await this.queue.passed()
   }
 
-  protected async closeResources(): Promise<void> {
-    await this.#watch?.close()
+  /** @internal */
+  protected override get watch(): Watch | undefined {
+    return this.#watch
+  }
+
+  protected override finish(): void {
+    this.#cancelTakeOver?.()
     try {
       // the other peers then share the files of this one
-      if (this.#scanned) this.peer.delete(this.#marker)
-      for (const name of this.#shared.keys()) this.#withdraw(name)
+      if (this.#scanned) this.peer.delete(this.syncMark)
+      for (const [name, { hash, at }] of this.#shared) {
+        // a deletion expires by itself
+        if (hash === '') continue
+        if (systemClock.now() - at < lingerMs) this.#linger(name)
+        else this.#withdraw(name)
+      }
     } catch (error) {
       if (!isStopped(error)) throw error
     }
   }
 
-  /** Key that marks peers that sync. It does not belong to a file. */
-  get #marker(): string {
-    return `sync:${this.keyPrefix}`
+  /** Gives a shared record a short lifetime. If the peer is overloaded, the record stays as it is. */
+  #linger(name: string): void {
+    const key = this.keyPrefix + name
+    const record = toRecord(this.peer.get(key))
+    try {
+      if (record) this.peer.set(key, record, Date.now() + lingerMs)
+    } catch (error) {
+      if (isStopped(error)) throw error
+    }
+  }
+
+  /** Handles a new folder at the path. It may be an empty volume, so its missing files do not count as deleted. */
+  #replaced(): void {
+    this.#isReplaced = true
+    for (const [name, { hash }] of this.#versions) {
+      if (hash !== '') this.#displaced.add(name)
+      this.queue.add(name)
+    }
   }
 
   /** Reconciles the file on disk, the shared records and the known version. */
   protected async update(name: string): Promise<void> {
+    if (this.#isReplaced) {
+      this.#isReplaced = false
+      this.#folder = await Folder.open(this.#path, this.#config)
+    }
     const folder = this.#folder
     if (!folder) return
-    try {
-      const fault = nameFault(name)
-      if (fault) throw new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not synced: the name ${fault}`)
-      const file = await folder.read(name)
-      const isSettled = await this.#publishLocalChange(name, file, folder)
-      if (!isSettled || !this.#scanned) return
-      const isCurrent = await this.#applyRemoteChange(name, file?.time, folder)
-      if (!isCurrent) return this.queue.add(name)
-      await this.#chooseSharer(name, folder)
-    } catch (error) {
-      if (error instanceof TelepathineError && error.code === 'ERR_DENIED') this.#blocked.add(name)
-      this.report(error, name)
+    const fault = nameFault(name)
+    if (fault) throw new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not synced: the name ${fault}`)
+    const file = await folder.read(name)
+    if (!this.#isReplaced && this.#displaced.delete(name) && !file) {
+      this.#versions.delete(name)
+      this.#withdraw(name)
     }
+    const isSettled = await this.#publishLocalChange(name, file, folder)
+    if (!isSettled || !this.#scanned) return
+    const isCurrent = await this.#applyRemoteChange(name, file?.time, folder)
+    if (!isCurrent) return this.queue.add(name)
+    await this.#chooseSharer(name, folder)
   }
 
   /**
@@ -112,20 +176,24 @@ export class FileSync extends FileShare {
    */
   async #publishLocalChange(name: string, file: FileOnDisk | undefined, folder: Folder): Promise<boolean> {
     const known = this.#versions.get(name)
-    const isProgram = file?.executable === true
-    const hasSameMode = !file || isProgram === this.#programs.has(name)
+    const before = this.#permissions.get(name)
+    const hasSameMode = !file || (file.executable === before?.executable && file.mode === before?.mode)
     if ((file ? hashOf(file.data) : '') === (known?.hash ?? '') && hasSameMode) return true
     if (this.#watch?.confirms(name, file) === false) return false
     if (!file) {
+      await this.#watch?.checkRoot()
       await folder.mustExist()
+      if (this.#displaced.has(name)) return false
       await this.#publish(name, { deleted: true, time: Math.max(Date.now(), (known?.time ?? 0) + 1) })
       return true
     }
     // copying an old file over a newer one is a later change
     const time = known && file.time <= known.time ? known.time + 1 : file.time
     if (time !== file.time) await folder.touch(name, time)
-    await this.#publish(name, recordOf({ ...file, time }, known))
-    this.#recordMode(name, isProgram)
+    const { mode, ...record } = recordOf({ ...file, time }, known)
+    // a mode that only comes from the umask of this process does not travel
+    await this.#publish(name, { ...record, ...permissionsOf({ mode: before && hasSameMode ? known?.mode : mode }) })
+    this.#permissions.set(name, permissionsOf(file) as Permissions)
     if (time === file.time) return true
     this.queue.add(name)
     return false
@@ -141,66 +209,104 @@ export class FileSync extends FileShare {
     const known = this.#versions.get(name)
     const version = versionOf(record)
     if (!isNewer(version, known)) return true
-    this.#blocked.delete(name)
+    const mayReplace = async (): Promise<boolean> => (await folder.timeOf(name)) === readTime
     if ('deleted' in record) {
-      if (await folder.remove(name)) this.emit('removed', name)
-      for (const blocked of this.#blocked) this.queue.add(blocked)
-      this.#programs.delete(name)
-      this.#versions.set(name, version)
+      if (readTime !== undefined && !(await mayReplace())) return false
+      const isRemoved = readTime !== undefined && (await folder.remove(name))
+      this.retryBlocked()
+      await this.#remember(name, version)
+      if (isRemoved) this.emit('removed', name)
       return true
     }
     const { executable = known?.executable } = record
-    if (known?.hash === version.hash) {
-      await folder.touch(name, record.time)
-      if (executable !== undefined) this.#recordMode(name, await folder.setExecutable(name, executable))
-    } else {
-      const mayReplace = async (): Promise<boolean> => (await folder.timeOf(name)) === readTime
-      const isProgram = await folder.write(name, record.data, record.time, { executable, mayReplace })
-      if (isProgram === undefined) return false
-      this.#recordMode(name, isProgram)
-      this.emit('written', name, record.data.length)
-    }
-    this.#versions.set(name, { ...version, ...(executable !== undefined && { executable }) })
+    // an unchanged mode leaves that of the file on disk
+    const mode = readTime === undefined || record.mode !== known?.mode ? record.mode : undefined
+    if (!known && readTime === undefined) this.#reportIfRestored(name)
+    const isNew = known?.hash !== version.hash
+    if (!isNew) await folder.touch(name, record.time)
+    const permissions = isNew
+      ? await folder.write(name, record.data, record.time, { executable, mode, mayReplace })
+      : await folder.setPermissions(name, { executable, mode })
+    if (!permissions) return false
+    this.#permissions.set(name, permissions)
+    await this.#remember(name, { ...version, ...permissionsOf({ executable, mode: record.mode ?? known?.mode }) })
+    // a new subfolder is not watched yet, so a deletion right now would go unnoticed
+    this.#watch?.expect(name)
+    if (isNew) this.emit('written', name, record.data.length)
     return true
-  }
-
-  /** Records the mode that the disk shows, so that a later local change of it is recognised. */
-  #recordMode(name: string, isProgram: boolean): void {
-    if (isProgram) this.#programs.add(name)
-    else this.#programs.delete(name)
   }
 
   /** Makes exactly one live peer share the local version. Withdraws any other version that this peer shares. */
   async #chooseSharer(name: string, folder: Folder): Promise<void> {
     const version = this.#versions.get(name)
+    const hasWaited = this.#orphans.get(name)
+    this.#orphans.delete(name)
     if (!version) return
     if (version.hash === '' && this.#forgetsAt(version) <= Date.now()) {
-      this.#versions.delete(name)
+      // the deletion must outlast the older version of an ended peer
+      if (this.newestOf(this.peer.deadPeers(), name)) return
+      await this.#remember(name, undefined)
       return this.#withdraw(name)
     }
     const live = this.peer.livePeers()
-    const sharers = live.filter(peer => isVersion(this.remote(peer, name), version))
+    const syncs = (peer: string): boolean => this.peer.getRemote(peer, this.syncMark) !== undefined
+    const hasClosed = (peer: string): boolean => this.hasSynced(peer) && !syncs(peer)
+    const sharers = live.filter(peer => !hasClosed(peer) && isVersion(this.remote(peer, name), version))
     const shared = this.#shared.get(name)
     const isOurs = shared !== undefined && !isNewer(shared, version) && !isNewer(version, shared)
     if (isOurs ? sharers.some(peer => peer < this.peer.name) : shared !== undefined) this.#withdraw(name)
-    if (isOurs || sharers.length > 0) return
-    const isFirst = !live.some(peer => peer < this.peer.name && this.peer.getRemote(peer, this.#marker) !== undefined)
-    if (!isFirst) return
+    if (isOurs || sharers.length > 0 || this.closed) return
+    const rank = live.filter(peer => peer < this.peer.name && syncs(peer)).length
+    if (rank > 0 && !hasWaited) return this.#awaitTakeOver(name, rank)
     if (version.hash === '') return this.#publish(name, { deleted: true, time: version.time })
     const file = await folder.read(name)
     if (!file || hashOf(file.data) !== version.hash) return
-    const { time, executable } = version
-    await this.#publish(name, { data: file.data, time, ...(executable !== undefined && { executable }) })
+    await this.#publish(name, { data: file.data, time: version.time, ...permissionsOf(version) })
+  }
+
+  #awaitTakeOver(name: string, rank: number): void {
+    this.#orphans.set(name, false)
+    this.#cancelTakeOver ??= systemClock.after(rank * takeOverMs, () => {
+      this.#cancelTakeOver = undefined
+      for (const orphan of this.#orphans.keys()) {
+        this.#orphans.set(orphan, true)
+        this.queue.add(orphan)
+      }
+    })
   }
 
   async #publish(name: string, record: FileRecord): Promise<void> {
     const version = versionOf(record)
     const isDeleted = 'deleted' in record
+    // stored first, so the next start shares a deletion that a stop or a kill has cut off
+    await this.#store(name, version)
     await this.share(name, record, isDeleted ? this.#forgetsAt(version) : undefined)
-    this.#versions.set(name, version)
-    this.#shared.set(name, version)
+    await this.#remember(name, version)
+    this.#shared.set(name, { ...version, at: systemClock.now() })
     if (isDeleted) this.emit('withdrawn', name)
     else this.emit('shared', name, record.data.length)
+  }
+
+  /** Sets the known version of a file, or forgets it. */
+  async #remember(name: string, version: FileVersion | undefined): Promise<void> {
+    if (version) this.#versions.set(name, version)
+    else this.#versions.delete(name)
+    if (version?.hash === '') this.#permissions.delete(name)
+    await this.#store(name, version)
+  }
+
+  async #store(name: string, version: FileVersion | undefined): Promise<void> {
+    const entry: Entry | undefined = version && (version.hash === '' ? { deletedAt: version.time } : {})
+    const before = this.#ledger?.entries.get(name)
+    if (!entry || !before || entry.deletedAt !== before.deletedAt) await this.#ledger?.set(name, entry)
+  }
+
+  /** Reports a file that comes back although it was in this folder, and was not seen being deleted. */
+  #reportIfRestored(name: string): void {
+    const entry = this.#ledger?.entries.get(name)
+    if (!entry || entry.deletedAt !== undefined) return
+    const reason = 'it vanished while the folder was not synced; delete it again to delete it everywhere'
+    this.report(new TelepathineError('ERR_STOPPED', `${JSON.stringify(name)} is restored: ${reason}`))
   }
 
   #withdraw(name: string): void {

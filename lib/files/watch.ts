@@ -1,86 +1,108 @@
-import { isUtf8 } from 'node:buffer'
-import { lstat, readdir, realpath } from 'node:fs/promises'
-import { basename, dirname, join, relative, sep } from 'node:path'
-import { watch, type FSWatcher } from 'chokidar'
-import { delayMsMax } from '../common/clock.js'
+import { existsSync, type Stats } from 'node:fs'
+import { realpath, stat } from 'node:fs/promises'
+import { join, sep } from 'node:path'
+import { afterLong, systemClock } from '../common/clock.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { FileOnDisk } from './folder.js'
-import { partialPrefix } from './name.js'
+import { Tree } from './tree.js'
 
-/**
- * Chokidar drops a change within 50 ms of the one before, and a deletion within 100 ms, even if it is the last one.
- * Each reported file is therefore checked again after that time.
- */
-const recheckMs = 120
 /** Editors replace a file by removing it first. A file that returns within this time does not count as deleted. */
 const replaceMs = 100
+/** Interval for changes that the system does not report: of the root, and of the targets of links. */
+const pollMs = 250
+/** Polls between two full scans, which find changes on file systems without events. */
+const pollsPerScan = 240
+/** Events between two polls from which some may have been dropped: half of what Linux holds. */
+const burstEvents = 8_192
+/** Checks in a row that find a file changed, after which it is reported as busy. */
+const busyChecks = 25
+/** Longest pause between two checks during `close`. */
+const closingMs = 1_000
 
 /** Receives the reports of a {@link Watch}. */
 export interface WatchHandlers {
   /** A file was created, changed or deleted, and has not changed for `settleMs`. */
   settled(name: string): void
-  /** The system returned an error. */
+  /** The system returned an error, the root is missing, or a file does not settle. */
   failed(error: Error): void
+  /** Another folder has taken the place of the root. Reports about its files follow. */
+  replaced?(): void
+}
+
+/** A name that may still change. */
+interface Unsettled {
+  /** State at the last check; null before the first. */
+  state: FileState | undefined | null
+  checks: number
+  /** Whether an event came during the check, which may then have read the state before it. */
+  isStale: boolean
+  cancel: (() => void) | undefined
 }
 
 /**
  * Watches a file, or all files of a folder and its subfolders. Names are relative paths with `/` separators.
  *
- * A file is reported once its size and time have not changed for `settleMs`, so unfinished files are not reported.
- * Links are not followed. Changes that the operating system does not report are missed, for example one of the same
- * length within a clock tick.
+ * A file is reported once its size and time have not changed for `settleMs`, so unfinished files are not reported. The
+ * watch follows the path: it continues when the folder is replaced, or when a link in the path gets another target.
  */
 export class Watch {
-  readonly #watcher: FSWatcher
-  readonly #base: string
-  readonly #settleMs: number
+  readonly #tree: Tree
   readonly #handlers: WatchHandlers
-  /** Timers of files that may still change. Like the other collections, bounded by the number of files. */
-  readonly #unsettled = new Map<string, NodeJS.Timeout>()
-  /** Timers of files that will be checked again. */
-  readonly #rechecks = new Map<string, NodeJS.Timeout>()
-  /** State of each file in its last report. */
+  readonly #poller: NodeJS.Timeout
+  #settleMs: number
+  /** Like the other collections, bounded by the number of files. */
+  readonly #unsettled = new Map<string, Unsettled>()
+  /** State of each file in its last report, and of each linked folder. */
   readonly #settled = new Map<string, FileState>()
-  /** Reported files whose names are not UTF-8. */
-  readonly #unnamed = new Set<string>()
-  #scanned = false
-  #closed = false
+  /** Names for which `open` or `close` waits. */
+  readonly #awaited = new Set<string>()
   #onQuiet: () => void = () => undefined
+  #phase: 'opening' | 'running' | 'closing' | 'closed' = 'opening'
+  #isScanning = false
+  /** The root at the last look; undefined while it is missing. */
+  #root: Stats | undefined
+  #looking: Promise<void> = Promise.resolve()
+  #isPolling = false
+  #pollsToScan = pollsPerScan
+  #events = Tree.events
+  /** Files that existed when `close` was called. A later deletion is not reported. */
+  #atClose = new Set<string>()
 
-  private constructor(root: string, base: string, settleMs: number, handlers: WatchHandlers) {
-    this.#base = base
+  private constructor(path: string, isFolder: boolean, settleMs: number, handlers: WatchHandlers, links: boolean) {
     this.#settleMs = settleMs
     this.#handlers = handlers
-    this.#watcher = watch(root, {
-      followSymlinks: false,
-      ignored: path => basename(path).startsWith(partialPrefix),
-      // the defaults silently skip backup files of some editors, and files that the owner may not read
-      atomic: false,
-      ignorePermissionErrors: true,
+    this.#tree = new Tree(path, isFolder, links, {
+      noticed: (name, isCertain) => this.#noticed(name, isCertain),
+      failed: error => handlers.failed(error),
     })
-    this.#watcher.on('add', path => this.#changed(path))
-    this.#watcher.on('change', path => this.#changed(path))
-    this.#watcher.on('unlink', path => this.#gone(path))
-    this.#watcher.on('addDir', path => void this.#inspect(path))
-    this.#watcher.on('raw', (_, name, event) => {
-      void this.#handleRaw(name, (event as { watchedPath: string }).watchedPath)
-    })
-    this.#watcher.on('error', error => handlers.failed(error instanceof Error ? error : new Error(String(error))))
+    // also keeps the process alive
+    this.#poller = setInterval(() => void this.#poll(), pollMs)
   }
 
-  /** Starts to watch. Resolves when all existing files have been reported; rejects with `ENOENT` for a missing path. */
-  static async open(path: string, settleMs: number, handlers: WatchHandlers): Promise<Watch> {
-    const root = await realpath(path)
-    const base = (await lstat(root)).isDirectory() ? root : dirname(root)
-    const self = new Watch(root, base, settleMs, handlers)
-    await new Promise<void>(resolve => {
-      self.#onQuiet = resolve
-      self.#watcher.once('ready', () => {
-        self.#scanned = true
-        self.#checkQuiet()
-      })
-    })
+  /**
+   * Starts to watch. Resolves when all existing files have been reported, except those that are being written. Rejects
+   * with `ENOENT` for a missing path.
+   */
+  static async open(path: string, settleMs: number, handlers: WatchHandlers, followsLinks = false): Promise<Watch> {
+    const self = new Watch(path, (await stat(path)).isDirectory(), settleMs, handlers, followsLinks)
+    await self.#scanAndSettle()
+    self.#phase = 'running'
     return self
+  }
+
+  /** Names that are files, or will be reported. */
+  get existing(): string[] {
+    return [...[...this.#settled].flatMap(([name, { isFile }]) => (isFile ? name : [])), ...this.#unsettled.keys()]
+  }
+
+  /** See {@link Tree.unreadable}. */
+  get unreadable(): ReadonlySet<string> {
+    return this.#tree.unreadable
+  }
+
+  /** See {@link Tree.locate}. */
+  locate(name: string): Promise<string | undefined> {
+    return this.#tree.locate(name)
   }
 
   /**
@@ -90,101 +112,177 @@ export class Watch {
   confirms(name: string, file: FileOnDisk | undefined): boolean {
     const settled = this.#settled.get(name)
     if (settled?.size === file?.data.length && settled?.time === file?.time) return true
-    this.#changed(join(this.#base, name))
+    this.expect(name)
     return false
   }
 
-  /** Stops to watch. No handler is called after this. */
-  async close(): Promise<void> {
-    this.#closed = true
-    for (const timers of [this.#unsettled, this.#rechecks]) {
-      for (const timer of timers.values()) clearTimeout(timer)
-      timers.clear()
-    }
-    this.#checkQuiet()
-    await this.#watcher.close()
+  /** Reports a name once it has settled, even if the system reports no change. */
+  expect(name: string): void {
+    if (this.#phase !== 'closed' && !this.#unsettled.has(name)) this.#begin(name)
   }
 
-  #changed(path: string): void {
-    if (this.#closed || this.#unsettled.has(path)) return
-    this.#check(path, 0, null)
+  /** Looks whether the root is still the same folder. */
+  checkRoot(): Promise<void> {
+    return this.#look(false, false)
+  }
+
+  /** Must be called in the turn in which the user closes. Notes which files exist. */
+  mark(): void {
+    const names = [...this.#settled.keys(), ...this.#unsettled.keys()]
+    this.#atClose = new Set(names.filter(name => existsSync(join(this.#tree.top, name))))
+  }
+
+  /** Reports the changes up to now, and stops. A file that is still being written is reported as an error. */
+  async close(): Promise<void> {
+    if (this.#phase !== 'running') return
+    this.#phase = 'closing'
+    this.#tree.close()
+    this.#settleMs = Math.min(this.#settleMs, closingMs)
+    for (const [name, { cancel }] of this.#unsettled) {
+      cancel?.()
+      this.#begin(name)
+    }
+    await this.#scanAndSettle()
+    this.#phase = 'closed'
+    clearInterval(this.#poller)
+    for (const [name, { cancel, checks }] of this.#unsettled) {
+      cancel?.()
+      if (checks > 1) this.#reportBusy(name)
+    }
+    this.#unsettled.clear()
+  }
+
+  async #scanAndSettle(): Promise<void> {
+    this.#isScanning = true
+    for (const name of this.#unsettled.keys()) this.#awaited.add(name)
+    await this.#look(true, false)
+    this.#isScanning = false
+    if (this.#awaited.size > 0) await new Promise<void>(resolve => (this.#onQuiet = resolve))
+  }
+
+  async #poll(): Promise<void> {
+    if (this.#isPolling || this.#phase !== 'running') return
+    this.#isPolling = true
+    // one scan after a burst is enough
+    if (Tree.events - this.#events >= burstEvents) this.#pollsToScan = 2
+    this.#events = Tree.events
+    const isDue = --this.#pollsToScan === 0
+    if (isDue) this.#pollsToScan = pollsPerScan
+    await this.#look(isDue, false)
+    await this.#compareAll([...this.#tree.links])
+    this.#isPolling = false
+  }
+
+  /** Looks at the root, and scans it if it is another one or if `mustScan`. Never rejects. */
+  #look(mustScan: boolean, isSuspect: boolean): Promise<void> {
+    return (this.#looking = this.#looking.then(async () => {
+      if (this.#phase === 'closed') return
+      const tree = this.#tree
+      const before = this.#root
+      try {
+        const base = await realpath(tree.top)
+        const root = await stat(join(base, sep))
+        // a new folder can get the number of the old one; some systems give the time of the last change as the birth
+        const isKnown = base === tree.base && root.dev === before?.dev && root.ino === before.ino
+          && !(isSuspect && root.birthtimeMs !== before.birthtimeMs)
+        if (isKnown && !mustScan) return
+        if (!isKnown) {
+          if (tree.base !== '') this.#handlers.replaced?.()
+          tree.drop('')
+          tree.base = base
+          this.#root = root
+        }
+        await tree.scan('')
+      } catch (error) {
+        if (!before) return
+        this.#root = undefined
+        tree.drop('')
+        if (this.#phase !== 'closing') this.#handlers.failed(error as Error)
+      }
+      await this.#compareAll([...this.#settled.keys()])
+    }))
+  }
+
+  #noticed(name: string, isCertain: boolean): void {
+    if (this.#phase === 'closed') return
+    if (name === '') return void this.#look(true, true)
+    const unsettled = this.#unsettled.get(name)
+    if (unsettled) unsettled.isStale ||= isCertain
+    // known files are compared after the scan
+    else if (isCertain || !this.#settled.has(name)) this.#begin(name, !isCertain)
+  }
+
+  async #compareAll(names: readonly string[]): Promise<void> {
+    await Promise.all(names.map(name => this.#compare(name)))
+  }
+
+  async #compare(name: string): Promise<void> {
+    if (this.#unsettled.has(name)) return
+    const state = await this.#stateOf(name)
+    const isLost = state?.isFolder === true && !this.#tree.hasFolder(name)
+    if (isLost || !isSame(state, this.#settled.get(name))) this.expect(name)
+  }
+
+  #begin(name: string, isFound = false): void {
+    const unsettled: Unsettled = { state: null, checks: 0, isStale: false, cancel: undefined }
+    this.#unsettled.set(name, unsettled)
+    if (this.#isScanning || (isFound && this.#phase !== 'running')) this.#awaited.add(name)
+    void this.#check(name, unsettled, isFound && this.#phase === 'opening')
   }
 
   /**
    * Checks a file repeatedly until two checks in a row find the same state. During the first scan, the age of a file is
    * enough. Later it is not: a file that is being truncated can be empty and still have its old time.
    */
-  #check(path: string, afterMs: number, before: FileState | undefined | null): void {
-    const timer = setTimeout(async () => {
-      const state = await stateOf(path)
-      if (this.#unsettled.get(path) !== timer) return
-      const isOld = !this.#scanned && state !== undefined && Date.now() - state.time >= this.#settleMs
-      if (!isOld && !isSame(state, before)) return this.#check(path, this.#settleMs, state)
-      this.#unsettled.delete(path)
-      this.#report(path, state)
-    }, Math.min(afterMs, delayMsMax))
-    this.#unsettled.set(path, timer)
+  async #check(name: string, unsettled: Unsettled, trustsAge = false): Promise<void> {
+    unsettled.isStale = false
+    const state = await this.#stateOf(name)
+    if (this.#unsettled.get(name) !== unsettled) return
+    if (state?.isFolder || this.#tree.hasFolder(name)) await this.#rescan(name, state)
+    if (this.#unsettled.get(name) !== unsettled) return
+    const isOld = trustsAge && state !== undefined && Date.now() - state.time >= this.#settleMs
+    const isQuiet = isOld || state?.isFolder === true || isSame(state, unsettled.state)
+    if (isQuiet && !unsettled.isStale) return this.#report(name, state)
+    unsettled.state = state
+    if (++unsettled.checks > 1) this.#release(name)
+    if (unsettled.checks === busyChecks) this.#reportBusy(name)
+    const waitMs = state && !state.isFolder ? this.#settleMs : replaceMs
+    unsettled.cancel = afterLong(systemClock, waitMs, () => void this.#check(name, unsettled))
   }
 
-  #gone(path: string): void {
-    if (this.#closed) return
-    clearTimeout(this.#unsettled.get(path))
-    this.#check(path, replaceMs, undefined)
+  /** Handles a name that is or was a folder. */
+  async #rescan(name: string, state: FileState | undefined): Promise<void> {
+    const before = [...this.#tree.namesBelow(name)]
+    if (state?.isFolder) await this.#tree.scan(name)
+    else this.#tree.drop(name)
+    await this.#compareAll(before.filter(below => this.#settled.has(below)))
   }
 
-  /** Reports errors that chokidar ignores: unreadable folders, and names that are not UTF-8. */
-  async #inspect(folder: string): Promise<void> {
-    try {
-      for (const name of await readdir(folder, { encoding: 'buffer' })) {
-        const id = `${folder}/${name.toString('latin1')}`
-        if (isUtf8(name) || this.#unnamed.has(id)) continue
-        this.#unnamed.add(id)
-        const path = this.#nameOf(join(folder, name.toString()))
-        this.#fail(new TelepathineError('ERR_KEY', `${JSON.stringify(path)} is not shared: the name is not UTF-8`))
-      }
-    } catch (error) {
-      const { code } = error as NodeJS.ErrnoException
-      if (code !== 'ENOENT' && code !== 'ENOTDIR') this.#fail(error as Error)
-    }
-  }
-
-  /** Handles system events that chokidar ignores: names that are not UTF-8, and changes of the mode. */
-  async #handleRaw(name: string | null, watched: string): Promise<void> {
-    if (name?.includes('\uFFFD')) return this.#inspect(watched)
-    const before = this.#settled.get(this.#nameOf(watched))
-    if (before && (await stateOf(watched))?.mode !== before.mode) this.#changed(watched)
-  }
-
-  #fail(error: Error): void {
-    if (!this.#closed) this.#handlers.failed(error)
-  }
-
-  #nameOf(path: string): string {
-    return relative(this.#base, path).split(sep).join('/')
-  }
-
-  #report(path: string, state: FileState | undefined): void {
-    const name = this.#nameOf(path)
-    if (state) this.#settled.set(name, state)
+  #report(name: string, state: FileState | undefined): void {
+    this.#unsettled.delete(name)
+    this.#release(name)
+    if (!state && this.#atClose.has(name)) return
+    if (state && (!state.isFolder || this.#tree.links.has(name))) this.#settled.set(name, state)
     else this.#settled.delete(name)
     this.#handlers.settled(name)
-    this.#recheck(path, state)
-    this.#checkQuiet()
   }
 
-  #recheck(path: string, before: FileState | undefined): void {
-    clearTimeout(this.#rechecks.get(path))
-    const timer = setTimeout(async () => {
-      const state = await stateOf(path)
-      if (this.#rechecks.get(path) !== timer) return
-      this.#rechecks.delete(path)
-      if (!isSame(state, before)) this.#changed(path)
-    }, recheckMs)
-    this.#rechecks.set(path, timer)
+  #release(name: string): void {
+    if (this.#awaited.delete(name) && this.#awaited.size === 0) this.#onQuiet()
   }
 
-  #checkQuiet(): void {
-    if (this.#closed || (this.#scanned && this.#unsettled.size === 0)) this.#onQuiet()
+  #reportBusy(name: string): void {
+    const message = `${JSON.stringify(name)} is not shared while it changes more often than settleMS allows`
+    this.#handlers.failed(new TelepathineError('ERR_BUSY', message))
+  }
+
+  /** Resolves to undefined for a missing file. One that cannot be examined is reported, and its reader fails. */
+  async #stateOf(name: string): Promise<FileState | undefined> {
+    const stats = await this.#tree.stat(name).catch(() => undefined)
+    if (!stats) return undefined
+    const { size, mtimeMs, ino, mode } = stats
+    const kind = { isFile: stats.isFile(), isFolder: stats.isDirectory() }
+    return { size, time: Math.round(mtimeMs), exactTime: mtimeMs, inode: ino, mode, ...kind }
   }
 }
 
@@ -197,14 +295,8 @@ interface FileState {
   readonly exactTime: number
   readonly inode: number
   readonly mode: number
-}
-
-/** Resolves to undefined for a missing file. */
-async function stateOf(path: string): Promise<FileState | undefined> {
-  const stats = await lstat(path).catch(() => undefined)
-  if (!stats) return undefined
-  const { size, mtimeMs, ino, mode } = stats
-  return { size, time: Math.round(mtimeMs), exactTime: mtimeMs, inode: ino, mode }
+  readonly isFile: boolean
+  readonly isFolder: boolean
 }
 
 /** Whether two states are equal. `null` stands for an unknown state. */

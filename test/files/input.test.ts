@@ -1,10 +1,12 @@
+import { appendFileSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { chmod, mkdir, rm, utimes, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import t, { type Test } from 'tap'
 import { FileInput, type FileInputOptions, type SharedFile } from '../../lib/files/index.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder } from './fixtures/disk.js'
-import { Peers } from './fixtures/peers.js'
+import { Peers, type LocalPeer } from './fixtures/peers.js'
 
 async function sharing(t: Test, path: string, options: FileInputOptions = {}) {
   const peer = new Peers().add('a')
@@ -16,6 +18,23 @@ async function sharing(t: Test, path: string, options: FileInputOptions = {}) {
   return { peer, input, errors }
 }
 
+/** Waits until a peer shares exactly these files. */
+function shares(peer: LocalPeer, files: Record<string, string>): Promise<void> {
+  const textOf = (key: string) => Buffer.from((peer.get(key) as SharedFile).data).toString()
+  return until(() => isDeepStrictEqual(Object.fromEntries(peer.keys().map(key => [key.slice(5), textOf(key)])), files))
+}
+
+/** Puts files into a folder as Kubernetes does with a volume. */
+function mount(folder: string, round: number, text: string): void {
+  const dated = (n: number) => `..2026_01_02_03_04_05.${n}`
+  mkdirSync(join(folder, dated(round), 'sub'), { recursive: true })
+  for (const name of ['cert.pem', 'sub/key']) writeFileSync(join(folder, dated(round), name), text)
+  symlinkSync(dated(round), join(folder, '..data_tmp'))
+  renameSync(join(folder, '..data_tmp'), join(folder, '..data'))
+  if (round > 0) return rmSync(join(folder, dated(round - 1)), { recursive: true })
+  for (const name of ['cert.pem', 'sub']) symlinkSync(`..data/${name}`, join(folder, name))
+}
+
 t.test('shares the files of a folder byte for byte', async t => {
   const folder = await emptyFolder(t)
   const all = Uint8Array.from({ length: 256 }, (_, i) => i)
@@ -25,7 +44,9 @@ t.test('shares the files of a folder byte for byte', async t => {
   await writeFile(join(folder, 'empty'), '')
   const { peer } = await sharing(t, folder)
   t.strictSame(peer.keys().sort(), ['file:empty', 'file:sub/ü/all.bin'])
-  t.strictSame(peer.get('file:sub/ü/all.bin'), { data: all, time: 1_700_000_000_250 })
+  const { origin, ...record } = peer.get('file:sub/ü/all.bin') as SharedFile
+  t.strictSame(record, { data: all, time: 1_700_000_000_250 })
+  t.type(origin, 'string')
   t.match(peer.get('file:empty'), { data: { length: 0 } })
 })
 
@@ -54,7 +75,7 @@ t.test('publishes changes and deletions, but no unchanged file', async t => {
   t.strictSame(peer.keys(), ['file:b'])
 })
 
-t.test('leaves out large files, and withdraws those that become too large', async t => {
+t.test('leaves out large files, and keeps the last version of those that become too large', async t => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'large'), Buffer.alloc(101))
   await writeFile(join(folder, 'fits'), Buffer.alloc(100))
@@ -62,7 +83,8 @@ t.test('leaves out large files, and withdraws those that become too large', asyn
   t.strictSame(peer.keys(), ['file:fits'])
   t.strictSame(errors, ['ERR_TOO_LARGE'])
   await writeFile(join(folder, 'fits'), Buffer.alloc(102))
-  await until(() => peer.keys().length === 0)
+  await until(() => errors.length === 2)
+  t.match(peer.get('file:fits'), { data: { length: 100 } })
   t.strictSame(errors, ['ERR_TOO_LARGE', 'ERR_TOO_LARGE'])
 })
 
@@ -116,7 +138,7 @@ t.test('publishes changes of the execute permission', { skip: process.platform =
   const { peer } = await sharing(t, folder)
   const markOf = (name: string): unknown => (peer.get(`file:${name}`) as SharedFile).executable
   t.equal(markOf('run'), true)
-  t.strictSame(Object.keys(peer.get('file:text') as object), ['data', 'time'], 'others look as they always did')
+  t.strictSame(Object.keys(peer.get('file:text') as object), ['data', 'time', 'origin'], 'others have no such field')
   await chmod(join(folder, 'text'), 0o755)
   await chmod(join(folder, 'run'), 0o644)
   await until(() => markOf('text') === true && markOf('run') === false)
@@ -130,7 +152,7 @@ t.test('leaves out names that some systems do not allow', { skip: process.platfo
   t.strictSame(errors, ['ERR_KEY', 'ERR_KEY', 'ERR_KEY'])
 })
 
-t.test('waits while the peer is overloaded, until it is closed', async t => {
+t.test('waits while the peer is overloaded, and shares the rest when it is closed', async t => {
   const folder = await emptyFolder(t)
   for (const name of ['a', 'b', 'c']) await writeFile(join(folder, name), name)
   const peer = new Peers().add('a')
@@ -143,7 +165,7 @@ t.test('waits while the peer is overloaded, until it is closed', async t => {
   peer.emit('drain')
   await until(() => peer.keys().length === 2)
   await input.close()
-  t.equal(peer.keys().length, 2)
+  t.equal(peer.keys().length, 3)
 })
 
 t.test('close stops to watch and leaves the files shared; a second call does nothing', async t => {
@@ -170,4 +192,102 @@ t.test('refuses a missing path and unknown options', async t => {
   for (const options of wrong) {
     t.throws(() => new FileInput(peer, folder, options), { code: 'ERR_OPTION' }, JSON.stringify(options))
   }
+})
+
+t.test('refuses a path that is not a string', async t => {
+  for (const path of [undefined, '', 5]) {
+    t.throws(() => new FileInput(new Peers().add('a').peer, path as string), { code: 'ERR_OPTION', message: /^path/ })
+  }
+})
+
+t.test('follows a folder that is removed and made again, or renamed into place', async t => {
+  const home = await emptyFolder(t)
+  const folder = join(home, 'dist')
+  const build = (path: string, text: string) => {
+    mkdirSync(join(path, 'sub'), { recursive: true })
+    writeFileSync(join(path, 'sub/x'), text)
+  }
+  build(folder, '1')
+  const { peer, errors } = await sharing(t, folder)
+  rmSync(folder, { recursive: true })
+  build(folder, '2')
+  await shares(peer, { 'sub/x': '2' })
+  writeFileSync(join(folder, 'new'), '3')
+  await shares(peer, { 'sub/x': '2', new: '3' })
+  renameSync(folder, join(home, 'old'))
+  await until(() => errors.includes('ENOENT'))
+  build(join(home, 'next'), '4')
+  renameSync(join(home, 'next'), folder)
+  await shares(peer, { 'sub/x': '4' })
+  writeFileSync(join(folder, 'sub/x'), '5')
+  await shares(peer, { 'sub/x': '5' })
+})
+
+t.test('follows the links of a Kubernetes volume, for a file and for the folder', async t => {
+  const folder = await emptyFolder(t)
+  mount(folder, 0, 'old')
+  const [one, all] = await Promise.all([sharing(t, join(folder, 'cert.pem')), sharing(t, folder)])
+  await shares(one.peer, { 'cert.pem': 'old' })
+  await shares(all.peer, { 'cert.pem': 'old', 'sub/key': 'old' })
+  let withdrawn = 0
+  for (const { input } of [one, all]) input.on('withdrawn', () => withdrawn++)
+  mount(folder, 1, 'new')
+  await shares(one.peer, { 'cert.pem': 'new' })
+  await shares(all.peer, { 'cert.pem': 'new', 'sub/key': 'new' })
+  t.strictSame([withdrawn, one.errors, all.errors], [0, [], []])
+})
+
+t.test('shares a link under its own name, but no link that leads out of a shared folder', async t => {
+  const home = await emptyFolder(t)
+  mkdirSync(join(home, 'live'))
+  for (const n of ['1', '2']) writeFileSync(join(home, `cert${n}.pem`), n)
+  const link = join(home, 'live/cert.pem')
+  symlinkSync('../cert1.pem', link)
+  symlinkSync('..', join(home, 'live/up'))
+  const [one, all] = await Promise.all([sharing(t, link), sharing(t, join(home, 'live'))])
+  t.strictSame([one.peer.keys(), all.peer.keys(), all.errors], [['file:cert.pem'], [], ['ERR_DENIED']])
+  rmSync(link)
+  symlinkSync('../cert2.pem', link)
+  await shares(one.peer, { 'cert.pem': '2' })
+})
+
+t.test('is ready beside a busy file, and reports it', async t => {
+  const folder = await emptyFolder(t)
+  writeFileSync(join(folder, 'quiet'), 'quiet')
+  const append = () => appendFileSync(join(folder, 'log'), '.')
+  append()
+  // each turn of the event loop changes the file
+  let next = setImmediate(function again() {
+    append()
+    next = setImmediate(again)
+  })
+  t.teardown(() => clearImmediate(next))
+  const { peer, errors } = await sharing(t, folder, { settleMS: 5 })
+  t.ok(peer.keys().includes('file:quiet'))
+  await until(() => errors.includes('ERR_BUSY'))
+})
+
+t.test('close shares the changes before it, and no deletion after it', async t => {
+  const folder = await emptyFolder(t)
+  for (const name of ['changed', 'deleted', 'deleted later']) writeFileSync(join(folder, name), '1')
+  const { peer, input } = await sharing(t, folder)
+  writeFileSync(join(folder, 'changed'), '22')
+  mkdirSync(join(folder, 'sub'))
+  writeFileSync(join(folder, 'sub/new'), '3')
+  rmSync(join(folder, 'deleted'))
+  const closing = input.close()
+  rmSync(join(folder, 'deleted later'))
+  await closing
+  t.strictSame(peer.keys().sort(), ['file:changed', 'file:deleted later', 'file:sub/new'])
+  t.match(peer.get('file:changed'), { data: { length: 2 } })
+})
+
+t.test('withdraws a file that was deleted between two inputs of one peer', async t => {
+  const folder = await emptyFolder(t)
+  for (const name of ['a', 'b']) writeFileSync(join(folder, name), name)
+  const { peer, input } = await sharing(t, folder)
+  await input.close()
+  rmSync(join(folder, 'a'))
+  await (await new FileInput(peer.peer, folder, { settleMS: 5 }).ready()).close()
+  t.strictSame(peer.keys(), ['file:b'])
 })

@@ -1,5 +1,6 @@
-import { mkdir, readdir, stat, symlink, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, readdir, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { FileOutput, type FileOutputOptions } from '../../lib/files/index.js'
 import { until } from '../fixtures/until.js'
@@ -157,4 +158,66 @@ t.test('writes nothing after it was closed', async t => {
   await new Promise(setImmediate)
   t.strictSame(await filesOf(folder), {})
   t.strictSame(reader.eventNames(), [])
+})
+
+t.test('close writes the files that have arrived', async t => {
+  const { a, output, folder } = await writing(t)
+  for (const name of ['x', 'y', 'z']) a.set(`file:${name}`, file(name))
+  await new Promise(setImmediate)
+  await output.close()
+  t.strictSame(await filesOf(folder), { x: 'x', y: 'y', z: 'z' })
+})
+
+t.test('writes a mode, and keeps that of a replaced file', { skip: process.platform === 'win32' }, async t => {
+  const { a, folder } = await writing(t)
+  const modeOf = async (name: string, text: string): Promise<number> => {
+    await until(async () => (await filesOf(folder))[name] === text)
+    return (await stat(join(folder, name))).mode & 0o7777
+  }
+  a.set('file:key', { ...file('1'), mode: 0o600 })
+  a.set('file:wide', { ...file('1'), mode: 0o6777 })
+  a.set('file:local', file('1'))
+  t.equal(await modeOf('key', '1'), 0o600)
+  t.equal(await modeOf('wide', '1') & ~0o755, 0, 'no other user can write a copy')
+  await modeOf('local', '1')
+  await chmod(join(folder, 'local'), 0o640)
+  a.set('file:local', file('2', 2))
+  t.equal(await modeOf('local', '2'), 0o640)
+})
+
+t.test('keeps and reports a deleted file that the user has changed', async t => {
+  const { a, folder, errors } = await writing(t, {}, a => a.set('file:x', file('x')))
+  await writeFile(join(folder, 'x'), 'mine')
+  a.delete('file:x')
+  await until(() => errors.length > 0)
+  t.strictSame([await filesOf(folder), errors], [{ x: 'mine' }, ['ERR_DENIED']])
+})
+
+t.test('makes its folder again, and repeats a failed write without a second report', async t => {
+  const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
+  t.teardown(() => clock.restore())
+  const { a, folder, errors } = await writing(t, {}, (_, folder) => symlink('none', join(folder, 'x')))
+  a.set('file:x', file('x'))
+  await until(() => errors.length > 0)
+  clock.tick(1_000)
+  a.set('file:y', file('y'))
+  await until(async () => 'y' in (await filesOf(folder)))
+  await rm(folder, { recursive: true })
+  clock.tick(2_000)
+  await until(async () => 'x' in (await filesOf(folder)))
+  t.strictSame(errors, ['ERR_DENIED'])
+})
+
+t.test('after a restart, removes what a peer without a listing has not shared for half a minute', async t => {
+  const { a, reader, output, folder } = await writing(t, {}, a => ['x', 'y'].map(n => a.set(`file:${n}`, file(n))))
+  await output.close()
+  a.delete('file:x')
+  await new Promise(setImmediate)
+  const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
+  t.teardown(() => clock.restore())
+  const again = await new FileOutput(reader.peer, folder).ready()
+  t.strictSame(await filesOf(folder), { x: 'x', y: 'y' })
+  clock.tick(30_000)
+  await again.close()
+  t.strictSame(await filesOf(folder), { y: 'y' })
 })

@@ -37,7 +37,7 @@ t.test('continues after it was idle', async t => {
   t.strictSame(done, ['a', 'b'])
 })
 
-t.test('close waits for the present work and starts no more', async t => {
+t.test('close finishes the waiting names and accepts no more', async t => {
   const done: string[] = []
   const queue = new NameQueue(async name => {
     await turn()
@@ -50,5 +50,18 @@ t.test('close waits for the present work and starts no more', async t => {
   await queue.close()
   queue.add('c')
   await queue.idle()
+  t.strictSame(done, ['a', 'b'])
+})
+
+t.test('passed does not wait for later names', async t => {
+  const done: string[] = []
+  const queue = new NameQueue(async name => {
+    await turn()
+    done.push(name)
+    queue.add('again')
+  })
+  queue.add('a')
+  await queue.passed()
   t.strictSame(done, ['a'])
+  await queue.close()
 })

@@ -64,7 +64,7 @@ t.test('folders stay equal when the sharing peer leaves and returns', async t =>
   for (const peer of [first, second, again]) await peer.stop()
 })
 
-t.test('changes during a stop are shared after the next start', async t => {
+t.test('changes during a stop are shared after the next start, or reported by close', async t => {
   const peers = await cluster()
   const [first, second] = peers as [Telepathine, Telepathine]
   const [source, target] = [await emptyFolder(t), await emptyFolder(t)]
@@ -72,12 +72,17 @@ t.test('changes during a stop are shared after the next start', async t => {
   const output = new FileOutput(second, target)
   await input.ready()
   await first.stop()
-  const set = spy(first, 'set')
+  const errors: unknown[] = []
+  input.on('error', (error: NodeJS.ErrnoException) => errors.push(error.code))
+  const update = spy(input as unknown as { update(name: string): Promise<void> }, 'update')
   writeFileSync(join(source, 'x'), 'x')
-  await until(() => set.threw())
+  await until(() => update.calledWith('x'))
+  await t.rejects(update.lastCall.returnValue, { code: 'ERR_STOPPED' })
   await first.start().ready()
   await until(async () => (await filesOf(target))['x'] === 'x')
-  await input.close()
   await output.close()
   for (const peer of peers) await peer.stop()
+  writeFileSync(join(source, 'x'), 'too late')
+  await input.close()
+  t.strictSame(errors, ['ERR_STOPPED'])
 })

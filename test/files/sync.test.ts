@@ -1,5 +1,5 @@
 // Files are written synchronously: a peer must not get the time to share a half-written one.
-import { appendFileSync, renameSync, utimesSync, writeFileSync } from 'node:fs'
+import { appendFileSync, mkdirSync, renameSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { chmod, mkdir, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
@@ -311,4 +311,89 @@ t.test('refuses large files and names that lead out of the folder', async t => {
   writeFileSync(join(a.folder, 'large here'), Buffer.alloc(11))
   await until(() => a.errors.length === 3)
   t.notOk(a.peer.keys().includes('file:large here'))
+})
+
+t.test('a change and a deletion just before close reach the others, and stay', async t => {
+  const peers = new Peers()
+  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
+  writeFileSync(join(a.folder, 'x'), 'x')
+  await allHave([a, b], { x: 'x' })
+  rmSync(join(a.folder, 'x'))
+  writeFileSync(join(a.folder, 'y'), 'y')
+  await a.sync.close()
+  t.match(a.peer.get('file:x'), { deleted: true })
+  await until(() => b.peer.keys().length === 3)
+  await allHave([await begin(t, peers, 'a', a.folder), b], { y: 'y' })
+})
+
+t.test('a deletion outlasts a restart while the other peer is away', async t => {
+  const peers = new Peers()
+  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
+  writeFileSync(join(a.folder, 'x'), 'x')
+  await allHave([a, b], { x: 'x' })
+  await b.sync.close()
+  rmSync(join(a.folder, 'x'))
+  await a.sync.close()
+  const later = new Peers()
+  const sides = [await begin(t, later, 'a', a.folder), await begin(t, later, 'b', b.folder)]
+  await allHave(sides, {})
+})
+
+t.test('a replaced folder gets the files again, and its changes are shared', async t => {
+  const withoutTime = stoppableTime(t)
+  const peers = new Peers()
+  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
+  writeFileSync(join(b.folder, 'x'), 'x')
+  await allHave([a, b], { x: 'x' })
+  await withoutTime(async () => {
+    rmSync(b.folder, { recursive: true })
+    mkdirSync(b.folder)
+  })
+  writeFileSync(join(b.folder, 'y'), 'y')
+  await allHave([a, b], { x: 'x', y: 'y' })
+  t.ok(b.errors.includes('ERR_STOPPED'), 'and the restored file is reported')
+})
+
+t.test('the first peer by name gets the files that it lacks', async t => {
+  const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
+  const steps = setInterval(() => clock.tick(100), 2)
+  t.teardown(() => {
+    clearInterval(steps)
+    clock.restore()
+  })
+  const peers = new Peers()
+  const [b, c] = [await side(t, peers, 'b'), await side(t, peers, 'c')]
+  writeFileSync(join(c.folder, 'x'), 'x')
+  await allHave([b, c], { x: 'x' })
+  peers.add('a').set('sync:file:', true)
+  c.peer.own.clear()
+  peers.kill('c')
+  await allHave([await side(t, peers, 'a')], { x: 'x' })
+})
+
+t.test('syncs a restricted mode and its changes', { skip: process.platform === 'win32' }, async t => {
+  const peers = new Peers()
+  const sides = [await side(t, peers, 'a'), await side(t, peers, 'b')] as const
+  const [a, b] = sides
+  const modeIn = async ({ folder }: Side) => (await stat(join(folder, 'key'))).mode & 0o777
+  writeFileSync(join(a.folder, 'key'), '1', { mode: 0o600 })
+  await allHave(sides, { key: '1' })
+  t.equal(await modeIn(b), 0o600)
+  writeFileSync(join(b.folder, 'key'), '2')
+  await allHave(sides, { key: '2' })
+  t.equal(await modeIn(a), 0o600)
+  await chmod(join(b.folder, 'key'), 0o644)
+  await until(async () => (await modeIn(a)) === 0o644)
+})
+
+t.test('restores and reports a file that vanished while nothing synced its folder', async t => {
+  const peers = new Peers()
+  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
+  writeFileSync(join(a.folder, 'x'), 'x')
+  await allHave([a, b], { x: 'x' })
+  await b.sync.close()
+  rmSync(join(b.folder, 'x'))
+  const again = await begin(t, peers, 'b', b.folder)
+  await allHave([a, b], { x: 'x' })
+  t.strictSame(again.errors, ['ERR_STOPPED'])
 })

@@ -3,6 +3,7 @@ import { appendFileSync, existsSync, readFileSync, renameSync, rmSync, writeFile
 import { mkdir, rm, symlink, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { Watch } from '../../lib/files/watch.js'
 import { until } from '../fixtures/until.js'
@@ -125,7 +126,7 @@ t.test('rejects for a missing path', async t => {
   await t.rejects(watching(t, join(folder, 'none')), { code: 'ENOENT' })
 })
 
-t.test('reports nothing after it was closed', async t => {
+t.test('reports the changes before it was closed, and none after', async t => {
   const folder = await emptyFolder(t)
   const { told, watch } = await watching(t, folder)
   const slower = await watching(t, folder, 150)
@@ -133,5 +134,26 @@ t.test('reports nothing after it was closed', async t => {
   await watch.close()
   writeFileSync(join(folder, 'b'), 'b')
   await until(() => slower.told.includes('settled a') && slower.told.includes('settled b'))
-  t.strictSame(told, [])
+  t.strictSame(told, ['settled a'])
+})
+
+t.test('waits for a settling time beyond the range of one timer', async t => {
+  const folder = await emptyFolder(t)
+  const dayMs = 24 * 3_600_000
+  const { told } = await watching(t, folder, 30 * dayMs)
+  const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
+  try {
+    writeFileSync(join(folder, 'x'), 'x')
+    const waits = () => until(() => clock.countTimers() > 0)
+    await waits()
+    clock.tick(29 * dayMs)
+    t.equal(clock.countTimers(), 1, 'the wait goes on')
+    await until(() => {
+      clock.tick(dayMs)
+      return told.length > 0
+    })
+    t.strictSame(told, ['settled x'])
+  } finally {
+    clock.restore()
+  }
 })

@@ -1,0 +1,134 @@
+import { existsSync } from 'node:fs'
+import { appendFile, mkdir, readdir, readFile, rm, stat } from 'node:fs/promises'
+import { homedir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { writeWhole } from '../common/stored.js'
+import { warnOnce } from '../common/warnings.js'
+import { TelepathineError } from '../gossip/errors.js'
+import { digest } from './listing.js'
+
+const format = 1
+/** The ledger of a missing folder is removed after this time without a change. */
+const abandonedMs = 30 * 24 * 3_600_000
+const fileName = /^[\w-]{20}\.ledger$/
+
+/** Folders of ledgers that this process has cleaned. */
+const cleaned = new Set<string>()
+
+/**
+ * What a receiver must remember about its folder across restarts, by file name.
+ *
+ * The ledger lies outside the folder, so programs that read the folder find only shared files. Its first line is
+ * `{ format, folder }`. Each further line is a change, `[name, entry]` or `[name]`. If it cannot be stored, it works in
+ * memory after a warning.
+ */
+export class Ledger<Entry extends object> {
+  readonly #entries = new Map<string, Entry>()
+  readonly #folder: string
+  #file = ''
+  /** Changes in the file; undefined if it has to be written anew. */
+  #lines: number | undefined
+
+  private constructor(folder: string) {
+    this.#folder = folder
+  }
+
+  /**
+   * Reads the ledger of a folder.
+   *
+   * @param purpose tells apart the ledgers of one folder
+   * @throws TelepathineError (by rejection) `ERR_OPTION` for a ledger of a later release
+   */
+  static async open<Entry extends object>(
+    folder: string, purpose: string, stateDirectory: string | undefined, isEntry: (entry: Partial<Entry>) => boolean,
+  ): Promise<Ledger<Entry>> {
+    const self = new Ledger<Entry>(folder)
+    let text = ''
+    try {
+      const directory = stateDirectory ?? defaultDirectory()
+      self.#file = join(directory, `${digest(`${purpose} ${folder}`, 20)}.ledger`)
+      text = await readFile(self.#file, 'utf8')
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') self.#warn(error)
+    }
+    const [head, ...changes] = text.split('\n').map(parse)
+    const { format: found = format } = (head ?? {}) as { format?: unknown }
+    if (found !== format) {
+      const rule = `must have format ${format}, got ${JSON.stringify(found)}`
+      throw new TelepathineError('ERR_OPTION', `ledger ${self.#file} ${rule}: use the release that wrote it`)
+    }
+    for (const change of changes) {
+      const [name, entry] = Array.isArray(change) ? (change as unknown[]) : []
+      if (typeof name !== 'string') continue
+      if (typeof entry === 'object' && entry !== null && isEntry(entry)) self.#entries.set(name, entry as Entry)
+      else self.#entries.delete(name)
+    }
+    if (self.#file !== '') await removeAbandoned(dirname(self.#file))
+    return self
+  }
+
+  /** All entries by name. */
+  get entries(): ReadonlyMap<string, Entry> {
+    return this.#entries
+  }
+
+  /** Stores an entry, or removes it. Calls must not overlap. Never rejects. */
+  async set(name: string, entry: Entry | undefined): Promise<void> {
+    if (entry) this.#entries.set(name, entry)
+    else if (!this.#entries.delete(name)) return
+    if (this.#file === '') return
+    try {
+      if (this.#lines === undefined || this.#lines > 2 * this.#entries.size + 100) return await this.#rewrite()
+      this.#lines++
+      await appendFile(this.#file, `${JSON.stringify(entry ? [name, entry] : [name])}\n`, { mode: 0o600 })
+    } catch (error) {
+      this.#lines = undefined
+      this.#warn(error)
+    }
+  }
+
+  async #rewrite(): Promise<void> {
+    await mkdir(dirname(this.#file), { recursive: true, mode: 0o700 })
+    // an empty ledger first: if the disk refuses that, the entries are not encoded in vain for each change
+    await appendFile(this.#file, '', { mode: 0o600 })
+    const lines = [{ format, folder: this.#folder }, ...this.#entries].map(line => JSON.stringify(line))
+    await writeWhole(this.#file, lines.join('\n'))
+    this.#lines = this.#entries.size
+  }
+
+  #warn(error: unknown): void {
+    const effect = `deletions may be missed across a restart; set the option stateDirectory to a writable folder`
+    warnOnce(`ledger ${this.#folder}`, `the state of ${this.#folder} is not stored (${String(error)}): ${effect}`)
+  }
+}
+
+function defaultDirectory(): string {
+  const { XDG_STATE_HOME: state, LOCALAPPDATA: local } = process.env
+  return join(state || local || join(homedir(), '.local', 'state'), 'telepathine')
+}
+
+/** A line that a crash has cut off counts as no change. */
+function parse(line: string): unknown {
+  try {
+    return JSON.parse(line)
+  } catch {
+    return undefined
+  }
+}
+
+/** Removes old ledgers whose folders are gone, such as temporary ones. */
+async function removeAbandoned(directory: string): Promise<void> {
+  if (cleaned.has(directory)) return
+  cleaned.add(directory)
+  for (const name of await readdir(directory).catch(() => [])) {
+    const file = join(directory, name)
+    try {
+      if (!fileName.test(name) || Date.now() - (await stat(file)).mtimeMs < abandonedMs) continue
+      const [head = ''] = (await readFile(file, 'utf8')).split('\n', 1)
+      const { folder } = JSON.parse(head) as { folder?: unknown }
+      if (typeof folder === 'string' && !existsSync(folder)) await rm(file)
+    } catch {
+      // another process may have removed it, or it is not a ledger
+    }
+  }
+}

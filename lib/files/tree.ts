@@ -1,0 +1,191 @@
+import { isUtf8 } from 'node:buffer'
+import { watch, type FSWatcher, type Stats } from 'node:fs'
+import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
+import { basename, dirname, join, sep } from 'node:path'
+import { TelepathineError } from '../gossip/errors.js'
+import { isMissing } from './folder.js'
+import { partialPrefix } from './name.js'
+
+/** Kubernetes keeps the files of a volume in a dated folder. It links `..data` to that, and each name to `..data`. */
+const volumeParts = /^\.\.(data|data_tmp|\d{4}(_\d\d){5}\.\d+)$/
+
+/** Receives the reports of a {@link Tree}. */
+export interface TreeHandlers {
+  /** The system reported a change of a name, or a scan found a file. The empty name is the root. */
+  noticed(name: string, isCertain: boolean): void
+  /** A folder cannot be read or watched, or has a name that is not UTF-8. */
+  failed(error: Error): void
+}
+
+/**
+ * The folders below a path, with one system watcher for each. Names are relative paths with `/` separators.
+ *
+ * An event costs the same in a folder of any size. Libraries for watching read the whole folder again instead.
+ */
+export class Tree {
+  /** Events of all trees. They share one queue in the system, which drops events without notice when it is full. */
+  static events = 0
+
+  /** Real path of the root; for a single file, of its folder. */
+  base = ''
+  /** Names that are links. The system does not report changes of their targets. */
+  readonly links = new Set<string>()
+  /** Folders that could not be read. Their files are unknown, not deleted. */
+  readonly unreadable = new Set<string>()
+  readonly #path: string
+  /** Name of the only file, if the path is not a folder. */
+  readonly #single: string | undefined
+  readonly #followsLinks: boolean
+  readonly #handlers: TreeHandlers
+  /** The watcher of each folder, and the names that were seen in it. */
+  readonly #folders = new Map<string, { watcher: FSWatcher | undefined; readonly names: Set<string> }>()
+  /** Failures that were reported, so that the next scan does not repeat them. */
+  readonly #reported = new Set<string>()
+  #closed = false
+
+  constructor(path: string, isFolder: boolean, followsLinks: boolean, handlers: TreeHandlers) {
+    this.#path = path
+    this.#single = isFolder ? undefined : basename(path)
+    this.#followsLinks = followsLinks
+    this.#handlers = handlers
+  }
+
+  /** The folder that is watched, as the user named it. */
+  get top(): string {
+    return this.#single === undefined ? this.#path : dirname(this.#path)
+  }
+
+  /** Whether a name was a folder at the last scan. */
+  hasFolder(name: string): boolean {
+    return this.#folders.has(name)
+  }
+
+  /** The names that were seen below a folder. */
+  *namesBelow(folder: string): Iterable<string> {
+    for (const name of this.#folders.get(folder)?.names ?? []) {
+      yield name
+      yield* this.namesBelow(name)
+    }
+  }
+
+  /** The state of a name, or of its target if it is a link to follow. Undefined if it is missing. */
+  async stat(name: string): Promise<Stats | undefined> {
+    const path = join(this.base, name)
+    const own = (await this.#isReachable(name)) ? await lstat(path).catch(ifMissing) : undefined
+    const siblings = this.#folders.get(parentOf(name))?.names
+    if (own) siblings?.add(name)
+    else siblings?.delete(name)
+    if (!own?.isSymbolicLink() || !this.#followsLinks) {
+      this.links.delete(name)
+      return own
+    }
+    this.links.add(name)
+    const target = await stat(path).catch(ifMissing)
+    if (!target?.isDirectory()) return target
+    // other links to folders could form cycles
+    return (await readlink(path).catch(ifMissing)) === `..data/${name}` ? target : own
+  }
+
+  /**
+   * The real path of a file; undefined if it is missing.
+   *
+   * @throws TelepathineError (by rejection) `ERR_DENIED` for a link that leads out of the folder
+   */
+  async locate(name: string): Promise<string | undefined> {
+    if (!(await this.#isReachable(name))) return undefined
+    const real = await realpath(join(this.base, name)).catch(ifMissing)
+    if (real === undefined || this.#single !== undefined || real.startsWith(join(this.base, sep))) return real
+    if (!(await stat(real).catch(ifMissing))?.isFile()) return undefined
+    const reason = 'the link leads out of the folder; give it a FileInput of its own'
+    throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not shared: ${reason}`)
+  }
+
+  /** Watches a folder and its subfolders anew, and reports their files. */
+  async scan(folder: string): Promise<void> {
+    this.#watch(folder)
+    if (this.#single !== undefined) return this.#handlers.noticed(this.#single, false)
+    const entries = await readdir(join(this.base, folder), { encoding: 'buffer', withFileTypes: true })
+      .catch((error: Error) => {
+        if (!isMissing(error)) this.unreadable.add(folder)
+        this.#fail(folder, error)
+      })
+    if (!entries) return
+    for (const entry of entries) {
+      const name = folder === '' ? entry.name.toString() : `${folder}/${entry.name.toString()}`
+      if (this.#isIgnored(name)) continue
+      if (!isUtf8(entry.name)) {
+        const error = new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not shared: the name is not UTF-8`)
+        this.#fail(`${folder}/${entry.name.toString('latin1')}`, error)
+      } else if (entry.isDirectory()) await this.scan(name)
+      else this.#handlers.noticed(name, false)
+    }
+    this.unreadable.delete(folder)
+  }
+
+  /** Stops to watch a folder and its subfolders. */
+  drop(folder: string): void {
+    for (const name of [folder, ...this.namesBelow(folder)]) {
+      this.#folders.get(name)?.watcher?.close()
+      this.#folders.delete(name)
+      this.unreadable.delete(name)
+    }
+  }
+
+  /** Ends the system's events. Scans still work. */
+  close(): void {
+    this.#closed = true
+    for (const { watcher } of this.#folders.values()) watcher?.close()
+  }
+
+  /** Whether no link lies between the root and a name. A folder may have become one, or may not be watched yet. */
+  async #isReachable(name: string): Promise<boolean> {
+    if (this.#folders.has(parentOf(name))) return true
+    const parent = join(this.base, parentOf(name))
+    return (await realpath(parent).catch(ifMissing)) === parent
+  }
+
+  #watch(folder: string): void {
+    const { watcher: old, names = new Set<string>() } = this.#folders.get(folder) ?? {}
+    let watcher: FSWatcher | undefined
+    try {
+      if (!this.#closed) watcher = watch(join(this.base, folder), (_, name) => this.#event(folder, name))
+    } catch (error) {
+      this.#fail(folder, error as Error)
+    }
+    watcher?.on('error', () => this.#handlers.noticed(folder, true))
+    old?.close()
+    this.#folders.set(folder, { watcher, names })
+    if (folder !== '') this.#folders.get(parentOf(folder))?.names.add(folder)
+  }
+
+  #event(folder: string, entry: string | null): void {
+    Tree.events++
+    // an event about the root itself has its name
+    const isAboutRoot = folder === '' && entry === basename(this.base)
+    if (entry === null || isAboutRoot || entry.includes('\uFFFD')) this.#handlers.noticed(folder, true)
+    if (entry === null) return
+    const name = folder === '' ? entry : `${folder}/${entry}`
+    if (!this.#isIgnored(name)) this.#handlers.noticed(name, true)
+  }
+
+  #isIgnored(name: string): boolean {
+    if (this.#single !== undefined) return name !== this.#single
+    return basename(name).startsWith(partialPrefix) || (this.#followsLinks && volumeParts.test(name))
+  }
+
+  #fail(name: string, error: NodeJS.ErrnoException): void {
+    const id = `${error.code} ${name}`
+    if (isMissing(error) || this.#reported.has(id)) return
+    this.#reported.add(id)
+    this.#handlers.failed(error)
+  }
+}
+
+function parentOf(name: string): string {
+  return name.slice(0, Math.max(0, name.lastIndexOf('/')))
+}
+
+function ifMissing(error: unknown): undefined {
+  if (isMissing(error)) return undefined
+  throw error
+}

@@ -1,0 +1,54 @@
+import { appendFile, readdir, readFile, utimes, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import { Ledger } from '../../lib/files/ledger.js'
+import { warningsOf } from '../fixtures/warnings.js'
+import { emptyFolder } from './fixtures/disk.js'
+
+const open = (state: string) => Ledger.open<{ n: number }>('/some/folder', 'test', state, ({ n }) => n !== undefined)
+const fileIn = async (state: string) => join(state, (await readdir(state))[0] as string)
+
+t.test('keeps its entries in a file of bounded size, also after a cut line', async t => {
+  const state = await emptyFolder(t)
+  const ledger = await open(state)
+  await ledger.set('gone', { n: 0 })
+  for (let n = 0; n < 250; n++) await ledger.set('a\nb', { n })
+  await ledger.set('gone', undefined)
+  const file = await fileIn(state)
+  t.ok((await readFile(file, 'utf8')).split('\n').length < 110)
+  await appendFile(file, '["cut",{"n"')
+  await (await open(state)).set('c', { n: 1 })
+  t.strictSame([...(await open(state)).entries], [['a\nb', { n: 249 }], ['c', { n: 1 }]])
+})
+
+t.test('reads format 1, and refuses a later one', async t => {
+  const state = await emptyFolder(t)
+  await (await open(state)).set('a', { n: 1 })
+  const file = await fileIn(state)
+  await writeFile(file, '{"format":1,"folder":"/some/folder"}\n["a",{"n":2}]\n["b",{"n":3}]\n["b"]\n["c",{}]\n')
+  t.strictSame([...(await open(state)).entries], [['a', { n: 2 }]])
+  await writeFile(file, '{"format":2}\n')
+  await t.rejects(open(state), { code: 'ERR_OPTION', message: /must have format 1, got 2/ })
+})
+
+t.test('works in memory after one warning if it cannot be stored', async t => {
+  const state = join(await emptyFolder(t), 'file')
+  await writeFile(state, '')
+  const warnings = await warningsOf(async () => {
+    const ledger = await open(state)
+    await ledger.set('a', { n: 1 })
+    t.strictSame([...ledger.entries], [['a', { n: 1 }]])
+  })
+  t.match(warnings, { length: 1, 0: /stateDirectory/ })
+})
+
+t.test('removes old ledgers of missing folders, and nothing else', async t => {
+  const state = await emptyFolder(t)
+  const [gone, there, young] = ['a', 'b', 'c'].map(letter => `${letter.repeat(20)}.ledger`) as [string, string, string]
+  for (const name of [gone, there, young, 'notes']) {
+    await writeFile(join(state, name), JSON.stringify({ folder: name === there ? state : join(state, 'none') }))
+    if (name !== young) await utimes(join(state, name), 1, 1)
+  }
+  await open(state)
+  t.strictSame((await readdir(state)).sort(), [there, young, 'notes'])
+})

@@ -1,0 +1,41 @@
+import { createHook } from 'node:async_hooks'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { FileInput, FileSync } from '../../lib/files/index.js'
+import { until } from '../fixtures/until.js'
+import { emptyFolder } from './fixtures/disk.js'
+import { Peers } from './fixtures/peers.js'
+
+/** Requests to the file system for each file that is synced from one folder to another. */
+async function requestsPerFile(t: Test, count: number): Promise<number> {
+  const [from, to, peers] = [await emptyFolder(t), await emptyFolder(t), new Peers()]
+  for (let i = 0; i < count; i++) writeFileSync(join(from, `file-${i}`), String(i))
+  let [requests, written] = [0, 0]
+  const hook = createHook({ init: (_, type) => void (type.startsWith('FSREQ') && requests++) }).enable()
+  const syncs = [from, to].map(folder => new FileSync(peers.add(folder).peer, folder, { settleMS: 20 }))
+  syncs[1]?.on('written', () => written++)
+  await until(() => written === count, 100_000)
+  await Promise.all(syncs.map(sync => sync.close()))
+  hook.disable()
+  return requests / count
+}
+
+t.setTimeout(240_000)
+
+t.test('the work for a file does not grow with its folder', { timeout: 120_000 }, async t => {
+  const [few, many] = [await requestsPerFile(t, 20), await requestsPerFile(t, 200)]
+  t.ok(many < 1.5 * few, `${many} requests for each of 200 files, ${few} for each of 20`)
+})
+
+t.test('a change arrives although the system has dropped its event', { timeout: 120_000 }, async t => {
+  const folder = await emptyFolder(t)
+  const peer = new Peers().add('a')
+  const input = await new FileInput(peer.peer, folder, { settleMS: 20 }).ready()
+  // Linux holds 16,384 events, and merges only equal ones in a row
+  for (let i = 0; i < 18_000; i++) writeFileSync(join(folder, `noise-${i % 2}`), 'x', { flag: 'a' })
+  writeFileSync(join(folder, 'last'), 'x')
+  await until(() => peer.keys().includes('file:last'))
+  await input.close()
+  t.equal(peer.keys().length, 3)
+})
