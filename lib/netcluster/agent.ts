@@ -4,7 +4,7 @@ import { checkInteger, checkText, OptionReader } from '../common/options.js'
 import { dropOldest } from '../gossip/bounded.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { encodeValue } from '../peer/values.js'
-import { warnUnheard } from '../common/warnings.js'
+import { warnOnce, warnUnheard } from '../common/warnings.js'
 import { Listeners, type NCListener } from './listeners.js'
 import { channelNameFault, eventBytesMax, isText } from './names.js'
 import { dataBytesMax, decodePacket, encodeHead, eventOf, formatPacket, messageParts, type NCPacket } from './packet.js'
@@ -32,9 +32,15 @@ export interface NCAgentEvents {
    * from others are missed meanwhile.
    */
   disconnect: []
-  /** Messages that may not have reached everyone: the server stopped before it acknowledged them. */
+  /**
+   * Messages that may not have reached everyone: the server died before it acknowledged them, or `disconnect` ran out
+   * of time. Without a listener a process warning is printed.
+   */
   undelivered: [packets: readonly NCPacket[]]
-  /** The number of messages that this agent missed because it was too slow. */
+  /**
+   * The number of messages that this agent missed because it was too slow, also those that still waited for it when
+   * the server ended. Without a listener a process warning is printed.
+   */
   missed: [messages: number]
   /** The backlog is small again, after `emit` returned false. */
   drain: []
@@ -106,15 +112,15 @@ export class NCAgent {
   }
 
   /**
-   * Disconnects, and resolves when all messages are delivered, after 2 s at most. Listeners are not called any more,
-   * and `emit` throws.
+   * Disconnects, and resolves when all messages are delivered, after 2 s at most. If the server is away, the agent
+   * tries to reach it for that time. Listeners are not called any more, and `emit` throws.
    */
   disconnect(): Promise<void> {
     const connection = this.#connection
     if (connection !== undefined) {
       this.#connection = undefined
       this.#heads.clear()
-      this.#closed = connection.close()
+      this.#closed = Promise.all([this.#closed, connection.close()]).then(() => undefined)
     }
     return this.#closed
   }
@@ -145,23 +151,24 @@ export class NCAgent {
 
   /**
    * Adds a listener for packets whose whole event name matches a pattern: `log` matches only itself, `log.*` every name
-   * that begins with it, `.*` all. Patterns are regular expressions without look-ahead and back references.
+   * that begins with it, `.*` all. Such a string is a regular expression without look-ahead and back references.
+   * A `RegExp` matches as its `test` does, so also a part of the name.
    *
    * @throws TelepathineError `ERR_KEY` for an invalid pattern, `ERR_OPTION` for an invalid listener
    */
-  on<T = unknown>(pattern: string, listener: (packet: NCPacket<T>) => unknown): this {
+  on<T = unknown>(pattern: string | RegExp, listener: (packet: NCPacket<T>) => unknown): this {
     this.#listeners.add(pattern, listener as NCListener, false)
     return this
   }
 
   /** Adds a listener that is called once; see {@link NCAgent.on}. */
-  once<T = unknown>(pattern: string, listener: (packet: NCPacket<T>) => unknown): this {
+  once<T = unknown>(pattern: string | RegExp, listener: (packet: NCPacket<T>) => unknown): this {
     this.#listeners.add(pattern, listener as NCListener, true)
     return this
   }
 
-  /** Removes a listener that was added with exactly this pattern. */
-  removeListener<T = unknown>(pattern: string, listener: (packet: NCPacket<T>) => unknown): this {
+  /** Removes a listener that was added with an equal pattern. */
+  removeListener<T = unknown>(pattern: string | RegExp, listener: (packet: NCPacket<T>) => unknown): this {
     this.#listeners.remove(pattern, listener as NCListener)
     return this
   }
@@ -185,12 +192,20 @@ export class NCAgent {
       connected: uuid => this.#notify('connect', uuid),
       message: frame => this.#receive(frame),
       disconnected: () => this.#notify('disconnect'),
-      undelivered: frames => this.#notify('undelivered', frames.map(decodePacket)),
-      missed: messages => this.#notify('missed', messages),
+      undelivered: frames => {
+        this.#warnIfUnheard('undelivered', `${frames.length} messages on channel ${channel} may not have arrived`)
+        this.#notify('undelivered', frames.map(decodePacket))
+      },
+      missed: messages => {
+        this.#warnIfUnheard('missed', `an agent on channel ${channel} was too slow, and missed ${messages} messages`)
+        this.#notify('missed', messages)
+      },
       drained: () => this.#notify('drain'),
     })
     this.#connection = connection
     try {
+      // The messages of the previous connection go first.
+      await this.#closed
       await connection.open()
     } catch (error) {
       if (this.#connection === connection) void this.disconnect()
@@ -240,6 +255,12 @@ export class NCAgent {
 
   #notify<E extends keyof NCAgentEvents>(event: E, ...values: NCAgentEvents[E]): void {
     this.#guard(() => (this.events as EventEmitter).emit(event, ...values))
+  }
+
+  #warnIfUnheard(event: 'undelivered' | 'missed', message: string): void {
+    if (this.events.listenerCount(event) > 0) return
+    const code = event === 'missed' ? 'ERR_OVERLOAD' : 'ERR_PEER_LOST'
+    warnOnce(`netcluster ${event}`, `${message}; listen to the event ${event} of agent.events`, code)
   }
 
   #report(thrown: unknown): void {

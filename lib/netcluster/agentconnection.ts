@@ -6,6 +6,7 @@ import { type BatchTarget, encodeFrames, type MessageBatch } from './messagebatc
 import {
   channelOf, decodeNote, encodeCount, encodeNote, frameBytesMax, kinds, messageParts,
 } from './packet.js'
+import { Tally } from './tally.js'
 
 const log = createDebug('telepathine:netcluster')
 
@@ -52,12 +53,20 @@ export interface ClientInfo {
   readonly stalled: boolean
 }
 
+interface PendingWrite {
+  release: (() => void) | undefined
+  readonly bytes: number
+  /** The messages that it carries or reports as missed. */
+  readonly messages: number
+}
+
 /**
  * The server's side of the connection to an agent.
  *
  * Every batch of messages that an agent sends is acknowledged once all receivers have taken it. That gives back
  * pressure: while too much is unacknowledged, nothing more is read from the agent. It also tells the agent which
  * messages are in doubt if the server dies. A stalled receiver is not waited for; it gets a bounded backlog instead.
+ * A {@link Tally} lets it count the messages of that backlog if the server ends first.
  */
 export class AgentConnection implements BatchTarget {
   readonly uuid = randomUUID()
@@ -66,6 +75,9 @@ export class AgentConnection implements BatchTarget {
   readonly #handlers: AgentConnectionHandlers
   readonly #decoder = new FrameDecoder(frameBytesMax, frame => this.#receive(frame))
   readonly #since = new Date()
+  readonly #socketdir: string | undefined
+  /** Undefined for an agent of a release that does not read it. */
+  #tally: Tally | undefined
   #pid = 0
   #hasJoined = false
   #fault: string | undefined
@@ -76,19 +88,28 @@ export class AgentConnection implements BatchTarget {
   #received = 0
   #sent = 0
   #missed = 0
+  /** Messages for the agent: sent, missed, and responses. */
+  #due = 0
+  /** Those of them that the system has not taken, neither as a message nor in a number of missed ones. */
+  #owed = 0
   /** Writes that the system has not taken yet. */
-  #pendingWrites: { release: (() => void) | undefined; readonly bytes: number }[] = []
+  readonly #pendingWrites: PendingWrite[] = []
   #backlogBytes = 0
   #isStalled = false
   /** Missed messages that were not reported to the agent yet. */
   #unreportedMisses = 0
   /** Bytes from the agent that receivers have not taken. */
   #unacknowledgedBytes = 0
+  /** The batches of the agent that are not counted as delivered, the oldest first. */
+  readonly #tracked: { readonly messages: number; isDelivered: boolean }[] = []
   /** Delivered messages for which the acknowledgement is still to be sent. */
   #deliveredMessages = 0
   #isAcknowledging = false
+  /** Whether the server stops, and takes no more messages. */
+  #isEnding = false
 
-  constructor(socket: Socket, channel: string, handlers: AgentConnectionHandlers) {
+  constructor(socket: Socket, channel: string, socketdir: string | undefined, handlers: AgentConnectionHandlers) {
+    this.#socketdir = socketdir
     this.#socket = socket
     this.channel = channel
     this.#handlers = handlers
@@ -112,23 +133,30 @@ export class AgentConnection implements BatchTarget {
     }
   }
 
-  deliver(batch: MessageBatch): void {
-    if (this.#socket.destroyed) return
-    if (this.#unreportedMisses > 0 || this.#backlogBytes > backlogBytesMax) {
-      this.#unreportedMisses += batch.messages
-      this.#missed += batch.messages
-      return
-    }
-    this.#sent += batch.messages
-    if (this.#isStalled) return this.#write(batch.buffers, batch.bytes)
-    batch.retain()
-    this.#write(batch.buffers, batch.bytes, () => batch.release())
+  /** The number of messages for the agent that it would lose if the connection ended now. */
+  get owed(): number {
+    return this.#owed
   }
 
-  /** Sends a frame to this agent alone. Disconnects an agent that sends requests but never reads the answers. */
-  reply(frame: Uint8Array, written?: () => void): void {
-    if (this.#backlogBytes > 2 * backlogBytesMax) return this.destroy()
-    this.#write(encodeFrames([frame]), frame.length, written)
+  deliver(batch: MessageBatch): void {
+    if (!this.#socket.writable) return
+    const { buffers, bytes, messages } = batch
+    if (this.#unreportedMisses > 0 || this.#backlogBytes > backlogBytesMax) {
+      this.#unreportedMisses += messages
+      this.#missed += messages
+    } else {
+      this.#sent += messages
+      const held = this.#isStalled ? undefined : batch.retain()
+      this.#write(buffers, { bytes, messages, release: held && (() => held.release()) })
+    }
+    this.#count(messages)
+  }
+
+  /** Sends a message to this agent alone. */
+  reply(frame: Uint8Array): void {
+    if (!this.#socket.writable) return
+    this.#send(frame, 1)
+    this.#count(1)
   }
 
   /** Starts to read from the agent. */
@@ -136,17 +164,43 @@ export class AgentConnection implements BatchTarget {
     this.#socket.resume()
   }
 
-  /** Closes the connection when all pending data is written. */
+  /** Takes no more messages. Closes the connection when those taken are acknowledged, and all is written. */
   end(): void {
-    this.#socket.end()
+    this.#isEnding = true
+    if (!this.#hasJoined) return this.destroy()
     this.#socket.resume()
+    this.#endIfSettled()
   }
 
   destroy(): void {
+    if (this.#owed > 0) this.#tally?.write(this.#due)
+    this.#tally?.close(this.#owed > 0)
     this.#socket.destroy()
   }
 
+  #count(messages: number): void {
+    this.#due += messages
+    this.#owed += messages
+    if (this.#socket.writableLength > 0 || this.#unreportedMisses > 0) this.#tally?.write(this.#due)
+  }
+
+  /** Disconnects an agent that sends requests but never reads the answers. */
+  #send(frame: Uint8Array, messages = 0, release?: () => void): void {
+    if (this.#backlogBytes > 2 * backlogBytesMax) return this.destroy()
+    this.#write(encodeFrames([frame]), { bytes: frame.length, messages, release })
+  }
+
+  #endIfSettled(): void {
+    if (!this.#isEnding || this.#tracked.length > 0 || !this.#socket.writable) return
+    this.#reportMisses()
+    if (this.#deliveredMessages > 0) this.#send(encodeCount(kinds.acknowledged, this.#deliveredMessages))
+    this.#deliveredMessages = 0
+    this.#send(Uint8Array.of(kinds.closing))
+    this.#socket.end()
+  }
+
   #read(bytes: Buffer): void {
+    if (this.#isEnding) return
     const fault = this.#decoder.push(bytes) ?? this.#fault
     if (fault !== undefined) {
       log('%s of %s is disconnected: %s', this.uuid, this.channel, fault)
@@ -164,10 +218,15 @@ export class AgentConnection implements BatchTarget {
     const bytes = messages.reduce((sum, message) => sum + message.length, 0)
     this.#unacknowledgedBytes += bytes
     if (this.#unacknowledgedBytes > windowBytes) this.#socket.pause()
+    const batch = { messages: messages.length, isDelivered: false }
+    this.#tracked.push(batch)
     return () => {
       this.#unacknowledgedBytes -= bytes
       if (this.#unacknowledgedBytes <= windowBytes / 2) this.#socket.resume()
-      this.#deliveredMessages += messages.length
+      batch.isDelivered = true
+      // An acknowledgement counts from the oldest message, and a later batch may have had faster receivers.
+      while (this.#tracked[0]?.isDelivered === true) this.#deliveredMessages += this.#tracked.shift()!.messages
+      this.#endIfSettled()
       if (this.#isAcknowledging) return
       this.#isAcknowledging = true
       setImmediate(() => this.#acknowledge())
@@ -177,10 +236,10 @@ export class AgentConnection implements BatchTarget {
   /** Acknowledges all delivered messages with a single count, and repeats that once the count is written. */
   #acknowledge(): void {
     const count = this.#deliveredMessages
-    this.#isAcknowledging = count > 0 && !this.#socket.destroyed
+    this.#isAcknowledging = count > 0 && this.#socket.writable
     if (!this.#isAcknowledging) return
     this.#deliveredMessages = 0
-    this.reply(encodeCount(kinds.acknowledged, count), () => this.#acknowledge())
+    this.#send(encodeCount(kinds.acknowledged, count), 0, () => this.#acknowledge())
   }
 
   #receive(frame: Uint8Array): void {
@@ -199,15 +258,16 @@ export class AgentConnection implements BatchTarget {
     }
     this.#hasJoined = true
     this.#pid = typeof hello['pid'] === 'number' ? hello['pid'] : 0
+    if (hello['readsTally'] === true) this.#tally = new Tally(this.#socketdir, this.uuid)
     clearTimeout(this.#timer)
     this.#timer = setTimeout(() => this.#stall(), stallMs)
-    this.reply(encodeNote(kinds.welcome, { protocol, uuid: this.uuid }))
+    this.#send(encodeNote(kinds.welcome, { protocol, uuid: this.uuid }))
     this.#handlers.joined(this)
   }
 
-  #write(buffers: readonly Uint8Array[], bytes: number, release?: () => void): void {
-    this.#pendingWrites.push({ release, bytes })
-    this.#backlogBytes += bytes
+  #write(buffers: readonly Uint8Array[], write: PendingWrite): void {
+    this.#pendingWrites.push(write)
+    this.#backlogBytes += write.bytes
     if (this.#pendingWrites.length === 1) this.#timer.refresh()
     this.#socket.cork()
     for (const buffer of buffers.slice(0, -1)) this.#socket.write(buffer)
@@ -219,13 +279,18 @@ export class AgentConnection implements BatchTarget {
     const written = this.#pendingWrites.shift()
     if (written === undefined) return
     this.#backlogBytes -= written.bytes
+    this.#owed -= written.messages
     written.release?.()
     if (this.#pendingWrites.length > 0) return void this.#timer.refresh()
     this.#isStalled = false
-    if (this.#unreportedMisses === 0) return
+    this.#reportMisses()
+  }
+
+  #reportMisses(): void {
     const misses = this.#unreportedMisses
+    if (misses === 0 || !this.#socket.writable) return
     this.#unreportedMisses = 0
-    this.reply(encodeCount(kinds.missed, misses))
+    this.#send(encodeCount(kinds.missed, misses), misses)
   }
 
   /** Releases all pending batches, so that their senders no longer wait for this agent. */
@@ -246,6 +311,7 @@ export class AgentConnection implements BatchTarget {
 
   #closed(): void {
     clearTimeout(this.#timer)
+    this.#tally?.close(false)
     this.#releaseAll()
     this.#handlers.left(this)
   }

@@ -1,13 +1,23 @@
 import { createServer, type Server } from 'node:net'
 import { createDebug } from '../common/debug.js'
+import { TelepathineError } from '../gossip/errors.js'
 import { AgentConnection, type AgentConnectionHandlers } from './agentconnection.js'
 import { listenAt } from './folder.js'
 import type { MessageBatch } from './messagebatch.js'
+import { socketPath } from './names.js'
 
 const log = createDebug('telepathine:netcluster')
 
 /** Most agents on one channel. */
 const agentsMax = 4_096
+/** How long `close` waits for the agents to read their messages. */
+const closeMs = 5_000
+
+/** Handles the events of a {@link Channel}. */
+export interface ChannelHandlers extends Pick<AgentConnectionHandlers, 'received'> {
+  /** Messages were lost when the channel closed. */
+  failed(error: Error): void
+}
 
 /** A channel: the socket on which the server listens, and the agents connected to it. */
 export class Channel {
@@ -17,10 +27,12 @@ export class Channel {
   readonly agents = new Map<string, AgentConnection>()
   /** All connections, including those without a hello. */
   readonly #connections = new Set<AgentConnection>()
+  readonly #failed: ChannelHandlers['failed']
   #isActive = false
 
-  private constructor(name: string, received: AgentConnectionHandlers['received']) {
+  private constructor(name: string, socketdir: string | undefined, { received, failed }: ChannelHandlers) {
     this.name = name
+    this.#failed = failed
     const handlers: AgentConnectionHandlers = {
       joined: agent => this.agents.set(agent.uuid, agent),
       received,
@@ -30,7 +42,7 @@ export class Channel {
       },
     }
     this.#server = createServer({ pauseOnConnect: true }, socket => {
-      const connection = new AgentConnection(socket, name, handlers)
+      const connection = new AgentConnection(socket, name, socketdir, handlers)
       this.#connections.add(connection)
       if (this.#isActive) connection.resume()
     })
@@ -48,9 +60,9 @@ export class Channel {
    * Opens a channel. Agents can connect, but nothing is read from them until {@link Channel.activate}. Rejects if
    * another server has the channel; see {@link listenAt}.
    */
-  static async open(name: string, path: string, received: AgentConnectionHandlers['received']): Promise<Channel> {
-    const channel = new Channel(name, received)
-    await listenAt(channel.#server, path)
+  static async open(name: string, socketdir: string | undefined, handlers: ChannelHandlers): Promise<Channel> {
+    const channel = new Channel(name, socketdir, handlers)
+    await listenAt(channel.#server, socketPath(socketdir, name))
     return channel
   }
 
@@ -63,8 +75,19 @@ export class Channel {
   async close(): Promise<void> {
     const closed = new Promise<void>(done => this.#server.close(() => done()))
     for (const connection of this.#connections) connection.end()
-    const overdue = setTimeout(() => this.#connections.forEach(connection => connection.destroy()), 1_000)
+    const overdue = setTimeout(() => this.#giveUp(), closeMs)
     await closed
     clearTimeout(overdue)
+  }
+
+  #giveUp(): void {
+    for (const connection of this.#connections) {
+      const { owed, info: { pid } } = connection
+      connection.destroy()
+      if (owed === 0) continue
+      const agent = `the agent of process ${pid} on channel ${this.name}`
+      const message = `up to ${owed} messages were lost: ${agent} did not read them within ${closeMs} ms of the stop`
+      this.#failed(new TelepathineError('ERR_TIMEOUT', message))
+    }
   }
 }

@@ -1,13 +1,13 @@
 import { refuse } from '../common/arguments.js'
 import { dropOldest } from '../gossip/bounded.js'
 import type { NCPacket } from './packet.js'
-import { type Matcher, wholeName } from './pattern.js'
+import { eventMatcher, type Matcher } from './pattern.js'
 
 /** Receives each packet whose event matches the pattern. */
 export type NCListener = (packet: NCPacket) => unknown
 
 interface Entry {
-  readonly pattern: string
+  readonly pattern: string | RegExp
   readonly listener: NCListener
   readonly matches: Matcher
   readonly once: boolean
@@ -22,8 +22,8 @@ export class Listeners {
   readonly #byEvent = new Map<string, readonly Entry[]>()
 
   /** @throws TelepathineError `ERR_KEY` for an invalid pattern, `ERR_OPTION` for an invalid listener */
-  add(pattern: string, listener: NCListener, once: boolean): void {
-    const matches = wholeName(pattern)
+  add(pattern: string | RegExp, listener: NCListener, once: boolean): void {
+    const matches = eventMatcher(pattern)
     if (typeof listener !== 'function') {
       throw refuse('listener', listener, 'a function')
     }
@@ -31,8 +31,8 @@ export class Listeners {
   }
 
   /** Removes the last listener that was added with this pattern. */
-  remove(pattern: string, listener: NCListener): void {
-    const found = this.#entries.findLast(entry => entry.pattern === pattern && entry.listener === listener)
+  remove(pattern: string | RegExp, listener: NCListener): void {
+    const found = this.#entries.findLast(entry => entry.listener === listener && isSame(entry.pattern, pattern))
     if (found !== undefined) this.#drop(found)
   }
 
@@ -75,4 +75,8 @@ export class Listeners {
     this.#entries = entries
     this.#byEvent.clear()
   }
+}
+
+function isSame(one: string | RegExp, other: string | RegExp): boolean {
+  return typeof one === typeof other && String(one) === String(other)
 }

@@ -19,9 +19,11 @@ export interface NCPacket<T = unknown> {
  *
  *     kind (u8) = message | broadcast (u8) | channel: length (u8), UTF-8 | event: length (u16), UTF-8 | data
  *
+ * A server that stops in order sends `closing` last: it has not taken any message that it did not acknowledge.
+ *
  * Messages between servers have the same format. Servers read only the channel; agents with a listener decode the rest.
  */
-export const kinds = { hello: 1, welcome: 2, message: 3, acknowledged: 4, missed: 5 } as const
+export const kinds = { hello: 1, welcome: 2, message: 3, acknowledged: 4, missed: 5, closing: 6 } as const
 
 /** Largest encoded data of a message: 8 MiB. */
 export const dataBytesMax = 8 * 1024 * 1024

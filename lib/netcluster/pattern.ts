@@ -1,3 +1,4 @@
+import { isRegExp } from 'node:util/types'
 import { RE2JS } from 're2js'
 import { refuse } from '../common/arguments.js'
 
@@ -11,6 +12,17 @@ export type Matcher = (name: string) => boolean
 const patternLengthMax = 256
 /** Largest compiled pattern, in RE2 instructions. Bounds the cost of each character of a name. */
 const programMax = 1_000
+
+/**
+ * The pattern of a listener. A string must match the whole name. A `RegExp` is the program's own code, and keeps its
+ * meaning and its engine.
+ * @throws TelepathineError `ERR_KEY`
+ */
+export function eventMatcher(pattern: unknown): Matcher {
+  if (!isRegExp(pattern)) return wholeName(pattern)
+  // Unlike `test`, `search` does not depend on `lastIndex`.
+  return name => name.search(pattern) >= 0
+}
 
 /**
  * A pattern that must match the whole name.
@@ -45,7 +57,7 @@ function compile(pattern: unknown): RE2JS {
 
 function tryCompile(pattern: unknown): RE2JS | string {
   if (typeof pattern !== 'string' || pattern === '' || pattern.length > patternLengthMax) {
-    return `a regular expression of 1 to ${patternLengthMax} characters`
+    return `a regular expression of 1 to ${patternLengthMax} characters, as a string`
   }
   let compiled: RE2JS
   try {

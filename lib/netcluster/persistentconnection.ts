@@ -1,10 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { BorrowedBytes } from '../gossip/borrowed.js'
+import { systemClock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
+import { SendBuffer } from '../common/sendbuffer.js'
+import type { BorrowedBytes } from '../gossip/borrowed.js'
+import { TelepathineError } from '../gossip/errors.js'
 import { SocketFolder } from './folder.js'
 import { socketPath } from './names.js'
-import { SendBuffer } from './sendbuffer.js'
 import { ServerConnection } from './serverconnection.js'
+import { Tally } from './tally.js'
 
 const log = createDebug('telepathine:netcluster')
 
@@ -18,6 +21,8 @@ const retryMsMax = 250
 const regroupMs = 2 * retryMsMax
 /** Most unacknowledged bytes. They are in doubt if the server dies. */
 const windowBytes = 1024 * 1024
+/** Backlog from which the sender should pause, in bytes. */
+const highWaterBytes = 1024 * 1024
 /** How long `close` waits for acknowledgements. */
 const closeMs = 2_000
 
@@ -43,14 +48,25 @@ export class PersistentConnection {
   readonly #socketdir: string | undefined
   readonly #handlers: PersistentConnectionHandlers
   readonly #buffer: SendBuffer
-  readonly #closing = new AbortController()
+  readonly #bufferBytesMax: number
+  /** Ends the attempts to connect. */
+  readonly #ending = new AbortController()
   #connection: ServerConnection | undefined
+  #hasConnected = false
+  /** Whether `close` was called. Waiting messages are still sent, but none is received. */
+  #isClosing = false
+  /** Whether `connected` was reported for the present connection. */
+  #isAnnounced = false
+  /** Whether the server has announced its stop on the present connection. */
+  #isServerClosing = false
+  /** Messages of the present connection that arrived or were reported as missed. */
+  #counted = 0
+  /** Whether `send` has returned false, and no `drained` has followed. */
+  #owesDrain = false
   #isFlushScheduled = false
   /** Whether messages wait for the other agents to reconnect. */
   #isRegrouping = false
   #regroupTimer: NodeJS.Timeout | undefined
-  /** Resolves the wait in `close` when the buffer is empty. */
-  #emptied: (() => void) | undefined
 
   constructor(
     channel: string,
@@ -60,7 +76,8 @@ export class PersistentConnection {
   ) {
     this.channel = channel
     this.#socketdir = socketdir
-    this.#buffer = new SendBuffer(bufferBytesMax)
+    this.#buffer = new SendBuffer({ bytesMax: bufferBytesMax })
+    this.#bufferBytesMax = bufferBytesMax
     this.#handlers = handlers
   }
 
@@ -71,16 +88,24 @@ export class PersistentConnection {
 
   /** Connects; see {@link ServerConnection.open} for errors. */
   async open(): Promise<void> {
-    const { signal } = this.#closing
     await new SocketFolder(this.#socketdir).verify()
     const path = socketPath(this.#socketdir, this.channel)
+    this.#counted = 0
+    this.#isServerClosing = false
     this.#connection = await ServerConnection.open(path, this.channel, {
-      message: frame => !signal.aborted && this.#handlers.message(frame),
+      message: frame => {
+        this.#counted++
+        if (!this.#isClosing) this.#handlers.message(frame)
+      },
       acknowledged: messages => this.#acknowledged(messages),
-      missed: messages => !signal.aborted && this.#handlers.missed(messages),
+      missed: messages => this.#missed(messages),
+      closing: () => (this.#isServerClosing = true),
       closed: () => this.#closed(),
-    }, signal)
-    this.#handlers.connected(this.#connection.uuid)
+    }, this.#ending.signal)
+    if (this.#ending.signal.aborted) return this.#connection.destroy()
+    this.#hasConnected = true
+    this.#isAnnounced = !this.#isClosing
+    if (this.#isAnnounced) this.#handlers.connected(this.#connection.uuid)
     this.#flush()
   }
 
@@ -89,7 +114,10 @@ export class PersistentConnection {
    * @throws TelepathineError `ERR_OVERLOAD`
    */
   send(frame: BorrowedBytes): boolean {
-    const hasRoom = this.#buffer.add(frame)
+    if (!this.#buffer.add(frame)) {
+      const waiting = `${this.#buffer.size} messages with ${this.#buffer.bytes} bytes wait for the server`
+      throw new TelepathineError('ERR_OVERLOAD', `${waiting}, and at most ${this.#bufferBytesMax} bytes may`)
+    }
     if (!this.#isFlushScheduled) {
       this.#isFlushScheduled = true
       queueMicrotask(() => {
@@ -97,47 +125,64 @@ export class PersistentConnection {
         this.#flush()
       })
     }
-    return hasRoom
+    this.#owesDrain ||= !this.#hasRoom
+    return this.#hasRoom
   }
 
-  /** Closes the connection when all messages are acknowledged, after 2 s at most. No more messages are received. */
+  /**
+   * Closes the connection when all messages are acknowledged, after 2 s at most. A lost connection is still restored
+   * during that time, but a first attempt is cancelled. No more messages are received.
+   */
   async close(): Promise<void> {
-    this.#closing.abort()
+    this.#isClosing = true
+    if (this.#hasConnected && !this.#buffer.isEmpty) await this.#buffer.flushed(systemClock, closeMs)
+    this.#ending.abort()
     clearTimeout(this.#regroupTimer)
-    this.#isRegrouping = false
-    if (this.#connection !== undefined && !this.#buffer.isEmpty) {
-      const waiting = new AbortController()
-      this.#emptied = () => waiting.abort()
-      this.#flush()
-      await sleep(closeMs, undefined, { signal: waiting.signal }).catch(() => undefined)
-    }
-    this.#connection?.end()
+    this.#connection?.destroy()
     this.#reportUndelivered(this.#buffer.takeAll())
+  }
+
+  get #hasRoom(): boolean {
+    return this.#buffer.bytes <= Math.min(highWaterBytes, this.#bufferBytesMax / 2)
   }
 
   #flush(): void {
     const connection = this.#connection
     if (connection === undefined || connection.busy || this.#isRegrouping) return
-    const frames = this.#buffer.next(windowBytes)
+    const frames = this.#buffer.nextBatch(windowBytes, windowBytes)
     if (frames.length > 0) connection.write(frames, () => this.#flush())
   }
 
   #acknowledged(messages: number): void {
-    const wasFull = !this.#buffer.hasRoom
     this.#buffer.acknowledge(messages)
-    if (this.#buffer.isEmpty) this.#emptied?.()
     this.#flush()
-    if (wasFull && this.#buffer.hasRoom) this.#handlers.drained()
+    this.#reportRoom()
+  }
+
+  #missed(messages: number): void {
+    this.#counted += messages
+    if (messages > 0 && !this.#isClosing) this.#handlers.missed(messages)
   }
 
   #closed(): void {
+    const due = new Tally(this.#socketdir, this.#connection?.uuid ?? '').take()
     this.#connection = undefined
     this.#isRegrouping = true
     clearTimeout(this.#regroupTimer)
-    this.#handlers.disconnected()
-    this.#reportUndelivered(this.#buffer.takeSent())
-    if (this.#closing.signal.aborted) this.#emptied?.()
-    else void this.#reconnect()
+    if (this.#isServerClosing) this.#buffer.rewind()
+    const inDoubt = this.#buffer.takeSent()
+    this.#missed(Math.max(0, due - this.#counted))
+    if (this.#isAnnounced) this.#handlers.disconnected()
+    this.#isAnnounced = false
+    this.#reportUndelivered(inDoubt)
+    this.#reportRoom()
+    void this.#reconnect()
+  }
+
+  #reportRoom(): void {
+    if (!this.#owesDrain || !this.#hasRoom || this.#ending.signal.aborted) return
+    this.#owesDrain = false
+    this.#handlers.drained()
   }
 
   /** Messages are never sent again: those in doubt may have been delivered. */
@@ -146,7 +191,7 @@ export class PersistentConnection {
   }
 
   async #reconnect(): Promise<void> {
-    const { signal } = this.#closing
+    const { signal } = this.#ending
     for (let pauseMs = retryMsMin; !signal.aborted; pauseMs = Math.min(retryMsMax, 2 * pauseMs)) {
       await sleep(pauseMs * (0.75 + Math.random() / 4), undefined, { signal }).catch(() => undefined)
       if (signal.aborted) return

@@ -9,7 +9,7 @@ import { checkConfig, defaultConfig, type NCConfig, type ServerSettings } from '
 import { Control } from './control.js'
 import { SocketFolder } from './folder.js'
 import { type BatchTarget, MessageBatch } from './messagebatch.js'
-import { controlChannel, defaultSocketDir, socketPath } from './names.js'
+import { controlChannel, defaultSocketDir } from './names.js'
 import { ServerNetwork } from './network.js'
 import { channelOf, decodePacket, formatPacket, messageParts } from './packet.js'
 import { routesOf } from './routes.js'
@@ -19,8 +19,8 @@ const log = createDebug('telepathine:netcluster')
 /** The events of an {@link NCServer}. */
 export interface NCServerEvents {
   /**
-   * An error that does not stop the server: messages were lost between servers, or multicast is not available. Without
-   * a listener it is printed as a process warning.
+   * An error that does not stop the server: messages were lost between servers or at a stop, or multicast is not
+   * available. Without a listener it is printed as a process warning.
    */
   error: [error: Error]
 }
@@ -82,7 +82,10 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     })
   }
 
-  /** Disconnects the agents after their pending messages, and closes everything. `start` may be called again. */
+  /**
+   * Disconnects the agents once they have read their pending messages, after 5 s at most, and closes everything. The
+   * agents keep the messages that the server has not taken for the next one. `start` may be called again.
+   */
   stop(): Promise<void> {
     return this.#enqueue(async () => {
       this.#settings = undefined
@@ -146,8 +149,10 @@ export class NCServer extends EventEmitter<NCServerEvents> {
       const opened: Channel[] = []
       try {
         for (const name of names) {
-          const path = socketPath(socketdir, name)
-          opened.push(await Channel.open(name, path, (agent, messages) => this.#fromAgent(agent, messages)))
+          opened.push(await Channel.open(name, socketdir, {
+            received: (agent, messages) => this.#fromAgent(agent, messages),
+            failed: error => this.#report(error),
+          }))
         }
         return opened
       } catch (error) {

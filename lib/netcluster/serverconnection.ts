@@ -1,4 +1,4 @@
-import { connect, type Socket } from 'node:net'
+import { Socket } from 'node:net'
 import { TelepathineError } from '../gossip/errors.js'
 import { FrameDecoder } from '../net/frame.js'
 import { protocol } from './agentconnection.js'
@@ -16,8 +16,30 @@ export interface ServerConnectionHandlers {
   acknowledged(messages: number): void
   /** The server dropped this number of messages, because this agent was too slow. */
   missed(messages: number): void
+  /** The server stops, and has not taken the messages that it did not acknowledge. */
+  closing(): void
   /** The connection is closed. */
   closed(): void
+}
+
+type WriteCallback = (error?: Error | null) => void
+
+/**
+ * A socket that is read to its end although a write has failed. Node.js would destroy it, and with it the messages
+ * that the server wrote and confirmed before it ended.
+ */
+class ReadToEndSocket extends Socket {
+  override _write(chunk: unknown, encoding: BufferEncoding, done: WriteCallback): void {
+    super._write(chunk, encoding, error => done(unlessClosed(error)))
+  }
+
+  override _writev(chunks: { chunk: unknown; encoding: BufferEncoding }[], done: WriteCallback): void {
+    super._writev?.(chunks, error => done(unlessClosed(error)))
+  }
+}
+
+function unlessClosed(error: NodeJS.ErrnoException | null | undefined): Error | null | undefined {
+  return error?.code === 'EPIPE' || error?.code === 'ECONNRESET' ? undefined : error
 }
 
 /** The agent's side of a single connection to a channel. */
@@ -46,7 +68,7 @@ export class ServerConnection {
     signal: AbortSignal,
   ): Promise<ServerConnection> {
     return new Promise((opened, failed) => {
-      const socket = connect(path)
+      const socket = new ReadToEndSocket().connect(path)
       let connection: ServerConnection | undefined
       const fail = (error: Error): void => {
         clearTimeout(timer)
@@ -75,9 +97,10 @@ export class ServerConnection {
         if (frame[0] === kinds.message) handlers.message(frame)
         else if (frame[0] === kinds.acknowledged) handlers.acknowledged(decodeCount(frame))
         else if (frame[0] === kinds.missed) handlers.missed(decodeCount(frame))
+        else if (frame[0] === kinds.closing) handlers.closing()
       })
-      socket.on('connect', () => encodeFrames([encodeNote(kinds.hello, { protocol, channel, pid: process.pid })])
-        .forEach(buffer => socket.write(buffer)))
+      const hello = encodeNote(kinds.hello, { protocol, channel, pid: process.pid, readsTally: true })
+      socket.on('connect', () => encodeFrames([hello]).forEach(buffer => socket.write(buffer)))
       socket.on('data', bytes => {
         const fault = decoder.push(bytes)
         if (fault !== undefined) fail(refused(channel, fault))
@@ -108,9 +131,9 @@ export class ServerConnection {
     this.#socket.uncork()
   }
 
-  /** Closes the connection when all pending data is written. Does not wait for the server to close its side. */
-  end(): void {
-    this.#socket.destroySoon()
+  /** Closes the connection at once, also if the server reads nothing. */
+  destroy(): void {
+    this.#socket.destroy()
   }
 }
 

@@ -1,7 +1,12 @@
 import { once } from 'node:events'
+import { createServer } from 'node:net'
 import t from 'tap'
 import { NCAgent, type NCPacket } from '../../lib/netcluster/index.js'
-import { TestAgent, on, serve } from './fixtures/channels.js'
+import { encodeFrames } from '../../lib/netcluster/messagebatch.js'
+import { socketPath } from '../../lib/netcluster/names.js'
+import { encodeNote, kinds } from '../../lib/netcluster/packet.js'
+import { warningsOf } from '../fixtures/warnings.js'
+import { TestAgent, on, serve, socketFolder } from './fixtures/channels.js'
 
 t.test('agents of a channel receive the messages of each other once, and their own in memory', async t => {
   const server = await serve(t, { A: {} })
@@ -177,4 +182,35 @@ t.test('after a restart, waiting messages are sent once the other agents can rec
   await server.reload(config)
   agent.emit('end')
   t.strictSame(await listener.before('end'), ['A:meanwhile'])
+})
+
+t.test('an orderly restart loses no message, also of an agent that disconnects meanwhile', async t => {
+  const server = await serve(t, { A: {} })
+  const [{ agent }, listener] = [await on(t, server, 'A'), await on(t, server, 'A')]
+  const undelivered: NCPacket[] = []
+  agent.events.on('undelivered', packets => undelivered.push(...packets))
+  agent.emit('taken')
+  await listener.before('taken')
+  agent.emit('in the socket')
+  await server.stop()
+  agent.emit('end')
+  await Promise.all([agent.disconnect(), server.start()])
+  t.strictSame(undelivered, [])
+  t.strictSame(await listener.before('end'), ['A:taken', 'A:in the socket'])
+})
+
+t.test('a connection that is lost with a full buffer causes drain, and a warning without a listener', async t => {
+  const socketdir = await socketFolder(t)
+  const dying = createServer(socket => socket.once('data', () => {
+    for (const buffer of encodeFrames([encodeNote(kinds.welcome, { protocol: 1, uuid: 'a' })])) socket.write(buffer)
+    socket.once('data', () => socket.destroy())
+  })).listen(socketPath(socketdir, 'A'))
+  const agent = new NCAgent({ socketdir, maxBufferBytes: 1_000 })
+  t.teardown(() => agent.disconnect().then(() => void dying.close()))
+  await agent.connect('A')
+  const warnings = await warningsOf(async () => {
+    t.equal(agent.emit('log', 'x'.repeat(600)), false)
+    await once(agent.events, 'drain', { signal: AbortSignal.timeout(10_000) })
+  })
+  t.match(warnings, [/^1 messages on channel A may not have arrived; listen to the event undelivered/])
 })

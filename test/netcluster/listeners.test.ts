@@ -72,3 +72,17 @@ t.test('more event names than the cache holds are still matched', async t => {
   for (let i = 0; i < 5_000; i++) listeners.call(packet(`e${i % 2_500}`), fail)
   t.equal(calls, 5_000)
 })
+
+t.test('a RegExp matches as its test does, every time, and an equal one removes it', async t => {
+  const listeners = new Listeners()
+  const heard: string[] = []
+  const listener = ({ event }: { event: string }): unknown => heard.push(event)
+  const call = (event: string): void => listeners.call({ channel: 'A', broadcast: false, event, data: 1 }, t.error)
+  listeners.add(/log(?!in)/gi, listener, false)
+  for (const event of ['log', 'LOG:a', 'syslog', 'login', 'other']) call(event)
+  listeners.remove('/log(?!in)/gi', listener)
+  call('log')
+  listeners.remove(/log(?!in)/gi, listener)
+  call('log')
+  t.strictSame(heard, ['log', 'LOG:a', 'syslog', 'log'])
+})

@@ -1,6 +1,6 @@
 import t, { type Test } from 'tap'
 import type { NCConfig, NCServer } from '../../lib/netcluster/index.js'
-import { Telepathine } from '../../lib/telepathine.js'
+import { Telepathine, TelepathineError } from '../../lib/index.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { type TestAgent, on, serve } from './fixtures/channels.js'
@@ -181,4 +181,63 @@ t.test('reload changes the network, and keeps the old one if that fails', async 
   t.equal(two.address, undefined)
   await two.reload({ ...config, seeds: [one.address ?? ''], cluster: 'netcluster' })
   await connected(A, B)
+})
+
+/** Lets `intercept` replace the `say` of events with this name. It returns false for those that are said. */
+function interceptSay(t: Test, name: string, intercept: () => boolean): void {
+  const say = Reflect.get(Telepathine.prototype, 'say')
+  t.teardown(() => void (Telepathine.prototype.say = say))
+  Telepathine.prototype.say = function (event, ...rest) {
+    return (event === name && intercept()) || say.call(this, event, ...rest)
+  }
+}
+
+t.test('a server reports the number of messages that it missed, not of their batches', async t => {
+  const one = await inNetwork(t)
+  const A = await on(t, one, 'A')
+  A.agent.emit('before the other server')
+  const two = await inNetwork(t, { seeds: [one.address ?? ''] })
+  const B = await on(t, two, 'A')
+  await connected(A, B)
+  const reports: string[] = []
+  two.on('error', ({ message }) => reports.push(message))
+  let dropped = 0
+  interceptSay(t, 'netcluster:batch', () => dropped++ === 0)
+  for (let i = 0; i < 1_000; i++) A.agent.emit('n')
+  await until(() => dropped > 0)
+  A.agent.emit('end')
+  t.strictSame(await B.before('end'), [])
+  await until(() => reports.length > 0)
+  t.strictSame(reports, [`1000 messages of the server ${one.address} were missed`])
+})
+
+t.test('an overloaded server repeats its welcome, and reports the messages that it could not send', async t => {
+  const one = await inNetwork(t)
+  const reports: string[] = []
+  one.on('error', ({ message }) => reports.push(message))
+  let isOverloaded = true
+  const overload = (): boolean => {
+    if (isOverloaded) throw new TelepathineError('ERR_OVERLOAD', 'too much waits')
+    return false
+  }
+  let welcomes = 0
+  interceptSay(t, 'netcluster:welcome', () => ++welcomes > 0 && overload())
+  // Like a server of release 1.1.0, this peer needs the event.
+  const old = await new Telepathine(0, [one.address ?? ''], { cluster: 'netcluster' }).start().ready()
+  t.teardown(() => old.stop())
+  const welcomed: unknown[] = []
+  old.hear('netcluster:welcome', id => welcomed.push(id))
+  old.set('netcluster:session', { id: 'old', since: Date.now() })
+  await until(() => welcomes > 0)
+  isOverloaded = false
+  await until(() => welcomed.length > 0)
+  t.strictSame(welcomed, ['old'])
+
+  const { agent } = await on(t, one, 'A')
+  interceptSay(t, 'netcluster:batch', overload)
+  isOverloaded = true
+  for (let i = 0; i < 3; i++) agent.emit('n')
+  await agent.disconnect()
+  await one.stop()
+  t.strictSame(reports.filter(report => /messages/.test(report)), ['3 messages were not sent to the network'])
 })

@@ -1,0 +1,58 @@
+/** A run of a server, from start to stop. */
+export interface Session {
+  readonly id: string
+  /** Start in unix time, ms. */
+  readonly since: number
+  /** Whether the server publishes the number of its messages. Releases up to 1.1.0 do not. */
+  readonly counts?: boolean
+}
+
+/** Whether a value from the network is a session. */
+export function isSession(value: unknown): value is Session {
+  const { id, since } = Object(value) as Partial<Session>
+  return typeof id === 'string' && Number.isFinite(since)
+}
+
+/** A session of another server, and the count of its messages that are meant for this one. */
+export class RemoteServer {
+  readonly session: Session
+  #isWelcoming = false
+  /** Its messages that came before the welcome, arrived or were reported as missed; undefined while unknown. */
+  #counted: number | undefined
+  readonly #isYounger: boolean
+
+  /** @param own the session of this server */
+  constructor(session: Session, own: Session) {
+    this.session = session
+    this.#isYounger = session.since > own.since
+    if (this.#isYounger) this.#counted = 0
+  }
+
+  /** Whether it has welcomed this server. */
+  get isWelcoming(): boolean {
+    return this.#isWelcoming
+  }
+
+  /** Whether its messages from now on were sent after this server started. */
+  get isCurrent(): boolean {
+    return this.#isYounger || this.#isWelcoming
+  }
+
+  /** It welcomes this server. `sent` is the number of its earlier messages, if it counts them. */
+  welcomed(sent: number | undefined): void {
+    this.#isWelcoming = true
+    this.#counted ??= sent
+  }
+
+  received(messages: number): void {
+    if (this.#counted !== undefined) this.#counted += messages
+  }
+
+  /** It has sent so many messages in all. Returns the number of those that are newly known to be missed. */
+  missedOf(sent: number): number {
+    if (this.#counted === undefined || sent <= this.#counted) return 0
+    const missed = sent - this.#counted
+    this.#counted = sent
+    return missed
+  }
+}
