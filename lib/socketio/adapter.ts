@@ -80,10 +80,12 @@ export class TelepathineAdapter extends ClusterAdapter {
     this.#hub.open(this.#server)
   }
 
-  override close(): void {
+  /** Resolves when the other servers have the packets of this one. */
+  override close(): Promise<void> {
     const others = this.#hub.others(this.#server)
     this.#hub.close(this.#server)
     for (const uid of others) this.#lost(uid)
+    return this.#hub.delivered()
   }
 
   override serverCount(): Promise<number> {

@@ -10,6 +10,8 @@ import { RemotePeer } from './remotepeer.js'
 const advertName = 'io'
 /** How long messages are kept for a peer that failed, in case it only stood still. */
 const holdMs = 30_000
+/** How long a server that closes waits for the others to acknowledge its packets. */
+const closeMs = 10_000
 const acknowledgeMs = 50
 const checkMs = 1_000
 
@@ -76,6 +78,11 @@ export class AdapterHub implements PeerObserver {
     this.#postToAll([Kind.closed, server.uid])
   }
 
+  /** Resolves when the live peers have acknowledged the packets so far, after 10 s at most. */
+  async delivered(): Promise<void> {
+    await Promise.all([...this.#remotes.values()].map((peer) => peer.delivered(closeMs)))
+  }
+
   /** The uids of the other live servers of the group. */
   others({ uid: own, group }: LocalServer): string[] {
     const { local, remote } = this.#groups.get(group) ?? noGroup
@@ -115,7 +122,12 @@ export class AdapterHub implements PeerObserver {
   }
 
   stopping(): void {
-    this.#flush()
+    for (const peer of this.#remotes.values()) {
+      if (peer.flushLast()) continue
+      const remedy = peer.isAlive ? 'await io.close() before peer.stop()' : 'that peer does not answer'
+      const message = `Socket.IO servers at ${peer.name} may lack the last packets of this stopped peer: ${remedy}`
+      process.emitWarning(message, { code: 'ERR_STOPPED' })
+    }
     this.#cancelAcknowledge?.()
     this.#cancelCheck?.()
     this.#cancelAcknowledge = this.#cancelCheck = undefined
@@ -207,8 +219,7 @@ export class AdapterHub implements PeerObserver {
   }
 
   #stopped(peer: RemotePeer, hasLeft: boolean): void {
-    peer.isAlive = false
-    peer.failedAt = this.#port.clock.now()
+    peer.stopped()
     if (hasLeft) peer.close()
     for (const [uid, group] of peer.servers) this.#lost(uid, group)
   }
@@ -292,12 +303,12 @@ export class AdapterHub implements PeerObserver {
 
   #postToAll(fields: readonly unknown[]): void {
     const parts = toParts(encodeMessage(fields))
-    for (const peer of this.#remotes.values()) this.#post(peer, parts)
+    for (const peer of this.#remotes.values()) this.#post(peer, parts, false)
     this.#check()
   }
 
-  #post(peer: RemotePeer, parts: readonly Uint8Array[]): void {
-    if (!peer.add(parts)) {
+  #post(peer: RemotePeer, parts: readonly Uint8Array[], isPacket = true): void {
+    if (!peer.add(parts, isPacket)) {
       process.emitWarning(`Socket.IO servers at ${peer.name} are too slow: messages to them were dropped`)
       peer.close()
       this.#startIfClosed(peer)

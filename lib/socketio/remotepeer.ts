@@ -1,11 +1,14 @@
-import type { PeerPort } from '../peer/port.js'
-import { beginsStream, frameHeadBytes, type FrameHead, toParts, writeHead } from './frame.js'
+import { SendBuffer } from '../common/sendbuffer.js'
+import { defaultLimits } from '../net/limits.js'
+import { highWaterBytes, type PeerPort } from '../peer/port.js'
+import { beginsStream, frameBytesMax, frameHeadBytes, type FrameHead, toParts, writeHead } from './frame.js'
 import { Inbox } from './inbox.js'
 import { messageBytesMax } from './message.js'
-import { Outbox } from './outbox.js'
 
 /** Unacknowledged bytes of a peer. Beyond this, all are dropped. Peers share the memory of equal messages. */
 const heldBytesMax = 2 * messageBytesMax
+/** Backlog of a connection up to which a stopping peer writes to it. The rest of its limit is for the last gossip. */
+const lastBacklogBytes = defaultLimits.linkBytesMax - (2 << 20)
 
 /**
  * Another peer with Socket.IO servers, and the messages from and to it. A message is kept until the peer acknowledges
@@ -22,7 +25,7 @@ export class RemotePeer {
   readonly servers = new Map<string, string>()
   readonly #port: PeerPort
   readonly #deliver: (message: Buffer) => void
-  readonly #outbox: Outbox
+  readonly #outbox: SendBuffer
   #inbox: Inbox
   /** Whether messages are kept. */
   #isOpen = false
@@ -30,19 +33,25 @@ export class RemotePeer {
   #isStarted = false
   /** Whether parts have arrived that are not acknowledged. */
   #owesAcknowledgement = false
+  /** Whether the connection takes no more for now. */
+  #isCongested = false
+  /** The oldest part at the latest check. It is overdue if the next check finds it again. */
+  #checked = 0
+  /** Number of the last part that carries a packet, as opposed to a change in the list of servers. */
+  #lastPacket = 0
 
   /** @param firstNumber of the parts for this peer; above all that it may have received */
   constructor(name: string, port: PeerPort, firstNumber: number, deliver: (message: Buffer) => void) {
     this.name = name
     this.#port = port
     this.#deliver = deliver
-    this.#outbox = new Outbox(firstNumber, (first, parts) => this.#send(first, parts))
+    this.#outbox = new SendBuffer({ bytesMax: heldBytesMax, first: firstNumber })
     this.#inbox = new Inbox(messageBytesMax, deliver)
   }
 
   /** Number of the next part for this peer. */
   get nextNumber(): number {
-    return this.#outbox.next
+    return this.#outbox.end
   }
 
   /** Whether messages are kept for this peer. If not, the next one must be a {@link RemotePeer.start}. */
@@ -52,47 +61,82 @@ export class RemotePeer {
 
   /** Whether a volatile message can go out at once. */
   get isReady(): boolean {
-    return this.isAlive && this.#isOpen && !this.#outbox.isCongested
+    return this.isAlive && this.#isOpen && !this.#isCongested
+  }
+
+  /** Whether packets are not acknowledged. */
+  get hasPackets(): boolean {
+    return this.#lastPacket >= this.#outbox.first
   }
 
   /** Begins anew with this message. Earlier ones that have not arrived are dropped. */
   start(message: Uint8Array): void {
-    this.#outbox.clear()
-    this.#outbox.add(toParts(message, true))
+    this.close()
+    this.#outbox.share(toParts(message, true))
     this.#isOpen = true
     this.#isStarted = false
   }
 
   /** Drops the messages, and takes none until the next start. */
   close(): void {
-    this.#outbox.clear()
+    this.#outbox.takeAll()
+    this.#isCongested = false
     this.#isOpen = false
   }
 
   /** Adds a message, to be sent by {@link RemotePeer.flush}. Returns false when too many are not acknowledged. */
-  add(parts: readonly Uint8Array[]): boolean {
-    if (this.#isOpen) this.#outbox.add(parts)
-    return this.#outbox.bytes <= heldBytesMax
+  add(parts: readonly Uint8Array[], isPacket = true): boolean {
+    if (!this.#isOpen) return true
+    if (!this.#outbox.share(parts)) return false
+    if (isPacket) this.#lastPacket = this.#outbox.end - 1
+    return true
   }
 
+  /** Sends the waiting parts, as far as the connection takes them. */
   flush(): void {
-    if (this.isAlive) this.#outbox.flush()
+    this.#write(highWaterBytes)
+  }
+
+  /** Sends the waiting parts without back pressure, before a stop. Returns false if packets may not get out. */
+  flushLast(): boolean {
+    this.#isCongested = false
+    this.#write(lastBacklogBytes)
+    this.acknowledge()
+    // A stopped peer gives its connections a second, and does not learn whether that was enough.
+    return !this.hasPackets || (this.isAlive && this.#port.backlog(this.name) <= highWaterBytes)
+  }
+
+  /** Resolves when the peer has acknowledged the present packets or has failed, after `ms` at most. */
+  async delivered(ms: number): Promise<void> {
+    if (this.isAlive && this.hasPackets) await this.#outbox.flushed(this.#port.clock, ms)
+  }
+
+  /** The peer has failed or left. */
+  stopped(): void {
+    this.isAlive = false
+    this.failedAt = this.#port.clock.now()
+    this.#outbox.endWaits()
   }
 
   /** The connection has room again. */
   drained(): void {
-    if (this.isAlive) this.#outbox.drained()
+    this.#isCongested = false
+    this.flush()
   }
 
   /** The connection was lost or replaced. */
   resend(): void {
-    if (this.isAlive) this.#outbox.resend()
+    this.#outbox.rewind()
+    this.drained()
   }
 
   /** Sends again what should have arrived long ago. Returns whether parts are not acknowledged. */
   check(): boolean {
-    if (this.#outbox.isOverdue() && this.#port.backlog(this.name) === 0) this.resend()
-    return !this.#outbox.isEmpty
+    const { first, isEmpty } = this.#outbox
+    const isOverdue = !isEmpty && this.#checked === first
+    this.#checked = isEmpty ? 0 : first
+    if (isOverdue && this.#port.backlog(this.name) === 0) this.resend()
+    return !isEmpty
   }
 
   /** A later incarnation knows nothing of the earlier one's messages. */
@@ -109,7 +153,7 @@ export class RemotePeer {
   acknowledged({ acknowledged, first }: FrameHead, frame: Buffer): void {
     const isNewStream = beginsStream(frame) && first > this.#inbox.received
     if (acknowledged > 0) {
-      this.#outbox.acknowledge(acknowledged)
+      this.#outbox.acknowledgeThrough(acknowledged)
       this.#isStarted ||= isNewStream || this.#inbox.received > 0
     } else if (isNewStream && this.#isStarted) {
       this.close()
@@ -125,6 +169,13 @@ export class RemotePeer {
   /** Acknowledges what has arrived, unless a frame has done so. */
   acknowledge(): void {
     if (this.#owesAcknowledgement && this.isAlive) this.#send(0, [])
+  }
+
+  #write(backlogBytesMax: number): void {
+    while (this.isAlive && this.#outbox.hasUnsent && !this.#isCongested) {
+      const first = this.#outbox.firstUnsent
+      this.#isCongested = this.#send(first, this.#outbox.nextBatch(frameBytesMax - frameHeadBytes)) > backlogBytesMax
+    }
   }
 
   #send(first: number, parts: readonly Uint8Array[]): number {

@@ -4,6 +4,7 @@ import { writeHead } from '../../lib/socketio/frame.js'
 import { AdapterHub, type LocalServer } from '../../lib/socketio/hub.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { Simulation, type SimulationOptions } from '../../simulation/index.js'
+import { warningsOf } from '../fixtures/warnings.js'
 
 /** A server that keeps what it gets. */
 class Listener implements LocalServer {
@@ -177,4 +178,23 @@ t.test('a frame that arrives while the peer stops is forgotten', async (t) => {
   const before = sent.messages
   await sim.run(5_000)
   t.equal(sent.messages, before, 'none goes to a peer that is unknown by now')
+})
+
+t.test('a closing server waits for a peer that stands still, but not for a dead one', async (t) => {
+  const [sim, [sender, receiver]] = await setup(3, { seed: 1 })
+  const seen: number[] = []
+  const close = (): void => void sender!.hub.delivered().then(() => seen.push(receiver!.received.get('s0')!.length))
+  sim.pause(1, 500)
+  sender!.publish(100)
+  close()
+  await sim.run(1_000)
+  t.strictSame(seen, [100])
+  sim.crash(2)
+  sender!.publish()
+  close()
+  await sim.run(8_000)
+  t.strictSame(seen, [100, 101])
+  const warnings = await warningsOf(() => Promise.all([sim.peers[0]!.stop(), sim.run(2_000)]))
+  t.match(warnings, [/servers at 10.0.0.2:9000 may lack the last packets/])
+  t.equal(warnings.length, 1)
 })

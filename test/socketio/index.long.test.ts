@@ -1,12 +1,14 @@
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { Server } from 'socket.io'
 import t from 'tap'
 import type * as library from '../../lib/index.js'
+import type * as socketio from '../../lib/socketio/index.js'
 import * as work from '../../lib/work/index.js'
 import { releasedPackage, releases } from '../fixtures/release.js'
 import { Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
-import { cluster, connect, heard, know } from './fixtures/cluster.js'
+import { cluster, connect, heard, know, type Member } from './fixtures/cluster.js'
 
 t.test('a server that stood still misses nothing, and one that was killed is not waited for', async (t) => {
   const members = await cluster(t, 2)
@@ -52,3 +54,23 @@ for (const { version, commit } of releases) {
     t.equal(old.rejections, 0)
   })
 }
+
+t.test('a server of 1.1.0 exchanges packets with one of the sources, and gets its last ones', async (t) => {
+  const [own] = await cluster(t, 1) as [Member]
+  const folder = await releasedPackage(releases.find(({ version }) => version === '1.1.0')!.commit)
+  const { Telepathine } = await import(join(folder, 'dist/lib/index.js')) as typeof library
+  const { createAdapter } = await import(join(folder, 'dist/lib/socketio/index.js')) as typeof socketio
+  const peer = await new Telepathine(0, [own.peer.name]).start().ready()
+  t.teardown(() => peer.stop())
+  const old = new Server({ adapter: createAdapter(peer) })
+  await know([own.server, old], 2)
+  const [atOwn, atOld] = heard([own.server, old], 'news') as [unknown[], unknown[]]
+  const burst = (server: Server): void => {
+    for (let i = 0; i < 100; i++) server.serverSideEmit('news', 'x'.repeat(100_000))
+  }
+  burst(old)
+  await until(() => atOwn.length === 100)
+  burst(own.server)
+  await own.server.close()
+  t.equal(atOld.length, 100)
+})

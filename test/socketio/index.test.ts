@@ -4,6 +4,7 @@ import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { createAdapter } from '../../lib/socketio/index.js'
 import { until } from '../fixtures/until.js'
+import { warningsOf } from '../fixtures/warnings.js'
 import { cluster, connect, heard, know, type Member, member, serve } from './fixtures/cluster.js'
 
 t.test('a broadcast reaches the clients of all servers, with binary data', async (t) => {
@@ -330,4 +331,25 @@ t.test('a packet that one client is to acknowledge goes to no other server', asy
 t.test('a wrong argument is refused', async (t) => {
   t.throws(() => createAdapter({} as Telepathine), { code: 'ERR_OPTION' })
   t.throws(() => createAdapter(new Telepathine(0), { name: 1 as unknown as string }), { code: 'ERR_OPTION' })
+})
+
+t.test('a server that stops right after a burst delivers it', async (t) => {
+  const [receiver, closing, stopping] = (await cluster(t)) as [Member, Member, Member]
+  const [calls] = heard([receiver.client], 'news')
+  const burst = ({ server }: Member): void => {
+    for (let i = 0; i < 1_000; i++) server.to(receiver.socket.id).emit('news', 'x'.repeat(1_000))
+  }
+  const afterClose = await warningsOf(async () => {
+    burst(closing)
+    await closing.server.close()
+    await closing.peer.stop()
+  })
+  await until(() => calls!.length === 1_000)
+  t.strictSame(afterClose, [])
+  const withoutClose = await warningsOf(() => {
+    burst(stopping)
+    return stopping.peer.stop()
+  })
+  await until(() => calls!.length === 2_000)
+  t.match(withoutClose, [/await io.close\(\) before peer.stop\(\)/], 'the stopped peer cannot know that they arrived')
 })
