@@ -1,65 +1,85 @@
-/** Largest queue, in bytes. */
-const queueBytesMax = 64 << 20
+import type { Clock } from '../common/clock.js'
+import { SendBuffer } from '../common/sendbuffer.js'
+import { TelepathineError } from '../gossip/errors.js'
+
+/** Largest queue with the batch in transit, in bytes. */
+const queueBytesMax = 80 << 20
 /** Largest batch, in bytes. A larger event is sent alone. */
 const batchBytesMax = 1 << 20
 /** Estimated overhead of an event in a batch, in bytes. */
 const eventOverheadBytes = 32
+/** How long `close` waits for the peer. */
+const closeMs = 10_000
 
 /** What an {@link EventQueue} needs. */
 export interface EventQueueParts {
-  /** Sends events, and resolves when the peer has received them. */
+  /** The name of the peer. */
+  readonly name: string
+  readonly clock: Clock
+  /** Sends events, and resolves when the peer has passed them to its listeners. */
   send(batch: readonly Uint8Array[]): Promise<unknown>
-  /** Reports a batch that was lost. */
-  failed(error: unknown): void
+  /** Reports events that may not have arrived. */
+  failed(error: unknown, events: readonly Uint8Array[]): void
 }
 
 /**
  * Events for one peer. Large calls can overtake each other, so only one batch is in transit at a time; events emitted
- * meanwhile form the next one. That keeps them in order.
+ * meanwhile form the next one. That keeps them in order. Each event is either confirmed or reported.
  */
 export class EventQueue {
   readonly #parts: EventQueueParts
-  #events: Uint8Array[] = []
-  #bytes = 0
+  readonly #buffer = new SendBuffer({ bytesMax: queueBytesMax, overheadBytes: eventOverheadBytes })
   #isSending = false
+  #isPeerGone = false
 
   constructor(parts: EventQueueParts) {
     this.#parts = parts
   }
 
-  /** Adds an event. Returns false if the queue is full. */
+  /** Adds an event, whose bytes must not change. Reports it and returns false if the queue is full. */
   add(event: Uint8Array): boolean {
-    const bytes = event.length + eventOverheadBytes
-    if (this.#bytes + bytes > queueBytesMax) return false
-    this.#events.push(event)
-    this.#bytes += bytes
+    if (!this.#buffer.share([event])) {
+      const message = `too many events for ${this.#parts.name}: an event was lost`
+      this.#parts.failed(new TelepathineError('ERR_OVERLOAD', message), [event])
+      return false
+    }
     if (!this.#isSending) void this.#send()
     return true
+  }
+
+  /** Sends no further batch, so that none reaches a successor. The one in transit may still be confirmed. */
+  peerGone(): void {
+    this.#isPeerGone = true
+  }
+
+  /** Resolves when each event is confirmed or reported, after 10 s at most. */
+  async close(): Promise<void> {
+    await this.#buffer.flushed(this.#parts.clock, closeMs)
+    this.#giveUp('ERR_TIMEOUT', `did not answer within ${closeMs} ms`)
   }
 
   async #send(): Promise<void> {
     this.#isSending = true
     // Events emitted in the same turn go into the first batch.
     await Promise.resolve()
-    while (this.#events.length > 0) {
+    while (this.#buffer.hasUnsent && !this.#isPeerGone) {
+      const batch = this.#buffer.nextBatch(batchBytesMax)
       try {
-        await this.#parts.send(this.#takeBatch())
+        await this.#parts.send(batch)
+        this.#buffer.acknowledge(batch.length)
       } catch (error) {
-        this.#parts.failed(error)
+        const lost = this.#buffer.takeSent()
+        if (lost.length > 0) this.#parts.failed(error, lost)
       }
     }
     this.#isSending = false
+    if (this.#isPeerGone) this.#giveUp('ERR_PEER_LOST', 'is gone')
   }
 
-  #takeBatch(): readonly Uint8Array[] {
-    let count = 0
-    let bytes = 0
-    for (const event of this.#events) {
-      bytes += event.length + eventOverheadBytes
-      if (count > 0 && bytes > batchBytesMax) break
-      count++
-      this.#bytes -= event.length + eventOverheadBytes
-    }
-    return this.#events.splice(0, count)
+  #giveUp(code: 'ERR_TIMEOUT' | 'ERR_PEER_LOST', why: string): void {
+    const lost = this.#buffer.takeAll()
+    if (lost.length === 0) return
+    const message = `${lost.length} events may not have arrived: ${this.#parts.name} ${why}`
+    this.#parts.failed(new TelepathineError(code, message), lost)
   }
 }

@@ -71,8 +71,9 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
   }
 
   /**
-   * Runs the job with these parameters at all nodes known now. All events except `start` are emitted later, so
-   * listeners can still be added after this call.
+   * Runs the job with these parameters at all nodes known now. Right after `listen` or `connect` it waits up to 2 s
+   * for the servent to join them. Later changes to the parameters have no effect. All events except `start` are emitted
+   * later, so listeners can still be added after this call.
    *
    * @throws TelepathineError `ERR_OPTION` on a second call
    */

@@ -1,13 +1,19 @@
+import { isIP } from 'node:net'
 import { createDebug } from '../common/debug.js'
 import { describe, refuse } from '../common/arguments.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { parseAddress } from '../net/address.js'
+import { type PeerPort, portOf } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
+import { runHandler } from '../work/handler.js'
 import { type Call, Dispatcher, type Missing } from '../work/index.js'
 import { readEvent } from './event.js'
 import { EventQueue } from './eventqueue.js'
 import { Peer, type PeerParts } from './peer.js'
 import type { Outcome } from './job.js'
+import { JoinWait } from './joinwait.js'
+import { toError } from './safely.js'
+import type { UndeliveredError } from './types.js'
 import { isUid } from './uid.js'
 
 const log = createDebug('telepathine:servent')
@@ -19,6 +25,8 @@ const idKey = 'servent:id'
 const concurrency = 65_536
 /** How long an event waits for its sender to be discovered. It can arrive before the gossip about the sender. */
 const discoveryMs = 5_000
+/** Events outlive the handler of a call in which they are emitted, and do not inherit its deadline. */
+const noHandler = { dueAt: Infinity, isFinished: true, nestedCalls: undefined }
 
 /** Handles the events of a {@link ServentMesh}, and answers its calls. */
 export interface MeshHandlers {
@@ -32,8 +40,8 @@ export interface MeshHandlers {
   perform(name: unknown, params: unknown): Promise<readonly unknown[]>
   /** Answers an invocation. */
   invoked(peer: Peer | undefined, request: readonly unknown[]): Promise<unknown>
-  /** Events for a peer were lost. */
-  lost(peer: Peer, error: unknown): void
+  /** Events for a peer may be lost. */
+  lost(peer: Peer, error: UndeliveredError): void
   /** The peer of the cluster has stopped. */
   stopped(): void
 }
@@ -47,11 +55,14 @@ export interface MeshHandlers {
  */
 export class ServentMesh {
   readonly telepathine: Telepathine
+  readonly joinWait: JoinWait
+  readonly #port: PeerPort
   readonly #handlers: MeshHandlers
   readonly #work: Dispatcher
   /** By name. */
   readonly #peers = new Map<string, Peer>()
-  readonly #queues = new WeakMap<Peer, EventQueue>()
+  /** Those of dropped peers stay until they are empty. */
+  readonly #queues = new Map<Peer, EventQueue>()
   /** The ids of removed peers, by name. */
   readonly #removed = new Map<string, string>()
   /** Callbacks that wait for a peer to be discovered, by its name. Bounded by the concurrent calls. */
@@ -63,7 +74,8 @@ export class ServentMesh {
     this.telepathine = telepathine
     this.#handlers = handlers
     this.#work = new Dispatcher(telepathine, { maxPending: 1_000_000 })
-    this.#work.serve(service, (message, call) => this.#serve(message, call), { concurrency, queue: 0 })
+    this.#port = portOf(telepathine)
+    this.joinWait = new JoinWait(this.#port, () => this.#isDiscovering())
   }
 
   /** The other servents. */
@@ -71,12 +83,19 @@ export class ServentMesh {
     return [...this.#peers.values()]
   }
 
-  /** Starts the peer and discovers the others. Rejects if the peer cannot bind. */
-  async start(): Promise<void> {
+  /** Starts the peer and discovers the others, also those behind `seeds`. Rejects if the peer cannot bind. */
+  async start(seeds: ReadonlySet<string>): Promise<void> {
     const { telepathine } = this
+    if (this.#isStopped) return
+    this.#work.serve(service, (message, call) => this.#serve(message, call), { concurrency, queue: 0 })
+    for (const seed of seeds) telepathine.addPeer(seed)
     await telepathine.start().ready()
     if (this.#isStopped) return
-    this.#listen('peer:start', (name: string) => this.#update(name))
+    this.joinWait.begin([...seeds].filter((seed) => this.#isAwaited(seed)))
+    this.#listen('peer:start', (name: string) => {
+      this.joinWait.answered()
+      this.#update(name)
+    })
     this.#listen('peer:stop', (name: string) => this.#update(name))
     this.#listen('peer:forgotten', (name: string) => this.#removed.delete(name))
     this.#listen('delete', (name: string, key: string) => key === idKey && this.#update(name))
@@ -88,9 +107,12 @@ export class ServentMesh {
 
   /** Adds an address to join through. Returns false for a known address and for our own. */
   join(address: string): boolean {
+    if (address === this.telepathine.name) return false
     const isBack = this.#removed.delete(address)
     this.#update(address)
-    return this.telepathine.addPeer(address) || isBack
+    const isNew = this.telepathine.addPeer(address)
+    if (this.#port.isRunning && this.#isAwaited(address)) this.joinWait.begin([address])
+    return isNew || isBack
   }
 
   /** Ignores a peer until it restarts or is joined again. */
@@ -100,11 +122,18 @@ export class ServentMesh {
     this.#update(peer.name)
   }
 
-  /** Runs a worker at all nodes; see {@link Ask}. */
+  /**
+   * Runs a worker at all nodes; see {@link Ask}.
+   *
+   * @param expected the peers when the job was run. Those that have gone since are missing.
+   */
   async ask(
     name: string, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
+    expected = this.peers,
   ): Promise<readonly Missing[]> {
     const own = this.telepathine.name
+    const serving = new Set(this.#work.workers(service).map(({ peer }) => peer))
+    const gone = expected.filter((peer) => !serving.has(peer.name) || this.#peers.get(peer.name)?.id !== peer.id)
     const answers = this.#work.gather<readonly unknown[]>(service, ['work', name, params], {
       ttl: ttlMs,
       allowEmpty: true,
@@ -112,24 +141,15 @@ export class ServentMesh {
     })
     for await (const outcome of answers) onOutcome(outcome)
     const { missing } = await answers.result()
-    return missing
+    return [...missing, ...gone.map((peer) => ({ peer: peer.name, reason: 'ERR_PEER_LOST' }))]
   }
 
   /** Sends an event, encoded by {@link encodeEvent}. Returns false if the peer is gone or its queue is full. */
   emit(peer: Peer, event: Uint8Array): boolean {
     if (this.#peers.get(peer.name) !== peer) return false
     let queue = this.#queues.get(peer)
-    if (queue === undefined) {
-      const options = { target: peer.name, timeout: 0 }
-      queue = new EventQueue({
-        send: (batch) => this.#work.push(service, ['events', this.#handlers.id, batch], options),
-        failed: (error) => this.#lost(peer, error),
-      })
-      this.#queues.set(peer, queue)
-    }
-    if (queue.add(event)) return true
-    this.#lost(peer, new TelepathineError('ERR_OVERLOAD', `too many events for ${peer.name}: an event was lost`))
-    return false
+    if (queue === undefined) this.#queues.set(peer, (queue = this.#createQueue(peer)))
+    return queue.add(event)
   }
 
   /** Invokes a method of a peer. */
@@ -140,10 +160,12 @@ export class ServentMesh {
     return this.#work.request(service, ['invoke', id, method, params], { target: peer.name })
   }
 
-  /** Leaves the other servents. The peer of the cluster keeps running. */
+  /** Delivers the waiting events, and leaves the other servents. The peer of the cluster keeps running. */
   async stop(): Promise<void> {
     if (this.#isStopped) return
     this.#isStopped = true
+    this.joinWait.stop()
+    await Promise.all([...this.#queues.values()].map((queue) => queue.close()))
     for (const off of this.#off) off()
     for (const peer of this.peers) this.#drop(peer)
     try {
@@ -157,7 +179,8 @@ export class ServentMesh {
   /** Updates the entry of a peer from the cluster's state: discovers, replaces or drops it. */
   #update(name: string): void {
     const published = this.#isServing(name) ? this.telepathine.getRemote(name, idKey) : undefined
-    const id = isUid(published) && this.#removed.get(name) !== published ? published : undefined
+    if (isUid(published) && this.#removed.get(name) !== published) this.#removed.delete(name)
+    const id = isUid(published) && !this.#removed.has(name) ? published : undefined
     const known = this.#peers.get(name)
     if (known?.id === id) return
     if (known !== undefined) this.#drop(known)
@@ -174,30 +197,61 @@ export class ServentMesh {
     return this.#work.workers(service).some(({ peer }) => peer === name)
   }
 
+  /** Whether a seed is neither this peer nor a live one. For a host name, only the port can be compared. */
+  #isAwaited(seed: string): boolean {
+    const { host, port } = parseAddress(seed)
+    const isSame = (name: string): boolean => (isIP(host) === 0 ? parseAddress(name).port === port : name === seed)
+    return this.#port.state.seeds().includes(seed) && !this.telepathine.livePeers().some(isSame)
+  }
+
+  /** Whether a live peer is a servent that is not discovered yet. */
+  #isDiscovering(): boolean {
+    return this.telepathine.livePeers().some((name) => {
+      return !this.#peers.has(name) && !this.#removed.has(name) && isUid(this.telepathine.getRemote(name, idKey))
+    })
+  }
+
+  #createQueue(peer: Peer): EventQueue {
+    const options = { target: peer.name, timeout: 0 }
+    return new EventQueue({
+      name: peer.name,
+      clock: this.#port.clock,
+      // Not a push: that is confirmed before the receiver knows the sender, and may drop the events.
+      send: (batch) => runHandler(noHandler, () => {
+        return this.#work.request(service, ['events', this.#handlers.id, batch], options)
+      }),
+      failed: (error, events) => this.#handlers.lost(peer, undeliveredError(error, peer.name, events)),
+    })
+  }
+
   #drop(peer: Peer): void {
     this.#peers.delete(peer.name)
+    const queue = this.#queues.get(peer)
+    if (!this.#removed.has(peer.name)) queue?.peerGone()
+    void queue?.close().then(() => this.#queues.delete(peer))
     log('%s lost %s (%s)', this.telepathine.name, peer.name, peer.id)
     this.#handlers.gone(peer)
   }
 
-  /** Returns the peer with this name and id, and waits for its discovery if necessary. */
-  #discovered(name: string, id: unknown): Promise<Peer> {
+  /** Calls `use` with the peer of this name and id: at once, or at its discovery. */
+  #withPeer(name: string, id: unknown, use: (peer: Peer) => void): void | Promise<void> {
     const known = this.#peers.get(name)
-    if (known?.id === id && known !== undefined) return Promise.resolve(known)
+    if (known?.id === id && known !== undefined) return use(known)
     return new Promise((resolve, reject) => {
       const callbacks = this.#awaited.get(name) ?? new Set()
       this.#awaited.set(name, callbacks)
       const done = (): void => {
+        cancel()
         callbacks.delete(found)
         if (callbacks.size === 0) this.#awaited.delete(name)
       }
       const found = (peer: Peer): void => {
         if (peer.id !== id) return
         done()
-        resolve(peer)
+        resolve(use(peer))
       }
       callbacks.add(found)
-      this.telepathine.after(discoveryMs, () => {
+      const cancel = this.#port.clock.after(discoveryMs, () => {
         done()
         reject(new TelepathineError('ERR_TIMEOUT', `${name} was not discovered with the id ${describe(id)}`))
       })
@@ -210,34 +264,38 @@ export class ServentMesh {
     this.#off.push(() => this.telepathine.off(event, listener))
   }
 
-  async #serve(message: unknown, { from }: Call): Promise<unknown> {
-    if (this.#removed.has(from)) throw new TelepathineError('ERR_DENIED', `${from} was removed`)
+  /** Events are confirmed synchronously, so that a listener can close the servent. */
+  #serve(message: unknown, { from }: Call): unknown {
     const [kind, ...rest] = Array.isArray(message) ? (message as unknown[]) : []
+    const isRemoved = kind === 'events' ? this.#removed.get(from) === rest[0] : this.#removed.has(from)
+    if (isRemoved) throw new TelepathineError('ERR_DENIED', `${from} was removed`)
     switch (kind) {
       case 'work':
         return this.#handlers.perform(rest[0], rest[1]).catch(rethrow)
       case 'invoke':
         return this.#handlers.invoked(this.#peers.get(from), rest).catch(rethrow)
       case 'events':
-        return this.#receiveEvents(from, rest[0], rest[1])
+        return this.#withPeer(from, rest[0], (peer) => this.#receiveEvents(peer, rest[1]))
       default:
         throw refuse('message', kind, 'work, invoke or events', 'ERR_VALUE')
     }
   }
 
-  async #receiveEvents(from: string, id: unknown, batch: unknown): Promise<void> {
-    const peer = await this.#discovered(from, id)
+  #receiveEvents(peer: Peer, batch: unknown): void {
     for (const bytes of Array.isArray(batch) ? (batch as unknown[]) : []) {
       const event = readEvent(bytes)
-      if (event === undefined) log('%s sent an invalid event', from)
+      if (event === undefined) log('%s sent an invalid event', peer.name)
       else this.#handlers.event(peer, ...event)
     }
   }
+}
 
-  #lost(peer: Peer, error: unknown): void {
-    // The loss of a peer is reported as `gone`, not for each event.
-    if (this.#peers.get(peer.name) === peer) this.#handlers.lost(peer, error)
-  }
+function undeliveredError(thrown: unknown, peer: string, events: readonly Uint8Array[]): UndeliveredError {
+  const undelivered = events.flatMap((bytes) => {
+    const [event, args = []] = readEvent(bytes) ?? []
+    return event === undefined ? [] : [{ event, args }]
+  })
+  return Object.assign(toError(thrown) as Error & { code: string }, { peer, undelivered })
 }
 
 /**

@@ -13,9 +13,9 @@ export interface PeerParts {
 /**
  * Another servent; see {@link Servent.peers}. Events emitted on it are sent to that servent.
  *
- * Locally it emits `end` when the servent has left, died or was removed. It emits `error` when events for it were lost,
- * because the queue is full (`ERR_OVERLOAD`) or the connection broke (`ERR_PEER_LOST`). Without a listener, the error
- * is emitted by the local servent.
+ * Locally it emits `end` when the servent has left, died or was removed. It emits `error` with an
+ * {@link UndeliveredError} when events for it may be lost, also after `end`. Without a listener, the error is emitted
+ * by the local servent.
  */
 export class Peer extends EventEmitter {
   /** The {@link Servent.id} of that servent. Changes with each of its starts. */

@@ -1,6 +1,7 @@
 import { type InvokeCallback } from './invoking.js'
 import { methodCodes } from './methods.js'
 import type { Peer } from './peer.js'
+import { snapshot } from './snapshot.js'
 
 /** What a reply needs from the invocation. */
 export interface ReplyParts {
@@ -60,7 +61,7 @@ export class Reply {
   send(key?: string, value?: unknown): this {
     if (key !== undefined) this.set(key, value)
     this.#markSent()
-    this.#parts.resolve(Object.fromEntries(this.#result))
+    this.#parts.resolve(snapshot(Object.fromEntries(this.#result)))
     return this
   }
 

@@ -2,9 +2,11 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { EventEmitter } from 'node:events'
 import { createDebug } from '../common/debug.js'
 import { describe } from '../common/arguments.js'
+import { systemClock } from '../common/clock.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { formatAddress, parseAddress } from '../net/address.js'
 import { checkOptions, type TelepathineOptions } from '../peer/options.js'
+import { portOf } from '../peer/port.js'
 import { Telepathine } from '../index.js'
 import type { Missing } from '../work/index.js'
 import { warnUnheard } from '../common/warnings.js'
@@ -16,14 +18,12 @@ import { type Method, Methods, type MethodTable } from './methods.js'
 import type { Peer, PeerParts } from './peer.js'
 import type { Reply } from './reply.js'
 import { attempt, emitSafely, toError } from './safely.js'
+import { localSnapshot, snapshot } from './snapshot.js'
 import type { ServentAddress, ServentEvents, ServentOptions } from './types.js'
 import { uid } from './uid.js'
 import { askLocally, Worker, type WorkerFunction } from './worker.js'
 
 const log = createDebug('telepathine:servent')
-
-/** How long a job waits for a servent that is still joining others. */
-const joinMs = 2_000
 
 /**
  * A node of a distributed system without a master, with the interface of partition.io. It connects to any other node,
@@ -57,10 +57,8 @@ export class Servent extends EventEmitter {
   readonly #meshHandlers: MeshHandlers
   #mesh: ServentMesh | undefined
   #isListening = false
-  /** Pending while the servent binds or joins others. */
+  /** Pending while the servent binds, or is about to after `connect`. */
   #starting: Promise<void> | undefined
-  /** Ends the wait for the first peer. */
-  #joined: () => void = () => undefined
   #closing: Promise<void> = Promise.resolve()
 
   /** @throws TelepathineError `ERR_OPTION`, `ERR_ADDRESS` for the same options as {@link Telepathine} */
@@ -135,11 +133,10 @@ export class Servent extends EventEmitter {
     const seed = formatAddress(host, port)
     this.#seeds.add(seed)
     if (this.#mesh === undefined) {
-      queueMicrotask(() => this.#mesh ?? this.listen())
+      this.#starting ??= this.#listenSoon()
       return true
     }
     const isNew = this.#mesh.join(seed)
-    if (isNew && this.#isListening) this.#join()
     if (!isNew) log('%s is connected to %s already', this.id, seed)
     return isNew
   }
@@ -163,10 +160,12 @@ export class Servent extends EventEmitter {
   }
 
   /**
-   * Leaves the others and closes everything. Running jobs end with the data received so far. Emits `close`, calls
-   * `callback`, and resolves. `listen` may be called again afterwards.
+   * Waits up to 10 s until the peers have the events emitted so far, and reports the rest as `error`. Then it leaves
+   * the others and closes everything. Running jobs end with the data received so far. Emits `close`, calls `callback`,
+   * and resolves. `listen` may be called again afterwards.
    */
   close(callback?: () => unknown): Promise<void> {
+    this.#starting = undefined
     if (this.#mesh !== undefined) this.#closing = this.#close(this.#mesh)
     if (callback !== undefined) void this.#closing.then(() => this.#attempt(callback))
     return this.#closing
@@ -197,7 +196,8 @@ export class Servent extends EventEmitter {
 
   /**
    * Creates a worker. Its function runs here whenever any node runs a job of this name; it receives the job's
-   * parameters and a callback for the outcome. Without a function, this node distributes jobs to the others only.
+   * parameters and a callback for the outcome. A function that declares no callback returns its data instead, or a
+   * promise. Without a function, this node distributes jobs to the others only.
    *
    * @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION` for an invalid function, `ERR_BUSY` if this
    * node has a worker of this name already
@@ -205,6 +205,8 @@ export class Servent extends EventEmitter {
   createWorker<A extends readonly unknown[] = [], T = unknown>(
     name: string, work: WorkerFunction<A, T>,
   ): Worker<A, T>
+  /** Creates a worker whose function returns its data, or a promise of them. */
+  createWorker<A extends readonly unknown[], T>(name: string, work: (...params: A) => T | PromiseLike<T>): Worker<A, T>
   /** Creates a worker that only distributes jobs. */
   createWorker<A extends readonly unknown[] = unknown[], T = unknown>(name: string): Worker<A, T>
   createWorker<A extends readonly unknown[], T>(name: string, work?: WorkerFunction<A, T>): Worker<A, T> {
@@ -263,11 +265,20 @@ export class Servent extends EventEmitter {
     return telepathine
   }
 
+  /** Binds a free port, unless `listen` or `close` is called in this turn. */
+  #listenSoon(): Promise<void> {
+    const due: Promise<void> = Promise.resolve().then(() => {
+      if (this.#starting !== due) return
+      this.#starting = undefined
+      this.#attempt(() => this.listen())
+    })
+    return due
+  }
+
   async #start(mesh: ServentMesh): Promise<void> {
     try {
       await this.#closing
-      if (this.#givenPeer !== undefined) for (const seed of this.#seeds) this.#givenPeer.addPeer(seed)
-      await mesh.start()
+      await mesh.start(this.#seeds)
     } catch (error) {
       if (this.#mesh !== mesh) return
       this.#mesh = undefined
@@ -280,44 +291,53 @@ export class Servent extends EventEmitter {
     this.#isListening = true
     this.#starting = undefined
     this.#emit('listening')
-    if (this.#seeds.size > 0) this.#join()
-  }
-
-  /** Makes jobs wait for the first peer, for a limited time. */
-  #join(): void {
-    const mesh = this.#mesh
-    if (mesh === undefined || mesh.peers.length > 0 || this.#starting !== undefined) return
-    const starting = new Promise<void>((resolve) => {
-      this.#joined = resolve
-      mesh.telepathine.after(joinMs, () => resolve())
-    }).then(() => {
-      if (this.#starting === starting) this.#starting = undefined
-    })
-    this.#starting = starting
   }
 
   async #close(mesh: ServentMesh): Promise<void> {
     this.#mesh = undefined
     this.#isListening = false
-    this.#starting = undefined
-    this.#joined()
-    await mesh.stop()
+    await Promise.all([this.#closing, mesh.stop()])
     if (this.#givenPeer === undefined) await mesh.telepathine.stop()
     this.#emit('close')
+  }
+
+  /** Whether jobs wait. The join of a given peer holds them back only until the first servent is discovered. */
+  get #isJoining(): boolean {
+    const mesh = this.#mesh
+    if (this.#starting !== undefined) return true
+    return mesh?.joinWait.isActive === true && (this.#seeds.size > 0 || mesh.peers.length === 0)
   }
 
   /** Runs a worker at all nodes, after this one has joined them. */
   async #ask(
     worker: Worker, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
   ): Promise<readonly Missing[]> {
-    let leftMs = ttlMs
-    if (this.#starting !== undefined) {
-      const sinceMs = performance.now()
-      while (this.#starting !== undefined) await this.#starting
-      leftMs = Math.max(1, ttlMs - (performance.now() - sinceMs))
+    if (this.#isJoining) return this.#askAfterJoin(worker, params, ttlMs, onOutcome)
+    const mesh = this.#mesh
+    if (mesh === undefined) return askLocally(worker, params, ttlMs, onOutcome)
+    const unanswered = mesh.peers.length === 0 ? mesh.joinWait.unanswered : []
+    return [...await mesh.ask(worker.name, params, ttlMs, onOutcome), ...unanswered]
+  }
+
+  async #askAfterJoin(
+    worker: Worker, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
+  ): Promise<readonly Missing[]> {
+    // The job may yet run in this process alone, where instances keep their classes.
+    const [sent, local] = [snapshot(params), params.map(localSnapshot)]
+    const expected = this.#mesh?.peers ?? []
+    const clock = this.#givenPeer === undefined ? this.#options.clock ?? systemClock : portOf(this.#givenPeer).clock
+    const sinceMs = clock.now()
+    while (this.#starting !== undefined) await this.#starting
+    const mesh = this.#mesh
+    // Half of the time is left for the nodes that are known.
+    const unanswered = mesh?.joinWait.isActive === true ? await mesh.joinWait.wait(ttlMs / 2) : []
+    const leftMs = Math.max(1, ttlMs - (clock.now() - sinceMs))
+    if (mesh !== undefined && mesh === this.#mesh) {
+      return [...await mesh.ask(worker.name, sent, leftMs, onOutcome, expected), ...unanswered]
     }
-    if (!this.#isListening || this.#mesh === undefined) return askLocally(worker, params, leftMs, onOutcome)
-    return this.#mesh.ask(worker.name, params, leftMs, onOutcome)
+    const unasked = new Set([...this.#seeds, ...expected.map(({ name }) => name)])
+    const missing = await askLocally(worker, local, leftMs, onOutcome)
+    return [...missing, ...[...unasked].map((peer) => ({ peer, reason: 'ERR_STOPPED' }))]
   }
 
   #createMeshHandlers(): MeshHandlers {
@@ -335,10 +355,7 @@ export class Servent extends EventEmitter {
     return {
       id: this.id,
       peerParts,
-      discovered: (peer) => {
-        this.#emit('peer', peer)
-        this.#joined()
-      },
+      discovered: (peer) => void this.#emit('peer', peer),
       gone: (peer) => void emitSafely(peer, 'end', [], (error) => this.#report(error)),
       event: (peer, event, args) => void this.#inOwnContext(() => this.#emit(event, peer, ...args)),
       perform: async (name, params) => {
@@ -346,7 +363,7 @@ export class Servent extends EventEmitter {
         // created a moment ago, and is not known here yet.
         const worker = this.#workers.get(name as string)
         if (worker === undefined || !Array.isArray(params)) return []
-        return this.#inOwnContext(() => worker.perform(params))
+        return this.#inOwnContext(() => worker.perform(params, snapshot))
       },
       invoked: (peer, request) => {
         const methods = peer === undefined ? [this.#methods] : [peer.methods, this.#methods]
@@ -355,8 +372,7 @@ export class Servent extends EventEmitter {
         return this.#inOwnContext(() => serveInvocation(request, { methods, peer, broadcast, failed }))
       },
       lost: (peer, error) => {
-        const cause = toError(error)
-        if (!emitSafely(peer, 'error', [cause], (thrown) => this.#report(thrown))) this.#report(cause)
+        if (!emitSafely(peer, 'error', [error], (thrown) => this.#report(thrown))) this.#report(error)
       },
       stopped: () => this.#mesh !== undefined && void this.close(),
     }

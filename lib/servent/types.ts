@@ -21,6 +21,16 @@ export interface ServentAddress {
   readonly port: number
 }
 
+/** Reports events that may not have reached a peer. They are not sent again. */
+export interface UndeliveredError extends Error {
+  /** Why: `ERR_OVERLOAD`, `ERR_PEER_LOST`, `ERR_TIMEOUT`, or another code of a call. */
+  readonly code: string
+  /** The name of the peer. */
+  readonly peer: string
+  /** The events in their order, each with its arguments. */
+  readonly undelivered: readonly { readonly event: string; readonly args: readonly unknown[] }[]
+}
+
 /**
  * The events that a {@link Servent} emits itself. Events from other servents ({@link Peer.emit},
  * {@link Servent.broadcast}) have other names, and call listeners with `(peer, ...args)`.
@@ -33,8 +43,8 @@ export interface ServentEvents {
   /** The servent is closed. */
   close: []
   /**
-   * The port could not be bound (such as `EADDRINUSE`; `listen` may be called again), or a listener or callback threw
-   * an exception. Without a listener it is printed as a process warning.
+   * The port could not be bound (such as `EADDRINUSE`; `listen` may be called again), a listener or callback threw an
+   * exception, or events were lost ({@link UndeliveredError}). Without a listener it is printed as a process warning.
    */
   error: [error: Error]
 }

@@ -1,7 +1,10 @@
-import { refuse } from '../common/arguments.js'
+import { describe, isThenable, refuse } from '../common/arguments.js'
+import { afterLong } from '../common/clock.js'
+import { warnOnce } from '../common/warnings.js'
 import type { Missing } from '../work/index.js'
 import { type Ask, Job, type Outcome } from './job.js'
 import { attempt, toError } from './safely.js'
+import { localSnapshot } from './snapshot.js'
 
 /** Receives the outcome of a worker's function, once: an error, or none and the data. */
 export type WorkerCallback<T = unknown> = (error?: unknown, data?: T) => void
@@ -63,8 +66,10 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
   /**
    * @internal Runs the function on this node. Resolves with the data in an array, which is empty for a worker without a
    * function. Rejects with the error. Only the first answer counts.
+   *
+   * @param copy copies the data at the moment of the answer
    */
-  async perform(params: readonly unknown[]): Promise<[] | [data: T | undefined]> {
+  async perform(params: readonly unknown[], copy: <V>(data: V) => V): Promise<[] | [data: T | undefined]> {
     const work = this.#work
     if (work === undefined) return []
     return new Promise((resolve, reject) => {
@@ -72,26 +77,58 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
       const callback: WorkerCallback<T> = (error, data) => {
         isAnswered = true
         if (error) reject(error)
-        else resolve([data])
+        else resolve([copy(data)])
       }
       // After the answer, an exception can only be reported on this node.
       const failed = (error: unknown): void => (isAnswered ? this.#parts.failed(error) : reject(error))
-      attempt(() => Reflect.apply(work, this, [...params, callback]), failed)
+      const returned = (value: unknown, isAwaited: boolean): void => {
+        if (isAnswered) return
+        if (isAnswer(work, params.length, value, isAwaited)) callback(null, value as T)
+        else if (isAwaited && value !== undefined) this.#warnIgnored()
+      }
+      attempt(() => {
+        const result: unknown = Reflect.apply(work, this, [...params, callback])
+        return isThenable(result) ? result.then((value) => returned(value, true)) : returned(result, false)
+      }, failed)
     })
+  }
+
+  #warnIgnored(): void {
+    const worker = `the worker ${describe(this.name)}`
+    const remedy = 'call it, or declare no more parameters than the job has'
+    warnOnce(`result of ${worker}`, `${worker} returned a value, but its job waits for the callback: ${remedy}`)
   }
 }
 
-/** Longest delay of a Node.js timer. */
-const delayMsMax = 2 ** 31 - 1
+/**
+ * Whether the result of a worker's function is its answer. A function that takes the callback may return anything by
+ * accident, such as a timer, and call back later.
+ *
+ * @param count the number of the job's parameters
+ * @param isAwaited whether the result is that of a promise
+ */
+function isAnswer(work: (...params: never[]) => unknown, count: number, result: unknown, isAwaited: boolean): boolean {
+  if (work.length > count) return false
+  if (result === undefined) return isAwaited && hasExactLength(work)
+  return isAwaited || hasExactLength(work)
+}
+
+/** Whether a function's `length` counts all that it can receive. Defaults, a rest and `arguments` are not counted. */
+function hasExactLength(work: (...params: never[]) => unknown): boolean {
+  const source = Function.prototype.toString.call(work)
+  const [head = ''] = source.split(/\)|=>/, 1)
+  return !/=|\.\.\./.test(head) && !/\barguments\b|\[native code\]/.test(source)
+}
 
 /** Runs a job on this node alone, for a servent that does not listen. Has the contract of {@link Ask}. */
 export async function askLocally(
   worker: Worker, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
 ): Promise<readonly Missing[]> {
+  const copies = params.map(localSnapshot)
   // Run the function asynchronously, as for a job in the cluster.
   await Promise.resolve()
   const peer = 'this node'
-  const outcome = worker.perform(params).then(
+  const outcome = worker.perform(copies, localSnapshot).then(
     (value): Outcome => ({ peer, value }),
     (thrown: unknown): Outcome => ({ peer, error: toError(thrown) }),
   )
@@ -101,11 +138,15 @@ export async function askLocally(
   return []
 }
 
+/** Unlike those of a peer, these timers keep the process alive: no socket does. */
+const timers = {
+  after(ms: number, run: () => void): () => void {
+    const timer = setTimeout(run, ms)
+    return () => clearTimeout(timer)
+  },
+}
+
 /** Resolves after `ms`. The timer is cleared when `outcome` resolves first. */
 function timeout(ms: number, outcome: Promise<unknown>): Promise<undefined> {
-  return new Promise((resolve) => {
-    if (ms > delayMsMax) return
-    const timer = setTimeout(() => resolve(undefined), ms)
-    void outcome.then(() => clearTimeout(timer))
-  })
+  return new Promise((resolve) => void outcome.then(afterLong(timers, ms, () => resolve(undefined))))
 }

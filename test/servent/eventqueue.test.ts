@@ -1,4 +1,5 @@
 import t from 'tap'
+import { systemClock } from '../../lib/common/clock.js'
 import { EventQueue } from '../../lib/servent/eventqueue.js'
 
 /** A queue whose batches the test confirms one by one. */
@@ -7,6 +8,8 @@ function harness() {
   const errors: unknown[] = []
   let pending: { resolve: () => void; reject: (error: unknown) => void } | undefined
   const queue = new EventQueue({
+    name: 'b',
+    clock: systemClock,
     send: (batch) => {
       batches.push(batch.map(({ length }) => length))
       return new Promise<void>((resolve, reject) => {
@@ -61,10 +64,10 @@ t.test('a lost batch is reported, and the next one is sent', async (t) => {
 
 t.test('the queue is bounded, and accepts events again when batches are sent', async (t) => {
   const { batches, add, settled, confirm } = harness()
-  t.strictSame(add(10 << 20, 20 << 20, 30 << 20, 10 << 20, 1), [true, true, true, false, true])
+  t.strictSame(add(10 << 20, 20 << 20, 30 << 20, 20 << 20, 1), [true, true, true, false, true])
   await settled()
   await confirm()
-  t.strictSame(add(10 << 20, 30 << 20), [true, false])
+  t.strictSame(add(20 << 20, 10 << 20), [true, false])
   for (let i = 0; i < 3; i++) await confirm()
-  t.strictSame(batches, [[10 << 20], [20 << 20], [30 << 20], [1], [10 << 20]])
+  t.strictSame(batches, [[10 << 20], [20 << 20], [30 << 20], [1], [20 << 20]])
 })

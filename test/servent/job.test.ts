@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import t from 'tap'
 import { type Job, Servent, type WorkerCallback } from '../../lib/servent/index.js'
+import { warningsOf } from '../fixtures/warnings.js'
 
 /** Collects the events of a job until shortly after its end. */
 async function toEnd<A extends readonly unknown[]>(job: Job<A>): Promise<unknown[]> {
@@ -73,4 +74,57 @@ t.test('an exception in a listener becomes a process warning if error has no lis
   job.run()
   t.strictSame(await ended, ['start', 'end'])
   t.match(await warned, [{ message: 'in a listener of start' }])
+})
+
+t.test('a function without a callback answers with its result', async (t) => {
+  const servent = new Servent()
+  const double = servent.createWorker('async', async (n: number) => 2 * n)
+  t.strictSame(await toEnd(double.distribute().run(4)), [8, 'end'])
+  t.strictSame(await toEnd(servent.createWorker('sync', (n: number) => 2 * n).distribute().run(4)), [8, 'end'])
+  const withDefault = async (n = 1): Promise<number> => n
+  t.strictSame(await toEnd(servent.createWorker('default', withDefault).distribute().run(4)), [4, 'end'])
+  t.strictSame(await toEnd(servent.createWorker('nothing', async () => {}).distribute().run()), [undefined, 'end'])
+})
+
+t.test('a function that can call back is waited for, whatever it returns', async (t) => {
+  const servent = new Servent()
+  const later = (callback: unknown): unknown => setImmediate(callback as WorkerCallback, null, 'called back')
+  const works = [
+    async (callback: WorkerCallback) => later(callback),
+    (...params: unknown[]) => later(params[0]),
+    async (...params: unknown[]) => void later(params[0]),
+  ]
+  const warnings = await warningsOf(async () => {
+    for (const [i, work] of works.entries()) {
+      t.strictSame(await toEnd(servent.createWorker(`w${i}`, work).distribute().run()), ['called back', 'end'])
+    }
+  })
+  t.match(warnings, [/the worker "w0" returned a value, but its job waits for the callback/])
+})
+
+t.test('a local job copies its parameters and data, but leaves instances as they are', async (t) => {
+  const answer = { id: 0, isURL: false }
+  const worker = new Servent().createWorker('echo', ({ id }: { id: number }, url: URL, callback: WorkerCallback) => {
+    callback(null, Object.assign(answer, { id, isURL: url instanceof URL }))
+  })
+  const order = { id: 0 }
+  const jobs = [1, 2, 3].map((id) => toEnd(worker.distribute().run(Object.assign(order, { id }), new URL('a:b'))))
+  t.strictSame(await Promise.all(jobs), [1, 2, 3].map((id) => [{ id, isURL: true }, 'end']))
+})
+
+t.test('a local job ends at a time limit beyond that of a timer', async (t) => {
+  const job = new Servent().createWorker('never', (_: WorkerCallback) => undefined).distribute().setTTL(2 ** 32)
+  const timers: { run: () => void; ms: number }[] = []
+  const { setTimeout } = globalThis
+  Object.assign(globalThis, { setTimeout: (run: () => void, ms: number) => void timers.push({ run, ms }) })
+  try {
+    job.run()
+    await Promise.resolve()
+    for (const { run } of timers) run()
+  } finally {
+    Object.assign(globalThis, { setTimeout })
+  }
+  t.equal(timers.reduce((sum, { ms }) => sum + ms, 0), 2 ** 32)
+  await toEnd(job)
+  t.match(job.missing, [{ reason: 'ERR_TIMEOUT' }])
 })

@@ -1,0 +1,100 @@
+import t from 'tap'
+import { type Peer, Servent, type UndeliveredError, type WorkerCallback } from '../../lib/servent/index.js'
+import { Nodes } from './fixtures/nodes.js'
+
+/** Records the first argument of the event `n`. */
+function heardBy(servent: Servent): unknown[] {
+  const heard: unknown[] = []
+  servent.on('n', (_, n) => heard.push(n))
+  return heard
+}
+
+/** Records the first argument of each event that a servent reports as undelivered. */
+function reportedBy(servent: Servent): unknown[] {
+  const reported: unknown[] = []
+  servent.on('error', (error) => reported.push(...(error as UndeliveredError).undelivered.map(({ args }) => args[0])))
+  return reported
+}
+
+/** Too large for two to share a batch. */
+const large = Buffer.alloc(600_000)
+
+t.test('close delivers the events that were emitted before, also if listen follows at once', async (t) => {
+  const nodes = await Nodes.of(2)
+  const sender = nodes.servent(0)
+  const [heard, reported] = [heardBy(nodes.servent(1)), reportedBy(sender)]
+  for (const n of [1, 2, 3]) sender.broadcast('n', n, large)
+  const atClose = sender.close().then(() => [...heard])
+  sender.listen()
+  await nodes.sim.run(1_000)
+  t.strictSame(await atClose, [1, 2, 3])
+  t.strictSame(reported, [])
+  t.strictSame(nodes.counts(), [1, 1])
+})
+
+t.test('an event whose listener closes the receiver is not reported as lost', async (t) => {
+  const nodes = await Nodes.of(2)
+  const reported = reportedBy(nodes.servent(0))
+  nodes.servent(1).on('n', () => nodes.servent(1).close())
+  nodes.servent(0).broadcast('n', 1)
+  await nodes.sim.run(1_000)
+  t.strictSame(nodes.counts(), [0, 0])
+  t.strictSame(reported, [])
+})
+
+for (const [when, end] of Object.entries<(nodes: Nodes) => unknown>({
+  'the receiver dies': (nodes) => nodes.sim.crash(1),
+  'the receiver stands still during close': (nodes) => [nodes.sim.pause(1, 60_000), nodes.servent(0).close()],
+  'the own peer stops': (nodes) => nodes.telepathine(0).stop(),
+})) {
+  t.test(`unconfirmed events are reported with their arguments when ${when}`, async (t) => {
+    const nodes = await Nodes.of(2)
+    const reported = reportedBy(nodes.servent(0))
+    for (const n of [1, 2, 3]) nodes.servent(0).broadcast('n', n, large)
+    end(nodes)
+    await nodes.sim.run(11_000)
+    t.strictSame(reported, [1, 2, 3])
+  })
+}
+
+t.test('a removed peer gets the events emitted before, and its successor is served', async (t) => {
+  const nodes = await Nodes.of(2)
+  const [first, second] = nodes.servents as [Servent, Servent]
+  const [heardByFirst, heardBySecond] = [heardBy(first), heardBy(second)]
+  const peer = first.peers[second.id] as Peer
+  peer.emit('n', 1)
+  peer.destroy()
+  await nodes.sim.run(100)
+  t.strictSame(heardBySecond, [1])
+  void second.close()
+  await nodes.sim.run(500)
+  const successor = new Servent({ peer: nodes.telepathine(1) }).listen()
+  await nodes.sim.run(500)
+  successor.broadcast('n', 2)
+  await nodes.sim.run(100)
+  t.strictSame(heardByFirst, [2])
+})
+
+t.test('a servent that connects to its own address is not its own peer', async (t) => {
+  const nodes = await Nodes.of(2)
+  t.equal(nodes.servent(0).addPeer(nodes.name(0)), false)
+  t.strictSame(nodes.counts(), [1, 1])
+})
+
+t.test('changes to an answer after it is given are not sent', async (t) => {
+  const nodes = await Nodes.of(2)
+  const reused = { n: 0 }
+  const worker = nodes.workers<[number]>('echo', () => (n: number, callback: WorkerCallback) => {
+    callback(null, Object.assign(reused, { n }))
+    reused.n = 0
+  })
+  t.strictSame((await nodes.run(worker, 2_000, 1)).data, [{ n: 1 }, { n: 1 }])
+  nodes.servent(1).expose('echo', function (n: number) {
+    this.send('value', Object.assign(reused, { n }))
+    reused.n = 0
+  })
+  const results: unknown[] = []
+  nodes.servent(0).broadcastInvoke('echo', [2], (_, result) => results.push(result))
+  await nodes.sim.run(100)
+  t.strictSame(results, [{ value: { n: 2 } }])
+})
