@@ -27,6 +27,10 @@ export type ChildMessage =
   | { readonly $telepathine: 'answer'; readonly id: number; readonly value: unknown }
   | { readonly $telepathine: 'end'; readonly id: number; readonly value?: unknown }
   | { readonly $telepathine: 'dropped'; readonly id: number }
+  /** A message of the app may belong to this task or to another. */
+  | { readonly $telepathine: 'uncertain'; readonly id: number }
+  /** The app goes on with a stream that was cancelled. Sent once. */
+  | { readonly $telepathine: 'late' }
   | { readonly $telepathine: 'threw'; readonly id?: number; readonly name: string; readonly message: string }
   | { readonly $telepathine: 'news'; readonly value: unknown }
 
@@ -35,7 +39,7 @@ export type ChildOrder =
   | { readonly $telepathine: 'task'; readonly id: number; readonly streams: boolean; readonly input: unknown }
   /** The caller no longer needs the task. */
   | { readonly $telepathine: 'cancel'; readonly id: number }
-  /** The task is complete, but the shim could not assign the answer to it. */
+  /** A pause has ended the task's stream. */
   | { readonly $telepathine: 'forget'; readonly id: number }
 
 /** Receives what happens in a child. */
@@ -50,10 +54,10 @@ export interface ChildOwner {
 /** Time after the exit for the last messages and output to arrive. */
 const drainMs = 1_000
 
-/**
- * One process of an app. It leads a process group, which ends with it. It ends by itself when the channel to this peer
- * closes, unless it never returns to its event loop.
- */
+/** The shim confirms this behind all earlier messages. With this `cmd` it also reaches an app that does not listen. */
+const flush = { $telepathine: 'flush', cmd: 'NODE_TELEPATHINE' }
+
+/** One process of an app. It leads a process group, which ends with it. It ends by itself when this peer is gone. */
 export class AppChild {
   readonly #process: ChildProcess
   readonly #owner: ChildOwner
@@ -68,12 +72,14 @@ export class AppChild {
     this.#owner = owner
     const names = [...environment, ...variables]
     const env = Object.fromEntries(names.flatMap((name) => (name in process.env ? [[name, process.env[name]]] : [])))
+    const { concurrency, serialization } = spec.config
+    const settings = { peer: process.pid, isSerial: concurrency === 1, isJSON: serialization === 'json' }
     const child = fork(spec.file, [], {
       cwd: spec.folder,
-      env,
+      env: { ...env, TELEPATHINE_SHIM: JSON.stringify(settings) },
       // the peer's own arguments may contain a debugger's port or a loader
       execArgv: ['--require', findShim(), `--max-old-space-size=${spec.config.memoryMB}`],
-      serialization: spec.config.serialization,
+      serialization,
       // in a process group of its own it can be ended together with its children
       detached: process.platform !== 'win32',
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
@@ -112,12 +118,12 @@ export class AppChild {
     else failed(new Error('its process has ended'))
   }
 
-  /** Ends the process by closing its channel. After `graceMs` kills it together with its children. */
+  /** Reads the messages that are under way, and closes the channel. Kills the process group after `graceMs`. */
   async stop(graceMs: number): Promise<void> {
     if (this.#ending || this.pid === undefined) return
     const gone = new Promise<void>((resolve) => this.#process.once('exit', () => resolve()))
     const timer = setTimeout(() => this.#kill(), graceMs)
-    if (this.#process.connected) this.#process.disconnect()
+    if (this.#process.connected) this.#process.send(flush, () => undefined)
     await gone
     clearTimeout(timer)
   }
@@ -130,9 +136,9 @@ export class AppChild {
   }
 
   #receive(message: unknown): void {
-    if (typeof message === 'object' && message !== null && '$telepathine' in message) {
-      this.#owner.message(message as ChildMessage)
-    }
+    if (typeof message !== 'object' || message === null || !('$telepathine' in message)) return
+    if (message.$telepathine !== 'flushed') this.#owner.message(message as ChildMessage)
+    else if (this.#process.connected) this.#process.disconnect()
   }
 
   #exited(how: string): void {

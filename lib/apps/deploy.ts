@@ -1,5 +1,6 @@
 import { createReadStream } from 'node:fs'
 import { Readable } from 'node:stream'
+import { systemClock } from '../common/clock.js'
 import { OptionReader } from '../common/options.js'
 import { manifestHash, type Manifest, signManifest, type SignedManifest } from './manifest.js'
 import type { PackedApp } from './pack.js'
@@ -71,7 +72,7 @@ export function deployApp(
  */
 export async function tryApp(name: string, folder: string): Promise<void> {
   const spec = await findApp(name, folder)
-  const runner: AppRunner = new AppRunner(spec, { variables: [] }, {
+  const runner: AppRunner = new AppRunner(spec, { variables: [], clock: systemClock }, {
     changed: () => undefined,
     news: () => undefined,
     printed: () => undefined,

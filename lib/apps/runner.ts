@@ -1,7 +1,7 @@
+import type { Clock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { AppChild, type ChildMessage } from './child.js'
-import { RateLimit } from './ratelimit.js'
 import { RestartBackoff } from './restartbackoff.js'
 import type { AppSpec } from './spec.js'
 import { Tasks, type TaskOptions } from './tasks.js'
@@ -45,6 +45,7 @@ export class ProcessLost extends TelepathineError {
 export interface RunnerOptions {
   /** Names of environment variables that the app receives, in addition to the harmless ones. */
   readonly variables: readonly string[]
+  readonly clock: Clock
 }
 
 /**
@@ -58,8 +59,6 @@ const stopMs = 5_000
 const reactMs = 2_000
 /** Tasks wait this long for the restart of a crashed app. If it takes longer, other peers do them. */
 const restartWaitMsMax = 2_000
-/** Limit on messages that answer no task: each of them is sent to all peers. */
-const newsPerSecond = 100
 /** The error of a task that never reached the process. It is sent again. */
 const undelivered = Symbol('undelivered')
 
@@ -68,9 +67,8 @@ type Thrown = Extract<ChildMessage, { $telepathine: 'threw' }>
 /**
  * Runs one app in a process, which it restarts after a crash. Sends tasks to it and assigns the answers.
  *
- * Messages of the app name no task, so the shim tags each with the task in whose asynchronous context it was sent. An
- * app that loses this context runs with `concurrency: 1`: then every message is the answer to the one running task. For
- * that, the next task must wait until the answer to a cancelled one has arrived, or its process has been replaced.
+ * The shim tags each message of the app with its task. With `concurrency: 1` it acknowledges a cancelled task only
+ * when no late answer can be taken for that of the next one.
  */
 export class AppRunner {
   readonly spec: AppSpec
@@ -91,8 +89,6 @@ export class AppRunner {
   #acknowledgeTimer: NodeJS.Timeout | undefined
   /** Tasks that were sent to a process after its end. */
   readonly #undelivered = new Set<number>()
-  /** Whether the shim has assigned an answer of this process to its task. */
-  #hasContext = false
   /** Whether this peer killed the process because it was stuck. That is no crash. */
   #isReplaced = false
   /** Set while {@link AppRunner.staysUp} waits. */
@@ -103,14 +99,14 @@ export class AppRunner {
   #upAt: number | undefined
   /** Whether the process has answered a task. */
   #isUseful = false
-  readonly #news = new RateLimit(newsPerSecond)
+  #hasReportedUncertain = false
   #stopped: Promise<void> | undefined
 
   constructor(spec: AppSpec, options: RunnerOptions, owner: RunnerOwner) {
     this.spec = spec
     this.#options = options
     this.#owner = owner
-    this.#tasks = new Tasks(spec.config.idleMS, (id, isIdle) => this.#cancel(id, isIdle))
+    this.#tasks = new Tasks(options.clock, spec.config.idleMS, (id, isIdle) => this.#cancel(id, isIdle))
   }
 
   get state(): RunnerState {
@@ -148,7 +144,7 @@ export class AppRunner {
    *
    * @throws TelepathineError (by rejection) {@link ProcessLost} if the process ends meanwhile; `ERR_ABORTED`;
    * `ERR_DRAINING` if the app is stopped, has failed to start, or restarts too late. An error that the task threw in
-   * the app rejects with the same name and message.
+   * the app rejects with the same name and message, and an uncertain answer with `ERR_VALUE`.
    */
   async run(input: unknown, options: TaskOptions): Promise<unknown> {
     for (;;) {
@@ -211,7 +207,6 @@ export class AppRunner {
 
   #launch(): void {
     this.#threw = undefined
-    this.#hasContext = false
     this.#isReplaced = false
     this.#isUseful = false
     this.#change('starting')
@@ -239,46 +234,35 @@ export class AppRunner {
       case 'ready':
         return this.#started()
       case 'answer':
-        this.#isUseful = this.#hasContext = true
+        this.#isUseful = true
         return this.#tasks.answer(message.id, message.value)
       case 'end':
-        this.#isUseful = this.#hasContext = true
+        this.#isUseful = true
         return this.#tasks.end(message.id, message.value)
       case 'dropped':
-        // without contexts, a late answer to this task would count as the answer to the next one
-        if (this.spec.config.concurrency > 1 || this.#hasContext) this.#acknowledge(message.id)
-        return
+        return this.#acknowledge(message.id)
+      case 'uncertain':
+        return this.#failUncertain(message.id)
+      case 'late':
+        return this.#owner.printed('… answers to a cancelled stream are dropped: stop when process.send.signal aborts')
       case 'threw':
         this.#threw = message
         // the process is about to end, which may take a while
         if (this.#state === 'starting') clearTimeout(this.#timer)
         return
       case 'news':
-        return this.#receiveUntagged(message.value)
+        return this.#owner.news(message.value)
       default:
         message satisfies never
     }
   }
 
-  /** Handles a message that was sent outside the context of any task. */
-  #receiveUntagged(value: unknown): void {
-    if (this.spec.config.concurrency === 1 && this.#answerOnly(value)) return
-    if (this.#news.allows(performance.now())) this.#owner.news(value)
-  }
-
-  /** Assigns a message to the only task, or to the one that was cancelled before it. Returns false if there is none. */
-  #answerOnly(value: unknown): boolean {
-    const [cancelled] = this.#unacknowledged
-    const [id] = this.#tasks.ids
-    if (cancelled !== undefined) {
-      this.#acknowledge(cancelled)
-    } else if (id !== undefined) {
-      this.#isUseful = true
-      this.#tasks.answer(id, value)
-      // the shim could not see that this was the answer
-      if (!this.#tasks.has(id)) this.#child?.send({ $telepathine: 'forget', id }, () => undefined)
-    }
-    return cancelled !== undefined || id !== undefined
+  #failUncertain(id: number): void {
+    const fault = `${this.spec.name} sent a message whose task is uncertain`
+    const remedy = 'call process.send.forTask() in the listener and answer with its result, or set concurrency to 1'
+    if (!this.#hasReportedUncertain) this.#owner.printed(`… ${fault}: ${remedy}`)
+    this.#hasReportedUncertain = true
+    this.#tasks.fail(id, new TelepathineError('ERR_VALUE', `${fault}: ${remedy}`))
   }
 
   /** Cancels a task in the app. An idle stream sends nothing more, so it needs no acknowledgement. */
@@ -288,7 +272,7 @@ export class AppRunner {
       this.#unacknowledged.add(id)
       this.#acknowledgeTimer ??= setInterval(() => this.#replaceIfStuck(), reactMs)
     }
-    this.#child.send({ $telepathine: 'cancel', id }, () => undefined)
+    this.#child.send({ $telepathine: isIdle ? 'forget' : 'cancel', id }, () => undefined)
   }
 
   /** Replacing a stuck process is no crash: callers with short timeouts could otherwise make the app restart late. */

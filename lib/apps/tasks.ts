@@ -1,4 +1,4 @@
-import { delayMsMax } from '../common/clock.js'
+import { afterLong, type Clock } from '../common/clock.js'
 import { TelepathineError } from '../gossip/errors.js'
 
 /** The caller's side of a task. */
@@ -17,12 +17,17 @@ interface Task {
   readonly done: (value: unknown) => void
   readonly failed: (error: unknown) => void
   readonly abort: () => void
-  idle: NodeJS.Timeout | undefined
+  /** Cancels the timer that ends a silent stream. */
+  cancelIdle: (() => void) | undefined
+  /** Resolves once the stream's answers so far have been accepted or refused. */
+  emitted: Promise<void> | undefined
+  isCancelled: boolean
 }
 
 /** The running tasks of an app. Assigns answers to them. Bounded by the app's concurrency. */
 export class Tasks {
   readonly #tasks = new Map<number, Task>()
+  readonly #clock: Clock
   readonly #idleMs: number
   readonly #cancelled: (id: number, isIdle: boolean) => void
   #nextId = 1
@@ -32,7 +37,8 @@ export class Tasks {
    * @param idleMs milliseconds without a further answer that end a stream; 0: never
    * @param cancelled called for a task that the app can give up; `isIdle` if a pause has ended its stream
    */
-  constructor(idleMs: number, cancelled: (id: number, isIdle: boolean) => void) {
+  constructor(clock: Clock, idleMs: number, cancelled: (id: number, isIdle: boolean) => void) {
+    this.#clock = clock
     this.#idleMs = idleMs
     this.#cancelled = cancelled
   }
@@ -52,7 +58,9 @@ export class Tasks {
     if (options.signal.aborted) return Promise.reject(aborted())
     return new Promise((done, failed) => {
       const abort = (): void => this.#cancel(task, aborted())
-      const task: Task = { id: this.#nextId++, options, done, failed, abort, idle: undefined }
+      const task: Task = {
+        id: this.#nextId++, options, done, failed, abort, cancelIdle: undefined, emitted: undefined, isCancelled: false,
+      }
       this.#tasks.set(task.id, task)
       options.signal.addEventListener('abort', abort)
       send(task.id)
@@ -64,46 +72,60 @@ export class Tasks {
     const task = this.#tasks.get(id)
     if (!task) return
     if (!task.options.streams) return this.end(id, value)
-    clearTimeout(task.idle)
-    if (this.#idleMs > 0) task.idle = setTimeout(() => this.#endIdle(task), this.#idleMs)
-    // the app cannot be paused, so a caller that reads too slowly loses the task
-    return void task.options.emit(value).catch((error: unknown) => this.#cancel(task, error))
+    task.cancelIdle?.()
+    if (this.#idleMs > 0) task.cancelIdle = this.#clock.after(this.#idleMs, () => this.#endIfIdle(task))
+    task.emitted = (task.emitted ?? Promise.resolve()).then(() => this.#emit(task, value))
   }
 
-  /** Completes a task. */
+  /** Completes a task. A stream that has lost an answer fails instead. */
   end(id: number, value: unknown): void {
-    const task = this.#take(id)
-    task?.done(value)
+    this.#settle(id, (task) => task.done(value))
   }
 
   /** Fails a task. */
   fail(id: number, error: unknown): void {
-    const task = this.#take(id)
-    task?.failed(error)
+    this.#settle(id, (task) => task.failed(error))
   }
 
   /** Resolves when no task runs, or after `graceMs`. */
   async done(graceMs: number): Promise<void> {
     if (this.#tasks.size === 0) return
     await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, Math.min(graceMs, delayMsMax))
+      const cancel = afterLong(this.#clock, graceMs, resolve)
       this.#emptied = () => {
-        clearTimeout(timer)
+        cancel()
         resolve()
       }
     })
   }
 
-  #endIdle(task: Task): void {
-    this.#cancelled(task.id, true)
-    this.end(task.id, undefined)
+  /** Resolves after a refusal that comes at once has taken effect, so that no later answer hides the gap. */
+  async #emit(task: Task, value: unknown): Promise<void> {
+    if (task.isCancelled) return
+    // the app cannot be paused, so a caller that reads too slowly loses the task
+    const emitted = task.options.emit(value).catch((error: unknown) => this.#cancel(task, error))
+    await Promise.race([emitted, Promise.resolve()])
+  }
+
+  #settle(id: number, settle: (task: Task) => void): void {
+    const task = this.#take(id)
+    if (task?.emitted) void task.emitted.then(() => settle(task))
+    else if (task) settle(task)
+  }
+
+  /** If this process was held up, the timer fires before the waiting answers are read. */
+  #endIfIdle(task: Task): void {
+    task.cancelIdle = this.#clock.soon(() => {
+      this.#cancelled(task.id, true)
+      this.end(task.id, undefined)
+    })
   }
 
   #cancel(task: Task, error: unknown): void {
-    if (!this.#tasks.has(task.id)) return
+    task.isCancelled = true
+    task.failed(error)
     // the callback reads the tasks, so this one must be gone by then
-    this.fail(task.id, error)
-    this.#cancelled(task.id, false)
+    if (this.#take(task.id)) this.#cancelled(task.id, false)
   }
 
   #take(id: number): Task | undefined {
@@ -111,7 +133,7 @@ export class Tasks {
     if (!task) return undefined
     this.#tasks.delete(id)
     if (this.#tasks.size === 0) this.#emptied?.()
-    clearTimeout(task.idle)
+    task.cancelIdle?.()
     task.options.signal.removeEventListener('abort', task.abort)
     return task
   }

@@ -3,6 +3,7 @@ import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { AppRunner, type RunnerState } from '../../lib/apps/runner.js'
 import { findApp } from '../../lib/apps/spec.js'
+import { systemClock } from '../../lib/common/clock.js'
 import { isAlive } from '../cli/fixtures/demo.js'
 import { until } from '../fixtures/until.js'
 
@@ -20,7 +21,8 @@ async function zoo(t: Test, worker: string, config: object = {}, variables: stri
   const states: Zoo['states'] = []
   const news: unknown[] = []
   const printed: string[] = []
-  const runner = new AppRunner({ ...spec, config: { ...spec.config, ...config } }, { variables }, {
+  const options = { variables, clock: systemClock }
+  const runner = new AppRunner({ ...spec, config: { ...spec.config, ...config } }, options, {
     changed: (state, why) => void states.push([state, why]),
     news: value => void news.push(value),
     printed: line => void printed.push(line),
@@ -247,17 +249,17 @@ t.test('an app that exceeds its memory outside the heap is ended', { skip: proce
   t.match(await runner.run({}, task()), { pid: /\d+/ }, 'and comes back')
 })
 
-t.test('limits the length of a line and the number of untagged messages', async t => {
+t.test('limits the length of a line, and passes on a burst of news', async t => {
   const { runner, printed, news } = await zoo(t, 'odd')
   await runner.start()
   await runner.run({ prints: 64 }, task())
   await runner.run({ chats: 300 }, task())
-  await until(() => news.length >= 100)
+  await until(() => news.length >= 300)
   // by its answer all that it said before is through: what is stopped while it speaks dies with a complaint
   await runner.run({}, task())
   await runner.stop()
   await until(() => printed.length > 0)
   t.equal(printed.length, 1)
   t.equal(printed[0]?.length, 1_000)
-  t.ok(news.length <= 200, 'a hundred in a second')
+  t.equal(news.length, 300)
 })

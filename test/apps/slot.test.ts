@@ -4,6 +4,7 @@ import { Slot, type SlotOwner } from '../../lib/apps/slot.js'
 import type { Store } from '../../lib/apps/store.js'
 import type { Distribution } from '../../lib/apps/distribution.js'
 import type { Standing, Want } from '../../lib/apps/wants.js'
+import { systemClock } from '../../lib/common/clock.js'
 import type { Dispatcher, Handler } from '../../lib/work/index.js'
 import { tempFolder } from './fixtures/archive.js'
 import { writeFiles } from './fixtures/hosts.js'
@@ -51,6 +52,7 @@ async function slotFor(t: Test, programs: Readonly<Record<string, string>>, more
     distribution: distribution as unknown as Distribution,
     folder,
     variables: [],
+    clock: systemClock,
     holders: () => [],
     graceMs: 30_000,
     waitForTurn: async () => false,

@@ -1,11 +1,21 @@
 import t from 'tap'
 import { Tasks, type TaskOptions } from '../../lib/apps/tasks.js'
+import { type Clock, systemClock } from '../../lib/common/clock.js'
 import { virtualTime } from '../fixtures/virtualtime.js'
+
+/** Unlike the timers of the system's clock, these keep the process alive. */
+const clock: Clock = {
+  ...systemClock,
+  after(ms, run) {
+    const timer = setTimeout(run, ms)
+    return () => clearTimeout(timer)
+  },
+}
 
 /** Tasks, and what was cancelled of them. */
 function tasksOf(idleMs = 0) {
   const cancelled: [number, boolean][] = []
-  const tasks = new Tasks(idleMs, (id, isSilent) => cancelled.push([id, isSilent]))
+  const tasks = new Tasks(clock, idleMs, (id, isSilent) => cancelled.push([id, isSilent]))
   const given: number[] = []
   const add = (options: Partial<TaskOptions> = {}) => {
     const all = { streams: false, signal: new AbortController().signal, emit: async () => undefined, ...options }
@@ -75,4 +85,36 @@ t.test('waits until no task is left, up to the time limit', async t => {
   setTimeout(() => tasks.answer(2, 'b'), 50)
   t.equal(await durationOf(() => tasks.done(100)), 50)
   t.strictSame(await Promise.all(added), ['a', 'b'])
+})
+
+t.test('a time limit beyond 25 days is kept', async t => {
+  const durationOf = virtualTime(t)
+  const { tasks, add } = tasksOf()
+  void add()
+  t.equal(await durationOf(() => tasks.done(2 ** 33)), 2 ** 33)
+})
+
+t.test('a stream fails at a refused answer, also if its end is read in the same turn', async t => {
+  const { tasks, add } = tasksOf()
+  const chunks: unknown[] = []
+  const emit = async (chunk: unknown): Promise<void> => {
+    if (chunk === 2) throw new Error('too large')
+    chunks.push(chunk)
+  }
+  const task = add({ streams: true, emit })
+  for (const n of [1, 2, 3]) tasks.answer(1, n)
+  tasks.end(1, 'done')
+  await t.rejects(task, { message: 'too large' })
+  t.strictSame(chunks, [1])
+})
+
+t.test('an answer that waited while the peer was held up keeps its stream open', async t => {
+  const { tasks, cancelled, add } = tasksOf(1)
+  const task = add({ streams: true })
+  // the second timer stands for the input, which is read after the first has fired
+  tasks.answer(1, 'a')
+  setTimeout(() => tasks.end(1, 'done'), 1)
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3)
+  t.equal(await task, 'done')
+  t.strictSame(cancelled, [])
 })
