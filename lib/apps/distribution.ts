@@ -79,30 +79,47 @@ export class Distribution {
    * Returns a version. If it is missing, downloads and verifies the manifest, then the archive.
    *
    * @param holders returns the peers that have the version at present
+   * @param lowest as for {@link Store.verify}
    * @throws TelepathineError (by rejection) `ERR_DENIED` if the version is refused; the signal's reason
    */
-  async get(hash: string, holders: () => readonly string[], signal: AbortSignal): Promise<StoredVersion> {
-    const stored = this.#store.find(hash) ?? (await this.#getManifest(hash, holders, signal))
-    if (await this.#store.has(stored.manifest.sha256)) return stored
-    try {
-      await this.#getFromAll(stored.manifest, holders, signal)
-    } catch (error) {
-      if (!isDenied(error)) throw error
-      log('archive from several peers: %s', error.message)
-      await this.#getFromOne(stored.manifest, holders, error, signal)
+  async get(
+    hash: string, holders: () => readonly string[], signal: AbortSignal, lowest?: number,
+  ): Promise<StoredVersion> {
+    let stored = this.#store.find(hash)
+    while (!stored) {
+      stored = await this.manifest(hash, holders(), lowest, signal)
+      if (!stored) await this.#pause(signal)
     }
+    await this.getArchive(stored.manifest, holders, signal)
     return stored
   }
 
-  async #getManifest(hash: string, holders: () => readonly string[], signal: AbortSignal): Promise<StoredVersion> {
-    for (;;) {
-      for (const peer of shuffled(holders())) {
-        const signed = await this.#ask<SignedManifest>(peer, { what: 'manifest', hash }, signal)
-        // a wrong manifest is skipped: its sender must not be able to refuse the right one
-        if (isSigned(signed) && manifestHash(signed) === hash) return this.#store.verify(signed)
-      }
-      await sleep(pauseMs, undefined, { signal })
+  /** Downloads an archive if it is missing. Rejects as {@link Distribution.get} does. */
+  async getArchive(manifest: Manifest, holders: () => readonly string[], signal: AbortSignal): Promise<void> {
+    if (await this.#store.has(manifest.sha256)) return
+    try {
+      await this.#getFromAll(manifest, holders, signal)
+    } catch (error) {
+      if (!isDenied(error)) throw error
+      log('archive from several peers: %s', error.message)
+      await this.#getFromOne(manifest, holders, error, signal)
     }
+  }
+
+  /** Asks each peer once for a manifest; undefined if none sends it. Rejects as {@link Distribution.get} does. */
+  async manifest(
+    hash: string, peers: readonly string[], lowest: number | undefined, signal: AbortSignal,
+  ): Promise<StoredVersion | undefined> {
+    for (const peer of shuffled(peers)) {
+      const signed = await this.#ask<SignedManifest>(peer, { what: 'manifest', hash }, signal)
+      // a wrong manifest is skipped: its sender must not be able to refuse the right one
+      if (isSigned(signed) && manifestHash(signed) === hash) return this.#store.verify(signed, lowest)
+    }
+    return undefined
+  }
+
+  async #pause(signal: AbortSignal): Promise<void> {
+    await sleep(pauseMs, undefined, { signal })
   }
 
   async #ask<T>(peer: string, ask: Ask, signal: AbortSignal): Promise<T | undefined> {
@@ -123,7 +140,7 @@ export class Distribution {
       for (const peer of shuffled(holders())) {
         if (receiver.bytes < manifest.bytes) await this.#pull(peer, manifest.sha256, receiver, signal)
       }
-      if (receiver.bytes === before) await sleep(pauseMs, undefined, { signal })
+      if (receiver.bytes === before) await this.#pause(signal)
     }
     await receiver.finish()
   }
@@ -149,7 +166,7 @@ export class Distribution {
           last = error
         }
       }
-      await sleep(pauseMs, undefined, { signal })
+      await this.#pause(signal)
     }
   }
 

@@ -7,20 +7,24 @@ import { checkInteger, OptionReader } from '../common/options.js'
 import { channels } from '../diagnostics.js'
 import { routesOf } from '../http/routes.js'
 import { familiesOf } from '../metrics/families.js'
-import { portOf } from '../peer/port.js'
+import { type PeerPort, portOf } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
 import { Dispatcher, type WithdrawOptions } from '../work/index.js'
 import { graceMs } from '../work/options.js'
+import { Catalog, ranKey, storedKey, type Survey } from './catalog.js'
 import { findShim } from './child.js'
 import { appFamilies } from './metrics.js'
-import { manifestHash, type SignedManifest, ManifestVerifier } from './manifest.js'
+import { type Manifest, type SignedManifest, ManifestVerifier } from './manifest.js'
+import { News } from './news.js'
 import { Orders } from './orders.js'
+import { OwnKeys } from './ownkeys.js'
 import { appRoutes, legacyRoutes } from './routes.js'
 import { serviceOf, Slot, type SlotOwner } from './slot.js'
 import { checkAppName } from './spec.js'
 import { Store } from './store.js'
 import { Distribution } from './distribution.js'
 import { rolloutStep } from './rollout.js'
+import { every } from './timers.js'
 import {
   chosenPeers, isLater, newOrder, rankedPeers, readStanding, readWant, type Standing, standingKey, type Want,
   wantedApp, wantKey,
@@ -56,7 +60,7 @@ export interface AppHostOptions {
 export interface StartOptions {
   /** Number of peers that run the app; default: all. */
   peers?: number
-  /** Hash of a deployed manifest; default: the version that ran last, or else the app in each peer's own folder. */
+  /** Hash of a deployed manifest; default: that of the last order, or else the app in each peer's own folder. */
   hash?: string
 }
 
@@ -96,6 +100,8 @@ const debounceMs = 100
 const checkMs = 2_000
 /** After a start, newer orders of other peers can arrive for this long before stored ones take effect. */
 const storedOrdersDelayMs = 2_000
+/** Peers that store a version without running it, as the next in line after the chosen ones. */
+const sparePeers = 2
 
 const hostOptions = new OptionReader<AppHostOptions>(
   ['apps', 'data', 'deployKeys', 'env', 'maxApps', 'grace', 'legacy'], { warnsIn: 'new AppHost()' },
@@ -115,6 +121,10 @@ const runOptions = new OptionReader<StartOptions>(['peers', 'hash'], { warnsIn: 
  */
 export class AppHost extends EventEmitter<AppHostEvents> {
   readonly #peer: Telepathine
+  readonly #port: PeerPort
+  readonly #keys: OwnKeys
+  readonly #news: News
+  readonly #catalog: Catalog
   readonly #work: Dispatcher
   readonly #store: Store
   readonly #distribution: Distribution
@@ -134,7 +144,15 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   readonly #watchers = new Set<() => void>()
   /** Time at which stored orders take effect. */
   #storedOrdersAt = Infinity
-  #timer: NodeJS.Timeout | undefined
+  /** Apps whose order does not only come from the file. Bounded by the orders. */
+  readonly #confirmed = new Set<string>()
+  /**
+   * Orders that were given before the peer had joined, and take their version from the order before. They are
+   * published once that is known. The values are the latest orders before them.
+   */
+  readonly #early = new Map<string, Want | undefined>()
+  readonly #stopping = new AbortController()
+  #cancelCheck: (() => void) | undefined
   #stopped: Promise<void> | undefined
 
   /** @throws TelepathineError `ERR_OPTION` */
@@ -145,27 +163,40 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     checkInteger('maxApps', maxApps, 1, 1_000)
     findShim()
     this.#peer = peer
+    this.#port = portOf(peer)
+    const { clock } = this.#port
+    this.#keys = new OwnKeys(peer)
+    this.#news = new News(peer, clock, (app, line) => this.emit('output', app, line))
     this.#maxApps = maxApps
     this.#legacy = legacy ?? false
     this.#graceMs = graceMs(grace === undefined ? {} : { grace })
     this.#work = new Dispatcher(peer)
     const verifier = new ManifestVerifier(deployKeys, peer.cluster)
-    this.#store = new Store(resolve(data), verifier, (sha256) => this.#runs(sha256))
-    this.#orders = new Orders(join(resolve(data), 'orders.json'))
+    this.#orders = new Orders(join(resolve(data), 'orders.json'), clock)
+    this.#store = new Store(resolve(data), verifier, (sha256) => this.#runs(sha256), {
+      needs: (hash) => this.#orders.needs(hash),
+      now: () => clock.wall(),
+    })
     this.#distribution = new Distribution(this.#work, this.#store)
-    this.#owner = {
-      work: this.#work,
+    this.#catalog = new Catalog({
+      peer,
+      clock,
+      keys: this.#keys,
       store: this.#store,
+      orders: this.#orders,
       distribution: this.#distribution,
       folder: resolve(apps),
+    })
+    this.#owner = {
+      work: this.#work,
+      catalog: this.#catalog,
       variables: [...env],
-      clock: portOf(peer).clock,
+      clock,
       graceMs: this.#graceMs,
-      holders: (app, hash) => this.#holders(app, hash),
       waitForTurn: (app, want, signal) => this.#waitForTurn(app, want, signal),
       isProven: (app, want) => this.#isProven(app, want),
       publish: (app, standing) => this.#publishStanding(app, standing),
-      news: (app, value) => this.#say(`apps:news:${app}`, value),
+      news: (app, value) => this.#news.send(app, value),
       printed: (app, line) => this.emit('output', app, line),
       refused: (app, error) => this.#refused(app, error),
     }
@@ -174,28 +205,32 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   /** Starts the host. Resolves once it follows the orders of the cluster. */
   async start(): Promise<this> {
     await this.#store.open()
-    await this.#orders.load(Date.now())
-    this.#storedOrdersAt = performance.now() + storedOrdersDelayMs
+    const port = this.#port
+    await this.#orders.load(port.clock.wall())
+    this.#storedOrdersAt = port.clock.now() + storedOrdersDelayMs
     this.#distribution.open()
     const check = (): void => this.#checkSoon()
+    const receive = (_: string, value: unknown, key: string): void => this.#receiveOrder(key, value)
     this.#offs.push(
-      this.#peer.believe(`${wantKey}*`, (_, value, key) => this.#receiveOrder(key, value)),
+      this.#peer.believe(`${wantKey}*`, receive),
+      // an overloaded peer cannot adopt a value, but still hears of it
+      this.#peer.know(`${wantKey}*`, receive),
       this.#peer.know(`${standingKey}*`, check),
     )
     for (const event of ['peer:start', 'peer:stop'] as const) {
       this.#peer.on(event, check)
       this.#offs.push(() => this.#peer.off(event, check))
     }
-    const port = portOf(this.#peer)
+    this.#peer.joined().then(check, () => undefined)
     const routes = routesOf(port)
-    this.#offs.push(routes.add([...appRoutes(this), ...(this.#legacy ? legacyRoutes(this) : [])]))
+    const survey = (folder: string): Promise<Survey> => this.#peer.joined().then(() => this.#catalog.survey(folder))
+    this.#offs.push(routes.add([...appRoutes(this, survey), ...(this.#legacy ? legacyRoutes(this) : [])]))
     routes.processes = () => this.#runningApps()
     routes.apps = () => this.apps()
     routes.expects = (service) => this.#expects(service)
     this.#offs.push(() => (routes.expects = () => false))
     this.#offs.push(familiesOf(port).add(appFamilies(this.#states, this.#failures)))
-    const repeated = setInterval(() => this.#checkOrders(), checkMs).unref()
-    this.#offs.push(() => clearInterval(repeated))
+    this.#offs.push(every(port.clock, checkMs, () => this.#checkOrders()))
     this.#checkOrders()
     return this
   }
@@ -232,7 +267,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
    */
   run(app: string, options: StartOptions = {}): string {
     const before = this.#wantOf(checkAppName(app))
-    const { peers, hash = before?.hash } = runOptions.read(options)
+    const { peers, hash: given } = runOptions.read(options)
+    const hash = given ?? before?.hash
     if (peers !== undefined && !(Number.isInteger(peers) && peers >= 1)) {
       throw refuse('peers', peers, 'an integer from 1')
     }
@@ -241,7 +277,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
       throw refuse('hash', hash, 'that of a manifest that was deployed to this peer', 'ERR_KEY')
     }
     const version = stored?.manifest.version ?? before?.version
-    return this.#order(app, { run: true, peers, hash, version: hash === undefined ? undefined : version })
+    const order = { run: true, peers, hash, version: hash === undefined ? undefined : version }
+    return this.#order(app, order, given === undefined)
   }
 
   /**
@@ -251,12 +288,12 @@ export class AppHost extends EventEmitter<AppHostEvents> {
    */
   halt(app: string): string {
     const before = this.#wantOf(checkAppName(app))
-    return this.#order(app, { run: false, peers: undefined, hash: before?.hash, version: before?.version })
+    return this.#order(app, { run: false, peers: undefined, hash: before?.hash, version: before?.version }, true)
   }
 
   /**
-   * Stores a new version of an app folder. The archive is not read if this peer already has it. Resolves to the hash of
-   * the manifest, for {@link AppHost.run}.
+   * Stores a new version of an app folder. The archive is not read if this peer already has it, and may be empty if
+   * another peer has it. Resolves to the hash of the manifest, for {@link AppHost.run}.
    *
    * @throws TelepathineError (by rejection) `ERR_DENIED` if the version is refused
    */
@@ -266,14 +303,11 @@ export class AppHost extends EventEmitter<AppHostEvents> {
       const version = this.#store.verify(signed)
       const { manifest } = version
       app = manifest.app
-      if (!(await this.#store.has(manifest.sha256))) {
-        await using receiver = await this.#store.receive(manifest)
-        for await (const chunk of archive) await receiver.write(chunk)
-        await receiver.finish()
-      }
+      if (!(await this.#store.has(manifest.sha256))) await this.#receive(manifest, archive)
       await this.#store.unpacked(manifest)
       await this.#store.keep(version)
-      return manifestHash(signed)
+      if (!this.#stopped) this.#catalog.publish()
+      return version.hash
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === 'ERR_DENIED') this.#refused(app, error as Error)
       throw error
@@ -301,10 +335,22 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     return this.#store.versions(folder).map(({ signed }) => signed)
   }
 
-  #order(app: string, order: Omit<Want, 'order' | 'at'>): string {
-    const want = { ...order, ...newOrder(this.#wantOf(app), Date.now()) }
+  async #receive(manifest: Manifest, archive: AsyncIterable<Uint8Array>): Promise<void> {
+    await using receiver = await this.#store.receive(manifest)
+    for await (const chunk of archive) await receiver.write(chunk)
+    if (receiver.bytes === 0) await this.#catalog.borrow(manifest, this.#stopping.signal)
+    if (receiver.bytes > 0 || !(await this.#store.has(manifest.sha256))) await receiver.finish()
+  }
+
+  /** @param inherits whether the order has the version of the one before */
+  #order(app: string, order: Omit<Want, 'order' | 'at'>, inherits: boolean): string {
+    const before = this.#wantOf(app)
+    const want = { ...order, ...newOrder(before, this.#port.clock.wall()) }
     if (!this.#orders.take(app, want)) throw new TelepathineError('ERR_OVERLOAD', 'the cluster has too many apps')
-    this.#publishOrder(app, want)
+    if (!inherits || this.#port.hasJoined) this.#early.delete(app)
+    else if (!this.#early.has(app) && !this.#keys.get(wantKey + app)) this.#early.set(app, before)
+    this.#confirmed.add(app)
+    if (!this.#early.has(app)) this.#keys.set(wantKey + app, want)
     this.#checkOrders()
     return want.order
   }
@@ -316,18 +362,16 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   /** Handles an order that another peer published. */
   #receiveOrder(key: string, value: unknown): void {
     const app = wantedApp(key)
-    const want = readWant(value, Date.now())
+    const want = readWant(value, this.#port.clock.wall())
     if (app === undefined || !want) return
-    this.#orders.take(app, want)
-    this.#checkSoon()
-  }
-
-  #publishOrder(app: string, want: Want): void {
-    try {
-      this.#peer.set(wantKey + app, want)
-    } catch (error) {
-      log('cannot publish the order for %s: %s', app, error)
+    const own = this.#wantOf(app)
+    if (own && this.#early.has(app) && isLater(want, this.#early.get(app))) {
+      this.#early.set(app, want)
+      this.#orders.take(app, { ...own, hash: want.hash, version: want.version, at: Math.max(own.at, want.at) + 1 })
     }
+    this.#orders.take(app, want)
+    if (this.#orders.all.has(app)) this.#confirmed.add(app)
+    this.#checkSoon()
   }
 
   #chosen(app: string, want: Want): readonly string[] {
@@ -384,7 +428,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   }
 
   #standingOf(peer: string, app: string): Standing | undefined {
-    return readStanding(this.#peer.getRemote(peer, standingKey + app))
+    const key = standingKey + app
+    return readStanding(peer === this.#peer.name ? this.#keys.get(key) : this.#peer.getRemote(peer, key))
   }
 
   #runningApps(): string[] {
@@ -393,58 +438,54 @@ export class AppHost extends EventEmitter<AppHostEvents> {
 
   #checkSoon(): void {
     if (this.#stopped) return
-    this.#timer ??= setTimeout(() => this.#checkOrders(), debounceMs)
+    this.#cancelCheck ??= this.#port.clock.after(debounceMs, () => this.#checkOrders())
   }
 
   /** Publishes the orders that other peers may not know, and makes the slots follow them. */
   #checkOrders(): void {
-    clearTimeout(this.#timer)
-    this.#timer = undefined
+    this.#cancelCheck?.()
+    this.#cancelCheck = undefined
     if (this.#stopped) return
     for (const watcher of this.#watchers) watcher()
-    const usesStoredOrders = performance.now() >= this.#storedOrdersAt
+    this.#keys.retry()
+    const { clock, hasJoined } = this.#port
+    if (hasJoined) this.#early.clear()
+    const usesStoredOrders = hasJoined && clock.now() >= this.#storedOrdersAt
     for (const [app, { want }] of this.#orders.all) {
-      const published = readWant(this.#peer.get(wantKey + app), Date.now())
       // read from the file: another peer may know a newer one
-      if (!published && !usesStoredOrders) continue
+      if (!this.#confirmed.has(app) && !usesStoredOrders) continue
+      const published = readWant(this.#peer.get(wantKey + app), clock.wall())
       // gossip keeps the value that was set last, which may be an older order
-      if (isLater(want, published)) this.#publishOrder(app, want)
-      const isHere = want.run && this.#chosen(app, want).includes(this.#peer.name)
-      const slot = this.#slots.get(app) ?? (isHere ? this.#newSlot(app, want) : undefined)
-      slot?.follow(want, isHere)
+      if (isLater(want, published) && !this.#early.has(app)) this.#keys.set(wantKey + app, want)
+      this.#catalog.observe(app)
+      this.#follow(app, want)
     }
+    this.#catalog.publish()
   }
 
-  #newSlot(app: string, want: Want): Slot | undefined {
-    if ([...this.#slots.values()].filter(({ isInUse }) => isInUse).length >= this.#maxApps) {
-      const error = `this peer already runs ${this.#maxApps} apps, the limit of maxApps`
-      const none = { version: undefined, holds: undefined, tried: false }
-      if (this.#standingOf(this.#peer.name, app)?.order !== want.order) {
-        this.#publishStanding(app, { ...none, state: 'failed', order: want.order, error })
-      }
-      return undefined
+  #follow(app: string, want: Want): void {
+    const self = this.#peer.name
+    const isChosen = want.run && this.#chosen(app, want).includes(self)
+    if (want.run && !isChosen && this.#chosen(app, { ...want, peers: (want.peers ?? 0) + sparePeers }).includes(self)) {
+      this.#catalog.keepSpare(app, want, this.#stopping.signal, () => this.#checkSoon())
     }
-    const slot = new Slot(app, want, this.#owner)
-    this.#slots.set(app, slot)
-    return slot
-  }
-
-  #holders(app: string, hash: string): readonly string[] {
-    return this.#peer.livePeers().filter((peer) => {
-      return this.#standingOf(peer, app)?.holds === hash
-    })
+    let slot = this.#slots.get(app)
+    const isHeld = want.run && want.hash !== undefined && this.#catalog.has(want.hash)
+    if (!slot && !isChosen && !isHeld) return
+    if (!slot) this.#slots.set(app, (slot = new Slot(app, want, this.#owner)))
+    const inUse = (): number => [...this.#slots.values()].filter(({ isInUse }) => isInUse).length
+    if (!isChosen || slot.isInUse || inUse() < this.#maxApps) slot.follow(want, isChosen)
+    else slot.follow(want, false, `this peer already runs ${this.#maxApps} apps, the limit of maxApps`)
   }
 
   #publishStanding(app: string, standing: Standing): void {
     log('%s: %O', app, standing)
     this.#recordState(app, standing)
-    try {
-      this.#peer.set(standingKey + app, standing)
-      // other peers may wait for this status
-      this.#peer.gossipNow()
-    } catch (error) {
-      log('cannot publish the status of %s: %s', app, error)
-    }
+    this.#keys.set(standingKey + app, standing)
+    this.#catalog.observe(app)
+    this.#catalog.publish()
+    // other peers may wait for this status
+    this.#peer.gossipNow()
     if (standing.state === 'running') this.#orders.prove(app, standing.order)
     this.emit('state', app, standing)
   }
@@ -460,22 +501,18 @@ export class AppHost extends EventEmitter<AppHostEvents> {
 
   #refused(app: string, error: Error): void {
     log('refused: %s', error.message)
-    this.#say('apps:refused', { app, reason: error.message })
+    this.#news.refused({ app, reason: error.message })
     this.emit('refused', { app, reason: error.message })
   }
 
-  #say(event: string, data: unknown): void {
-    try {
-      this.#peer.say(event, data)
-    } catch (error) {
-      log('cannot say %s: %s', event, error)
-    }
-  }
-
   async #stop(ms: number): Promise<void> {
-    clearTimeout(this.#timer)
+    this.#cancelCheck?.()
+    this.#stopping.abort()
+    for (const app of this.#early.keys()) this.#keys.set(wantKey + app, this.#wantOf(app))
     await Promise.all([...this.#slots.values()].map((slot) => slot.close(ms)))
-    // the status remained visible to other peers until here
+    this.#news.report()
+    // the peer may live on, and others must not wait for this host or count on its apps
+    for (const prefix of [standingKey, storedKey, ranKey]) this.#keys.deleteAll(prefix)
     for (const off of this.#offs) off()
     await this.#distribution.close()
     await this.#work.stop({ grace: 0 })

@@ -1,13 +1,16 @@
 import { readFile } from 'node:fs/promises'
+import { type Clock, systemClock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
 import { checkFormat, formatOf, StoredFile } from '../common/stored.js'
 import { isAppName } from './spec.js'
-import { isLater, readWant, type Want } from './wants.js'
+import { isLater, readVersions, readWant, type VersionName, type Want } from './wants.js'
 
 const log = createDebug('telepathine:apps')
 
 /** Further apps are ignored, so that made-up names cannot fill the memory. */
 const ordersMax = 10_000
+/** The last version that ran, and the one before it for a rollback. */
+const ranMax = 2
 
 /** The latest order for an app. */
 export interface Order {
@@ -17,6 +20,8 @@ export interface Order {
    * broken peer could otherwise keep the app down everywhere.
    */
   readonly isProven: boolean
+  /** The last versions that have run, for any order, the highest first. Earlier releases ignore this field. */
+  readonly ran: readonly VersionName[]
 }
 
 /**
@@ -32,12 +37,12 @@ export class Orders {
   /** The file must not be overwritten before it has been read. */
   #isLoaded = false
 
-  constructor(path: string) {
+  constructor(path: string, clock: Clock = systemClock) {
     this.#path = path
     const text = (): string => {
       return JSON.stringify([formatOf('orders'), ...Array.from(this.#orders, ([app, order]) => ({ app, ...order }))])
     }
-    this.#file = new StoredFile({ kind: 'orders', path, text, failed: (error) => process.emitWarning(error) })
+    this.#file = new StoredFile({ kind: 'orders', path, text, clock, failed: (error) => process.emitWarning(error) })
   }
 
   /**
@@ -50,10 +55,14 @@ export class Orders {
     checkFormat('orders', this.#path, entries[0])
     const isAhead = this.#orders.size > 0
     for (const each of entries) {
-      const { app, want, isProven } = (each ?? {}) as { app?: unknown; want?: unknown; isProven?: unknown }
+      const { app, want, isProven, ran } = (each ?? {}) as Partial<Record<'app' | keyof Order, unknown>>
       const read = readWant(want, now)
-      if (!isAppName(app) || !read || !isLater(read, this.#orders.get(app)?.want)) continue
-      this.#orders.set(app, { want: read, isProven: isProven === true })
+      if (!isAppName(app) || !read) continue
+      const known = this.#orders.get(app)
+      const latest = known && !isLater(read, known.want) ? known : { want: read, isProven: isProven === true }
+      // the file of an earlier release has no list
+      const proven = isProven === true ? [{ hash: read.hash, version: read.version ?? 0 }] : []
+      this.#orders.set(app, { ...latest, ran: readVersions(ran ?? proven).slice(0, ranMax) })
     }
     this.#isLoaded = true
     if (isAhead) this.#save()
@@ -83,7 +92,7 @@ export class Orders {
   take(app: string, want: Want): boolean {
     const known = this.#orders.get(app)
     if (!isLater(want, known?.want) || (!known && this.#orders.size >= ordersMax)) return false
-    this.#orders.set(app, { want, isProven: false })
+    this.#orders.set(app, { want, isProven: false, ran: known?.ran ?? [] })
     this.#save()
     return true
   }
@@ -92,8 +101,23 @@ export class Orders {
   prove(app: string, order: string): void {
     const known = this.#orders.get(app)
     if (!known || known.isProven || known.want.order !== order) return
-    this.#orders.set(app, { want: known.want, isProven: true })
+    this.#orders.set(app, { ...known, isProven: true })
     this.#save()
+  }
+
+  /** Records that a version of an app has run. */
+  recordRun(app: string, name: VersionName): void {
+    const known = this.#orders.get(app)
+    if (!known || known.ran.some(({ version }) => version === name.version)) return
+    const ran = [name, ...known.ran].sort((a, b) => b.version - a.version).slice(0, ranMax)
+    if (!ran.includes(name)) return
+    this.#orders.set(app, { ...known, ran })
+    this.#save()
+  }
+
+  /** Whether an order names the version with this manifest, or it is among the last that ran. */
+  needs(hash: string): boolean {
+    return [...this.#orders.values()].some(({ want, ran }) => [want, ...ran].some((name) => name.hash === hash))
   }
 
   /** Resolves after the last write. A failed write is no longer repeated. */

@@ -1,6 +1,7 @@
 import { Refusal } from '../http/errors.js'
 import type { Exchange } from '../http/exchange.js'
 import type { Route } from '../http/routes.js'
+import type { Survey } from './catalog.js'
 import { archiveLimits, manifestLengthMax, type SignedManifest } from './manifest.js'
 
 /** The media type of a deployment: a line of JSON, the signed manifest, then the archive. */
@@ -24,7 +25,7 @@ export interface RoutedHost {
 }
 
 /** HTTP routes that start, stop, list and deploy apps. */
-export function appRoutes(host: RoutedHost): Route[] {
+export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<Survey>): Route[] {
   const nameOf = (exchange: Exchange): string => `${exchange.parameter('dir')}/${exchange.parameter('worker')}`
   return [
     {
@@ -49,8 +50,11 @@ export function appRoutes(host: RoutedHost): Route[] {
       method: 'GET',
       path: '/apps/:dir',
       writes: false,
-      summary: 'The versions of an app folder that this peer keeps, the highest first: signed manifests.',
-      answer: (exchange) => exchange.json(200, { versions: host.versions(exchange.parameter('dir')) }),
+      summary: 'The versions of an app folder: those kept here, the highest in the cluster, and those for a rollback.',
+      answer: async (exchange) => {
+        const folder = exchange.parameter('dir')
+        exchange.json(200, { ...(await survey(folder)), versions: host.versions(folder) })
+      },
     },
     {
       method: 'PUT',

@@ -1,15 +1,13 @@
-import { join } from 'node:path'
+import { afterLong } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { JobCall } from '../work/jobcall.js'
 import type { Dispatcher, Withdraw } from '../work/index.js'
-import { denied } from './manifest.js'
+import { type AppCode, type Catalog, VersionMissing } from './catalog.js'
 import { Recovery } from './recovery.js'
 import { RestartBackoff } from './restartbackoff.js'
 import { AppRunner, type RunnerOptions, type RunnerOwner } from './runner.js'
-import { type AppSpec, findApp } from './spec.js'
-import type { Store } from './store.js'
-import type { Distribution } from './distribution.js'
+import type { TaskOptions } from './tasks.js'
 import { errorLengthMax, type Standing, type Want } from './wants.js'
 
 const log = createDebug('telepathine:apps')
@@ -17,14 +15,9 @@ const log = createDebug('telepathine:apps')
 /** The services of an app host that its slots use. */
 export interface SlotOwner extends RunnerOptions {
   readonly work: Dispatcher
-  readonly store: Store
-  readonly distribution: Distribution
-  /** Folder of the peer's own apps. */
-  readonly folder: string
+  readonly catalog: Pick<Catalog, 'has' | 'ran' | 'ordered' | 'earlier'>
   /** Milliseconds that running tasks have to finish when their app is stopped or replaced. */
   readonly graceMs: number
-  /** Peers from which the version with this manifest can be downloaded. */
-  holders(app: string, hash: string): readonly string[]
   /**
    * Waits until this peer may start a deployed version. Resolves to whether it is the first peer to try it. Rejects if
    * the version has failed on the first peer, or with the signal's reason.
@@ -43,7 +36,8 @@ export interface SlotOwner extends RunnerOptions {
 
 /** Time that a new version must stay up on the first peer before it replaces the old one. */
 const probationMs = 1_000
-const timerMsMax = 2 ** 31 - 1
+/** Earlier versions that are tried after an order has failed. */
+const fallbacksMax = 3
 
 /** Name of the service through which an app receives its tasks. */
 export function serviceOf(app: string): string {
@@ -52,15 +46,16 @@ export function serviceOf(app: string): string {
 
 /**
  * One app on this peer. Follows the latest order one step at a time, and publishes the status. A new version starts
- * before the old one stops. If it fails to start, the old one continues.
+ * before the old one stops. If it fails to start, the old one continues. If none runs, the last version that ran is
+ * started.
  */
 export class Slot {
   readonly app: string
   readonly #owner: SlotOwner
   readonly #recovery: Recovery
   #runner: AppRunner | undefined
-  /** Hash of the archive that contains the runner's app. */
-  #archive: string | undefined
+  /** The code of the runner. */
+  #code: AppCode | undefined
   #withdraw: Withdraw | undefined
   /** Whether this peer offers the service while the app is up. */
   #isOffered = false
@@ -71,6 +66,8 @@ export class Slot {
   #want: Want
   /** Whether this peer is among those that should run the app. */
   #isChosen = false
+  /** Why this peer cannot run the app although it is chosen. */
+  #obstacle: string | undefined
   /** Whether the runner belongs to the latest order. Until then its state must not be published for that order. */
   #isCurrent = false
   #standing: Standing = {
@@ -79,8 +76,7 @@ export class Slot {
   #steps: Promise<void> = Promise.resolve()
   #step: AbortController | undefined
   readonly #backoff = new RestartBackoff()
-  /** Repeats a failed start. */
-  #timer: NodeJS.Timeout | undefined
+  #cancelRetry: (() => void) | undefined
 
   constructor(app: string, want: Want, owner: SlotOwner) {
     this.app = app
@@ -103,12 +99,12 @@ export class Slot {
 
   /** Hash of the archive that contains the running app; undefined: none. */
   get archive(): string | undefined {
-    return this.#archive
+    return this.#code?.archive
   }
 
   /** Whether an app from this archive still runs here. */
   needs(archive: string): boolean {
-    return this.#archive === archive || [...this.#replaced].some(([{ isBusy }, its]) => isBusy && its === archive)
+    return this.archive === archive || [...this.#replaced].some(([{ isBusy }, its]) => isBusy && its === archive)
   }
 
   /** Process id of the app; undefined while no process runs. */
@@ -116,20 +112,28 @@ export class Slot {
     return this.#runner?.pid
   }
 
-  /** Sets the latest order, and aborts the steps for the one before. */
-  follow(want: Want, isChosen: boolean): void {
-    if (this.#step && want.order === this.#want.order && isChosen === this.#isChosen) return
+  /**
+   * Sets the latest order, and aborts the steps for the one before.
+   *
+   * @param obstacle why the app cannot run here; it is published as a failure
+   */
+  follow(want: Want, isChosen: boolean, obstacle?: string): void {
+    const isSame = want.order === this.#want.order && want.hash === this.#want.hash && obstacle === this.#obstacle
+    if (this.#step && isSame && isChosen === this.#isChosen) return this.#publishHeld()
     this.#want = want
     this.#isChosen = isChosen
+    this.#obstacle = obstacle
     this.#isCurrent = false
     // a caller that waits for this order must not see the old state under its name
-    if (this.#shouldRun) this.#publish({ order: want.order, state: 'starting', error: undefined, tried: false })
-    this.#begin('another order came')
+    const fresh = { order: want.order, error: obstacle, tried: false }
+    if (obstacle !== undefined) this.#publish({ ...fresh, state: 'failed' })
+    else if (this.#shouldRun) this.#publish({ ...fresh, state: 'starting' })
+    this.#begin('another order came', (signal) => this.#run(signal))
   }
 
   /** Accepts no more tasks. Stops the app once the running ones are done, or after `graceMs`. */
   async close(graceMs: number): Promise<void> {
-    clearTimeout(this.#timer)
+    this.#cancelRetry?.()
     this.#step?.abort(new Error('the peer stops'))
     await this.#steps
     await this.#end(graceMs)
@@ -142,11 +146,11 @@ export class Slot {
   }
 
   /** Aborts the present step and starts the next one. */
-  #begin(why: string): void {
-    clearTimeout(this.#timer)
+  #begin(why: string, run: (signal: AbortSignal) => Promise<void>): void {
+    this.#cancelRetry?.()
     this.#step?.abort(new Error(why))
-    const step = (this.#step = new AbortController())
-    this.#steps = this.#steps.then(() => this.#run(step.signal))
+    const { signal } = (this.#step = new AbortController())
+    this.#steps = this.#steps.then(() => (signal.aborted ? undefined : run(signal)))
   }
 
   get #shouldRun(): boolean {
@@ -155,65 +159,98 @@ export class Slot {
 
   /** Starts or stops the app. Never rejects: failures are published. */
   async #run(signal: AbortSignal): Promise<void> {
-    if (signal.aborted) return
     const { order } = this.#want
     try {
       if (this.#shouldRun) return await this.#start(signal)
       // another order to start the app does not wait for the last tasks
       await Promise.race([this.#end(this.#owner.graceMs, signal), once(signal)])
-      if (signal.aborted) return
+      if (signal.aborted || this.#obstacle !== undefined) return
       this.#publish({ state: 'stopped', order, holds: this.#held(), error: undefined, tried: false })
     } catch (error) {
       if (signal.aborted) return
       const { code, message } = error as NodeJS.ErrnoException
       // the old version continues
       this.#publish({ state: 'failed', order, error: message.slice(0, errorLengthMax) })
-      if (code === 'ERR_DENIED') return this.#owner.refused(this.app, error as Error)
-      if (!this.#owner.isProven(this.app, this.#want)) return
-      this.#timer = setTimeout(() => this.#begin('the start is repeated'), this.#backoff.crashed(0, false))
+      if (code === 'ERR_DENIED') this.#owner.refused(this.app, error as Error)
+      await this.#recover(error, signal)
+    }
+  }
+
+  /** After a failed order: runs the last version that ran, and repeats the start when that may succeed. */
+  async #recover(failure: unknown, signal: AbortSignal): Promise<void> {
+    if (!this.#runner) await this.#fallBack(signal)
+    if (signal.aborted) return
+    this.#cancelRetry = this.#owner.clock.after(this.#backoff.crashed(0, false), () => {
+      const isDenied = (failure as NodeJS.ErrnoException).code === 'ERR_DENIED'
+      const maySucceed = failure instanceof VersionMissing || (!isDenied && this.#owner.isProven(this.app, this.#want))
+      this.#begin('the start is repeated', (next) => (maySucceed ? this.#run(next) : this.#recover(failure, next)))
+    })
+  }
+
+  async #fallBack(signal: AbortSignal): Promise<void> {
+    const { catalog } = this.#owner
+    for (const name of catalog.ran(this.app).filter(({ hash }) => hash !== this.#want.hash).slice(0, fallbacksMax)) {
+      try {
+        const code = await catalog.earlier(this.app, name, signal)
+        signal.throwIfAborted()
+        this.#adopt(await this.#launch(code, false, signal), code)
+        return this.#publish({ version: code.spec.version })
+      } catch (error) {
+        log('version %d of %s does not run either: %s', name.version, this.app, error)
+        if (signal.aborted) return
+      }
     }
   }
 
   async #start(signal: AbortSignal): Promise<void> {
-    const { order, hash } = this.#want
+    const want = this.#want
+    const { catalog } = this.#owner
     // an app that was being stopped starts anew, because its files may have changed
     if (!this.#isOffered) this.#replace()
-    const { spec, archive } = await this.#find(signal)
+    if (want.hash !== undefined && !catalog.has(want.hash)) this.#publish({ state: 'fetching' })
+    const code = await catalog.ordered(this.app, want, this.#owner.isProven(this.app, want), signal)
     signal.throwIfAborted()
-    const before = this.#runner
-    const isSame = before?.spec.file === spec.file && before.spec.version === spec.version
-    if (isSame && before.state !== 'failed' && before.state !== 'stopped') {
+    const { state = 'stopped' } = this.#runner ?? {}
+    if (code.identity === this.#code?.identity && state !== 'failed' && state !== 'stopped') {
       this.#isCurrent = true
-      return this.#publish({ state: before.state, holds: this.#held() })
+      return this.#publish({ state, holds: this.#held() })
     }
     let isFirst = false
-    if (hash !== undefined) {
+    if (want.hash !== undefined) {
       this.#publish({ state: 'ready', holds: this.#held() })
-      isFirst = await this.#owner.waitForTurn(this.app, this.#want, signal)
+      isFirst = await this.#owner.waitForTurn(this.app, want, signal)
     }
     this.#publish({ state: 'starting', tried: true })
+    const runner = await this.#launch(code, isFirst, signal)
+    this.#adopt(runner, code)
+    this.#isCurrent = want === this.#want
+    this.#publish({ version: code.spec.version })
+    this.#changed(runner.state, runner.why)
+  }
+
+  async #launch({ spec }: AppCode, isOnProbation: boolean, signal: AbortSignal): Promise<AppRunner> {
     const runner: AppRunner = new AppRunner(spec, this.#owner, this.#listener((state, why) => {
       if (this.#runner === runner) this.#changed(state, why)
     }))
     try {
       await runner.start()
-      if (isFirst) await runner.staysUp(probationMs)
+      if (isOnProbation) await runner.staysUp(probationMs)
       signal.throwIfAborted()
+      return runner
     } catch (error) {
       await runner.stop()
       throw error
     }
-    const { concurrency, queue } = spec.config
-    const hasSameLimits = before?.spec.config.concurrency === concurrency && before.spec.config.queue === queue
-    if (!hasSameLimits) this.#withdrawService()
-    // the new version receives all new tasks, and the old one finishes its own
+  }
+
+  /** Gives all new tasks to a runner. The one before finishes its own. */
+  #adopt(runner: AppRunner, code: AppCode): void {
+    const [before, after] = [this.#runner?.spec.config, code.spec.config]
+    if (before?.concurrency !== after.concurrency || before.queue !== after.queue) this.#withdrawService()
     this.#replace()
     this.#runner = runner
-    this.#archive = archive
-    this.#isCurrent = order === this.#want.order
+    this.#code = code
     this.#serve()
-    this.#publish({ order, version: spec.version })
-    this.#changed(runner.state, runner.why)
   }
 
   #listener(changed: RunnerOwner['changed']): RunnerOwner {
@@ -234,9 +271,9 @@ export class Slot {
   #replace(): void {
     const runner = this.#runner
     if (!runner) return
-    this.#replaced.set(runner, this.#archive)
+    this.#replaced.set(runner, this.archive)
     this.#runner = undefined
-    this.#archive = undefined
+    this.#code = undefined
     this.#ends(runner.finish(this.#owner.graceMs).finally(() => this.#replaced.delete(runner)))
   }
 
@@ -254,9 +291,7 @@ export class Slot {
       (input: unknown, call) => {
         const { streams, signal } = call
         const options = { streams, signal, emit: (value: unknown) => call.emit(value) }
-        // a call runs at most once, so only jobs are repeated after a crash
-        if (!(call instanceof JobCall)) return this.#current.run(input, options)
-        return this.#recovery.run(call.delivery.token, input, options)
+        return this.#perform(input, options, call instanceof JobCall ? call.delivery.token : undefined)
       },
       {
         ...(concurrency !== undefined && { concurrency }),
@@ -267,32 +302,30 @@ export class Slot {
     )
   }
 
-  /** Finds the app that the order names. Downloads it if necessary. */
-  async #find(signal: AbortSignal): Promise<{ spec: AppSpec; archive: string | undefined }> {
-    const { hash } = this.#want
-    const [folder = ''] = this.app.split('/')
-    const { distribution, store } = this.#owner
-    if (hash === undefined) {
-      return { spec: await findApp(this.app, join(this.#owner.folder, folder)), archive: undefined }
+  /** A task that still waited for a replaced runner goes to its successor. */
+  async #perform(input: unknown, options: TaskOptions, token: string | undefined): Promise<unknown> {
+    for (;;) {
+      const runner = this.#current
+      try {
+        // a call runs at most once, so only jobs are repeated after a crash
+        return await (token === undefined ? runner.run(input, options) : this.#recovery.run(token, input, options))
+      } catch (error) {
+        const isUnsent = error instanceof TelepathineError && error.code === 'ERR_DRAINING'
+        if (!isUnsent || runner === this.#runner) throw error
+      }
     }
-    if (!store.find(hash)) this.#publish({ state: 'fetching' })
-    const stored = await distribution.get(hash, () => this.#owner.holders(this.app, hash), signal)
-    // orders are not signed, so they must neither go back to an old version nor start another app's code
-    const { app, version, sha256 } = stored.manifest
-    const [last = stored] = store.versions(app)
-    if (app !== folder) throw denied(`the manifest must be for app ${folder}, got ${app}`)
-    if (version < last.manifest.version) {
-      throw denied(`version ${version} of ${app} is older than version ${last.manifest.version}, which is here`)
-    }
-    const tree = await store.unpacked(stored.manifest)
-    await store.keep(stored)
-    return { spec: await findApp(this.app, tree, stored.manifest.version), archive: sha256 }
+  }
+
+  /** Peers of earlier releases find a version only by this status, also on a peer that does not run it. */
+  #publishHeld(): void {
+    const holds = this.#held()
+    if (this.#standing.state === 'stopped' && holds !== this.#standing.holds) this.#publish({ holds })
   }
 
   /** The manifest that other peers can download here. */
   #held(): string | undefined {
     const { hash } = this.#want
-    return hash !== undefined && this.#owner.store.find(hash) ? hash : undefined
+    return hash !== undefined && this.#owner.catalog.has(hash) ? hash : undefined
   }
 
   /** Handles a changed state of the present runner. */
@@ -315,14 +348,14 @@ export class Slot {
   async #end(graceMs: number, goesOn?: AbortSignal): Promise<void> {
     this.#isOffered = false
     this.#withdrawService()
-    const timer = setTimeout(() => void this.abandon(), Math.min(graceMs, timerMsMax))
-    goesOn?.addEventListener('abort', () => clearTimeout(timer))
+    const cancel = afterLong(this.#owner.clock, graceMs, () => void this.abandon())
+    goesOn?.addEventListener('abort', cancel)
     while (this.#ending.size > 0) await Promise.all(this.#ending)
-    clearTimeout(timer)
+    cancel()
     if (goesOn?.aborted === true) return
     const runner = this.#runner
     this.#runner = undefined
-    this.#archive = undefined
+    this.#code = undefined
     await runner?.stop()
   }
 

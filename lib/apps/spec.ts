@@ -44,6 +44,11 @@ export function isAppName(name: unknown): name is string {
   return typeof name === 'string' && namePattern.test(name)
 }
 
+/** The folder in the name of an app. */
+export function folderOf(app: string): string {
+  return app.slice(0, app.indexOf('/'))
+}
+
 /**
  * Checks the name of an app: `folder/worker`.
  *

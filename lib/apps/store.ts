@@ -1,6 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { mkdir, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { systemClock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
 import { checkFormat, formatOf, writeWhole } from '../common/stored.js'
 import {
@@ -18,8 +19,18 @@ export interface StoredVersion {
   readonly hash: string
 }
 
-/** Versions kept of each app: the latest, and the one before for a rollback. */
+/** The latest versions of each app are kept even if no order needs them. */
 const versionsKept = 2
+
+/** What a store needs to know of its host. */
+export interface StoreOwner {
+  /** Whether an app from this archive runs. */
+  runs(sha256: string): boolean
+  /** Whether the version with this manifest must be kept. */
+  needs(hash: string): boolean
+  /** Unix time in milliseconds. */
+  now(): number
+}
 
 /**
  * The deployed apps of a peer on disk. Archives and unpacked folders are named by the hash of the archive, manifests by
@@ -37,15 +48,14 @@ export class Store {
   readonly #unpacking = new Map<string, Promise<string>>()
   /** Archives of removed versions that may still run. */
   readonly #outdated = new Set<string>()
-  readonly #runs: (sha256: string) => boolean
+  readonly #owner: StoreOwner
   #opened: Promise<void> | undefined
   #keeping: Promise<void> = Promise.resolve()
 
-  /** @param runs returns whether an app from this archive runs */
-  constructor(folder: string, verifier: ManifestVerifier, runs: (sha256: string) => boolean) {
+  constructor(folder: string, verifier: ManifestVerifier, runs: StoreOwner['runs'], owner: Partial<StoreOwner> = {}) {
     this.#folder = folder
     this.#verifier = verifier
-    this.#runs = runs
+    this.#owner = { runs, needs: () => false, now: () => systemClock.wall(), ...owner }
   }
 
   /**
@@ -75,12 +85,13 @@ export class Store {
   /**
    * Reads a manifest. Verifies that it is signed, for this cluster, and no older than the stored versions.
    *
+   * @param lowest the lowest acceptable version, if older ones are wanted
    * @throws TelepathineError `ERR_DENIED`
    */
-  verify(signed: unknown): StoredVersion {
-    const manifest = this.#verifier.check(signed, Date.now())
+  verify(signed: unknown, lowest?: number): StoredVersion {
+    const manifest = this.#verifier.check(signed, this.#owner.now())
     const version = versionOf(manifest, signed as SignedManifest)
-    this.#checkVersion(version)
+    this.#checkVersion(version, lowest)
     return version
   }
 
@@ -102,13 +113,14 @@ export class Store {
   }
 
   /**
-   * Stores a version whose archive is in the store, and removes all but the last two versions of its app. A version
-   * that still runs is removed with the next call.
+   * Stores a version whose archive is in the store. Removes the versions of its app that are neither needed nor among
+   * the last two. One that still runs is removed with the next call.
    *
+   * @param lowest as for {@link Store.verify}
    * @throws TelepathineError `ERR_DENIED` if a later version was stored in the meantime
    */
-  keep(version: StoredVersion): Promise<void> {
-    const keeping = this.#keeping.then(() => this.#keep(version))
+  keep(version: StoredVersion, lowest?: number): Promise<void> {
+    const keeping = this.#keeping.then(() => this.#keep(version, lowest))
     this.#keeping = keeping.catch(() => undefined)
     return keeping
   }
@@ -124,16 +136,17 @@ export class Store {
     return unpacking
   }
 
-  async #keep(added: StoredVersion): Promise<void> {
+  async #keep(added: StoredVersion, lowest: number | undefined): Promise<void> {
     const { app, version } = added.manifest
     if (this.find(added.hash)) return
-    this.#checkVersion(added)
+    this.#checkVersion(added, lowest)
     const folder = join(this.#folder, 'manifests', app)
     await mkdir(folder, { recursive: true, mode: 0o700 })
     await writeWhole(join(folder, `${version}.json`), JSON.stringify({ ...formatOf('manifest'), ...added.signed }))
     this.#add(added)
-    const removed = this.versions(app).slice(versionsKept)
-    this.#versions.set(app, this.versions(app).slice(0, versionsKept))
+    const older = this.versions(app).slice(versionsKept)
+    const removed = older.filter((each) => each !== added && !this.#owner.needs(each.hash))
+    this.#versions.set(app, this.versions(app).filter((each) => !removed.includes(each)))
     for (const { manifest } of removed) {
       await rm(join(folder, `${manifest.version}.json`), { force: true })
       this.#outdated.add(manifest.sha256)
@@ -141,14 +154,14 @@ export class Store {
     await this.#removeOutdated()
   }
 
-  #checkVersion({ manifest, hash }: StoredVersion): void {
+  #checkVersion({ manifest, hash }: StoredVersion, lowest: number | undefined): void {
     const { app, version } = manifest
-    const [last] = this.versions(app)
-    if (last && version < last.manifest.version) {
-      const rule = `version of ${app} must be at least ${last.manifest.version}, got ${version}`
+    const limit = lowest ?? this.versions(app)[0]?.manifest.version ?? 0
+    if (version < limit) {
+      const rule = `version of ${app} must be at least ${limit}, got ${version}`
       throw denied(`${rule}: to go back to an older one, deploy with --rollback`)
     }
-    if (last && version === last.manifest.version && hash !== last.hash) {
+    if (this.versions(app).some((each) => each.manifest.version === version && each.hash !== hash)) {
       throw denied(`version ${version} of ${app} already exists with other contents: deploy a higher one`)
     }
   }
@@ -157,7 +170,7 @@ export class Store {
   async #removeOutdated(): Promise<void> {
     for (const sha256 of this.#outdated) {
       if (this.#isKept(sha256)) this.#outdated.delete(sha256)
-      else if (!this.#runs(sha256) && !this.#unpacking.has(sha256)) {
+      else if (!this.#owner.runs(sha256) && !this.#unpacking.has(sha256)) {
         this.#outdated.delete(sha256)
         await rm(this.archivePath(sha256), { force: true })
         await rm(this.#tree(sha256), { recursive: true, force: true })

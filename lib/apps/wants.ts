@@ -32,7 +32,7 @@ export interface Standing {
   readonly state: 'fetching' | 'ready' | 'starting' | 'running' | 'waiting' | 'failed' | 'stopped'
   /** The order that this status is about. */
   readonly order: string
-  /** The version that runs, or ran last; undefined for an app of the peer's own folder. */
+  /** The version that runs or ran last, also after a failed order; undefined for an app of the peer's own folder. */
   readonly version: number | undefined
   /** Hash of the manifest that other peers can download here; undefined: none. */
   readonly holds: string | undefined
@@ -40,6 +40,13 @@ export interface Standing {
   readonly error: string | undefined
   /** Whether this peer started the app for this order. If so, a failure is the app's fault, not the peer's. */
   readonly tried: boolean
+}
+
+/** A version of an app folder. */
+export interface VersionName {
+  /** Hash of the manifest; undefined: the app in each peer's own folder, whose version is 0. */
+  readonly hash: string | undefined
+  readonly version: number
 }
 
 /** Prefixes of the keys for orders and for each peer's status. The name of the app follows. */
@@ -51,6 +58,7 @@ export const standingStates: readonly Standing['state'][] = [
   'fetching', 'ready', 'starting', 'running', 'waiting', 'failed', 'stopped',
 ]
 const peersMax = 100_000
+const versionsMax = 256
 /** Longest published error message, in characters. */
 export const errorLengthMax = 2_000
 /** Largest accepted lead of another peer's clock. An order from the distant future could never be replaced. */
@@ -73,7 +81,7 @@ export function readWant(value: unknown, now: number): Want | undefined {
   if (!isWhole(at, now + aheadMsMax)) return undefined
   if (typeof run !== 'boolean' || typeof order !== 'string' || !/^[0-9a-f]{16}$/.test(order)) return undefined
   if (peers !== undefined && !isWhole(peers, peersMax)) return undefined
-  if (hash !== undefined && (typeof hash !== 'string' || !/^[0-9a-f]{64}$/.test(hash))) return undefined
+  if (hash !== undefined && !isHash(hash)) return undefined
   if (version !== undefined && !isWhole(version, Number.MAX_SAFE_INTEGER)) return undefined
   return { run, order, at, peers, hash, version }
 }
@@ -91,6 +99,15 @@ export function readStanding(value: unknown): Standing | undefined {
     error: typeof error === 'string' ? error.slice(0, errorLengthMax) : undefined,
     tried: tried === true,
   }
+}
+
+/** Reads a published or stored list of versions, without its malformed entries. */
+export function readVersions(value: unknown): VersionName[] {
+  return (Array.isArray(value) ? value.slice(0, versionsMax) : []).flatMap((each): VersionName[] => {
+    const { hash, version } = (each ?? {}) as Partial<Record<keyof VersionName, unknown>>
+    if (hash === undefined && version === 0) return [{ hash, version }]
+    return isHash(hash) && isWhole(version, Number.MAX_SAFE_INTEGER) ? [{ hash, version }] : []
+  })
 }
 
 /** The app in the key of an order; undefined for other keys. */
@@ -112,6 +129,10 @@ export function chosenPeers(app: string, want: Want, hosts: readonly string[]): 
 export function rankedPeers(app: string, peers: readonly string[]): string[] {
   const ranked = peers.map((peer) => ({ peer, rank: createHash('sha256').update(`${app}\n${peer}`).digest('hex') }))
   return ranked.sort((a, b) => (a.rank < b.rank ? -1 : 1)).map(({ peer }) => peer)
+}
+
+function isHash(value: unknown): value is string {
+  return typeof value === 'string' && /^[0-9a-f]{64}$/.test(value)
 }
 
 function isWhole(value: unknown, max: number): value is number {

@@ -18,6 +18,12 @@ interface StartOptions extends AskOptions {
   readonly timeout: number
 }
 
+interface KnownVersions {
+  readonly versions: readonly SignedManifest[]
+  readonly highest?: number
+  readonly previous?: Readonly<Record<string, SignedManifest>>
+}
+
 /** Adds the command `start`: starts a worker app on every peer. */
 export function start(program: Command): void {
   peerCommand(program, 'start')
@@ -25,7 +31,7 @@ export function start(program: Command): void {
     .argument('<app>', 'apps/<folder>/<worker>')
     .option('--sign <file>', 'deploy the local app, signed with this private key (see keygen --deploy)')
     .option('--peers <number>', 'number of peers that run the app (default: all)', integer(1, 100_000))
-    .option('--rollback', 'return to the previous version; requires --sign')
+    .option('--rollback', 'return to the version that ran before; requires --sign')
     .option('--cluster <name>', 'name of the cluster in the signature', 'telepathine')
     .option('--no-trial', 'do not start the app locally first')
     .option('--timeout <seconds>', 'time to wait for the peers', integer(1, 86_400), 60)
@@ -67,13 +73,15 @@ async function deploy(
 ): Promise<string> {
   const { deployApp, findApp, packApp, tryApp } = await import('../apps/index.js')
   const [folder = ''] = app.split('/')
-  const { versions } = (await client.ask(`/apps/${folder}`)) as { versions: readonly SignedManifest[] }
-  const known = versions.map(({ text }) => JSON.parse(text) as Manifest)
-  const version = (known[0]?.version ?? 0) + 1
+  // a peer of an earlier release answers only with its own versions
+  const { versions, highest = 0, previous } = (await client.ask(`/apps/${folder}`)) as KnownVersions
+  const known = versions.map(manifestOf)
+  const version = Math.max(highest, known[0]?.version ?? 0) + 1
   const signing = { app: folder, version, cluster: options.cluster, privateKey }
   const tell = (text: string): void => (options.json ? undefined : print(plain(text)))
   if (options.rollback) {
-    const before = known[1]
+    const ran = previous?.[app]
+    const before = ran ? manifestOf(ran) : known[1]
     if (!before) throw new Error(`${client.name} has no previous version of ${folder}`)
     tell(`goes back to what was version ${before.version}, as version ${version}`)
     return send(client, deployApp(before, signing), progress, signal)
@@ -98,6 +106,10 @@ async function deploy(
   const { archive, ...rest } = packed
   const isThere = known.some(({ sha256 }) => sha256 === packed.sha256)
   return await send(client, deployApp(isThere ? rest : { ...rest, archive }, signing), progress, signal)
+}
+
+function manifestOf({ text }: SignedManifest): Manifest {
+  return JSON.parse(text) as Manifest
 }
 
 async function send(

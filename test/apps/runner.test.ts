@@ -3,9 +3,9 @@ import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { AppRunner, type RunnerState } from '../../lib/apps/runner.js'
 import { findApp } from '../../lib/apps/spec.js'
-import { systemClock } from '../../lib/common/clock.js'
 import { isAlive } from '../cli/fixtures/demo.js'
 import { until } from '../fixtures/until.js'
+import { clock as realClock } from './fixtures/clock.js'
 
 const folder = join(import.meta.dirname, 'fixtures/apps/zoo')
 
@@ -21,7 +21,7 @@ async function zoo(t: Test, worker: string, config: object = {}, variables: stri
   const states: Zoo['states'] = []
   const news: unknown[] = []
   const printed: string[] = []
-  const options = { variables, clock: systemClock }
+  const options = { variables, clock: realClock }
   const runner = new AppRunner({ ...spec, config: { ...spec.config, ...config } }, options, {
     changed: (state, why) => void states.push([state, why]),
     news: value => void news.push(value),

@@ -1,12 +1,11 @@
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { Slot, type SlotOwner } from '../../lib/apps/slot.js'
-import type { Store } from '../../lib/apps/store.js'
-import type { Distribution } from '../../lib/apps/distribution.js'
+import { findApp } from '../../lib/apps/spec.js'
 import type { Standing, Want } from '../../lib/apps/wants.js'
-import { systemClock } from '../../lib/common/clock.js'
 import type { Dispatcher, Handler } from '../../lib/work/index.js'
 import { tempFolder } from './fixtures/archive.js'
+import { clock } from './fixtures/clock.js'
 import { writeFiles } from './fixtures/hosts.js'
 
 /** Answers whatever it is asked, but for one thing. */
@@ -34,26 +33,19 @@ async function slotFor(t: Test, programs: Readonly<Record<string, string>>, more
       return async () => void (handler = undefined)
     },
   }
-  const keptOf = (version: string) => ({
-    hash: version,
-    manifest: { app: 'zoo', version: Number(version), sha256: version },
-    signed: { text: '', signature: '' },
-  })
-  const store = {
-    find: (hash: string) => keptOf(hash),
-    versions: () => [],
-    unpacked: async ({ sha256 }: { sha256: string }) => join(folder, sha256),
-    keep: async () => undefined,
+  const codeOf = async (app: string, hash = '') => {
+    return { spec: await findApp(app, join(folder, hash), Number(hash)), archive: hash, identity: hash }
   }
-  const distribution = { get: async (hash: string) => keptOf(hash) }
   const owner: SlotOwner = {
     work: work as Dispatcher,
-    store: store as unknown as Store,
-    distribution: distribution as unknown as Distribution,
-    folder,
+    catalog: {
+      has: () => true,
+      ran: () => [],
+      ordered: (app, { hash }) => codeOf(app, hash),
+      earlier: (app, { hash }) => codeOf(app, hash),
+    },
     variables: [],
-    clock: systemClock,
-    holders: () => [],
+    clock,
     graceMs: 30_000,
     waitForTurn: async () => false,
     isProven: () => false,

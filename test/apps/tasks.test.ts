@@ -1,16 +1,7 @@
 import t from 'tap'
 import { Tasks, type TaskOptions } from '../../lib/apps/tasks.js'
-import { type Clock, systemClock } from '../../lib/common/clock.js'
 import { virtualTime } from '../fixtures/virtualtime.js'
-
-/** Unlike the timers of the system's clock, these keep the process alive. */
-const clock: Clock = {
-  ...systemClock,
-  after(ms, run) {
-    const timer = setTimeout(run, ms)
-    return () => clearTimeout(timer)
-  },
-}
+import { clock } from './fixtures/clock.js'
 
 /** Tasks, and what was cancelled of them. */
 function tasksOf(idleMs = 0) {

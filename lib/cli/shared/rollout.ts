@@ -64,7 +64,8 @@ export function summarize({ app, peers, complete }: Rollout, wanted: 'running' |
   const rows = Object.entries(peers).toSorted(([a], [b]) => (a < b ? -1 : 1))
   for (const [peer, { state, version, error }] of rows) {
     const which = version === undefined || state !== 'running' ? '' : ` version ${version}`
-    print(plain(`${peer}  ${state}${which}${error === undefined ? '' : `: ${error}`}`))
+    const stays = version === undefined || state !== 'failed' ? '' : `; version ${version} stays`
+    print(plain(`${peer}  ${state}${which}${error === undefined ? '' : `: ${error}`}${stays}`))
   }
   const count = rows.filter(([, { state }]) => state === wanted).length
   print(`${app} ${wanted === 'running' ? 'runs' : 'is stopped'} on ${count} of ${rows.length} peers`)
