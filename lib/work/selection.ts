@@ -1,3 +1,4 @@
+import { types } from 'node:util'
 import { hash32 } from '../gossip/hash.js'
 import type { Random } from '../gossip/random.js'
 
@@ -93,18 +94,33 @@ function byKey<C extends Choosable>(key: string, candidates: readonly C[]): C {
   return best
 }
 
-/** Orders loads: numbers and dates by value, then strings, then everything else as equal. */
+/** Orders loads: numbers and dates by value, then strings, then arrays element by element, then everything else. */
 export function compareStatus(a: unknown, b: unknown): number {
   const order = rank(a) - rank(b)
   if (order !== 0) return order
+  if (Array.isArray(a)) return compareLists(a, b as unknown[])
+  if (!isComparable(a) || !isComparable(b)) return 0
   const [x, y] = [a as number, b as number]
   return x < y ? -1 : x > y ? 1 : 0
 }
 
+function compareLists(a: readonly unknown[], b: readonly unknown[]): number {
+  for (let i = 0; i < a.length && i < b.length; i++) {
+    const order = compareStatus(a[i], b[i])
+    if (order !== 0) return order
+  }
+  return a.length - b.length
+}
+
 function rank(status: unknown): number {
-  if (typeof status === 'bigint') return 0
   if (typeof status === 'string') return 1
-  return status === null || typeof status === 'boolean' || Number.isNaN(Number(status)) ? 2 : 0
+  if (Array.isArray(status)) return 2
+  return isComparable(status) && typeof status !== 'boolean' && !Number.isNaN(Number(status)) ? 0 : 3
+}
+
+/** Other objects would be compared as text. */
+function isComparable(status: unknown): boolean {
+  return typeof status !== 'object' || types.isDate(status)
 }
 
 /** The tags that a worker must have: one of `any` and all of `all`. An empty list sets no condition. */

@@ -55,11 +55,17 @@ t.test('least-loaded breaks ties by outstanding calls, then at random', async (t
 t.test('statuses sort as numbers, then strings, then the rest', async (t) => {
   const sorted = [-1, 0.5, 3n, new Date(4), 'a', 'b', undefined]
   t.strictSame(sorted.toReversed().sort((x, y) => compareStatus(x, y)).slice(0, 6), sorted.slice(0, 6))
-  for (const nothing of [undefined, null, NaN, {}, true, [1, 2]]) {
+  for (const nothing of [undefined, null, NaN, {}, true, { toString: 1 }]) {
     t.ok(compareStatus(nothing, 'zzz') > 0)
     t.ok(compareStatus(1e9, nothing) < 0)
     t.equal(compareStatus(nothing, undefined), 0)
   }
+})
+
+t.test('statuses that are arrays compare element by element', async (t) => {
+  const sorted = [1e9, 'zzz', [], [9], [9, 0], [9, 2], [9, 10], [10], [10, 0], [[9], 1], [[10], 0], {}]
+  t.strictSame(sorted.toReversed().sort(compareStatus), sorted)
+  t.equal(compareStatus([1, 'a'], [1, 'a']), 0)
 })
 
 t.test('round-robin takes turns', async (t) => {
