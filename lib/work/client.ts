@@ -8,7 +8,7 @@ import { Deadlines } from './deadlines.js'
 import { CallError, noWorker, refusalError, RemoteError } from './errors.js'
 import {
   countMessage, MessageKind, newMessage, pieceBytesMax, readU32, Refusal, refusalBytes, replyFormShift, replyHeadBytes,
-  replyPieces,
+  replyPieces, serialsMessages,
 } from './frame.js'
 import { chunkCost } from './incoming.js'
 import { type KeyLane, KeyLanes } from './keylanes.js'
@@ -22,6 +22,9 @@ import { leastBusy, sample } from './selection.js'
 import type { PeerSession, PeerSessions } from './session.js'
 import type { OutcomeCounts } from './stats.js'
 import { publishAttempt } from './tracing.js'
+
+/** Interval at which workers are asked whether they still have the calls without a deadline. */
+const verifyMs = 5_000
 
 /** Counters of the calls from this peer. */
 export interface ClientCounts {
@@ -63,6 +66,7 @@ export class Client {
   /** Calls between two attempts, or waiting for answers to probes. */
   readonly #pausing = new Set<OutgoingCall>()
   #lastSerial = 0
+  #cancelVerify: (() => void) | undefined
 
   constructor(parts: ClientParts) {
     const { clock, random } = parts.port
@@ -121,7 +125,10 @@ export class Client {
     for (const call of [...this.#pausing, ...this.#lanes.held(), ...sent]) {
       if (owner === undefined || call.spec.owner === owner) this.cancel(call, 'ERR_STOPPED', why)
     }
-    if (this.pending === 0) this.#deadlines.stop()
+    if (this.pending > 0) return
+    this.#deadlines.stop()
+    this.#cancelVerify?.()
+    this.#cancelVerify = undefined
   }
 
   // ---- messages from workers: each method returns false when the message is malformed
@@ -235,6 +242,25 @@ export class Client {
     this.#probes.answered(session.name)
   }
 
+  #verifyLater(): void {
+    this.#cancelVerify ??= this.#parts.port.clock.after(verifyMs, () => this.#verifyEndless())
+  }
+
+  /**
+   * A worker that took this peer for dead has dropped its calls, and this peer may see no lost connection. Without a
+   * deadline, such a call would never end. The worker refuses those that it does not know.
+   */
+  #verifyEndless(): void {
+    this.#cancelVerify = undefined
+    const oldAt = this.#parts.port.clock.now() - verifyMs
+    for (const session of this.#parts.sessions.values()) {
+      const endless = session.outgoing.values().filter(({ dueAt }) => dueAt === Infinity)
+      if (endless.length > 0) this.#verifyLater()
+      const old = endless.filter(({ spec }) => spec.beganAt <= oldAt)
+      for (const message of serialsMessages(MessageKind.verifyRunning, old)) session.post(message)
+    }
+  }
+
   // ---- attempts
 
   #begin(call: OutgoingCall): void {
@@ -294,6 +320,7 @@ export class Client {
     call.spec.trace?.attempted(peer)
     publishAttempt(port.name, call.spec.service, peer, call.attempt)
     const budgetMs = call.dueAt === Infinity ? Infinity : call.dueAt - port.clock.now()
+    if (budgetMs === Infinity) this.#verifyLater()
     // the message of the previous attempt may still be unsent
     if (call.attempt > 1) call.message = Buffer.from(call.message)
     addressAttempt(call.message, serial, call.attempt, budgetMs)
