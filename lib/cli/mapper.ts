@@ -38,11 +38,14 @@ async function run(options: Options): Promise<void> {
   const self = new nanite.Mapper(peer)
   const { stdin: input, stdout: output } = process
   const isTerminal = input.isTTY && output.isTTY
+  peer.on('error', (error) => {
+    if (error instanceof nanite.LostPushError && !isTerminal) process.exitCode = 1
+  })
   try {
     await waitForAgents(self)
     if (isTerminal) output.write(`${peer.name}, agents in reach:\n${tableOf(self)}`)
     await runShell(self, { input, output, isTerminal, history: options.history })
-    await self.stop({ grace: isTerminal ? 0 : answersMs })
+    await self.stop(isTerminal ? {} : { grace: answersMs })
   } finally {
     await peer.stop()
   }

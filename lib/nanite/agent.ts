@@ -1,15 +1,18 @@
 import { createDebug } from '../common/debug.js'
-import { refuse } from '../common/arguments.js'
+import { isThenable, refuse } from '../common/arguments.js'
 import { checkTexts } from '../common/options.js'
 import { type PeerPort, portOf } from '../peer/port.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Telepathine } from '../telepathine.js'
 import { Dispatcher, type Call, type Withdraw } from '../work/index.js'
+import { EncodedValue } from '../work/payload.js'
 import { attach, type Actor } from './actor.js'
 import type { Advert } from './agentregistry.js'
 import { FileExchange, type BroadcastOptions, type FileDelivery, type FileReader } from './files.js'
+import { PushInbox, type PushOutcome } from './inbox.js'
+import { Reporter } from './losses.js'
 import { Mapper } from './mapper.js'
-import { agentSettings, checkStatus, stopSettings, type AgentSettings } from './options.js'
+import { agentSettings, checkStatus, graceMsDefault, stopSettings, type AgentSettings } from './options.js'
 import { exceptionHandlerOf, perform, Routes, type Action } from './routes.js'
 import { StatusPublisher } from './statuspublisher.js'
 import type { AgentOptions, Authorize, Deliverable, StopOptions } from './types.js'
@@ -17,8 +20,8 @@ import { decodeRequest, encodeIntermediate, encodeOutcome, encodeResult, queuedN
 
 const log = createDebug('telepathine:nanite')
 
-/** How long `stop` waits for running requests, in ms. */
-const graceMsDefault = 30_000
+/** The highest `maxPayloadBytes`. The dispatcher applies its own limit to a result. */
+const resultBytesMax = 2 ** 30
 
 /** The authorization of requests, and the answer to those that are denied. */
 interface Security {
@@ -47,6 +50,7 @@ export class Agent {
   readonly #routes = new Routes()
   readonly #tags: Set<string>
   readonly #files: FileExchange
+  readonly #inbox: PushInbox
   #status: (() => unknown) | undefined
   #security: Security | undefined
   #mapper: Mapper | undefined
@@ -66,7 +70,10 @@ export class Agent {
     this.#files = new FileExchange(peer, this.#work, this.#settings)
     const serve = (input: unknown, call: Call): AsyncGenerator => this.#serve(input, call)
     this.#withdraw = this.#work.serve(serviceName, serve, { concurrency: this.#settings.prefetch })
-    const advert = (): Advert => ({ services: this.services, tags: this.tags, pingMs: this.#settings.pingMs })
+    const run = (deliverable: Deliverable): Promise<PushOutcome> => this.#servePush(deliverable)
+    this.#inbox = new PushInbox({ port: this.#port, work: this.#work, reporter: new Reporter(peer), run })
+    const { pingMs } = this.#settings
+    const advert = (): Advert => ({ services: this.services, tags: this.tags, pingMs, capacity: this.#inbox.capacity })
     this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#status)
   }
 
@@ -153,7 +160,8 @@ export class Agent {
    * Sends a file to all agents that subscribe to its domain; see {@link Agent.subscribe_to_files}. A relative path
    * starts from `file_root`, or else from the working directory.
    *
-   * @throws TelepathineError (by rejection) `ERR_KEY` for an invalid destination, `ERR_TOO_LARGE`, `ERR_OPTION`
+   * @throws TelepathineError (by rejection) `ERR_KEY` for an invalid destination, `ERR_TOO_LARGE`, `ERR_OPTION`;
+   * `ERR_OVERLOAD` if 10,000 files wait
    * @throws the system's error (by rejection) if the file cannot be read
    */
   broadcast_file(path: string, options?: BroadcastOptions): Promise<FileDelivery> {
@@ -183,10 +191,11 @@ export class Agent {
 
   /**
    * Stops the agent: no new requests arrive, and running and waiting ones may finish within `grace` milliseconds,
-   * 30,000 by default. The peer keeps running.
+   * 30,000 by default. So may its files and its own pushes. A push that it must abandon is a {@link LostPushError}. The
+   * peer keeps running.
    */
   stop(options?: StopOptions): Promise<void> {
-    return (this.#stopped ??= this.#stop(stopSettings(options, graceMsDefault)))
+    return (this.#stopped ??= this.#stop(stopSettings(options) ?? graceMsDefault))
   }
 
   /** The same as {@link Agent.stop}, for `await using`. */
@@ -195,10 +204,12 @@ export class Agent {
   }
 
   async #stop(grace: number): Promise<void> {
+    const { clock } = this.#port
+    const endAt = clock.now() + grace
     this.#publisher.stop()
     const consumers = Array.from(this.#consumers.values(), (withdraw) => withdraw({ grace }))
-    await Promise.all([this.#withdraw({ grace }), this.#files.stop(grace), ...consumers])
-    await this.#mapper?.stop()
+    await Promise.all([this.#withdraw({ grace }), this.#inbox.stop(grace), this.#files.stop(grace), ...consumers])
+    await this.#mapper?.stopWithin(endAt - clock.now())
     await this.#work.stop()
   }
 
@@ -206,17 +217,33 @@ export class Agent {
     const request = decodeRequest(input)
     if (request === undefined) throw new TelepathineError('ERR_VALUE', 'not a request')
     const action = this.#routes.find(request.type)
-    if (action === undefined) throw new TelepathineError('ERR_NO_WORKER', `${request.type} is not served here`)
+    // The mapper may know the routes of an earlier incarnation. This refusal sends it to another agent.
+    if (action === undefined) throw new TelepathineError('ERR_DRAINING', `${request.type} is not served here`)
     const deliverable: Deliverable = Object.freeze({
       ...request, from: call.from, deadline: call.deadline, signal: call.signal,
     })
-    if (!(await this.#isAllowed(deliverable))) return encodeResult(this.#security?.deny)
+    if (!(await this.#isAllowed(deliverable))) return sealResult(this.#security?.deny)
     try {
-      return encodeResult(yield* this.#run(action, deliverable))
+      return yield* this.#run(action, deliverable, sealResult)
     } catch (error) {
       this.#handleException(action, deliverable, error)
       throw error
     }
+  }
+
+  /** An action that throws has run, too. */
+  async #servePush(deliverable: Deliverable): Promise<PushOutcome> {
+    const action = this.#routes.find(deliverable.type)
+    if (action === undefined) return 'ERR_NO_WORKER'
+    if (!(await this.#isAllowed(deliverable))) return 'ERR_DENIED'
+    try {
+      const steps = this.#run(action, deliverable, () => undefined)
+      for await (const _ of steps) deliverable.signal.throwIfAborted()
+    } catch (error) {
+      log('%s, pushed by %s: %O', deliverable.type, deliverable.from, error)
+      this.#handleException(action, deliverable, error)
+    }
+    return 'done'
   }
 
   /** Consumes the queue for all routes that are served now, and for no others. */
@@ -245,7 +272,7 @@ export class Agent {
       for (;;) {
         const { done, value } = await replies.next()
         if (done !== true) continue
-        const [result] = value as readonly unknown[]
+        const [result] = unseal(value)
         return encodeOutcome({ identity, result, error: undefined })
       }
     } catch (error) {
@@ -255,17 +282,18 @@ export class Agent {
     }
   }
 
-  /** Runs an action: yields its intermediate results, and returns its result. */
-  async *#run(action: Action, deliverable: Deliverable): AsyncGenerator<unknown, unknown> {
-    const outcome: unknown = await perform(action, deliverable)
+  /** Runs an action: yields its intermediate results, and returns what `seal` makes of its result. */
+  async *#run(action: Action, deliverable: Deliverable, seal: (result: unknown) => unknown): AsyncGenerator {
+    const returned = perform(action, deliverable)
+    const outcome: unknown = isThenable(returned) ? await returned : returned
     const iterator = iteratorOf(outcome)
-    if (iterator === undefined) return outcome
+    if (iterator === undefined) return seal(outcome)
     let isDone = false
     try {
       for (;;) {
         const step = await iterator.next()
         isDone = step.done === true
-        if (isDone) return step.value
+        if (isDone) return seal(step.value)
         yield encodeIntermediate(step.value)
       }
     } finally {
@@ -290,6 +318,21 @@ export class Agent {
       log('on_exception of %s: %O', deliverable.type, another)
     }
   }
+}
+
+/** Encodes a result at once, as the next request may change it. The dispatcher reports one that cannot be encoded. */
+function sealResult(result: unknown): unknown {
+  const reply = encodeResult(result)
+  if (typeof result !== 'object') return reply
+  try {
+    return EncodedValue.of(reply, resultBytesMax)
+  } catch {
+    return reply
+  }
+}
+
+function unseal(reply: unknown): readonly unknown[] {
+  return (reply instanceof EncodedValue ? reply.decode() : reply) as readonly unknown[]
 }
 
 /** Returns a value as an iterator if it is a generator; otherwise undefined. */

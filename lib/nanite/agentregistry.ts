@@ -2,6 +2,7 @@ import type { PeerPort } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
 import type { Choosable } from '../work/selection.js'
 import { agentKey, Announcements, statusKey, type AnnouncementHandlers } from './announcements.js'
+import { Room } from './room.js'
 import type { Candidate } from './types.js'
 
 /** Interval between checks for silent agents, in ms. */
@@ -17,6 +18,8 @@ export interface Advert {
   readonly services: readonly string[]
   readonly tags: readonly string[]
   readonly pingMs: number
+  /** Requests that the agent holds at most. Releases up to 1.1.0 have none, nor a service for pushes. */
+  readonly capacity: number | undefined
 }
 
 /** An agent that this peer has discovered. */
@@ -27,6 +30,7 @@ export class KnownAgent implements Candidate, Choosable {
   status: unknown
   timestamp = 0
   outstanding = 0
+  readonly #room = new Room()
   #isAvailable = false
   #pingMs = 0
   #heardAt = 0
@@ -45,6 +49,10 @@ export class KnownAgent implements Candidate, Choosable {
     return this.outstanding
   }
 
+  get room(): Room {
+    return this.#room
+  }
+
   /** Whether requests can be sent to it. */
   get isAvailable(): boolean {
     return this.#isAvailable
@@ -54,7 +62,8 @@ export class KnownAgent implements Candidate, Choosable {
     this.#isAvailable = isAvailable
   }
 
-  update({ services, tags, pingMs }: Advert): void {
+  update({ services, tags, pingMs, capacity }: Advert): void {
+    this.#room.capacity = capacity
     this.services = services
     this.tags = tags
     this.#pingMs = pingMs
@@ -75,6 +84,8 @@ export class KnownAgent implements Candidate, Choosable {
 export interface AgentRegistryHandlers {
   registered(agent: KnownAgent): void
   unregistered(agent: KnownAgent): void
+  /** An agent may have new routes or tags. */
+  advertised?(): void
   /** The agent died or is silent. Returns whether to remove it from the registry. */
   timedOut(agent: KnownAgent): boolean
 }
@@ -187,6 +198,7 @@ export class AgentRegistry implements AnnouncementHandlers {
     this.#unlist(agent)
     agent.update(advert)
     this.#heard(agent)
+    this.#handlers.advertised?.()
   }
 
   #updateStatus(name: string, status: unknown): void {
@@ -261,10 +273,16 @@ function indexOf(listed: readonly KnownAgent[], identity: string): number {
 
 /** Checks an advert from another peer. Returns undefined if it is invalid. */
 function parseAdvert(value: unknown): Advert | undefined {
-  const { services, tags, pingMs } = (typeof value === 'object' && value !== null ? value : {}) as Partial<Advert>
+  const advert: Partial<Advert> = typeof value === 'object' && value !== null ? value : {}
+  const { services, tags, pingMs, capacity = 0 } = advert
   if (!Array.isArray(services) || !Array.isArray(tags) || !Number.isFinite(pingMs)) return undefined
   if (services.length > servicesMax || tags.length > tagsMax) return undefined
-  return { services: services.filter(isText), tags: tags.filter(isText), pingMs: pingMs as number }
+  return {
+    services: services.filter(isText),
+    tags: tags.filter(isText),
+    pingMs: pingMs as number,
+    capacity: Number.isSafeInteger(capacity) && capacity > 0 ? capacity : undefined,
+  }
 }
 
 function isText(value: unknown): value is string {

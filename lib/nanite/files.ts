@@ -1,24 +1,28 @@
 import { randomBytes } from 'node:crypto'
-import { open, type FileHandle } from 'node:fs/promises'
 import { basename, resolve } from 'node:path'
 import { refuse } from '../common/arguments.js'
 import { Folder } from '../files/folder.js'
 import { nameFault } from '../files/name.js'
 import { TelepathineError } from '../gossip/errors.js'
+import { portOf } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
-import type { CallError, Call, Dispatcher, Withdraw } from '../work/index.js'
+import { settledWithin } from '../work/deadlines.js'
+import type { Call, Dispatcher, RemoteError, Withdraw } from '../work/index.js'
+import { EncodedValue } from '../work/payload.js'
+import { Slots } from '../work/slots.js'
+import { OfferedFile } from './offeredfile.js'
 import { checkFunction, snakeReader } from './options.js'
 import type { MissingAgent } from './types.js'
 
 /** The service from which receivers read an offered file. */
 const readService = 'nanite file'
-/** Size of a read, in bytes. */
-const chunkBytes = 64 * 1024
 /** Most files sent at the same time, and received per subscription. */
 const sendingMax = 64
 const receivingMax = 4
-/** Most waiting offers per subscription. */
-const offersMax = 64
+/** Most broadcasts of an agent that are not complete, and most waiting offers per subscription. */
+const pendingMax = 10_000
+/** Largest `meta`, as for the calls of a dispatcher. */
+const metaBytesMax = 64 << 20
 /** Largest total size of the files written to one folder, in bytes. */
 const folderBytesMax = 2 ** 36
 const timeoutMsDefault = 60_000
@@ -30,9 +34,9 @@ export interface BroadcastOptions {
   domain?: string
   /** The relative path at the receivers, with `/` between its parts. Default: the name of the file. */
   destination?: string
-  /** Any value for the readers. */
+  /** Any value for the readers. It is copied at once. */
   meta?: unknown
-  /** Milliseconds until agents that have not received the file are reported as missing. Default 60,000. */
+  /** Milliseconds from the offer until agents without the file are reported as missing. Default 60,000. */
   timeout?: number
 }
 
@@ -63,9 +67,13 @@ interface Offer {
   readonly meta: unknown
 }
 
-interface OpenFile {
-  readonly handle: FileHandle
-  readonly bytes: number
+/** The checked arguments of a broadcast. */
+interface Broadcast {
+  readonly path: string
+  readonly service: string
+  readonly destination: string
+  readonly meta: EncodedValue
+  readonly timeout: number
 }
 
 /**
@@ -77,7 +85,11 @@ export class FileExchange {
   readonly #work: Dispatcher
   readonly #settings: FileSettings
   /** Files being sent, by the id of the offer. Bounded by {@link sendingMax}. */
-  readonly #open = new Map<string, OpenFile>()
+  readonly #open = new Map<string, OfferedFile>()
+  readonly #sending = new Slots<() => void>(sendingMax, pendingMax)
+  readonly #pending = new Set<Promise<unknown>>()
+  /** The last pending broadcast, by domain and destination. */
+  readonly #latest = new Map<string, Promise<unknown>>()
   /** Functions that end the subscriptions. */
   readonly #withdrawals = new Set<Withdraw>()
   #folder: Promise<Folder> | undefined
@@ -94,24 +106,22 @@ export class FileExchange {
     const { domain = 'global', meta, timeout = timeoutMsDefault, ...rest } = broadcastOptions.read(options)
     const destination = checkDestination(rest.destination ?? basename(path))
     const service = serviceOf(domain)
-    if (this.#open.size >= sendingMax) {
-      throw new TelepathineError('ERR_OVERLOAD', `at most ${sendingMax} files can be sent at the same time`)
+    if (this.#pending.size >= pendingMax) {
+      throw new TelepathineError('ERR_OVERLOAD', `at most ${pendingMax} files can wait to be sent`)
     }
-    const id = randomBytes(16).toString('hex')
-    const handle = await open(resolve(this.#settings.fileRoot ?? '.', path))
+    const broadcast = {
+      path: resolve(this.#settings.fileRoot ?? '.', path), service, destination, timeout,
+      meta: EncodedValue.of(meta, metaBytesMax),
+    }
+    const key = JSON.stringify([domain, destination])
+    const sent = this.#sendAfter(this.#latest.get(key), broadcast)
+    this.#latest.set(key, sent)
+    this.#pending.add(sent)
     try {
-      const bytes = await this.#sizeOf(path, handle)
-      this.#open.set(id, { handle, bytes })
-      this.#serve()
-      const offer: Offer = { id, bytes, destination, meta }
-      const { results, errors, missing } = await this.#work
-        .gather(service, offer, { ttl: timeout, allowEmpty: true }).result()
-      const refused = Array.from(errors, ([agent, error]) => ({ agent, reason: codeOf(error) }))
-      const silent = missing.map(({ peer, reason }) => ({ agent: peer, reason }))
-      return { bytes, delivered: [...results.keys()], missing: [...refused, ...silent] }
+      return await sent
     } finally {
-      this.#open.delete(id)
-      await handle.close()
+      this.#pending.delete(sent)
+      if (this.#latest.get(key) === sent) this.#latest.delete(key)
     }
   }
 
@@ -124,10 +134,13 @@ export class FileExchange {
     const withdraw = this.#work.serve(serviceOf(domain), async (offer, call) => {
       const { id, bytes, destination, meta } = this.#checkOffer(offer)
       const data = await this.#read(id, bytes, call)
-      await (await folder)?.write(destination, data, Date.now())
+      // After the end of its call, a file could replace a later one.
+      const mayReplace = async (): Promise<boolean> => !call.signal.aborted
+      await (await folder)?.write(destination, data, Date.now(), { mayReplace })
+      call.signal.throwIfAborted()
       await reader(data, destination, meta)
       return bytes
-    }, { concurrency: receivingMax, queue: offersMax })
+    }, { concurrency: receivingMax, queue: pendingMax })
     this.#withdrawals.add(withdraw)
     return (options) => {
       this.#withdrawals.delete(withdraw)
@@ -135,9 +148,10 @@ export class FileExchange {
     }
   }
 
-  /** Ends all subscriptions, and resolves when running transfers are complete. */
+  /** Ends all subscriptions, and resolves when pending transfers are complete, or after `grace` ms. */
   async stop(grace: number): Promise<void> {
-    await Promise.all(Array.from(this.#withdrawals, (withdraw) => withdraw({ grace })))
+    const sent = grace > 0 ? settledWithin(portOf(this.#peer).clock, grace, [...this.#pending]) : undefined
+    await Promise.all([sent, ...Array.from(this.#withdrawals, (withdraw) => withdraw({ grace }))])
   }
 
   #openFolder(): Promise<Folder> {
@@ -147,32 +161,47 @@ export class FileExchange {
     return (this.#folder ??= Folder.open(fileRoot, limits))
   }
 
-  async #sizeOf(path: string, handle: FileHandle): Promise<number> {
-    const stats = await handle.stat()
-    if (!stats.isFile()) throw refuse('path', path, 'a regular file')
-    this.#checkSize(stats.size)
-    return stats.size
+  /** Files for one destination go one by one, so that a large one cannot replace a small one that was sent later. */
+  async #sendAfter(earlier: Promise<unknown> | undefined, broadcast: Broadcast): Promise<FileDelivery> {
+    await earlier?.catch(() => undefined)
+    // Until then the subscribers are unknown.
+    if (portOf(this.#peer).isRunning) await this.#peer.joined()
+    await new Promise<void>((begin) => this.#sending.enter(begin) === 'run' && begin())
+    try {
+      return await this.#send(broadcast)
+    } finally {
+      this.#sending.release(undefined)?.()
+    }
+  }
+
+  async #send({ path, service, destination, meta, timeout }: Broadcast): Promise<FileDelivery> {
+    const id = randomBytes(16).toString('hex')
+    const file = await OfferedFile.open(path, (bytes) => this.#checkSize(bytes))
+    try {
+      this.#open.set(id, file)
+      this.#serve()
+      const { bytes } = file
+      const offer: Offer = { id, bytes, destination, meta: meta.decode() }
+      const { results, errors, missing } = await this.#work
+        .gather(service, offer, { ttl: timeout, allowEmpty: true }).result()
+      const refused = Array.from(errors, ([agent, error]) => ({ agent, reason: codeOf(error) }))
+      const silent = missing.map(({ peer, reason }) => ({ agent: peer, reason }))
+      return { bytes, delivered: [...results.keys()], missing: [...refused, ...silent] }
+    } finally {
+      this.#open.delete(id)
+      await file.close()
+    }
   }
 
   /** Serves the offered files to their receivers. */
   #serve(): void {
     if (this.#isServing) return
-    this.#isServing = true
-    const file = (id: unknown): OpenFile => {
-      const found = typeof id === 'string' ? this.#open.get(id) : undefined
-      if (found !== undefined) return found
+    this.#work.serve(readService, (id: unknown) => {
+      const file = typeof id === 'string' ? this.#open.get(id) : undefined
+      if (file !== undefined) return file.chunks()
       throw new TelepathineError('ERR_KEY', 'this file is not on offer')
-    }
-    this.#work.serve(readService, async function* (id: unknown) {
-      const { handle, bytes } = file(id)
-      for (let at = 0; at < bytes; ) {
-        const chunk = Buffer.allocUnsafe(Math.min(chunkBytes, bytes - at))
-        const { bytesRead } = await handle.read(chunk, 0, chunk.length, at)
-        if (bytesRead === 0) throw new TelepathineError('ERR_BUSY', 'the file was truncated while it was read')
-        at += bytesRead
-        yield chunk.subarray(0, bytesRead)
-      }
     })
+    this.#isServing = true
   }
 
   async #read(id: string, bytes: number, { from, signal }: Call): Promise<Buffer> {
@@ -229,8 +258,9 @@ function checkDestination(destination: unknown): string {
   throw new TelepathineError('ERR_KEY', `destination ${JSON.stringify(destination)}: the name ${fault}`)
 }
 
-/** The error code with which an agent refused a file. */
+/** The error code with which an agent refused a file, or with which its read from the sender failed. */
 function codeOf(error: Error): string {
-  const { code } = ((error as CallError).cause ?? {}) as { code?: unknown }
+  const refusal = error.cause as RemoteError | undefined
+  const { code } = (refusal?.code === 'ERR_HANDLER' ? (refusal.cause as RemoteError | undefined) : refusal) ?? {}
   return typeof code === 'string' ? code : 'ERR_HANDLER'
 }

@@ -8,6 +8,7 @@ export { Agent } from './agent.js'
 export type { BroadcastOptions, FileDelivery, FileReader } from './files.js'
 export type { Job } from './job.js'
 export { keyed, type Keyed } from './keyed.js'
+export { LostPushError } from './losses.js'
 export { Mapper } from './mapper.js'
 export type { SelectorName } from './selectors.js'
 export type {

@@ -1,38 +1,34 @@
 import { randomBytes } from 'node:crypto'
-import { createDebug } from '../common/debug.js'
+import { awaited } from '../common/clock.js'
+import { warnOnce } from '../common/warnings.js'
 import { type PeerPort, portOf } from '../peer/port.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Random } from '../gossip/random.js'
 import type { Telepathine } from '../telepathine.js'
-import { warnUnheard } from '../common/warnings.js'
-import { Dispatcher, RemoteError, type CallError } from '../work/index.js'
+import { outsideHandler } from '../work/handler.js'
+import { Dispatcher } from '../work/index.js'
+import { EncodedValue } from '../work/payload.js'
 import { AgentRegistry, type KnownAgent } from './agentregistry.js'
+import { Courier } from './courier.js'
 import { Job } from './job.js'
+import { Reporter } from './losses.js'
 import { checkRoute } from './names.js'
 import { OfflineQueue } from './offline.js'
 import {
-  mapperSettings, requestArguments, requestSettings, stopSettings, type MapperSettings, type RequestSettings,
+  graceMsDefault, mapperSettings, requestArguments, requestSettings, stopSettings, type MapperSettings,
+  type RequestSettings,
 } from './options.js'
+import { lossOf, type Failure, type Order } from './order.js'
+import { PendingOrders, type Goal } from './pending.js'
+import { QueuedOrders } from './queued.js'
 import { AgentSelector } from './selectors.js'
 import type { Callback, Candidate, How, MapperOptions, PushOptions, RequestOptions, StopOptions } from './types.js'
-import { decodeOutcome, decodeReply, encodeRequest, queuedName, serviceName } from './wire.js'
+import { encodeRequest } from './wire.js'
 
-const log = createDebug('telepathine:nanite')
+/** Largest encoded request, as for the calls of a dispatcher. */
+const requestBytesMax = 64 << 20
 
-/** Most agents that a request is offered to. */
-const attemptsMax = 3
-/** Longest delay of a Node.js timer. */
-const delayMsMax = 2 ** 31 - 1
-
-/** A request or push in progress. */
-interface Order {
-  readonly isPush: boolean
-  readonly payload: unknown
-  readonly settings: RequestSettings
-  readonly job: Job
-  /** Deadline by the peer's clock; undefined while a request without a timeout of its own waits for an agent. */
-  dueAt: number | undefined
-}
+const mapperStopped: Failure = { code: 'ERR_STOPPED', message: 'the mapper was stopped' }
 
 /**
  * Sends requests to agents. It knows the agents in reach, their routes and their load, and chooses among them. Any
@@ -47,16 +43,14 @@ export class Mapper {
   readonly #peer: Telepathine
   readonly #port: PeerPort
   readonly #settings: MapperSettings
-  readonly #work: Dispatcher
   readonly #registry: AgentRegistry
-  readonly #selector: AgentSelector
   readonly #random: Random
+  readonly #reporter: Reporter
+  readonly #pending: PendingOrders
+  readonly #courier: Courier
   readonly #offline: OfflineQueue<Order>
-  /** All pending jobs. Bounded by the limits of the dispatcher and the offline queue. */
-  readonly #jobs = new Set<Job>()
-  #emptied: () => void = () => undefined
-  /** Ends the wait for outcomes of queued requests. */
-  readonly #stopping = new AbortController()
+  readonly #queued: QueuedOrders
+  readonly #unobserve: () => void
   #isOpen = false
   #stopped: Promise<void> | undefined
 
@@ -65,16 +59,33 @@ export class Mapper {
     this.#settings = mapperSettings(options)
     this.#port = portOf(peer)
     this.#peer = peer
-    this.#random = this.#port.random.fork('nanite')
-    this.#selector = new AgentSelector(this.#random)
-    this.#offline = new OfflineQueue(this.#port.clock, this.#settings.redeliveryMs, (order) => this.#deliver(order))
-    const { queue } = this.#settings
-    this.#work = new Dispatcher(peer, queue === undefined ? {} : { queue })
-    this.#registry = new AgentRegistry(peer, this.#port, this.#settings.agentTimeoutMs, {
+    const { queue, redeliveryMs, agentTimeoutMs } = this.#settings
+    const { clock, random } = this.#port
+    const failed = (order: Order, agent: string, failure: Failure): void => this.#fail(order, agent, failure)
+    const work = new Dispatcher(peer, queue === undefined ? {} : { queue })
+    this.#random = random.fork('nanite')
+    this.#reporter = new Reporter(peer)
+    this.#pending = new PendingOrders(clock)
+    this.#queued = new QueuedOrders({ clock, work, pending: this.#pending, failed })
+    this.#offline = new OfflineQueue(clock, redeliveryMs, (order) => outsideHandler(() => this.#redeliver(order)))
+    this.#registry = new AgentRegistry(peer, this.#port, agentTimeoutMs, {
       registered: (agent) => this.#registered(agent),
       unregistered: ({ identity }) => this.#notify('unregister', identity),
+      advertised: () => this.#agentsChanged(),
       timedOut: ({ identity }) => this.#notify('timeout', identity) !== false,
     })
+    this.#courier = new Courier({
+      clock,
+      registry: this.#registry,
+      selector: new AgentSelector(this.#random),
+      requests: work,
+      // The room of the agents bounds these calls.
+      pushes: new Dispatcher(peer, { maxPending: 10_000_000 }),
+      failed,
+      stranded: (order, agent, failure) => this.#stranded(order, agent, failure),
+      reopen: (order) => this.#reopen(order),
+    })
+    this.#unobserve = this.#port.observe({ stopping: () => queueMicrotask(() => this.#peerStopped()) })
     this.#registry.open()
     this.#isOpen = true
   }
@@ -84,9 +95,9 @@ export class Mapper {
     return this.#peer.name
   }
 
-  /** Number of pending requests and pushes. */
+  /** Number of requests without an outcome, and of pushes that no agent or queue has accepted yet. */
   get pending(): number {
-    return this.#jobs.size
+    return this.#pending.size
   }
 
   /** The agents in reach, or only those that serve a route, in no particular order. */
@@ -96,8 +107,8 @@ export class Mapper {
   }
 
   /**
-   * Sends a request to one or more agents. The payload is any value that peers can share. A selector or
-   * {@link RequestOptions} may follow it.
+   * Sends a request to one or more agents. The payload is any value that peers can share, and is copied at once. A
+   * selector or {@link RequestOptions} may follow it.
    *
    * @param type the route: `/foo/bar` is the action `bar` of the actor `Foo`, `/foo` its action `index`
    * @param callback called once with the results, asynchronously
@@ -121,21 +132,29 @@ export class Mapper {
   }
 
   /**
-   * Sends a request to one or more agents without waiting for a result.
+   * Sends a request to one or more agents without waiting for a result. It waits while the agents are full. It runs, or
+   * the peer emits a {@link LostPushError} as its `error` event.
    *
    * @returns true, or the value that {@link Mapper.request} returns if no agent can serve it
-   * @throws TelepathineError as {@link Mapper.request}
+   * @throws TelepathineError as {@link Mapper.request}; `ERR_VALUE` or `ERR_TOO_LARGE` for an invalid payload
    */
   push(type: string, payload: unknown = '', how?: How<PushOptions>): boolean | 'offline' {
     return this.#start(this.#order(type, payload, requestSettings(how, true, this.#settings), true, undefined))
   }
 
   /**
-   * Stops the mapper. Waits for pending requests for up to `grace` milliseconds, 0 by default. The remaining agents are
-   * reported as missing with `ERR_STOPPED`. The peer keeps running.
+   * Stops the mapper. Waits for all pending requests and pushes for up to `grace` milliseconds. Without `grace`, it
+   * waits up to 30 seconds for pushes on their way to an agent or the queue. The rest is reported with `ERR_STOPPED`.
+   * The peer keeps running.
    */
   stop(options?: StopOptions): Promise<void> {
-    return (this.#stopped ??= this.#stop(stopSettings(options, 0)))
+    const graceMs = this.#stopped === undefined ? stopSettings(options) : 0
+    return (this.#stopped ??= this.#stop(graceMs ?? graceMsDefault, graceMs === undefined ? 'handed over' : 'complete'))
+  }
+
+  /** @internal Like `stop` without `grace`, within another time. */
+  stopWithin(ms: number): Promise<void> {
+    return (this.#stopped ??= this.#stop(ms, 'handed over'))
   }
 
   /** The same as {@link Mapper.stop}, for `await using`. */
@@ -143,20 +162,15 @@ export class Mapper {
     await this.stop()
   }
 
-  async #stop(graceMs: number): Promise<void> {
-    if (graceMs > 0 && this.#jobs.size > 0) {
-      await new Promise<void>((resolve) => {
-        const cancel = this.#port.clock.after(Math.min(graceMs, delayMsMax), resolve)
-        this.#emptied = () => {
-          cancel()
-          resolve()
-        }
-      })
-    }
+  async #stop(graceMs: number, goal: Goal): Promise<void> {
+    if (graceMs > 0 && !this.#pending.are(goal)) await awaited(this.#port.clock, this.#pending.until(goal, graceMs))
+    // A callback below may try to send another request, which must find the mapper stopped.
+    await Promise.resolve()
+    this.#unobserve()
     this.#registry.close()
-    this.#stopping.abort()
-    for (const { job } of this.#offline.stop()) job.addMissing('', 'ERR_STOPPED')
-    await this.#work.stop({ grace: 0 })
+    this.#queued.stop()
+    for (const order of this.#offline.stop()) this.#fail(order, '', mapperStopped)
+    await this.#courier.stop(mapperStopped)
   }
 
   #order(
@@ -165,187 +179,124 @@ export class Mapper {
     checkRoute(type)
     if (this.#stopped !== undefined) throw new TelepathineError('ERR_STOPPED', 'this mapper is stopped; create another')
     const token = this.#token()
-    const { handler, timeoutMs } = settings
-    const job: Job = new Job({
-      token,
-      type,
-      callback,
-      handler,
-      failed: (error) => this.#report(error),
-      completed: () => {
-        this.#jobs.delete(job)
-        if (this.#jobs.size === 0) this.#emptied()
-      },
-    })
+    let request: Order['request']
+    try {
+      request = EncodedValue.of(encodeRequest({ type, payload, token }), requestBytesMax)
+    } catch (error) {
+      request = error instanceof TelepathineError ? error : new TelepathineError('ERR_VALUE', String(error))
+    }
+    const hasCallback = callback !== undefined
+    const { timeoutMs = isPush ? Infinity : hasCallback ? settings.defaultTimeoutMs : undefined } = settings
     const dueAt = timeoutMs === undefined ? undefined : this.#port.clock.now() + timeoutMs
-    return { isPush, payload, settings, job, dueAt }
+    const job = this.#job(type, token, settings, callback)
+    return { isPush, hasCallback, request, settings, job, dueAt, waitsForRoom: isPush }
+  }
+
+  #job(type: string, token: string, { handler }: RequestSettings, callback?: Callback): Job {
+    const failed = (error: unknown): void => this.#reporter.report(error)
+    const job: Job = new Job({ token, type, callback, handler, failed, completed: () => this.#pending.delete(job) })
+    return job
   }
 
   #start(order: Order): true | false | 'offline' {
-    const { persistent, offlineFailsafe, target, tags } = order.settings
-    if (persistent) {
-      this.#checkQueue(order.settings)
-      void this.#enqueue(order)
-      return true
-    }
-    if (this.#deliver(order)) return true
-    if (!offlineFailsafe) return false
-    // Any consumer may take a queued request, so a target or tags cannot be respected there.
-    if (this.#work.hasQueue && target === undefined && tags === undefined) void this.#enqueue(order)
+    const { job, settings, request } = order
+    if (settings.persistent) this.#queued.check(settings)
+    const agents = settings.persistent ? [] : this.#courier.choose(job.type, settings)
+    if (agents.length === 0 && !settings.persistent && !settings.offlineFailsafe) return false
+    if (order.isPush && request instanceof Error) throw request
+    const isOffline = agents.length === 0 && !settings.persistent
+    const isQueued = agents.length === 0 && this.#queued.canTake(settings)
+    if (isOffline && !isQueued) this.#offline.checkRoom()
+    if (order.isPush || isOffline) this.#pending.checkRoom()
+    this.#pending.add(order)
+    if (agents.length > 0) this.#courier.deliver(order, agents)
+    else if (request instanceof Error) queueMicrotask(() => this.#fail(order, '', request as TelepathineError))
+    else if (isQueued) void this.#queued.add(order)
     else this.#wait(order)
-    return 'offline'
+    return isOffline ? 'offline' : true
   }
 
-  #checkQueue({ target, tags }: RequestSettings): void {
-    if (!this.#work.hasQueue) {
-      const example = 'new Mapper(peer, { queue: await openQueue(url) })'
-      throw new TelepathineError('ERR_OPTION', `persistent must be false without a queue: ${example}`)
-    }
-    if (target === undefined && tags === undefined) return
-    throw new TelepathineError('ERR_OPTION', 'persistent must be false with a target or tags')
-  }
-
-  /** Stores a request in the queue, and reports its outcome. Never rejects. */
-  async #enqueue({ isPush, payload, settings: { timeoutMs = Infinity }, job }: Order): Promise<void> {
-    this.#jobs.add(job)
-    const { type, token } = job
-    const expiresAt = timeoutMs === Infinity ? {} : { expiresAt: this.#port.clock.wall() + timeoutMs }
-    try {
-      const stored = await this.#work.enqueue(queuedName(type), encodeRequest({ type, payload, token }), expiresAt)
-      if (isPush) return job.addResult('', undefined)
-      const { signal } = this.#stopping
-      const outcome = decodeOutcome(await this.#work.outcome(stored, { timeout: timeoutMs, signal }))
-      if (outcome === undefined) return job.addMissing('', 'ERR_VALUE')
-      const { identity, result, error } = outcome
-      if (error === undefined) return job.addResult(identity, result)
-      const { name, message } = error
-      const remote = { name, message, code: undefined, data: undefined, stack: undefined }
-      job.addError(identity, new RemoteError(remote, identity))
-    } catch (error) {
-      const { code, peer, cause } = error as CallError
-      if (code === 'ERR_HANDLER') job.addError(peer ?? '', cause as Error)
-      else job.addMissing(peer ?? '', this.#stopped === undefined ? code : 'ERR_STOPPED')
-    }
-  }
-
-  /** Makes a request wait for an agent until its deadline. */
+  /** Makes an order wait for an agent until its deadline. */
   #wait(order: Order): void {
-    this.#offline.add(order)
-    const { job, dueAt = Infinity } = order
-    this.#jobs.add(job)
-    if (dueAt === Infinity) return
-    const { clock } = this.#port
-    clock.after(Math.min(Math.max(dueAt - clock.now(), 0), delayMsMax), () => {
-      if (this.#offline.delete(order)) job.addMissing(order.settings.target ?? '', 'ERR_TIMEOUT')
+    const { job, settings, dueAt = Infinity } = order
+    order.waitsForRoom = true
+    this.#pending.setInTransit(job, false)
+    this.#offline.add(order, dueAt - this.#port.clock.now(), () => {
+      if (settings.timeoutMs === undefined && this.#settings.timeoutMs === undefined) {
+        const remedy = 'pass the option timeout, or timeout: 0 to wait without a limit'
+        warnOnce('offline timeout', `no agent served ${job.type} within the default timeout; ${remedy}`, 'ERR_TIMEOUT')
+      }
+      this.#fail(order, settings.target ?? '', { code: 'ERR_TIMEOUT', message: 'no agent served the route in time' })
     })
   }
 
-  /** Sends a request to the chosen agents. Returns false if no agent can serve it. */
-  #deliver(order: Order): boolean {
-    const agents = this.#choose(order)
-    if (agents.length === 0) return false
-    this.#jobs.add(order.job)
-    order.dueAt ??= this.#port.clock.now() + this.#settings.timeoutMs
-    order.job.addTargets(agents)
-    const tried = agents.length === 1 && order.settings.target === undefined ? new Set<KnownAgent>() : undefined
-    for (const agent of agents) void this.#attempt(order, agent, tried)
+  /** Sends an order that waits for an agent. Returns false if there is still none. */
+  #redeliver(order: Order): boolean {
+    try {
+      const agents = this.#courier.choose(order.job.type, order.settings)
+      if (agents.length === 0) return false
+      this.#pending.setInTransit(order.job, order.isPush)
+      this.#courier.deliver(order, agents)
+    } catch (cause) {
+      queueMicrotask(() => this.#fail(order, '', { code: 'ERR_HANDLER', message: 'the selector threw', cause }))
+    }
     return true
   }
 
-  #choose({ job: { type }, settings }: Order, tried?: ReadonlySet<KnownAgent>): readonly KnownAgent[] {
-    const { selector, target, tags } = settings
-    let among = this.#registry.candidates(type)
-    if (target !== undefined) among = among.filter(({ identity }) => identity === target)
-    if (tags !== undefined) among = among.filter((agent) => hasTags(agent, tags))
-    if (tried !== undefined) among = among.filter((agent) => !tried.has(agent))
-    return target === undefined ? this.#selector.choose(selector, type, among) : among
+  /** The agent of an order has not begun it, and no other is in reach. */
+  #stranded(order: Order, agent: string, failure: Failure): void {
+    const { job, settings, hasCallback, isPush } = order
+    if (!settings.offlineFailsafe) return this.#fail(order, agent, failure)
+    job.removeTarget(agent)
+    if (!hasCallback && !isPush && settings.timeoutMs === undefined) order.dueAt = undefined
+    if (this.#port.isRunning && this.#queued.canTake(settings)) void this.#queued.add(order)
+    else this.#wait(order)
   }
 
-  /** Sends a request to one agent. Never rejects. `tried` holds the agents that refused; undefined forbids others. */
-  async #attempt(order: Order, agent: KnownAgent, tried: Set<KnownAgent> | undefined): Promise<void> {
-    const { job } = order
-    agent.outstanding++
-    try {
-      if (order.isPush) await this.#push(order, agent)
-      else await this.#ask(order, agent)
-      return
-    } catch (error) {
-      const { code, cause } = error as CallError
-      if (code === 'ERR_HANDLER') return job.addError(agent.identity, cause as Error)
-      if (tried === undefined || !isNotStarted(error as CallError)) return job.addMissing(agent.identity, code)
-      this.#retryElsewhere(order, agent, tried.add(agent), code)
-    } finally {
-      agent.outstanding--
-    }
+  /** A push is pending again, after an agent had accepted it. */
+  #reopen(order: Order): Order {
+    const reopened = { ...order, job: this.#job(order.job.type, order.job.token, order.settings) }
+    this.#pending.add(reopened)
+    return reopened
   }
 
-  /** Sends a request that did not start to another agent, or makes it wait for one. */
-  #retryElsewhere(order: Order, agent: KnownAgent, tried: Set<KnownAgent>, reason: string): void {
-    const { job, settings } = order
-    try {
-      const [other] = tried.size < attemptsMax ? this.#choose(order, tried) : []
-      if (other !== undefined) {
-        job.replaceTarget(agent.identity, other.identity)
-        void this.#attempt(order, other, tried)
-        return
-      }
-      if (settings.offlineFailsafe && reason !== 'ERR_BUSY' && this.#stopped === undefined) {
-        if (settings.timeoutMs === undefined) order.dueAt = undefined
-        this.#wait(order)
-        job.removeTarget(agent.identity)
-        return
-      }
-    } catch (error) {
-      this.#report(error)
-    }
-    job.addMissing(agent.identity, reason)
+  #fail(order: Order, agent: string, failure: Failure): void {
+    if (!order.hasCallback) this.#reporter.report(lossOf(order, agent, failure))
+    else if (failure.code === 'ERR_HANDLER') this.#reporter.report(failure.cause)
+    order.job.addMissing(agent, failure.code)
   }
 
-  async #ask({ job, payload, dueAt }: Order, agent: KnownAgent): Promise<void> {
-    const { type, token } = job
-    const replies = this.#work.stream(serviceName, encodeRequest({ type, payload, token }), this.#to(agent, dueAt))
-    for await (const chunk of replies) {
-      const reply = decodeReply(chunk)
-      if (reply === undefined) throw new TelepathineError('ERR_VALUE', `${agent.identity} sent an invalid reply`)
-      if ('result' in reply) return job.addResult(agent.identity, reply.result)
-      job.addIntermediate(agent.identity, reply.key, reply.value)
-    }
-    throw new TelepathineError('ERR_VALUE', `${agent.identity} sent no result`)
-  }
-
-  async #push({ job, payload, dueAt }: Order, agent: KnownAgent): Promise<void> {
-    const { type, token } = job
-    await this.#work.push(serviceName, encodeRequest({ type, payload, token }), this.#to(agent, dueAt))
-    job.addResult(agent.identity, undefined)
-  }
-
-  #to({ identity }: KnownAgent, dueAt = Infinity): { target: string; timeout: number } {
-    // A timeout of 0 would mean none.
-    return { target: identity, timeout: Math.max(dueAt - this.#port.clock.now(), 1) }
+  /** Offline orders stay, as the peer may start again. The process may end instead, so their number is reported. */
+  #peerStopped(): void {
+    const message = `${this.identity} was stopped`
+    this.#courier.strandWaiting({ code: 'ERR_STOPPED', message })
+    this.#pending.endWait()
+    const { size } = this.#offline
+    if (size === 0 || this.#stopped !== undefined) return
+    const remedy = 'start the peer again to send them, or call mapper.stop() to have each one reported'
+    const waiting = `${size} requests or pushes wait for an agent`
+    this.#reporter.report(new TelepathineError('ERR_STOPPED', `${message} while ${waiting}; ${remedy}`))
   }
 
   #registered({ identity }: KnownAgent): void {
     // Agents found by the constructor are reported after it has returned.
     if (this.#isOpen) this.#notify('register', identity)
     else queueMicrotask(() => this.#notify('register', identity))
+    this.#agentsChanged()
+  }
+
+  #agentsChanged(): void {
     this.#offline.retrySoon()
+    this.#courier.agentsChanged()
   }
 
   #notify(what: 'register' | 'unregister' | 'timeout', identity: string): unknown {
     try {
       return this.#settings.callbacks[what]?.(identity, this)
     } catch (error) {
-      this.#report(error)
+      this.#reporter.report(error)
       return undefined
     }
-  }
-
-  /** Reports an exception in user code as an `error` of the peer. */
-  #report(thrown: unknown): void {
-    const error = thrown instanceof Error ? thrown : new Error(String(thrown), { cause: thrown })
-    log('error: %O', error)
-    if (this.#peer.listeners('error').length > 0) this.#peer.emit('error', error)
-    else warnUnheard(error)
   }
 
   /** Creates a token that cannot be guessed. In a simulation it comes from the seed, so that runs are reproducible. */
@@ -353,14 +304,4 @@ export class Mapper {
     if (this.#port.isReal) return randomBytes(16).toString('hex')
     return Array.from({ length: 4 }, () => this.#random.below(2 ** 32).toString(16).padStart(8, '0')).join('')
   }
-}
-
-function hasTags({ tags }: KnownAgent, { any, all }: NonNullable<RequestSettings['tags']>): boolean {
-  return (any.length === 0 || any.some((tag) => tags.includes(tag))) && all.every((tag) => tags.includes(tag))
-}
-
-/** Whether it is certain that the request did not start. */
-function isNotStarted({ code, maybeExecuted }: CallError): boolean {
-  return code === 'ERR_BUSY' || code === 'ERR_DRAINING' || code === 'ERR_NO_WORKER' ||
-    (code === 'ERR_PEER_LOST' && !maybeExecuted)
 }

@@ -1,7 +1,7 @@
 import { TelepathineError } from '../gossip/errors.js'
-import type { Clock } from '../common/clock.js'
+import { afterLong, type Clock } from '../common/clock.js'
 
-/** Most waiting items. */
+/** Number of waiting items at which new ones are refused. */
 const waitingMax = 10_000
 
 /**
@@ -9,33 +9,38 @@ const waitingMax = 10_000
  * appears.
  */
 export class OfflineQueue<T> {
-  /** Bounded by {@link waitingMax}. */
-  readonly #waiting = new Set<T>()
+  /** The items, and the functions that cancel their timers. */
+  readonly #waiting = new Map<T, () => void>()
   readonly #clock: Clock
   readonly #everyMs: number
   readonly #deliver: (item: T) => boolean
   #cancelTimer: (() => void) | undefined
   #cancelSoon: (() => void) | undefined
 
-  /** @param deliver returns false if there is still no agent */
+  /** @param deliver returns false if there is still no agent. It must not change the queue */
   constructor(clock: Clock, everyMs: number, deliver: (item: T) => boolean) {
     this.#clock = clock
     this.#everyMs = everyMs
     this.#deliver = deliver
   }
 
-  /** @throws TelepathineError `ERR_OVERLOAD` */
-  add(item: T): void {
-    if (this.#waiting.size >= waitingMax) {
-      throw new TelepathineError('ERR_OVERLOAD', `at most ${waitingMax} requests can wait for an agent`)
-    }
-    this.#waiting.add(item)
-    this.#cancelTimer ??= this.#schedule()
+  get size(): number {
+    return this.#waiting.size
   }
 
-  /** Removes an item. Returns false if it was not waiting. */
-  delete(item: T): boolean {
-    return this.#waiting.delete(item)
+  /** @throws TelepathineError `ERR_OVERLOAD` if no new item may wait */
+  checkRoom(): void {
+    if (this.#waiting.size < waitingMax) return
+    throw new TelepathineError('ERR_OVERLOAD', `at most ${waitingMax} requests can wait for an agent`)
+  }
+
+  /** Adds an item. After `ms` without a delivery, removes it and calls `expired`. */
+  add(item: T, ms: number, expired: () => void): void {
+    this.#waiting.set(item, afterLong(this.#clock, ms, () => {
+      this.#waiting.delete(item)
+      expired()
+    }))
+    this.#cancelTimer ??= this.#schedule()
   }
 
   /** Retries soon, after an agent has appeared. */
@@ -47,7 +52,8 @@ export class OfflineQueue<T> {
   stop(): T[] {
     this.#cancelTimer?.()
     this.#cancelSoon?.()
-    const waiting = [...this.#waiting]
+    for (const cancel of this.#waiting.values()) cancel()
+    const waiting = [...this.#waiting.keys()]
     this.#waiting.clear()
     return waiting
   }
@@ -62,9 +68,10 @@ export class OfflineQueue<T> {
 
   #retry(): void {
     this.#cancelSoon = undefined
-    for (const item of Array.from(this.#waiting)) {
-      // Remove the item first: `deliver` may add it again.
-      if (this.#waiting.delete(item) && !this.#deliver(item)) this.#waiting.add(item)
+    for (const [item, cancel] of this.#waiting) {
+      if (!this.#deliver(item)) continue
+      cancel()
+      this.#waiting.delete(item)
     }
   }
 }

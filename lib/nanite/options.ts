@@ -10,6 +10,9 @@ import type {
 const secondsMax = 86_400
 const timeoutMsDefault = 30_000
 
+/** How long `stop` waits for accepted work by default. */
+export const graceMsDefault = 30_000
+
 const agentOptions = snakeReader(['pingTime', 'statusProc', 'tags', 'prefetch', 'fileRoot', 'maxFileBytes', 'queue'])
 const mapperOptions = snakeReader([
   'agentTimeout', 'offlineFailsafe', 'persistent', 'queue', 'offlineRedeliveryFrequency', 'timeout', 'callbacks',
@@ -55,7 +58,8 @@ export interface MapperSettings {
   readonly persistent: boolean
   readonly queue: Queue | undefined
   readonly redeliveryMs: number
-  readonly timeoutMs: number
+  /** Undefined without the option. */
+  readonly timeoutMs: number | undefined
   readonly callbacks: MapperCallbacks
 }
 
@@ -66,13 +70,14 @@ export function mapperSettings(options: MapperOptions): MapperSettings {
   for (const [name, callback] of Object.entries(callbacks)) {
     if (callback !== undefined) checkFunction(`callbacks.${name}`, callback)
   }
+  const ms = given['timeout']
   return {
     agentTimeoutMs: seconds('agent_timeout', given['agentTimeout'] ?? 15),
     offlineFailsafe: checkFlag('offline_failsafe', given['offlineFailsafe'] ?? false),
     persistent: checkFlag('persistent', given['persistent'] ?? false),
     queue: given['queue'] as Queue | undefined,
     redeliveryMs: seconds('offline_redelivery_frequency', given['offlineRedeliveryFrequency'] ?? 10),
-    timeoutMs: timeout(given['timeout'] ?? timeoutMsDefault),
+    timeoutMs: ms === undefined || ms === null ? undefined : timeout(ms),
     callbacks,
   }
 }
@@ -86,32 +91,36 @@ export interface RequestSettings {
   readonly persistent: boolean
   /** Infinity for no limit; undefined without the option. */
   readonly timeoutMs: number | undefined
+  /** The limit of a request without a timeout of its own. */
+  readonly defaultTimeoutMs: number
   readonly handler: IntermediateHandler | Readonly<Record<string, IntermediateHandler>> | undefined
 }
 
 /** @throws TelepathineError `ERR_OPTION` */
 export function requestSettings(
-  how: How<RequestOptions> | undefined, isPush: boolean, { offlineFailsafe, persistent }: MapperSettings,
+  how: How<RequestOptions> | undefined, isPush: boolean, mapper: MapperSettings,
 ): RequestSettings {
   const options = typeof how === 'string' || typeof how === 'function' ? { selector: how } : (how ?? {})
   const given = (isPush ? pushOptions : requestOptions).read(options)
   const { target, tags, timeout: ms, intermediateHandler: handler } = given
   if (target !== undefined && typeof target !== 'string') throw refuse('target', target, 'the identity of an agent')
+  const persistent = checkFlag('persistent', given['persistent'] ?? mapper.persistent)
   return {
     selector: checkSelector(given['selector'] ?? 'least_loaded'),
     target,
     tags: tags === undefined ? undefined : tagsWanted(tags),
-    offlineFailsafe: checkFlag('offline_failsafe', given['offlineFailsafe'] ?? offlineFailsafe),
-    persistent: checkFlag('persistent', given['persistent'] ?? persistent),
+    offlineFailsafe: checkFlag('offline_failsafe', given['offlineFailsafe'] ?? mapper.offlineFailsafe),
+    persistent,
     timeoutMs: ms === undefined ? undefined : timeout(ms),
+    defaultTimeoutMs: mapper.timeoutMs ?? (persistent ? Infinity : timeoutMsDefault),
     handler: handler === undefined ? undefined : checkHandler(handler),
   }
 }
 
-/** Returns the option `grace` in ms. @throws TelepathineError `ERR_OPTION` */
-export function stopSettings(options: unknown = {}, graceMsDefault: number): number {
-  const { grace = graceMsDefault } = stopOptions.read(options)
-  return tolerateDuration('option grace', grace)
+/** Returns the option `grace` in ms; undefined without it. @throws TelepathineError `ERR_OPTION` */
+export function stopSettings(options: unknown = {}): number | undefined {
+  const { grace } = stopOptions.read(options)
+  return grace === undefined ? undefined : tolerateDuration('option grace', grace)
 }
 
 /** The arguments of a request after its type. */

@@ -53,8 +53,8 @@ export interface PushOptions {
    */
   persistent?: boolean
   /**
-   * Milliseconds until agents without an answer are reported as missing; 0 or Infinity for no limit. Default 30,000,
-   * and no limit through the queue.
+   * Milliseconds until agents without an answer are reported as missing; 0 or Infinity for no limit. The time includes
+   * the wait for an agent. Default: the option of the mapper for a request, and no limit for a push.
    */
   timeout?: number
 }
@@ -124,15 +124,15 @@ export interface AgentOptions {
   /** The same as `ping_time`. */
   pingTime?: number
   /**
-   * Returns the status for each ping, or a promise of it: any comparable value, preferably a number. Default: the
-   * machine's load average, as the mean over 1, 5 and 15 minutes (0 in a simulation).
+   * Returns the status for each ping, or a promise of it: a number, a date, a string, or an array of those. Default:
+   * the machine's load average, as the mean over 1, 5 and 15 minutes (0 in a simulation).
    */
   status_proc?: () => unknown
   /** The same as `status_proc`. */
   statusProc?: () => unknown
   /** Tags by which mappers can choose the agent. */
   tags?: readonly string[]
-  /** Most concurrent requests; 1 to 1,000,000, default 256. Another 1,024 may wait; more are refused. */
+  /** Most concurrent requests; 1 to 1,000,000, default 256. Another 1,024 may wait at the agent. */
   prefetch?: number
   /** The folder for received files, and the base of relative paths of files to send. */
   file_root?: string
@@ -180,7 +180,7 @@ export interface MapperOptions {
   offline_redelivery_frequency?: number
   /** The same as `offline_redelivery_frequency`. */
   offlineRedeliveryFrequency?: number
-  /** The default for {@link PushOptions.timeout}. Default 30,000. */
+  /** The `timeout` of requests, not of pushes. Default 30,000, and no limit for persistent requests. */
   timeout?: number
   /** Called when agents come and go. */
   callbacks?: MapperCallbacks

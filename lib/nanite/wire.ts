@@ -3,6 +3,25 @@ import { Keyed, defaultKey } from './keyed.js'
 /** The single service of all agents, regardless of their actors. So `prefetch` limits an agent as a whole. */
 export const serviceName = 'nanite'
 
+/**
+ * The service for pushes, of agents with a capacity in their advert. Its input is an encoded request. It replies with
+ * `accepted` and later `done`, or at any time with a key of {@link pushFailures}.
+ */
+export const pushServiceName = 'nanite push'
+
+/** Why an agent has not finished a push. Only with `ERR_PEER_LOST` has the action begun. */
+export const pushFailures = {
+  ERR_BUSY: 'is full',
+  ERR_DENIED: 'denied it',
+  ERR_DRAINING: 'stopped before the action began',
+  ERR_NO_WORKER: 'does not serve the route',
+  ERR_PEER_LOST: 'stopped before the action ended',
+  ERR_TIMEOUT: 'could not begin it within its timeout',
+  ERR_VALUE: 'cannot decode it',
+} as const
+
+export type PushFailure = keyof typeof pushFailures
+
 /** The name of a route in the queue. */
 export function queuedName(type: string): string {
   return `${serviceName}:${type}`

@@ -27,6 +27,13 @@ export function runHandler<R>(context: HandlerContext, run: () => R): R {
   return storage.run(context, run)
 }
 
+const noHandler: HandlerContext = { dueAt: Infinity, isFinished: true, nestedCalls: undefined }
+
+/** Runs code whose calls are independent of the handler that runs now. */
+export function outsideHandler<R>(run: () => R): R {
+  return currentHandler() === undefined ? run() : storage.run(noHandler, run)
+}
+
 /** The iterator of a generator or an async iterable that a handler returned; undefined for other values. */
 export function iteratorOf(value: unknown): Iterator<unknown> | AsyncIterator<unknown> | undefined {
   if (typeof value !== 'object' || value === null) return undefined

@@ -2,7 +2,7 @@ import type { BorrowedBytes } from '../gossip/borrowed.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { crossings, thresholds } from '../gossip/thresholds.js'
 import type { Clock } from '../common/clock.js'
-import { decodeValue, encodeValue } from '../peer/values.js'
+import { decodeValue, encodeValue, ownBytes } from '../peer/values.js'
 import { type MessageKind, pieceBytesMax } from './frame.js'
 
 /** How a value is written; the numbers are on the wire. Large `Buffer`s and `Uint8Array`s are sent without a copy. */
@@ -16,14 +16,34 @@ export function formOf(value: unknown): Form {
   return constructor === Buffer ? Form.buffer : constructor === Uint8Array ? Form.bytes : Form.encoded
 }
 
+/** A value that was encoded earlier, so that later changes to it do not show. It can stand for an input or a result. */
+export class EncodedValue {
+  readonly bytes: Uint8Array
+
+  /** @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE` */
+  static of(value: unknown, bytesMax: number): EncodedValue {
+    return new EncodedValue(ownBytes(encodeValue(value, bytesMax)))
+  }
+
+  constructor(bytes: Uint8Array) {
+    this.bytes = bytes
+  }
+
+  /** Returns a copy of the value. @throws TelepathineError `ERR_VALUE` */
+  decode(): unknown {
+    return decodeValue(this.bytes)
+  }
+}
+
 /**
  * Encodes a value. The bytes may lie in scratch memory, which the next encoding overwrites, or be the value itself.
  *
  * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`
  */
 export function encodePayload(value: unknown, form: Form, bytesMax: number): BorrowedBytes {
-  if (form === Form.encoded) return encodeValue(value, bytesMax)
-  const bytes = value as Uint8Array
+  const isEncoded = value instanceof EncodedValue
+  if (form === Form.encoded && !isEncoded) return encodeValue(value, bytesMax)
+  const bytes = isEncoded ? value.bytes : (value as Uint8Array)
   if (bytes.length <= bytesMax) return bytes
   throw new TelepathineError('ERR_TOO_LARGE', `value must have at most ${bytesMax} bytes, got ${bytes.length}`)
 }

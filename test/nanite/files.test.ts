@@ -1,10 +1,12 @@
+import { writeFileSync } from 'node:fs'
 import { mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'
-import { Agent } from '../../lib/nanite/index.js'
+import { Agent, type FileReader } from '../../lib/nanite/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
+import { until } from '../fixtures/until.js'
 
 async function folder(t: Test): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'telepathine-nanite-'))
@@ -105,4 +107,60 @@ t.test('invalid files, domains and subscriptions are refused', async (t) => {
   t.strictSame((await sender.broadcast_file('file')).missing, [{ agent: b.name, reason: 'ERR_TOO_LARGE' }])
   await reader.stop()
   t.strictSame((await sender.broadcast_file('file')).delivered, [])
+})
+
+/** A sender with the files `small` and `large`, and a subscriber that passes each file to `reader`. */
+async function pair(t: Test, reader: FileReader) {
+  const [a, b] = await peers(t, 2) as [Telepathine, Telepathine]
+  const from = await folder(t)
+  await writeFile(join(from, 'small'), 'small')
+  await writeFile(join(from, 'large'), Buffer.alloc(1 << 20))
+  new Agent(b).subscribe_to_files('global', false, reader)
+  await subscribed(a, 'global', 1)
+  return { sender: new Agent(a, { file_root: from }), receiver: b.name, from, work: new Dispatcher(a) }
+}
+
+t.test('a burst of files just before stop arrives completely, each with the meta of its call', async (t) => {
+  const metas: number[] = []
+  const { sender } = await pair(t, (_, __, meta) => void metas.push((meta as { id: number }).id))
+  const meta = { id: 0 }
+  const ids = Array.from({ length: 100 }, (_, i) => i)
+  const sent: Promise<unknown>[] = []
+  for (meta.id of ids) sent.push(sender.broadcast_file('small', { destination: `${meta.id}`, meta }))
+  await Promise.all([sender.stop(), Promise.allSettled(sent)])
+  t.equal(metas.toSorted((x, y) => x - y).join(), ids.join())
+})
+
+t.test('files for one destination arrive in the order of their broadcasts', async (t) => {
+  const sizes: number[] = []
+  const { sender } = await pair(t, (data) => void sizes.push(data.length))
+  await Promise.all(['large', 'small'].map((name) => sender.broadcast_file(name, { destination: 'same' })))
+  t.strictSame(sizes, [1 << 20, 5])
+})
+
+t.test('a file that is rewritten while it waits is reported, and one that grows arrives as it was', async (t) => {
+  const read = new Map<string, string>()
+  const held: (() => void)[] = []
+  const { sender, receiver, from, work } = await pair(t, (data, destination) => {
+    read.set(destination, data.toString())
+    return destination.startsWith('held') ? new Promise<void>((release) => held.push(release)) : undefined
+  })
+  const blockers = [1, 2, 3, 4].map((i) => sender.broadcast_file('small', { destination: `held${i}` }))
+  await until(() => held.length === 4)
+  await writeFile(join(from, 'log'), 'first')
+  const sent = Promise.all(['small', 'log'].map((name) => sender.broadcast_file(name)))
+  await until(() => work.stats.pending === 6)
+  writeFileSync(join(from, 'small'), 'other')
+  writeFileSync(join(from, 'log'), ', second', { flag: 'a' })
+  for (const release of held) release()
+  await Promise.all(blockers)
+  t.strictSame((await sent).map(({ missing }) => missing), [[{ agent: receiver, reason: 'ERR_BUSY' }], []])
+  t.strictSame([read.get('small'), read.get('log')], [undefined, 'first'])
+})
+
+t.test('a file that is sent right after the start reaches the subscribers', async (t) => {
+  const { receiver, from } = await pair(t, () => undefined)
+  const peer = await new Telepathine(0, [receiver]).start().ready()
+  t.teardown(() => peer.stop())
+  t.strictSame((await new Agent(peer).broadcast_file(join(from, 'small'))).delivered, [receiver])
 })

@@ -262,7 +262,7 @@ t.test('offline_failsafe keeps a request until an agent can serve it', async (t)
       return payload
     }
   }
-  const { token, outcomes } = cluster.ask('/later/run', 'kept', { offline_failsafe: true })
+  const { token, outcomes } = cluster.ask('/later/run', 'kept', { offline_failsafe: true, timeout: 0 })
   t.equal(token, 'offline')
   t.equal(cluster.mapper.push('/later/run', 1, { offlineFailsafe: true }), 'offline')
   t.equal(cluster.mapper.push('/later/run', 1, { offlineFailsafe: false }), false)

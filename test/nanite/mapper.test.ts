@@ -1,7 +1,9 @@
 import t from 'tap'
 import type { Telepathine } from '../../lib/index.js'
+import { portOf } from '../../lib/peer/port.js'
 import { Agent, Mapper } from '../../lib/nanite/index.js'
 import { Simulation } from '../../simulation/index.js'
+import { warningsOf } from '../fixtures/warnings.js'
 import { Mock, SimulatedAgents } from './fixtures/simulatedagents.js'
 
 t.test('each request has one outcome in time, while agents are killed and return under load', {
@@ -105,4 +107,35 @@ t.test('payloads and results can be any shareable values', async (t) => {
   t.strictSame((await cluster.answer('/mock/nothing')).results, { [name]: undefined })
   const { job } = await cluster.answer('/mock/echo', () => undefined, {})
   t.strictSame(job.missing, [{ agent: name, reason: 'ERR_VALUE' }])
+})
+
+t.test('an offline request calls back at the timeout of its mapper, by default with a warning', async (t) => {
+  const cluster = await SimulatedAgents.of(0, undefined, { offline_failsafe: true, timeout: 300 })
+  const short = cluster.ask('/nobody/knows')
+  const usual = cluster.ask('/nobody/knows', '', { offline_failsafe: true }, new Mapper(cluster.peer(0)))
+  await cluster.sim.run(310)
+  t.strictSame(short.outcomes[0]?.job.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
+  t.strictSame(usual.outcomes, [])
+  t.match(await warningsOf(() => cluster.sim.run(30_000)), [/timeout: 0/])
+  t.strictSame(usual.outcomes[0]?.job.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
+})
+
+t.test('a timeout and a grace of 30 days do not end at the limit of one timer', async (t) => {
+  const monthMs = 30 * 86_400_000
+  const cluster = await SimulatedAgents.of(0, undefined, { offline_failsafe: true })
+  const { clock } = portOf(cluster.peer(0))
+  // Long timers end after a second, so that the peer need not run for weeks.
+  const after = clock.after.bind(clock)
+  clock.after = (ms, run) => after(ms > 86_400_000 ? 1_000 : ms, run)
+  const { outcomes } = cluster.ask('/nobody/knows', '', { timeout: monthMs })
+  void cluster.mapper.stop({ grace: 2 * monthMs })
+  await cluster.sim.run(1_500)
+  t.strictSame(outcomes, [])
+  await cluster.sim.run(1_000)
+  t.strictSame(outcomes[0]?.job.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
+})
+
+t.test('least_loaded compares statuses that are arrays element by element', async (t) => {
+  const cluster = await SimulatedAgents.of(2, (i) => ({ status_proc: () => [10 - i, 0] }))
+  t.strictSame(Object.keys((await cluster.answer('/mock/list')).results), [cluster.name(1)])
 })

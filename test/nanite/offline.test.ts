@@ -46,6 +46,15 @@ async function stage(t: Test) {
       const depths = await queue.engine.depths().finally(() => queue.close())
       return depths.reduce((sum, { waiting }) => sum + waiting, 0)
     },
+    /** A mapper whose queue is closed, and the errors of its peer. */
+    async closed() {
+      const { peer: own, queue } = await peer()
+      const errors: unknown[] = []
+      own.on('error', (error) => void errors.push(error))
+      const mapper = new Mapper(own, { queue, persistent: true })
+      await queue.close()
+      return { mapper, errors }
+    },
     async mapper(options: MapperOptions = {}) {
       const { peer: own, queue } = await peer()
       const mapper = new Mapper(own, { queue, ...options })
@@ -122,4 +131,20 @@ t.test('a queued request expires, and excludes a target, tags and mappers withou
   const bare = new Mapper(peer)
   t.teardown(() => bare.stop())
   t.throws(() => bare.request('/mock/echo', 1, persistent), { code: 'ERR_OPTION', message: /openQueue/ })
+})
+
+t.test('a persistent push to a closed queue is reported before stop resolves', async (t) => {
+  const { mapper, errors } = await (await stage(t)).closed()
+  mapper.push('/mock/echo', 'unstored')
+  await mapper.stop()
+  t.match(errors, [{ code: 'ERR_QUEUE', type: '/mock/echo', payload: 'unstored' }])
+})
+
+t.test('a queued offline request calls back at the timeout of its mapper, and stays in the queue', async (t) => {
+  const { mapper: newMapper, stored } = await stage(t)
+  const mapper = await newMapper({ offline_failsafe: true, timeout: 20 })
+  const jobs: Job[] = []
+  mapper.request('/mock/echo', 1, (_, job) => void jobs.push(job))
+  await until(async () => jobs.length > 0 && await stored() === 1)
+  t.strictSame(jobs[0]?.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
 })

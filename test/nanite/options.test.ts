@@ -11,7 +11,7 @@ t.test('options have names in snake_case and camelCase', async (t) => {
   t.strictSame(agentSettings({ pingTime: 2, fileRoot: 'x' }), agentSettings({ ping_time: 2, file_root: 'x' }))
   t.match(agentSettings({}), { pingMs: 15_000, tags: [], prefetch: 256, maxFileBytes: 64 * 1024 * 1024 })
   t.match(mapperSettings({}), {
-    agentTimeoutMs: 15_000, offlineFailsafe: false, redeliveryMs: 10_000, timeoutMs: 30_000,
+    agentTimeoutMs: 15_000, offlineFailsafe: false, redeliveryMs: 10_000, timeoutMs: undefined,
   })
   t.match(mapperSettings({ timeout: 0 }), { timeoutMs: Infinity })
   t.throws(() => agentSettings({ ping_time: 1, pingTime: 2 }), { code: 'ERR_OPTION', message: /given twice/ })
