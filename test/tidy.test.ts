@@ -82,8 +82,11 @@ const machine = new Set([
 /** Of these, what the work layer may use: they neither tell the time nor throw dice. */
 const harmlessAtWork = new Set(['Promise', 'Buffer'])
 
-/** Files whose typed arrays have an index that is masked or clamped by their length. */
-const fixedTables = ['lib/gossip/keyindex.ts', 'lib/gossip/roster.ts', 'lib/net/replayfilter.ts', 'lib/work/stats.ts']
+/** Files whose typed arrays have an index that is constant, or masked or clamped by their length. */
+const fixedTables = [
+  'lib/gossip/keyindex.ts', 'lib/gossip/roster.ts', 'lib/net/replayfilter.ts', 'lib/queue/transaction.ts',
+  'lib/work/stats.ts',
+]
 
 const rules: readonly Rule[] = [
   {

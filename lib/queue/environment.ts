@@ -1,14 +1,14 @@
 import { mkdir, readdir, realpath, rename, rm } from 'node:fs/promises'
 import { resolve } from 'node:path'
-import { isMainThread } from 'node:worker_threads'
-import type { RootDatabase } from 'lmdb'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { KeyPart, Table } from './ledger.js'
+import { type Database, transact } from './transaction.js'
 
 const log = createDebug('telepathine:queue')
 
-export type Database = RootDatabase<unknown, KeyPart[]>
+/** Numbers the temporary folders of backups, of which several may have the same target. */
+let backups = 0
 
 /** Runs a function while no other process opens the folder or commits; see `opening.ts`. */
 type Alone = <T>(act: () => T) => Promise<T>
@@ -31,6 +31,9 @@ export class Environment implements Table {
   /** Why LMDB failed; undefined while it works. */
   #fault: TelepathineError | undefined
   #reopening: Promise<void> | undefined
+  /** Copies under way. LMDB crashes the process if the database is closed during one. */
+  readonly #copies = new Set<Promise<void>>()
+  #isClosed = false
 
   constructor(open: () => Database) {
     this.#open = open
@@ -80,10 +83,10 @@ export class Environment implements Table {
     if (found.length > 0) {
       throw new TelepathineError('ERR_OPTION', `backup folder must be new or empty, got ${folder} with ${found[0]}`)
     }
-    const temporary = `${folder}.${process.pid}.tmp`
+    const temporary = `${folder}.${process.pid}-${++backups}.tmp`
     try {
       await mkdir(temporary, { recursive: true, mode: 0o700 })
-      await this.#usable().backup(temporary, true)
+      await this.#copyTo(temporary)
       await rename(temporary, folder)
     } catch (error) {
       await rm(temporary, { recursive: true, force: true })
@@ -97,22 +100,30 @@ export class Environment implements Table {
     return (this.#reopening ??= this.#reopen(alone).finally(() => (this.#reopening = undefined)))
   }
 
+  /** Waits for the backups that have begun to copy. */
   async close(): Promise<void> {
+    this.#isClosed = true
     await this.#reopening?.catch(() => undefined)
+    await this.#closeDatabase()
+  }
+
+  async #copyTo(folder: string): Promise<void> {
+    if (this.#isClosed) throw new TelepathineError('ERR_QUEUE', 'the queue was closed')
+    const copy = this.#usable().backup(folder, true)
+    this.#copies.add(copy)
+    await copy.finally(() => this.#copies.delete(copy))
+  }
+
+  async #closeDatabase(): Promise<void> {
+    await Promise.allSettled(this.#copies)
     await this.#database.close()
   }
 
   async #transact(act: () => void): Promise<void> {
     const database = this.#usable()
-    // registered only now, so that it runs after the program's own listeners
-    if (isMainThread) process.on('exit', killProcess)
     try {
-      await database.transaction(() => {
-        process.off('exit', killProcess)
-        act()
-      })
+      await transact(database, act)
     } catch (error) {
-      process.off('exit', killProcess)
       const cause = await causeOf(error)
       // the code does not say whether LMDB still works: ENOSPC and EIO occur in both cases
       if (!isUsable(database)) {
@@ -123,7 +134,7 @@ export class Environment implements Table {
   }
 
   async #reopen(alone: Alone): Promise<void> {
-    await this.#database.close()
+    await this.#closeDatabase()
     this.#database = await alone(this.#open)
     this.#fault = undefined
   }
@@ -132,14 +143,6 @@ export class Environment implements Table {
     if (this.#fault !== undefined) throw this.#fault
     return this.#database
   }
-}
-
-/**
- * Kills a process that exits before its transaction has run, as it could not end by itself. Node.js waits for LMDB's
- * thread, which waits for the event loop to run the transaction. Meanwhile no other process could write.
- */
-function killProcess(): void {
-  process.kill(process.pid, 'SIGKILL')
 }
 
 /** lmdb-js reports why a commit failed in a second promise. Its rejection ends the process unless it is handled. */

@@ -4,10 +4,7 @@
  *
  * - `environment.ts` is the LMDB folder that this process has open; `opening.ts` prevents commits while one opens it
  * - `neighbours.ts` connects the processes with each other, by the sockets in `sockets.ts`
- *
- * A transaction runs in the event loop, and LMDB takes the writers' lock before it. A handler that blocks the loop at
- * that moment, or a stopped process, therefore delays the writes of all other processes until it continues. Nothing is
- * lost by that. A thread for this engine would avoid it, at the cost of messages between threads for every job.
+ * - `transaction.ts` writes without making other processes wait for this one's event loop
  */
 import { unlink } from 'node:fs/promises'
 import { systemClock } from '../common/clock.js'
@@ -15,9 +12,10 @@ import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { EmbeddedEngine, type EmbeddedHost } from './embedded.js'
 import type { Engine, EngineBackup, EngineSettings } from './engine.js'
-import { type Database, type Environment, type EnvironmentShare, folderAt, openEnvironment } from './environment.js'
+import { type Environment, type EnvironmentShare, folderAt, openEnvironment } from './environment.js'
 import { Neighbours } from './neighbours.js'
 import { Gate } from './opening.js'
+import { batchOptions, type Database } from './transaction.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -43,8 +41,7 @@ export async function open(path: string, { keepMs }: EngineSettings): Promise<En
       // A commit must be on disk before anyone sees it. With overlapping syncs, other processes could report an outcome
       // that a power failure then takes back. Without any sync, the meta page could reach the disk before its pages.
       overlappingSync: false,
-      // the writer groups steps itself
-      eventTurnBatching: false,
+      ...batchOptions,
     } as const
     share = await openEnvironment(folder, (): Database => lmdb.open(options), (act) => opening.alone(act))
     const engine = new LMDBEngine(new Folder(share, neighbours, gate), keepMs)

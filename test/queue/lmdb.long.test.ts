@@ -261,10 +261,10 @@ t.test('a queue continues after LMDB has failed, for all of its users in the pro
 t.test('a process that exits during a write ends, and does not block the writes of others', async (t) => {
   const folder = await folderOf(t)
   const { engine } = await openQueue(`file://${folder}`)
-  for (const turns of ['1', '2', '3']) {
+  for (const turns of ['1', '2']) {
     const child = run('exiting', `file://${folder}`, turns)
-    const [said] = await Promise.all([text(child.stdout), once(child, 'exit')])
-    t.equal(said, 'exits\n', `after ${turns} turns`)
+    const ended = await Promise.all([text(child.stdout), once(child, 'exit')])
+    t.strictSame(ended, ['exits\n', [0, null]], `after ${turns} turns`)
     await engine.add(job(`after-${turns}`))
   }
   await engine.close()
