@@ -17,6 +17,8 @@
  * <name>.life.<life>               answered by the engine's thread as long as the process lives
  * <name>.lock.<lock>               who holds a lock; see `jetstream/locks.ts`
  * <name>.locked.<lock>             republished changes of locks; not stored
+ * <name>.lock.=time                messages whose timestamps show the server's time
+ * <name>.holder.<holder>           answered while that request holds its lock
  * <name>.schedule.<name>           a schedule; see `jetstream/records.ts`
  * ```
  *

@@ -42,14 +42,18 @@ export async function openThread(data: ThreadData): Promise<Engine> {
   }
 }
 
-/** Threads do not inherit a loader for TypeScript, so one is loaded first when the sources are not compiled. */
+/**
+ * The thread imports its program, as it may inherit `--input-type`, which allows no file. It does not inherit a loader
+ * for TypeScript, so one is loaded first when the sources are not compiled.
+ */
 function newWorker(options: WorkerOptions): Worker {
   const program = packagedProgram('queue/threadmain.js')
-  if (!program.pathname.endsWith('.ts')) return new Worker(program, options)
-  // webpack would look for a literal name, and refuse the package without it
-  const name = ['tsx', 'esm/api'].join('/')
-  const [loader, entry] = [import.meta.resolve(name), program.href].map((url) => JSON.stringify(url))
-  const load = `import(${loader}).then(({ register }) => { register(); return import(${entry}) })`
+  let load = `import(${JSON.stringify(program.href)})`
+  if (program.pathname.endsWith('.ts')) {
+    // webpack would look for a literal name, and refuse the package without it
+    const loader = JSON.stringify(import.meta.resolve(['tsx', 'esm/api'].join('/')))
+    load = `import(${loader}).then(({ register }) => { register(); return ${load} })`
+  }
   return new Worker(load, { ...options, eval: true })
 }
 

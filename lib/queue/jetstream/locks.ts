@@ -18,6 +18,10 @@ const renewMs = 2_500
 const againMs = 250
 /** Longest time until a waiting request looks again, in case it has missed a change. */
 const lookMs = 5_000
+/** How long a reading of the server's clock is used. */
+const serverTimeMs = 1_000
+/** How long a holder has to answer when the server's clock says that its lease has ended. */
+const answerMs = 1_000
 
 /** The last message of a lock. */
 interface LockRecord {
@@ -36,15 +40,18 @@ interface SeenRecord {
   readonly record: LockRecord | undefined
   /** When this process first saw it, on its monotonic clock. */
   readonly seenAt: number
+  /** The same clock when it was stored, as far as the server's clock shows that. Never too early by that clock. */
+  readonly storedAt: number
 }
 
 /**
  * Locks as the last messages of subjects. A message counts only if it follows the one that its process has seen, so of
  * several processes that want a lock, one gets it.
  *
- * The holder replaces its message every `renewMs`. Others take the lock when they have seen the same message for
- * `leaseMs`. The holder counts from when it sent the message, which was earlier, so it gives up first. No clock is
- * compared with another.
+ * The holder replaces its message every `renewMs`. Others take the lock when that message is `leaseMs` old: by the
+ * server's clock, or because they have seen it for so long. The holder counts from when it sent the message, which was
+ * earlier, so it gives up first. No clock is compared with another. As the server's clock may have jumped, a holder
+ * that still answers keeps its lock against that clock.
  */
 export class StreamLocks {
   readonly #nc: NatsConnection
@@ -52,6 +59,8 @@ export class StreamLocks {
   readonly #streams: Streams
   /** Resolves when all earlier requests of this process for a lock have ended: one at a time asks the server. */
   readonly #lines = new Map<string, Promise<unknown>>()
+  /** The server's clock minus this process's monotonic one, and when that was read. */
+  #serverTime = { offsetMs: 0, readAt: -Infinity }
 
   constructor(nc: NatsConnection, messages: Messages, streams: Streams) {
     this.#nc = nc
@@ -94,9 +103,13 @@ export class StreamLocks {
     try {
       let seen = await this.#see(subject)
       for (;;) {
-        const waitMs = freeIn(seen, holder)
+        let waitMs = freeIn(seen, holder, seen.storedAt)
+        if (waitMs <= 0 && freeIn(seen, holder, seen.seenAt) > 0 && await this.#answers(seen)) {
+          seen = { ...seen, storedAt: seen.seenAt }
+          waitMs = freeIn(seen, holder, seen.seenAt)
+        }
         if (waitMs <= 0) {
-          const lock = await HeldLock.take(this.#messages, { subject, holder, lost }, seen)
+          const lock = await HeldLock.take(this.#messages, { nc: this.#nc, subject, holder, lost }, seen)
           if (lock !== undefined) return lock
         } else if (signal.aborted) {
           return undefined
@@ -122,20 +135,47 @@ export class StreamLocks {
   }
 
   async #see(subject: string, before?: SeenRecord): Promise<SeenRecord> {
-    const { seq, last, data } = await this.#messages.current('locks', subject)
+    const { seq, last, data, timestamp = '' } = await this.#messages.current('locks', subject)
     if (before?.seq === seq) return { ...before, last }
-    return { seq, last, record: data && decodeRecord(data), seenAt: performance.now() }
+    const record = data && decodeRecord(data)
+    const seenAt = performance.now()
+    const storedAt = record?.holder ? Date.parse(timestamp) + 1 - await this.#serverOffsetMs() : NaN
+    return { seq, last, record, seenAt, storedAt: storedAt < seenAt ? storedAt : seenAt }
+  }
+
+  /** A server of version 2.9 shows its time only in the messages that it stores. NaN if it stores none. */
+  async #serverOffsetMs(): Promise<number> {
+    if (performance.now() - this.#serverTime.readAt < serverTimeMs) return this.#serverTime.offsetMs
+    // no encoded name contains this character
+    const subject = this.#messages.subject('lock', '=time')
+    try {
+      await this.#messages.store(subject, new Uint8Array(0), {})
+      const { timestamp = '' } = (await this.#messages.last('locks', subject)) ?? {}
+      const readAt = performance.now()
+      this.#serverTime = { offsetMs: Date.parse(timestamp) - readAt, readAt }
+      return this.#serverTime.offsetMs
+    } catch (error) {
+      log('%s: %O', subject, error)
+      return NaN
+    }
+  }
+
+  /** Whether the holder still takes the lock for its own. Silence proves nothing, and holders of 1.1.0 never answer. */
+  #answers({ record }: SeenRecord): Promise<boolean> {
+    const subject = this.#messages.subject('holder', record?.holder ?? '')
+    return this.#nc.request(subject, '', { timeout: answerMs }).then(() => true, () => false)
   }
 }
 
-/** How long the lock stays with another request unless that renews it. */
-function freeIn({ record, seenAt }: SeenRecord, holder: string): number {
+/** How long the lock stays with another request unless that renews it. @param since when its lease began */
+function freeIn({ record }: SeenRecord, holder: string, since: number): number {
   // an earlier try of this request may have been stored late
   if (record === undefined || record.holder === '' || record.holder === holder) return 0
-  return seenAt + record.leaseMs - performance.now()
+  return since + record.leaseMs - performance.now()
 }
 
 interface LockParts extends Pick<LockRequest, 'lost'> {
+  readonly nc: NatsConnection
   readonly subject: string
   readonly holder: string
 }
@@ -145,6 +185,7 @@ class HeldLock implements EngineLock {
   readonly token: number
   readonly #messages: Messages
   readonly #parts: LockParts
+  readonly #questions: { unsubscribe(): void }
   #seq: number
   /** Reports the lock as lost. */
   #end: NodeJS.Timeout
@@ -179,6 +220,11 @@ class HeldLock implements EngineLock {
     this.#messages = messages
     this.#parts = parts
     this.#seq = seq
+    this.#questions = parts.nc.subscribe(messages.subject('holder', parts.holder), {
+      callback: (error, question) => {
+        if (error === null && question.reply) messages.send(question.reply, '')
+      },
+    })
     this.#end = this.#endAt(sentAt)
     this.#renewal = this.#renewIn(renewMs)
   }
@@ -250,6 +296,7 @@ class HeldLock implements EngineLock {
 
   #stop(): void {
     this.#isEnded = true
+    this.#questions.unsubscribe()
     clearTimeout(this.#end)
     clearTimeout(this.#renewal)
   }

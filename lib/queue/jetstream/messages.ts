@@ -31,6 +31,8 @@ export interface StoredMessage {
   readonly headers: MsgHdrs
   readonly subject: string
   readonly seq: number
+  /** When it was stored, by the server's clock; for `Date.parse`. */
+  readonly timestamp: string
 }
 
 /** The last message of a subject that counts. */
@@ -38,6 +40,8 @@ export interface CurrentMessage {
   /** 0 without a message. */
   readonly seq: number
   readonly data: Uint8Array | undefined
+  /** See {@link StoredMessage.timestamp}. */
+  readonly timestamp?: string
   /** Sequence number of the last message of the subject, whether it counts or not. The next one has to follow it. */
   readonly last: number
 }
@@ -138,7 +142,8 @@ export class Messages {
       if (headers === undefined) throw new Error('the server does not support direct requests')
       if (headers.code === 404) return undefined
       if (headers.code !== 0) throw new Error(`${headers.code} ${headers.description}`)
-      return { data, headers, subject: headers.get('Nats-Subject'), seq: Number(headers.get('Nats-Sequence')) }
+      const [seq, timestamp] = [Number(headers.get('Nats-Sequence')), headers.get('Nats-Time-Stamp')]
+      return { data, headers, subject: headers.get('Nats-Subject'), seq, timestamp }
     })
   }
 
@@ -148,8 +153,8 @@ export class Messages {
       throw error
     })
     if (found === null) return undefined
-    const { data, header, seq } = found
-    return { data, headers: header, subject: found.subject, seq }
+    const { data, header, seq, timestamp } = found
+    return { data, headers: header, subject: found.subject, seq, timestamp }
   }
 
   /** The first message of a subject with at least this sequence number. */
@@ -198,7 +203,9 @@ export class Messages {
   async current(kind: StreamKind, subject: string): Promise<CurrentMessage> {
     const last = await this.last(kind, subject)
     if (last === undefined) return { seq: 0, data: undefined, last: 0 }
-    if (!this.isReplicated) return { seq: last.seq, data: last.data, last: last.seq }
+    const currentOf = ({ seq, data, timestamp }: StoredMessage | StoredMsg): CurrentMessage =>
+      ({ seq, data, timestamp, last: last.seq })
+    if (!this.isReplicated) return currentOf(last)
     for (let end = last.seq, after = afterOf(last.headers); ;) {
       let found: StoredMsg | undefined
       let before = after
@@ -208,10 +215,10 @@ export class Messages {
         if (afterOf(message.header) === before) found = message
         before = message.seq
       }
-      if (found !== undefined) return { seq: found.seq, data: found.data, last: last.seq }
+      if (found !== undefined) return currentOf(found)
       const earlier = after === 0 ? undefined : await this.next(kind, subject, after)
       // the stream has forgotten what came before
-      if (earlier?.seq !== after) return { seq: last.seq, data: last.data, last: last.seq }
+      if (earlier?.seq !== after) return currentOf(last)
       end = after
       after = afterOf(earlier.header)
     }
