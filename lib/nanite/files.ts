@@ -65,6 +65,8 @@ interface Offer {
   readonly bytes: number
   readonly destination: string
   readonly meta: unknown
+  /** Only of a file that not all users may read. */
+  readonly mode: number | undefined
 }
 
 /** The checked arguments of a broadcast. */
@@ -132,11 +134,11 @@ export class FileExchange {
     // An error is reported to each sender of a file.
     folder?.catch(() => undefined)
     const withdraw = this.#work.serve(serviceOf(domain), async (offer, call) => {
-      const { id, bytes, destination, meta } = this.#checkOffer(offer)
+      const { id, bytes, destination, meta, mode } = this.#checkOffer(offer)
       const data = await this.#read(id, bytes, call)
       // After the end of its call, a file could replace a later one.
       const mayReplace = async (): Promise<boolean> => !call.signal.aborted
-      await (await folder)?.write(destination, data, Date.now(), { mayReplace })
+      await (await folder)?.write(destination, data, Date.now(), { mode, mayReplace })
       call.signal.throwIfAborted()
       await reader(data, destination, meta)
       return bytes
@@ -181,7 +183,7 @@ export class FileExchange {
       this.#open.set(id, file)
       this.#serve()
       const { bytes } = file
-      const offer: Offer = { id, bytes, destination, meta: meta.decode() }
+      const offer: Offer = { id, bytes, destination, meta: meta.decode(), mode: privateMode(file.mode) }
       const { results, errors, missing } = await this.#work
         .gather(service, offer, { ttl: timeout, allowEmpty: true }).result()
       const refused = Array.from(errors, ([agent, error]) => ({ agent, reason: codeOf(error) }))
@@ -233,7 +235,8 @@ export class FileExchange {
       throw new TelepathineError('ERR_VALUE', 'not an offer of a file')
     }
     this.#checkSize(bytes as number)
-    return { id, bytes: bytes as number, destination: checkDestination(destination), meta }
+    const mode = privateMode(offer.mode)
+    return { id, bytes: bytes as number, destination: checkDestination(destination), meta, mode }
   }
 
   #checkSize(bytes: number): void {
@@ -256,6 +259,11 @@ function checkDestination(destination: unknown): string {
   const fault = typeof destination === 'string' ? nameFault(destination) : 'is none'
   if (fault === undefined) return destination as string
   throw new TelepathineError('ERR_KEY', `destination ${JSON.stringify(destination)}: the name ${fault}`)
+}
+
+/** The mode for copies of a file that not all users may read; otherwise undefined. A copy is never a program. */
+function privateMode(mode: unknown): number | undefined {
+  return typeof mode === 'number' && (mode & 0o044) !== 0o044 ? (mode & 0o644) | 0o400 : undefined
 }
 
 /** The error code with which an agent refused a file, or with which its read from the sender failed. */

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto'
+import type { Stats } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
 import { refuse } from '../common/arguments.js'
 import { TelepathineError } from '../gossip/errors.js'
@@ -12,6 +13,7 @@ const chunkBytes = 64 * 1024
  */
 export class OfferedFile {
   readonly bytes: number
+  readonly mode: number
   readonly #handle: FileHandle
   readonly #checksum: string
 
@@ -24,16 +26,17 @@ export class OfferedFile {
       checkSize(stats.size)
       const hash = createHash('sha256')
       for await (const chunk of read(handle, stats.size)) hash.update(chunk)
-      return new OfferedFile(handle, stats.size, hash.digest('hex'))
+      return new OfferedFile(handle, stats, hash.digest('hex'))
     } catch (error) {
       await handle.close()
       throw error
     }
   }
 
-  private constructor(handle: FileHandle, bytes: number, checksum: string) {
+  private constructor(handle: FileHandle, { size, mode }: Stats, checksum: string) {
     this.#handle = handle
-    this.bytes = bytes
+    this.bytes = size
+    this.mode = mode
     this.#checksum = checksum
   }
 

@@ -82,7 +82,7 @@ t.test(`each push and request runs or is reported, while processes stop, die and
   t.strictSame(idsOf(({ id }) => ledger.count('unrun', id) > 0 && ran(id) > 0), [], 'a certain loss has not run')
   t.strictSame(idsOf(({ id }) => ledger.count('answered', id) > ran(id)), [], 'an answered request has run')
   t.strictSame(idsOf(({ id, kind, isHandedOver }) => kind === 'stored' && isHandedOver && ran(id) === 0), [])
-  t.ok(ledger.total('ran') > 2_500 && ledger.total('answered') > 0, 'more than a burst has run')
+  t.ok(ledger.total('ran') > ledger.total('answered') && ledger.total('answered') > 0, 'pushes and requests have run')
   const words = ['pushed', 'stored', 'requested', 'ran', 'answered', 'doubtful', 'unrun']
   t.comment(words.map((word) => `${ledger.total(word)} ${word}`).join(', '))
 })

@@ -1,5 +1,5 @@
 import { writeFileSync } from 'node:fs'
-import { mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
@@ -163,4 +163,14 @@ t.test('a file that is sent right after the start reaches the subscribers', asyn
   const peer = await new Telepathine(0, [receiver]).start().ready()
   t.teardown(() => peer.stop())
   t.strictSame((await new Agent(peer).broadcast_file(join(from, 'small'))).delivered, [receiver])
+})
+
+t.test('the copy of a private file is private', { skip: process.platform === 'win32' }, async (t) => {
+  const [a, b] = await peers(t, 2) as [Telepathine, Telepathine]
+  const [from, to] = [await folder(t), await folder(t)]
+  await writeFile(join(from, 'key'), 'secret', { mode: 0o600 })
+  new Agent(b, { file_root: to }).subscribe_to_files('global', true)
+  await subscribed(a, 'global', 1)
+  await new Agent(a, { file_root: from }).broadcast_file('key')
+  t.equal((await stat(join(to, 'key'))).mode & 0o777, 0o600)
 })
