@@ -11,6 +11,9 @@ import type { AgentSelector } from './selectors.js'
 /** Most full agents that a request is offered to, unless it waits for room. */
 const busyMax = 3
 
+/** The failure of an order that waited for room when its last agent disappeared. */
+export const outOfReach: Failure = { code: 'ERR_NO_WORKER', message: 'the agent is out of reach' }
+
 /** What a {@link Courier} needs from its mapper. */
 export interface CourierParts {
   readonly clock: Clock
@@ -123,9 +126,8 @@ export class Courier {
       if (delivery.order.waitsForRoom && !this.#hasRoom(agent)) return false
     }
     delivery.cancelTimer?.()
-    const gone = { code: 'ERR_NO_WORKER', message: `${delivery.agent} is out of reach` } as const
     const attempt = agent === undefined
-      ? Promise.resolve().then(() => this.#giveUp(delivery, failure ?? gone))
+      ? Promise.resolve().then(() => this.#giveUp(delivery, failure ?? outOfReach))
       : this.#attempt(delivery, agent)
     this.#attempts.add(attempt)
     void attempt.then(() => this.#attempts.delete(attempt))

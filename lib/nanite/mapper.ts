@@ -9,7 +9,7 @@ import { outsideHandler } from '../work/handler.js'
 import { Dispatcher } from '../work/index.js'
 import { EncodedValue } from '../work/payload.js'
 import { AgentRegistry, type KnownAgent } from './agentregistry.js'
-import { Courier } from './courier.js'
+import { Courier, outOfReach } from './courier.js'
 import { Job } from './job.js'
 import { Reporter } from './losses.js'
 import { checkRoute } from './names.js'
@@ -246,7 +246,13 @@ export class Mapper {
   /** The agent of an order has not begun it, and no other is in reach. */
   #stranded(order: Order, agent: string, failure: Failure): void {
     const { job, settings, hasCallback, isPush } = order
-    if (!settings.offlineFailsafe) return this.#fail(order, agent, failure)
+    if (!settings.offlineFailsafe) {
+      if (!isPush || failure !== outOfReach) return this.#fail(order, agent, failure)
+      // One stall or restart of the agent must not cost the whole backlog.
+      job.removeTarget(agent)
+      const ms = Math.min(this.#settings.agentTimeoutMs, (order.dueAt ?? Infinity) - this.#port.clock.now())
+      return this.#offline.add(order, ms, () => this.#fail(order, agent, failure))
+    }
     job.removeTarget(agent)
     if (!hasCallback && !isPush && settings.timeoutMs === undefined) order.dueAt = undefined
     if (this.#port.isRunning && this.#queued.canTake(settings)) void this.#queued.add(order)

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Mapper } from '../../lib/nanite/index.js'
+import { Agent, Mapper } from '../../lib/nanite/index.js'
 import { facts, Mail, numbers, post, sorted } from './fixtures/mail.js'
 
 t.test('a burst beyond the room of the agent runs completely and in order', async (t) => {
@@ -62,3 +62,21 @@ t.test('a mapper refuses a push while 100,000 are pending', async (t) => {
   for (const i of numbers(100_000)) mapper.push('/mail/send', i)
   t.throws(() => mapper.push('/mail/send'), { code: 'ERR_OVERLOAD', message: /mapper\.pending/ })
 })
+
+for (const isBack of [true, false]) {
+  t.test(`the backlog of a killed agent ${isBack ? 'runs after its restart' : 'is reported in the end'}`, async (t) => {
+    const { cluster, sim, mapper, lost } = await post(5_000, 1, () => ({ prefetch: 1 }), { agent_timeout: 5 })
+    for (const i of numbers(1_030)) mapper.push('/mail/send', i)
+    await sim.run(100)
+    sim.crash(0)
+    await sim.run(2_000)
+    const peer = sim.restart(0)
+    const mail = new Mail(cluster.peer(0), 1)
+    if (isBack) new Agent(peer).register(mail)
+    await sim.run(5_000)
+    const backlog = numbers(1_030).slice(1_025)
+    const unrun = lost.filter(({ maybeExecuted }) => !maybeExecuted).map(({ payload }) => payload)
+    t.strictSame([mail.sent, unrun], isBack ? [backlog, []] : [[], backlog])
+    t.equal(mapper.pending, 0)
+  })
+}
