@@ -209,7 +209,9 @@ export class ConnectionPool implements ConnectionHandlers {
     this.#schedule(link)
     const current = link.connection
     const isSameInstance = current?.hello?.instance === hello.instance
-    const isUninterrupted = isSameInstance && current?.unansweredMs === 0
+    // A peer that dials again has given up the first connection, with the frames that were on their way.
+    const haveCrossed = connection.outbound || performance.now() - link.upAtMs < lastingMs
+    const isUninterrupted = isSameInstance && haveCrossed && current?.unansweredMs === 0
     if (isSameInstance && current?.finished === false && this.#rank(current) > this.#rank(connection)) {
       return connection.finish()
     }

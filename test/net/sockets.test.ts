@@ -337,6 +337,20 @@ t.test('the connection with the later hello replaces the other, in any order of 
   t.strictSame(a.all('linkDown'), [])
 })
 
+t.test('a peer that dials again long after the first time may have lost frames, and the link says so', async (t) => {
+  const a = await openTransport(t)
+  const peer = { ...hello, name: '127.0.0.2:9' }
+  const first = await connectPlain(t, a.port, encodeHello({ ...peer, serial: 5 }))
+  await a.until('linkUp', ({ peer }) => peer === '127.0.0.2:9')
+  // This process stands still. The other one drops the connection, but its new one is read first.
+  const now = performance.now.bind(performance)
+  const later = stub(performance, 'now').callsFake(() => now() + 2_000)
+  t.teardown(() => later.restore())
+  await connectPlain(t, a.port, encodeHello({ ...peer, serial: 6 }))
+  await once(first, 'end')
+  t.equal(a.all('linkUp').length, 2)
+})
+
 t.test('a server that is not a peer is unreachable', async (t) => {
   const a = await openTransport(t, {}, { helloMs: 20 })
   let dials = 0
