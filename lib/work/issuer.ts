@@ -2,9 +2,9 @@ import { describe } from '../common/arguments.js'
 import { timeText } from '../common/timetable.js'
 import { warnOnce } from '../common/warnings.js'
 import type { PeerPort } from '../peer/port.js'
-import { need } from '../queue/capabilities.js'
 import type { Engine, NewJob } from '../queue/engine.js'
 import { dueTimes, isAhead, type Moment } from './duetimes.js'
+import { ExpiredJobs, isUnfinished } from './expiredjobs.js'
 import { encodeJob, keyedToken } from './job.js'
 import type { Schedule, ScheduleStore } from './schedulestore.js'
 
@@ -20,11 +20,13 @@ export class Issuer {
   readonly #port: PeerPort
   readonly #engine: Engine
   readonly #store: ScheduleStore
+  readonly #expired: ExpiredJobs
 
   constructor(port: PeerPort, engine: Engine, store: ScheduleStore) {
     this.#port = port
     this.#engine = engine
     this.#store = store
+    this.#expired = new ExpiredJobs(port, engine)
   }
 
   /** Issues jobs that are due. Resolves to whether there were any; the schedule has to be read again then. */
@@ -36,6 +38,7 @@ export class Issuer {
     const limit = overlap === 'skip' ? undefined : fitting
     const due = dueTimes(timetable, schedule, moment, { missed, sinceMs: moment.nowMs - expiresAfterMs + 1, limit })
     if (due === undefined) return false
+    if (expiresAfterMs !== Infinity) await this.#removeExpired(schedule, expiresAfterMs, moment.nowMs)
     const times = (await this.overlapping(schedule)) === undefined ? due.times : []
     const jobs = times.map((at) => {
       const key = keyOf(schedule, at)
@@ -49,10 +52,20 @@ export class Issuer {
 
   /** The token of the job that waits or runs, if the schedule allows no further one beside it. */
   async overlapping({ token, parts: { overlap } }: Schedule): Promise<string | undefined> {
-    if (overlap === 'allow' || token === undefined) return undefined
-    // in this order, as a job that ends in between has an outcome
-    const isKnown = await need(this.#engine, 'control', 'overlap').has(token)
-    return isKnown && (await this.#engine.outcome(token)) === undefined ? token : undefined
+    return overlap === 'skip' && token !== undefined && await isUnfinished(this.#engine, token) ? token : undefined
+  }
+
+  /** Removes the jobs that have expired since the schedule last advanced, so that they do not pile up. */
+  #removeExpired(schedule: Schedule, afterMs: number, nowMs: number): Promise<void> {
+    const { name, timetable, lastMs, token, issuedAt } = schedule
+    const untilMs = Math.min(lastMs, nowMs - afterMs)
+    const times = new Map<string, number>()
+    for (let at = timetable.next(lastMs - afterMs); at !== undefined && at <= untilMs; at = timetable.next(at)) {
+      if (times.set(keyedToken(name, keyOf(schedule, at)), at).size === jobsMax) break
+    }
+    // it may come from `runSchedule`, and would keep a schedule without overlap from going on
+    if (token !== undefined && issuedAt <= nowMs - afterMs) times.set(token, issuedAt)
+    return this.#expired.remove(name, [...times.keys()], Math.max(...times.values()) + afterMs)
   }
 
   /** @param atMs the time of the job */

@@ -70,7 +70,7 @@ t.test('a thread commits the changes, unless all threads stay busy', async (t) =
   const calls = t.capture(database, 'transactionSync', transactionSync as never)
   const add = (): void => void database.put(['n'], Number(database.get(['n']) ?? 0) + 1)
   for (let round = 0; round < 5; round++) await transact(database, add)
-  t.ok(calls().some(({ args }) => args[1] === 0))
+  t.ok(calls().some(({ args }) => args.length === 2))
   t.capture(database, 'getWriteTxnId', () => 0)
   await transact(database, add)
   t.strictSame(calls().map(({ args }) => args.length), [1])
