@@ -163,16 +163,18 @@ export class Catalog {
 
   /** The verified manifests of a folder that live peers have, the highest version first. */
   async #manifests(folder: string): Promise<StoredVersion[]> {
-    const { store, distribution } = this.#parts
+    const { clock, store, distribution } = this.#parts
     const stored = this.#published(storedKey + folder).flatMap(readVersions)
     const names = [...this.#ordersOf(folder).map(([, want]) => want), ...stored]
     const hashes = new Set(names.flatMap(({ hash }) => (hash === undefined || this.has(hash) ? [] : [hash])))
-    const signal = AbortSignal.timeout(surveyMs)
+    const late = new AbortController()
+    const cancel = clock.after(surveyMs, () => late.abort())
     const asked = await Promise.all([...hashes].slice(0, 64).map((hash) => {
       const holders = this.#holders(folder, hash)
       const peers = holders.length > 0 ? holders : distribution.hosts()
-      return distribution.manifest(hash, peers, 0, signal).catch(() => undefined)
+      return distribution.manifest(hash, peers, 0, late.signal).catch(() => undefined)
     }))
+    cancel()
     const all = [...store.versions(folder), ...asked.filter((each) => each?.manifest.app === folder)]
     return (all as StoredVersion[]).sort((a, b) => b.manifest.version - a.manifest.version)
   }

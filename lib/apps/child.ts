@@ -1,5 +1,6 @@
 import { fork, type ChildProcess } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
+import type { Clock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
 import { packagedProgram } from '../common/packaged.js'
 import { MemoryWatch } from './memory.js'
@@ -60,6 +61,7 @@ const flush = { $telepathine: 'flush', cmd: 'NODE_TELEPATHINE' }
 /** One process of an app. It leads a process group, which ends with it. It ends by itself when this peer is gone. */
 export class AppChild {
   readonly #process: ChildProcess
+  readonly #clock: Clock
   readonly #owner: ChildOwner
   readonly #memory: MemoryWatch | undefined
   /** How the process ended. */
@@ -68,7 +70,8 @@ export class AppChild {
   #killReason: string | undefined
   #isReported = false
 
-  constructor(spec: AppSpec, variables: readonly string[], owner: ChildOwner) {
+  constructor(spec: AppSpec, variables: readonly string[], clock: Clock, owner: ChildOwner) {
+    this.#clock = clock
     this.#owner = owner
     const names = [...environment, ...variables]
     const env = Object.fromEntries(names.flatMap((name) => (name in process.env ? [[name, process.env[name]]] : [])))
@@ -93,10 +96,10 @@ export class AppChild {
     })
     child.on('exit', (code, signal) => this.#exited(signal === null ? `exit code ${code}` : `signal ${signal}`))
     child.on('disconnect', () => this.#report())
-    const output = new OutputLines((line) => owner.printed(line))
+    const output = new OutputLines((line) => owner.printed(line), () => clock.now())
     for (const stream of [child.stdout, child.stderr]) if (stream) output.follow(stream)
-    const { memoryMB } = spec.config
-    this.#memory = child.pid === undefined ? undefined : new MemoryWatch(child.pid, memoryMB, (why) => this.kill(why))
+    const exceeded = (why: string): void => this.kill(why)
+    if (child.pid !== undefined) this.#memory = new MemoryWatch(clock, child.pid, spec.config.memoryMB, exceeded)
   }
 
   /** Undefined if the process could not be started. */
@@ -122,10 +125,10 @@ export class AppChild {
   async stop(graceMs: number): Promise<void> {
     if (this.#ending || this.pid === undefined) return
     const gone = new Promise<void>((resolve) => this.#process.once('exit', () => resolve()))
-    const timer = setTimeout(() => this.#kill(), graceMs)
+    const cancel = this.#clock.after(graceMs, () => this.#kill())
     if (this.#process.connected) this.#process.send(flush, () => undefined)
     await gone
-    clearTimeout(timer)
+    cancel()
   }
 
   /** Kills the process together with its children. */
@@ -152,8 +155,8 @@ export class AppChild {
       this.#process.stdout?.destroy()
       this.#process.stderr?.destroy()
     }
-    // if this process was held up, the timer fires before it reads its input: setImmediate reads first
-    setTimeout(() => setImmediate(giveUp), drainMs).unref()
+    // if this process was held up, the timer fires before it reads its input: soon() reads first
+    this.#clock.after(drainMs, () => this.#clock.soon(giveUp))
     if (!this.#process.connected) this.#report()
   }
 

@@ -1,10 +1,11 @@
 import { open } from 'node:fs/promises'
-import { setTimeout as sleep } from 'node:timers/promises'
+import type { Clock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Dispatcher, Withdraw } from '../work/index.js'
 import { type Manifest, manifestHash, type SignedManifest } from './manifest.js'
 import type { StoredVersion, Receiver, Store } from './store.js'
+import { pause } from './timers.js'
 
 const log = createDebug('telepathine:apps')
 
@@ -47,13 +48,15 @@ class NotNow extends Error {
 export class Distribution {
   readonly #work: Dispatcher
   readonly #store: Store
+  readonly #clock: Clock
   /** By the hash of the archive. Bounded by the number of signed versions. */
   readonly #copies = new Map<string, Copies>()
   readonly #restMs: number
   #withdraw: Withdraw | undefined
   #sentBytes = 0
 
-  constructor(work: Dispatcher, store: Store, restMs = restMsMin) {
+  constructor(work: Dispatcher, store: Store, clock: Clock, restMs = restMsMin) {
+    this.#clock = clock
     this.#work = work
     this.#store = store
     this.#restMs = restMs
@@ -88,7 +91,7 @@ export class Distribution {
     let stored = this.#store.find(hash)
     while (!stored) {
       stored = await this.manifest(hash, holders(), lowest, signal)
-      if (!stored) await this.#pause(signal)
+      if (!stored) await pause(this.#clock, pauseMs, signal)
     }
     await this.getArchive(stored.manifest, holders, signal)
     return stored
@@ -118,10 +121,6 @@ export class Distribution {
     return undefined
   }
 
-  async #pause(signal: AbortSignal): Promise<void> {
-    await sleep(pauseMs, undefined, { signal })
-  }
-
   async #ask<T>(peer: string, ask: Ask, signal: AbortSignal): Promise<T | undefined> {
     try {
       return await this.#work.request<T>(distributionService, ask, { target: peer, signal, timeout: chunkMs })
@@ -140,7 +139,7 @@ export class Distribution {
       for (const peer of shuffled(holders())) {
         if (receiver.bytes < manifest.bytes) await this.#pull(peer, manifest.sha256, receiver, signal)
       }
-      if (receiver.bytes === before) await this.#pause(signal)
+      if (receiver.bytes === before) await pause(this.#clock, pauseMs, signal)
     }
     await receiver.finish()
   }
@@ -166,7 +165,7 @@ export class Distribution {
           last = error
         }
       }
-      await this.#pause(signal)
+      await pause(this.#clock, pauseMs, signal)
     }
   }
 
@@ -183,21 +182,23 @@ export class Distribution {
   async #pull(peer: string, sha256: string, to: Receiver, signal: AbortSignal): Promise<void> {
     const ask: Ask = { what: 'archive', sha256, from: to.bytes }
     const stalled = new AbortController()
-    const watch = setTimeout(() => stalled.abort(), chunkMs)
+    const watch = (): (() => void) => this.#clock.after(chunkMs, () => stalled.abort())
+    let cancel = watch()
     try {
       const either = AbortSignal.any([signal, stalled.signal])
       const options = { target: peer, signal: either }
       for await (const chunk of this.#work.stream<Uint8Array>(distributionService, ask, options)) {
         if (!(chunk instanceof Uint8Array)) throw new Error('a chunk must be bytes')
         await to.write(chunk)
-        watch.refresh()
+        cancel()
+        cancel = watch()
       }
     } catch (error) {
       if (signal.aborted) throw error
       if (isDenied(error) && to.isTooLong) throw error
       log('%s does not send %s: %s', peer, sha256, (error as Error).message)
     } finally {
-      clearTimeout(watch)
+      cancel()
     }
   }
 
@@ -220,7 +221,7 @@ export class Distribution {
   async *#send({ sha256, bytes }: Manifest, from: number): AsyncGenerator<Uint8Array> {
     const copies = this.#copies.get(sha256) ?? { active: 0, sent: 0, restsUntil: 0 }
     this.#copies.set(sha256, copies)
-    const begunAt = performance.now()
+    const begunAt = this.#clock.now()
     if (copies.active === 0 && begunAt >= copies.restsUntil) copies.sent = 0
     if (copies.sent >= copiesMax) throw new NotNow('other peers have it as well')
     copies.active++
@@ -241,7 +242,7 @@ export class Distribution {
       copies.active--
       // an interrupted copy does not count, because its receiver asks again
       if (!isWhole) copies.sent--
-      const now = performance.now()
+      const now = this.#clock.now()
       copies.restsUntil = now + Math.max(this.#restMs, 2 * (now - begunAt))
     }
   }

@@ -177,7 +177,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
       needs: (hash) => this.#orders.needs(hash),
       now: () => clock.wall(),
     })
-    this.#distribution = new Distribution(this.#work, this.#store)
+    this.#distribution = new Distribution(this.#work, this.#store, clock)
     this.#catalog = new Catalog({
       peer,
       clock,

@@ -1,4 +1,6 @@
 import { readFile } from 'node:fs/promises'
+import type { Clock } from '../common/clock.js'
+import { every } from './timers.js'
 
 const checkMs = 500
 
@@ -15,24 +17,24 @@ export function residentMBMax(memoryMB: number): number {
  * buffers. Systems other than Linux have no /proc, so there the heap limit is the only one.
  */
 export class MemoryWatch {
-  readonly #timer: NodeJS.Timeout | undefined
+  readonly #cancel: (() => void) | undefined
 
   /** @param exceeded called once, with the reason, when the process is over its limit */
-  constructor(pid: number, memoryMB: number, exceeded: (why: string) => void) {
+  constructor(clock: Clock, pid: number, memoryMB: number, exceeded: (why: string) => void) {
     if (process.platform !== 'linux') return
     const max = residentMBMax(memoryMB)
-    this.#timer = setInterval(() => {
+    this.#cancel = every(clock, checkMs, () => {
       void residentMB(pid).then((resident) => {
         if (resident <= max) return
         this.stop()
         const rule = `its memory must be at most ${max} MiB with memoryMB ${memoryMB}`
         exceeded(`${rule}, got ${Math.ceil(resident)} MiB`)
       })
-    }, checkMs).unref()
+    })
   }
 
   stop(): void {
-    clearInterval(this.#timer)
+    this.#cancel?.()
   }
 }
 

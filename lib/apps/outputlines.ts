@@ -16,7 +16,7 @@ export class OutputLines {
   readonly #rate = new RateLimit(linesPerSecond)
 
   /** @param now milliseconds of a monotonic clock */
-  constructor(line: (line: string) => void, now: () => number = () => performance.now()) {
+  constructor(line: (line: string) => void, now: () => number) {
     this.#line = line
     this.#now = now
   }

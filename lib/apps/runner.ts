@@ -5,6 +5,7 @@ import { AppChild, type ChildMessage } from './child.js'
 import { RestartBackoff } from './restartbackoff.js'
 import type { AppSpec } from './spec.js'
 import { Tasks, type TaskOptions } from './tasks.js'
+import { every } from './timers.js'
 
 const log = createDebug('telepathine:apps')
 
@@ -73,20 +74,22 @@ type Thrown = Extract<ChildMessage, { $telepathine: 'threw' }>
 export class AppRunner {
   readonly spec: AppSpec
   readonly #owner: RunnerOwner
-  readonly #options: RunnerOptions
+  readonly #variables: readonly string[]
+  readonly #clock: Clock
   readonly #tasks: Tasks
   readonly #backoff = new RestartBackoff()
   #state: RunnerState = 'stopped'
   #why: string | undefined
   #child: AppChild | undefined
-  #timer: NodeJS.Timeout | undefined
+  /** Cancels the pending restart, or the time limit of the start. */
+  #cancelTimer: (() => void) | undefined
   /** The uncaught error of the process, with its task if the shim knows it. */
   #threw: Thrown | undefined
   /** Callers that wait until the app can take a task. */
   readonly #waiting = new Set<{ up: () => void; down: (error: Error) => void }>()
   /** Cancelled tasks that the app has not acknowledged. Until it has, it receives no others. */
   readonly #unacknowledged = new Set<number>()
-  #acknowledgeTimer: NodeJS.Timeout | undefined
+  #cancelStuckCheck: (() => void) | undefined
   /** Tasks that were sent to a process after its end. */
   readonly #undelivered = new Set<number>()
   /** Whether this peer killed the process because it was stuck. That is no crash. */
@@ -104,7 +107,8 @@ export class AppRunner {
 
   constructor(spec: AppSpec, options: RunnerOptions, owner: RunnerOwner) {
     this.spec = spec
-    this.#options = options
+    this.#variables = options.variables
+    this.#clock = options.clock
     this.#owner = owner
     this.#tasks = new Tasks(options.clock, spec.config.idleMS, (id, isIdle) => this.#cancel(id, isIdle))
   }
@@ -125,7 +129,7 @@ export class AppRunner {
 
   /** Whether the next restart is so far away that other peers should do the tasks. */
   get isAway(): boolean {
-    return this.#state === 'waiting' && this.#restartAt - performance.now() > restartWaitMsMax
+    return this.#state === 'waiting' && this.#restartAt - this.#clock.now() > restartWaitMsMax
   }
 
   /** Process id; undefined while no process runs. */
@@ -173,12 +177,12 @@ export class AppRunner {
   /** Resolves after `ms`; rejects if the app crashes before that. */
   staysUp(ms: number): Promise<void> {
     return new Promise((resolve, reject) => {
-      const timer = setTimeout(() => {
+      const cancel = this.#clock.after(ms, () => {
         this.#crashed = undefined
         resolve()
-      }, ms)
+      })
       this.#crashed = (why) => {
-        clearTimeout(timer)
+        cancel()
         reject(new TelepathineError('ERR_DRAINING', `${this.spec.name} did not stay up: ${why}`))
       }
       if (this.#state !== 'running') this.#crashed(this.#why ?? this.#state)
@@ -197,7 +201,7 @@ export class AppRunner {
   }
 
   async #stop(): Promise<void> {
-    clearTimeout(this.#timer)
+    this.#cancelTimer?.()
     this.#clearUnacknowledged()
     this.#change('stopped')
     this.#wake(this.#down('it is stopped'))
@@ -210,7 +214,7 @@ export class AppRunner {
     this.#isReplaced = false
     this.#isUseful = false
     this.#change('starting')
-    const child: AppChild = new AppChild(this.spec, this.#options.variables, {
+    const child: AppChild = new AppChild(this.spec, this.#variables, this.#clock, {
       message: (message) => this.#receive(message),
       printed: (line) => this.#owner.printed(line),
       ended: (how) => this.#ended(how),
@@ -220,8 +224,8 @@ export class AppRunner {
 
   #started(): void {
     if (this.#state !== 'starting') return
-    clearTimeout(this.#timer)
-    this.#upAt = performance.now()
+    this.#cancelTimer?.()
+    this.#upAt = this.#clock.now()
     this.#change('running')
     this.#wake()
   }
@@ -229,7 +233,7 @@ export class AppRunner {
   #receive(message: ChildMessage): void {
     switch (message.$telepathine) {
       case 'loading':
-        this.#timer = setTimeout(() => this.#child?.hasExited === false && this.#started(), settleMs)
+        this.#cancelTimer = this.#clock.after(settleMs, () => this.#child?.hasExited === false && this.#started())
         return
       case 'ready':
         return this.#started()
@@ -248,7 +252,7 @@ export class AppRunner {
       case 'threw':
         this.#threw = message
         // the process is about to end, which may take a while
-        if (this.#state === 'starting') clearTimeout(this.#timer)
+        if (this.#state === 'starting') this.#cancelTimer?.()
         return
       case 'news':
         return this.#owner.news(message.value)
@@ -270,7 +274,7 @@ export class AppRunner {
     if (!this.#child) return
     if (!isIdle) {
       this.#unacknowledged.add(id)
-      this.#acknowledgeTimer ??= setInterval(() => this.#replaceIfStuck(), reactMs)
+      this.#cancelStuckCheck ??= every(this.#clock, reactMs, () => this.#replaceIfStuck())
     }
     this.#child.send({ $telepathine: isIdle ? 'forget' : 'cancel', id }, () => undefined)
   }
@@ -291,12 +295,12 @@ export class AppRunner {
 
   #clearUnacknowledged(): void {
     this.#unacknowledged.clear()
-    clearInterval(this.#acknowledgeTimer)
-    this.#acknowledgeTimer = undefined
+    this.#cancelStuckCheck?.()
+    this.#cancelStuckCheck = undefined
   }
 
   #ended(how: string): void {
-    clearTimeout(this.#timer)
+    this.#cancelTimer?.()
     this.#child = undefined
     const threw = this.#threw
     const why = threw ? `${how}: ${threw.name}: ${threw.message}` : how
@@ -310,10 +314,10 @@ export class AppRunner {
       this.#change('failed', reason)
       return this.#wake(this.#down(reason))
     }
-    const now = performance.now()
+    const now = this.#clock.now()
     const pauseMs = this.#backoff.crashed(this.#state === 'running' ? now - this.#upAt : 0, this.#isUseful)
     this.#restartAt = now + pauseMs
-    this.#timer = setTimeout(() => this.#launch(), pauseMs)
+    this.#cancelTimer = this.#clock.after(pauseMs, () => this.#launch())
     this.#change('waiting', why)
     if (this.isAway) this.#wake(this.#down(this.#restartNotice))
   }
@@ -334,7 +338,7 @@ export class AppRunner {
   }
 
   get #restartNotice(): string {
-    const seconds = Math.ceil((this.#restartAt - performance.now()) / 1_000)
+    const seconds = Math.ceil((this.#restartAt - this.#clock.now()) / 1_000)
     return `it crashed (${this.#why}) and restarts in ${seconds} s`
   }
 

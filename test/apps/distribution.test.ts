@@ -8,6 +8,7 @@ import { Distribution, distributionService } from '../../lib/apps/distribution.j
 import { Dispatcher } from '../../lib/work/index.js'
 import { served } from '../http/fixtures/ask.js'
 import { tempFolder } from './fixtures/archive.js'
+import { clock } from './fixtures/clock.js'
 import { signedApp } from './fixtures/hosts.js'
 import { deployKeys } from './fixtures/keys.js'
 
@@ -26,7 +27,7 @@ async function depot(t: Test, seeds: readonly string[] = [], restMs = 200): Prom
   const work = new Dispatcher(peer)
   const store = new Store(await tempFolder(t), new ManifestVerifier([keys.publicKey], peer.cluster), () => false)
   await store.open()
-  return { name: peer.name, store, supply: new Distribution(work, store, restMs), work }
+  return { name: peer.name, store, supply: new Distribution(work, store, clock, restMs), work }
 }
 
 /** The first of them has an app, version 1. */
@@ -131,14 +132,14 @@ t.test('refuses a manifest without a trusted signature', async t => {
   const store = new Store(join(await tempFolder(t)), verifier, () => false)
   await store.open()
   await other.work.waitFor(distributionService)
-  const get = new Distribution(other.work, store).get(kept.hash, () => [first.name], never)
+  const get = new Distribution(other.work, store, clock).get(kept.hash, () => [first.name], never)
   await t.rejects(get, { code: 'ERR_DENIED', message: /not signed/ })
 })
 
 t.test('an aborted order ends the wait for a peer with the archive', async t => {
   const { work, store } = await depot(t)
   const other = new AbortController()
-  const get = new Distribution(work, store).get('0'.repeat(64), () => [], other.signal)
+  const get = new Distribution(work, store, clock).get('0'.repeat(64), () => [], other.signal)
   other.abort(new Error('another order came'))
   await t.rejects(get)
 })
