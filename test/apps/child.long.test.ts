@@ -99,6 +99,16 @@ t.test('a batch that the last task completes fails', async t => {
   t.match(await Promise.all([ask('a'), ask('b')]), [uncertain, uncertain])
 })
 
+t.test('a batch whose timer each task sets anew fails', async t => {
+  const { ask } = await running(t, `const batch = []
+    let timer
+    process.on('message', (id) => {
+      clearTimeout(timer)
+      timer = setTimeout(() => batch.forEach((each) => process.send(each)), batch.push(id) === 2 ? 1 : 60_000)
+    })`)
+  t.match(await Promise.all([ask('a'), ask('b')]), [uncertain, uncertain])
+})
+
 t.test('a stream never receives the answers of a task that waits in a queue', async t => {
   const { ask } = await running(t, `const queue = []
     const next = () => queue.length < 2 ? setTimeout(next, 1) : queue.forEach((id) => process.send(id))
