@@ -6,11 +6,11 @@ import { Listed, Listing } from './listing.js'
 import { nameFault } from './name.js'
 import { absolutePath, fileConfig, type FileConfig, type FileInputOptions } from './options.js'
 import { type FileVersion, originOf, recordOf, toRecord, versionOf } from './record.js'
-import { FileShare } from './share.js'
+import { FileShare, taskPrefix } from './share.js'
 import { Watch } from './watch.js'
 
-/** Stands for the mark of completeness in the queue. No file has this name. */
-const mark = '\0'
+/** The task of listing all files. */
+const mark = `${taskPrefix}list`
 
 /**
  * Shares a file, or all files of a folder and its subfolders, and their changes.

@@ -6,11 +6,11 @@ import { writeWhole } from '../common/stored.js'
 import { warnOnce } from '../common/warnings.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { digest } from './listing.js'
+import { ledgerPrefix } from './name.js'
 
 const format = 1
 /** The ledger of a missing folder is removed after this time without a change. */
 const abandonedMs = 30 * 24 * 3_600_000
-const fileName = /^[\w-]{20}\.ledger$/
 
 /** Folders of ledgers that this process has cleaned. */
 const cleaned = new Set<string>()
@@ -18,9 +18,9 @@ const cleaned = new Set<string>()
 /**
  * What a receiver must remember about its folder across restarts, by file name.
  *
- * The ledger lies outside the folder, so programs that read the folder find only shared files. Its first line is
- * `{ format, folder }`. Each further line is a change, `[name, entry]` or `[name]`. If it cannot be stored, it works in
- * memory after a warning.
+ * By default the ledger lies outside the folder, so programs that read the folder find only shared files. Its first
+ * line is `{ format, folder }`. Each further line is a change, `[name, entry]` or `[name]`. If it cannot be stored, it
+ * works in memory after a warning.
  */
 export class Ledger<Entry extends object> {
   readonly #entries = new Map<string, Entry>()
@@ -46,7 +46,7 @@ export class Ledger<Entry extends object> {
     let text = ''
     try {
       const directory = stateDirectory ?? defaultDirectory()
-      self.#file = join(directory, `${digest(`${purpose} ${folder}`, 20)}.ledger`)
+      self.#file = join(directory, ledgerPrefix + digest(`${purpose} ${folder}`, 20))
       text = await readFile(self.#file, 'utf8')
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT') self.#warn(error)
@@ -97,7 +97,7 @@ export class Ledger<Entry extends object> {
   }
 
   #warn(error: unknown): void {
-    const effect = `deletions may be missed across a restart; set the option stateDirectory to a writable folder`
+    const effect = 'deletions may be missed across a restart; set the option stateDirectory to a writable folder'
     warnOnce(`ledger ${this.#folder}`, `the state of ${this.#folder} is not stored (${String(error)}): ${effect}`)
   }
 }
@@ -123,7 +123,7 @@ async function removeAbandoned(directory: string): Promise<void> {
   for (const name of await readdir(directory).catch(() => [])) {
     const file = join(directory, name)
     try {
-      if (!fileName.test(name) || Date.now() - (await stat(file)).mtimeMs < abandonedMs) continue
+      if (!name.startsWith(ledgerPrefix) || Date.now() - (await stat(file)).mtimeMs < abandonedMs) continue
       const [head = ''] = (await readFile(file, 'utf8')).split('\n', 1)
       const { folder } = JSON.parse(head) as { folder?: unknown }
       if (typeof folder === 'string' && !existsSync(folder)) await rm(file)

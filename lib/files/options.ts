@@ -15,6 +15,7 @@ export interface FileInputOptions {
   /**
    * A name for what a {@link FileInput} shares. An input replaces ended ones with the same name: receivers remove the
    * files that it lacks. Default: the host name and the absolute path. Set it if a deploy changes either.
+   * {@link FileSync} ignores it.
    */
   readonly source?: string
 }

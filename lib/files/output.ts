@@ -4,7 +4,7 @@ import type { Notice } from '../gossip/effects.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { portOf, type PeerPort } from '../peer/port.js'
 import { Catalog, type Sharer } from './catalog.js'
-import { Folder, usualMode } from './folder.js'
+import { Folder, isMissing, usualMode } from './folder.js'
 import { Ledger } from './ledger.js'
 import { toOrigin } from './listing.js'
 import { absolutePath, fileConfig, type FileConfig, type FileOutputOptions } from './options.js'
@@ -170,8 +170,12 @@ export class FileOutput extends FileShare {
       await copies.set(target, { ...copy, prints: [[hash, timeOnDisk], ...old] })
       return true
     }
-    await folder.restore()
-    await folder.write(target, record.data, time, { executable, mode, mayReplace })
+    const write = () => folder.write(target, record.data, time, { executable, mode, mayReplace })
+    await write().catch(async (error: unknown) => {
+      if (!isMissing(error)) throw error
+      await folder.restore()
+      await write()
+    })
     this.#written.set(target, { hash, time, executable, mode })
     this.emit('written', target, record.data.length)
   }

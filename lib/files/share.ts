@@ -10,6 +10,9 @@ import type { Watch } from './watch.js'
 
 const debug = createDebug('telepathine:files')
 
+/** Begins the entries of the queue that are not files. No valid name contains it. */
+export const taskPrefix = '\0'
+
 /** Pause before failed files are tried again. It doubles while some still fail. */
 const retryMs = { first: 1_000, last: 300_000 }
 /** Time that `close` waits for an overloaded peer. */
@@ -274,7 +277,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     await this.queue.close()
     this.#cancelRetry?.()
     this.finish()
-    const [first, ...others] = [...this.#missed].filter(name => !name.startsWith('\0'))
+    const [first, ...others] = [...this.#missed].filter(name => !name.startsWith(taskPrefix))
     if (first === undefined) return
     const what = `${JSON.stringify(first)}${others.length > 0 ? ` and ${others.length} more files` : ''}`
     const remedy = 'await close() before the peer stops'

@@ -8,7 +8,7 @@ import { absolutePath, fileConfig, type FileConfig, type FileSyncOptions } from 
 import {
   hashOf, isNewer, isVersion, permissionsOf, recordOf, toRecord, versionOf, type FileRecord, type FileVersion,
 } from './record.js'
-import { FileShare, isStopped } from './share.js'
+import { FileShare, isStopped, taskPrefix } from './share.js'
 import { Watch } from './watch.js'
 
 /** Time that each peer before this one gets to take over a file. It may not have the file. */
@@ -20,6 +20,8 @@ const lingerMs = 60_000
 interface Entry {
   /** Time of its deletion, unix ms; undefined while it exists. */
   readonly deletedAt?: number
+  /** Time of the latest version that this folder has had, unix ms. */
+  readonly latest?: number
 }
 
 /**
@@ -69,9 +71,9 @@ export class FileSync extends FileShare {
    * @throws TelepathineError `ERR_OPTION`
    */
   constructor(peer: Telepathine, path: string, options: FileSyncOptions = {}) {
-    const config = fileConfig(
-      options, ['keyPrefix', 'maxFileSize', 'maxTotalSize', 'settleMS', 'rememberDeletedMS', 'stateDirectory'],
-    )
+    const config = fileConfig(options, [
+      'keyPrefix', 'maxFileSize', 'maxTotalSize', 'settleMS', 'rememberDeletedMS', 'stateDirectory', 'source',
+    ])
     super(peer, config.keyPrefix)
     this.#path = absolutePath(path)
     this.#config = config
@@ -81,7 +83,7 @@ export class FileSync extends FileShare {
   protected async open(): Promise<void> {
     const { keyPrefix, stateDirectory, settleMS } = this.#config
     this.#folder = await Folder.open(this.#path, this.#config)
-    const isEntry = ({ deletedAt = 0 }: Entry) => Number.isSafeInteger(deletedAt)
+    const isEntry = ({ deletedAt, latest }: Entry) => Number.isSafeInteger(deletedAt ?? latest)
     this.#ledger = await Ledger.open<Entry>(this.#path, `sync ${keyPrefix}`, stateDirectory, isEntry)
     for (const [name, { deletedAt }] of this.#ledger.entries) {
       if (deletedAt !== undefined) this.#versions.set(name, { time: deletedAt, hash: '' })
@@ -98,7 +100,7 @@ export class FileSync extends FileShare {
     this.peer.set(this.syncMark, true)
     this.listenForFiles(name => this.queue.add(name))
     const handOver = () => {
-      for (const name of this.#versions.keys()) this.queue.add(name)
+      for (const name of this.#versions.keys()) this.queue.add(taskPrefix + name)
     }
     this.listen('peer:stop', handOver)
     this.listen('peer:start', handOver)
@@ -156,6 +158,8 @@ export class FileSync extends FileShare {
     }
     const folder = this.#folder
     if (!folder) return
+    // a change of the membership does not read every file again
+    if (name.startsWith(taskPrefix)) return this.#chooseSharer(name.slice(taskPrefix.length), folder)
     const fault = nameFault(name)
     if (fault) throw new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not synced: the name ${fault}`)
     const file = await folder.read(name)
@@ -204,9 +208,9 @@ export class FileSync extends FileShare {
    * on disk has changed since `readTime`, and therefore stays.
    */
   async #applyRemoteChange(name: string, readTime: number | undefined, folder: Folder): Promise<boolean> {
-    const record = this.newestOf(this.peer.allPeers(), name)
-    if (!record) return true
     const known = this.#versions.get(name)
+    const record = this.#newestRemote(name, known)
+    if (!record) return true
     const version = versionOf(record)
     if (!isNewer(version, known)) return true
     const mayReplace = async (): Promise<boolean> => (await folder.timeOf(name)) === readTime
@@ -234,6 +238,14 @@ export class FileSync extends FileShare {
     this.#watch?.expect(name)
     if (isNew) this.emit('written', name, record.data.length)
     return true
+  }
+
+  /** The newest record of other peers. An ended peer cannot undo a rollback with a version that this folder had. */
+  #newestRemote(name: string, known: FileVersion | undefined): FileRecord | undefined {
+    const record = this.newestOf(this.peer.allPeers(), name)
+    const { latest = -Infinity } = this.#ledger?.entries.get(name) ?? {}
+    const isRolledBack = record && known && known.time < record.time && record.time <= latest
+    return isRolledBack ? this.newestOf(this.peer.livePeers(), name) : record
   }
 
   /** Makes exactly one live peer share the local version. Withdraws any other version that this peer shares. */
@@ -270,7 +282,7 @@ export class FileSync extends FileShare {
       this.#cancelTakeOver = undefined
       for (const orphan of this.#orphans.keys()) {
         this.#orphans.set(orphan, true)
-        this.queue.add(orphan)
+        this.queue.add(taskPrefix + orphan)
       }
     })
   }
@@ -296,9 +308,11 @@ export class FileSync extends FileShare {
   }
 
   async #store(name: string, version: FileVersion | undefined): Promise<void> {
-    const entry: Entry | undefined = version && (version.hash === '' ? { deletedAt: version.time } : {})
+    if (!version) return this.#ledger?.set(name, undefined)
     const before = this.#ledger?.entries.get(name)
-    if (!entry || !before || entry.deletedAt !== before.deletedAt) await this.#ledger?.set(name, entry)
+    const { hash, time } = version
+    const entry: Entry = hash === '' ? { deletedAt: time } : { latest: Math.max(time, before?.latest ?? time) }
+    if (entry.deletedAt !== before?.deletedAt || entry.latest !== before?.latest) await this.#ledger?.set(name, entry)
   }
 
   /** Reports a file that comes back although it was in this folder, and was not seen being deleted. */

@@ -4,7 +4,7 @@ import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
 import { TelepathineError } from '../gossip/errors.js'
 import { isMissing } from './folder.js'
-import { partialPrefix } from './name.js'
+import { ledgerPrefix, partialPrefix } from './name.js'
 
 /** Kubernetes keeps the files of a volume in a dated folder. It links `..data` to that, and each name to `..data`. */
 const volumeParts = /^\.\.(data|data_tmp|\d{4}(_\d\d){5}\.\d+)$/
@@ -170,7 +170,8 @@ export class Tree {
 
   #isIgnored(name: string): boolean {
     if (this.#single !== undefined) return name !== this.#single
-    return basename(name).startsWith(partialPrefix) || (this.#followsLinks && volumeParts.test(name))
+    const isOwn = [partialPrefix, ledgerPrefix].some(prefix => basename(name).startsWith(prefix))
+    return isOwn || (this.#followsLinks && volumeParts.test(name))
   }
 
   #fail(name: string, error: NodeJS.ErrnoException): void {

@@ -2,6 +2,7 @@ import { appendFile, readdir, readFile, utimes, writeFile } from 'node:fs/promis
 import { join } from 'node:path'
 import t from 'tap'
 import { Ledger } from '../../lib/files/ledger.js'
+import { ledgerPrefix } from '../../lib/files/name.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { emptyFolder } from './fixtures/disk.js'
 
@@ -44,7 +45,7 @@ t.test('works in memory after one warning if it cannot be stored', async t => {
 
 t.test('removes old ledgers of missing folders, and nothing else', async t => {
   const state = await emptyFolder(t)
-  const [gone, there, young] = ['a', 'b', 'c'].map(letter => `${letter.repeat(20)}.ledger`) as [string, string, string]
+  const [gone, there, young] = ['a', 'b', 'c'].map(letter => ledgerPrefix + letter) as [string, string, string]
   for (const name of [gone, there, young, 'notes']) {
     await writeFile(join(state, name), JSON.stringify({ folder: name === there ? state : join(state, 'none') }))
     if (name !== young) await utimes(join(state, name), 1, 1)

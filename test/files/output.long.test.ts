@@ -22,7 +22,8 @@ interface Start {
 /** A cluster with a peer that only holds state, a folder to share, and one for copies. */
 async function scene(t: Test, files: Record<string, string>) {
   const ends: (() => Promise<void>)[] = []
-  t.teardown(async () => void (await Promise.all(ends.map(end => end()))))
+  const endAll = async () => void (await Promise.all(ends.map(end => end())))
+  t.teardown(endAll)
   const [from, to] = [await emptyFolder(t), await emptyFolder(t)]
   const hub = await new core.Telepathine(0).start().ready()
   ends.push(() => hub.stop())
@@ -45,7 +46,7 @@ async function scene(t: Test, files: Record<string, string>) {
   }
 
   return {
-    from, to, put, removed, errors,
+    from, to, put, removed, errors, endAll,
     sharer: (start: Start = {}, options: present.FileInputOptions = {}, folder = from) =>
       run(start, ({ FileInput }, peer) => new FileInput(peer, folder, { settleMS: 20, ...options })),
     syncer: (folder: string) => run({}, ({ FileSync }, peer) => new FileSync(peer, folder, { settleMS: 20 })),
@@ -55,7 +56,7 @@ async function scene(t: Test, files: Record<string, string>) {
   }
 }
 
-t.jobs = 4
+t.setTimeout(240_000)
 
 for (const isMoved of [false, true]) {
   t.test(`a rollback${isMoved ? ' in another folder' : ''} and a deletion win over an ended peer`, async t => {
@@ -178,7 +179,7 @@ for (const { version, commit } of releases) {
   t.test(`shares with and receives from release ${version}`, { timeout: 90_000 }, async t => {
     const built = join(await releasedPackage(commit), 'dist/lib')
     const library = { ...await import(`${built}/index.js`), ...await import(`${built}/files/index.js`) } as Library
-    const { from, to, put, sharer, receiver, has, removed, errors } = await scene(t, { a: 'a', b: 'b' })
+    const { from, to, put, sharer, receiver, has, removed, errors, endAll } = await scene(t, { a: 'a', b: 'b' })
     const [mine, theirs, port] = [await emptyFolder(t), await emptyFolder(t), await freePorts(1)]
     await receiver()
     const old = await sharer({ library, port })
@@ -197,5 +198,7 @@ for (const { version, commit } of releases) {
     rmSync(join(mine, 'key'))
     for (const folder of [to, theirs]) await has({ b: 'b', c: 'c' }, folder)
     t.strictSame(errors, [])
+    // the releases leave a watcher open if their folder is removed while they close
+    await endAll()
   })
 }

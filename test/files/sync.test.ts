@@ -397,3 +397,29 @@ t.test('restores and reports a file that vanished while nothing synced its folde
   await allHave([a, b], { x: 'x' })
   t.strictSame(again.errors, ['ERR_STOPPED'])
 })
+
+t.test('a rollback during a restart wins over the version of the ended peer', async t => {
+  const peers = new Peers()
+  const a = await side(t, peers, 'a', folder => writeFileSync(join(folder, 'x'), 'broken'))
+  const record = a.peer.get('file:x')
+  await a.sync.close()
+  peers.kill('a')
+  // a killed peer withdraws nothing
+  a.peer.set('file:x', record)
+  writeFileSync(join(a.folder, 'x'), 'good')
+  utimesSync(join(a.folder, 'x'), 1_000, 1_000)
+  const again = await begin(t, peers, 'b', a.folder)
+  t.strictSame(await filesOf(again.folder), { x: 'good' })
+})
+
+t.test('a ledger inside the folder is neither shared nor overwritten', async t => {
+  const peers = new Peers()
+  const folder = await emptyFolder(t)
+  const a = await begin(t, peers, 'a', folder, { stateDirectory: folder })
+  const other = peers.add('other')
+  await pass(other, a)
+  other.set(`file:${Object.keys(await filesOf(folder)).find(name => name !== 'marker')}`, { data: '', time: 9e12 })
+  await until(() => a.errors.length > 0)
+  await a.sync.close()
+  t.strictSame([a.errors, a.shared], [['ERR_KEY'], []])
+})
