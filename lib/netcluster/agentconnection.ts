@@ -71,6 +71,8 @@ interface PendingWrite {
 export class AgentConnection implements BatchTarget {
   readonly uuid = randomUUID()
   readonly channel: string
+  /** Resolves when the connection is closed, and its tally is removed or left for the agent. */
+  readonly closed: Promise<void>
   readonly #socket: Socket
   readonly #handlers: AgentConnectionHandlers
   readonly #decoder = new FrameDecoder(frameBytesMax, frame => this.#receive(frame))
@@ -116,7 +118,7 @@ export class AgentConnection implements BatchTarget {
     this.#timer = setTimeout(() => this.destroy(), helloMs)
     socket.on('data', (bytes: Buffer) => this.#read(bytes))
     socket.on('error', error => log('%s of %s: %s', this.uuid, channel, error.message))
-    socket.on('close', () => this.#closed())
+    this.closed = new Promise(resolve => socket.on('close', () => resolve(this.#closed())))
   }
 
   get info(): ClientInfo {

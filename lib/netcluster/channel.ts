@@ -76,7 +76,7 @@ export class Channel {
     const closed = new Promise<void>(done => this.#server.close(() => done()))
     for (const connection of this.#connections) connection.end()
     const overdue = setTimeout(() => this.#giveUp(), closeMs)
-    await closed
+    await Promise.all([closed, ...[...this.#connections].map(connection => connection.closed)])
     clearTimeout(overdue)
   }
 
