@@ -27,8 +27,13 @@ export interface UndeliveredError extends Error {
   readonly code: string
   /** The name of the peer. */
   readonly peer: string
-  /** The events in their order, each with its arguments. */
-  readonly undelivered: readonly { readonly event: string; readonly args: readonly unknown[] }[]
+  /** The events in their order. */
+  readonly undelivered: readonly {
+    /** The name of the event. */
+    readonly event: string
+    /** Its arguments, as they were when it was emitted. */
+    readonly args: readonly unknown[]
+  }[]
 }
 
 /**
