@@ -8,7 +8,7 @@ export const programs = ['lib/queue/threadmain.ts', 'lib/cli/demo/peer.ts', 'sim
  * Packages that users see, or that read from the network, are ordinary dependencies instead.
  */
 export const bundled = [
-  'chokidar', 'commander', 'croner', 'json5', 'msgpackr', 'prom-client', 're2js', 'tar',
+  'commander', 'croner', 'json5', 'msgpackr', 'prom-client', 're2js', 'tar',
 ]
 
 /** Those in the page of the dashboard. */

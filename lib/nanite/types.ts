@@ -54,7 +54,7 @@ export interface PushOptions {
   persistent?: boolean
   /**
    * Milliseconds until agents without an answer are reported as missing; 0 or Infinity for no limit. The time includes
-   * the wait for an agent. Default: the option of the mapper for a request, and no limit for a push.
+   * the wait for an agent. Default 30,000, or the option of the mapper. That default does not apply to pushes.
    */
   timeout?: number
 }

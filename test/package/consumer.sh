@@ -10,6 +10,8 @@ fixtures=$(realpath "$(dirname "$0")/fixtures")
 top=$(realpath "$(dirname "$0")/../..")
 project=$(mktemp -d "${TMPDIR:-/tmp}/telepathine-consumer.XXXXXX")
 trap 'rm -rf "$project"' EXIT
+# for the ledgers of received files
+export XDG_STATE_HOME=$project/.state
 
 cd "$top"
 npx --no-install -- publint --strict "$tarball"

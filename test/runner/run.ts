@@ -66,7 +66,9 @@ async function run({ name, args }: Job, slot: number): Promise<Report> {
   const path = join(logs, `${name.replaceAll(/[/\\]/g, '-')}.tap`)
   const log = createWriteStream(path)
   // The job id selects a range of ports. The process id makes it unlikely that two runners share one.
-  const env = { TAP_TIMEOUT: '400', ...process.env, ...testEnv, TAP_JOB_ID: String(process.pid + slot) }
+  // receivers of files would keep their ledgers in the home folder
+  const own = { TAP_JOB_ID: String(process.pid + slot), XDG_STATE_HOME: join(top, '.tap/state') }
+  const env = { TAP_TIMEOUT: '400', ...process.env, ...testEnv, ...own }
   const child = spawn(process.execPath, ['--import=tsx', ...args], { env, stdio: ['ignore', 'pipe', 'pipe'] })
   let stderr = ''
   let hang: string | undefined
