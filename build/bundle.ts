@@ -52,6 +52,12 @@ const bundle = await rolldown({
   plugins: [pageFiles, packages, builtins, latin],
   logLevel: 'warn',
 })
+/** What the threads of queues share with a peer. They would load all of the peer's chunk for one such module. */
+const forQueueThreads = new RegExp(String.raw`[\\/](${[
+  'gossip/(errors|bounded)', 'common/(debug|clock)', 'queue/(attempts|capabilities|predecessors|remote|timers)',
+  'msgpackr/(index|pack|unpack)',
+].join('|').replaceAll('/', String.raw`[\\/]`)})\.[jt]s$`)
+
 const { output } = await bundle.write({
   dir: dist,
   format: 'es',
@@ -63,8 +69,7 @@ const { output } = await bundle.write({
   polyfillRequire: false,
   codeSplitting: {
     groups: [
-      // all that the threads of queues need
-      { name: 'basics', test: /[\\/](gossip[\\/]errors|common[\\/]debug)\.ts$/, priority: 3 },
+      { name: 'basics', test: forQueueThreads, priority: 3 },
       { name: 'peer', test: /[\\/]lib[\\/]index\.ts$/, priority: 2 },
       { name: 'work', test: /[\\/]lib[\\/]work[\\/]index\.ts$/, priority: 1 },
     ],

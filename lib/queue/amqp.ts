@@ -30,6 +30,7 @@ import { JobQueues } from './amqp/jobqueues.js'
 import { JobKeys } from './amqp/keys.js'
 import { OutcomeStream } from './amqp/outcomestream.js'
 import { classic, quorum, singleConsumer } from './amqp/queues.js'
+import { firstAttempt } from './attempts.js'
 import type {
   DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineSettings, NewJob, OutcomeListener,
 } from './engine.js'
@@ -112,7 +113,7 @@ export class AMQPEngine implements Engine {
 
   async add({ token, service, bytes, delayMs, isKeyed }: NewJob): Promise<boolean> {
     if (isKeyed && await this.#keys.isKnown(token)) return false
-    const header = { attempt: 1, jobId: newMark(), serial: 0, isKeyed, dueAt: Date.now() + delayMs }
+    const header = { attempt: firstAttempt, jobId: newMark(), serial: 0, isKeyed, dueAt: Date.now() + delayMs }
     await this.#jobs.publish({ service, token, bytes }, header)
     return true
   }
@@ -182,7 +183,7 @@ export class AMQPEngine implements Engine {
       if (!isValid) return false
       await this.#outcomes.store(token, new Uint8Array(0))
       const job = { service: String(headers?.['service']), token, bytes: letter.job }
-      await this.#jobs.publish(job, { ...header, attempt: 1, dueAt: 0 })
+      await this.#jobs.publish(job, { ...header, attempt: firstAttempt, dueAt: 0 })
       return true
     })
   }

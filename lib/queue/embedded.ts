@@ -4,22 +4,25 @@
  * one to the queue.
  *
  * - `ledger.ts` stores jobs and outcomes as entries of the table; `writer.ts` groups changes into transactions
+ * - `localconsumers.ts` takes jobs for this process, by the pauses and limits in `rules.ts`
  * - `locktable.ts` has the locks, and `locallocks.ts` the requests of this process for them
  * - `recordtable.ts` has the schedules
  */
-import { afterLong, type Clock } from '../common/clock.js'
+import type { Clock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type {
   DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLists, EngineLocks, EngineRecord,
-  EngineRecords, NewJob, OutcomeListener,
+  EngineRecords, NewJob, OutcomeListener, Predecessors, Readiness,
 } from './engine.js'
-import { type HeldJob, Ledger, priorityMax, type Table } from './ledger.js'
+import { Ledger, priorityMax, type Table } from './ledger.js'
+import { LocalConsumers } from './localconsumers.js'
 import { LocalLocks } from './locallocks.js'
 import { LockTable } from './locktable.js'
 import { lookLine, type NeighboursListener } from './neighbours.js'
 import { RecordTable } from './recordtable.js'
-import { type Step, Writer } from './writer.js'
+import { limitsName, pausesName, storeRule } from './rules.js'
+import { Writer } from './writer.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -48,29 +51,10 @@ export interface EmbeddedHost {
 /** Pause before a failed step is tried again. */
 const againMs = 1_000
 
-interface LocalConsumer {
-  readonly service: string
-  readonly deliver: (delivery: Delivery) => void
-  /** How many more jobs it may hold. */
-  free: number
-  isTaking: boolean
-  isStopped: boolean
-  /** Whether a job was settled that the current take does not know of, so that another take must follow. */
-  isTakeDue: boolean
-  /** Called when the current take has ended. */
-  readonly onIdle: (() => void)[]
-}
-
-interface LocalDelivery extends Delivery {
-  readonly held: HeldJob
-  consumer: LocalConsumer
-  /** Whether it no longer counts against the consumer, as its settlement is committed or being committed. */
-  isFree: boolean
-}
-
 /**
  * Notices to the neighbours, one a line: `job <service>` when jobs may be ready, with `*` for any service,
- * `out <token>` when a job has an outcome, and `lock <process> <id>` when a request has its lock.
+ * `out <token>` when a job has an outcome, `cancel <token>` when a job was cancelled, and `lock <process> <id>` when a
+ * request has its lock.
  */
 export class EmbeddedEngine implements Engine, NeighboursListener {
   readonly priorityMax = priorityMax
@@ -83,6 +67,16 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   readonly control: EngineControl = {
     has: async (token) => this.#read(() => this.#ledger.has(token)),
     cancel: (token, outcome) => this.#cancel(token, outcome),
+    onCancel: (listener) => {
+      this.#consumers.cancelListeners.add(listener)
+      return () => void this.#consumers.cancelListeners.delete(listener)
+    },
+    rules: async () => this.#read(() => this.#consumers.rules()),
+    setRule: (service, change) => storeRule(this.records, service, change),
+    park: (delivery) => this.#consumers.park(delivery),
+    begin: (delivery) => this.#consumers.begin(delivery),
+    refund: (delivery) => this.#consumers.refund(delivery),
+    readiness: (delivery, after) => this.#readiness(delivery, after),
   }
   readonly lists: EngineLists = {
     page: async (...args) => this.#read(() => this.#ledger.list(...args)),
@@ -94,14 +88,11 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   readonly #locks: LocalLocks
   readonly #records: RecordTable
   readonly #keepMs: number
-  readonly #consumers = new Set<LocalConsumer>()
-  readonly #held = new Map<number, LocalDelivery>()
+  readonly #consumers: LocalConsumers
   readonly #watches = new Map<string, Set<OutcomeListener>>()
   /** Jobs that this process stores or has just stored, without those whose outcomes it was notified of. */
   readonly #newTokens = new Set<string>()
   #storedTokens: string[] = []
-  #ids = 0
-  #cancelTimer: (() => void) | undefined
   #closed: Promise<void> | undefined
 
   constructor(host: EmbeddedHost, keepMs: number) {
@@ -116,6 +107,10 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     this.#writer = new Writer(transactions, this.#ledger, (notices) => this.#notify(notices))
     this.#keepMs = keepMs
     this.#records = new RecordTable(table)
+    this.#consumers = new LocalConsumers({
+      ledger: this.#ledger, records: this.#records, writer: this.#writer, process, clock,
+      read: (read) => this.#read(read),
+    })
     this.#locks = new LocalLocks({
       table: new LockTable(table),
       process,
@@ -160,24 +155,8 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   async consume(
     service: string, concurrency: number, deliver: (delivery: Delivery) => void,
   ): Promise<EngineConsumer> {
-    const consumer: LocalConsumer = {
-      service, deliver, free: concurrency, isTaking: false, isStopped: false, isTakeDue: false, onIdle: [],
-    }
-    this.#consumers.add(consumer)
-    // what a stopped consumer still holds, as after a pause, leaves less room for this one
-    for (const delivery of this.#held.values()) {
-      if (delivery.service !== service || !delivery.consumer.isStopped) continue
-      delivery.consumer = consumer
-      if (!delivery.isFree) consumer.free--
-    }
-    this.#look()
-    return {
-      stop: async () => {
-        consumer.isStopped = true
-        this.#consumers.delete(consumer)
-        if (consumer.isTaking) await new Promise<void>((resolve) => consumer.onIdle.push(resolve))
-      },
-    }
+    this.checkOpen()
+    return this.#consumers.add(service, concurrency, deliver)
   }
 
   async isCurrent(): Promise<boolean> {
@@ -185,21 +164,18 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   }
 
   finish(delivery: Delivery, outcome: Uint8Array): Promise<void> {
-    return this.#settle(delivery, (held, ledger, now, notices) => {
-      if (ledger.finish(held, outcome, now + this.#keepMs)) notices.add(`out ${held.token}`)
+    return this.#consumers.settle(delivery, (held, ledger, now, notices) => {
+      if (ledger.finish(held, outcome, now + this.#keepMs)) addOutcome(notices, ledger, held.token)
     })
   }
 
   requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
-    const attempt = delivery.attempt + (isCounted ? 1 : 0)
-    return this.#settle(delivery, (held, ledger, now, notices) => {
-      if (ledger.requeue(held, attempt, delayMs, now)) notices.add(`job ${held.service}`)
-    })
+    return this.#consumers.requeue(delivery, delayMs, isCounted)
   }
 
   bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
-    return this.#settle(delivery, (held, ledger, _, notices) => {
-      if (ledger.bury(held, outcome)) notices.add(`out ${held.token}`)
+    return this.#consumers.settle(delivery, (held, ledger, _, notices) => {
+      if (ledger.bury(held, outcome)) addOutcome(notices, ledger, held.token)
     })
   }
 
@@ -235,7 +211,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   async discard(token: string, outcome: Uint8Array): Promise<Uint8Array | false> {
     return this.#writer.write((ledger, now, notices) => {
       const bytes = ledger.discard(token, outcome, now + this.#keepMs)
-      if (bytes !== undefined) notices.add(`out ${token}`)
+      if (bytes !== undefined) addOutcome(notices, ledger, token)
       return bytes ?? false
     })
   }
@@ -245,9 +221,22 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     const due = this.#read(() => this.#ledger.dueOf(token))
     return this.#writer.write((ledger, now, notices) => {
       const bytes = ledger.cancel(token, due, outcome, now + this.#keepMs)
-      if (bytes !== undefined) notices.add(`out ${token}`)
+      if (bytes !== undefined) addOutcome(notices.add(`cancel ${token}`), ledger, token)
       return bytes
     })
+  }
+
+  async #readiness(delivery: Delivery, after: Predecessors): Promise<Readiness> {
+    const held = this.#consumers.heldOf(delivery)
+    if (held === undefined) return 'waits'
+    if (this.#read(() => this.#ledger.isHeld(held) && this.#ledger.isFree(held.token))) return 'ready'
+    const readiness = await this.#writer.write((ledger, now) => ledger.readiness(held, after, now))
+    if (readiness !== 'waits') return readiness
+    await this.#consumers.refund(delivery)
+    await this.#consumers.settle(delivery, (_, ledger, now, notices) => {
+      if (ledger.defer(held, now)) notices.add(`job ${held.service}`)
+    })
+    return readiness
   }
 
   async depths(): Promise<Depth[]> {
@@ -270,6 +259,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     return this.#writer.write((ledger, now, notices) => {
       const revision = this.#records.replace(record)
       if (revision === undefined) return undefined
+      if (record.name === pausesName || record.name === limitsName) notices.add('job *')
       for (const job of jobs) if (ledger.add(job, now)) notices.add(`job ${job.service}`)
       return revision
     })
@@ -284,11 +274,10 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   }
 
   async #close(): Promise<void> {
-    for (const consumer of this.#consumers) consumer.isStopped = true
-    this.#consumers.clear()
-    this.#cancelTimer?.()
+    this.#consumers.stopAll()
     // if this fails, the neighbours return the held jobs to the queue once this process is gone
     await this.#writer.write((ledger, now, notices) => {
+      this.#consumers.returnParked(now, notices)
       for (const service of ledger.leave(this.#host.process, false, now)) notices.add(`job ${service}`)
       this.#locks.passOrphans(now, notices)
     }).catch((error: unknown) => log('%O', error))
@@ -330,7 +319,8 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
 
   notified(line: string): void {
     if (line.startsWith('out ')) this.#settled(line.slice(4))
-    else if (line.startsWith('job ')) this.#look()
+    else if (line.startsWith('job ')) this.#consumers.look()
+    else if (line.startsWith('cancel ')) this.#consumers.checkCancelled(line.slice(7))
     else if (line.startsWith('lock ')) this.#locks.notified(...(line.slice(5).split(' ') as [string, string]))
     else if (line === lookLine) this.#lookForAll()
   }
@@ -343,94 +333,10 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   /** Notices may have been missed: looks for jobs and locks, and has all watches look for their outcomes. */
   #lookForAll(): void {
     this.#newTokens.clear()
-    this.#look()
+    this.#consumers.checkCancelled()
+    this.#consumers.look()
     this.#locks.look()
     for (const listeners of this.#watches.values()) for (const listener of listeners) listener()
-  }
-
-  // ---- consumers
-
-  /** Takes jobs that are ready, for consumers that may hold more. */
-  #look(): void {
-    if (this.#closed !== undefined || this.#consumers.size === 0) return
-    try {
-      this.#lookNow()
-    } catch (error) {
-      log('%O', error)
-      this.#lookIn(againMs)
-    }
-  }
-
-  #lookNow(): void {
-    const due = this.#read(() => this.#ledger.nextDue())
-    const now = Math.floor(this.#host.clock.wall())
-    const isDue = due <= now
-    for (const consumer of this.#consumers) {
-      if (consumer.isTaking || consumer.free <= 0 || !(isDue || this.#ledger.isReady(consumer.service))) continue
-      void this.#take(consumer)
-    }
-    // if the due jobs were not taken, a consumer looks again when it settles a job
-    if (due !== Infinity && !isDue) this.#lookIn(due - now + 1)
-  }
-
-  #lookIn(ms: number): void {
-    this.#cancelTimer?.()
-    this.#cancelTimer = afterLong(this.#host.clock, ms, () => this.#look())
-  }
-
-  async #take(consumer: LocalConsumer): Promise<void> {
-    consumer.isTaking = true
-    consumer.isTakeDue = false
-    // last, so that jobs which are settled in the same transaction make room for new ones
-    const taken = await this.#writer.writeLast((ledger, now, notices) => {
-      // the jobs may belong to services of other processes
-      if (ledger.ripen(now)) notices.add('job *')
-      if (consumer.isStopped || consumer.free <= 0) return []
-      return ledger.take(consumer.service, this.#host.process, consumer.free)
-    }).catch((error: unknown) => {
-      log('%O', error)
-      return undefined
-    })
-    for (const held of taken ?? []) {
-      const { token, service, bytes, attempt } = held
-      const id = ++this.#ids
-      const delivery: LocalDelivery = {
-        id, token, service, bytes, attempt, isDoubtful: false, held, consumer, isFree: false,
-      }
-      this.#held.set(id, delivery)
-      consumer.free--
-      consumer.deliver(delivery)
-    }
-    // only now, as jobs that were settled during their delivery set `isTakeDue`
-    consumer.isTaking = false
-    for (const resolve of consumer.onIdle.splice(0)) resolve()
-    if (taken === undefined) this.#lookIn(againMs)
-    else if (consumer.isTakeDue && !consumer.isStopped) void this.#take(consumer)
-    else if (consumer.free > 0) this.#look()
-  }
-
-  #settle({ id }: Delivery, settle: (held: HeldJob, ...args: Parameters<Step<void>>) => void): Promise<void> {
-    const delivery = this.#held.get(id)
-    if (delivery === undefined) return Promise.resolve()
-    const { consumer, held } = delivery
-    const settled = this.#writer.write((...args) => {
-      settle(held, ...args)
-      if (!delivery.isFree) delivery.consumer.free++
-      delivery.isFree = true
-    })
-    // takes the next job in the same transaction; if a take is being committed already, in the one after it
-    if (consumer.isTaking) consumer.isTakeDue = true
-    else if (!consumer.isStopped) void this.#take(consumer)
-    return settled.then(() => {
-      this.#held.delete(id)
-      if (delivery.consumer !== consumer) this.#look()
-    }, (error: unknown) => {
-      if (delivery.isFree && this.#held.has(id)) {
-        delivery.isFree = false
-        delivery.consumer.free--
-      }
-      throw error
-    })
   }
 
   // ---- neighbours
@@ -456,4 +362,10 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
       this.#host.clock.after(againMs, () => this.died(process))
     }
   }
+}
+
+/** Adds the notices of an outcome. The jobs that waited for it may belong to any service. */
+function addOutcome(notices: Set<string>, ledger: Ledger, token: string): void {
+  notices.add(`out ${token}`)
+  if (ledger.hasWoken) notices.add('job *')
 }

@@ -1,9 +1,10 @@
 /**
  * The interface of a queue engine. An engine stores jobs and outcomes as bytes. `lib/work/durable.ts` decides who may
- * run a job, how often it is tried and what its outcome is; those rules are the same for all engines.
+ * run a job and what its outcome is. `attempts.ts` has the rule for attempts, which is the same for all engines.
  *
  * A job is in one state at a time: waiting (perhaps for its delay to end), held by one consumer, or a dead letter. It
- * leaves the engine through {@link Engine.finish} or {@link Engine.discard}, which store an outcome in its place.
+ * leaves the engine when it is finished, cancelled or discarded, which stores a final outcome in its place. A final
+ * outcome MUST NOT be replaced.
  */
 import type { Random } from '../gossip/random.js'
 
@@ -19,7 +20,29 @@ export interface NewJob {
   readonly priority: number
   /** Whether a job with this token may exist already, in which case this one is dropped. Otherwise the token is new. */
   readonly isKeyed: boolean
+  /** Only for engines with {@link Capabilities.control}. */
+  readonly after?: Predecessors | undefined
 }
+
+/** The jobs that must succeed before another one begins. One that is unknown when that is stored counts as done. */
+export interface Predecessors {
+  readonly tokens: readonly string[]
+  /** When the job is delivered although it still waits, as it has expired; unix milliseconds. */
+  readonly expiresAt: number
+}
+
+/** Whether the predecessors of a job have succeeded; otherwise the token of one that has failed or is a dead letter. */
+export type Readiness = 'ready' | 'waits' | { readonly failed: string }
+
+/** The pauses and rate limits of all services. */
+export interface Rules {
+  readonly paused: ReadonlySet<string>
+  /** Jobs a second, over all consumers. */
+  readonly limits: ReadonlyMap<string, number>
+}
+
+/** `perSecond` is Infinity for no limit. */
+export type RuleChange = { readonly isPaused: boolean } | { readonly perSecond: number }
 
 /** A job as a consumer receives it. */
 export interface Delivery {
@@ -28,13 +51,15 @@ export interface Delivery {
   readonly token: string
   readonly service: string
   readonly bytes: Uint8Array
-  /** Starts at 1. Counts deliveries that ended in a counted {@link Engine.requeue}, or whose consumer was lost. */
+  /** The attempt that this delivery would be; see `attempts.ts`. */
   readonly attempt: number
   /**
    * Whether an earlier consumer may still run the job: the engine lost contact with it, and cannot tell a dead process
    * from a broken connection. Always false if the engine can.
    */
   readonly isDoubtful: boolean
+  /** Whether it has used a start of its service's rate limit. */
+  readonly isPaced?: boolean
 }
 
 /** A job that was given up. */
@@ -75,6 +100,8 @@ export interface Depth {
 
 /** Called when a job may have an outcome; with the outcome if it is at hand. */
 export type OutcomeListener = (outcome?: Uint8Array) => void
+
+export type CancelListener = (delivery: Pick<Delivery, 'id' | 'token'>) => void
 
 /** The engine's side of a consumer. */
 export interface EngineConsumer {
@@ -130,16 +157,35 @@ export interface EngineRecords {
   replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined>
 }
 
-/** Decisions about jobs that are stored already. The engine must be able to find a job by its token. */
+/**
+ * Cancellations, pauses, rate limits and dependencies. The engine stores them, and applies them itself: it delivers no
+ * job of a paused service, none beyond a limit, and none that is known to wait for others.
+ */
 export interface EngineControl {
   /** Whether a job waits, is held, is a dead letter, or has an outcome that is still stored. */
   has(token: string): Promise<boolean>
   /**
-   * Replaces a job that waits by an outcome. Resolves to the job's bytes; to undefined if it does not wait. Some
-   * engines confuse a waiting job with one that is just being delivered, so callers must look for a consumer that holds
-   * it.
+   * Replaces a job that waits or is held by an outcome. What its consumer settles later has no effect. Resolves to the
+   * job's bytes; to undefined if it is a dead letter, has an outcome, or is unknown.
    */
   cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined>
+  /** Reports cancelled jobs that this process holds. They must still be settled. Returns a function that ends that. */
+  onCancel(listener: CancelListener): () => void
+  rules(): Promise<Rules>
+  /** When it resolves, the rule applies to all jobs that are delivered later. */
+  setRule(service: string, change: RuleChange): Promise<void>
+  /** Stores that a held job has not begun, so that the loss of this process costs it no attempt. */
+  park(delivery: Delivery): Promise<void>
+  /** Stores that a parked job begins. Resolves to false, and ends the delivery, if the job may not begin any more. */
+  begin(delivery: Delivery): Promise<boolean>
+  /** A paced job is not begun: another job may use its start. Called before the delivery is settled. */
+  refund(delivery: Delivery): Promise<void>
+  /**
+   * Looks at the predecessors of a held job, whose final outcomes the engine stores with it. `waits` ends the delivery.
+   *
+   * @param after for a job that an earlier release stored
+   */
+  readiness(delivery: Delivery, after: Predecessors): Promise<Readiness>
 }
 
 /** Lists of jobs by state. */

@@ -20,6 +20,9 @@
  * <name>.lock.=time                messages whose timestamps show the server's time
  * <name>.holder.<holder>           answered while that request holds its lock
  * <name>.schedule.<name>           a schedule; see `jetstream/records.ts`
+ * <name>.after.…                   jobs that wait for others; see `jetstream/waits.ts`
+ * <name>.rules                     a pause or a limit has changed; not stored; see `jetstream/rules.ts`
+ * <name>.cancelled                 a job was cancelled; not stored
  * ```
  *
  * **Who holds a job.** The engine's thread extends all its deliveries every quarter of `ackWaitMs`, so a blocked peer
@@ -31,6 +34,9 @@
  * if for the first time. So all jobs that existed when the server started are doubtful as well. It can also bring back
  * finished jobs that it never delivers; see `jetstream/leftovers.ts`.
  *
+ * **One outcome.** The server stores an outcome only if the token has none. Of a cancellation and a result, the first
+ * one counts.
+ *
  * **Messages per job.** The job is published and confirmed, then delivered. Its outcome is published and confirmed,
  * then the job is acknowledged. Nothing waits for the acknowledgement: if it is lost, the next consumer finds the
  * outcome.
@@ -39,10 +45,13 @@ import type { JetStreamManager } from '@nats-io/jetstream'
 import type { Msg, MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
+import { dropOldest } from '../gossip/bounded.js'
+import { attemptOf } from './attempts.js'
 import type {
-  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLocks, EngineRecords, EngineSettings,
-  NewJob, OutcomeListener,
+  CancelListener, DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLocks, EngineRecords,
+  EngineSettings, NewJob, OutcomeListener, Predecessors, Readiness,
 } from './engine.js'
+import { StreamConsumer } from './jetstream/consumer.js'
 import { Leases } from './jetstream/leases.js'
 import { Leftovers } from './jetstream/leftovers.js'
 import { StreamLocks } from './jetstream/locks.js'
@@ -50,10 +59,13 @@ import { StreamRecords } from './jetstream/records.js'
 import {
   Messages, persist, persistMs, type StoreCondition, type StoredMessage, type StreamKind, tryMs,
 } from './jetstream/messages.js'
-import { nanos, Puller } from './jetstream/puller.js'
+import { nanos } from './jetstream/puller.js'
+import { StreamRules } from './jetstream/rules.js'
 import { DoubtfulJobs } from './jetstream/doubtfuljobs.js'
 import { ackWaitMs, decodeName, encodeName, Streams } from './jetstream/streams.js'
 import { parseUrl, withoutLogin } from './jetstream/url.js'
+import { StreamWaits, type Waiter } from './jetstream/waits.js'
+import { isSuccess, recheckMs } from './predecessors.js'
 import { decodeDeadLetter, encodeDeadLetter, messageOf, settled, startWatch } from './remote.js'
 
 const log = createDebug('telepathine:queue')
@@ -70,13 +82,35 @@ const reconnectOptions = {
 /** How often a keyed job is published while the job in its place keeps changing. */
 const triesMax = 100
 const pieceBytes = 256 << 10
+/** Cancellations that are remembered, as their jobs may be on the way to this process. */
+const cancelledMax = 1_000
+/** On the outcome of a job that was cancelled or discarded. */
+const finalHeaders = { Final: '1' }
+const noneBefore: StoreCondition = { lastSubjectSequence: 0 }
 
 interface StreamDelivery extends Delivery {
   /** The subject for acknowledgements. */
   readonly reply: string
   readonly sequence: number
-  puller: Puller
+  /** How often the server has delivered the job. */
+  readonly deliveries: number
+  /** When it was stored, by the server's clock. */
+  readonly storedAt: number
+  consumer: StreamConsumer
+  /** `examined` until it asks the rules, `passing` until the dispatcher has it. */
+  stage: 'examined' | 'passing' | 'delivered'
+  /** Whether it is being returned to the queue, so that it can no longer begin. */
+  isReturning: boolean
+  attempt: number
   isDoubtful: boolean
+  isPaced: boolean
+  isCancelled: boolean
+  /** Whether it has predecessors. */
+  isLinked: boolean
+  /** Whether the stored hops include this delivery. */
+  isParked: boolean
+  /** Resolves after the last change of the stored hops; undefined if none are stored. */
+  hopsStored: Promise<unknown> | undefined
   /** How often the job was returned without an attempt. */
   hops: number
   /** The last failed attempt. */
@@ -130,13 +164,28 @@ export class JetStreamEngine implements Engine {
   readonly control: EngineControl = {
     has: (token) => this.#has(token),
     cancel: (token, outcome) => this.#cancel(token, outcome),
+    onCancel: (listener) => {
+      this.#cancelListeners.add(listener)
+      return () => void this.#cancelListeners.delete(listener)
+    },
+    rules: () => this.#rules.read(),
+    setRule: (service, change) => this.#rules.set(service, change),
+    park: (delivery) => this.#park(delivery),
+    begin: (delivery) => this.#begin(delivery),
+    refund: (delivery) => this.#refund(delivery),
+    readiness: (delivery, after) => this.#readiness(delivery, after),
   }
   readonly #nc: NatsConnection
   readonly #messages: Messages
   readonly #streams: Streams
   readonly #leases: Leases
   readonly #leftovers: Leftovers
-  readonly #pullers = new Set<Puller>()
+  readonly #rules: StreamRules
+  readonly #waits: StreamWaits
+  readonly #consumers = new Set<StreamConsumer>()
+  readonly #cancelListeners = new Set<CancelListener>()
+  /** The latest cancelled jobs, each as its token and sequence number. */
+  readonly #cancelled = new Map<string, true>()
   readonly #held = new Map<number, StreamDelivery>()
   readonly #watches = new Set<OutcomeListener>()
   readonly #extension: NodeJS.Timeout
@@ -154,6 +203,10 @@ export class JetStreamEngine implements Engine {
     this.#leftovers = new Leftovers(this.#messages, this.#streams)
     this.locks = new StreamLocks(nc, this.#messages, this.#streams)
     this.records = new StreamRecords(this.#messages, this.#streams, (job) => this.add(job))
+    this.#rules = new StreamRules(nc, this.#messages, this.records)
+    const isOpen = async (token: string): Promise<boolean> => (await this.#unfinished(token)) !== undefined
+    this.#waits = new StreamWaits({ messages: this.#messages, streams: this.#streams, isOpen })
+    nc.subscribe(this.#messages.subject('cancelled'), { callback: (_, notice) => this.#wasCancelled(notice.string()) })
     this.#extension = setInterval(() => this.#extend(), ackWaitMs / extensions)
     void this.#watchConnection()
   }
@@ -175,10 +228,14 @@ export class JetStreamEngine implements Engine {
     return this.#leases.join(peer)
   }
 
-  async add({ token, service, bytes, delayMs, isKeyed }: NewJob): Promise<void> {
+  async add({ token, service, bytes, delayMs, isKeyed, after }: NewJob): Promise<void> {
     await this.#streams.consumer(service)
+    if (after !== undefined && !(isKeyed && await this.#has(token))) {
+      await this.#waits.link({ token, bytes }, after.tokens)
+    }
     const headers = {
       ...(isKeyed && { Keyed: '1' }),
+      ...(after !== undefined && { Waits: String(after.expiresAt) }),
       ...(delayMs > 0 && { Due: String(Date.now() + delayMs) }),
     }
     const subject = ['job', encodeName(service), token]
@@ -199,28 +256,37 @@ export class JetStreamEngine implements Engine {
   async consume(
     service: string, concurrency: number, deliver: (delivery: Delivery) => void,
   ): Promise<EngineConsumer> {
-    const consumer = await this.#streams.consumer(service)
-    // what a stopped consumer still holds, as after a pause, leaves less room for this one
+    const name = await this.#streams.consumer(service)
+    const where = `${this.#messages.stream('jobs')}.${name}`
+    const rules = await this.#rules.current()
+    // what a stopped consumer still holds leaves less room for this one
     const running = [...this.#held.values()]
-      .filter((held) => held.service === service && !this.#pullers.has(held.puller))
-    const puller: Puller = new Puller({
-      nc: this.#nc,
-      subject: `$JS.API.CONSUMER.MSG.NEXT.${this.#messages.stream('jobs')}.${consumer}`,
-      receive: (message) => void this.#received(message, service, puller, deliver),
-      restore: () => {
-        this.#streams.forgetConsumers()
-        return this.#streams.consumer(service)
+      .filter((held) => held.service === service && held.stage === 'delivered' && held.consumer.isStopped)
+    const consumer: StreamConsumer = new StreamConsumer({
+      service,
+      rules: this.#rules,
+      records: this.records,
+      pull: {
+        nc: this.#nc,
+        subject: `$JS.API.CONSUMER.MSG.NEXT.${where}`,
+        receive: (message) => void this.#received(message, service, consumer, deliver),
+        restore: () => {
+          this.#streams.forgetConsumers()
+          return this.#streams.consumer(service)
+        },
       },
-    }, concurrency - running.length)
-    for (const delivery of running) delivery.puller = puller
-    this.#pullers.add(puller)
+      // An old server miscounts the deliveries of a returned job if it finds only ended requests. A request for the
+      // consumer's state makes it drop them.
+      flush: async () => {
+        if (!this.#isClosed) await settled(this.#nc.request(`$JS.API.CONSUMER.INFO.${where}`), tryMs)
+      },
+    }, rules, concurrency - running.length)
+    for (const delivery of running) delivery.consumer = consumer
+    this.#consumers.add(consumer)
     return {
       stop: async () => {
-        await puller.stop()
-        this.#pullers.delete(puller)
-        // An old server miscounts the deliveries of a returned job if it finds only the ended requests of this puller.
-        // A request for the consumer's state makes it drop them.
-        await settled(this.#nc.request(`$JS.API.CONSUMER.INFO.${this.#messages.stream('jobs')}.${consumer}`), tryMs)
+        await consumer.stop()
+        this.#consumers.delete(consumer)
       },
     }
   }
@@ -228,7 +294,7 @@ export class JetStreamEngine implements Engine {
   async isCurrent({ id }: Delivery): Promise<boolean> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return false
-    if (await this.#isInStream(delivery)) return true
+    if (await this.#isInStream(delivery) && !delivery.isCancelled) return true
     this.#settle(delivery)
     return false
   }
@@ -236,17 +302,21 @@ export class JetStreamEngine implements Engine {
   async finish({ id }: Delivery, outcome: Uint8Array): Promise<void> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
-    if (!(await this.#isSettled(delivery))) await this.#publish(['outcome', delivery.token], outcome)
+    const { token } = delivery
+    if (!(await this.#isSettled(delivery))) await this.#publish(['outcome', token], outcome, {}, noneBefore)
+    if (!isSuccess(outcome)) await this.#passFailure(delivery)
+    else if (delivery.isLinked) await this.#waits.unlink(delivery)
     this.#settle(delivery)
   }
 
-  async requeue({ id, attempt }: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
+  async requeue({ id }: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
-    if (isCounted) delivery.tried = attempt
-    else delivery.hops++
+    if (delivery.isCancelled) return this.#settle(delivery)
+    delivery.isReturning = true
+    if (isCounted) delivery.tried = delivery.attempt
     // the server counts every delivery as an attempt, and a killed server may forget its count
-    await this.#publish(['hops', String(delivery.sequence)], Buffer.from(`${delivery.hops} ${delivery.tried}`))
+    await this.#storeHops(delivery, !isCounted)
     this.#acknowledge(delivery, `-NAK {"delay":${nanos(delayMs)}}`)
     // if the message is lost, the server delivers the job again after `ackWaitMs`
     await settled(this.#nc.flush(), tryMs)
@@ -255,16 +325,20 @@ export class JetStreamEngine implements Engine {
   async bury({ id }: Delivery, outcome: Uint8Array): Promise<void> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
-    if (!(await this.#isSettled(delivery))) {
+    const isFinal = async (): Promise<boolean> => (await this.#finalOutcome(delivery.token)) !== undefined
+    if (!(await this.#isSettled(delivery)) && !(await isFinal())) {
       const subject = ['dead', encodeName(delivery.service), delivery.token]
-      await this.#publish(subject, encodeDeadLetter(outcome, delivery.bytes), { Job: String(delivery.sequence) })
+      const headers = { Job: String(delivery.sequence) }
+      const sequence = await this.#publish(subject, encodeDeadLetter(outcome, delivery.bytes), headers)
+      // it was cancelled meanwhile
+      if (await isFinal()) await this.#messages.remove('dead', sequence)
     }
     this.#settle(delivery)
   }
 
   async outcome(token: string): Promise<Uint8Array | undefined> {
     const [known, letter] = await Promise.all([
-      this.#last('outcomes', 'outcome', token),
+      this.#finalOutcome(token),
       this.#last('dead', 'dead', '*', token),
     ])
     return known === undefined ? letter && decodeDeadLetter(letter.data)?.outcome : known.data
@@ -281,7 +355,11 @@ export class JetStreamEngine implements Engine {
     const subscription = this.#nc.subscribe(this.#messages.subject('told', token, '*'), {
       callback: (_, { data, headers }) => {
         const isDead = headers?.get('Nats-Stream') === this.#messages.stream('dead')
-        listener(isDead ? decodeDeadLetter(data)?.outcome : data)
+        if (!isDead) return listener(data)
+        // a cancellation may have come first
+        this.#finalOutcome(token).then((known) => listener(known?.data ?? decodeDeadLetter(data)?.outcome), () => {
+          listener()
+        })
       },
     })
     this.#watches.add(listener)
@@ -313,8 +391,10 @@ export class JetStreamEngine implements Engine {
     const service = message.subject.split('.').at(-2) as string
     const subject = ['job', service, token]
     const [copy, known] = await Promise.all([
-      this.#last('jobs', ...subject), this.#last('outcomes', 'outcome', token),
+      this.#last('jobs', ...subject), this.#finalOutcome(token),
     ])
+    // it was cancelled or discarded, by a process that did not get to remove it
+    if (known?.headers.has('Final')) return this.#messages.remove('dead', message.seq).then(() => false)
     // the buried job itself, if its acknowledgement was lost: it has no attempts left
     const isBuried = copy !== undefined && copy.seq <= Number(message.headers.get('Job'))
     if (isBuried) await this.#messages.remove('jobs', copy.seq)
@@ -329,16 +409,32 @@ export class JetStreamEngine implements Engine {
   async discard(token: string, outcome: Uint8Array): Promise<boolean> {
     const letter = await this.#last('dead', 'dead', '*', token)
     if (letter === undefined) return false
-    await this.#publish(['outcome', token], outcome)
+    await this.#publish(['outcome', token], outcome, finalHeaders, noneBefore)
+    await this.#passFailure({ token, bytes: decodeDeadLetter(letter.data)?.job ?? letter.data })
     return this.#messages.remove('dead', letter.seq)
   }
 
   async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
     const job = await this.#unfinished(token)
-    if (job === undefined || (await this.outcome(token)) !== undefined) return undefined
-    await this.#publish(['outcome', token], outcome)
+    if (job === undefined) return undefined
+    const isOpen = (await this.outcome(token)) === undefined
+    if (isOpen) await this.#publish(['outcome', token], outcome, finalHeaders, noneBefore)
+    // the first outcome counts. It may be that of an earlier try, which did not get to the rest
+    const known = await this.#finalOutcome(token)
+    if (known?.headers.has('Final') !== true) return undefined
+    this.#messages.send(this.#messages.subject('cancelled'), `${token} ${job.seq}`)
+    await this.#passFailure({ token, bytes: job.data })
     await this.#messages.remove('jobs', job.seq)
-    return job.data
+    this.#purgeHops(job.seq)
+    // its worker may have buried it just before
+    const letter = await this.#last('dead', 'dead', '*', token)
+    if (letter !== undefined) await this.#messages.remove('dead', letter.seq)
+    return isOpen ? job.data : undefined
+  }
+
+  /** Stores a job's failure with those that wait for it, and removes its own links. */
+  async #passFailure(job: Waiter): Promise<void> {
+    await Promise.all([this.#waits.failed(job.token), this.#waits.unlink(job)])
   }
 
   async depths(): Promise<Depth[]> {
@@ -389,7 +485,8 @@ export class JetStreamEngine implements Engine {
     if (this.#isClosed) return
     this.#isClosed = this.#messages.isClosed = true
     clearInterval(this.#extension)
-    await Promise.all([...this.#pullers].map((puller) => puller.stop()))
+    this.#rules.close()
+    await Promise.all([...this.#consumers].map((consumer) => consumer.stop()))
     for (const { id, reply } of this.#held.values()) {
       this.#messages.send(reply, '-NAK')
       this.#leases.delete(id)
@@ -404,17 +501,20 @@ export class JetStreamEngine implements Engine {
 
   /** Holds a job, and examines it until the server answers. Never rejects. */
   async #received(
-    message: Msg, service: string, puller: Puller, deliver: (delivery: Delivery) => void,
+    message: Msg, service: string, consumer: StreamConsumer, deliver: (delivery: Delivery) => void,
   ): Promise<void> {
     const { reply = '', headers, data } = message
-    const { deliveries, sequence } = deliveryInfo(reply)
+    const { deliveries, sequence, storedAt } = deliveryInfo(reply)
     const token = message.subject.split('.').at(-1) as string
     const id = ++this.#ids
     const delivery: StreamDelivery = {
-      id, token, service, bytes: data, attempt: deliveries, isDoubtful: deliveries > 1, reply, sequence, puller,
-      hops: 0, tried: 0,
+      id, token, service, bytes: data, attempt: deliveries, isDoubtful: deliveries > 1, reply, sequence, deliveries,
+      storedAt, consumer, stage: 'examined', isPaced: false, isLinked: false, isParked: false, hopsStored: undefined,
+      isCancelled: this.#cancelled.size > 0 && this.#cancelled.has(`${token} ${sequence}`), hops: 0, tried: 0,
+      isReturning: false,
     }
     this.#held.set(id, delivery)
+    consumer.received(id)
     this.#leases.add(id, reply, this.#held.size)
     while (this.#held.has(id) && !this.#isClosed) {
       try {
@@ -426,28 +526,113 @@ export class JetStreamEngine implements Engine {
     }
   }
 
-  /** Passes a job to its consumer, unless it is delayed or already done. */
+  /** Passes a job to its consumer, unless it is delayed, done, or held back by a rule or by other jobs. */
   async #examine(
     delivery: StreamDelivery, headers: MsgHdrs | undefined, deliver: (delivery: Delivery) => void,
   ): Promise<void> {
-    const { id, token, service, bytes, sequence } = delivery
+    const { id, token, service, bytes, sequence, consumer } = delivery
     delivery.isDoubtful ||= sequence <= await this.#doubtfulJobs.upTo
     const { isDoubtful } = delivery
-    if (isDoubtful) [delivery.hops, delivery.tried] = await this.#hopsOf(sequence)
+    // not again after an error: by then the stored hops may include this delivery
+    if (isDoubtful && delivery.hopsStored === undefined) await this.#readHops(delivery)
     const dueAt = Number(headers?.get('Due') || 0)
     if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), false)
     if (headers?.has('Revived')) await this.#completeRevival(token, Number(headers.get('Revived')))
     // `add` may have looked for an outcome just before the first job with this key was done
-    const isKeyed = headers?.get('Keyed') === '1'
-    if (isKeyed && (await this.outcome(token)) !== undefined) return this.#settle(delivery)
-    const attempt = Math.max(1, delivery.attempt - delivery.hops, delivery.tried + 1)
-    deliver({ id, token, service, bytes, attempt, isDoubtful })
+    const mayBeDone = headers?.get('Keyed') === '1' || headers?.has('Revived') === true
+    if (mayBeDone && (await this.outcome(token)) !== undefined) return this.#settle(delivery)
+    if (headers?.has('Waits') && await this.#isWaiting(delivery, Number(headers.get('Waits')))) return
+    if (!consumer.isFree && !(await this.#pass(delivery))) return
+    if (delivery.isCancelled) return this.#settle(delivery)
+    const attempt = attemptOf(delivery.deliveries, delivery.hops, delivery.tried)
+    delivery.attempt = attempt
+    delivery.stage = 'delivered'
+    consumer.delivered(id)
+    deliver({ id, token, service, bytes, attempt, isDoubtful, isPaced: delivery.isPaced })
+  }
+
+  /** Returns a job that has to wait for its predecessors. Resolves to whether it has. */
+  async #isWaiting(delivery: StreamDelivery, expiresAt: number): Promise<boolean> {
+    const { readiness, wasWaiting } = await this.#waits.check(delivery)
+    const hops = delivery.hops
+    // no earlier delivery was an attempt, even if its process was lost while it looked at the predecessors
+    if (wasWaiting) delivery.hops = delivery.deliveries - 1
+    const leftMs = expiresAt - Date.now()
+    if (readiness === 'waits' && leftMs > 0) {
+      await this.requeue(delivery, Math.min(recheckMs(Date.now() - delivery.storedAt), leftMs), false)
+      return true
+    }
+    if (delivery.hops !== hops) await this.#storeHops(delivery, false)
+    return false
+  }
+
+  /** Waits until the rules let a job begin, and returns it if they do not. Resolves to whether it may begin. */
+  async #pass(delivery: StreamDelivery): Promise<boolean> {
+    const park = (): void => void this.#storeHops(delivery, true).catch((error: unknown) => log('%O', error))
+    delivery.stage = 'passing'
+    const passage = await delivery.consumer.pass(delivery.id, park)
+    delivery.isPaced = passage === 'paced'
+    if (passage === 'back') await this.requeue(delivery, 0, false)
+    else if (delivery.isParked) await this.#storeHops(delivery, false)
+    return passage !== 'back' && this.#held.has(delivery.id)
+  }
+
+  async #park({ id }: Delivery): Promise<void> {
+    const delivery = this.#held.get(id)
+    delivery?.consumer.setParked(id, true)
+    if (delivery !== undefined) await this.#storeHops(delivery, true)
+  }
+
+  async #begin({ id }: Delivery): Promise<boolean> {
+    const delivery = this.#held.get(id)
+    if (delivery === undefined) return false
+    const isAllowed = await delivery.consumer.allows(delivery.isPaced) && !delivery.isReturning
+    if (isAllowed) await this.#storeHops(delivery, false)
+    const mayBegin = isAllowed && !delivery.isCancelled
+    if (mayBegin) delivery.consumer.setParked(id, false)
+    else await this.requeue(delivery, 0, false)
+    return mayBegin
+  }
+
+  async #refund({ id }: Delivery): Promise<void> {
+    const delivery = this.#held.get(id)
+    if (delivery?.isPaced !== true) return
+    delivery.isPaced = false
+    await delivery.consumer.refund()
+  }
+
+  async #readiness({ id }: Delivery, { tokens }: Predecessors): Promise<Readiness> {
+    const delivery = this.#held.get(id)
+    if (delivery === undefined) return 'waits'
+    delivery.isLinked = true
+    const readiness = delivery.isCancelled ? 'waits' : await this.#waits.readiness(delivery, tokens)
+    if (readiness !== 'waits' && !delivery.isCancelled) return readiness
+    await this.#refund(delivery)
+    await this.requeue(delivery, recheckMs(Date.now() - delivery.storedAt), false)
+    return 'waits'
+  }
+
+  /** @param notice the token and the sequence number of the job */
+  #wasCancelled(notice: string): void {
+    dropOldest(this.#cancelled.set(notice, true), cancelledMax)
+    const [token, sequence] = notice.split(' ')
+    for (const delivery of this.#held.values()) {
+      if (delivery.token !== token || delivery.sequence !== Number(sequence)) continue
+      delivery.isCancelled = true
+      if (delivery.stage === 'passing') this.#settle(delivery)
+      if (delivery.stage !== 'delivered') continue
+      for (const listener of this.#cancelListeners) listener({ id: delivery.id, token: delivery.token })
+    }
   }
 
   /** Removes the dead letter of a revived job if `revive` was interrupted. It would count as the job's outcome. */
   async #completeRevival(token: string, letterSequence: number): Promise<void> {
     const letter = await this.#last('dead', 'dead', '*', token)
     if (letter?.seq === letterSequence) await this.#messages.remove('dead', letterSequence)
+  }
+
+  #finalOutcome(token: string): Promise<StoredMessage | undefined> {
+    return this.#last('outcomes', 'outcome', token)
   }
 
   /** A job that waits or runs. */
@@ -467,30 +652,46 @@ export class JetStreamEngine implements Engine {
    * letter it would still be there when that is revived, and the job would be taken for done.
    */
   async #isSettled(delivery: StreamDelivery): Promise<boolean> {
-    if (!delivery.isDoubtful) return false
+    if (delivery.isCancelled || !delivery.isDoubtful) return delivery.isCancelled
     return !(await this.#isInStream(delivery)) || (await this.outcome(delivery.token)) !== undefined
   }
 
   /** Removes a job from the stream. */
   #settle(delivery: StreamDelivery): void {
     this.#acknowledge(delivery, '+ACK')
-    if (delivery.hops + delivery.tried === 0) return
-    const filter = this.#messages.subject('hops', String(delivery.sequence))
-    this.#messages.purge('hops', filter).catch((error: unknown) => log('%s: %O', filter, error))
+    void delivery.hopsStored?.then(() => this.#purgeHops(delivery.sequence))
   }
 
-  #acknowledge({ id, reply, puller }: StreamDelivery, how: string): void {
+  #acknowledge({ id, reply, consumer, stage }: StreamDelivery, how: string): void {
     this.#messages.send(reply, how)
     if (!this.#held.delete(id)) return
     this.#leases.delete(id)
-    puller.release()
+    consumer.released(id, stage !== 'examined')
   }
 
-  async #hopsOf(sequence: number): Promise<[hops: number, tried: number]> {
-    const stored = await this.#last('hops', 'hops', String(sequence))
-    const text = stored === undefined ? '0 0' : new TextDecoder().decode(stored.data)
-    const [hops = 0, tried = 0] = text.split(' ').map(Number)
-    return [hops, tried]
+  /** Stores the hops of a job, after earlier changes. `isParked`: whether this delivery is one of them. */
+  async #storeHops(delivery: StreamDelivery, isParked: boolean): Promise<void> {
+    const { sequence, hops, tried, hopsStored } = delivery
+    const bytes = Buffer.from(`${hops + (isParked ? 1 : 0)} ${tried}`)
+    const store = (): Promise<number> => this.#publish(['hops', String(sequence)], bytes)
+    const stored = hopsStored === undefined ? store() : hopsStored.then(store)
+    delivery.hopsStored = stored.catch(() => undefined)
+    // after an error it may be either
+    delivery.isParked = true
+    await stored
+    delivery.isParked = isParked
+  }
+
+  #purgeHops(sequence: number): void {
+    const filter = this.#messages.subject('hops', String(sequence))
+    this.#messages.purge('hops', filter).catch((error: unknown) => log('%s: %O', filter, error))
+  }
+
+  async #readHops(delivery: StreamDelivery): Promise<void> {
+    const stored = await this.#last('hops', 'hops', String(delivery.sequence))
+    if (stored === undefined) return
+    const [hops = 0, tried = 0] = new TextDecoder().decode(stored.data).split(' ').map(Number)
+    Object.assign(delivery, { hops, tried, hopsStored: Promise.resolve() })
   }
 
   #extend(): void {
@@ -523,10 +724,11 @@ export class JetStreamEngine implements Engine {
     for await (const { type } of this.#nc.status()) {
       // jobs that arrive before the server says where it started have to wait for that
       if (type === 'disconnect') this.#doubtfulJobs.disconnected()
+      if (type === 'disconnect' || type === 'reconnect') this.#rules.outdate()
       if (type !== 'reconnect') continue
       this.#streams.forgetConsumers()
       void this.#connected().then(() => this.#leases.renew())
-      for (const puller of this.#pullers) void puller.renew()
+      for (const consumer of this.#consumers) void consumer.renew()
       // outcomes may have been published while the connection was down
       for (const listener of this.#watches) listener()
       this.#extend()
@@ -534,10 +736,10 @@ export class JetStreamEngine implements Engine {
   }
 }
 
-/** The number of deliveries so far and the sequence number, both of which the server puts into the reply subject. */
-function deliveryInfo(reply: string): { deliveries: number; sequence: number } {
+/** What the server puts into the reply subject. */
+function deliveryInfo(reply: string): { deliveries: number; sequence: number; storedAt: number } {
   const tokens = reply.split('.')
   // newer servers add a domain and an account
   const at = tokens.length === 9 ? 4 : 6
-  return { deliveries: Number(tokens[at]), sequence: Number(tokens[at + 1]) }
+  return { deliveries: Number(tokens[at]), sequence: Number(tokens[at + 1]), storedAt: Number(tokens[at + 3]) / 1e6 }
 }

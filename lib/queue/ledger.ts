@@ -2,7 +2,7 @@
  * The embedded queue as entries of a sorted table. Every method is a part of a transaction. Callers pass the time.
  *
  * ```
- * job    token                    → service, rank, seq, bytes        a job, until it is finished
+ * job    token                    → service, rank, seq, bytes, due?  a job, until it is finished
  *                                 → outcome                          then its outcome, until it expires
  * ready  service, rank, seq       → token, attempt                   waits for a consumer; rank 0: highest priority
  * later  due, seq                 → token, attempt                   waits for its delay to end
@@ -17,13 +17,18 @@
  * release                         → first release that reads this version
  * ```
  *
+ * `waittable.ts` has the entries of jobs that wait for others.
+ *
  * Only one process can write at a time, so the time that a transaction takes limits the throughput. A job is therefore
  * written as few times as possible: its bytes once, a small entry while it waits, one entry for a batch of held jobs,
  * and its outcome. Tokens begin with the time, so the entries of new jobs share a few pages at the end of the table.
  */
 import { TelepathineError } from '../gossip/errors.js'
 import { formatFault, formatOf } from '../common/stored.js'
-import type { DeadLetter, Depth, JobPage, ListedJob, NewJob } from './engine.js'
+import { firstAttempt, nextAttempt, parkedAttempt } from './attempts.js'
+import type { DeadLetter, Depth, JobPage, ListedJob, NewJob, Predecessors, Readiness } from './engine.js'
+import { isSuccess, recheckMs } from './predecessors.js'
+import { type Fate, type Wait, WaitTable } from './waittable.js'
 
 /** One part of an entry's key. */
 export type KeyPart = string | number
@@ -50,7 +55,8 @@ export interface HeldJob {
   readonly batch: number
 }
 
-type JobRow = readonly [service: string, rank: number, seq: number, bytes: Uint8Array]
+/** `due`: when its first delay ends, if it has one. */
+type JobRow = readonly [service: string, rank: number, seq: number, bytes: Uint8Array, due?: number]
 type OutcomeRow = readonly [outcome: Uint8Array]
 type WaitingRow = readonly [token: string, attempt: number]
 type DeadRow = readonly [token: string, outcome: Uint8Array]
@@ -82,7 +88,10 @@ const textMax = '\u{10ffff}'
 
 /** The entries above, and what a job does to them. */
 export class Ledger {
+  /** Whether this transaction has ended the wait of a job for others. */
+  hasWoken = false
   readonly #table: Table
+  readonly #waits: WaitTable
   /** Changes of the counts, by service. These and the next three are written at the end of the transaction. */
   readonly #changes = new Map<string, Counts>()
   readonly #batches = new Map<number, HeldBatch>()
@@ -92,13 +101,14 @@ export class Ledger {
 
   constructor(table: Table) {
     this.#table = table
+    this.#waits = new WaitTable(table, (token) => this.#fateOf(token))
   }
 
   /**
    * Adds a job. False if a job with its key is known. Undefined if only an outcome is known that may have expired: the
    * next transaction removes more of those, so the caller tries again in it.
    */
-  add({ token, service, bytes, delayMs, priority, isKeyed }: NewJob, now: number): boolean | undefined {
+  add({ token, service, bytes, delayMs, priority, isKeyed, after }: NewJob, now: number): boolean | undefined {
     if (isKeyed) {
       let known = this.#row(token)
       if (known !== undefined && isOutcome(known)) {
@@ -107,9 +117,13 @@ export class Ledger {
       }
       if (known !== undefined) return isOutcome(known) && this.#firstExpired(now) !== undefined ? undefined : false
     }
-    const job: JobRow = [service, priorityMax - priority, this.#nextSeq(), bytes]
+    const rank = priorityMax - priority
+    const seq = this.#nextSeq()
+    const job: JobRow = delayMs > 0 ? [service, rank, seq, bytes, now + delayMs] : [service, rank, seq, bytes]
     this.#table.put(['job', token], job)
-    this.#wait(token, job, 1, delayMs, now)
+    const wait = after && this.#waits.add(token, seq, after, now)
+    if (wait === undefined || delayMs > 0) this.#wait(token, job, firstAttempt, delayMs, now)
+    else this.#waitForOthers(token, job, firstAttempt, wait, now)
     return true
   }
 
@@ -142,7 +156,9 @@ export class Ledger {
       const job = this.#job(token)
       if (job === undefined) continue
       this.#count(job[0], State.later, -1)
-      this.#wait(token, job, attempt, 0, now)
+      const wait = this.#waits.isUsed ? this.#waits.get(token, job[2]) : undefined
+      if (wait === undefined) this.#wait(token, job, attempt, 0, now)
+      else this.#waitForOthers(token, job, attempt, wait, now)
     }
     return isAny
   }
@@ -181,7 +197,20 @@ export class Ledger {
     if (job === undefined || !this.#letGo(held)) return false
     this.#table.put(['dead', service, job[2]], [token, outcome])
     this.#count(service, State.dead, 1)
+    if (this.#waits.isUsed) for (const waiter of this.#waits.waitersOf(token)) this.#wake(waiter)
     return true
+  }
+
+  /** Stores whether a held job has not begun. False if it is not held any more. */
+  park({ token, attempt, process, batch }: HeldJob, isParked: boolean): boolean {
+    if (!this.#batch(process, batch).attempts.has(token)) return false
+    this.#hold(process, batch, token, isParked ? parkedAttempt(attempt) : attempt)
+    return true
+  }
+
+  /** Whether a job is still held, by the last commit. */
+  isHeld({ token, process, batch }: HeldJob): boolean {
+    return (this.#table.get(['held', process, batch]) as BatchRow | undefined)?.includes(token) === true
   }
 
   /** The outcome of a finished job or a dead letter. */
@@ -211,7 +240,7 @@ export class Ledger {
   revive(token: string, now: number): boolean {
     const job = this.#exhume(token)
     if (job === undefined) return false
-    this.#wait(token, job, 1, 0, now)
+    this.#wait(token, job, firstAttempt, 0, now)
     return true
   }
 
@@ -222,7 +251,7 @@ export class Ledger {
     return job?.[3]
   }
 
-  /** See {@link Engine.list}. */
+  /** See {@link EngineLists.page}. */
   list(
     service: string, state: 'waiting' | 'delayed' | 'dead', limit: number, from: string | undefined,
   ): JobPage {
@@ -243,7 +272,7 @@ export class Ledger {
     return { jobs, next: undefined }
   }
 
-  /** See {@link Engine.held}. */
+  /** See {@link EngineLists.held}. */
   held(service: string): ListedJob[] {
     const tokens = Array.from(this.#rows(['held'], numberMax), ({ value }) => value as BatchRow).flat()
     return tokens.flatMap((token) => {
@@ -252,32 +281,98 @@ export class Ledger {
     })
   }
 
-  /** When the delay of a job ends; undefined if it is not delayed. Takes long if many are. */
+  /**
+   * When the delay of a job ends; undefined if it is not delayed. Takes long for a job between two attempts, if many
+   * are delayed.
+   */
   dueOf(token: string): number | undefined {
-    const seq = this.#job(token)?.[2]
-    if (seq === undefined) return undefined
-    for (const { key } of this.#table.getRange({ start: ['later'], end: ['later', textMax] })) {
-      if ((key as KeyPart[])[2] === seq) return (key as KeyPart[])[1] as number
+    const job = this.#job(token)
+    if (job === undefined) return undefined
+    const [service, rank, seq, , firstDue] = job
+    for (const due of [firstDue, this.#waits.get(token, seq)?.due]) {
+      if (due !== undefined && this.#has('later', due, seq)) return due
     }
-    return undefined
+    if (this.#has('ready', service, rank, seq) || this.#has('dead', service, seq)) return undefined
+    if (this.#rows(['held'], numberMax).some(({ value }) => (value as BatchRow).includes(token))) return undefined
+    return this.#searchDue(seq)
   }
 
   /**
-   * Replaces a job that waits by an outcome. Returns its bytes; undefined if it does not wait.
+   * Replaces a job that waits or is held by an outcome. Returns its bytes; undefined if there is no such job.
    *
-   * @param due see {@link Ledger.dueOf}
+   * @param due see {@link Ledger.dueOf}; the job may have moved since
    */
   cancel(token: string, due: number | undefined, outcome: Uint8Array, expiresAt: number): Uint8Array | undefined {
     const job = this.#job(token)
-    if (job === undefined) return undefined
+    if (job === undefined || this.#has('dead', job[0], job[2])) return undefined
     const [service, rank, seq, bytes] = job
-    const key = due === undefined ? ['ready', service, rank, seq] : ['later', due, seq]
-    if (this.#table.get(key) === undefined) return undefined
-    this.#table.remove(key)
-    this.#count(service, due === undefined ? State.ready : State.later, -1)
+    const state = this.#remove('ready', service, rank, seq) ? State.ready
+      : this.#remove('later', due, seq) ? State.later
+        : this.#takeFromHolder(token) ? State.held
+          : this.#remove('later', this.#searchDue(seq), seq) ? State.later : undefined
+    if (state !== undefined) this.#count(service, state, -1)
     this.#settle(token, outcome, expiresAt)
     return bytes
   }
+
+  // ---- jobs that wait for others
+
+  /** Whether all predecessors of a job are known to have succeeded, by the last commit. */
+  isFree(token: string): boolean {
+    const wait = this.#waits.get(token, this.#job(token)?.[2] ?? 0)
+    return wait !== undefined && this.#waits.isFree(token, wait)
+  }
+
+  /** Looks at the predecessors of a held job. `waits` if it is not held any more. */
+  readiness({ token, process, batch }: HeldJob, after: Predecessors, now: number): Readiness {
+    const job = this.#job(token)
+    if (job === undefined || !this.#batch(process, batch).attempts.has(token)) return 'waits'
+    if (this.#waits.get(token, job[2]) === undefined) this.#waits.add(token, job[2], after, now)
+    return this.#waits.check(token)
+  }
+
+  /** Returns a held job to the queue, to wait for its predecessors. False if it is not held any more. */
+  defer(held: HeldJob, now: number): boolean {
+    const job = this.#job(held.token)
+    const wait = job && this.#waits.get(held.token, job[2])
+    if (job === undefined || wait === undefined || !this.#letGo(held)) return false
+    this.#waitForOthers(held.token, job, held.attempt, wait, now)
+    return true
+  }
+
+  /** Delays a job while it has to wait for its predecessors, and makes it ready otherwise. */
+  #waitForOthers(token: string, job: JobRow, attempt: number, wait: Wait, now: number): void {
+    const isOver = wait.expiresAt <= now || this.#waits.check(token) !== 'waits'
+    const delayMs = isOver ? 0 : Math.min(recheckMs(now - wait.since), Math.ceil(wait.expiresAt - now))
+    if (!isOver) this.#waits.put(token, { ...wait, due: now + delayMs })
+    this.#wait(token, job, attempt, delayMs, now)
+  }
+
+  /** Makes a job ready if only its predecessors delay it. */
+  #wake(token: string): void {
+    const job = this.#job(token)
+    const wait = job && this.#waits.get(token, job[2])
+    const row = wait && (this.#table.get(['later', wait.due, wait.seq]) as WaitingRow | undefined)
+    if (job === undefined || wait === undefined || row === undefined) return
+    this.#table.remove(['later', wait.due, wait.seq])
+    this.#count(job[0], State.later, -1)
+    this.#wait(token, job, row[1], 0, 0)
+    this.hasWoken = true
+  }
+
+  /** Stores a job's final outcome with those that wait for it. */
+  #conclude(token: string, outcome: Uint8Array): void {
+    this.#waits.remove(token)
+    for (const waiter of this.#waits.conclude(token, isSuccess(outcome))) this.#wake(waiter)
+  }
+
+  #fateOf(token: string): Fate {
+    const row = this.#row(token)
+    if (row === undefined || isOutcome(row)) return row === undefined || isSuccess(row[0]) ? 'done' : 'failed'
+    return this.#has('dead', row[0], row[2]) ? 'dead' : 'open'
+  }
+
+  // ---- counts
 
   depths(): Depth[] {
     return Array.from(this.#rows(['count'], numberMax), ({ key, value }) => {
@@ -338,7 +433,7 @@ export class Ledger {
         const job = this.#job(token)
         if (job === undefined) continue
         this.#count(job[0], State.held, -1)
-        this.#wait(token, job, isCounted ? attempt + 1 : attempt, 0, now)
+        this.#wait(token, job, Math.max(firstAttempt, nextAttempt(attempt, isCounted)), 0, now)
         services.add(job[0])
       }
       batch.attempts.clear()
@@ -359,6 +454,8 @@ export class Ledger {
     this.#batches.clear()
     this.#expiring = undefined
     this.#seq = undefined
+    this.hasWoken = false
+    this.#waits.begin()
     if (now < this.#sweepAt && now > this.#sweepAt - sweepPauseMs) return
     this.#sweepAt = this.#removeExpired(now) ? now : now + sweepPauseMs
   }
@@ -390,7 +487,12 @@ export class Ledger {
       const row = this.#firstExpired(now)
       if (row === undefined) return false
       const [tokens, blobs] = row.value as ExpiryRow
-      for (const token of tokens) this.#table.remove(['job', token])
+      for (const token of tokens) {
+        // a worker of an earlier release has not passed the outcome on
+        const known = this.#waits.isUsed ? this.#row(token) : undefined
+        if (known !== undefined && isOutcome(known)) this.#conclude(token, known[0])
+        this.#table.remove(['job', token])
+      }
       for (const id of blobs) this.#table.remove(['blob', id])
       this.#table.remove(row.key)
       left -= tokens.length + blobs.length
@@ -414,6 +516,33 @@ export class Ledger {
 
   #row(token: string): JobRow | OutcomeRow | undefined {
     return this.#table.get(['job', token]) as JobRow | OutcomeRow | undefined
+  }
+
+  #has(...key: KeyPart[]): boolean {
+    return this.#table.get(key) !== undefined
+  }
+
+  /** Returns whether there was such an entry. */
+  #remove(...key: (KeyPart | undefined)[]): boolean {
+    if (key.includes(undefined) || !this.#has(...(key as KeyPart[]))) return false
+    this.#table.remove(key as KeyPart[])
+    return true
+  }
+
+  #searchDue(seq: number): number | undefined {
+    for (const { key } of this.#table.getRange({ start: ['later'], end: ['later', textMax] })) {
+      if ((key as KeyPart[])[2] === seq) return (key as KeyPart[])[1] as number
+    }
+    return undefined
+  }
+
+  /** Removes a job from the batch of any process. Returns whether one had it. */
+  #takeFromHolder(token: string): boolean {
+    for (const { key, value } of this.#rows(['held'], numberMax)) {
+      if ((value as BatchRow).includes(token)) this.#batch(key[1] as string, key[2] as number)
+    }
+    for (const batch of this.#batches.values()) if (batch.attempts.delete(token)) return (batch.isChanged = true)
+    return false
   }
 
   #wait(token: string, [service, rank, seq]: JobRow, attempt: number, delayMs: number, now: number): void {
@@ -461,6 +590,7 @@ export class Ledger {
     const row: OutcomeRow = [outcome]
     this.#table.put(['job', token], row)
     this.#expiringAt(expiresAt).tokens.push(token)
+    if (this.#waits.isUsed) this.#conclude(token, outcome)
   }
 
   /** All outcomes and blobs of one transaction expire together, at the latest of their times. */

@@ -3,8 +3,8 @@ import { createDebug } from '../common/debug.js'
 import { TelepathineError, type ErrorCode } from '../gossip/errors.js'
 import { packagedProgram } from '../common/packaged.js'
 import type {
-  Capability, DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLock, EngineLocks, EngineRecord,
-  EngineRecords, LockRequest, NewJob, OutcomeListener,
+  CancelListener, Capability, DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLock,
+  EngineLocks, EngineRecord, EngineRecords, LockRequest, NewJob, OutcomeListener,
 } from './engine.js'
 import { detached, Mailbox, type ThreadData, type ThreadError, type ThreadReport, type ThreadRequest }
   from './threadmessages.js'
@@ -78,6 +78,7 @@ export class ThreadEngine implements Engine {
   readonly #watches = new Map<number, Subscription<OutcomeListener>>()
   /** Called when the lock with that serial is lost. */
   readonly #locks = new Map<number, LockRequest['lost']>()
+  readonly #cancelListeners = new Set<CancelListener>()
   #worker: Worker
   #mailbox: Mailbox<ThreadRequest>
   /** Deliveries of the current thread, as another one does not know them. */
@@ -330,8 +331,23 @@ export class ThreadEngine implements Engine {
       this.control = {
         has: (token) => this.#request('has', token),
         cancel: (token, outcome) => this.#request('cancel', token, detached(outcome)),
+        onCancel: (listener) => {
+          this.#cancelListeners.add(listener)
+          return () => void this.#cancelListeners.delete(listener)
+        },
+        rules: () => this.#request('rules'),
+        setRule: (service, change) => this.#request('setRule', service, change),
+        park: (delivery) => this.#ask('park', delivery, undefined),
+        begin: (delivery) => this.#ask('begin', delivery, false),
+        refund: (delivery) => this.#ask('refund', delivery, undefined),
+        readiness: (delivery, after) => this.#ask('readiness', delivery, 'waits', after),
       }
     }
+  }
+
+  /** A request about a delivery. Resolves to `over` if its thread has failed: the job is back in the queue then. */
+  async #ask<T>(method: string, delivery: Delivery, over: T, ...args: readonly unknown[]): Promise<T> {
+    return this.#deliveries.has(delivery) ? this.#request(method, delivery.id, ...args) : over
   }
 
   #receive(report: ThreadReport): void {
@@ -354,6 +370,11 @@ export class ThreadEngine implements Engine {
       }
       case 'outcome':
         return this.#watches.get(report.watch)?.listener(report.outcome)
+      case 'cancelled':
+        // after the callers have acted on earlier answers about the job
+        return void setImmediate(() => {
+          for (const listener of this.#cancelListeners) listener(report.delivery)
+        })
       case 'lost':
         return this.#locks.get(report.lock)?.(report.why)
       default:

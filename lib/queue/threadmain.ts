@@ -42,6 +42,14 @@ async function settle(id: number, act: (delivery: Delivery) => Promise<void>): P
   held.delete(id)
 }
 
+/** Asks about a delivery. `over` is the answer that ends it, and the one for a delivery that has ended. */
+async function ask<T>(id: number, over: T, act: (delivery: Delivery) => Promise<T> | undefined): Promise<T> {
+  const delivery = held.get(id)
+  const result = (delivery && await act(delivery)) ?? over
+  if (result === over) held.delete(id)
+  return result
+}
+
 /** Resolves to the token; undefined if the wait was ended. */
 async function lock(engine: Engine, serial: number, name: string): Promise<number | undefined> {
   const wait = new AbortController()
@@ -71,16 +79,20 @@ async function answer(engine: Engine, { serial, method, args }: ThreadRequest): 
     case 'stopConsuming':
       await consumers.get(first)?.stop()
       return void consumers.delete(first)
-    case 'isCurrent': {
-      const delivery = held.get(first)
-      const isCurrent = delivery !== undefined && await engine.isCurrent(delivery)
-      if (!isCurrent) held.delete(first)
-      return isCurrent
-    }
+    case 'isCurrent': return ask(first, false, (delivery) => engine.isCurrent(delivery))
     case 'finish': return settle(first, (delivery) => engine.finish(delivery, second))
     case 'requeue': return settle(first, (delivery) => engine.requeue(delivery, second, third))
     case 'bury': return settle(first, (delivery) => engine.bury(delivery, second))
     case 'outcome': return detachedIfAny(await engine.outcome(first))
+    case 'rules': return engine.control?.rules()
+    case 'setRule': return engine.control?.setRule(first, second)
+    case 'park':
+    case 'refund': {
+      const delivery = held.get(first)
+      return delivery && engine.control?.[method](delivery)
+    }
+    case 'begin': return ask(first, false, (delivery) => engine.control?.begin(delivery))
+    case 'readiness': return ask(first, 'waits', (delivery) => engine.control?.readiness(delivery, second))
     case 'has': return engine.control?.has(first)
     case 'watch':
       return void watches.set(serial, await engine.watch(first, (outcome) => {
@@ -119,6 +131,7 @@ function encodeError(error: unknown): ThreadError {
 
 try {
   const engine = await openEngine(workerData as ThreadData)
+  engine.control?.onCancel((delivery) => report({ kind: 'cancelled', delivery }))
   port.on('message', (requests: readonly ThreadRequest[]) => {
     for (const request of requests) {
       const { serial } = request

@@ -23,6 +23,7 @@ export type ThreadReport =
   | { readonly kind: 'failed'; readonly serial: number; readonly error: ThreadError }
   | { readonly kind: 'deliver'; readonly consumer: number; readonly delivery: Delivery }
   | { readonly kind: 'outcome'; readonly watch: number; readonly outcome: Uint8Array | undefined }
+  | { readonly kind: 'cancelled'; readonly delivery: Pick<Delivery, 'id' | 'token'> }
   | { readonly kind: 'lost'; readonly lock: number; readonly why: string }
 
 export interface ThreadError {

@@ -94,6 +94,12 @@ export class JobClaims {
     }
   }
 
+  /** Whether this or another live peer holds a job, or may hold it. */
+  async isHeldAnywhere(token: string): Promise<boolean> {
+    const [ask] = this.#askers
+    return this.has(token) || (await ask?.(token, answerMs)) === true
+  }
+
   unclaim(delivery: Delivery): void {
     if (this.#claimed.get(delivery.token) === delivery) this.#claimed.delete(delivery.token)
   }

@@ -3,15 +3,16 @@ import { createDebug } from '../common/debug.js'
 import { isThenable } from '../common/arguments.js'
 import { type ErrorCode, TelepathineError } from '../gossip/errors.js'
 import type { PeerPort } from '../peer/port.js'
+import { hasAttemptsLeft } from '../queue/attempts.js'
+import { need } from '../queue/capabilities.js'
 import type { Delivery, EngineConsumer } from '../queue/engine.js'
 import type { JobClaims } from './claims.js'
 import { settledWithin } from './deadlines.js'
 import { CallError, refusalCode } from './errors.js'
 import { emitAll, iteratorOf, refusalOf, runHandler } from './handler.js'
-import { decodeJob, decodeOutcome, decodeStoredValue, type JobRecord, type StoredValue } from './job.js'
+import { decodeJob, decodeStoredValue, type JobRecord, type StoredValue } from './job.js'
 import { cancelledError, JobCall } from './jobcall.js'
 import { isEngineFailure, type JobStore } from './jobstore.js'
-import type { RateLimits } from './ratelimits.js'
 import type { HandlerRunner } from './runner.js'
 import type { Service } from './service.js'
 import type { Settlement } from './settlement.js'
@@ -21,6 +22,8 @@ const log = createDebug('telepathine:work')
 
 /** When a consumer ends, the engine has this long to store outcomes and to take back the rest. */
 const settleMs = 5_000
+/** A job is parked after it has waited for a slot for at most this long. Most jobs get one much sooner. */
+const parkMs = 50
 
 export interface ConsumerParts {
   readonly port: PeerPort
@@ -28,23 +31,20 @@ export interface ConsumerParts {
   readonly store: JobStore
   readonly claims: JobClaims
   readonly settlement: Settlement
-  readonly limits: RateLimits
-  /** Whether jobs of this name have to wait. */
-  readonly isPaused: (name: string) => boolean
 }
-
-const noConsumer: EngineConsumer = { stop: async () => undefined }
 
 /** Consumes the jobs of one service. */
 interface Consumer {
   readonly service: Service
   /** The engine's side of the consumer. */
-  engineConsumer: Promise<EngineConsumer>
+  readonly engineConsumer: Promise<EngineConsumer>
   readonly running: Set<JobCall>
-  /** Deliveries that wait for their time or a slot, with functions that give up the wait. */
+  /** Deliveries that wait for a slot or for the engine, with functions that give up the wait. */
   readonly waiting: Map<Delivery, () => void>
+  /** Deliveries that are parked, each with a promise that resolves when the engine has stored that. */
+  readonly parked: WeakMap<Delivery, Promise<void>>
+  cancelParking: (() => void) | undefined
   isClosed: boolean
-  isPaused: boolean
   /** Called when {@link running} becomes empty. */
   onIdle: () => void
 }
@@ -53,6 +53,8 @@ interface Consumer {
 export class Consumers {
   readonly #parts: ConsumerParts
   readonly #consumers = new Map<Service, Consumer>()
+  /** Consumers that were withdrawn, and whose jobs have time to finish. */
+  readonly #draining = new Set<Consumer>()
 
   constructor(parts: ConsumerParts) {
     this.#parts = parts
@@ -60,62 +62,26 @@ export class Consumers {
 
   /** Starts to consume jobs for a service, as many at a time as its concurrency allows. */
   serve(service: Service): void {
-    const { store, isPaused } = this.#parts
-    if (this.#consumers.has(service) || store.isEnded) return
-    const { name } = service
-    const consumer: Consumer = {
-      service,
-      engineConsumer: Promise.resolve(noConsumer),
-      running: new Set(),
-      waiting: new Map(),
-      isClosed: false,
-      isPaused: isPaused(name),
-      onIdle: () => undefined,
-    }
-    this.#consumers.set(service, consumer)
-    if (!consumer.isPaused) this.#consume(consumer)
-  }
-
-  #consume(consumer: Consumer): void {
     const { port, store } = this.#parts
-    const { name, settings: { concurrency } } = consumer.service
+    if (this.#consumers.has(service) || store.isEnded) return
+    const { name, settings: { concurrency } } = service
     const take = async (): Promise<EngineConsumer> => {
       if (consumer.isClosed) throw new TelepathineError('ERR_STOPPED', `${name} was withdrawn`)
       await store.engine.join(port.name)
       return store.engine.consume(name, concurrency, (delivery) => void this.#take(consumer, delivery))
     }
-    consumer.engineConsumer = settledConsumer(consumer).then(() => store.persist(take))
+    const consumer: Consumer = {
+      service,
+      engineConsumer: Promise.resolve().then(() => store.persist(take)),
+      running: new Set(),
+      waiting: new Map(),
+      parked: new WeakMap(),
+      cancelParking: undefined,
+      isClosed: false,
+      onIdle: () => undefined,
+    }
+    this.#consumers.set(service, consumer)
     consumer.engineConsumer.catch((error: unknown) => log('%s: %O', name, error))
-  }
-
-  /** Begins no more jobs of paused names, and continues with those that are not paused any more. */
-  updatePauses(): void {
-    for (const consumer of this.#consumers.values()) {
-      const isPaused = this.#parts.isPaused(consumer.service.name)
-      if (consumer.isPaused === isPaused) continue
-      consumer.isPaused = isPaused
-      if (isPaused) this.#pause(consumer)
-      else this.#consume(consumer)
-    }
-  }
-
-  #pause(consumer: Consumer): void {
-    consumer.engineConsumer = settledConsumer(consumer).then(async (engineConsumer) => {
-      await engineConsumer.stop()
-      return noConsumer
-    })
-    consumer.engineConsumer.catch((error: unknown) => log('%s: %O', consumer.service.name, error))
-    this.#returnWaiting(consumer)
-  }
-
-  /** Gives back the deliveries that wait for a slot. */
-  #returnWaiting({ waiting }: Consumer): void {
-    const { claims, settlement } = this.#parts
-    for (const [delivery, leave] of waiting) {
-      leave()
-      void settlement.release(delivery).finally(() => claims.release(delivery.token))
-    }
-    waiting.clear()
   }
 
   /**
@@ -126,6 +92,7 @@ export class Consumers {
     const consumer = this.#consumers.get(service)
     if (consumer === undefined) return
     this.#consumers.delete(service)
+    this.#draining.add(consumer)
     const { port: { clock }, claims, settlement } = this.#parts
     const graceEndsAt = clock.now() + graceMs
     const waiting = this.#close(consumer)
@@ -147,6 +114,7 @@ export class Consumers {
     const returned = [...aborted, ...abortAll(consumer, false)].map((delivery) => settlement.release(delivery))
     const settling = [...consumer.running].flatMap(({ isAborted, settled }) => (isAborted ? [] : settled ?? []))
     await settledWithin(clock, graceEndsAt + settleMs - clock.now(), [...released, ...returned, ...settling])
+    this.#draining.delete(consumer)
   }
 
   /** The job that runs here, if it does. */
@@ -156,29 +124,34 @@ export class Consumers {
 
   /** The jobs that run here. */
   runningCalls(): JobCall[] {
-    return [...this.#consumers.values()].flatMap(({ running }) => [...running].filter(({ isFinished }) => !isFinished))
+    const consumers = [...this.#consumers.values(), ...this.#draining]
+    return consumers.flatMap(({ running }) => [...running].filter(({ isFinished }) => !isFinished))
   }
 
-  /** Ends a job that runs here or waits for a slot. Returns whether there is one. */
-  cancel(token: string): boolean {
-    const call = this.running(token)
+  /** The delivery of a job that runs here or waits for a slot. */
+  held(token: string): Delivery | undefined {
+    const waiting = [...this.#consumers.values()].flatMap((consumer) => [...consumer.waiting.keys()])
+    return this.running(token)?.delivery ?? waiting.find((delivery) => delivery.token === token)
+  }
+
+  /** Ends a cancelled job, if it runs here or waits for a slot. It keeps its slot until its handler has ended. */
+  cancel({ id, token }: Pick<Delivery, 'id' | 'token'>): void {
+    const isIt = (delivery: Delivery): boolean => delivery.id === id && delivery.token === token
+    const call = this.runningCalls().find(({ delivery }) => isIt(delivery))
     if (call !== undefined) {
       call.isCancelled = true
-      call.end(cancelledError())
-      return true
+      return call.end(cancelledError())
     }
     const { claims, settlement } = this.#parts
     for (const { waiting } of this.#consumers.values()) {
       for (const [delivery, leave] of waiting) {
-        if (delivery.token !== token) continue
+        if (!isIt(delivery)) continue
         waiting.delete(delivery)
         leave()
         const settled = settlement.cancelled(delivery, decodeJob(delivery.bytes))
         settled.catch((error: unknown) => log('%O', error)).finally(() => claims.release(token))
-        return true
       }
     }
-    return false
   }
 
   async withdrawAll(graceMs: number): Promise<void> {
@@ -197,6 +170,7 @@ export class Consumers {
   /** Begins no more jobs. Returns the deliveries that waited for a slot. */
   #close(consumer: Consumer): Delivery[] {
     consumer.isClosed = true
+    consumer.cancelParking?.()
     const waiting = [...consumer.waiting]
     consumer.waiting.clear()
     for (const [, leave] of waiting) leave()
@@ -236,73 +210,89 @@ export class Consumers {
   #admit(consumer: Consumer, delivery: Delivery): Promise<void> | undefined {
     const { settlement } = this.#parts
     const job = decodeJob(delivery.bytes)
-    if (job === undefined) return settlement.unreadable(delivery)
-    if (this.#isExpired(job)) return settlement.expired(delivery, job)
-    if (delivery.attempt > job.attempts) return settlement.workersLost(delivery, job)
+    if (job === undefined) return this.#skip(delivery, () => settlement.unreadable(delivery))
+    if (this.#isExpired(job)) return this.#skip(delivery, () => settlement.expired(delivery, job))
+    if (!hasAttemptsLeft(delivery.attempt, false, job.attempts)) {
+      return this.#skip(delivery, () => settlement.workersLost(delivery, job))
+    }
+    if (consumer.isClosed) return this.#skip(delivery, () => settlement.notBegun(delivery))
+    this.#parts.claims.hold(delivery.token)
     if (job.after !== undefined) return this.#admitAfter(consumer, delivery, job, job.after)
-    return this.#enter(consumer, delivery, job)
+    this.#enter(consumer, delivery, job)
+    return undefined
+  }
+
+  /** Settles a job that is not begun. Another job may use its start under a rate limit. */
+  async #skip(delivery: Delivery, settle: () => Promise<void>): Promise<void> {
+    const { control } = this.#parts.store.engine
+    if (delivery.isPaced === true) await control?.refund(delivery).catch((error: unknown) => log('%O', error))
+    await settle()
   }
 
   /** Runs the job if those that it waits for are done. */
   async #admitAfter(
     consumer: Consumer, delivery: Delivery, job: JobRecord, tokens: readonly string[],
   ): Promise<void> {
-    const { claims, store: { engine }, settlement } = this.#parts
-    claims.hold(delivery.token)
-    try {
-      for (const token of tokens) {
-        const outcome = await engine.outcome(token)
-        // an unknown job was done, and its outcome is forgotten
-        if (outcome === undefined && (await engine.control?.has(token)) !== false) {
-          return await settlement.early(delivery, job)
-        }
-        const isFailed = outcome !== undefined && decodeOutcome(outcome)?.isDone !== true
-        if (isFailed) return await settlement.predecessorFailed(delivery, token)
-      }
-    } finally {
-      claims.release(delivery.token)
-    }
-    await this.#enter(consumer, delivery, job)
-  }
-
-  #enter(consumer: Consumer, delivery: Delivery, job: JobRecord): Promise<void> | undefined {
-    const { claims, limits, settlement } = this.#parts
-    if (consumer.isClosed || consumer.isPaused) return settlement.notBegun(delivery)
-    claims.hold(delivery.token)
-    const { name } = consumer.service
-    if (!limits.has(name)) {
-      this.#begin(consumer, delivery, job, false)
-      return undefined
-    }
-    // it waits without a slot, as the limit is not for direct calls
-    const left = new AbortController()
-    consumer.waiting.set(delivery, () => left.abort())
-    void limits.permit(name, left.signal).then(() => {
-      if (!left.signal.aborted) this.#begin(consumer, delivery, job, true)
+    const { claims, store, settlement } = this.#parts
+    const control = need(store.engine, 'control', 'after')
+    this.#wait(consumer, delivery, () => undefined)
+    const after = { tokens, expiresAt: job.expiresAt }
+    const readiness = await store.persist(() => control.readiness(delivery, after)).catch((error: unknown) => {
+      if (consumer.waiting.delete(delivery)) claims.release(delivery.token)
+      throw error
     })
-    return undefined
+    // it was cancelled or given back meanwhile
+    if (!consumer.waiting.delete(delivery)) return
+    if (readiness === 'ready') return this.#enter(consumer, delivery, job)
+    claims.release(delivery.token)
+    if (readiness === 'waits') return
+    await this.#skip(delivery, () => settlement.predecessorFailed(delivery, readiness.failed))
   }
 
-  /** Runs the job in the next free slot. `isPermitted`: the limit of its name allows it to begin now. */
-  #begin(consumer: Consumer, delivery: Delivery, job: JobRecord, isPermitted: boolean): void {
-    let [hasBegun, isNow] = [false, true]
-    const leave = this.#parts.runner.enterJob(consumer.service, () => {
+  /** Runs the job in the next free slot. */
+  #enter(consumer: Consumer, delivery: Delivery, job: JobRecord): void {
+    let hasBegun = false
+    // a paced job is due now: behind all direct calls, the rate would depend on their number
+    const leave = this.#parts.runner.enterJob(consumer.service, delivery.isPaced === true, () => {
       hasBegun = true
       consumer.waiting.delete(delivery)
       const call = new JobCall(delivery, job)
-      call.isPermitted = isPermitted && isNow
       consumer.running.add(call)
       call.settled = this.#run(consumer, call)
     })
-    isNow = false
-    if (!hasBegun) consumer.waiting.set(delivery, leave)
+    if (!hasBegun) this.#wait(consumer, delivery, leave)
+  }
+
+  /** Keeps a job that cannot begin now, and parks it if that takes long. */
+  #wait(consumer: Consumer, delivery: Delivery, leave: () => void): void {
+    const { port, store } = this.#parts
+    const { control } = store.engine
+    consumer.waiting.set(delivery, leave)
+    if (control === undefined) return
+    consumer.cancelParking ??= port.clock.after(parkMs, () => {
+      consumer.cancelParking = undefined
+      for (const each of consumer.waiting.keys()) {
+        if (consumer.parked.has(each)) continue
+        consumer.parked.set(each, store.persist(() => control.park(each)).catch((error: unknown) => log('%O', error)))
+      }
+    })
+  }
+
+  /** Resolves to whether a parked job may begin. Otherwise the engine has taken it back. */
+  async #unpark(call: JobCall, parked: Promise<void>): Promise<boolean> {
+    const { store } = this.#parts
+    call.isWaiting = true
+    await parked
+    const mayBegin = await store.persist(() => need(store.engine, 'control', 'parking').begin(call.delivery))
+    call.isWaiting = false
+    return mayBegin
   }
 
   async #run(consumer: Consumer, call: JobCall): Promise<void> {
     const { claims, runner, settlement } = this.#parts
     const { service, token } = call.delivery
     try {
-      const settle = await this.#perform(consumer.service, call)
+      const settle = await this.#perform(consumer, call)
       call.isFinished = true
       if (!call.isAborted) await settle()
     } catch (error) {
@@ -318,22 +308,18 @@ export class Consumers {
   }
 
   /** Runs the handler. Resolves to the step that settles the job, which is skipped if the job was aborted. */
-  async #perform(service: Service, call: JobCall): Promise<() => Promise<void>> {
-    const { store, settlement, limits } = this.#parts
+  async #perform({ service, parked }: Consumer, call: JobCall): Promise<() => Promise<void>> {
+    const { store, settlement } = this.#parts
     const { delivery, job } = call
-    if (!call.isPermitted && limits.has(service.name)) {
-      call.isWaiting = true
-      await limits.permit(service.name, call.signal)
-      if (call.isAborted) return async () => undefined
-      if (call.isCancelled) return () => settlement.cancelled(delivery, job)
-      call.isWaiting = false
-    }
+    const parking = parked.get(delivery)
+    if (parking !== undefined && !(await this.#unpark(call, parking))) return async () => undefined
     // it may have waited for a slot
     if (this.#isExpired(job)) return () => settlement.expired(delivery, job)
     let value: unknown
     try {
       const blob = job.input.blob === undefined ? undefined : await store.persist(() => store.blob(job.input))
       if (call.isAborted) return async () => undefined
+      if (call.isCancelled) return () => settlement.cancelled(delivery, job)
       const input = readInput(job.input, blob)
       if (input === undefined) return () => settlement.unreadable(delivery)
       value = await (job.timeoutMs === undefined
@@ -398,11 +384,6 @@ export class Consumers {
   #isExpired({ expiresAt }: { readonly expiresAt: number }): boolean {
     return expiresAt <= this.#parts.port.clock.wall()
   }
-}
-
-/** The engine's side of a consumer, even if it could not begin. */
-function settledConsumer({ engineConsumer }: Consumer): Promise<EngineConsumer> {
-  return engineConsumer.catch(() => noConsumer)
 }
 
 /**

@@ -237,14 +237,16 @@ export class Dispatcher {
   }
 
   /**
-   * Cancels a job; its outcome is `ERR_ABORTED`. If the job runs, `call.signal` aborts, and the outcome follows when
-   * the handler has ended. Its result is ignored. Returns false if the job has an outcome already or is unknown, and
-   * with RabbitMQ while it waits.
+   * Cancels a job. True means that its outcome is `ERR_ABORTED`, whichever process dies afterwards. If the job runs,
+   * `call.signal` aborts, its result is ignored, and {@link Dispatcher.outcome} waits until the handler has ended.
+   * A dead letter is discarded. Returns false if the job is finished or unknown, and with RabbitMQ while it waits.
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION`
    */
   async cancel(token: string): Promise<boolean> {
-    return this.#jobs().cancel(token, async () => (await this.#askWorker({ token, want: 'cancel' })) !== undefined)
+    return this.#jobs().cancellations.cancel(checkToken(token), async (isStored) => {
+      return (await this.#askWorker({ token, want: 'cancel', isStored })) !== undefined
+    })
   }
 
   /**

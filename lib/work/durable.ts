@@ -1,26 +1,24 @@
 import { afterLong } from '../common/clock.js'
+import { describe } from '../common/arguments.js'
+import { warnOnce } from '../common/warnings.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { PeerPort } from '../peer/port.js'
 import { need } from '../queue/capabilities.js'
-import type { Engine, EngineRecord } from '../queue/engine.js'
+import type { Engine } from '../queue/engine.js'
 import type { LockHold, Locks } from '../queue/locks.js'
 import type { Queue } from '../queue/queue.js'
+import { Cancellations } from './cancellations.js'
 import { type AskHolders, JobClaims } from './claims.js'
 import { Consumers } from './consumers.js'
 import { CallError } from './errors.js'
-import {
-  decodeJob, decodeOutcome, encodeJob, encodeOutcome, jobError, type JobRecord, keyedToken, newToken,
-} from './job.js'
+import { decodeJob, decodeOutcome, encodeJob, jobError, type JobRecord, keyedToken, newToken } from './job.js'
 import { listJobs, listRunning, type RunningQuestion } from './joblists.js'
 import { JobStore } from './jobstore.js'
 import {
   checkRate, checkToken, deadSettings, enqueueSettings, nameBytes, outcomeSettings, scheduleSettings,
 } from './options.js'
-import { cancelledError } from './jobcall.js'
 import { Leader } from './leader.js'
-import { Pauses } from './pauses.js'
 import { QueueIdentity } from './queueidentity.js'
-import { RateLimits } from './ratelimits.js'
 import type { Roster } from './roster.js'
 import type { HandlerRunner } from './runner.js'
 import { Scheduler } from './scheduler.js'
@@ -45,7 +43,9 @@ export interface DurableParts {
 
 /** A question to the peers that run jobs. Peers of 1.0.0 answer false. */
 export type JobQuestion =
-  | { readonly want: 'progress' | 'cancel'; readonly token: string }
+  | { readonly want: 'progress'; readonly token: string }
+  /** `isStored`: whether the engine has the outcome already. */
+  | { readonly want: 'cancel'; readonly token: string; readonly isStored?: boolean }
   | RunningQuestion
 
 export interface JobAnswer {
@@ -63,8 +63,7 @@ export class DurableJobs {
   /** Whether the last dispatcher that was given the queue stops, or has stopped. */
   isStopping = false
   readonly scheduler: Scheduler
-  readonly pauses: Pauses
-  readonly limits: RateLimits
+  readonly cancellations: Cancellations
   readonly #port: PeerPort
   readonly #store: JobStore
   readonly #claims: JobClaims
@@ -85,19 +84,12 @@ export class DurableJobs {
     this.#locks = queue.locks
     this.#claims = new JobClaims(port, store, this.askers)
     this.#settlement = new Settlement(port, store, stacks)
-    this.limits = new RateLimits({ port, engine: queue.engine })
-    this.#consumers = new Consumers({
-      port, runner, store, claims: this.#claims, settlement: this.#settlement, limits: this.limits,
-      isPaused: (name) => this.pauses.has(name),
+    this.#consumers = new Consumers({ port, runner, store, claims: this.#claims, settlement: this.#settlement })
+    this.cancellations = new Cancellations({
+      port, store, consumers: this.#consumers, claims: this.#claims, settlement: this.#settlement,
     })
-    this.pauses = new Pauses(queue.engine)
-    const observe = (records: readonly EngineRecord[]): void => {
-      this.pauses.update(records)
-      this.limits.update(records)
-      this.#consumers.updatePauses()
-    }
     this.#identity = new QueueIdentity(port, queue, roster)
-    this.scheduler = new Scheduler({ port, engine: queue.engine, identity: this.#identity, observe })
+    this.scheduler = new Scheduler({ port, engine: queue.engine, identity: this.#identity })
     if (port.isRunning) this.scheduler.start()
     this.#leaveQueue = queue.use((why) => this.#end(why))
   }
@@ -132,17 +124,29 @@ export class DurableJobs {
   ): Promise<string> {
     const { name: from, clock } = this.#port
     const { key, delayMs, priority, attempts, backoffMs, expiresAt, timeoutMs, after } = settings
-    if (after !== undefined) need(this.engine, 'control', 'after')
+    if (after !== undefined) await this.#warnOfUnknown(service, after)
     const stored = this.#store.put(value, false)
     const input = stored instanceof Promise ? await stored : stored
     const enqueuedAt = clock.wall()
     const job: JobRecord = { from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, input, timeoutMs, after }
     const token = key === undefined ? newToken(enqueuedAt, this.engine.random) : keyedToken(service, key)
     const isKeyed = key !== undefined
-    const isStored = await this.engine.add({ token, service, bytes: encodeJob(job), delayMs, priority, isKeyed })
+    const isStored = await this.engine.add({
+      token, service, bytes: encodeJob(job), delayMs, priority, isKeyed, after: after && { tokens: after, expiresAt },
+    })
     // keep the blob after an error, as the job may be stored all the same
     if (isStored === false) this.#store.dropBlob(input)
     return token
+  }
+
+  async #warnOfUnknown(service: string, tokens: readonly string[]): Promise<void> {
+    const control = need(this.engine, 'control', 'after')
+    const known = await Promise.all(tokens.map((token) => control.has(token)))
+    const unknown = tokens.find((_, at) => known[at] === false)
+    if (unknown === undefined) return
+    const why = 'it is of another queue, or its outcome is older than keep'
+    const message = `after of ${describe(service)} has the unknown job ${unknown}, which counts as done: ${why}`
+    warnOnce(`after ${service}`, message)
   }
 
   /** Waits for the outcome of a job. {@link DurableJobs.stopWaits} ends the waits of an owner. */
@@ -151,6 +155,12 @@ export class DurableJobs {
     const { timeoutMs, signal } = outcomeSettings(options)
     const { engine } = this
     const { promise, resolve, reject } = deferred<Uint8Array>()
+    let isOver = false
+    const found = (stored: Uint8Array): void => {
+      const ended = this.cancellations.handlerEnded(token, stored, () => isOver)
+      if (ended === undefined) resolve(stored)
+      else ended.then(() => resolve(stored), () => resolve(stored))
+    }
     const onAbort = (): void => reject(new CallError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason }))
     if (signal?.aborted === true) onAbort()
     signal?.addEventListener('abort', onAbort)
@@ -158,8 +168,8 @@ export class DurableJobs {
       reject(new CallError('ERR_TIMEOUT', `job ${token} had no outcome within ${timeoutMs} ms; it goes on`))
     })
     const look = (known?: Uint8Array): void => {
-      if (known === undefined) engine.outcome(token).then((found) => found && resolve(found), reject)
-      else resolve(known)
+      if (known === undefined) engine.outcome(token).then((stored) => stored && found(stored), reject)
+      else found(known)
     }
     let unwatch = (): void => undefined
     this.#waits.set(reject, owner)
@@ -170,6 +180,7 @@ export class DurableJobs {
       watching.catch(reject)
       return await this.#store.result(await promise.catch(maybeExecuted), token)
     } finally {
+      isOver = true
       this.#waits.delete(reject)
       unwatch()
       cancelTimer()
@@ -193,12 +204,13 @@ export class DurableJobs {
   }
 
   async queues(): Promise<QueueInfo[]> {
-    const depths = new Map((await this.engine.depths()).map(({ service, ...counts }) => [service, counts]))
+    const [counted, rules] = await Promise.all([this.engine.depths(), this.engine.control?.rules()])
+    const depths = new Map(counted.map(({ service, ...counts }) => [service, counts]))
     const unreadableCounts = this.#settlement.unreadableCounts()
-    const limits = this.limits.all
+    const { paused = new Set<string>(), limits = new Map<string, number>() } = rules ?? {}
     // a pause and a limit are shown even if no job has the name
     const strangers = this.#identity.strangers()
-    const names = new Set([...depths.keys(), ...this.pauses.names, ...limits.keys(), ...strangers.keys()])
+    const names = new Set([...depths.keys(), ...paused, ...limits.keys(), ...strangers.keys()])
     return [...names].toSorted().map((name) => {
       const otherQueues = strangers.get(name)
       const unreadable = unreadableCounts.get(name)
@@ -207,7 +219,7 @@ export class DurableJobs {
         name,
         ...(depths.get(name) ?? { waiting: 0, delayed: 0, running: 0, dead: 0 }),
         ...(unreadable !== undefined && { unreadable }),
-        ...(this.pauses.has(name) && { isPaused: true }),
+        ...(paused.has(name) && { isPaused: true }),
         ...(perSecond !== undefined && { perSecond }),
         ...(otherQueues !== undefined && { otherQueues }),
       }
@@ -256,30 +268,11 @@ export class DurableJobs {
     }
   }
 
-  /**
-   * Cancels a job that waits, runs, or is a dead letter. Resolves to false if it has an outcome or is unknown.
-   *
-   * @param elsewhere cancels it on the peer that holds it. Resolves to whether there is one
-   */
-  async cancel(givenToken: string, elsewhere: (token: string) => Promise<boolean>): Promise<boolean> {
-    const token = checkToken(givenToken)
-    if (await elsewhere(token)) return true
-    const outcome = encodeOutcome({
-      isDone: false, peer: this.#port.name, attempt: 0, code: 'ERR_ABORTED', message: cancelledError().message,
-      record: undefined,
-    })
-    const bytes = await this.engine.control?.cancel(token, outcome)
-    // a consumer may have taken the job meanwhile
-    const isTaken = await elsewhere(token)
-    if (bytes === undefined) return isTaken || this.discard(token)
-    const job = decodeJob(bytes)
-    if (job !== undefined && !isTaken) this.#store.dropBlob(job.input)
-    return true
-  }
-
   /** Answers another peer, or this one, about a job that may be held here. */
-  answer(question: JobQuestion): JobAnswer {
-    if (question.want === 'cancel') return { isHeld: this.#consumers.cancel(question.token) }
+  async answer(question: JobQuestion): Promise<JobAnswer> {
+    if (question.want === 'cancel') {
+      return { isHeld: await this.cancellations.cancelHere(question.token, question.isStored === true) }
+    }
     if (question.want === 'running') {
       return { isHeld: false, running: listRunning(this.#consumers.runningCalls(), this.#port.name, question) }
     }
@@ -290,27 +283,20 @@ export class DurableJobs {
   /** Pauses the jobs of a name on all peers, or resumes them. */
   async pause(name: string, isPaused: boolean): Promise<void> {
     nameBytes('name', name, 'ERR_KEY')
-    await this.pauses.set(name, isPaused)
-    this.#consumers.updatePauses()
+    await need(this.engine, 'control', isPaused ? 'pause' : 'resume').setRule(name, { isPaused })
   }
 
   async limit(name: string, perSecond: number): Promise<void> {
     nameBytes('name', name, 'ERR_KEY')
-    await this.limits.set(name, checkRate(perSecond))
+    await need(this.engine, 'control', 'limit').setRule(name, { perSecond: checkRate(perSecond) })
   }
 
   retry(token: string): Promise<boolean> {
     return this.engine.revive(checkToken(token))
   }
 
-  async discard(token: string): Promise<boolean> {
-    const discarded = await this.engine.discard(checkToken(token), encodeOutcome({
-      isDone: false, peer: this.#port.name, attempt: 0, code: 'ERR_ABORTED', message: 'the job was discarded',
-      record: undefined,
-    }))
-    const job = discarded instanceof Uint8Array ? decodeJob(discarded) : undefined
-    if (job !== undefined) this.#store.dropBlob(job.input)
-    return discarded !== false
+  discard(token: string): Promise<boolean> {
+    return this.cancellations.discard(checkToken(token))
   }
 
   // ---- for workers
@@ -386,6 +372,7 @@ export class DurableJobs {
     this.scheduler.stop()
     this.#identity.end()
     this.#leaveQueue()
+    this.cancellations.end()
     for (const reject of this.#waits.keys()) reject(why)
     this.#consumers.end(why.message)
     this.#store.end()

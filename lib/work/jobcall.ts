@@ -18,9 +18,7 @@ export class JobCall implements Call, HandlerContext {
   /** Whether the job was given back, so that its outcome here no longer counts. */
   isAborted = false
   isFinished = false
-  /** Whether it may begin at once, by the rate limit of its name. */
-  isPermitted = false
-  /** Whether the handler waits for its time; see `ratelimits.ts`. */
+  /** Whether it has its slot, and waits for the engine to let it begin. */
   isWaiting = false
   hasSucceeded = false
   /** Resolves when the handler has finished and the outcome is stored. */
@@ -70,6 +68,8 @@ export class JobCall implements Call, HandlerContext {
   }
 }
 
+export const cancelledMessage = 'the job was cancelled'
+
 export function cancelledError(): TelepathineError {
-  return new TelepathineError('ERR_ABORTED', 'the job was cancelled')
+  return new TelepathineError('ERR_ABORTED', cancelledMessage)
 }

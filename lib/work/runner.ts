@@ -50,13 +50,13 @@ export class HandlerRunner {
   }
 
   /** A durable job takes a slot of its service. Calls `begin` once one is free. Returns a function that gives up. */
-  enterJob({ slots }: Service, begin: () => void): () => void {
+  enterJob({ slots }: Service, isUrgent: boolean, begin: () => void): () => void {
     const turn = new JobTurn(() => {
       this.#parts.counts.inflight++
       this.#parts.counts.served++
       begin()
     })
-    if (slots.enter(turn) === 'run') turn.begin()
+    if (slots.enter(turn, isUrgent) === 'run') turn.begin()
     return () => void slots.leave(turn)
   }
 

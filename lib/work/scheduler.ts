@@ -3,7 +3,7 @@ import { createDebug } from '../common/debug.js'
 import { type Timetable, timetableOf, timeText, type When, whenOf } from '../common/timetable.js'
 import { warnOnce } from '../common/warnings.js'
 import type { PeerPort } from '../peer/port.js'
-import type { Engine, EngineRecord, NewJob } from '../queue/engine.js'
+import type { Engine, NewJob } from '../queue/engine.js'
 import { type Moment, nextTime, passedOver, type Progress, ScheduleClock } from './duetimes.js'
 import { Issuer } from './issuer.js'
 import { decodeOutcome, jobError, newToken } from './job.js'
@@ -29,8 +29,6 @@ export interface SchedulerParts {
   readonly port: PeerPort
   readonly engine: Engine
   readonly identity?: QueueIdentity
-  /** Called with all records, at least every five seconds. */
-  readonly observe?: (records: readonly EngineRecord[]) => void
 }
 
 /** A stretch of unix time in which a schedule has nothing to issue. */
@@ -135,8 +133,7 @@ export class Scheduler {
   }
 
   async list(): Promise<ScheduleInfo[]> {
-    const records = await this.#store.readAll()
-    this.#parts.observe?.(records)
+    await this.#store.readAll()
     const schedules = [...this.#store.known.values()].toSorted((a, b) => (a.id < b.id ? -1 : 1))
     return this.#inBatches(schedules, (schedule) => this.#infoOf(schedule))
   }
@@ -249,9 +246,8 @@ export class Scheduler {
   }
 
   async #readAll(): Promise<void> {
-    const { identity, observe } = this.#parts
+    const { identity } = this.#parts
     const records = await this.#store.readAll()
-    observe?.(records)
     if (identity === undefined) return
     const found = identityIn(records)
     if (this.#ownIdentity !== undefined && found !== this.#ownIdentity) await this.#restore()

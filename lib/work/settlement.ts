@@ -1,11 +1,12 @@
 import { createDebug } from '../common/debug.js'
 import { dropOldest } from '../gossip/bounded.js'
 import type { PeerPort } from '../peer/port.js'
+import { attemptsMade, backoffAfter, hasAttemptsLeft } from '../queue/attempts.js'
 import type { Delivery } from '../queue/engine.js'
 import { Refusal } from './frame.js'
 import { refusalOf } from './handler.js'
 import { encodeOutcome, type JobFailure, type JobOutcome, type JobRecord, type StoredValue } from './job.js'
-import type { JobCall } from './jobcall.js'
+import { cancelledMessage, type JobCall } from './jobcall.js'
 import type { JobStore } from './jobstore.js'
 import { recordOf } from './record.js'
 
@@ -13,10 +14,6 @@ const log = createDebug('telepathine:work')
 
 /** Delay of a job that is put back because it was not begun. */
 const notBegunMs = 500
-const backoffMsMax = 300_000
-/** Shortest and longest pause of a job that waits for others. */
-const earlyMs = 200
-const earlyMsMax = 30_000
 
 /**
  * Settles deliveries: stores the outcome of a job, or puts the job back for another attempt.
@@ -48,7 +45,7 @@ export class Settlement {
   /** @param job undefined if it cannot be read */
   cancelled(delivery: Delivery, job: JobRecord | undefined): Promise<void> {
     const input = job?.input ?? { form: 0, bytes: new Uint8Array(0), blob: undefined }
-    return this.#finish(delivery, { input }, this.#failure(delivery, 'ERR_ABORTED', 'the job was cancelled'))
+    return this.#finish(delivery, { input }, this.#failure(delivery, 'ERR_ABORTED', cancelledMessage))
   }
 
   workersLost(delivery: Delivery, job: JobRecord): Promise<void> {
@@ -65,9 +62,8 @@ export class Settlement {
       return this.#bury(delivery, this.#failure(delivery, 'ERR_DENIED', message))
     }
     const failure = this.#handlerFailure(delivery, thrown)
-    if (delivery.attempt >= job.attempts) return this.#bury(delivery, failure)
-    const backoffMs = Math.min(job.backoffMs * 2 ** (delivery.attempt - 1), backoffMsMax)
-    await this.#putBack(delivery, Math.round(backoffMs * (0.5 + this.#port.random.unit() / 2)), true)
+    if (!hasAttemptsLeft(delivery.attempt, true, job.attempts)) return this.#bury(delivery, failure)
+    await this.#putBack(delivery, backoffAfter(delivery.attempt, job.backoffMs, this.#port.random.unit()), true)
   }
 
   /** The outcome cannot be stored although the engine works. The job must not be held for ever. */
@@ -94,12 +90,6 @@ export class Settlement {
 
   unreadableCounts(): ReadonlyMap<string, number> {
     return this.#unreadable.counts(this.#port.clock.now())
-  }
-
-  /** Puts a job back that waits for others. The longer it has waited, the later it is tried again. */
-  early(delivery: Delivery, { enqueuedAt }: JobRecord): Promise<void> {
-    const waitedMs = this.#port.clock.wall() - enqueuedAt
-    return this.#putBack(delivery, Math.round(Math.min(Math.max(earlyMs, waitedMs / 10), earlyMsMax)), false)
   }
 
   /** @param token of the failed job that this one waits for */
@@ -147,7 +137,7 @@ export class Settlement {
     message: string,
   ): JobFailure {
     const isBegun = code === 'ERR_HANDLER' || code === 'ERR_DENIED'
-    const attempts = Math.max(0, attempt - (isBegun ? 0 : 1))
+    const attempts = attemptsMade(attempt, isBegun)
     return { isDone: false, peer: this.#port.name, attempt: attempts, code, message, record: undefined }
   }
 }

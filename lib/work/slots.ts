@@ -13,6 +13,9 @@ export class Slots<T> {
   readonly queueMax: number
   running = 0
   readonly #queue = new Set<T>()
+  /** Items of the queue that go before the others. */
+  readonly #urgent = new Set<T>()
+  #wasUrgent = false
   #meanMs = 0
 
   constructor(concurrency: number, queueMax: number) {
@@ -33,13 +36,18 @@ export class Slots<T> {
     return this.running >= this.concurrency && this.#queue.size >= this.queueMax ? 'full' : this.enter(item)
   }
 
-  /** Like {@link admit}, without a bound to the queue. For items that are bounded elsewhere. */
-  enter(item: T): Exclude<Admission, 'full'> {
+  /**
+   * Like {@link admit}, without a bound to the queue. For items that are bounded elsewhere.
+   *
+   * @param isUrgent whether it gets every second free slot, however many items came before it
+   */
+  enter(item: T, isUrgent = false): Exclude<Admission, 'full'> {
     if (this.running < this.concurrency) {
       this.running++
       return 'run'
     }
     this.#queue.add(item)
+    if (isUrgent) this.#urgent.add(item)
     return 'wait'
   }
 
@@ -50,14 +58,16 @@ export class Slots<T> {
    */
   release(tookMs: number | undefined): T | undefined {
     if (tookMs !== undefined) this.#meanMs += (tookMs - this.#meanMs) * newWeight
-    const [next] = this.#queue
+    this.#wasUrgent = this.#urgent.size > 0 && !this.#wasUrgent
+    const [next] = this.#wasUrgent ? this.#urgent : this.#queue
     if (next === undefined) this.running--
-    else this.#queue.delete(next)
+    else this.leave(next)
     return next
   }
 
   /** Removes an item from the queue. Returns false when it is not there. */
   leave(item: T): boolean {
+    if (this.#urgent.size > 0) this.#urgent.delete(item)
     return this.#queue.delete(item)
   }
 

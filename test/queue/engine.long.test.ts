@@ -1,10 +1,14 @@
 /** The contract on each broker, with one start of its server. Faults of the servers are in the engines' own tests. */
+import { jetstreamManager } from '@nats-io/jetstream'
+import { connect } from '@nats-io/transport-node'
 import t from 'tap'
 import { open } from '../../lib/queue/amqp.js'
-import { openQueue } from '../../lib/work/index.js'
+import { open as openJetStream } from '../../lib/queue/jetstream.js'
+import { openQueue, Queue } from '../../lib/work/index.js'
 import { scheduleContract } from '../work/fixtures/schedulecontract.js'
 import { job } from './fixtures/broker.js'
 import { contract, services } from './fixtures/contract.js'
+import { controlContract } from './fixtures/controlcontract.js'
 import { lockContract } from './fixtures/lockcontract.js'
 import { missing, nats, rabbit, type Server } from './fixtures/servers.js'
 import type { TestQueue } from './fixtures/workshop.js'
@@ -33,6 +37,17 @@ t.test('JetStream keeps the contract', { skip: missing('nats-server') ?? false }
   t.teardown(() => server.remove())
   const traits = { hasPriorities: false, countsAll: false, knowsJobs: true, isFaulty: false }
   await t.test('of durable work', (t) => contract(t, sharedQueue(server), traits))
+  const nc = await connect({ servers: server.url })
+  t.teardown(() => nc.close())
+  const { streams } = await jetstreamManager(nc)
+  const forget = async (token: string): Promise<void> => {
+    await streams.purge('telepathine_outcomes', { filter: `telepathine.outcome.${token}` })
+  }
+  // without threads, which take long to start
+  const settings = { name: 'telepathine', keepMs: 60_000 }
+  const inProcess = async (): Promise<Queue> => new Queue(server.url, await openJetStream(server.url, settings))
+  const queue = { open: inProcess, remove: async () => undefined, forget }
+  await t.test('of control', (t) => controlContract(t, async () => queue))
   await t.test('of locks', (t) => lockContract(t, () => openQueue(server.url)))
   await t.test('of schedules', (t) => scheduleContract(t, () => openQueue(server.url)))
 })

@@ -14,19 +14,22 @@ import { openQueue } from '../../lib/work/index.js'
 import { childEnv, tsx } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { contract } from './fixtures/contract.js'
+import { controlContract } from './fixtures/controlcontract.js'
 import { fillMeta } from './fixtures/fullmeta.js'
 import type { TestQueue } from './fixtures/workshop.js'
 
-async function newQueue(): Promise<TestQueue> {
+async function newQueue(keep = 3_600_000): Promise<TestQueue> {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))
   return {
-    open: () => openQueue(`file://${folder}`),
+    open: () => openQueue(`file://${folder}`, { keep }),
     remove: () => rm(folder, { recursive: true, force: true }),
   }
 }
 
 t.test('durable work in a folder', (t) =>
   contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }))
+
+t.test('control of jobs in a folder', (t) => controlContract(t, () => newQueue(1_000)))
 
 async function folderOf(t: Test): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))

@@ -409,20 +409,6 @@ t.test('a worker whose jobs run on through a pause leaves new ones to others', a
   t.strictSame(begun.slice(2), [second.peer.name, second.peer.name])
 })
 
-t.test('jobs that wait for their time leave the slots to direct calls', async (t) => {
-  const { work } = await peerWith(t, await openQueue(`file://${await folder(t)}`))
-  const begun: unknown[] = []
-  work.serve('mail', (input) => begun.push(input), { durable: true, concurrency: 1 })
-  await work.limit('mail', 0.001)
-  const tokens = await Promise.all([1, 2, 3].map(() => work.enqueue('mail', 'job')))
-  await until(() => begun.length === 1)
-  // the second job is taken, and the third is not
-  while ((await work.queues())[0]?.waiting !== 1) await new Promise((resolve) => setTimeout(resolve, 5))
-  t.equal(await work.request('mail', 'call', { timeout: 5_000 }), 2)
-  t.ok(await work.cancel(tokens[2] as string))
-  t.strictSame(begun, ['job', 'call'])
-})
-
 t.test('a restarted peer consumes jobs again', async (t) => {
   const queue = await openQueue(`file://${await folder(t)}`)
   const { peer, work } = await peerWith(t, queue)

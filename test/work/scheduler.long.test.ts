@@ -1,12 +1,10 @@
-import { type ChildProcess, spawn } from 'node:child_process'
-import { extname, join } from 'node:path'
-import t, { type Test } from 'tap'
+import t from 'tap'
 import { openQueue } from '../../lib/work/index.js'
-import { releasedPackage, releases } from '../fixtures/release.js'
-import { childEnv, tsx } from '../fixtures/script.js'
+import { releases } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { missing, nats } from '../queue/fixtures/servers.js'
 import { folder, peerWith } from './fixtures/queued.js'
+import { releasedWorker } from './fixtures/released.js'
 import { runTicks } from './fixtures/ticks.js'
 
 t.setTimeout(600_000)
@@ -16,20 +14,6 @@ t.test('each of 300 seconds has one job while processes come and go', async (t) 
   const result = await runTicks(() => openQueue(url), 300, 2)
   t.match(result, { missing: 0, doubled: 0 })
 })
-
-/** Starts a worker of a release. Returns the lines that it prints. */
-async function releasedWorker(
-  t: Test, commit: string, url: string, ...more: readonly string[]
-): Promise<{ child: ChildProcess, lines: readonly string[] }> {
-  const script = join(import.meta.dirname, `fixtures/releasedworker${extname(import.meta.url)}`)
-  const args = [...tsx, script, join(await releasedPackage(commit), 'dist/lib'), url, ...more]
-  const child = spawn(process.execPath, args, { env: childEnv(), stdio: ['ignore', 'pipe', 'inherit'] })
-  t.teardown(() => child.kill('SIGKILL'))
-  const lines: string[] = []
-  child.stdout.setEncoding('utf8').on('data', (text: string) => lines.push(...text.trim().split('\n')))
-  await until(() => lines.includes('ready'), 60_000)
-  return { child, lines }
-}
 
 for (const { version, commit } of releases) {
   for (const engine of ['file', 'nats'] as const) {

@@ -1,5 +1,6 @@
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { createDebug } from '../../common/debug.js'
+import { firstAttempt, nextAttempt } from '../attempts.js'
 import type { Delivery, EngineConsumer } from '../engine.js'
 import { messageOf, settled } from '../remote.js'
 import type { BrokerClient } from './broker.js'
@@ -99,7 +100,10 @@ export class BrokerDeliveries {
     if (delivery === undefined) return
     // the key must stay known as long as the outcome
     await this.#renewKey(delivery)
-    await store(delivery)
+    // after a lost connection, two workers may run the job: the first outcome stays
+    const isShared = (delivery.isDoubtful && delivery.attempt > firstAttempt)
+      || this.#closedChannels.has(delivery.channel)
+    if (!isShared || (await this.#parts.outcomes.outcome(delivery.token)) === undefined) await store(delivery)
     await this.#acknowledge(delivery)
   }
 
@@ -113,7 +117,7 @@ export class BrokerDeliveries {
     if (isDoubtful && !delivery.isLatest) {
       return this.#letGo(delivery, () => delivery.channel.nack(delivery.message))
     }
-    const attempt = delivery.attempt + (isCounted ? 1 : 0)
+    const attempt = nextAttempt(delivery.attempt, isCounted)
     const next = { ...header, attempt, serial: header.serial + 1, dueAt: Date.now() + delayMs }
     await jobs.publish(delivery, next, isDoubtful)
     await outcomes.storeOver(revisionOf(delivery.token, header))
@@ -201,7 +205,7 @@ export class BrokerDeliveries {
       service: consumer.service,
       bytes: message.content,
       // a job that was delivered before it was due has not been tried
-      attempt: header.attempt + (isReturned && header.dueAt - Date.now() < stepMsMin ? 1 : 0),
+      attempt: nextAttempt(header.attempt, isReturned && header.dueAt - Date.now() < stepMsMin),
       isDoubtful: message.fields.redelivered || isOlder,
       mark: String(headers['mark']),
       header, message, channel, consumer, isReturned,

@@ -23,7 +23,7 @@ const afterHeader = 'After'
 const expectedHeader = 'Nats-Expected-Last-Subject-Sequence'
 
 /** The streams of a queue. */
-const kinds = ['jobs', 'dead', 'outcomes', 'blobs', 'hops', 'leases', 'locks', 'schedules'] as const
+const kinds = ['jobs', 'dead', 'outcomes', 'blobs', 'hops', 'leases', 'locks', 'schedules', 'after'] as const
 export type StreamKind = typeof kinds[number]
 
 export interface StoredMessage {

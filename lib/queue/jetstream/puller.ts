@@ -35,6 +35,8 @@ export interface PullerParts {
   readonly receive: (message: Msg) => void
   /** Creates the consumer if it is missing. */
   readonly restore: () => Promise<unknown>
+  /** Most messages that may be requested now, whatever the free slots. */
+  readonly room?: () => number
 }
 
 /**
@@ -58,6 +60,7 @@ export class Puller {
   readonly #silence: NodeJS.Timeout
   #isRequestDue = false
   #isRenewing = false
+  #recalls = 0
   #isStopped = false
 
   /** @param pullMs how long the server keeps a request open, milliseconds */
@@ -72,6 +75,20 @@ export class Puller {
   /** Frees a slot. */
   release(): void {
     this.#free++
+    this.#requestSoon()
+  }
+
+  /** There may be more room. */
+  look(): void {
+    this.#requestSoon()
+  }
+
+  /** There is less room: ends the open requests, and sends new ones after `between`. */
+  async recall(between: () => Promise<void>): Promise<void> {
+    this.#recalls++
+    await this.#close(this.#inboxes)
+    await between()
+    this.#recalls--
     this.#requestSoon()
   }
 
@@ -104,8 +121,9 @@ export class Puller {
   }
 
   #request(): void {
-    const batch = this.#inboxes.reduce((free, { left }) => free - left, this.#free)
-    if (batch <= 0 || this.#isRenewing || this.#isStopped || this.#parts.nc.isClosed()) return
+    const room = Math.min(this.#free, this.#parts.room?.() ?? Infinity)
+    const batch = this.#inboxes.reduce((free, { left }) => free - left, room)
+    if (batch <= 0 || this.#isRenewing || this.#recalls > 0 || this.#isStopped || this.#parts.nc.isClosed()) return
     const inbox = this.#inbox()
     inbox.left += batch
     inbox.end.refresh()

@@ -28,7 +28,7 @@ const locksKeptMs = 86_400_000
 const historyMax = 64
 
 /** Streams that are created on first use. */
-type OptionalStream = 'locks' | 'schedules'
+type OptionalStream = 'locks' | 'schedules' | 'after'
 type NewStream = Partial<StreamConfig> & { name: string; subjects: string[] }
 
 /** The streams and consumers of a queue, which are created when they are missing. */
@@ -151,6 +151,8 @@ export class Streams {
       { ...history, name: messages.stream('locks'), subjects: [lock], max_age: nanos(locksKeptMs),
         republish: { src: lock, dest: messages.subject('locked', '{{wildcard(1)}}') } },
       { ...history, name: messages.stream('schedules'), subjects: [messages.subject('schedule', '*')] },
+      { ...last, name: messages.stream('after'), subjects: [messages.subject('after', '*', '*')],
+        max_age: nanos(hopsKeptMs) },
     ]
     return streams
   }

@@ -48,7 +48,7 @@ export class MemoryTable implements Table {
   /** The place of a key: that of the first row which does not sort before it, or the end of the last block. */
   #find(key: KeyPart[]): [block: number, at: number] {
     const blocks = this.#blocks
-    const block = firstWhere(blocks.length - 1, (at) => compare((blocks[at]?.at(-1) as Row).key, key) >= 0)
+    const block = firstWhere(blocks.length - 1, (at) => compare(((blocks[at] as Row[]).at(-1) as Row).key, key) >= 0)
     const rows = blocks[block] ?? []
     return [block, firstWhere(rows.length, (at) => compare((rows[at] as Row).key, key) >= 0)]
   }

@@ -1,0 +1,55 @@
+/**
+ * The rule for attempts, which all engines and the dispatcher follow. A delivery has the number of the attempt that it
+ * would be. The next delivery has a higher number only if this one was an attempt:
+ *
+ * | a delivery ends because                                        | it was an attempt |
+ * | -------------------------------------------------------------- | ----------------- |
+ * | the handler threw, or took too long                            | yes               |
+ * | its worker was lost                                            | yes               |
+ * | its worker was lost, and had parked the job                    | no                |
+ * | its worker stopped, or refused the job with `ERR_DRAINING`     | no                |
+ * | the job is delayed, paused, limited, or waits for other jobs   | no                |
+ * | the job is of a later release                                  | no                |
+ *
+ * A worker parks a job that it holds and cannot begin; see `EngineControl.park`. The dispatcher decides whether a job
+ * has attempts left, as only it can read the job. A revived dead letter starts again with the first attempt.
+ */
+
+export const firstAttempt = 1
+
+const backoffMsMax = 300_000
+
+/** The attempt of a job's next delivery. */
+export function nextAttempt(attempt: number, wasAttempt: boolean): number {
+  return wasAttempt ? attempt + 1 : attempt
+}
+
+/** The number of attempts so far. `wasAttempt`: whether the current delivery is one of them. */
+export function attemptsMade(attempt: number, wasAttempt: boolean): number {
+  return Math.max(0, nextAttempt(attempt, wasAttempt) - firstAttempt)
+}
+
+/** Whether a job with this many attempts in all may have another one. */
+export function hasAttemptsLeft(attempt: number, wasAttempt: boolean, attempts: number): boolean {
+  return attemptsMade(attempt, wasAttempt) < attempts
+}
+
+/** What an engine stores for a parked job, so that counting the loss of its worker gives the same attempt again. */
+export function parkedAttempt(attempt: number): number {
+  return attempt - 1
+}
+
+/**
+ * The attempt of a delivery, for a server that counts all deliveries and may forget its count.
+ *
+ * @param hops how many deliveries were no attempts
+ * @param failed the last attempt that is known to have failed; 0 if none
+ */
+export function attemptOf(deliveries: number, hops: number, failed: number): number {
+  return Math.max(deliveries - hops, nextAttempt(failed, true))
+}
+
+/** The delay after a failed attempt: doubled each time, and between half of that and all of it by `unit` (0 to 1). */
+export function backoffAfter(attempt: number, backoffMs: number, unit: number): number {
+  return Math.round(Math.min(backoffMs * 2 ** (attempt - firstAttempt), backoffMsMax) * (0.5 + unit / 2))
+}

@@ -1,0 +1,136 @@
+import { createHash } from 'node:crypto'
+import type { Readiness } from '../engine.js'
+import { isSuccess } from '../predecessors.js'
+import type { Messages } from './messages.js'
+import type { Streams } from './streams.js'
+
+/** Most requests at a time. */
+const requestsMax = 64
+const nothing = new Uint8Array(0)
+
+/** A job, whose token may have been used before. */
+export interface Waiter {
+  readonly token: string
+  readonly bytes: Uint8Array
+}
+
+export interface StreamWaitsParts {
+  readonly messages: Messages
+  readonly streams: Streams
+  /** Whether the job waits or runs. */
+  readonly isOpen: (token: string) => Promise<boolean>
+}
+
+/**
+ * Jobs that wait for others, in a stream that exists only if there have been any.
+ *
+ * ```
+ * <name>.after.<predecessor>.<waiter>   a predecessor that is not known to be done
+ * <name>.after.failed.<waiter>          the token of a predecessor that has failed for good
+ * <name>.after.linked.<waiter>          the links are complete
+ * ```
+ *
+ * A failure is stored first, and then passed on by the links. A waiter is linked first, and then looks for outcomes. So
+ * one of the two sees the other. A success is not passed on, as that would cost a request for every job.
+ */
+export class StreamWaits {
+  readonly #parts: StreamWaitsParts
+
+  constructor(parts: StreamWaitsParts) {
+    this.#parts = parts
+  }
+
+  /** Links a job to its predecessors, and stores the outcomes that they have already. */
+  async link(waiter: Waiter, tokens: readonly string[]): Promise<void> {
+    const id = idOf(waiter)
+    await this.#parts.streams.use('after')
+    await inBatches(tokens.filter((token) => token !== waiter.token), async (token) => {
+      await this.#store(token, id, nothing)
+      await this.#look(token, id)
+    })
+    await this.#store('linked', id, nothing)
+  }
+
+  /** Like {@link StreamWaits.check}, also for a job that an earlier release stored. */
+  async readiness(waiter: Waiter, tokens: readonly string[]): Promise<Readiness> {
+    const links = await this.#links(idOf(waiter))
+    if (links.includes('linked')) return this.#check(idOf(waiter), links)
+    await this.link(waiter, tokens)
+    return (await this.check(waiter)).readiness
+  }
+
+  /** Looks at the predecessors of a job. `wasWaiting`: whether it cannot have begun before. */
+  async check(waiter: Waiter): Promise<{ readonly readiness: Readiness, readonly wasWaiting: boolean }> {
+    const id = idOf(waiter)
+    const links = await this.#links(id)
+    return { readiness: await this.#check(id, links), wasWaiting: links.some((link) => link !== 'linked') }
+  }
+
+  /** A job has failed for good: stores that with those that wait for it. */
+  async failed(token: string): Promise<void> {
+    const { messages } = this.#parts
+    const links = await messages.subjects('after', messages.subject('after', token, '*'))
+    await inBatches(links, (link) => this.#store('failed', link.split('.').at(-1) as string, Buffer.from(token)))
+  }
+
+  /** A job has its own outcome. */
+  async unlink(waiter: Waiter): Promise<void> {
+    const { messages } = this.#parts
+    const id = idOf(waiter)
+    if ((await this.#links(id)).length > 0) await messages.purge('after', messages.subject('after', '*', id))
+  }
+
+  async #check(id: string, links: readonly string[]): Promise<Readiness> {
+    const { messages } = this.#parts
+    const failure = links.includes('failed') && await messages.last('after', messages.subject('after', 'failed', id))
+    if (failure) return { failed: new TextDecoder().decode(failure.data) }
+    const tokens = links.filter((link) => link !== 'linked' && link !== 'failed')
+    for (let at = 0; at < tokens.length; at += requestsMax) {
+      const found = await Promise.all(tokens.slice(at, at + requestsMax).map((token) => this.#look(token, id)))
+      // later failures are passed on meanwhile, and dead letters stay
+      const first = found.find((each) => typeof each === 'object') ?? found.find((each) => each === 'waits')
+      if (first !== undefined) return first
+    }
+    return 'ready'
+  }
+
+  /** Looks at one predecessor, and stores its final outcome with the waiter. */
+  async #look(token: string, id: string): Promise<Readiness> {
+    const { messages, isOpen } = this.#parts
+    // in the order in which a job moves; a revived one moves back, so the jobs are read again at the end
+    const wasOpen = await isOpen(token)
+    const letter = await messages.last('dead', messages.subject('dead', '*', token))
+    const outcome = await messages.last('outcomes', messages.subject('outcome', token))
+    if (outcome !== undefined && !isSuccess(outcome.data)) {
+      await this.#store('failed', id, Buffer.from(token))
+      return { failed: token }
+    }
+    if (outcome === undefined) {
+      if (letter !== undefined) return { failed: token }
+      if (wasOpen || await isOpen(token)) return 'waits'
+    }
+    await messages.purge('after', messages.subject('after', token, id))
+    return 'ready'
+  }
+
+  /** The last but one words of a waiter's subjects. */
+  async #links(id: string): Promise<string[]> {
+    const { messages } = this.#parts
+    const subjects = await messages.subjects('after', messages.subject('after', '*', id))
+    return subjects.map((subject) => subject.split('.').at(-2) as string)
+  }
+
+  async #store(what: string, id: string, bytes: Uint8Array): Promise<void> {
+    const { messages } = this.#parts
+    await messages.publish(messages.subject('after', what, id), bytes)
+  }
+}
+
+/** Differs between two jobs with one key, as their bytes contain the time of `enqueue`. */
+function idOf({ token, bytes }: Waiter): string {
+  return createHash('sha256').update(token).update(bytes).digest('base64url').slice(0, 24)
+}
+
+async function inBatches(items: readonly string[], act: (item: string) => Promise<void>): Promise<void> {
+  for (let at = 0; at < items.length; at += requestsMax) await Promise.all(items.slice(at, at + requestsMax).map(act))
+}

@@ -1,0 +1,104 @@
+/**
+ * Pauses and rate limits as records, for engines that have those. Each is a list in MessagePack:
+ *
+ * ```
+ * \0pauses          version, service, service, …
+ * \0limits          version, [service, jobs a second], …
+ * \0rate <service>  version, unix time of the last start under the limit
+ * ```
+ *
+ * No schedule has such a name. Workers of 1.1.0 read and write the same records.
+ */
+import { Packr } from 'msgpackr/pack'
+import { TelepathineError } from '../gossip/errors.js'
+import type { EngineRecord, EngineRecords, RuleChange, Rules } from './engine.js'
+
+const version = 1
+const bytesMax = 512 << 10
+export const pausesName = '\0pauses'
+export const limitsName = '\0limits'
+/** Longest time until a worker notices a rule that a peer of 1.1.0 has changed, as that sends no notice. */
+export const rulesLookMs = 5_000
+
+const packr = new Packr({ useRecords: false })
+
+type Limit = readonly [service: string, perSecond: number]
+
+/** Decodes rules, and remembers the last ones, as they are read for each batch of jobs. */
+export class RuleReader {
+  #last: { readonly pauses: EngineRecord | undefined, readonly limits: EngineRecord | undefined } | undefined
+  #rules: Rules = { paused: new Set(), limits: new Map() }
+
+  /** @throws TelepathineError `ERR_QUEUE` if a later release stored a record */
+  read(pauses: EngineRecord | undefined, limits: EngineRecord | undefined): Rules {
+    if (isSame(pauses, this.#last?.pauses) && isSame(limits, this.#last?.limits)) return this.#rules
+    this.#rules = { paused: new Set(fieldsOf(pauses) as string[]), limits: new Map(fieldsOf(limits) as Limit[]) }
+    this.#last = { pauses, limits }
+    return this.#rules
+  }
+}
+
+/** By content: revisions start again when a server has lost its records. */
+function isSame(one: EngineRecord | undefined, other: EngineRecord | undefined): boolean {
+  if (one?.bytes === undefined || other?.bytes === undefined) return one?.bytes === other?.bytes
+  return Buffer.compare(one.bytes, other.bytes) === 0
+}
+
+/** See {@link EngineControl.setRule}. */
+export async function storeRule(records: EngineRecords, service: string, change: RuleChange): Promise<void> {
+  if ('isPaused' in change) {
+    return update(records, pausesName, (names) => {
+      if (names.includes(service) === change.isPaused) return undefined
+      return change.isPaused ? [...names, service] : names.filter((each) => each !== service)
+    })
+  }
+  const { perSecond } = change
+  await update(records, limitsName, (fields) => {
+    const limits = new Map(fields as Limit[])
+    if ((limits.get(service) ?? Infinity) === perSecond) return undefined
+    if (perSecond === Infinity) limits.delete(service)
+    else limits.set(service, perSecond)
+    return [...limits]
+  })
+  const rate = perSecond === Infinity ? await records.get(rateName(service)) : undefined
+  if (rate !== undefined) await records.replace({ ...rate, bytes: undefined }, [])
+}
+
+/** Changes the fields of a record until no other process does so at the same time. Undefined leaves them. */
+async function update(
+  records: EngineRecords, name: string, change: (fields: readonly unknown[]) => readonly unknown[] | undefined,
+): Promise<void> {
+  for (;;) {
+    const known = await records.get(name)
+    const fields = change(fieldsOf(known))
+    if (fields === undefined || (await records.replace(recordOf(name, known, fields), [])) !== undefined) return
+  }
+}
+
+export function rateName(service: string): string {
+  return `\0rate ${service}`
+}
+
+/** The time in a rate record; 0 without one. */
+export function lastStartOf(record: EngineRecord | undefined): number {
+  return (fieldsOf(record)[0] ?? 0) as number
+}
+
+/** The record that replaces `known`. */
+export function rateRecord(service: string, known: EngineRecord | undefined, lastStart: number): EngineRecord {
+  return recordOf(rateName(service), known, [lastStart])
+}
+
+function recordOf(name: string, known: EngineRecord | undefined, fields: readonly unknown[]): EngineRecord {
+  const bytes = new Uint8Array(packr.pack([version, ...fields]))
+  if (bytes.length <= bytesMax) return { name, revision: known?.revision ?? 0, bytes }
+  const message = `the names of all ${name.slice(1)} must fit into ${bytesMax} bytes, got ${bytes.length}: remove some`
+  throw new TelepathineError('ERR_TOO_LARGE', message)
+}
+
+function fieldsOf(record: EngineRecord | undefined): readonly unknown[] {
+  if (record?.bytes === undefined) return []
+  const [storedVersion, ...fields] = packr.unpack(record.bytes) as readonly unknown[]
+  if (storedVersion === version) return fields
+  throw new TelepathineError('ERR_QUEUE', `a later release of telepathine stored the ${record.name.slice(1)}`)
+}

@@ -1,0 +1,71 @@
+import { jetstreamManager } from '@nats-io/jetstream'
+import { connect, headers } from '@nats-io/transport-node'
+import t, { type Test } from 'tap'
+import type { Delivery } from '../../../lib/queue/engine.js'
+import { JetStreamEngine } from '../../../lib/queue/jetstream.js'
+import { encodeOutcome } from '../../../lib/work/job.js'
+import { until } from '../../fixtures/until.js'
+import { job } from '../fixtures/broker.js'
+import { missing, nats } from '../fixtures/servers.js'
+
+t.setTimeout(120_000)
+
+const result = { form: 0, bytes: new Uint8Array(1), blob: undefined } as const
+const done = encodeOutcome({ isDone: true, peer: 'p', attempt: 1, result })
+
+t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, async (t) => {
+  const server = await nats()
+  t.teardown(() => server.remove())
+  const opened = async (t: Test, name: string, peer: string) => {
+    const nc = await connect({ servers: server.url })
+    const jsm = await jetstreamManager(nc)
+    const engine = new JetStreamEngine(nc, jsm, headers, { name, keepMs: 60_000 })
+    t.teardown(() => engine.close())
+    await engine.prepare(1)
+    await engine.join(peer)
+    const taken: Delivery[] = []
+    const consume = () => engine.consume('s', 8, (delivery) => taken.push(delivery))
+    const count = async (kind: string): Promise<number> => (await jsm.streams.info(`${name}_${kind}`)).state.messages
+    return { nc, engine, taken, consume, count }
+  }
+
+  t.test('a lost process costs an attempt of the job that it began, and of none that waited', async (t) => {
+    const [lost, heir] = [await opened(t, 'lost', 'a'), await opened(t, 'lost', 'b')]
+    await heir.engine.control.setRule('s', { perSecond: 1_000 })
+    for (const token of ['begun', 'resumed', 'parked']) await heir.engine.add(job(token, 's'))
+    await lost.consume()
+    await until(() => lost.taken.length === 3)
+    const [, resumed, parked] = lost.taken as [Delivery, Delivery, Delivery]
+    await lost.engine.control.park(resumed)
+    t.equal(await lost.engine.control.begin(resumed), true)
+    await lost.engine.control.setRule('s', { perSecond: 0.01 })
+    await heir.engine.add(job('limited', 's'))
+    await until(async () => (await heir.count('hops')) === 2)
+    await lost.engine.control.park(parked)
+    await lost.nc.close()
+    heir.engine.lost('a')
+    await heir.engine.control.setRule('s', { perSecond: Infinity })
+    await heir.consume()
+    await until(() => heir.taken.length === 4)
+    const attempts = Object.fromEntries(heir.taken.map(({ token, attempt }) => [token, attempt]))
+    t.strictSame(attempts, { begun: 2, resumed: 2, parked: 1, limited: 1 })
+    for (const delivery of heir.taken) await heir.engine.finish(delivery, done)
+    await until(async () => (await heir.count('hops')) === 0)
+  })
+
+  t.test('no links are left when a job and its predecessors are finished or cancelled', async (t) => {
+    const { engine, taken, consume, count } = await opened(t, 'links', 'a')
+    const after = { tokens: ['first'], expiresAt: Infinity }
+    await engine.add(job('first', 's'))
+    for (const token of ['second', 'cancelled']) await engine.add({ ...job(token, 's'), after })
+    await consume()
+    await until(() => taken.length === 1)
+    t.equal(await count('after'), 4)
+    t.ok(await engine.control.cancel('cancelled', Uint8Array.of(0)))
+    await engine.finish(taken[0] as Delivery, done)
+    await until(() => taken.length === 2)
+    t.equal(await engine.control.readiness(taken[1] as Delivery, after), 'ready')
+    await engine.finish(taken[1] as Delivery, done)
+    t.strictSame([taken.map(({ token }) => token), await count('after')], [['first', 'second'], 0])
+  })
+})
