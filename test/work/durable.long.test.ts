@@ -1,7 +1,5 @@
 import { fork, type ChildProcess, type StdioOptions } from 'node:child_process'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { extname, join } from 'node:path'
+import { extname } from 'node:path'
 import t, { type Test } from 'tap'
 import type { Engine, EngineConsumer } from '../../lib/queue/engine.js'
 import { Queue } from '../../lib/queue/queue.js'
@@ -10,6 +8,7 @@ import { childEnv, tsx } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { contract } from '../queue/fixtures/contract.js'
 import { Faults, faulty } from '../queue/fixtures/faulty.js'
+import { memoryQueue } from '../queue/fixtures/memory.js'
 import type { TestQueue } from '../queue/fixtures/workshop.js'
 import { folder, peerWith } from './fixtures/queued.js'
 import type { WorkerReport } from './fixtures/workerprocess.js'
@@ -43,15 +42,8 @@ class WorkerProcess {
 
 t.test('durable jobs work on an engine that fails, delays and delivers twice', async (t) => {
   const newQueue = async (): Promise<TestQueue> => {
-    const path = await mkdtemp(join(tmpdir(), 'telepathine-faulty-'))
-    const faults = new Faults(7)
-    return {
-      open: async () => {
-        const queue = await openQueue(`file://${path}`)
-        return new Queue(queue.url, faulty(queue.engine, faults))
-      },
-      remove: () => rm(path, { recursive: true, force: true }),
-    }
+    const [queue, faults] = [memoryQueue(), new Faults(7)]
+    return { ...queue, open: async () => new Queue('faulty', faulty(await queue.open(), faults)) }
   }
   await contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: true })
 })
@@ -107,8 +99,8 @@ t.test('a job that kills its worker in each attempt becomes a dead letter', asyn
 })
 
 t.test('a job that arrives after its service was withdrawn goes to another worker', async (t) => {
-  const url = `file://${await folder(t)}`
-  const [one, two] = [await openQueue(url), await openQueue(url)]
+  const { open } = memoryQueue()
+  const [one, two] = [await open(), await open()]
   const engine = faulty(one, new Faults(1), { isQuiet: true })
   let late: EngineConsumer | undefined
   let deliveries = 0

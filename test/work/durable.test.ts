@@ -6,8 +6,9 @@ import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { until } from '../fixtures/until.js'
 import { Faults, faulty } from '../queue/fixtures/faulty.js'
 import { ManualEngine } from '../queue/fixtures/manual.js'
+import { memoryQueue } from '../queue/fixtures/memory.js'
 import { Crew } from './fixtures/crew.js'
-import { folder, peerWith } from './fixtures/queued.js'
+import { peerWith } from './fixtures/queued.js'
 
 function denied(message: string): TelepathineError {
   return new TelepathineError('ERR_DENIED', message)
@@ -23,8 +24,8 @@ function doubtful(): Queue {
 }
 
 t.test('a doubtful delivery does not begin while a live peer holds the job', async (t) => {
-  const url = `file://${await folder(t)}`
-  const [one, two] = [await openQueue(url), await openQueue(url)]
+  const { open } = memoryQueue()
+  const [one, two] = [await open(), await open()]
   const faults = new Faults(1)
   const a = await peerWith(t, one)
   const b = await peerWith(t, new Queue('again', faulty(two, faults, { isQuiet: true })), [a.peer.name])
@@ -84,9 +85,9 @@ t.test('a new peer that knows no other does not begin a doubtful delivery', asyn
 })
 
 t.test('a live peer that does not answer counts as holding the job', async (t) => {
-  const url = `file://${await folder(t)}`
+  const { open } = memoryQueue()
   const faults = new Faults(1)
-  const b = await peerWith(t, new Queue('again', faulty(await openQueue(url), faults, { isQuiet: true })))
+  const b = await peerWith(t, new Queue('again', faulty(await open(), faults, { isQuiet: true })))
   const peer = await new Telepathine(0, [b.peer.name]).start().ready()
   const silent = new Dispatcher(peer)
   t.teardown(() => peer.stop())
@@ -106,9 +107,9 @@ t.test('a live peer that does not answer counts as holding the job', async (t) =
 })
 
 t.test('a job survives the loss of the engine', async (t) => {
-  const url = `file://${await folder(t)}`
+  const { open } = memoryQueue()
   const faults = new Faults(3)
-  const { work } = await peerWith(t, new Queue(url, faulty((await openQueue(url)), faults, { isQuiet: true })))
+  const { work } = await peerWith(t, new Queue('faulty', faulty(await open(), faults, { isQuiet: true })))
   work.serve('steady', (n: number) => {
     faults.isAway = n === 1
     return n
@@ -121,7 +122,7 @@ t.test('a job survives the loss of the engine', async (t) => {
 })
 
 t.test('a job is settled for every value that its handler throws', async (t) => {
-  const { work } = await peerWith(t, await openQueue(`file://${await folder(t)}`))
+  const { work } = await peerWith(t, await openQueue('memory:'))
   const thrown: [string, unknown, ErrorCode][] = [
     ['a getter', Object.defineProperty(new Error('a'), 'code', { get: () => 1n / 0n }), 'ERR_HANDLER'],
     ['a message', Object.defineProperty(new Error('a'), 'message', { get: () => 1n / 0n }), 'ERR_HANDLER'],
@@ -140,7 +141,7 @@ t.test('a job is settled for every value that its handler throws', async (t) => 
 })
 
 t.test('a job whose outcome the engine refuses ends with an error', async (t) => {
-  const queue = await openQueue(`file://${await folder(t)}`)
+  const queue = await openQueue('memory:')
   const finish = async (): Promise<void> => { throw new RangeError('not that') }
   const { work } = await peerWith(t, new Queue('picky', { ...faulty(queue, new Faults(1), { isQuiet: true }), finish }))
   work.serve('odd', () => 1, { durable: true })
@@ -148,7 +149,7 @@ t.test('a job whose outcome the engine refuses ends with an error', async (t) =>
 })
 
 t.test('a wait for an outcome fails when its dispatcher stops or the queue is closed', async (t) => {
-  const queue = await openQueue(`file://${await folder(t)}`)
+  const queue = await openQueue('memory:')
   const { peer, work } = await peerWith(t, queue)
   const token = await work.enqueue('unserved')
   const other = new Dispatcher(peer)
@@ -304,7 +305,7 @@ t.test('a queue that is being closed cannot be used', async (t) => {
 })
 
 t.test('invalid options are refused with the name, the rule and the value', async (t) => {
-  const { peer, work } = await peerWith(t, await openQueue(`file://${await folder(t)}`))
+  const { peer, work } = await peerWith(t, await openQueue('memory:'))
   const bad: [object, RegExp][] = [
     [{ attempts: 0 }, /^attempts must be an integer from 1 to 1000, got 0$/],
     [{ delay: -1 }, /delay/], [{ backoff: 'x' }, /backoff/],
@@ -324,7 +325,7 @@ t.test('invalid options are refused with the name, the rule and the value', asyn
   t.ok(other.hasQueue, 'all dispatchers share the queue')
   await other.stop()
   t.throws(() => new Dispatcher(peer, { queue: {} as Queue }), { code: 'ERR_OPTION', message: /openQueue/ })
-  await using another = await openQueue(`file://${await folder(t)}`)
+  await using another = await openQueue('memory:')
   t.throws(() => new Dispatcher(peer, { queue: another }), { code: 'ERR_BUSY' })
 })
 
@@ -338,7 +339,7 @@ t.test('without a queue, the error says how to open one', async (t) => {
 })
 
 t.test('a job whose own calls fail because its peer stops keeps its attempt', async (t) => {
-  const { peer, work } = await peerWith(t, await openQueue(`file://${await folder(t)}`))
+  const { peer, work } = await peerWith(t, await openQueue('memory:'))
   let calls = 0
   work.serve('inner', () => new Promise(() => void calls++))
   work.serve('outer', (_: unknown, call) => (calls === 0 ? work.request('inner') : call.attempt), { durable: true })
@@ -369,8 +370,8 @@ t.test('the error of a job that was begun has maybeExecuted set', async (t) => {
 })
 
 t.test('running jobs of another queue are not listed, though they have the same name', async (t) => {
-  const first = await peerWith(t, await openQueue(`file://${await folder(t)}`))
-  const second = await peerWith(t, await openQueue(`file://${await folder(t)}`), [first.peer.name])
+  const first = await peerWith(t, await openQueue('memory:'))
+  const second = await peerWith(t, await openQueue('memory:'), [first.peer.name])
   await until(() => first.peer.livePeers().length === 1)
   let begun = 0
   for (const { peer, work } of [first, second]) {
@@ -389,9 +390,9 @@ t.test('running jobs of another queue are not listed, though they have the same 
 })
 
 t.test('a worker whose jobs run on through a pause leaves new ones to others', async (t) => {
-  const url = `file://${await folder(t)}`
-  const first = await peerWith(t, await openQueue(url))
-  const second = await peerWith(t, await openQueue(url), [first.peer.name])
+  const { open } = memoryQueue()
+  const first = await peerWith(t, await open())
+  const second = await peerWith(t, await open(), [first.peer.name])
   const begun: string[] = []
   const serve = ({ peer, work }: typeof first): unknown => work.serve('long', async (_, call) => {
     begun.push(peer.name)
@@ -410,7 +411,7 @@ t.test('a worker whose jobs run on through a pause leaves new ones to others', a
 })
 
 t.test('a restarted peer consumes jobs again', async (t) => {
-  const queue = await openQueue(`file://${await folder(t)}`)
+  const queue = await openQueue('memory:')
   const { peer, work } = await peerWith(t, queue)
   const attempts: number[] = []
   work.serve('life', (_: unknown, call) => {
