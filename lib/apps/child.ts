@@ -30,6 +30,8 @@ export type ChildMessage =
   | { readonly $telepathine: 'dropped'; readonly id: number }
   /** A message of the app may belong to this task or to another. */
   | { readonly $telepathine: 'uncertain'; readonly id: number }
+  /** The shim holds answers of this stream back, so its silence is no pause. */
+  | { readonly $telepathine: 'held'; readonly id: number }
   /** The app goes on with a stream that was cancelled. Sent once. */
   | { readonly $telepathine: 'late' }
   | { readonly $telepathine: 'threw'; readonly id?: number; readonly name: string; readonly message: string }

@@ -247,6 +247,8 @@ export class AppRunner {
         return this.#acknowledge(message.id)
       case 'uncertain':
         return this.#failUncertain(message.id)
+      case 'held':
+        return this.#tasks.hold(message.id)
       case 'late':
         return this.#owner.printed('… answers to a cancelled stream are dropped: stop when process.send.signal aborts')
       case 'threw':
@@ -263,7 +265,8 @@ export class AppRunner {
 
   #failUncertain(id: number): void {
     const fault = `${this.spec.name} sent a message whose task is uncertain`
-    const remedy = 'call process.send.forTask() in the listener and answer with its result, or set concurrency to 1'
+    const remedy = 'call process.send.forTask() in the listener and answer with its result, or set concurrency to 1; '
+      + 'call process.send.end() for a task that has no answer'
     if (!this.#hasReportedUncertain) this.#owner.printed(`… ${fault}: ${remedy}`)
     this.#hasReportedUncertain = true
     this.#tasks.fail(id, new TelepathineError('ERR_VALUE', `${fault}: ${remedy}`))

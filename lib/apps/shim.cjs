@@ -18,6 +18,13 @@ const { Worker } = require('node:worker_threads')
  *   | { $telepathine: 'cancel' | 'forget', id: number }
  *   | { $telepathine: 'flush' }} Order
  * @typedef {{ peer: number, isSerial: boolean, isJSON: boolean }} Settings
+ * @typedef {{ hasRef(): boolean, _destroyed?: boolean }} Handle
+ * @typedef {object} Doubt the messages of a task that are held back
+ * @property {unknown[]} values copies of its answers
+ * @property {{ value: unknown }} [end] the end of its stream
+ * @property {boolean} isWhole whether they can be all that one task receives: a single answer, or a stream and its end
+ * @property {() => boolean} hasFinished whether the context has finished its work since the last message
+ * @property {number} until
  * @typedef {(message: object, ...rest: any[]) => boolean} Transmit
  */
 
@@ -28,6 +35,9 @@ const endMs = 2_000
 /** Longest wait for a doubtful answer to become certain, and the interval of the checks. */
 const doubtMs = 2_000
 const checkMs = 5
+/** Longest wait for the end of a doubtful stream, and the most answers that are held back. */
+const heldMs = 10_000
+const heldMax = 10_000
 /** Operations that are followed for each task. A task with more of them counts as able to answer. */
 const operationsMax = 10_000
 /** Kinds of asynchronous resources that call back once. */
@@ -58,7 +68,7 @@ function install(sendRaw, settings) {
     if ((name === 'message' || name === 'internalMessage') && isOrder(values[0])) return receive(values[0], values[1])
     if (heldSignals.includes(name) && process.connected) return true
     const hadListeners = Reflect.apply(emit, process, [name, ...values])
-    if (name === 'disconnect') end()
+    if (name === 'disconnect') endGroup()
     return hadListeners
   }
 
@@ -117,6 +127,7 @@ function install(sendRaw, settings) {
         throw error
       } finally {
         task.isInListener = false
+        task.activity.leaveListener()
       }
     })
   }
@@ -136,20 +147,18 @@ class Task {
   /** @type {'open' | 'done' | 'cancelled'} */
   state = 'open'
   gone = new AbortController()
-  activity = new Activity()
   isInListener = true
   /** Whether the app answers it through `forTask()`. */
   isNamed = false
   /** Whether the app has sent something in its context. */
   hasSent = false
   usesThread = false
-  /** Whether a task that was adrift has ended beside this one. Its answer may still come. */
-  hasLostRival = false
 
-  /** @param {number} id @param {boolean} streams */
-  constructor(id, streams) {
+  /** @param {number} id @param {boolean} streams @param {() => void} resting called when no operation is left */
+  constructor(id, streams, resting) {
     this.id = id
     this.streams = streams
+    this.activity = new Activity(resting)
   }
 
   /** Whether its answer can only come from another context: no callback or promise of its own is left. */
@@ -164,11 +173,20 @@ class Task {
  * A thread, connection or queue that serves several tasks keeps the context of the task that started it. Two signs show
  * that: another task is adrift, or the message comes from a {@link SharedChannel}. The tasks then fail. A serial app
  * has one task at a time, so that task receives the message instead.
+ *
+ * A task that the app ignores is adrift as well. Beside such a task, messages are therefore held back first. They are
+ * delivered if their context finishes with the answer for one task.
  */
 class Answers {
   /** Bounded by the app's concurrency. @type {Map<number, Task>} */
   #open = new Map()
-  /** Copies of doubtful answers. @type {Map<Task, { value: unknown, until: number }>} */
+  /** Contains every open task that is adrift, so that no message needs a search of all tasks. @type {Set<Task>} */
+  #resting = new Set()
+  /** The newest task. Identifiers rise. */
+  #lastId = 0
+  /** Tasks up to this one were open when a task ended adrift. Its answer may still come in their context. */
+  #lostRivalUpTo = 0
+  /** @type {Map<Task, Doubt>} */
   #doubtful = new Map()
   /** Serial: copies of messages from other contexts, while the task may still answer in its own. @type {unknown[]} */
   #deferred = []
@@ -191,7 +209,8 @@ class Answers {
 
   /** @param {number} id @param {boolean} streams */
   open(id, streams) {
-    const task = new Task(id, streams)
+    const task = new Task(id, streams, () => void this.#resting.add(task))
+    this.#lastId = id
     this.#open.set(id, task)
     return task
   }
@@ -217,10 +236,7 @@ class Answers {
   end(value) {
     const origin = current.getStore()
     if (origin instanceof Task && origin.state === 'open') {
-      if (this.#doubtful.has(origin)) return
-      if (value !== undefined && !origin.streams) this.#sendInContext(origin, value, [ignore])
-      else if (origin.streams && !origin.isInListener && this.#hasRival(origin)) this.#failWithRivals(origin)
-      else this.complete(origin, value)
+      this.#endInContext(origin, value)
     } else if (this.#owed) {
       this.complete(this.#owed, value)
     } else if (this.#settings.isSerial) {
@@ -280,19 +296,54 @@ class Answers {
   /** @param {Task} task @param {unknown} value @param {any[]} rest */
   #sendInContext(task, value, rest) {
     this.#keepsContext ??= true
+    const isWhole = !task.hasSent
     task.hasSent = true
-    const isDoubtful = this.#doubtful.has(task)
-    if (!isDoubtful && ((task.streams && task.isInListener) || !this.#hasRival(task))) {
-      return this.answer(task, value, rest)
-    }
-    // of several messages, any may be the rival's
-    if (isDoubtful || task.streams) {
+    if (this.#isCertain(task)) return this.answer(task, value, rest)
+    const doubt = this.#doubtOf(task)
+    // a message beyond one task's answer shows that the context works for several
+    const isSurplus = task.streams ? doubt.end !== undefined : !isWhole
+    if (isSurplus || doubt.values.length >= heldMax) {
       this.#failWithRivals(task)
     } else {
-      this.#doubtful.set(task, { value: this.#copy(value), until: performance.now() + doubtMs })
-      this.#checkSoon()
+      doubt.values.push(this.#copy(value))
+      doubt.isWhole = isWhole
+      if (isWhole) doubt.hasFinished = task.activity.watch()
     }
     return accepted(rest)
+  }
+
+  /** @param {Task} task @param {unknown} value */
+  #endInContext(task, value) {
+    if (!task.streams) {
+      if (this.#doubtful.has(task)) return
+      if (value === undefined) this.complete(task, value)
+      else this.#sendInContext(task, value, [ignore])
+    } else if (this.#isCertain(task)) {
+      this.complete(task, value)
+    } else if (this.#doubtOf(task).end) {
+      this.#failWithRivals(task)
+    } else {
+      task.hasSent = true
+      const [end, until] = [{ value: this.#copy(value) }, performance.now() + doubtMs]
+      Object.assign(this.#doubtOf(task), { end, until, isWhole: true, hasFinished: task.activity.watch() })
+    }
+  }
+
+  /** @param {Task} task */
+  #isCertain(task) {
+    return !this.#doubtful.has(task) && ((task.streams && task.isInListener) || !this.#hasRival(task))
+  }
+
+  /** Begins to hold back the messages of a task, unless it has begun. @param {Task} task @returns {Doubt} */
+  #doubtOf(task) {
+    const known = this.#doubtful.get(task)
+    if (known) return known
+    const until = performance.now() + (task.streams ? heldMs : doubtMs)
+    const doubt = { values: [], isWhole: false, hasFinished: () => false, until }
+    this.#doubtful.set(task, doubt)
+    if (task.streams) this.#post({ $telepathine: 'held', id: task.id })
+    this.#checkSoon()
+    return doubt
   }
 
   /** @param {Task | SharedChannel | undefined} origin @param {unknown} value @param {any[]} rest */
@@ -337,10 +388,14 @@ class Answers {
   }
 
   #check() {
-    for (const [task, { value, until }] of this.#doubtful) {
-      // a context that has come to rest after one answer did not work for a second task
-      if (!task.activity.isWorking || !this.#hasRival(task)) this.answer(task, value, [ignore])
-      else if (performance.now() > until) this.#failWithRivals(task)
+    for (const [task, { values, end, isWhole, hasFinished, until }] of this.#doubtful) {
+      if ((isWhole && hasFinished()) || !this.#hasRival(task)) {
+        this.#doubtful.delete(task)
+        for (const value of values) this.answer(task, value, [ignore])
+        if (end) this.complete(task, end.value)
+      } else if (!task.activity.canContinue || performance.now() > until) {
+        this.#failWithRivals(task)
+      }
     }
     const [only] = this.#open.values()
     if (only && this.#deferred.length > 0 && !only.activity.canContinue) this.#answerDeferred(only)
@@ -350,8 +405,11 @@ class Answers {
 
   /** Whether a message in this task's context may be the answer to another. @param {Task} task */
   #hasRival(task) {
-    if (task.hasLostRival) return true
-    for (const other of this.#open.values()) if (other !== task && other.isAdrift) return true
+    if (task.id <= this.#lostRivalUpTo) return true
+    for (const other of this.#resting) {
+      if (!other.isAdrift) this.#resting.delete(other)
+      else if (other !== task) return true
+    }
     return false
   }
 
@@ -362,7 +420,8 @@ class Answers {
   }
 
   #failAdrift() {
-    for (const task of this.#open.values()) if (task.isAdrift) this.#fail(task)
+    for (const task of this.#resting) if (task.isAdrift) this.#fail(task)
+    this.#resting.clear()
   }
 
   /** @param {Task} task */
@@ -376,7 +435,8 @@ class Answers {
   #close(task, state) {
     task.state = state
     if (!this.#open.delete(task.id)) return
-    if (task.isAdrift) for (const other of this.#open.values()) other.hasLostRival = true
+    if (task.isAdrift) this.#lostRivalUpTo = this.#lastId
+    this.#resting.delete(task)
     this.#doubtful.delete(task)
     task.activity.close()
     for (const value of this.#deferred.splice(0)) this.#post({ $telepathine: 'news', value })
@@ -395,11 +455,20 @@ class Activity {
   static #owners = new Map()
   /** Whether each of those operations is a promise. @type {Map<number, boolean>} */
   #pending = new Map()
-  /** Timers, sockets, threads and the like. @type {Set<{ hasRef(): boolean, _destroyed?: boolean }>} */
-  #handles = new Set()
+  /** Timers, sockets, threads and the like, with their ids. @type {Map<Handle, number>} */
+  #handles = new Map()
+  /** Ids rise: the newest operation, and the newest that the listener began. */
+  #lastId = 0
+  #listenerId = 0
   /** Whether an operation has begun whose end cannot be seen. */
   #isOpaque = false
   #isClosed = false
+  #resting
+
+  /** @param {() => void} resting called whenever {@link canContinue} turns out false */
+  constructor(resting) {
+    this.#resting = resting
+  }
 
   static follow() {
     const ended = (/** @type {number} */ id) => {
@@ -407,6 +476,7 @@ class Activity {
       if (!owner) return
       Activity.#owners.delete(id)
       owner.#pending.delete(id)
+      owner.#noteRest()
     }
     // created on first use, they would belong to the first task that prints
     void [process.stdout, process.stderr]
@@ -419,14 +489,28 @@ class Activity {
 
   /** Whether code may still run in this context. True in case of doubt. */
   get canContinue() {
-    if (this.#isOpaque || this.#pending.size > 0) return true
-    for (const handle of this.#handles) if (handle._destroyed !== true) return true
-    return false
+    return this.#isOpaque || this.#pending.size + this.#handles.size > 0
   }
 
-  /** Whether an operation is under way that would keep a process alive. */
-  get isWorking() {
-    return [...this.#pending.values()].includes(false) || [...this.#handles].some(isActive)
+  leaveListener() {
+    this.#listenerId = this.#lastId
+    this.#noteRest()
+  }
+
+  /**
+   * Returns a test of whether the work that sends a message now has finished. It has if nothing is under way that would
+   * keep a process alive. It also has if the listener's promise has settled since, and no later operation is left:
+   * earlier ones are then leftovers, such as a time limit or a connection in a pool.
+   */
+  watch() {
+    const sentAt = this.#lastId
+    const [oldest = Infinity] = this.#pending.keys()
+    const isAwaited = oldest <= this.#listenerId && this.#pending.get(oldest) === true
+    return () => {
+      const active = [...this.#handles].filter(([handle]) => isActive(handle)).map(([, id]) => id)
+      if (active.length === 0 && ![...this.#pending.values()].includes(false)) return true
+      return isAwaited && !this.#pending.has(oldest) && [...active, ...this.#pending.keys()].every((id) => id <= sentAt)
+    }
   }
 
   close() {
@@ -438,6 +522,7 @@ class Activity {
 
   /** @param {number} id @param {string} type @param {any} resource */
   #add(id, type, resource) {
+    this.#lastId = id
     if (type === 'PROMISE' || singleUse.test(type)) {
       if (this.#pending.size >= operationsMax) return void (this.#isOpaque = true)
       this.#pending.set(id, type === 'PROMISE')
@@ -445,17 +530,32 @@ class Activity {
     }
     // the promise of such a request is followed already
     if (type === 'FSREQPROMISE' || type.startsWith('FILEHANDLE')) return undefined
-    if (type !== 'Timeout' && type !== 'Immediate') this.#isOpaque = true
+    if (type === 'Timeout' || type === 'Immediate') this.#followTimer(resource)
+    else this.#isOpaque = true
     if (this.#handles.size >= operationsMax) {
       this.#isOpaque = true
-      this.#handles = new Set([...this.#handles].filter(isActive).slice(0, operationsMax / 2))
+      this.#handles = new Map([...this.#handles].filter(([handle]) => isActive(handle)).slice(0, operationsMax / 2))
     }
     // a message port gets its methods after this hook
-    return void (('hasRef' in resource || type === 'MESSAGEPORT') && this.#handles.add(resource))
+    return void (('hasRef' in resource || type === 'MESSAGEPORT') && this.#handles.set(resource, id))
+  }
+
+  /** Only the hook `destroy` reports a cleared timer, and it slows every promise down. @param {Handle} timer */
+  #followTimer(timer) {
+    let isDestroyed = false
+    const set = (/** @type {boolean} */ value) => {
+      isDestroyed = value
+      if (value && this.#handles.delete(timer)) this.#noteRest()
+    }
+    Object.defineProperty(timer, '_destroyed', { get: () => isDestroyed, set, configurable: true })
+  }
+
+  #noteRest() {
+    if (!this.#isClosed && !this.canContinue) this.#resting()
   }
 }
 
-/** @param {{ hasRef(): boolean, _destroyed?: boolean }} handle */
+/** @param {Handle} handle */
 function isActive(handle) {
   return handle._destroyed !== true && handle.hasRef()
 }
@@ -529,7 +629,7 @@ async function loaded() {
 }
 
 /** Ends the app together with its children after the peer has closed the channel. */
-function end() {
+function endGroup() {
   for (const signal of heldSignals) process.off(signal, ignore)
   if (process.platform === 'win32') return process.exit()
   setTimeout(() => process.kill(-process.pid, 'SIGKILL'), endMs)

@@ -77,6 +77,11 @@ export class Tasks {
     task.emitted = (task.emitted ?? Promise.resolve()).then(() => this.#emit(task, value))
   }
 
+  /** Keeps silence from ending a stream before its next answer. */
+  hold(id: number): void {
+    this.#tasks.get(id)?.cancelIdle?.()
+  }
+
   /** Completes a task. A stream that has lost an answer fails instead. */
   end(id: number, value: unknown): void {
     this.#settle(id, (task) => task.done(value))

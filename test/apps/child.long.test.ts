@@ -33,7 +33,7 @@ const carriers = {
   'a thread and a timer for each task': `let thread
     const submit = (task) => {
       thread ??= new (require('worker_threads').Worker)(${inThread}, { eval: true }).on('message', done)
-      setTimeout(() => {}, task.id === 'b' ? 500 : 0)
+      setTimeout(() => {}, task.id === 'b' ? 60_000 : 0)
       thread.postMessage(task)
     }`,
   'a connection': `${reversing}
@@ -192,6 +192,59 @@ t.test('tasks with operations of their own are answered beside news and an ignor
   await ask('news')
   await round(3)
 })
+
+t.test('answers beside an ignored task arrive although timers and connections are left', async t => {
+  const { ask } = await running(t, `const net = require('net')
+    const server = net.createServer((socket) => socket.pipe(socket))
+    const sleep = (ms, value) => new Promise((resolve) => setTimeout(resolve, ms, value))
+    const query = (id) => new Promise((resolve) => {
+      net.connect(server.address().port, '127.0.0.1').once('data', (text) => resolve(String(text))).write(id)
+    })
+    const ways = {
+      ignored: () => {},
+      limit: async (id) => process.send(await Promise.race([sleep(1, id), sleep(60_000)])),
+      pool: async (id) => process.send(await query(id)),
+      then: (id) => query(id).then((answer) => process.send(answer)),
+    }
+    server.listen(0, '127.0.0.1', () => process.on('message', (id) => ways[id](id)))`)
+  void ask('ignored')
+  const ids = ['limit', 'pool', 'then']
+  t.strictSame(await Promise.all(ids.map(id => ask(id))), ids)
+})
+
+t.test('streams beside an ignored task arrive whole, also when they are held for longer than idleMS', async t => {
+  const { ask } = await running(t, `process.on('message', (id) => {
+      if (id === 'ignored') return
+      let n = 0
+      process.send(id)
+      const timer = setInterval(() => {
+        process.send(id + n)
+        if (++n === 30) clearInterval(timer), process.send.end()
+      }, 25)
+    })`, { idleMS: 500 })
+  void ask('ignored')
+  const whole = (id: string): string[] => [id, ...Array.from({ length: 30 }, (_, n) => id + n)]
+  t.strictSame(await Promise.all(['a', 'b'].map(id => ask(id, { streams: true }))), [whole('a'), whole('b')])
+})
+
+const loops = {
+  'an async loop': `async () => { for (;;) process.send(await next()) }`,
+  'a chain of promises': `function again() { next().then((id) => (process.send(id), again())) }`,
+  'a loop that ends each stream': `async () => { for (;;) process.send(await next()), process.send.end() }`,
+}
+for (const [name, loop] of Object.entries(loops)) {
+  t.test(`tasks fail when ${name} answers the last one first`, async t => {
+    const { ask } = await running(t, `const stack = []
+      let isFull = false
+      const next = () => new Promise(function poll(resolve) {
+        setTimeout(() => isFull && stack.length > 0 ? resolve(stack.pop()) : poll(resolve), 20)
+      })
+      const loop = ${loop}
+      process.on('message', (id) => stack.push(id) === 1 ? loop() : isFull = true)`)
+    const streams = name.includes('stream')
+    t.match(await Promise.all(['a', 'b'].map(id => ask(id, { streams }))), [uncertain, uncertain])
+  })
+}
 
 for (const concurrency of [1, 32]) {
   t.test(`timers send news after their task, and never as an answer, with concurrency ${concurrency}`, async t => {
