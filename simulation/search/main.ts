@@ -4,12 +4,16 @@ import { inspect } from 'node:util'
 import { Command, InvalidArgumentError } from 'commander'
 import { releaseIn } from '../release.js'
 import { draw, sizeOf } from './draw.js'
+import { draw as drawDurable } from './durable/draw.js'
+import type { Plan as DurablePlan } from './durable/plan.js'
+import { rules as durableRules } from './durable/rules.js'
+import { run as runDurable } from './durable/run.js'
 import type { Fact } from './facts.js'
-import { rules, type Finding } from './model/rules.js'
+import { rules } from './model/rules.js'
 import type { Plan } from './plan.js'
 import { formatPlan, readPlan } from './planfile.js'
-import { run, type Outcome } from './run.js'
-import { shrink } from './shrink.js'
+import { run } from './run.js'
+import { shrink, withFewerSteps } from './shrink.js'
 import { applySwitches, switchesFor } from './switches.js'
 import { Tally } from './tally.js'
 
@@ -20,6 +24,7 @@ interface Options {
   readonly plan?: string
   readonly beside: string[]
   readonly real?: boolean
+  readonly durable?: boolean
   readonly allow: string[]
   readonly shrink?: string
   readonly trace?: boolean
@@ -33,6 +38,7 @@ const command = new Command('npm run search --')
   .option('--plan <file>', 'run a kept plan instead of a seed')
   .option('--beside <folder>', 'built package of an earlier release; can be repeated', collect, [])
   .option('--real', 'run each peer as a process with real sockets')
+  .option('--durable', 'search jobs, schedules and locks, on a queue in memory')
   .option('--allow <switches>', 'allow the triggers of these known faults, or of "all"', switchNames, [])
   .option('--shrink <file>', 'write the smallest plan with the first finding to a file, and end')
   .option('--trace', 'print all that the programs do and see')
@@ -42,40 +48,75 @@ if (isReal && options.beside.length > 0) command.error('error: --real runs these
 const releases = await Promise.all(options.beside.map(releaseIn))
 const active = switchesFor(releases.length > 0).filter((name) => !options.allow.includes(name))
 
-const tally = new Tally()
-const { count = options.seconds === undefined ? 1 : Infinity, seconds = Infinity } = options
-const until = performance.now() + seconds * 1_000
-let [runs, failed] = [0, 0]
-for (; runs < count && performance.now() < until && !(failed > 0 && options.shrink !== undefined); runs++) {
-  const seed = options.seed + runs
-  const plan = options.plan === undefined
-    ? draw(seed, isReal ? 'real' : sizeOf(seed), releases.length)
-    : await readPlan(options.plan)
-  const outcome = await attempt(plan, options.trace === true ? print : undefined)
-  tally.merge(outcome.tally)
-  const [first] = outcome.findings
-  if (first === undefined) continue
-  failed++
-  for (const { rule, at, message } of outcome.findings) {
-    console.log(`violated: seed ${plan.world.seed} at ${Math.round(at)} ms: ${rule} (${rules[rule]}): ${message}`)
+if (options.durable === true && (isReal || options.beside.length > 0)) {
+  command.error('error: --durable runs these sources on virtual time; leave out --real and --beside')
+}
+
+/** A kind of search: how it draws, runs and shrinks its plans. */
+interface Search<P extends { readonly world: { readonly seed: number }; readonly steps: readonly object[] }> {
+  readonly rules: Readonly<Record<string, string>>
+  draw(seed: number): P
+  run(plan: P, isTraced: boolean): Promise<{
+    readonly findings: readonly { readonly rule: string; readonly at: number; readonly message: string }[]
+    readonly tally: Tally
+  }>
+  shrink(plan: P, fails: (smaller: P) => Promise<boolean>): Promise<P>
+}
+
+if (options.durable === true) {
+  // runs provoke warnings, such as that of a wrong clock
+  process.removeAllListeners('warning')
+  await search<DurablePlan>({
+    rules: durableRules,
+    draw: drawDurable,
+    run: async (plan, isTraced) => {
+      const outcome = await runDurable(plan)
+      if (isTraced) for (const line of outcome.history.lines()) console.log(line)
+      return outcome
+    },
+    shrink: withFewerSteps,
+  })
+} else {
+  await search<Plan>({
+    rules,
+    draw: (seed) => draw(seed, isReal ? 'real' : sizeOf(seed), releases.length),
+    run: (plan, isTraced) => {
+      const { plan: allowed, unchecked } = applySwitches(plan, active)
+      return run(allowed, { releases, isReal, unchecked, trace: isTraced ? print : undefined })
+    },
+    shrink,
+  })
+}
+
+async function search<P extends Plan | DurablePlan>(kind: Search<P>): Promise<void> {
+  const tally = new Tally()
+  const { count = options.seconds === undefined ? 1 : Infinity, seconds = Infinity } = options
+  const until = performance.now() + seconds * 1_000
+  let [runs, failed] = [0, 0]
+  for (; runs < count && performance.now() < until && !(failed > 0 && options.shrink !== undefined); runs++) {
+    const seed = options.seed + runs
+    const plan = options.plan === undefined ? kind.draw(seed) : await readPlan<P>(options.plan)
+    const outcome = await kind.run(plan, options.trace === true)
+    tally.merge(outcome.tally)
+    const [first] = outcome.findings
+    if (first === undefined) continue
+    failed++
+    for (const { rule, at, message } of outcome.findings) {
+      const what = `${rule} (${kind.rules[rule]}): ${message}`
+      console.log(`violated: seed ${plan.world.seed} at ${Math.round(at)} ms: ${what}`)
+    }
+    console.log(`  again: ${again(seed)}`)
+    if (options.shrink !== undefined) await keep(kind, plan, first.rule, options.shrink)
   }
-  console.log(`  again: ${again(seed)}`)
-  if (options.shrink !== undefined) await keep(plan, first, options.shrink)
-}
-console.log(`${String(tally)}\n${runs} runs, ${failed} with findings`)
-process.exitCode = failed > 0 ? 1 : 0
-
-async function attempt(plan: Plan, trace?: (fact: Fact) => void): Promise<Outcome> {
-  const { plan: allowed, unchecked } = applySwitches(plan, active)
-  return run(allowed, { releases, isReal, unchecked, trace })
+  console.log(`${String(tally)}\n${runs} runs, ${failed} with findings`)
+  process.exitCode = failed > 0 ? 1 : 0
 }
 
-async function keep(plan: Plan, { rule }: Finding, file: string): Promise<void> {
-  const fails = async (smaller: Plan): Promise<boolean> => (await attempt(smaller)).findings[0]?.rule === rule
-  const smallest = await shrink(plan, fails)
+async function keep<P extends Plan | DurablePlan>(kind: Search<P>, plan: P, rule: string, file: string): Promise<void> {
+  const firstFinding = async (smaller: P) => (await kind.run(smaller, false)).findings[0]
+  const smallest = await kind.shrink(plan, async (smaller) => (await firstFinding(smaller))?.rule === rule)
   await writeFile(file, formatPlan({ rule, ...smallest }))
-  const [finding] = (await attempt(smallest)).findings
-  console.log(`  shrunk to ${smallest.steps.length} steps in ${file}: ${finding?.message}`)
+  console.log(`  shrunk to ${smallest.steps.length} steps in ${file}: ${(await firstFinding(smallest))?.message}`)
 }
 
 function again(seed: number): string {
@@ -84,6 +125,7 @@ function again(seed: number): string {
     options.plan === undefined ? `--seed ${seed}` : `--plan ${options.plan}`,
     ...options.beside.map((folder) => `--beside ${folder}`),
     ...(isReal ? ['--real'] : []),
+    ...(options.durable === true ? ['--durable'] : []),
     ...(options.allow.length > 0 ? [`--allow ${options.allow.join(',')}`] : []),
   ].join(' ')
 }

@@ -8,11 +8,11 @@ export interface KeptPlan extends Plan {
 }
 
 /** JSON with one step in a line. */
-export function formatPlan({ rule, world, steps }: KeptPlan): string {
+export function formatPlan({ rule, world, steps }: { rule: string; world: object; steps: readonly object[] }): string {
   const lines = steps.map((step) => `    ${JSON.stringify(step)}`).join(',\n')
   return `{\n  "rule": "${rule}",\n  "world": ${JSON.stringify(world)},\n  "steps": [\n${lines}\n  ]\n}\n`
 }
 
-export async function readPlan(file: string | URL): Promise<KeptPlan> {
-  return JSON.parse(await readFile(file, 'utf8')) as KeptPlan
+export async function readPlan<P = KeptPlan>(file: string | URL): Promise<P> {
+  return JSON.parse(await readFile(file, 'utf8')) as P
 }

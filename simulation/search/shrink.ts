@@ -18,14 +18,24 @@ export async function shrink(failing: Plan, fails: (plan: Plan) => Promise<boole
     for (const machine of new Set(best.steps.flatMap((step) => (step.op === 'start' ? step.machine : [])))) {
       await withSteps(best.steps.filter((step) => !('machine' in step) || step.machine !== machine))
     }
-    for (let length = best.steps.length >> 1; length >= 1; length >>= 1) {
-      for (let end = best.steps.length; end > 0; end -= length) {
-        await withSteps(best.steps.toSpliced(Math.max(0, end - length), Math.min(length, end)))
-      }
-    }
+    best = await withFewerSteps(best, fails)
     for (const simplify of simplifications(best.world)) await tryOut({ ...best, world: simplify(best.world) })
     for (let i = 0; i < best.steps.length; i++) {
       for (const step of smallerSteps(best.steps[i] as Step)) if (await withSteps(best.steps.with(i, step))) break
+    }
+  }
+  return best
+}
+
+/** Leaves out runs of steps, ever shorter ones, for as long as the plan still fails. */
+export async function withFewerSteps<P extends { readonly steps: readonly unknown[] }>(
+  failing: P, fails: (plan: P) => Promise<boolean>,
+): Promise<P> {
+  let best = failing
+  for (let length = best.steps.length >> 1; length >= 1; length >>= 1) {
+    for (let end = best.steps.length; end > 0; end -= length) {
+      const plan = { ...best, steps: best.steps.toSpliced(Math.max(0, end - length), Math.min(length, end)) }
+      if (plan.steps.length < best.steps.length && (await fails(plan))) best = plan
     }
   }
   return best

@@ -38,7 +38,7 @@ export class Tally {
 
   /** One line for each group. */
   toString(): string {
-    return groups.map((group) => {
+    return groups.filter((group) => Object.keys(this.#counts[group]).length > 0).map((group) => {
       const counts = Object.entries(this.#counts[group]).sort(([a], [b]) => (a < b ? -1 : 1))
       return `${group}: ${counts.map(([name, count]) => `${name} ${count}`).join(', ')}`
     }).join('\n')

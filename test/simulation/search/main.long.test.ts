@@ -18,6 +18,12 @@ t.test('fixed seeds break no rule, and the report counts what they hit', async (
   t.match(output, /^40 runs, 0 with findings$/m)
 })
 
+t.test('fixed seeds of durable work break no rule', async (t) => {
+  const { code, output } = await search(t, '--durable', '--seed', '1', '--count', '20')
+  t.equal(code, 0, output)
+  t.match(output, /^faults: .*\bcrash [1-9].*\nchecks: .*\blimit [1-9].*\bpause [1-9]/m)
+})
+
 for (const { version, commit } of releases) {
   t.test(`fixed seeds break no rule beside ${version}`, async (t) => {
     const { code, output } = await search(t, '--seed', '1', '--count', '10', '--beside', await releasedPackage(commit))

@@ -1,0 +1,181 @@
+/** Checks the history of jobs. */
+import type { Call, History, Work } from './history.js'
+import type { JobStep, World } from './plan.js'
+import type { Check } from './rules.js'
+
+/** Starts that a limit lets catch up at once, as a time. */
+const burstMs = 100
+
+export class JobModel {
+  readonly #world: World
+  readonly #history: History
+  readonly #check: Check
+  readonly #enqueues: Map<number, Call<JobStep>>
+  /** Longest time from a decision of the engine to the begin of a handler, without faults. */
+  readonly #slackMs: number
+
+  constructor(world: World, history: History, check: Check) {
+    this.#world = world
+    this.#history = history
+    this.#check = check
+    this.#enqueues = new Map(history.callsOf('enqueue').map((call) => [call.command.job, call]))
+    this.#slackMs = 1 + 4 * world.latencyMs[1]
+  }
+
+  check(): void {
+    for (const enqueue of this.#enqueues.values()) {
+      const runs = this.#history.handlers.filter(({ subject }) => subject === enqueue.command.job)
+      this.#checkOutcomes(enqueue, runs)
+      this.#checkCancellations(enqueue, runs)
+      this.#checkAttempts(enqueue, runs)
+      for (const run of runs) this.#checkBegin(enqueue, run)
+      if (!this.#mayBeTwo(enqueue)) checkRepeats(runs, this.#check)
+    }
+    for (const name of Object.keys(this.#world.names)) {
+      const runs = this.#history.handlers.filter(({ subject }) =>
+        this.#enqueues.get(subject as number)?.command.name === name)
+      this.#checkPauses(name, runs)
+      this.#checkLimits(name, runs)
+    }
+  }
+
+  /** Whether a second `enqueue` with the same key may have come after the first job was forgotten. */
+  #mayBeTwo({ command, from, to, by }: Call<JobStep>): boolean {
+    const isLate = to - from >= this.#world.keepMs || this.#history.had(['jump'], from, to)
+    return command.isKeyed && isLate && this.#history.had(['fail', 'away'], from, to, by.machine)
+  }
+
+  #checkOutcomes(enqueue: Call<JobStep>, runs: readonly Work[]): void {
+    const { command: { job, throws }, answer, from } = enqueue
+    const history = this.#history
+    if (answer === undefined || this.#mayBeTwo(enqueue)) return
+    const seen = history.sightings.filter((each) => each.job === job)
+    // the outcome can be gone before the token is known, or be stored with a wrong time
+    const mayBeMissed = enqueue.to - from >= this.#world.keepMs || history.had(['jump'], from, Infinity)
+    if (!mayBeMissed) this.#check('stored', seen.length > 0, history.endedAt, () => `job ${job} has no outcome`)
+    const changes = this.#callsAbout(job, 'retry', 'discard', 'cancel')
+    seen.forEach(({ at, code, value }, i) => {
+      const isTrue = code === undefined
+        ? value === job && runs.some((run) => run.end === 'returned' && run.to <= at)
+        : code !== 'ERR_HANDLER' || (throws > 0 && runs.some((run) => run.end === 'threw'))
+      this.#check('outcome', isTrue, at, () => `job ${job} has the outcome ${code ?? 'done'} without a cause`)
+      const before = seen[i - 1]
+      if (before === undefined) return
+      // each failure can be that of a dead letter
+      const isChanged = changes.some((call) => call.from <= at && call.answer?.value !== false)
+      const mayChange = before.code !== undefined && isChanged
+      this.#check('outcome', mayChange, at, () => `the outcome of job ${job} went from ${before.code} to ${code}`)
+    })
+  }
+
+  #checkCancellations(enqueue: Call<JobStep>, runs: readonly Work[]): void {
+    const { job } = enqueue.command
+    if (this.#mayBeTwo(enqueue)) return
+    for (const { answer, to } of this.#callsAbout(job, 'cancel', 'discard')) {
+      if (answer?.value !== true) continue
+      const wrong = this.#history.sightings.find((each) =>
+        each.job === job && (each.code === undefined || (each.at > to && each.code !== 'ERR_ABORTED')))
+      this.#check('cancel', wrong === undefined, to, () => `job ${job} has the outcome ${wrong?.code ?? 'done'}`)
+      const late = runs.find((run) => this.#decidedAfter(run, to))
+      this.#check('cancel', late === undefined, late?.from ?? to, () => `job ${job} was begun after it was cancelled`)
+    }
+  }
+
+  #checkAttempts(enqueue: Call<JobStep>, runs: readonly Work[]): void {
+    const { command: { job, attempts }, from } = enqueue
+    const history = this.#history
+    if (this.#mayBeTwo(enqueue)) return
+    const retries = this.#callsAbout(job, 'retry').filter(({ answer }) => answer?.value !== false).length
+    // an attempt that an orderly stop has aborted does not count
+    const counted = runs.filter(({ end, by, to }) => end !== 'aborted' && !(to >= by.leavesAt && !by.wasKilled))
+    const isWithin = counted.length <= attempts * (retries + 1) && runs.every(({ count }) => count <= attempts)
+    if (!history.had(['fail', 'away'], from, Infinity)) {
+      this.#check('attempts', isWithin, from, () => `job ${job} was begun ${counted.length} times, of ${attempts}`)
+    }
+    // otherwise a crash can come between a delivery and its begin
+    if (this.#world.latencyMs[1] > 0 || history.had(['stall', 'fail', 'away'], from, Infinity)) return
+    runs.forEach(({ count, from: at }, earlier) => {
+      this.#check('attempts', count <= earlier + 1, at, () => `job ${job} has attempt ${count} after ${earlier} begins`)
+    })
+    const lost = history.sightings.find((each) => each.job === job && each.code === 'ERR_PEER_LOST')
+    const isEarned = lost === undefined || runs.length >= attempts
+    this.#check('attempts', isEarned, from, () => `job ${job} was given up after ${runs.length} begins`)
+  }
+
+  #checkBegin({ command: { job, delay, after }, from, to }: Call<JobStep>, run: Work): void {
+    const history = this.#history
+    if (!history.had(['jump'], from, run.from)) {
+      this.#check('early', run.from >= from + delay - 1, run.from, () => `job ${job} began before its delay had ended`)
+    }
+    for (const first of after) {
+      const enqueue = this.#enqueues.get(first) as Call<JobStep>
+      const seen = history.sightings.filter((each) => each.job === first)
+      // an unknown token counts as done
+      const endedAt = seen.length === 0 ? enqueue.from : Math.max(enqueue.from, (seen[0]?.at ?? 0) - 500)
+      const storedAt = Math.min(to, run.from)
+      if (storedAt >= endedAt + this.#world.keepMs - this.#slackMs) continue
+      if (history.had(['jump'], enqueue.from, storedAt)) continue
+      const isDone = history.handlers.some((each) =>
+        each.subject === first && each.end === 'returned' && each.to <= run.from)
+      const holds = isDone && (seen.length === 0 || seen.some(({ code }) => code === undefined))
+      this.#check('after', holds, run.from, () => `job ${job} began although job ${first} had not succeeded`)
+    }
+  }
+
+  #checkPauses(name: string, runs: readonly Work[]): void {
+    const calls = this.#history.callsOf('pause', 'resume').filter(({ command }) => command.name === name)
+    for (const { call, until } of inForce(calls, ({ op }) => op)) {
+      if (call.command.op !== 'pause') continue
+      const begun = runs.find((run) => run.from < until && this.#decidedAfter(run, call.to))
+      this.#check('pause', begun === undefined, begun?.from ?? 0, () => `job ${begun?.subject} began during a pause`)
+    }
+  }
+
+  #checkLimits(name: string, runs: readonly Work[]): void {
+    const history = this.#history
+    const calls = history.callsOf('limit').filter(({ command }) => command.name === name)
+    for (const { call: { command: { perSecond }, to }, until } of inForce(calls, (command) => command.perSecond)) {
+      if (perSecond === 0) continue
+      const begun = runs.filter((run) => run.from < until && this.#decidedAfter(run, to))
+      for (const [i, first] of begun.entries()) {
+        for (const [later, last] of begun.slice(i + 1, i + 40).entries()) {
+          // a process that stood still begins at once what it got meanwhile
+          if (history.had(['stall', 'jump'], first.from - this.#slackMs - 1_000, last.from)) continue
+          const ms = last.from - first.from
+          const holds = later + 2 <= 1 + Math.ceil((perSecond * (ms + this.#slackMs + burstMs)) / 1_000)
+          this.#check('limit', holds, last.from, () => `${later + 2} jobs began in ${ms} ms, at ${perSecond} a second`)
+        }
+      }
+    }
+  }
+
+  /** Whether the engine must have known at `at` what it decided about this begin. */
+  #decidedAfter({ from, by }: Work, at: number): boolean {
+    return from > at + this.#slackMs && !this.#history.had(['stall'], at - this.#slackMs, from, by.machine)
+  }
+
+  #callsAbout(job: number, ...ops: ('cancel' | 'retry' | 'discard')[]): Call[] {
+    return this.#history.callsOf(...ops).filter(({ command }) => command.job === job)
+  }
+}
+
+/** Checks the begins of one job against each other. */
+export function checkRepeats(runs: readonly Work[], check: Check): void {
+  for (const [i, run] of runs.entries()) {
+    const before = runs[i - 1]
+    if (before === undefined) continue
+    const hasCause = before.end !== 'returned' || before.by.leavesAt <= run.from
+    check('repeat', before.to <= run.from, run.from, () => `job ${run.subject} runs twice at a time`)
+    check('repeat', hasCause, run.from, () => `job ${run.subject} was begun again after it had succeeded`)
+  }
+}
+
+/** The settings that certainly held from their answer on, and until when. */
+function inForce<C extends Call>(calls: readonly C[], settingOf: (command: C['command']) => unknown) {
+  return calls.filter(({ answer }) => answer !== undefined).map((call) => {
+    // a call of a killed process can have its effect until that is killed
+    const others = calls.filter((other) =>
+      settingOf(other.command) !== settingOf(call.command) && Math.min(other.to, other.by.to) >= call.from)
+    return { call, until: Math.min(...others.map(({ from }) => from)) }
+  })
+}

@@ -1,0 +1,20 @@
+/** Checks the history of locks and leaders. */
+import type { History, Work } from './history.js'
+import { calmMs } from './operator.js'
+import type { World } from './plan.js'
+import type { Check } from './rules.js'
+
+export function checkLocks({ leads }: World, history: History, check: Check): void {
+  const latest = new Map<Work['subject'], Work>()
+  for (const hold of history.holds) {
+    const { subject: name, from, count: token } = hold
+    const before = latest.get(name)
+    latest.set(name, hold)
+    if (before === undefined) continue
+    check('lock', before.to <= from, from, () => `${name} has two holders`)
+    check('lock', before.count < token, from, () => `the token of ${name} went from ${before.count} to ${token}`)
+  }
+  if (!leads) return
+  const isLed = (latest.get('leader')?.from ?? 0) > history.endedAt - calmMs
+  check('leader', isLed, history.endedAt, () => `no leader has begun in the last ${calmMs} ms`)
+}

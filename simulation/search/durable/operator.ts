@@ -1,0 +1,148 @@
+import type { TelepathineError } from '../../../lib/gossip/errors.js'
+import type { Telepathine } from '../../../lib/telepathine.js'
+import { Dispatcher, openQueue, type MemoryQueue, type QueueFaults } from '../../../lib/work/index.js'
+import { Simulation } from '../../simulation.js'
+import { History } from './history.js'
+import type { Fault, Plan, Step } from './plan.js'
+import { Program, type Setting } from './program.js'
+
+/** Time between two looks at the outcomes; below the least `keep`. */
+const lookMs = 500
+/** After the last fault, the work has this long to end. */
+const settleMsMax = 600_000
+/** The run goes on for so long after that, to show what schedules and leaders do without faults. */
+export const calmMs = 30_000
+
+/** Runs a plan on a queue in memory. Then ends all faults, and waits until the work is done. */
+export async function operate(plan: Plan): Promise<History> {
+  return new Operator(plan, await openQueue('memory:', { keep: plan.world.keepMs })).run()
+}
+
+class Operator {
+  readonly #plan: Plan
+  readonly #sim: Simulation
+  readonly #setting: Setting
+  readonly #programs: Program[]
+  /** A peer without faults, which serves nothing and reads the outcomes. */
+  readonly #observer: Dispatcher
+  readonly #lastSeen = new Map<number, string>()
+  /** What ends the present troubles, by kind and machine. */
+  readonly #endings = new Map<string, { readonly at: number; end(): void }>()
+
+  constructor(plan: Plan, queue: MemoryQueue) {
+    const { world } = plan
+    const sim = new Simulation({ peers: world.machines + 1, seed: world.seed })
+    this.#plan = plan
+    this.#sim = sim
+    const tokens = new Map<number, string>()
+    const stored = (job: number, token: string): void => {
+      tokens.set(job, token)
+      // a clock that is ahead can remove an outcome between two looks
+      this.#observer.outcome(token).then(() => this.#look(job, token), () => this.#look(job, token))
+    }
+    this.#setting = { world, queue, history: new History(), tokens, now: () => sim.now(), stored }
+    queue.setFaults({ latencyMs: world.latencyMs })
+    this.#programs = sim.peers.slice(0, -1).map((peer, machine) => new Program(this.#setting, machine, peer))
+    const observer = sim.peers.at(-1) as Telepathine
+    queue.of(observer).setFaults({})
+    this.#observer = new Dispatcher(observer, { queue })
+    observer.every(lookMs, () => tokens.forEach((token, job) => this.#look(job, token)))
+  }
+
+  async run(): Promise<History> {
+    const { history, world, tokens } = this.#setting
+    await this.#wait(1_000)
+    for (const step of this.#plan.steps) await this.#take(step)
+    // stalls, stops and commands that are under way end by themselves
+    await this.#wait(16_000)
+    for (let machine = 0; machine < world.machines; machine++) await this.#take({ op: 'start', machine })
+    await this.#wait(1_000)
+    for (const name of Object.keys(world.names)) {
+      await this.#take({ op: 'resume', name, machine: 0 })
+      await this.#take({ op: 'limit', name, perSecond: 0, machine: 0 })
+    }
+    history.healedAt = this.#sim.now()
+    const isBusy = (): boolean => [...tokens.keys()].some((job) => !this.#lastSeen.has(job))
+    for (let ms = 0; ms < settleMsMax && isBusy(); ms += 2_000) await this.#wait(2_000)
+    await this.#wait(calmMs)
+    history.endedAt = this.#sim.now()
+    return history
+  }
+
+  async #take(step: Step): Promise<void> {
+    if (step.op === 'wait') return this.#wait(step.ms)
+    const { machine } = step
+    const program = this.#programs[machine] as Program
+    if (step.op === 'start') {
+      if (program.isRunning) return
+      program.ended(true)
+      this.#programs[machine] = new Program(this.#setting, machine, this.#sim.restart(machine))
+      return this.#wait(0)
+    }
+    if (!program.isRunning) return
+    switch (step.op) {
+      case 'crash':
+        program.ended(true)
+        return this.#sim.crash(machine)
+      case 'stall':
+      case 'cut':
+      case 'away':
+      case 'fail':
+      case 'jump':
+        return this.#trouble(step, program)
+      default:
+        // a stalled process does nothing
+        if (this.#endings.has(`stall ${machine}`)) return
+        if (step.op === 'stop') void program.stop(step.grace)
+        else program.run(step)
+    }
+  }
+
+  #trouble(fault: Extract<Fault, { ms: number }>, { life: { machine }, queue }: Program): void {
+    const sim = this.#sim
+    const { op, ms } = fault
+    const key = op === 'cut' ? op : `${op === 'away' ? 'fail' : op} ${machine}`
+    if (this.#endings.has(key)) return
+    const { latencyMs } = this.#plan.world
+    const setFaults = (faults: QueueFaults): void => queue.setFaults({ latencyMs, ...faults })
+    let end = (): void => setFaults({})
+    if (fault.op === 'fail') setFaults({ failures: fault.failures })
+    else if (fault.op === 'jump') {
+      sim.skewClock(machine, fault.byMs)
+      end = () => sim.skewClock(machine, -fault.byMs)
+    } else if (op === 'away') setFaults({ isAway: true })
+    else if (op === 'cut') {
+      sim.partition([machine])
+      end = () => sim.heal()
+    } else {
+      sim.pause(machine, ms)
+      end = () => undefined
+    }
+    this.#setting.history.troubles.push({ op, machine, from: sim.now(), to: sim.now() + ms })
+    this.#endings.set(key, { at: sim.now() + ms, end })
+  }
+
+  /** Lets time pass, and ends each trouble when it is due. */
+  async #wait(ms: number): Promise<void> {
+    const until = this.#sim.now() + ms
+    for (const [key, ending] of [...this.#endings].sort(([, a], [, b]) => a.at - b.at)) {
+      if (ending.at > until) break
+      await this.#sim.run(Math.max(0, ending.at - this.#sim.now()))
+      this.#endings.delete(key)
+      ending.end()
+    }
+    await this.#sim.run(Math.max(0, until - this.#sim.now()))
+  }
+
+  #look(job: number, token: string): void {
+    void this.#observer.peek(token).then((outcome) => {
+      if (outcome === undefined) return
+      const { value } = outcome
+      const error = outcome.error as TelepathineError | undefined
+      const seen = JSON.stringify([value, error?.code, error?.message])
+      if (this.#lastSeen.get(job) === seen) return
+      this.#lastSeen.set(job, seen)
+      this.#setting.history.sightings.push({ at: this.#sim.now(), job, code: error?.code, value })
+    })
+  }
+}

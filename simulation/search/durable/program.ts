@@ -1,0 +1,183 @@
+import type { Clock } from '../../../lib/common/clock.js'
+import { TelepathineError } from '../../../lib/gossip/errors.js'
+import { portOf } from '../../../lib/peer/port.js'
+import type { Telepathine } from '../../../lib/telepathine.js'
+import { Dispatcher, type Call as JobCall, type LockHold, type MemoryQueue } from '../../../lib/work/index.js'
+import type { Call, History, Life, Work } from './history.js'
+import type { Command, JobStep, ScheduleStep, World } from './plan.js'
+
+/** The name of all scheduled jobs. No step pauses or limits it. */
+const scheduled = 'scheduled'
+/** Errors that a command may get while the queue fails, or its process stops. */
+const expectedCodes = new Set(['ERR_QUEUE', 'ERR_STOPPED', 'ERR_BUSY', 'ERR_ABORTED'])
+
+/** What the programs of a run have in common. */
+export interface Setting {
+  readonly world: World
+  readonly queue: MemoryQueue
+  readonly history: History
+  /** Of the jobs whose `enqueue` has resolved, by number. */
+  readonly tokens: Map<number, string>
+  now(): number
+  stored(job: number, token: string): void
+}
+
+/** One process. It serves all names, runs commands, and writes both into the history. */
+export class Program {
+  readonly life: Life
+  readonly queue: MemoryQueue
+  readonly #setting: Setting
+  readonly #peer: Telepathine
+  readonly #work: Dispatcher
+  /** Its timers outlast a stop of the peer. */
+  readonly #clock: Clock
+
+  constructor(setting: Setting, machine: number, peer: Telepathine) {
+    const { world, history, queue } = setting
+    this.life = { machine, from: setting.now(), to: Infinity, leavesAt: Infinity, wasKilled: false }
+    history.lives.push(this.life)
+    this.#setting = setting
+    this.#peer = peer
+    this.#clock = portOf(peer).clock.simulated?.clock as Clock
+    this.queue = queue.of(peer)
+    this.#work = new Dispatcher(peer, { queue })
+    peer.on('error', (error: unknown) => this.#unexpected(error))
+    for (const [name, concurrency] of Object.entries(world.names)) {
+      this.#work.serve(name, (step: JobStep, call) => this.#handle(step, call), { durable: true, concurrency })
+    }
+    this.#work.serve(scheduled, ({ takesMs }: ScheduleStep, call) => {
+      return this.#spend(history.handlers, call.key as string, call.attempt, call.signal, takesMs, true)
+    }, { durable: true })
+    if (world.leads) this.#work.lead('leader', (hold) => this.#hold('leader', hold, 20_000))
+  }
+
+  get isRunning(): boolean {
+    return this.life.leavesAt === Infinity
+  }
+
+  run(command: Command): void {
+    const { history, tokens } = this.#setting
+    if (command.op !== 'enqueue' && 'job' in command && !tokens.has(command.job)) return
+    // the history has only the predecessors that the job really names
+    const given = command.op === 'enqueue' ? { ...command, after: command.after.filter((n) => tokens.has(n)) } : command
+    const call: Call = { command: given, by: this.life, from: this.#setting.now(), to: Infinity }
+    history.calls.push(call)
+    this.#perform(given).then((value) => {
+      if (!this.#isAlive) return
+      call.to = this.#setting.now()
+      call.answer = { value }
+      if (given.op === 'enqueue') this.#setting.stored(given.job, value as string)
+    }, (error: unknown) => {
+      if (this.#isAlive) call.to = this.#setting.now()
+      if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#unexpected(error)
+    })
+  }
+
+  async #perform(command: Command): Promise<unknown> {
+    const work = this.#work
+    switch (command.op) {
+      case 'enqueue':
+        return this.#enqueue(command)
+      case 'cancel':
+      case 'retry':
+      case 'discard':
+        return work[command.op](this.#setting.tokens.get(command.job) as string)
+      case 'pause':
+      case 'resume':
+        return work[command.op](command.name)
+      case 'limit':
+        return work.limit(command.name, command.perSecond || Infinity)
+      case 'lock':
+        return this.queue.lock(command.name, (hold) => this.#hold(command.name, hold, command.takesMs), {
+          wait: command.wait,
+        })
+      default: {
+        const { id, everyMs, missed, overlap } = command
+        return work.schedule(scheduled, everyMs, command, { id, missed, overlap, attempts: 1_000, backoff: 10 })
+      }
+    }
+  }
+
+  async #enqueue(step: JobStep): Promise<string> {
+    const { job, name, delay, attempts, priority, isKeyed, expiresInMs } = step
+    const options = {
+      delay, attempts, priority, backoff: 100,
+      ...(isKeyed && { key: `job ${job}` }),
+      ...(step.after.length > 0 && { after: step.after.map((each) => this.#setting.tokens.get(each) as string) }),
+      ...(expiresInMs !== undefined && { expiresAt: this.#clock.wall() + expiresInMs }),
+    }
+    const add = (): Promise<string> => this.#work.enqueue(name, step, options)
+    return isKeyed ? add().catch(add) : add()
+  }
+
+  async #handle({ job, takesMs, throws, heeds }: JobStep, { attempt, signal }: JobCall): Promise<number> {
+    const work = await this.#spend(this.#setting.history.handlers, job, attempt, signal, takesMs, heeds)
+    if (heeds) signal.throwIfAborted()
+    if (attempt > throws) return job
+    if (work.end === 'returned') work.end = 'threw'
+    throw new Error('as planned')
+  }
+
+  async #hold(name: string, { token, signal }: LockHold, takesMs: number): Promise<void> {
+    await this.#spend(this.#setting.history.holds, name, token, signal, takesMs, true)
+  }
+
+  /** Takes some time, and records that. `heeds`: it ends early when the signal aborts. */
+  #spend(
+    list: Work[], subject: Work['subject'], count: number, signal: AbortSignal, ms: number, heeds: boolean,
+  ): Promise<Work> {
+    const work: Work = { by: this.life, subject, count, from: this.#setting.now(), to: Infinity }
+    if (this.#isAlive) list.push(work)
+    const end = (how: 'returned' | 'aborted'): void => {
+      if (work.end !== undefined || !this.#isAlive) return
+      work.end = how
+      work.to = this.#setting.now()
+    }
+    return new Promise((resolve) => {
+      const aborted = (): void => {
+        end('aborted')
+        if (heeds) resolve({ ...work })
+      }
+      const returned = (): void => {
+        end('returned')
+        resolve(work)
+      }
+      if (signal.aborted) aborted()
+      signal.addEventListener('abort', aborted)
+      if (ms === 0) returned()
+      else this.#clock.after(ms, returned)
+    })
+  }
+
+  /** Stops as the guide does. */
+  async stop(grace: number): Promise<void> {
+    this.life.leavesAt = this.#setting.now()
+    try {
+      await this.#work.stop({ grace })
+      await this.queue.close()
+      await this.#peer.stop()
+    } catch (error) {
+      if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#unexpected(error)
+    }
+    this.ended(false)
+  }
+
+  ended(wasKilled: boolean): void {
+    if (!this.#isAlive) return
+    const { life } = this
+    const { handlers, holds } = this.#setting.history
+    life.to = this.#setting.now()
+    life.leavesAt = Math.min(life.leavesAt, life.to)
+    life.wasKilled = wasKilled
+    for (const work of [...handlers, ...holds]) if (work.by === life) work.to = Math.min(work.to, life.to)
+  }
+
+  /** Promises of a killed process can still settle. */
+  get #isAlive(): boolean {
+    return this.life.to === Infinity
+  }
+
+  #unexpected(error: unknown): void {
+    if (this.#isAlive) this.#setting.history.errors.push({ at: this.#setting.now(), message: String(error) })
+  }
+}

@@ -1,0 +1,22 @@
+/** The promises that the search checks. Their sources are the guides on jobs, schedules and locks. */
+export const rules = {
+  errors: 'a program gets only the documented errors',
+  stored: 'each stored job gets an outcome',
+  outcome: 'an outcome tells what happened, and only that of a dead letter changes',
+  cancel: 'a job whose cancel() returned true has the outcome ERR_ABORTED, and is not begun again',
+  repeat: 'a job is begun again only after an error or the end of its worker, and never runs twice at a time',
+  attempts: 'a job is begun at most `attempts` times, and one that was not begun costs no attempt',
+  early: 'a job is not begun before its time',
+  after: 'a job is begun only after its predecessors have succeeded',
+  pause: 'no job of a paused name is begun',
+  limit: 'no more jobs of a name begin than its limit allows',
+  times: 'a schedule gives a job for each of its times, and goes on after faults',
+  overlap: 'with overlap: skip, jobs of a schedule do not run at the same time',
+  lock: 'a lock has one holder at a time, with a rising token',
+  leader: 'without faults there is a leader',
+} as const
+
+export type Rule = keyof typeof rules
+
+/** Counts a check of a rule, and reports a finding unless it holds. */
+export type Check = (rule: Rule, holds: boolean, at: number, message: () => string) => void

@@ -1,0 +1,40 @@
+import { Tally } from '../tally.js'
+import type { History } from './history.js'
+import { JobModel } from './jobmodel.js'
+import { checkLocks } from './lockmodel.js'
+import { operate } from './operator.js'
+import type { Plan, World } from './plan.js'
+import type { Check, Rule } from './rules.js'
+import { checkSchedules } from './schedulemodel.js'
+
+/** The first finding of each broken rule, the earliest first, and what the run has tested. */
+export interface Outcome {
+  readonly findings: readonly { readonly rule: Rule; readonly at: number; readonly message: string }[]
+  readonly tally: Tally
+  readonly history: History
+}
+
+export async function run(plan: Plan): Promise<Outcome> {
+  return judge(plan.world, await operate(plan))
+}
+
+/** Compares a history with the rules. */
+export function judge(world: World, history: History): Outcome {
+  const tally = new Tally()
+  const found = new Map<Rule, Outcome['findings'][number]>()
+  const start = history.lives[0]?.from ?? 0
+  const check: Check = (rule, holds, at, message) => {
+    tally.addAll('checks', { [rule]: 1 })
+    if (!holds && !found.has(rule)) found.set(rule, { rule, at: at - start, message: message() })
+  }
+  for (const { at, message } of history.errors) check('errors', false, at, () => message)
+  new JobModel(world, history, check).check()
+  checkSchedules(history, check)
+  checkLocks(world, history, check)
+  for (const { command } of history.calls) tally.addAll('steps', { [command.op]: 1 })
+  for (const { op } of history.troubles) tally.addAll('faults', { [op]: 1 })
+  for (const { to, wasKilled } of history.lives) {
+    if (to < Infinity) tally.addAll('faults', { [wasKilled ? 'crash' : 'stop']: 1 })
+  }
+  return { findings: [...found.values()].sort((a, b) => a.at - b.at), tally, history }
+}

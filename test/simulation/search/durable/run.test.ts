@@ -1,0 +1,55 @@
+import t from 'tap'
+import type { History, Work } from '../../../../simulation/search/durable/history.js'
+import { operate } from '../../../../simulation/search/durable/operator.js'
+import type { JobStep, Plan } from '../../../../simulation/search/durable/plan.js'
+import type { Rule } from '../../../../simulation/search/durable/rules.js'
+import { judge } from '../../../../simulation/search/durable/run.js'
+
+const usual = { delay: 0, attempts: 2, priority: 0, isKeyed: false, after: [], takesMs: 100, throws: 0, heeds: true }
+const job = (n: number, more: Partial<JobStep> = {}) =>
+  ({ op: 'enqueue', machine: 0, job: n, name: 'a', ...usual, ...more }) as const
+const wait = (ms: number) => ({ op: 'wait', ms }) as const
+const schedule = { op: 'schedule', machine: 0, everyMs: 3_000, missed: 'all', takesMs: 100 } as const
+
+const plan: Plan = {
+  world: { seed: 1, machines: 1, keepMs: 3_600_000, latencyMs: [0, 0], names: { a: 4 }, leads: true },
+  steps: [
+    { ...schedule, id: 'tick', overlap: 'allow' }, { ...schedule, id: 'tock', overlap: 'skip' },
+    job(0), job(1, { delay: 5_000 }), job(2, { delay: 500 }), wait(10),
+    job(3, { after: [0] }), { op: 'cancel', machine: 0, job: 1 }, wait(1_000),
+    { op: 'pause', machine: 0, name: 'a' }, { op: 'limit', machine: 0, name: 'a', perSecond: 1 }, wait(10),
+    job(4), job(5), job(6), wait(1_000), { op: 'resume', machine: 0, name: 'a' },
+  ],
+}
+
+const runOf = (history: History, n: number) => history.handlers.find(({ subject }) => subject === n)!
+const runsOf = (history: History, id: string) => history.handlers.filter(({ subject }) => `${subject}`.includes(id))
+const moved = (work: Work, by: number) => Object.assign(work, { from: work.from + by, to: work.to + by })
+
+/** Each changes a right history as a faulty library would. */
+const planted: Record<Rule, (history: History) => unknown> = {
+  errors: (history) => history.errors.push({ at: 0, message: 'TypeError' }),
+  stored: (history) => history.sightings.splice(history.sightings.findIndex((each) => each.job === 6), 1),
+  outcome: (history) => history.sightings.push({ at: history.endedAt, job: 2, code: 'ERR_ABORTED', value: undefined }),
+  cancel: (history) => history.handlers.push(moved({ ...runOf(history, 0), subject: 1 }, 6_000)),
+  repeat: (history) => history.handlers.push(moved({ ...runOf(history, 2) }, 200)),
+  attempts: (history) => Object.assign(runOf(history, 2), { count: 2 }),
+  early: (history) => moved(runOf(history, 2), -100),
+  after: (history) => moved(runOf(history, 3), -50),
+  pause: (history) => moved(runOf(history, 4), -500),
+  limit: (history) => moved(runOf(history, 6), -1_900) && moved(runOf(history, 5), -950),
+  times: (history) => history.handlers.splice(history.handlers.indexOf(runsOf(history, 'tick')[1]!), 1),
+  overlap: (history) => (runsOf(history, 'tock')[0]!.to += 4_000),
+  lock: (history) => (history.holds[0]!.to += 10_000),
+  leader: (history) => history.holds.splice(1),
+}
+
+t.test('a right history has no finding, and each planted fault breaks its rule', async (t) => {
+  const right = await operate(plan)
+  t.strictSame(judge(plan.world, right).findings, [])
+  for (const [rule, plant] of Object.entries(planted)) {
+    const history = Object.setPrototypeOf(structuredClone(right), Object.getPrototypeOf(right)) as History
+    plant(history)
+    t.strictSame(judge(plan.world, history).findings.map((finding) => finding.rule), [rule])
+  }
+})
