@@ -120,7 +120,7 @@ export class PushInbox {
     // The action continues the trace of its own push, not of the one that frees the slot.
     const scope = new AsyncResource('telepathine:push')
     const begin = (): void => void scope.runInAsyncScope(() => runHandler(push, () => this.#run(push)))
-    push.leaveQueue = this.#board.server.runner.enterJob(this.#requests, begin)
+    push.leaveQueue = this.#board.server.runner.enterJob(this.#requests, false, begin)
     return push.outcome
   }
 
