@@ -4,6 +4,7 @@
  */
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import { rolldown, type OutputChunk, type Plugin } from 'rolldown'
 import { inPage, programs } from './contents.js'
 import { builtins, latin, packages, writePackages } from './plugins.js'
@@ -11,9 +12,10 @@ import { builtins, latin, packages, writePackages } from './plugins.js'
 interface Manifest {
   readonly exports: Readonly<Record<string, string | { readonly default: string }>>
   readonly bin: Readonly<Record<string, string>>
+  readonly inlinedDependencies: Readonly<Record<string, string>>
 }
 
-interface Package { readonly name: string, readonly version: string, readonly license: string }
+interface Package { readonly name: string, readonly version: string, readonly license: string, readonly folder: string }
 
 const root = join(import.meta.dirname, '..')
 const dist = join(root, 'dist')
@@ -47,8 +49,7 @@ const bundle = await rolldown({
   input: Object.fromEntries(entries.map((entry) => [entry, `./${entry}.ts`])),
   platform: 'node',
   transform: { target: 'node20.19' },
-  // the file that tar exports contains other packages, without their licences
-  resolve: { symlinks: false, alias: { tar: join(root, 'node_modules/tar/dist/esm/index.js') } },
+  resolve: { symlinks: false },
   plugins: [pageFiles, packages, builtins, latin],
   logLevel: 'warn',
 })
@@ -65,6 +66,7 @@ const { output } = await bundle.write({
   // as deep as the sources from which `lib/common/packaged.ts` finds the programs
   chunkFileNames: 'lib/common/[name].js',
   comments: false,
+  sourcemap: true,
   minifyInternalExports: false,
   polyfillRequire: false,
   codeSplitting: {
@@ -79,10 +81,15 @@ const { output } = await bundle.write({
 writePackages(dist)
 mkdirSync(join(dist, 'lib/apps'), { recursive: true })
 copyFileSync(join(root, 'lib/apps/shim.cjs'), join(dist, 'lib/apps/shim.cjs'))
-writeFileSync(join(dist, 'licenses.txt'), licenses(output.filter((file) => file.type === 'chunk')))
+const copies = copiedPackages(output.filter((file) => file.type === 'chunk'))
+writeFileSync(join(dist, 'licenses.txt'), copies.map(licenseOf).join('\n'))
+const versions = Object.fromEntries(copies.map(({ name, version }) => [name, version]))
+if (!isDeepStrictEqual(versions, manifest.inlinedDependencies)) {
+  throw new Error(`inlinedDependencies in package.json must name the copies in dist: ${JSON.stringify(versions)}`)
+}
 
-/** The licences of all packages with code in the bundle or in the page. */
-function licenses(chunks: readonly OutputChunk[]): string {
+/** All packages with code in the bundle or in the page. */
+function copiedPackages(chunks: readonly OutputChunk[]): Package[] {
   const folders = new Set(inPage.map((name) => join(root, 'node_modules', name)))
   for (const { modules } of chunks) {
     for (const [id, { renderedLength }] of Object.entries(modules)) {
@@ -90,10 +97,12 @@ function licenses(chunks: readonly OutputChunk[]): string {
       if (folder !== undefined && renderedLength > 0) folders.add(folder)
     }
   }
-  return [...folders].toSorted().map((folder) => {
-    const { name, version, license } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as Package
-    const file = readdirSync(folder).find((each) => /^licen[cs]e/i.test(each))
-    const text = file === undefined ? '' : `\n${readFileSync(join(folder, file), 'utf8').trim()}\n`
-    return `=== ${name} ${version} (${license})\n${text}`
-  }).join('\n')
+  return [...folders].toSorted().map((folder) =>
+    ({ ...JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as Package, folder }))
+}
+
+function licenseOf({ name, version, license, folder }: Package): string {
+  const file = readdirSync(folder).find((each) => /^licen[cs]e/i.test(each))
+  const text = file === undefined ? '' : `\n${readFileSync(join(folder, file), 'utf8').trim()}\n`
+  return `=== ${name} ${version} (${license})\n${text}`
 }

@@ -4,12 +4,10 @@
 export const programs = ['lib/queue/threadmain.ts', 'lib/cli/demo/peer.ts', 'simulation/release.ts']
 
 /**
- * Development dependencies that the build includes in the package, so that users install only the code that runs.
- * Packages that users see, or that read from the network, are ordinary dependencies instead.
+ * Development dependencies that the build copies into the package, because they would bring an install script. All
+ * others are ordinary dependencies, which audits see. `inlinedDependencies` in package.json names each copy.
  */
-export const bundled = [
-  'commander', 'croner', 'json5', 'msgpackr', 'prom-client', 're2js', 'tar',
-]
+export const bundled = ['msgpackr']
 
 /** Those in the page of the dashboard. */
 export const inPage = ['preact', 'uplot']

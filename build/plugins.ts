@@ -7,10 +7,9 @@ import type { Plugin } from 'rolldown'
 type Versions = Readonly<Record<string, string>>
 
 const manifest = JSON.parse(readFileSync(join(import.meta.dirname, '../package.json'), 'utf8')) as {
-  readonly dependencies: Versions, readonly optionalDependencies: Versions, readonly peerDependencies: Versions
+  readonly dependencies: Versions, readonly peerDependencies: Versions
 }
-const { dependencies, optionalDependencies, peerDependencies } = manifest
-const installed = Object.keys({ ...dependencies, ...optionalDependencies, ...peerDependencies })
+const installed = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies })
 
 /**
  * CommonJS packages that are loaded with `require`, because `import` takes several times as long for them. Not all
@@ -27,14 +26,11 @@ export const packages: Plugin = {
   resolveId(name, from, { kind }) {
     if (from?.startsWith('\0')) return { id: name, external: true }
     if (kind === 'require-call' && isBuiltin(name)) return `\0builtin:${name.replace('node:', '')}`
-    // prom-client needs it only for exemplars
-    if (name === '@opentelemetry/api') return '\0nothing'
     const [variable] = Object.entries(required).find(([, each]) => each === name) ?? []
     if (variable !== undefined) return `\0required:${variable}`
     return installed.some((each) => name === each || name.startsWith(`${each}/`)) ? { id: name, external: true } : null
   },
   load(id) {
-    if (id === '\0nothing') return { code: 'module.exports = {}', moduleType: 'js' }
     const [, kind, name] = /^\0(required|builtin):(.*)/.exec(id) ?? []
     if (kind === undefined) return null
     if (kind === 'required') return `export { ${name} as default } from '#packages'`
@@ -50,8 +46,10 @@ export const builtins: Plugin = {
   name: 'builtins',
   renderChunk(code, { name }) {
     if (name !== 'peer' && name !== 'basics') return null
-    return code.replace(/^import (\{.*\}) from ("node:.*");$/gm, (_, names: string, from: string) =>
+    const direct = code.replace(/^import (\{.*\}) from ("node:.*");$/gm, (_, names: string, from: string) =>
       `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${from});`)
+    // no line moves, so the source map stays valid
+    return { code: direct, map: null }
   },
 }
 

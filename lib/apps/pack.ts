@@ -6,7 +6,6 @@ import { Transform, type TransformCallback } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { tmpdir } from 'node:os'
 import { createGzip } from 'node:zlib'
-import { Pack } from 'tar'
 import { stage } from './stage.js'
 
 /** A packed app. */
@@ -47,6 +46,7 @@ export async function packApp(folder: string, { signal }: { readonly signal?: Ab
     const packed = new Counter()
     // times and owners would make equal apps differ
     const settings = { portable: true, noMtime: true, strict: true, noDirRecurse: true, preservePaths: true }
+    const { Pack } = await import('tar')
     const tar = new Pack({ cwd: copy, ...settings })
     for (const path of ordered(files)) tar.add(path)
     tar.end()

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import { Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip } from 'node:zlib'
-import { Parser, type ReadEntry } from 'tar'
+import type { Parser, ReadEntry } from 'tar'
 import { pathFault } from '../files/name.js'
 import { denied, type Manifest } from './manifest.js'
 
@@ -18,9 +18,10 @@ import { denied, type Manifest } from './manifest.js'
  * @throws TelepathineError `ERR_DENIED` with the reason
  */
 export async function unpack(archive: string, folder: string, manifest: Manifest): Promise<void> {
+  const tar = await import('tar')
   await mkdir(folder, { recursive: false, mode: 0o700 })
   try {
-    const unpacking = new Unpacking(folder, manifest)
+    const unpacking = new Unpacking(folder, manifest, new tar.Parser({ strict: true }))
     await pipeline(createReadStream(archive), createGunzip(), unpacking)
     await unpacking.finished()
   } catch (error) {
@@ -39,11 +40,12 @@ class Unpacking extends Writable {
   #bytes = 0
   #files = 0
 
-  constructor(folder: string, manifest: Manifest) {
+  constructor(folder: string, manifest: Manifest, parser: Parser) {
     super()
     this.#folder = folder
     this.#manifest = manifest
-    this.#parser = new Parser({ strict: true, onReadEntry: (entry) => this.#entry(entry) })
+    this.#parser = parser
+    this.#parser.on('entry', (entry: ReadEntry) => this.#entry(entry))
     this.#parser.on('error', (error: Error) => (this.#failure ??= error))
   }
 

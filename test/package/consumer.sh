@@ -27,6 +27,7 @@ locked() {
 }
 npm install --no-audit --no-fund --prefer-offline "$tarball"
 npm ls --all
+node dependencies.mjs
 
 node doors.mjs
 node doors.cjs
