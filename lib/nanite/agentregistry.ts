@@ -75,6 +75,11 @@ export class KnownAgent implements Candidate, Choosable {
     this.timestamp = wall
   }
 
+  /** Shortens the silence by the time in which this process could read no ping. */
+  forgive(ms: number, now: number): void {
+    this.#heardAt = Math.min(now, this.#heardAt + ms)
+  }
+
   isSilent(now: number, timeoutMs: number): boolean {
     return now - this.#heardAt > Math.max(timeoutMs, this.#pingMs) + graceMs
   }
@@ -228,9 +233,12 @@ export class AgentRegistry implements AnnouncementHandlers {
   /** Checks periodically for agents that are silent although their peer is alive. */
   #scheduleCheck(): void {
     const { clock } = this.#port
+    const dueAt = clock.now() + checkMs
     this.#cancelCheck = clock.after(checkMs, () => {
+      const now = clock.now()
       for (const agent of this.agents.values()) {
-        if (agent.isAvailable && agent.isSilent(clock.now(), this.#timeoutMs)) this.#timedOut(agent)
+        agent.forgive(now - dueAt, now)
+        if (agent.isAvailable && agent.isSilent(now, this.#timeoutMs)) this.#timedOut(agent)
       }
       this.#scheduleCheck()
     })

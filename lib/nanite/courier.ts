@@ -1,4 +1,5 @@
 import { afterLong, type Clock } from '../common/clock.js'
+import type { StallWatch } from '../common/stallwatch.js'
 import { outsideHandler } from '../work/handler.js'
 import type { CallError, Dispatcher } from '../work/index.js'
 import type { AgentRegistry, KnownAgent } from './agentregistry.js'
@@ -17,6 +18,7 @@ export const outOfReach: Failure = { code: 'ERR_NO_WORKER', message: 'the agent 
 /** What a {@link Courier} needs from its mapper. */
 export interface CourierParts {
   readonly clock: Clock
+  readonly stalls: StallWatch
   readonly registry: AgentRegistry
   readonly selector: AgentSelector
   /** Pushes have a dispatcher of their own, so that they do not count against the limit of pending requests. */
@@ -178,9 +180,11 @@ export class Courier {
   }
 
   async #call(order: Order, { identity, room }: KnownAgent, accepted: () => void): Promise<void> {
-    const { clock, requests, pushes } = this.#parts
+    const { clock, stalls, requests, pushes } = this.#parts
     const { request, job, settings } = order
     if (request instanceof Error) throw request
+    const recovery = stalls.recovery()
+    if (recovery !== undefined) await recovery
     const now = clock.now()
     order.dueAt ??= now + settings.defaultTimeoutMs
     room.sent(now)

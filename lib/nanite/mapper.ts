@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { awaited } from '../common/clock.js'
+import { StallWatch } from '../common/stallwatch.js'
 import { warnOnce } from '../common/warnings.js'
 import { type PeerPort, portOf } from '../peer/port.js'
 import { TelepathineError } from '../gossip/errors.js'
@@ -47,6 +48,7 @@ export class Mapper {
   readonly #random: Random
   readonly #reporter: Reporter
   readonly #pending: PendingOrders
+  readonly #stalls: StallWatch
   readonly #courier: Courier
   readonly #offline: OfflineQueue<Order>
   readonly #queued: QueuedOrders
@@ -74,8 +76,10 @@ export class Mapper {
       advertised: () => this.#agentsChanged(),
       timedOut: ({ identity }) => this.#notify('timeout', identity) !== false,
     })
+    this.#stalls = new StallWatch(clock)
     this.#courier = new Courier({
       clock,
+      stalls: this.#stalls,
       registry: this.#registry,
       selector: new AgentSelector(this.#random),
       requests: work,
@@ -85,7 +89,13 @@ export class Mapper {
       stranded: (order, agent, failure) => this.#stranded(order, agent, failure),
       reopen: (order) => this.#reopen(order),
     })
-    this.#unobserve = this.#port.observe({ stopping: () => queueMicrotask(() => this.#peerStopped()) })
+    this.#unobserve = this.#port.observe({
+      started: () => this.#stalls.start(),
+      stopping: () => {
+        this.#stalls.stop()
+        queueMicrotask(() => this.#peerStopped())
+      },
+    })
     this.#registry.open()
     this.#isOpen = true
   }
@@ -167,6 +177,7 @@ export class Mapper {
     // A callback below may try to send another request, which must find the mapper stopped.
     await Promise.resolve()
     this.#unobserve()
+    this.#stalls.stop()
     this.#registry.close()
     this.#queued.stop()
     for (const order of this.#offline.stop()) this.#fail(order, '', mapperStopped)

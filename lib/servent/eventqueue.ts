@@ -1,5 +1,6 @@
 import type { Clock } from '../common/clock.js'
 import { SendBuffer } from '../common/sendbuffer.js'
+import type { StallWatch } from '../common/stallwatch.js'
 import { TelepathineError } from '../gossip/errors.js'
 
 /** Largest queue with the batch in transit, in bytes. */
@@ -16,6 +17,7 @@ export interface EventQueueParts {
   /** The name of the peer. */
   readonly name: string
   readonly clock: Clock
+  readonly stalls: StallWatch
   /** Sends events, and resolves when the peer has passed them to its listeners. */
   send(batch: readonly Uint8Array[]): Promise<unknown>
   /** Reports events that may not have arrived. */
@@ -63,6 +65,11 @@ export class EventQueue {
     // Events emitted in the same turn go into the first batch.
     await Promise.resolve()
     while (this.#buffer.hasUnsent && !this.#isPeerGone) {
+      const recovery = this.#parts.stalls.recovery()
+      if (recovery !== undefined) {
+        await recovery
+        continue
+      }
       const batch = this.#buffer.nextBatch(batchBytesMax)
       try {
         await this.#parts.send(batch)

@@ -1,6 +1,7 @@
 import { isIP } from 'node:net'
 import { createDebug } from '../common/debug.js'
 import { describe, refuse } from '../common/arguments.js'
+import { StallWatch } from '../common/stallwatch.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { parseAddress } from '../net/address.js'
 import { type PeerPort, portOf } from '../peer/port.js'
@@ -13,6 +14,7 @@ import { Peer, type PeerParts } from './peer.js'
 import type { Outcome } from './job.js'
 import { JoinWait } from './joinwait.js'
 import { toError } from './safely.js'
+import { snapshot } from './snapshot.js'
 import type { UndeliveredError } from './types.js'
 import { isUid } from './uid.js'
 
@@ -56,6 +58,7 @@ export interface MeshHandlers {
 export class ServentMesh {
   readonly telepathine: Telepathine
   readonly joinWait: JoinWait
+  readonly stalls: StallWatch
   readonly #port: PeerPort
   readonly #handlers: MeshHandlers
   readonly #work: Dispatcher
@@ -75,6 +78,7 @@ export class ServentMesh {
     this.#handlers = handlers
     this.#work = new Dispatcher(telepathine, { maxPending: 1_000_000 })
     this.#port = portOf(telepathine)
+    this.stalls = new StallWatch(this.#port.clock)
     this.joinWait = new JoinWait(this.#port, () => this.#isDiscovering())
   }
 
@@ -91,6 +95,7 @@ export class ServentMesh {
     for (const seed of seeds) telepathine.addPeer(seed)
     await telepathine.start().ready()
     if (this.#isStopped) return
+    this.#off.push(this.#port.observe({ started: () => this.stalls.start(), stopping: () => this.stalls.stop() }))
     this.joinWait.begin([...seeds].filter((seed) => this.#isAwaited(seed)))
     this.#listen('peer:start', (name: string) => {
       this.joinWait.answered()
@@ -153,11 +158,14 @@ export class ServentMesh {
   }
 
   /** Invokes a method of a peer. */
-  invoke(peer: Peer, id: string, method: string, params: readonly unknown[]): Promise<unknown> {
+  async invoke(peer: Peer, id: string, method: string, params: readonly unknown[]): Promise<unknown> {
+    const recovery = this.stalls.recovery()
+    const sent = recovery === undefined ? params : snapshot(params)
+    if (recovery !== undefined) await recovery
     if (this.#peers.get(peer.name) !== peer) {
-      return Promise.reject(new TelepathineError('ERR_PEER_LOST', `${peer.name} (${peer.id}) is gone`))
+      throw new TelepathineError('ERR_PEER_LOST', `${peer.name} (${peer.id}) is gone`)
     }
-    return this.#work.request(service, ['invoke', id, method, params], { target: peer.name })
+    return this.#work.request(service, ['invoke', id, method, sent], { target: peer.name })
   }
 
   /** Delivers the waiting events, and leaves the other servents. The peer of the cluster keeps running. */
@@ -167,6 +175,7 @@ export class ServentMesh {
     this.joinWait.stop()
     await Promise.all([...this.#queues.values()].map((queue) => queue.close()))
     for (const off of this.#off) off()
+    this.stalls.stop()
     for (const peer of this.peers) this.#drop(peer)
     try {
       this.telepathine.delete(idKey)
@@ -216,6 +225,7 @@ export class ServentMesh {
     return new EventQueue({
       name: peer.name,
       clock: this.#port.clock,
+      stalls: this.stalls,
       // Not a push: that is confirmed before the receiver knows the sender, and may drop the events.
       send: (batch) => runHandler(noHandler, () => {
         return this.#work.request(service, ['events', this.#handlers.id, batch], options)

@@ -308,18 +308,20 @@ export class Servent extends EventEmitter {
     return mesh?.joinWait.isActive === true && (this.#seeds.size > 0 || mesh.peers.length === 0)
   }
 
-  /** Runs a worker at all nodes, after this one has joined them. */
+  /** Runs a worker at all nodes, after this one has joined them or recovered from a stall. */
   async #ask(
     worker: Worker, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
   ): Promise<readonly Missing[]> {
-    if (this.#isJoining) return this.#askAfterJoin(worker, params, ttlMs, onOutcome)
     const mesh = this.#mesh
+    if (this.#isJoining || mesh?.stalls.recovery() !== undefined) {
+      return this.#askLater(worker, params, ttlMs, onOutcome)
+    }
     if (mesh === undefined) return askLocally(worker, params, ttlMs, onOutcome)
     const unanswered = mesh.peers.length === 0 ? mesh.joinWait.unanswered : []
     return [...await mesh.ask(worker.name, params, ttlMs, onOutcome), ...unanswered]
   }
 
-  async #askAfterJoin(
+  async #askLater(
     worker: Worker, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
   ): Promise<readonly Missing[]> {
     // The job may yet run in this process alone, where instances keep their classes.
@@ -329,6 +331,7 @@ export class Servent extends EventEmitter {
     const sinceMs = clock.now()
     while (this.#starting !== undefined) await this.#starting
     const mesh = this.#mesh
+    await mesh?.stalls.recovery()
     // Half of the time is left for the nodes that are known.
     const unanswered = mesh?.joinWait.isActive === true ? await mesh.joinWait.wait(ttlMs / 2) : []
     const leftMs = Math.max(1, ttlMs - (clock.now() - sinceMs))

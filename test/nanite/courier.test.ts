@@ -165,3 +165,26 @@ t.test('a push is reported if its frame is lost although the mapper sees no lost
   await sim.run(12_100)
   t.strictSame([sent(), facts(lost)], [['slow'], [['dropped', 'ERR_PEER_LOST', true]]])
 })
+
+t.test('a mapper that stood still sends nothing to an agent that was killed meanwhile', async (t) => {
+  const { cluster, sim, mapper, sent, lost } = await post(1, 2)
+  const asked: ReturnType<typeof cluster.ask>[] = []
+  cluster.peer(2).after(1, () => {
+    for (const i of numbers(20)) mapper.push('/mail/send', i, 'rr')
+    asked.push(...numbers(2).map((i) => cluster.ask('/mock/echo', i, 'rr')))
+  })
+  sim.pause(2, 3_500)
+  sim.crash(0)
+  await sim.run(10_000)
+  t.strictSame(facts(lost), [])
+  t.equal(sorted(sent()), numbers(20).join())
+  t.strictSame(asked.map(({ outcomes }) => outcomes[0]?.results), numbers(2).map((i) => ({ [cluster.name(1)]: i })))
+})
+
+t.test('a mapper that stood still for longer than agent_timeout keeps its agents', async (t) => {
+  const timeout = stub()
+  const { sim } = await post(1, 2, undefined, { callbacks: { timeout } })
+  sim.pause(2, 20_000)
+  await sim.run(25_000)
+  t.equal(timeout.callCount, 0)
+})

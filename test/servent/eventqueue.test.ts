@@ -1,5 +1,6 @@
 import t from 'tap'
 import { systemClock } from '../../lib/common/clock.js'
+import { StallWatch } from '../../lib/common/stallwatch.js'
 import { EventQueue } from '../../lib/servent/eventqueue.js'
 
 /** A queue whose batches the test confirms one by one. */
@@ -10,6 +11,7 @@ function harness() {
   const queue = new EventQueue({
     name: 'b',
     clock: systemClock,
+    stalls: new StallWatch(systemClock),
     send: (batch) => {
       batches.push(batch.map(({ length }) => length))
       return new Promise<void>((resolve, reject) => {

@@ -98,3 +98,27 @@ t.test('changes to an answer after it is given are not sent', async (t) => {
   await nodes.sim.run(100)
   t.strictSame(results, [{ value: { n: 2 } }])
 })
+
+t.test('a servent that stood still holds its events, jobs and invocations back, with their values', async (t) => {
+  const nodes = await Nodes.of(2)
+  const [sender, receiver] = [nodes.servent(0), nodes.servent(1)]
+  const seen: [what: string, value: unknown][] = []
+  receiver.on('n', (_, value) => seen.push(['event', value]))
+  receiver.expose('method', function (value: unknown) {
+    seen.push(['method', value])
+    this.send()
+  })
+  const worker = nodes.workers('job', (index) => (value: unknown) => index === 1 && seen.push(['job', value]))
+  nodes.telepathine(0).after(1, () => {
+    const value = { n: 1 }
+    sender.broadcast('n', value)
+    worker.distribute().run(value)
+    sender.broadcastInvoke('method', [value])
+    value.n = 2
+  })
+  nodes.sim.pause(0, 4_000)
+  await nodes.sim.run(4_050)
+  t.strictSame(seen, [], 'while it reconnects')
+  await nodes.sim.run(1_000)
+  t.strictSame(seen.sort(([a], [b]) => a.localeCompare(b)), ['event', 'job', 'method'].map((what) => [what, { n: 1 }]))
+})
