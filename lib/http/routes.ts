@@ -23,6 +23,8 @@ export interface Route {
    * dashboard must load to explain why its data does not.
    */
   readonly anyHost?: boolean
+  /** Whether OPTIONS gets the answer of GET. HAProxy checks with that method by default. */
+  readonly isHealthCheck?: boolean
   /** Description for `/openapi.json`, as are the next four fields. */
   readonly summary: string
   /** Query parameters. */
@@ -89,11 +91,12 @@ export class Routes {
     for (const { route, pattern, names } of this.#routes) {
       const found = pattern.exec(path)
       if (!found) continue
-      if (route.method === wanted) {
+      if (route.method === wanted || (method === 'OPTIONS' && route.isHealthCheck)) {
         return { route, parameters: new Map(names.map((name, i) => [name, found[i + 1] ?? ''])) }
       }
       allowed.add(route.method)
       if (route.method === 'GET') allowed.add('HEAD')
+      if (route.isHealthCheck) allowed.add('OPTIONS')
     }
     return { allowed: [...allowed] }
   }

@@ -178,6 +178,18 @@ t.test('HEAD of a stream ends, and the connection serves the next request', asyn
   t.match(text, /^HTTP\/1\.1 200[^]*text\/event-stream[^]*HTTP\/1\.1 200/)
 })
 
+t.test('health checks answer OPTIONS without a host, as HAProxy sends it', async t => {
+  const peer = await served(t)
+  const statusOf = async (path: string): Promise<string | undefined> => {
+    const socket = connect(peer.port, '127.0.0.1').setEncoding('utf8')
+    socket.write(`OPTIONS ${path} HTTP/1.0\r\n\r\n`)
+    return (await socket.toArray()).join('').split(' ')[1]
+  }
+  t.strictSame(await Promise.all(['/healthz', '/readyz', '/peers'].map(statusOf)), ['200', '200', '403'])
+  void peer.stop({ drainMS: 600_000 })
+  t.strictSame(await Promise.all(['/healthz', '/readyz'].map(statusOf)), ['200', '503'])
+})
+
 t.test('a draining peer is not ready, but answers until it stops', async t => {
   const peer = await served(t)
   peer.set('key', 1)

@@ -27,6 +27,7 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteParts): Ro
       writes: false,
       open: true,
       anyHost: true,
+      isHealthCheck: true,
       summary: 'Answers 200 while the process is responsive.',
       answer: (exchange) => exchange.json(200, { status: 'ok' }),
     },
@@ -36,6 +37,7 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteParts): Ro
       writes: false,
       open: true,
       anyHost: true,
+      isHealthCheck: true,
       summary: 'Answers 200 while this peer has joined its cluster and accepts work, else 503.',
       answer: (exchange) => {
         const retry = { 'retry-after': '1' }
