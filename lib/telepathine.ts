@@ -15,6 +15,7 @@ import { Gossip, type PeerView } from './gossip/gossip.js'
 import { afterLong, awaited, delayMsMax, systemClock, type Clock } from './common/clock.js'
 import { systemRandom } from './host/entropy.js'
 import { Host } from './host/host.js'
+import type { SeedFunction } from './host/seedaddresses.js'
 import { storedKey } from './peer/names.js'
 import { formatAddress, isLoopback, parseAddress } from './net/address.js'
 import { SocketTransport } from './net/sockets.js'
@@ -102,16 +103,17 @@ export class Telepathine extends Emitter {
   /**
    * @param port for both TCP and UDP, 0 to 65535; 0 takes any free port
    * @param seeds addresses of other peers: `host:port`, `:port` (this machine) or `[v6]:port`. The peer retries them
-   * for as long as it runs, and ignores its own address.
+   * for as long as it runs, and ignores its own address. A host name stands for all of its addresses, and a
+   * {@link SeedFunction} for those that it returns.
    * @throws TelepathineError `ERR_PORT`, `ERR_ADDRESS`, `ERR_OPTION`
    */
-  constructor(port: number, seeds: readonly string[] = [], options: TelepathineOptions = {}) {
+  constructor(port: number, seeds: readonly string[] | SeedFunction = [], options: TelepathineOptions = {}) {
     super()
     if (!Number.isInteger(port) || port < 0 || port > 65_535) {
       throw refuse('port', port, 'an integer from 0 to 65535', 'ERR_PORT')
     }
-    if (!Array.isArray(seeds)) {
-      throw refuse('seeds', seeds, 'an array of addresses', 'ERR_ADDRESS')
+    if (!Array.isArray(seeds) && typeof seeds !== 'function') {
+      throw refuse('seeds', seeds, 'an array of addresses, or a function that returns one', 'ERR_ADDRESS')
     }
     this.#settings = checkOptions(options)
     const { address, bind, addressMap, security, snapshot, gossip, random, transport, http, server } = this.#settings
@@ -161,6 +163,7 @@ export class Telepathine extends Emitter {
       },
       address,
       bind,
+      findsAddress: this.#settings.findsAddress,
       addressMap,
       security,
       snapshot,
@@ -217,7 +220,7 @@ export class Telepathine extends Emitter {
       stream: (given, subscribe) => this.#stream(given, subscribe),
     })
     this.#layers.observe(this.#layers.own(Shared, () => this.#shared))
-    for (const seed of seeds) this.#host.join(seed, this.#name)
+    this.#host.seed(seeds)
     if (this.#settings.emitValueOnHeartBeat) {
       let count = 0
       this.every(gossip.heartbeatIntervalMs, () => {
@@ -227,7 +230,7 @@ export class Telepathine extends Emitter {
     }
   }
 
-  /** Name of this peer: `127.0.0.1:9000`, `[::1]:9000`. With port 0 it is final once the peer has started. */
+  /** Name of this peer: `127.0.0.1:9000`, `[::1]:9000`. With port 0 or `auto` it is final once it has started. */
   get name(): string {
     return this.#name
   }
@@ -239,7 +242,7 @@ export class Telepathine extends Emitter {
 
   /** Host under which other peers reach this one. */
   get address(): string {
-    return this.#settings.address
+    return this.#settings.findsAddress ? parseAddress(this.#name).host : this.#settings.address
   }
 
   /** Port for TCP and UDP; 0 until the system has assigned one. */
@@ -834,7 +837,7 @@ export interface TelepathineEvents {
   'events:missed': [peer: string, count: number]
   /** Most of the backlog has been sent: `set` and `say` return true again. */
   drain: []
-  /** Binding failed, a handler threw, or a socket or the snapshot file failed. */
+  /** Binding failed, a handler threw, or a socket, the snapshot file or the seed function failed. */
   error: [error: Error]
 }
 

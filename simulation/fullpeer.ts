@@ -1,3 +1,4 @@
+import type { SeedFunction } from '../lib/host/seedaddresses.js'
 import type { Notice } from '../lib/gossip/effects.js'
 import type { PeerView } from '../lib/gossip/gossip.js'
 import { checkStopOptions, type TelepathineOptions } from '../lib/peer/options.js'
@@ -17,7 +18,7 @@ export class FullPeer implements SimulatedPeer {
   readonly index: number
   readonly name: string
   readonly #world: World
-  readonly #seeds: readonly string[]
+  readonly #seeds: readonly string[] | SeedFunction
   readonly #options: TelepathineOptions
   readonly #releaseOf: ReleaseOf
   #release: Release
@@ -32,7 +33,8 @@ export class FullPeer implements SimulatedPeer {
   epoch = 0
 
   constructor(
-    world: World, seeds: readonly string[], options: TelepathineOptions, releaseOf: ReleaseOf = () => present,
+    world: World, seeds: readonly string[] | SeedFunction, options: TelepathineOptions,
+    releaseOf: ReleaseOf = () => present,
   ) {
     this.#world = world
     this.machine = world.addMachine()

@@ -51,8 +51,8 @@ export function peer(program: Command): void {
   const command = program
     .command('peer')
     .description('run a peer, until Ctrl-C')
-    .argument('<host:port>', 'address for other peers; port 0 selects a free one', peerAddress)
-    .argument('[seed...]', 'addresses of other peers, host:port each, tried until they answer')
+    .argument('<host:port>', 'address for other peers; host auto finds it, port 0 selects a free one', peerAddress)
+    .argument('[seed...]', 'addresses of other peers, host:port each; a name stands for all of its addresses')
     .option('--bind <host>', 'address on which the peer listens (default: <host>)')
     .option('--network <key>', 'key of a closed cluster (can be repeated: the first encrypts, all decrypt)', repeatable)
     .option('--cluster <name>', 'name of the cluster; peers connect only within it')

@@ -204,7 +204,7 @@ export class Gossip {
     this.#random = random
     this.#signatureProvider = provider
     this.#own = new KeySpace('', config, this.#expiry, this.#listener, provider !== undefined)
-    this.#seeds = new Seeds(() => this.#runningOrThrow.mesh)
+    this.#seeds = new Seeds(() => this.#runningOrThrow.mesh, config.forgetAfterMs)
   }
 
   /** Own name; empty before the first start. */
@@ -385,11 +385,20 @@ export class Gossip {
     this.#running = this.#leaving = undefined
   }
 
-  /** Adds a seed, which is contacted until it answers. Returns false for a known seed and for the own address. */
-  join(address: string): boolean {
-    const isNew = address !== this.name && this.#seeds.add(address)
+  /**
+   * Adds a seed, which is contacted until it answers. Returns false for a known seed and for the own address.
+   *
+   * @param isAdded whether it may be contacted less often after a long silence
+   */
+  join(address: string, isAdded = false): boolean {
+    const isNew = address !== this.name && this.#seeds.add(address, isAdded)
     if (isNew && this.#running?.mesh.liveCount === 0) this.#running.joining.start()
     return isNew
+  }
+
+  /** Announces, before the start, that {@link Gossip.listSeed} will bring the addresses of a function. */
+  expectSeedFunction(): void {
+    this.#seeds.hasFunction = true
   }
 
   /** Sets the addresses that a seed stands for, until `leave`. Those that are not live members are contacted. */
@@ -419,7 +428,7 @@ export class Gossip {
 
   /** Whether the peer behind a seed is known and alive. */
   isJoined(address: string): boolean {
-    return this.#running !== undefined && this.#seeds.isJoined(address)
+    return this.#running !== undefined && (this.#seeds.isJoined(address) || this.#running.listedSeeds.isJoined(address))
   }
 
   // ---- input
@@ -558,7 +567,9 @@ export class Gossip {
     this.#running.tables.disconnected(peer)
     liveness.streamReplaced(peer)
     const seed = how === 'closed' ? undefined : listedSeeds.blamedFor(peer)
-    if (seed !== undefined && this.#seeds.has(seed) && !this.#seeds.isJoined(seed)) antiEntropy.probe(peer, now)
+    const isMissed = seed !== undefined &&
+      (this.#seeds.has(seed) ? !this.#seeds.isJoined(seed) : listedSeeds.isMissed(seed))
+    if (isMissed) antiEntropy.probe(peer, now)
     const member = mesh.named(peer)
     if (member === undefined) return
     const contact = member.editContact()

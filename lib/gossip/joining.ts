@@ -119,7 +119,9 @@ export class Joining {
   /** Whether a seed may still turn out to be a peer. */
   get awaitsSeeds(): boolean {
     if (this.#hasJoined) return false
-    return this.#firstAnswerAt < Infinity || this.#parts.seeds.addresses().some((seed) => this.#isOpen(seed))
+    const isOpen = (address: string): boolean => this.#isOpen(address)
+    if (this.#parts.seeds.hasFunction && (this.isLookingUp || this.#ownAddresses().some(isOpen))) return true
+    return this.#firstAnswerAt < Infinity || this.#parts.seeds.addresses().some(isOpen)
   }
 
   /** What a newcomer that asks this peer must know. */

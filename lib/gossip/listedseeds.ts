@@ -8,6 +8,9 @@ const redialMs = 5_000
 const roundMs = 250
 const roundDialsMax = 3
 
+/** The seed that lists the addresses of a function. It is no address, and is never dialled. */
+export const functionSeed = 'the seed function'
+
 interface ListedAddress {
   /** The seed that lists it. */
   seed: string
@@ -27,6 +30,7 @@ export class ListedSeeds {
   /** The addresses of all lists, in the order in which they have their turn. */
   #addresses = new Map<string, ListedAddress>()
   #nextRound = Infinity
+  #dialsMax = roundDialsMax
 
   constructor(mesh: Mesh, random: Random) {
     this.#mesh = mesh
@@ -48,6 +52,11 @@ export class ListedSeeds {
     }
     // The seed itself is contacted first. Each further peer that answers a newcomer would send it all logs again.
     if (added.length > 0) this.#nextRound = Math.min(this.#nextRound, now + roundMs)
+    // A function cannot be contacted, so one of its addresses goes first.
+    if (seed === functionSeed && former.size === 0 && added.length > 0) {
+      this.#nextRound = now
+      this.#dialsMax = 1
+    }
   }
 
   /** All addresses, except those of a seed that is the name of a peer. */
@@ -59,6 +68,12 @@ export class ListedSeeds {
     return this.#addresses.has(address)
   }
 
+  /** Whether a function lists an address that is not a live member. */
+  isMissed(address: string): boolean {
+    const listed = this.#addresses.get(address)
+    return listed?.seed === functionSeed && !this.#isMember(address, listed)
+  }
+
   /**
    * The seed that a failed dial of an address counts against. A seed that lists this peer too fails whenever the peer
    * reaches itself. So for such a seed only the dials of its single addresses count.
@@ -67,7 +82,7 @@ export class ListedSeeds {
     const listsSelf = (seed: string): boolean => this.#lists.get(seed)?.includes(this.#mesh.self.name) === true
     if (listsSelf(address)) return undefined
     const seed = this.#addresses.get(address)?.seed
-    return seed !== undefined && listsSelf(seed) ? seed : address
+    return seed !== undefined && seed !== functionSeed && listsSelf(seed) ? seed : address
   }
 
   get nextWake(): number {
@@ -81,7 +96,7 @@ export class ListedSeeds {
     let next = isReceiving ? now : now + redialMs
     for (const [address, listed] of isReceiving ? [] : this.#addresses) {
       if (this.#isMember(address, listed)) continue
-      if (listed.dueAt <= now && due.length < roundDialsMax) due.push(address)
+      if (listed.dueAt <= now && due.length < this.#dialsMax) due.push(address)
       else next = Math.min(next, listed.dueAt)
     }
     for (const address of due) {
@@ -90,6 +105,7 @@ export class ListedSeeds {
       this.#addresses.delete(address)
       this.#addresses.set(address, listed)
     }
+    this.#dialsMax = roundDialsMax
     this.#nextRound = this.#addresses.size === 0 ? Infinity : Math.max(next, now + roundMs)
     return due
   }
@@ -98,6 +114,12 @@ export class ListedSeeds {
   answered(address: string, peer: Member): void {
     const listed = this.#addresses.get(address)
     if (listed !== undefined) listed.peer = peer
+  }
+
+  /** Whether a listed address is a live member. */
+  isJoined(address: string): boolean {
+    const listed = this.#addresses.get(address)
+    return listed !== undefined && this.#isMember(address, listed)
   }
 
   /** A seed that is the name of a live peer stands for that peer alone. */

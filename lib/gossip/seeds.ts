@@ -2,6 +2,8 @@ import type { Mesh } from './mesh.js'
 
 const retryMsMin = 50
 const retryMsMax = 1_000
+/** An added seed that has been silent for this long, or for `forgetAfterMs`, has departed. */
+const departedMs = 60_000
 
 interface Seed {
   readonly address: string
@@ -9,11 +11,15 @@ interface Seed {
   peer: string | undefined
   nextAt: number
   pauseMs: number
+  /** Whether it was added later, or comes from a former incarnation. Such seeds pile up as peers come and go. */
+  readonly isAdded: boolean
+  /** The first dial without an answer since; Infinity if there is none. */
+  silentSince: number
 }
 
 /**
  * Addresses to join through. A seed is contacted until it answers, with growing pauses. It is contacted again when its
- * peer has stopped.
+ * peer has stopped. Added seeds that have departed take turns, so that together they cost as much as one.
  */
 export class Seeds {
   readonly #mesh: () => Mesh
@@ -22,14 +28,27 @@ export class Seeds {
   #nextDue = Infinity
   /** Whether the peers of all seeds were alive at the last check. Then nothing is due until a member stops. */
   #isJoined = false
+  readonly #departedMs: number
+  /** When the next departed seed has its turn. */
+  #nextTurn = -Infinity
+  /** Whether a function lists further addresses. It counts as one seed. */
+  hasFunction = false
 
-  constructor(mesh: () => Mesh) {
+  constructor(mesh: () => Mesh, forgetAfterMs = Infinity) {
     this.#mesh = mesh
+    this.#departedMs = Math.min(departedMs, forgetAfterMs)
   }
 
-  add(address: string): boolean {
-    if (this.#seeds.has(address)) return false
-    this.#seeds.set(address, { address, peer: undefined, nextAt: -Infinity, pauseMs: retryMsMin })
+  /** Returns false for a known seed. If that has departed, it is contacted once a second again. */
+  add(address: string, isAdded = false): boolean {
+    const known = this.#seeds.get(address)
+    if (known !== undefined) {
+      known.silentSince = Infinity
+      return false
+    }
+    this.#seeds.set(address, {
+      address, peer: undefined, nextAt: -Infinity, pauseMs: retryMsMin, isAdded, silentSince: Infinity,
+    })
     this.#nextDue = -Infinity
     this.#isJoined = false
     return true
@@ -41,6 +60,7 @@ export class Seeds {
       seed.peer = undefined
       seed.nextAt = now
       seed.pauseMs = retryMsMin
+      seed.silentSince = Infinity
     }
     if (this.#seeds.size > 0) this.#nextDue = now
     this.#isJoined = false
@@ -51,7 +71,7 @@ export class Seeds {
   }
 
   get size(): number {
-    return this.#seeds.size
+    return this.#seeds.size + Number(this.hasFunction)
   }
 
   get nextWake(): number {
@@ -64,16 +84,28 @@ export class Seeds {
     if (now < this.nextWake) return due
     this.#nextDue = Infinity
     this.#isJoined = true
+    let longestWaiting: Seed | undefined
     for (const seed of this.#seeds.values()) {
       const isLive = this.#isLive(seed.peer ?? seed.address)
+      this.#isJoined &&= isLive
+      seed.silentSince = isLive ? Infinity : Math.min(seed.silentSince, now)
+      if (seed.isAdded && now >= seed.silentSince + this.#departedMs) {
+        if (seed.nextAt < (longestWaiting?.nextAt ?? Infinity)) longestWaiting = seed
+        continue
+      }
       if (now >= seed.nextAt) {
         seed.nextAt = now + seed.pauseMs
         seed.pauseMs = Math.min(retryMsMax, seed.pauseMs * 2)
         if (!isLive) due.push(seed.address)
       }
-      this.#isJoined &&= isLive
       this.#nextDue = Math.min(this.#nextDue, seed.nextAt)
     }
+    if (longestWaiting === undefined) return due
+    if (now >= this.#nextTurn) {
+      this.#nextTurn = longestWaiting.nextAt = now + retryMsMax
+      due.push(longestWaiting.address)
+    }
+    this.#nextDue = Math.min(this.#nextDue, this.#nextTurn)
     return due
   }
 
@@ -97,5 +129,6 @@ export class Seeds {
     if (seed === undefined) return
     seed.peer = peer
     seed.pauseMs = retryMsMax
+    seed.silentSince = Infinity
   }
 }

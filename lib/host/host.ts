@@ -4,13 +4,17 @@ import { channels } from '../diagnostics.js'
 import type { Notice, Send } from '../gossip/effects.js'
 import { TelepathineError } from '../gossip/errors.js'
 import type { Gossip } from '../gossip/gossip.js'
+import { functionSeed } from '../gossip/listedseeds.js'
 import { isGossip, kindName } from '../gossip/message.js'
 import { formatAddress } from '../net/address.js'
+import { Certificates } from '../net/certificates.js'
 import type {
   LinkDown, OpenOptions, PortServer, Security, Transport, TransportHandlers,
 } from '../net/transport.js'
 import { awaited, type Clock } from '../common/clock.js'
-import { SeedAddresses } from './seedaddresses.js'
+import { findOwnAddress } from './autoaddress.js'
+import { SeedAddresses, type SeedFunction } from './seedaddresses.js'
+import { SeedCalls } from './seedcalls.js'
 import { SeedLookups } from './seedlookups.js'
 import { Snapshot } from './snapshot.js'
 
@@ -28,6 +32,8 @@ export interface HostParts {
   readonly owner: HostHandlers
   readonly address: string
   readonly bind: string
+  /** Whether the first start finds the address. A `bind` that equals `address` follows it. */
+  readonly findsAddress?: boolean
   readonly addressMap: Readonly<Record<string, string>>
   readonly security: Security | undefined
   readonly snapshot: string | undefined
@@ -45,7 +51,7 @@ export interface HostHandlers {
   drained(peer: string): void
   /** Data or a connection was refused, and counted. */
   rejected(from: string, reason: string): void
-  /** A socket or the snapshot file failed, and the operator must act. */
+  /** A socket, the snapshot file or the seed function failed, and the operator must act. */
   failed(error: Error): void
   /** A connection speaks HTTP; see {@link TransportHandlers.http}. */
   http?(socket: Socket, head: Uint8Array): void
@@ -73,6 +79,9 @@ export class Host {
   readonly #connected = new Set<string>()
   /** Set while the peer runs. */
   #lookups: SeedLookups | undefined
+  #calls: SeedCalls | undefined
+  /** The address that the first start has found. */
+  #foundAddress: string | undefined
   #running = false
   #incarnation = 0
   /** Live peers when they were last known, to rejoin through. */
@@ -94,6 +103,12 @@ export class Host {
       : new Snapshot(snapshot, clock, content, (error) => owner.failed(error))
   }
 
+  /** Sets the seeds that the peer was made with. */
+  seed(seeds: readonly string[] | SeedFunction): void {
+    this.#seeds.give(seeds)
+    if (this.#seeds.hasFunction) this.#parts.gossip.expectSeedFunction()
+  }
+
   /** Adds an address to join through. Returns false if it is our own or that of a known peer. */
   join(seed: unknown, name: string): boolean {
     const address = this.#seeds.add(seed)
@@ -103,7 +118,7 @@ export class Host {
     if (state === 'alive' || state === 'suspect') return false
     if (!this.#running) return true
     // A peer that has stopped may run again, and know no other.
-    const added = this.#parts.gossip.join(address)
+    const added = this.#parts.gossip.join(address, true)
     this.kick()
     return added && state === undefined
   }
@@ -112,10 +127,14 @@ export class Host {
    * Opens the transport and joins the cluster. Resolves with the peer's name. If it rejects, nothing stays open.
    *
    * @throws the system's error if the port cannot be bound
-   * @throws TelepathineError `ERR_OPTION` for a snapshot of a later release, `ERR_STOPPED` if `signal` aborts
+   * @throws TelepathineError `ERR_OPTION` for a snapshot of a later release, `ERR_ADDRESS` if it finds no address,
+   * `ERR_STOPPED` if `signal` aborts
    */
   async start(port: number, signal: AbortSignal): Promise<string> {
-    const { gossip, transport, clock, address, bind, addressMap, security } = this.#parts
+    const { gossip, transport, clock, addressMap, security } = this.#parts
+    if (this.#parts.findsAddress) this.#foundAddress ??= await this.#findAddress(port, signal)
+    const address = this.#foundAddress ?? this.#parts.address
+    const bind = this.#parts.bind === this.#parts.address ? address : this.#parts.bind
     await this.#nextIncarnation()
     const { cluster, udp, maxDatagramBytes, maxFrameBytes } = gossip.config
     const limits = { maxDatagramBytes, maxFrameBytes }
@@ -133,27 +152,52 @@ export class Host {
     log('%s begins incarnation %d', name, this.#incarnation)
     this.#running = true
     gossip.start(name, this.#incarnation, clock.now())
-    for (const seed of new Set([...this.#seeds.of(name), ...this.#knownPeers])) gossip.join(seed)
+    for (const seed of new Set([...this.#seeds.of(name), ...this.#knownPeers])) {
+      gossip.join(seed, !this.#seeds.isGiven(seed))
+    }
     this.#followSeeds(name)
     this.#perform()
     return name
   }
 
+  async #findAddress(port: number, signal: AbortSignal): Promise<string> {
+    const { transport, clock, bind, security } = this.#parts
+    const address = await findOwnAddress({ seeds: this.#seeds, transport, clock, bind, port, signal })
+    if (security instanceof Certificates) security.assign(address)
+    return address
+  }
+
   #followSeeds(name: string): void {
-    const { gossip, transport, clock } = this.#parts
+    const { gossip, transport, clock, owner } = this.#parts
+    const busy = { names: false, function: false }
+    const setBusy = (kind: keyof typeof busy) => (isBusy: boolean): void => {
+      busy[kind] = isBusy
+      gossip.isLookingUp = busy.names || busy.function
+    }
+    const found = (seed: string, addresses: readonly string[]): void => {
+      gossip.listSeed(seed, addresses, clock.now())
+      this.#arm()
+    }
     this.#lookups = new SeedLookups({
       name,
       seeds: this.#seeds,
       transport,
       clock,
       isLive: (peer) => gossip.peer(peer)?.state === 'alive',
-      busy: (isBusy) => (gossip.isLookingUp = isBusy),
-      found: (seed, addresses) => {
-        gossip.listSeed(seed, addresses, clock.now())
-        this.#arm()
-      },
+      busy: setBusy('names'),
+      found,
     })
     for (const seed of this.#seeds.of(name)) this.#lookups.follow(seed)
+    if (!this.#seeds.hasFunction) return
+    this.#calls = new SeedCalls({
+      name,
+      seeds: this.#seeds,
+      clock,
+      busy: setBusy('function'),
+      found: (addresses) => found(functionSeed, addresses),
+      failed: (error) => owner.failed(error),
+    })
+    this.#calls.start()
   }
 
   /**
@@ -179,7 +223,8 @@ export class Host {
     this.#perform()
     this.#running = false
     this.#lookups?.stop()
-    this.#lookups = undefined
+    this.#calls?.stop()
+    this.#lookups = this.#calls = undefined
     this.#cancelSoon?.()
     this.#cancelTimer?.()
     this.#cancelSoon = this.#cancelTimer = undefined
@@ -236,9 +281,9 @@ export class Host {
     await this.#snapshot?.flush()
   }
 
-  /** Addresses to join through, except our own. */
+  /** Addresses to join through, except our own. They include those that the seed function lists. */
   seeds(): string[] {
-    return this.#seeds.of(this.#parts.gossip.name)
+    return [...new Set([...this.#seeds.of(this.#parts.gossip.name), ...this.#calls?.listed ?? []])]
   }
 
   #peersToRejoin(): readonly string[] {

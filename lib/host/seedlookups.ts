@@ -7,8 +7,8 @@ import type { SeedAddresses } from './seedaddresses.js'
 
 const log = createDebug('telepathine:host')
 
-/** Time between two look-ups of a host name. */
-const lookEveryMs = 5_000
+/** Time between two look-ups of a host name, and between two calls of the seed function. */
+export const lookEveryMs = 5_000
 
 /** What {@link SeedLookups} use of their host. */
 export interface SeedLookupParts {

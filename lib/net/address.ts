@@ -61,6 +61,11 @@ export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1'
 }
 
+/** Whether a canonical host means all addresses of a machine. */
+export function isUnspecified(host: string): boolean {
+  return host === '0.0.0.0' || host === '::'
+}
+
 /**
  * Returns a function that rewrites addresses before they are dialled. Entries map a host to a host, or `host:port` to
  * `host:port`; the latter take precedence. Each address is rewritten once, not repeatedly.

@@ -1,5 +1,6 @@
 import { constants, createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
 import { createSecureContext, type SecureContextOptions } from 'node:tls'
+import { TelepathineError } from '../gossip/errors.js'
 import { certificateBytesMax } from '../gossip/signatureprovider.js'
 import { familyOf } from './address.js'
 
@@ -15,7 +16,9 @@ export interface CertificateOptions {
 
 /** The certificates of one peer. Printing it reveals no private key. */
 export class Certificates {
-  readonly #address: string
+  /** Undefined until a peer with `address: 'auto'` has found it. */
+  #address: string | undefined
+  #own!: X509Certificate
   #context!: SecureContextOptions
   #authority = ''
   #authorities: readonly X509Certificate[] = []
@@ -23,18 +26,27 @@ export class Certificates {
   #key!: KeyObject
 
   /** @throws Error that explains what is wrong, without secrets */
-  constructor(options: CertificateOptions, address: string) {
+  constructor(options: CertificateOptions, address: string | undefined) {
     this.#address = address
     this.replace(options)
+  }
+
+  /**
+   * Sets the address that the peer has found.
+   * @throws TelepathineError `ERR_OPTION` if the certificate is not valid for it
+   */
+  assign(address: string): void {
+    if (!covers(this.#own, address)) {
+      throw new TelepathineError('ERR_OPTION', `option tls: ${mismatch(this.#own, address)}, which address auto found`)
+    }
+    this.#address = address
   }
 
   /** Replaces all certificates. Throws as the constructor does, and changes nothing then. */
   replace(options: CertificateOptions): void {
     const [cert, key, ca] = [options.cert, options.key, options.ca].map((pem) => Buffer.from(pem))
     const own = new X509Certificate(cert!)
-    if (!covers(own, this.#address)) {
-      throw new Error(`cert is valid for ${own.subjectAltName ?? 'no host'}, not for ${this.#address}`)
-    }
+    if (this.#address !== undefined && !covers(own, this.#address)) throw new Error(mismatch(own, this.#address))
     const authorities = split(ca!)
     if (!authorities.some((each) => each.ca)) throw new Error('ca is not the certificate of an authority')
     const chain = pack(split(cert!))
@@ -46,6 +58,7 @@ export class Certificates {
     const context = { cert, key, ca, minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', secureOptions } as const
     // Throws if the key does not match, or OpenSSL refuses the certificates for another reason.
     createSecureContext(context)
+    this.#own = own
     this.#context = context
     this.#authority = ca!.toString('base64')
     this.#authorities = authorities
@@ -77,6 +90,10 @@ export class Certificates {
   get key(): KeyObject {
     return this.#key
   }
+}
+
+function mismatch(certificate: X509Certificate, address: string): string {
+  return `cert is valid for ${certificate.subjectAltName ?? 'no host'}, not for ${address}`
 }
 
 /** Splits a PEM text into its certificates. Other text is tried as a single certificate. */

@@ -59,7 +59,6 @@ export class ServerNetwork implements BatchTarget {
   readonly #settings: ServerSettings
   readonly #handlers: NetworkHandlers
   readonly #session: Session = { id: randomUUID(), since: Date.now(), counts: true }
-  readonly #host: string
   readonly #peer: Telepathine
   #discovery: Discovery | undefined
   /** The other servers, by peer name. Bounded by the number of known peers. */
@@ -84,7 +83,6 @@ export class ServerNetwork implements BatchTarget {
     const { host, port } = listen === undefined ? { host: firstAddress(), port: 0 } : parseAddress(listen)
     this.#settings = settings
     this.#handlers = handlers
-    this.#host = host
     this.#peer = new Telepathine(port, settings.seeds, {
       address: host,
       cluster: settings.cluster,
@@ -162,9 +160,9 @@ export class ServerNetwork implements BatchTarget {
       this.#peer.addPeer(address)
     }
     try {
-      this.#discovery = await Discovery.open({ group: addr, port, host: this.#host, network, beacon, found })
+      this.#discovery = await Discovery.open({ group: addr, port, host: own.host, network, beacon, found })
     } catch (error) {
-      log('no multicast on %s: %s', this.#host, error)
+      log('no multicast on %s: %s', own.host, error)
       if (seeds.length === 0) this.#handlers.failed(error as Error)
     }
   }

@@ -1,4 +1,3 @@
-import { networkInterfaces } from 'node:os'
 import { Server as TLSServer } from 'node:tls'
 import { defaultConfig, keyBytesMax, type GossipConfig } from '../gossip/config.js'
 import { refuse } from '../common/arguments.js'
@@ -10,9 +9,10 @@ import {
   checkChoice, checkFlag, checkInteger, checkNumber, checkText, checkTexts, OptionReader,
 } from '../common/options.js'
 import { checkDuration, tolerateDuration } from '../common/times.js'
-import { addressLookup, familyOf, isLoopback, parseHost } from '../net/address.js'
+import { addressLookup, familyOf, isLoopback, isUnspecified, parseHost } from '../net/address.js'
 import { type CertificateOptions, Certificates } from '../net/certificates.js'
 import { Keyring } from '../net/keyring.js'
+import { localAddresses } from '../net/localaddresses.js'
 import { sealBytes } from '../net/seal.js'
 import type { Security, Transport } from '../net/transport.js'
 import { stampBytes } from './stamps.js'
@@ -29,6 +29,9 @@ export interface TelepathineOptions {
   /**
    * Host under which other peers reach this one. Host and port are the peer's name. Default `127.0.0.1`, which other
    * machines cannot reach. In a cluster of several machines, set this machine's address in their network.
+   *
+   * `auto` finds it at the first start: the local address that the seeds list, otherwise the source of the route to one
+   * of them. It needs `network` or `tls`. If there is none within 30 s, `ready()` rejects with `ERR_ADDRESS`.
    */
   address?: string
   /**
@@ -199,6 +202,8 @@ export interface Settings {
   readonly maxValueBytes: number
   readonly address: string
   readonly bind: string
+  /** With `address: 'auto'`. That word then stands in `address`, and by default in `bind`. */
+  readonly findsAddress: boolean
   readonly addressMap: Readonly<Record<string, string>>
   readonly security: Security | undefined
   readonly emitValueOnHeartBeat: boolean
@@ -266,11 +271,13 @@ export function checkOptions(given: TelepathineOptions = {}): Settings {
   checkInteger('option maxValueBytes', maxValueBytes, 16, valueMax)
   checkText('option cluster', cluster, 255)
   const transport = withMethods('transport', options.transport, ['open', 'sendDatagram', 'sendFrame', 'close'])
-  const security = checkSecurity(options, cluster, address)
+  const findsAddress = options.address === 'auto'
+  const security = checkSecurity(options, cluster, findsAddress ? undefined : address)
   if (security !== undefined && transport !== undefined && transport.renew === undefined) {
     throw new TelepathineError('ERR_OPTION', 'options network and tls are for sockets, not for the transport given')
   }
-  const host = bind === undefined ? bindFor(address) : parseHost(checkText('option bind', bind))
+  const defaultBind = (): string => (findsAddress ? address : bindFor(address))
+  const host = bind === undefined ? defaultBind() : parseHost(checkText('option bind', bind))
   const settings: Settings = {
     gossip: Object.freeze({
       ...defaultConfig,
@@ -299,6 +306,7 @@ export function checkOptions(given: TelepathineOptions = {}): Settings {
     maxValueBytes,
     address,
     bind: host,
+    findsAddress,
     http: checkHTTP(options.http ?? false, address, options.server !== undefined),
     addressMap,
     security,
@@ -408,8 +416,13 @@ export function checkCertificates<T>(tls: unknown, use: (options: CertificateOpt
   }
 }
 
-function checkSecurity(options: TelepathineOptions, cluster: string, address: string): Security | undefined {
+/** @param address undefined if the peer finds it at its start */
+function checkSecurity(options: TelepathineOptions, cluster: string, address?: string): Security | undefined {
   const { network, tls } = options
+  if (address === undefined && network === undefined && tls === undefined) {
+    const reason = 'it may find an address that strangers can reach; `telepathine keygen` creates a key for network'
+    throw new TelepathineError('ERR_OPTION', `option address auto needs network or tls, got neither: ${reason}`)
+  }
   if (network !== undefined && tls !== undefined) {
     throw new TelepathineError('ERR_OPTION', 'options must have network or tls, got both')
   }
@@ -509,13 +522,6 @@ function encodeMetadata(metadata: unknown): Uint8Array {
  * and IPv6, and a socket bound to `::` accepts both.
  */
 function bindFor(address: string): string {
-  if (isLoopback(address)) return address
-  const own = Object.values(networkInterfaces()).flatMap((entries) => entries ?? [])
-  if (own.some((entry) => parseHost(entry.address.replace(/%.*/, '')) === address)) return address
+  if (isLoopback(address) || localAddresses.all().includes(address)) return address
   return familyOf(address) === 4 ? '0.0.0.0' : '::'
-}
-
-/** Whether a canonical host means all addresses of a machine. */
-export function isUnspecified(host: string): boolean {
-  return host === '0.0.0.0' || host === '::'
 }

@@ -29,6 +29,24 @@ t.test('a new seed is due at once, then after growing pauses of up to a second',
   t.equal(seeds.nextWake, 5_550)
 })
 
+t.test('added seeds that have been silent for a minute share one dial a second', async (t) => {
+  const { seeds } = setting()
+  const added = Array.from({ length: 20 }, (_, i) => nameOf(i + 1))
+  for (const address of added) seeds.add(address, true)
+  seeds.add('given:9000')
+  const dials = (start: number, end: number): string[] => {
+    const all: string[] = []
+    for (let now = start; now < end; now = seeds.nextWake) all.push(...seeds.due(now))
+    return all
+  }
+  dials(0, 70_000)
+  const late = dials(seeds.nextWake, 90_000)
+  t.strictSame(late.filter((each) => each !== 'given:9000').sort(), added.toSorted())
+  t.equal(late.length, 40, 'the given seed keeps its pace')
+  seeds.add(nameOf(1), true)
+  t.ok(dials(seeds.nextWake, 95_000).filter((each) => each === nameOf(1)).length >= 4, 'one that is added again')
+})
+
 t.test('a seed is added once', async (t) => {
   const { seeds } = setting()
   t.ok(seeds.add('elsewhere:9000'))

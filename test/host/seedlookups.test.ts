@@ -1,50 +1,8 @@
 import t from 'tap'
-import type { TelepathineOptions } from '../../lib/index.js'
 import { SeedAddresses } from '../../lib/host/seedaddresses.js'
 import { SeedLookups } from '../../lib/host/seedlookups.js'
-import { FullPeer } from '../../simulation/fullpeer.js'
 import { World } from '../../simulation/world.js'
-
-/** Peers with one host name as their only seed. */
-class Service {
-  readonly world: World
-  readonly peers: FullPeer[] = []
-  #hasRun = false
-
-  constructor(count: number, seed: number, options: TelepathineOptions = {}) {
-    this.world = new World({ seed })
-    this.add('peers:9000', count, options)
-    this.list(...this.peers.keys())
-  }
-
-  add(seed: string, count: number, options: TelepathineOptions = {}): void {
-    for (let i = 0; i < count; i++) this.peers.push(new FullPeer(this.world, [seed], options))
-    for (const { machine } of this.peers) machine.beforeRun = () => (this.#hasRun = true)
-  }
-
-  list(...machines: number[]): void {
-    this.world.network.setName('peers', machines)
-  }
-
-  start(...machines: number[]): void {
-    for (const index of machines) this.peers[index]?.peer.start()
-  }
-
-  async run(ms: number): Promise<void> {
-    const { time } = this.world
-    const untilUs = time.nowUs + ms * 1_000
-    this.#hasRun = true
-    do {
-      if (this.#hasRun) await new Promise((resolve) => setImmediate(resolve))
-      this.#hasRun = false
-    } while (time.step(untilUs))
-  }
-
-  /** The size of the cluster, as each peer sees it. */
-  get sizes(): number[] {
-    return this.peers.map((peer) => peer.live().length + 1)
-  }
-}
+import { Service } from './fixtures/service.js'
 
 t.test('peers that start together with one seed name form one cluster', async (t) => {
   for (let seed = 1; seed <= 20; seed++) {

@@ -17,7 +17,7 @@ export interface JoinOptions {
 export function addJoinOptions(command: Command): Command {
   return configurable(command)
     .option('--seed <host:port>', 'address of another peer, tried until it answers (can be repeated)', repeatable)
-    .option('--address <host>', 'address of this machine for other peers (default: 127.0.0.1)')
+    .option('--address <host>', 'address of this machine for other peers, or auto (default: 127.0.0.1)')
     .option('--port <number>', 'port for TCP and UDP; 0 selects a free one', integer(0, 65_535), 0)
     .option('--cluster <name>', 'name of the cluster; peers connect only within it')
     .option('--network <key>', 'key of a closed cluster (can be repeated: the first encrypts, all decrypt)', repeatable)

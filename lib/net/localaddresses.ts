@@ -1,0 +1,35 @@
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { networkInterfaces } from 'node:os'
+import { type Address, familyOf, parseHost } from './address.js'
+
+/** What this machine knows about its own addresses. */
+export interface LocalAddresses {
+  /** The IP addresses of all interfaces, in canonical form. */
+  all(): string[]
+  /** The source address of the route to an IP address. Undefined without a route. */
+  sourceOf(target: Address): Promise<string | undefined>
+}
+
+export const localAddresses: LocalAddresses = {
+  all: () => Object.values(networkInterfaces()).flatMap((entries = []) => entries.map(({ address }) => plain(address))),
+
+  async sourceOf({ host, port }) {
+    const socket = createSocket(familyOf(host) === 6 ? 'udp6' : 'udp4')
+    try {
+      // Connecting a UDP socket selects the route, and sends nothing.
+      socket.connect(port, host)
+      await once(socket, 'connect')
+      return plain(socket.address().address)
+    } catch {
+      return undefined
+    } finally {
+      socket.close()
+    }
+  },
+}
+
+/** Without the name of the interface, which a link-local address ends with. */
+function plain(reported: string): string {
+  return parseHost(reported.replace(/%.*/, ''))
+}
