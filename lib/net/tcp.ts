@@ -1,6 +1,8 @@
 import { randomBytes } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
+import { systemClock } from '../common/clock.js'
+import { StallWatch } from '../common/stallwatch.js'
 import { Acceptor } from './acceptor.js'
 import type { AddressBook, Destination } from './addressbook.js'
 import type { Authenticator } from './authenticator.js'
@@ -49,6 +51,7 @@ export class ConnectionPool implements ConnectionHandlers {
   /** Links to flush at the end of this turn of the event loop. */
   #scheduled: PeerLink[] = []
   readonly #sweeper: NodeJS.Timeout
+  readonly #stalls = new StallWatch(systemClock)
   #isCheckingDead = false
   /** Resolves `close` when the last connection is gone; set once the pool closes. */
   #emptied: (() => void) | undefined
@@ -64,6 +67,7 @@ export class ConnectionPool implements ConnectionHandlers {
     this.#links = new LinkTable(options.limits, options.traffic)
     // Sweep after reading what has arrived. Otherwise a stall of this process looks like silence of the peers.
     this.#sweeper = setInterval(() => setImmediate(() => this.#sweep()), options.limits.sweepMs).unref()
+    this.#stalls.start()
   }
 
   /** Open connections, including those still being established. */
@@ -159,6 +163,7 @@ export class ConnectionPool implements ConnectionHandlers {
   /** Sends the queued frames, for at most `lingerMs`, and closes all connections. */
   async close(lingerMs: number): Promise<void> {
     clearInterval(this.#sweeper)
+    this.#stalls.stop()
     this.#acceptor.close()
     const emptied = new Promise<void>((resolve) => (this.#emptied = resolve))
     for (const link of this.#links.all()) {
@@ -399,15 +404,17 @@ export class ConnectionPool implements ConnectionHandlers {
 
   /** Flushes a link at the end of this turn of the event loop, so that all frames of the turn go out in one write. */
   #schedule(link: PeerLink): void {
-    if (this.#scheduled.length === 0) {
-      setImmediate(() => {
-        const scheduled = this.#scheduled
-        this.#scheduled = []
-        for (const each of scheduled) each.flush()
-      })
-    }
+    if (this.#scheduled.length === 0) setImmediate(this.#flush)
     if (!link.scheduled) this.#scheduled.push(link)
     link.scheduled = true
+  }
+
+  readonly #flush = (): void => {
+    const recovery = this.#stalls.recovery()
+    if (recovery !== undefined) return void recovery.then(this.#flush)
+    const scheduled = this.#scheduled
+    this.#scheduled = []
+    for (const each of scheduled) each.flush()
   }
 
   #sweep(): void {

@@ -351,6 +351,19 @@ t.test('a peer that dials again long after the first time may have lost frames, 
   t.equal(a.all('linkUp').length, 2)
 })
 
+t.test('a frame that waited through a stall is not written to a connection that was closed meanwhile', async (t) => {
+  const [a, b] = [await openTransport(t), await openTransport(t)]
+  a.transport.sendFrame(b.name, message('before'))
+  await b.until('frame')
+  a.transport.sendFrame(b.name, message('during'))
+  b.transport.drop(a.name)
+  const now = performance.now.bind(performance)
+  const later = stub(performance, 'now').callsFake(() => now() + 2_000)
+  t.teardown(() => later.restore())
+  await b.until('frame', () => b.texts().length === 2)
+  t.strictSame(b.texts(), ['before', 'during'])
+})
+
 t.test('a server that is not a peer is unreachable', async (t) => {
   const a = await openTransport(t, {}, { helloMs: 20 })
   let dials = 0
