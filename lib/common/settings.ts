@@ -2,11 +2,13 @@ import { isUtf8 } from 'node:buffer'
 import JSON5 from 'json5'
 import { TelepathineError } from '../gossip/errors.js'
 import { decodeUTF16, readBytes } from './handwritten.js'
+import { asMeant } from './literals.js'
 import { warnOnce } from './warnings.js'
 
 /**
  * Reads settings from a JSON file in the forms that people and editors save: with comments and trailing commas, with a
- * byte-order mark, in UTF-8 or UTF-16. A value in another encoding causes a process warning.
+ * byte-order mark, in UTF-8 or UTF-16. A value in another encoding causes a process warning. So do
+ * a single backslash and an integer with too many digits; see {@link asMeant}.
  *
  * @param part selects the needed part; the rest may be damaged
  * @throws TelepathineError `ERR_OPTION` names file and line. Errors of the system are passed on.
@@ -27,7 +29,8 @@ export async function readSettings(path: string, part = (content: unknown): unkn
   return settings
 }
 
-function parse(text: string, path: string): unknown {
+function parse(given: string, path: string): unknown {
+  const text = asMeant(given, (line, note) => warnOnce(`${path} ${note}`, `${path}, line ${line}: ${note}`))
   if (text.trim() === '') throw new TelepathineError('ERR_OPTION', `${path} must hold an object, got nothing`)
   try {
     return JSON.parse(text)
@@ -38,7 +41,8 @@ function parse(text: string, path: string): unknown {
     return JSON5.parse(text)
   } catch (error) {
     const why = (error as Error).message.replace(/^JSON5: /, '')
-    throw new TelepathineError('ERR_OPTION', `${path}: ${why}`, { cause: error })
+    const hint = /\\"\s*(?:[,}\]]|$)/m.test(given) ? String.raw`; write a backslash before a closing quote as \\` : ''
+    throw new TelepathineError('ERR_OPTION', `${path}: ${why}${hint}`, { cause: error })
   }
 }
 

@@ -63,3 +63,36 @@ t.test('ignores damage outside the requested part', async t => {
   await writeFile(file, latin1('{ "author": "Jürgen", "wanted": 7 }'))
   t.equal(await readSettings(file, content => (content as { wanted: number }).wanted), 7)
 })
+
+t.test('reads a single backslash in a pattern or a path as itself, with a warning that names the line', async t => {
+  const file = join(t.testdir(), 'settings.json')
+  const { raw } = String
+  for (const meant of [
+    raw`^log\d+$`, raw`\bword\b`, raw`^a\.b\n$`, raw`D:\data\telepathine`, raw`C:\temp\new`, raw`C:\users\x41`,
+    raw`.\temp`, raw`\\server\share\tmp`,
+  ]) {
+    await writeFile(file, `{ // it's "ours"\r\n  "value": "${meant}" }`)
+    const warnings = await warningsOf(async () => t.strictSame(await readSettings(file), { value: meant }))
+    t.match(warnings, [/settings\.json, line 2: a single backslash is read as itself; write \\\\/], meant)
+  }
+  await writeFile(file, raw`{ "data": "var\tmp", "mixed": "a\\.b\d\u00fc" }`)
+  await warningsOf(async () => t.strictSame(await readSettings(file), { data: raw`var\tmp`, mixed: raw`a\.b\dü` }))
+  await writeFile(file, raw`{ "data": "D:\data\" }`)
+  await warningsOf(() => t.rejects(readSettings(file), /at 1:\d+; write a backslash before a closing quote as \\\\$/))
+})
+
+t.test('reads correct escapes and numbers as JSON does, without a warning', async t => {
+  const file = join(t.testdir(), 'settings.json')
+  const content = { data: 'D:\\data\\new', text: 'a\n\t"b"\u0001 // 12345678901234567890', size: 2 ** 53 }
+  await writeFile(file, JSON.stringify(content))
+  t.strictSame(await warningsOf(async () => t.strictSame(await readSettings(file), content)), [])
+})
+
+t.test('keeps all digits of a long integer, with a warning that does not show them', async t => {
+  const file = join(t.testdir(), 'settings.json')
+  const token = '12345678901234567890'
+  await writeFile(file, `{ "token": ${token} }`)
+  t.strictSame(await warningsOf(async () => t.strictSame(await readSettings(file), { token })), [
+    `${file}, line 1: an integer with too many digits for a number is read as a string; put it in quotes`,
+  ])
+})

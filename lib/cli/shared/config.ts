@@ -1,4 +1,5 @@
 import { type Command, Option } from 'commander'
+import { unwrapped } from '../../common/handwritten.js'
 import { jsonOrText } from './arguments.js'
 
 /**
@@ -11,11 +12,12 @@ export function configurable(command: Command, env: NodeJS.ProcessEnv = process.
   command.addOption(new Option('--config <file>', 'read options from a JSON file').env('TELEPATHINE_CONFIG'))
   const hint = '\nOptions can also be set in the environment as TELEPATHINE_<OPTION> (flags: true or false).'
   return command.addHelpText('after', hint).hook('preAction', async () => {
-    const { unwrapped } = await import('../../common/handwritten.js')
     for (const option of command.options) {
       const variable = variableOf(option)
       // an environment file may begin with a byte-order mark
       const given = env[variable] ?? env[`\uFEFF${variable}`]
+      const negated = option.negate ? env[variable.replace('_', '_NO_')] : undefined
+      if (given === undefined && flag(unwrapped(negated ?? '')) === true) adopt(command, option, false, variable)
       if (given === undefined || option.envVar) continue
       const value = isFreeText(option) ? given : unwrapped(given)
       adopt(command, option, isFlag(option) ? flag(value) : value, variable)
@@ -25,7 +27,7 @@ export function configurable(command: Command, env: NodeJS.ProcessEnv = process.
   })
 }
 
-/** Name of an option's environment variable. For `--no-udp` it is `TELEPATHINE_UDP`. */
+/** Name of an option's environment variable. For `--no-udp` it is `TELEPATHINE_UDP`, or `TELEPATHINE_NO_UDP`. */
 function variableOf(option: Option): string {
   const name = option.attributeName().replaceAll(/[A-Z]/g, (letter) => `_${letter}`)
   return `TELEPATHINE_${name.toUpperCase()}`
@@ -51,7 +53,12 @@ function adopt(command: Command, option: Option, value: unknown, source: string)
   const name = option.attributeName()
   const before = command.getOptionValueSource(name)
   if (before !== undefined && before !== 'default') return
-  command.setOptionValueWithSource(name, parse(option, value, source), source)
+  // a pair such as `--apps <dir>` and `--no-apps` takes a text, true for the default, or false
+  const isPair = !isFlag(option) && command.options.some((each) => each.negate && each.attributeName() === name)
+  const switched = isPair && typeof value === 'string' ? flag(unwrapped(value)) : value
+  if (!isPair || typeof switched !== 'boolean') {
+    command.setOptionValueWithSource(name, parse(option, value, source), source)
+  } else command.setOptionValueWithSource(name, switched && command.getOptionValue(name), source)
 }
 
 async function apply(command: Command, file: string): Promise<void> {
@@ -90,6 +97,7 @@ function parse(option: Option, value: unknown, source: string): unknown {
   try {
     for (const text of texts) parsed = option.parseArg ? option.parseArg(String(text), parsed) : String(text)
   } catch (error) {
+    if (option.argChoices !== undefined) throw refuse(`one of ${option.argChoices.join(', ')}`)
     throw refuse((error as Error).message.replace(/^It must be |\.$/g, ''))
   }
   return parsed

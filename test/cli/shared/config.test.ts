@@ -1,10 +1,12 @@
-import { Command } from 'commander'
+import { Command, Option } from 'commander'
 import t, { type Test } from 'tap'
 import { jsonOrText, repeatable, integer } from '../../../lib/cli/shared/arguments.js'
 import { configurable } from '../../../lib/cli/shared/config.js'
 import { scriptFile } from '../../fixtures/script.js'
 
-async function options(t: Test, args: readonly string[], env: NodeJS.ProcessEnv, file?: unknown): Promise<object> {
+async function options(
+  t: Test, args: readonly string[], env: NodeJS.ProcessEnv, file?: unknown, hasMore = false,
+): Promise<object> {
   let found: object = {}
   const command = new Command().exitOverride().configureOutput({ writeErr: () => undefined })
     .option('--name <text>').option('--size <number>', '', integer(1, 9)).option('--host <name>', '', repeatable)
@@ -12,6 +14,10 @@ async function options(t: Test, args: readonly string[], env: NodeJS.ProcessEnv,
     .action(given => {
       found = given as object
     })
+  if (hasMore) {
+    command.option('--apps <dir>', '', 'apps').option('--no-apps')
+      .addOption(new Option('--preset <name>').choices(['lan', 'wan']))
+  }
   const path = file === undefined ? undefined : await scriptFile(t, JSON.stringify(file), 'json')
   const all = path === undefined ? args : [...args, '--config', path]
   await configurable(command, env).parseAsync(all, { from: 'user' })
@@ -51,4 +57,18 @@ t.test('refuses invalid values and names their source', async t => {
   await t.rejects(options(t, [], { TELEPATHINE_PRIVATE: 'maybe' }), /TELEPATHINE_PRIVATE: option private .*"maybe"/)
   await t.rejects(options(t, [], {}, []), /must contain an object/)
   await t.rejects(options(t, ['--config', '/nothing/here'], {}), /cannot read the options in \/nothing\/here/)
+})
+
+t.test('an option with a negation takes false, true or a text from the file and the environment', async t => {
+  const apps = async (env: NodeJS.ProcessEnv, file?: unknown) =>
+    ((await options(t, [], env, file, true)) as { apps: unknown }).apps
+  for (const off of ['false', '"FALSE"', '0\r', 'off']) t.equal(await apps({ TELEPATHINE_APPS: off }), false, off)
+  t.equal(await apps({ TELEPATHINE_NO_APPS: 'true' }), false)
+  t.equal(await apps({}, { apps: false }), false)
+  t.equal(await apps({ TELEPATHINE_APPS: 'true' }, { apps: false }), 'apps')
+  t.equal(await apps({ TELEPATHINE_APPS: './false' }), './false')
+})
+
+t.test('an option with choices lists them', async t => {
+  await t.rejects(options(t, [], {}, { preset: 'x' }, true), /option preset must be one of lan, wan, got "x"$/)
 })

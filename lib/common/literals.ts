@@ -1,0 +1,52 @@
+/** A comment, a string, a colon, or a word such as a number. The ends are optional, so that no text is read twice. */
+const token = new RegExp([
+  String.raw`//.*|/\*[^]*?(?:\*/|$)`,
+  ...['"', "'"].map((quote) => String.raw`${quote}[^${quote}\\\r\n]*(?:\\(?:\r\n|[^])[^${quote}\\\r\n]*)*${quote}?`),
+  String.raw`:|[\w$.+-]+`,
+].join('|'), 'g')
+
+const escape = /\\(?:u[\da-fA-F]{4}|x[\da-fA-F]{2}|\r\n|[^])/g
+/** Escapes that mean the same to a person who writes a path or a pattern. */
+const plainEscape = /^\\(?:[\\"'/\r\n\u2028\u2029]|u\w{4})/
+/** Escapes that a text may mean. In a path they are the beginning of a name. */
+const textEscape = /^\\(?:[nrt]|x\w\w)/
+const pathStart = /^(?:[A-Za-z]:|\.\.?)\\/
+const pathName = /^(?:data|apps|deployKey|socketdir)$/
+
+/**
+ * Rewrites the values in JSON or JSON5 that a parser would change without a word. Lines keep their numbers.
+ *
+ * - A single backslash in a pattern or a Windows path stands for itself: `"^log\d+$"`, `"D:\data\new"`.
+ * - An integer that a number cannot hold becomes a string.
+ *
+ * @param noted is called for the first value of each kind, with its line and a sentence that does not quote it
+ */
+export function asMeant(text: string, noted: (line: number, note: string) => void): string {
+  const notes = new Set<string>()
+  const note = (at: number, sentence: string): void => {
+    if (!notes.has(sentence)) noted(text.slice(0, at).split(/\r\n?|\n/).length, sentence)
+    notes.add(sentence)
+  }
+  let previous = ''
+  let name = ''
+  return text.replace(token, (found: string, at: number) => {
+    if (found.startsWith('/')) return found
+    if (found === ':') name = previous.replaceAll(/["']/g, '')
+    previous = found
+    if (/^-?[1-9]\d{15,}$/.test(found) && String(Number(found)) !== found) {
+      note(at, 'an integer with too many digits for a number is read as a string; put it in quotes')
+      return `"${found}"`
+    }
+    if (!hasBareBackslash(found, name)) return found
+    note(at, String.raw`a single backslash is read as itself; write \\ for it, as JSON requires`)
+    // a path on a server begins with two
+    const doubled = found.replace(/^(["'])\\\\(?=[\w.-]+\\[^\\])/, String.raw`$1\\\\`)
+    return doubled.replace(escape, (each) => (plainEscape.test(each) ? each : `\\${each}`))
+  })
+}
+
+function hasBareBackslash(literal: string, name: string): boolean {
+  const doubtful = (literal.match(escape) ?? []).filter((each) => !plainEscape.test(each))
+  if (doubtful.some((each) => !textEscape.test(each))) return true
+  return doubtful.length > 0 && (pathStart.test(literal.slice(1)) || pathName.test(name))
+}
