@@ -14,7 +14,7 @@ export class EventLoopMonitor {
   #previous: IntervalHistogram | undefined
   #timer: NodeJS.Timeout | undefined
   #utilisationAtStart: EventLoopUtilization | undefined
-  /** Totals of all finished windows. */
+  /** Totals of the windows before these two. */
   #count = 0
   #sum = 0
 
@@ -27,7 +27,7 @@ export class EventLoopMonitor {
   stop(): void {
     clearInterval(this.#timer)
     this.#current?.disable()
-    this.#previous = undefined
+    this.#previous?.disable()
   }
 
   get families(): Family[] {
@@ -45,24 +45,25 @@ export class EventLoopMonitor {
   }
 
   #nextWindow(): void {
-    const current = this.#current
-    if (current === undefined) return
-    current.disable()
-    this.#count += current.count
-    this.#sum += sumOf(current)
-    this.#previous = current
+    const ending = this.#current
+    this.#count += this.#previous?.count ?? 0
+    this.#sum += sumOf(this.#previous)
+    this.#previous = ending
     this.#current = startHistogram()
+    // The windows overlap. The old one has yet to record a stall that delayed this timer, and the new one records
+    // nothing before its first tick.
+    setTimeout(() => setImmediate(() => ending?.disable()), resolutionMs).unref()
   }
 
   #quantiles(): Quantiles {
     const windows = [this.#previous, this.#current].filter((window) => window !== undefined && window.count > 0)
     const worst = (share: number): number =>
       Math.max(0, ...windows.map((window) => secondsOf(window?.percentile(share * 100) ?? 0)))
-    const { count = 0 } = this.#current ?? {}
+    const count = (this.#previous?.count ?? 0) + (this.#current?.count ?? 0)
     return {
       quantiles: new Map(quantiles.map((share) => [share, worst(share)])),
       count: this.#count + count,
-      sum: this.#sum + sumOf(this.#current),
+      sum: this.#sum + sumOf(this.#previous) + sumOf(this.#current),
     }
   }
 }

@@ -44,3 +44,16 @@ t.test('a blocked event loop shows in the highest quantile, and stays in the tot
   const active = loop.families[1]
   t.ok(active?.type === 'counter' && [...active.read()].every(([, seconds]) => seconds > 0.1))
 })
+
+t.test('a stall shows if the window ends right after it, or began right before it', async (t) => {
+  const clock = sinon.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+  t.teardown(() => clock.restore())
+  for (const steps of [[() => stall(120), () => clock.tick(30_000)], [() => clock.tick(30_000), () => stall(120)]]) {
+    const loop = new EventLoopMonitor()
+    t.teardown(() => loop.stop())
+    loop.start()
+    await until(() => quantilesOf(loop).count > 0)
+    for (const step of steps) step()
+    await t.resolves(until(() => (quantilesOf(loop).quantiles.get(1) ?? 0) > 0.09, 5_000))
+  }
+})
