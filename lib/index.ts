@@ -21,6 +21,7 @@ export type {
   BoundAddress, LinkDown, OpenOptions, PortServer, Security, Traffic, Transport, TransportHandlers,
 } from './net/transport.js'
 export type { HTTPOptions, PhiOptions, TelepathineOptions } from './peer/options.js'
+export type { Logger } from './peer/problems.js'
 export type { Counter, CounterEvents } from './shared/counter.js'
 export type { Presence, PresenceEntry, PresenceEvents } from './shared/presence.js'
 export type { SharedChange, SharedMap, SharedMapEvents, SharedMapOptions } from './shared/map.js'

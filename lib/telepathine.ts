@@ -7,6 +7,7 @@ import { applyChecksVariable } from './common/selfcheck.js'
 import { channels } from './diagnostics.js'
 import { Delivery } from './peer/delivery.js'
 import { Departure } from './peer/departure.js'
+import { Diagnosis } from './peer/diagnosis/diagnosis.js'
 import { EarlyEvents } from './peer/earlyevents.js'
 import { Emitter } from './peer/emitter.js'
 import type { StopReason } from './gossip/effects.js'
@@ -30,6 +31,7 @@ import { warnIfOpen } from './peer/opencluster.js'
 import { Counters } from './peer/counters.js'
 import { serveHTTP, type HTTPService } from './peer/http.js'
 import { PeerPort } from './peer/port.js'
+import { Problems } from './peer/problems.js'
 import { ClusterState } from './peer/state.js'
 import { hasStarted, Readiness, warnIfUnstarted } from './peer/readiness.js'
 import { SeedRefusals } from './peer/seedrefusals.js'
@@ -197,6 +199,7 @@ export class Telepathine extends Emitter {
       isReal: this.#settings.clock === undefined,
       state: this.#state,
       counters: this.#counters,
+      problems: new Problems(this.#clock, () => this.#name, this.#settings.logger),
       user: this.#delivery,
       changed: () => this.#host.kick(),
       send: (to, parts) => this.#host.send(to, parts),
@@ -220,6 +223,15 @@ export class Telepathine extends Emitter {
       stream: (given, subscribe) => this.#stream(given, subscribe),
     })
     this.#layers.observe(this.#layers.own(Shared, () => this.#shared))
+    // in virtual time it runs only for a logger or HTTP, so that other runs keep their course
+    if (this.#layers.isReal || http || this.#settings.logger) {
+      this.#layers.observe(this.#layers.own(Diagnosis, () => new Diagnosis({
+        ...machine,
+        problems: this.#layers.problems,
+        seeds: () => this.#host.seeds(),
+        advertise: (name, value) => this.#layers.advertise(name, value),
+      })))
+    }
     this.#host.seed(seeds)
     if (this.#settings.emitValueOnHeartBeat) {
       let count = 0
@@ -740,6 +752,9 @@ export class Telepathine extends Emitter {
   }
 
   #rejected(address: string, reason: string): void {
+    const diagnosis = this.#layers.owned(Diagnosis)
+    if (diagnosis?.explains(reason) === true) return
+    diagnosis?.rejected(address, reason)
     if (channel.rejected.hasSubscribers) {
       channel.rejected.publish({ self: this.#name, address, reason, kind: kindOf(reason) })
     }

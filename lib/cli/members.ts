@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import type { PeerAddress } from './shared/arguments.js'
 import { type AskOptions, peerCommand, clientFor, examples } from './shared/ask.js'
-import { printJSON, printTable, shortAge } from './shared/output.js'
+import { plain, print, printJSON, printTable, shortAge } from './shared/output.js'
 
 interface Member {
   readonly name: string
@@ -9,6 +9,7 @@ interface Member {
   readonly self: boolean
   readonly since: number
   readonly metadata?: unknown
+  readonly problems?: readonly { readonly kind: string; readonly cause: string; readonly remedy: string }[]
 }
 
 /** Adds the command `members`: lists the peers of the cluster as one peer sees them. */
@@ -25,6 +26,9 @@ export function members(program: Command): void {
         const more = metadata === undefined || metadata === null ? '' : JSON.stringify(metadata)
         return [name, state, shortAge(now - since), [self ? '(asked)' : '', more].filter(Boolean).join(' ')]
       })
-      return printTable(['PEER', 'STATE', 'FOR', ''], rows)
+      printTable(['PEER', 'STATE', 'FOR', ''], rows)
+      const lines = found.flatMap(({ name, problems = [] }) =>
+        problems.map(({ cause, remedy }) => plain(`${name}: ${cause}; ${remedy}`)))
+      return lines.length === 0 ? undefined : print(['', 'PROBLEMS', ...lines].join('\n'))
     })
 }

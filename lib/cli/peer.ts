@@ -9,7 +9,7 @@ import { jsonOrText, peerAddress, type PeerAddress, integer, repeatable } from '
 import { examples } from './shared/ask.js'
 import { configurable } from './shared/config.js'
 import { aborted, type Shutdown, listenForSignals } from './shared/shutdown.js'
-import { plain, print, printJSON, warn } from './shared/output.js'
+import { logger, plain, print, printJSON, warn } from './shared/output.js'
 
 interface PeerOptions {
   readonly bind?: string
@@ -103,7 +103,9 @@ async function start(
 ): Promise<void> {
   const { Telepathine: Peer } = await import('../index.js')
   const { Dispatcher: Work, openQueue } = await import('../work/index.js')
-  const folder = await folderFor(address, resolve(options.data))
+  const folder = await folderFor(address, resolve(options.data)).catch((error: Error) => {
+    throw new Error(unwritable(resolve(options.data), error), { cause: error })
+  })
   if (address.port === 0) ends.push(() => rm(folder, { recursive: true, force: true }))
   const self = new Peer(address.port, seeds, settings(address, folder, options))
   ends.push(() => self.stop())
@@ -187,12 +189,19 @@ async function folderFor({ host, port }: PeerAddress, data: string): Promise<str
   return folder
 }
 
+/** On a read-only disk, Node.js reports ENOENT for a folder that it cannot create. */
+function unwritable(data: string, { code, message }: NodeJS.ErrnoException): string {
+  const why = code === 'ENOENT' || code === 'EROFS' ? `its disk may be read-only (${code})` : message
+  return `cannot write to the data folder ${data}: ${why}; set --data or TELEPATHINE_DATA to a writable folder`
+}
+
 function settings(address: PeerAddress, folder: string, options: PeerOptions): TelepathineOptions {
   const { token, legacy, maxBodyBytes, httpHost, bind, network, cluster, preset, metadata } = options
   return {
     address: address.host,
     snapshot: join(folder, 'snapshot.json'),
     udp: options.udp,
+    logger,
     ...(bind !== undefined && { bind }),
     ...(network && { network }),
     ...(cluster !== undefined && { cluster }),

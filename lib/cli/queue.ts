@@ -2,7 +2,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { JobPage, JobRow } from '../http/live/protocol.js'
 import type { PeerAddress } from './shared/arguments.js'
 import { type AskOptions, peerCommand, clientFor, examples } from './shared/ask.js'
-import { print, printJSON, printTable, printValue, shortAge } from './shared/output.js'
+import { plain, print, printJSON, printTable, printValue, shortAge } from './shared/output.js'
 
 interface QueueOptions extends AskOptions {
   readonly retry?: string
@@ -111,7 +111,7 @@ function printPage({ jobs, next }: JobPage): void {
     return [token, ageOf(enqueuedAt, now), from, key, detail]
   })
   printTable(['TOKEN', 'AGE', 'FROM', 'KEY', 'PROGRESS'], rows)
-  if (next !== undefined) print(`more: --from ${next}`)
+  if (next !== undefined) print(plain(`more: --from ${next}`))
 }
 
 function printDead(letters: readonly Dead[]): void {

@@ -59,7 +59,7 @@ export function send(program: Command): void {
       ),
     )
     .action(async (address: PeerAddress, name: string, given: string | undefined, options: SendOptions) => {
-      const client = clientFor(address, options)
+      const client = clientFor(address, { timeout: taskSeconds, ...options })
       const path = options.job ? `/jobs/${encodeURIComponent(name)}` : `/apps/${appName(name, jobHint)}`
       const task = given === '-' ? await text(process.stdin) : given
       const question = {
@@ -80,6 +80,9 @@ export function send(program: Command): void {
       throw new Error(`${client.name} closed the connection before the end of the stream`)
     })
 }
+
+/** The time limit that a peer gives a task by default. */
+const taskSeconds = 30
 
 interface Stored {
   readonly token: string

@@ -18,6 +18,6 @@ export function top(program: Command): void {
       const { LiveView, showOnce } = await import('./top/view.js')
       const { stdin, stdout } = process
       if (options.once || options.json || !stdout.isTTY) return showOnce(address, options)
-      return new LiveView(address, options.token, !process.env['NO_COLOR'], stdin, stdout).run()
+      return new LiveView(address, options, !process.env['NO_COLOR'], stdin, stdout).run()
     })
 }

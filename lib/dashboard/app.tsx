@@ -59,7 +59,7 @@ export function App({ feed }: { readonly feed: Feed }) {
 }
 
 function Header({ view }: { readonly view: string }) {
-  const { mirror, status } = useFeed('status', 'peers', 'rumours', 'refusals', 'queues')
+  const { mirror, status } = useFeed('status', 'peers', 'rumours', 'refusals', 'problems', 'queues')
   const [theme, setTheme] = useState(currentTheme())
   const { self } = mirror
   const level = diagnosisOf(mirror)?.level

@@ -25,7 +25,7 @@ export function Cluster() {
 }
 
 function Health() {
-  const { mirror } = useFeed('peers', 'rumours', 'refusals', 'status')
+  const { mirror } = useFeed('peers', 'rumours', 'refusals', 'problems', 'status')
   const diagnosis = diagnosisOf(mirror)
   if (!diagnosis) return null
   const { level, lines } = diagnosis

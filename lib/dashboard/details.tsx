@@ -8,12 +8,13 @@ const addressPattern = /^(\[[0-9a-f:.]+\]|[a-z0-9][a-z0-9.-]*):\d{1,5}$/i
 
 /** The details of the selected peer. */
 export function Details() {
-  const { mirror } = useFeed('peers', 'workers', 'status')
+  const { mirror } = useFeed('peers', 'workers', 'problems', 'status')
   const { chosen, choose, showKeys } = useShared()
   const now = useNow()
   const peer = chosen === undefined ? undefined : mirror.peers.get(chosen)
   if (!peer) return null
   const services = [...mirror.workers.values()].filter((worker) => worker.peer === peer.key)
+  const problems = [...mirror.problems.values()].filter((problem) => problem.peer === peer.key)
   const isSelf = peer.key === mirror.self?.name
   return (
     <aside class="details" aria-label="Selected peer">
@@ -23,6 +24,11 @@ export function Details() {
       </header>
       <dl>
         <dt>State</dt><dd><State of={peer.state} /> for {span(now - peer.since)}</dd>
+        {problems.length > 0 && <><dt>Problems</dt><dd><ul>
+          {problems.map(({ key, cause, remedy }) => (
+            <li key={key}><Text of={`${cause}; ${remedy}`} className="wrap" /></li>
+          ))}
+        </ul></dd></>}
         <dt>Suspicion (φ)</dt>
         <dd>{isSelf ? 'this peer' : <Phi phi={peer.phi} max={mirror.self?.phiThreshold} />}
           {peer.phi !== null && ` of ${mirror.self?.phiThreshold ?? 8}`}</dd>

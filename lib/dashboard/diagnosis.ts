@@ -1,4 +1,4 @@
-import type { PeerRow, RefusalRow, RumourRow } from '../http/live/protocol.js'
+import type { PeerRow, ProblemRow, RefusalRow, RumourRow } from '../http/live/protocol.js'
 import type { Mirror } from '../http/live/mirror.js'
 import { clock, plural, some, visible } from './format.js'
 
@@ -17,13 +17,15 @@ const groupShareMin = 0.1
 const sentencesMax = 3
 
 /** The diagnosis of the peer that the page shows. Undefined before the first snapshot. */
-export function diagnosisOf({ self, peers, rumours, refusals }: Mirror): Diagnosis | undefined {
-  return self && diagnose(self.name, [...peers.values()], [...rumours.values()], [...refusals.values()])
+export function diagnosisOf({ self, peers, rumours, refusals, problems }: Mirror): Diagnosis | undefined {
+  const rows = <Row>(table: ReadonlyMap<string, Row>): Row[] => [...table.values()]
+  return self && diagnose(self.name, rows(peers), rows(rumours), rows(refusals), rows(problems))
 }
 
 /** Diagnoses a cluster from the tables of one peer, named `self`. */
 export function diagnose(
   self: string, peers: readonly PeerRow[], rumours: readonly RumourRow[], refusals: readonly RefusalRow[] = [],
+  problems: readonly ProblemRow[] = [],
 ): Diagnosis {
   const dead = peers.filter(({ state }) => state === 'dead')
   const suspects = peers.filter(({ state }) => state === 'suspect')
@@ -33,6 +35,7 @@ export function diagnose(
       return `Seed ${visible(key)} refuses this peer: ${visible(reason)}.`
     }),
     ...deadLines(known, dead),
+    ...problemLines(self, problems),
     ...suspects.slice(0, sentencesMax).map(({ key }) => suspectLine(key, self, rumours)),
     ...(suspects.length > sentencesMax ? [`${suspects.length - sentencesMax} more peers are suspected.`] : []),
     ...peers.flatMap(({ key, state, muteSince }) => {
@@ -46,6 +49,17 @@ export function diagnose(
   if (lines.length > 0) return { level: 'warn', lines }
   if (known.length < 2) return { level: 'warn', lines: ['This peer is alone in its cluster.'] }
   return { level: 'good', lines: [`${known.length} of ${known.length} peers alive, no suspicions.`] }
+}
+
+/** The first problem of each kind. The details of a peer list all of its own. */
+function problemLines(self: string, problems: readonly ProblemRow[]): string[] {
+  const firsts = problems.filter(({ kind }, at) => problems.findIndex((other) => other.kind === kind) === at)
+  return firsts.map(({ peer, kind, cause, remedy }) => {
+    const others = new Set(problems.filter((other) => other.kind === kind).map((other) => other.peer))
+    others.delete(peer)
+    const also = others.size === 0 ? '' : ` Also on ${some([...others])}.`
+    return visible(`${peer === self ? 'This peer' : peer}: ${cause}; ${remedy}.${also}`)
+  })
 }
 
 function deadLines(known: readonly PeerRow[], dead: readonly PeerRow[]): string[] {

@@ -1,6 +1,6 @@
 import type { JobRow } from '../http/live/protocol.js'
 import { Form, useActions } from './form.js'
-import { plural, span, visible } from './format.js'
+import { plural, span, visibleLines } from './format.js'
 import { useNow } from './hooks.js'
 import { pathOf } from './request.js'
 import { Text } from './text.js'
@@ -62,7 +62,7 @@ function Job({ job, state }: { readonly job: JobRow; readonly state: JobState })
       {error?.stack !== undefined && (
         <details>
           <summary>Stack</summary>
-          <pre>{error.stack.split('\n').map(visible).join('\n')}</pre>
+          <pre>{visibleLines(error.stack)}</pre>
         </details>
       )}
     </>

@@ -2,7 +2,7 @@ import { useEffect, useMemo, useState } from 'preact/hooks'
 import type { KeyRow } from '../http/live/protocol.js'
 import { keyId } from './feed.js'
 import { Field, Form, useWriteAccess } from './form.js'
-import { byName, bytes, count, sortable, span } from './format.js'
+import { byName, bytes, count, sortable, span, visible, visibleLines } from './format.js'
 import { useFeed, useNow, useShared } from './hooks.js'
 import { List, sorted, type Column, type Sorting } from './list.js'
 import { pathOf, request, valueOf } from './request.js'
@@ -66,14 +66,16 @@ export function StateView({ query, change }: {
           <select aria-label="Owner" value={peer}
             onChange={({ currentTarget }) => change({ ...query, peer: currentTarget.value })}>
             <option value="">all keys</option>
-            {!isKnown && <option value={peer}>{peer}</option>}
+            {!isKnown && <option value={peer}>{visible(peer)}</option>}
             {shared.length > 0 && (
               <optgroup label="shared by all">
-                {shared.map(({ key, size }) => <option key={key} value={key}>{`${key} (${count(size)})`}</option>)}
+                {shared.map(({ key, size }) => (
+                  <option key={key} value={key}>{`${visible(key)} (${count(size)})`}</option>
+                ))}
               </optgroup>
             )}
             <optgroup label="peers">
-              {peers.map((name) => <option key={name} value={name}>{name}</option>)}
+              {peers.map((name) => <option key={name} value={name}>{visible(name)}</option>)}
             </optgroup>
           </select>
         </div>
@@ -124,7 +126,7 @@ function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () =
         {isShared(peer) && <Text of={peer} />}
         {by !== undefined && <>, set by <Text of={by} />, {bytes(row.bytes)}</>}
       </p>
-      <pre tabIndex={0} aria-label="Value">{value}</pre>
+      <pre tabIndex={0} aria-label="Value">{visibleLines(value)}</pre>
       {isOwn && <Form label="Delete" act={() => request(feed, 'DELETE', path)}>{null}</Form>}
       {!isOwn && !isShared(peer) && mayWrite && <p class="faint">Only <Text of={peer} /> can change this key.</p>}
     </aside>
@@ -159,7 +161,7 @@ function SetForm({ map }: { readonly map: string | undefined }) {
       const path = map === undefined ? pathOf('state', field('key')) : pathOf('maps', map, field('key'))
       return request(feed, 'PUT', `${path}${expires}`, valueOf(field('value')))
     }}>
-      <Field name="key" label={map === undefined ? 'key of this peer' : `key of map ${map}`} />
+      <Field name="key" label={map === undefined ? 'key of this peer' : `key of map ${visible(map)}`} />
       <Field name="value" label="value: JSON or text" wide />
       <Field name="ttl" label="lifetime in s (optional)" />
     </Form>

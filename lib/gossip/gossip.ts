@@ -865,6 +865,16 @@ export class Gossip {
     }
   }
 
+  /** Names of the live observers of this peer that leave datagrams unanswered; all of them without `udp`. */
+  get observersWithoutUDP(): string[] {
+    return this.#running?.liveness.observersWithoutUDP ?? []
+  }
+
+  /** The addresses that the seeds stand for, with this peer's name in place of its own. */
+  get listedAddresses(): string[] {
+    return this.#running?.listedSeeds.addresses() ?? []
+  }
+
   /** Takes time in proportion to the number of peers. */
   census(now: number): GossipCensus {
     const members: Record<MemberState, number> = { alive: 0, suspect: 0, dead: 0, left: 0 }

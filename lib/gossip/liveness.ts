@@ -189,6 +189,12 @@ export class Liveness {
     return this.#neighbours.members
   }
 
+  /** Names of the live observers that heartbeats reach only over a connection. */
+  get observersWithoutUDP(): string[] {
+    return this.#observers.filter((member) => member.state === 'alive' && !this.#post.datagramsReach(member))
+      .map(({ name }) => name)
+  }
+
   get nextWake(): number {
     return Math.min(this.#nextHeartbeat, this.#nextCheck, this.#neighboursDue, this.#neighbours.due, this.#followUpDue)
   }

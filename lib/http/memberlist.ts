@@ -1,6 +1,8 @@
 import type { Notice } from '../gossip/effects.js'
 import { parseAddress } from '../net/address.js'
+import { Diagnosis } from '../peer/diagnosis/diagnosis.js'
 import type { PeerPort } from '../peer/port.js'
+import type { Problem } from '../peer/problems.js'
 import type { Standing } from '../peer/state.js'
 import { decodeValue } from '../peer/values.js'
 
@@ -17,6 +19,8 @@ export interface Member {
   /** When it came up or went down, as seen from the peer that answers. Unix ms. */
   readonly since: number
   readonly metadata: unknown
+  /** What it reports as wrong. Absent if it reports nothing. */
+  readonly problems?: readonly Problem[]
 }
 
 /** What the gossip state does not keep about a peer. Times are unix ms. */
@@ -109,7 +113,9 @@ export class MemberList {
     if (!standing) return []
     const { host: address, port } = parseAddress(name)
     const { state, incarnation } = standing
-    return [{ name, address, port, state, self, incarnation, since, metadata }]
+    const problems = this.#port.owned(Diagnosis)?.of(name) ?? []
+    const member = { name, address, port, state, self, incarnation, since, metadata }
+    return [problems.length === 0 ? member : { ...member, problems }]
   }
 }
 

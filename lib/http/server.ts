@@ -4,6 +4,7 @@ import type { Socket } from 'node:net'
 import { familiesOf } from '../metrics/families.js'
 import { EventLoopMonitor } from '../metrics/eventloop.js'
 import { peerFamilies } from '../metrics/peer.js'
+import { problemFamilies } from '../metrics/problems.js'
 import { sharedFamilies } from '../metrics/shared.js'
 import { Shared } from '../shared/shared.js'
 import { queueFamilies } from '../metrics/queue.js'
@@ -133,7 +134,8 @@ function measure(port: PeerPort, queue: QueuePoller): () => void {
   loop.start()
   const work = [...workFamilies(board), ...queueFamilies(() => queue.query())]
   const shared = sharedFamilies(port.owned(Shared) as Shared)
-  const off = familiesOf(port).add([...peerFamilies(port.counters), ...shared, ...work, ...loop.families])
+  const own = [...peerFamilies(port.counters), ...problemFamilies(port.problems)]
+  const off = familiesOf(port).add([...own, ...shared, ...work, ...loop.families])
   return () => {
     loop.stop()
     off()

@@ -1,6 +1,6 @@
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
-import { type AddressInfo, createServer, type Server } from 'node:net'
+import { type AddressInfo, connect, createServer, type Server } from 'node:net'
 import { TelepathineError } from '../gossip/errors.js'
 import { familyOf, formatAddress, parseHost } from './address.js'
 import { CertificateAuthenticator } from './certificateauthenticator.js'
@@ -87,6 +87,19 @@ export class SocketTransport implements Transport {
 
   addressesOf(host: string): Promise<readonly string[]> {
     return addressesOf(host)
+  }
+
+  reaches(name: string): Promise<boolean> {
+    const destination = this.#addresses?.find(name)
+    if (destination === undefined) return Promise.resolve(false)
+    return new Promise((resolve) => {
+      const socket = connect({ host: destination.host, port: destination.port, timeout: this.#limits.dialMs }).unref()
+      const end = (isReached: boolean): void => {
+        socket.destroy()
+        resolve(isReached)
+      }
+      socket.on('connect', () => end(true)).on('error', () => end(false)).on('timeout', () => end(false))
+    })
   }
 
   renew(): void {

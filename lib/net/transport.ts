@@ -44,6 +44,11 @@ export interface Transport {
    * are not members. Without this method, a seed stands for the one peer that answers a dial of it.
    */
   addressesOf?(host: string): Promise<readonly string[]>
+  /**
+   * Whether a new connection to a peer's address is accepted. It is closed again without a byte. Without this method,
+   * the peer does not report addresses that it cannot reach.
+   */
+  reaches?(name: string): Promise<boolean>
   /** Traffic since `open`. */
   readonly traffic: Readonly<Traffic>
   /** Open connections, including those still being established. */

@@ -15,6 +15,7 @@ import { Keyring } from '../net/keyring.js'
 import { localAddresses } from '../net/localaddresses.js'
 import { sealBytes } from '../net/seal.js'
 import type { Security, Transport } from '../net/transport.js'
+import type { Logger } from './problems.js'
 import { stampBytes } from './stamps.js'
 import { checkIdle, type SharedServer } from './userserver.js'
 import type { SayOptions, StopOptions } from './types.js'
@@ -138,6 +139,11 @@ export interface TelepathineOptions {
    * answers. Written within 3 s of a change. Default: none.
    */
   snapshot?: string
+  /**
+   * Receives a line with cause and remedy when a problem begins, and one when it is over: `console`, or a logger of
+   * pino or winston. Default: none, and problems show only in metrics, commands and the dashboard.
+   */
+  logger?: Logger
   /** Clock, for tests. Default: the system's. */
   clock?: Clock
   /** Random numbers, for tests. Default: seeded from the system's entropy. */
@@ -210,6 +216,7 @@ export interface Settings {
   readonly snapshot: string | undefined
   /** Undefined: no HTTP. */
   readonly http: HTTPSettings | undefined
+  readonly logger: Logger | undefined
   readonly clock: Clock | undefined
   readonly random: Random | undefined
   readonly transport: Transport | undefined
@@ -312,6 +319,7 @@ export function checkOptions(given: TelepathineOptions = {}): Settings {
     security,
     emitValueOnHeartBeat: checkFlag('option emitValueOnHeartBeat', options.emitValueOnHeartBeat ?? false),
     snapshot: snapshot === undefined ? undefined : checkText('option snapshot', snapshot),
+    logger: withMethods('logger', options.logger, ['warn', 'info']),
     clock: withMethods('clock', options.clock, ['now', 'wall', 'after', 'soon']),
     random: withMethods('random', options.random, ['below', 'unit', 'fork']),
     transport,
@@ -326,7 +334,7 @@ const peerOptions = new OptionReader<TelepathineOptions>([
   'address', 'bind', 'addressMap', 'cluster', 'network', 'tls', 'http', 'udp', 'preset', 'gossipIntervalMS',
   'heartbeatIntervalMS', 'phi', 'forgetAfterMS', 'emitValueOnHeartBeat', 'metadata', 'maxKeyBytes', 'maxValueBytes',
   'maxFrameBytes', 'maxPeers', 'maxStateBytes', 'maxEventBytes', 'snapshot', 'clock', 'random', 'transport', 'server',
-  'maxSharedBytes',
+  'maxSharedBytes', 'logger',
 ], { refusesArrays: true })
 const phiOptions = new OptionReader<PhiOptions>(
   ['threshold', 'acceptablePauseMS', 'minDeviationMS'], { path: 'phi', refusesArrays: true },

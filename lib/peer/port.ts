@@ -10,6 +10,7 @@ import { defaultLimits } from '../net/limits.js'
 import type { LinkDown } from '../net/transport.js'
 import { Topics } from './topics.js'
 import type { Counters } from './counters.js'
+import type { Problems } from './problems.js'
 import type { ClusterState } from './state.js'
 import type { SayOptions } from './types.js'
 
@@ -71,6 +72,7 @@ export interface PortParts {
   readonly isReal: boolean
   readonly state: ClusterState
   readonly counters: Counters
+  readonly problems: Problems
   /** Calls the user's handlers: called last with each batch. */
   readonly user: PeerObserver
   /** Own keys have changed. */
@@ -107,6 +109,8 @@ export class PeerPort {
   /** What this peer knows of its cluster. */
   readonly state: ClusterState
   readonly counters: Counters
+  /** What is wrong with this peer. Layers report what they find. */
+  readonly problems: Problems
   /** Observers of what this peer sets, deletes and says, by key or event. */
   readonly ownWrites = new Topics<(write: OwnWrite) => void>()
   readonly #parts: PortParts
@@ -123,6 +127,7 @@ export class PeerPort {
     this.isReal = parts.isReal
     this.state = parts.state
     this.counters = parts.counters
+    this.problems = parts.problems
     this.#observers = [parts.counters, parts.user]
     ports.set(parts.peer, this)
   }

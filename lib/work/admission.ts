@@ -1,6 +1,7 @@
 import { AsyncResource } from 'node:async_hooks'
 import { TelepathineError } from '../gossip/errors.js'
 import { afterLong, type Clock } from '../common/clock.js'
+import type { Problems } from '../peer/problems.js'
 
 interface QueuedCall {
   start(): void
@@ -17,10 +18,12 @@ export class AdmissionQueue {
   pending = 0
   readonly #clock: Clock
   readonly #pendingMax: number
+  readonly #problems: Problems | undefined
   readonly #queue = new Set<QueuedCall>()
   #cancelStart: (() => void) | undefined
 
-  constructor(clock: Clock, pendingMax: number) {
+  constructor(clock: Clock, pendingMax: number, problems?: Problems) {
+    this.#problems = problems
     this.#clock = clock
     this.#pendingMax = pendingMax
   }
@@ -93,6 +96,12 @@ export class AdmissionQueue {
   }
 
   #full(what: string): TelepathineError {
+    this.#problems?.report({
+      kind: 'limit',
+      subject: 'maxPending',
+      cause: `the limit maxPending is reached, and calls fail with ERR_OVERLOAD: ${what}`,
+      remedy: 'call with wait: true, add workers, or raise it',
+    })
     return new TelepathineError('ERR_OVERLOAD', `maxPending is ${this.#pendingMax}, got ${what}`)
   }
 }

@@ -25,7 +25,7 @@ export class Caller {
   constructor(board: Switchboard, { maxPending, maxPayloadBytes }: DispatcherSettings) {
     this.#board = board
     this.#maxPayloadBytes = maxPayloadBytes
-    this.admission = new AdmissionQueue(board.port.clock, maxPending)
+    this.admission = new AdmissionQueue(board.port.clock, maxPending, board.port.problems)
   }
 
   /** Calls one worker, now or, with the `wait` option, once there is room. */

@@ -18,6 +18,7 @@ import {
   checkRate, checkToken, deadSettings, enqueueSettings, nameBytes, outcomeSettings, scheduleSettings,
 } from './options.js'
 import { Leader } from './leader.js'
+import { QueueHealth } from './queuehealth.js'
 import { QueueIdentity } from './queueidentity.js'
 import type { Roster } from './roster.js'
 import type { HandlerRunner } from './runner.js'
@@ -74,11 +75,13 @@ export class DurableJobs {
   /** With functions that take their names out of the peer's advert. */
   readonly #leaders = new Map<Leader, () => void>()
   readonly #identity: QueueIdentity
+  readonly #health: QueueHealth
   readonly #locks: Locks
   readonly #leaveQueue: () => void
 
   constructor({ port, runner, roster, queue, maxPayloadBytes, stacks }: DurableParts) {
-    const store = new JobStore(queue.engine, port, maxPayloadBytes)
+    this.#health = new QueueHealth(port, queue)
+    const store = new JobStore(queue.engine, port, maxPayloadBytes, this.#health.failed)
     this.#port = port
     this.#store = store
     this.#locks = queue.locks
@@ -114,7 +117,9 @@ export class DurableJobs {
       this.enqueued.add(name, undefined)
       return token
     } catch (error) {
-      this.enqueued.add(name, error instanceof TelepathineError ? error.code : 'ERR_QUEUE')
+      const code = error instanceof TelepathineError ? error.code : 'ERR_QUEUE'
+      this.enqueued.add(name, code)
+      if (code === 'ERR_QUEUE') this.#health.failed(error)
       throw error
     }
   }
@@ -371,6 +376,7 @@ export class DurableJobs {
   #end(why: TelepathineError): void {
     this.scheduler.stop()
     this.#identity.end()
+    this.#health.end()
     this.#leaveQueue()
     this.cancellations.end()
     for (const reject of this.#waits.keys()) reject(why)

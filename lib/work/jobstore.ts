@@ -18,11 +18,14 @@ export class JobStore {
   readonly engine: Engine
   readonly #port: PeerPort
   readonly #maxPayloadBytes: number
+  readonly #failed: ((error: Error) => void) | undefined
   /** Functions that end a pause early. */
   readonly #pauses = new Set<() => void>()
   #isEnded = false
 
-  constructor(engine: Engine, port: PeerPort, maxPayloadBytes: number) {
+  /** @param failed hears of each failure of the engine that causes a retry */
+  constructor(engine: Engine, port: PeerPort, maxPayloadBytes: number, failed?: (error: Error) => void) {
+    this.#failed = failed
     this.engine = engine
     this.#port = port
     this.#maxPayloadBytes = maxPayloadBytes
@@ -46,6 +49,7 @@ export class JobStore {
       } catch (error) {
         if (this.#isEnded || !isEngineFailure(error)) throw error
         log('queue: %s', error.message)
+        this.#failed?.(error)
       }
       await this.pause(waitMs)
     }

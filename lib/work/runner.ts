@@ -3,6 +3,7 @@ import { isThenable } from '../common/arguments.js'
 import type { BorrowedBytes } from '../gossip/borrowed.js'
 import type { ErrorCode } from '../gossip/errors.js'
 import type { PeerPort } from '../peer/port.js'
+import { messageOf } from '../peer/problems.js'
 import { ownBytes } from '../peer/values.js'
 import type { ActiveCalls, ServerCounts } from './activecalls.js'
 import { callFormShift } from './callmessage.js'
@@ -135,10 +136,22 @@ export class HandlerRunner {
     if (call.key !== undefined) call.service.idempotent.failed(call.key, call)
     const refusal = refusalOf(thrown)
     if (refusal !== undefined) return this.#refuse(call, refusal, thrown)
+    if (call.isPush) this.#reportPush(call, thrown)
     this.#finished(call, 'ERR_HANDLER', thrown ?? 'nothing')
     const error = replies.encodeError(call, thrown, stacks, maxPayloadBytes)
     this.#answer(call, MessageKind.failure, error, Form.encoded)
     this.#freeSlot(call)
+  }
+
+  /** The caller of a push does not hear of an error. */
+  #reportPush({ service, session }: IncomingCall, thrown: unknown): void {
+    const name = JSON.stringify(service.name)
+    this.#parts.port.problems.report({
+      kind: 'push',
+      subject: service.name,
+      cause: `the handler of ${name} threw for a push from ${session.name}: ${messageOf(thrown)}`,
+      remedy: 'a push is not repeated: catch errors in the handler, or use request() or enqueue()',
+    })
   }
 
   /** The handler refused the call, or its input cannot be decoded. */

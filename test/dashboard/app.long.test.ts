@@ -472,6 +472,7 @@ t.test('markup in names and values from other peers appears as text in every vie
       peers: [{ ...row, key, state: 'suspect' }, { ...row, key: other, state: 'dead' }],
       rumours: [{ key: evil, by: key, about: other, verdict: 'dead', at: 0, stands: true }],
       workers: [{ key: evil, service: evil, peer: key, version: evil, tags: evil, load: evil, ...figures }],
+      problems: [{ key: evil, peer: key, kind: evil, cause: `${evil} fails`, remedy: evil, since: 0 }],
       apps: [apps, { ...apps, key: 'failed', state: 'failed' }],
       queues: [{
         key: evil, waiting: 1, delayed: null, running: null, dead: 1, unreadable: 0, isPaused: true, perSecond: 5,
@@ -492,6 +493,7 @@ t.test('markup in names and values from other peers appears as text in every vie
   const error = { code: evil, message: evil, stack: evil }
   const jobs = [{ ...letter, worker: evil, progress: { [evil]: evil }, error }]
   await page.route(/\/queues\//, route => route.fulfill({ json: { jobs } }))
+  await page.route(/\/state\//, route => route.fulfill({ json: { value: evil } }))
   const wrong = complaints(page, `http://127.0.0.1:${a.port}`)
   page.on('dialog', () => t.fail('a dialog came'))
   await page.routeWebSocket(/\/live$/, socket => {
@@ -521,8 +523,14 @@ t.test('markup in names and values from other peers appears as text in every vie
       await page.locator('.keys .row:not(.head)').first().click()
       await page.locator('.value').waitFor()
       t.match(await page.locator('.value h2').textContent(), literal)
+      await shows(page, '.value pre', literal.slice(0, 18))
+      t.equal(await page.locator('.value pre').textContent(), literal)
+      t.notMatch(await page.getByLabel('Owner', { exact: true }).textContent(), /\u202e/)
     }
-    if (view === '1') t.match(await page.locator('aside.details').textContent(), literal)
+    if (view === '1') {
+      t.match(await page.locator('aside.details').textContent(), `${literal} fails`)
+      t.match(await page.locator('.health').textContent(), `${literal} fails`)
+    }
     if (view === '5') {
       await page.locator('.queues .row:not(.head)').first().click()
       t.match(await page.locator('.value > header h2').textContent(), literal)
@@ -541,7 +549,7 @@ t.test('markup in names and values from other peers appears as text in every vie
   })`)
   t.match(made, { images: 0, scripts: 0, links: [], pwned: false })
   t.notMatch(made.title, /[\u0000\u202e]/)
-  t.strictSame(wrong.filter(line => !line.includes('status of 404')), [], 'the key is only in the mock')
+  t.strictSame(wrong, [])
 })
 
 t.test('the page reports a partition of a hundred peers, without accessibility violations', async t => {

@@ -24,6 +24,14 @@ t.test('a cluster without problems is good, a lone peer is a warning, a refusing
   })
 })
 
+t.test('each kind of problem gives cause and remedy, and names the other peers that have it', async t => {
+  const udp = { kind: 'udp', cause: 'UDP is \u202e blocked', remedy: 'open it', since: 0 }
+  const problems = ['a:1', 'b:1'].map(name => ({ key: name, peer: name, ...udp }))
+  t.strictSame(diagnose('a:1', three, [], [], problems), {
+    level: 'warn', lines: ['This peer: UDP is \\u{202e} blocked; open it. Also on b:1.'],
+  })
+})
+
 t.test('a refusing seed is a warning if other peers are known', async t => {
   const { level, lines } = diagnose('a:1', three, [], [{ key: 'd:1', reason: 'x' }])
   t.strictSame([level, lines], ['warn', ['Seed d:1 refuses this peer: x.']])

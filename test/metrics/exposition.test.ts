@@ -8,6 +8,7 @@ import { expose } from '../../lib/metrics/exposition.js'
 import { counter, Families, histogram, type Family } from '../../lib/metrics/families.js'
 import { EventLoopMonitor } from '../../lib/metrics/eventloop.js'
 import { peerFamilies } from '../../lib/metrics/peer.js'
+import { problemFamilies } from '../../lib/metrics/problems.js'
 import { queueFamilies } from '../../lib/metrics/queue.js'
 import { sharedFamilies } from '../../lib/metrics/shared.js'
 import { workFamilies } from '../../lib/metrics/work.js'
@@ -26,7 +27,8 @@ function everything(peer: object): Family[] {
   const apps = appFamilies(new Map([['a/b', 'running']]), new Map([['a/b', 2]]))
   const work = [...workFamilies(() => port.owned(Switchboard)), ...queueFamilies(() => undefined)]
   const shared = sharedFamilies(port.owned(Shared) as Shared)
-  return [...peerFamilies(port.counters), ...shared, ...work, ...apps, ...new EventLoopMonitor().families]
+  const own = [...peerFamilies(port.counters), ...problemFamilies(port.problems)]
+  return [...own, ...shared, ...work, ...apps, ...new EventLoopMonitor().families]
 }
 
 async function exposed(families: readonly Family[], withProcess = false): Promise<Exposed[]> {

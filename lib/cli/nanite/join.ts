@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import type { Telepathine, TelepathineOptions } from '../../index.js'
 import { integer, repeatable } from '../shared/arguments.js'
 import { configurable } from '../shared/config.js'
-import { warn } from '../shared/output.js'
+import { logger, warn } from '../shared/output.js'
 
 /** Options for the peer of a command. */
 export interface JoinOptions {
@@ -26,6 +26,7 @@ export function addJoinOptions(command: Command): Command {
 /** Starts a peer. */
 export async function join({ seed, address, port, cluster, network }: JoinOptions): Promise<Telepathine> {
   const options: TelepathineOptions = {
+    logger,
     ...(address !== undefined && { address }),
     ...(cluster !== undefined && { cluster }),
     ...(network !== undefined && { network }),

@@ -1,6 +1,7 @@
-import { start, type REPLServer } from 'node:repl'
-import { inspect } from 'node:util'
+import { start, type REPLServer, writer } from 'node:repl'
+import { inspect, type InspectOptions } from 'node:util'
 import type { Mapper } from '../../nanite/index.js'
+import { escapedLines } from '../../common/escapes.js'
 import { plain } from '../shared/output.js'
 import { fromRuby } from './ruby.js'
 
@@ -28,9 +29,10 @@ interface Changeable {
 export async function runShell(mapper: Mapper, { input, output, isTerminal, history }: ShellStreams): Promise<void> {
   const repl = start({
     input, output, terminal: isTerminal, prompt: isTerminal ? '>> ' : '', ignoreUndefined: true, useGlobal: false,
+    writer: (value) => shown(value, { ...writer.options, colors: isTerminal }),
   })
   const p = (...values: unknown[]): void => {
-    for (const value of values) output.write(`${inspect(value, { depth: 10, colors: isTerminal })}\n`)
+    for (const value of values) output.write(`${shown(value, { depth: 10, colors: isTerminal })}\n`)
     if (isTerminal) repl.displayPrompt(true)
   }
   const nanite = {
@@ -55,6 +57,13 @@ export async function runShell(mapper: Mapper, { input, output, isTerminal, hist
   })
   if (isTerminal) repl.setupHistory(history, () => undefined)
   await new Promise<void>((resolve) => repl.once('exit', resolve))
+}
+
+/** `inspect` escapes the controls in strings, but not in messages of errors, nor what changes the direction of text. */
+function shown(value: unknown, options: InspectOptions): string {
+  // eslint-disable-next-line no-control-regex
+  const parts = inspect(value, options).split(/(\u001b\[(?:1|22|4|24|3\d|90)m)/)
+  return parts.map((part, at) => (at % 2 === 0 ? escapedLines(part) : part)).join('')
 }
 
 /** Returns the routes that agents serve. */

@@ -1,4 +1,5 @@
 import { createInterface } from 'node:readline'
+import { escapedLines } from '../../common/escapes.js'
 import { parseCall } from './call.js'
 import type { History } from './history.js'
 import type { Requests } from './requests.js'
@@ -74,10 +75,11 @@ export class Shell {
     try {
       if (line === '') return true
       const answer = line.startsWith('.') ? this.#command(line) : await this.#call(line)
-      this.#output.write(typeof answer === 'string' ? `${answer}\n` : `${JSON.stringify(answer, null, 2)}\n`)
+      const text = typeof answer === 'string' ? answer : (JSON.stringify(answer, null, 2) ?? 'undefined')
+      this.#output.write(`${escapedLines(text)}\n`)
       return true
     } catch (error) {
-      this.#errors.write(`${error instanceof Error ? error.message : String(error)}\n`)
+      this.#errors.write(`${escapedLines(error instanceof Error ? error.message : String(error))}\n`)
       return false
     }
   }

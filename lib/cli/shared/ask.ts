@@ -1,12 +1,18 @@
 import { type Command, Option } from 'commander'
-import { routesAddress, type PeerAddress } from './arguments.js'
+import { integer, routesAddress, type PeerAddress } from './arguments.js'
 import { PeerClient } from './client.js'
 
 /** Options of every command that sends a request to a peer. */
 export interface AskOptions {
   readonly token?: string
   readonly json?: boolean
+  /** Seconds. */
+  readonly answerTimeout?: number
+  /** Seconds that the work of the command may take; the peer has these too. */
+  readonly timeout?: number
 }
+
+const answerSeconds = 15
 
 /** Adds a command that sends HTTP requests to a peer. The first argument is the address. */
 export function peerCommand(program: Command, name: string): Command {
@@ -14,6 +20,7 @@ export function peerCommand(program: Command, name: string): Command {
     .command(name)
     .argument('<host:port>', 'any peer that serves HTTP', routesAddress)
     .addOption(new Option('--token <token>', 'access token of the peer').env('TELEPATHINE_TOKEN').argParser(trimmed))
+    .option('--answer-timeout <seconds>', 'time that the peer may stay silent', integer(1, 86_400), answerSeconds)
 }
 
 /** Removes blanks, which environment files often leave after a value. */
@@ -23,7 +30,8 @@ function trimmed(text: string): string {
 
 /** Creates an HTTP client for a peer. */
 export function clientFor(address: PeerAddress, options: AskOptions): PeerClient {
-  return new PeerClient(address, options.token)
+  const { token, answerTimeout = answerSeconds, timeout = 0 } = options
+  return new PeerClient(address, token, (answerTimeout + timeout) * 1_000)
 }
 
 /** Examples for the end of the `--help` text. */

@@ -38,8 +38,11 @@ const lineLengthMax = 64 << 20
 export class PeerClient {
   readonly #address: PeerAddress
   readonly #token: string | undefined
+  readonly #silenceMs: number
 
-  constructor(address: PeerAddress, token: string | undefined) {
+  /** @param silenceMs time without traffic after which a request fails; a stream that has begun may be silent */
+  constructor(address: PeerAddress, token: string | undefined, silenceMs: number) {
+    this.#silenceMs = silenceMs
     this.#address = address
     this.#token = token
   }
@@ -66,6 +69,7 @@ export class PeerClient {
     const headers = { ...question.headers, accept: 'application/x-ndjson' }
     let rest = ''
     const answer = await this.#open(path, { ...question, headers })
+    answer.setTimeout(0)
     try {
       for await (const chunk of answer.setEncoding('utf8') as AsyncIterable<string>) {
         const lines = (rest + chunk).split('\n')
@@ -93,6 +97,7 @@ export class PeerClient {
       path: `${root}${path}`,
       method: question.method ?? 'GET',
       agent: false,
+      timeout: this.#silenceMs,
       headers: {
         ...question.headers,
         ...(this.#token !== undefined && { authorization: `Bearer ${this.#token}` }),
@@ -102,6 +107,8 @@ export class PeerClient {
       },
       ...(signal && { signal }),
     })
+    let answer: IncomingMessage | undefined
+    sent.on('timeout', () => (answer ?? sent).destroy(this.#silent(answer !== undefined)))
     const answered = answerTo(sent)
     const send = (): void => {
       if (upload) void pipeline(upload.from, sent).catch(() => undefined)
@@ -113,7 +120,6 @@ export class PeerClient {
     } else {
       send()
     }
-    let answer: IncomingMessage
     try {
       answer = await answered
     } catch (error) {
@@ -123,6 +129,11 @@ export class PeerClient {
     const { statusCode = 0 } = answer
     if (statusCode < 300) return answer
     throw this.#refused(statusCode, await textOf(answer))
+  }
+
+  #silent(hasBegun: boolean): Error {
+    const what = `${hasBegun ? `${this.name}: the answer has stopped` : 'no answer'} for ${this.#silenceMs / 1_000} s`
+    return new Error(`${what}: the peer stands still, or a firewall drops the packets; --answer-timeout waits longer`)
   }
 
   #refused(status: number, text: string): PeerRefusal {

@@ -1,4 +1,5 @@
 import { stripVTControlCharacters } from 'node:util'
+import { escaped, escapedLines } from '../../common/escapes.js'
 
 /** Prints rows in columns. Removes control characters, because cells can contain text from other peers. */
 export function printTable(head: readonly string[], rows: readonly (readonly string[])[]): void {
@@ -9,12 +10,13 @@ export function printTable(head: readonly string[], rows: readonly (readonly str
 
 /** Prints a string unchanged, and any other value as JSON. */
 export function printValue(value: unknown): void {
-  print(typeof value === 'string' ? plain(value, true) : JSON.stringify(value))
+  if (typeof value === 'string') print(plain(value, true))
+  else printJSON(value)
 }
 
-/** Prints a value as one line of JSON. */
+/** Prints a value as one line of JSON, with escapes for the characters that can steer a terminal. */
 export function printJSON(value: unknown): void {
-  print(JSON.stringify(value))
+  print(escaped(JSON.stringify(value) ?? 'undefined'))
 }
 
 /** Prints a line. */
@@ -27,6 +29,13 @@ export function warn(message: string): void {
   process.stderr.write(`telepathine: ${plain(message)}\n`)
 }
 
+/** The logger for the peer of a command: it writes to stderr. */
+export const logger = { warn: logLine, info: logLine }
+
+function logLine(line: string): void {
+  process.stderr.write(`${line}\n`)
+}
+
 /** Returns the message of an error. An AggregateError may have none, so the messages of its causes are joined. */
 export function reasonOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error)
@@ -36,14 +45,14 @@ export function reasonOf(error: unknown): string {
 }
 
 /**
- * Removes control characters from a text. `keepLines` keeps line breaks and tabs, and everything if the output is not a
- * terminal.
+ * Removes control characters from a text, and escapes those that change its direction. `keepLines` keeps line breaks
+ * and tabs, and everything if the output is not a terminal.
  */
 export function plain(text: string, keepLines = false): string {
   if (keepLines && !process.stdout.isTTY) return text
   // eslint-disable-next-line no-control-regex
   const control = keepLines ? /[\u0000-\u0008\u000b-\u001f\u007f-\u009f]/g : /[\u0000-\u001f\u007f-\u009f]/g
-  return stripVTControlCharacters(text).replaceAll(control, ' ')
+  return escapedLines(stripVTControlCharacters(text).replaceAll(control, ' '))
 }
 
 /** Formats a duration: `3s`, `12m`, `5h`, `2d`. */
@@ -59,7 +68,8 @@ export class Progress {
   readonly #on = process.stderr.isTTY
 
   show(text: string): void {
-    if (this.#on) process.stderr.write(`\r\u001b[K${text.slice(0, Math.max(20, process.stderr.columns - 1))}`)
+    const shown = plain(text).slice(0, Math.max(20, process.stderr.columns - 1))
+    if (this.#on) process.stderr.write(`\r\u001b[K${shown}`)
   }
 
   clear(): void {

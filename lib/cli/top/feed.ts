@@ -1,11 +1,10 @@
 import { WebSocket } from 'ws'
 import { LiveClose, liveProtocol, liveVersion, type LiveMessage } from '../../http/live/protocol.js'
 import type { PeerAddress } from '../shared/arguments.js'
+import type { AskOptions } from '../shared/ask.js'
 
 /** Largest accepted message. A snapshot of some thousand peers has a few MiB. */
 const messageBytesMax = 256 << 20
-/** Time limit for the connection and the first snapshot. */
-const connectMs = 10_000
 
 /** Receives the events of a feed. */
 export interface FeedOwner {
@@ -22,17 +21,18 @@ export class Feed {
   readonly #timer: NodeJS.Timeout
   #isOver = false
 
-  constructor(address: PeerAddress, token: string | undefined, owner: FeedOwner) {
+  /** `answerTimeout` limits the connection and the first snapshot. */
+  constructor(address: PeerAddress, { token, answerTimeout = 10 }: AskOptions, owner: FeedOwner) {
+    const connectMs = answerTimeout * 1_000
     this.#owner = owner
     this.#name = address.name
     const host = address.host.includes(':') ? `[${address.host}]` : address.host
     this.#socket = new WebSocket(`ws://${host}:${address.port}${address.path ?? ''}/live`, liveProtocol, {
       ...(token !== undefined && { headers: { authorization: `Bearer ${token}` } }),
-      handshakeTimeout: connectMs,
       maxPayload: messageBytesMax,
       perMessageDeflate: false,
     })
-    this.#timer = setTimeout(() => this.#end(`${this.#name} does not answer`), connectMs)
+    this.#timer = setTimeout(() => this.#end(`${this.#name} does not answer within ${answerTimeout} s`), connectMs)
     this.#socket.on('open', () => {
       this.#socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: { stream: {} } }))
     })

@@ -14,7 +14,8 @@ export interface Scene {
   readonly scrolled: number
 }
 
-/** Shares of the rows below the head: at least for peers, at most for services and apps. */
+/** Shares of the rows below the head: at least for peers, at most for problems, services and apps. */
+const problemsShare = 0.3
 const peersShare = 0.4
 const servicesShare = 0.25
 const appsShare = 0.15
@@ -31,7 +32,8 @@ export function compose(scene: Scene, rows: number): Line[] {
   const services = servicesOf(mirror)
   const apps = appsOf(mirror)
   const rumours = rumoursOf(mirror)
-  if (rows === Infinity) return [...head, ...[peers, services, apps, rumours].flatMap(section)]
+  const problems = problemsOf(mirror)
+  if (rows === Infinity) return [...head, ...[problems, peers, services, apps, rumours].flatMap(section)]
   let left = rows - head.length
   const take = (lines: readonly Line[], max: number, from = 0): Line[] => {
     const taken = clip(lines, Math.min(max, left), from)
@@ -39,6 +41,7 @@ export function compose(scene: Scene, rows: number): Line[] {
     return taken
   }
   const reserved = happenings === undefined ? 0 : happeningsMin + 1
+  const urgent = take(section(problems), Math.max(sectionMin, Math.floor((left - reserved) * problemsShare)))
   const room = left - reserved
   const after = [
     take(section(services), Math.max(sectionMin, Math.floor(room * servicesShare))),
@@ -47,7 +50,7 @@ export function compose(scene: Scene, rows: number): Line[] {
   ]
   const first = take(section(peers), Math.max(left - reserved, Math.floor(room * peersShare)), scrolled)
   const last = happenings === undefined ? [] : eventsOf(happenings, left)
-  return [...head, ...first, ...after.flat(), ...last].slice(0, rows)
+  return [...head, ...urgent, ...first, ...after.flat(), ...last].slice(0, rows)
 }
 
 function section(lines: readonly Line[]): Line[] {
@@ -154,6 +157,14 @@ function peersOf({ peers, workers, at, self }: Mirror): Line[] {
     { title: 'KEYS', align: 'right' }, { title: 'BYTES', align: 'right' }, { title: 'LOAD', align: 'right' },
     { title: 'BUSY', align: 'right' }, { title: 'CALLS/S', align: 'right' }, { title: '' },
   ], rows)
+}
+
+/** The remedy has a line of its own, because the screen cuts long ones. */
+function problemsOf({ problems }: Mirror): Line[] {
+  if (problems.size === 0) return []
+  return [[{ text: 'PROBLEMS', look: 'dim' }], ...[...problems.values()].flatMap(({ peer, cause, remedy }): Line[] => [
+    [{ text: `${clean(peer)}  ` }, { text: clean(cause), look: 'warn' }], [{ text: `  ${clean(remedy)}`, look: 'dim' }],
+  ])]
 }
 
 /** Services with the sums of their workers' figures. */

@@ -28,7 +28,7 @@ const wide = new RegExp(`[${[
 
 /** Removes control and misleading characters from a text of another peer. */
 export function clean(text: string): string {
-  return plain(text).replaceAll(misleading, '')
+  return plain(text.replaceAll(misleading, ''))
 }
 
 /** Returns the width of a text in columns. */

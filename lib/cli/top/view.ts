@@ -18,9 +18,9 @@ const redrawMs = 1_000
 const columnsMax = 10_000
 
 /** Prints the state of a cluster once. */
-export async function showOnce(address: PeerAddress, { token, json }: AskOptions): Promise<void> {
+export async function showOnce(address: PeerAddress, options: AskOptions): Promise<void> {
   const mirror = await new Promise<Mirror>((resolve, reject) => {
-    const feed = new Feed(address, token, {
+    const feed = new Feed(address, options, {
       message: (message) => {
         const seen = new Mirror()
         seen.apply(message)
@@ -30,22 +30,23 @@ export async function showOnce(address: PeerAddress, { token, json }: AskOptions
       ended: reject,
     })
   })
-  if (json) return printJSON(asJSON(mirror))
+  if (options.json) return printJSON(asJSON(mirror))
   const hasColours = process.stdout.isTTY && !process.env['NO_COLOR']
   const scene = { mirror, happenings: undefined, note: { text: '' }, scrolled: 0 }
   const columns = process.stdout.isTTY ? process.stdout.columns : columnsMax
   for (const line of compose(scene, Infinity)) print(draw(line, columns, hasColours))
 }
 
-function asJSON({ at, self, peers, rumours, workers, apps, history }: Mirror): object {
+function asJSON({ at, self, peers, rumours, workers, apps, history, problems }: Mirror): object {
   const rows = (of: ReadonlyMap<string, object>): object[] => [...of.values()]
-  return { at, self, peers: rows(peers), rumours: rows(rumours), workers: rows(workers), apps: rows(apps), history }
+  const tables = { peers: rows(peers), rumours: rows(rumours), workers: rows(workers), apps: rows(apps) }
+  return { at, self, ...tables, problems: rows(problems), history }
 }
 
 /** Shows the state of a cluster on a terminal, as it changes. */
 export class LiveView {
   readonly #address: PeerAddress
-  readonly #token: string | undefined
+  readonly #options: AskOptions
   readonly #terminal: Terminal
   readonly #mirror = new Mirror()
   #happenings: Happening[] = []
@@ -57,11 +58,11 @@ export class LiveView {
   #end: (error?: Error) => void = () => undefined
 
   constructor(
-    address: PeerAddress, token: string | undefined, hasColours: boolean, input: NodeJS.ReadStream,
+    address: PeerAddress, options: AskOptions, hasColours: boolean, input: NodeJS.ReadStream,
     output: NodeJS.WriteStream,
   ) {
     this.#address = address
-    this.#token = token
+    this.#options = options
     this.#terminal = new Terminal(input, output, hasColours, {
       key: (key) => this.#pressed(key),
       resized: () => this.#draw(),
@@ -88,7 +89,7 @@ export class LiveView {
   }
 
   #connect(): void {
-    this.#feed = new Feed(this.#address, this.#token, {
+    this.#feed = new Feed(this.#address, this.#options, {
       message: (message) => this.#take(message),
       ended: (error) => this.#lost(error),
     })

@@ -14,6 +14,7 @@ export class Mirror {
   readonly queues: Map<string, Tables['queues']> = new Map()
   readonly refusals: Map<string, Tables['refusals']> = new Map()
   readonly shared: Map<string, Tables['shared']> = new Map()
+  readonly problems: Map<string, Tables['problems']> = new Map()
   /** Null if the peer has no queue. */
   queue: QueueState | null = null
   /** The oldest first. At most `samplesMax`. */
@@ -41,7 +42,7 @@ export class Mirror {
 }
 
 export const tableNames = [
-  'peers', 'rumours', 'workers', 'apps', 'queues', 'refusals', 'shared',
+  'peers', 'rumours', 'workers', 'apps', 'queues', 'refusals', 'shared', 'problems',
 ] as const satisfies TableName[]
 
 function patch<Row extends { readonly key: string }>(rows: Map<string, Row>, { set = [], gone = [] }: TablePatch<Row>) {

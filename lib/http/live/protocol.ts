@@ -128,10 +128,11 @@ export interface LiveSnapshot {
   /** When the message was sent, by the peer's clock. Unix ms, like all times here. */
   readonly at: number
   readonly self: SelfInfo
-  /** Peers of earlier releases do not send `refusals` and `shared`. */
-  readonly tables: { readonly [T in Exclude<TableName, 'refusals' | 'shared'>]: readonly Tables[T][] } & {
+  /** Peers of earlier releases do not send `refusals`, `shared` and `problems`. */
+  readonly tables: { readonly [T in Exclude<TableName, 'refusals' | 'shared' | 'problems'>]: readonly Tables[T][] } & {
     readonly refusals?: readonly RefusalRow[]
     readonly shared?: readonly SharedRow[]
+    readonly problems?: readonly ProblemRow[]
   }
   readonly queue: QueueState | null
   /** The samples of the last minutes, the oldest first. */
@@ -162,6 +163,7 @@ export interface Tables {
   readonly queues: QueueRow
   readonly refusals: RefusalRow
   readonly shared: SharedRow
+  readonly problems: ProblemRow
 }
 
 /** The name of a table. */
@@ -211,6 +213,18 @@ export interface PeerRow {
   readonly bytes: number
   /** A preview of its metadata. Empty without metadata. */
   readonly metadata: string
+}
+
+/** A problem that a live peer reports. */
+export interface ProblemRow {
+  readonly key: string
+  readonly peer: string
+  /** As in the metric `telepathine_problems`. */
+  readonly kind: string
+  readonly cause: string
+  readonly remedy: string
+  /** When it began, by the clock of that peer. */
+  readonly since: number
 }
 
 /** A message about membership from the last minute: a suspicion, a declaration of death, or a refutation. */

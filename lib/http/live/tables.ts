@@ -1,12 +1,12 @@
 import { Switchboard } from '../../work/switchboard.js'
-import type { MemberList } from '../memberlist.js'
+import type { Member, MemberList } from '../memberlist.js'
 import type { Routes } from '../routes.js'
 import type { PeerPort } from '../../peer/port.js'
 import { KeyCounts } from './keycounts.js'
 import { KeyOwners } from './keyowners.js'
 import { preview } from './preview.js'
 import type {
-  AppRow, LiveDelta, LiveSnapshot, PeerRow, QueueRow, RefusalRow, RumourRow, SharedRow, WorkerRow,
+  AppRow, LiveDelta, LiveSnapshot, PeerRow, ProblemRow, QueueRow, RefusalRow, RumourRow, SharedRow, WorkerRow,
 } from './protocol.js'
 import type { QueueStatus } from './queuestatus.js'
 import { Table } from './table.js'
@@ -19,6 +19,9 @@ const toleranceMs = 2_000
 
 /** Most rows of the table `shared`: there can be a presence list for each of many rooms. */
 const sharedMax = 500
+
+/** Most rows of the table `problems`: all peers of a large cluster can have the same one. */
+const problemsMax = 200
 
 /** What {@link LiveTables} reads. */
 export interface LiveTablesParts {
@@ -40,6 +43,7 @@ export class LiveTables {
   readonly #refusals = new Table<RefusalRow>()
   readonly #owners: KeyOwners
   readonly #shared = new Table<SharedRow>()
+  readonly #problems = new Table<ProblemRow>()
 
   constructor(parts: LiveTablesParts) {
     this.#parts = parts
@@ -57,6 +61,7 @@ export class LiveTables {
       queues: this.#queues.rows,
       refusals: this.#refusals.rows,
       shared: this.#shared.rows,
+      problems: this.#problems.rows,
     }
   }
 
@@ -67,7 +72,9 @@ export class LiveTables {
 
   /** Reads the state of the peer. Returns the changes since the last update. */
   update(): NonNullable<LiveDelta['tables']> {
-    const peers = this.#peers.update(this.#peerRows())
+    const members = this.#parts.members.all()
+    const peers = this.#peers.update(this.#peerRows(members))
+    const problems = this.#problems.update(problemRows(members))
     const rumours = this.#rumours.update(this.#rumourRows())
     const workers = this.#workers.update(this.#workerRows())
     const apps = this.#apps.update(this.#appRows())
@@ -83,13 +90,14 @@ export class LiveTables {
       ...(queues && { queues }),
       ...(refusals && { refusals }),
       ...(shared && { shared }),
+      ...(problems && { problems }),
     }
   }
 
-  #peerRows(): PeerRow[] {
-    const { port, members } = this.#parts
+  #peerRows(members: readonly Member[]): PeerRow[] {
+    const { port } = this.#parts
     this.#counts.begin()
-    return members.all().flatMap(({ name, state, incarnation, since, metadata }) => {
+    return members.flatMap(({ name, state, incarnation, since, metadata }) => {
       const detail = port.state.detail(name)
       if (!detail) return []
       return {
@@ -154,4 +162,12 @@ export class LiveTables {
       ))
     })
   }
+}
+
+/** The problems of the peer that sends the feed come first. */
+function problemRows(members: readonly Member[]): ProblemRow[] {
+  const troubled = members.filter(({ problems }) => problems !== undefined)
+  return troubled.sort((a, b) => Number(b.self) - Number(a.self)).flatMap(({ name: peer, problems = [] }) =>
+    problems.map(({ subject, ...problem }) => ({ key: `${peer} ${problem.kind} ${subject}`, peer, ...problem })),
+  ).slice(0, problemsMax)
 }

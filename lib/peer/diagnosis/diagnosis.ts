@@ -1,0 +1,144 @@
+import type { Notice } from '../../gossip/effects.js'
+import type { LinkDown } from '../../net/transport.js'
+import type { Problem } from '../problems.js'
+import { LimitCheck } from './limits.js'
+import type { CheckParts } from './parts.js'
+import { PathCheck } from './paths.js'
+import { RefusalCheck } from './refusals.js'
+import { ProblemReports } from './reports.js'
+import { SeedCheck } from './seeds.js'
+
+/** What a {@link Diagnosis} uses of its peer. */
+export interface DiagnosisParts extends CheckParts {
+  /** See `PeerPort.advertise`. */
+  advertise(name: string, value: Uint8Array | undefined): boolean
+}
+
+/** Interval of the checks. */
+const checkMs = 1_000
+/** A check that comes so much too late shows a stall. From this length on, other peers suspect this one. */
+const stallMsMin = 2_000
+/** After a stall, the datagrams that waited in the socket are read within this time. */
+const backlogMs = 2_000
+
+/** Looks for problems while a peer runs, and exchanges them with the other peers. */
+export class Diagnosis {
+  readonly #parts: DiagnosisParts
+  readonly #reports: ProblemReports
+  /** Set while the peer runs. */
+  #checks: { seeds: SeedCheck; paths: PathCheck; refusals: RefusalCheck; limits: LimitCheck } | undefined
+  #cancel: (() => void) | undefined
+  #dueAt = Infinity
+  #wokeAt = -Infinity
+
+  constructor(parts: DiagnosisParts) {
+    this.#parts = parts
+    this.#reports = new ProblemReports(parts.problems, (name, value) => parts.advertise(name, value))
+  }
+
+  /** The problems of this peer, or those that another live peer has reported. */
+  of(peer: string): readonly Problem[] {
+    const { gossip, problems } = this.#parts
+    if (peer === gossip.name) return problems.standing
+    const reported = this.#reports.byPeer.get(peer)
+    const state = reported && gossip.peer(peer)?.state
+    return reported && (state === 'alive' || state === 'suspect') ? reported : []
+  }
+
+  /** Whether a stall of this process explains a rejection: the datagram grew old in the socket. */
+  explains(reason: string): boolean {
+    if (!reason.includes('clocks differ')) return false
+    const now = this.#parts.clock.now()
+    return now - this.#dueAt >= stallMsMin || now < this.#wokeAt + backlogMs
+  }
+
+  started(): void {
+    const parts = this.#parts
+    parts.problems.isWatching = true
+    this.#checks = {
+      seeds: new SeedCheck(parts),
+      paths: new PathCheck(parts, () => this.#complainants()),
+      refusals: new RefusalCheck(parts),
+      limits: new LimitCheck(parts),
+    }
+    this.#arm()
+  }
+
+  stopping(): void {
+    const { problems } = this.#parts
+    this.#cancel?.()
+    this.#dueAt = Infinity
+    this.#checks = undefined
+    problems.isWatching = false
+    problems.clear()
+    // the own log outlasts a stop
+    this.#reports.publish()
+    this.#reports.byPeer.clear()
+  }
+
+  notices(batch: readonly Notice[]): void {
+    for (const notice of batch) {
+      this.#reports.take(notice)
+      if (notice.kind === 'peer:start') this.#checks?.seeds.met(notice.peer)
+      else if (notice.kind === 'peer:stop') this.#checks?.seeds.lost(notice.peer, notice.reason)
+      else if (notice.kind === 'missed') this.#checks?.limits.missed(notice.peer)
+    }
+  }
+
+  linkDown(peer: string, how: LinkDown): void {
+    if (how === 'closed') return
+    this.#checks?.seeds.failed(peer, how)
+    this.#checks?.paths.doubt(peer)
+  }
+
+  /** A message or connection was refused, at either end. */
+  rejected(address: string, reason: string): void {
+    this.#checks?.refusals.add(address, reason)
+  }
+
+  #arm(): void {
+    const { clock } = this.#parts
+    this.#dueAt = clock.now() + checkMs
+    this.#cancel = clock.after(checkMs, () => this.#check())
+  }
+
+  #check(): void {
+    const { clock, problems } = this.#parts
+    const now = clock.now()
+    const lateMs = now - this.#dueAt
+    const checks = this.#checks
+    this.#arm()
+    if (lateMs >= stallMsMin) {
+      // the other checks would blame the network for what has not been read yet
+      this.#stalled(lateMs, now)
+    } else {
+      checks?.seeds.check(checkMs)
+      checks?.paths.check(checkMs)
+      checks?.limits.check(now)
+      problems.expire()
+    }
+    this.#reports.publish()
+  }
+
+  #stalled(lateMs: number, now: number): void {
+    const { problems } = this.#parts
+    // on average it began halfway between two checks
+    const seconds = Math.round((lateMs + checkMs / 2) / 1_000)
+    this.#wokeAt = now
+    problems.postpone(lateMs)
+    problems.report({
+      kind: 'stall',
+      // a much longer stall gets a line of its own
+      subject: `from ${4 ** Math.floor(Math.log2(seconds) / 2)} s`,
+      cause: `this process stood still for about ${seconds} s`,
+      remedy: 'look for synchronous code, a CPU limit, swapping or a paused machine',
+    })
+  }
+
+  /** The live peers that cannot reach this one. */
+  #complainants(): string[] {
+    const { name } = this.#parts.gossip
+    return [...this.#reports.byPeer.keys()].filter((peer) =>
+      this.of(peer).some(({ kind, subject }) => kind === 'address' && subject === name))
+  }
+}

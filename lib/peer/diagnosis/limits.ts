@@ -1,0 +1,64 @@
+import type { CheckParts } from './parts.js'
+
+/** Counting takes time with the number of peers. */
+const everyMs = 5_000
+/** Shares of a limit from which it is near, and as good as reached. */
+const nearShare = 0.8
+const reachedShare = 0.98
+
+/** Finds the limits of a peer that are near or reached. */
+export class LimitCheck {
+  readonly #parts: CheckParts
+  /** Options that were reported as near. */
+  readonly #near = new Set<string>()
+  #dueAt = 0
+  #refused: number
+
+  constructor(parts: CheckParts) {
+    this.#parts = parts
+    this.#refused = parts.gossip.stats.refused
+  }
+
+  /** Events of a peer were lost. */
+  missed(peer: string): void {
+    this.#parts.problems.report({
+      kind: 'limit',
+      subject: 'missed events',
+      cause: `a limit is reached: ${peer} dropped events before they arrived here`,
+      remedy: 'say fewer events there, or raise its maxEventBytes',
+    })
+  }
+
+  check(now: number): void {
+    if (now < this.#dueAt) return
+    this.#dueAt = now + everyMs
+    const { gossip, problems } = this.#parts
+    const { config, stats: { refused }, tables: { stats: shared } } = gossip
+    const { own, members } = gossip.census(now)
+    this.#compare('maxStateBytes', own.stateBytes, config.maxStateBytes, 'delete keys, or raise it on all peers')
+    this.#compare('maxEventBytes', own.eventBytes, config.maxEventBytes, 'shorten durationMS of events, or raise it')
+    this.#compare('maxSharedBytes', shared.valueBytes, shared.limitBytes, 'delete entries, or raise it on all peers')
+    this.#compare('maxPeers', members.alive + members.suspect - 1, config.maxPeers, 'raise it on all peers')
+    if (refused === this.#refused) return
+    this.#refused = refused
+    problems.report({
+      kind: 'limit',
+      subject: 'backlog',
+      cause: 'a limit is reached: writes failed with ERR_OVERLOAD, because too much waits to be sent',
+      remedy: 'wait for the event drain when set or say return false',
+    })
+  }
+
+  #compare(option: string, used: number, limit: number, remedy: string): void {
+    if (used < nearShare * limit) return void this.#near.delete(option)
+    const state = used < reachedShare * limit ? 'near' : 'reached'
+    const cause = `the limit ${option} is ${state}: ${used} of ${limit}`
+    const { problems } = this.#parts
+    // The second line needs a subject of its own. The first problem is not over then.
+    const subject = state === 'reached' && this.#near.has(option) ? `${option} reached` : option
+    if (state === 'near') this.#near.add(option)
+    for (const each of new Set([option, subject])) {
+      problems.report({ kind: 'limit', subject: each, cause, remedy }, 1.5 * everyMs)
+    }
+  }
+}

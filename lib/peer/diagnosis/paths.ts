@@ -1,0 +1,130 @@
+import { isLoopback, parseAddress } from '../../net/address.js'
+import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
+
+/**
+ * Heartbeats for which an observer must leave datagrams unanswered. While other datagrams arrive it takes many, because
+ * a path that has recovered is tried again only with every tenth heartbeat.
+ */
+const beatsWithoutAny = 30
+const beatsWithOthers = 150
+/** Least time for that. The dials that could show a wrong address have ended by then. */
+const patienceMsMin = 15_000
+/** A peer is out of reach after so many failed dials, with pauses between them. A crashed one is dead by then. */
+const failuresMin = 2
+const pauseMs = 4_000
+/** Without UDP, a peer is dialled once it has been an observer for this long. */
+const settledMs = 10_000
+const doubtsMax = 8
+
+/** A live peer whose address may be wrong. */
+interface Doubt {
+  failures: number
+  /** Infinity during a dial. */
+  dueAt: number
+}
+
+/**
+ * Finds blocked UDP, and addresses that cannot be reached. Both leave datagrams unanswered, while a connection that the
+ * other side has opened still works. A dial of the address tells them apart.
+ *
+ * Only other peers can see that an address is wrong. Its owner learns that from their reports.
+ */
+export class PathCheck {
+  readonly #parts: CheckParts
+  readonly #complainants: () => readonly string[]
+  readonly #doubts = new Map<string, Doubt>()
+  /** How long each observer has left datagrams unanswered; without UDP, how long it has been an observer. */
+  #unprovenMs = new Map<string, number>()
+  #datagramsIn = 0
+  #silentMs = 0
+
+  /** @param complainants returns the peers that cannot reach this one */
+  constructor(parts: CheckParts, complainants: () => readonly string[]) {
+    this.#parts = parts
+    this.#complainants = complainants
+  }
+
+  /** Tests the address of a peer, if that peer is alive. */
+  doubt(peer: string): void {
+    const { transport, clock } = this.#parts
+    if (transport.reaches === undefined || this.#doubts.has(peer) || this.#doubts.size >= doubtsMax) return
+    if (this.#isAlive(peer)) this.#doubts.set(peer, { failures: 0, dueAt: clock.now() })
+  }
+
+  check(passedMs: number): void {
+    const { gossip, transport } = this.#parts
+    const { udp } = gossip.config
+    const before = this.#unprovenMs
+    this.#unprovenMs = new Map(gossip.observersWithoutUDP.map((peer) => [peer, (before.get(peer) ?? 0) + passedMs]))
+    for (const [peer, ms] of this.#unprovenMs) if (ms === (udp ? passedMs : settledMs)) this.doubt(peer)
+    const { datagramsIn } = transport.traffic
+    this.#silentMs = datagramsIn === this.#datagramsIn ? this.#silentMs + passedMs : 0
+    this.#datagramsIn = datagramsIn
+    for (const [peer, doubt] of this.#doubts) this.#checkAddress(peer, doubt)
+    if (!this.#checkOwnAddress() && udp) this.#checkUDP()
+  }
+
+  #checkAddress(peer: string, doubt: Doubt): void {
+    const { transport, clock, problems } = this.#parts
+    if (!this.#isAlive(peer)) return void this.#doubts.delete(peer)
+    if (doubt.failures >= failuresMin) {
+      problems.report({
+        kind: 'address',
+        subject: peer,
+        cause: `the peer ${peer} is alive, but this peer cannot connect to that address`,
+        remedy: 'correct its option address, open its port for TCP and UDP, or set addressMap here',
+      }, conditionLastsMs)
+    }
+    if (clock.now() < doubt.dueAt) return
+    doubt.dueAt = Infinity
+    const ended = (isReached: boolean): void => {
+      doubt.failures++
+      doubt.dueAt = clock.now() + pauseMs
+      if (isReached) this.#doubts.delete(peer)
+    }
+    transport.reaches?.(peer).then(ended, () => ended(false))
+  }
+
+  /** Returns whether the own address is wrong. */
+  #checkOwnAddress(): boolean {
+    const { gossip: { name }, problems } = this.#parts
+    // a peer on another machine may reach itself at a loopback address, and notice nothing
+    const remote = [...this.#unprovenMs].filter(([peer, ms]) => ms >= settledMs && !isLocal(peer)).map(([peer]) => peer)
+    const peers = isLocal(name) && remote.length > 0 && this.#parts.gossip.config.udp ? remote : this.#complainants()
+    if (peers.length === 0) return false
+    problems.report({
+      kind: 'address',
+      subject: '',
+      cause: `${firstFew(peers)} cannot reach this peer at its address ${name}`,
+      remedy: isLocal(name)
+        ? 'set the option address to one that other machines can dial'
+        : 'set the option address to one that the others can dial, check bind, and open the port for TCP and UDP',
+    }, conditionLastsMs)
+    return true
+  }
+
+  #checkUDP(): void {
+    const { gossip, problems } = this.#parts
+    const { heartbeatIntervalMs } = gossip.config
+    const patienceMs = (beats: number): number => Math.max(patienceMsMin, beats * heartbeatIntervalMs)
+    const isSilent = this.#silentMs >= patienceMs(beatsWithoutAny)
+    const msMin = patienceMs(isSilent ? beatsWithoutAny : beatsWithOthers)
+    const mute = [...this.#unprovenMs].filter(([peer, ms]) => ms >= msMin && !this.#doubts.has(peer))
+    // a wrong clock makes peers refuse datagrams that do arrive
+    if (mute.length === 0 || problems.counts.clock > 0) return
+    problems.report({
+      kind: 'udp',
+      subject: '',
+      cause: `UDP is blocked: datagrams to ${firstFew(mute.map(([peer]) => peer))} get no answer, while TCP works`,
+      remedy: 'open the ports of the peers for UDP in both directions, or set udp: false on all peers',
+    }, conditionLastsMs)
+  }
+
+  #isAlive(peer: string): boolean {
+    return this.#parts.gossip.peer(peer)?.state === 'alive'
+  }
+}
+
+function isLocal(peer: string): boolean {
+  return isLoopback(parseAddress(peer).host)
+}

@@ -1,0 +1,62 @@
+import { dropOldest } from '../../gossip/bounded.js'
+import type { Finding, ProblemKind } from '../problems.js'
+import { kindOf } from '../rejections.js'
+import type { CheckParts } from './parts.js'
+
+/** A refusal counts once it has recurred for this long. A peer that is killed can break off a handshake or two. */
+const recursMs = 3_000
+/** A misconfigured peer tries again sooner than this. */
+const lastsMs = 15_000
+const sourcesMax = 256
+
+/** Turns rejections that recur into problems: another key, another cluster, a wrong clock, a limit. */
+export class RefusalCheck {
+  readonly #parts: CheckParts
+  /** By kind and host. */
+  readonly #sources = new Map<string, { readonly firstAt: number; lastAt: number }>()
+
+  constructor(parts: CheckParts) {
+    this.#parts = parts
+  }
+
+  add(address: string, reason: string): void {
+    const { clock, problems } = this.#parts
+    // the port of an incoming connection changes each time
+    const host = address.replace(/:\d+$/, '')
+    const finding = this.#explain(host, reason)
+    if (finding === undefined) return
+    if (finding.kind === 'limit') return problems.report(finding)
+    const now = clock.now()
+    const key = `${finding.kind} ${host}`
+    const known = this.#sources.get(key)
+    const source = known !== undefined && now < known.lastAt + lastsMs ? known : { firstAt: now, lastAt: now }
+    source.lastAt = now
+    this.#sources.set(key, source)
+    dropOldest(this.#sources, sourcesMax)
+    if (now >= source.firstAt + recursMs) problems.report(finding, lastsMs)
+  }
+
+  #explain(host: string, reason: string): Finding | undefined {
+    const found = (kind: ProblemKind, what: string, remedy: string): Finding =>
+      ({ kind, subject: host, cause: `a peer at ${host} ${what} (${reason})`, remedy })
+    const limit = (remedy: string): Finding =>
+      ({ kind: 'limit', subject: reason.replaceAll(/\S*\d\S*/g, ''), cause: `a limit is reached: ${reason}`, remedy })
+    const kind = kindOf(reason)
+    if (kind === 'cluster') {
+      return found(kind, 'belongs to another cluster', 'give all peers the same option cluster, or correct the seeds')
+    }
+    if (kind === 'blocked') return found('tcp', 'cannot be reached by TCP', 'open its port for TCP and UDP, both ways')
+    if (reason.includes(' leaves out entries of ')) return limit('give all peers the same limits')
+    if (reason.includes('maxPeers')) return limit('raise maxPeers')
+    if (/^more than \d+ connections/.test(reason)) return limit('find the client or proxy that opens so many')
+    // networks duplicate datagrams
+    if (kind !== 'security' || reason === 'replayed') return undefined
+    if (reason.includes('clocks differ')) return found('clock', 'has another time', 'synchronize the clocks, as by NTP')
+    if (reason.includes('our own name')) {
+      return found('address', 'uses the same address as this peer', 'give each peer its own option address or port')
+    }
+    return this.#parts.gossip.config.identified
+      ? found('key', 'fails the check of certificates', 'give all peers valid certificates of one authority in tls')
+      : found('key', 'has another key, or none', 'give all peers the same options network and cluster')
+  }
+}

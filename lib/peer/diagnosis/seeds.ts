@@ -1,0 +1,72 @@
+import { dropOldest } from '../../gossip/bounded.js'
+import type { StopReason } from '../../gossip/effects.js'
+import { familyOf, parseAddress } from '../../net/address.js'
+import type { LinkDown } from '../../net/transport.js'
+import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
+
+/** Peers that start together find each other within two look-ups of their seeds. */
+const patienceMs = 12_000
+const failuresMax = 64
+
+/** Finds that a peer is alone although it has seeds. */
+export class SeedCheck {
+  readonly #parts: CheckParts
+  readonly #live = new Set<string>()
+  /** How the latest dial of each address ended. */
+  readonly #failures = new Map<string, LinkDown>()
+  /** The last peer of a cluster that stops has no problem. */
+  #wasLeft = false
+  #aloneMs = 0
+
+  constructor(parts: CheckParts) {
+    this.#parts = parts
+  }
+
+  met(peer: string): void {
+    this.#live.add(peer)
+    this.#failures.clear()
+  }
+
+  lost(peer: string, reason: StopReason): void {
+    this.#live.delete(peer)
+    this.#wasLeft = reason === 'left'
+  }
+
+  failed(address: string, how: LinkDown): void {
+    this.#failures.set(address, how)
+    dropOldest(this.#failures, failuresMax)
+  }
+
+  check(passedMs: number): void {
+    const { problems } = this.#parts
+    const silent = this.#live.size > 0 || this.#wasLeft ? [] : this.#silent()
+    this.#aloneMs = silent.length === 0 ? 0 : this.#aloneMs + passedMs
+    const { key, cluster, tcp, address } = problems.counts
+    // these name the cause more exactly
+    if (this.#aloneMs < patienceMs || key + cluster + tcp + address > 0) return
+    problems.report({
+      kind: 'seeds',
+      subject: '',
+      cause: `no seed answers, so this peer is alone: ${firstFew(silent)}`,
+      remedy: 'check the seeds, that their option address is not 127.0.0.1 on another machine, ' +
+        'and that firewalls pass TCP and UDP',
+    }, conditionLastsMs)
+  }
+
+  /** The seeds and their addresses, each with what is known of its silence. */
+  #silent(): string[] {
+    const { gossip, transport } = this.#parts
+    const seeds = this.#parts.seeds()
+    const listed = gossip.listedAddresses
+    const others = listed.filter((address) => address !== gossip.name)
+    // a name that lists only this peer stands for a cluster of one
+    if (listed.length > 0 && others.length === 0 && seeds.length <= 1) return []
+    return [...new Set([...others, ...seeds])].flatMap((address) => {
+      if (familyOf(parseAddress(address).host) === 0 && transport.addressesOf !== undefined) {
+        if (listed.length === 0) return `${address} (the name has no address in DNS)`
+        if (others.length > 0) return []
+      }
+      return `${address} (${this.#failures.get(address) === 'refused' ? 'nothing listens there' : 'no answer'})`
+    })
+  }
+}

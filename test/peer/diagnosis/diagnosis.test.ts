@@ -1,0 +1,219 @@
+import t from 'tap'
+import type { TelepathineOptions } from '../../../lib/index.js'
+import type { OpenOptions, TransportHandlers } from '../../../lib/net/transport.js'
+import { Diagnosis } from '../../../lib/peer/diagnosis/diagnosis.js'
+import { portOf } from '../../../lib/peer/port.js'
+import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { TelepathineError } from '../../../lib/gossip/errors.js'
+import { Simulation } from '../../../simulation/index.js'
+import { MemoryTransport, World } from '../../fixtures/world.js'
+import { Logged } from '../fixtures/logged.js'
+
+async function simulated(peers: number, options: TelepathineOptions = {}, loss = 0) {
+  const log = new Logged()
+  const sim = new Simulation({ peers, loss, options: { logger: log, ...options } })
+  await sim.run(2_000)
+  const peer = (index: number) => sim.peers[index] as (typeof sim.peers)[number]
+  /** The kinds of problems that one peer knows of another. */
+  const kinds = (from: number, of: number) =>
+    portOf(peer(from)).owned(Diagnosis)?.of(peer(of).name).map(({ kind }) => kind)
+  return { log, sim, peer, kinds }
+}
+
+/** A network whose faults the test sets. */
+class FaultyTransport extends MemoryTransport {
+  handlers: TransportHandlers | undefined
+  /** Addresses that datagrams and new connections do not reach. */
+  readonly hidden = new Set<string>()
+  addresses: readonly string[] | undefined
+
+  override open(options: OpenOptions, handlers: TransportHandlers): Promise<{ host: string; port: number }> {
+    this.handlers = handlers
+    return super.open(options, handlers)
+  }
+
+  override sendDatagram(to: string, parts: readonly Uint8Array[]): void {
+    if (!this.hidden.has(to)) super.sendDatagram(to, parts)
+  }
+
+  async reaches(name: string): Promise<boolean> {
+    return !this.hidden.has(name)
+  }
+
+  async addressesOf(): Promise<readonly string[]> {
+    if (this.addresses === undefined) throw new Error('ENOTFOUND')
+    return this.addresses
+  }
+}
+
+function member(world: World, port: number, seeds: readonly string[] = [], options: TelepathineOptions = {}) {
+  const [log, transport] = [new Logged(), new FaultyTransport(world)]
+  return { log, transport, peer: world.peer(port, seeds, { logger: log, transport, ...options }).start() }
+}
+
+t.test('a cluster that starts, loses datagrams, deploys and stops logs nothing', async (t) => {
+  const { log, sim, peer } = await simulated(6, {}, 0.05)
+  await sim.run(30_000)
+  for (let i = 0; i < 6; i++) {
+    if (i % 2 === 0) await peer(i).stop()
+    sim.crash(i, { silent: i === 3 })
+    await sim.run(3_000)
+    sim.restart(i)
+    await sim.run(3_000)
+  }
+  for (let i = 0; i < 5; i++) await peer(i).stop()
+  await sim.run(30_000)
+  t.strictSame([log.warnings, log.infos], [[], []])
+})
+
+t.test('a peer reports seeds that do not answer, until one does', async (t) => {
+  const world = new World()
+  const { log } = member(world, 9_001, [':9000'])
+  const unknown = member(world, 9_002, ['app.internal:9000'])
+  const single = member(world, 9_003, ['app.internal:9003'])
+  single.transport.addresses = ['127.0.0.1']
+  await world.run(20_000)
+  t.match(log.warnings, [/no seed answers, so this peer is alone: 127.0.0.1:9000 \(nothing listens there\); check/])
+  t.match(unknown.log.warnings, [/app.internal:9000 \(the name has no address in DNS\)/])
+  t.strictSame(single.log.warnings, [], 'a name that lists only this peer is a cluster of one')
+  member(world, 9_000)
+  await world.run(6_000)
+  t.match([log.warnings.length, log.infos], [1, [/over, .* no seed answers/]])
+  await world.stop()
+})
+
+t.test('a peer reports blocked UDP, and the others learn of it and of its end', async (t) => {
+  const { log, sim, peer, kinds } = await simulated(3)
+  const block = (isBlocked: boolean): void => {
+    for (const from of [0, 1]) sim.network.link(from, 2, { datagrams: !isBlocked })
+  }
+  block(true)
+  await sim.run(35_000)
+  t.equal(log.warnings.length, 1)
+  t.match(log.warnings[0], new RegExp(`^telepathine ${peer(2).name}: UDP is blocked: .*; open the ports .* udp: false`))
+  t.strictSame(kinds(0, 2), ['udp'])
+  block(false)
+  await sim.run(40_000)
+  t.strictSame([kinds(0, 2), log.infos.length > 0], [[], true])
+})
+
+t.test('both sides report an address that cannot be reached, and neither blames UDP', async (t) => {
+  const world = new World()
+  const a = member(world, 9_000)
+  const b = member(world, 9_001, [':9000'])
+  a.transport.hidden.add(b.peer.name)
+  await world.run(30_000)
+  t.match(a.log.warnings, [/the peer 127.0.0.1:9001 is alive, but this peer cannot connect to that address; correct/])
+  t.match(b.log.warnings, [/127.0.0.1:9000 cannot reach this peer at its address 127.0.0.1:9001; set the option addr/])
+  t.equal(a.log.warnings.length + b.log.warnings.length, 2)
+  await world.stop()
+})
+
+t.test('a rejection that recurs is a problem, and a single one is not', async (t) => {
+  const world = new World()
+  const { log, transport } = member(world, 9_000)
+  await world.run(10)
+  for (const [reason, line] of [
+    ['no network key in common', /a peer at 10.0.0.7 has another key, or none .*; give all peers the same options net/],
+    ['of cluster "a", not "b"', /belongs to another cluster \(of cluster "a", not "b"\); give/],
+    ['replayed, or clocks differ: 90 s', /has another time .*; synchronize the clocks/],
+    ['answers datagrams, but TCP does not get through', /cannot be reached by TCP/],
+    ['has our own name, 127.0.0.1:9000', /uses the same address as this peer/],
+  ] as const) {
+    for (let i = 0; i < 6; i++) {
+      transport.handlers?.rejected(`10.0.0.7:${50_000 + i}`, reason)
+      if (i === 1) t.strictSame(log.warnings, [])
+      await world.run(1_000)
+    }
+    t.match([log.warnings.length, log.warnings.pop()], [1, line])
+  }
+  await world.stop()
+})
+
+t.test('a stall is reported as such, and not as a difference of clocks', async (t) => {
+  const world = new World()
+  const { log, transport, peer } = member(world, 9_000)
+  const reasons: string[] = []
+  peer.on('peer:rejected', ({ reason }) => reasons.push(reason))
+  const readOldDatagram = () => transport.handlers?.rejected('10.0.0.7:9000', 'replayed, or clocks differ: 35 s')
+  await world.run(1_500)
+  world.now += 35_000
+  readOldDatagram()
+  await world.run(100)
+  readOldDatagram()
+  t.match(log.warnings, [/this process stood still for about 35 s; look for synchronous code/])
+  t.strictSame(reasons, [])
+  await world.run(5_000)
+  readOldDatagram()
+  t.equal(reasons.length, 1, 'later ones count again')
+  await peer.stop()
+  await world.settle(peer.start().ready())
+  t.strictSame(portOf(peer).problems.standing, [], 'a new incarnation has no old problems')
+  await world.stop()
+})
+
+t.test('a limit is reported when it is near, again when it is reached, and when there is room again', async (t) => {
+  const world = new World()
+  const { log, peer } = member(world, 9_000, [], { maxStateBytes: 100_000, maxSharedBytes: 100_000 })
+  peer.set('a', new Uint8Array(85_000))
+  await world.run(12_000)
+  peer.set('b', new Uint8Array(14_000))
+  peer.map('m').set('a', new Uint8Array(99_000))
+  await world.run(12_000)
+  t.match(log.warnings, [
+    /the limit maxStateBytes is near: 85\d+ of 100000; delete keys/, /maxStateBytes is reached/,
+    /maxSharedBytes is reached/,
+  ])
+  t.strictSame([log.warnings.length, log.infos], [3, []])
+  peer.delete('a')
+  await world.run(12_000)
+  t.equal(log.infos.length, 2)
+  await world.stop()
+})
+
+t.test('the handler of a push that throws is reported once, and so are calls beyond maxPending', async (t) => {
+  const { log, sim, peer, kinds } = await simulated(2)
+  const [worker, caller] = [new Dispatcher(peer(0)), new Dispatcher(peer(1), { maxPending: 2 })]
+  worker.serve('mail', () => Promise.reject(new Error('no such address')))
+  await sim.run(1_000)
+  void caller.request('mail').catch(() => undefined)
+  await sim.run(1_000)
+  t.strictSame(log.warnings, [], 'the caller of a request gets the error')
+  for (let i = 0; i < 3; i++) void caller.push('mail').catch(() => undefined)
+  await sim.run(2_000)
+  t.match([log.warnings.length, log.warnings], [2, [
+    /the limit maxPending is reached/, /the handler of "mail" threw for a push from .*: no such address; a push is not/,
+  ]])
+  t.strictSame(kinds(1, 0), ['push'])
+})
+
+t.test('an idle peer reports a queue that fails or hangs, and its recovery', async (t) => {
+  const world = new World()
+  const { log, peer } = member(world, 9_000)
+  const queue = await openQueue('memory:')
+  const work = new Dispatcher(peer, { queue })
+  const { engine } = queue.forPeer(portOf(peer))
+  t.teardown(() => queue.close())
+  await world.run(12_000)
+  t.strictSame(log.warnings, [])
+  engine.outcome = () => Promise.reject(new TelepathineError('ERR_QUEUE', 'the server is gone'))
+  await world.run(12_000)
+  t.match(log.warnings, [/the queue memory: fails: the server is gone; check/])
+  engine.outcome = async () => undefined
+  await world.run(20_000)
+  t.match(log.infos, [/over, .* the queue/])
+  engine.outcome = () => new Promise(() => undefined)
+  await world.run(16_000)
+  t.match(log.warnings[1], /fails: no answer for 10 s/)
+  await world.settle(work.stop())
+  await world.stop()
+})
+
+t.test('a malformed report of another peer is ignored', async (t) => {
+  const { sim, peer, kinds } = await simulated(2)
+  for (const text of ['{', 'null', '[null]', '[{"kind":"udp","cause":{}}]']) {
+    portOf(peer(1)).advertise('health', Buffer.from(text))
+    await sim.run(100)
+    t.strictSame(kinds(0, 1), [], text)
+  }
+})
