@@ -11,6 +11,7 @@ function viewOf(seeds: readonly string[]) {
   const port = {
     name: '127.0.0.1:1',
     clock: { wall: () => clock.now },
+    owned: () => undefined,
     state: {
       metadata: { me: true },
       allPeers: () => [...standings.keys()].filter(peer => peer !== '127.0.0.1:1'),

@@ -65,7 +65,7 @@ export class PathCheck {
   }
 
   #checkAddress(peer: string, doubt: Doubt): void {
-    const { transport, clock, problems } = this.#parts
+    const { gossip, transport, clock, problems } = this.#parts
     if (!this.#isAlive(peer)) return void this.#doubts.delete(peer)
     if (doubt.failures >= failuresMin) {
       problems.report({
@@ -82,15 +82,16 @@ export class PathCheck {
       doubt.dueAt = clock.now() + pauseMs
       if (isReached) this.#doubts.delete(peer)
     }
-    transport.reaches?.(peer).then(ended, () => ended(false))
+    // at the loopback address of a peer on another machine, this peer may reach itself
+    const isElsewhere = gossip.config.udp && this.#unprovenMs.has(peer) && isLocal(peer) && !isLocal(gossip.name)
+    if (isElsewhere) ended(false)
+    else transport.reaches?.(peer).then(ended, () => ended(false))
   }
 
   /** Returns whether the own address is wrong. */
   #checkOwnAddress(): boolean {
     const { gossip: { name }, problems } = this.#parts
-    // a peer on another machine may reach itself at a loopback address, and notice nothing
-    const remote = [...this.#unprovenMs].filter(([peer, ms]) => ms >= settledMs && !isLocal(peer)).map(([peer]) => peer)
-    const peers = isLocal(name) && remote.length > 0 && this.#parts.gossip.config.udp ? remote : this.#complainants()
+    const peers = this.#complainants()
     if (peers.length === 0) return false
     problems.report({
       kind: 'address',
@@ -108,7 +109,8 @@ export class PathCheck {
     const { heartbeatIntervalMs } = gossip.config
     const patienceMs = (beats: number): number => Math.max(patienceMsMin, beats * heartbeatIntervalMs)
     const isSilent = this.#silentMs >= patienceMs(beatsWithoutAny)
-    const msMin = patienceMs(isSilent ? beatsWithoutAny : beatsWithOthers)
+    // a single datagram from the other side does not end the problem
+    const msMin = patienceMs(isSilent || problems.counts.udp > 0 ? beatsWithoutAny : beatsWithOthers)
     const mute = [...this.#unprovenMs].filter(([peer, ms]) => ms >= msMin && !this.#doubts.has(peer))
     // a wrong clock makes peers refuse datagrams that do arrive
     if (mute.length === 0 || problems.counts.clock > 0) return

@@ -41,9 +41,9 @@ export class SeedCheck {
     const { problems } = this.#parts
     const silent = this.#live.size > 0 || this.#wasLeft ? [] : this.#silent()
     this.#aloneMs = silent.length === 0 ? 0 : this.#aloneMs + passedMs
-    const { key, cluster, tcp, address } = problems.counts
+    const { seeds, key, cluster, tcp, address } = problems.counts
     // these name the cause more exactly
-    if (this.#aloneMs < patienceMs || key + cluster + tcp + address > 0) return
+    if (this.#aloneMs < patienceMs || (seeds === 0 && key + cluster + tcp + address > 0)) return
     problems.report({
       kind: 'seeds',
       subject: '',

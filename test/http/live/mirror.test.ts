@@ -22,7 +22,9 @@ const snapshot: LiveSnapshot = {
 
 t.test('a mirror applies snapshots and deltas', async t => {
   const mirror = new Mirror()
-  t.strictSame(mirror.apply(snapshot), ['peers', 'rumours', 'workers', 'apps', 'queues', 'refusals', 'shared'])
+  t.strictSame(mirror.apply(snapshot), [
+    'peers', 'rumours', 'workers', 'apps', 'queues', 'refusals', 'shared', 'problems',
+  ])
   const b = { ...row, key: 'b:1' }
   const peers = { set: [b, { key: 'a:1', phi: 3 }] }
   t.strictSame(mirror.apply({ type: 'delta', at: 2, tables: { peers } }), ['peers'])

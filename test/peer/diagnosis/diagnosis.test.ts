@@ -109,6 +109,31 @@ t.test('both sides report an address that cannot be reached, and neither blames 
   await world.stop()
 })
 
+t.test('a loopback address on another machine is reported, although a dial of it succeeds', async (t) => {
+  const world = new World()
+  const a = member(world, 9_000, [], { address: '10.0.0.1', cluster: 'c' })
+  const b = member(world, 9_000, ['10.0.0.1:9000'], { cluster: 'c' })
+  a.transport.hidden.add(b.peer.name)
+  a.transport.reaches = async () => true
+  await world.run(30_000)
+  t.match([b.log.warnings.length, b.log.warnings], [1, [/set the option address to one that other machines can dial/]])
+  await world.stop()
+})
+
+t.test('blocked UDP stays a problem while datagrams arrive in one direction only', async (t) => {
+  const world = new World()
+  const [a, b] = [member(world, 9_000), member(world, 9_001, [':9000'])]
+  for (const { transport } of [a, b]) {
+    transport.hidden.add(a.peer.name).add(b.peer.name)
+    transport.reaches = async () => true
+  }
+  await world.run(20_000)
+  b.transport.hidden.clear()
+  await world.run(30_000)
+  t.match([a.log.warnings.length, a.log.warnings, a.log.infos.length], [1, [/UDP is blocked/], 0])
+  await world.stop()
+})
+
 t.test('a rejection that recurs is a problem, and a single one is not', async (t) => {
   const world = new World()
   const { log, transport } = member(world, 9_000)
