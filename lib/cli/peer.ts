@@ -3,6 +3,7 @@ import { join, resolve } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { type Command, Option } from 'commander'
 import type { AppHost } from '../apps/index.js'
+import { whyUnwritable } from '../common/unwritable.js'
 import type { Telepathine, TelepathineOptions } from '../index.js'
 import type { Dispatcher } from '../work/index.js'
 import { jsonOrText, peerAddress, type PeerAddress, integer, repeatable } from './shared/arguments.js'
@@ -103,8 +104,10 @@ async function start(
 ): Promise<void> {
   const { Telepathine: Peer } = await import('../index.js')
   const { Dispatcher: Work, openQueue } = await import('../work/index.js')
-  const folder = await folderFor(address, resolve(options.data)).catch((error: Error) => {
-    throw new Error(unwritable(resolve(options.data), error), { cause: error })
+  const data = resolve(options.data)
+  const folder = await folderFor(address, data).catch((cause: unknown) => {
+    const remedy = 'set --data or TELEPATHINE_DATA to a writable folder'
+    throw new Error(`cannot write to the data folder ${data}: ${whyUnwritable(cause)}; ${remedy}`, { cause })
   })
   if (address.port === 0) ends.push(() => rm(folder, { recursive: true, force: true }))
   const self = new Peer(address.port, seeds, settings(address, folder, options))
@@ -187,12 +190,6 @@ async function folderFor({ host, port }: PeerAddress, data: string): Promise<str
   const folder = join(data, `${host.replaceAll(':', '-')}-${port}`)
   await mkdir(folder, { recursive: true, mode: 0o700 })
   return folder
-}
-
-/** On a read-only disk, Node.js reports ENOENT for a folder that it cannot create. */
-function unwritable(data: string, { code, message }: NodeJS.ErrnoException): string {
-  const why = code === 'ENOENT' || code === 'EROFS' ? `its disk may be read-only (${code})` : message
-  return `cannot write to the data folder ${data}: ${why}; set --data or TELEPATHINE_DATA to a writable folder`
 }
 
 function settings(address: PeerAddress, folder: string, options: PeerOptions): TelepathineOptions {

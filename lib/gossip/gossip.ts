@@ -870,6 +870,11 @@ export class Gossip {
     return this.#running?.liveness.observersWithoutUDP ?? []
   }
 
+  /** Whether a function lists seeds. */
+  get hasSeedFunction(): boolean {
+    return this.#seeds.hasFunction
+  }
+
   /** The addresses that the seeds stand for, with this peer's name in place of its own. */
   get listedAddresses(): string[] {
     return this.#running?.listedSeeds.addresses() ?? []

@@ -9,6 +9,7 @@
 import { unlink } from 'node:fs/promises'
 import { systemClock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
+import { whyUnwritable } from '../common/unwritable.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { EmbeddedEngine, type EmbeddedHost } from './embedded.js'
 import type { Engine, EngineBackup, EngineSettings } from './engine.js'
@@ -51,7 +52,7 @@ export async function open(path: string, { keepMs }: EngineSettings): Promise<En
     neighbours?.close()
     await share?.close().catch((error: unknown) => log('%O', error))
     if ((cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND') throw cause
-    const why = cause instanceof TelepathineError ? cause.message : String(cause)
+    const why = cause instanceof TelepathineError ? cause.message : whyUnwritable(cause)
     throw new TelepathineError('ERR_QUEUE', `the queue in ${path} cannot be opened: ${why}`, { cause })
   }
 }

@@ -59,10 +59,13 @@ export class SeedCheck {
     const seeds = this.#parts.seeds()
     const listed = gossip.listedAddresses
     const others = listed.filter((address) => address !== gossip.name)
+    if (listed.length + seeds.length === 0 && gossip.hasSeedFunction) return ['the seed function has listed no address']
     // a name that lists only this peer stands for a cluster of one
     if (listed.length > 0 && others.length === 0 && seeds.length <= 1) return []
     return [...new Set([...others, ...seeds])].flatMap((address) => {
-      if (familyOf(parseAddress(address).host) === 0 && transport.addressesOf !== undefined) {
+      // names of known peers and those from a function are not looked up
+      const isLookedUp = transport.addressesOf !== undefined && !gossip.peer(address) && !listed.includes(address)
+      if (isLookedUp && familyOf(parseAddress(address).host) === 0) {
         if (listed.length === 0) return `${address} (the name has no address in DNS)`
         if (others.length > 0) return []
       }

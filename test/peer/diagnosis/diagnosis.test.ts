@@ -71,10 +71,12 @@ t.test('a peer reports seeds that do not answer, until one does', async (t) => {
   const { log } = member(world, 9_001, [':9000'])
   const unknown = member(world, 9_002, ['app.internal:9000'])
   const single = member(world, 9_003, ['app.internal:9003'])
+  const empty = member(world, 9_004, (() => []) as never)
   single.transport.addresses = ['127.0.0.1']
   await world.run(20_000)
   t.match(log.warnings, [/no seed answers, so this peer is alone: 127.0.0.1:9000 \(nothing listens there\); check/])
   t.match(unknown.log.warnings, [/app.internal:9000 \(the name has no address in DNS\)/])
+  t.match(empty.log.warnings, [/the seed function has listed no address/])
   t.strictSame(single.log.warnings, [], 'a name that lists only this peer is a cluster of one')
   member(world, 9_000)
   await world.run(6_000)
