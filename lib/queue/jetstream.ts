@@ -42,38 +42,26 @@
  * outcome.
  */
 import type { JetStreamManager } from '@nats-io/jetstream'
-import type { Msg, MsgHdrs, NatsConnection } from '@nats-io/transport-node'
-import { createDebug } from '../common/debug.js'
+import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { TelepathineError } from '../gossip/errors.js'
-import { dropOldest } from '../gossip/bounded.js'
-import { attemptOf } from './attempts.js'
 import type {
-  CancelListener, DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLocks, EngineRecords,
-  EngineSettings, NewJob, OutcomeListener, Predecessors, Readiness,
+  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLocks, EngineRecords, EngineSettings,
+  NewJob, OutcomeListener,
 } from './engine.js'
-import { StreamConsumer } from './jetstream/consumer.js'
+import { StreamDeliveries } from './jetstream/deliveries.js'
 import { Leases } from './jetstream/leases.js'
 import { Leftovers } from './jetstream/leftovers.js'
 import { StreamLocks } from './jetstream/locks.js'
 import { StreamRecords } from './jetstream/records.js'
 import {
-  Messages, persist, persistMs, type StoreCondition, type StoredMessage, type StreamKind, tryMs,
+  Messages, noneBefore, persist, persistMs, type StoreCondition, type StoredMessage, type StreamKind, tryMs,
 } from './jetstream/messages.js'
-import { nanos } from './jetstream/puller.js'
 import { StreamRules } from './jetstream/rules.js'
-import { DoubtfulJobs } from './jetstream/doubtfuljobs.js'
-import { ackWaitMs, decodeName, encodeName, Streams } from './jetstream/streams.js'
+import { decodeName, encodeName, Streams } from './jetstream/streams.js'
 import { parseUrl, withoutLogin } from './jetstream/url.js'
-import { StreamWaits, type Waiter } from './jetstream/waits.js'
-import { isSuccess, recheckMs } from './predecessors.js'
-import { decodeDeadLetter, encodeDeadLetter, messageOf, settled, startWatch } from './remote.js'
+import { StreamWaits } from './jetstream/waits.js'
+import { decodeDeadLetter, messageOf, settled, startWatch } from './remote.js'
 
-const log = createDebug('telepathine:queue')
-
-/** How often a delivery is extended within `ackWaitMs`. */
-const extensions = 4
-/** Pause before a job is examined again when the server did not answer. */
-const againMs = 100
 /** Reconnects without end, even if the server refuses the login: its operator may still be configuring it. */
 const reconnectOptions = {
   maxReconnectAttempts: -1, reconnectTimeWait: 250, ignoreAuthErrorAbort: true, timeout: persistMs,
@@ -82,40 +70,8 @@ const reconnectOptions = {
 /** How often a keyed job is published while the job in its place keeps changing. */
 const triesMax = 100
 const pieceBytes = 256 << 10
-/** Cancellations that are remembered, as their jobs may be on the way to this process. */
-const cancelledMax = 1_000
 /** On the outcome of a job that was cancelled or discarded. */
 const finalHeaders = { Final: '1' }
-const noneBefore: StoreCondition = { lastSubjectSequence: 0 }
-
-interface StreamDelivery extends Delivery {
-  /** The subject for acknowledgements. */
-  readonly reply: string
-  readonly sequence: number
-  /** How often the server has delivered the job. */
-  readonly deliveries: number
-  /** When it was stored, by the server's clock. */
-  readonly storedAt: number
-  consumer: StreamConsumer
-  /** `examined` until it asks the rules, `passing` until the dispatcher has it. */
-  stage: 'examined' | 'passing' | 'delivered'
-  /** Whether it is being returned to the queue, so that it can no longer begin. */
-  isReturning: boolean
-  attempt: number
-  isDoubtful: boolean
-  isPaced: boolean
-  isCancelled: boolean
-  /** Whether it has predecessors. */
-  isLinked: boolean
-  /** Whether the stored hops include this delivery. */
-  isParked: boolean
-  /** Resolves after the last change of the stored hops; undefined if none are stored. */
-  hopsStored: Promise<unknown> | undefined
-  /** How often the job was returned without an attempt. */
-  hops: number
-  /** The last failed attempt. */
-  tried: number
-}
 
 /**
  * Opens a queue: `nats://[user:password@]host:port[,host:port]…[?replicas=3]`.
@@ -165,15 +121,15 @@ export class JetStreamEngine implements Engine {
     has: (token) => this.#has(token),
     cancel: (token, outcome) => this.#cancel(token, outcome),
     onCancel: (listener) => {
-      this.#cancelListeners.add(listener)
-      return () => void this.#cancelListeners.delete(listener)
+      this.#deliveries.cancelListeners.add(listener)
+      return () => void this.#deliveries.cancelListeners.delete(listener)
     },
     rules: () => this.#rules.read(),
     setRule: (service, change) => this.#rules.set(service, change),
-    park: (delivery) => this.#park(delivery),
-    begin: (delivery) => this.#begin(delivery),
-    refund: (delivery) => this.#refund(delivery),
-    readiness: (delivery, after) => this.#readiness(delivery, after),
+    park: (delivery) => this.#deliveries.park(delivery),
+    begin: (delivery) => this.#deliveries.begin(delivery),
+    refund: (delivery) => this.#deliveries.refund(delivery),
+    readiness: (delivery, after) => this.#deliveries.readiness(delivery, after),
   }
   readonly #nc: NatsConnection
   readonly #messages: Messages
@@ -182,15 +138,8 @@ export class JetStreamEngine implements Engine {
   readonly #leftovers: Leftovers
   readonly #rules: StreamRules
   readonly #waits: StreamWaits
-  readonly #consumers = new Set<StreamConsumer>()
-  readonly #cancelListeners = new Set<CancelListener>()
-  /** The latest cancelled jobs, each as its token and sequence number. */
-  readonly #cancelled = new Map<string, true>()
-  readonly #held = new Map<number, StreamDelivery>()
+  readonly #deliveries: StreamDeliveries
   readonly #watches = new Set<OutcomeListener>()
-  readonly #extension: NodeJS.Timeout
-  readonly #doubtfulJobs = new DoubtfulJobs()
-  #ids = 0
   #isClosed = false
 
   constructor(
@@ -206,8 +155,10 @@ export class JetStreamEngine implements Engine {
     this.#rules = new StreamRules(nc, this.#messages, this.records)
     const isOpen = async (token: string): Promise<boolean> => (await this.#unfinished(token)) !== undefined
     this.#waits = new StreamWaits({ messages: this.#messages, streams: this.#streams, isOpen })
-    nc.subscribe(this.#messages.subject('cancelled'), { callback: (_, notice) => this.#wasCancelled(notice.string()) })
-    this.#extension = setInterval(() => this.#extend(), ackWaitMs / extensions)
+    this.#deliveries = new StreamDeliveries({
+      nc, messages: this.#messages, streams: this.#streams, leases: this.#leases, rules: this.#rules,
+      records: this.records, waits: this.#waits, outcome: (token) => this.outcome(token),
+    })
     void this.#watchConnection()
   }
 
@@ -253,87 +204,24 @@ export class JetStreamEngine implements Engine {
     }
   }
 
-  async consume(
-    service: string, concurrency: number, deliver: (delivery: Delivery) => void,
-  ): Promise<EngineConsumer> {
-    const name = await this.#streams.consumer(service)
-    const where = `${this.#messages.stream('jobs')}.${name}`
-    const rules = await this.#rules.current()
-    // what a stopped consumer still holds leaves less room for this one
-    const running = [...this.#held.values()]
-      .filter((held) => held.service === service && held.stage === 'delivered' && held.consumer.isStopped)
-    const consumer: StreamConsumer = new StreamConsumer({
-      service,
-      rules: this.#rules,
-      records: this.records,
-      pull: {
-        nc: this.#nc,
-        subject: `$JS.API.CONSUMER.MSG.NEXT.${where}`,
-        receive: (message) => void this.#received(message, service, consumer, deliver),
-        restore: () => {
-          this.#streams.forgetConsumers()
-          return this.#streams.consumer(service)
-        },
-      },
-      // An old server miscounts the deliveries of a returned job if it finds only ended requests. A request for the
-      // consumer's state makes it drop them.
-      flush: async () => {
-        if (!this.#isClosed) await settled(this.#nc.request(`$JS.API.CONSUMER.INFO.${where}`), tryMs)
-      },
-    }, rules, concurrency - running.length)
-    for (const delivery of running) delivery.consumer = consumer
-    this.#consumers.add(consumer)
-    return {
-      stop: async () => {
-        await consumer.stop()
-        this.#consumers.delete(consumer)
-      },
-    }
+  consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
+    return this.#deliveries.consume(service, concurrency, deliver)
   }
 
-  async isCurrent({ id }: Delivery): Promise<boolean> {
-    const delivery = this.#held.get(id)
-    if (delivery === undefined) return false
-    if (await this.#isInStream(delivery) && !delivery.isCancelled) return true
-    this.#settle(delivery)
-    return false
+  isCurrent(delivery: Delivery): Promise<boolean> {
+    return this.#deliveries.isCurrent(delivery)
   }
 
-  async finish({ id }: Delivery, outcome: Uint8Array): Promise<void> {
-    const delivery = this.#held.get(id)
-    if (delivery === undefined) return
-    const { token } = delivery
-    if (!(await this.#isSettled(delivery))) await this.#publish(['outcome', token], outcome, {}, noneBefore)
-    if (!isSuccess(outcome)) await this.#passFailure(delivery)
-    else if (delivery.isLinked) await this.#waits.unlink(delivery)
-    this.#settle(delivery)
+  finish(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    return this.#deliveries.finish(delivery, outcome)
   }
 
-  async requeue({ id }: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
-    const delivery = this.#held.get(id)
-    if (delivery === undefined) return
-    if (delivery.isCancelled) return this.#settle(delivery)
-    delivery.isReturning = true
-    if (isCounted) delivery.tried = delivery.attempt
-    // the server counts every delivery as an attempt, and a killed server may forget its count
-    await this.#storeHops(delivery, !isCounted)
-    this.#acknowledge(delivery, `-NAK {"delay":${nanos(delayMs)}}`)
-    // if the message is lost, the server delivers the job again after `ackWaitMs`
-    await settled(this.#nc.flush(), tryMs)
+  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
+    return this.#deliveries.requeue(delivery, delayMs, isCounted)
   }
 
-  async bury({ id }: Delivery, outcome: Uint8Array): Promise<void> {
-    const delivery = this.#held.get(id)
-    if (delivery === undefined) return
-    const isFinal = async (): Promise<boolean> => (await this.#finalOutcome(delivery.token)) !== undefined
-    if (!(await this.#isSettled(delivery)) && !(await isFinal())) {
-      const subject = ['dead', encodeName(delivery.service), delivery.token]
-      const headers = { Job: String(delivery.sequence) }
-      const sequence = await this.#publish(subject, encodeDeadLetter(outcome, delivery.bytes), headers)
-      // it was cancelled meanwhile
-      if (await isFinal()) await this.#messages.remove('dead', sequence)
-    }
-    this.#settle(delivery)
+  bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    return this.#deliveries.bury(delivery, outcome)
   }
 
   async outcome(token: string): Promise<Uint8Array | undefined> {
@@ -353,9 +241,9 @@ export class JetStreamEngine implements Engine {
     // The server may pass a message to its subscribers before the message is stored. Streams republish outcomes once
     // they are stored, so an outcome that the lookup below does not find arrives here later.
     const subscription = this.#nc.subscribe(this.#messages.subject('told', token, '*'), {
-      callback: (_, { data, headers }) => {
-        const isDead = headers?.get('Nats-Stream') === this.#messages.stream('dead')
-        if (!isDead) return listener(data)
+      callback: (_, { data, subject }) => {
+        // a dead letter has its service there, whose encoded name is never this word
+        if (subject.endsWith('.done')) return listener(data)
         // a cancellation may have come first
         this.#finalOutcome(token).then((known) => listener(known?.data ?? decodeDeadLetter(data)?.outcome), () => {
           listener()
@@ -410,7 +298,7 @@ export class JetStreamEngine implements Engine {
     const letter = await this.#last('dead', 'dead', '*', token)
     if (letter === undefined) return false
     await this.#publish(['outcome', token], outcome, finalHeaders, noneBefore)
-    await this.#passFailure({ token, bytes: decodeDeadLetter(letter.data)?.job ?? letter.data })
+    await this.#waits.passFailure({ token, bytes: decodeDeadLetter(letter.data)?.job ?? letter.data })
     return this.#messages.remove('dead', letter.seq)
   }
 
@@ -423,18 +311,13 @@ export class JetStreamEngine implements Engine {
     const known = await this.#finalOutcome(token)
     if (known?.headers.has('Final') !== true) return undefined
     this.#messages.send(this.#messages.subject('cancelled'), `${token} ${job.seq}`)
-    await this.#passFailure({ token, bytes: job.data })
+    await this.#waits.passFailure({ token, bytes: job.data })
     await this.#messages.remove('jobs', job.seq)
-    this.#purgeHops(job.seq)
+    this.#deliveries.purgeHops(job.seq)
     // its worker may have buried it just before
     const letter = await this.#last('dead', 'dead', '*', token)
     if (letter !== undefined) await this.#messages.remove('dead', letter.seq)
     return isOpen ? job.data : undefined
-  }
-
-  /** Stores a job's failure with those that wait for it, and removes its own links. */
-  async #passFailure(job: Waiter): Promise<void> {
-    await Promise.all([this.#waits.failed(job.token), this.#waits.unlink(job)])
   }
 
   async depths(): Promise<Depth[]> {
@@ -484,152 +367,15 @@ export class JetStreamEngine implements Engine {
   async close(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = this.#messages.isClosed = true
-    clearInterval(this.#extension)
     this.#rules.close()
-    await Promise.all([...this.#consumers].map((consumer) => consumer.stop()))
-    for (const { id, reply } of this.#held.values()) {
-      this.#messages.send(reply, '-NAK')
-      this.#leases.delete(id)
-    }
+    await this.#deliveries.close()
     this.#leases.close()
     await settled(this.#nc.drain(), tryMs)
     await this.#nc.close()
     this.#messages.close()
   }
 
-  // ---- deliveries
-
-  /** Holds a job, and examines it until the server answers. Never rejects. */
-  async #received(
-    message: Msg, service: string, consumer: StreamConsumer, deliver: (delivery: Delivery) => void,
-  ): Promise<void> {
-    const { reply = '', headers, data } = message
-    const { deliveries, sequence, storedAt } = deliveryInfo(reply)
-    const token = message.subject.split('.').at(-1) as string
-    const id = ++this.#ids
-    const delivery: StreamDelivery = {
-      id, token, service, bytes: data, attempt: deliveries, isDoubtful: deliveries > 1, reply, sequence, deliveries,
-      storedAt, consumer, stage: 'examined', isPaced: false, isLinked: false, isParked: false, hopsStored: undefined,
-      isCancelled: this.#cancelled.size > 0 && this.#cancelled.has(`${token} ${sequence}`), hops: 0, tried: 0,
-      isReturning: false,
-    }
-    this.#held.set(id, delivery)
-    consumer.received(id)
-    this.#leases.add(id, reply, this.#held.size)
-    while (this.#held.has(id) && !this.#isClosed) {
-      try {
-        return await this.#examine(delivery, headers, deliver)
-      } catch (error) {
-        log('%s: %O', message.subject, error)
-      }
-      await new Promise((resolve) => setTimeout(resolve, againMs))
-    }
-  }
-
-  /** Passes a job to its consumer, unless it is delayed, done, or held back by a rule or by other jobs. */
-  async #examine(
-    delivery: StreamDelivery, headers: MsgHdrs | undefined, deliver: (delivery: Delivery) => void,
-  ): Promise<void> {
-    const { id, token, service, bytes, sequence, consumer } = delivery
-    delivery.isDoubtful ||= sequence <= await this.#doubtfulJobs.upTo
-    const { isDoubtful } = delivery
-    // not again after an error: by then the stored hops may include this delivery
-    if (isDoubtful && delivery.hopsStored === undefined) await this.#readHops(delivery)
-    const dueAt = Number(headers?.get('Due') || 0)
-    if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), false)
-    if (headers?.has('Revived')) await this.#completeRevival(token, Number(headers.get('Revived')))
-    // `add` may have looked for an outcome just before the first job with this key was done
-    const mayBeDone = headers?.get('Keyed') === '1' || headers?.has('Revived') === true
-    if (mayBeDone && (await this.outcome(token)) !== undefined) return this.#settle(delivery)
-    if (headers?.has('Waits') && await this.#isWaiting(delivery, Number(headers.get('Waits')))) return
-    if (!consumer.isFree && !(await this.#pass(delivery))) return
-    if (delivery.isCancelled) return this.#settle(delivery)
-    const attempt = attemptOf(delivery.deliveries, delivery.hops, delivery.tried)
-    delivery.attempt = attempt
-    delivery.stage = 'delivered'
-    consumer.delivered(id)
-    deliver({ id, token, service, bytes, attempt, isDoubtful, isPaced: delivery.isPaced })
-  }
-
-  /** Returns a job that has to wait for its predecessors. Resolves to whether it has. */
-  async #isWaiting(delivery: StreamDelivery, expiresAt: number): Promise<boolean> {
-    const { readiness, wasWaiting } = await this.#waits.check(delivery)
-    const hops = delivery.hops
-    // no earlier delivery was an attempt, even if its process was lost while it looked at the predecessors
-    if (wasWaiting) delivery.hops = delivery.deliveries - 1
-    const leftMs = expiresAt - Date.now()
-    if (readiness === 'waits' && leftMs > 0) {
-      await this.requeue(delivery, Math.min(recheckMs(Date.now() - delivery.storedAt), leftMs), false)
-      return true
-    }
-    if (delivery.hops !== hops) await this.#storeHops(delivery, false)
-    return false
-  }
-
-  /** Waits until the rules let a job begin, and returns it if they do not. Resolves to whether it may begin. */
-  async #pass(delivery: StreamDelivery): Promise<boolean> {
-    const park = (): void => void this.#storeHops(delivery, true).catch((error: unknown) => log('%O', error))
-    delivery.stage = 'passing'
-    const passage = await delivery.consumer.pass(delivery.id, park)
-    delivery.isPaced = passage === 'paced'
-    if (passage === 'back') await this.requeue(delivery, 0, false)
-    else if (delivery.isParked) await this.#storeHops(delivery, false)
-    return passage !== 'back' && this.#held.has(delivery.id)
-  }
-
-  async #park({ id }: Delivery): Promise<void> {
-    const delivery = this.#held.get(id)
-    delivery?.consumer.setParked(id, true)
-    if (delivery !== undefined) await this.#storeHops(delivery, true)
-  }
-
-  async #begin({ id }: Delivery): Promise<boolean> {
-    const delivery = this.#held.get(id)
-    if (delivery === undefined) return false
-    const isAllowed = await delivery.consumer.allows(delivery.isPaced) && !delivery.isReturning
-    if (isAllowed) await this.#storeHops(delivery, false)
-    const mayBegin = isAllowed && !delivery.isCancelled
-    if (mayBegin) delivery.consumer.setParked(id, false)
-    else await this.requeue(delivery, 0, false)
-    return mayBegin
-  }
-
-  async #refund({ id }: Delivery): Promise<void> {
-    const delivery = this.#held.get(id)
-    if (delivery?.isPaced !== true) return
-    delivery.isPaced = false
-    await delivery.consumer.refund()
-  }
-
-  async #readiness({ id }: Delivery, { tokens }: Predecessors): Promise<Readiness> {
-    const delivery = this.#held.get(id)
-    if (delivery === undefined) return 'waits'
-    delivery.isLinked = true
-    const readiness = delivery.isCancelled ? 'waits' : await this.#waits.readiness(delivery, tokens)
-    if (readiness !== 'waits' && !delivery.isCancelled) return readiness
-    await this.#refund(delivery)
-    await this.requeue(delivery, recheckMs(Date.now() - delivery.storedAt), false)
-    return 'waits'
-  }
-
-  /** @param notice the token and the sequence number of the job */
-  #wasCancelled(notice: string): void {
-    dropOldest(this.#cancelled.set(notice, true), cancelledMax)
-    const [token, sequence] = notice.split(' ')
-    for (const delivery of this.#held.values()) {
-      if (delivery.token !== token || delivery.sequence !== Number(sequence)) continue
-      delivery.isCancelled = true
-      if (delivery.stage === 'passing') this.#settle(delivery)
-      if (delivery.stage !== 'delivered') continue
-      for (const listener of this.#cancelListeners) listener({ id: delivery.id, token: delivery.token })
-    }
-  }
-
-  /** Removes the dead letter of a revived job if `revive` was interrupted. It would count as the job's outcome. */
-  async #completeRevival(token: string, letterSequence: number): Promise<void> {
-    const letter = await this.#last('dead', 'dead', '*', token)
-    if (letter?.seq === letterSequence) await this.#messages.remove('dead', letterSequence)
-  }
+  // ---- the server
 
   #finalOutcome(token: string): Promise<StoredMessage | undefined> {
     return this.#last('outcomes', 'outcome', token)
@@ -640,65 +386,6 @@ export class JetStreamEngine implements Engine {
     const job = await this.#last('jobs', 'job', '*', token)
     return job === undefined || await this.#leftovers.isAcknowledged(job) ? undefined : job
   }
-
-  /** Whether the stream still has this job, which means that no process has acknowledged it. */
-  async #isInStream({ service, token, sequence }: StreamDelivery): Promise<boolean> {
-    const last = await this.#last('jobs', 'job', encodeName(service), token)
-    return last?.seq === sequence
-  }
-
-  /**
-   * Whether a doubtful job has an outcome already, or is outdated. A second outcome must not be stored: beside a dead
-   * letter it would still be there when that is revived, and the job would be taken for done.
-   */
-  async #isSettled(delivery: StreamDelivery): Promise<boolean> {
-    if (delivery.isCancelled || !delivery.isDoubtful) return delivery.isCancelled
-    return !(await this.#isInStream(delivery)) || (await this.outcome(delivery.token)) !== undefined
-  }
-
-  /** Removes a job from the stream. */
-  #settle(delivery: StreamDelivery): void {
-    this.#acknowledge(delivery, '+ACK')
-    void delivery.hopsStored?.then(() => this.#purgeHops(delivery.sequence))
-  }
-
-  #acknowledge({ id, reply, consumer, stage }: StreamDelivery, how: string): void {
-    this.#messages.send(reply, how)
-    if (!this.#held.delete(id)) return
-    this.#leases.delete(id)
-    consumer.released(id, stage !== 'examined')
-  }
-
-  /** Stores the hops of a job, after earlier changes. `isParked`: whether this delivery is one of them. */
-  async #storeHops(delivery: StreamDelivery, isParked: boolean): Promise<void> {
-    const { sequence, hops, tried, hopsStored } = delivery
-    const bytes = Buffer.from(`${hops + (isParked ? 1 : 0)} ${tried}`)
-    const store = (): Promise<number> => this.#publish(['hops', String(sequence)], bytes)
-    const stored = hopsStored === undefined ? store() : hopsStored.then(store)
-    delivery.hopsStored = stored.catch(() => undefined)
-    // after an error it may be either
-    delivery.isParked = true
-    await stored
-    delivery.isParked = isParked
-  }
-
-  #purgeHops(sequence: number): void {
-    const filter = this.#messages.subject('hops', String(sequence))
-    this.#messages.purge('hops', filter).catch((error: unknown) => log('%s: %O', filter, error))
-  }
-
-  async #readHops(delivery: StreamDelivery): Promise<void> {
-    const stored = await this.#last('hops', 'hops', String(delivery.sequence))
-    if (stored === undefined) return
-    const [hops = 0, tried = 0] = new TextDecoder().decode(stored.data).split(' ').map(Number)
-    Object.assign(delivery, { hops, tried, hopsStored: Promise.resolve() })
-  }
-
-  #extend(): void {
-    for (const { reply } of this.#held.values()) this.#messages.send(reply, '+WPI')
-  }
-
-  // ---- the server
 
   #publish(
     subject: readonly string[], bytes: Uint8Array, headers?: Readonly<Record<string, string>>,
@@ -714,7 +401,7 @@ export class JetStreamEngine implements Engine {
   /** Finds the jobs from before the server's start. Resolves when the stream for leases exists again. */
   async #connected(): Promise<void> {
     const lastBeforeStart = this.#streams.lastBeforeStart()
-    this.#doubtfulJobs.connected(lastBeforeStart)
+    this.#deliveries.doubtfulJobs.connected(lastBeforeStart)
     this.#leftovers.connected(lastBeforeStart)
     await lastBeforeStart
   }
@@ -722,24 +409,14 @@ export class JetStreamEngine implements Engine {
   /** After a reconnect, the server may be another one, or have lost its memory. */
   async #watchConnection(): Promise<void> {
     for await (const { type } of this.#nc.status()) {
-      // jobs that arrive before the server says where it started have to wait for that
-      if (type === 'disconnect') this.#doubtfulJobs.disconnected()
+      if (type === 'disconnect') this.#deliveries.disconnected()
       if (type === 'disconnect' || type === 'reconnect') this.#rules.outdate()
       if (type !== 'reconnect') continue
       this.#streams.forgetConsumers()
       void this.#connected().then(() => this.#leases.renew())
-      for (const consumer of this.#consumers) void consumer.renew()
+      this.#deliveries.reconnected()
       // outcomes may have been published while the connection was down
       for (const listener of this.#watches) listener()
-      this.#extend()
     }
   }
-}
-
-/** What the server puts into the reply subject. */
-function deliveryInfo(reply: string): { deliveries: number; sequence: number; storedAt: number } {
-  const tokens = reply.split('.')
-  // newer servers add a domain and an account
-  const at = tokens.length === 9 ? 4 : 6
-  return { deliveries: Number(tokens[at]), sequence: Number(tokens[at + 1]), storedAt: Number(tokens[at + 3]) / 1e6 }
 }

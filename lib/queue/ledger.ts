@@ -27,8 +27,8 @@ import { TelepathineError } from '../gossip/errors.js'
 import { formatFault, formatOf } from '../common/stored.js'
 import { firstAttempt, nextAttempt, parkedAttempt } from './attempts.js'
 import type { DeadLetter, Depth, JobPage, ListedJob, NewJob, Predecessors, Readiness } from './engine.js'
-import { isSuccess, recheckMs } from './predecessors.js'
-import { type Fate, type Wait, WaitTable } from './waittable.js'
+import { type Fate, isSuccess, recheckMs } from './predecessors.js'
+import { type Wait, WaitTable } from './waittable.js'
 
 /** One part of an entry's key. */
 export type KeyPart = string | number

@@ -1,5 +1,8 @@
 /** What the engines share about jobs that wait for others. */
 
+/** `open`: it waits or runs. `done`: also if it is unknown. */
+export type Fate = 'open' | 'dead' | 'done' | 'failed'
+
 /** Shortest and longest time until a waiting job's predecessors are looked at again. */
 const recheckMsMin = 200
 const recheckMsMax = 30_000

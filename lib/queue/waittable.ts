@@ -16,6 +16,7 @@
  */
 import type { Predecessors, Readiness } from './engine.js'
 import type { KeyPart, Table } from './ledger.js'
+import type { Fate } from './predecessors.js'
 
 const version = 1
 /** Sorts after every token. */
@@ -34,9 +35,6 @@ export interface Wait {
 }
 
 type WaitRow = readonly [version: number, seq: number, expiresAt: number, since: number, due: number, failed: string]
-
-/** `open`: it waits or runs. `done`: also if it is unknown. */
-export type Fate = 'open' | 'dead' | 'done' | 'failed'
 
 export class WaitTable {
   readonly #table: Table

@@ -54,6 +54,9 @@ export interface StoreCondition {
   readonly id?: string
 }
 
+/** For the first message of a subject. */
+export const noneBefore: StoreCondition = { lastSubjectSequence: 0 }
+
 interface PublishAnswer {
   readonly seq: number
   readonly error?: { readonly err_code: number; readonly description: string }
@@ -71,6 +74,8 @@ export class Messages {
   readonly #requests: NatsRequests
   readonly #newHeaders: () => MsgHdrs
   readonly #name: string
+  /** The headers that every outcome has. The client checks each character of new ones. */
+  #noneBefore: MsgHdrs | undefined
 
   constructor(nc: NatsConnection, jsm: JetStreamManager, newHeaders: () => MsgHdrs, name: string) {
     this.#nc = nc
@@ -123,13 +128,21 @@ export class Messages {
   async store(
     subject: string, bytes: Uint8Array, headers: Readonly<Record<string, string>>, lastSubjectSequence?: number,
   ): Promise<number> {
-    const entries = Object.entries(headers)
-    if (lastSubjectSequence !== undefined) entries.push([expectedHeader, String(lastSubjectSequence)])
-    const natsHeaders = entries.length === 0 ? undefined : this.#newHeaders()
-    for (const [name, value] of entries) natsHeaders?.set(name, value)
+    const natsHeaders = this.#headersOf(headers, lastSubjectSequence)
     const { error, seq } = (await this.#requests.request(subject, bytes, natsHeaders)).json<PublishAnswer>()
     if (error !== undefined) throw Object.assign(new Error(error.description), { code: error.err_code })
     return seq
+  }
+
+  #headersOf(headers: Readonly<Record<string, string>>, lastSubjectSequence: number | undefined): MsgHdrs | undefined {
+    const entries = Object.entries(headers)
+    const isOutcome = entries.length === 0 && lastSubjectSequence === 0
+    if (isOutcome && this.#noneBefore !== undefined) return this.#noneBefore
+    if (lastSubjectSequence !== undefined) entries.push([expectedHeader, String(lastSubjectSequence)])
+    const natsHeaders = entries.length === 0 ? undefined : this.#newHeaders()
+    for (const [name, value] of entries) natsHeaders?.set(name, value)
+    if (isOutcome) this.#noneBefore = natsHeaders
+    return natsHeaders
   }
 
   /** The last message of a subject, which may have wildcards. */

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { Readiness } from '../engine.js'
-import { isSuccess } from '../predecessors.js'
+import { type Fate, isSuccess } from '../predecessors.js'
 import type { Messages } from './messages.js'
 import type { Streams } from './streams.js'
 
@@ -27,7 +27,6 @@ export interface StreamWaitsParts {
  * ```
  * <name>.after.<predecessor>.<waiter>   a predecessor that is not known to be done
  * <name>.after.failed.<waiter>          the token of a predecessor that has failed for good
- * <name>.after.linked.<waiter>          the links are complete
  * ```
  *
  * A failure is stored first, and then passed on by the links. A waiter is linked first, and then looks for outcomes. So
@@ -40,51 +39,43 @@ export class StreamWaits {
     this.#parts = parts
   }
 
-  /** Links a job to its predecessors, and stores the outcomes that they have already. */
+  /** Links a job to those of its predecessors that are not done, and stores a failure that one has already. */
   async link(waiter: Waiter, tokens: readonly string[]): Promise<void> {
     const id = idOf(waiter)
-    await this.#parts.streams.use('after')
     await inBatches(tokens.filter((token) => token !== waiter.token), async (token) => {
-      await this.#store(token, id, nothing)
-      await this.#look(token, id)
+      let fate = await this.#fateOf(token)
+      if (fate === 'open' || fate === 'dead') {
+        await this.#store(token, id, nothing)
+        fate = (await this.#finalFateOf(token)) ?? fate
+      }
+      if (fate === 'failed') await this.#store('failed', id, Buffer.from(token))
     })
-    await this.#store('linked', id, nothing)
   }
 
-  /** Like {@link StreamWaits.check}, also for a job that an earlier release stored. */
-  async readiness(waiter: Waiter, tokens: readonly string[]): Promise<Readiness> {
-    const links = await this.#links(idOf(waiter))
-    if (links.includes('linked')) return this.#check(idOf(waiter), links)
-    await this.link(waiter, tokens)
-    return (await this.check(waiter)).readiness
-  }
-
-  /** Looks at the predecessors of a job. `wasWaiting`: whether it cannot have begun before. */
+  /** Looks at the predecessors of a linked job. `wasWaiting`: whether it cannot have begun before. */
   async check(waiter: Waiter): Promise<{ readonly readiness: Readiness, readonly wasWaiting: boolean }> {
     const id = idOf(waiter)
     const links = await this.#links(id)
-    return { readiness: await this.#check(id, links), wasWaiting: links.some((link) => link !== 'linked') }
+    return { readiness: await this.#check(id, links), wasWaiting: links.length > 0 }
   }
 
-  /** A job has failed for good: stores that with those that wait for it. */
-  async failed(token: string): Promise<void> {
+  /** If a job has failed for good, stores that with those that wait for it, and removes its own links. */
+  async passFailure(job: Waiter): Promise<void> {
     const { messages } = this.#parts
-    const links = await messages.subjects('after', messages.subject('after', token, '*'))
-    await inBatches(links, (link) => this.#store('failed', link.split('.').at(-1) as string, Buffer.from(token)))
-  }
-
-  /** A job has its own outcome. */
-  async unlink(waiter: Waiter): Promise<void> {
-    const { messages } = this.#parts
-    const id = idOf(waiter)
-    if ((await this.#links(id)).length > 0) await messages.purge('after', messages.subject('after', '*', id))
+    const id = idOf(job)
+    const [links, own] = await Promise.all([
+      messages.subjects('after', messages.subject('after', job.token, '*')), this.#links(id),
+    ])
+    if (links.length + own.length === 0 || (await this.#finalFateOf(job.token)) !== 'failed') return
+    await inBatches(links, (link) => this.#store('failed', link.split('.').at(-1) as string, Buffer.from(job.token)))
+    if (own.length > 0) await messages.purge('after', messages.subject('after', '*', id))
   }
 
   async #check(id: string, links: readonly string[]): Promise<Readiness> {
     const { messages } = this.#parts
     const failure = links.includes('failed') && await messages.last('after', messages.subject('after', 'failed', id))
     if (failure) return { failed: new TextDecoder().decode(failure.data) }
-    const tokens = links.filter((link) => link !== 'linked' && link !== 'failed')
+    const tokens = links.filter((link) => link !== 'failed')
     for (let at = 0; at < tokens.length; at += requestsMax) {
       const found = await Promise.all(tokens.slice(at, at + requestsMax).map((token) => this.#look(token, id)))
       // later failures are passed on meanwhile, and dead letters stay
@@ -96,21 +87,27 @@ export class StreamWaits {
 
   /** Looks at one predecessor, and stores its final outcome with the waiter. */
   async #look(token: string, id: string): Promise<Readiness> {
-    const { messages, isOpen } = this.#parts
-    // in the order in which a job moves; a revived one moves back, so the jobs are read again at the end
-    const wasOpen = await isOpen(token)
-    const letter = await messages.last('dead', messages.subject('dead', '*', token))
-    const outcome = await messages.last('outcomes', messages.subject('outcome', token))
-    if (outcome !== undefined && !isSuccess(outcome.data)) {
-      await this.#store('failed', id, Buffer.from(token))
-      return { failed: token }
-    }
-    if (outcome === undefined) {
-      if (letter !== undefined) return { failed: token }
-      if (wasOpen || await isOpen(token)) return 'waits'
-    }
+    const { messages } = this.#parts
+    const fate = await this.#fateOf(token)
+    if (fate === 'open') return 'waits'
+    if (fate === 'failed') await this.#store('failed', id, Buffer.from(token))
+    if (fate !== 'done') return { failed: token }
     await messages.purge('after', messages.subject('after', token, id))
     return 'ready'
+  }
+
+  /** Reads in the order in which a job moves. A revived one moves back, so the jobs are read again at the end. */
+  async #fateOf(token: string): Promise<Fate> {
+    const { messages, isOpen } = this.#parts
+    if (await isOpen(token)) return 'open'
+    const letter = await messages.last('dead', messages.subject('dead', '*', token))
+    return (await this.#finalFateOf(token)) ?? (letter !== undefined ? 'dead' : await isOpen(token) ? 'open' : 'done')
+  }
+
+  async #finalFateOf(token: string): Promise<Fate | undefined> {
+    const { messages } = this.#parts
+    const outcome = await messages.last('outcomes', messages.subject('outcome', token))
+    return outcome && (isSuccess(outcome.data) ? 'done' : 'failed')
   }
 
   /** The last but one words of a waiter's subjects. */
@@ -121,7 +118,8 @@ export class StreamWaits {
   }
 
   async #store(what: string, id: string, bytes: Uint8Array): Promise<void> {
-    const { messages } = this.#parts
+    const { messages, streams } = this.#parts
+    await streams.use('after')
     await messages.publish(messages.subject('after', what, id), bytes)
   }
 }

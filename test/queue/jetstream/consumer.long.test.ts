@@ -53,6 +53,19 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     await until(async () => (await heir.count('hops')) === 0)
   })
 
+  t.test('a job that waited for its start while the server was away is doubtful', async (t) => {
+    const { engine, taken, consume, count } = await opened(t, 'away', 'a')
+    await engine.control.setRule('s', { perSecond: 0.01 })
+    for (const token of ['first', 'second']) await engine.add(job(token, 's'))
+    await consume()
+    await until(async () => taken.length === 1 && (await count('hops')) === 1)
+    await server.kill()
+    await server.start()
+    await engine.control.setRule('s', { perSecond: Infinity })
+    await until(() => taken.some(({ id }) => id === 2))
+    t.match(taken.find(({ id }) => id === 2), { token: 'second', isDoubtful: true })
+  })
+
   t.test('no links are left when a job and its predecessors are finished or cancelled', async (t) => {
     const { engine, taken, consume, count } = await opened(t, 'links', 'a')
     const after = { tokens: ['first'], expiresAt: Infinity }
@@ -60,7 +73,7 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     for (const token of ['second', 'cancelled']) await engine.add({ ...job(token, 's'), after })
     await consume()
     await until(() => taken.length === 1)
-    t.equal(await count('after'), 4)
+    t.equal(await count('after'), 2)
     t.ok(await engine.control.cancel('cancelled', Uint8Array.of(0)))
     await engine.finish(taken[0] as Delivery, done)
     await until(() => taken.length === 2)
