@@ -229,7 +229,9 @@ export class Distribution {
     log('sends %s from byte %d: copy %d, %d at a time', sha256, from, copies.sent, copies.active)
     let isWhole = false
     try {
-      await using file = await open(this.#store.archivePath(sha256), 'r')
+      const file = await open(this.#store.archivePath(sha256), 'r')
+      // the handles of Yarn's Plug'n'Play are not disposable
+      await using _ = { [Symbol.asyncDispose]: () => file.close() }
       for (let at = from; at < bytes; ) {
         const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(chunkBytes), 0, chunkBytes, at)
         if (bytesRead === 0) return

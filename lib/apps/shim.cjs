@@ -642,7 +642,8 @@ function endGroup() {
  * @param {number} peer
  */
 function endWithPeer(peer) {
-  if (process.platform === 'win32') return
+  // without --allow-worker, only the closed channel ends the app
+  if (process.platform === 'win32' || process.permission?.has('worker') === false) return
   const kill = `setTimeout(() => process.kill(-process.pid, 'SIGKILL'), ${endMs})`
   const code = `setInterval(() => process.ppid === ${peer} || ${kill}, 500)`
   new Worker(code, { eval: true, execArgv: [], env: {} }).on('error', ignore).unref()

@@ -1,8 +1,9 @@
 import { createHash, randomBytes } from 'node:crypto'
-import { mkdir, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { systemClock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
+import { createDurable, type DurableFile } from '../common/durablefile.js'
 import { checkFormat, formatOf, writeWhole } from '../common/stored.js'
 import {
   denied, type Manifest, manifestHash, manifestLengthMax, type ManifestVerifier, type SignedManifest,
@@ -109,7 +110,7 @@ export class Store {
   async receive(manifest: Manifest): Promise<Receiver> {
     await this.open()
     const aside = join(this.#folder, 'incoming', randomBytes(8).toString('hex'))
-    return new Receiver(manifest, aside, this.archivePath(manifest.sha256), await open(aside, 'wx', 0o600))
+    return new Receiver(manifest, aside, this.archivePath(manifest.sha256), await createDurable(aside, 'wx', 0o600))
   }
 
   /**
@@ -275,14 +276,14 @@ export class Receiver {
   readonly #manifest: Manifest
   readonly #aside: string
   readonly #path: string
-  readonly #file: Awaited<ReturnType<typeof open>>
+  readonly #file: DurableFile
   readonly #hash = createHash('sha256')
   /** Bytes received. */
   bytes = 0
   /** Whether more bytes have arrived than the manifest says. */
   isTooLong = false
 
-  constructor(manifest: Manifest, aside: string, path: string, file: Awaited<ReturnType<typeof open>>) {
+  constructor(manifest: Manifest, aside: string, path: string, file: DurableFile) {
     this.#manifest = manifest
     this.#aside = aside
     this.#path = path

@@ -1,5 +1,6 @@
-import { open, rename, rm } from 'node:fs/promises'
+import { rename, rm } from 'node:fs/promises'
 import { createDebug } from './debug.js'
+import { createDurable } from './durablefile.js'
 import { describe } from './arguments.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { type Clock, systemClock } from './clock.js'
@@ -57,7 +58,7 @@ export function checkFormat(kind: Kind, path: string, content: unknown): void {
 export async function writeWhole(path: string, text: string): Promise<void> {
   const aside = `${path}.${process.pid}.tmp`
   try {
-    const handle = await open(aside, 'w', 0o600)
+    const handle = await createDurable(aside, 'w', 0o600)
     try {
       await handle.writeFile(`${text}\n`)
       await handle.sync()

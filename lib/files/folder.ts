@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { constants, type Stats } from 'node:fs'
 import { chmod, lstat, mkdir, open, readdir, realpath, rename, rmdir, unlink, utimes } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
+import { createDurable } from '../common/durablefile.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { nameFault, partialPrefix } from './name.js'
 
@@ -137,7 +138,7 @@ export class Folder {
     const kept = old && mode === undefined ? withExecutable(old.mode & 0o777, executable) : undefined
     let written: Stats
     try {
-      const file = await open(partial, 'wx', writable(kept ?? mode ?? usualMode(executable)))
+      const file = await createDurable(partial, 'wx', writable(kept ?? mode ?? usualMode(executable)))
       try {
         // not every user and file system may do these
         if (old) await file.chown(old.uid, old.gid).catch(() => undefined)

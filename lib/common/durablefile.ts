@@ -1,0 +1,48 @@
+import { constants, fsync, futimes, type Stats } from 'node:fs'
+import { chmod, lchown, lutimes, open } from 'node:fs/promises'
+import { promisify } from 'node:util'
+
+/** A new file whose content must survive a crash of the machine. The methods are those of a `FileHandle`. */
+export interface DurableFile {
+  writeFile(data: string | Uint8Array): Promise<void>
+  chown(uid: number, gid: number): Promise<void>
+  chmod(mode: number): Promise<void>
+  utimes(accessedS: number, modifiedS: number): Promise<void>
+  stat(): Promise<Stats>
+  /** Resolves when all that was written is on the disk. */
+  sync(): Promise<void>
+  close(): Promise<void>
+}
+
+/**
+ * Creates a file. Use it instead of `open` wherever `sync` or attributes are needed: the permission model of Node.js
+ * denies those on an open file, and the handles of Yarn's Plug'n'Play lack some.
+ */
+export async function createDurable(path: string, flags: 'w' | 'wx', mode: number): Promise<DurableFile> {
+  const { O_WRONLY, O_CREAT, O_TRUNC, O_EXCL, O_SYNC } = constants
+  const isRestricted = 'permission' in process
+  const synchronous = O_WRONLY | O_CREAT | O_SYNC | (flags === 'w' ? O_TRUNC : O_EXCL)
+  const file = await open(path, isRestricted ? synchronous : flags, mode)
+  const common = {
+    writeFile: (data: string | Uint8Array) => file.writeFile(data),
+    stat: () => file.stat(),
+    close: () => file.close(),
+  }
+  if (isRestricted) {
+    return {
+      ...common,
+      chown: (uid, gid) => lchown(path, uid, gid),
+      chmod: (bits) => chmod(path, bits),
+      utimes: (accessedS, modifiedS) => lutimes(path, accessedS, modifiedS),
+      // with O_SYNC each write has waited for the disk
+      sync: () => Promise.resolve(),
+    }
+  }
+  return {
+    ...common,
+    chown: (uid, gid) => file.chown(uid, gid),
+    chmod: (bits) => file.chmod(bits),
+    utimes: (accessedS, modifiedS) => promisify(futimes)(file.fd, accessedS, modifiedS),
+    sync: () => promisify(fsync)(file.fd),
+  }
+}
