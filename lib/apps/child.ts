@@ -1,4 +1,4 @@
-import { fork, type ChildProcess } from 'node:child_process'
+import { fork, spawn, type ChildProcess, type SpawnOptions } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import type { Clock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
@@ -72,23 +72,28 @@ export class AppChild {
   #killReason: string | undefined
   #isReported = false
 
-  constructor(spec: AppSpec, variables: readonly string[], clock: Clock, owner: ChildOwner) {
+  /** @param node the path of Node.js */
+  constructor(node: string, spec: AppSpec, variables: readonly string[], clock: Clock, owner: ChildOwner) {
     this.#clock = clock
     this.#owner = owner
     const names = [...environment, ...variables]
     const env = Object.fromEntries(names.flatMap((name) => (name in process.env ? [[name, process.env[name]]] : [])))
     const { concurrency, serialization } = spec.config
     const settings = { peer: process.pid, isSerial: concurrency === 1, isJSON: serialization === 'json' }
-    const child = fork(spec.file, [], {
+    // the peer's own arguments may contain a debugger's port or a loader
+    const execArgv = ['--require', findShim(), `--max-old-space-size=${spec.config.memoryMB}`]
+    const options: SpawnOptions = {
       cwd: spec.folder,
       env: { ...env, TELEPATHINE_SHIM: JSON.stringify(settings) },
-      // the peer's own arguments may contain a debugger's port or a loader
-      execArgv: ['--require', findShim(), `--max-old-space-size=${spec.config.memoryMB}`],
       serialization,
       // in a process group of its own it can be ended together with its children
       detached: process.platform !== 'win32',
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
-    })
+    }
+    // the fork() of Deno passes arguments that only Deno takes
+    const child = node === process.execPath
+      ? fork(spec.file, [], { ...options, execArgv })
+      : spawn(node, [...execArgv, spec.file], options)
     this.#process = child
     child.on('message', (message) => this.#receive(message))
     child.on('error', (error) => {

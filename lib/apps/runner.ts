@@ -2,6 +2,7 @@ import type { Clock } from '../common/clock.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { AppChild, type ChildMessage } from './child.js'
+import { findNode } from './node.js'
 import { RestartBackoff } from './restartbackoff.js'
 import type { AppSpec } from './spec.js'
 import { Tasks, type TaskOptions } from './tasks.js'
@@ -73,6 +74,7 @@ type Thrown = Extract<ChildMessage, { $telepathine: 'threw' }>
  */
 export class AppRunner {
   readonly spec: AppSpec
+  readonly #node: string
   readonly #owner: RunnerOwner
   readonly #variables: readonly string[]
   readonly #clock: Clock
@@ -105,7 +107,9 @@ export class AppRunner {
   #hasReportedUncertain = false
   #stopped: Promise<void> | undefined
 
+  /** @throws TelepathineError `ERR_OPTION` if the runtime of this peer cannot run the app */
   constructor(spec: AppSpec, options: RunnerOptions, owner: RunnerOwner) {
+    this.#node = findNode(spec)
     this.spec = spec
     this.#variables = options.variables
     this.#clock = options.clock
@@ -214,7 +218,7 @@ export class AppRunner {
     this.#isReplaced = false
     this.#isUseful = false
     this.#change('starting')
-    const child: AppChild = new AppChild(this.spec, this.#variables, this.#clock, {
+    const child: AppChild = new AppChild(this.#node, this.spec, this.#variables, this.#clock, {
       message: (message) => this.#receive(message),
       printed: (line) => this.#owner.printed(line),
       ended: (how) => this.#ended(how),

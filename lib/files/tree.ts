@@ -2,6 +2,7 @@ import { isUtf8 } from 'node:buffer'
 import { watch, type FSWatcher, type Stats } from 'node:fs'
 import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
+import { otherRuntime } from '../common/runtime.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { isMissing } from './folder.js'
 import { ledgerPrefix, partialPrefix } from './name.js'
@@ -104,7 +105,7 @@ export class Tree {
   async scan(folder: string): Promise<void> {
     this.#watch(folder)
     if (this.#single !== undefined) return this.#handlers.noticed(this.#single, false)
-    const entries = await readdir(join(this.base, folder), { encoding: 'buffer', withFileTypes: true })
+    const entries = await entriesOf(join(this.base, folder))
       .catch((error: Error) => {
         if (!isMissing(error)) this.unreadable.add(folder)
         this.#fail(folder, error)
@@ -180,6 +181,16 @@ export class Tree {
     this.#reported.add(id)
     this.#handlers.failed(error)
   }
+}
+
+/** Lists a folder with the bytes of each name, which need not be UTF-8. */
+async function entriesOf(path: string): Promise<{ readonly name: Buffer, isDirectory(): boolean }[]> {
+  if (otherRuntime() !== 'Bun') return readdir(path, { encoding: 'buffer', withFileTypes: true })
+  // Bun returns either bytes or types
+  return Promise.all((await readdir(path, 'buffer')).map(async name => {
+    const stats = await lstat(join(path, name.toString())).catch(ifMissing)
+    return { name, isDirectory: () => stats?.isDirectory() === true }
+  }))
 }
 
 function parentOf(name: string): string {

@@ -8,6 +8,7 @@ import type { Clock } from '../common/clock.js'
 import {
   checkChoice, checkFlag, checkInteger, checkNumber, checkText, checkTexts, OptionReader,
 } from '../common/options.js'
+import { otherRuntime } from '../common/runtime.js'
 import { checkDuration, tolerateDuration } from '../common/times.js'
 import { addressLookup, familyOf, isLoopback, isUnspecified, parseHost } from '../net/address.js'
 import { type CertificateOptions, Certificates } from '../net/certificates.js'
@@ -433,6 +434,11 @@ function checkSecurity(options: TelepathineOptions, cluster: string, address?: s
   }
   if (network !== undefined && tls !== undefined) {
     throw new TelepathineError('ERR_OPTION', 'options must have network or tls, got both')
+  }
+  const runtime = otherRuntime()
+  if (network !== undefined && runtime !== undefined) {
+    const reason = `${runtime} lacks TLS with pre-shared keys`
+    throw new TelepathineError('ERR_OPTION', `option network needs Node.js, because ${reason}: use the option tls`)
   }
   if (network !== undefined) return new Keyring(checkKeys(network), cluster)
   return tls === undefined ? undefined : checkCertificates(tls, (checked) => new Certificates(checked, address))
