@@ -5,10 +5,14 @@ import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { getHeapStatistics } from 'node:v8'
 import { InvalidArgumentError, Option, type Command } from 'commander'
+import { otherRuntime } from '../common/runtime.js'
 import { choices, heapBytes, run, type Request } from '../../simulation/run.js'
 
 /** Largest heap, for which 15 % of the machine's memory stay free. */
 const heapMaxMiB = Math.floor((totalmem() / 2 ** 20) * 0.85)
+
+/** Set for the process with the largest heap, which must not start another one whatever heap it reports. */
+const grownVariable = 'TELEPATHINE_LARGEST_HEAP'
 
 /** Options that only some scenarios have. */
 const special: Readonly<Record<string, readonly [flags: string, about: string, parse?: (text: string) => unknown]>> = {
@@ -60,7 +64,7 @@ export function simulate(program: Command): void {
       return
     }
     const request = requestOf(command, scenario, options)
-    process.exitCode = fits(request) ? await runHere(request) : await runWithMoreMemory()
+    process.exitCode = fits(request) || !canGrow() ? await runHere(request) : await runWithMoreMemory()
   })
 }
 
@@ -77,11 +81,16 @@ function fits({ settings: { peers = 0 } }: Request): boolean {
   return getHeapStatistics().heap_size_limit >= Math.min(heapBytes(peers), heapMaxMiB * 2 ** 20)
 }
 
+/** Whether a new process may get a larger heap. Bun and Deno do not take the flags of Node.js. */
+function canGrow(): boolean {
+  return otherRuntime() === undefined && process.env[grownVariable] === undefined
+}
+
 /** Runs the same command in a process with the largest heap. Returns its exit code. */
 async function runWithMoreMemory(): Promise<number> {
   const flags = [`--max-old-space-size=${heapMaxMiB}`, '--max-semi-space-size=64']
   const args = [...process.execArgv, ...flags, ...process.argv.slice(1)]
-  const child = spawn(process.execPath, args, { stdio: 'inherit' })
+  const child = spawn(process.execPath, args, { stdio: 'inherit', env: { ...process.env, [grownVariable]: '1' } })
   for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => child.kill(signal))
   const [code] = (await once(child, 'exit')) as [number | null]
   return code ?? 1

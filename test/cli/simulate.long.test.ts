@@ -1,5 +1,6 @@
+import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { Script } from '../fixtures/script.js'
+import { Script, tsx } from '../fixtures/script.js'
 
 async function simulate(t: Test, ...args: string[]) {
   const script = new Script(t, 'lib/cli/main.ts', ['simulate', ...args])
@@ -49,3 +50,13 @@ for (const [args, said] of [
     t.equal(code, 2)
   })
 }
+
+t.test('a process that never reports a large heap starts itself only once', async t => {
+  // the third process ends the chain
+  const preload = `require('node:v8').getHeapStatistics = () => ({ heap_size_limit: 1 })
+    require('node:module').syncBuiltinESMExports()
+    if (require('node:worker_threads').isMainThread && (process.env.CHAIN += '.').length > 2) process.exit(3)`
+  const loader = ['--require', join(t.testdir({ 'small.cjs': preload }), 'small.cjs'), ...tsx]
+  const args = ['simulate', 'converge', '--peers', '3']
+  t.equal(await new Script(t, 'lib/cli/main.ts', args, { CHAIN: '' }, [], loader).ended, 0)
+})
