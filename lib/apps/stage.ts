@@ -1,5 +1,5 @@
 import { copyFile, mkdir, readdir, realpath, stat } from 'node:fs/promises'
-import { basename, dirname, join } from 'node:path'
+import { basename, dirname, join, posix, sep } from 'node:path'
 import { TelepathineError } from '../gossip/errors.js'
 import { pathFault } from '../files/name.js'
 import { archiveLimits } from './manifest.js'
@@ -53,7 +53,7 @@ class Staging {
     const here = new Map(found)
     const missing = [...needed].filter(([name, real]) => found.get(name) !== real)
     for (const [name, real] of missing) here.set(name, real)
-    for (const [name, real] of missing) await this.packageAt(real, join(path, 'node_modules', name), here)
+    for (const [name, real] of missing) await this.packageAt(real, posix.join(path, 'node_modules', name), here)
   }
 
   /** @param above real paths of the folders around this one; following a link to one of them would never end */
@@ -107,8 +107,9 @@ function archiveFault(path: string): string | undefined {
 /** The packages in the `node_modules` of a package, and in a pnpm store those beside it. */
 async function dependenciesOf(folder: string): Promise<Map<string, string>> {
   const own = await packagesIn(join(folder, 'node_modules'))
-  const parent = dirname(folder).replace(/\/@[^/]*$/, '')
-  const isStored = basename(parent) === 'node_modules' && parent.includes('/.pnpm/')
+  const above = dirname(folder)
+  const parent = basename(above).startsWith('@') ? dirname(above) : above
+  const isStored = basename(parent) === 'node_modules' && parent.split(sep).includes('.pnpm')
   const beside = isStored ? await packagesIn(parent) : new Map<string, string>()
   for (const [name, real] of beside) if (real !== folder && !own.has(name)) own.set(name, real)
   return own

@@ -20,8 +20,11 @@ import { DatagramSocket } from './udp.js'
 /** Errors from binding to `::` where IPv6 is disabled. */
 const noIPv6: ReadonlySet<string> = new Set(['EAFNOSUPPORT', 'EADDRNOTAVAIL'])
 
-/** How many ports to try until one is free for both TCP and UDP. */
-const portTries = 32
+/** Errors for a port that is not free. Windows reports EACCES in the ranges that Hyper-V, WSL or Docker reserve. */
+const portTaken: ReadonlySet<string> = new Set(['EADDRINUSE', 'EACCES'])
+
+/** How many ports to try until one is free for both TCP and UDP. Windows counts up, through reserved hundreds. */
+const portTries = 1_024
 
 /**
  * The transport over real sockets: UDP and TCP on the same port. Open sockets keep the process alive, timers do not. A
@@ -161,7 +164,7 @@ export class SocketTransport implements Transport {
           host = '0.0.0.0'
           continue
         }
-        const isPortTaken = (error as NodeJS.ErrnoException).code === 'EADDRINUSE'
+        const isPortTaken = portTaken.has((error as NodeJS.ErrnoException).code ?? '')
         if (!isPortTaken || options.port !== 0 || tries === portTries) throw error
       }
     }

@@ -169,7 +169,9 @@ export async function openStored(url: string, settings: EngineSettings): Promise
 
 /** The path in a `file:` URL, which may be relative. */
 function pathOf(url: string): string {
-  const path = decoded(url.replace(/^file:(\/\/(?=\/))?/, ''))
+  const written = decoded(url.replace(/^file:(\/\/(?=\/))?/, ''))
+  // `file:///C:/queue` has a slash before the drive
+  const path = process.platform === 'win32' ? written.replace(/^\/(?=[a-z]:)/i, '') : written
   if (path !== '' && !path.startsWith('//') && !path.includes('\0')) return path
   throw refuse('queue url', url, 'file:./folder or file:///folder, with %25 for a %')
 }

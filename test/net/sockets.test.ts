@@ -745,3 +745,17 @@ t.test('a closed transport can be opened again, with new counters', async (t) =>
   a.transport.sendFrame(b.name, message('two'))
   await b.until('frame', ({ text }) => text === 'two')
 })
+
+t.test('port 0 passes over a range of ports that the system reserves, and a given port does not', async (t) => {
+  const listen = stub(Server.prototype, 'listen').callThrough()
+  t.teardown(() => listen.restore())
+  for (let call = 0; call <= 100; call++) {
+    listen.onCall(call).callsFake(function (this: Server) {
+      process.nextTick(() => this.emit('error', Object.assign(new Error('listen EACCES'), { code: 'EACCES' })))
+      return this
+    })
+  }
+  await t.rejects(new RecordingTransport(new SocketTransport()).open({ port: 50_000, udp: false }), { code: 'EACCES' })
+  t.equal(listen.callCount, 1)
+  t.ok((await openTransport(t)).port > 0)
+})

@@ -1,3 +1,4 @@
+import { sep } from 'node:path'
 import { InvalidArgumentError } from 'commander'
 
 /** HTTP address of a peer. */
@@ -56,7 +57,8 @@ export function repeatable(text: string, before: readonly string[] | undefined):
  * @throws InvalidArgumentError
  */
 export function appName(text: string, hint = ''): string {
-  const parts = text.replace(/\.[cm]?js$/, '').split('/').filter((part) => part !== '' && part !== '.')
+  const path = text.replaceAll(sep, '/').replace(/\.[cm]?js$/, '')
+  const parts = path.split('/').filter((part) => part !== '' && part !== '.')
   const name = parts.slice(-2).join('/')
   if (/^[\w-][\w.-]*\/[\w-][\w.-]*$/.test(name)) return name
   const rule = "apps/<folder>/<worker>, each of a-z, A-Z, 0-9, '-', '_' and '.'"
