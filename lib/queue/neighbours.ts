@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { createConnection, createServer, type Server, type Socket } from 'node:net'
 import { createDebug } from '../common/debug.js'
+import { type LifeLocks, lifeLocks } from './lifelock.js'
 import { type Gate, Opening } from './opening.js'
 import { readLines, type SocketFolder, socketFolder } from './sockets.js'
 
@@ -27,7 +28,7 @@ export interface NeighboursListener {
  * - A process that changes the queue notifies the others.
  * - A failed connection proves that a process is dead. The operating system accepts connections for a process that is
  *   busy, blocked or stopped, and refuses them as soon as the process is gone. So a live process never loses its jobs,
- *   and those of a dead one are free at once, without heartbeats or timeouts.
+ *   and those of a dead one are free at once, without heartbeats or timeouts. macOS needs {@link LifeLocks} too.
  */
 export class Neighbours {
   /** The id of this process: 12 letters, digits, `_` and `.`. */
@@ -43,10 +44,13 @@ export class Neighbours {
   /** Connections on which notices were left out, as the neighbour did not read. */
   readonly #behind = new Set<Socket>()
   readonly #timers = new Set<NodeJS.Timeout>()
+  readonly #locks: LifeLocks | undefined
+  #unlock: (() => void) | undefined
   #isClosed = false
 
   /** @param folder the folder of the queue, by the same path in all processes */
-  constructor(folder: string, gate: Gate) {
+  constructor(folder: string, gate: Gate, locks = lifeLocks()) {
+    this.#locks = locks
     this.sockets = socketFolder(folder, this.id)
     this.opening = new Opening(this.sockets, this.id, gate)
     this.#server = createServer((socket) => this.#welcome(socket))
@@ -54,6 +58,7 @@ export class Neighbours {
   }
 
   async listen(): Promise<void> {
+    this.#unlock = this.#locks?.hold(this.sockets.addressOf(this.id))
     await new Promise<void>((resolve, reject) => {
       this.#server.once('error', reject)
       this.#server.listen(this.sockets.addressOf(this.id), () => resolve())
@@ -81,6 +86,8 @@ export class Neighbours {
     for (const timer of this.#timers) clearTimeout(timer)
     for (const sockets of this.#connections.values()) for (const socket of sockets) socket.destroy()
     for (const socket of this.#strangers) socket.destroy()
+    this.#unlock?.()
+    this.#unlock = undefined
     // closing the server removes its socket, for which it needs the address
     this.#server.close(() => this.sockets.close())
   }
@@ -121,7 +128,8 @@ export class Neighbours {
     socket.on('error', ({ code }: NodeJS.ErrnoException) => {
       if (isConnected || this.#isClosed) return
       // only that process ever listened on this socket, so it is gone
-      if (code === 'ECONNREFUSED' || code === 'ENOENT') return this.#listener?.died(id)
+      const isRefused = code === 'ECONNREFUSED' || code === 'ENOENT'
+      if (isRefused && !this.#locks?.isHeld(this.sockets.addressOf(id))) return this.#listener?.died(id)
       log('neighbour %s: %s', id, code)
       const timer = setTimeout(() => {
         this.#timers.delete(timer)
