@@ -93,7 +93,12 @@ const ports = new WeakMap<object, PeerPort>()
 export function portOf(peer: unknown): PeerPort {
   const port = typeof peer === 'object' && peer !== null ? ports.get(peer) : undefined
   if (port !== undefined) return port
-  throw refuse('peer', peer, 'a Telepathine')
+  if (typeof (peer as { livePeers?: unknown } | null | undefined)?.livePeers !== 'function') {
+    throw refuse('peer', peer, 'a Telepathine')
+  }
+  throw new TelepathineError('ERR_OPTION', 'peer must be a Telepathine of this copy of the package, got one of another '
+    + 'copy, or a wrapper: install telepathine once (npm ls telepathine) and keep it out of bundles '
+    + "(Next.js: serverExternalPackages: ['telepathine'])")
 }
 
 /**
