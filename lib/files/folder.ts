@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { constants, type Stats } from 'node:fs'
-import { chmod, lstat, mkdir, open, readdir, realpath, rename, rmdir, unlink, utimes } from 'node:fs/promises'
+import { chmod, lstat, mkdir, open, readdir, realpath, rename, rmdir, stat, unlink, utimes } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { createDurable } from '../common/durablefile.js'
 import { TelepathineError } from '../gossip/errors.js'
@@ -52,19 +52,24 @@ export interface WriteOptions {
 export class Folder {
   readonly #root: string
   readonly #limits: FolderLimits
-  /** Sizes of the written files. Bounded by `maxTotalSize`, and for empty files by the state of the sharing peers. */
+  /** Sizes of the written files. Bounded by `maxTotalSize`. */
   readonly #sizes = new Map<string, number>()
   #totalBytes = 0
+  /** The root when it was opened. */
+  readonly #opened: Stats
+  /** Whether the system knows the birth of a folder. Some give the time of the last change instead. */
+  #hasBirth = false
 
-  private constructor(root: string, limits: FolderLimits) {
+  private constructor(root: string, opened: Stats, limits: FolderLimits) {
     this.#root = root
+    this.#opened = opened
     this.#limits = limits
   }
 
   /** Opens a folder, and creates it if necessary. */
   static async open(path: string, limits: FolderLimits): Promise<Folder> {
     await mkdir(path, { recursive: true })
-    return new Folder(await realpath(path), limits)
+    return new Folder(await realpath(path), await stat(path), limits)
   }
 
   /** Real path of the folder. */
@@ -77,9 +82,15 @@ export class Folder {
     await lstat(this.#root)
   }
 
-  /** Creates the folder again if it was removed. */
-  async restore(): Promise<void> {
-    await mkdir(this.#root, { recursive: true })
+  /** What a path leads to now: this folder, another one or nothing. */
+  async compare(path: string): Promise<'same' | 'replaced' | 'missing'> {
+    const now = await stat(path).catch(ifMissing)
+    if (!now) return 'missing'
+    const opened = this.#opened
+    this.#hasBirth ||= [opened, now].some(({ birthtimeMs, ctimeMs }) => birthtimeMs !== ctimeMs)
+    // a new folder can get the number of the old one
+    const isReborn = this.#hasBirth && now.birthtimeMs !== opened.birthtimeMs
+    return now.dev === opened.dev && now.ino === opened.ino && !isReborn ? 'same' : 'replaced'
   }
 
   /** Modification time of a file, unix ms; undefined if the name is not a regular file. */
@@ -122,13 +133,34 @@ export class Folder {
    * link or a device is in the way
    */
   async write(
-    name: string, data: Uint8Array, time: number, { executable = false, mode, mayReplace }: WriteOptions = {},
+    name: string, data: Uint8Array, time: number, options: WriteOptions = {},
   ): Promise<Permissions | undefined> {
-    const path = this.#path(name)
-    const totalBytes = this.#totalBytes - (this.#sizes.get(name) ?? 0) + data.length
+    const oldBytes = this.#sizes.get(name) ?? 0
+    const totalBytes = this.#totalBytes - oldBytes + data.length
     const { maxFileSize, maxTotalSize } = this.#limits
     if (data.length > maxFileSize) throw tooLarge(name, data.length, maxFileSize)
     if (totalBytes > maxTotalSize) throw tooLarge('the sum of all files', totalBytes, maxTotalSize)
+    // counted before the write, because writes of other files may overlap
+    this.#setSize(name, Math.max(oldBytes, data.length))
+    let permissions: Permissions | undefined
+    try {
+      permissions = await this.#write(name, data, time, options)
+      return permissions
+    } finally {
+      this.#setSize(name, permissions ? data.length : oldBytes)
+    }
+  }
+
+  #setSize(name: string, bytes: number): void {
+    this.#totalBytes += bytes - (this.#sizes.get(name) ?? 0)
+    if (bytes > 0) this.#sizes.set(name, bytes)
+    else this.#sizes.delete(name)
+  }
+
+  async #write(
+    name: string, data: Uint8Array, time: number, { executable = false, mode, mayReplace }: WriteOptions,
+  ): Promise<Permissions | undefined> {
+    const path = this.#path(name)
     await this.#makeParents(name)
     const stats = await this.#stat(path)
     if (stats?.isDirectory() && !(await removeEmpty(path))) throw inTheWay(name, 'a folder')
@@ -159,16 +191,13 @@ export class Folder {
       await unlink(partial).catch(() => undefined)
       throw error
     }
-    this.#sizes.set(name, data.length)
-    this.#totalBytes = totalBytes
     return permissionsOnDisk(written.mode)
   }
 
   /** Removes a regular file and the folders that become empty. Resolves to false if there was no such file. */
   async remove(name: string): Promise<boolean> {
     const path = this.#path(name)
-    this.#totalBytes -= this.#sizes.get(name) ?? 0
-    this.#sizes.delete(name)
+    this.#setSize(name, 0)
     if (!(await this.#parentsAreFolders(name)) || !(await this.#stat(path))?.isFile()) return false
     await unlink(path)
     for (let parent = dirname(path); parent !== this.#root && (await removeEmpty(parent)); ) parent = dirname(parent)
@@ -182,8 +211,7 @@ export class Folder {
     for (const parent of parents) {
       if ((await realpath(parent).catch(() => undefined)) !== parent) continue
       for (const entry of await readdir(parent).catch(() => [])) {
-        const stats = partialName.test(entry) ? await this.#stat(join(parent, entry)) : undefined
-        if (stats && Date.now() - stats.ctimeMs > writingMs) await unlink(join(parent, entry)).catch(() => undefined)
+        if (partialName.test(entry)) await removePartial(join(parent, entry))
       }
     }
   }
@@ -266,6 +294,12 @@ export function isMissing(error: unknown): boolean {
   return code === 'ENOENT' || code === 'ENOTDIR' || code === 'ELOOP'
 }
 
+/** Handles a rejection: a missing path becomes undefined. */
+export function ifMissing(error: unknown): undefined {
+  if (isMissing(error)) return undefined
+  throw error
+}
+
 /** The mode of a file that has no other. */
 export function usualMode(executable: boolean): number {
   return executable ? 0o755 : 0o644
@@ -297,6 +331,14 @@ function writable(mode: number): number {
 /** Whether the owner may execute a file with this mode. */
 function isExecutable(mode: number): boolean {
   return (mode & 0o100) !== 0
+}
+
+/** Removes an unfinished file, now or once no process can still be writing it. Never rejects. */
+async function removePartial(path: string): Promise<void> {
+  const stats = await lstat(path).catch(() => undefined)
+  if (!stats) return
+  if (Date.now() - stats.ctimeMs > writingMs) await unlink(path).catch(() => undefined)
+  else setTimeout(() => void removePartial(path), writingMs).unref()
 }
 
 async function removeEmpty(path: string): Promise<boolean> {

@@ -1,10 +1,11 @@
-import { existsSync } from 'node:fs'
+import { constants, existsSync } from 'node:fs'
 import { appendFile, mkdir, readdir, readFile, rm, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { dirname, isAbsolute, join } from 'node:path'
 import { writeWhole } from '../common/stored.js'
 import { warnOnce } from '../common/warnings.js'
 import { TelepathineError } from '../gossip/errors.js'
+import { isMissing } from './folder.js'
 import { digest } from './listing.js'
 import { ledgerPrefix } from './name.js'
 
@@ -28,6 +29,9 @@ export class Ledger<Entry extends object> {
   #file = ''
   /** Changes in the file; undefined if it has to be written anew. */
   #lines: number | undefined
+  /** Changes for the next write. */
+  readonly #pending: string[] = []
+  #writing: Promise<void> = Promise.resolve()
 
   private constructor(folder: string) {
     this.#folder = folder
@@ -72,15 +76,23 @@ export class Ledger<Entry extends object> {
     return this.#entries
   }
 
-  /** Stores an entry, or removes it. Calls must not overlap. Never rejects. */
+  /** Stores an entry, or removes it. Overlapping calls share a write. Never rejects. */
   async set(name: string, entry: Entry | undefined): Promise<void> {
     if (entry) this.#entries.set(name, entry)
     else if (!this.#entries.delete(name)) return
     if (this.#file === '') return
+    const isFirst = this.#pending.push(`${JSON.stringify(entry ? [name, entry] : [name])}\n`) === 1
+    if (isFirst) this.#writing = this.#writing.then(() => this.#write(this.#pending.splice(0)))
+    await this.#writing
+  }
+
+  async #write(changes: readonly string[]): Promise<void> {
     try {
       if (this.#lines === undefined || this.#lines > 2 * this.#entries.size + 100) return await this.#rewrite()
-      this.#lines++
-      await appendFile(this.#file, `${JSON.stringify(entry ? [name, entry] : [name])}\n`, { mode: 0o600 })
+      this.#lines += changes.length
+      await appendFile(this.#file, changes.join(''), { flag: constants.O_WRONLY | constants.O_APPEND })
+        // a ledger inside the folder vanishes when the folder is replaced
+        .catch((error: unknown) => (isMissing(error) ? this.#rewrite() : Promise.reject(error)))
     } catch (error) {
       this.#lines = undefined
       this.#warn(error)
@@ -104,7 +116,10 @@ export class Ledger<Entry extends object> {
 
 function defaultDirectory(): string {
   const { XDG_STATE_HOME: state, LOCALAPPDATA: local } = process.env
-  return join(state || local || join(homedir(), '.local', 'state'), 'telepathine')
+  const directory = join(state || local || join(homedir(), '.local', 'state'), 'telepathine')
+  // with an empty HOME, the ledger would land in the working directory
+  if (!state && !isAbsolute(directory)) throw new Error('there is no home folder')
+  return directory
 }
 
 /** A line that a crash has cut off counts as no change. */

@@ -4,7 +4,7 @@ import type { Notice } from '../gossip/effects.js'
 import { TelepathineError } from '../gossip/errors.js'
 import { portOf, type PeerPort } from '../peer/port.js'
 import { Catalog, type Sharer } from './catalog.js'
-import { Folder, isMissing, usualMode } from './folder.js'
+import { Folder, usualMode } from './folder.js'
 import { Ledger } from './ledger.js'
 import { toOrigin } from './listing.js'
 import { absolutePath, fileConfig, type FileConfig, type FileOutputOptions } from './options.js'
@@ -147,7 +147,7 @@ export class FileOutput extends FileShare {
   }
 
   async #write(
-    target: string, { name, peer }: { name: string; peer: string }, record: SharedFile, folder: Folder,
+    target: string, { name, peer }: { name: string; peer: string }, record: SharedFile, opened: Folder,
     copies: Ledger<Copy>,
   ): Promise<void> {
     const before = copies.entries.get(target)
@@ -163,6 +163,7 @@ export class FileOutput extends FileShare {
       if (before.peer !== peer || before.origin !== origin) await copies.set(target, { ...before, ...copy })
       return
     }
+    const folder = (await opened.compare(this.#path)) === 'same' ? opened : await this.#reopen()
     // the ledger comes first, so a crash leaves no copy that looks like a file of the user
     const mayReplace = async (timeOnDisk: number): Promise<boolean> => {
       const oldTime = before && (await folder.timeOf(target))
@@ -170,17 +171,13 @@ export class FileOutput extends FileShare {
       await copies.set(target, { ...copy, prints: [[hash, timeOnDisk], ...old] })
       return true
     }
-    const write = () => folder.write(target, record.data, time, { executable, mode, mayReplace })
-    await write().catch(async (error: unknown) => {
-      if (!isMissing(error)) throw error
-      await folder.restore()
-      await write()
-    })
+    await folder.write(target, record.data, time, { executable, mode, mayReplace })
     this.#written.set(target, { hash, time, executable, mode })
     this.emit('written', target, record.data.length)
   }
 
-  async #remove(target: string, copy: Copy, folder: Folder, copies: Ledger<Copy>): Promise<void> {
+  async #remove(target: string, copy: Copy, opened: Folder, copies: Ledger<Copy>): Promise<void> {
+    const folder = (await opened.compare(this.#path)) === 'replaced' ? await this.#reopen() : opened
     const file = await folder.read(target, 2 ** 30)
     const isOurs = file && copy.prints.some(([hash, time]) => time === file.time && hash === hashOf(file.data))
     if (isOurs || !file) await folder.remove(target)
@@ -193,6 +190,14 @@ export class FileOutput extends FileShare {
       const reason = 'it was changed in this folder after it was received'
       this.report(new TelepathineError('ERR_DENIED', `${JSON.stringify(target)} is not removed: ${reason}`))
     }
+  }
+
+  /** Continues in a new folder at the path, and writes all files again. */
+  async #reopen(): Promise<Folder> {
+    this.#folder = await Folder.open(this.#path, this.#config)
+    this.#written.clear()
+    this.#scheduleCopies()
+    return this.#folder
   }
 
   /** Follows the listings and the membership. */

@@ -1,16 +1,24 @@
+/** Names in a batch. Most of the cost of a small file is to wake a thread for each call, and a batch shares that. */
+const batchSize = 32
+
 /**
- * Processes file names one at a time. A name that already waits is not added again, because the work reads the state of
- * the file when it starts. Bounded by the number of names.
+ * Processes file names in order: one at a time, or in batches during a backlog. A name that already waits is not added
+ * again, because the work reads the state of the file when it starts. Bounded by the number of names.
  */
 export class NameQueue {
   readonly #waiting = new Set<string | (() => void)>()
   readonly #work: (name: string) => Promise<void>
+  readonly #mayOverlap: (name: string) => boolean
   #running: Promise<void> | undefined
   #closed = false
 
-  /** @param work processes a name; must not reject */
-  constructor(work: (name: string) => Promise<void>) {
+  /**
+   * @param work processes a name; must not reject
+   * @param mayOverlap whether a name may be part of a batch
+   */
+  constructor(work: (name: string) => Promise<void>, mayOverlap: (name: string) => boolean = () => false) {
     this.#work = work
+    this.#mayOverlap = mayOverlap
   }
 
   /** Schedules a name. */
@@ -45,10 +53,19 @@ export class NameQueue {
   async #run(): Promise<void> {
     // runs after the caller's code, so that repeated calls of `add` are merged
     await Promise.resolve()
+    // the last names of a backlog run alone, so no batch outlasts the loop
+    const batch = new Map<unknown, Promise<void>>()
     for (const name of this.#waiting) {
+      const joins = () => typeof name === 'string' && this.#waiting.size > batchSize && this.#mayOverlap(name)
+      if (batch.size > 0 && (batch.size === batchSize || batch.has(name) || !joins())) {
+        await Promise.all(batch.values())
+        batch.clear()
+      }
+      const isInBatch = joins()
       this.#waiting.delete(name)
-      if (typeof name === 'string') await this.#work(name)
-      else name()
+      if (typeof name !== 'string') name()
+      else if (isInBatch) batch.set(name, this.#work(name))
+      else await this.#work(name)
     }
     this.#running = undefined
   }

@@ -43,7 +43,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** Prefix of the keys of files. */
   protected readonly keyPrefix: string
   /** @internal Files to update. */
-  protected readonly queue = new NameQueue(name => this.#attempt(name))
+  protected readonly queue = new NameQueue(name => this.#attempt(name), name => this.mayOverlap(name))
   /** Files that could not be updated because the peer was stopped. They are updated when it starts again. */
   readonly #missed = new Set<string>()
   /** The error code of each file whose last update failed. */
@@ -58,6 +58,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   readonly #syncing = new Set<string>()
   /** Whether `close` has waited in vain for the peer to drain. */
   #hasGivenUp = false
+  #draining: Promise<void> | undefined
   #hasOpened = false
   #opening: Promise<void> | undefined
   #closing: Promise<void> | undefined
@@ -103,6 +104,11 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   protected abstract open(): Promise<void>
   /** Updates one file. After an error it is called again later. */
   protected abstract update(name: string): Promise<void>
+
+  /** @internal Whether the update of a file may run beside those of other files. */
+  protected mayOverlap(_name: string): boolean {
+    return false
+  }
 
   /** Called after the last update, even if {@link open} has failed. */
   protected finish(): void {}
@@ -235,8 +241,9 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Resolves when the peer has drained its buffers or is stopped, when `close` begins, or when that gives up. */
   #drained(): Promise<void> {
-    return new Promise(resolve => {
+    return (this.#draining ??= new Promise(resolve => {
       const done = () => {
+        this.#draining = undefined
         this.peer.off('drain', done)
         this.peer.off('stop', done)
         this.#undo.delete(done)
@@ -251,7 +258,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
       this.peer.on('drain', done)
       this.peer.on('stop', done)
       if (!this.closed) this.atClose(done)
-    })
+    }))
   }
 
   async #open(): Promise<void> {

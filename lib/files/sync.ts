@@ -119,7 +119,8 @@ export class FileSync extends FileShare {
     try {
       // the other peers then share the files of this one
       if (this.#scanned) this.peer.delete(this.syncMark)
-      for (const [name, { hash, at }] of this.#shared) {
+      // a record that is set again moves to the end of the log, so those that may be unsent come first
+      for (const [name, { hash, at }] of [...this.#shared].sort(([, a], [, b]) => b.at - a.at)) {
         // a deletion expires by itself
         if (hash === '') continue
         if (systemClock.now() - at < lingerMs) this.#linger(name)
@@ -148,6 +149,13 @@ export class FileSync extends FileShare {
       if (hash !== '') this.#displaced.add(name)
       this.queue.add(name)
     }
+  }
+
+  /** @internal A removal runs alone: it also removes empty folders, and makes way for the files after it. */
+  protected override mayOverlap(name: string): boolean {
+    if (this.#isReplaced || name.startsWith(taskPrefix)) return false
+    const record = this.newestOf(this.peer.allPeers(), name)
+    return !record || !('deleted' in record)
   }
 
   /** Reconciles the file on disk, the shared records and the known version. */

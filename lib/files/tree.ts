@@ -4,7 +4,7 @@ import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
 import { otherRuntime } from '../common/runtime.js'
 import { TelepathineError } from '../gossip/errors.js'
-import { isMissing } from './folder.js'
+import { ifMissing, isMissing } from './folder.js'
 import { ledgerPrefix, partialPrefix } from './name.js'
 
 /** Kubernetes keeps the files of a volume in a dated folder. It links `..data` to that, and each name to `..data`. */
@@ -195,9 +195,4 @@ async function entriesOf(path: string): Promise<{ readonly name: Buffer, isDirec
 
 function parentOf(name: string): string {
   return name.slice(0, Math.max(0, name.lastIndexOf('/')))
-}
-
-function ifMissing(error: unknown): undefined {
-  if (isMissing(error)) return undefined
-  throw error
 }

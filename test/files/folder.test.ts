@@ -1,8 +1,10 @@
 import { execFileSync } from 'node:child_process'
 import { mkdir, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { Folder } from '../../lib/files/folder.js'
+import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
 
 const limits = { maxFileSize: 1_000, maxTotalSize: 10_000 }
@@ -150,4 +152,23 @@ t.test('reports that the folder itself is missing', async t => {
   await folder.mustExist()
   await rm(root, { recursive: true })
   await t.rejects(folder.mustExist(), { code: 'ENOENT' })
+})
+
+t.test('overlapping writes keep the total limit, and a failed write does not count', async t => {
+  const { folder, root } = await fixture(t)
+  await mkdir(join(root, 'taken/full'), { recursive: true })
+  await t.rejects(folder.write('taken', Buffer.alloc(1_000), 1), { code: 'ERR_DENIED' })
+  await Promise.allSettled(Array.from({ length: 15 }, (_, i) => folder.write(`f${i}`, Buffer.alloc(1_000), 1)))
+  t.equal(Object.keys(await filesOf(root)).length, 10)
+})
+
+t.test('removes the unfinished file of a process that was killed a moment ago, after a minute', async t => {
+  const { folder, root } = await fixture(t)
+  await writeFile(join(root, '.telepathine-partial-123456789012'), 'half')
+  const clock = useFakeTimers({ now: Date.now(), toFake: ['setTimeout', 'Date'] })
+  t.teardown(() => clock.restore())
+  await folder.removePartials([])
+  t.equal((await readdir(root)).length, 1)
+  clock.tick(61_000)
+  await until(async () => (await readdir(root)).length === 0)
 })

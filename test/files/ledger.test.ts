@@ -1,4 +1,4 @@
-import { appendFile, readdir, readFile, utimes, writeFile } from 'node:fs/promises'
+import { appendFile, readdir, readFile, rm, utimes, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { Ledger } from '../../lib/files/ledger.js'
@@ -52,4 +52,24 @@ t.test('removes old ledgers of missing folders, and nothing else', async t => {
   }
   await open(state)
   t.strictSame((await readdir(state)).sort(), [there, young, 'notes'])
+})
+
+t.test('stores overlapping changes, and all entries again after its file was removed', async t => {
+  const state = await emptyFolder(t)
+  const ledger = await open(state)
+  await Promise.all(['a', 'b', 'c'].map((name, n) => ledger.set(name, { n })))
+  await Promise.all([ledger.set('a', undefined), ledger.set('b', { n: 5 })])
+  t.strictSame([...(await open(state)).entries], [['b', { n: 5 }], ['c', { n: 2 }]])
+  await ledger.set('c', { n: 4 })
+  await rm(await fileIn(state))
+  await ledger.set('d', { n: 3 })
+  t.strictSame([...(await open(state)).entries.keys()], ['b', 'c', 'd'])
+})
+
+t.test('stays out of the working directory if HOME is empty', { skip: process.platform === 'win32' }, async t => {
+  const { HOME = '', XDG_STATE_HOME } = process.env
+  t.teardown(() => void Object.assign(process.env, { HOME, XDG_STATE_HOME }))
+  Object.assign(process.env, { HOME: '', XDG_STATE_HOME: '' })
+  const warnings = await warningsOf(async () => void (await Ledger.open('/homeless', 'test', undefined, () => true)))
+  t.match(warnings, { length: 1, 0: /no home folder/ })
 })

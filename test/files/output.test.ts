@@ -1,4 +1,4 @@
-import { chmod, mkdir, readdir, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, readdir, rename, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
@@ -221,3 +221,22 @@ t.test('after a restart, removes what a peer without a listing has not shared fo
   await again.close()
   t.strictSame(await filesOf(folder), { y: 'y' })
 })
+
+const replacements: Record<string, (folder: string) => Promise<unknown>> = {
+  removed: folder => rm(folder, { recursive: true }),
+  replaced: folder => rename(folder, `${folder}-old`).then(() => mkdir(folder)),
+  'replaced by a link': async folder => {
+    await rename(folder, `${folder}-old`)
+    await mkdir(`${folder}-new`)
+    await symlink(`${folder}-new`, folder)
+  },
+}
+for (const [how, replace] of Object.entries(replacements)) {
+  t.test(`writes all files again at the next change after its folder was ${how}`, async t => {
+    const { a, folder, errors } = await writing(t, {}, a => a.set('file:old', file('1')))
+    await replace(folder)
+    a.set('file:sub/new', file('2'))
+    await until(async () => Object.keys(await filesOf(folder)).length === 2)
+    t.strictSame([await filesOf(folder), errors], [{ old: '1', 'sub/new': '2' }, []])
+  })
+}

@@ -65,3 +65,24 @@ t.test('passed does not wait for later names', async t => {
   t.strictSame(done, ['a'])
   await queue.close()
 })
+
+t.test('processes a backlog in batches, and the names that may not overlap alone', async t => {
+  const running = new Set<string>()
+  const done: string[] = []
+  const faults: string[] = []
+  let most = 0
+  const queue = new NameQueue(async name => {
+    if (running.has(name) || running.has('50') || (name === '50' && running.size > 0)) faults.push(name)
+    most = Math.max(most, running.add(name).size)
+    await turn()
+    if (name === '0' && !done.includes(name)) queue.add(name)
+    running.delete(name)
+    done.push(name)
+  }, name => name !== '50')
+  const names = Array.from({ length: 200 }, (_, i) => String(i))
+  for (const name of names) queue.add(name)
+  await queue.passed()
+  t.strictSame(done, names)
+  await queue.close()
+  t.strictSame({ most, faults, last: done.at(-1) }, { most: 32, faults: [], last: '0' })
+})

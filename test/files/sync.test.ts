@@ -423,3 +423,12 @@ t.test('a ledger inside the folder is neither shared nor overwritten', async t =
   await a.sync.close()
   t.strictSame([a.errors, a.shared], [['ERR_KEY'], []])
 })
+
+t.test('close does not put the last change behind files that the others already have', async t => {
+  const a = await side(t, new Peers(), 'a', folder => writeFileSync(join(folder, 'early'), '1'))
+  await until(() => a.shared.length === 1)
+  writeFileSync(join(a.folder, 'last'), '2')
+  const sets = t.capture(a.peer, 'set', a.peer.set.bind(a.peer))
+  await a.sync.close()
+  t.strictSame(sets.args().map(([key]) => key), ['file:last', 'file:last', 'file:early'])
+})
