@@ -1,0 +1,25 @@
+import t from 'tap'
+import { AMQPEngine } from '../../../lib/queue/amqp.js'
+import { Broker, job } from '../fixtures/broker.js'
+import { engine, persistMs, receiveOne } from '../fixtures/consumers.js'
+import { missing, rabbit } from '../fixtures/servers.js'
+
+t.setTimeout(300_000)
+
+const skip = missing('rabbitmq-server') ?? false
+
+t.test('a worker that has lost its channel does not replace the outcome of its successor', { skip }, async (t) => {
+  const server = await rabbit()
+  t.teardown(() => server.remove())
+  const broker = new Broker(server.url)
+  const first = new AMQPEngine(broker.connect, { name: 'twice', keepMs: 60_000 }, persistMs)
+  t.teardown(() => first.close())
+  await first.connected
+  const second = await engine(t, server.url, 'twice', 60_000)
+  await first.add(job('a', 's'))
+  const lost = await receiveOne(first, 's')
+  for (const [channel, queue] of broker.open) if (queue.startsWith('twice.work.')) await channel.close()
+  await second.finish(await receiveOne(second, 's'), Uint8Array.of(2))
+  await first.finish(lost, Uint8Array.of(1))
+  t.strictSame([...await second.outcome('a') ?? []], [2])
+})
