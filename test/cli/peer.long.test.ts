@@ -211,3 +211,10 @@ t.test('a command whose peer is not there says so, and one that follows it too',
   t.equal(await hear.ended, 1)
   t.match(hear.stderr, `telepathine: ${peer.name} has stopped\n`)
 })
+
+t.test('a peer that cannot create its data folder names the folder and the option', async t => {
+  const data = join(t.testdir({ file: '' }), 'file', 'data')
+  const { code, stderr } = await telepathine(t, ['peer', ':0', '--data', data])
+  t.equal(code, 1)
+  t.match(stderr, /^telepathine: cannot write to the data folder .*data: .*; set --data or TELEPATHINE_DATA/)
+})
