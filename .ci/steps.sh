@@ -94,9 +94,10 @@ brokers() {
 }
 
 # conda PACKAGE=VERSION…: installs packages of conda-forge unless they are there, and puts them on the path of the step.
+# CONDA_SUBDIR names another platform.
 conda() {
   local prefix
-  prefix=$tools/$(tr ' =' '+-' <<< "$*")
+  prefix=$tools/$(tr ' =' '+-' <<< "$*")${CONDA_SUBDIR:+-$CONDA_SUBDIR}
   if [ ! -e "$prefix/READY" ]; then
     if ! command -v micromamba > /dev/null; then
       echo "failed: micromamba must be on the path to install $*; see https://mamba.readthedocs.io"
@@ -107,6 +108,17 @@ conda() {
     touch "$prefix/READY"
   fi
   PATH=$prefix/bin:$PATH
+}
+
+# npm_program PACKAGE@VERSION: installs a program of the npm registry unless it is there, and puts it on the path.
+npm_program() {
+  local prefix=$tools/npm-${1//\//-}
+  if [ ! -e "$prefix/READY" ]; then
+    mkdir -p "$prefix"
+    npm install --silent --no-audit --no-fund --prefix "$prefix" "$1" || return
+    touch "$prefix/READY"
+  fi
+  PATH=$prefix/node_modules/.bin:$PATH
 }
 
 declare -A node_versions=([20]=20.20.2 [22]=22.22.3 [24]=24.16.0 [26]=26.10.0)
