@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
-import { constants, type Stats } from 'node:fs'
-import { chmod, lstat, mkdir, open, readdir, realpath, rename, rmdir, stat, unlink, utimes } from 'node:fs/promises'
+import { constants, lstatSync, renameSync, unlinkSync, type Stats } from 'node:fs'
+import { chmod, lstat, mkdir, open, readdir, realpath, rmdir, stat, unlink, utimes } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { createDurable } from '../common/durablefile.js'
 import { TelepathineError } from '../gossip/errors.js'
@@ -32,6 +32,12 @@ export interface FileOnDisk {
 /** The permissions of a file on disk. */
 export type Permissions = Pick<FileOnDisk, 'executable' | 'mode'>
 
+/** The state in which a file was read. A file in another state has changed since, and must stay. */
+export interface Expected {
+  /** Modification time, unix ms; undefined for a missing file. */
+  readonly time: number | undefined
+}
+
 /** Options of {@link Folder.write}. */
 export interface WriteOptions {
   /** Whether the file can be executed. Default false. */
@@ -39,10 +45,12 @@ export interface WriteOptions {
   /** Permission bits. By default a file keeps those of the one that it replaces, except for `executable`. */
   readonly mode?: number | undefined
   /**
-   * Called with the time of the new file on disk, before it replaces the old one. Resolves to false if the old one has
-   * changed since it was read, and must stay.
+   * Called with the time of the new file on disk, before it replaces the old one. Resolves to false if the old one must
+   * stay.
    */
   readonly mayReplace?: (time: number) => Promise<boolean>
+  /** The state of the old file, without which it stays. */
+  readonly expected?: Expected
 }
 
 /**
@@ -128,7 +136,7 @@ export class Folder {
    * Writes a file completely or not at all. After an error the old file is unchanged.
    *
    * @returns the permissions that the disk shows, which some file systems do not store; undefined if `mayReplace`
-   * returned false
+   * or `expected` has kept the old file
    * @throws TelepathineError (by rejection) `ERR_KEY` for an invalid name, `ERR_TOO_LARGE`, `ERR_DENIED` if a folder, a
    * link or a device is in the way
    */
@@ -158,7 +166,7 @@ export class Folder {
   }
 
   async #write(
-    name: string, data: Uint8Array, time: number, { executable = false, mode, mayReplace }: WriteOptions,
+    name: string, data: Uint8Array, time: number, { executable = false, mode, mayReplace, expected }: WriteOptions,
   ): Promise<Permissions | undefined> {
     const path = this.#path(name)
     await this.#makeParents(name)
@@ -182,11 +190,12 @@ export class Folder {
       } finally {
         await file.close()
       }
-      if (mayReplace && !(await mayReplace(Math.round(written.mtimeMs)))) {
+      const isRefused = mayReplace && !(await mayReplace(Math.round(written.mtimeMs)))
+      if (isRefused || hasChanged(path, expected)) {
         await unlink(partial)
         return undefined
       }
-      await rename(partial, path)
+      renameSync(partial, path)
     } catch (error) {
       await unlink(partial).catch(() => undefined)
       throw error
@@ -195,11 +204,12 @@ export class Folder {
   }
 
   /** Removes a regular file and the folders that become empty. Resolves to false if there was no such file. */
-  async remove(name: string): Promise<boolean> {
+  async remove(name: string, expected?: Expected): Promise<boolean> {
     const path = this.#path(name)
     this.#setSize(name, 0)
     if (!(await this.#parentsAreFolders(name)) || !(await this.#stat(path))?.isFile()) return false
-    await unlink(path)
+    if (hasChanged(path, expected)) return false
+    unlinkSync(path)
     for (let parent = dirname(path); parent !== this.#root && (await removeEmpty(parent)); ) parent = dirname(parent)
     return true
   }
@@ -283,6 +293,16 @@ export async function readWhole(path: string, name: string, maxFileSize: number)
   } finally {
     await file.close()
   }
+}
+
+/**
+ * Whether a file is not in the expected state. This check and the change after it must be synchronous: during a
+ * backlog, an asynchronous call waits behind many others, and an edit in that time would be lost.
+ */
+function hasChanged(path: string, expected: Expected | undefined): boolean {
+  if (!expected) return false
+  const stats = lstatSync(path, { throwIfNoEntry: false })
+  return (stats?.isFile() ? Math.round(stats.mtimeMs) : undefined) !== expected.time
 }
 
 /** Error codes of `open` for a missing file, a file among the parents, a link, a folder and a socket. */

@@ -59,6 +59,8 @@ export class FileSync extends FileShare {
   #ledger: Ledger<Entry> | undefined
   /** Files that were known when the folder was replaced. If they are missing, they are fetched again. */
   readonly #displaced = new Set<string>()
+  /** Times of the local deletions that wait in the queue, unix ms. Bounded by the number of known files. */
+  readonly #deletedAt = new Map<string, number>()
   #isReplaced = false
   #folder: Folder | undefined
   #watch: Watch | undefined
@@ -89,7 +91,7 @@ export class FileSync extends FileShare {
       if (deletedAt !== undefined) this.#versions.set(name, { time: deletedAt, hash: '' })
     }
     this.#watch = await Watch.open(this.#path, settleMS, {
-      settled: name => this.queue.add(name),
+      settled: (name, deletedAt) => this.#settled(name, deletedAt),
       failed: error => this.report(error),
       replaced: () => this.#replaced(),
     })
@@ -142,6 +144,13 @@ export class FileSync extends FileShare {
     }
   }
 
+  /** Notes the time of a deletion. Its turn in a backlog may come after a later edit on another peer. */
+  #settled(name: string, deletedAt: number | undefined): void {
+    if (deletedAt === undefined) this.#deletedAt.delete(name)
+    else if (this.#versions.get(name)?.hash && !this.#deletedAt.has(name)) this.#deletedAt.set(name, deletedAt)
+    this.queue.add(name)
+  }
+
   /** Handles a new folder at the path. It may be an empty volume, so its missing files do not count as deleted. */
   #replaced(): void {
     this.#isReplaced = true
@@ -173,6 +182,7 @@ export class FileSync extends FileShare {
     const file = await folder.read(name)
     if (!this.#isReplaced && this.#displaced.delete(name) && !file) {
       this.#versions.delete(name)
+      this.#deletedAt.delete(name)
       this.#withdraw(name)
     }
     const isSettled = await this.#publishLocalChange(name, file, folder)
@@ -196,7 +206,8 @@ export class FileSync extends FileShare {
       await this.#watch?.checkRoot()
       await folder.mustExist()
       if (this.#displaced.has(name)) return false
-      await this.#publish(name, { deleted: true, time: Math.max(Date.now(), (known?.time ?? 0) + 1) })
+      const deletedAt = this.#deletedAt.get(name) ?? Date.now()
+      await this.#publish(name, { deleted: true, time: Math.max(deletedAt, (known?.time ?? 0) + 1) })
       return true
     }
     // copying an old file over a newer one is a later change
@@ -221,10 +232,10 @@ export class FileSync extends FileShare {
     if (!record) return true
     const version = versionOf(record)
     if (!isNewer(version, known)) return true
-    const mayReplace = async (): Promise<boolean> => (await folder.timeOf(name)) === readTime
+    const expected = { time: readTime }
     if ('deleted' in record) {
-      if (readTime !== undefined && !(await mayReplace())) return false
-      const isRemoved = readTime !== undefined && (await folder.remove(name))
+      const isRemoved = readTime !== undefined
+      if (isRemoved && !(await folder.remove(name, expected))) return false
       this.retryBlocked()
       await this.#remember(name, version)
       if (isRemoved) this.emit('removed', name)
@@ -237,7 +248,7 @@ export class FileSync extends FileShare {
     const isNew = known?.hash !== version.hash
     if (!isNew) await folder.touch(name, record.time)
     const permissions = isNew
-      ? await folder.write(name, record.data, record.time, { executable, mode, mayReplace })
+      ? await folder.write(name, record.data, record.time, { executable, mode, expected })
       : await folder.setPermissions(name, { executable, mode })
     if (!permissions) return false
     this.#permissions.set(name, permissions)
@@ -311,6 +322,7 @@ export class FileSync extends FileShare {
   async #remember(name: string, version: FileVersion | undefined): Promise<void> {
     if (version) this.#versions.set(name, version)
     else this.#versions.delete(name)
+    this.#deletedAt.delete(name)
     if (version?.hash === '') this.#permissions.delete(name)
     await this.#store(name, version)
   }

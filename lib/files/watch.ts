@@ -21,8 +21,12 @@ const closingMs = 1_000
 
 /** Receives the reports of a {@link Watch}. */
 export interface WatchHandlers {
-  /** A file was created, changed or deleted, and has not changed for `settleMs`. */
-  settled(name: string): void
+  /**
+   * A file was created, changed or deleted, and has not changed for `settleMs`.
+   *
+   * @param deletedAt for a missing file, the time at which the watch noticed its last change, unix ms
+   */
+  settled(name: string, deletedAt?: number): void
   /** The system returned an error, the root is missing, or a file does not settle. */
   failed(error: Error): void
   /** Another folder has taken the place of the root. Reports about its files follow. */
@@ -34,6 +38,8 @@ interface Unsettled {
   /** State at the last check; null before the first. */
   state: FileState | undefined | null
   checks: number
+  /** Time at which the last change was noticed, unix ms. */
+  changedAt: number
   /** Whether an event came during the check, which may then have read the state before it. */
   isStale: boolean
   cancel: (() => void) | undefined
@@ -138,9 +144,9 @@ export class Watch {
     this.#phase = 'closing'
     this.#tree.close()
     this.#settleMs = Math.min(this.#settleMs, closingMs)
-    for (const [name, { cancel }] of this.#unsettled) {
+    for (const [name, { cancel, changedAt }] of this.#unsettled) {
       cancel?.()
-      this.#begin(name)
+      this.#begin(name, false, changedAt)
     }
     await this.#scanAndSettle()
     this.#phase = 'closed'
@@ -207,6 +213,7 @@ export class Watch {
     if (this.#phase === 'closed') return
     if (name === '') return void this.#look(true, true)
     const unsettled = this.#unsettled.get(name)
+    if (unsettled && isCertain) unsettled.changedAt = Date.now()
     if (unsettled) unsettled.isStale ||= isCertain
     // known files are compared after the scan
     else if (isCertain || !this.#settled.has(name)) this.#begin(name, !isCertain)
@@ -223,8 +230,8 @@ export class Watch {
     if (isLost || !isSame(state, this.#settled.get(name))) this.expect(name)
   }
 
-  #begin(name: string, isFound = false): void {
-    const unsettled: Unsettled = { state: null, checks: 0, isStale: false, cancel: undefined }
+  #begin(name: string, isFound = false, changedAt = Date.now()): void {
+    const unsettled: Unsettled = { state: null, checks: 0, changedAt, isStale: false, cancel: undefined }
     this.#unsettled.set(name, unsettled)
     if (this.#isScanning || (isFound && this.#phase !== 'running')) this.#awaited.add(name)
     void this.#check(name, unsettled, isFound && this.#phase === 'opening')
@@ -242,7 +249,7 @@ export class Watch {
     if (this.#unsettled.get(name) !== unsettled) return
     const isOld = trustsAge && state !== undefined && Date.now() - state.time >= this.#settleMs
     const isQuiet = isOld || state?.isFolder === true || isSame(state, unsettled.state)
-    if (isQuiet && !unsettled.isStale) return this.#report(name, state)
+    if (isQuiet && !unsettled.isStale) return this.#report(name, state, unsettled.changedAt)
     unsettled.state = state
     if (++unsettled.checks > 1) this.#release(name)
     if (unsettled.checks === busyChecks) this.#reportBusy(name)
@@ -258,13 +265,13 @@ export class Watch {
     await this.#compareAll(before.filter(below => this.#settled.has(below)))
   }
 
-  #report(name: string, state: FileState | undefined): void {
+  #report(name: string, state: FileState | undefined, changedAt: number): void {
     this.#unsettled.delete(name)
     this.#release(name)
     if (!state && this.#atClose.has(name)) return
     if (state && (!state.isFolder || this.#tree.links.has(name))) this.#settled.set(name, state)
     else this.#settled.delete(name)
-    this.#handlers.settled(name)
+    this.#handlers.settled(name, state ? undefined : changedAt)
   }
 
   #release(name: string): void {

@@ -1,4 +1,6 @@
+import { createHook } from 'node:async_hooks'
 import { execFileSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
 import { mkdir, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
@@ -61,6 +63,31 @@ t.test('leaves a file alone that has changed since it was read', async t => {
   t.equal(await folder.write('a', bytes('from elsewhere'), 2_000, { mayReplace }), undefined)
   t.strictSame(await filesOf(root), { a: 'changed' })
   t.strictSame(await readdir(root), ['a'], 'and leaves no partial file')
+})
+
+t.test('keeps an edit that comes before any asynchronous step of a write or a removal', async t => {
+  const { folder, root } = await fixture(t)
+  const expected = { time: 1_000 }
+  const changes = [() => folder.write('a', bytes('remote'), 2_000, { expected }), () => folder.remove('a', expected)]
+  let stepsLeft = 0
+  const init = (_: number, type: string) => {
+    if (type.startsWith('FSREQ') && --stepsLeft === 0) writeFileSync(join(root, 'a'), 'edit')
+  }
+  const hook = createHook({ init }).enable()
+  t.teardown(() => void hook.disable())
+  for (const change of changes) {
+    const found = new Set<string | undefined>()
+    for (let step = 1; ; step++) {
+      writeFileSync(join(root, 'a'), 'old')
+      await folder.touch('a', expected.time)
+      stepsLeft = step
+      await change()
+      if (stepsLeft > 0) break
+      found.add((await filesOf(root))['a'])
+    }
+    stepsLeft = 0
+    t.strictSame([...found], ['edit'])
+  }
 })
 
 t.test('writes nothing for an invalid name', async t => {

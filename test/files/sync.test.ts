@@ -432,3 +432,25 @@ t.test('close does not put the last change behind files that the others already 
   await a.sync.close()
   t.strictSame(sets.args().map(([key]) => key), ['file:last', 'file:last', 'file:early'])
 })
+
+t.test('a deletion that waits in a backlog does not remove a later edit', async t => {
+  const peers = new Peers()
+  const a = await side(t, peers, 'a', folder => writeFileSync(join(folder, 'x'), 'old'))
+  const other = peers.add('other')
+  a.peer.isFull = true
+  writeFileSync(join(a.folder, 'blocker'), '')
+  await until(() => a.peer.keys().includes('file:blocker'))
+  rmSync(join(a.folder, 'x'))
+  // a second watch shows when the system has reported the deletion
+  const witness = await side(t, new Peers(), 'witness', folder => writeFileSync(join(folder, 'y'), ''))
+  rmSync(join(witness.folder, 'y'))
+  await new Promise(resolve => witness.sync.once('withdrawn', resolve))
+  const time = Date.now()
+  other.set('file:x', { data: 'later', time })
+  await until(() => Date.now() > time)
+  a.peer.isFull = false
+  a.peer.emit('drain')
+  await pass(other, a)
+  await a.sync.close()
+  t.equal((await filesOf(a.folder))['x'], 'later')
+})
