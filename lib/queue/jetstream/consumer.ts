@@ -3,6 +3,7 @@ import type { EngineRecords, Rules } from '../engine.js'
 import { aheadMs, Pace, slackMs } from '../pace.js'
 import { lastStartOf, rateName, rateRecord } from '../rules.js'
 import { Puller, type PullerParts } from './puller.js'
+import { Rechecks } from './rechecks.js'
 import type { StreamRules } from './rules.js'
 
 const log = createDebug('telepathine:queue')
@@ -34,6 +35,7 @@ interface Turn {
  * next moment. Those wait in a line for their starts, which all processes take from one record.
  */
 export class StreamConsumer {
+  readonly rechecks = new Rechecks()
   readonly #parts: StreamConsumerParts
   readonly #puller: Puller
   readonly #pace = new Pace()

@@ -33,6 +33,8 @@ interface StreamDelivery extends Delivery {
   readonly deliveries: number
   /** When it was stored, by the server's clock. */
   readonly storedAt: number
+  /** When it arrived here, by `performance.now()`. */
+  readonly receivedAt: number
   consumer: StreamConsumer
   /** `examined` until it asks the rules, `passing` until the dispatcher has it. */
   stage: 'examined' | 'passing' | 'delivered'
@@ -206,7 +208,7 @@ export class StreamDeliveries {
       id, token, service, bytes: data, attempt: deliveries, isDoubtful: deliveries > 1, reply, sequence, deliveries,
       storedAt, consumer, stage: 'examined', isPaced: false, readiness: undefined, isParked: false,
       isCancelled: this.#cancelled.size > 0 && this.#cancelled.has(`${token} ${sequence}`), hops: 0, tried: 0,
-      hopsStored: undefined, isReturning: false,
+      hopsStored: undefined, isReturning: false, receivedAt: performance.now(),
     }
     this.#held.set(id, delivery)
     consumer.received(id)
@@ -256,7 +258,7 @@ export class StreamDeliveries {
     if (wasWaiting) delivery.hops = delivery.deliveries - 1
     const leftMs = expiresAt - Date.now()
     if (readiness === 'waits' && leftMs > 0) {
-      await this.requeue(delivery, Math.min(recheckMs(Date.now() - delivery.storedAt), leftMs), false)
+      await this.requeue(delivery, Math.min(nextLookMs(delivery, delivery.receivedAt), leftMs), false)
       return true
     }
     delivery.readiness = readiness
@@ -305,12 +307,13 @@ export class StreamDeliveries {
   async readiness({ id }: Delivery, { tokens }: Predecessors): Promise<Readiness> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return 'waits'
+    const since = performance.now()
     // an earlier release has stored it, or it was revived
     if (delivery.readiness === undefined) await this.#parts.waits.link(delivery, tokens)
     const readiness = delivery.readiness ?? (await this.#parts.waits.check(delivery)).readiness
     if (readiness !== 'waits' && !delivery.isCancelled) return readiness
     await this.refund(delivery)
-    await this.requeue(delivery, recheckMs(Date.now() - delivery.storedAt), false)
+    await this.requeue(delivery, nextLookMs(delivery, since), false)
     return 'waits'
   }
 
@@ -400,6 +403,11 @@ export class StreamDeliveries {
   #last(kind: StreamKind, ...subject: readonly string[]): Promise<StoredMessage | undefined> {
     return this.#messages.last(kind, this.#messages.subject(...subject))
   }
+}
+
+/** The delay until a waiting job is looked at again, after a look that began at `since`. */
+function nextLookMs({ consumer, storedAt }: StreamDelivery, since: number): number {
+  return Math.max(recheckMs(Date.now() - storedAt), consumer.rechecks.book(since, performance.now()))
 }
 
 /** What the server puts into the reply subject. */

@@ -1,5 +1,5 @@
 import { jetstreamManager } from '@nats-io/jetstream'
-import { connect, headers } from '@nats-io/transport-node'
+import { connect, headers, type Msg } from '@nats-io/transport-node'
 import t, { type Test } from 'tap'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { JetStreamEngine } from '../../../lib/queue/jetstream.js'
@@ -64,6 +64,23 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     await engine.control.setRule('s', { perSecond: Infinity })
     await until(() => taken.some(({ id }) => id === 2))
     t.match(taken.find(({ id }) => id === 2), { token: 'second', isDoubtful: true })
+  })
+
+  t.test('jobs that wait for others leave time for a job that is ready', async (t) => {
+    const { nc, engine, taken, count } = await opened(t, 'busy', 'a')
+    const after = { tokens: ['first'], expiresAt: Infinity }
+    const waiters = 400
+    await engine.add(job('first', 'other'))
+    await Promise.all(Array.from({ length: waiters }, (_, at) => engine.add({ ...job(`w${at}`, 's'), after })))
+    await engine.add(job('ready', 's'))
+    let looks = 0
+    const callback = (_: unknown, ack: Msg): void => void (looks += Number(ack.string().startsWith('-NAK')))
+    nc.subscribe('$JS.ACK.busy_jobs.>', { callback })
+    await engine.consume('s', 1, (delivery) => taken.push(delivery))
+    await until(() => taken.length === 1 || looks > waiters * 3, 100_000)
+    t.strictSame(taken.map(({ token }) => token), ['ready'], `after ${looks} looks`)
+    t.ok(looks >= waiters, `${looks} looks`)
+    t.equal(await count('after'), waiters)
   })
 
   t.test('no links are left when a job and its predecessors are finished or cancelled', async (t) => {
