@@ -4,14 +4,10 @@
  *
  *     node --import tsx bench/entries.ts [--quick] [--json] [--repetitions 100]
  */
-import { execFileSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { pathToFileURL } from 'node:url'
 import type { SharedCommands } from './children/shared.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
-import { benchFolder } from './lib/folders.js'
 import { freePorts } from './lib/peers.js'
+import { entryOf, releaseFolder, top } from './lib/release.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { sleep, until } from './lib/time.js'
@@ -19,14 +15,7 @@ import { sleep, until } from './lib/time.js'
 type Children = Child<SharedCommands>[]
 
 const args = readArguments()
-const top = join(benchFolder, '..')
-const released = execFileSync(process.execPath, ['--import', 'tsx', 'test/fixtures/release.ts', '1.1.0'], { cwd: top })
-const packages = [top, String(released).trim()].map((folder) => {
-  const { exports } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
-    exports: { '.': { default: string } }
-  }
-  return pathToFileURL(join(folder, exports['.'].default)).href
-})
+const packages = [top, releaseFolder('1.1.0')].map(folder => entryOf(folder, '.'))
 
 async function spawn(count: number, side: number): Promise<Children> {
   const children = await spawnChildren<SharedCommands>(count, 'shared', { execArgv: ['--expose-gc'] })

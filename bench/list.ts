@@ -16,7 +16,7 @@ export const list: readonly Entry[] = [
   { name: 'steady', about: 'whether busy peers take each other for dead', seconds: [70, 70] },
   { name: 'events', about: 'say to hear, to one and to four', seconds: [60, 180] },
   { name: 'calls', about: 'calls between processes', seconds: [110, 190] },
-  { name: 'queue', about: 'durable jobs, which outlive all processes', seconds: [80, 130] },
+  { name: 'queue', about: 'durable jobs, which outlive all processes', seconds: [150, 200] },
   { name: 'once', about: 'locks and schedules of several processes', seconds: [50, 110] },
   { name: 'socketio', about: 'three Socket.IO servers that act as one', seconds: [45, 120] },
   { name: 'join', about: 'a newcomer to 100,000 keys', seconds: [30, 40] },

@@ -1,7 +1,7 @@
 /**
  * Measures durable jobs of 100 bytes between two processes, for this library and BullMQ. The client waits for the
  * outcome of each job, 64 at a time, or only stores jobs. Ours runs with the embedded queue, which syncs each commit to
- * disk, and with JetStream if its server is installed.
+ * disk, and with JetStream if its server is installed. Release 1.1.0 runs in turns with both.
  *
  *     node --import tsx bench/queue.ts [--rivals] [--quick] [--json] [--only side …]
  */
@@ -13,7 +13,8 @@ import type { FloorQueueCommands } from './children/floor-queue.js'
 import type { QueueCommands } from './children/queue.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
 import { freePorts } from './lib/peers.js'
-import { readArguments, report, log } from './lib/report.js'
+import { entryOf, releaseFolder } from './lib/release.js'
+import { readArguments, report, log, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { start, startRedis } from './lib/servers.js'
 import { sleep, until } from './lib/time.js'
@@ -40,10 +41,10 @@ async function addSide(name: string, prepare: (pair: Child<QueueCommands>[]) => 
   ends.push(() => endAll(pair))
 }
 
-async function addOurs(name: string, url: string): Promise<void> {
+async function addOurs(name: string, url: string, entries: string[] = []): Promise<void> {
   await addSide(name, async ([client, worker]) => {
-    const first = await worker?.call('ours', url, [], true)
-    await client?.call('ours', url, [first as string], false)
+    const first = await worker?.call('ours', url, [], true, entries)
+    await client?.call('ours', url, [first as string], false, entries)
   })
 }
 
@@ -65,13 +66,21 @@ async function measure({ name, speed, client, worker }: Side): Promise<void> {
 
 const has = (program: string): boolean => spawnSync('sh', ['-c', `command -v ${program}`]).status === 0
 
+async function startNats(): Promise<string> {
+  const [port = 0] = await freePorts(1)
+  const nats = await start('nats-server', port, (data) => ['-a', '127.0.0.1', '-p', `${port}`, '-js', '-sd', data])
+  ends.push(() => nats.end())
+  return `nats://127.0.0.1:${port}`
+}
+
 if (args.wants('ours')) {
+  const release = releaseFolder('1.1.0')
+  const released = [entryOf(release, '.'), entryOf(release, './work')]
   await addOurs('embedded', `file://${join(folder, 'queue')}`)
+  await addOurs('embedded 1.1.0', `file://${join(folder, 'released')}`, released)
   if (has('nats-server')) {
-    const [port = 0] = await freePorts(1)
-    const nats = await start('nats-server', port, (data) => ['-a', '127.0.0.1', '-p', `${port}`, '-js', '-sd', data])
-    ends.push(() => nats.end())
-    await addOurs('JetStream', `nats://127.0.0.1:${port}`)
+    await addOurs('JetStream', await startNats())
+    await addOurs('JetStream 1.1.0', await startNats(), released)
   } else {
     log('JetStream is left out: there is no nats-server here')
   }
@@ -105,6 +114,14 @@ rmSync(folder, { recursive: true, force: true })
 const of = (name: string): Speed | undefined => sides.find((side) => side.name === name)?.speed
 const ratio = (a: number[] = [], b: number[] = []): number[] => a.flatMap((value, i) => value / (b[i] ?? NaN) || [])
 const [embedded, jetstream, bullmq] = [of('embedded'), of('JetStream'), of('BullMQ')]
+
+/** The rates of an engine beside those of the release. */
+function byRelease(side: string): Figure[] {
+  return (['awaited', 'unawaited'] as const).map((way) => ({
+    name: `${side} by 1.1.0, ${way === 'awaited' ? 'each' : 'not'} waited for`, unit: 'times', better: 'more',
+    target: { atLeast: 1 }, ours: sample(ratio(of(side)?.[way], of(`${side} 1.1.0`)?.[way])),
+  }))
+}
 
 report('queue', [
   {
@@ -151,5 +168,7 @@ report('queue', [
     name: 'JetStream by BullMQ, not waited for', unit: 'times', better: 'more', target: { atLeast: 1 },
     ours: sample(ratio(jetstream?.unawaited, bullmq?.unawaited)),
   },
+  ...byRelease('embedded'),
+  ...byRelease('JetStream'),
 ], args)
 process.exit()

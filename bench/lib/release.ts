@@ -1,0 +1,22 @@
+import { execFileSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { benchFolder } from './folders.js'
+
+/** The folder of this project. */
+export const top = join(benchFolder, '..')
+
+/** The folder of an earlier release as a package, which is built on first use. */
+export function releaseFolder(version: string): string {
+  const command = ['--import', 'tsx', 'test/fixtures/release.ts', version]
+  return execFileSync(process.execPath, command, { cwd: top, encoding: 'utf8' }).trim()
+}
+
+/** The URL of a subpath of the package in a folder, such as `.` or `./work`. */
+export function entryOf(folder: string, subpath: string): string {
+  const { exports } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
+    exports: Record<string, { default: string }>
+  }
+  return pathToFileURL(join(folder, exports[subpath]?.default ?? '')).href
+}
