@@ -123,8 +123,10 @@ export function checkText(name: string, value: unknown, lengthMax = 4_096): stri
 
 /** Returns a copy. @throws TelepathineError `ERR_OPTION` */
 export function checkTexts(name: string, value: unknown): readonly string[] {
-  if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return [...value]
-  throw refuse(name, value, 'an array of strings')
+  if (!Array.isArray(value)) throw refuse(name, value, 'an array of strings')
+  const at = value.findIndex((item) => typeof item !== 'string')
+  if (at >= 0) throw refuse(`${name}[${at}]`, value[at], 'a string')
+  return [...(value as string[])]
 }
 
 /** @throws TelepathineError `ERR_OPTION` */

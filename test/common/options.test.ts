@@ -1,5 +1,5 @@
 import t from 'tap'
-import { OptionReader } from '../../lib/common/options.js'
+import { checkTexts, OptionReader } from '../../lib/common/options.js'
 import { checkOptions, checkSayOptions, checkStopOptions } from '../../lib/peer/options.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
@@ -89,4 +89,9 @@ t.test('calls that ignored unknown options warn of them', async (t) => {
     const warnings = await warningsOf(() => call({ odd: 1 }))
     t.strictSame(warnings.map((text) => text.split(':')[0]), [`${name} ignores the unknown option odd`])
   }
+})
+
+t.test('a list of texts names the item that is none', async (t) => {
+  const message = 'after[1] must be a string, got null'
+  t.throws(() => checkTexts('after', ['a', null]), { code: 'ERR_OPTION', message })
 })
