@@ -12,12 +12,15 @@ const plainEscape = /^\\(?:[\\"'/\r\n\u2028\u2029]|u\w{4})/
 const textEscape = /^\\(?:[nrt]|x\w\w)/
 const pathStart = /^(?:[A-Za-z]:|\.\.?)\\/
 const pathName = /^(?:data|apps|deployKey|socketdir)$/
+/** All peers must read these alike, whatever their release. */
+const sharedName = /^(?:network|cluster)$/
 
 /**
  * Rewrites the values in JSON or JSON5 that a parser would change without a word. Lines keep their numbers.
  *
  * - A single backslash in a pattern or a Windows path stands for itself: `"^log\d+$"`, `"D:\data\new"`.
  * - An integer that a number cannot hold becomes a string.
+ * - The values of `network` and `cluster` stay as they are, and are only noted.
  *
  * @param noted is called for the first value of each kind, with its line and a sentence that does not quote it
  */
@@ -33,11 +36,17 @@ export function asMeant(text: string, noted: (line: number, note: string) => voi
     if (found.startsWith('/')) return found
     if (found === ':') name = previous.replaceAll(/["']/g, '')
     previous = found
-    if (/^-?[1-9]\d{15,}$/.test(found) && String(Number(found)) !== found) {
+    const isRounded = /^-?[1-9]\d{15,}$/.test(found) && String(Number(found)) !== found
+    if (!isRounded && !hasBareBackslash(found, name)) return found
+    if (sharedName.test(name)) {
+      const why = isRounded ? 'an integer without quotes is rounded' : 'a single backslash begins an escape'
+      note(at, `${name} is not read as written, because ${why}; if you correct it, do so on all peers`)
+      return found
+    }
+    if (isRounded) {
       note(at, 'an integer with too many digits for a number is read as a string; put it in quotes')
       return `"${found}"`
     }
-    if (!hasBareBackslash(found, name)) return found
     note(at, String.raw`a single backslash is read as itself; write \\ for it, as JSON requires`)
     // a path on a server begins with two
     const doubled = found.replace(/^(["'])\\\\(?=[\w.-]+\\[^\\])/, String.raw`$1\\\\`)

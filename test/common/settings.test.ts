@@ -96,3 +96,16 @@ t.test('keeps all digits of a long integer, with a warning that does not show th
     `${file}, line 1: an integer with too many digits for a number is read as a string; put it in quotes`,
   ])
 })
+
+t.test('reads network and cluster as earlier releases do, so that an upgraded peer still joins', async t => {
+  const file = join(t.testdir(), 'settings.json')
+  const { raw } = String
+  for (const [written, read] of [
+    [raw`"C:\temp\new"`, 'C:\temp\new'], [raw`'a\b\q'`, 'a\bq'], ['12345678901234567890', 12345678901234567000],
+  ] as const) {
+    await writeFile(file, raw`{ "network": ["a", ${written}], cluster: ${written}, "data": "D:\\data" }`)
+    const expected = { network: ['a', read], cluster: read, data: raw`D:\data` }
+    const warnings = await warningsOf(async () => t.strictSame(await readSettings(file), expected))
+    t.match(warnings, [/line 1: network is not read as written/, /line 1: cluster is not read as written/], written)
+  }
+})
