@@ -25,10 +25,12 @@ export interface Finding {
   readonly subject: string
   readonly cause: string
   readonly remedy: string
+  /** The text of an error. It may be private, so only the logger gets it, after the cause. */
+  readonly detail?: string
 }
 
 /** A problem that stands. Other peers may report kinds that only a later release knows. */
-export interface Problem extends Omit<Finding, 'kind'> {
+export interface Problem extends Omit<Finding, 'kind' | 'detail'> {
   readonly kind: string
   /** Unix time in milliseconds. */
   readonly since: number
@@ -75,7 +77,7 @@ export class Problems {
   }
 
   /** Begins a problem, or prolongs it. It ends after `lastsMs` without a further report. */
-  report({ kind, subject, cause, remedy }: Finding, lastsMs = eventLastsMs): void {
+  report({ kind, subject, cause, remedy, detail }: Finding, lastsMs = eventLastsMs): void {
     if (!this.isWatching) return
     const now = this.#clock.now()
     const key = `${kind} ${subject}`
@@ -88,7 +90,7 @@ export class Problems {
     this.#counts[kind]++
     this.begun[kind]++
     this.revision++
-    this.#log('warn', `${problem.cause}; ${problem.remedy}`)
+    this.#log('warn', `${problem.cause}${detail === undefined ? '' : `: ${oneLine(detail)}`}; ${problem.remedy}`)
   }
 
   /** Ends the problems whose reports have ceased. */
@@ -116,15 +118,19 @@ export class Problems {
   }
 
   #log(level: keyof Logger, text: string): void {
-    try {
-      this.#logger?.[level](`telepathine ${this.#name()}: ${text}`)
-    } catch (error) {
+    const failed = (error: unknown): void => {
       warnOnce('logger', `option logger: ${level}() must not throw, got ${messageOf(error)}`)
+    }
+    try {
+      const result = this.#logger?.[level](`telepathine ${this.#name()}: ${text}`)
+      if (result instanceof Promise) result.catch(failed)
+    } catch (error) {
+      failed(error)
     }
   }
 }
 
-/** The message of anything that was thrown, short enough for a cause. Never throws. */
+/** The message of anything that was thrown, short enough for a line. Never throws. */
 export function messageOf(thrown: unknown): string {
   try {
     return String(thrown instanceof Error ? thrown.message : thrown).slice(0, textLengthMax / 2)

@@ -31,7 +31,8 @@ export class QueueHealth {
       kind: 'queue',
       subject: '',
       // further servers and the query may contain a password
-      cause: `the queue ${url.replace(/[,?].*/s, '')} fails: ${messageOf(error)}`,
+      cause: `the queue ${url.replace(/[,?].*/s, '')} fails`,
+      detail: messageOf(error),
       remedy: url.startsWith('file:')
         ? 'check the free space and the permissions of its folder'
         : 'check that its server runs, has free space, and accepts this peer',

@@ -149,7 +149,8 @@ export class HandlerRunner {
     this.#parts.port.problems.report({
       kind: 'push',
       subject: service.name,
-      cause: `the handler of ${name} threw for a push from ${session.name}: ${messageOf(thrown)}`,
+      cause: `the handler of ${name} threw for a push from ${session.name}`,
+      detail: messageOf(thrown),
       remedy: 'a push is not repeated: catch errors in the handler, or use request() or enqueue()',
     })
   }

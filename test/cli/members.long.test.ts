@@ -12,16 +12,18 @@ t.test('a problem shows in the metrics of its peer, and in members and top of an
   t.teardown(() => quiet.stop())
   const caller = new Dispatcher(a)
   for (const peer of [b, quiet]) {
-    new Dispatcher(peer).serve(peer.name, () => Promise.reject(new Error('no \u202e paper')))
-    await caller.waitFor(peer.name)
-    await caller.push(peer.name)
+    const service = `${peer.name} \u202e paper`
+    new Dispatcher(peer).serve(service, () => Promise.reject(new Error('private')))
+    await caller.waitFor(service)
+    await caller.push(service)
   }
-  await until(async () => (await ask(a, '/peers')).text.split('paper').length === 3)
+  await until(async () => (await ask(a, '/peers')).text.split('threw').length === 3)
+  t.notMatch((await ask(b, '/peers')).text, /private/, 'only the log has the text of the error')
   const { text } = await ask(b, '/metrics')
   t.match(text, 'telepathine_problems{kind="push"} 1')
   t.match(text, 'telepathine_problems_total{kind="push"} 1')
   for (const command of ['members', 'top']) {
     const { stdout } = await telepathine(t, [command, a.name])
-    t.match(stdout, new RegExp(`PROBLEMS[^]*${quiet.name}:? +the handler of .* no \\\\u202e paper;?\\s+a push is not`))
+    t.match(stdout, new RegExp(`PROBLEMS[^]*${quiet.name}:? +the handler of .* \\\\u202e paper.*\\s+a push is not`))
   }
 })

@@ -47,3 +47,9 @@ t.test('a logger that throws causes a warning, and one without methods is refuse
   t.match(await warningsOf(() => problems.report(finding)), [/warn\(\) must not throw, got disk full/])
   t.throws(() => new Telepathine(0, [], { logger: console.log as never }), /logger must be .* methods warn, info/)
 })
+
+t.test('a logger that rejects causes a warning, and no unhandled rejection', async (t) => {
+  const fail = (): Promise<never> => Promise.reject(new Error('server gone'))
+  const { problems } = watching({ warn: fail, info: fail })
+  t.match(await warningsOf(() => problems.report(finding)), [/warn\(\) must not throw, got server gone/])
+})

@@ -59,7 +59,9 @@ export class SeedCheck {
     const seeds = this.#parts.seeds()
     const listed = gossip.listedAddresses
     const others = listed.filter((address) => address !== gossip.name)
-    if (listed.length + seeds.length === 0 && gossip.hasSeedFunction) return ['the seed function has listed no address']
+    if (listed.length + seeds.length === 0 && gossip.hasSeedFunction) {
+      return ['the seed function has listed no address, or has failed: see the event error']
+    }
     // a name that lists only this peer stands for a cluster of one
     if (listed.length > 0 && others.length === 0 && seeds.length <= 1) return []
     return [...new Set([...others, ...seeds])].flatMap((address) => {

@@ -76,7 +76,7 @@ t.test('a peer reports seeds that do not answer, until one does', async (t) => {
   await world.run(20_000)
   t.match(log.warnings, [/no seed answers, so this peer is alone: 127.0.0.1:9000 \(nothing listens there\); check/])
   t.match(unknown.log.warnings, [/app.internal:9000 \(the name has no address in DNS\)/])
-  t.match(empty.log.warnings, [/the seed function has listed no address/])
+  t.match(empty.log.warnings, [/the seed function has listed no address, or has failed: see the event error/])
   t.strictSame(single.log.warnings, [], 'a name that lists only this peer is a cluster of one')
   member(world, 9_000)
   await world.run(6_000)
@@ -212,6 +212,10 @@ t.test('the handler of a push that throws is reported once, and so are calls bey
     /the limit maxPending is reached/, /the handler of "mail" threw for a push from .*: no such address; a push is not/,
   ]])
   t.strictSame(kinds(1, 0), ['push'])
+  for (const reader of [0, 1]) {
+    const published = portOf(peer(reader)).owned(Diagnosis)?.of(peer(0).name)
+    t.notMatch(JSON.stringify(published), /no such address/, 'only the log has the text of the error')
+  }
 })
 
 t.test('an idle peer reports a queue that fails or hangs, and its recovery', async (t) => {
@@ -226,6 +230,7 @@ t.test('an idle peer reports a queue that fails or hangs, and its recovery', asy
   engine.outcome = () => Promise.reject(new TelepathineError('ERR_QUEUE', 'the server is gone'))
   await world.run(12_000)
   t.match(log.warnings, [/the queue memory: fails: the server is gone; check/])
+  t.notMatch(JSON.stringify(portOf(peer).problems.standing), /is gone/, 'only the log has the text of the error')
   engine.outcome = async () => undefined
   await world.run(20_000)
   t.match(log.infos, [/over, .* the queue/])
