@@ -159,7 +159,7 @@ export async function openStored(url: string, settings: EngineSettings): Promise
   const found = typeof url === 'string' ? engines.find(({ scheme }) => scheme.test(url)) : undefined
   if (found === undefined) throw refuse('queue url', url, 'file:<folder>, nats://<host>, amqp://<host>, memory:')
   try {
-    const queue = new Queue(url.replace(/^(\w+:\/\/)[^/?#]*@/, '$1'), await found.open(url, settings))
+    const queue = new Queue(url.replace(/^(\w+:\/\/)[^/?]*@/, '$1'), await found.open(url, settings))
     queue.place = (await found.place?.(url, settings)) ?? ''
     return queue
   } catch (error) {

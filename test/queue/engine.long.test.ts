@@ -5,6 +5,7 @@ import t from 'tap'
 import { open } from '../../lib/queue/amqp.js'
 import { open as openJetStream } from '../../lib/queue/jetstream.js'
 import { openQueue, Queue } from '../../lib/work/index.js'
+import { until } from '../fixtures/until.js'
 import { scheduleContract } from '../work/fixtures/schedulecontract.js'
 import { job } from './fixtures/broker.js'
 import { contract, services } from './fixtures/contract.js'
@@ -40,7 +41,10 @@ t.test('JetStream keeps the contract', { skip: missing('nats-server') ?? false }
   const nc = await connect({ servers: server.url })
   t.teardown(() => nc.close())
   const { streams } = await jetstreamManager(nc)
+  // Stands for the minute that an outcome is kept. A job leaves its stream once its failure has been passed on.
   const forget = async (token: string): Promise<void> => {
+    const filter = { subjects_filter: `telepathine.job.*.${token}` }
+    await until(async () => (await streams.info('telepathine_jobs', filter)).state.subjects === undefined)
     await streams.purge('telepathine_outcomes', { filter: `telepathine.outcome.${token}` })
   }
   // without threads, which take long to start
@@ -48,6 +52,11 @@ t.test('JetStream keeps the contract', { skip: missing('nats-server') ?? false }
   const inProcess = async (): Promise<Queue> => new Queue(server.url, await openJetStream(server.url, settings))
   const queue = { open: inProcess, remove: async () => undefined, forget }
   await t.test('of control', (t) => controlContract(t, async () => queue))
+  await t.test('its URL has no login, also if the password has # and @', async (t) => {
+    const opened = await openQueue(server.url.replace('//', '//user:a#b@c@'))
+    t.teardown(() => opened.close())
+    t.equal(opened.url, server.url)
+  })
   await t.test('of locks', (t) => lockContract(t, () => openQueue(server.url)))
   await t.test('of schedules', (t) => scheduleContract(t, () => openQueue(server.url)))
 })
