@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { constants, lstatSync, renameSync, unlinkSync, type Stats } from 'node:fs'
+import { constants, existsSync, lstatSync, renameSync, unlinkSync, type Stats } from 'node:fs'
 import { chmod, lstat, mkdir, open, readdir, realpath, rmdir, stat, unlink, utimes } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { createDurable } from '../common/durablefile.js'
@@ -107,6 +107,12 @@ export class Folder {
     return stats?.isFile() ? Math.round(stats.mtimeMs) : undefined
   }
 
+  /** Time of the last change of a file, including a rename, unix ms; undefined if it is missing. */
+  async changeTimeOf(name: string): Promise<number | undefined> {
+    const stats = await this.#stat(this.#path(name))
+    return stats && Math.round(stats.ctimeMs)
+  }
+
   /** Sets the modification time of a file. */
   async touch(name: string, time: number): Promise<void> {
     await utimes(this.#path(name), time / 1_000, time / 1_000)
@@ -173,7 +179,7 @@ export class Folder {
     const stats = await this.#stat(path)
     if (stats?.isDirectory() && !(await removeEmpty(path))) throw inTheWay(name, 'a folder')
     if (stats && !stats.isFile() && !stats.isDirectory()) throw inTheWay(name, 'a link or a device')
-    const partial = join(dirname(path), partialPrefix + randomBytes(9).toString('base64url'))
+    const partial = partialBeside(path)
     const old = stats?.isFile() ? stats : undefined
     const kept = old && mode === undefined ? withExecutable(old.mode & 0o777, executable) : undefined
     let written: Stats
@@ -208,8 +214,7 @@ export class Folder {
     const path = this.#path(name)
     this.#setSize(name, 0)
     if (!(await this.#parentsAreFolders(name)) || !(await this.#stat(path))?.isFile()) return false
-    if (hasChanged(path, expected)) return false
-    unlinkSync(path)
+    if (!removeUnchanged(path, expected)) return false
     for (let parent = dirname(path); parent !== this.#root && (await removeEmpty(parent)); ) parent = dirname(parent)
     return true
   }
@@ -303,6 +308,25 @@ function hasChanged(path: string, expected: Expected | undefined): boolean {
   if (!expected) return false
   const stats = lstatSync(path, { throwIfNoEntry: false })
   return (stats?.isFile() ? Math.round(stats.mtimeMs) : undefined) !== expected.time
+}
+
+/**
+ * Removes a file if it is in the expected state. Another process can write it between the check and the removal, so
+ * the file is first moved out of reach, and then checked again.
+ */
+function removeUnchanged(path: string, expected: Expected | undefined): boolean {
+  if (hasChanged(path, expected)) return false
+  const aside = partialBeside(path)
+  renameSync(path, aside)
+  const isChanged = hasChanged(aside, expected)
+  if (isChanged && !existsSync(path)) renameSync(aside, path)
+  else unlinkSync(aside)
+  return !isChanged
+}
+
+/** A new path in the folder of a file, which watches ignore. */
+function partialBeside(path: string): string {
+  return join(dirname(path), partialPrefix + randomBytes(9).toString('base64url'))
 }
 
 /** Error codes of `open` for a missing file, a file among the parents, a link, a folder and a socket. */

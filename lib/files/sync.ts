@@ -61,6 +61,8 @@ export class FileSync extends FileShare {
   readonly #displaced = new Set<string>()
   /** Times of the local deletions that wait in the queue, unix ms. Bounded by the number of known files. */
   readonly #deletedAt = new Map<string, number>()
+  /** Times of the local changes that have kept an older modification time, such as renames, unix ms. */
+  readonly #movedAt = new Map<string, number>()
   #isReplaced = false
   #folder: Folder | undefined
   #watch: Watch | undefined
@@ -187,7 +189,7 @@ export class FileSync extends FileShare {
     }
     const isSettled = await this.#publishLocalChange(name, file, folder)
     if (!isSettled || !this.#scanned) return
-    const isCurrent = await this.#applyRemoteChange(name, file?.time, folder)
+    const isCurrent = await this.#applyRemoteChange(name, file, folder)
     if (!isCurrent) return this.queue.add(name)
     await this.#chooseSharer(name, folder)
   }
@@ -200,7 +202,8 @@ export class FileSync extends FileShare {
     const known = this.#versions.get(name)
     const before = this.#permissions.get(name)
     const hasSameMode = !file || (file.executable === before?.executable && file.mode === before?.mode)
-    if ((file ? hashOf(file.data) : '') === (known?.hash ?? '') && hasSameMode) return true
+    const hasSameData = (file ? hashOf(file.data) : '') === (known?.hash ?? '')
+    if (hasSameData && hasSameMode) return true
     if (this.#watch?.confirms(name, file) === false) return false
     if (!file) {
       await this.#watch?.checkRoot()
@@ -210,13 +213,16 @@ export class FileSync extends FileShare {
       await this.#publish(name, { deleted: true, time: Math.max(deletedAt, (known?.time ?? 0) + 1) })
       return true
     }
+    // files that are there at the start may come from a backup, so only their modification time counts
+    const changedAt = (this.#scanned && !hasSameData ? await folder.changeTimeOf(name) : undefined) ?? file.time
     // copying an old file over a newer one is a later change
-    const time = known && file.time <= known.time ? known.time + 1 : file.time
+    const time = known && file.time <= known.time ? Math.max(known.time + 1, changedAt) : file.time
     if (time !== file.time) await folder.touch(name, time)
     const { mode, ...record } = recordOf({ ...file, time }, known)
     // a mode that only comes from the umask of this process does not travel
     await this.#publish(name, { ...record, ...permissionsOf({ mode: before && hasSameMode ? known?.mode : mode }) })
     this.#permissions.set(name, permissionsOf(file) as Permissions)
+    if (changedAt > time) this.#movedAt.set(name, changedAt)
     if (time === file.time) return true
     this.queue.add(name)
     return false
@@ -224,14 +230,22 @@ export class FileSync extends FileShare {
 
   /**
    * Writes the newest version of other peers to disk if it is newer than the local one. Resolves to false if the file
-   * on disk has changed since `readTime`, and therefore stays.
+   * on disk has changed since it was read, or has just received another time. It then stays.
    */
-  async #applyRemoteChange(name: string, readTime: number | undefined, folder: Folder): Promise<boolean> {
+  async #applyRemoteChange(name: string, file: FileOnDisk | undefined, folder: Folder): Promise<boolean> {
     const known = this.#versions.get(name)
     const record = this.#newestRemote(name, known)
     if (!record) return true
     const version = versionOf(record)
     if (!isNewer(version, known)) return true
+    const movedAt = this.#movedAt.get(name)
+    if (file && known && movedAt !== undefined && movedAt > record.time) {
+      // the local change is the later one; only such a conflict costs the file its modification time
+      await folder.touch(name, movedAt)
+      await this.#publish(name, { data: file.data, time: movedAt, ...permissionsOf(known) })
+      return false
+    }
+    const readTime = file?.time
     const expected = { time: readTime }
     if ('deleted' in record) {
       const isRemoved = readTime !== undefined
@@ -323,6 +337,7 @@ export class FileSync extends FileShare {
     if (version) this.#versions.set(name, version)
     else this.#versions.delete(name)
     this.#deletedAt.delete(name)
+    this.#movedAt.delete(name)
     if (version?.hash === '') this.#permissions.delete(name)
     await this.#store(name, version)
   }

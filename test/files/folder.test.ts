@@ -1,9 +1,10 @@
 import { createHook } from 'node:async_hooks'
 import { execFileSync } from 'node:child_process'
-import { writeFileSync } from 'node:fs'
+import fs, { writeFileSync } from 'node:fs'
 import { mkdir, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
-import { useFakeTimers } from 'sinon'
+import { stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { Folder } from '../../lib/files/folder.js'
 import { until } from '../fixtures/until.js'
@@ -198,4 +199,23 @@ t.test('removes the unfinished file of a process that was killed a moment ago, a
   t.equal((await readdir(root)).length, 1)
   clock.tick(61_000)
   await until(async () => (await readdir(root)).length === 0)
+})
+
+t.test('keeps an edit that comes between the last check of a file and its removal', async t => {
+  const { folder, root } = await fixture(t)
+  await folder.write('a', bytes('a'), 1_000)
+  const { lstatSync } = fs
+  const check = stub(fs, 'lstatSync').callThrough()
+  check.onFirstCall().callsFake(path => {
+    const stats = lstatSync(path)
+    writeFileSync(path, 'edit')
+    return stats
+  })
+  syncBuiltinESMExports()
+  t.teardown(() => {
+    check.restore()
+    syncBuiltinESMExports()
+  })
+  t.equal(await folder.remove('a', { time: 1_000 }), false)
+  t.strictSame(await filesOf(root), { a: 'edit' })
 })

@@ -454,3 +454,32 @@ t.test('a deletion that waits in a backlog does not remove a later edit', async 
   await a.sync.close()
   t.equal((await filesOf(a.folder))['x'], 'later')
 })
+
+for (const [kind, unseen] of [['edit', { data: 'earlier' }], ['deletion', { deleted: true }]] as const) {
+  for (const [target, targetTime] of [['a newer file', 3_000], ['an older file', 1_000], ['a new name', 0]] as const) {
+    t.test(`a rename onto ${target} wins over an earlier ${kind} that arrives later`, async t => {
+      const peers = new Peers()
+      const a = await side(t, peers, 'a', folder => {
+        for (const [name, time] of [['draft', 2_000], ['final', targetTime]] as const) {
+          if (time === 0) continue
+          writeFileSync(join(folder, name), name)
+          utimesSync(join(folder, name), time, time)
+        }
+      })
+      const time = Date.now() - 1_000
+      renameSync(join(a.folder, 'draft'), join(a.folder, 'final'))
+      await until(() => a.shared.filter(name => name === 'final').length === (targetTime === 0 ? 1 : 2))
+      // the new time of a file that replaces a newer one also outlasts a restart
+      if (targetTime === 3_000) await a.sync.close()
+      else t.equal((await stat(join(a.folder, 'final'))).mtimeMs, 2_000_000, 'keeps its time without a conflict')
+      const other = peers.add('other')
+      other.set('file:final', { ...unseen, time })
+      if (targetTime === 3_000) await begin(t, peers, 'a', a.folder)
+      await pass(other, a)
+      t.equal((await filesOf(a.folder))['final'], 'draft')
+      await until(() => (a.peer.get('file:final') as { time: number }).time > time)
+      other.set('file:final', { data: 'later', time: Date.now() + 1_000 })
+      await until(async () => (await filesOf(a.folder))['final'] === 'later')
+    })
+  }
+}
