@@ -38,8 +38,9 @@ export class StallWatch {
   /** Shortly after a stall, returns a promise that resolves when sending is safe again. Otherwise undefined. */
   recovery(): Promise<void> | undefined {
     if (this.#clock.now() - this.#tickedAt < stallMs) return this.#recovery
+    // A further stall does not prolong a recovery: a process that is always busy would never send.
+    if (this.#recovery === undefined) this.#ticksLeft = recoveryTicks
     this.#recovery ??= new Promise((resolve) => (this.#recovered = resolve))
-    this.#ticksLeft = recoveryTicks
     this.#schedule()
     return this.#recovery
   }

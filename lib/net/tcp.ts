@@ -36,6 +36,9 @@ const dialDelayMs = 300
 /** After a connection of this duration it is safe to dial again without a pause. */
 const lastingMs = 1_000
 
+/** Turns of the event loop in which a process reads what has arrived on a connection, and then its end. */
+const endReadTurns = 3
+
 /** One TCP connection per peer, reused for all frames in both directions, whichever side dialled it. */
 export class ConnectionPool implements ConnectionHandlers {
   readonly #options: PoolOptions
@@ -404,14 +407,16 @@ export class ConnectionPool implements ConnectionHandlers {
 
   /** Flushes a link at the end of this turn of the event loop, so that all frames of the turn go out in one write. */
   #schedule(link: PeerLink): void {
-    if (this.#scheduled.length === 0) setImmediate(this.#flush)
+    if (this.#scheduled.length === 0) setImmediate(() => this.#flush(endReadTurns))
     if (!link.scheduled) this.#scheduled.push(link)
     link.scheduled = true
   }
 
-  readonly #flush = (): void => {
-    const recovery = this.#stalls.recovery()
-    if (recovery !== undefined) return void recovery.then(this.#flush)
+  /** After a stall, first reads the ends of connections. That is bounded, as a busy process stalls again and again. */
+  #flush(turnsLeft: number): void {
+    if (turnsLeft > 0 && this.#stalls.recovery() !== undefined) {
+      return void setImmediate(() => this.#flush(turnsLeft - 1))
+    }
     const scheduled = this.#scheduled
     this.#scheduled = []
     for (const each of scheduled) each.flush()

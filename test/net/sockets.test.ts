@@ -364,6 +364,18 @@ t.test('a frame that waited through a stall is not written to a connection that 
   t.strictSame(b.texts(), ['before', 'during'])
 })
 
+t.test('a process that stalls in every turn still sends', async (t) => {
+  const [a, b] = [await openTransport(t), await openTransport(t)]
+  a.transport.sendFrame(b.name, message('before'))
+  await b.until('frame')
+  let now = performance.now()
+  const later = stub(performance, 'now').callsFake(() => (now += 2_000))
+  t.teardown(() => later.restore())
+  a.transport.sendFrame(b.name, message('busy'))
+  await b.until('frame', () => b.texts().length === 2)
+  t.strictSame(b.texts(), ['before', 'busy'])
+})
+
 t.test('a server that is not a peer is unreachable', async (t) => {
   const a = await openTransport(t, {}, { helloMs: 20 })
   let dials = 0
