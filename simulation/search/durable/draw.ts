@@ -1,6 +1,6 @@
 /** Draws a plan of durable work. Each seed first draws which commands and faults it has at all. */
 import { happens, pick, seededRandom, shuffle, type Random } from '../../../lib/gossip/random.js'
-import type { Command, Fault, Plan, Step, World } from './plan.js'
+import { scheduleIds, type Command, type Fault, type Plan, type Step, type World } from './plan.js'
 
 const features = ['after', 'cancel', 'retry', 'pause', 'limit', 'schedule', 'lock'] as const
 const faults = ['crash', 'stop', 'stall', 'cut', 'away', 'fail', 'jump'] as const
@@ -93,7 +93,7 @@ class Script {
           wait: this.#oneOf(0, 100, 9_000),
         }
       case 'schedule':
-        return this.#schedule(this.#oneOf('tick', 'tock', 'tack'))
+        return this.#schedule(this.#oneOf(...scheduleIds))
       default:
         return this.#job()
     }

@@ -50,8 +50,8 @@ export class JobModel {
     const history = this.#history
     if (answer === undefined || this.#mayBeTwo(enqueue)) return
     const seen = history.sightings.filter((each) => each.job === job)
-    // the outcome can be gone before the token is known, or be stored with a wrong time
-    const mayBeMissed = enqueue.to - from >= this.#world.keepMs || history.had(['jump'], from, Infinity)
+    // the outcome can be gone before the token is known
+    const mayBeMissed = enqueue.to - from >= this.#world.keepMs || this.#mayHaveWrongTimes(enqueue)
     if (!mayBeMissed) this.#check('stored', seen.length > 0, history.endedAt, () => `job ${job} has no outcome`)
     const changes = this.#callsAbout(job, 'retry', 'discard', 'cancel')
     seen.forEach(({ at, code, value }, i) => {
@@ -66,6 +66,13 @@ export class JobModel {
       const mayChange = before.code !== undefined && isChanged
       this.#check('outcome', mayChange, at, () => `the outcome of job ${job} went from ${before.code} to ${code}`)
     })
+  }
+
+  /** Whether a wrong clock may have set the delay of a job or of one that it waits for, or the end of its outcome. */
+  #mayHaveWrongTimes({ command: { after }, from }: Call<JobStep>): boolean {
+    const isUnfinished = (job: number): boolean => !this.#history.sightings.some((each) => each.job === job)
+    return this.#history.had(['jump'], from, Infinity)
+      || after.some((job) => isUnfinished(job) && this.#mayHaveWrongTimes(this.#enqueues.get(job) as Call<JobStep>))
   }
 
   #checkCancellations(enqueue: Call<JobStep>, runs: readonly Work[]): void {

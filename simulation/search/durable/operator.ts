@@ -82,6 +82,8 @@ class Operator {
     if (!program.isRunning) return
     switch (step.op) {
       case 'crash':
+        // a latency lets a kill fall between a step of the queue and its answer; without one, no kill does
+        await this.#wait(0)
         program.ended(true)
         return this.#sim.crash(machine)
       case 'stall':

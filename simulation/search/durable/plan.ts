@@ -32,6 +32,9 @@ export interface JobStep {
   readonly heeds: boolean
 }
 
+/** Each has a job name of its own, so that the backlog of one does not hold up the others. */
+export const scheduleIds = ['tick', 'tock', 'tack'] as const
+
 export interface ScheduleStep {
   readonly op: 'schedule'
   readonly id: string

@@ -4,10 +4,8 @@ import { portOf } from '../../../lib/peer/port.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { Dispatcher, type Call as JobCall, type LockHold, type MemoryQueue } from '../../../lib/work/index.js'
 import type { Call, History, Life, Work } from './history.js'
-import type { Command, JobStep, ScheduleStep, World } from './plan.js'
+import { scheduleIds, type Command, type JobStep, type ScheduleStep, type World } from './plan.js'
 
-/** The name of all scheduled jobs. No step pauses or limits it. */
-const scheduled = 'scheduled'
 /** Errors that a command may get while the queue fails, or its process stops. */
 const expectedCodes = new Set(['ERR_QUEUE', 'ERR_STOPPED', 'ERR_BUSY', 'ERR_ABORTED'])
 
@@ -45,9 +43,11 @@ export class Program {
     for (const [name, concurrency] of Object.entries(world.names)) {
       this.#work.serve(name, (step: JobStep, call) => this.#handle(step, call), { durable: true, concurrency })
     }
-    this.#work.serve(scheduled, ({ takesMs }: ScheduleStep, call) => {
-      return this.#spend(history.handlers, call.key as string, call.attempt, call.signal, takesMs, true)
-    }, { durable: true })
+    for (const id of scheduleIds) {
+      this.#work.serve(`${id} job`, async ({ takesMs }: ScheduleStep, call) => {
+        await this.#spend(history.handlers, call.key as string, call.attempt, call.signal, takesMs, true)
+      }, { durable: true })
+    }
     if (world.leads) this.#work.lead('leader', (hold) => this.#hold('leader', hold, 20_000))
   }
 
@@ -93,7 +93,7 @@ export class Program {
         })
       default: {
         const { id, everyMs, missed, overlap } = command
-        return work.schedule(scheduled, everyMs, command, { id, missed, overlap, attempts: 1_000, backoff: 10 })
+        return work.schedule(`${id} job`, everyMs, command, { id, missed, overlap, attempts: 1_000, backoff: 10 })
       }
     }
   }
