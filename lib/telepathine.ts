@@ -279,6 +279,7 @@ export class Telepathine extends Emitter {
    */
   start(callback?: (this: this, peer: this) => unknown): this {
     if (callback !== undefined) this.#callbacks.add(handler(callback) as (peer: Telepathine) => unknown)
+    this.#departure?.endWait()
     if (this.#phase === 'running') {
       queueMicrotask(() => this.#greet())
     } else if (this.#phase !== 'starting') {
@@ -325,6 +326,8 @@ export class Telepathine extends Emitter {
    * Leaves the cluster, waits until the live peers have confirmed all own writes, and closes everything: sockets,
    * timers, streams. Emits `stop` and resolves when done. Other peers see `peer:stop` right after the last write.
    *
+   * Unconfirmed messages of Socket.IO servers go out first, within the same time limit. The peer runs until then.
+   *
    * Own keys stay readable, and no other peer is known. `set`, `delete` and `say` throw `ERR_STOPPED` until the next
    * `start`. Handlers, own keys, seeds and repeated timers are kept for that.
    *
@@ -333,15 +336,22 @@ export class Telepathine extends Emitter {
    */
   stop(options?: StopOptions): Promise<void> {
     const { drainMS, timeoutMS, isTimeoutGiven } = checkStopOptions(options)
-    if (this.#running && this.#draining === undefined) this.#departure = new Departure(timeoutMS)
+    const waiting = this.#departure?.waiting
+    if (this.#running && (this.#draining ?? waiting) === undefined) this.#departure = new Departure(timeoutMS)
     const departure = this.#phase === 'running' || this.#phase === 'stopping' ? this.#departure : undefined
     if (isTimeoutGiven) departure?.limit(timeoutMS)
-    const stopped = drainMS > 0 && this.#running ? this.#drain(drainMS) : this.#stop()
+    const stopped = waiting ?? (drainMS > 0 && this.#running ? this.#drain(drainMS) : this.#stopAfterLayers())
     return isTimeoutGiven && departure !== undefined ? stopped.then(() => departure.check()) : stopped
   }
 
-  #stop(): Promise<void> {
+  #stopAfterLayers(): Promise<void> {
     this.#drained?.()
+    const pending = this.#running ? this.#layers.beforeStop() : []
+    if (pending.length > 0) this.#http?.drain()
+    return this.#departure?.waitFor(pending, this.#clock, () => this.#stop()) ?? this.#stop()
+  }
+
+  #stop(): Promise<void> {
     if (this.#phase === 'stopping') return this.#ended
     for (const stream of this.#streams) stream.end()
     if (this.#phase === 'running') this.#layers.stopping()

@@ -1,7 +1,10 @@
+import { afterLong, awaited, type Clock } from '../common/clock.js'
 import { TelepathineError } from '../gossip/errors.js'
 
 /** Most peers that an error names. */
 const namedMax = 5
+/** The end of a stop's time that layers cannot use up, so that the leave can be confirmed. At most half of it. */
+const leaveMs = 1_000
 
 /** One stop of a peer: how long it waits for confirmations, and how the program learns that some are missing. */
 export class Departure {
@@ -9,13 +12,54 @@ export class Departure {
   /** Whether a caller has set the limit. It then gets an error in place of a warning. */
   #isChecked = false
   #error: TelepathineError | undefined
+  /** Time spent waiting for the layers. */
+  #spentMs = 0
+  #endWait: (() => void) | undefined
+  #stopped: Promise<void> | undefined
 
   constructor(timeoutMs: number) {
     this.#timeoutMs = timeoutMs
   }
 
+  /** The time that is left for the leave. */
   get timeoutMs(): number {
-    return this.#timeoutMs
+    return Math.max(this.#timeoutMs - this.#spentMs, this.#leaveMs)
+  }
+
+  get #leaveMs(): number {
+    return Math.min(leaveMs, this.#timeoutMs / 2)
+  }
+
+  /** While the peer waits for its layers: the promise of the whole stop. */
+  get waiting(): Promise<void> | undefined {
+    return this.#endWait && this.#stopped
+  }
+
+  /** Calls `stop` when the promises of the layers have settled or their time is over; without any, at once. */
+  waitFor(pending: readonly Promise<unknown>[], clock: Clock, stop: () => Promise<void>): Promise<void> {
+    if (pending.length === 0) return stop()
+    const startedAt = clock.now()
+    let stopped: Promise<void> | undefined
+    const waited = new Promise<void>((resolve) => {
+      const cancel = afterLong(clock, this.#timeoutMs - this.#leaveMs, () => this.endWait())
+      this.#endWait = () => {
+        cancel()
+        this.#endWait = undefined
+        this.#spentMs = clock.now() - startedAt
+        stopped = stop()
+        resolve()
+      }
+    })
+    void Promise.allSettled(pending).then(() => this.endWait())
+    return (this.#stopped = awaited(clock, waited).then(() => {
+      this.endWait()
+      return stopped
+    }))
+  }
+
+  /** Stops now, if the peer waits for its layers. */
+  endWait(): void {
+    this.#endWait?.()
   }
 
   /** A caller sets the limit, and will call {@link Departure.check}. */

@@ -21,6 +21,11 @@ export const highWaterBytes = defaultLimits.highWaterBytes
 export interface PeerObserver {
   /** The peer runs: its name and incarnation are known. */
   started?(): void
+  /**
+   * `stop()` was called. A layer with unconfirmed messages returns a promise. The peer then runs on, with all links and
+   * layers, until the promise settles or the time of the stop runs out. Called once for each stop.
+   */
+  beforeStop?(): Promise<unknown> | undefined
   /** The peer is about to stop: frames sent now still go out. */
   stopping?(): void
   /**
@@ -256,6 +261,11 @@ export class PeerPort {
   started(): void {
     this.#isRunning = true
     for (const observer of this.#observers) observer.started?.()
+  }
+
+  /** Returns the promises that the stop waits for. */
+  beforeStop(): Promise<unknown>[] {
+    return this.#observers.flatMap((observer) => observer.beforeStop?.() ?? [])
   }
 
   stopping(): void {

@@ -1,3 +1,4 @@
+import { delayMsMax } from '../common/clock.js'
 import type { Notice } from '../gossip/effects.js'
 import type { LinkDown } from '../net/transport.js'
 import { systemName, userKey } from '../peer/names.js'
@@ -78,9 +79,9 @@ export class AdapterHub implements PeerObserver {
     this.#postToAll([Kind.closed, server.uid])
   }
 
-  /** Resolves when the live peers have acknowledged the packets so far, after 10 s at most. */
-  async delivered(): Promise<void> {
-    await Promise.all([...this.#remotes.values()].map((peer) => peer.delivered(closeMs)))
+  /** Resolves when the live peers have acknowledged the packets so far, after `ms` at most. */
+  async delivered(ms = closeMs): Promise<void> {
+    await Promise.all([...this.#remotes.values()].map((peer) => peer.delivered(ms)))
   }
 
   /** The uids of the other live servers of the group. */
@@ -121,10 +122,15 @@ export class AdapterHub implements PeerObserver {
     this.#check()
   }
 
+  beforeStop(): Promise<void> | undefined {
+    const isPending = [...this.#remotes.values()].some((peer) => peer.isAlive && peer.hasPackets)
+    return isPending ? this.delivered(delayMsMax) : undefined
+  }
+
   stopping(): void {
     for (const peer of this.#remotes.values()) {
       if (peer.flushLast()) continue
-      const remedy = peer.isAlive ? 'await io.close() before peer.stop()' : 'that peer does not answer'
+      const remedy = peer.isAlive ? 'raise the option timeoutMS of stop()' : 'that peer does not answer'
       const message = `Socket.IO servers at ${peer.name} may lack the last packets of this stopped peer: ${remedy}`
       process.emitWarning(message, { code: 'ERR_STOPPED' })
     }

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { portOf } from '../../lib/peer/port.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import { Simulation } from '../../simulation/simulation.js'
 import { warningsOf } from '../fixtures/warnings.js'
@@ -99,4 +100,65 @@ t.test('addPeer finds a peer that has left and runs again', async (t) => {
   t.equal(first.addPeer(second.name), false)
   await t.resolves(world.until(() => first.livePeers().length === 1))
   await world.stop()
+})
+
+/** A peer with a layer that needs `ms` before a stop, and the order of what happens. */
+async function withLayer(ms: number | undefined): Promise<{ sim: Simulation; peer: Telepathine; seen: string[] }> {
+  const sim = new Simulation({ peers: 2 })
+  await sim.run(2_000)
+  const peer = sim.peers[0]!
+  const port = portOf(peer)
+  const seen: string[] = []
+  port.observe({
+    beforeStop: () => {
+      seen.push('before')
+      if (ms === undefined) return undefined
+      return new Promise<void>((resolve) => port.clock.after(ms, resolve))
+        .then(() => seen.push(port.isRunning ? 'done' : 'too late'))
+    },
+    stopping: () => seen.push('stopping'),
+  })
+  peer.on('stop', () => seen.push('stop'))
+  return { sim, peer, seen }
+}
+
+t.test('a peer runs on until its layers are ready to stop, however often stop() is called', async (t) => {
+  for (const drainMS of [0, 100]) {
+    const { peer, seen } = await withLayer(300)
+    await Promise.all([peer.stop({ drainMS }), peer.stop(), peer.stop({ drainMS })])
+    t.strictSame(seen, ['before', 'done', 'stopping', 'stop'])
+  }
+})
+
+t.test('a peer whose layers have nothing pending begins to stop within the call', async (t) => {
+  const { peer, seen } = await withLayer(undefined)
+  const stopped = peer.stop()
+  t.strictSame(seen, ['before', 'stopping'])
+  t.throws(() => peer.set('key', 1), { code: 'ERR_STOPPED' })
+  await stopped
+})
+
+t.test('the layers and the leave share the time of a stop', async (t) => {
+  const { sim, peer, seen } = await withLayer(60_000)
+  sim.partition([0], [1])
+  peer.set('key', 'value')
+  const began = sim.now()
+  await t.rejects(peer.stop({ timeoutMS: 700 }), { code: 'ERR_TIMEOUT' })
+  t.equal(Math.round((sim.now() - began) / 10) * 10, 700)
+  t.strictSame(seen, ['before', 'stopping', 'stop'])
+})
+
+t.test('a layer that is never ready leaves time for the leave', async (t) => {
+  const { peer } = await withLayer(60_000)
+  const stopped = peer.stop({ timeoutMS: 700 })
+  await t.resolves(stopped)
+})
+
+t.test('a start ends the wait for the layers, and the peer runs again', async (t) => {
+  const { sim, peer, seen } = await withLayer(60_000)
+  void peer.stop()
+  peer.start()
+  await sim.run(15_000)
+  t.strictSame(seen, ['before', 'stopping', 'stop'])
+  t.strictSame(sim.peers[1]!.livePeers(), [peer.name])
 })

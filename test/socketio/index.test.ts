@@ -351,5 +351,5 @@ t.test('a server that stops right after a burst delivers it', async (t) => {
     return stopping.peer.stop()
   })
   await until(() => calls!.length === 2_000)
-  t.match(withoutClose, [/await io.close\(\) before peer.stop\(\)/], 'the stopped peer cannot know that they arrived')
+  t.strictSame(withoutClose, [])
 })
