@@ -5,7 +5,10 @@ import {
 } from 'socket.io-adapter'
 import { afterLong, systemClock } from '../common/clock.js'
 import type { AdapterHub, LocalServer } from './hub.js'
-import { type ClosedSession, SessionLog } from './sessionlog.js'
+import { RecoveryChannel, recoveryType } from './recovery/channel.js'
+import { Positions } from './recovery/positions.js'
+import type { SocketsChange } from './recovery/recorder.js'
+import { type ClosedSession, eventType, Recovery, type RecoveryOptions } from './recovery/recovery.js'
 
 /** How long the base class waits for responses, unless the request says otherwise. */
 const responseMs = 5_000
@@ -36,18 +39,12 @@ type Broadcast = [
   number: number | undefined,
 ]
 
-/** Instead of a type of the base class: a client was disconnected. */
-const sessionClosed = 'closed'
-
-/** The type of a packet with an event. */
-const eventType = 2
+const socketsChanges = new Set([MessageType.SOCKETS_JOIN, MessageType.SOCKETS_LEAVE, MessageType.DISCONNECT_SOCKETS])
 
 /** The part of a Socket.IO namespace that the adapter uses. */
 export interface Namespace {
   readonly name: string
-  readonly server: {
-    readonly opts: { readonly connectionStateRecovery?: { readonly maxDisconnectionDuration: number } | false }
-  }
+  readonly server: { readonly opts: RecoveryOptions }
 }
 
 /** A Socket.IO adapter for one namespace of one server. Messages to other servers go through the hub of the peer. */
@@ -57,9 +54,9 @@ export class TelepathineAdapter extends ClusterAdapter {
   /** By the ids of the requests. */
   readonly #awaited = new Map<string, AwaitedResponses>()
   /** Undefined without Socket.IO's connection state recovery. */
-  readonly #log: SessionLog | undefined
-  /** Number of the latest packet that can be recovered. */
-  #number = 0
+  readonly #recovery: Recovery | undefined
+  readonly #positions: Positions
+  readonly #channel: RecoveryChannel
 
   /** @param cluster name of the Socket.IO cluster */
   constructor(namespace: Namespace, hub: AdapterHub, cluster: string) {
@@ -71,17 +68,23 @@ export class TelepathineAdapter extends ClusterAdapter {
       receive: (from, content) => safely(() => this.#receive(from, content)),
       receiveResponse: (from, content) => safely(() => this.#receiveResponse(from, content)),
       lost: (uid) => this.#lost(uid),
+      met: (uid) => this.#recovery && this.#channel.greet(uid),
+      beforeStop: () => this.#recovery?.handOver(),
     }
-    const recovery = namespace.server.opts.connectionStateRecovery
-    if (recovery) this.#log = new SessionLog(recovery.maxDisconnectionDuration)
+    const recovers = Boolean(namespace.server.opts.connectionStateRecovery)
+    this.#positions = new Positions(this.uid, hub.clock, recovers)
+    this.#channel = new RecoveryChannel(hub, this.#server, this.#positions)
+    if (recovers) this.#recovery = new Recovery(this, this.uid, hub.clock, this.#positions, this.#channel)
   }
 
   override init(): void {
     this.#hub.open(this.#server)
   }
 
-  /** Resolves when the other servers have the packets of this one. */
-  override close(): Promise<void> {
+  /** Resolves when the other servers have the packets and the sessions of this one. */
+  override async close(): Promise<void> {
+    const handover = this.#recovery?.close()
+    if (handover !== undefined) await handover
     const others = this.#hub.others(this.#server)
     this.#hub.close(this.#server)
     for (const uid of others) this.#lost(uid)
@@ -111,19 +114,24 @@ export class TelepathineAdapter extends ClusterAdapter {
 
   #publish(type: MessageType, opts: BroadcastOptions, rest: object): void {
     const { rooms, except = [], flags = {} } = opts
-    if (flags.local) return
-    this.#hub.publish(this.#server, [type, { opts: { rooms: [...rooms], except: [...except], flags }, ...rest }])
+    const number = flags.local ? undefined : this.#positions.next
+    const change = { opts: { rooms: [...rooms], except: [...except], flags }, ...rest, number }
+    if (!flags.local) {
+      this.#hub.publish(this.#server, [type, change])
+      this.#positions.sent()
+    }
+    this.#recovery?.recorder.change(this.uid, type, change)
   }
 
   override broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
     const { rooms, except = [], flags = {} } = opts
     const { type, data, id } = packet
-    const isRecoverable = this.#log !== undefined && type === eventType && id === undefined && !flags.volatile
-    const number = isRecoverable && !flags.local ? ++this.#number : undefined
+    const number = isRecoverable(packet, flags) && !flags.local ? this.#positions.next : undefined
     // only a client of this server can acknowledge a packet with an id
     if (!flags.local && id === undefined) {
       const content: Broadcast = [type, data, [...rooms], [...except], flags, number]
       this.#hub.publish(this.#server, content, flags.volatile)
+      if (number !== undefined) this.#positions.sent()
     }
     this.#toClients(this.uid, packet, opts, number)
     return Promise.resolve()
@@ -131,21 +139,30 @@ export class TelepathineAdapter extends ClusterAdapter {
 
   /** @param number of a packet that can be recovered */
   #toClients(uid: string, packet: Packet, opts: BroadcastOptions, number: number | undefined): void {
-    const offset = number === undefined ? undefined : this.#log?.add(uid, number, packet.data, opts)
-    // a client takes the last argument for the offset
-    const sent = offset === undefined ? packet : { ...packet, data: [...packet.data, offset] }
-    Adapter.prototype.broadcast.call(this, sent, opts)
+    if (this.#recovery === undefined || !isRecoverable(packet, opts.flags)) {
+      return Adapter.prototype.broadcast.call(this, packet, opts)
+    }
+    const [data, audience] = this.#recovery.recorder.packet(uid, number, packet.data, opts)
+    Adapter.prototype.broadcast.call(this, { ...packet, data }, audience)
+  }
+
+  override addAll(id: string, rooms: Set<string>): Promise<void> | void {
+    this.#recovery?.joined(id)
+    return super.addAll(id, rooms)
+  }
+
+  override delAll(id: string): void {
+    this.#recovery?.removed(id)
+    super.delAll(id)
   }
 
   override persistSession(session: ClosedSession): void {
-    this.#log?.close(session, true)
-    // Socket.IO is closing the connection, and expects no error for data that cannot be encoded
-    safely(() => this.#hub.publish(this.#server, [sessionClosed, session]))
+    this.#recovery?.persist(session)
   }
 
-  override restoreSession(pid: string, offset: string): Promise<Session> {
+  override async restoreSession(pid: string, offset: string): Promise<Session> {
     // Socket.IO takes any falsy value for a session that is not known
-    return Promise.resolve(this.#log?.restore(pid, offset) as Session)
+    return await this.#recovery?.restore(pid, offset) as Session
   }
 
   /** Returns the ids of the matching sockets at all servers. */
@@ -180,10 +197,10 @@ export class TelepathineAdapter extends ClusterAdapter {
     if (content.length > 2) {
       const [type, data, rooms, except, flags, number] = content as Broadcast
       this.#toClients(uid, { type, data }, { rooms: new Set(rooms), except: new Set(except), flags }, number)
-    } else if (content[0] === sessionClosed) {
-      this.#log?.close(content[1] as ClosedSession, false)
-    } else {
+    } else if (typeof content[0] === 'number') {
+      // the other type is 'closed', with which release 1.1.0 gives a session to all servers
       const [type, data] = content as [MessageType, object]
+      if (socketsChanges.has(type)) this.#recovery?.recorder.change(uid, type, data as SocketsChange)
       this.onMessage({ uid, nsp: this.nsp.name, type, data } as ClusterMessage)
     }
   }
@@ -208,7 +225,8 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   #receiveResponse(uid: string, content: unknown): void {
-    const [type, data] = content as [MessageType, ClusterResponse['data']]
+    const [type, data] = content as [MessageType | typeof recoveryType, ClusterResponse['data']]
+    if (type === recoveryType) return void this.#channel.receive(uid, data).catch(warn)
     const response = { uid, nsp: this.nsp.name, type, data } as ClusterResponse
     const awaited = this.#awaited.get(response.data.requestId)
     // a server that was taken for lost does not count any more
@@ -219,12 +237,17 @@ export class TelepathineAdapter extends ClusterAdapter {
 
   /** Lets requests end without a server that is gone. */
   #lost(uid: string): void {
+    this.#channel.lost(uid)
     for (const [requestId, { type, servers, missing }] of this.#awaited) {
       servers.delete(uid)
       if (!missing.delete(uid)) continue
       safely(() => this.onResponse(emptyResponse({ uid, nsp: this.nsp.name }, type, requestId)))
     }
   }
+}
+
+function isRecoverable({ type, id }: Packet, flags: BroadcastFlags | undefined): boolean {
+  return type === eventType && id === undefined && !flags?.volatile
 }
 
 function localOnly(opts: BroadcastOptions): BroadcastOptions {

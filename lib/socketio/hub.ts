@@ -1,4 +1,4 @@
-import { delayMsMax } from '../common/clock.js'
+import { type Clock, delayMsMax } from '../common/clock.js'
 import type { Notice } from '../gossip/effects.js'
 import type { LinkDown } from '../net/transport.js'
 import { systemName, userKey } from '../peer/names.js'
@@ -27,6 +27,10 @@ export interface LocalServer {
   receiveResponse(from: string, content: unknown): void
   /** Another server of the group has closed, or its peer has stopped or failed. */
   lost(uid: string): void
+  /** Another server of the group is known from now on, or again after its messages were dropped. */
+  met?(uid: string): void
+  /** The peer is about to stop, and waits for the result. */
+  beforeStop?(): Promise<void> | undefined
 }
 
 interface Group {
@@ -64,10 +68,15 @@ export class AdapterHub implements PeerObserver {
     port.observe(this)
   }
 
+  get clock(): Clock {
+    return this.#port.clock
+  }
+
   open(server: LocalServer): void {
     this.#local.set(server.uid, server)
     this.#group(server.group).local.add(server)
     this.#postToAll([Kind.opened, server.uid, server.group])
+    for (const uid of this.listed(server)) server.met?.(uid)
   }
 
   close(server: LocalServer): void {
@@ -89,6 +98,14 @@ export class AdapterHub implements PeerObserver {
     const { local, remote } = this.#groups.get(group) ?? noGroup
     const uids = [...local].flatMap(({ uid }) => uid === own ? [] : [uid])
     for (const [{ isAlive }, servers] of remote) if (isAlive) uids.push(...servers)
+    return uids
+  }
+
+  /** Like {@link AdapterHub.others}, with the servers of failed peers. */
+  listed({ uid: own, group }: LocalServer): string[] {
+    const { local, remote } = this.#groups.get(group) ?? noGroup
+    const uids = [...local].flatMap(({ uid }) => uid === own ? [] : [uid])
+    for (const servers of remote.values()) uids.push(...servers)
     return uids
   }
 
@@ -123,6 +140,8 @@ export class AdapterHub implements PeerObserver {
   }
 
   beforeStop(): Promise<void> | undefined {
+    const handovers = [...this.#local.values()].flatMap((server) => server.beforeStop?.() ?? [])
+    if (handovers.length > 0) return Promise.all(handovers).then(() => this.delivered(delayMsMax))
     const isPending = [...this.#remotes.values()].some((peer) => peer.isAlive && peer.hasPackets)
     return isPending ? this.delivered(delayMsMax) : undefined
   }
@@ -262,8 +281,9 @@ export class AdapterHub implements PeerObserver {
   #addServer(peer: RemotePeer, uid: unknown, group: unknown): void {
     if (typeof uid !== 'string' || typeof group !== 'string') return
     peer.servers.set(uid, group)
-    const { remote } = this.#group(group)
+    const { local, remote } = this.#group(group)
     remote.set(peer, (remote.get(peer) ?? new Set()).add(uid))
+    for (const server of local) server.met?.(uid)
   }
 
   #removeServers(peer: RemotePeer): void {

@@ -199,13 +199,7 @@ t.test('a restarted peer connects its server again', async (t) => {
 
 t.test('a client recovers at any server, with the packets that it missed', async (t) => {
   const recovery = { maxDisconnectionDuration: 60_000 }
-  // a server has all packets from a second after its start on, so the servers start a second ago
-  const { now } = Date
-  let agoMs = 1_000
-  Date.now = () => now() - agoMs
-  t.teardown(() => void (Date.now = now))
   const members = await cluster(t, 3, { server: { connectionStateRecovery: recovery } })
-  agoMs = 0
   const [a, b, c] = members.map(({ server }) => server)
   const { client, socket } = members[0]!
   const calls = heard([client], 'news')
@@ -307,9 +301,9 @@ t.test('errors in callbacks and data that cannot be sent are warnings', async (t
   circular.self = circular
   a.serverSideEmit('hello', circular)
   socket.data = circular
-  const closed = once(socket, 'disconnect')
-  client.io.engine.close()
-  await closed
+  client.io.reconnection(false)
+  // the server gives the session to a successor
+  await a.close()
   await until(() => warnings.length === 4)
   t.match(warnings, [/by a handler/, /by a callback/, /circular/, /circular/])
 })

@@ -1,0 +1,117 @@
+import type { AdapterHub, LocalServer } from '../hub.js'
+import type { Position, Positions } from './positions.js'
+
+/** Instead of the type of a response: a message of this file. Servers of 1.1.0 ignore it. */
+export const recoveryType = 'recovery'
+
+/** How long a server waits for the answer of another. */
+export const answerMs = 5_000
+
+/** Each message carries it, behind all packets that its sender has sent so far. */
+interface Status {
+  readonly own: Position
+  /** The live servers that answer. */
+  readonly servers: readonly string[]
+  /** The positions of the other recent senders: those that are gone, and those of 1.1.0. */
+  readonly silent: readonly Position[]
+}
+
+interface Message {
+  readonly id: number
+  /** Missing in an answer. */
+  readonly method?: string
+  readonly body: unknown
+  readonly status: Status
+}
+
+export interface Answer<Body> {
+  readonly body: Body | undefined
+  readonly status: Status
+}
+
+/**
+ * Requests between the servers of a group, for connection state recovery. A server without recovery answers too, since
+ * its status shows whether packets of it are missing.
+ */
+export class RecoveryChannel {
+  /** By method. The result is the body of the answer. */
+  readonly handlers = new Map<string, (body: never, from: string) => unknown>()
+  /** How long the position of a sender that is gone matters. */
+  windowMs = 0
+  readonly #hub: AdapterHub
+  readonly #server: LocalServer
+  readonly #positions: Positions
+  /** Servers that have sent a status. A failed one stays, since it may return. */
+  readonly #answering = new Set<string>()
+  readonly #pending = new Map<number, { readonly to: string, end(answer?: Answer<unknown>): void }>()
+  #id = 0
+
+  constructor(hub: AdapterHub, server: LocalServer, positions: Positions) {
+    this.#hub = hub
+    this.#server = server
+    this.#positions = positions
+  }
+
+  /** The live servers that answer, in the order in which they were met. */
+  get servers(): string[] {
+    const live = new Set(this.#hub.others(this.#server))
+    return [...this.#answering].filter((uid) => live.has(uid))
+  }
+
+  /** The positions of this server, of the live ones and of recent senders. */
+  get positions(): Position[] {
+    const live = new Set(this.#hub.others(this.#server))
+    return [this.#positions.own, ...this.#positions.others(([uid, , ageMs]) => live.has(uid) || ageMs < this.windowMs)]
+  }
+
+  /** Exchanges the status with a server. */
+  greet(uid: string): void {
+    this.#send(uid, { id: 0, method: 'greet', body: undefined })
+  }
+
+  /** Resolves with undefined if the server is lost or takes too long. */
+  request<Body>(to: string, method: string, body: unknown): Promise<Answer<Body> | undefined> {
+    const id = ++this.#id
+    return new Promise((resolve) => {
+      const end = (answer?: Answer<unknown>): void => {
+        cancel()
+        this.#pending.delete(id)
+        resolve(answer as Answer<Body> | undefined)
+      }
+      const cancel = this.#hub.clock.after(answerMs, end)
+      this.#pending.set(id, { to, end })
+      this.#send(to, { id, method, body })
+    })
+  }
+
+  async receive(from: string, message: unknown): Promise<void> {
+    const { id, method, body, status } = message as Message
+    this.#learn(from, status)
+    if (method === undefined) return this.#pending.get(id)?.end({ body, status })
+    this.#send(from, { id, body: await this.handlers.get(method)?.(body as never, from) })
+  }
+
+  lost(uid: string): void {
+    for (const { to, end } of this.#pending.values()) if (to === uid) end()
+  }
+
+  #learn(from: string, { own, silent }: Status): void {
+    const live = new Set(this.#hub.others(this.#server))
+    if (!this.#answering.has(from)) {
+      const listed = new Set(this.#hub.listed(this.#server))
+      for (const uid of this.#answering) if (!listed.has(uid)) this.#answering.delete(uid)
+      this.#answering.add(from)
+    }
+    // without recovery, the numbers of packets are not followed
+    if (this.windowMs === 0) return
+    this.#positions.settle(own)
+    for (const position of silent) if (!live.has(position[0])) this.#positions.settle(position)
+  }
+
+  #send(to: string, message: Omit<Message, 'status'>): void {
+    const { servers } = this
+    const silent = this.#positions.others(([uid, , ageMs]) => ageMs < this.windowMs && !servers.includes(uid))
+    const status: Status = { own: this.#positions.own, servers, silent }
+    this.#hub.respond(this.#server, to, [recoveryType, { ...message, status }])
+  }
+}

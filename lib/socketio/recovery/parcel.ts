@@ -1,0 +1,81 @@
+import { warnOnce } from '../../common/warnings.js'
+import { partHeadBytes } from '../frame.js'
+import { decodeMessage, encodeMessage, messageBytesMax } from '../message.js'
+import { ClientSession, type StoredPacket } from './session.js'
+
+/** Sessions on the way to another server. A packet is in it once, however many sessions have it. */
+export interface Parcel {
+  readonly packets: [offset: string, bytes: Uint8Array][]
+  readonly sessions: PackedSession[]
+}
+
+type PackedSession = [
+  sid: string, pid: string, ageMs: number, leftMs: number, rooms: string[], data: Uint8Array, base: string,
+  packets: number[], handled: [uid: string, number: number][],
+]
+
+/** A parcel takes no further session beyond this size. */
+const fullBytes = 4 << 20
+/** Largest session. It fits into a message behind a full parcel. */
+const sessionBytesMax = messageBytesMax - 4 * fullBytes
+/** Upper bound for the offset and the index of a packet, or for the number of a sender. */
+const entryBytes = 32
+
+/** Fills a parcel. */
+export class Packer {
+  readonly parcel: Parcel = { packets: [], sessions: [] }
+  readonly #indexes = new Map<StoredPacket, number>()
+  #bytes = 0
+
+  get isFull(): boolean {
+    return this.#bytes > fullBytes
+  }
+
+  /** Leaves out a session that cannot be sent, with a warning. */
+  add(session: ClientSession, handled: [string, number][], now: number): void {
+    const { sid, pid, since, until, base, packets } = session
+    const rooms = [...session.rooms]
+    let data: Uint8Array
+    try {
+      data = encodeMessage([session.data]).subarray(partHeadBytes)
+    } catch (error) {
+      return leftOut(`its socket.data cannot be encoded (${String(error)})`, 'ERR_VALUE')
+    }
+    let bytes = data.length + Buffer.byteLength(rooms.join()) + entryBytes * (2 + handled.length) + 5 * packets.length
+    for (const packet of packets) if (!this.#indexes.has(packet)) bytes += entryBytes + packet.bytes.length
+    if (bytes > sessionBytesMax) return leftOut(`its packets exceed ${sessionBytesMax >> 20} MiB`, 'ERR_TOO_LARGE')
+    this.#bytes += bytes
+    const indexes = packets.map((packet) => this.#indexOf(packet))
+    this.parcel.sessions.push([sid, pid, now - since, until - now, rooms, data, base, indexes, handled])
+  }
+
+  #indexOf(packet: StoredPacket): number {
+    let index = this.#indexes.get(packet)
+    if (index === undefined) {
+      index = this.parcel.packets.push([packet.offset, packet.bytes]) - 1
+      this.#indexes.set(packet, index)
+    }
+    return index
+  }
+}
+
+/** @param packedAt the earliest time at which the parcel can have been filled */
+export function unpack(parcel: Parcel, packedAt: number): ClientSession[] {
+  // a copy, so that a packet does not keep the whole message in memory
+  const packets = parcel.packets.map(([offset, bytes]) => ({ offset, bytes: Buffer.from(bytes), at: packedAt }))
+  return parcel.sessions.map(([sid, pid, ageMs, leftMs, rooms, data, base, indexes, handled]) => {
+    const session = new ClientSession(sid, pid, packedAt - ageMs)
+    session.state = 'away'
+    session.until = packedAt + leftMs
+    session.rooms = new Set(rooms)
+    session.data = decodeMessage(data)?.[0]
+    session.base = base
+    session.packets = indexes.map((index) => packets[index]!)
+    session.handled = new Map(handled)
+    return session
+  })
+}
+
+function leftOut(reason: string, code: 'ERR_VALUE' | 'ERR_TOO_LARGE'): void {
+  warnOnce(`recovery ${code}`, `A Socket.IO client cannot recover at another server: ${reason}`, code)
+}

@@ -1,0 +1,129 @@
+import { type Adapter, type BroadcastOptions, MessageType } from 'socket.io-adapter'
+import type { Clock } from '../../common/clock.js'
+import { partHeadBytes } from '../frame.js'
+import { decodeMessage, encodeMessage } from '../message.js'
+import type { Gap, Positions } from './positions.js'
+import type { Audience, ClientSession, StoredPacket } from './session.js'
+import type { SessionTable } from './sessions.js'
+import type { Transfers } from './transfers.js'
+
+/** `socketsJoin`, `socketsLeave` or `disconnectSockets`, as it goes to other servers. */
+export interface SocketsChange {
+  readonly opts: { readonly rooms: readonly string[], readonly except: readonly string[] }
+  readonly rooms?: readonly string[]
+  readonly number?: number | undefined
+}
+
+/** Characters of a server's uid that an offset has. */
+const uidLength = 10
+
+export function isOffset(text: string): boolean {
+  return /^[\da-f]{10}-[\da-z]{1,11}$/.test(text)
+}
+
+/** The name of the event, its arguments and the offset. */
+export function replay({ bytes, offset }: StoredPacket): unknown[] {
+  // a copy, because decoded binary data may share the memory
+  return [...decodeMessage(Buffer.from(bytes)) ?? [], offset]
+}
+
+/** Applies what happens in a namespace to its sessions: packets, changes of rooms, disconnections and gaps. */
+export class Recorder {
+  readonly #adapter: Adapter
+  readonly #uid: string
+  readonly #clock: Clock
+  readonly #positions: Positions
+  readonly #sessions: SessionTable
+  readonly #transfers: Transfers
+  #count = 0
+
+  constructor(
+    adapter: Adapter, uid: string, clock: Clock, positions: Positions, sessions: SessionTable, transfers: Transfers,
+  ) {
+    this.#adapter = adapter
+    this.#uid = uid
+    this.#clock = clock
+    this.#positions = positions
+    this.#sessions = sessions
+    this.#transfers = transfers
+    positions.onGap = (gap) => this.#gap(gap)
+  }
+
+  /**
+   * Adds an event to the sessions that it is for. Returns what goes to the connected sockets.
+   *
+   * @param number undefined for a local packet, and for one from a server of 1.1.0 without recovery
+   */
+  packet(
+    uid: string, number: number | undefined, data: readonly unknown[], opts: BroadcastOptions,
+  ): [data: readonly unknown[], opts: BroadcastOptions] {
+    if (number !== undefined) this.#counted(uid, number, opts)
+    else if (uid !== this.#uid) this.#transfers.noteUnnumbered()
+    const offset = `${this.#uid.slice(0, uidLength)}-${(++this.#count).toString(36)}`
+    const sessions = this.#sessions.absent(opts)
+    this.#adapter['apply'](opts, ({ id }: { id: string }) => {
+      const session = this.#sessions.bySid(id)
+      if (session?.state === 'connected') sessions.push(session)
+    })
+    const isAwaited = this.#transfers.isFetching && number !== undefined
+    const packet = sessions.length > 0 || isAwaited ? this.#store(offset, data) : undefined
+    const add = (session: ClientSession): void => {
+      if (packet === undefined) this.#sessions.delete(session)
+      else session.packets.push(packet)
+    }
+    const served: string[] = []
+    for (const session of sessions) {
+      if (session.hasHandled(uid, number)) served.push(session.sid)
+      else add(session)
+    }
+    if (isAwaited) {
+      const audience = { rooms: new Set(opts.rooms), except: new Set(opts.except) }
+      this.#transfers.note((session) => !session.hasHandled(uid, number) && session.isIn(audience) && add(session))
+    }
+    const rest = served.length === 0 ? opts : { ...opts, except: new Set([...opts.except ?? [], ...served]) }
+    // a client takes the last argument for the offset
+    return [[...data, offset], rest]
+  }
+
+  /** Treats the sessions without a socket as Socket.IO treats the sockets. */
+  change(uid: string, type: MessageType, { opts, rooms = [], number }: SocketsChange): void {
+    const audience = { rooms: new Set(opts.rooms), except: new Set(opts.except) }
+    if (number !== undefined) this.#counted(uid, number, audience)
+    const named = new Set(rooms)
+    const apply = (session: ClientSession): void => {
+      if (session.hasHandled(uid, number) || !session.isIn(audience)) return
+      if (type === MessageType.DISCONNECT_SOCKETS) return this.#sessions.delete(session)
+      const kept = [...session.rooms].filter((room) => !named.has(room))
+      this.#sessions.change(session, { rooms: new Set(type === MessageType.SOCKETS_JOIN ? [...kept, ...named] : kept) })
+    }
+    this.#sessions.absent(audience).forEach(apply)
+    this.#transfers.note(apply)
+  }
+
+  #counted(uid: string, number: number, { rooms }: Audience): void {
+    if (uid !== this.#uid) return this.#positions.arrived(uid, number)
+    // `socket.emit` concerns no other server. A new server may greet clients before it has met the others.
+    if (rooms.size !== 1 || !this.#adapter.sids.has([...rooms][0]!)) this.#positions.stamp()
+  }
+
+  /** Returns undefined for a packet that cannot be encoded. */
+  #store(offset: string, data: readonly unknown[]): StoredPacket | undefined {
+    try {
+      return { offset, bytes: encodeMessage(data).subarray(partHeadBytes), at: this.#clock.now() }
+    } catch {
+      return undefined
+    }
+  }
+
+  #gap({ uid, number, at, isFirstContact }: Gap): void {
+    const apply = (session: ClientSession): void => {
+      if (!session.needs(uid, number, at)) return
+      this.#sessions.delete(session)
+      // Only a new connection shows a client that it has missed packets. A server that was alone at first is no reason.
+      if (isFirstContact && !session.handled?.has(uid)) return
+      this.#adapter.nsp.sockets.get(session.sid)?.conn.close()
+    }
+    this.#sessions.all().forEach(apply)
+    this.#transfers.note(apply)
+  }
+}

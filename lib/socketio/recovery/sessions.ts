@@ -1,0 +1,96 @@
+import type { Clock } from '../../common/clock.js'
+import type { Audience, ClientSession } from './session.js'
+
+/** Interval between removals of old packets and sessions. */
+const sweepMs = 5_000
+
+/** The sessions that one server holds. No other server has them. */
+export class SessionTable {
+  readonly #clock: Clock
+  readonly #heartbeatMs: number
+  readonly #byPid = new Map<string, ClientSession>()
+  readonly #bySid = new Map<string, ClientSession>()
+  /** The sessions without a connected socket, which Socket.IO's own rooms do not list. */
+  readonly #absent = new Set<ClientSession>()
+  readonly #absentByRoom = new Map<string, Set<ClientSession>>()
+  #cancelSweep: (() => void) | undefined
+
+  /** @param heartbeatMs after this time, a client that is still connected has received a packet */
+  constructor(clock: Clock, heartbeatMs: number) {
+    this.#clock = clock
+    this.#heartbeatMs = heartbeatMs
+  }
+
+  all(): ClientSession[] {
+    return [...this.#byPid.values()]
+  }
+
+  byPid(pid: string): ClientSession | undefined {
+    const session = this.#byPid.get(pid)
+    return session !== undefined && this.#isExpired(session, this.#clock.now()) ? undefined : session
+  }
+
+  bySid(sid: string): ClientSession | undefined {
+    return this.#bySid.get(sid)
+  }
+
+  /** The sessions of an audience that have no connected socket. */
+  absent(audience: Audience): ClientSession[] {
+    if (this.#absent.size === 0) return []
+    const { rooms } = audience
+    const listed = [...rooms].flatMap((room) => [...this.#absentByRoom.get(room) ?? []])
+    return [...rooms.size === 0 ? this.#absent : new Set(listed)].filter((session) => session.isIn(audience))
+  }
+
+  add(session: ClientSession): void {
+    this.#byPid.set(session.pid, session)
+    this.#bySid.set(session.sid, session)
+    this.#cancelSweep ??= this.#clock.after(sweepMs, () => this.#sweep())
+    if (session.state === 'connected') return
+    this.#absent.add(session)
+    for (const room of session.rooms) {
+      this.#absentByRoom.set(room, (this.#absentByRoom.get(room) ?? new Set()).add(session))
+    }
+  }
+
+  /** Changes the state or the rooms of a session. */
+  change(session: ClientSession, fields: Partial<Pick<ClientSession, 'state' | 'until' | 'rooms' | 'data'>>): void {
+    this.#unlist(session)
+    this.add(Object.assign(session, fields))
+  }
+
+  delete(session: ClientSession): void {
+    if (this.#byPid.get(session.pid) !== session) return
+    this.#byPid.delete(session.pid)
+    this.#bySid.delete(session.sid)
+    this.#unlist(session)
+  }
+
+  clear(): void {
+    for (const session of this.#byPid.values()) this.delete(session)
+    this.#cancelSweep?.()
+    this.#cancelSweep = undefined
+  }
+
+  #unlist(session: ClientSession): void {
+    if (!this.#absent.delete(session)) return
+    for (const room of session.rooms) {
+      const members = this.#absentByRoom.get(room)
+      members?.delete(session)
+      if (members?.size === 0) this.#absentByRoom.delete(room)
+    }
+  }
+
+  #isExpired({ state, until }: ClientSession, now: number): boolean {
+    return state !== 'connected' && until < now
+  }
+
+  #sweep(): void {
+    const now = this.#clock.now()
+    for (const session of this.#byPid.values()) {
+      if (this.#isExpired(session, now)) this.delete(session)
+      else if (session.until < now) session.dropBefore(now - this.#heartbeatMs)
+    }
+    this.#cancelSweep = this.#byPid.size === 0 ? undefined : this.#clock.after(sweepMs, () => this.#sweep())
+  }
+}
