@@ -1,12 +1,14 @@
 /**
  * Measures three Socket.IO servers, with this library's adapter and with that of Redis: how many broadcasts one of them
  * sends to the clients of all, how long one takes, and what happens when a server dies or stands still.
+ * Release 1.1.0 runs in turns with both.
  *
  *     node --import tsx bench/socketio.ts [--rivals] [--quick] [--json] [--only side …]
  */
 import type { SocketIOCommands } from './children/socketio.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
-import { readArguments, report, log } from './lib/report.js'
+import { entryOf, releaseFolder } from './lib/release.js'
+import { readArguments, report, log, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { startRedis, type Server } from './lib/servers.js'
 import { sleep, until } from './lib/time.js'
@@ -118,15 +120,21 @@ async function die({ name, measured, clients, servers, ports, add }: Side): Prom
   await clients.call('clear')
 }
 
+/** @param entries the modules of an earlier release; none for these sources */
+function addOurs(name: string, entries: string[] = []): Promise<Side> {
+  const seeds: string[] = []
+  return addSide(name, async server => {
+    const started = await server.call('ours', seeds, entries)
+    seeds.push(started.name)
+    return started
+  })
+}
+
 const sides: Side[] = []
 let redis: Server | undefined
 if (args.wants('ours')) {
-  const seeds: string[] = []
-  sides.push(await addSide('ours', async server => {
-    const started = await server.call('ours', seeds)
-    seeds.push(started.name)
-    return started
-  }))
+  const release = releaseFolder('1.1.0')
+  sides.push(await addOurs('ours'), await addOurs('1.1.0', [entryOf(release, '.'), entryOf(release, './socket.io')]))
 }
 if (args.wants('redisAdapter')) {
   redis = await startRedis()
@@ -145,8 +153,17 @@ for (let i = 0; i < repetitions; i++) {
 for (const side of sides) await stall(side)
 for (const end of ends.toReversed()) await end()
 
-const [ours, theirs] = ['ours', 'Redis'].map(name => sides.find(side => side.name === name)?.measured)
+const of = (name: string): Measured | undefined => sides.find(side => side.name === name)?.measured
+const [ours, released, theirs] = [of('ours'), of('1.1.0'), of('Redis')]
 const count = (value: number | undefined) => value === undefined ? undefined : sample([value])
+
+/** A figure divided by that of the release in the same round. */
+function byRelease(name: string, figure: 'rates' | 'cpu' | 'delays'): Figure {
+  const ratios = ours?.[figure].flatMap((value, i) => value / (released?.[figure][i] ?? NaN) || []) ?? []
+  const row = { name: `${name} by 1.1.0`, unit: 'times', ours: sample(ratios) } as const
+  return figure === 'rates' ? { ...row, better: 'more', target: { atLeast: 1 } } : { ...row, target: { atMost: 1 } }
+}
+
 report('socketio', [
   {
     name: 'broadcasts to the clients of three servers', unit: '1/s', better: 'more',
@@ -176,5 +193,8 @@ report('socketio', [
     name: 'old packets at a new server', unit: 'count', target: { atMost: 0 },
     ours: count(ours?.old), rivals: { redisAdapter: count(theirs?.old) },
   },
+  byRelease('broadcasts', 'rates'),
+  byRelease('CPU for each', 'cpu'),
+  byRelease('delay of one broadcast', 'delays'),
 ], args)
 process.exit()
