@@ -3,27 +3,15 @@ import {
   Adapter, type BroadcastFlags, type BroadcastOptions, ClusterAdapter, type ClusterMessage, type ClusterResponse,
   MessageType, type Session,
 } from 'socket.io-adapter'
-import { afterLong, systemClock } from '../common/clock.js'
+import { warnOnce } from '../common/warnings.js'
 import type { AdapterHub, LocalServer } from './hub.js'
+import { dataOf, type Payload, toPayload } from './payload.js'
 import { RecoveryChannel, recoveryType } from './recovery/channel.js'
 import { Positions } from './recovery/positions.js'
 import type { SocketsChange } from './recovery/recorder.js'
 import { type ClosedSession, eventType, Recovery, type RecoveryOptions } from './recovery/recovery.js'
-
-/** How long the base class waits for responses, unless the request says otherwise. */
-const responseMs = 5_000
-
-/** Stands for the response of a server that is gone, until the others have responded. */
-const noResponse = Symbol('no response')
-
-/** A request to the other servers of the cluster. */
-interface AwaitedResponses {
-  readonly type: MessageType
-  /** The servers that were there at the request and still are. */
-  readonly servers: Set<string>
-  /** Those that have not responded. */
-  readonly missing: Set<string>
-}
+import { failedResponse, Requests, type Response, responseMs } from './requests.js'
+import { sendable, type SocketDetails } from './socketdetails.js'
 
 interface Packet {
   readonly type: number
@@ -39,20 +27,31 @@ type Broadcast = [
   number: number | undefined,
 ]
 
+type WireOptions = SocketsChange['opts'] & Pick<Payload, 'flags'>
+
+/** The fields of other messages that the adapter reads before the base class does. */
+interface MessageData extends SocketsChange {
+  readonly requestId: string
+  readonly onlyRooms?: boolean
+  readonly packet: { data: readonly unknown[] }
+  readonly opts: WireOptions
+}
+
 const socketsChanges = new Set([MessageType.SOCKETS_JOIN, MessageType.SOCKETS_LEAVE, MessageType.DISCONNECT_SOCKETS])
 
 /** The part of a Socket.IO namespace that the adapter uses. */
 export interface Namespace {
   readonly name: string
-  readonly server: { readonly opts: RecoveryOptions }
+  readonly server: { readonly opts: RecoveryOptions & { readonly parser?: unknown } }
 }
 
 /** A Socket.IO adapter for one namespace of one server. Messages to other servers go through the hub of the peer. */
 export class TelepathineAdapter extends ClusterAdapter {
   readonly #hub: AdapterHub
   readonly #server: LocalServer
-  /** By the ids of the requests. */
-  readonly #awaited = new Map<string, AwaitedResponses>()
+  readonly #requests: Requests
+  /** Whether the server has Socket.IO's default parser. */
+  readonly #isJSON: boolean
   /** Undefined without Socket.IO's connection state recovery. */
   readonly #recovery: Recovery | undefined
   readonly #positions: Positions
@@ -71,6 +70,8 @@ export class TelepathineAdapter extends ClusterAdapter {
       met: (uid) => this.#recovery && this.#channel.greet(uid),
       beforeStop: () => this.#recovery?.handOver(),
     }
+    this.#requests = new Requests(hub, this.#server)
+    this.#isJSON = !namespace.server.opts.parser
     const recovers = Boolean(namespace.server.opts.connectionStateRecovery)
     this.#positions = new Positions(this.uid, hub.clock, recovers)
     this.#channel = new RecoveryChannel(hub, this.#server, this.#positions)
@@ -85,9 +86,8 @@ export class TelepathineAdapter extends ClusterAdapter {
   override async close(): Promise<void> {
     const handover = this.#recovery?.close()
     if (handover !== undefined) await handover
-    const others = this.#hub.others(this.#server)
     this.#hub.close(this.#server)
-    for (const uid of others) this.#lost(uid)
+    this.#requests.close()
     return this.#hub.delivered()
   }
 
@@ -113,9 +113,9 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   #publish(type: MessageType, opts: BroadcastOptions, rest: object): void {
-    const { rooms, except = [], flags = {} } = opts
+    const { flags = {} } = opts
     const number = flags.local ? undefined : this.#positions.next
-    const change = { opts: { rooms: [...rooms], except: [...except], flags }, ...rest, number }
+    const change = { opts: toWire(opts), ...rest, number }
     if (!flags.local) {
       this.#hub.publish(this.#server, [type, change])
       this.#positions.sent()
@@ -129,8 +129,11 @@ export class TelepathineAdapter extends ClusterAdapter {
     const number = isRecoverable(packet, flags) && !flags.local ? this.#positions.next : undefined
     // only a client of this server can acknowledge a packet with an id
     if (!flags.local && id === undefined) {
-      const content: Broadcast = [type, data, [...rooms], [...except], flags, number]
-      this.#hub.publish(this.#server, content, flags.volatile)
+      if (!this.#hub.isAlone(this.#server)) {
+        const payload = toPayload(data, flags, this.#isJSON)
+        const content: Broadcast = [type, payload.data, [...rooms], [...except], payload.flags, number]
+        this.#hub.publish(this.#server, content, flags.volatile)
+      }
       if (number !== undefined) this.#positions.sent()
     }
     this.#toClients(this.uid, packet, opts, number)
@@ -165,85 +168,142 @@ export class TelepathineAdapter extends ClusterAdapter {
     return await this.#recovery?.restore(pid, offset) as Session
   }
 
+  // ---- requests. The base class only responds: its own requests wait for servers that are gone.
+
+  override broadcastWithAck(
+    packet: Packet, opts: BroadcastOptions, counted: (clients: number) => void, acknowledged: (packet: unknown) => void,
+  ): void {
+    const { flags = {} } = opts
+    // Socket.IO calls `serverCount` next, and waits for as many counts, whichever servers respond
+    const others = this.#hub.others(this.#server).length
+    let clients = 0
+    const settled = (error: Error | undefined, responses: readonly Response[]): void => {
+      if (error !== undefined) return
+      for (let i = 0; i < others; i++) counted(0)
+      counted(responses.reduce((sum, { clientCount = 0 }) => sum + clientCount, clients))
+    }
+    const isLocal = this.#isLocal(opts)
+    if (!isLocal) {
+      const payload = toPayload(packet.data, flags, this.#isJSON)
+      this.#requests.send({
+        type: MessageType.BROADCAST,
+        data: { packet: { ...packet, data: payload.data }, opts: { ...toWire(opts), flags: payload.flags } },
+        timeoutMs: flags.timeout || responseMs,
+        settled: (error, responses) => safely(() => settled(error, responses)),
+        acknowledged,
+      })
+    }
+    super.broadcastWithAck(packet, localOnly(opts), (count) => (clients = count), acknowledged)
+    if (isLocal) settled(undefined, [])
+  }
+
+  override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
+    const [own, others] = await Promise.all([super.fetchSockets(localOnly(opts)), this.#fetch(opts)])
+    return [...own, ...others]
+  }
+
   /** Returns the ids of the matching sockets at all servers. */
   override async sockets(rooms: Set<string>): Promise<Set<string>> {
     const sockets = await this.fetchSockets({ rooms, except: new Set(), flags: {} }) as { id: string }[]
     return new Set(sockets.map(({ id }) => id))
   }
 
-  override async serverSideEmit(packet: unknown[]): Promise<unknown> {
-    const acknowledge = packet.at(-1)
-    if (typeof acknowledge === 'function') {
-      packet[packet.length - 1] = (error: unknown, responses: unknown[]): unknown => {
-        return acknowledge(error, responses.filter((response) => response !== noResponse))
-      }
+  /** Returns the rooms of all servers, as the Redis adapter does. */
+  async allRooms(): Promise<Set<string>> {
+    const own = [...this.rooms.keys()]
+    // release 1.1.0 ignores `onlyRooms`, and responds with its sockets
+    const others = await this.#fetch({ rooms: new Set() }, { onlyRooms: true })
+    return new Set([...own, ...others.flatMap(({ rooms }) => rooms)])
+  }
+
+  #fetch(opts: BroadcastOptions, rest?: object): Promise<NonNullable<Response['sockets']>> {
+    if (this.#isLocal(opts)) return Promise.resolve([])
+    return new Promise((resolve, reject) => this.#requests.send({
+      type: MessageType.FETCH_SOCKETS,
+      data: { opts: toWire(opts), ...rest },
+      timeoutMs: opts.flags?.timeout || responseMs,
+      settled: (error, responses) => error ? reject(error) : resolve(responses.flatMap(({ sockets }) => sockets ?? [])),
+    }))
+  }
+
+  /** Socket.IO does not wait for the result, so a rejection would end the process. */
+  override serverSideEmit(packet: unknown[]): Promise<void> {
+    const last = packet.at(-1)
+    if (typeof last !== 'function') return super.serverSideEmit(packet).catch(warn)
+    const settled = (error: unknown, responses: readonly Response[]): void => {
+      safely(() => last(error ?? null, responses.map((response) => response.packet)))
     }
-    // Socket.IO does not wait for the result, so a rejection would end the process
-    return super.serverSideEmit(packet).catch(warn)
+    try {
+      const data = { packet: packet.slice(0, -1) }
+      this.#requests.send({ type: MessageType.SERVER_SIDE_EMIT, data, timeoutMs: responseMs, settled })
+    } catch (error) {
+      queueMicrotask(() => settled(error, []))
+    }
+    return Promise.resolve()
+  }
+
+  #isLocal({ flags }: BroadcastOptions): boolean {
+    return flags?.local === true || this.#hub.isAlone(this.#server)
   }
 
   protected override doPublish(message: ClusterMessage): Promise<string> {
-    this.#await(message)
     this.#hub.publish(this.#server, [message.type, 'data' in message ? message.data : undefined])
     return Promise.resolve('')
   }
 
+  /** The base class ignores errors here, so the requester would time out without a reason. */
   protected override async doPublishResponse(to: string, { type, data }: ClusterResponse): Promise<void> {
-    this.#hub.respond(this.#server, to, [type, data])
+    const respond = (content: object): void => this.#hub.respond(this.#server, to, [type, content])
+    try {
+      try {
+        respond(data)
+      } catch (error) {
+        if (!('sockets' in data)) throw error
+        respond({ ...data, sockets: (data.sockets as SocketDetails[]).map(sendable) })
+      }
+    } catch (error) {
+      const reason = error instanceof Error ? error.message : inspect(error)
+      warnOnce(`Socket.IO response ${type}`, `a response to another Socket.IO server was lost: ${reason}`, 'ERR_VALUE')
+      this.#hub.respond(this.#server, to, [failedResponse, { requestId: data.requestId, reason }])
+    }
   }
 
   #receive(uid: string, content: unknown): void {
     if (!Array.isArray(content)) return
     if (content.length > 2) {
       const [type, data, rooms, except, flags, number] = content as Broadcast
-      this.#toClients(uid, { type, data }, { rooms: new Set(rooms), except: new Set(except), flags }, number)
+      const opts = { rooms: new Set(rooms), except: new Set(except), flags }
+      this.#toClients(uid, { type, data: dataOf({ data, flags }) }, opts, number)
     } else if (typeof content[0] === 'number') {
       // the other type is 'closed', with which release 1.1.0 gives a session to all servers
-      const [type, data] = content as [MessageType, object]
-      if (socketsChanges.has(type)) this.#recovery?.recorder.change(uid, type, data as SocketsChange)
-      this.onMessage({ uid, nsp: this.nsp.name, type, data } as ClusterMessage)
+      this.#receiveMessage(uid, ...content as [MessageType, MessageData])
     }
   }
 
-  // ---- responses
-
-  #await(message: ClusterMessage): void {
-    const { requestId, opts } = ('data' in message ? message.data : {}) as {
-      requestId?: string, opts?: { flags: { timeout?: number } }
+  #receiveMessage(uid: string, type: MessageType, data: MessageData): void {
+    if (type === MessageType.FETCH_SOCKETS && data.onlyRooms === true) {
+      const response = { requestId: data.requestId, sockets: [{ rooms: [...this.rooms.keys()] }] }
+      return this.#hub.respond(this.#server, uid, [MessageType.FETCH_SOCKETS_RESPONSE, response])
     }
-    if (requestId === undefined) return
-    const uids = this.#hub.others(this.#server)
-    this.#awaited.set(requestId, { type: message.type, servers: new Set(uids), missing: new Set(uids) })
-    afterLong(systemClock, opts?.flags.timeout || responseMs, () => this.#awaited.delete(requestId))
-    // the base class has counted the servers a moment ago: since then some may have gone, and others come
-    const request = (this['requests'] as Map<string, { expected: number }>).get(requestId)
-    if (request === undefined) return
-    request.expected = Math.max(1, uids.length)
-    if (uids.length === 0) {
-      this.onResponse(emptyResponse({ uid: this.uid, nsp: this.nsp.name }, message.type, requestId))
-    }
+    if (socketsChanges.has(type)) this.#recovery?.recorder.change(uid, type, data)
+    if (type === MessageType.BROADCAST) data.packet.data = dataOf({ data: data.packet.data, flags: data.opts.flags })
+    this.onMessage({ uid, nsp: this.nsp.name, type, data } as ClusterMessage)
   }
 
   #receiveResponse(uid: string, content: unknown): void {
-    const [type, data] = content as [MessageType | typeof recoveryType, ClusterResponse['data']]
-    if (type === recoveryType) return void this.#channel.receive(uid, data).catch(warn)
-    const response = { uid, nsp: this.nsp.name, type, data } as ClusterResponse
-    const awaited = this.#awaited.get(response.data.requestId)
-    // a server that was taken for lost does not count any more
-    if (awaited === undefined || !awaited.servers.has(response.uid)) return
-    const isFirst = awaited.missing.delete(response.uid)
-    if (isFirst || response.type === MessageType.BROADCAST_ACK) this.onResponse(response)
+    const [type, data] = content as [MessageType | typeof recoveryType | typeof failedResponse, Response]
+    if (type === recoveryType) void this.#channel.receive(uid, data).catch(warn)
+    else this.#requests.receive(uid, type, data)
   }
 
-  /** Lets requests end without a server that is gone. */
   #lost(uid: string): void {
     this.#channel.lost(uid)
-    for (const [requestId, { type, servers, missing }] of this.#awaited) {
-      servers.delete(uid)
-      if (!missing.delete(uid)) continue
-      safely(() => this.onResponse(emptyResponse({ uid, nsp: this.nsp.name }, type, requestId)))
-    }
+    this.#requests.lost(uid)
   }
+}
+
+function toWire({ rooms, except, flags = {} }: BroadcastOptions): WireOptions {
+  return { rooms: [...rooms], except: [...except ?? []], flags }
 }
 
 function isRecoverable({ type, id }: Packet, flags: BroadcastFlags | undefined): boolean {
@@ -265,15 +325,4 @@ function safely(run: () => void): void {
 
 function warn(error: unknown): void {
   process.emitWarning(error instanceof Error ? error : inspect(error))
-}
-
-function emptyResponse(from: { uid: string, nsp: string }, type: MessageType, requestId: string): ClusterResponse {
-  switch (type) {
-    case MessageType.BROADCAST:
-      return { ...from, type: MessageType.BROADCAST_CLIENT_COUNT, data: { requestId, clientCount: 0 } }
-    case MessageType.FETCH_SOCKETS:
-      return { ...from, type: MessageType.FETCH_SOCKETS_RESPONSE, data: { requestId, sockets: [] } }
-    default:
-      return { ...from, type: MessageType.SERVER_SIDE_EMIT_RESPONSE, data: { requestId, packet: noResponse } }
-  }
 }

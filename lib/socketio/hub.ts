@@ -3,6 +3,7 @@ import type { Notice } from '../gossip/effects.js'
 import type { LinkDown } from '../net/transport.js'
 import { systemName, userKey } from '../peer/names.js'
 import type { PeerObserver, PeerPort } from '../peer/port.js'
+import { Discovery, type Searcher } from './discovery.js'
 import { magic, partHeadBytes, readHead, toParts, version } from './frame.js'
 import { decodeMessage, encodeMessage, Kind } from './message.js'
 import { RemotePeer } from './remotepeer.js'
@@ -19,7 +20,7 @@ const checkMs = 1_000
 /** A Socket.IO server in one namespace, as the hub sees it. */
 export interface LocalServer {
   readonly uid: string
-  /** The servers of a group exchange messages. */
+  /** The servers of a group exchange messages. It is the Socket.IO cluster, a NUL, and the namespace. */
   readonly group: string
   /** Another server of the group sent something to all. The receiver may change it. */
   receive(from: string, content: unknown): void
@@ -34,6 +35,7 @@ export interface LocalServer {
 }
 
 interface Group {
+  readonly cluster: string
   readonly local: Set<LocalServer>
   /** The uids of the servers at each other peer. */
   readonly remote: Map<RemotePeer, Set<string>>
@@ -46,6 +48,7 @@ interface Group {
 export class AdapterHub implements PeerObserver {
   readonly frameByte = magic
   readonly #port: PeerPort
+  readonly #discovery: Discovery
   readonly #local = new Map<string, LocalServer>()
   readonly #groups = new Map<string, Group>()
   /** Bounded by the known peers. */
@@ -55,6 +58,8 @@ export class AdapterHub implements PeerObserver {
   /** Number of the first part for a new peer. It may be one that was forgotten here, and remembers the numbers. */
   #firstNumber = 1
   #isAdvertised = false
+  /** Whether a stop waits for acknowledgements. */
+  #isStopWaiting = false
   #cancelAcknowledge: (() => void) | undefined
   #cancelCheck: (() => void) | undefined
 
@@ -65,6 +70,7 @@ export class AdapterHub implements PeerObserver {
 
   private constructor(port: PeerPort) {
     this.#port = port
+    this.#discovery = new Discovery(port)
     port.observe(this)
   }
 
@@ -109,19 +115,35 @@ export class AdapterHub implements PeerObserver {
     return uids
   }
 
+  /** Reports the servers that get a message of this turn, but are not among the {@link AdapterHub.others} yet. */
+  search({ group }: LocalServer, searcher: Searcher): (() => void) | undefined {
+    return this.#discovery.search(group, this.#remotes.values(), searcher)
+  }
+
+  /** Whether no other server can get a message of this one. */
+  isAlone(server: LocalServer): boolean {
+    const { cluster, local } = this.#groups.get(server.group) ?? noGroup
+    if (!local.has(server)) return true
+    for (const peer of this.#remotes.values()) if (peer.isIn(cluster)) return false
+    return local.size === 1 && !this.#discovery.isJoining
+  }
+
   /**
-   * Sends a message to all other servers of the group, also to those that failed a moment ago.
+   * Sends a message to all other servers of the group, also to those that failed a moment ago or are not known yet.
    *
    * @param isVolatile whether a peer that cannot take it at once does without
    * @throws as {@link encodeMessage}
    */
   publish(server: LocalServer, content: unknown, isVolatile = false): void {
-    const { local, remote } = this.#groups.get(server.group) ?? noGroup
-    if (local.size + remote.size <= 1) return
+    if (this.isAlone(server)) return
+    const { cluster, local } = this.#group(server.group)
     const message = encodeMessage([Kind.message, server.uid, content])
     const parts = toParts(message)
     for (const other of local) if (other !== server) this.#loopBack(message, other)
-    for (const peer of remote.keys()) if (!isVolatile || peer.isReady) this.#post(peer, parts)
+    for (const peer of this.#remotes.values()) {
+      if (peer.isIn(cluster) && (!isVolatile || peer.isReady)) this.#post(peer, parts)
+    }
+    if (!isVolatile && this.#discovery.isJoining) this.#discovery.keep({ uid: server.uid, group: server.group, parts })
   }
 
   /** Sends a response to one other server. @throws as {@link encodeMessage} */
@@ -135,20 +157,23 @@ export class AdapterHub implements PeerObserver {
   // ---- events of the peer
 
   started(): void {
-    this.#isAdvertised = false
+    this.#isAdvertised = this.#isStopWaiting = false
+    this.#discovery.started()
     this.#check()
   }
 
   beforeStop(): Promise<void> | undefined {
-    const handovers = [...this.#local.values()].flatMap((server) => server.beforeStop?.() ?? [])
-    if (handovers.length > 0) return Promise.all(handovers).then(() => this.delivered(delayMsMax))
+    const steps = [...this.#local.values()].map((server) => server.beforeStop?.())
+    const first = [...steps, this.#discovery.joined()].filter((step) => step !== undefined)
     const isPending = [...this.#remotes.values()].some((peer) => peer.isAlive && peer.hasPackets)
-    return isPending ? this.delivered(delayMsMax) : undefined
+    if (first.length === 0 && !isPending) return undefined
+    this.#isStopWaiting = true
+    return Promise.all(first).then(() => this.delivered(delayMsMax)).then(() => void (this.#isStopWaiting = false))
   }
 
   stopping(): void {
     for (const peer of this.#remotes.values()) {
-      if (peer.flushLast()) continue
+      if (peer.flushLast() && !(this.#isStopWaiting && peer.hasPackets)) continue
       const remedy = peer.isAlive ? 'raise the option timeoutMS of stop()' : 'that peer does not answer'
       const message = `Socket.IO servers at ${peer.name} may lack the last packets of this stopped peer: ${remedy}`
       process.emitWarning(message, { code: 'ERR_STOPPED' })
@@ -157,10 +182,12 @@ export class AdapterHub implements PeerObserver {
     this.#cancelCheck?.()
     this.#cancelAcknowledge = this.#cancelCheck = undefined
     for (const peer of this.#remotes.values()) this.#forget(peer)
+    this.#discovery.end()
   }
 
   notices(batch: readonly Notice[]): void {
     for (const notice of batch) {
+      if (notice.kind === 'joined') this.#discovery.end()
       if (notice.kind === 'set') {
         if (userKey(notice.key) === undefined && systemName(notice.key) === advertName) this.#greet(notice.peer)
         continue
@@ -195,7 +222,7 @@ export class AdapterHub implements PeerObserver {
     const frame = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     const head = readHead(frame)
     if (head === undefined) return this.#port.rejected(from, 'not a frame of Socket.IO servers')
-    const peer = this.#greet(from)
+    const peer = this.#greet(from, head.sender)
     this.#renew(peer, head.sender)
     // from or for an earlier incarnation
     if (head.sender !== peer.incarnation || (head.receiver !== 0 && head.receiver !== this.#port.incarnation)) return
@@ -210,18 +237,33 @@ export class AdapterHub implements PeerObserver {
 
   // ---- other peers
 
-  /** Returns a peer with Socket.IO servers. The first time, it gets the list of ours. */
-  #greet(name: string): RemotePeer {
+  /**
+   * Returns a peer with Socket.IO servers. The first time, it gets the list of ours.
+   *
+   * @param sender its incarnation by a frame, which can arrive before the gossip
+   */
+  #greet(name: string, sender = 0): RemotePeer {
     let peer = this.#remotes.get(name)
     if (peer !== undefined) return peer
     peer = new RemotePeer(name, this.#port, this.#firstNumber, (message) => this.#receive(peer!, message))
     this.#remotes.set(name, peer)
     const { incarnation = 0, state } = this.#port.state.standing(name) ?? {}
-    peer.incarnation = incarnation
+    peer.incarnation = Math.max(incarnation, sender)
     peer.isAlive = state === 'alive' || state === 'suspect'
     peer.failedAt = this.#port.clock.now()
     this.#startIfClosed(peer)
+    if (peer.isAlive || sender > 0) this.#postEarlyMessages(peer)
     return peer
+  }
+
+  #postEarlyMessages(peer: RemotePeer): void {
+    for (const { uid, group, parts } of this.#discovery.found(peer)) {
+      // the list lacks a server that has closed since
+      const isClosed = !this.#local.has(uid)
+      if (isClosed) this.#post(peer, toParts(encodeMessage([Kind.opened, uid, group])), false)
+      this.#post(peer, parts)
+      if (isClosed) this.#post(peer, toParts(encodeMessage([Kind.closed, uid])), false)
+    }
   }
 
   #startIfClosed(peer: RemotePeer): void {
@@ -234,6 +276,7 @@ export class AdapterHub implements PeerObserver {
     if (incarnation <= peer.incarnation) return
     this.#removeServers(peer)
     peer.renew(incarnation)
+    this.#discovery.settled(peer)
     this.#startIfClosed(peer)
   }
 
@@ -245,6 +288,7 @@ export class AdapterHub implements PeerObserver {
 
   #stopped(peer: RemotePeer, hasLeft: boolean): void {
     peer.stopped()
+    this.#discovery.settled(peer)
     if (hasLeft) peer.close()
     for (const [uid, group] of peer.servers) this.#lost(uid, group)
   }
@@ -254,6 +298,7 @@ export class AdapterHub implements PeerObserver {
     peer.isAlive = false
     peer.close()
     this.#removeServers(peer)
+    this.#discovery.settled(peer)
     this.#remotes.delete(peer.name)
     this.#unflushed.delete(peer)
   }
@@ -263,6 +308,8 @@ export class AdapterHub implements PeerObserver {
     if (kind === Kind.servers && Array.isArray(uid)) {
       this.#removeServers(peer)
       for (const pair of uid as unknown[]) if (Array.isArray(pair)) this.#addServer(peer, pair[0], pair[1])
+      peer.isListed = true
+      this.#discovery.settled(peer)
     } else if (typeof uid !== 'string') {
       this.#port.rejected(peer.name, 'malformed message of Socket.IO servers')
     } else if (kind === Kind.message) {
@@ -279,9 +326,10 @@ export class AdapterHub implements PeerObserver {
   }
 
   #addServer(peer: RemotePeer, uid: unknown, group: unknown): void {
-    if (typeof uid !== 'string' || typeof group !== 'string') return
+    if (typeof uid !== 'string' || typeof group !== 'string' || peer.servers.has(uid)) return
     peer.servers.set(uid, group)
-    const { local, remote } = this.#group(group)
+    const { cluster, local, remote } = this.#group(group)
+    peer.clusters.set(cluster, (peer.clusters.get(cluster) ?? 0) + 1)
     remote.set(peer, (remote.get(peer) ?? new Set()).add(uid))
     for (const server of local) server.met?.(uid)
   }
@@ -294,7 +342,10 @@ export class AdapterHub implements PeerObserver {
     const name = peer.servers.get(uid)
     if (name === undefined) return
     peer.servers.delete(uid)
-    const { remote } = this.#group(name)
+    const { cluster, remote } = this.#group(name)
+    const left = (peer.clusters.get(cluster) ?? 0) - 1
+    if (left > 0) peer.clusters.set(cluster, left)
+    else peer.clusters.delete(cluster)
     remote.get(peer)?.delete(uid)
     if (remote.get(peer)?.size === 0) remote.delete(peer)
     this.#lost(uid, name)
@@ -307,7 +358,9 @@ export class AdapterHub implements PeerObserver {
 
   #group(name: string): Group {
     let group = this.#groups.get(name)
-    if (group === undefined) this.#groups.set(name, (group = { local: new Set(), remote: new Map() }))
+    if (group !== undefined) return group
+    const [cluster = ''] = name.split('\0', 1)
+    this.#groups.set(name, (group = { cluster, local: new Set(), remote: new Map() }))
     return group
   }
 
@@ -378,4 +431,4 @@ export class AdapterHub implements PeerObserver {
   }
 }
 
-const noGroup: Group = { local: new Set(), remote: new Map() }
+const noGroup: Group = { cluster: '', local: new Set(), remote: new Map() }

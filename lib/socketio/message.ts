@@ -1,6 +1,7 @@
 import { TelepathineError } from '../gossip/errors.js'
 import { decodeValue, encodeValue, ownBytes } from '../peer/values.js'
 import { partHeadBytes } from './frame.js'
+import { throughJSON } from './payload.js'
 
 /** Largest message, encoded. */
 export const messageBytesMax = 64 << 20
@@ -30,7 +31,7 @@ export function encodeMessage(fields: readonly unknown[]): Uint8Array {
     return ownBytes(encodeValue(fields, messageBytesMax, partHeadBytes))
   } catch (error) {
     if (!(error instanceof TelepathineError) || error.code !== 'ERR_VALUE') throw error
-    return ownBytes(encodeValue(asClientsGetIt(fields), messageBytesMax, partHeadBytes))
+    return ownBytes(encodeValue(throughJSON(fields), messageBytesMax, partHeadBytes))
   }
 }
 
@@ -42,19 +43,4 @@ export function decodeMessage(bytes: Uint8Array): readonly unknown[] | undefined
   } catch {
     return undefined
   }
-}
-
-/** The value as its JSON describes it, except that binary data stay. */
-function asClientsGetIt(value: unknown): unknown {
-  const binaries: unknown[] = []
-  const place = '\0binary'
-  const text = JSON.stringify(value, function (this: Record<string, unknown>, key: string, json: unknown) {
-    const original = this[key]
-    const isBinary = ArrayBuffer.isView(original) || original instanceof ArrayBuffer
-    return isBinary ? { [place]: binaries.push(original) - 1 } : json
-  })
-  return JSON.parse(text, (_, json: unknown) => {
-    const index = typeof json === 'object' && json !== null ? (json as Record<string, unknown>)[place] : undefined
-    return typeof index === 'number' ? binaries[index] : json
-  })
 }

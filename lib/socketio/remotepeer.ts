@@ -23,6 +23,10 @@ export class RemotePeer {
   failedAt = Infinity
   /** Groups of its servers, by uid. */
   readonly servers = new Map<string, string>()
+  /** How many of them each Socket.IO cluster has. */
+  readonly clusters = new Map<string, number>()
+  /** Whether the list of its servers has arrived. */
+  isListed = false
   readonly #port: PeerPort
   readonly #deliver: (message: Buffer) => void
   readonly #outbox: SendBuffer
@@ -67,6 +71,14 @@ export class RemotePeer {
   /** Whether packets are not acknowledged. */
   get hasPackets(): boolean {
     return this.#lastPacket >= this.#outbox.first
+  }
+
+  /**
+   * Whether the peer gets the messages of a Socket.IO cluster. It gets those of all namespaces, because the notice of a
+   * new one may still be on its way.
+   */
+  isIn(cluster: string): boolean {
+    return this.isListed ? this.clusters.has(cluster) : this.isAlive
   }
 
   /** Begins anew with this message. Earlier ones that have not arrived are dropped. */
@@ -142,6 +154,7 @@ export class RemotePeer {
   /** A later incarnation knows nothing of the earlier one's messages. */
   renew(incarnation: number): void {
     this.incarnation = incarnation
+    this.isListed = false
     this.#inbox = new Inbox(messageBytesMax, this.#deliver)
     this.close()
   }

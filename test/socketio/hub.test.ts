@@ -16,7 +16,7 @@ class Listener implements LocalServer {
   readonly received = new Map<string, unknown[]>()
   #sent = 0
 
-  constructor(peer: object, uid: string, group = 'a') {
+  constructor(peer: object, uid: string, group = 'a\0/') {
     this.uid = uid
     this.group = group
     this.hub = AdapterHub.of(portOf(peer))
@@ -196,5 +196,66 @@ t.test('a closing server waits for a peer that stands still, but not for a dead 
   t.strictSame(seen, [100, 101])
   const warnings = await warningsOf(() => Promise.all([sim.peers[0]!.stop(), sim.run(2_000)]))
   t.match(warnings, [/servers at 10.0.0.2:9000 may lack the last packets/])
+  t.equal(warnings.length, 1)
+})
+
+t.test('a peer that emits and stops delivers, at whatever point of its join', async (t) => {
+  const [sim, [a, b]] = await setup(2)
+  for (const point of ['start', 'ready', 'joined', 'closed'] as const) {
+    const peer = sim.add()
+    const script = new Listener(peer, point)
+    const run = async (): Promise<void> => {
+      if (point === 'start') script.publish(3)
+      await (point === 'joined' ? peer.joined() : peer.ready())
+      if (point !== 'start') script.publish(3)
+      if (point === 'closed') script.hub.close(script)
+      await peer.stop()
+    }
+    t.strictSame(await warningsOf(() => Promise.all([run(), sim.run(2_000)])), [])
+    t.strictSame([a!.received.get(point), b!.received.get(point)], [upTo(3), upTo(3)], point)
+    t.strictSame(a!.hub.others(a!), ['s1'])
+  }
+})
+
+t.test('a message reaches a namespace that has just opened, but no peer of another Socket.IO cluster', async (t) => {
+  const [sim, [a, b]] = await setup(2)
+  const apart = sim.add()
+  const stranger = new Listener(apart, 'stranger', 'b\0/new')
+  await sim.run(2_000)
+  const [sender, receiver] = sim.peers.slice(0, 2).map((peer, i) => new Listener(peer, `new${i}`, 'a\0/new'))
+  const { received } = portOf(apart).counters.frames
+  const before = received.bytes
+  sender!.publish(1_000)
+  await sim.run(1_000)
+  t.strictSame(receiver!.received.get('new0'), upTo(1_000))
+  t.strictSame([a, b, stranger].map((server) => server!.received.size), [0, 0, 0])
+  t.ok(received.bytes - before < 1_000)
+})
+
+t.test('a message from the time of a join does not reach a peer that started later', async (t) => {
+  const [sim] = await setup(1)
+  sim.crash(0)
+  const early = new Listener(sim.add(), 'early')
+  await sim.run(100)
+  early.publish()
+  await sim.run(100)
+  const late = new Listener(sim.restart(0), 'late')
+  await sim.run(4_000)
+  early.publish()
+  await sim.run(100)
+  t.strictSame(late.received.get('early'), [1])
+})
+
+t.test('a stop waits for a peer that stands still, and warns if its time runs out', async (t) => {
+  const [sim, [patient, hasty, receiver]] = await setup(3)
+  sim.pause(2, 1_500)
+  patient!.publish(10)
+  hasty!.publish(10)
+  const warnings = await warningsOf(() => Promise.all([
+    sim.peers[0]!.stop().then(() => t.strictSame(receiver!.received.get('s0'), upTo(10))),
+    sim.peers[1]!.stop({ timeoutMS: 200 }).catch(() => undefined),
+    sim.run(5_000),
+  ]))
+  t.match(warnings, [/may lack the last packets .* raise the option timeoutMS/])
   t.equal(warnings.length, 1)
 })

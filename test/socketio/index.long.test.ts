@@ -1,13 +1,16 @@
+import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Server } from 'socket.io'
 import t from 'tap'
 import type * as library from '../../lib/index.js'
+import type { TelepathineAdapter } from '../../lib/socketio/adapter.js'
 import type * as socketio from '../../lib/socketio/index.js'
 import * as work from '../../lib/work/index.js'
 import { releasedPackage, releases } from '../fixtures/release.js'
 import { Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
+import { warningsOf } from '../fixtures/warnings.js'
 import { cluster, connect, heard, know, type Member } from './fixtures/cluster.js'
 
 t.test('a server that stood still misses nothing, and one that was killed is not waited for', async (t) => {
@@ -73,4 +76,36 @@ t.test('a server of 1.1.0 exchanges packets with one of the sources, and gets it
   burst(own.server)
   await own.server.close()
   t.equal(atOld.length, 100)
+})
+
+t.test('servers of 1.1.0 and of the sources answer the requests of each other', async (t) => {
+  const [own] = await cluster(t, 1) as [Member]
+  const folder = await releasedPackage(releases.find(({ version }) => version === '1.1.0')!.commit)
+  const { Telepathine } = await import(join(folder, 'dist/lib/index.js')) as typeof library
+  const { createAdapter } = await import(join(folder, 'dist/lib/socketio/index.js')) as typeof socketio
+  const http = createServer()
+  const peer = await new Telepathine(0, [own.peer.name], { server: http }).start().ready()
+  const old = new Server(http, { adapter: createAdapter(peer) })
+  t.teardown(() => old.close().then(() => peer.stop()))
+  const client = connect(t, `http://${peer.name}`)
+  await until(() => client.connected)
+  await know([own.server, old], 2)
+  for (const each of [client, own.client]) each.on('echo', (value, answer) => answer(value))
+  for (const server of [own.server, old]) server.on('name', (answer) => answer(server === old ? 'old' : 'own'))
+  own.socket.data = { self: own.socket }
+  const warnings = await warningsOf(async () => {
+    for (const server of [own.server, old]) {
+      t.equal((await server.fetchSockets()).length, 2)
+      t.strictSame(await server.timeout(5_000).emitWithAck('echo', 1), [1, 1])
+      t.strictSame(await server.serverSideEmitWithAck('name'), [server === old ? 'own' : 'old'])
+    }
+  })
+  t.match(warnings, [/leaves out socket.data.self/])
+  const rooms = await (own.server.of('/').adapter as TelepathineAdapter).allRooms()
+  t.strictSame([...rooms].sort(), [client.id!, own.socket.id].sort())
+  const [calls] = heard([client], 'news')
+  own.server.emit('news', Object.assign(new Error('sold out'), { status: 409 }))
+  own.server.emit('news', '\ud83e', 1)
+  await until(() => calls!.length === 2)
+  t.strictSame(calls, [[{ status: 409 }], ['\ufffd', 1]])
 })

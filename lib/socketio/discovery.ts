@@ -1,0 +1,125 @@
+import type { PeerPort } from '../peer/port.js'
+import { messageBytesMax } from './message.js'
+import type { RemotePeer } from './remotepeer.js'
+
+/** How long a message is kept for peers that the join has yet to find. */
+const keepMs = 10_000
+
+/** A message that was published while the peer joined. */
+export interface EarlyMessage {
+  /** The server that sent it. */
+  readonly uid: string
+  readonly group: string
+  readonly parts: readonly Uint8Array[]
+}
+
+interface KeptMessage extends EarlyMessage {
+  /** Unix time in milliseconds. */
+  readonly at: number
+  readonly bytes: number
+}
+
+/** Learns of the servers that get a request although they were unknown when it was sent. */
+export interface Searcher {
+  found(uid: string): void
+  /** No further server follows. */
+  done(): void
+}
+
+interface Search {
+  readonly searcher: Searcher
+  readonly group: string
+  /** Live peers that get the request and have not listed their servers. */
+  readonly peers: Set<RemotePeer>
+  /** Unix time of the request, if the join may find further peers. */
+  at: number | undefined
+}
+
+/**
+ * Covers the time in which the servers of other peers are unknown: while this peer joins, and until each of the others
+ * has sent its list. A peer that started after a message does not get it; its incarnation is the time of its start.
+ */
+export class Discovery {
+  readonly #port: PeerPort
+  readonly #messages = new Set<KeptMessage>()
+  readonly #searches = new Set<Search>()
+  #bytes = 0
+  #hasRun = false
+  #joined: (() => void) | undefined
+
+  constructor(port: PeerPort) {
+    this.#port = port
+  }
+
+  /** Whether messages must be kept, because further peers may be found. */
+  get isJoining(): boolean {
+    const port = this.#port
+    return port.isRunning ? !port.hasJoined : !this.#hasRun
+  }
+
+  started(): void {
+    this.#hasRun = true
+    if (this.#port.hasJoined) this.end()
+  }
+
+  keep(message: EarlyMessage): void {
+    const at = this.#port.clock.wall()
+    const bytes = message.parts.reduce((sum, { length }) => sum + length, 0)
+    this.#messages.add({ ...message, at, bytes })
+    this.#bytes += bytes
+    for (const oldest of this.#messages) {
+      if (this.#bytes <= messageBytesMax && at - oldest.at <= keepMs) break
+      this.#messages.delete(oldest)
+      this.#bytes -= oldest.bytes
+    }
+  }
+
+  /** If messages are kept: resolves at the end of the join. There is one wait at most. */
+  joined(): Promise<void> | undefined {
+    return this.#messages.size === 0 ? undefined : new Promise((resolve) => (this.#joined = resolve))
+  }
+
+  /** A peer with servers was found. Returns the messages for it. */
+  found(peer: RemotePeer): EarlyMessage[] {
+    for (const { at, peers } of this.#searches) if (at !== undefined && peer.incarnation <= at) peers.add(peer)
+    const since = Math.max(peer.incarnation, this.#port.clock.wall() - keepMs)
+    return [...this.#messages].filter(({ at }) => at >= since)
+  }
+
+  /** A peer has listed its servers, or is gone. */
+  settled(peer: RemotePeer): void {
+    for (const search of this.#searches) {
+      if (!search.peers.delete(peer)) continue
+      if (peer.isAlive) for (const [uid, group] of peer.servers) if (group === search.group) search.searcher.found(uid)
+      this.#endIfDone(search)
+    }
+  }
+
+  /** The peer has joined, or stops. */
+  end(): void {
+    this.#messages.clear()
+    this.#bytes = 0
+    this.#joined?.()
+    this.#joined = undefined
+    for (const search of this.#searches) {
+      search.at = undefined
+      this.#endIfDone(search)
+    }
+  }
+
+  /** Begins a search, and returns a function that cancels it. Returns undefined if all servers are known. */
+  search(group: string, remotes: Iterable<RemotePeer>, searcher: Searcher): (() => void) | undefined {
+    const peers = new Set([...remotes].filter(({ isAlive, isListed }) => isAlive && !isListed))
+    const at = this.#port.isRunning && this.isJoining ? this.#port.clock.wall() : undefined
+    if (peers.size === 0 && at === undefined) return undefined
+    const search = { searcher, group, peers, at }
+    this.#searches.add(search)
+    return () => void this.#searches.delete(search)
+  }
+
+  #endIfDone(search: Search): void {
+    if (search.peers.size > 0 || search.at !== undefined) return
+    this.#searches.delete(search)
+    search.searcher.done()
+  }
+}

@@ -1,0 +1,91 @@
+import { Server } from 'socket.io'
+import t from 'tap'
+import { Telepathine } from '../../lib/index.js'
+import type { TelepathineAdapter } from '../../lib/socketio/adapter.js'
+import { createAdapter, type SocketIOAdapterOptions } from '../../lib/socketio/index.js'
+import { until } from '../fixtures/until.js'
+import { warningsOf } from '../fixtures/warnings.js'
+import { cluster, heard, type Member } from './fixtures/cluster.js'
+
+const circular: Record<string, unknown> = {}
+circular['self'] = circular
+
+t.test('the options with which other adapters separate applications do so here', async (t) => {
+  const peer = new Telepathine(0)
+  const counts = (...all: SocketIOAdapterOptions[]): Promise<number[]> => {
+    const namespaces = all.map((options) => new Server({ adapter: createAdapter(peer, options) }).of('/'))
+    return Promise.all(namespaces.map(({ adapter }) => adapter.serverCount()))
+  }
+  t.strictSame(await counts({ key: 'chat' }, { name: 'chat' }, { key: 'admin' }), [2, 2, 1])
+  t.strictSame(await counts({ streamName: 'a' }, { channelPrefix: 'b' }), [1, 1])
+  t.strictSame(await counts({}, { key: 'socket.io' }, { key: 'shop', name: '' }), [3, 3, 3])
+  const warnings = await warningsOf(() => counts({ key: {} as string }))
+  t.match(warnings, [/option key must be a string/])
+})
+
+t.test('between two servers', async (t) => {
+  const members = await cluster(t, 2)
+  const [a, b] = members as [Member, Member]
+
+  await t.test('all clients get the same arguments, also with an acknowledgement', async (t) => {
+    const values = [Object.assign(new Error('sold out'), { status: 409 }), '\ud83e']
+    const expected = [{ status: 409 }, '\ud83e']
+    const calls = heard([a.client, b.client], 'news')
+    for (const { client } of members) client.on('echo', (value, answer) => answer(JSON.stringify(value)))
+    a.server.emit('news', ...values)
+    const answer = JSON.stringify(expected)
+    t.strictSame(await a.server.timeout(5_000).emitWithAck('echo', values), [answer, answer])
+    t.strictSame(calls, [[expected], [expected]])
+    t.strictSame(await a.server.local.timeout(5_000).emitWithAck('echo', values), [answer], 'local waits for no other')
+  })
+
+  await t.test('allRooms returns the rooms of both', async (t) => {
+    await a.socket.join(['red', 'blue'])
+    await b.socket.join(['blue', 'green'])
+    const rooms = await (a.server.of('/').adapter as TelepathineAdapter).allRooms()
+    t.strictSame([...rooms].sort(), [a.socket.id, b.socket.id, 'red', 'blue', 'green'].sort())
+  })
+
+  await t.test('fetchSockets leaves out the fields that cannot be sent, with a warning', async (t) => {
+    b.socket.data = { name: 'b', since: new Date(5), model: circular }
+    b.socket.handshake.auth = JSON.parse(`${'{"a":'.repeat(200)}1${'}'.repeat(200)}`) as object
+    const warnings = await warningsOf(async () => {
+      const [found] = await a.server.in(b.socket.id).fetchSockets()
+      t.strictSame([found!.data, found!.handshake.url], [{ name: 'b', since: new Date(5) }, b.socket.handshake.url])
+    })
+    t.match(warnings, [/leaves out socket.handshake.auth/, /leaves out socket.data.model.*circular/])
+  })
+
+  await t.test('a request or response that cannot be sent is an error at once', async (t) => {
+    b.server.on('ask', (answer: (value: unknown) => void) => answer(circular))
+    const warnings = await warningsOf(() => {
+      return t.rejects(a.server.serverSideEmitWithAck('ask'), { code: 'ERR_VALUE', message: /response.*circular/ })
+    })
+    t.match(warnings, [/response to another Socket.IO server was lost/])
+    await t.rejects(a.server.serverSideEmitWithAck('ask', circular), /circular/)
+  })
+
+  await t.test('a timeout has the text of the official adapters', async (t) => {
+    const restore = t.capture(b.server.of('/').adapter as unknown as { onMessage(): void }, 'onMessage').restore
+    await t.rejects(a.server.timeout(20).fetchSockets(), { message: /^timeout reached: missing 1 responses$/ })
+    restore()
+  })
+
+  await t.test('a script reaches both from its first moment', async (t) => {
+    for (const { client } of members) client.on('ping me', (answer) => answer('here'))
+    const calls = heard([a.client, b.client], 'from a script')
+    for (const point of ['ready', 'joined'] as const) {
+      const peer = new Telepathine(0, [a.peer.name]).start()
+      const script = new Server({ adapter: createAdapter(peer) })
+      await peer[point]()
+      const [sockets, answers] = await Promise.all([script.allSockets(), script.timeout(5_000).emitWithAck('ping me')])
+      t.strictSame([sockets.size, answers], [2, ['here', 'here']], point)
+      await peer.stop()
+    }
+    const peer = new Telepathine(0, [a.peer.name]).start()
+    new Server({ adapter: createAdapter(peer) }).emit('from a script')
+    await peer.ready()
+    await peer.stop()
+    await until(() => calls.every(({ length }) => length === 1))
+  })
+})
