@@ -13,8 +13,12 @@ export interface CallSpan {
   run<R>(work: () => R): R
   /** The call goes to a worker. */
   attempted(worker: string, attempt: number): void
+  /** The call is a job with this token. */
+  identified(token: string): void
   /** The call ended: with an error, or undefined. */
   ended(error: unknown): void
+  /** The call ended because its caller needs no more results. That is no error. */
+  abandoned(): void
 }
 
 /** Key under which all copies of `@opentelemetry/api` 1.x find what the application has registered. */
@@ -34,7 +38,7 @@ export function spanOfCall(message: CallMessage): CallSpan | undefined {
   if (api === undefined) return undefined
   const { PRODUCER, CLIENT } = api.SpanKind
   const kind = isAwaited(message) ? CLIENT : PRODUCER
-  const span = tracer(api).startSpan(message.service, { kind, attributes: attributesOf(message) })
+  const span = tracer(api).startSpan(message.service, { kind, attributes: attributesOf(message, 'send') })
   return new Spanned(api, span, api.context.active())
 }
 
@@ -47,7 +51,9 @@ export function spanOfServing(message: ServeMessage): CallSpan | undefined {
   const remote = remoteContext(api, message.trace)
   // never the active context: that belongs to another call
   const parent = remote === undefined ? api.ROOT_CONTEXT : api.trace.setSpanContext(api.ROOT_CONTEXT, remote)
-  const span = tracer(api).startSpan(message.service, { kind, attributes: attributesOf(message) }, parent)
+  const links = message.kind === 'enqueue' && remote !== undefined ? [{ context: remote }] : []
+  const attributes = attributesOf(message, 'process')
+  const span = tracer(api).startSpan(message.service, { kind, attributes, links }, parent)
   if (span.isRecording()) span.setAttributes(addressOf('client', message.from))
   return new Spanned(api, span, parent)
 }
@@ -77,9 +83,26 @@ function tracer(api: Api): OpenTelemetry.Tracer {
   return api.trace.getTracer('telepathine')
 }
 
-/** Attributes by OpenTelemetry's conventions for remote procedure calls. */
-function attributesOf({ service, kind }: CallMessage | ServeMessage): OpenTelemetry.Attributes {
-  return { 'rpc.system.name': 'telepathine', 'rpc.method': service, 'telepathine.call.kind': kind }
+/** Attributes by OpenTelemetry's conventions for remote procedure calls, and for a job also those for messaging. */
+function attributesOf(message: CallMessage | ServeMessage, operation: 'send' | 'process'): OpenTelemetry.Attributes {
+  const { self, service, kind } = message
+  const attributes = { 'rpc.system.name': 'telepathine', 'rpc.method': service, 'telepathine.call.kind': kind }
+  if (kind !== 'enqueue') return attributes
+  return {
+    ...attributes,
+    'messaging.system.name': 'telepathine',
+    // the former name, for backends that know only that
+    'messaging.system': 'telepathine',
+    'messaging.operation.type': operation,
+    'messaging.operation.name': operation === 'send' ? 'enqueue' : 'process',
+    'messaging.destination.name': service,
+    'messaging.client.id': self,
+  }
+}
+
+/** Releases have used the second name, which the conventions have replaced. */
+function statusOf(code: string): OpenTelemetry.Attributes {
+  return { 'rpc.status_code': code, 'rpc.response.status_code': code }
 }
 
 function addressOf(role: 'client' | 'server', peer: string): OpenTelemetry.Attributes {
@@ -113,8 +136,18 @@ class Spanned implements CallSpan {
 
   attempted(worker: string, attempt: number): void {
     if (!this.#isRecording) return
-    this.#span.setAttributes(addressOf('server', worker))
-    if (attempt > 1) this.#span.addEvent('retry', { 'telepathine.call.attempt': attempt, 'server.address': worker })
+    const address = addressOf('server', worker)
+    this.#span.setAttributes(address)
+    if (attempt > 1) this.#span.addEvent('retry', { 'telepathine.call.attempt': attempt, ...address })
+  }
+
+  identified(token: string): void {
+    if (this.#isRecording) this.#span.setAttribute('messaging.message.id', token)
+  }
+
+  abandoned(): void {
+    if (this.#isRecording) this.#span.setAttribute('telepathine.call.cancelled', true)
+    this.ended(undefined)
   }
 
   ended(error: unknown): void {
@@ -123,12 +156,12 @@ class Spanned implements CallSpan {
   }
 
   #conclude(error: unknown): void {
-    if (error === undefined) return void this.#span.setAttribute('rpc.response.status_code', 'OK')
+    if (error === undefined) return void this.#span.setAttributes(statusOf('OK'))
     const { code, name, message } = detailsOf(error)
     this.#span.recordException(error instanceof Error ? error : message)
     this.#span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message })
     this.#span.setAttribute('error.type', code ?? name)
-    if (code !== undefined) this.#span.setAttribute('rpc.response.status_code', code)
+    if (code !== undefined) this.#span.setAttributes(statusOf(code))
   }
 }
 

@@ -21,7 +21,7 @@ import type { Endpoint, Roster } from './roster.js'
 import { leastBusy, sample } from './selection.js'
 import type { PeerSession, PeerSessions } from './session.js'
 import type { OutcomeCounts } from './stats.js'
-import { publishAttempt } from './tracing.js'
+import { abandonment, publishAttempt } from './tracing.js'
 
 /** Interval at which workers are asked whether they still have the calls without a deadline. */
 const verifyMs = 5_000
@@ -111,6 +111,11 @@ export class Client {
     const error = new CallError(code, why, { peer: call.endpoint?.peer, maybeExecuted, cause })
     this.#sendCancel(call)
     this.#fail(call, error)
+  }
+
+  /** Cancels a call whose results the caller no longer needs. */
+  abandon(call: OutgoingCall, why: string): void {
+    this.cancel(call, 'ERR_ABORTED', why, call.spec.trace && abandonment(why))
   }
 
   /** The caller has read a chunk of a stream. Returns its credit to the worker. */

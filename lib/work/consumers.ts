@@ -356,6 +356,7 @@ export class Consumers {
   async #handle({ name, handler, stats }: Service, input: unknown, call: JobCall): Promise<unknown> {
     const { port, runner } = this.#parts
     const trace = ServeTrace.of(port.name, name, call.from, 'enqueue', call.attempt, call.job.trace)
+    trace?.identified(call.delivery.token)
     const handle = (): unknown => runHandler(call, () => handler(input as never, call))
     const beganAt = port.clock.now()
     const ended = (code: ErrorCode | undefined, thrown: unknown): void => {

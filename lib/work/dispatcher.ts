@@ -158,7 +158,7 @@ export class Dispatcher {
     const { client } = this.#board
     chunks.begin({
       consumed: (cost) => call !== undefined && client.consumed(call, cost),
-      cancel: () => call !== undefined && client.cancel(call, 'ERR_ABORTED', 'the reader has left'),
+      cancel: () => call !== undefined && client.abandon(call, 'the reader has left'),
     })
     return chunks
   }
@@ -177,7 +177,7 @@ export class Dispatcher {
       const encoded = this.#caller.encode(input)
       gathering.start(peers, (target, sink) => {
         const call = this.#caller.call(name, encoded, 0, { ...each, target }, timeoutMsDefault, sink)
-        return { cancel: (why) => call !== undefined && this.#board.client.cancel(call, 'ERR_ABORTED', why) }
+        return { cancel: (why) => call !== undefined && this.#board.client.abandon(call, why) }
       })
     } catch (error) {
       gathering.fail(error)

@@ -13,6 +13,7 @@ import { Replies } from './replies.js'
 import { HandlerRunner } from './runner.js'
 import type { Service } from './service.js'
 import type { PeerSession } from './session.js'
+import { abandonment } from './tracing.js'
 
 /** Time without calls for withdrawn services after which callers count as redirected, and longest wait for it. */
 const quietMs = 100
@@ -116,7 +117,7 @@ export class Server {
   cancel(session: PeerSession, serial: number): void {
     const call = session.incoming.get(serial)
     if (call === undefined) this.counts.late++
-    else this.#calls.drop(call, new TelepathineError('ERR_ABORTED', `${session.name} cancelled the call`))
+    else this.#calls.drop(call, abandonment(`${session.name} cancelled the call`))
   }
 
   /** After a lost connection, the caller lists the calls that it waits for. Refuses those that are unknown here. */

@@ -2,6 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import {
   channels, traces, type CallKind, type CallMessage, type ServeMessage, type TraceContext,
 } from '../diagnostics.js'
+import { TelepathineError } from '../gossip/errors.js'
 import { isSystems } from '../peer/names.js'
 import { isTraced, spanOfCall, spanOfServing, type CallSpan } from '../peer/opentelemetry.js'
 import { CallFlag, traceBytesMax } from './callmessage.js'
@@ -23,6 +24,35 @@ export function publishRefusal(self: string, from: string, service: string, why:
   if (!refusals.hasSubscribers) return
   const reason = Object.entries(Refusal).find(([, number]) => number === why)?.[0] ?? 'unknown'
   refusals.publish({ self, from, service, reason })
+}
+
+/** The reasons of calls that ended because their results were no longer needed. */
+const abandonments = new WeakSet<Error>()
+/** How many causes of an error are examined; they may form a cycle. */
+const causesMax = 8
+
+/** Returns a reason for ending a call. Neither it nor an error that it causes makes a span fail. */
+export function abandonment(why: string): TelepathineError {
+  const reason = new TelepathineError('ERR_ABORTED', why)
+  abandonments.add(reason)
+  return reason
+}
+
+function isAbandonment(error: unknown): boolean {
+  try {
+    for (let depth = 0, each = error; depth < causesMax && each instanceof Error; depth++, each = each.cause) {
+      if (abandonments.has(each)) return true
+    }
+  } catch {
+    // a proxy or a getter may throw when it is read
+  }
+  return false
+}
+
+function endSpan(span: CallSpan | undefined, error: unknown): void {
+  if (span === undefined) return
+  if (isAbandonment(error)) span.abandoned()
+  else span.ended(error)
 }
 
 /** Traces a call at its caller: as a span of OpenTelemetry, on the diagnostics channel, or both. */
@@ -64,10 +94,11 @@ export class CallTrace {
     }
   }
 
-  /** Like {@link CallTrace.run}; the call is settled with the promise. */
-  async follow<R>(begin: () => Promise<R>): Promise<R> {
+  /** Like {@link CallTrace.run}, for storing a job; the call is settled with the promise of its token. */
+  async follow(begin: () => Promise<string>): Promise<string> {
     try {
       const result = await this.run(begin)
+      this.#span?.identified(result)
       this.settled({ result }, () => undefined)
       return result
     } catch (error) {
@@ -84,7 +115,7 @@ export class CallTrace {
 
   /** The call is settled. `notify` passes the outcome to the caller. */
   settled(outcome: Pick<CallMessage, 'result' | 'error'>, notify: () => void): void {
-    this.#span?.ended(outcome.error)
+    endSpan(this.#span, outcome.error)
     publishOutcome(calls, Object.assign(this.#message, outcome), notify)
   }
 }
@@ -117,6 +148,11 @@ export class ServeTrace {
     this.#span = span
   }
 
+  /** The handler runs the job with this token. */
+  identified(token: string): void {
+    this.#span?.identified(token)
+  }
+
   /** Runs the handler. */
   run<R>(begin: () => R): R {
     const span = this.#span
@@ -140,7 +176,7 @@ export class ServeTrace {
 
   /** The handler has finished; `error` is undefined on success. */
   ended(error: unknown): void {
-    this.#span?.ended(error)
+    endSpan(this.#span, error)
     if (error !== undefined) this.#message.error = error
     publishOutcome(servings, this.#message, () => undefined)
   }

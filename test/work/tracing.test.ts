@@ -1,5 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { tracingChannel } from 'node:diagnostics_channel'
+import { EventEmitter, once } from 'node:events'
 import { context, createTraceState, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
 import {
@@ -184,7 +185,7 @@ t.test('the span of a handler is a child of the caller\'s span', async (t) => {
   const [host, port] = crew.name(1).split(':')
   t.strictSame(chain[1]?.attributes, {
     'rpc.system.name': 'telepathine', 'rpc.method': 'outer', 'telepathine.call.kind': 'request',
-    'server.address': host, 'server.port': Number(port), 'rpc.response.status_code': 'OK',
+    'server.address': host, 'server.port': Number(port), 'rpc.status_code': 'OK', 'rpc.response.status_code': 'OK',
   })
   t.match(chain[2]?.attributes, { 'rpc.method': 'outer', 'client.address': crew.name(0).split(':')[0], mine: 'outer' })
   t.equal(chain[2]?.parentSpanContext?.isRemote, true)
@@ -218,7 +219,9 @@ t.test('pushes, streams and failed calls have spans, and the trace state is sent
     [SpanKind.SERVER, SpanStatusCode.ERROR], [SpanKind.CLIENT, SpanStatusCode.ERROR],
   ])
   t.match(failed[0]?.attributes, { 'error.type': 'E_MINE' })
-  t.match(failed[1]?.attributes, { 'error.type': 'ERR_HANDLER', 'rpc.response.status_code': 'ERR_HANDLER' })
+  t.match(failed[1]?.attributes, {
+    'error.type': 'ERR_HANDLER', 'rpc.status_code': 'ERR_HANDLER', 'rpc.response.status_code': 'ERR_HANDLER',
+  })
   t.match(failed[0]?.events, [{ name: 'exception', attributes: { 'exception.message': 'no such thing' } }])
 
   const counted = crew.work(0).stream('count', 2)
@@ -228,6 +231,53 @@ t.test('pushes, streams and failed calls have spans, and the trace state is sent
   const streams = (await spans()).filter(({ name }) => name === 'count')
   t.equal(streams.length, 2)
   t.ok(streams.some(({ kind, events }) => kind === SpanKind.SERVER && events.some(({ name }) => name === 'counts')))
+})
+
+t.test('leaving a stream early is no error of any span, unless the handler then fails by itself', async (t) => {
+  const crew = await Crew.of(2)
+  crew.work(1).serve('endless', async function* () {
+    for (;;) yield await crew.sleep(1, 5).then(() => 1)
+  })
+  crew.work(1).serve('relay', () => crew.work(1).stream('endless'))
+  crew.work(1).serve('waiting', async function* (_, { signal }) {
+    yield 1
+    await once(new EventEmitter(), 'never', { signal })
+  })
+  crew.work(1).serve('broken', async function* (_, { signal }) {
+    yield 1
+    await once(signal, 'abort')
+    throw new RangeError('cannot clean up')
+  })
+  await crew.sim.run(100)
+  const spans = collected(t)
+  for (const name of ['endless', 'relay', 'waiting', 'broken']) {
+    const values = crew.work(0).stream(name)
+    await crew.value(values.next())
+    await crew.value(values.return())
+    await crew.sim.run(100)
+  }
+  const all = await spans()
+  t.equal(all.length, 10)
+  const failed = all.filter(({ status }) => status.code === SpanStatusCode.ERROR)
+  t.strictSame(failed.map(({ name, kind }) => [name, kind]), [['broken', SpanKind.SERVER]])
+  for (const { attributes, events } of all.filter((span) => !failed.includes(span))) {
+    t.has(attributes, { 'telepathine.call.cancelled': true, 'rpc.status_code': 'OK' })
+    t.strictSame([attributes['error.type'], events], [undefined, []])
+  }
+})
+
+t.test('a question that gather no longer needs is no error, but a call that its signal aborts is one', async (t) => {
+  const crew = await Crew.of(3)
+  for (const worker of [1, 2]) crew.work(worker).serve('vote', () => crew.sleep(worker, worker * 100))
+  await crew.sim.run(100)
+  const spans = collected(t)
+  await crew.value(crew.work(0).gather('vote', 1, { need: 1 }).result())
+  const controller = new AbortController()
+  const aborted = crew.error(crew.work(0).request('vote', 1, { signal: controller.signal }))
+  controller.abort()
+  await aborted
+  const clients = (await spans()).filter(({ kind }) => kind === SpanKind.CLIENT)
+  t.strictSame(clients.map(({ attributes }) => attributes['error.type']), [undefined, undefined, 'ERR_ABORTED'])
 })
 
 t.test('retries are events of the span of their call', async (t) => {
@@ -241,7 +291,8 @@ t.test('retries are events of the span of their call', async (t) => {
   for (const call of calls) await crew.settles(call)
   const clients = (await spans()).filter(({ kind }) => kind === SpanKind.CLIENT)
   t.equal(clients.length, 3)
-  t.ok(clients.some(({ events }) => events.some(({ name }) => name === 'retry')))
+  const retry = clients.flatMap(({ events }) => events).find(({ name }) => name === 'retry')?.attributes
+  t.ok([crew.name(1), crew.name(2)].includes([retry?.['server.address'], retry?.['server.port']].join(':')))
   t.equal(clients.filter(({ attributes }) => attributes['error.type'] === 'ERR_BUSY').length, 1)
 })
 
@@ -295,7 +346,14 @@ t.test('a job carries its trace context through the queue, and each attempt has 
   t.strictSame(consumers.map(({ kind, status }) => [kind, status.code]), [
     [SpanKind.CONSUMER, SpanStatusCode.ERROR], [SpanKind.CONSUMER, SpanStatusCode.UNSET],
   ])
+  const job = {
+    'messaging.system.name': 'telepathine', 'messaging.system': 'telepathine', 'messaging.destination.name': 'invoice',
+    'messaging.message.id': token, 'messaging.client.id': peer.name, 'rpc.method': 'invoice',
+  }
+  t.has(producer?.attributes, { ...job, 'messaging.operation.type': 'send', 'messaging.operation.name': 'enqueue' })
   for (const consumer of consumers) {
+    t.has(consumer.attributes, { ...job, 'messaging.operation.type': 'process', 'messaging.operation.name': 'process' })
+    t.strictSame(consumer.links.map((link) => link.context.spanId), [producer?.spanContext().spanId])
     t.equal(consumer.parentSpanContext?.spanId, producer?.spanContext().spanId)
     t.ok(consumer.events.some(({ name }) => name === 'at it'))
   }
