@@ -73,9 +73,10 @@ export class Acceptor {
       if (head.length > 0) socket.unshift(head)
       server.accept(socket)
     }
-    this.#detect(socket, (bytes) => sniffShared(bytes, isPeer), {
+    const stopWaiting = this.#detect(socket, (bytes) => sniffShared(bytes, isPeer), {
       detected: (protocol, head) => {
         if (protocol === 'client') return serve(head)
+        server.forget(socket)
         socket.setKeepAlive(true, this.#limits.idleMs)
         const permit = this.#admit(socket)
         if (permit !== undefined) this.#sort(socket, permit, protocol, head)
@@ -85,6 +86,7 @@ export class Acceptor {
         else serve(head)
       },
     })
+    server.arrived(socket, stopWaiting)
   }
 
   /** Counts a connection against the limits. Refuses it and returns undefined if there is no room. */
@@ -142,9 +144,10 @@ export class Acceptor {
     if (includingHttp) for (const socket of this.#http) socket.destroy()
   }
 
-  /** Reads until the first bytes show the protocol. */
-  #detect<P>(socket: Socket, find: (bytes: Uint8Array) => P | undefined, handlers: DetectionHandlers<P>): void {
+  /** Reads until the first bytes show the protocol. Returns a function that ends the wait before its time limit. */
+  #detect<P>(socket: Socket, find: (bytes: Uint8Array) => P | undefined, handlers: DetectionHandlers<P>): () => void {
     let head: Buffer = empty
+    let isWaiting = true
     const data = (bytes: Buffer): void => {
       head = head.length === 0 ? bytes : Buffer.concat([head, bytes])
       const protocol = find(head)
@@ -159,11 +162,13 @@ export class Acceptor {
       socket.pause()
       handlers.undecided(head, isClosing)
     }
-    const timer = setTimeout(() => {
-      // After a stall of this process, bytes that arrived in time are still unread: read them first.
-      setImmediate(() => this.#pending.has(socket) && abandon(false))
-    }, this.#limits.helloMs).unref()
+    const stopWaiting = (): void => {
+      if (isWaiting) abandon(false)
+    }
+    // After a stall of this process, bytes that arrived in time are still unread: read them first.
+    const timer = setTimeout(() => setImmediate(stopWaiting), this.#limits.helloMs).unref()
     const stop = (): void => {
+      isWaiting = false
       this.#pending.delete(socket)
       clearTimeout(timer)
       socket.off('data', data).off('end', end).off('close', stop)
@@ -172,6 +177,7 @@ export class Acceptor {
     socket.on('data', data).on('end', end).on('close', stop)
     // Without a listener, an error before the next handler adds its own would end the process.
     socket.on('error', ignore)
+    return stopWaiting
   }
 
   /** Port scans and health checks connect and send nothing. They are not reported. */

@@ -136,6 +136,10 @@ export interface TransportHandlers {
 export interface PortServer {
   /** The port is open. */
   opened(address: AddressInfo): void
+  /** A connection is new, and may be from a client or a peer. `stopWaiting` ends the wait for its first bytes. */
+  arrived(socket: Socket, stopWaiting: () => void): void
+  /** A connection that has arrived is from a peer. */
+  forget(socket: Socket): void
   /** Takes over a connection and its errors. The socket is paused, and its first bytes are still unread. */
   accept(socket: Socket): void
   /** The port is closed. The connections that it accepted stay open. */

@@ -1,13 +1,15 @@
 import type { Cluster } from 'node:cluster'
 import type { Server as HTTPServer } from 'node:http'
 import type { Server as HTTPSServer } from 'node:https'
-import type { Http2SecureServer } from 'node:http2'
+import type { Http2SecureServer, Http2Session } from 'node:http2'
 import type { AddressInfo, Socket } from 'node:net'
 import { Server as TLSServer } from 'node:tls'
 import { TelepathineError } from '../gossip/errors.js'
 import type { PortServer } from '../net/transport.js'
+import { FastifyApp } from './fastify.js'
 import type { HTTPService } from './http.js'
 import { Mount } from './mount.js'
+import { ServerClients } from './serverclients.js'
 
 /** A server that can share the port of a peer; see `TelepathineOptions.server`. */
 export type SharedServer = HTTPServer | HTTPSServer | Http2SecureServer
@@ -17,22 +19,21 @@ type Replaced = Pick<HTTPServer, 'address' | 'close' | 'getConnections' | 'liste
 
 /**
  * A server of the user that shares the port of a peer. It never listens itself, so this class replaces some of its
- * methods: `listening`, `address()`, `close()` and `getConnections()` answer as if it did.
+ * methods: `listening`, `address()`, `close()` and those for its connections work as if it did.
  */
 export class UserServer implements PortServer {
   static readonly #known = new WeakMap<SharedServer, UserServer>()
   readonly #isSecure: boolean
   readonly #server: SharedServer
-  readonly #sockets = new Set<Socket>()
+  readonly #clients: ServerClients
+  /** Sessions of HTTP/2. They stay open while idle, so `close` must end them. */
+  readonly #sessions = new Set<Http2Session>()
+  readonly #fastify: FastifyApp | undefined
   /** The address of the port while it is open and the server accepts connections. */
   #address: AddressInfo | undefined
   /** A peer listens for this server, or is about to. */
   #isTaken = false
-  /** `close` has not been called since the port was opened. */
-  #isOpen = false
   #mount: Mount | undefined
-  /** Ends a pending `close`, once the last connection is gone. */
-  #emptied: (() => void) | undefined
 
   /** Returns the only object for a server: a later peer may use the same server again. */
   static of(server: SharedServer): UserServer {
@@ -44,6 +45,9 @@ export class UserServer implements PortServer {
   private constructor(server: SharedServer) {
     this.#server = server
     this.#isSecure = server instanceof TLSServer
+    this.#clients = new ServerClients(server as HTTPServer)
+    this.#fastify = FastifyApp.attach(server as HTTPServer, () => this.#address)
+    if ('updateSettings' in server) server.on('session', (session) => this.#addSession(session))
     this.#replaceMethods()
   }
 
@@ -63,23 +67,24 @@ export class UserServer implements PortServer {
 
   opened(address: AddressInfo): void {
     this.#address = address
-    this.#isTaken = this.#isOpen = true
-    this.#emptied = undefined
+    this.#isTaken = true
+    this.#clients.open()
     // Node.js also needs this event to enforce the time limits of requests.
     process.nextTick(() => this.#address === address && this.#server.emit('listening'))
+    this.#fastify?.listen()
+  }
+
+  arrived(socket: Socket, stopWaiting: () => void): void {
+    this.#clients.arrived(socket, stopWaiting)
+  }
+
+  forget(socket: Socket): void {
+    this.#clients.forget(socket)
   }
 
   accept(socket: Socket): void {
-    const { maxConnections } = this.#server
-    if (!this.#isOpen) return void socket.destroy()
-    if (maxConnections && this.#sockets.size >= maxConnections) return this.#refuse(socket)
-    this.#sockets.add(socket)
-    socket.on('close', () => {
-      this.#sockets.delete(socket)
-      if (this.#sockets.size === 0) this.#emptied?.()
-    })
-    // An HTTP server may answer a client that has closed its side.
-    if (!this.#isSecure) socket.allowHalfOpen = true
+    if (!this.#clients.admit(socket)) return
+    applySettings(this.#server, socket)
     this.#server.emit('connection', socket)
     // A TLS server reads the socket itself.
     if (!this.#isSecure) socket.resume()
@@ -99,25 +104,19 @@ export class UserServer implements PortServer {
     return new TelepathineError('ERR_OPTION', `${rule}: add cluster.worker.id to it`, { cause: error })
   }
 
-  #refuse(socket: Socket): void {
-    const { localAddress, localPort, localFamily, remoteAddress, remotePort, remoteFamily } = socket
-    socket.destroy()
-    this.#server.emit('drop', { localAddress, localPort, localFamily, remoteAddress, remotePort, remoteFamily })
-  }
-
   /** Closes the server without the port, which belongs to the peer. */
   #close(close: () => void, done: unknown): void {
-    this.#isOpen = false
     this.#address = undefined
     if (typeof done === 'function') this.#server.once('close', done as () => void)
     if ('closeIdleConnections' in this.#server) this.#server.closeIdleConnections()
-    // Browsers open connections in advance. Node.js takes those for busy, and would wait for them.
-    for (const socket of this.#sockets) if (socket.bytesRead === 0) socket.destroy()
-    this.#emptied = () => {
-      this.#emptied = undefined
-      close()
-    }
-    if (this.#sockets.size === 0) this.#emptied()
+    for (const session of this.#sessions) session.close()
+    this.#clients.close(close)
+  }
+
+  #addSession(session: Http2Session): void {
+    if (this.#clients.isClosing) return session.close()
+    this.#sessions.add(session)
+    session.once('close', () => this.#sessions.delete(session))
   }
 
   #replaceMethods(): void {
@@ -128,27 +127,61 @@ export class UserServer implements PortServer {
     const replaced: Replaced = {
       address: () => this.#address ?? address.call(server),
       close: (done) => {
-        if (this.#isOpen) this.#close(() => close.call(server), done)
+        if (this.#clients.isOpen && !isListening()) this.#close(() => close.call(server), done)
         // A second call: Node.js would emit `close` at once, because it does not count these connections.
-        else if (this.#emptied !== undefined) server.once('close', done ?? (() => undefined))
+        else if (this.#clients.isClosing && !isListening()) server.once('close', done ?? (() => undefined))
         else close.call(server, done)
         return server
       },
       getConnections: (report) => {
-        if (this.#sockets.size === 0) return getConnections.call(server, report)
-        process.nextTick(report, null, this.#sockets.size)
-        return server
+        const { count } = this.#clients
+        return getConnections.call(server, (error, own) => report(error, own + count))
       },
       listen: (...options: unknown[]) => {
+        if (this.#fastify?.answer(options[0]) === true) return server
         if (this.#isTaken) throw alreadyListening('the server')
         return Reflect.apply(listen, server, options) as HTTPServer
       },
     }
     Object.assign(server, replaced)
+    const { closeAllConnections } = server as Partial<HTTPServer>
+    if (closeAllConnections !== undefined) {
+      server.closeAllConnections = () => {
+        this.#clients.closeUndetected()
+        closeAllConnections.call(server)
+      }
+    }
+    // The method of an HTTP/2 server does nothing without a port of its own.
+    const dispose = server[Symbol.asyncDispose]
+    server[Symbol.asyncDispose] = () => this.#clients.isOpen
+      ? new Promise((resolve) => server.close(() => resolve()))
+      : dispose.call(server)
     Object.defineProperty(server, 'listening', {
       configurable: true,
       get: () => this.#address !== undefined || isListening(),
     })
+  }
+}
+
+/** The fields in which a server keeps its options for new sockets. `keepAliveInitialDelay` is in seconds. */
+interface SocketSettings {
+  readonly allowHalfOpen: boolean
+  readonly noDelay: boolean
+  readonly keepAlive: boolean
+  readonly keepAliveInitialDelay: number
+  readonly highWaterMark: number
+}
+
+/** Sets up a socket as the server would have, had it accepted the connection. */
+function applySettings(server: SharedServer, socket: Socket): void {
+  const { allowHalfOpen, noDelay, keepAlive, keepAliveInitialDelay, highWaterMark } = server as Partial<SocketSettings>
+  Object.assign(socket, { server, allowHalfOpen: allowHalfOpen ?? !(server instanceof TLSServer) })
+  if (noDelay === false) socket.setNoDelay(false)
+  if (keepAlive === true) socket.setKeepAlive(true, (keepAliveInitialDelay ?? 0) * 1_000)
+  if (highWaterMark === undefined || highWaterMark === socket.writableHighWaterMark) return
+  // Streams have no public way to change it.
+  for (const state of ['_readableState', '_writableState']) {
+    Object.assign(Reflect.get(socket, state) as object, { highWaterMark })
   }
 }
 

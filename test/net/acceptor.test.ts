@@ -13,6 +13,8 @@ interface TestServer {
   readonly send: (...parts: (string | Uint8Array)[]) => Promise<Socket>
 }
 
+const ignore = (): void => undefined
+
 /** Serves an acceptor. Logs what each handler receives, and closes the connection after its first bytes. */
 async function serve(t: Test, limits: Partial<SocketLimits>, use?: 'http' | 'server'): Promise<TestServer> {
   const log: string[] = []
@@ -35,7 +37,7 @@ async function serve(t: Test, limits: Partial<SocketLimits>, use?: 'http' | 'ser
         }
       : undefined,
     ...(use === 'server' && {
-      server: { opened: () => undefined, accept: finish('client'), closed: () => undefined },
+      server: { opened: ignore, arrived: ignore, forget: ignore, accept: finish('client'), closed: ignore },
     }),
     rejected: (_from, reason) => log.push(reason),
   })

@@ -5,7 +5,7 @@ import {
 } from 'node:http'
 import { connect as connectHTTP2, createSecureServer } from 'node:http2'
 import { createServer as createSecure, get as getSecure } from 'node:https'
-import { connect, type AddressInfo, type Socket } from 'node:net'
+import { connect, type AddressInfo, Socket } from 'node:net'
 import { connect as connectTLS } from 'node:tls'
 import { promisify } from 'node:util'
 import t, { type Test } from 'tap'
@@ -13,6 +13,7 @@ import { WebSocket, WebSocketServer } from 'ws'
 import { Telepathine, type TelepathineOptions } from '../../lib/index.js'
 import type { SharedServer } from '../../lib/peer/userserver.js'
 import { certificatesOf } from '../fixtures/tls.js'
+import { until } from '../fixtures/until.js'
 
 const network = 'the key of this cluster'
 const { ca } = certificatesOf('one')
@@ -163,7 +164,7 @@ t.test('close waits for requests under way, closes idle connections, and leaves 
   const requested = once(server, 'request')
   const answer = ask(peer)
   await requested
-  t.equal(await promisify(server.getConnections.bind(server))(), 1)
+  await until(async () => await promisify(server.getConnections.bind(server))() === 2)
   let isClosed = false
   const closed = promisify(server.close.bind(server))().then(() => (isClosed = true))
   const again = promisify(server.close.bind(server))()
@@ -254,4 +255,37 @@ t.test('maxConnections of the server holds for its clients, not for peers', asyn
   await t.rejects(ask(peer), { code: 'ECONNRESET' })
   t.match(await dropped, [{ localPort: peer.port, remoteAddress: '127.0.0.1' }])
   t.equal(peer.livePeers().length, 1)
+})
+
+t.test('sockets of clients get the settings of the server', async t => {
+  const settings = { keepAlive: true, keepAliveInitialDelay: 7_000, noDelay: false, highWaterMark: 1_234 }
+  const server = createServer(settings, (request, response) => {
+    const marks = [request.socket.readableHighWaterMark, request.readableHighWaterMark, response.writableHighWaterMark]
+    response.end(marks.join())
+  })
+  const peer = await pair(t, server)
+  const keepAlive = t.capture(Socket.prototype, 'setKeepAlive', Socket.prototype.setKeepAlive)
+  const noDelay = t.capture(Socket.prototype, 'setNoDelay', Socket.prototype.setNoDelay)
+  t.equal(await ask(peer), '1234,1234,1234')
+  t.ok(keepAlive().some(({ args }) => args.join() === 'true,7000'))
+  t.ok(noDelay().some(({ args }) => args[0] === false))
+})
+
+t.test('the TCP socket of an HTTPS client refers to the server of the user', async t => {
+  const server = createSecure(certificatesOf('one'), (_, response) => response.end())
+  const connected = once(server, 'connection')
+  await ask(await pair(t, server), { secure: true })
+  t.equal(((await connected)[0] as { server: unknown }).server, server)
+})
+
+t.test('disposing an HTTP/2 server closes it and its idle sessions', async t => {
+  const server = createSecureServer(certificatesOf('one'), (_, response) => response.end('hello'))
+  const peer = await pair(t, server)
+  const session = connectHTTP2(`https://127.0.0.1:${peer.port}`, { ca })
+  t.teardown(() => session.destroy())
+  await once(session.request({ ':path': '/' }).resume(), 'end')
+  const disposed = server[Symbol.asyncDispose]()
+  await until(() => session.destroyed)
+  await disposed
+  t.notOk(server.listening)
 })
