@@ -51,3 +51,11 @@ const strategy = new TelepathineServer(peer, work)
 const service = await NestFactory.createMicroservice(App, { strategy, logger: false })
 await service.listen()
 console.log(`${peer.name} is up`)
+
+async function stop() {
+  await service.close()
+  await work.stop()
+  await peer.stop()
+  process.exit()
+}
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)
