@@ -1,4 +1,4 @@
-// A chat in 30 lines. Run it in several shells on this machine, and type:
+// A chat in a few lines. Run it in several shells on this machine, and type:
 //
 //   node examples/chat.js Anna
 //
@@ -15,16 +15,26 @@ const address = process.env.ADDRESS ?? '127.0.0.1'
 const options = { address, cluster: 'chat', metadata: { name } }
 const join = (port, seeds) => new Telepathine(port, seeds, options).start().ready()
 const peer = await join(Number(seed.split(':').pop()), [seed]).catch(() => join(0, [seed]))
-const input = createInterface({ input: process.stdin })
 const names = new Map()
+/** Control characters from others would command this terminal. */
+const print = (text) => console.log(text.replaceAll(/\p{Cc}/gu, ' '))
 
 console.log(`you are ${name}, at ${peer.name}`)
-peer.on('peer:new', (who) => names.set(who.name, who.metadata.name))
-peer.on('peer:start', (who) => console.log(`* ${names.get(who)} is here`))
-peer.on('peer:stop', (who) => console.log(`* ${names.get(who)} is gone`))
+peer.on('peer:new', (who) => names.set(who.name, who.metadata?.name ?? who.name))
+peer.on('peer:start', (who) => print(`* ${names.get(who)} is here`))
+peer.on('peer:stop', (who) => print(`* ${names.get(who)} is gone`))
 // lines live for a minute, so new participants also receive recent ones
-peer.hear('line', (line, from) => console.log(`${names.get(from)}: ${line}`))
+peer.hear('line', (line, from) => print(`${names.get(from)}: ${line}`))
 
-input.on('line', (line) => peer.say('line', line, 60_000))
+// input from a pipe may end before the others are known
+await peer.joined()
+const input = createInterface({ input: process.stdin })
+input.on('line', (line) => {
+  try {
+    peer.say('line', line, 60_000)
+  } catch (error) {
+    console.error(`not sent: ${error.message}`)
+  }
+})
 input.on('close', () => peer.stop())
 process.once('SIGINT', () => input.close())

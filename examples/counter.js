@@ -7,7 +7,7 @@
 // Each peer counts its own clicks under a key that only it writes, and the page shows the sum. This is a grow-only
 // counter, the simplest CRDT. No click gets lost, even if two peers count at the same time or the network is
 // partitioned. Keys end with the process, so each peer also keeps its own count in a file.
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { Telepathine } from 'telepathine'
 
@@ -22,19 +22,26 @@ const total = () => [...others.values()].reduce((sum, clicks) => sum + clicks, o
 
 peer.set('clicks', own)
 // the map keeps the counts of peers that have stopped
-peer.know('clicks', (who, clicks) => {
-  others.set(who, clicks)
-  tell()
-})
+peer.know('clicks', (who, clicks) => others.set(who, clicks))
 
 function click() {
-  writeFileSync(file, JSON.stringify(++own))
-  peer.set('clicks', own)
-  tell()
+  // a kill or a full disk must not leave half a file
+  writeFileSync(`${file}.new`, JSON.stringify(own + 1))
+  renameSync(`${file}.new`, file)
+  peer.set('clicks', ++own)
 }
 
-const pages = new Set()
-const tell = () => pages.forEach((page) => page.write(`data: ${total()}\n\n`))
+/** The number that each open page has. */
+const pages = new Map()
+// At most ten numbers a second, however fast the clicks come. A slow page skips some.
+peer.every(100, () => {
+  const number = total()
+  for (const [page, shown] of pages) {
+    if (shown === number || page.writableNeedDrain) continue
+    pages.set(page, number)
+    page.write(`data: ${number}\n\n`)
+  }
+})
 
 const html = `<!doctype html><meta charset="utf-8"><title>counter</title>
 <button style="font-size: 4rem; padding: 2rem 4rem"><output>…</output></button>
@@ -45,12 +52,16 @@ const html = `<!doctype html><meta charset="utf-8"><title>counter</title>
 
 const server = createServer((request, response) => {
   if (request.url === '/live') {
-    response.writeHead(200, { 'content-type': 'text/event-stream' }).write(`data: ${total()}\n\n`)
-    pages.add(response)
-    response.once('close', () => pages.delete(response))
+    pages.set(response.writeHead(200, { 'content-type': 'text/event-stream' }), undefined)
+    request.socket.setKeepAlive(true, 15_000).once('close', () => pages.delete(response))
   } else if (request.url === '/click' && request.method === 'POST') {
-    click()
-    response.writeHead(204).end()
+    try {
+      click()
+      response.writeHead(204).end()
+    } catch (error) {
+      console.error(error.message)
+      response.writeHead(503).end()
+    }
   } else response.writeHead(200, { 'content-type': 'text/html' }).end(html)
 })
 server.listen(0, '127.0.0.1', () => {

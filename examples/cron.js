@@ -10,7 +10,7 @@
 //
 // - While all peers agree on who is alive, each job runs once. If its peer dies, the next in rank takes over.
 // - A job can run TWICE: in a partition, once on each side; while peers still learn that one has joined or died; and if
-//   a peer dies between the job and the message that it is done.
+//   a peer dies or stalls between the job and the message that it is done.
 // - A job does not run if all peers are down at its time, and it is not made up for later.
 //
 // So make the job idempotent. For example, use the scheduled time as a key ("the report of 12:05"), and let the storage
@@ -23,6 +23,9 @@ const everyMs = Number(process.env.EVERY_SECONDS ?? 5) * 1_000
 const address = process.env.ADDRESS ?? '127.0.0.1'
 /** How long each peer waits for the one before it in rank. Must be longer than the job takes. */
 const patienceMs = Number(process.env.PATIENCE_SECONDS ?? 3) * 1_000
+if (!(everyMs > 0 && patienceMs > 0)) throw new RangeError('EVERY_SECONDS and PATIENCE_SECONDS must be numbers above 0')
+/** How long the peers remember that a job is done. Later than that, a peer does not run it. */
+const memoryMs = 10 * Math.max(everyMs, patienceMs)
 
 const peer = await new Telepathine(Number(port), seeds, { address, cluster: 'cron' }).start().ready()
 console.log(`${peer.name} is up`)
@@ -43,30 +46,37 @@ function rank(time) {
 }
 
 async function run(time) {
-  if (done.has(time)) return
+  if (done.has(time) || Date.now() >= time + memoryMs) return
   const myTurn = time + rank(time).indexOf(peer.name) * patienceMs
   if (Date.now() < myTurn) {
     // check again earlier: if a peer in front dies, this one moves up
-    setTimeout(() => start(time), Math.min(patienceMs, myTurn - Date.now()))
+    at(Math.min(Date.now() + patienceMs, myTurn), () => start(time))
     return
   }
   done.add(time)
   await job(time)
-  peer.set(`done:${time}`, time, Date.now() + 10 * everyMs)
+  peer.set(`done:${time}`, time, Date.now() + memoryMs)
 }
 
 function start(time) {
   run(time).catch((error) => console.error(`${time}: ${error.message}`))
 }
 
+/** `setTimeout` alone fires at once for more than 24 days, and does not follow a clock that is set. */
+function at(time, act) {
+  setTimeout(() => (Date.now() < time ? at(time, act) : act()), Math.max(0, Math.min(time - Date.now(), 60_000)))
+}
+
 function next() {
   const time = Math.ceil((Date.now() + 1) / everyMs) * everyMs
-  setTimeout(() => {
+  at(time, () => {
     start(time)
-    done.delete(time - 10 * everyMs)
+    for (const old of done) if (old + memoryMs < time) done.delete(old)
     next()
-  }, time - Date.now())
+  })
 }
+// before it has joined, a peer ranks only itself
+await peer.joined()
 next()
 
 for (const signal of ['SIGINT', 'SIGTERM']) {

@@ -19,11 +19,13 @@ else await serve()
 function startWorkers() {
   let isLeaving = false
   for (let i = 0; i < Number(WORKERS); i++) cluster.fork()
-  cluster.on('exit', () => isLeaving || cluster.fork())
+  // the pause keeps a worker that cannot start from taking a whole core
+  cluster.on('exit', () => isLeaving || setTimeout(() => isLeaving || cluster.fork(), 1_000))
   for (const signal of ['SIGINT', 'SIGTERM']) {
     process.once(signal, () => {
       isLeaving = true
-      cluster.disconnect()
+      // `cluster.disconnect()` would wait for the slowest client
+      for (const worker of Object.values(cluster.workers)) worker.process.kill()
     })
   }
 }
@@ -40,7 +42,9 @@ async function serve() {
   server.listen(Number(WEB_PORT), '127.0.0.1', () => console.log(`process ${process.pid} is up`))
 
   for (const event of ['SIGINT', 'SIGTERM', 'disconnect']) {
-    process.once(event, async () => {
+    process.on(event, async () => {
+      // a stopped peer cannot count
+      server.close().closeAllConnections()
       await peer.stop()
       process.exit()
     })

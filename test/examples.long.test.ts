@@ -1,11 +1,18 @@
+import { createHash } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
-import { readFile, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { compileFunction } from 'node:vm'
 import { crc32, deflateSync } from 'node:zlib'
+import type { Store } from 'express-rate-limit'
 import t, { type Test } from 'tap'
 import { decode, encode, shrink } from '../examples/thumbnails/png.js'
+import { Telepathine } from '../lib/index.js'
+import { Dispatcher } from '../lib/work/index.js'
+import { answerOf, clientOn, longPattern, overTCP, serviceOn } from './fixtures/nestservice.js'
 import { Newcomer } from './fixtures/newcomer.js'
 import type { Running } from './fixtures/newcomer.js'
+import { RawClient } from './fixtures/rawclient.js'
 import { freePorts, Script, scriptFile, sourceOf, top } from './fixtures/script.js'
 import { until } from './fixtures/until.js'
 
@@ -41,7 +48,8 @@ t.test('this file runs every example', async t => {
   const scripts = readdirSync(join(top, 'simulation/examples')).map(file => file.replace(/\.ts$/, ''))
   t.strictSame(scripts.sort(), Object.keys(examples).sort())
   t.strictSame(readdirSync(join(top, 'examples')).sort(), [
-    'cache.js', 'chat.js', 'counter.js', 'cron.js', 'nest', 'online.js', 'ratelimit.js', 'thumbnails', 'workers.js',
+    'cache.js', 'chat.js', 'counter.js', 'cron.js', 'nest', 'online.js', 'ratelimit.js', 'thumbnails', 'topics.js',
+    'workers.js',
   ])
 })
 
@@ -106,6 +114,11 @@ t.test('a chat line reaches the others, and those who join later', { timeout: 12
   t.ok(await ben.says(text => text.includes('Anna: hello')), ben.output)
   const carl = enter('Carl')
   t.ok(await carl.says(text => text.includes('Anna: hello')), carl.output)
+  anna.child.stdin?.write(`${'x'.repeat(9_000_000)}\nred\x1b[31m\n`)
+  t.ok(await anna.says(text => text.includes('not sent')), 'a line over the limit is reported')
+  t.ok(await ben.says(text => text.includes('Anna: red [31m')), 'control characters do not reach the terminal')
+  t.equal(await newcomer.start(`echo bye | node examples/chat.js Dora :${port}`).ended, 0)
+  t.ok(await ben.says(text => text.includes('Dora: bye')), 'a line from a pipe arrives')
   ben.child.stdin?.end()
   t.equal(await ben.ended, 0)
   t.ok(await anna.says(text => text.includes('* Ben is gone')), anna.output)
@@ -133,6 +146,9 @@ t.test('all pages of the counter show one number, and no click is lost', { timeo
   t.ok(await shows(second.page, 4), 'what the dead one had counted still counts')
   const again = await open(String(port), `:${port + 1}`)
   t.ok(await shows(again.page, 4), 'and it has not forgotten its own')
+  await mkdir(join(newcomer.folder, `counter-${port}.json.new`))
+  t.equal(await click(again.page), 503, 'a click that cannot be stored is refused')
+  t.ok(await shows(again.page, 4), 'and not counted')
 })
 
 /** Whether a page comes to show a number. */
@@ -179,6 +195,66 @@ t.test('the cron runs each time once while membership is stable', { timeout: 120
   t.equal(new Set(after).size, after.length, `once each: ${after.join(' ')}`)
 })
 
+/** Runs cron.js in virtual time, as the peers of these names. Returns the scheduled times of the jobs that ran. */
+async function cronRuns(env: object, names: string[], untilMs: number): Promise<{ runs: string[]; timers: number }> {
+  const source = exampleSource('cron.js').replaceAll(/^import .*/gm, '')
+  const timers: { at: number; run: () => void }[] = []
+  const listeners: ((who: string, time: number) => void)[] = []
+  const runs: string[] = []
+  let now = 0
+  for (const name of names) {
+    const peer = {
+      name, start: () => peer, ready: () => peer, joined: () => peer, on: () => peer,
+      livePeers: () => names.filter(other => other !== name),
+      know: (_: string, listener: (typeof listeners)[number]) => listeners.push(listener),
+      set: (_: string, time: number) => listeners.forEach(listener => listener(name, time)),
+    }
+    await evaluate<Promise<void>>(`(async () => {${source}})()`, {
+      createHash,
+      Telepathine: function () { return peer },
+      process: { argv: [], env, once: () => undefined },
+      console: { log: (line: string) => line.includes('done by') && runs.push(line.slice(0, 24)) },
+      Date: class extends Date { static override now = (): number => now },
+      setTimeout: (run: () => void, ms: number) => timers.push({ at: now + (ms >= 1 && ms < 2 ** 31 ? ms : 1), run }),
+    })
+  }
+  while (timers.length < 1_000) {
+    const next = timers.sort((a, b) => a.at - b.at).shift()!
+    if ((now = next.at) > untilMs) break
+    next.run()
+    await Promise.resolve()
+  }
+  return { runs, timers: timers.length }
+}
+
+t.test('the cron runs a job once with a period of 30 days, and with a patience of many periods', async t => {
+  const monthly = await cronRuns({ EVERY_SECONDS: 30 * 86_400 }, ['a'], 31 * 86_400_000)
+  t.strictSame(monthly, { runs: ['1970-01-31T00:00:00.000Z'], timers: 0 })
+  const { runs } = await cronRuns({ EVERY_SECONDS: 1, PATIENCE_SECONDS: 60 }, ['a', 'b'], 100_000)
+  t.strictSame([runs.length, new Set(runs).size], [100, 100])
+  await t.rejects(cronRuns({ EVERY_SECONDS: '5s' }, ['a'], 1), /EVERY_SECONDS/)
+})
+
+function exampleSource(file: string): string {
+  return readFileSync(join(top, 'examples', file), 'utf8')
+}
+
+function evaluate<T>(expression: string, globals: object = {}): T {
+  return compileFunction(`return ${expression}`, Object.keys(globals))(...Object.values(globals)) as T
+}
+
+/** The class or function of a recipe, as a reader would copy it. */
+function copied<T>(file: string, name: string, globals?: object): T {
+  return evaluate<T>(new RegExp(`^(class|function) ${name}\\b[^]*?^}`, 'm').exec(exampleSource(file))![0], globals)
+}
+
+/** A peer in this process that has joined the others. */
+async function member(t: Test, ...seeds: Telepathine[]): Promise<[Telepathine, Dispatcher]> {
+  const peer = await new Telepathine(0, seeds.map(({ name }) => name)).start().joined()
+  t.teardown(() => peer.stop())
+  return [peer, new Dispatcher(peer)]
+}
+
 /** Starts a recipe twice, each with a web server on its port, and returns the addresses. */
 async function startTwo(t: Test, file: string, packages: string[] = []): Promise<[Running, Running, string[]]> {
   const newcomer = await Newcomer.create(t)
@@ -192,22 +268,48 @@ async function startTwo(t: Test, file: string, packages: string[] = []): Promise
   return [first, second, [`http://127.0.0.1:${port}/`, `http://127.0.0.1:${port + 1}/`]]
 }
 
+/** The lines that a page of online.js shows. */
+function visitorsOn(page: RawClient): string[] {
+  const visitors = [...new Map(page.events<[string, string[]][]>().flat())]
+  return visitors.filter(([, at]) => at.length > 0).map(([name, at]) => `${name} at ${at.join(', ')}`).sort()
+}
+
 t.test('the page of visitors names the server of each, and none of a dead one', { timeout: 120_000 }, async t => {
-  const [first, , [one, other]] = await startTwo(t, 'online.js')
-  const anna = new AbortController()
-  const visit = await fetch(`${one}live?name=anna`, { signal: anna.signal })
-  const page = await fetch(`${other}live?name=ben`)
-  const lists: string[][] = []
-  for await (const chunk of page.body ?? []) {
-    const text = Buffer.from(chunk as Uint8Array).toString()
-    for (const [, list = ''] of text.matchAll(/^data: (.*)$/gm)) lists.push(JSON.parse(list) as string[])
-    if (lists.at(-1)?.length === 2) first.child.kill('SIGKILL')
-    if (first.child.killed && lists.at(-1)?.length === 1) break
+  const [first, , [one = '', other = '']] = await startTwo(t, 'online.js')
+  RawClient.ask(t, one, 'GET /live?name=anna')
+  const page = RawClient.ask(t, other, 'GET /live?name=ben')
+  await until(() => visitorsOn(page).length === 2)
+  t.strictSame(visitorsOn(page), [`anna at ${new URL(one).host}`, `ben at ${new URL(other).host}`])
+  first.child.kill('SIGKILL')
+  await until(() => visitorsOn(page).length === 1, 60_000)
+  t.strictSame(visitorsOn(page), [`ben at ${new URL(other).host}`])
+})
+
+t.test('the page of visitors survives bad requests, and drops vanished visitors', { timeout: 120_000 }, async t => {
+  const [, , [url = '']] = await startTwo(t, 'online.js')
+  for (const name of ['', '%00', 'a%0Ab', 'x'.repeat(2_000)]) {
+    t.equal(await RawClient.ask(t, url, `GET /live?name=${name}`).status(), 400, name.slice(0, 9))
   }
-  const at = (url = ''): string => new URL(url).host
-  t.strictSame(lists.at(-2), [`anna at ${at(one)}`, `ben at ${at(other)}`])
-  t.strictSame(lists.at(-1), [`ben at ${at(other)}`])
-  await visit.body?.cancel().catch(() => undefined)
+  for (const target of ['GET //', 'GET //[', 'OPTIONS *', 'HEAD /live']) {
+    t.equal(await RawClient.ask(t, url, target).status(), 200, target)
+  }
+  const page = RawClient.ask(t, url, 'GET /live?name=%E0%A4%A')
+  const pipelined = RawClient.ask(t, url, 'GET /live?name=a', 'GET /live?name=b')
+  await until(() => visitorsOn(page).length === 3)
+  pipelined.socket.resetAndDestroy()
+  await until(() => visitorsOn(page).length === 1)
+})
+
+t.test('the death of a server costs each page a few bytes for each of its visitors', { timeout: 120_000 }, async t => {
+  const [first, , urls] = await startTwo(t, 'online.js')
+  const pages = Array.from({ length: 600 }, (_, i) => RawClient.ask(t, urls[i % 2]!, `GET /live?name=visitor${i}`))
+  const page = pages[1]!
+  await until(() => visitorsOn(page).length === 600, 60_000)
+  const before = page.socket.bytesRead
+  t.ok(before < 600 * 100, `${before} bytes for all arrivals`)
+  first.child.kill('SIGKILL')
+  await until(() => visitorsOn(page).length === 300, 60_000)
+  t.ok(page.socket.bytesRead - before < 300 * 100, `${page.socket.bytesRead - before} bytes for the kill`)
 })
 
 t.test('the cache computes a value once for all processes, until it is dropped', { timeout: 120_000 }, async t => {
@@ -230,6 +332,90 @@ t.test('the cache computes a value once for all processes, until it is dropped',
   t.not(fresh, price)
   t.equal(alsoFresh, fresh)
   t.equal(computed(), before + 1)
+})
+
+t.test('the cache answers 503 for a failed computation, and finishes requests at a stop', async t => {
+  const source = exampleSource('cache.js')
+    .replaceAll(/'(telepathine.*)'/g, (_, door: 'telepathine') => `'${sourceOf(door)}'`)
+    .replace('await sleep(1_000)', `if (product === 'bad') throw new Error('no database')\n$&`)
+  const port = await freePorts(1)
+  const script = new Script(t, await scriptFile(t, source.replace(`'9000'`, `'${port}'`)))
+  await until(() => script.stdout.includes('is up'))
+  t.equal((await fetch(`http://127.0.0.1:${port}/bad`)).status, 503)
+  const tea = fetch(`http://127.0.0.1:${port}/tea`)
+  await until(() => script.stdout.includes('price of tea'))
+  script.child.kill('SIGTERM')
+  t.match(await (await tea).text(), /^tea costs/)
+  t.equal((await tea).headers.get('content-type'), 'text/plain; charset=utf-8')
+  t.equal(await script.ended, 0)
+})
+
+interface Cache {
+  get(key: string, tags?: string[]): Promise<unknown>
+  drop(what: { key?: string; tag?: string }): Promise<unknown>
+}
+type CreateCache = (work: Dispatcher, name: string, compute: (key: string) => unknown, options?: object) => Cache
+
+t.test('the cache keeps a value for its lifetime, up to its size, and drops it by any of its tags', async t => {
+  const [, work] = await member(t)
+  let [now, computed] = [0, 0]
+  const createCache = copied<CreateCache>('cache.js', 'createCache', { performance: { now: () => now } })
+  const cache = createCache(work, 'cache', () => ++computed, { lifetimeMS: 30 * 86_400_000, entriesMax: 2 })
+  t.equal(await cache.get('a', ['old']), 1)
+  await new Promise(resolve => setTimeout(resolve, 2)) // behind a timer that has overflowed
+  t.equal(await cache.get('a', ['new']), 1)
+  await cache.drop({ tag: 'new' })
+  t.equal(await cache.get('a'), 2)
+  now += 30 * 86_400_000
+  t.equal(await cache.get('a'), 3)
+  const values = []
+  for (const key of ['b', 'a', 'c', 'b', 'a']) values.push(await cache.get(key))
+  t.strictSame(values, [4, 3, 5, 4, 6])
+})
+
+t.test('the cache answers for other keys while thousands wait for a slow one', { timeout: 20_000 }, async t => {
+  const [, work] = await member(t)
+  let finish: (value: string) => void
+  const slow = new Promise(resolve => (finish = resolve))
+  const cache = copied<CreateCache>('cache.js', 'createCache')(work, 'cache', key => (key === 'slow' ? slow : key))
+  const waiting = Promise.all(Array.from({ length: 3_000 }, () => cache.get('slow')))
+  t.equal(await cache.get('fast'), 'fast')
+  finish!('done')
+  t.strictSame(new Set(await waiting), new Set(['done']))
+})
+
+t.test('the store of the rate limit answers as the MemoryStore does, also with a window of 30 days', async t => {
+  const { MemoryStore } = await import('express-rate-limit')
+  const [peer, work] = await member(t)
+  const [, otherWork] = await member(t, peer)
+  let aheadMs = 0
+  const ClusterStore = copied<new (work: Dispatcher, name: string) => Required<Store>>('ratelimit.js', 'ClusterStore', {
+    Date: Object.assign(function (ms: number) { return new Date(ms) }, { now: () => Date.now() + aheadMs }),
+  })
+  const [one, other] = [new ClusterStore(work, 'month'), new ClusterStore(otherWork, 'month')]
+  const memory = new MemoryStore()
+  for (const store of [one, other]) await store.init({ windowMs: 30 * 86_400_000 } as never)
+  memory.init({ windowMs: 86_400_000 } as never)
+  for (const each of [work, otherWork]) await each.waitFor('month:reset', { count: 2, timeout: 5_000 })
+  const steps = [
+    'get', 'decrement', 'increment', 'increment', 'get', 'decrement', 'get', 'decrement', 'decrement', 'increment',
+    'resetKey', 'get', 'increment', 'resetAll', 'get', 'increment', 'increment',
+  ] as const
+  for (const key of ['127.0.0.1', '', '__proto__', 'x'.repeat(5_000), 42, undefined] as string[]) {
+    for (const [i, step] of steps.entries()) {
+      const [got, wanted] = [await (i % 2 === 0 ? one : other)[step](key), await memory[step](key)]
+      if (step === 'get' || step === 'increment') t.equal(got?.totalHits, wanted?.totalHits, `${i}: ${step}`)
+    }
+  }
+  const { resetTime } = await one.increment('anna')
+  aheadMs = 29 * 86_400_000
+  t.strictSame(await other.increment('anna'), { totalHits: 2, resetTime })
+  aheadMs = 30 * 86_400_000
+  t.equal(await one.get('anna'), undefined)
+  t.equal((await one.increment('anna')).totalHits, 1)
+  t.equal(one.prefix, 'month:')
+  for (const store of [one, other, memory]) await store.shutdown()
+  await until(() => work.workers('month').length === 0)
 })
 
 t.test('the rate limit counts the requests to all processes together', { timeout: 120_000 }, async t => {
@@ -256,6 +442,121 @@ t.test('the services of Nest exchange messages, streams and events', { timeout: 
   t.ok(await first.says(text => text.includes('has joined')), first.output)
 })
 
+t.test('the transport for Nest answers each message as its TCP transport does', { timeout: 120_000 }, async t => {
+  const [peer, work] = await member(t)
+  const [tcp] = [await overTCP(t), await serviceOn(t, peer, work)]
+  // the first message comes before the peer has started
+  const caller = new Telepathine(0, [peer.name]).start()
+  t.teardown(() => caller.stop())
+  const client = clientOn(caller, new Dispatcher(caller))
+  const messages: [unknown, unknown][] = [
+    ['echo', { at: new Date(0), missing: undefined, bytes: Buffer.from('a') }], ['echo', 0], [longPattern, 1], [7, 1],
+    ['context', 1], ['nothing', 1], ['empty', 1], ['falsy', 1], ['user', 1], ['count', 20_000], ['throw', 1],
+    ['refuse', 'no user'], ['refuse', { statusCode: 404, message: ['a', 'b'], code: 'ERR_BUSY', data: { id: 1 } }],
+  ]
+  for (const [pattern, data] of messages) {
+    const [got, wanted] = [await answerOf(client, pattern, data), await answerOf(tcp.client, pattern, data)]
+    t.equal(JSON.stringify(got), JSON.stringify(wanted), JSON.stringify(pattern).slice(0, 20))
+    if (pattern !== 'count') t.strictSame(got, wanted)
+  }
+  t.match(await answerOf(client, 'unknown', 1), { error: { code: 'ERR_NO_WORKER' } })
+  t.match(await answerOf(client, 'echo', 1n), { error: TypeError })
+})
+
+t.test('the transport for Nest delivers events as its TCP transport does, and only while it listens', async t => {
+  const [peer, work] = await member(t)
+  const [otherPeer, otherWork] = await member(t, peer)
+  const [tcp, own, other] = [await overTCP(t), await serviceOn(t, peer, work), await serviceOn(t, otherPeer, otherWork)]
+  const client = clientOn(peer, work)
+  for (const pattern of ['broken', 'made', 'note', 'user:1', 'user:*', 'unknown', 'last']) {
+    for (const each of [tcp.client, client]) each.emit(pattern, new Date(0))
+  }
+  for (const { log } of [tcp, own, other]) await until(() => log.includes('last'), 5_000)
+  for (const { log } of [own, other]) t.strictSame(log.map(String).sort(), tcp.log.map(String).sort())
+
+  const latePeer = new Telepathine(0, [peer.name])
+  t.teardown(() => latePeer.stop())
+  const late = await serviceOn(t, latePeer, new Dispatcher(latePeer))
+  await latePeer.start().joined()
+  await other.app.close()
+  const handled = other.log.length
+  let isHeard = false
+  otherPeer.hear('last', () => (isHeard = true))
+  client.emit('last', 1)
+  await until(() => isHeard && late.log.includes('last'))
+  t.equal(other.log.length, handled, 'a closed service handles nothing')
+  t.strictSame(late.log, ['last'], 'a new service handles no earlier event')
+  t.strictSame(await answerOf(clientOn(otherPeer, otherWork), 'echo', 1), { values: [1] }, 'the dispatcher goes on')
+})
+
+t.test('the transport for Nest holds thousands of streams, and ends each with its client', async t => {
+  const [peer, work] = await member(t)
+  const { log } = await serviceOn(t, peer, work)
+  const client = clientOn(...(await member(t, peer)))
+  let [values, errors] = [0, 0]
+  const observer = { next: () => values++, error: () => errors++ }
+  const streams = Array.from({ length: 3_000 }, () => client.send('endless', 1).subscribe(observer))
+  await until(() => values === 3_000)
+  streams[0]!.unsubscribe()
+  await until(() => log.length === 1)
+  client.close()
+  await until(() => log.length === 3_000)
+  t.equal(errors, 2_999)
+})
+
+interface Topics {
+  subscribe(topic: string, handler: (message: unknown) => unknown): () => void
+  publish(topic: string, message: unknown): Promise<void>
+}
+
+t.test('a message of a topic reaches its subscribers in order, and no other process', async t => {
+  const errors: unknown[] = []
+  const console = { error: (error: unknown) => errors.push(error) }
+  const createTopics = copied<(work: Dispatcher) => Topics>('topics.js', 'createTopics', { console })
+  const [peer, work] = await member(t)
+  const [[, farWork], [, idleWork]] = [await member(t, peer), await member(t, peer)]
+  const [near, far] = [createTopics(work), createTopics(farWork)]
+  createTopics(idleWork).subscribe('other', () => undefined)
+  await near.publish('news', 'a topic without subscribers is no error')
+  const [here, there]: [unknown[], unknown[]] = [[], []]
+  near.subscribe('news', message => here.push(message))
+  const endBroken = far.subscribe('news', () => { throw new Error('broken') })
+  const end = far.subscribe('news', message => there.push(message))
+  await work.waitFor('topic:news', { count: 2 })
+  const numbers = Array.from({ length: 3_000 }, (_, i) => i)
+  await Promise.all(numbers.map(n => near.publish('news', n)))
+  await until(() => there.length === 3_000)
+  t.strictSame([here.join(), there.join(), errors.length], [numbers.join(), numbers.join(), 3_000])
+  t.equal(idleWork.stats.served, 0)
+  for (const each of [endBroken, end, end]) each()
+  await near.publish('news', 'a subscriber that has just left is no error')
+  far.subscribe('news', message => there.push(message))
+  await until(async () => (await near.publish('news', 'again'), there.length > 3_000))
+  t.equal(there[3_000], 'again')
+  await t.rejects(near.publish('news', () => undefined), { code: 'ERR_VALUE' })
+})
+
+t.test('the server of topics survives bad requests, and drops a client that does not read', async t => {
+  const [, , [one = '', other = '']] = await startTwo(t, 'topics.js')
+  const post = async (body: string, topic = 'news'): Promise<number> =>
+    (await fetch(other + topic, { method: 'POST', body })).status
+  for (const target of ['GET /', 'GET //', `GET /${'x'.repeat(300)}`, 'OPTIONS *']) {
+    t.equal(await RawClient.ask(t, one, target).status(), 400, target.slice(0, 9))
+  }
+  t.equal(await RawClient.ask(t, one, 'PUT /news').status(), 405)
+  t.equal(await post('x'.repeat(70_000)), 413)
+  new RawClient(t, other, 'POST /news HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\nhalf').socket.end()
+  const [reader, slow] = [RawClient.ask(t, one, 'GET /news'), RawClient.ask(t, other, 'GET /large')]
+  await until(async () => (await post('a\n\ndata: b')) === 204 && reader.events().length > 0)
+  t.equal(reader.events()[0], 'a\n\ndata: b')
+  t.equal(await slow.status(), 200)
+  slow.socket.pause()
+  for (let i = 0; i < 100; i++) await post('\0'.repeat(65_536), 'large') // 39 MB as JSON
+  slow.socket.resume()
+  await until(() => slow.socket.closed)
+  t.equal(await post('the server goes on'), 204)
+})
+
 t.test('the workers form a cluster, and one that dies is replaced', { timeout: 120_000 }, async t => {
   const port = await freePorts(2)
   const newcomer = await Newcomer.create(t, { WEB_PORT: String(port), PORT: String(port + 1), WORKERS: '3' })
@@ -270,6 +571,8 @@ t.test('the workers form a cluster, and one that dies is replaced', { timeout: 1
   let answer = ''
   await until(async () => (answer = await visit()).includes(' of 3, '), 60_000)
   t.match(answer, /^process \d+ of 3, visit \d+$/m)
+  const slow = new RawClient(t, `http://127.0.0.1:${port}/`, 'GET / HTTP/1.1\r\nhost: a\r\n\r\nGET / HTTP/1.1\r\nho')
+  t.equal(await slow.status(), 200, 'a client that never finishes its second request does not delay the end')
   workers.child.kill('SIGTERM')
   t.equal(await workers.ended, 0, workers.output)
 })
@@ -300,6 +603,13 @@ t.test('the workers of a thumbnail farm end with it', { timeout: 120_000 }, asyn
   t.equal(await farm.ended, null, 'no worker keeps the output open')
 })
 
+t.test('a worker of the farm ends if its farm is gone before it has started', { timeout: 30_000 }, async t => {
+  const newcomer = await Newcomer.create(t)
+  await newcomer.bring('examples')
+  const farm = `require('node:child_process').fork('examples/thumbnails/worker.js', { execArgv: [] }); process.exit()`
+  t.equal(await newcomer.start(`node -e "${farm}"`).ended, 0, 'no worker keeps the output open')
+})
+
 t.test('a written PNG can be read with every filter and colour type', async t => {
   const picture = { width: 3, height: 2, data: Buffer.from(Array.from({ length: 24 }, (_, i) => (i * 83) % 256)) }
   t.strictSame(decode(encode(picture)), picture)
@@ -319,6 +629,7 @@ t.test('a written PNG can be read with every filter and colour type', async t =>
   t.equal(two.data.toString('hex'), '01020307040506ff', 'palette')
   t.throws(() => decode(png(1, 1, 3, Buffer.from('0009', 'hex'), palette)), /palette/)
   t.throws(() => decode(png(5, 5, 2, Buffer.from('00', 'hex'))), /ends too early/)
+  t.throws(() => decode(png(0, 1, 2, Buffer.from('00', 'hex'))), /without pixels/)
   const damaged = encode(picture)
   damaged[40]! ^= 1
   t.throws(() => decode(damaged), /damaged/)

@@ -49,7 +49,7 @@ await peer.stop()
 /** Returns the names of all pictures in a folder. Creates samples if there are none. */
 async function find(folder) {
   await mkdir(folder, { recursive: true })
-  const names = (await readdir(folder)).filter((name) => name.endsWith('.png'))
+  const names = (await readdir(folder)).filter((name) => /\.png$/i.test(name))
   if (names.length > 0) return names
   const made = Array.from({ length: 12 }, (_, i) => `sample-${i + 1}.png`)
   for (const [i, name] of made.entries()) await writeFile(join(folder, name), encode(sample(i)))

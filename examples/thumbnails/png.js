@@ -21,6 +21,7 @@ export function decode(bytes) {
   if (depth !== 8 || channels === undefined || interlaced !== 0) {
     throw new TypeError(`${depth} bits, colour type ${colour}, interlace ${interlaced}: only 8 bits, not interlaced`)
   }
+  if (width === 0 || height === 0) throw new TypeError('a PNG without pixels')
   if (width * height > pixelsMax) throw new RangeError(`${width} x ${height} pixels are too many`)
   const packed = Buffer.concat(chunks.filter(({ type }) => type === 'IDAT').map(({ data }) => data))
   const stride = width * channels

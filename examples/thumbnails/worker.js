@@ -15,11 +15,11 @@ work.serve('thumbnail', ({ picture, size }) => {
   return { bytes: encode(shrink(decode(picture), size)), by: peer.name }
 }, { concurrency: 1 })
 
-// a worker that farm.js has started also ends with it: then its channel to the farm disconnects
-for (const event of ['SIGINT', 'SIGTERM', 'disconnect']) {
-  process.once(event, async () => {
-    await work.stop()
-    await peer.stop()
-    process.exit()
-  })
+async function stop() {
+  await work.stop()
+  await peer.stop()
+  process.exit()
 }
+// a worker that farm.js has started also ends with it: then its channel to the farm disconnects
+for (const event of ['SIGINT', 'SIGTERM', 'disconnect']) process.once(event, stop)
+if (process.connected === false) await stop()
