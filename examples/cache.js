@@ -66,8 +66,10 @@ await joined
 console.log(`${peer.name} is up`)
 
 async function stop() {
-  // requests under way still need the peer
+  // requests under way still need the peer, and a busy connection must not bring new ones for ever
+  server.prependListener('request', (request, response) => response.setHeader('connection', 'close'))
   await Promise.race([new Promise((closed) => server.close(closed)), sleep(5_000)])
+  server.closeAllConnections()
   await work.stop({ grace: 5_000 })
   await peer.stop()
   process.exit()

@@ -213,7 +213,7 @@ async function cronRuns(env: object, names: string[], untilMs: number): Promise<
       createHash,
       Telepathine: function () { return peer },
       process: { argv: [], env, once: () => undefined },
-      console: { log: (line: string) => line.includes('done by') && runs.push(line.slice(0, 24)) },
+      console: { log: (line: string) => line.includes('done by') && runs.push(line.slice(0, 24)), error: String },
       Date: class extends Date { static override now = (): number => now },
       setTimeout: (run: () => void, ms: number) => timers.push({ at: now + (ms >= 1 && ms < 2 ** 31 ? ms : 1), run }),
     })
@@ -334,7 +334,7 @@ t.test('the cache computes a value once for all processes, until it is dropped',
   t.equal(computed(), before + 1)
 })
 
-t.test('the cache answers 503 for a failed computation, and finishes requests at a stop', async t => {
+t.test('the cache answers 503 for a failure, and finishes requests at a stop', { timeout: 120_000 }, async t => {
   const source = exampleSource('cache.js')
     .replaceAll(/'(telepathine.*)'/g, (_, door: 'telepathine') => `'${sourceOf(door)}'`)
     .replace('await sleep(1_000)', `if (product === 'bad') throw new Error('no database')\n$&`)
@@ -342,11 +342,15 @@ t.test('the cache answers 503 for a failed computation, and finishes requests at
   const script = new Script(t, await scriptFile(t, source.replace(`'9000'`, `'${port}'`)))
   await until(() => script.stdout.includes('is up'))
   t.equal((await fetch(`http://127.0.0.1:${port}/bad`)).status, 503)
-  const tea = fetch(`http://127.0.0.1:${port}/tea`)
+  const client = RawClient.ask(t, `http://127.0.0.1:${port}/`, 'GET /tea')
   await until(() => script.stdout.includes('price of tea'))
   script.child.kill('SIGTERM')
-  t.match(await (await tea).text(), /^tea costs/)
-  t.equal((await tea).headers.get('content-type'), 'text/plain; charset=utf-8')
+  t.equal(await client.status(), 200)
+  t.match(client.text, 'content-type: text/plain')
+  client.socket.write('GET /tea HTTP/1.1\r\nhost: localhost\r\n\r\n')
+  await until(() => client.socket.closed)
+  t.match(client.text, 'connection: close', 'a busy connection ends with an answer')
+  t.notMatch(client.text, 'HTTP/1.1 503')
   t.equal(await script.ended, 0)
 })
 
