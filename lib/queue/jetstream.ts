@@ -53,9 +53,7 @@ import { Leases } from './jetstream/leases.js'
 import { Leftovers } from './jetstream/leftovers.js'
 import { StreamLocks } from './jetstream/locks.js'
 import { StreamRecords } from './jetstream/records.js'
-import {
-  Messages, noneBefore, persist, persistMs, type StoreCondition, type StoredMessage, type StreamKind, tryMs,
-} from './jetstream/messages.js'
+import { Messages, noneBefore, persist, persistMs, type StoredMessage, tryMs } from './jetstream/messages.js'
 import { StreamRules } from './jetstream/rules.js'
 import { decodeName, encodeName, Streams } from './jetstream/streams.js'
 import { parseUrl, withoutLogin } from './jetstream/url.js'
@@ -190,16 +188,16 @@ export class JetStreamEngine implements Engine {
       ...(delayMs > 0 && { Due: String(Date.now() + delayMs) }),
     }
     const subject = ['job', encodeName(service), token]
-    if (!isKeyed) return void await this.#publish(subject, bytes, headers, { id: token })
+    if (!isKeyed) return void await this.#messages.publish(subject, bytes, headers, { id: token })
     let leftover: StoredMessage | undefined
     // the stream refuses a second job with the same key, but only until the first one is done
     for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
       if (tries === triesMax) throw new TelepathineError('ERR_QUEUE', `JetStream keeps refusing the job ${token}`)
-      if (await this.#publish(subject, bytes, headers, { lastSubjectSequence: leftover?.seq ?? 0 }) > 0) {
+      if (await this.#messages.publish(subject, bytes, headers, { lastSubjectSequence: leftover?.seq ?? 0 }) > 0) {
         if (leftover !== undefined) await this.#messages.remove('jobs', leftover.seq)
         return
       }
-      leftover = await this.#last('jobs', ...subject)
+      leftover = await this.#messages.last('jobs', ...subject)
       if (leftover !== undefined && !(await this.#leftovers.isAcknowledged(leftover))) return
     }
   }
@@ -227,7 +225,7 @@ export class JetStreamEngine implements Engine {
   async outcome(token: string): Promise<Uint8Array | undefined> {
     const [known, letter] = await Promise.all([
       this.#finalOutcome(token),
-      this.#last('dead', 'dead', '*', token),
+      this.#messages.last('dead', 'dead', '*', token),
     ])
     return known === undefined ? letter && decodeDeadLetter(letter.data)?.outcome : known.data
   }
@@ -273,13 +271,13 @@ export class JetStreamEngine implements Engine {
   }
 
   async revive(token: string): Promise<boolean> {
-    const message = await this.#last('dead', 'dead', '*', token)
+    const message = await this.#messages.last('dead', 'dead', '*', token)
     const letter = message && decodeDeadLetter(message.data)
     if (message === undefined || letter === undefined) return false
     const service = message.subject.split('.').at(-2) as string
     const subject = ['job', service, token]
     const [copy, known] = await Promise.all([
-      this.#last('jobs', ...subject), this.#finalOutcome(token),
+      this.#messages.last('jobs', ...subject), this.#finalOutcome(token),
     ])
     // it was cancelled or discarded, by a process that did not get to remove it
     if (known?.headers.has('Final')) return this.#messages.remove('dead', message.seq).then(() => false)
@@ -288,16 +286,16 @@ export class JetStreamEngine implements Engine {
     if (isBuried) await this.#messages.remove('jobs', copy.seq)
     // a doubtful delivery of the revived job would be taken for done
     if (known !== undefined) await this.#messages.remove('outcomes', known.seq)
-    await this.#publish(subject, letter.job, { Revived: String(message.seq) }, { lastSubjectSequence: 0 })
+    await this.#messages.publish(subject, letter.job, { Revived: String(message.seq) }, { lastSubjectSequence: 0 })
     // false if the job was buried again meanwhile, which replaced the dead letter
     await this.#messages.remove('dead', message.seq)
     return true
   }
 
   async discard(token: string, outcome: Uint8Array): Promise<boolean> {
-    const letter = await this.#last('dead', 'dead', '*', token)
+    const letter = await this.#messages.last('dead', 'dead', '*', token)
     if (letter === undefined) return false
-    await this.#publish(['outcome', token], outcome, finalHeaders, noneBefore)
+    await this.#messages.publish(['outcome', token], outcome, finalHeaders, noneBefore)
     await this.#waits.passFailure({ token, bytes: decodeDeadLetter(letter.data)?.job ?? letter.data })
     return this.#messages.remove('dead', letter.seq)
   }
@@ -306,7 +304,7 @@ export class JetStreamEngine implements Engine {
     const job = await this.#unfinished(token)
     if (job === undefined) return undefined
     const isOpen = (await this.outcome(token)) === undefined
-    if (isOpen) await this.#publish(['outcome', token], outcome, finalHeaders, noneBefore)
+    if (isOpen) await this.#messages.publish(['outcome', token], outcome, finalHeaders, noneBefore)
     // the first outcome counts. It may be that of an earlier try, which did not get to the rest
     const known = await this.#finalOutcome(token)
     if (known?.headers.has('Final') !== true) return undefined
@@ -315,7 +313,7 @@ export class JetStreamEngine implements Engine {
     await this.#messages.remove('jobs', job.seq)
     this.#deliveries.purgeHops(job.seq)
     // its worker may have buried it just before
-    const letter = await this.#last('dead', 'dead', '*', token)
+    const letter = await this.#messages.last('dead', 'dead', '*', token)
     if (letter !== undefined) await this.#messages.remove('dead', letter.seq)
     return isOpen ? job.data : undefined
   }
@@ -338,7 +336,7 @@ export class JetStreamEngine implements Engine {
     // the first piece is written last: if it exists, all others do
     for (let at = count - 1; at >= 0; at--) {
       const piece = bytes.subarray(at * pieceBytes, (at + 1) * pieceBytes)
-      await this.#publish([expires ? 'fading' : 'blob', id, String(at)], piece, { Count: String(count) })
+      await this.#messages.publish([expires ? 'fading' : 'blob', id, String(at)], piece, { Count: String(count) })
     }
   }
 
@@ -346,7 +344,7 @@ export class JetStreamEngine implements Engine {
     for (const [stream, kind] of [['blobs', 'blob'], ['outcomes', 'fading']] as const) {
       const pieces: Uint8Array[] = []
       for (let at = 0, count = 1; at < count; at++) {
-        const piece = await this.#last(stream, kind, id, String(at))
+        const piece = await this.#messages.last(stream, kind, id, String(at))
         if (piece === undefined) break
         count = Number(piece.headers.get('Count'))
         pieces.push(piece.data)
@@ -378,24 +376,13 @@ export class JetStreamEngine implements Engine {
   // ---- the server
 
   #finalOutcome(token: string): Promise<StoredMessage | undefined> {
-    return this.#last('outcomes', 'outcome', token)
+    return this.#messages.last('outcomes', 'outcome', token)
   }
 
   /** A job that waits or runs. */
   async #unfinished(token: string): Promise<StoredMessage | undefined> {
-    const job = await this.#last('jobs', 'job', '*', token)
+    const job = await this.#messages.last('jobs', 'job', '*', token)
     return job === undefined || await this.#leftovers.isAcknowledged(job) ? undefined : job
-  }
-
-  #publish(
-    subject: readonly string[], bytes: Uint8Array, headers?: Readonly<Record<string, string>>,
-    condition?: StoreCondition,
-  ): Promise<number> {
-    return this.#messages.publish(this.#messages.subject(...subject), bytes, headers, condition)
-  }
-
-  #last(kind: StreamKind, ...subject: readonly string[]): Promise<StoredMessage | undefined> {
-    return this.#messages.last(kind, this.#messages.subject(...subject))
   }
 
   /** Finds the jobs from before the server's start. Resolves when the stream for leases exists again. */

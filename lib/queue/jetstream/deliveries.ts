@@ -8,9 +8,7 @@ import { encodeDeadLetter, settled } from '../remote.js'
 import { StreamConsumer } from './consumer.js'
 import { DoubtfulJobs } from './doubtfuljobs.js'
 import type { Leases } from './leases.js'
-import {
-  type Messages, noneBefore, type StoreCondition, type StoredMessage, type StreamKind, tryMs,
-} from './messages.js'
+import { type Messages, noneBefore, tryMs } from './messages.js'
 import { nanos } from './puller.js'
 import type { StreamRules } from './rules.js'
 import { ackWaitMs, encodeName, type Streams } from './streams.js'
@@ -138,7 +136,7 @@ export class StreamDeliveries {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
     const { token } = delivery
-    if (!(await this.#isSettled(delivery))) await this.#publish(['outcome', token], outcome, {}, noneBefore)
+    if (!(await this.#isSettled(delivery))) await this.#messages.publish(['outcome', token], outcome, {}, noneBefore)
     if (!isSuccess(outcome)) await this.#parts.waits.passFailure(delivery)
     this.#settle(delivery)
   }
@@ -160,11 +158,12 @@ export class StreamDeliveries {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
     const { token } = delivery
-    const isFinal = async (): Promise<boolean> => (await this.#last('outcomes', 'outcome', token)) !== undefined
+    const isFinal = async (): Promise<boolean> =>
+      (await this.#messages.last('outcomes', 'outcome', token)) !== undefined
     if (!(await this.#isSettled(delivery)) && !(await isFinal())) {
       const subject = ['dead', encodeName(delivery.service), delivery.token]
       const headers = { Job: String(delivery.sequence) }
-      const sequence = await this.#publish(subject, encodeDeadLetter(outcome, delivery.bytes), headers)
+      const sequence = await this.#messages.publish(subject, encodeDeadLetter(outcome, delivery.bytes), headers)
       // it was cancelled meanwhile
       if (await isFinal()) await this.#messages.remove('dead', sequence)
     }
@@ -332,13 +331,13 @@ export class StreamDeliveries {
 
   /** Removes the dead letter of a revived job if `revive` was interrupted. It would count as the job's outcome. */
   async #completeRevival(token: string, letterSequence: number): Promise<void> {
-    const letter = await this.#last('dead', 'dead', '*', token)
+    const letter = await this.#messages.last('dead', 'dead', '*', token)
     if (letter?.seq === letterSequence) await this.#messages.remove('dead', letterSequence)
   }
 
   /** Whether the stream still has this job, which means that no process has acknowledged it. */
   async #isInStream({ service, token, sequence }: StreamDelivery): Promise<boolean> {
-    const last = await this.#last('jobs', 'job', encodeName(service), token)
+    const last = await this.#messages.last('jobs', 'job', encodeName(service), token)
     return last?.seq === sequence
   }
 
@@ -368,7 +367,7 @@ export class StreamDeliveries {
   async #storeHops(delivery: StreamDelivery, isParked: boolean): Promise<void> {
     const { sequence, hops, tried, hopsStored } = delivery
     const bytes = Buffer.from(`${hops + (isParked ? 1 : 0)} ${tried}`)
-    const store = (): Promise<number> => this.#publish(['hops', String(sequence)], bytes)
+    const store = (): Promise<number> => this.#messages.publish(['hops', String(sequence)], bytes)
     const stored = hopsStored === undefined ? store() : hopsStored.then(store)
     delivery.hopsStored = stored.catch(() => undefined)
     // after an error it may be either
@@ -383,7 +382,7 @@ export class StreamDeliveries {
   }
 
   async #readHops(delivery: StreamDelivery): Promise<void> {
-    const stored = await this.#last('hops', 'hops', String(delivery.sequence))
+    const stored = await this.#messages.last('hops', 'hops', String(delivery.sequence))
     if (stored === undefined) return
     const [hops = 0, tried = 0] = new TextDecoder().decode(stored.data).split(' ').map(Number)
     Object.assign(delivery, { hops, tried, hopsStored: Promise.resolve() })
@@ -391,17 +390,6 @@ export class StreamDeliveries {
 
   #extend(): void {
     for (const { reply } of this.#held.values()) this.#messages.send(reply, '+WPI')
-  }
-
-  #publish(
-    subject: readonly string[], bytes: Uint8Array, headers?: Readonly<Record<string, string>>,
-    condition?: StoreCondition,
-  ): Promise<number> {
-    return this.#messages.publish(this.#messages.subject(...subject), bytes, headers, condition)
-  }
-
-  #last(kind: StreamKind, ...subject: readonly string[]): Promise<StoredMessage | undefined> {
-    return this.#messages.last(kind, this.#messages.subject(...subject))
   }
 }
 

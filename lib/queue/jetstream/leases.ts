@@ -116,7 +116,7 @@ export class Leases {
   /** Asks a process until it is gone or holds nothing. */
   async #check(subject: string, life: string): Promise<void> {
     try {
-      const lease = await this.#messages.last('leases', subject)
+      const lease = await this.#messages.lastOf('leases', subject)
       if (lease === undefined || lease.data.length === 0) return void this.#suspects.delete(subject)
       if (await this.#isGone(life)) {
         this.#suspects.delete(subject)

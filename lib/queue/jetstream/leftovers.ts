@@ -43,7 +43,7 @@ export class Leftovers {
     const messages = this.#messages
     const upTo = await lastBeforeStart
     if (upTo === 0) return
-    const started = await messages.last('leases', messages.subject('started'))
+    const started = await messages.last('leases', 'started')
     if (started?.headers.has(sweptHeader)) return
     for (const consumer of await this.#streams.consumersOf('jobs')) {
       for await (const job of this.#delivered(consumer, upTo)) {
@@ -76,9 +76,9 @@ export class Leftovers {
     const messages = this.#messages
     const [service = '', token = ''] = subject.split('.').slice(-2)
     const [latest, outcome, letter] = await Promise.all([
-      messages.last('jobs', subject),
-      messages.last('outcomes', messages.subject('outcome', token)),
-      messages.last('dead', messages.subject('dead', service, token)),
+      messages.last('jobs', 'job', service, token),
+      messages.last('outcomes', 'outcome', token),
+      messages.last('dead', 'dead', service, token),
     ])
     // a job that is being revived is later than its dead letter
     return outcome !== undefined || (latest?.seq ?? 0) > seq || Number(letter?.headers.get('Job')) >= seq

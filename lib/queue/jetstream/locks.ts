@@ -150,7 +150,7 @@ export class StreamLocks {
     const subject = this.#messages.subject('lock', '=time')
     try {
       await this.#messages.store(subject, new Uint8Array(0), {})
-      const { timestamp = '' } = (await this.#messages.last('locks', subject)) ?? {}
+      const { timestamp = '' } = (await this.#messages.lastOf('locks', subject)) ?? {}
       const readAt = performance.now()
       this.#serverTime = { offsetMs: Date.parse(timestamp) - readAt, readAt }
       return this.#serverTime.offsetMs

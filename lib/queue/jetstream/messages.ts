@@ -113,8 +113,10 @@ export class Messages {
 
   /** Resolves to the sequence number of the stored message; to 0 if the last one of its subject is not as expected. */
   publish(
-    subject: string, bytes: Uint8Array, headers: Readonly<Record<string, string>> = {}, condition: StoreCondition = {},
+    parts: readonly string[], bytes: Uint8Array, headers: Readonly<Record<string, string>> = {},
+    condition: StoreCondition = {},
   ): Promise<number> {
+    const subject = this.subject(...parts)
     const { lastSubjectSequence, id } = condition
     const allHeaders = { ...headers, ...(id !== undefined && { 'Nats-Msg-Id': id }) }
     return this.persist(() => this.store(subject, bytes, allHeaders, lastSubjectSequence).catch((error: unknown) => {
@@ -146,7 +148,12 @@ export class Messages {
   }
 
   /** The last message of a subject, which may have wildcards. */
-  last(kind: StreamKind, subject: string): Promise<StoredMessage | undefined> {
+  last(kind: StreamKind, ...parts: readonly string[]): Promise<StoredMessage | undefined> {
+    return this.lastOf(kind, this.subject(...parts))
+  }
+
+  /** Like {@link Messages.last}, for a whole subject. */
+  lastOf(kind: StreamKind, subject: string): Promise<StoredMessage | undefined> {
     const name = this.stream(kind)
     return this.persist(async () => {
       // replicas answer direct requests, too, but receive new messages a little later than their leader
@@ -214,7 +221,7 @@ export class Messages {
 
   /** The last message of a subject that counts; see {@link Messages.storeAfter}. */
   async current(kind: StreamKind, subject: string): Promise<CurrentMessage> {
-    const last = await this.last(kind, subject)
+    const last = await this.lastOf(kind, subject)
     if (last === undefined) return { seq: 0, data: undefined, last: 0 }
     const currentOf = ({ seq, data, timestamp }: StoredMessage | StoredMsg): CurrentMessage =>
       ({ seq, data, timestamp, last: last.seq })

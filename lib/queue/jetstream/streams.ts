@@ -91,14 +91,13 @@ export class Streams {
    * as well, so the first process that finds it empty stores the number in it.
    */
   async lastBeforeStart(): Promise<number> {
-    const subject = this.#messages.subject('started')
     try {
       await this.#prepareLeases()
       for (;;) {
-        const known = await this.#messages.last('leases', subject)
+        const known = await this.#messages.last('leases', 'started')
         if (known !== undefined) return Number(new TextDecoder().decode(known.data))
         const last = await this.#messages.lastSequence('jobs')
-        await this.#messages.publish(subject, Buffer.from(String(last)), {}, { lastSubjectSequence: 0 })
+        await this.#messages.publish(['started'], Buffer.from(String(last)), {}, { lastSubjectSequence: 0 })
       }
     } catch (error) {
       log('%O', error)

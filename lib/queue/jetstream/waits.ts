@@ -73,7 +73,7 @@ export class StreamWaits {
 
   async #check(id: string, links: readonly string[]): Promise<Readiness> {
     const { messages } = this.#parts
-    const failure = links.includes('failed') && await messages.last('after', messages.subject('after', 'failed', id))
+    const failure = links.includes('failed') && await messages.last('after', 'after', 'failed', id)
     if (failure) return { failed: new TextDecoder().decode(failure.data) }
     const tokens = links.filter((link) => link !== 'failed')
     for (let at = 0; at < tokens.length; at += requestsMax) {
@@ -100,13 +100,13 @@ export class StreamWaits {
   async #fateOf(token: string): Promise<Fate> {
     const { messages, isOpen } = this.#parts
     if (await isOpen(token)) return 'open'
-    const letter = await messages.last('dead', messages.subject('dead', '*', token))
+    const letter = await messages.last('dead', 'dead', '*', token)
     return (await this.#finalFateOf(token)) ?? (letter !== undefined ? 'dead' : await isOpen(token) ? 'open' : 'done')
   }
 
   async #finalFateOf(token: string): Promise<Fate | undefined> {
     const { messages } = this.#parts
-    const outcome = await messages.last('outcomes', messages.subject('outcome', token))
+    const outcome = await messages.last('outcomes', 'outcome', token)
     return outcome && (isSuccess(outcome.data) ? 'done' : 'failed')
   }
 
@@ -120,7 +120,7 @@ export class StreamWaits {
   async #store(what: string, id: string, bytes: Uint8Array): Promise<void> {
     const { messages, streams } = this.#parts
     await streams.use('after')
-    await messages.publish(messages.subject('after', what, id), bytes)
+    await messages.publish(['after', what, id], bytes)
   }
 }
 

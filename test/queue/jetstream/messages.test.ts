@@ -25,13 +25,13 @@ t.test('a request is repeated after temporary errors', async (t) => {
   // no leader, offline, storing another message three times, too many requests
   const codes = [10_008, 10_049, 10_118, 10_158, 10_163, 10_164, 10_167]
   const { nats, messages } = answering(t, ...codes.map(refusal))
-  await messages.publish('q.job.s.token', none, {}, { lastSubjectSequence: 0 })
+  await messages.publish(['job', 's', 'token'], none, {}, { lastSubjectSequence: 0 })
   t.equal(nats.requests.length, codes.length + 1)
 })
 
 t.test('a message counts as stored if its subject has one, as an earlier try may have succeeded', async (t) => {
   const { nats, messages } = answering(t, refusal(10_164), refusal(10_071))
-  await messages.publish('q.job.s.token', none, {}, { lastSubjectSequence: 0 })
+  await messages.publish(['job', 's', 'token'], none, {}, { lastSubjectSequence: 0 })
   t.equal(nats.requests.length, 2)
 })
 
@@ -52,7 +52,7 @@ t.test('a request outlasts two elections if there are replicas, and fails sooner
 
 t.test('a permanent error is reported at once', async (t) => {
   const { nats, messages } = answering(t, refusal(10_054))
-  await t.rejects(messages.publish('q.job.s.token', none), { code: 'ERR_QUEUE', message: /^JetStream: no$/ })
+  await t.rejects(messages.publish(['job', 's', 'token'], none), { code: 'ERR_QUEUE', message: /^JetStream: no$/ })
   t.equal(nats.requests.length, 1)
 })
 
@@ -60,6 +60,6 @@ t.test('missing streams are created, and the request is repeated', async (t) => 
   const { nats, messages } = answering(t, refusal(10_059), undefined)
   let restored = 0
   messages.restore = async () => void restored++
-  await messages.publish('q.job.s.token', none)
+  await messages.publish(['job', 's', 'token'], none)
   t.strictSame([nats.requests.length, restored], [3, 2])
 })
