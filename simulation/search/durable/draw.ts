@@ -3,7 +3,7 @@ import { happens, pick, seededRandom, shuffle, type Random } from '../../../lib/
 import { scheduleIds, type Command, type Fault, type Plan, type Step, type World } from './plan.js'
 
 const features = ['after', 'cancel', 'retry', 'pause', 'limit', 'schedule', 'lock'] as const
-const faults = ['crash', 'stop', 'stall', 'cut', 'away', 'fail', 'jump'] as const
+const faults = ['crash', 'stop', 'stall', 'cut', 'away', 'fail', 'jump', 'outage'] as const
 
 type Feature = (typeof features)[number]
 type FaultKind = (typeof faults)[number]
@@ -103,7 +103,7 @@ class Script {
     const command = this.#schedules.get(id) ?? {
       op: 'schedule',
       id,
-      everyMs: this.#oneOf(1_000, 3_000, 7_000),
+      everyMs: this.#oneOf(1_000, 3_000, 7_000, 20_000),
       missed: this.#oneOf('last', 'all', 'none'),
       overlap: this.#oneOf('allow', 'allow', 'skip'),
       takesMs: this.#oneOf(0, 100, 4_000),
@@ -116,7 +116,8 @@ class Script {
     const op = pick(this.#random, this.#faults)
     const ms = this.#oneOf(30, 1_000, 4_000, 15_000)
     if (op === undefined) return
-    if (op === 'fail') this.#add(machine, { op, ms, failures: this.#oneOf(0.05, 0.3, 0.8) })
+    if (op === 'outage') this.#outage(machine)
+    else if (op === 'fail') this.#add(machine, { op, ms, failures: this.#oneOf(0.05, 0.3, 0.8) })
     else if (op === 'jump') this.#add(machine, { op, ms, byMs: this.#oneOf(-dayMs, -4_000, 4_000, 30 * dayMs) })
     else if (op !== 'crash' && op !== 'stop') this.#add(machine, { op, ms })
     else {
@@ -124,6 +125,15 @@ class Script {
       this.#wait(this.#oneOf(0, 100, ms))
       if (happens(this.#random, 0.8)) this.#add(machine, { op: 'start' })
     }
+  }
+
+  /** Ends all processes, so that schedules miss their times. */
+  #outage(first: number): void {
+    const machines = Array.from({ length: this.#world.machines }, (_, machine) => machine)
+    for (const machine of machines) this.#add(machine, this.#oneOf<Fault>({ op: 'crash' }, { op: 'stop', grace: 200 }))
+    this.#wait(this.#oneOf(8_000, 15_000, 45_000))
+    for (const machine of this.#oneOf([first], machines)) this.#add(machine, { op: 'start' })
+    this.#wait(this.#oneOf(0, 4_000))
   }
 
   #add(machine: number, step: Command | Fault): void {

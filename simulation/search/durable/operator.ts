@@ -23,7 +23,7 @@ class Operator {
   readonly #sim: Simulation
   readonly #setting: Setting
   readonly #programs: Program[]
-  /** A peer without faults, which serves nothing and reads the outcomes. */
+  /** A peer without faults, which serves nothing, issues no scheduled jobs, and reads the outcomes. */
   readonly #observer: Dispatcher
   readonly #lastSeen = new Map<number, string>()
   /** What ends the present troubles, by kind and machine. */
@@ -45,6 +45,8 @@ class Operator {
     this.#programs = sim.peers.slice(0, -1).map((peer, machine) => new Program(this.#setting, machine, peer))
     const observer = sim.peers.at(-1) as Telepathine
     queue.of(observer).setFaults({})
+    // a peer without records runs no schedules, so times are missed while no program runs
+    Object.assign(queue.of(observer).engine, { records: undefined })
     this.#observer = new Dispatcher(observer, { queue })
     observer.every(lookMs, () => tokens.forEach((token, job) => this.#look(job, token)))
   }

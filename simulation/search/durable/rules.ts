@@ -11,6 +11,7 @@ export const rules = {
   pause: 'no job of a paused name is begun',
   limit: 'no more jobs of a name begin than its limit allows',
   times: 'a schedule gives a job for each of its times, and goes on after faults',
+  missed: 'a time at which no peer ran gets a job only as the option `missed` says',
   overlap: 'with overlap: skip, jobs of a schedule do not run at the same time',
   lock: 'a lock has one holder at a time, with a rising token',
   leader: 'without faults there is a leader',

@@ -18,7 +18,8 @@ const plan: Plan = {
     job(0), job(1, { delay: 5_000 }), job(2, { delay: 500 }), wait(10),
     job(3, { after: [0] }), { op: 'cancel', machine: 0, job: 1 }, wait(1_000),
     { op: 'pause', machine: 0, name: 'a' }, { op: 'limit', machine: 0, name: 'a', perSecond: 1 }, wait(10),
-    job(4), job(5), job(6), wait(1_000), { op: 'resume', machine: 0, name: 'a' },
+    job(4), job(5), job(6), wait(1_000), { op: 'resume', machine: 0, name: 'a' }, wait(5_000),
+    { op: 'crash', machine: 0 }, wait(20_000), { op: 'start', machine: 0 },
   ],
 }
 
@@ -39,10 +40,25 @@ const planted: Record<Rule, (history: History) => unknown> = {
   pause: (history) => moved(runOf(history, 4), -500),
   limit: (history) => moved(runOf(history, 6), -1_900) && moved(runOf(history, 5), -950),
   times: (history) => history.handlers.splice(history.handlers.indexOf(runsOf(history, 'tick')[1]!), 1),
+  missed: (history) => history.handlers.splice(history.handlers.indexOf(runsOf(history, 'tick')[4]!), 1),
   overlap: (history) => (runsOf(history, 'tock')[0]!.to += 4_000),
-  lock: (history) => (history.holds[0]!.to += 10_000),
+  lock: (history) => (history.holds[1]!.to += 10_000),
   leader: (history) => history.holds.splice(1),
 }
+
+t.test('a job for a missed time is a finding, unless the option allows it', async (t) => {
+  const history = await operate({
+    world: plan.world,
+    steps: [
+      { ...schedule, id: 'tick', overlap: 'allow' }, wait(1_000), { op: 'crash', machine: 0 }, wait(20_000),
+      { op: 'start', machine: 0 },
+    ],
+  })
+  for (const [missed, rules] of [['all', []], ['last', ['missed']], ['none', ['missed']]] as const) {
+    Object.assign(history.callsOf('schedule')[0]!.command, { missed })
+    t.strictSame(judge(plan.world, history).findings.map(({ rule }) => rule), rules, missed)
+  }
+})
 
 t.test('a right history has no finding, and each planted fault breaks its rule', async (t) => {
   const right = await operate(plan)
