@@ -93,6 +93,8 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   /** Jobs that this process stores or has just stored, without those whose outcomes it was notified of. */
   readonly #newTokens = new Set<string>()
   #storedTokens: string[] = []
+  /** Watched jobs whose outcomes were announced and are not read yet. */
+  #settledTokens: string[] = []
   #closed: Promise<void> | undefined
 
   constructor(host: EmbeddedHost, keepMs: number) {
@@ -327,7 +329,21 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
 
   #settled(token: string): void {
     this.#newTokens.delete(token)
-    for (const listener of this.#watches.get(token) ?? []) listener()
+    if (this.#watches.has(token) && this.#settledTokens.push(token) === 1) queueMicrotask(() => this.#reportSettled())
+  }
+
+  /** Reads the outcomes of one batch of notices together: a refresh costs more than a read. */
+  #reportSettled(): void {
+    const tokens = this.#settledTokens
+    this.#settledTokens = []
+    let outcomes: (Uint8Array | undefined)[] = []
+    try {
+      outcomes = this.#read(() => tokens.map((token) => this.#ledger.outcome(token)))
+    } catch (error) {
+      // each listener then reads its outcome itself
+      log('%O', error)
+    }
+    tokens.forEach((token, at) => this.#watches.get(token)?.forEach((listener) => listener(outcomes[at])))
   }
 
   /** Notices may have been missed: looks for jobs and locks, and has all watches look for their outcomes. */

@@ -471,7 +471,7 @@ export class Ledger {
     for (const [batch, { process, attempts, isChanged }] of this.#batches) {
       if (!isChanged) continue
       if (attempts.size === 0) this.#table.remove(['held', process, batch])
-      else this.#table.put(['held', process, batch], [...attempts].flat())
+      else this.#table.put(['held', process, batch], batchRow(attempts))
     }
     if (this.#expiring !== undefined) {
       const { at, tokens, blobs } = this.#expiring
@@ -616,6 +616,13 @@ export class Ledger {
     const range = { start: prefix, end: [...prefix, textMax], ...(limit < numberMax && { limit }) }
     return [...this.#table.getRange(range)] as { key: KeyPart[], value: unknown }[]
   }
+}
+
+/** A loop, as `flat()` takes many times as long. */
+function batchRow(attempts: ReadonlyMap<string, number>): BatchRow {
+  const row: (string | number)[] = []
+  attempts.forEach((attempt, token) => row.push(token, attempt))
+  return row
 }
 
 function isOutcome(row: JobRow | OutcomeRow): row is OutcomeRow {

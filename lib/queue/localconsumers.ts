@@ -113,7 +113,8 @@ export class LocalConsumers {
 
   /** Takes jobs that may begin, for consumers that may hold more. */
   look(): void {
-    if (this.#consumers.size === 0) return
+    // the others look when their take has ended, or a job is settled
+    if (![...this.#consumers].some(mayTake)) return
     try {
       this.#parts.read(() => this.#lookNow())
     } catch (error) {
@@ -129,7 +130,7 @@ export class LocalConsumers {
     // if due jobs are not taken now, a consumer looks again when it settles a job
     let lookAt = due > now ? due + 1 : Infinity
     for (const consumer of this.#consumers) {
-      if (consumer.isTaking || consumer.free <= 0 || !(due <= now || ledger.isReady(consumer.service))) continue
+      if (!mayTake(consumer) || !(due <= now || ledger.isReady(consumer.service))) continue
       const takeAt = due <= now ? now : this.#allowedAt(consumer, now)
       if (takeAt <= now) void this.#take(consumer)
       else lookAt = Math.min(lookAt, Math.ceil(takeAt), now + rulesLookMs)
@@ -277,8 +278,8 @@ export class LocalConsumers {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return Promise.resolve()
     const { consumer, held } = delivery
-    const settled = this.#parts.writer.write((...args) => {
-      settle(held, ...args)
+    const settled = this.#parts.writer.write((ledger, now, notices) => {
+      settle(held, ledger, now, notices)
       if (!delivery.isFree) delivery.consumer.free++
       delivery.isFree = true
     })
@@ -296,4 +297,8 @@ export class LocalConsumers {
       throw error
     })
   }
+}
+
+function mayTake({ isTaking, free }: LocalConsumer): boolean {
+  return !isTaking && free > 0
 }

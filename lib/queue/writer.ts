@@ -26,9 +26,12 @@ export interface Transactions {
 const freeListCode = -30_798
 
 interface PendingStep {
-  readonly run: Step<void>
-  readonly resolve: () => void
-  readonly reject: (error: TelepathineError) => void
+  readonly step: Step<unknown>
+  readonly resolve: (result: unknown) => void
+  readonly reject: (error: unknown) => void
+  hasThrown: boolean
+  /** What its last run returned or threw. */
+  result: unknown
 }
 
 /**
@@ -74,20 +77,7 @@ export class Writer {
 
   #add<T>(steps: PendingStep[], step: Step<T>): Promise<T> {
     return new Promise<T>((resolve, reject) => {
-      let settle: () => void
-      steps.push({
-        run: (...args) => {
-          try {
-            const result = step(...args)
-            settle = () => resolve(result)
-          } catch (error) {
-            // the other steps of the transaction succeed
-            settle = () => reject(error)
-          }
-        },
-        resolve: () => settle(),
-        reject,
-      })
+      steps.push({ step, resolve: resolve as PendingStep['resolve'], reject, hasThrown: false, result: undefined })
       this.#writing ??= new Promise((written) => this.#transactions.soon(() => void this.#writeAll().then(written)))
     })
   }
@@ -100,8 +90,10 @@ export class Writer {
       const notices = new Set<string>()
       let failure = await this.#transact(steps, notices)
       if (codeOf(failure?.cause) === freeListCode) failure = await this.#transact(steps, notices)
-      if (failure === undefined) for (const { resolve } of steps) resolve()
-      else for (const { reject } of steps) reject(failure)
+      for (const { resolve, reject, hasThrown, result } of steps) {
+        if (failure !== undefined || hasThrown) reject(failure ?? result)
+        else resolve(result)
+      }
       if (notices.size > 0) this.#notify(notices)
       // callers that were waiting now request their next steps, which share the next transaction
       await new Promise<void>((resolve) => this.#transactions.soon(resolve))
@@ -117,7 +109,7 @@ export class Writer {
         const now = this.#transactions.wall()
         notices.clear()
         this.#ledger.begin(now)
-        for (const step of steps) step.run(this.#ledger, now, notices)
+        for (const step of steps) run(step, this.#ledger, now, notices)
         this.#ledger.end()
       })
       return undefined
@@ -126,6 +118,17 @@ export class Writer {
       log('transaction: %O', cause)
       return new TelepathineError('ERR_QUEUE', `the queue cannot be written: ${String(cause)}`, { cause })
     }
+  }
+}
+
+/** Keeps the error of a step, so that the other steps of the transaction succeed. */
+function run(pending: PendingStep, ledger: Ledger, now: number, notices: Set<string>): void {
+  try {
+    pending.result = pending.step(ledger, now, notices)
+    pending.hasThrown = false
+  } catch (error) {
+    pending.result = error
+    pending.hasThrown = true
   }
 }
 

@@ -68,7 +68,7 @@ export class Consumers {
     const take = async (): Promise<EngineConsumer> => {
       if (consumer.isClosed) throw new TelepathineError('ERR_STOPPED', `${name} was withdrawn`)
       await store.engine.join(port.name)
-      return store.engine.consume(name, concurrency, (delivery) => void this.#take(consumer, delivery))
+      return store.engine.consume(name, concurrency, (delivery) => this.#take(consumer, delivery))
     }
     const consumer: Consumer = {
       service,
@@ -181,18 +181,18 @@ export class Consumers {
 
   // ---- one delivery: synchronous where possible, as each promise costs time at thousands of jobs a second
 
-  async #take(consumer: Consumer, delivery: Delivery): Promise<void> {
+  #take(consumer: Consumer, delivery: Delivery): void {
     try {
-      if (delivery.isDoubtful) {
-        await this.#takeDoubtful(consumer, delivery)
-      } else {
-        const settled = this.#admit(consumer, delivery)
-        if (settled !== undefined) await settled
-      }
+      const settled = delivery.isDoubtful ? this.#takeDoubtful(consumer, delivery) : this.#admit(consumer, delivery)
+      settled?.catch((error: unknown) => this.#giveBack(delivery, error))
     } catch (error) {
-      log('%s %s: %O', delivery.service, delivery.token, error)
-      void this.#parts.settlement.release(delivery)
+      this.#giveBack(delivery, error)
     }
+  }
+
+  #giveBack(delivery: Delivery, error: unknown): void {
+    log('%s %s: %O', delivery.service, delivery.token, error)
+    void this.#parts.settlement.release(delivery)
   }
 
   async #takeDoubtful(consumer: Consumer, delivery: Delivery): Promise<void> {

@@ -13,6 +13,8 @@ import { encodeRecord, type ErrorRecord, readRecord } from './record.js'
 const version = 1
 /** The version of jobs that a worker of release 1.0.0 must leave to others, as it would begin them too early. */
 const laterVersion = 2
+/** Position of a job's first predecessor among its fields. */
+const afterAt = 12
 /** Largest record of a job. */
 const recordBytesMax = 1 << 20
 /** Largest input or result within its record. A larger one is stored as a blob. */
@@ -81,17 +83,17 @@ export function encodeJob(job: JobRecord): Uint8Array {
 
 /** Undefined when the bytes are malformed or of a later release. */
 export function decodeJob(stored: Uint8Array): JobRecord | undefined {
-  const [from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, ...value] = fieldsOf(stored, laterVersion)
-  const input = readStoredValue(value)
+  const fields = fieldsOf(stored, laterVersion)
+  const [, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob, timeout] = fields
+  const input = readStoredValue(form, bytes, blob)
   if (input === undefined || typeof from !== 'string' || !isOptionalText(key)) return undefined
   if (!isCount(attempts) || !isCount(backoffMs) || typeof expiresAt !== 'number' || typeof enqueuedAt !== 'number') {
     return undefined
   }
   if (trace !== undefined && !(trace instanceof Uint8Array)) return undefined
-  const timeoutMs = isCount(value[3]) ? value[3] : undefined
-  const after = value.slice(4).map(String)
+  const timeoutMs = isCount(timeout) ? timeout : undefined
   const job = { from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, input, timeoutMs }
-  return after.length === 0 ? job : { ...job, after }
+  return fields.length > afterAt ? { ...job, after: fields.slice(afterAt).map(String) } : job
 }
 
 export function encodeOutcome(outcome: JobOutcome): Uint8Array {
@@ -108,10 +110,10 @@ export function encodeOutcome(outcome: JobOutcome): Uint8Array {
 
 /** Undefined when the bytes are malformed or of a later release. */
 export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
-  const [isDone, peer, attempt, ...rest] = fieldsOf(stored)
+  const [, isDone, peer, attempt, ...rest] = fieldsOf(stored)
   if (typeof peer !== 'string' || !isCount(attempt)) return undefined
   if (isDone === true) {
-    const result = readStoredValue(rest)
+    const result = readStoredValue(rest[0], rest[1], rest[2])
     return result && { isDone, peer, attempt, result }
   }
   const [code, message, record] = rest
@@ -141,14 +143,14 @@ export function jobError({ code, message, peer, record, attempt }: JobFailure): 
 function fieldsOf(stored: Uint8Array, latest = version): readonly unknown[] {
   try {
     const fields = decodeViews(stored)
-    if (Array.isArray(fields) && (fields[0] === version || fields[0] === latest)) return fields.slice(1)
+    if (Array.isArray(fields) && (fields[0] === version || fields[0] === latest)) return fields
   } catch {
     // malformed
   }
   return []
 }
 
-function readStoredValue([form, bytes, blob]: readonly unknown[]): StoredValue | undefined {
+function readStoredValue(form: unknown, bytes: unknown, blob: unknown): StoredValue | undefined {
   if (!forms.has(form) || !(bytes instanceof Uint8Array) || !isOptionalText(blob)) return undefined
   return { form: form as Form, bytes, blob }
 }

@@ -115,7 +115,8 @@ export class JobStore {
     const outcome = decodeOutcome(stored)
     if (outcome === undefined) throw new CallError('ERR_VALUE', `the outcome of job ${token} cannot be read`)
     if (!outcome.isDone) throw jobError(outcome)
-    return this.value(outcome.result)
+    const { result } = outcome
+    return decodeStoredValue(result, result.blob === undefined ? undefined : await this.blob(result))
   }
 }
 
