@@ -326,7 +326,8 @@ export class Telepathine extends Emitter {
    * Leaves the cluster, waits until the live peers have confirmed all own writes, and closes everything: sockets,
    * timers, streams. Emits `stop` and resolves when done. Other peers see `peer:stop` right after the last write.
    *
-   * Unconfirmed messages of Socket.IO servers go out first, within the same time limit. The peer runs until then.
+   * Unconfirmed messages of Socket.IO servers, servents and mappers go out first, within the same time limit. The peer
+   * runs until then.
    *
    * Own keys stay readable, and no other peer is known. `set`, `delete` and `say` throw `ERR_STOPPED` until the next
    * `start`. Handlers, own keys, seeds and repeated timers are kept for that.

@@ -91,6 +91,7 @@ export class Mapper {
     })
     this.#unobserve = this.#port.observe({
       started: () => this.#stalls.start(),
+      beforeStop: () => this.#pending.are('handed over') ? undefined : this.#pending.until('handed over', Infinity),
       stopping: () => {
         this.#stalls.stop()
         queueMicrotask(() => this.#peerStopped())
@@ -287,7 +288,7 @@ export class Mapper {
   #peerStopped(): void {
     const message = `${this.identity} was stopped`
     this.#courier.strandWaiting({ code: 'ERR_STOPPED', message })
-    this.#pending.endWait()
+    this.#pending.endWaits()
     const { size } = this.#offline
     if (size === 0 || this.#stopped !== undefined) return
     const remedy = 'start the peer again to send them, or call mapper.stop() to have each one reported'

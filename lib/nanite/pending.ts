@@ -17,8 +17,8 @@ export class PendingOrders {
   readonly #sizes = new Map<Job, number>()
   /** Orders on their way to an agent or the queue, which will run them without the mapper. */
   readonly #inTransit = new Set<Job>()
+  readonly #waits = new Set<{ readonly goal: Goal; end(): void }>()
   #bytes = 0
-  #wait: { readonly goal: Goal; end(): void } | undefined
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -52,27 +52,28 @@ export class PendingOrders {
   setInTransit(job: Job, isInTransit: boolean): void {
     if (isInTransit) this.#inTransit.add(job)
     else this.#inTransit.delete(job)
-    if (this.#wait !== undefined && this.are(this.#wait.goal)) this.endWait()
+    for (const wait of this.#waits) if (this.are(wait.goal)) wait.end()
   }
 
   are(goal: Goal): boolean {
     return (goal === 'complete' ? this.#sizes : this.#inTransit).size === 0
   }
 
-  /** Resolves when the goal is reached, or after `ms`. There is one wait at most. */
+  /** Resolves when the goal is reached, or after `ms`. */
   until(goal: Goal, ms: number): Promise<void> {
     return new Promise((resolve) => {
-      const cancelTimer = afterLong(this.#clock, ms, () => this.endWait())
       const end = (): void => {
         cancelTimer()
+        this.#waits.delete(wait)
         resolve()
       }
-      this.#wait = { goal, end }
+      const wait = { goal, end }
+      const cancelTimer = afterLong(this.#clock, ms, end)
+      this.#waits.add(wait)
     })
   }
 
-  endWait(): void {
-    this.#wait?.end()
-    this.#wait = undefined
+  endWaits(): void {
+    for (const wait of this.#waits) wait.end()
   }
 }

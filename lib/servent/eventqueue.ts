@@ -54,6 +54,11 @@ export class EventQueue {
     this.#isPeerGone = true
   }
 
+  /** Resolves when the present events are confirmed or reported, after 10 s at most. Undefined if there are none. */
+  flushed(): Promise<void> | undefined {
+    return this.#buffer.isEmpty ? undefined : this.#buffer.flushed(this.#parts.clock, closeMs)
+  }
+
   /** Resolves when each event is confirmed or reported, after 10 s at most. */
   async close(): Promise<void> {
     await this.#buffer.flushed(this.#parts.clock, closeMs)

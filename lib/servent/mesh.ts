@@ -95,7 +95,14 @@ export class ServentMesh {
     for (const seed of seeds) telepathine.addPeer(seed)
     await telepathine.start().ready()
     if (this.#isStopped) return
-    this.#off.push(this.#port.observe({ started: () => this.stalls.start(), stopping: () => this.stalls.stop() }))
+    this.#off.push(this.#port.observe({
+      started: () => this.stalls.start(),
+      beforeStop: () => {
+        const pending = [...this.#queues.values()].flatMap((queue) => queue.flushed() ?? [])
+        return pending.length === 0 ? undefined : Promise.all(pending)
+      },
+      stopping: () => this.stalls.stop(),
+    }))
     this.joinWait.begin([...seeds].filter((seed) => this.#isAwaited(seed)))
     this.#listen('peer:start', (name: string) => {
       this.joinWait.answered()

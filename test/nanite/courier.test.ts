@@ -188,3 +188,11 @@ t.test('a mapper that stood still for longer than agent_timeout keeps its agents
   await sim.run(25_000)
   t.equal(timeout.callCount, 0)
 })
+
+t.test('a peer that stops right after a burst hands over the pushes of its mapper', async (t) => {
+  const { cluster, sim, mapper, sent, lost } = await post(1, 1, oneAtATime)
+  for (const i of numbers(50)) mapper.push('/mail/send', i)
+  await cluster.peer(1).stop()
+  await sim.run(1_000)
+  t.strictSame([sent(), lost], [numbers(50), []])
+})

@@ -32,6 +32,14 @@ t.test('close delivers the events that were emitted before, also if listen follo
   t.strictSame(nodes.counts(), [1, 1])
 })
 
+t.test('a peer that stops right after a burst delivers the events of its servent', async (t) => {
+  const nodes = await Nodes.of(2)
+  const [heard, reported] = [heardBy(nodes.servent(1)), reportedBy(nodes.servent(0))]
+  for (const n of [1, 2, 3]) nodes.servent(0).broadcast('n', n, large)
+  await nodes.telepathine(0).stop()
+  t.strictSame([heard, reported], [[1, 2, 3], []])
+})
+
 t.test('an event whose listener closes the receiver is not reported as lost', async (t) => {
   const nodes = await Nodes.of(2)
   const reported = reportedBy(nodes.servent(0))
@@ -45,7 +53,10 @@ t.test('an event whose listener closes the receiver is not reported as lost', as
 for (const [when, end] of Object.entries<(nodes: Nodes) => unknown>({
   'the receiver dies': (nodes) => nodes.sim.crash(1),
   'the receiver stands still during close': (nodes) => [nodes.sim.pause(1, 60_000), nodes.servent(0).close()],
-  'the own peer stops': (nodes) => nodes.telepathine(0).stop(),
+  'the time of the own peer\'s stop runs out': (nodes) => {
+    nodes.sim.pause(1, 60_000)
+    return nodes.telepathine(0).stop({ timeoutMS: 200 }).catch(() => undefined)
+  },
 })) {
   t.test(`unconfirmed events are reported with their arguments when ${when}`, async (t) => {
     const nodes = await Nodes.of(2)
