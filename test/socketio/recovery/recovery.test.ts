@@ -1,0 +1,207 @@
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import t from 'tap'
+import { type Options, VirtualClient, VirtualCluster, type VirtualServer } from './fixtures/virtual.js'
+
+type Setup = [VirtualCluster, VirtualClient, VirtualServer, VirtualServer, VirtualServer]
+
+/** Three servers, and a client of the first that is in the room `red`. */
+async function setup(options: Options = {}): Promise<Setup> {
+  const cluster = new VirtualCluster(3, options)
+  await cluster.sim.run(1_000)
+  const client = await cluster.connect(cluster.servers[0]!)
+  await client.socket.join('red')
+  return [cluster, client, ...cluster.servers] as Setup
+}
+
+const lasting = (ms: number): Options => ({ connectionStateRecovery: { maxDisconnectionDuration: ms } })
+const outcome = ({ recovered, got }: VirtualClient): unknown[] | false => recovered && got
+
+t.test('a session that has recovered and was then disconnected recovers nowhere', async (t) => {
+  const [cluster, client, a, b] = await setup()
+  await cluster.drop(client)
+  t.ok((await cluster.connect(a, client)).recovered)
+  client.socket.disconnect()
+  a.io.to('red').emit('news', 'secret')
+  let checks = 0
+  b.io.use((_, next) => next(void checks++))
+  await cluster.connect(b, client)
+  t.strictSame([client.recovered, client.got, checks], [false, [0], 1])
+})
+
+t.test('only one of the servers that ask at once gets a session', async (t) => {
+  const [cluster, client, ...servers] = await setup()
+  await cluster.drop(client)
+  servers[0].io.emit('news', 1)
+  const twins = servers.map((server) => {
+    const twin = Object.assign(new VirtualClient(), { auth: { ...client.auth }, runs: [[]] })
+    twin.open(server)
+    return twin
+  })
+  await cluster.sim.run(6_000)
+  t.equal(twins.filter((twin) => twin.read().recovered).length, 1)
+})
+
+t.test('disconnectSockets, socketsJoin and socketsLeave apply to a client that is away', async (t) => {
+  const [cluster, client, a, b, c] = await setup()
+  await cluster.drop(client)
+  b.io.in('red').socketsJoin('blue')
+  b.io.socketsLeave('red')
+  b.io.to('red').emit('news', 'red')
+  b.io.to('blue').emit('news', 'blue')
+  t.strictSame(outcome(await cluster.connect(c, client)), [0, 'blue'])
+  await cluster.drop(client)
+  a.io.in('blue').disconnectSockets()
+  t.equal(outcome(await cluster.connect(b, client)), false)
+})
+
+t.test('a disconnection reaches a session at each moment of its move', async (t) => {
+  const [cluster, client, a, b, c] = await setup()
+  cluster.sim.network.set({ latencyMs: [1, 3] })
+  for (let ms = 0; ms < 12; ms++) {
+    await cluster.connect(a, client)
+    const { id } = client
+    await cluster.drop(client)
+    client.open(b)
+    await cluster.sim.run(ms)
+    c.io.in(id).disconnectSockets()
+    await cluster.sim.run(100)
+    t.notOk(b.io.sockets.sockets.has(id), `after ${ms} ms`)
+    await cluster.drop(client)
+    client.auth = {}
+  }
+})
+
+t.test('a client does not recover while the holder of its session cannot be reached', async (t) => {
+  const [cluster, client, , b] = await setup()
+  await cluster.drop(client)
+  cluster.sim.partition([0], [1, 2])
+  await cluster.connect(b, client)
+  t.strictSame([client.isConnected, client.recovered], [true, false])
+})
+
+t.test('a replay has the packets for the rooms of their time, as they were at their emit', async (t) => {
+  const [cluster, client, a, b] = await setup()
+  a.io.to('blue').emit('news', 'before the join')
+  a.io.to('red').emit('news', 'before the leave')
+  await client.socket.leave('red')
+  await client.socket.join('blue')
+  await cluster.drop(client)
+  for (const state = { n: 1 }; state.n < 3; state.n++) a.io.emit('news', state)
+  a.io.local.emit('news', 'local')
+  b.io.local.emit('news', 'local elsewhere')
+  a.io.except('blue').emit('news', 'for others')
+  t.strictSame(outcome(await cluster.connect(a, client)), [0, 'before the leave', { n: 1 }, { n: 2 }, 'local'])
+})
+
+t.test('a replay has the packets of a server without recovery', async (t) => {
+  const [cluster, client, , b] = await setup()
+  const emitter = cluster.add({ connectionStateRecovery: undefined as never })
+  await cluster.sim.run(1_000)
+  await cluster.drop(client)
+  emitter.io.emit('news', 1)
+  t.strictSame(outcome(await cluster.connect(b, client)), [0, 1])
+})
+
+t.test('packets that are sent while a middleware runs reach the recovered client', async (t) => {
+  const [cluster, client, a, b] = await setup({ connectionStateRecovery: { skipMiddlewares: false } })
+  b.io.use((_, next) => {
+    b.io.emit('news', 2)
+    next()
+  })
+  b.io.on('connection', (socket) => socket.emit('news', 3))
+  await cluster.drop(client)
+  a.io.emit('news', 1)
+  t.strictSame(outcome(await cluster.connect(b, client)), [0, 1, 2, 3])
+})
+
+t.test('a client that may have buffered a part of a replay does not recover', async (t) => {
+  const [cluster, client, a, b] = await setup()
+  await cluster.drop(client)
+  a.io.emit('news', 1)
+  client.open(b)
+  await cluster.sim.run(100)
+  await cluster.drop(client.read(1))
+  t.equal(outcome(await cluster.connect(a, client)), false)
+})
+
+t.test('a client recovers before its server has noticed the loss of the connection', async (t) => {
+  const [cluster, client, a, b] = await setup()
+  client.drop({ isNoticed: false })
+  a.io.to('red').emit('news', 1)
+  t.strictSame(outcome(await cluster.connect(b, client)), [0, 1])
+  t.equal(a.io.sockets.sockets.size, 0)
+})
+
+t.test('a client recovers after a quiet time, and only within the duration', async (t) => {
+  const [cluster, client, a, b] = await setup({ ...lasting(1_000), pingInterval: 500, pingTimeout: 500 })
+  await cluster.sim.run(11_000)
+  await cluster.drop(client)
+  t.ok((await cluster.connect(b, client)).recovered)
+  await cluster.drop(client)
+  await cluster.sim.run(1_000)
+  t.notOk((await cluster.connect(a, client)).recovered)
+})
+
+t.test('a client recovers at a server that has not met the others yet', async (t) => {
+  const [cluster, client, a] = await setup()
+  await cluster.drop(client)
+  a.io.emit('news', 1)
+  t.strictSame(outcome(await cluster.connect(cluster.add(), client)), [0, 1])
+})
+
+t.test('sessions pass from each server that closes or stops to the next', async (t) => {
+  const [cluster, client, a, b, c] = await setup()
+  client.socket.data = { name: 'x' }
+  a.io.emit('news', 1)
+  client.drop({ isNoticed: false })
+  await cluster.finish(Promise.all([a.io.close(), c.io.close()]))
+  const d = cluster.add()
+  await cluster.sim.run(1_000)
+  b.io.to('red').emit('news', 2)
+  await cluster.finish(b.peer.stop())
+  t.strictSame(outcome(await cluster.connect(d, client)), [0, 1, 2])
+  t.strictSame(client.socket.data, { name: 'x' })
+})
+
+t.test('a server that has lost packets ends the sessions and connections that needed them', async (t) => {
+  const [cluster, away, a, b] = await setup()
+  const staying = await cluster.connect(a)
+  const other = await cluster.connect(b)
+  await cluster.drop(away)
+  await cluster.drop(other)
+  cluster.sim.pause(0, 40_000)
+  await cluster.sim.run(39_000)
+  b.io.emit('news', 1)
+  await cluster.sim.run(1_000)
+  t.equal(outcome(await cluster.connect(a, away)), false)
+  t.notOk(staying.isOpen)
+  t.equal(outcome(await cluster.connect(a, staying)), false)
+  t.strictSame(outcome(await cluster.connect(a, other)), [0, 1], 'another holder has the packet')
+})
+
+t.test('a server that has missed a whole sender does not grant a recovery', async (t) => {
+  const [cluster, client, a] = await setup()
+  await cluster.drop(client)
+  cluster.sim.pause(0, 20_000)
+  await cluster.sim.run(10_000)
+  const script = cluster.add()
+  await cluster.sim.run(3_000)
+  script.io.emit('news', 1)
+  await cluster.sim.run(100)
+  cluster.sim.crash(3)
+  await cluster.sim.run(8_000)
+  t.equal(outcome(await cluster.connect(a, client)), false)
+})
+
+t.test('a session takes no memory after its time', async (t) => {
+  const [cluster, client] = await setup(lasting(100))
+  const data = new WeakRef((client.socket.data = { name: 'a' }))
+  await cluster.drop(client)
+  await cluster.sim.run(6_000)
+  await new Promise((resolve) => setImmediate(resolve))
+  setFlagsFromString('--expose-gc')
+  runInNewContext('gc')()
+  t.equal(data.deref(), undefined)
+  t.ok(cluster)
+})
