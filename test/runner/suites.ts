@@ -18,7 +18,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   ],
   simulation: ['test/simulation/scenarios/cluster.'],
   upgrade: ['test/cluster/upgrade.deep.', 'test/cluster/restarts.'],
-  network: ['test/cluster/namespaces.', 'test/cluster/proxies.'],
+  network: ['test/cluster/namespaces.', 'test/cluster/proxies.', 'test/socketio/recovery/recovery.deep.'],
   browser: ['test/dashboard/', 'test/cluster/chat.'],
   programs: ['test/docs.', 'test/examples.', 'test/cluster/apps.', 'test/cli/'],
 }
