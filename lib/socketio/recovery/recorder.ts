@@ -2,6 +2,7 @@ import { type Adapter, type BroadcastOptions, MessageType } from 'socket.io-adap
 import type { Clock } from '../../common/clock.js'
 import { partHeadBytes } from '../frame.js'
 import { decodeMessage, encodeMessage } from '../message.js'
+import { dataOf, type Payload, toPayload } from '../payload.js'
 import type { Gap, Positions } from './positions.js'
 import type { Audience, ClientSession, StoredPacket } from './session.js'
 import type { SessionTable } from './sessions.js'
@@ -24,7 +25,8 @@ export function isOffset(text: string): boolean {
 /** The name of the event, its arguments and the offset. */
 export function replay({ bytes, offset }: StoredPacket): unknown[] {
   // a copy, because decoded binary data may share the memory
-  return [...decodeMessage(Buffer.from(bytes)) ?? [], offset]
+  const [data, flags] = decodeMessage(Buffer.from(bytes))!
+  return [...dataOf({ data, flags } as Payload), offset]
 }
 
 /** Applies what happens in a namespace to its sessions: packets, changes of rooms, disconnections and gaps. */
@@ -109,7 +111,9 @@ export class Recorder {
   /** Returns undefined for a packet that cannot be encoded. */
   #store(offset: string, data: readonly unknown[]): StoredPacket | undefined {
     try {
-      return { offset, bytes: encodeMessage(data).subarray(partHeadBytes), at: this.#clock.now() }
+      const payload = toPayload(data, {}, !this.#adapter.nsp.server.opts.parser)
+      const bytes = encodeMessage([payload.data, payload.flags]).subarray(partHeadBytes)
+      return { offset, bytes, at: this.#clock.now() }
     } catch {
       return undefined
     }

@@ -94,6 +94,14 @@ t.test('a replay has the packets for the rooms of their time, as they were at th
   t.strictSame(outcome(await cluster.connect(a, client)), [0, 'before the leave', { n: 1 }, { n: 2 }, 'local'])
 })
 
+t.test('a replay has what a connected client gets', async (t) => {
+  const [cluster, client, a, b] = await setup()
+  const connected = await cluster.connect(a)
+  await cluster.drop(client)
+  a.io.emit('news', [Object.assign(new Error('x'), { code: 1 }), new Map([[1, 2]]), new Date(0), '\ud800', undefined])
+  t.strictSame(outcome(await cluster.connect(b, client)), connected.read().got)
+})
+
 t.test('a replay has the packets of a server without recovery', async (t) => {
   const [cluster, client, , b] = await setup()
   const emitter = cluster.add({ connectionStateRecovery: undefined as never })
