@@ -12,8 +12,10 @@ interface Status {
   readonly own: Position
   /** The live servers that answer. */
   readonly servers: readonly string[]
-  /** The positions of the other recent senders: those that are gone, and those of 1.1.0. */
+  /** Recent senders that are alive and do not answer: those of 1.1.0, and those that were just met. */
   readonly silent: readonly Position[]
+  /** Recent senders that have closed or failed. */
+  readonly gone: readonly Position[]
 }
 
 interface Message {
@@ -95,7 +97,7 @@ export class RecoveryChannel {
     for (const { to, end } of this.#pending.values()) if (to === uid) end()
   }
 
-  #learn(from: string, { own, silent }: Status): void {
+  #learn(from: string, { own, gone }: Status): void {
     const live = new Set(this.#hub.others(this.#server))
     if (!this.#answering.has(from)) {
       const listed = new Set(this.#hub.listed(this.#server))
@@ -105,13 +107,16 @@ export class RecoveryChannel {
     // without recovery, the numbers of packets are not followed
     if (this.windowMs === 0) return
     this.#positions.settle(own)
-    for (const position of silent) if (!live.has(position[0])) this.#positions.settle(position)
+    for (const position of gone) if (!live.has(position[0])) this.#positions.settle(position)
   }
 
   #send(to: string, message: Omit<Message, 'status'>): void {
     const { servers } = this
-    const silent = this.#positions.others(([uid, , ageMs]) => ageMs < this.windowMs && !servers.includes(uid))
-    const status: Status = { own: this.#positions.own, servers, silent }
+    const live = new Set(this.#hub.others(this.#server))
+    const recent = this.#positions.others(([, , ageMs]) => ageMs < this.windowMs)
+    const silent = recent.filter(([uid]) => live.has(uid) && !this.#answering.has(uid))
+    const gone = recent.filter(([uid]) => !live.has(uid))
+    const status: Status = { own: this.#positions.own, servers, silent, gone }
     this.#hub.respond(this.#server, to, [recoveryType, { ...message, status }])
   }
 }

@@ -5,7 +5,7 @@ import type { Position } from './positions.js'
 export interface Survey {
   /** The server that holds a session, by private id. */
   readonly holders: ReadonlyMap<string, string>
-  /** How far other servers have got with the packets of senders that do not answer. */
+  /** How far other servers have got with the packets of senders that do not answer, or are gone. */
   readonly silent: readonly Position[]
   readonly isAlone: boolean
 }
@@ -49,7 +49,7 @@ export class Surveyor {
       if (answer === undefined) return
       missing.delete(uid)
       for (const pid of answer.body ?? []) holders.set(pid, uid)
-      for (const position of answer.status.silent) {
+      for (const position of [...answer.status.silent, ...answer.status.gone]) {
         if (position[1] > (silent.get(position[0])?.[1] ?? 0)) silent.set(position[0], position)
       }
     })
