@@ -12,10 +12,8 @@ interface Status {
   readonly own: Position
   /** The live servers that answer. */
   readonly servers: readonly string[]
-  /** Recent senders that are alive and do not answer: those of 1.1.0, and those that were just met. */
+  /** The other recent senders: those that are gone, those of 1.1.0, and those that were just met. */
   readonly silent: readonly Position[]
-  /** Recent senders that have closed or failed. */
-  readonly gone: readonly Position[]
 }
 
 interface Message {
@@ -46,6 +44,8 @@ export class RecoveryChannel {
   /** Servers that have sent a status. A failed one stays, since it may return. */
   readonly #answering = new Set<string>()
   readonly #pending = new Map<number, { readonly to: string, end(answer?: Answer<unknown>): void }>()
+  /** The highest numbers that other servers have reported lately, by sender. */
+  readonly #expected = new Map<string, number>()
   #id = 0
 
   constructor(hub: AdapterHub, server: LocalServer, positions: Positions) {
@@ -97,8 +97,7 @@ export class RecoveryChannel {
     for (const { to, end } of this.#pending.values()) if (to === uid) end()
   }
 
-  #learn(from: string, { own, gone }: Status): void {
-    const live = new Set(this.#hub.others(this.#server))
+  #learn(from: string, { own, silent }: Status): void {
     if (!this.#answering.has(from)) {
       const listed = new Set(this.#hub.listed(this.#server))
       for (const uid of this.#answering) if (!listed.has(uid)) this.#answering.delete(uid)
@@ -107,16 +106,25 @@ export class RecoveryChannel {
     // without recovery, the numbers of packets are not followed
     if (this.windowMs === 0) return
     this.#positions.settle(own)
-    for (const position of gone) if (!live.has(position[0])) this.#positions.settle(position)
+    for (const position of silent) if (position[1] > this.#positions.numberOf(position[0])) this.#expect(position)
+  }
+
+  /** Another server has packets that this one lacks. They may be under way, even from a sender that is unknown here. */
+  #expect([uid, number, ageMs]: Position): void {
+    if (number <= (this.#expected.get(uid) ?? 0)) return
+    const { clock } = this.#hub
+    const sentAt = clock.now() - ageMs
+    this.#expected.set(uid, number)
+    clock.after(answerMs, () => {
+      if (this.#expected.get(uid) === number) this.#expected.delete(uid)
+      if (!this.#hub.others(this.#server).includes(uid)) this.#positions.settle([uid, number, clock.now() - sentAt])
+    })
   }
 
   #send(to: string, message: Omit<Message, 'status'>): void {
     const { servers } = this
-    const live = new Set(this.#hub.others(this.#server))
-    const recent = this.#positions.others(([, , ageMs]) => ageMs < this.windowMs)
-    const silent = recent.filter(([uid]) => live.has(uid) && !this.#answering.has(uid))
-    const gone = recent.filter(([uid]) => !live.has(uid))
-    const status: Status = { own: this.#positions.own, servers, silent, gone }
+    const silent = this.#positions.others(([uid, , ageMs]) => ageMs < this.windowMs && !servers.includes(uid))
+    const status: Status = { own: this.#positions.own, servers, silent }
     this.#hub.respond(this.#server, to, [recoveryType, { ...message, status }])
   }
 }

@@ -49,7 +49,7 @@ export class Surveyor {
       if (answer === undefined) return
       missing.delete(uid)
       for (const pid of answer.body ?? []) holders.set(pid, uid)
-      for (const position of [...answer.status.silent, ...answer.status.gone]) {
+      for (const position of answer.status.silent) {
         if (position[1] > (silent.get(position[0])?.[1] ?? 0)) silent.set(position[0], position)
       }
     })

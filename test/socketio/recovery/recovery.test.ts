@@ -202,6 +202,17 @@ t.test('a server that has missed a whole sender does not grant a recovery', asyn
   t.equal(outcome(await cluster.connect(a, client)), false)
 })
 
+t.test('a server closes the connections that lack the last packets of a dead sender', async (t) => {
+  const [cluster, client, , b] = await setup()
+  cluster.sim.pause(0, 40_000)
+  await cluster.sim.run(38_000)
+  b.io.emit('news', 1)
+  await cluster.sim.run(100)
+  cluster.sim.crash(1)
+  await cluster.sim.run(10_000)
+  t.strictSame([client.isOpen, client.read().got], [false, [0]])
+})
+
 t.test('a session takes no memory after its time', async (t) => {
   const [cluster, client] = await setup(lasting(100))
   const data = new WeakRef((client.socket.data = { name: 'a' }))
