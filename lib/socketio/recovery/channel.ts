@@ -95,6 +95,12 @@ export class RecoveryChannel {
 
   lost(uid: string): void {
     for (const { to, end } of this.#pending.values()) if (to === uid) end()
+    if (this.windowMs === 0 || this.#positions.numberOf(uid) === 0) return
+    // Its last packets may have reached only some servers. The hub lists it again at once if it only began anew.
+    queueMicrotask(() => {
+      const { servers } = this
+      if (!servers.includes(uid)) for (const other of servers) this.greet(other)
+    })
   }
 
   #learn(from: string, { own, silent }: Status): void {
