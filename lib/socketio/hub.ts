@@ -28,7 +28,7 @@ export interface LocalServer {
   receiveResponse(from: string, content: unknown): void
   /** Another server of the group has closed, or its peer has stopped or failed. */
   lost(uid: string): void
-  /** Another server of the group is known from now on, or again after its messages were dropped. */
+  /** Another server of the group is known from now on, or again after a failure or after dropped messages. */
   met?(uid: string): void
   /** The peer is about to stop, and waits for the result. */
   beforeStop?(): Promise<void> | undefined
@@ -284,6 +284,7 @@ export class AdapterHub implements PeerObserver {
     peer.isAlive = true
     this.#startIfClosed(peer)
     peer.resend()
+    for (const [uid, group] of peer.servers) for (const server of this.#group(group).local) server.met?.(uid)
   }
 
   #stopped(peer: RemotePeer, hasLeft: boolean): void {
