@@ -47,7 +47,7 @@ t.test('beside a server of 1.1.0, clients recover between new servers only', asy
     await until(() => client.connected)
     await emit('back')
     await until(() => calls.filter(([text]) => text === 'back').length === 3)
-    return [Boolean(client.recovered), calls.length]
+    return [client.recovered, calls.length]
   }
   const warnings = await warningsOf(async () => {
     await emit('first')

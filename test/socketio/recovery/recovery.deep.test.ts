@@ -75,7 +75,8 @@ class Site {
     await sleep(3_000)
     clearInterval(this.#drops)
     const counts = this.clients.map((runs) => runs.flat().length)
-    await until(() => this.#sockets.every(({ connected }, i) => connected && this.clients[i]!.flat().length > counts[i]!))
+    const hasMore = (i: number): boolean => this.clients[i]!.flat().length > counts[i]!
+    await until(() => this.#sockets.every(({ connected }, i) => connected && hasMore(i)))
     for (const { script } of this.live) script.child.stdin!.write('stop\n')
     await until(() => [...this.live].every(({ script }) => script.lines.length === 2))
     const last = [...this.live].map(({ sender, script }): Tick => [sender, Number(script.lines[1])])
