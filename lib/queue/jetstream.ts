@@ -8,6 +8,7 @@
  * <name>.dead.<service>.<token>    a dead letter: outcome and job
  * <name>.outcome.<token>           an outcome, for a limited time
  * <name>.fading.<id>.<n>           pieces of a large result, for as long
+ * <name>.fading.=<stream>.<seq>    tombstone of a removed message, for as long; see `jetstream/messages.ts`
  * <name>.told.<token>.…            republished outcomes and dead letters; not stored
  * <name>.blob.<id>.<n>             pieces of a large input
  * <name>.hops.<seq>                for the job with that sequence number: how often it was returned without an attempt,

@@ -1,10 +1,10 @@
-import type { JetStreamManager, StoredMsg, StreamInfo } from '@nats-io/jetstream'
+import type { JetStreamManager, MsgRequest, StoredMsg, StreamInfo } from '@nats-io/jetstream'
 import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../gossip/errors.js'
 import { messageOf } from '../remote.js'
 import { codeOf, isMissing, isRefusal, ServerCode } from './codes.js'
-import { NatsRequests } from './requests.js'
+import { inBatches, NatsRequests } from './requests.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -25,6 +25,9 @@ const expectedHeader = 'Nats-Expected-Last-Subject-Sequence'
 /** The streams of a queue. */
 const kinds = ['jobs', 'dead', 'outcomes', 'blobs', 'hops', 'leases', 'locks', 'schedules', 'after'] as const
 export type StreamKind = typeof kinds[number]
+/** The streams from which single messages are removed. */
+const removalKinds = ['jobs', 'dead', 'outcomes'] as const
+type RemovalKind = typeof removalKinds[number]
 
 export interface StoredMessage {
   readonly data: Uint8Array
@@ -157,7 +160,7 @@ export class Messages {
     const name = this.stream(kind)
     return this.persist(async () => {
       // replicas answer direct requests, too, but receive new messages a little later than their leader
-      if (this.isReplicated) return this.#lastAtLeader(name, subject)
+      if (this.isReplicated) return this.#atLeader(name, { last_by_subj: subject })
       const { data, headers } = await this.#requests.request(`$JS.API.DIRECT.GET.${name}.${subject}`, nothing)
       if (headers === undefined) throw new Error('the server does not support direct requests')
       if (headers.code === 404) return undefined
@@ -167,8 +170,8 @@ export class Messages {
     })
   }
 
-  async #lastAtLeader(name: string, subject: string): Promise<StoredMessage | undefined> {
-    const found = await this.#jsm.streams.getMessage(name, { last_by_subj: subject }).catch((error: unknown) => {
+  async #atLeader(name: string, query: MsgRequest): Promise<StoredMessage | undefined> {
+    const found = await this.#jsm.streams.getMessage(name, query).catch((error: unknown) => {
       if (codeOf(error) === ServerCode.noMessage) return null
       throw error
     })
@@ -244,12 +247,35 @@ export class Messages {
     }
   }
 
-  /** Removes a message. Resolves to false if it does not exist. */
-  remove(kind: StreamKind, seq: number): Promise<boolean> {
+  /**
+   * Removes a message. Resolves to false if it does not exist.
+   *
+   * A killed server of 2.9 forgets its last removals, so a tombstone is stored first; see {@link Messages.removeAgain}.
+   * Erasing the message would last, but that server then miscounts the stream and drops other messages.
+   */
+  async remove(kind: RemovalKind, seq: number): Promise<boolean> {
+    await this.publish(tombstoneOf(kind, String(seq)), nothing)
+    return this.#delete(kind, seq)
+  }
+
+  /** Removes the messages that a killed server has brought back, as far as their tombstones have not expired. */
+  async removeAgain(): Promise<void> {
+    for (const kind of removalKinds) {
+      await inBatches(await this.subjects('outcomes', this.subject(...tombstoneOf(kind, '*'))), async (subject) => {
+        const seq = Number(subject.split('.').at(-1))
+        const message = await this.persist(() => this.#atLeader(this.stream(kind), { seq }))
+        const tombstone = message && await this.lastOf('outcomes', subject)
+        if (message === undefined || tombstone === undefined) return
+        // a stream that was created again uses the same sequence numbers for later messages
+        if (Date.parse(message.timestamp) <= Date.parse(tombstone.timestamp)) await this.#delete(kind, seq)
+      })
+    }
+  }
+
+  #delete(kind: RemovalKind, seq: number): Promise<boolean> {
     return this.persist(async () => {
       try {
-        // `true` erases the message: a killed server brings back messages that were only deleted
-        return await this.#jsm.streams.deleteMessage(this.stream(kind), seq, true)
+        return await this.#jsm.streams.deleteMessage(this.stream(kind), seq, false)
       } catch (error) {
         if (absent.has(codeOf(error))) return false
         throw error
@@ -303,6 +329,11 @@ export class Messages {
     const ms = this.isReplicated ? replicatedPersistMs : persistMs
     return persist(request, () => this.isClosed, restores ? this.restore : undefined, ms)
   }
+}
+
+/** The parts of a tombstone's subject. It is in the stream of outcomes, and expires like them. */
+function tombstoneOf(kind: RemovalKind, seq: string): string[] {
+  return ['fading', `=${kind}`, seq]
 }
 
 /** The message that this one was meant to follow; see {@link Messages.storeAfter}. */

@@ -2,6 +2,9 @@ import { randomBytes } from 'node:crypto'
 import type { Msg, MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { ServerCode } from './codes.js'
 
+/** Most requests that one operation sends at a time. */
+export const requestsMax = 64
+
 interface PendingAnswer {
   readonly dueAt: number
   readonly resolve: (answer: Msg) => void
@@ -65,4 +68,8 @@ export class NatsRequests {
       reject(Object.assign(new Error(`no answer within ${this.#timeoutMs} ms`), { code: ServerCode.noAnswer }))
     }
   }
+}
+
+export async function inBatches(items: readonly string[], act: (item: string) => Promise<void>): Promise<void> {
+  for (let at = 0; at < items.length; at += requestsMax) await Promise.all(items.slice(at, at + requestsMax).map(act))
 }

@@ -88,7 +88,7 @@ export class Streams {
    * not answer, so that all jobs are doubtful.
    *
    * A killed server forgets what it had not yet written: deliveries and acknowledgements. The stream for leases is lost
-   * as well, so the first process that finds it empty stores the number in it.
+   * as well, so the first process that finds it empty repeats the last removals, and then stores the number in it.
    */
   async lastBeforeStart(): Promise<number> {
     try {
@@ -96,6 +96,7 @@ export class Streams {
       for (;;) {
         const known = await this.#messages.last('leases', 'started')
         if (known !== undefined) return Number(new TextDecoder().decode(known.data))
+        await this.#messages.removeAgain().catch((error: unknown) => log('tombstones: %O', error))
         const last = await this.#messages.lastSequence('jobs')
         await this.#messages.publish(['started'], Buffer.from(String(last)), {}, { lastSubjectSequence: 0 })
       }

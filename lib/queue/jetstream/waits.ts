@@ -2,10 +2,9 @@ import { createHash } from 'node:crypto'
 import type { Readiness } from '../engine.js'
 import { type Fate, isSuccess } from '../predecessors.js'
 import type { Messages } from './messages.js'
+import { inBatches, requestsMax } from './requests.js'
 import type { Streams } from './streams.js'
 
-/** Most requests at a time. */
-const requestsMax = 64
 const nothing = new Uint8Array(0)
 
 /** A job, whose token may have been used before. */
@@ -127,8 +126,4 @@ export class StreamWaits {
 /** Differs between two jobs with one key, as their bytes contain the time of `enqueue`. */
 function idOf({ token, bytes }: Waiter): string {
   return createHash('sha256').update(token).update(bytes).digest('base64url').slice(0, 24)
-}
-
-async function inBatches(items: readonly string[], act: (item: string) => Promise<void>): Promise<void> {
-  for (let at = 0; at < items.length; at += requestsMax) await Promise.all(items.slice(at, at + requestsMax).map(act))
 }
