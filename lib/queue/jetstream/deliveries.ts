@@ -399,7 +399,7 @@ function nextLookMs({ consumer, storedAt }: StreamDelivery, since: number): numb
 }
 
 /** What the server puts into the reply subject. */
-function deliveryInfo(reply: string): { deliveries: number; sequence: number; storedAt: number } {
+export function deliveryInfo(reply: string): { deliveries: number; sequence: number; storedAt: number } {
   const tokens = reply.split('.')
   // newer servers add a domain and an account
   const at = tokens.length === 9 ? 4 : 6
