@@ -3,6 +3,7 @@
 //
 //   node examples/cache.js 9000
 //   node examples/cache.js 9001 :9000
+//   curl -X DELETE http://127.0.0.1:9000/tea          drops one price; /prices drops all
 import { createServer } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Telepathine } from 'telepathine'
@@ -47,7 +48,7 @@ const server = createServer(async (request, response) => {
   response.setHeader('content-type', 'text/plain; charset=utf-8')
   try {
     await joined
-    if (request.method === 'DELETE') await prices.drop({ tag: key })
+    if (request.method === 'DELETE') await prices.drop({ key, tag: key })
     response.end(request.method === 'DELETE' ? '' : `${await prices.get(key, ['prices'])}\n`)
   } catch (error) {
     console.error(`${request.method} ${request.url}: ${error.message}`)

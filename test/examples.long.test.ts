@@ -332,6 +332,9 @@ t.test('the cache computes a value once for all processes, until it is dropped',
   t.not(fresh, price)
   t.equal(alsoFresh, fresh)
   t.equal(computed(), before + 1)
+  await fetch(`${urls[0]}tea`, { method: 'DELETE' })
+  await read()
+  t.equal(computed(), before + 2)
 })
 
 t.test('the cache answers 503 for a failure, and finishes requests at a stop', { timeout: 120_000 }, async t => {
