@@ -7,7 +7,18 @@ import { warnOnce } from '../common/warnings.js'
 interface FastifyInstance {
   readonly server: Server
   addHook(name: 'onReady', hook: () => void): unknown
-  listen(options: object): Promise<unknown>
+  listen: (...options: unknown[]) => Promise<unknown>
+}
+
+/** The part of an instance's private state that is used here. */
+interface FastifyState {
+  listening: boolean
+  readonly closing: boolean
+}
+
+function stateOf(fastify: FastifyInstance): FastifyState | undefined {
+  const key = Object.getOwnPropertySymbols(fastify).find(({ description }) => description === 'fastify.state')
+  return key === undefined ? undefined : (Reflect.get(fastify, key) as FastifyState)
 }
 
 /** Marks the options of our own call of Fastify's `listen`. */
@@ -30,6 +41,7 @@ export class FastifyApp {
     const app = apps.get(server)
     if (app !== undefined) {
       app.#address = address
+      app.#allowListenAfterStop()
       if (!app.#isReady) app.#refuseUntilReady()
     } else if (server.listeners('clientError').some(({ name }) => name === 'bound defaultClientErrorHandler')) {
       const cause = 'option server belongs to a Fastify instance that was created before telepathine was imported'
@@ -51,6 +63,7 @@ export class FastifyApp {
   listen(): void {
     const address = this.#address()
     if (address === undefined || !this.#isReady || this.#hasListened) return
+    if (stateOf(this.#fastify)?.closing === true) return
     this.#hasListened = true
     // It fails if Fastify has listened before, or if `ready()` fails, whose caller gets that error.
     this.#fastify.listen({ port: address.port, host: address.address, [onSharedPort]: true }).catch(() => undefined)
@@ -65,7 +78,21 @@ export class FastifyApp {
     return true
   }
 
-  /** Before `ready()`, Fastify throws at each request, which would end the process. */
+  /** Fastify listens only once. Our call must not use that up, but `close` needs its effect until the user listens. */
+  #allowListenAfterStop(): void {
+    const fastify = this.#fastify
+    const { listen } = fastify
+    fastify.listen = (...options) => {
+      const state = stateOf(fastify)
+      if (this.#hasListened && this.#address() === undefined && state?.closing === false) {
+        this.#hasListened = false
+        state.listening = false
+      }
+      return listen.apply(fastify, options)
+    }
+  }
+
+  /** Before `ready()`, Fastify skips hooks and schemas, and throws at some requests, which would end the process. */
   #refuseUntilReady(): void {
     const { server } = this.#fastify
     const emit: (name: string, ...values: unknown[]) => boolean = server.emit.bind(server)

@@ -449,7 +449,7 @@ function checkServer({ server, transport }: TelepathineOptions, bind: string, se
   // loaded already if there is a server, and otherwise slow to import
   const { Server: HTTPServer } = process.getBuiltinModule('node:http')
   const isServer = server instanceof HTTPServer || server instanceof TLSServer
-  if (!isServer) throw refuse('option server', server, 'an http.Server or https.Server')
+  if (!isServer) throw refuse('option server', server, 'an http.Server, https.Server or HTTP/2 server with TLS')
   checkIdle(server)
   const complain = (...parts: string[]) => new TelepathineError('ERR_OPTION', `option server ${parts.join('')}`)
   if (transport !== undefined) throw complain('is for sockets, not for the transport given')

@@ -89,6 +89,35 @@ t.test('Fastify can close right after the start of the peer', async (t) => {
   t.notOk(app.server.listening)
 })
 
+t.test('Fastify can listen itself after the stop of the peer', async (t) => {
+  const app = fastify()
+  t.teardown(() => app.close())
+  const starts = startsOf(app)
+  await app.ready()
+  const peer = await start(t, app.server)
+  await until(() => starts.includes('onListen'))
+  const options = { port: 0, host: '127.0.0.1' }
+  await t.rejects(app.listen(options), { code: 'FST_ERR_REOPENED_SERVER' })
+  await peer.stop()
+  t.equal((await fetch(await app.listen(options))).status, 404)
+  await t.rejects(app.listen(options), { code: 'FST_ERR_REOPENED_SERVER' })
+})
+
+t.test('Fastify does not run onListen if it has closed before the port opens', async (t) => {
+  const app = fastify()
+  const starts = startsOf(app)
+  await app.ready()
+  await app.close()
+  t.equal((await ask(await start(t, app.server))).statusCode, 503)
+  t.notOk(starts.includes('onListen'))
+})
+
+t.test('the error for HTTP/2 without TLS names the remedy', (t) => {
+  const server = fastify({ http2: true }).server as unknown as SharedServer
+  t.throws(() => new Telepathine(0, [], { server }), { code: 'ERR_OPTION', message: /HTTP\/2 server with TLS/ })
+  t.end()
+})
+
 t.test('Nest on Fastify answers 503 with a warning until Fastify is ready', async (t) => {
   const options = { logger: false } as const
   const app = await NestFactory.create<NestFastifyApplication>({ module: Object }, new FastifyAdapter(), options)
