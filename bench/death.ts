@@ -11,7 +11,7 @@ import { Cluster, type Member } from './lib/cluster.js'
 import { readArguments, report, log, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
-import { failureClusters, type Signal } from './lib/failureclusters.js'
+import { failureClusters, type Signal } from './lib/failure-clusters.js'
 
 const args = readArguments()
 const repetitions = args.repetitions ?? 5

@@ -7,11 +7,11 @@
 import { readFileSync } from 'node:fs'
 import { Cluster } from './lib/cluster.js'
 import { ownNetwork } from './lib/network.js'
-import { plainCluster } from './lib/plaincluster.js'
+import { plainCluster } from './lib/plain-cluster.js'
 import { readArguments, report, log, type Figure, type Side } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { now, sleep } from './lib/time.js'
-import { failureCluster, failureClusters } from './lib/failureclusters.js'
+import { failureCluster, failureClusters } from './lib/failure-clusters.js'
 import { usageOf } from './lib/usage.js'
 
 const args = readArguments()

@@ -5,11 +5,11 @@
  */
 import type { DatagramCommands } from './children/floor-datagrams.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
-import { plainCluster } from './lib/plaincluster.js'
+import { plainCluster } from './lib/plain-cluster.js'
 import { readArguments, report, log, type Figure, type Side } from './lib/report.js'
 import { rivals } from './lib/rivals.js'
 import { sample } from './lib/sample.js'
-import { moleculerCluster, peerCluster, processes, serfCluster, type SpreadCluster } from './lib/spreadclusters.js'
+import { moleculerCluster, peerCluster, processes, serfCluster, type SpreadCluster } from './lib/spread-clusters.js'
 import { now, sleep } from './lib/time.js'
 
 const args = readArguments()

@@ -32,7 +32,7 @@ const entries = [...built.map((file) => file.replace(/^(\.\/)?dist\//, '')), ...
 const pageFiles: Plugin = {
   name: 'page-files',
   load: {
-    filter: { id: /[\\/]lib[\\/]http[\\/]pagefiles\.ts$/ },
+    filter: { id: /[\\/]lib[\\/]http[\\/]page-files\.ts$/ },
     handler() {
       const folder = join(dist, 'dashboard')
       const files = readdirSync(folder).map((name) => [name, readFileSync(join(folder, name), 'utf8')])
@@ -55,7 +55,7 @@ const bundle = await rolldown({
 })
 /** What the threads of queues share with a peer. They would load all of the peer's chunk for one such module. */
 const forQueueThreads = new RegExp(String.raw`[\\/](${[
-  'gossip/(errors|bounded)', 'common/(debug|clock)', 'queue/(attempts|capabilities|predecessors|remote|timers)',
+  'common/(errors|debug|pure/bounded|time/clock)', 'queue/(attempts|capabilities|predecessors|remote|timers)',
   'msgpackr/(index|pack|unpack)',
 ].join('|').replaceAll('/', String.raw`[\\/]`)})\.[jt]s$`)
 

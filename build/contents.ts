@@ -1,7 +1,7 @@
 /** What the built package contains besides the entry points in package.json. */
 
 /** Files that run in a thread or process of their own, and the one that the simulators of other releases load. */
-export const programs = ['lib/queue/threadmain.ts', 'lib/cli/demo/peer.ts', 'simulation/release.ts']
+export const programs = ['lib/queue/thread/main.ts', 'lib/cli/demo/peer.ts', 'simulation/release.ts']
 
 /**
  * Development dependencies that the build copies into the package, because they would bring an install script. All

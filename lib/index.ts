@@ -3,30 +3,30 @@
  *
  * @packageDocumentation
  */
-import { registerHTTP } from './peer/http.js'
+import { registerHTTP } from './peer/serving/http.js'
 import type { Heard, Known, PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
 import type { HearHandler, KnowHandler, TelepathineEvents } from './telepathine.js'
 
 export { Telepathine, Telepathine as default } from './telepathine.js'
-export { errorCodes, TelepathineError, type ErrorCode } from './gossip/errors.js'
-export type { PhiAccrualOptions } from './gossip/phi.js'
+export { errorCodes, TelepathineError, type ErrorCode } from './common/errors.js'
+export type { PhiAccrualOptions } from './gossip/membership/phi.js'
 export { PhiAccrualDetector } from './peer/detector.js'
 export type { StopReason } from './gossip/effects.js'
-export type { Random } from './gossip/random.js'
-export type { SeedFunction } from './host/seedaddresses.js'
-export type { Clock } from './common/clock.js'
-export type { CertificateOptions, Certificates } from './net/certificates.js'
-export type { Keyring, NetworkKey } from './net/keyring.js'
+export type { Random } from './common/pure/random.js'
+export type { SeedFunction } from './host/seed-addresses.js'
+export type { Clock } from './common/time/clock.js'
+export type { CertificateOptions, Certificates } from './net/auth/certificates.js'
+export type { Keyring, NetworkKey } from './net/auth/keyring.js'
 export type {
   BoundAddress, LinkDown, OpenOptions, PortServer, Security, Traffic, Transport, TransportHandlers,
 } from './net/transport.js'
 export type { HTTPOptions, PhiOptions, TelepathineOptions } from './peer/options.js'
-export type { Logger } from './peer/problems.js'
-export type { Counter, CounterEvents } from './shared/counter.js'
-export type { Presence, PresenceEntry, PresenceEvents } from './shared/presence.js'
-export type { SharedChange, SharedMap, SharedMapEvents, SharedMapOptions } from './shared/map.js'
-export type { Stream, StreamOptions } from './peer/stream.js'
-export type { SharedServer } from './peer/userserver.js'
+export type { Logger } from './peer/health/problems.js'
+export type { Counter, CounterEvents } from './maps/counter.js'
+export type { Presence, PresenceEntry, PresenceEvents } from './maps/presence.js'
+export type { SharedChange, SharedMap, SharedMapEvents, SharedMapOptions } from './maps/map.js'
+export type { Stream, StreamOptions } from './peer/events/stream.js'
+export type { SharedServer } from './peer/serving/user-server.js'
 export type {
   Heard, HearHandler, Known, KnowHandler, PeerInfo, Rejection, SayOptions, StopOptions, TelepathineEvents,
 }

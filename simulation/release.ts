@@ -3,7 +3,7 @@ import { resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { defaultConfig } from '../lib/gossip/config.js'
 import { Gossip } from '../lib/gossip/gossip.js'
-import { happens, seededRandom } from '../lib/gossip/random.js'
+import { happens, seededRandom } from '../lib/common/pure/random.js'
 import { Telepathine } from '../lib/telepathine.js'
 import { Dispatcher } from '../lib/work/index.js'
 

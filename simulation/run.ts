@@ -37,7 +37,7 @@ export interface Output {
  * @throws RangeError (by rejection) if there is no such scenario
  */
 export async function run(request: Request, output: Output): Promise<boolean> {
-  const [{ report }, { scenarios }] = await Promise.all([import('./report.js'), import('./scenarios/all.js')])
+  const [{ report }, { scenarios }] = await Promise.all([import('./report/report.js'), import('./scenarios/all.js')])
   const scenario = scenarios.find(({ name }) => name === request.scenario)
   if (scenario === undefined) throw new RangeError(`there is no scenario "${request.scenario}"`)
   return report(scenario, request, output)

@@ -5,7 +5,7 @@
  */
 import { pathToFileURL } from 'node:url'
 import t from 'tap'
-import { applyChecksVariable } from '../lib/common/selfcheck.js'
+import { applyChecksVariable } from '../lib/common/self-check.js'
 import { fileMark } from './runner/report.js'
 import { folderOf, quickFiles, testEnv, top } from './runner/suites.js'
 

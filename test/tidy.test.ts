@@ -51,11 +51,13 @@ const inPages = new Set([...inPage, 'vite'])
 const layers: readonly (readonly string[])[] = [
   ['lib/http/live/protocol.ts'],
   ['lib/http/live/mirror.ts'],
+  ['lib/common/errors.ts'],
+  ['lib/common/pure/'],
   ['lib/gossip/', 'lib/dashboard/', 'build/'],
   ['lib/common/', 'lib/diagnostics.ts'],
   ['lib/net/', 'lib/queue/'],
   ['lib/host/', 'lib/peer/'],
-  ['lib/shared/'],
+  ['lib/maps/'],
   ['lib/telepathine.ts'],
   ['lib/work/'],
   ['lib/metrics/'],
@@ -84,7 +86,7 @@ const harmlessAtWork = new Set(['Promise', 'Buffer'])
 
 /** Files whose typed arrays have an index that is constant, or masked or clamped by their length. */
 const fixedTables = [
-  'lib/gossip/keyindex.ts', 'lib/gossip/roster.ts', 'lib/net/replayfilter.ts', 'lib/queue/transaction.ts',
+  'lib/gossip/state/key-index.ts', 'lib/gossip/membership/roster.ts', 'lib/net/auth/replay-filter.ts', 'lib/queue/lmdb/transaction.ts',
   'lib/work/stats.ts',
 ]
 
@@ -99,7 +101,7 @@ const rules: readonly Rule[] = [
       }).map(to => `imports ${to}`)
     },
     caught: [
-      { path: 'lib/gossip/a.ts', text: `import type { Clock } from '../common/clock.js'` },
+      { path: 'lib/gossip/a.ts', text: `import type { Clock } from '../common/time/clock.js'` },
       { path: 'lib/common/a.ts', text: `import { PeerPort } from '../peer/port.js'` },
       { path: 'lib/net/a.ts', text: `export { Telepathine } from '../telepathine.js'` },
       { path: 'lib/queue/a.ts', text: `import { Frame } from '../net/frame.js'` },
@@ -131,7 +133,7 @@ const rules: readonly Rule[] = [
       ? imports(text).filter(name => packageOf(name) in manifest.peerDependencies)
         // users import this entry point because of the package
         .filter(name => !(path.startsWith('lib/socketio/') && name === 'socket.io-adapter'))
-        .filter(name => !/^lib\/(queue\/|peer\/opentelemetry\.ts$)/.test(path) || isLoadedAtOnce(text, name))
+        .filter(name => !/^lib\/(queue\/|peer\/health\/opentelemetry\.ts$)/.test(path) || isLoadedAtOnce(text, name))
       : [],
     caught: [
       { path: 'lib/work/a.ts', text: `const { open } = await import('lmdb')` },
@@ -143,7 +145,7 @@ const rules: readonly Rule[] = [
   },
   {
     name: 'the gossip ring knows no clock, no dice and no machine',
-    complaints: ({ path, text }) => path.startsWith('lib/gossip/')
+    complaints: ({ path, text }) => /^lib\/(gossip\/|common\/(pure\/|errors\.ts))/.test(path)
       ? [...machineUses(path, text), ...imports(text).filter(name => !name.startsWith('.'))]
       : [],
     caught: [
@@ -174,7 +176,7 @@ const rules: readonly Rule[] = [
       : [],
     caught: [
       { path: 'lib/gossip/a.ts', text: 'const versions = new Float64Array(8)' },
-      { path: 'lib/shared/a.ts', text: 'const rows = new Uint32Array(8)' },
+      { path: 'lib/maps/a.ts', text: 'const rows = new Uint32Array(8)' },
     ],
   },
   {

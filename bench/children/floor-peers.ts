@@ -1,5 +1,5 @@
 /** Floor for joining and for idle peers: their sockets and heartbeats alone. */
-import { plainPeer, type PlainPeer } from '../lib/plainpeer.js'
+import { plainPeer, type PlainPeer } from '../lib/plain-peer.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs } from '../lib/time.js'
 

@@ -1,6 +1,6 @@
 /** Many peers in one process, to measure the memory of each. */
 import { loadPeer, type BenchPeer } from '../lib/peers.js'
-import { plainPeer } from '../lib/plainpeer.js'
+import { plainPeer } from '../lib/plain-peer.js'
 import { requireRival } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 import { sleep, until } from '../lib/time.js'

@@ -8,7 +8,7 @@ import { createAdapter } from '../../lib/socketio/index.js'
 import { payload } from '../lib/payload.js'
 import { requireRival } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
-import { countPackets, type ClientCount } from '../lib/socketioclient.js'
+import { countPackets, type ClientCount } from '../lib/socketio-client.js'
 import { cpuMs, now, sleep, until } from '../lib/time.js'
 
 /** The part of a Redis client that this benchmark uses. */

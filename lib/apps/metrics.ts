@@ -1,5 +1,5 @@
 import { counter, each, type Family, gauge } from '../metrics/families.js'
-import { standingStates, type Standing } from './wants.js'
+import { standingStates, type Standing } from './rollout/wants.js'
 
 /** Apps that are shown apart at the most. */
 const appsMax = 64

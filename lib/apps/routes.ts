@@ -1,8 +1,8 @@
 import { Refusal } from '../http/errors.js'
 import type { Exchange } from '../http/exchange.js'
 import type { Route } from '../http/routes.js'
-import type { Survey } from './catalog.js'
-import { archiveLimits, manifestLengthMax, type SignedManifest } from './manifest.js'
+import type { Survey } from './bundle/catalog.js'
+import { archiveLimits, manifestLengthMax, type SignedManifest } from './bundle/manifest.js'
 
 /** The media type of a deployment: a line of JSON, the signed manifest, then the archive. */
 export const deploymentType = 'application/vnd.telepathine.app'

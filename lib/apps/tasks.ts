@@ -1,5 +1,5 @@
-import { afterLong, type Clock } from '../common/clock.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { afterLong, type Clock } from '../common/time/clock.js'
+import { TelepathineError } from '../common/errors.js'
 
 /** The caller's side of a task. */
 export interface TaskOptions {

@@ -1,4 +1,4 @@
-import type { Clock } from '../common/clock.js'
+import type { Clock } from '../common/time/clock.js'
 
 /** Calls `run` every `ms`; returns a function that ends it. */
 export function every(clock: Clock, ms: number, run: () => void): () => void {

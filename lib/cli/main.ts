@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 import { CommanderError, InvalidArgumentError } from 'commander'
 import { program } from './program.js'
-import { reasonOf, warn } from './shared/output.js'
+import { reasonOf, warn } from './common/output.js'
 
 /** Exit code for invalid arguments, as in most Unix commands. */
 const exitUsage = 2

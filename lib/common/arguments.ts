@@ -1,4 +1,4 @@
-import { type ErrorCode, TelepathineError } from '../gossip/errors.js'
+import { type ErrorCode, TelepathineError } from './errors.js'
 
 /** The error for an argument that breaks its rule, as in `port must be an integer from 0 to 65535, got 70000`. */
 export function refuse(

@@ -1,5 +1,5 @@
 import { describe, refuse } from './arguments.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from './errors.js'
 import { warnOnce } from './warnings.js'
 
 /** How an {@link OptionReader} differs from the usual one. */

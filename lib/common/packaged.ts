@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from './errors.js'
 
 /**
  * Finds a file of this package that runs in a thread or process of its own.

@@ -1,4 +1,4 @@
-import type { ErrorCode } from '../gossip/errors.js'
+import type { ErrorCode } from './errors.js'
 
 /** Remembered origins. Beyond this number, warnings can repeat. */
 const placesMax = 1_000

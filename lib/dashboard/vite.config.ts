@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { defineConfig } from 'vite'
 
 /**
- * Builds the page into the folder that `lib/http/pagefiles.ts` reads. The page has no inline scripts or styles and
+ * Builds the page into the folder that `lib/http/page-files.ts` reads. The page has no inline scripts or styles and
  * loads nothing from other servers, as its content security policy demands.
  */
 export default defineConfig({

@@ -2,8 +2,8 @@ import { randomBytes } from 'node:crypto'
 import { constants, existsSync, lstatSync, renameSync, unlinkSync, type Stats } from 'node:fs'
 import { chmod, lstat, mkdir, open, readdir, realpath, rmdir, stat, unlink, utimes } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
-import { createDurable } from '../common/durablefile.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { createDurable } from '../common/disk/durable-file.js'
+import { TelepathineError } from '../common/errors.js'
 import { nameFault, partialPrefix } from './name.js'
 
 const partialName = new RegExp(`^\\${partialPrefix}[\\w-]{12}$`)

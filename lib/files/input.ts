@@ -1,5 +1,5 @@
 import type { Telepathine } from '../telepathine.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from '../common/errors.js'
 import { portOf, type PeerPort } from '../peer/port.js'
 import { readWhole, type FileOnDisk } from './folder.js'
 import { Listed, Listing } from './listing.js'

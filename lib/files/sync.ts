@@ -1,6 +1,6 @@
-import { systemClock } from '../common/clock.js'
+import { systemClock } from '../common/time/clock.js'
 import type { Telepathine } from '../telepathine.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from '../common/errors.js'
 import { type FileOnDisk, Folder, type Permissions } from './folder.js'
 import { Ledger } from './ledger.js'
 import { nameFault } from './name.js'

@@ -3,7 +3,7 @@ import { watch, type FSWatcher, type Stats } from 'node:fs'
 import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
 import { otherRuntime } from '../common/runtime.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from '../common/errors.js'
 import { ifMissing, isMissing } from './folder.js'
 import { ledgerPrefix, partialPrefix } from './name.js'
 

@@ -1,8 +1,8 @@
 import { existsSync, type Stats } from 'node:fs'
 import { realpath, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
-import { afterLong, systemClock } from '../common/clock.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { afterLong, systemClock } from '../common/time/clock.js'
+import { TelepathineError } from '../common/errors.js'
 import type { FileOnDisk } from './folder.js'
 import { Tree } from './tree.js'
 

@@ -1,4 +1,4 @@
-import { Reader, Writer } from './bytes.js'
+import { Reader, Writer } from './wire/bytes.js'
 
 /**
  * Key under which a peer announces its capabilities, as the second entry of its log. It begins with a NUL like all keys

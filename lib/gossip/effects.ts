@@ -1,4 +1,4 @@
-import type { OmissionCause } from './omissions.js'
+import type { OmissionCause } from './state/omissions.js'
 
 /**
  * What the host has to do after a call to {@link Gossip}, in this order: update links, send messages in the given

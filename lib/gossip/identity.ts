@@ -1,5 +1,5 @@
-import { hash32, mix32 } from './hash.js'
-import { crossings, thresholds } from './thresholds.js'
+import { hash32, mix32 } from '../common/pure/hash.js'
+import { crossings, thresholds } from '../common/pure/thresholds.js'
 
 /**
  * One incarnation of a peer. The name is the address that other peers dial. The incarnation rises with every start, and

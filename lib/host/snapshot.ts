@@ -1,9 +1,9 @@
 import { readFile } from 'node:fs/promises'
 import { createDebug } from '../common/debug.js'
 import { channels } from '../diagnostics.js'
-import { parseAddress } from '../net/address.js'
-import { checkFormat, formatOf, StoredFile } from '../common/stored.js'
-import type { Clock } from '../common/clock.js'
+import { parseAddress } from '../net/address/address.js'
+import { checkFormat, formatOf, StoredFile } from '../common/disk/stored.js'
+import type { Clock } from '../common/time/clock.js'
 
 const log = createDebug('telepathine:snapshot')
 

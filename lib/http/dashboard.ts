@@ -39,7 +39,7 @@ export class Dashboard {
    * @param read returns the files by name
    */
   static async load(
-    read = async (): Promise<ReadonlyMap<string, Buffer>> => (await import('./pagefiles.js')).readPage(),
+    read = async (): Promise<ReadonlyMap<string, Buffer>> => (await import('./page-files.js')).readPage(),
   ): Promise<Dashboard | undefined> {
     const built = await read()
     if (!built.has('index.html')) return undefined

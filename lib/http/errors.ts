@@ -1,4 +1,4 @@
-import { TelepathineError, type ErrorCode } from '../gossip/errors.js'
+import { TelepathineError, type ErrorCode } from '../common/errors.js'
 
 /** The HTTP status of each error code. */
 const statuses: Readonly<Record<ErrorCode, number>> = {

@@ -1,7 +1,7 @@
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
-import { bareSecret } from '../common/handwritten.js'
-import { isLoopback, parseHost } from '../net/address.js'
+import { bareSecret } from '../common/disk/text-files.js'
+import { isLoopback, parseHost } from '../net/address/address.js'
 import { Refusal } from './errors.js'
 import type { Route } from './routes.js'
 

@@ -1,4 +1,4 @@
-import type { Distribution } from '../common/distribution.js'
+import type { Distribution } from '../common/pure/distribution.js'
 import type { PeerPort } from '../peer/port.js'
 
 /**

@@ -1,4 +1,4 @@
-import type { Counters } from '../peer/counters.js'
+import type { Counters } from '../peer/health/counters.js'
 import { counter, each, type Family, gauge, histogram, only } from './families.js'
 
 /** The metrics of the peer itself: membership, state, anti-entropy and network traffic. */

@@ -1,4 +1,4 @@
-import type { Problems } from '../peer/problems.js'
+import type { Problems } from '../peer/health/problems.js'
 import { counter, each, type Family, gauge } from './families.js'
 
 /** The metrics of what is wrong with a peer. */

@@ -1,4 +1,4 @@
-import type { Shared } from '../shared/shared.js'
+import type { Shared } from '../maps/shared.js'
 import { counter, each, type Family, gauge, only } from './families.js'
 
 /** The metrics of what all peers share. */

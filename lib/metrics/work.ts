@@ -1,6 +1,6 @@
 import { isSystems } from '../peer/names.js'
 import { otherService, type OutcomeCounts } from '../work/stats.js'
-import type { Switchboard } from '../work/switchboard.js'
+import type { Switchboard } from '../work/wire/switchboard.js'
 import { counter, type Family, gauge, histogram, type Labels, only } from './families.js'
 
 /** Services with a label of their own, as in {@link OutcomeCounts}. The others share `_other`. */

@@ -1,8 +1,8 @@
 import { refuse } from '../common/arguments.js'
 import { checkFlag, checkInteger, checkTexts, OptionReader } from '../common/options.js'
-import { tolerateDuration } from '../common/times.js'
+import { tolerateDuration } from '../common/time/times.js'
 import type { Queue } from '../work/index.js'
-import { isSelectorName, type SelectorName } from './selectors.js'
+import { isSelectorName, type SelectorName } from './mapper/selectors.js'
 import type {
   AgentOptions, How, IntermediateHandler, MapperCallbacks, MapperOptions, RequestOptions, Selector,
 } from './types.js'

@@ -1,7 +1,7 @@
 import type { Queue } from '../work/index.js'
-import type { Job } from './job.js'
-import type { Mapper } from './mapper.js'
-import type { SelectorName } from './selectors.js'
+import type { Job } from './mapper/job.js'
+import type { Mapper } from './mapper/mapper.js'
+import type { SelectorName } from './mapper/selectors.js'
 
 /** An agent, as a mapper sees it. */
 export interface Candidate {

@@ -1,4 +1,4 @@
-import { thresholds } from '../gossip/thresholds.js'
+import { thresholds } from '../common/pure/thresholds.js'
 
 /** Limits for the sockets of one peer. Sizes are in bytes, durations in milliseconds. */
 export interface SocketLimits {

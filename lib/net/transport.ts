@@ -1,6 +1,6 @@
 import type { AddressInfo, Socket } from 'node:net'
-import type { Certificates } from './certificates.js'
-import type { Keyring } from './keyring.js'
+import type { Certificates } from './auth/certificates.js'
+import type { Keyring } from './auth/keyring.js'
 
 /**
  * Moves whole messages between peers, as datagrams or as frames over pooled connections.

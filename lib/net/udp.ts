@@ -1,8 +1,8 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
-import { formatAddress, remoteHost } from './address.js'
-import type { AddressBook, Destination } from './addressbook.js'
-import { type Seal, sealBytes } from './seal.js'
+import { formatAddress, remoteHost } from './address/address.js'
+import type { AddressBook, Destination } from './address/address-book.js'
+import { type Seal, sealBytes } from './auth/seal.js'
 import type { Traffic, TransportHandlers } from './transport.js'
 
 /** Requested size of the kernel's buffers. Datagrams wait there while the process is busy. */

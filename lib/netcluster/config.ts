@@ -1,10 +1,10 @@
 import ipaddr from 'ipaddr.js'
 import { refuse } from '../common/arguments.js'
 import { checkFlag, checkInteger, checkText, OptionReader } from '../common/options.js'
-import { TelepathineError } from '../gossip/errors.js'
-import { isUnspecified, parseAddress } from '../net/address.js'
+import { TelepathineError } from '../common/errors.js'
+import { isUnspecified, parseAddress } from '../net/address/address.js'
 import { checkKeys } from '../peer/options.js'
-import { readSettings } from '../common/settings.js'
+import { readSettings } from '../common/disk/settings.js'
 import { channelNameFault, controlChannel } from './names.js'
 import { patternFault } from './pattern.js'
 

@@ -4,7 +4,7 @@ import { connect, type Server } from 'node:net'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isMainThread } from 'node:worker_threads'
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from '../common/errors.js'
 import { defaultSocketDir } from './names.js'
 
 /** Opening the sockets takes far less time. An older lock belongs to a process that died. */

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { tmpdir, userInfo } from 'node:os'
 import { join, resolve } from 'node:path'
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from '../common/errors.js'
 
 /** The channel for requests to a server. */
 export const controlChannel = 'control'

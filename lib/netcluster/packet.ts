@@ -1,5 +1,5 @@
-import { TelepathineError } from '../gossip/errors.js'
-import { decodeValue } from '../peer/values.js'
+import { TelepathineError } from '../common/errors.js'
+import { decodeValue } from '../common/codec/values.js'
 import { eventBytesMax } from './names.js'
 
 /** A message as listeners receive it. */

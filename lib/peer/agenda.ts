@@ -1,4 +1,4 @@
-import type { Clock } from '../common/clock.js'
+import type { Clock } from '../common/time/clock.js'
 
 /** A timer, single or repeated. */
 interface Job {

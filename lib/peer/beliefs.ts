@@ -1,10 +1,10 @@
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from '../common/errors.js'
 import type { Gossip, HeldValue } from '../gossip/gossip.js'
-import type { Clock } from '../common/clock.js'
+import type { Clock } from '../common/time/clock.js'
 import { warnOnce } from '../common/warnings.js'
 import { storedKey, userKey } from './names.js'
 import { isLater, isSameValue, stampBytes, stampOf } from './stamps.js'
-import { Topics, type Subscription } from './topics.js'
+import { Topics, type Subscription } from './events/topics.js'
 
 /** How long the deletion of a believed key holds. */
 export const beliefDeletionMs = 24 * 3_600_000

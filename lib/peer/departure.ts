@@ -1,5 +1,5 @@
-import { afterLong, awaited, type Clock } from '../common/clock.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { afterLong, awaited, type Clock } from '../common/time/clock.js'
+import { TelepathineError } from '../common/errors.js'
 
 /** Most peers that an error names. */
 const namedMax = 5

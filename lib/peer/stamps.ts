@@ -1,4 +1,4 @@
-import type { BorrowedBytes } from '../gossip/borrowed.js'
+import type { BorrowedBytes } from '../common/pure/borrowed.js'
 
 /**
  * Every value begins with the time at which it was set. The stamp is a hybrid logical clock: it follows the wall clock

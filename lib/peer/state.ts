@@ -1,10 +1,10 @@
-import type { BorrowedBytes } from '../gossip/borrowed.js'
+import type { BorrowedBytes } from '../common/pure/borrowed.js'
 import type { Gossip, GossipStats, PeerView, MembershipMessage } from '../gossip/gossip.js'
-import type { Clock } from '../common/clock.js'
+import type { Clock } from '../common/time/clock.js'
 import { storedKey, userKey } from './names.js'
-import type { SeedRefusals } from './seedrefusals.js'
+import type { SeedRefusals } from './health/seed-refusals.js'
 import { stampBytes } from './stamps.js'
-import { decodeValue } from './values.js'
+import { decodeValue } from '../common/codec/values.js'
 
 /** A key's value, decoded. */
 export interface Held {

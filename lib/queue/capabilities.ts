@@ -1,4 +1,4 @@
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from '../common/errors.js'
 import type { Capabilities, Capability } from './engine.js'
 
 const folderOrNats = 'a queue in a folder (file:) or on NATS JetStream (nats:)'

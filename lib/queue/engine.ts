@@ -1,12 +1,12 @@
 /**
- * The interface of a queue engine. An engine stores jobs and outcomes as bytes. `lib/work/durable.ts` decides who may
- * run a job and what its outcome is. `attempts.ts` has the rule for attempts, which is the same for all engines.
+ * The interface of a queue engine. An engine stores jobs and outcomes as bytes. `lib/work/jobs/durable.ts` decides who
+ * may run a job and what its outcome is. `attempts.ts` has the rule for attempts, which is the same for all engines.
  *
  * A job is in one state at a time: waiting (perhaps for its delay to end), held by one consumer, or a dead letter. It
  * leaves the engine when it is finished, cancelled or discarded, which stores a final outcome in its place. A final
  * outcome MUST NOT be replaced.
  */
-import type { Random } from '../gossip/random.js'
+import type { Random } from '../common/pure/random.js'
 
 /** A job to be stored. */
 export interface NewJob {

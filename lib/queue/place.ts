@@ -1,4 +1,4 @@
-/** What distinguishes queues besides their contents; see `lib/work/queueidentity.ts`. */
+/** What distinguishes queues besides their contents; see `lib/work/queues/queue-identity.ts`. */
 import { readFile, stat } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'

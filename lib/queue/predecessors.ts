@@ -13,8 +13,8 @@ export function recheckMs(waitedMs: number): number {
 }
 
 /**
- * Whether an outcome is a result, and not a failure. This is all that an engine reads of one: `lib/work/job.ts` encodes
- * it as a short MessagePack list, whose second item is this flag.
+ * Whether an outcome is a result, and not a failure. This is all that an engine reads of one: `lib/work/jobs/job.ts`
+ * encodes it as a short MessagePack list, whose second item is this flag.
  */
 export function isSuccess(outcome: Uint8Array): boolean {
   return outcome[2] === 0xc3

@@ -1,8 +1,8 @@
 import { refuse } from '../common/arguments.js'
-import { type Clock, systemClock } from '../common/clock.js'
+import { type Clock, systemClock } from '../common/time/clock.js'
 import { OptionReader } from '../common/options.js'
-import { TelepathineError } from '../gossip/errors.js'
-import type { Random } from '../gossip/random.js'
+import { TelepathineError } from '../common/errors.js'
+import type { Random } from '../common/pure/random.js'
 import type { Engine, EngineSettings } from './engine.js'
 import { type LockHold, type LockOptions, Locks } from './locks.js'
 import { brokerPlace, folderPlace } from './place.js'
@@ -37,18 +37,18 @@ const engines: readonly {
   {
     scheme: /^file:/,
     packages: ['lmdb'],
-    open: async (url, settings) => (await import('./lmdb.js')).open(pathOf(url), settings),
+    open: async (url, settings) => (await import('./lmdb/engine.js')).open(pathOf(url), settings),
     place: (url) => folderPlace(pathOf(url)),
   },
   {
     scheme: /^nats:/,
     packages: ['@nats-io/transport-node', '@nats-io/jetstream'],
-    open: async (url, settings) => (await import('./thread.js')).openThread({ kind: 'jetstream', url, settings }),
+    open: async (url, settings) => (await import('./thread/client.js')).openThread({ kind: 'jetstream', url, settings }),
   },
   {
     scheme: /^amqps?:/,
     packages: ['amqplib'],
-    open: async (url, settings) => (await import('./thread.js')).openThread({ kind: 'amqp', url, settings }),
+    open: async (url, settings) => (await import('./thread/client.js')).openThread({ kind: 'amqp', url, settings }),
     place: brokerPlace,
   },
 ]

@@ -1,5 +1,5 @@
 /** Shared by the engines that talk to a server. */
-import { type Clock, systemClock } from '../common/clock.js'
+import { type Clock, systemClock } from '../common/time/clock.js'
 import type { OutcomeListener } from './engine.js'
 import { afterAlive } from './timers.js'
 

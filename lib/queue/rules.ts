@@ -10,7 +10,7 @@
  * No schedule has such a name. Workers of 1.1.0 read and write the same records.
  */
 import { Packr } from 'msgpackr/pack'
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from '../common/errors.js'
 import type { EngineRecord, EngineRecords, RuleChange, Rules } from './engine.js'
 
 const version = 1

@@ -1,4 +1,4 @@
-import { afterLong, type Clock, delayMsMax } from '../common/clock.js'
+import { afterLong, type Clock, delayMsMax } from '../common/time/clock.js'
 
 /** Like {@link afterLong}, and keeps a real process alive meanwhile. */
 export function afterAlive(clock: Clock, ms: number, run: () => void): () => void {

@@ -1,5 +1,5 @@
 import { refuse } from '../common/arguments.js'
-import { decodeValue, encodeValue, ownBytes } from '../peer/values.js'
+import { decodeValue, encodeValue, ownBytes } from '../common/codec/values.js'
 
 /** Largest encoded event, in bytes. */
 const eventBytesMax = 16 << 20

@@ -1,6 +1,6 @@
 import { EventEmitter } from 'node:events'
-import { TelepathineError } from '../gossip/errors.js'
-import { tolerateDuration } from '../common/times.js'
+import { TelepathineError } from '../common/errors.js'
+import { tolerateDuration } from '../common/time/times.js'
 import { CallError, type GatherOutcome, type Missing } from '../work/index.js'
 import { warnUnheard } from '../common/warnings.js'
 import { emitSafely, toError } from './safely.js'

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { decodeValue, encodeValue } from '../peer/values.js'
+import { decodeValue, encodeValue } from '../common/codec/values.js'
 
 /** Largest value that is copied: the largest that a call can carry. */
 const bytesMax = 64 << 20

@@ -1,5 +1,5 @@
 import { describe, isThenable, refuse } from '../common/arguments.js'
-import { afterLong } from '../common/clock.js'
+import { afterLong } from '../common/time/clock.js'
 import { warnOnce } from '../common/warnings.js'
 import type { Missing } from '../work/index.js'
 import { type Ask, Job, type Outcome } from './job.js'

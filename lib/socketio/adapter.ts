@@ -11,7 +11,7 @@ import { Positions } from './recovery/positions.js'
 import type { SocketsChange } from './recovery/recorder.js'
 import { type ClosedSession, eventType, Recovery, type RecoveryOptions } from './recovery/recovery.js'
 import { failedResponse, Requests, type Response, responseMs } from './requests.js'
-import { sendable, type SocketDetails } from './socketdetails.js'
+import { sendable, type SocketDetails } from './socket-details.js'
 
 interface Packet {
   readonly type: number

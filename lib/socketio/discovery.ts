@@ -1,6 +1,6 @@
 import type { PeerPort } from '../peer/port.js'
 import { messageBytesMax } from './message.js'
-import type { RemotePeer } from './remotepeer.js'
+import type { RemotePeer } from './remote-peer.js'
 
 /** How long a message is kept for peers that the join has yet to find. */
 const keepMs = 10_000

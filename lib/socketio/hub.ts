@@ -1,4 +1,4 @@
-import { type Clock, delayMsMax } from '../common/clock.js'
+import { type Clock, delayMsMax } from '../common/time/clock.js'
 import type { Notice } from '../gossip/effects.js'
 import type { LinkDown } from '../net/transport.js'
 import { systemName, userKey } from '../peer/names.js'
@@ -6,7 +6,7 @@ import type { PeerObserver, PeerPort } from '../peer/port.js'
 import { Discovery, type Searcher } from './discovery.js'
 import { magic, partHeadBytes, readHead, toParts, version } from './frame.js'
 import { decodeMessage, encodeMessage, Kind } from './message.js'
-import { RemotePeer } from './remotepeer.js'
+import { RemotePeer } from './remote-peer.js'
 
 /** Name of the advert of a peer with Socket.IO servers. Its value is the version of their frames. */
 const advertName = 'io'

@@ -1,5 +1,5 @@
-import { TelepathineError } from '../gossip/errors.js'
-import { decodeValue, encodeValue, ownBytes } from '../peer/values.js'
+import { TelepathineError } from '../common/errors.js'
+import { decodeValue, encodeValue, ownBytes } from '../common/codec/values.js'
 import { partHeadBytes } from './frame.js'
 import { throughJSON } from './payload.js'
 

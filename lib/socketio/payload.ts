@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { isBoxedPrimitive } from 'node:util/types'
 import type { BroadcastFlags } from 'socket.io-adapter'
-import { depthMax } from '../peer/preparation.js'
+import { depthMax } from '../common/codec/preparation.js'
 
 /** Most levels of arguments as MessagePack. The message around them takes some too. */
 const levelsMax = depthMax - 10

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { MessageType } from 'socket.io-adapter'
-import { afterLong, systemClock } from '../common/clock.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { afterLong, systemClock } from '../common/time/clock.js'
+import { TelepathineError } from '../common/errors.js'
 import type { AdapterHub, LocalServer } from './hub.js'
 
 /** How long a request waits for responses, unless it says otherwise. As in Socket.IO's own adapters. */

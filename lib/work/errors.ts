@@ -1,6 +1,6 @@
-import { TelepathineError, type ErrorCode } from '../gossip/errors.js'
-import { Refusal } from './frame.js'
-import type { ErrorRecord } from './record.js'
+import { TelepathineError, type ErrorCode } from '../common/errors.js'
+import { Refusal } from './wire/frame.js'
+import type { ErrorRecord } from './wire/error-record.js'
 
 /** Further facts about a failed call. */
 export interface CallErrorDetails {

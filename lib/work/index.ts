@@ -5,15 +5,15 @@
  */
 export { Dispatcher } from './dispatcher.js'
 export type { LockHold, LockOptions } from '../queue/locks.js'
-export type { ScheduleTimes } from '../common/timetable.js'
+export type { ScheduleTimes } from '../common/time/timetable.js'
 export type { QueueFaults } from '../queue/memory/faults.js'
 export { Queue, type QueueOptions } from '../queue/queue.js'
 export { CallError, RemoteError } from './errors.js'
 export type { CallErrorDetails } from './errors.js'
-export type { MemoryQueue } from './memoryqueue.js'
-export { openQueue } from './openqueue.js'
-export type { ErrorRecord } from './record.js'
-export type { Policy } from './selection.js'
+export type { MemoryQueue } from './queues/memory-queue.js'
+export { openQueue } from './queues/open-queue.js'
+export type { ErrorRecord } from './wire/error-record.js'
+export type { Policy } from './routing/selection.js'
 export type {
   Answer, ByKey, Call, CallOptions, DeadJob, DeadOptions, DispatcherOptions, Done, EnqueueOptions, ErrorAnswer,
   Gathered, GatherOptions, GatherOutcome, GatherResult, GivenUp, Handler, JobInfo, JobsOptions, JobsPage, Missing,

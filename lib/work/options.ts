@@ -1,14 +1,14 @@
 import { describe, refuse } from '../common/arguments.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from '../common/errors.js'
 import { Queue } from '../queue/queue.js'
 import {
   checkChoice, checkFlag, checkInteger, checkNumber, checkSignal, checkTexts, OptionReader,
 } from '../common/options.js'
-import { tolerateDuration, tolerateMoment } from '../common/times.js'
-import { missedChoices, overlapChoices } from './schedule.js'
-import type { TagFilter } from './selection.js'
-import type { ServerLimits } from './server.js'
-import type { ServiceSettings } from './service.js'
+import { tolerateDuration, tolerateMoment } from '../common/time/times.js'
+import { missedChoices, overlapChoices } from './schedules/schedule.js'
+import type { TagFilter } from './routing/selection.js'
+import type { ServerLimits } from './server/server.js'
+import type { ServiceSettings } from './server/service.js'
 import type {
   CallOptions, DeadOptions, DispatcherOptions, EnqueueOptions, GatherOptions, JobsOptions, OutcomeOptions, Select,
   ServeOptions, ScheduleOptions, WaitOptions, WithdrawOptions,

@@ -1,4 +1,4 @@
-import { Distribution } from '../common/distribution.js'
+import { Distribution } from '../common/pure/distribution.js'
 import { isSystems } from '../peer/names.js'
 
 /** Recent statistics of a service, as its worker advertises them. Rates are per second. */

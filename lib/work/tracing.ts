@@ -2,11 +2,11 @@ import { AsyncResource } from 'node:async_hooks'
 import {
   channels, traces, type CallKind, type CallMessage, type ServeMessage, type TraceContext,
 } from '../diagnostics.js'
-import { TelepathineError } from '../gossip/errors.js'
+import { TelepathineError } from '../common/errors.js'
 import { isSystems } from '../peer/names.js'
-import { isTraced, spanOfCall, spanOfServing, type CallSpan } from '../peer/opentelemetry.js'
-import { CallFlag, traceBytesMax } from './callmessage.js'
-import { Refusal } from './frame.js'
+import { isTraced, spanOfCall, spanOfServing, type CallSpan } from '../peer/health/opentelemetry.js'
+import { CallFlag, traceBytesMax } from './wire/call-message.js'
+import { Refusal } from './wire/frame.js'
 
 const { 'telepathine:call': calls, 'telepathine:serve': servings } = traces
 const { 'telepathine:call:attempt': attempts, 'telepathine:serve:refused': refusals } = channels

@@ -1,5 +1,5 @@
 import type { Queue } from '../queue/queue.js'
-import type { Policy } from './selection.js'
+import type { Policy } from './routing/selection.js'
 
 /** What a handler knows about the call or job that it serves. */
 export interface Call {

@@ -1,4 +1,4 @@
-import type { Check, CheckContext, ObservedPeer } from '../checker.js'
+import type { Check, CheckContext, ObservedPeer } from './checker.js'
 import { Pairs } from './pairs.js'
 
 /** Two peers that can reach each other without a break must agree within this time. */

@@ -1,7 +1,7 @@
 import type { Notice } from '../../lib/gossip/effects.js'
-import type { CheckContext, Check, ObservedPeer } from '../checker.js'
-import type { Write } from '../groundtruth.js'
-import { fingerprint } from '../trace.js'
+import type { CheckContext, Check, ObservedPeer } from './checker.js'
+import type { Write } from './ground-truth.js'
+import { fingerprint } from '../report/trace.js'
 import { areSame } from './convergence.js'
 
 type KeyNotice = Extract<Notice, { kind: 'set' | 'delete' | 'expired' }>

@@ -1,4 +1,4 @@
-import type { ObservedPeer } from '../checker.js'
+import type { ObservedPeer } from './checker.js'
 
 /**
  * Describes at most `max` differences between running peers; none: they have converged. Each must consider exactly the

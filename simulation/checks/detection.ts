@@ -1,5 +1,5 @@
 import type { Notice } from '../../lib/gossip/effects.js'
-import type { CheckContext, Check, ObservedPeer } from '../checker.js'
+import type { CheckContext, Check, ObservedPeer } from './checker.js'
 
 interface Death {
   readonly peer: string

@@ -1,4 +1,4 @@
-import type { Report } from '../checker.js'
+import type { Report } from './checker.js'
 
 /** Tolerance after the deadline of a call. Stalls of the caller come on top. */
 const slackMs = 20

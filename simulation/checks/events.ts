@@ -1,6 +1,6 @@
 import type { Notice } from '../../lib/gossip/effects.js'
-import type { CheckContext, Check, ObservedPeer } from '../checker.js'
-import { fingerprint } from '../trace.js'
+import type { CheckContext, Check, ObservedPeer } from './checker.js'
+import { fingerprint } from '../report/trace.js'
 import { Pairs } from './pairs.js'
 
 interface Progress {

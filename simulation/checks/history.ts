@@ -1,7 +1,7 @@
 import type { Notice } from '../../lib/gossip/effects.js'
-import type { IncarnationRecord, Write } from '../groundtruth.js'
-import type { CheckContext, Check, ObservedPeer } from '../checker.js'
-import { fingerprint } from '../trace.js'
+import type { IncarnationRecord, Write } from './ground-truth.js'
+import type { CheckContext, Check, ObservedPeer } from './checker.js'
+import { fingerprint } from '../report/trace.js'
 import { areSame } from './convergence.js'
 import { Pairs } from './pairs.js'
 

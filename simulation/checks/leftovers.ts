@@ -1,6 +1,6 @@
-import type { VirtualClock } from '../clock.js'
-import type { Report } from '../checker.js'
-import type { VirtualTransport } from '../transport.js'
+import type { VirtualClock } from '../world/clock.js'
+import type { Report } from './checker.js'
+import type { VirtualTransport } from '../world/transport.js'
 
 /** Checks that a stopped peer has no timers and no sockets. */
 export function checkLeftovers(peer: string, clock: VirtualClock, transport: VirtualTransport, report: Report): void {

@@ -1,5 +1,5 @@
-import type { CheckContext, Check } from '../checker.js'
-import type { TrafficClass } from '../traffic.js'
+import type { CheckContext, Check } from './checker.js'
+import type { TrafficClass } from '../world/traffic.js'
 
 /** Limits for the traffic of a peer. */
 export interface Budgets {

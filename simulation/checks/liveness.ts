@@ -1,5 +1,5 @@
 import type { Notice } from '../../lib/gossip/effects.js'
-import type { CheckContext, Check, ObservedPeer } from '../checker.js'
+import type { CheckContext, Check, ObservedPeer } from './checker.js'
 import { Pairs } from './pairs.js'
 
 /** Time after a crash, or after a replay, in which delayed messages can still make the peer look alive. */

@@ -1,4 +1,4 @@
-import type { Check, CheckContext, ObservedPeer } from '../checker.js'
+import type { Check, CheckContext, ObservedPeer } from './checker.js'
 import type { Knowledge } from './agreement.js'
 import { Pairs } from './pairs.js'
 

@@ -1,6 +1,6 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import type { Report } from '../checker.js'
+import type { Report } from './checker.js'
 
 /** Tolerated growth: a share of the baseline, plus a constant for compiled code and the records of the checks. */
 const growthMax = 0.25

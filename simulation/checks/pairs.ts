@@ -1,4 +1,4 @@
-import type { ObservedPeer } from '../checker.js'
+import type { ObservedPeer } from './checker.js'
 
 /** A map from pairs of observer and peer. The entries of an observer expire when it restarts. */
 export class Pairs<T> {

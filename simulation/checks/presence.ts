@@ -1,4 +1,4 @@
-import type { ObservedPeer, Report } from '../checker.js'
+import type { ObservedPeer, Report } from './checker.js'
 import type { Knowledge } from './agreement.js'
 import { Pairs } from './pairs.js'
 

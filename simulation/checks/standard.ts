@@ -1,4 +1,4 @@
-import type { CheckContext, Check } from '../checker.js'
+import type { CheckContext, Check } from './checker.js'
 import { Callbacks } from './callbacks.js'
 import { Events } from './events.js'
 import { History } from './history.js'

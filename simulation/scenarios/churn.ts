@@ -1,5 +1,5 @@
-import { pick } from '../../lib/gossip/random.js'
-import type { BarePeer } from '../barepeer.js'
+import { pick } from '../../lib/common/pure/random.js'
+import type { BarePeer } from '../peers/bare-peer.js'
 import { Detection } from '../checks/detection.js'
 import { Memory } from '../checks/memory.js'
 import { Cluster } from './cluster.js'

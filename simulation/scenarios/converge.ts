@@ -1,9 +1,9 @@
-import type { BarePeer } from '../barepeer.js'
+import type { BarePeer } from '../peers/bare-peer.js'
 import { Cluster } from './cluster.js'
 import { growth, quantile, rounded } from './figures.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
-import { total } from '../traffic.js'
+import { total } from '../world/traffic.js'
 
 /** Interval between two updates, long enough for the first to reach all peers. */
 const updateEveryMs = 500

@@ -1,6 +1,6 @@
-import type { BarePeer } from '../barepeer.js'
+import type { BarePeer } from '../peers/bare-peer.js'
 import { Detection } from '../checks/detection.js'
-import type { ObservedPeer } from '../checker.js'
+import type { ObservedPeer } from '../checks/checker.js'
 import { Cluster } from './cluster.js'
 import { growth, quantile, rounded } from './figures.js'
 import { choices } from './choices.js'

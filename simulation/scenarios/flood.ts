@@ -1,5 +1,5 @@
-import { TelepathineError } from '../../lib/gossip/errors.js'
-import type { BarePeer } from '../barepeer.js'
+import { TelepathineError } from '../../lib/common/errors.js'
+import type { BarePeer } from '../peers/bare-peer.js'
 import type { Cluster } from './cluster.js'
 
 /** Number of keys that each peer updates in turn. */

@@ -3,7 +3,7 @@ import { Cluster } from './cluster.js'
 import { rounded } from './figures.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
-import { total } from '../traffic.js'
+import { total } from '../world/traffic.js'
 
 /** Wait before the measurement, so that traffic by joining is over. */
 const settleMs = 15_000

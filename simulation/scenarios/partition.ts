@@ -1,4 +1,4 @@
-import type { BarePeer } from '../barepeer.js'
+import type { BarePeer } from '../peers/bare-peer.js'
 import { Cluster } from './cluster.js'
 import { rounded } from './figures.js'
 import { choices } from './choices.js'

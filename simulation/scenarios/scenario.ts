@@ -1,4 +1,4 @@
-import type { Violation } from '../checker.js'
+import type { Violation } from '../checks/checker.js'
 import type { Choice } from './choices.js'
 
 /** Settings of a run. For undefined values, the scenario has its own defaults. */

@@ -1,4 +1,4 @@
-import { happens, pick, type Random } from '../../lib/gossip/random.js'
+import { happens, pick, type Random } from '../../lib/common/pure/random.js'
 import { handlers, paces, type Command, type Feature, type Space, type World } from './plan.js'
 import { flatShapes, nestedShapes, type Payload } from './values.js'
 

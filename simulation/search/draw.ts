@@ -2,8 +2,8 @@
  * Draws a plan from a seed. Each seed first draws which features, faults and moves it has at all (swarm testing):
  * a run with few kinds of step goes deeper into each than one with all of them.
  */
-import { happens, pick, seededRandom, shuffle, type Random } from '../../lib/gossip/random.js'
-import type { Threshold } from '../../lib/gossip/thresholds.js'
+import { happens, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
+import type { Threshold } from '../../lib/common/pure/thresholds.js'
 import { defaultLimits, features, type Limits, type Plan, type World } from './plan.js'
 import { Script, type Size } from './script.js'
 import { smallValues } from './thresholds.js'

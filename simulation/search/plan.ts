@@ -1,5 +1,5 @@
-import type { Threshold } from '../../lib/gossip/thresholds.js'
-import type { Conditions } from '../conditions.js'
+import type { Threshold } from '../../lib/common/pure/thresholds.js'
+import type { Conditions } from '../world/conditions.js'
 import type { Payload } from './values.js'
 
 /** One run of the search, as plain JSON. Any step can be left out, and the rest is still a plan. */

@@ -1,5 +1,5 @@
-import { checks } from '../../lib/gossip/checks.js'
-import { crossings, thresholds, type Threshold } from '../../lib/gossip/thresholds.js'
+import { checks } from '../../lib/common/pure/checks.js'
+import { crossings, thresholds, type Threshold } from '../../lib/common/pure/thresholds.js'
 import type { World } from './plan.js'
 
 /** Sets what is global to the process. Returns a function that undoes it. */

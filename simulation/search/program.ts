@@ -1,5 +1,5 @@
 import type { TelepathineOptions } from '../../lib/peer/options.js'
-import type { SharedMap } from '../../lib/shared/map.js'
+import type { SharedMap } from '../../lib/maps/map.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import type { Dispatcher } from '../../lib/work/index.js'
 import type { Release } from '../release.js'

@@ -6,8 +6,8 @@ import type { Finding, Rule } from './model/rules.js'
 import { Operator } from './operator.js'
 import type { Plan, Step, World } from './plan.js'
 import { prepare, takeCrossings } from './prepare.js'
-import { freePort, RealStage } from './realstage.js'
-import { SimulatedStage } from './simulatedstage.js'
+import { freePort, RealStage } from './real-stage.js'
+import { SimulatedStage } from './simulated-stage.js'
 import { Tally } from './tally.js'
 
 const realRoundsMax = 5

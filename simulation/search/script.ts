@@ -1,4 +1,4 @@
-import { happens, pick, shuffle, type Random } from '../../lib/gossip/random.js'
+import { happens, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
 import { Commands } from './commands.js'
 import { paces, type Command, type StartStep, type Step, type World } from './plan.js'
 

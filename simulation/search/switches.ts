@@ -1,7 +1,7 @@
 import type { Rule } from './model/rules.js'
-import { openFaults } from './openfaults.js'
+import { openFaults } from './open-faults.js'
 import type { Plan } from './plan.js'
-import { releasedFaults } from './releasedfaults.js'
+import { releasedFaults } from './released-faults.js'
 import type { Switch } from './rewrite.js'
 
 const switches = { ...releasedFaults, ...openFaults }

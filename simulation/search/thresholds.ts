@@ -1,4 +1,4 @@
-import type { Threshold } from '../../lib/gossip/thresholds.js'
+import type { Threshold } from '../../lib/common/pure/thresholds.js'
 
 /** Values of the inner thresholds that short runs cross. Peers must keep all guarantees with any mix of them. */
 export const smallValues: Record<Threshold, readonly number[]> = {

@@ -1,4 +1,4 @@
-import type { SharedMap } from '../../lib/shared/map.js'
+import type { SharedMap } from '../../lib/maps/map.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import type { View } from './facts.js'
 import type { Feature } from './plan.js'

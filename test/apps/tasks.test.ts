@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Tasks, type TaskOptions } from '../../lib/apps/tasks.js'
-import { virtualTime } from '../fixtures/virtualtime.js'
+import { virtualTime } from '../fixtures/virtual-time.js'
 import { clock } from './fixtures/clock.js'
 
 /** Tasks, and what was cancelled of them. */

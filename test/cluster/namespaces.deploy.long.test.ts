@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { formatAddress } from '../../lib/net/address.js'
+import { formatAddress } from '../../lib/net/address/address.js'
 import { bundle } from '../fixtures/bundle.js'
 import { readPage } from '../fixtures/markdown.js'
 import { type Script, top } from '../fixtures/script.js'

@@ -1,6 +1,6 @@
 import root, { type Test } from 'tap'
 import type { OpenOptions, Transport } from '../../lib/net/transport.js'
-import { message, RecordingTransport } from '../net/fixtures/recordingtransport.js'
+import { message, RecordingTransport } from '../net/fixtures/recording-transport.js'
 
 /** Options under which a transport is tested. */
 export interface Variant {

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { seededRandom, type Random } from '../../lib/gossip/random.js'
+import { seededRandom, type Random } from '../../lib/common/pure/random.js'
 import type { Block, BlockCoverage, Ran } from './coverage.js'
 import { mutate } from './mutate.js'
 import type { Target } from './targets.js'

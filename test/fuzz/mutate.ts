@@ -1,4 +1,4 @@
-import type { Random } from '../../lib/gossip/random.js'
+import type { Random } from '../../lib/common/pure/random.js'
 
 /** Bytes that stand at the edges of what readers tell apart: lengths, varints, tags, text. */
 const edges = [0x00, 0x01, 0x7f, 0x80, 0xbf, 0xc0, 0xc1, 0xc7, 0xd4, 0xdd, 0xdf, 0xe0, 0xed, 0xf0, 0xf4, 0xf5, 0xff]

@@ -2,7 +2,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { Dashboard } from '../../lib/http/dashboard.js'
-import { readPage } from '../../lib/http/pagefiles.js'
+import { readPage } from '../../lib/http/page-files.js'
 
 t.test('the dashboard serves only web files, and is undefined until it is built', async t => {
   const folder = t.testdir()

@@ -1,5 +1,5 @@
 import t from 'tap'
-import type { ErrorCode } from '../../lib/gossip/errors.js'
+import type { ErrorCode } from '../../lib/common/errors.js'
 import { TelepathineError } from '../../lib/index.js'
 import { refusalOf, Refusal } from '../../lib/http/errors.js'
 import { CallError, RemoteError } from '../../lib/work/errors.js'

@@ -1,7 +1,7 @@
 import { connect } from 'node:net'
 import { once } from 'node:events'
 import t from 'tap'
-import { systemClock } from '../../lib/common/clock.js'
+import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
 import { ask, follow, served } from './fixtures/ask.js'
 

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Actor, Agent, Mapper, type Candidate, type Deliverable, type Job } from '../../lib/nanite/index.js'
-import { Mock, SimulatedAgents } from './fixtures/simulatedagents.js'
+import { Mock, SimulatedAgents } from './fixtures/simulated-agents.js'
 
 const actions = ['list', 'echo', 'boom', 'yields', 'late', 'index', 'nothing']
 const services = actions.map((action) => `/mock/${action}`)

@@ -2,7 +2,7 @@ import t from 'tap'
 import { Agent, Mapper } from '../../lib/nanite/index.js'
 import { agentSettings, mapperSettings, requestArguments } from '../../lib/nanite/options.js'
 import { Simulation } from '../../simulation/index.js'
-import { Mock, SimulatedAgents } from './fixtures/simulatedagents.js'
+import { Mock, SimulatedAgents } from './fixtures/simulated-agents.js'
 
 t.test('options have names in snake_case and camelCase', async (t) => {
   t.match(agentSettings({ ping_time: 2, file_root: 'x', max_file_bytes: 5 }), {

@@ -3,7 +3,7 @@ import t from 'tap'
 import {
   decodeCount, decodeNote, decodePacket, encodeCount, encodeHead, encodeNote, kinds, messageParts,
 } from '../../lib/netcluster/packet.js'
-import { encodeValue } from '../../lib/peer/values.js'
+import { encodeValue } from '../../lib/common/codec/values.js'
 import { holds } from '../fixtures/holds.js'
 
 function message(channel: string, event: string, data: unknown, broadcast = false): Uint8Array {

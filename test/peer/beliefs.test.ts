@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Beliefs } from '../../lib/peer/beliefs.js'
-import { TelepathineError } from '../../lib/gossip/errors.js'
+import { TelepathineError } from '../../lib/common/errors.js'
 import type { Gossip } from '../../lib/gossip/gossip.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import { Simulation } from '../../simulation/simulation.js'

@@ -5,7 +5,7 @@ import { Queue } from '../../lib/queue/queue.js'
 import { type LockOptions, openQueue } from '../../lib/work/index.js'
 import { folder, peerWith } from '../work/fixtures/queued.js'
 import { VirtualClock } from '../work/fixtures/ticks.js'
-import { lockContract } from './fixtures/lockcontract.js'
+import { lockContract } from './fixtures/lock-contract.js'
 import { ManualEngine } from './fixtures/manual.js'
 import { memoryQueue } from './fixtures/memory.js'
 

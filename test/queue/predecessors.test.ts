@@ -1,7 +1,7 @@
 import t from 'tap'
 import { isSuccess } from '../../lib/queue/predecessors.js'
-import { encodeOutcome } from '../../lib/work/job.js'
-import { recordOf } from '../../lib/work/record.js'
+import { encodeOutcome } from '../../lib/work/jobs/job.js'
+import { recordOf } from '../../lib/work/wire/error-record.js'
 
 t.test('an engine tells a result from a failure as the dispatcher encodes them', async (t) => {
   const common = { peer: 'p', attempt: 1 }

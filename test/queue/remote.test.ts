@@ -1,6 +1,6 @@
 import t from 'tap'
 import { decodeDeadLetter, encodeDeadLetter, settled, startWatch, within } from '../../lib/queue/remote.js'
-import { virtualTime } from '../fixtures/virtualtime.js'
+import { virtualTime } from '../fixtures/virtual-time.js'
 
 t.test('waits for a value or an error, up to the time limit', async t => {
   const durationOf = virtualTime(t)

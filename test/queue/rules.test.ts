@@ -1,5 +1,5 @@
 import t from 'tap'
-import { decodeValue, encodeValue, ownBytes } from '../../lib/peer/values.js'
+import { decodeValue, encodeValue, ownBytes } from '../../lib/common/codec/values.js'
 import { need } from '../../lib/queue/capabilities.js'
 import { openQueue } from '../../lib/work/index.js'
 

@@ -13,8 +13,8 @@ export const testEnv = { TELEPATHINE_CHECKS: '1', TAP_TYPE_STRIP_ONLY: '1' } as 
  */
 export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   brokers: [
-    'test/queue/amqp/', 'test/queue/locks.', 'test/cluster/durable.', 'test/queue/jetstream/', 'test/queue/amqp.',
-    'test/queue/jetstream.', 'test/work/scheduler.',
+    'test/queue/amqp/', 'test/queue/locks.', 'test/cluster/durable.', 'test/queue/jetstream/',
+    'test/work/schedules/scheduler.',
   ],
   simulation: ['test/simulation/scenarios/cluster.'],
   upgrade: ['test/cluster/upgrade.deep.', 'test/cluster/restarts.'],

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
-import { seededRandom, shuffle } from '../../lib/gossip/random.js'
+import { seededRandom, shuffle } from '../../lib/common/pure/random.js'
 import { Program } from '../fixtures/program.js'
 import { presentPackage, releasedPackage, releases } from '../fixtures/release.js'
 import { freePorts } from '../fixtures/script.js'

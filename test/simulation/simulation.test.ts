@@ -180,12 +180,12 @@ t.test('run refuses to overlap, and the simulation refuses invalid arguments', a
 })
 
 t.test('the same seed gives the same run, also in another process', async (t) => {
-  const script = join(import.meta.dirname, 'fixtures', 'scriptedrun.ts')
+  const script = join(import.meta.dirname, 'fixtures', 'scripted-run.ts')
   const runElsewhere = async (seed: number): Promise<string> => {
     const { stdout } = await promisify(execFile)(process.execPath, ['--import', 'tsx', script, String(seed)])
     return stdout
   }
-  const { scriptedRun } = await import('./fixtures/scriptedrun.js')
+  const { scriptedRun } = await import('./fixtures/scripted-run.js')
   const [here, there, other] = [await scriptedRun(1), await runElsewhere(1), await runElsewhere(2)]
   t.match(here, /^[0-9a-f]{16} /)
   t.equal(there, here)

@@ -16,7 +16,7 @@ import { cluster, connect, heard, know, type Member } from './fixtures/cluster.j
 t.test('a server that stood still misses nothing, and one that was killed is not waited for', async (t) => {
   const members = await cluster(t, 2)
   const server = members[0]!.server
-  const script = new Script(t, join(import.meta.dirname, 'fixtures/serverprocess.ts'), [members[0]!.peer.name])
+  const script = new Script(t, join(import.meta.dirname, 'fixtures/server-process.ts'), [members[0]!.peer.name])
   t.ok(await script.prints((lines) => lines.length === 1, 60_000), script.stderr)
   const client = connect(t, script.lines[0]!)
   await until(() => client.connected)

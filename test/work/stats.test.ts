@@ -1,7 +1,7 @@
 import t from 'tap'
 import { portOf } from '../../lib/peer/port.js'
 import { type ServiceStats, statsFromAdvert, statsToAdvert, StatsWindow } from '../../lib/work/stats.js'
-import { Switchboard } from '../../lib/work/switchboard.js'
+import { Switchboard } from '../../lib/work/wire/switchboard.js'
 import { queuedCrew } from './fixtures/simulated.js'
 
 const slots = { running: 2, waiting: 1 }

@@ -10,7 +10,7 @@ import t, { type Test } from 'tap'
 import { subscribe, type CallMessage, type DiagnosticMessages, type ServeMessage } from '../../lib/diagnostics.js'
 import { Telepathine, type TelepathineError } from '../../lib/index.js'
 import { CallError, Dispatcher, openQueue } from '../../lib/work/index.js'
-import { traceBytesMax } from '../../lib/work/callmessage.js'
+import { traceBytesMax } from '../../lib/work/wire/call-message.js'
 import { decodeTrace, encodeTrace, stateBytesMax } from '../../lib/work/tracing.js'
 import { Crew } from './fixtures/crew.js'
 

@@ -1,8 +1,8 @@
 import type { Command } from 'commander'
 import type { Telepathine, TelepathineOptions } from '../../index.js'
-import { integer, repeatable } from '../shared/arguments.js'
-import { configurable } from '../shared/config.js'
-import { logger, warn } from '../shared/output.js'
+import { integer, repeatable } from '../common/arguments.js'
+import { configurable } from '../common/config.js'
+import { logger, warn } from '../common/output.js'
 
 /** Options for the peer of a command. */
 export interface JoinOptions {

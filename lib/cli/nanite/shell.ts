@@ -2,7 +2,7 @@ import { start, type REPLServer, writer } from 'node:repl'
 import { inspect, type InspectOptions } from 'node:util'
 import type { Mapper } from '../../nanite/index.js'
 import { escapedLines } from '../../common/escapes.js'
-import { plain } from '../shared/output.js'
+import { plain } from '../common/output.js'
 import { fromRuby } from './ruby.js'
 
 /** Input and output of a shell. */

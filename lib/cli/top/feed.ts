@@ -1,7 +1,7 @@
 import { WebSocket } from 'ws'
 import { LiveClose, liveProtocol, liveVersion, type LiveMessage } from '../../http/live/protocol.js'
-import type { PeerAddress } from '../shared/arguments.js'
-import type { AskOptions } from '../shared/ask.js'
+import type { PeerAddress } from '../common/arguments.js'
+import type { AskOptions } from '../common/ask.js'
 
 /** Largest accepted message. A snapshot of some thousand peers has a few MiB. */
 const messageBytesMax = 256 << 20

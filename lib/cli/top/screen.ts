@@ -1,6 +1,6 @@
 import type { Mirror } from '../../http/live/mirror.js'
 import { sampleFields, type Happening, type Tables } from '../../http/live/protocol.js'
-import { shortAge } from '../shared/output.js'
+import { shortAge } from '../common/output.js'
 import { clean, table, type Line, type Look, type Span } from './style.js'
 
 /** Content of the screen. */

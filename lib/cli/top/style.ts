@@ -1,4 +1,4 @@
-import { plain } from '../shared/output.js'
+import { plain } from '../common/output.js'
 
 /** Style of a text on a terminal with colours. */
 export type Look = 'title' | 'good' | 'warn' | 'bad' | 'dim' | 'usual'

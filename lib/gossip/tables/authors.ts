@@ -1,6 +1,6 @@
-import { hash32 } from '../hash.js'
-import { ProofChecker } from '../logsignature.js'
-import type { SignatureProvider } from '../signatureprovider.js'
+import { hash32 } from '../../common/pure/hash.js'
+import { ProofChecker } from '../signing/log-signature.js'
+import type { SignatureProvider } from '../signing/signature-provider.js'
 
 /** The peer that made some writes. */
 export class Author {

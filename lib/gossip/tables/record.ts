@@ -1,5 +1,5 @@
-import type { BorrowedBytes } from '../borrowed.js'
-import { Malformed, Reader, Writer } from '../bytes.js'
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { Malformed, Reader, Writer } from '../wire/bytes.js'
 import { nameBytesMax } from '../identity.js'
 import { mix } from './sums.js'
 
@@ -11,7 +11,7 @@ const stampBytes = 7
  *     stamp (7 bytes)  flags (1)  [origin: length, name]  [proof: length, bytes]  value (MessagePack)
  *
  * The origin is the peer that made the write. It is there only in a copy for release 1.1.0, in the log of another peer.
- * With certificates, the proof shows that the origin wrote the rest under the same key; see `logsignature.ts`.
+ * With certificates, the proof shows that the origin wrote the rest under the same key; see `log-signature.ts`.
  */
 export const headBytes = stampBytes + 1
 

@@ -1,5 +1,5 @@
-import type { KeySpace } from '../keyspace.js'
-import { crossings, thresholds } from '../thresholds.js'
+import type { KeySpace } from '../state/keyspace.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /** Time between two marks. */
 const markMs = 500

@@ -1,6 +1,6 @@
-import { Malformed, Reader, Writer } from '../bytes.js'
-import { Message } from '../message.js'
-import type { Post } from '../post.js'
+import { Malformed, Reader, Writer } from '../wire/bytes.js'
+import { Message } from '../wire/message.js'
+import type { Post } from '../spread/outbox.js'
 
 /**
  * The steps of a repair, as numbered on the wire. The receiver begins it, and each step names its number.

@@ -7,11 +7,11 @@
  *     4 end     the same for a deletion that stands for an expired value
  *     5 done    the sender's sum of values, and its deep sum
  */
-import { Malformed, type Reader, type Writer } from '../bytes.js'
+import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
 import { keyBytesMax } from '../config.js'
-import { isShared } from '../entry.js'
+import { isShared } from '../state/entry.js'
 import { nameBytesMax } from '../identity.js'
-import { lifetimeMsMax } from '../records.js'
+import { lifetimeMsMax } from '../wire/records.js'
 import { Author } from './authors.js'
 import { Flag, flagsOf, isRecord, proofBytesMax } from './record.js'
 import type { TableStore } from './store.js'

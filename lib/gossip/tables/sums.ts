@@ -1,5 +1,5 @@
-import { Malformed, type Reader, type Writer } from '../bytes.js'
-import { Column } from '../columns.js'
+import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
+import { Column } from '../state/columns.js'
 
 /** Each key belongs to one bucket, by the highest bits of its hash. 64 buckets form a group. */
 export const bucketCount = 4_096

@@ -1,6 +1,6 @@
 import type { WebSocket } from 'ws'
 import type { PeerPort } from '../../peer/port.js'
-import { KeySearch } from './keysearch.js'
+import { KeySearch } from './key-search.js'
 import { happeningKinds, LiveClose, liveVersion } from './protocol.js'
 import type { HappeningKind, KeyWant, LiveDelta, LiveMessage, LiveSnapshot, LiveWant, StreamWant } from './protocol.js'
 import { StreamFilter, type Happenings } from './happenings.js'

@@ -1,5 +1,5 @@
 import type { Notice } from '../../gossip/effects.js'
-import type { TrafficClass } from '../../gossip/effectqueue.js'
+import type { TrafficClass } from '../../gossip/effect-queue.js'
 import { userKey } from '../../peer/names.js'
 import type { PeerPort } from '../../peer/port.js'
 import { setAt } from '../../peer/stamps.js'

@@ -1,14 +1,14 @@
-import { Switchboard } from '../../work/switchboard.js'
-import type { Member, MemberList } from '../memberlist.js'
+import { Switchboard } from '../../work/wire/switchboard.js'
+import type { Member, MemberList } from '../member-list.js'
 import type { Routes } from '../routes.js'
 import type { PeerPort } from '../../peer/port.js'
-import { KeyCounts } from './keycounts.js'
-import { KeyOwners } from './keyowners.js'
+import { KeyCounts } from './key-counts.js'
+import { KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
 import type {
   AppRow, LiveDelta, LiveSnapshot, PeerRow, ProblemRow, QueueRow, RefusalRow, RumourRow, SharedRow, WorkerRow,
 } from './protocol.js'
-import type { QueueStatus } from './queuestatus.js'
+import type { QueueStatus } from './queue-status.js'
 import { Table } from './table.js'
 
 /** Longest text that a peer provides about itself. */

@@ -1,6 +1,6 @@
 import { Refusal } from '../errors.js'
 import { type Exchange, integer } from '../exchange.js'
-import { MessageStream } from '../messagestream.js'
+import { MessageStream } from '../message-stream.js'
 import type { Route } from '../routes.js'
 import type { OwnWrite, PeerPort } from '../../peer/port.js'
 import type { SayOptions } from '../../peer/types.js'

@@ -1,6 +1,6 @@
-import { formatAddress, parseAddress } from '../../net/address.js'
+import { formatAddress, parseAddress } from '../../net/address/address.js'
 import type { PeerActions } from '../../peer/port.js'
-import type { MemberList } from '../memberlist.js'
+import type { MemberList } from '../member-list.js'
 import type { Route } from '../routes.js'
 
 /** The route through which peers of the original join, with the option `http.legacy`. */

@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http'
-import type { MemberList } from '../memberlist.js'
+import type { MemberList } from '../member-list.js'
 import { Dashboard } from '../dashboard.js'
 import { Refusal } from '../errors.js'
 import type { Exchange } from '../exchange.js'

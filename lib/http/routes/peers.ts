@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http'
-import type { MemberList } from '../memberlist.js'
+import type { MemberList } from '../member-list.js'
 import { Refusal } from '../errors.js'
 import type { Route } from '../routes.js'
 

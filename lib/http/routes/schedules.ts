@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http'
-import { TelepathineError } from '../../gossip/errors.js'
+import { TelepathineError } from '../../common/errors.js'
 import type { Dispatcher, ScheduleInfo } from '../../work/index.js'
 import { refusalOf, Refusal } from '../errors.js'
 import type { Exchange } from '../exchange.js'

@@ -1,6 +1,6 @@
 import type { PeerPort } from '../../peer/port.js'
-import type { SharedMap } from '../../shared/map.js'
-import { Shared } from '../../shared/shared.js'
+import type { SharedMap } from '../../maps/map.js'
+import { Shared } from '../../maps/shared.js'
 import { Refusal } from '../errors.js'
 import type { Exchange } from '../exchange.js'
 import type { Route } from '../routes.js'

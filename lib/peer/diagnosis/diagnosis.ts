@@ -1,6 +1,6 @@
 import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
-import type { Problem } from '../problems.js'
+import type { Problem } from '../health/problems.js'
 import { LimitCheck } from './limits.js'
 import type { CheckParts } from './parts.js'
 import { PathCheck } from './paths.js'

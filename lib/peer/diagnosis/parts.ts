@@ -1,7 +1,7 @@
-import type { Clock } from '../../common/clock.js'
+import type { Clock } from '../../common/time/clock.js'
 import type { Gossip } from '../../gossip/gossip.js'
 import type { Transport } from '../../net/transport.js'
-import type { Problems } from '../problems.js'
+import type { Problems } from '../health/problems.js'
 
 /** What the checks use of their peer. */
 export interface CheckParts {

@@ -1,4 +1,4 @@
-import { isLoopback, parseAddress } from '../../net/address.js'
+import { isLoopback, parseAddress } from '../../net/address/address.js'
 import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
 
 /**

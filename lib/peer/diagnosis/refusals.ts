@@ -1,6 +1,6 @@
-import { dropOldest } from '../../gossip/bounded.js'
-import type { Finding, ProblemKind } from '../problems.js'
-import { kindOf } from '../rejections.js'
+import { dropOldest } from '../../common/pure/bounded.js'
+import type { Finding, ProblemKind } from '../health/problems.js'
+import { kindOf } from '../health/rejections.js'
 import type { CheckParts } from './parts.js'
 
 /** A refusal counts once it has recurred for this long. A peer that is killed can break off a handshake or two. */

@@ -1,6 +1,6 @@
 import type { Notice } from '../../gossip/effects.js'
 import { systemKey } from '../names.js'
-import { perKindMax, type Problem, problemKinds, type Problems, textLengthMax } from '../problems.js'
+import { perKindMax, type Problem, problemKinds, type Problems, textLengthMax } from '../health/problems.js'
 
 /** The advert with a peer's problems, as JSON. Earlier releases pass it on unread. */
 const advertName = 'health'

@@ -1,6 +1,6 @@
-import { dropOldest } from '../../gossip/bounded.js'
+import { dropOldest } from '../../common/pure/bounded.js'
 import type { StopReason } from '../../gossip/effects.js'
-import { familyOf, parseAddress } from '../../net/address.js'
+import { familyOf, parseAddress } from '../../net/address/address.js'
 import type { LinkDown } from '../../net/transport.js'
 import { type CheckParts, conditionLastsMs, firstFew } from './parts.js'
 

@@ -1,6 +1,6 @@
 import type { ChannelModel } from 'amqplib'
 import { createDebug } from '../../common/debug.js'
-import { TelepathineError } from '../../gossip/errors.js'
+import { TelepathineError } from '../../common/errors.js'
 import { messageOf } from '../remote.js'
 import { BrokerConnection, type OperationLimits } from './connection.js'
 

@@ -1,6 +1,6 @@
 import type { Channel, ChannelModel, ConfirmChannel, Message, Options } from 'amqplib'
 import { createDebug } from '../../common/debug.js'
-import { TelepathineError } from '../../gossip/errors.js'
+import { TelepathineError } from '../../common/errors.js'
 import { settled, within } from '../remote.js'
 import { markPrefix } from './outcomes.js'
 import { QueueDeclarations } from './queues.js'

@@ -6,9 +6,9 @@ import { messageOf, settled } from '../remote.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
 import { decodeHeader, type JobHeader, returnsOf, revisionOf } from './header.js'
-import { type JobQueues, stepMsMin } from './jobqueues.js'
+import { type JobQueues, stepMsMin } from './job-queues.js'
 import type { JobKeys } from './keys.js'
-import type { OutcomeStream } from './outcomestream.js'
+import type { OutcomeStream } from './outcome-stream.js'
 
 const log = createDebug('telepathine:queue')
 

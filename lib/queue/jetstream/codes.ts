@@ -1,4 +1,4 @@
-import { TelepathineError } from '../../gossip/errors.js'
+import { TelepathineError } from '../../common/errors.js'
 
 /** Error codes of the server. */
 export const ServerCode = {

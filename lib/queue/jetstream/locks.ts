@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
-import { TelepathineError } from '../../gossip/errors.js'
+import { TelepathineError } from '../../common/errors.js'
 import type { EngineLock, LockRequest } from '../engine.js'
 import type { Messages } from './messages.js'
 import { encodeName, type Streams } from './streams.js'

@@ -1,7 +1,7 @@
 import type { JetStreamManager, MsgRequest, StoredMsg, StreamInfo } from '@nats-io/jetstream'
 import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
-import { TelepathineError } from '../../gossip/errors.js'
+import { TelepathineError } from '../../common/errors.js'
 import { messageOf } from '../remote.js'
 import { codeOf, isMissing, isRefusal, ServerCode } from './codes.js'
 import { inBatches, NatsRequests } from './requests.js'

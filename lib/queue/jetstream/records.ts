@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { createDebug } from '../../common/debug.js'
-import { TelepathineError } from '../../gossip/errors.js'
+import { TelepathineError } from '../../common/errors.js'
 import type { EngineRecord, NewJob } from '../engine.js'
 import { afterOf, type Messages } from './messages.js'
 import { decodeName, encodeName, type Streams } from './streams.js'

@@ -1,5 +1,5 @@
 import type { NodeConnectionOptions } from '@nats-io/transport-node'
-import { TelepathineError } from '../../gossip/errors.js'
+import { TelepathineError } from '../../common/errors.js'
 
 /** The parts of `nats://[user:password@]host:port[,host:port]…[?replicas=3]`. */
 export interface JetStreamUrl {

@@ -1,4 +1,4 @@
-import type { KeyPart, Table } from '../ledger.js'
+import type { KeyPart, Table } from '../embedded/ledger.js'
 
 interface Row {
   readonly key: KeyPart[]

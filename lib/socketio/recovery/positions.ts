@@ -1,4 +1,4 @@
-import type { Clock } from '../../common/clock.js'
+import type { Clock } from '../../common/time/clock.js'
 
 /** The number of a server's latest packet, and the age of that packet. Ages need no agreement between clocks. */
 export type Position = readonly [uid: string, number: number, ageMs: number]

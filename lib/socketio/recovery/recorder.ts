@@ -1,5 +1,5 @@
 import { type Adapter, type BroadcastOptions, MessageType } from 'socket.io-adapter'
-import type { Clock } from '../../common/clock.js'
+import type { Clock } from '../../common/time/clock.js'
 import { partHeadBytes } from '../frame.js'
 import { decodeMessage, encodeMessage } from '../message.js'
 import { dataOf, type Payload, toPayload } from '../payload.js'

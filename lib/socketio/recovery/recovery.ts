@@ -1,5 +1,5 @@
 import type { Adapter, Session } from 'socket.io-adapter'
-import type { Clock } from '../../common/clock.js'
+import type { Clock } from '../../common/time/clock.js'
 import { answerMs, type RecoveryChannel } from './channel.js'
 import type { Positions } from './positions.js'
 import { isOffset, Recorder, replay } from './recorder.js'

@@ -1,4 +1,4 @@
-import type { Clock } from '../../common/clock.js'
+import type { Clock } from '../../common/time/clock.js'
 import type { Audience, ClientSession } from './session.js'
 
 /** Interval between removals of old packets and sessions. */

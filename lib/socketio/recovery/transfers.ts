@@ -1,4 +1,4 @@
-import type { Clock } from '../../common/clock.js'
+import type { Clock } from '../../common/time/clock.js'
 import { answerMs, type RecoveryChannel } from './channel.js'
 import { Packer, type Parcel, unpack } from './parcel.js'
 import type { Position, Positions } from './positions.js'

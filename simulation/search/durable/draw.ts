@@ -1,5 +1,5 @@
 /** Draws a plan of durable work. Each seed first draws which commands and faults it has at all. */
-import { happens, pick, seededRandom, shuffle, type Random } from '../../../lib/gossip/random.js'
+import { happens, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
 import { scheduleIds, type Command, type Fault, type Plan, type Step, type World } from './plan.js'
 
 const features = ['after', 'cancel', 'retry', 'pause', 'limit', 'schedule', 'lock'] as const

@@ -1,4 +1,4 @@
-import type { TelepathineError } from '../../../lib/gossip/errors.js'
+import type { TelepathineError } from '../../../lib/common/errors.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { Dispatcher, openQueue, type MemoryQueue, type QueueFaults } from '../../../lib/work/index.js'
 import { Simulation } from '../../simulation.js'

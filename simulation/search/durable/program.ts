@@ -1,5 +1,5 @@
-import type { Clock } from '../../../lib/common/clock.js'
-import { TelepathineError } from '../../../lib/gossip/errors.js'
+import type { Clock } from '../../../lib/common/time/clock.js'
+import { TelepathineError } from '../../../lib/common/errors.js'
 import { portOf } from '../../../lib/peer/port.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { Dispatcher, type Call as JobCall, type LockHold, type MemoryQueue } from '../../../lib/work/index.js'

@@ -1,11 +1,11 @@
 import { Tally } from '../tally.js'
 import type { History } from './history.js'
-import { JobModel } from './jobmodel.js'
-import { checkLocks } from './lockmodel.js'
+import { JobModel } from './job-model.js'
+import { checkLocks } from './lock-model.js'
 import { operate } from './operator.js'
 import type { Plan, World } from './plan.js'
 import type { Check, Rule } from './rules.js'
-import { checkSchedules } from './schedulemodel.js'
+import { checkSchedules } from './schedule-model.js'
 
 /** The first finding of each broken rule, the earliest first, and what the run has tested. */
 export interface Outcome {

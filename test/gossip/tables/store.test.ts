@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { SharedMap, Telepathine } from '../../../lib/index.js'
 import { portOf } from '../../../lib/peer/port.js'
-import { Shared } from '../../../lib/shared/shared.js'
+import { Shared } from '../../../lib/maps/shared.js'
 import { Simulation } from '../../../simulation/index.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 

@@ -8,7 +8,7 @@ import { LiveClose } from '../../../lib/http/live/protocol.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { ask, served } from '../fixtures/ask.js'
 import { Stage } from '../../dashboard/fixtures/stage.js'
-import { FeedClient } from './fixtures/feedclient.js'
+import { FeedClient } from './fixtures/feed-client.js'
 
 t.test('the feed shows peers that join, change and leave', async t => {
   const a = await served(t, { metadata: { role: 'db' } })

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Exchange } from '../../../lib/http/exchange.js'
-import type { MemberList } from '../../../lib/http/memberlist.js'
+import type { MemberList } from '../../../lib/http/member-list.js'
 import { peerRoutes } from '../../../lib/http/routes/peers.js'
 
 /** The status of `/readyz` for a peer with these members, and the message of an error. */

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { portOf } from '../../../lib/peer/port.js'
-import { encodeValue } from '../../../lib/peer/values.js'
-import { Shared } from '../../../lib/shared/shared.js'
+import { encodeValue } from '../../../lib/common/codec/values.js'
+import { Shared } from '../../../lib/maps/shared.js'
 import { ask, served } from '../fixtures/ask.js'
 
 t.test('shared maps are read and changed', async t => {

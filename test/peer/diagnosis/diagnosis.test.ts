@@ -4,7 +4,7 @@ import type { OpenOptions, TransportHandlers } from '../../../lib/net/transport.
 import { Diagnosis } from '../../../lib/peer/diagnosis/diagnosis.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
-import { TelepathineError } from '../../../lib/gossip/errors.js'
+import { TelepathineError } from '../../../lib/common/errors.js'
 import { Simulation } from '../../../simulation/index.js'
 import { MemoryTransport, World } from '../../fixtures/world.js'
 import { Logged } from '../fixtures/logged.js'

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { AMQPEngine } from '../../../lib/queue/amqp.js'
+import { AMQPEngine } from '../../../lib/queue/amqp/engine.js'
 import { Broker, job } from '../fixtures/broker.js'
 import { engine, persistMs, receiveOne } from '../fixtures/consumers.js'
 import { missing, rabbit } from '../fixtures/servers.js'

@@ -1,6 +1,6 @@
 import amqp from 'amqplib'
 import t, { type Test } from 'tap'
-import { open } from '../../../lib/queue/amqp.js'
+import { open } from '../../../lib/queue/amqp/engine.js'
 import type { Engine } from '../../../lib/queue/engine.js'
 import { job } from '../fixtures/broker.js'
 import { missing, rabbit } from '../fixtures/servers.js'

@@ -2,7 +2,7 @@ import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import t, { type Test } from 'tap'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
-import { open } from '../../../lib/queue/jetstream.js'
+import { open } from '../../../lib/queue/jetstream/engine.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../fixtures/servers.js'
 

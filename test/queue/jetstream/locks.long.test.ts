@@ -3,7 +3,7 @@ import { connect } from '@nats-io/transport-node'
 import t, { type Test } from 'tap'
 import { need } from '../../../lib/queue/capabilities.js'
 import type { EngineLock } from '../../../lib/queue/engine.js'
-import { open } from '../../../lib/queue/jetstream.js'
+import { open } from '../../../lib/queue/jetstream/engine.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../fixtures/servers.js'
 

@@ -3,7 +3,7 @@ import { headers } from '@nats-io/transport-node'
 import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { Messages } from '../../../lib/queue/jetstream/messages.js'
-import { FakeNatsConnection } from '../fixtures/natsconnection.js'
+import { FakeNatsConnection } from '../fixtures/nats-connection.js'
 
 const stored = Buffer.from('{"stream":"q_jobs","seq":1}')
 const refusal = (code: number): Buffer => Buffer.from(JSON.stringify({ error: { err_code: code, description: 'no' } }))

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { NatsRequests } from '../../../lib/queue/jetstream/requests.js'
-import { FakeNatsConnection } from '../fixtures/natsconnection.js'
+import { FakeNatsConnection } from '../fixtures/nats-connection.js'
 
 const some = new Uint8Array([1])
 const none = new Uint8Array(0)

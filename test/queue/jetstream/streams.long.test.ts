@@ -2,7 +2,7 @@ import { jetstreamManager, type JetStreamManager, type StreamConfig } from '@nat
 import { connect, type NatsConnection } from '@nats-io/transport-node'
 import t, { type Test } from 'tap'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
-import { open } from '../../../lib/queue/jetstream.js'
+import { open } from '../../../lib/queue/jetstream/engine.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 import { runTicks } from '../../work/fixtures/ticks.js'

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { seededRandom } from '../../../lib/gossip/random.js'
+import { seededRandom } from '../../../lib/common/pure/random.js'
 import { MemoryTable } from '../../../lib/queue/memory/table.js'
 
 const all = { start: ['n'], end: ['n', '\u{10ffff}'] }

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { checkLeftovers } from '../../../simulation/checks/leftovers.js'
-import { VirtualTransport } from '../../../simulation/transport.js'
-import { World } from '../../../simulation/world.js'
+import { VirtualTransport } from '../../../simulation/world/transport.js'
+import { World } from '../../../simulation/world/world.js'
 
 t.test('a remaining timer, transport or connection is a violation', async (t) => {
   const world = new World({ seed: 1 })

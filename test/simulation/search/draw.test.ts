@@ -1,5 +1,5 @@
 import t from 'tap'
-import { thresholds } from '../../../lib/gossip/thresholds.js'
+import { thresholds } from '../../../lib/common/pure/thresholds.js'
 import { draw } from '../../../simulation/search/draw.js'
 import { features } from '../../../simulation/search/plan.js'
 import { commandsIn } from '../../../simulation/search/rewrite.js'

@@ -1,7 +1,7 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { formatPlan, readPlan } from '../../../simulation/search/planfile.js'
+import { formatPlan, readPlan } from '../../../simulation/search/plan-file.js'
 import { releasedPackage, releases } from '../../fixtures/release.js'
 import { Script, top } from '../../fixtures/script.js'
 

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { thresholds } from '../../../lib/gossip/thresholds.js'
+import { thresholds } from '../../../lib/common/pure/thresholds.js'
 import { present, type Release } from '../../../simulation/release.js'
 import { draw } from '../../../simulation/search/draw.js'
 import type { Fact } from '../../../simulation/search/facts.js'

@@ -1,8 +1,8 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { openFaults } from '../../../simulation/search/openfaults.js'
-import { readPlan } from '../../../simulation/search/planfile.js'
+import { openFaults } from '../../../simulation/search/open-faults.js'
+import { readPlan } from '../../../simulation/search/plan-file.js'
 import { run } from '../../../simulation/search/run.js'
 import { applySwitches, switchesFor } from '../../../simulation/search/switches.js'
 

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { decodeValue, encodeValue } from '../../../lib/peer/values.js'
+import { decodeValue, encodeValue } from '../../../lib/common/codec/values.js'
 import {
   bytesOf, damaged, flatShapes, idOf, makeValue, nestedShapes, spoil,
 } from '../../../simulation/search/values.js'

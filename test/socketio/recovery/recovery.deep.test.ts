@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { io } from 'socket.io-client'
 import t, { type Test } from 'tap'
-import { seededRandom } from '../../../lib/gossip/random.js'
+import { seededRandom } from '../../../lib/common/pure/random.js'
 import { Script } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { flawsOf, type Tick } from './fixtures/ticks.js'
@@ -61,7 +61,7 @@ class Site {
   async add(): Promise<Process> {
     const sender = this.all.length
     const seeds = [...this.live].map(({ name }) => name)
-    const script = new Script(this.#t, join(import.meta.dirname, 'fixtures/tickserver.ts'), [String(sender), ...seeds])
+    const script = new Script(this.#t, join(import.meta.dirname, 'fixtures/tick-server.ts'), [String(sender), ...seeds])
     if (!await script.prints((lines) => lines.length === 1, 60_000)) throw new Error(script.stderr)
     const [name = '', url = ''] = script.lines[0]!.split(' ')
     const server = { sender, script, name, url }

@@ -1,0 +1,148 @@
+import { createHash, createPrivateKey, createPublicKey, sign, verify, type KeyObject } from 'node:crypto'
+import { TelepathineError } from '../../common/errors.js'
+import { describe } from '../../common/arguments.js'
+import { plainPEM } from '../../common/disk/text-files.js'
+import { formatFault } from '../../common/disk/stored.js'
+
+/** Describes one version of one app folder, for one cluster. A deploy key signs it. */
+export interface Manifest {
+  /** The folder: `wordcount`. */
+  readonly app: string
+  /** Rises with each deployment. Peers refuse a lower one than they have. */
+  readonly version: number
+  /** Name of the target cluster. */
+  readonly cluster: string
+  /** Hash and name of the archive, in hex. */
+  readonly sha256: string
+  /** Size of the archive. */
+  readonly bytes: number
+  /** Size of the uncompressed tar. */
+  readonly unpackedBytes: number
+  /** Number of files in the archive. */
+  readonly files: number
+  /** Unix time in milliseconds after which peers refuse the manifest; undefined: never. */
+  readonly expires?: number
+}
+
+/** A manifest as it is sent: its exact text, and the signature over that. */
+export interface SignedManifest {
+  /** The manifest as JSON. */
+  readonly text: string
+  /** Ed25519, base64. */
+  readonly signature: string
+}
+
+/** Largest archive that can be deployed. */
+export const archiveLimits = { bytes: 512 << 20, unpackedBytes: 2 ** 31, files: 100_000 } as const
+
+/** Longest manifest, in characters. */
+export const manifestLengthMax = 4_096
+
+/** Signed with each manifest, so that a signature made for another purpose is never valid here. */
+const context = 'telepathine app manifest 1\n'
+
+/**
+ * Signs a manifest.
+ *
+ * @param privateKey Ed25519 key in PEM
+ * @throws TelepathineError `ERR_OPTION` if it is not an Ed25519 key
+ */
+export function signManifest(manifest: Manifest, privateKey: string): SignedManifest {
+  const key = readKey(privateKey, createPrivateKey)
+  const text = JSON.stringify(manifest)
+  return { text, signature: sign(null, Buffer.from(context + text), key).toString('base64') }
+}
+
+/** Hash of a manifest. Peers request a manifest by it. */
+export function manifestHash({ text }: SignedManifest): string {
+  return createHash('sha256').update(text).digest('hex')
+}
+
+/** Verifies manifests: their signature, cluster and expiry. */
+export class ManifestVerifier {
+  readonly #keys: readonly KeyObject[]
+  readonly #cluster: string
+
+  /**
+   * @param publicKeys Ed25519 keys in PEM; none: every manifest is refused
+   * @throws TelepathineError `ERR_OPTION` if one is not an Ed25519 key
+   */
+  constructor(publicKeys: readonly string[], cluster: string) {
+    this.#keys = publicKeys.map((pem) => readKey(pem, createPublicKey))
+    this.#cluster = cluster
+  }
+
+  /**
+   * Reads an untrusted manifest. Its text is parsed only after the signature has been verified.
+   *
+   * @throws TelepathineError `ERR_DENIED` with the reason
+   */
+  check(signed: unknown, now: number): Manifest {
+    const { text, signature } = (signed ?? {}) as { text?: unknown; signature?: unknown }
+    if (this.#keys.length === 0) throw denied('this peer accepts no code: it was started without a deploy key')
+    const isText = typeof text === 'string' && text.length <= manifestLengthMax
+    if (!isText || typeof signature !== 'string' || signature.length > 200) {
+      throw denied('the manifest must be an object with the texts text and signature')
+    }
+    const fault = formatFault('manifest', signed)
+    if (fault !== undefined) throw denied(`the manifest ${fault}`)
+    const bytes = Buffer.from(context + text)
+    const proof = Buffer.from(signature, 'base64')
+    if (!this.#keys.some((key) => verify(null, bytes, key, proof))) {
+      throw denied('the manifest is not signed by a deploy key of this peer')
+    }
+    const manifest = read(text)
+    if (manifest.cluster !== this.#cluster) {
+      const [theirs, ours] = [manifest.cluster, this.#cluster].map((name) => JSON.stringify(name))
+      throw denied(`the manifest must be for cluster ${ours}, got ${theirs}`)
+    }
+    if (manifest.expires !== undefined && manifest.expires < now) throw denied('the manifest has expired')
+    return manifest
+  }
+}
+
+/** The error for refused code. */
+export function denied(why: string): TelepathineError {
+  return new TelepathineError('ERR_DENIED', why)
+}
+
+function read(text: string): Manifest {
+  let value: unknown
+  try {
+    value = JSON.parse(text)
+  } catch {
+    throw denied('the manifest must be JSON')
+  }
+  const given = value as Record<keyof Manifest, unknown>
+  const integer = (name: keyof Manifest, max: number): number => {
+    const number = given[name]
+    if (Number.isSafeInteger(number) && (number as number) >= 1 && (number as number) <= max) return number as number
+    throw denied(`${name} of the manifest must be an integer from 1 to ${max}, got ${describe(number)}`)
+  }
+  const string = (name: keyof Manifest, pattern: RegExp): string => {
+    const found = given[name]
+    if (typeof found === 'string' && pattern.test(found)) return found
+    throw denied(`${name} of the manifest must match ${pattern}, got ${describe(found)}`)
+  }
+  return {
+    app: string('app', /^[\w-][\w.-]{0,99}$/),
+    version: integer('version', Number.MAX_SAFE_INTEGER),
+    cluster: string('cluster', /^.{1,255}$/su),
+    sha256: string('sha256', /^[0-9a-f]{64}$/),
+    bytes: integer('bytes', archiveLimits.bytes),
+    unpackedBytes: integer('unpackedBytes', archiveLimits.unpackedBytes),
+    files: integer('files', archiveLimits.files),
+    ...(given.expires !== undefined && { expires: integer('expires', Number.MAX_SAFE_INTEGER) }),
+  }
+}
+
+function readKey(pem: string, create: (pem: string) => KeyObject): KeyObject {
+  try {
+    const key = create(plainPEM(pem))
+    if (key.asymmetricKeyType === 'ed25519') return key
+  } catch {
+    // the message must not quote the value, which may be a secret
+  }
+  const remedy = 'create one with telepathine keygen --deploy'
+  throw new TelepathineError('ERR_OPTION', `a deploy key must be an Ed25519 key in PEM: ${remedy}`)
+}

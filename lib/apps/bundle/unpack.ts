@@ -1,0 +1,115 @@
+import { createReadStream } from 'node:fs'
+import { mkdir, open, rm } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { Writable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { createGunzip } from 'node:zlib'
+import type { Parser, ReadEntry } from 'tar'
+import { pathFault } from '../../files/name.js'
+import { denied, type Manifest } from './manifest.js'
+
+/**
+ * Unpacks an archive with a verified hash into a new folder. It may contain only regular files and folders, with paths
+ * inside the folder, and with the number and size that the manifest says. Anything else refuses the whole archive, and
+ * the folder is removed.
+ *
+ * The files are written here and not by the tar package: tar unpackers often let links lead out of the folder.
+ *
+ * @throws TelepathineError `ERR_DENIED` with the reason
+ */
+export async function unpack(archive: string, folder: string, manifest: Manifest): Promise<void> {
+  const tar = await import('tar')
+  await mkdir(folder, { recursive: false, mode: 0o700 })
+  try {
+    const unpacking = new Unpacking(folder, manifest, new tar.Parser({ strict: true }))
+    await pipeline(createReadStream(archive), createGunzip(), unpacking)
+    await unpacking.finished()
+  } catch (error) {
+    await rm(folder, { recursive: true, force: true })
+    throw isSystemError(error) ? error : denied(`the archive is refused: ${(error as Error).message}`)
+  }
+}
+
+/** Writes the files of a tar. Checks each limit before it writes. */
+class Unpacking extends Writable {
+  readonly #folder: string
+  readonly #manifest: Manifest
+  readonly #parser: Parser
+  #written: Promise<void> = Promise.resolve()
+  #failure: Error | undefined
+  #bytes = 0
+  #files = 0
+
+  constructor(folder: string, manifest: Manifest, parser: Parser) {
+    super()
+    this.#folder = folder
+    this.#manifest = manifest
+    this.#parser = parser
+    this.#parser.on('entry', (entry: ReadEntry) => this.#entry(entry))
+    this.#parser.on('error', (error: Error) => (this.#failure ??= error))
+  }
+
+  /** Resolves once all files are written. */
+  async finished(): Promise<void> {
+    await this.#written
+    if (this.#failure) throw this.#failure
+    const { files, unpackedBytes } = this.#manifest
+    if (this.#files !== files) throw new Error(`it must contain ${files} files, got ${this.#files}`)
+    if (this.#bytes !== unpackedBytes) throw new Error(`it must have ${unpackedBytes} bytes, got ${this.#bytes}`)
+  }
+
+  override _write(chunk: Buffer, _: BufferEncoding, done: (error?: Error) => void): void {
+    // the parser would decompress a second layer, whose bytes are not counted here
+    const isPacked = this.#bytes === 0 && !/^[\w@.-]/.test(chunk.toString('latin1', 0, 1))
+    this.#bytes += chunk.length
+    if (isPacked) return done(new Error('it must be a plain tar'))
+    if (this.#bytes > this.#manifest.unpackedBytes) return done(new Error('it is larger than the manifest says'))
+    const hasRoom = this.#parser.write(chunk)
+    if (this.#failure) return done(this.#failure)
+    if (hasRoom) return done()
+    this.#parser.once('drain', () => done(this.#failure))
+  }
+
+  override _final(done: (error?: Error) => void): void {
+    this.#parser.on('end', () => done(this.#failure))
+    this.#parser.end()
+  }
+
+  #entry(entry: ReadEntry): void {
+    const fault = this.#failure ? undefined : this.#faultOf(entry)
+    const name = JSON.stringify(entry.path.slice(0, 200))
+    if (fault !== undefined) this.#failure = new Error(`${name} ${fault}`)
+    if (this.#failure || entry.type === 'Directory') return entry.resume()
+    this.#written = this.#written.then(() => this.#write(entry)).catch((error: NodeJS.ErrnoException) => {
+      const isTaken = error.code === 'EEXIST'
+      this.#failure ??= isTaken ? new Error(`${name} exists twice on this file system`) : error
+      entry.resume()
+    })
+  }
+
+  #faultOf(entry: ReadEntry): string | undefined {
+    if (entry.type !== 'File' && entry.type !== 'Directory') return `must be a file or a folder, got a ${entry.type}`
+    const fault = pathFault(entry.type === 'Directory' ? entry.path.replace(/\/$/, '') : entry.path)
+    if (fault !== undefined || entry.type === 'Directory') return fault
+    if (++this.#files > this.#manifest.files) return `exceeds the ${this.#manifest.files} files of the manifest`
+    return undefined
+  }
+
+  async #write(entry: ReadEntry): Promise<void> {
+    const path = join(this.#folder, entry.path)
+    await mkdir(dirname(path), { recursive: true, mode: 0o755 })
+    const isProgram = ((entry.mode ?? 0) & 0o111) !== 0
+    const file = await open(path, 'wx', isProgram ? 0o755 : 0o644)
+    try {
+      for await (const chunk of entry as AsyncIterable<Buffer>) await file.writeFile(chunk)
+    } finally {
+      await file.close()
+    }
+  }
+}
+
+/** Whether the file system failed, for example because the disk is full. Then the archive is not at fault. */
+function isSystemError(error: unknown): boolean {
+  const { code = '' } = error as NodeJS.ErrnoException
+  return ['ENOSPC', 'EDQUOT', 'EACCES', 'EPERM', 'EROFS', 'EMFILE', 'ENFILE', 'EIO', 'ENOENT'].includes(code)
+}

@@ -1,0 +1,186 @@
+import { fork, spawn, type ChildProcess, type SpawnOptions } from 'node:child_process'
+import { fileURLToPath } from 'node:url'
+import type { Clock } from '../../common/time/clock.js'
+import { createDebug } from '../../common/debug.js'
+import { packagedProgram } from '../../common/packaged.js'
+import { MemoryWatch } from './memory.js'
+import { OutputLines } from './output-lines.js'
+import type { AppSpec } from '../bundle/spec.js'
+
+const log = createDebug('telepathine:apps')
+
+/** Path of the shim that is preloaded into every app. @throws TelepathineError `ERR_OPTION` in a bundle */
+export function findShim(): string {
+  return fileURLToPath(packagedProgram('apps/shim.cjs'))
+}
+
+/** Environment variables that every app receives. None of them could be a secret. */
+const environment = [
+  'PATH', 'HOME', 'LANG', 'LC_ALL', 'LC_CTYPE', 'TZ', 'TMPDIR', 'TEMP', 'TMP', 'NODE_ENV', 'SystemRoot',
+]
+
+/** A message from an app's process. */
+export type ChildMessage =
+  /** The process is up, and loads the app. */
+  | { readonly $telepathine: 'loading' }
+  /** The app has started. */
+  | { readonly $telepathine: 'ready' }
+  | { readonly $telepathine: 'answer'; readonly id: number; readonly value: unknown }
+  | { readonly $telepathine: 'end'; readonly id: number; readonly value?: unknown }
+  | { readonly $telepathine: 'dropped'; readonly id: number }
+  /** A message of the app may belong to this task or to another. */
+  | { readonly $telepathine: 'uncertain'; readonly id: number }
+  /** The shim holds answers of this stream back, so its silence is no pause. */
+  | { readonly $telepathine: 'held'; readonly id: number }
+  /** The app goes on with a stream that was cancelled. Sent once. */
+  | { readonly $telepathine: 'late' }
+  | { readonly $telepathine: 'threw'; readonly id?: number; readonly name: string; readonly message: string }
+  | { readonly $telepathine: 'news'; readonly value: unknown }
+
+/** A message to an app's process. */
+export type ChildOrder =
+  | { readonly $telepathine: 'task'; readonly id: number; readonly streams: boolean; readonly input: unknown }
+  /** The caller no longer needs the task. */
+  | { readonly $telepathine: 'cancel'; readonly id: number }
+  /** A pause has ended the task's stream. */
+  | { readonly $telepathine: 'forget'; readonly id: number }
+
+/** Receives what happens in a child. */
+export interface ChildOwner {
+  message(message: ChildMessage): void
+  /** The child printed a line. */
+  printed(line: string): void
+  /** The process has ended, and all its messages have been delivered. `how`: `exit code 1`, `signal SIGKILL`. */
+  ended(how: string): void
+}
+
+/** Time after the exit for the last messages and output to arrive. */
+const drainMs = 1_000
+
+/** The shim confirms this behind all earlier messages. With this `cmd` it also reaches an app that does not listen. */
+const flush = { $telepathine: 'flush', cmd: 'NODE_TELEPATHINE' }
+
+/** One process of an app. It leads a process group, which ends with it. It ends by itself when this peer is gone. */
+export class AppChild {
+  readonly #process: ChildProcess
+  readonly #clock: Clock
+  readonly #owner: ChildOwner
+  readonly #memory: MemoryWatch | undefined
+  /** How the process ended. */
+  #ending: string | undefined
+  /** Why this peer killed the process. */
+  #killReason: string | undefined
+  #isReported = false
+
+  /** @param node the path of Node.js */
+  constructor(node: string, spec: AppSpec, variables: readonly string[], clock: Clock, owner: ChildOwner) {
+    this.#clock = clock
+    this.#owner = owner
+    const names = [...environment, ...variables]
+    const env = Object.fromEntries(names.flatMap((name) => (name in process.env ? [[name, process.env[name]]] : [])))
+    const { concurrency, serialization } = spec.config
+    const settings = { peer: process.pid, isSerial: concurrency === 1, isJSON: serialization === 'json' }
+    // the peer's own arguments may contain a debugger's port or a loader
+    const execArgv = ['--require', findShim(), `--max-old-space-size=${spec.config.memoryMB}`]
+    const options: SpawnOptions = {
+      cwd: spec.folder,
+      env: { ...env, TELEPATHINE_SHIM: JSON.stringify(settings) },
+      serialization,
+      // in a process group of its own it can be ended together with its children
+      detached: process.platform !== 'win32',
+      stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
+    }
+    // the fork() of Deno passes arguments that only Deno takes
+    const child = node === process.execPath
+      ? fork(spec.file, [], { ...options, execArgv })
+      : spawn(node, [...execArgv, spec.file], options)
+    this.#process = child
+    child.on('message', (message) => this.#receive(message))
+    child.on('error', (error) => {
+      log('%s: %s', spec.name, error.message)
+      // no process was started
+      if (child.pid === undefined) this.#exited(error.message)
+    })
+    child.on('exit', (code, signal) => this.#exited(signal === null ? `exit code ${code}` : `signal ${signal}`))
+    child.on('disconnect', () => this.#report())
+    const output = new OutputLines((line) => owner.printed(line), () => clock.now())
+    for (const stream of [child.stdout, child.stderr]) if (stream) output.follow(stream)
+    const exceeded = (why: string): void => this.kill(why)
+    if (child.pid !== undefined) this.#memory = new MemoryWatch(clock, child.pid, spec.config.memoryMB, exceeded)
+  }
+
+  /** Undefined if the process could not be started. */
+  get pid(): number | undefined {
+    return this.#process.pid
+  }
+
+  get hasExited(): boolean {
+    return this.#ending !== undefined
+  }
+
+  /**
+   * Sends a message. `failed` is called if the process has ended.
+   *
+   * @throws Error if the message cannot be serialized
+   */
+  send(order: ChildOrder, failed: (error: Error) => void): void {
+    if (this.#process.connected) this.#process.send(order, (error) => error && failed(error))
+    else failed(new Error('its process has ended'))
+  }
+
+  /** Reads the messages that are under way, and closes the channel. Kills the process group after `graceMs`. */
+  async stop(graceMs: number): Promise<void> {
+    if (this.#ending || this.pid === undefined) return
+    const gone = new Promise<void>((resolve) => this.#process.once('exit', () => resolve()))
+    const cancel = this.#clock.after(graceMs, () => this.#kill())
+    if (this.#process.connected) this.#process.send(flush, () => undefined)
+    await gone
+    cancel()
+  }
+
+  /** Kills the process together with its children. */
+  kill(why: string): void {
+    if (this.#ending !== undefined) return
+    this.#killReason ??= why
+    this.#kill()
+  }
+
+  #receive(message: unknown): void {
+    if (typeof message !== 'object' || message === null || !('$telepathine' in message)) return
+    if (message.$telepathine !== 'flushed') this.#owner.message(message as ChildMessage)
+    else if (this.#process.connected) this.#process.disconnect()
+  }
+
+  #exited(how: string): void {
+    if (this.#ending !== undefined) return
+    this.#ending = this.#killReason ?? how
+    this.#memory?.stop()
+    this.#kill()
+    // a process of the app that left its group may keep the channel and the pipes open
+    const giveUp = (): void => {
+      this.#report()
+      this.#process.stdout?.destroy()
+      this.#process.stderr?.destroy()
+    }
+    // if this process was held up, the timer fires before it reads its input: soon() reads first
+    this.#clock.after(drainMs, () => this.#clock.soon(giveUp))
+    if (!this.#process.connected) this.#report()
+  }
+
+  #report(): void {
+    if (this.#isReported || this.#ending === undefined) return
+    this.#isReported = true
+    this.#owner.ended(this.#ending)
+  }
+
+  #kill(): void {
+    const { pid } = this.#process
+    if (pid === undefined) return
+    try {
+      if (process.platform === 'win32') this.#process.kill('SIGKILL')
+      else process.kill(-pid, 'SIGKILL')
+    } catch {
+      // no process of the group is left
+    }
+  }
+}

@@ -1,0 +1,45 @@
+import { readFile } from 'node:fs/promises'
+import type { Clock } from '../../common/time/clock.js'
+import { every } from '../timers.js'
+
+const checkMs = 500
+
+/**
+ * Largest resident memory of a process in MiB, for a heap limit of `memoryMB`. It allows the same amount again outside
+ * the heap (buffers, compiled code, native libraries), and 64 MiB for Node.js itself.
+ */
+export function residentMBMax(memoryMB: number): number {
+  return 2 * memoryMB + 64
+}
+
+/**
+ * Limits the resident memory of an app's process. V8 limits only the heap, and a program could fill the machine with
+ * buffers. Systems other than Linux have no /proc, so there the heap limit is the only one.
+ */
+export class MemoryWatch {
+  readonly #cancel: (() => void) | undefined
+
+  /** @param exceeded called once, with the reason, when the process is over its limit */
+  constructor(clock: Clock, pid: number, memoryMB: number, exceeded: (why: string) => void) {
+    if (process.platform !== 'linux') return
+    const max = residentMBMax(memoryMB)
+    this.#cancel = every(clock, checkMs, () => {
+      void residentMB(pid).then((resident) => {
+        if (resident <= max) return
+        this.stop()
+        const rule = `its memory must be at most ${max} MiB with memoryMB ${memoryMB}`
+        exceeded(`${rule}, got ${Math.ceil(resident)} MiB`)
+      })
+    })
+  }
+
+  stop(): void {
+    this.#cancel?.()
+  }
+}
+
+/** Resident memory of a process in MiB; 0 if it has ended. */
+async function residentMB(pid: number): Promise<number> {
+  const status = await readFile(`/proc/${pid}/status`, 'latin1').catch(() => '')
+  return Number(/^VmRSS:\s+(\d+) kB$/m.exec(status)?.[1] ?? 0) / 1_024
+}

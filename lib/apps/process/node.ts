@@ -1,0 +1,34 @@
+import { accessSync, constants, realpathSync, statSync } from 'node:fs'
+import { delimiter, isAbsolute, join } from 'node:path'
+import { otherRuntime } from '../../common/runtime.js'
+import { TelepathineError } from '../../common/errors.js'
+import type { AppSpec } from '../bundle/spec.js'
+
+/**
+ * Finds the Node.js that runs an app. A peer on Bun or Deno takes the one on the PATH, because the shim needs the
+ * asynchronous hooks of Node.js to assign answers to tasks.
+ *
+ * @throws TelepathineError `ERR_OPTION` if this peer cannot run the app
+ */
+export function findNode({ name, config }: AppSpec): string {
+  const runtime = otherRuntime()
+  if (runtime === undefined) return process.execPath
+  if (config.serialization !== 'json') {
+    const rule = `serialization of ${name} must be json for a peer on ${runtime}, got ${config.serialization}`
+    throw new TelepathineError('ERR_OPTION', `${rule}: change it, or run the peer with Node.js`)
+  }
+  const folders = (process.env['PATH'] ?? '').split(delimiter).filter((folder) => isAbsolute(folder))
+  const node = folders.map((folder) => join(folder, process.platform === 'win32' ? 'node.exe' : 'node')).find(isNode)
+  if (node !== undefined) return node
+  throw new TelepathineError('ERR_OPTION', `${name} needs Node.js, also for a peer on ${runtime}: put node on the PATH`)
+}
+
+function isNode(path: string): boolean {
+  try {
+    accessSync(path, constants.X_OK)
+    // `bun run` may put a link to Bun on the PATH, under the name node
+    return statSync(path).isFile() && realpathSync(path) !== realpathSync(process.execPath)
+  } catch {
+    return false
+  }
+}

@@ -1,0 +1,155 @@
+import { TelepathineError } from '../../common/errors.js'
+import { type AppRunner, type Crash, ProcessLost } from './runner.js'
+import type { TaskOptions } from '../tasks.js'
+
+/** Number of jobs whose crashes are remembered. Beyond, the oldest are forgotten. */
+const historiesMax = 10_000
+
+/** Crashes of the app's process while a job ran in it. */
+interface CrashHistory {
+  readonly crashes: number
+  /** The latest crash. */
+  readonly crash: Crash
+  /** Whether the job has caused a crash. */
+  readonly isCause: boolean
+}
+
+/** Provides the app's processes to a {@link Recovery}. */
+export interface RecoveryOwner {
+  /** The process that all tasks share. @throws TelepathineError `ERR_DRAINING` if the app no longer runs here */
+  shared(): AppRunner
+  /** A further process of the same app, not yet started. @throws TelepathineError as `shared` does */
+  another(): AppRunner
+}
+
+/**
+ * Runs jobs of the queue in an app, and repeats them after a crash. All tasks of an app share one process, so a job
+ * that ends it interrupts the others as well. Only the job that caused the crash fails and loses an attempt.
+ *
+ * If no error names the cause, each job that was running is a suspect. Suspects run one at a time, each in a process of
+ * its own, until one of them ends it. A job that has caused a crash before, or was present at two, also runs in a
+ * process of its own. Other tasks are then not interrupted by it a second time.
+ */
+export class Recovery {
+  readonly #owner: RecoveryOwner
+  /** By the token of the job. */
+  readonly #histories = new Map<string, CrashHistory>()
+  /** Resolves when the last of the jobs that run alone has ended. */
+  #queue: Promise<unknown> = Promise.resolve()
+  #waiting = 0
+  /** The process of the job that runs alone. */
+  #own: AppRunner | undefined
+
+  constructor(owner: RecoveryOwner) {
+    this.#owner = owner
+  }
+
+  /**
+   * Runs a job and resolves to the answer.
+   *
+   * @throws Error (by rejection) the error that the job threw; TelepathineError as {@link AppRunner.run} does:
+   * `ERR_PEER_LOST` only if the job itself ended the process, `ERR_DRAINING` if another peer should do the job
+   */
+  async run(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
+    for (;;) {
+      const needsOwn = this.#needsOwn(token)
+      try {
+        const value = needsOwn
+          ? await this.#runAlone(token, input, options)
+          : await this.#owner.shared().run(input, options)
+        if (value !== cleared) {
+          this.#histories.delete(token)
+          return value
+        }
+      } catch (error) {
+        if (!this.#isToRepeat(token, error, needsOwn)) throw error
+      }
+    }
+  }
+
+  /** Ends the process of the job that runs alone. */
+  async stop(): Promise<void> {
+    await this.#own?.stop()
+  }
+
+  #needsOwn(token: string): boolean {
+    const history = this.#histories.get(token)
+    // with one task at a time, every job runs alone
+    if (this.#owner.shared().spec.config.concurrency === 1) return false
+    return history !== undefined && (history.isCause || history.crashes > 1 || !history.crash.isExplained)
+  }
+
+  async #runAlone(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
+    // known causes may take half of the places at most; suspects are few and cleared soon
+    const limit = Math.floor(this.#owner.shared().spec.config.concurrency / 2)
+    if (this.#histories.get(token)?.isCause === true && this.#waiting >= limit) throw busy()
+    this.#waiting++
+    const turn = this.#queue.then(async () => {
+      // the cause may have been found meanwhile
+      if (!this.#needsOwn(token)) return cleared
+      if (this.#owner.shared().state === 'stopped') throw stopped()
+      if (options.signal.aborted) throw new TelepathineError('ERR_ABORTED', 'the job was given back')
+      return this.#runIn(this.#owner.another(), input, options)
+    })
+    this.#queue = turn.catch(() => undefined)
+    try {
+      return await turn
+    } finally {
+      this.#waiting--
+    }
+  }
+
+  async #runIn(own: AppRunner, input: unknown, options: TaskOptions): Promise<unknown> {
+    this.#own = own
+    try {
+      const isUp = await own.start().then(() => true, () => false)
+      // an app that listens on a port or locks a file can run only once on a machine
+      return await (isUp ? own : this.#owner.shared()).run(input, options)
+    } finally {
+      this.#own = undefined
+      await own.stop()
+    }
+  }
+
+  /** Records a failure, and returns whether to repeat the job. */
+  #isToRepeat(token: string, error: unknown, hadOwn: boolean): boolean {
+    if (!(error instanceof ProcessLost)) {
+      // an error of the app itself: the uncaught error ended the process
+      if (!(error instanceof TelepathineError)) this.#remember(token, { isExplained: true }, true)
+      return false
+    }
+    const { crash, isAlone } = error
+    // this peer ended the process, to stop or replace the app
+    if (crash === undefined) return true
+    const isCause = !crash.isExplained && (isAlone || hadOwn)
+    this.#remember(token, crash, isCause)
+    return !isCause
+  }
+
+  #remember(token: string, crash: Crash, isCause: boolean): void {
+    const before = this.#histories.get(token)
+    if (isCause) {
+      // clears the other suspects
+      crash.isExplained = true
+      if (before !== undefined) before.crash.isExplained = true
+    }
+    this.#histories.delete(token)
+    this.#histories.set(token, {
+      crashes: (before?.crashes ?? 0) + 1, crash, isCause: isCause || before?.isCause === true,
+    })
+    if (this.#histories.size <= historiesMax) return
+    const [oldest = ''] = this.#histories.keys()
+    this.#histories.delete(oldest)
+  }
+}
+
+/** Returned instead of an answer if a job no longer has to run alone. */
+const cleared = Symbol('cleared')
+
+function stopped(): TelepathineError {
+  return new TelepathineError('ERR_DRAINING', 'the app is stopped here')
+}
+
+function busy(): TelepathineError {
+  return new TelepathineError('ERR_DRAINING', 'other jobs that crashed the app run first')
+}

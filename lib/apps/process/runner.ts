@@ -1,0 +1,398 @@
+import type { Clock } from '../../common/time/clock.js'
+import { createDebug } from '../../common/debug.js'
+import { TelepathineError } from '../../common/errors.js'
+import { AppChild, type ChildMessage } from './child.js'
+import { findNode } from './node.js'
+import { RestartBackoff } from './restart-backoff.js'
+import type { AppSpec } from '../bundle/spec.js'
+import { Tasks, type TaskOptions } from '../tasks.js'
+import { every } from '../timers.js'
+
+const log = createDebug('telepathine:apps')
+
+/** State of an app: `waiting` for its restart after a crash; `failed` if it never started, which is final. */
+export type RunnerState = 'starting' | 'running' | 'waiting' | 'failed' | 'stopped'
+
+/** Receives what happens in an app. */
+export interface RunnerOwner {
+  /** The state has changed; `why` is the reason of a failure. */
+  changed(state: RunnerState, why?: string): unknown
+  /** The app sent a message that answers no task. */
+  news(value: unknown): void
+  /** The app printed a line. */
+  printed(line: string): void
+}
+
+/** An unexpected end of an app's process. All tasks that ran in the process share this object. */
+export interface Crash {
+  /** Whether the task that caused the crash is known. */
+  isExplained: boolean
+}
+
+/** The error of a task that did not throw, but whose process ended. */
+export class ProcessLost extends TelepathineError {
+  /** Undefined if this peer ended the process to stop or replace the app. */
+  readonly crash: Crash | undefined
+  /** Whether the process ran no other task, so that this one caused the crash. */
+  readonly isAlone: boolean
+
+  constructor(message: string, crash: Crash | undefined, isAlone: boolean) {
+    super('ERR_PEER_LOST', message)
+    this.crash = crash
+    this.isAlone = isAlone
+  }
+}
+
+/** Options of a runner. */
+export interface RunnerOptions {
+  /** Names of environment variables that the app receives, in addition to the harmless ones. */
+  readonly variables: readonly string[]
+  readonly clock: Clock
+}
+
+/**
+ * An app that computes from its first line on cannot report that it has started: it counts as started after this time.
+ * The time begins when the process loads the app, because a busy machine may take longer than that to start a process.
+ */
+const settleMs = 10_000
+/** Time for an app to end by itself when it is stopped. */
+const stopMs = 5_000
+/** Time for an app to acknowledge a cancelled task. After that it is stuck, and is replaced once no task runs. */
+const reactMs = 2_000
+/** Tasks wait this long for the restart of a crashed app. If it takes longer, other peers do them. */
+const restartWaitMsMax = 2_000
+/** The error of a task that never reached the process. It is sent again. */
+const undelivered = Symbol('undelivered')
+
+type Thrown = Extract<ChildMessage, { $telepathine: 'threw' }>
+
+/**
+ * Runs one app in a process, which it restarts after a crash. Sends tasks to it and assigns the answers.
+ *
+ * The shim tags each message of the app with its task. With `concurrency: 1` it acknowledges a cancelled task only
+ * when no late answer can be taken for that of the next one.
+ */
+export class AppRunner {
+  readonly spec: AppSpec
+  readonly #node: string
+  readonly #owner: RunnerOwner
+  readonly #variables: readonly string[]
+  readonly #clock: Clock
+  readonly #tasks: Tasks
+  readonly #backoff = new RestartBackoff()
+  #state: RunnerState = 'stopped'
+  #why: string | undefined
+  #child: AppChild | undefined
+  /** Cancels the pending restart, or the time limit of the start. */
+  #cancelTimer: (() => void) | undefined
+  /** The uncaught error of the process, with its task if the shim knows it. */
+  #threw: Thrown | undefined
+  /** Callers that wait until the app can take a task. */
+  readonly #waiting = new Set<{ up: () => void; down: (error: Error) => void }>()
+  /** Cancelled tasks that the app has not acknowledged. Until it has, it receives no others. */
+  readonly #unacknowledged = new Set<number>()
+  #cancelStuckCheck: (() => void) | undefined
+  /** Tasks that were sent to a process after its end. */
+  readonly #undelivered = new Set<number>()
+  /** Whether this peer killed the process because it was stuck. That is no crash. */
+  #isReplaced = false
+  /** Set while {@link AppRunner.staysUp} waits. */
+  #crashed: ((why: string) => void) | undefined
+  /** Time of the next restart. */
+  #restartAt = 0
+  /** Time at which the last process was up; undefined if none ever was. */
+  #upAt: number | undefined
+  /** Whether the process has answered a task. */
+  #isUseful = false
+  #hasReportedUncertain = false
+  #stopped: Promise<void> | undefined
+
+  /** @throws TelepathineError `ERR_OPTION` if the runtime of this peer cannot run the app */
+  constructor(spec: AppSpec, options: RunnerOptions, owner: RunnerOwner) {
+    this.#node = findNode(spec)
+    this.spec = spec
+    this.#variables = options.variables
+    this.#clock = options.clock
+    this.#owner = owner
+    this.#tasks = new Tasks(options.clock, spec.config.idleMS, (id, isIdle) => this.#cancel(id, isIdle))
+  }
+
+  get state(): RunnerState {
+    return this.#state
+  }
+
+  /** Reason of the last failure. */
+  get why(): string | undefined {
+    return this.#why
+  }
+
+  /** Whether a task runs. */
+  get isBusy(): boolean {
+    return this.#tasks.ids.length > 0
+  }
+
+  /** Whether the next restart is so far away that other peers should do the tasks. */
+  get isAway(): boolean {
+    return this.#state === 'waiting' && this.#restartAt - this.#clock.now() > restartWaitMsMax
+  }
+
+  /** Process id; undefined while no process runs. */
+  get pid(): number | undefined {
+    return this.#child?.pid
+  }
+
+  /** Starts the app. Resolves once it has started; rejects if its process ends before that. */
+  start(): Promise<void> {
+    this.#launch()
+    return this.#ready()
+  }
+
+  /**
+   * Runs a task. Resolves to the answer, or for a stream to the value of its end.
+   *
+   * @throws TelepathineError (by rejection) {@link ProcessLost} if the process ends meanwhile; `ERR_ABORTED`;
+   * `ERR_DRAINING` if the app is stopped, has failed to start, or restarts too late. An error that the task threw in
+   * the app rejects with the same name and message, and an uncertain answer with `ERR_VALUE`.
+   */
+  async run(input: unknown, options: TaskOptions): Promise<unknown> {
+    for (;;) {
+      while (!this.#isReady) {
+        if (this.isAway) throw this.#down(this.#restartNotice)
+        await this.#ready(options.signal)
+      }
+      try {
+        return await this.#tasks.add(options, (id) => this.#send(id, input, options.streams))
+      } catch (error) {
+        if (error !== undelivered) throw error
+      }
+    }
+  }
+
+  #send(id: number, input: unknown, streams: boolean): void {
+    try {
+      this.#child?.send({ $telepathine: 'task', id, streams, input }, () => this.#undelivered.add(id))
+    } catch (error) {
+      const { serialization } = this.spec.config
+      const rule = `a task for ${this.spec.name} must fit into a ${serialization} message`
+      this.#tasks.fail(id, new TelepathineError('ERR_VALUE', `${rule}: ${(error as Error).message}`, { cause: error }))
+    }
+  }
+
+  /** Resolves after `ms`; rejects if the app crashes before that. */
+  staysUp(ms: number): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const cancel = this.#clock.after(ms, () => {
+        this.#crashed = undefined
+        resolve()
+      })
+      this.#crashed = (why) => {
+        cancel()
+        reject(new TelepathineError('ERR_DRAINING', `${this.spec.name} did not stay up: ${why}`))
+      }
+      if (this.#state !== 'running') this.#crashed(this.#why ?? this.#state)
+    })
+  }
+
+  /** Stops the app once its tasks are done, or after `graceMs`. */
+  async finish(graceMs: number): Promise<void> {
+    await this.#tasks.done(graceMs)
+    await this.stop()
+  }
+
+  /** Ends the process together with its children. Running tasks fail. */
+  stop(): Promise<void> {
+    return (this.#stopped ??= this.#stop())
+  }
+
+  async #stop(): Promise<void> {
+    this.#cancelTimer?.()
+    this.#clearUnacknowledged()
+    this.#change('stopped')
+    this.#wake(this.#down('it is stopped'))
+    await this.#child?.stop(stopMs)
+    for (const id of this.#tasks.ids) this.#tasks.fail(id, this.#lost('it was stopped', undefined))
+  }
+
+  #launch(): void {
+    this.#threw = undefined
+    this.#isReplaced = false
+    this.#isUseful = false
+    this.#change('starting')
+    const child: AppChild = new AppChild(this.#node, this.spec, this.#variables, this.#clock, {
+      message: (message) => this.#receive(message),
+      printed: (line) => this.#owner.printed(line),
+      ended: (how) => this.#ended(how),
+    })
+    this.#child = child
+  }
+
+  #started(): void {
+    if (this.#state !== 'starting') return
+    this.#cancelTimer?.()
+    this.#upAt = this.#clock.now()
+    this.#change('running')
+    this.#wake()
+  }
+
+  #receive(message: ChildMessage): void {
+    switch (message.$telepathine) {
+      case 'loading':
+        this.#cancelTimer = this.#clock.after(settleMs, () => this.#child?.hasExited === false && this.#started())
+        return
+      case 'ready':
+        return this.#started()
+      case 'answer':
+        this.#isUseful = true
+        return this.#tasks.answer(message.id, message.value)
+      case 'end':
+        this.#isUseful = true
+        return this.#tasks.end(message.id, message.value)
+      case 'dropped':
+        return this.#acknowledge(message.id)
+      case 'uncertain':
+        return this.#failUncertain(message.id)
+      case 'held':
+        return this.#tasks.hold(message.id)
+      case 'late':
+        return this.#owner.printed('… answers to a cancelled stream are dropped: stop when process.send.signal aborts')
+      case 'threw':
+        this.#threw = message
+        // the process is about to end, which may take a while
+        if (this.#state === 'starting') this.#cancelTimer?.()
+        return
+      case 'news':
+        return this.#owner.news(message.value)
+      default:
+        message satisfies never
+    }
+  }
+
+  #failUncertain(id: number): void {
+    const fault = `${this.spec.name} sent a message whose task is uncertain`
+    const remedy = 'call process.send.forTask() in the listener and answer with its result, or set concurrency to 1; '
+      + 'call process.send.end() for a task that has no answer'
+    if (!this.#hasReportedUncertain) this.#owner.printed(`… ${fault}: ${remedy}`)
+    this.#hasReportedUncertain = true
+    this.#tasks.fail(id, new TelepathineError('ERR_VALUE', `${fault}: ${remedy}`))
+  }
+
+  /** Cancels a task in the app. An idle stream sends nothing more, so it needs no acknowledgement. */
+  #cancel(id: number, isIdle: boolean): void {
+    if (!this.#child) return
+    if (!isIdle) {
+      this.#unacknowledged.add(id)
+      this.#cancelStuckCheck ??= every(this.#clock, reactMs, () => this.#replaceIfStuck())
+    }
+    this.#child.send({ $telepathine: isIdle ? 'forget' : 'cancel', id }, () => undefined)
+  }
+
+  /** Replacing a stuck process is no crash: callers with short timeouts could otherwise make the app restart late. */
+  #replaceIfStuck(): void {
+    if (this.#tasks.ids.length > 0) return
+    this.#isReplaced = true
+    this.#child?.kill('it did not react to a cancelled task')
+  }
+
+  /** The app has left a cancelled task. */
+  #acknowledge(id: number): void {
+    if (!this.#unacknowledged.delete(id) || this.#unacknowledged.size > 0) return
+    this.#clearUnacknowledged()
+    if (this.#isReady) this.#wake()
+  }
+
+  #clearUnacknowledged(): void {
+    this.#unacknowledged.clear()
+    this.#cancelStuckCheck?.()
+    this.#cancelStuckCheck = undefined
+  }
+
+  #ended(how: string): void {
+    this.#cancelTimer?.()
+    this.#child = undefined
+    const threw = this.#threw
+    const why = threw ? `${how}: ${threw.name}: ${threw.message}` : how
+    this.#failTasks(threw, why)
+    if (this.#state === 'stopped') return
+    log('%s ended: %s', this.spec.name, why)
+    this.#crashed?.(why)
+    if (this.#isReplaced) return this.#launch()
+    if (this.#upAt === undefined) {
+      const reason = `it ended before it listened to messages (${why})`
+      this.#change('failed', reason)
+      return this.#wake(this.#down(reason))
+    }
+    const now = this.#clock.now()
+    const pauseMs = this.#backoff.crashed(this.#state === 'running' ? now - this.#upAt : 0, this.#isUseful)
+    this.#restartAt = now + pauseMs
+    this.#cancelTimer = this.#clock.after(pauseMs, () => this.#launch())
+    this.#change('waiting', why)
+    if (this.isAway) this.#wake(this.#down(this.#restartNotice))
+  }
+
+  /** Fails the tasks that ran in the process. */
+  #failTasks(threw: Thrown | undefined, why: string): void {
+    for (const id of this.#undelivered) this.#tasks.fail(id, undelivered)
+    this.#undelivered.clear()
+    const isAlone = this.#tasks.ids.length + this.#unacknowledged.size === 1
+    this.#clearUnacknowledged()
+    if (threw?.id !== undefined) {
+      const error = new Error(threw.message)
+      error.name = threw.name
+      this.#tasks.fail(threw.id, error)
+    }
+    const crash: Crash | undefined = this.#state === 'stopped' ? undefined : { isExplained: threw?.id !== undefined }
+    for (const id of this.#tasks.ids) this.#tasks.fail(id, this.#lost(why, crash, isAlone))
+  }
+
+  get #restartNotice(): string {
+    const seconds = Math.ceil((this.#restartAt - this.#clock.now()) / 1_000)
+    return `it crashed (${this.#why}) and restarts in ${seconds} s`
+  }
+
+  #down(why: string): TelepathineError {
+    return new TelepathineError('ERR_DRAINING', `${this.spec.name} is down: ${why}`)
+  }
+
+  #lost(how: string, crash: Crash | undefined, isAlone = false): ProcessLost {
+    return new ProcessLost(`the process of ${this.spec.name} ended during this task (${how})`, crash, isAlone)
+  }
+
+  #change(state: RunnerState, why?: string): void {
+    this.#state = state
+    this.#why = why
+    this.#owner.changed(state, why)
+  }
+
+  /** Whether the app can take a task. */
+  get #isReady(): boolean {
+    return this.#state === 'running' && this.#unacknowledged.size === 0
+  }
+
+  /** Resolves once the app can take a task. */
+  #ready(signal?: AbortSignal): Promise<void> {
+    if (this.#isReady) return Promise.resolve()
+    const isDown = this.#state === 'failed' || this.#state === 'stopped'
+    if (isDown) return Promise.reject(this.#down(this.#why ?? this.#state))
+    return new Promise((resolve, reject) => {
+      const abort = (): void => waiter.down(new TelepathineError('ERR_ABORTED', 'the caller gave up'))
+      const settle = (): void => {
+        this.#waiting.delete(waiter)
+        signal?.removeEventListener('abort', abort)
+      }
+      const waiter = {
+        up: () => (settle(), resolve()),
+        down: (error: Error) => (settle(), reject(error)),
+      }
+      this.#waiting.add(waiter)
+      signal?.addEventListener('abort', abort)
+      if (signal?.aborted) abort()
+    })
+  }
+
+  #wake(error?: Error): void {
+    for (const waiter of this.#waiting) {
+      if (error) waiter.down(error)
+      else waiter.up()
+    }
+  }
+}

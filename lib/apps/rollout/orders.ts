@@ -1,0 +1,127 @@
+import { readFile } from 'node:fs/promises'
+import { type Clock, systemClock } from '../../common/time/clock.js'
+import { createDebug } from '../../common/debug.js'
+import { checkFormat, formatOf, StoredFile } from '../../common/disk/stored.js'
+import { isAppName } from '../bundle/spec.js'
+import { isLater, readVersions, readWant, type VersionName, type Want } from './wants.js'
+
+const log = createDebug('telepathine:apps')
+
+/** Further apps are ignored, so that made-up names cannot fill the memory. */
+const ordersMax = 10_000
+/** The last version that ran, and the one before it for a rollback. */
+const ranMax = 2
+
+/** The latest order for an app. */
+export interface Order {
+  readonly want: Want
+  /**
+   * Whether the app has run for this order. If so, a restart of the cluster skips the try on a first peer: a single
+   * broken peer could otherwise keep the app down everywhere.
+   */
+  readonly isProven: boolean
+  /** The last versions that have run, for any order, the highest first. Earlier releases ignore this field. */
+  readonly ran: readonly VersionName[]
+}
+
+/**
+ * The latest order for each app, kept in a file. Shared state is lost when all peers are down at once; the file is not.
+ * A damaged file counts as empty.
+ *
+ * The file is a list whose first entry names the format. Earlier releases skip that entry, because it has no app.
+ */
+export class Orders {
+  readonly #path: string
+  readonly #file: StoredFile
+  readonly #orders = new Map<string, Order>()
+  /** The file must not be overwritten before it has been read. */
+  #isLoaded = false
+
+  constructor(path: string, clock: Clock = systemClock) {
+    this.#path = path
+    const text = (): string => {
+      return JSON.stringify([formatOf('orders'), ...Array.from(this.#orders, ([app, order]) => ({ app, ...order }))])
+    }
+    this.#file = new StoredFile({ kind: 'orders', path, text, clock, failed: (error) => process.emitWarning(error) })
+  }
+
+  /**
+   * Reads the file.
+   *
+   * @throws TelepathineError `ERR_OPTION` (by rejection) for a file of a later release
+   */
+  async load(now: number): Promise<void> {
+    const entries = await this.#read()
+    checkFormat('orders', this.#path, entries[0])
+    const isAhead = this.#orders.size > 0
+    for (const each of entries) {
+      const { app, want, isProven, ran } = (each ?? {}) as Partial<Record<'app' | keyof Order, unknown>>
+      const read = readWant(want, now)
+      if (!isAppName(app) || !read) continue
+      const known = this.#orders.get(app)
+      const latest = known && !isLater(read, known.want) ? known : { want: read, isProven: isProven === true }
+      // the file of an earlier release has no list
+      const proven = isProven === true ? [{ hash: read.hash, version: read.version ?? 0 }] : []
+      this.#orders.set(app, { ...latest, ran: readVersions(ran ?? proven).slice(0, ranMax) })
+    }
+    this.#isLoaded = true
+    if (isAhead) this.#save()
+  }
+
+  #save(): void {
+    if (this.#isLoaded) void this.#file.flush()
+  }
+
+  async #read(): Promise<readonly unknown[]> {
+    try {
+      const content: unknown = JSON.parse(await readFile(this.#path, 'utf8'))
+      if (Array.isArray(content)) return content
+      log('%s is not a list', this.#path)
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') log('%s cannot be used: %s', this.#path, error)
+    }
+    return []
+  }
+
+  /** Orders by app. */
+  get all(): ReadonlyMap<string, Order> {
+    return this.#orders
+  }
+
+  /** Stores an order if it is later than the known one; returns whether it did. */
+  take(app: string, want: Want): boolean {
+    const known = this.#orders.get(app)
+    if (!isLater(want, known?.want) || (!known && this.#orders.size >= ordersMax)) return false
+    this.#orders.set(app, { want, isProven: false, ran: known?.ran ?? [] })
+    this.#save()
+    return true
+  }
+
+  /** Records that the app has run for this order. */
+  prove(app: string, order: string): void {
+    const known = this.#orders.get(app)
+    if (!known || known.isProven || known.want.order !== order) return
+    this.#orders.set(app, { ...known, isProven: true })
+    this.#save()
+  }
+
+  /** Records that a version of an app has run. */
+  recordRun(app: string, name: VersionName): void {
+    const known = this.#orders.get(app)
+    if (!known || known.ran.some(({ version }) => version === name.version)) return
+    const ran = [name, ...known.ran].sort((a, b) => b.version - a.version).slice(0, ranMax)
+    if (!ran.includes(name)) return
+    this.#orders.set(app, { ...known, ran })
+    this.#save()
+  }
+
+  /** Whether an order names the version with this manifest, or it is among the last that ran. */
+  needs(hash: string): boolean {
+    return [...this.#orders.values()].some(({ want, ran }) => [want, ...ran].some((name) => name.hash === hash))
+  }
+
+  /** Resolves after the last write. A failed write is no longer repeated. */
+  close(): Promise<void> {
+    return this.#file.close()
+  }
+}

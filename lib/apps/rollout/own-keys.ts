@@ -1,0 +1,56 @@
+import { isDeepStrictEqual } from 'node:util'
+import { createDebug } from '../../common/debug.js'
+import type { Telepathine } from '../../telepathine.js'
+
+const log = createDebug('telepathine:apps')
+
+/** The keys that an app host publishes. A write that the peer refuses, as under overload, is repeated. */
+export class OwnKeys {
+  readonly #peer: Pick<Telepathine, 'set' | 'delete'>
+  readonly #values = new Map<string, unknown>()
+  readonly #refused = new Set<string>()
+
+  constructor(peer: Pick<Telepathine, 'set' | 'delete'>) {
+    this.#peer = peer
+  }
+
+  /** The last value, whether it is published yet or not. */
+  get(key: string): unknown {
+    return this.#values.get(key)
+  }
+
+  /** Publishes a value, unless it equals the last one. */
+  update(key: string, value: unknown): void {
+    if (!isDeepStrictEqual(value, this.#values.get(key))) this.set(key, value)
+  }
+
+  set(key: string, value: unknown): void {
+    this.#values.set(key, value)
+    this.#write(key)
+  }
+
+  /** Deletes the keys that begin with a prefix. */
+  deleteAll(prefix: string): void {
+    for (const key of this.#values.keys()) {
+      if (!key.startsWith(prefix)) continue
+      this.#values.delete(key)
+      this.#write(key)
+    }
+  }
+
+  /** Repeats the refused writes. */
+  retry(): void {
+    for (const key of this.#refused) this.#write(key)
+  }
+
+  #write(key: string): void {
+    try {
+      if (this.#values.has(key)) this.#peer.set(key, this.#values.get(key))
+      else this.#peer.delete(key)
+      this.#refused.delete(key)
+    } catch (error) {
+      log('cannot publish %s: %s', key, error)
+      this.#refused.add(key)
+    }
+  }
+}

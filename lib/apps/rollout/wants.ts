@@ -1,0 +1,140 @@
+import { createHash, randomBytes } from 'node:crypto'
+import { isAppName } from '../bundle/spec.js'
+
+/**
+ * The latest order for an app: the state that the cluster should bring it to. Every app host publishes the order under
+ * a key of its own. It therefore survives the peer that gave it, and reaches peers that join later.
+ */
+export interface Want {
+  /** Whether the app should run. */
+  readonly run: boolean
+  /** Identifies the order, so that a caller can see which peers have followed it. */
+  readonly order: string
+  /**
+   * Unix time in milliseconds, higher than that of the order before. The later order wins. Gossip alone would keep the
+   * order that was set last, such as an old one from a peer that was away.
+   */
+  readonly at: number
+  /** Number of peers that should run the app; undefined: all. */
+  readonly peers: number | undefined
+  /** Hash of the manifest; undefined: each peer runs the app of its own folder. */
+  readonly hash: string | undefined
+  /** Version of the manifest. */
+  readonly version: number | undefined
+}
+
+/** Status of an app on one peer. */
+export interface Standing {
+  /**
+   * `fetching` the code; `ready`, until the version runs on the first peer; `starting`; `running`; `waiting` for a
+   * restart after a crash; `failed`; `stopped`.
+   */
+  readonly state: 'fetching' | 'ready' | 'starting' | 'running' | 'waiting' | 'failed' | 'stopped'
+  /** The order that this status is about. */
+  readonly order: string
+  /** The version that runs or ran last, also after a failed order; undefined for an app of the peer's own folder. */
+  readonly version: number | undefined
+  /** Hash of the manifest that other peers can download here; undefined: none. */
+  readonly holds: string | undefined
+  /** Reason of a failure. */
+  readonly error: string | undefined
+  /** Whether this peer started the app for this order. If so, a failure is the app's fault, not the peer's. */
+  readonly tried: boolean
+}
+
+/** A version of an app folder. */
+export interface VersionName {
+  /** Hash of the manifest; undefined: the app in each peer's own folder, whose version is 0. */
+  readonly hash: string | undefined
+  readonly version: number
+}
+
+/** Prefixes of the keys for orders and for each peer's status. The name of the app follows. */
+export const wantKey = 'apps:want:'
+export const standingKey = 'apps:at:'
+
+/** All states. */
+export const standingStates: readonly Standing['state'][] = [
+  'fetching', 'ready', 'starting', 'running', 'waiting', 'failed', 'stopped',
+]
+const peersMax = 100_000
+const versionsMax = 256
+/** Longest published error message, in characters. */
+export const errorLengthMax = 2_000
+/** Largest accepted lead of another peer's clock. An order from the distant future could never be replaced. */
+const aheadMsMax = 86_400_000
+
+/** Identifier and time of a new order, later than the one before. */
+export function newOrder(before: Want | undefined, now: number): Pick<Want, 'order' | 'at'> {
+  return { order: randomBytes(8).toString('hex'), at: Math.max(now, (before?.at ?? 0) + 1) }
+}
+
+/** Whether order `a` replaces `b`. The relation is a total order, so all peers converge on the same one. */
+export function isLater(a: Want, b: Want | undefined): boolean {
+  return b === undefined || a.at > b.at || (a.at === b.at && a.order > b.order)
+}
+
+/** Reads an order that a peer published; undefined if it is malformed. */
+export function readWant(value: unknown, now: number): Want | undefined {
+  if (typeof value !== 'object' || value === null) return undefined
+  const { run, order, at, peers, hash, version } = value as Partial<Record<keyof Want, unknown>>
+  if (!isWhole(at, now + aheadMsMax)) return undefined
+  if (typeof run !== 'boolean' || typeof order !== 'string' || !/^[0-9a-f]{16}$/.test(order)) return undefined
+  if (peers !== undefined && !isWhole(peers, peersMax)) return undefined
+  if (hash !== undefined && !isHash(hash)) return undefined
+  if (version !== undefined && !isWhole(version, Number.MAX_SAFE_INTEGER)) return undefined
+  return { run, order, at, peers, hash, version }
+}
+
+/** Reads a status that a peer published; undefined if it is malformed. */
+export function readStanding(value: unknown): Standing | undefined {
+  if (typeof value !== 'object' || value === null) return undefined
+  const { state, order, version, holds, error, tried } = value as Partial<Record<keyof Standing, unknown>>
+  if (!standingStates.includes(state as Standing['state']) || typeof order !== 'string') return undefined
+  return {
+    state: state as Standing['state'],
+    order,
+    version: isWhole(version, Number.MAX_SAFE_INTEGER) ? version : undefined,
+    holds: typeof holds === 'string' ? holds : undefined,
+    error: typeof error === 'string' ? error.slice(0, errorLengthMax) : undefined,
+    tried: tried === true,
+  }
+}
+
+/** Reads a published or stored list of versions, without its malformed entries. */
+export function readVersions(value: unknown): VersionName[] {
+  return (Array.isArray(value) ? value.slice(0, versionsMax) : []).flatMap((each): VersionName[] => {
+    const { hash, version } = (each ?? {}) as Partial<Record<keyof VersionName, unknown>>
+    if (hash === undefined && version === 0) return [{ hash, version }]
+    return isHash(hash) && isWhole(version, Number.MAX_SAFE_INTEGER) ? [{ hash, version }] : []
+  })
+}
+
+/** The app in the key of an order; undefined for other keys. */
+export function wantedApp(key: string): string | undefined {
+  const name = key.slice(wantKey.length)
+  return key.startsWith(wantKey) && isAppName(name) ? name : undefined
+}
+
+/**
+ * The peers that should run an app. Rendezvous hashing gives the same result on every peer without communication, and
+ * changes it little when a peer joins or leaves.
+ */
+export function chosenPeers(app: string, want: Want, hosts: readonly string[]): readonly string[] {
+  if (want.peers === undefined || want.peers >= hosts.length) return hosts
+  return rankedPeers(app, hosts).slice(0, want.peers)
+}
+
+/** Peers by their rendezvous hash for an app, the first choice in front. */
+export function rankedPeers(app: string, peers: readonly string[]): string[] {
+  const ranked = peers.map((peer) => ({ peer, rank: createHash('sha256').update(`${app}\n${peer}`).digest('hex') }))
+  return ranked.sort((a, b) => (a.rank < b.rank ? -1 : 1)).map(({ peer }) => peer)
+}
+
+function isHash(value: unknown): value is string {
+  return typeof value === 'string' && /^[0-9a-f]{64}$/.test(value)
+}
+
+function isWhole(value: unknown, max: number): value is number {
+  return Number.isSafeInteger(value) && (value as number) >= 1 && (value as number) <= max
+}

@@ -1,0 +1,56 @@
+import { join as path } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import type { Command } from 'commander'
+import { addJoinOptions, join, type JoinOptions } from '../nanite/join.js'
+import { integer, repeatable } from '../common/arguments.js'
+import { aborted, listenForSignals } from '../common/shutdown.js'
+import { print, printJSON } from '../common/output.js'
+
+interface Options extends JoinOptions {
+  readonly tag?: readonly string[]
+  readonly pingTime?: number
+  readonly prefetch?: number
+  readonly json?: boolean
+}
+
+/** Time after the stop in which the agent still answers late requests with an error. */
+const lingerMs = 500
+
+/** Adds the command `agent`: a nanite agent that serves the actors of a folder. */
+export function agent(program: Command): void {
+  const command = program
+    .command('agent')
+    .description('run a nanite agent that serves the actors in a folder, until Ctrl-C')
+    .argument('<dir>', 'folder with actors/*.js and optionally init.js')
+  addJoinOptions(command)
+    .option('--tag <tag>', 'tag by which mappers select agents (can be repeated)', repeatable)
+    .option('--ping-time <seconds>', 'time between two status updates', integer(1, 86_400))
+    .option('--prefetch <number>', 'number of requests at a time', integer(1, 1_000_000))
+    .option('--json', 'print lines of JSON')
+    .addHelpText('after', '\n`Nanite` is a global in these files: `class Mock extends Nanite.Actor { … }`.')
+    .action(run)
+}
+
+async function run(dir: string, options: Options): Promise<void> {
+  const { requested, forced } = listenForSignals()
+  const [{ Agent }, { loadActors }] = await Promise.all([import('../../nanite/index.js'), import('../nanite/folder.js')])
+  const peer = await join(options)
+  try {
+    const { tag: tags, pingTime, prefetch } = options
+    const self = new Agent(peer, {
+      fileRoot: path(dir, 'files'),
+      ...(tags !== undefined && { tags }),
+      ...(pingTime !== undefined && { pingTime }),
+      ...(prefetch !== undefined && { prefetch }),
+    })
+    await loadActors(dir, self)
+    const { name } = peer
+    if (options.json) printJSON({ type: 'up', name, services: self.services, pid: process.pid })
+    else print(`${name} serves ${self.services.join(' ')}\n  ask it:  telepathine mapper --seed ${name}`)
+    await aborted(requested)
+    await Promise.race([self.stop(), aborted(forced)])
+    await delay(lingerMs)
+  } finally {
+    await peer.stop()
+  }
+}

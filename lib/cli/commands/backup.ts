@@ -1,0 +1,26 @@
+import { existsSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import type { Command } from 'commander'
+import { examples } from '../common/ask.js'
+
+/** Adds the command `backup`: copies a queue on this machine, even while it is in use. */
+export function backup(program: Command): void {
+  program
+    .command('backup')
+    .description('copy an embedded queue, even while peers use it')
+    .argument('<queue>', 'folder of the queue')
+    .argument('<copy>', 'new or empty folder')
+    .addHelpText('after', examples('backup ./queue ./queue-backup'))
+    .action(async (from: string, to: string) => {
+      const folder = resolve(from)
+      if (!existsSync(join(folder, 'data.mdb'))) throw new Error(`queue must be the folder of a queue, got ${folder}`)
+      const { openQueue } = await import('../../work/index.js')
+      const queue = await openQueue(pathToFileURL(folder).href)
+      try {
+        await queue.backup(to)
+      } finally {
+        await queue.close()
+      }
+    })
+}

@@ -1,0 +1,30 @@
+import type { Command } from 'commander'
+
+/** Adds the command `demo`: runs a cluster of five processes on this machine and prints what happens. */
+export function demo(program: Command): void {
+  program
+    .command('demo')
+    .description('run a cluster of five peers on this machine and show what happens')
+    .option('--stay', 'keep the cluster running until Ctrl-C')
+    .action(async (options: { stay?: boolean }) => run(options.stay ?? false))
+}
+
+async function run(stay: boolean): Promise<void> {
+  const [{ Cluster }, { Screen }, { show }] = await Promise.all([
+    import('../demo/cluster.js'), import('../demo/screen.js'), import('../demo/story.js'),
+  ])
+  const cluster = new Cluster()
+  const screen = new Screen(process.stdout)
+  const interrupted = new Promise<'interrupted'>(resolve => {
+    for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve('interrupted'))
+  })
+  try {
+    const ending = await Promise.race([show(cluster, screen, stay), interrupted])
+    if (ending === 'interrupted') throw new Error('interrupted')
+    if (!stay) return
+    await interrupted
+    screen.line('\nstopping')
+  } finally {
+    await cluster.stop()
+  }
+}

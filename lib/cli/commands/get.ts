@@ -1,0 +1,22 @@
+import { type Command, Option } from 'commander'
+import type { PeerAddress } from '../common/arguments.js'
+import { type AskOptions, peerCommand, clientFor, examples, statePath } from '../common/ask.js'
+import { printJSON, printValue } from '../common/output.js'
+
+/** Adds the command `get`: prints the value of a key. */
+export function get(program: Command): void {
+  peerCommand(program, 'get')
+    .description('print the value of a key')
+    .argument('<key>')
+    .addOption(new Option('--peer <name>', 'owner of the key (default: the peer at <host:port>)').conflicts('map'))
+    .option('--map <name>', 'read the key of this shared map')
+    .option('--json', 'print JSON: key, value, expiresAt and its owner')
+    .addHelpText('after', examples('get :1111 mode --map settings', 'get :1111 load --peer 127.0.0.1:2222 --json'))
+    .action(async (address: PeerAddress, key: string, options: AskOptions & { peer?: string; map?: string }) => {
+      const query = options.peer === undefined ? '' : `?peer=${encodeURIComponent(options.peer)}`
+      const path = `${statePath(options.map)}/${encodeURIComponent(key)}${query}`
+      const found = (await clientFor(address, options).ask(path)) as { readonly value: unknown }
+      if (options.json) printJSON(found)
+      else printValue(found.value)
+    })
+}

@@ -1,0 +1,14 @@
+import type { Command } from 'commander'
+import { examples } from '../common/ask.js'
+import { followCommand } from '../common/follow.js'
+import { plain } from '../common/output.js'
+
+/** Adds the command `hear`: prints events as they arrive. */
+export function hear(program: Command): void {
+  followCommand(program, {
+    name: 'hear',
+    description: 'print the events of all peers as they arrive, until Ctrl-C',
+    of: 'an event',
+    show: ({ event, from, data }) => plain(`${String(from)} ${String(event)} ${JSON.stringify(data)}`),
+  }).addHelpText('after', examples('hear :1111', "hear :1111 'order:*' --json"))
+}

@@ -1,0 +1,64 @@
+import { homedir } from 'node:os'
+import { join as path } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import type { Command } from 'commander'
+import type { Mapper } from '../../nanite/index.js'
+import { addJoinOptions, join, type JoinOptions } from '../nanite/join.js'
+
+interface Options extends JoinOptions {
+  readonly history: string
+  readonly interactive?: boolean
+}
+
+/** Milliseconds to wait for agents, and without a new agent until the set counts as complete. */
+const agentsMs = 5_000
+const quietMs = 300
+/** Milliseconds to wait for answers after the end of the input. */
+const answersMs = 60_000
+
+/** Adds the command `mapper`: a shell for requests to nanite agents. */
+export function mapper(program: Command): void {
+  const command = program
+    .command('mapper')
+    .description('open a shell for requests to nanite agents')
+  addJoinOptions(command)
+    .option('-i, --interactive', 'open a shell, as by default')
+    .option('--history <file>', 'file for the history of the shell', path(homedir(), '.telepathine_history'))
+    .addHelpText('after', `
+Type JavaScript, or examples from the documentation of the original nanite:
+  Nanite.request('/mock/list', (res) => p(res))
+  Nanite.request('/foo/bar', 'hi', :all) {|res| p res }
+The shell also reads from a pipe, and then waits for the answers.`)
+    .action(run)
+}
+
+async function run(options: Options): Promise<void> {
+  const [nanite, { runShell, tableOf }] = await Promise.all([import('../../nanite/index.js'), import('../nanite/shell.js')])
+  const peer = await join(options)
+  const self = new nanite.Mapper(peer)
+  const { stdin: input, stdout: output } = process
+  const isTerminal = input.isTTY && output.isTTY
+  peer.on('error', (error) => {
+    if (error instanceof nanite.LostPushError && !isTerminal) process.exitCode = 1
+  })
+  try {
+    await waitForAgents(self)
+    if (isTerminal) output.write(`${peer.name}, agents in reach:\n${tableOf(self)}`)
+    await runShell(self, { input, output, isTerminal, history: options.history })
+    await self.stop(isTerminal ? {} : { grace: answersMs })
+  } finally {
+    await peer.stop()
+  }
+}
+
+/** Waits until the set of agents is complete. Requests from a pipe would otherwise find none. */
+async function waitForAgents(among: Mapper): Promise<void> {
+  const until = Date.now() + agentsMs
+  let before: number
+  let count = 0
+  do {
+    before = count
+    await delay(before === 0 ? quietMs / 10 : quietMs)
+    count = among.agents().length
+  } while (Date.now() < until && (count === 0 || count > before))
+}

@@ -1,0 +1,34 @@
+import type { Command } from 'commander'
+import type { PeerAddress } from '../common/arguments.js'
+import { type AskOptions, peerCommand, clientFor, examples } from '../common/ask.js'
+import { plain, print, printJSON, printTable, shortAge } from '../common/output.js'
+
+interface Member {
+  readonly name: string
+  readonly state: string
+  readonly self: boolean
+  readonly since: number
+  readonly metadata?: unknown
+  readonly problems?: readonly { readonly kind: string; readonly cause: string; readonly remedy: string }[]
+}
+
+/** Adds the command `members`: lists the peers of the cluster as one peer sees them. */
+export function members(program: Command): void {
+  peerCommand(program, 'members')
+    .description('list the peers of a cluster with their states')
+    .option('--json', 'print JSON')
+    .addHelpText('after', examples('members :1111', 'members :1111 --json'))
+    .action(async (address: PeerAddress, options: AskOptions) => {
+      const found = (await clientFor(address, options).ask('/peers')) as readonly Member[]
+      if (options.json) return printJSON(found)
+      const now = Date.now()
+      const rows = found.map(({ name, state, self, since, metadata }) => {
+        const more = metadata === undefined || metadata === null ? '' : JSON.stringify(metadata)
+        return [name, state, shortAge(now - since), [self ? '(asked)' : '', more].filter(Boolean).join(' ')]
+      })
+      printTable(['PEER', 'STATE', 'FOR', ''], rows)
+      const lines = found.flatMap(({ name, problems = [] }) =>
+        problems.map(({ cause, remedy }) => plain(`${name}: ${cause}; ${remedy}`)))
+      return lines.length === 0 ? undefined : print(['', 'PROBLEMS', ...lines].join('\n'))
+    })
+}

@@ -1,0 +1,31 @@
+import { homedir } from 'node:os'
+import { join } from 'node:path'
+import type { Command } from 'commander'
+import { History } from '../ncclient/history.js'
+
+/** Adds the command `ncclient`: a shell that controls the channel server of this machine. */
+export function ncclient(program: Command): void {
+  program
+    .command('ncclient')
+    .description('open a shell that controls the channel server of this machine')
+    .argument('[config]', 'configuration file of the server, which names the folder of its sockets')
+    .option('--history <file>', 'file for the history of the shell', join(homedir(), '.netcluster_history'))
+    .addHelpText('after', '\nThe shell also reads from a pipe: echo "showconfig()" | telepathine ncclient')
+    .action(run)
+}
+
+async function run(path: string | undefined, options: { history: string }): Promise<void> {
+  const [{ NCAgent, readConfig }, { Requests }, { Shell }] = await Promise.all([
+    import('../../netcluster/index.js'), import('../ncclient/requests.js'), import('../ncclient/shell.js'),
+  ])
+  const { socketdir } = path === undefined ? {} : await readConfig(path)
+  const agent = new NCAgent(socketdir === undefined ? {} : { socketdir })
+  await agent.connect('control')
+  try {
+    const history = process.stdin.isTTY ? await History.open(options.history) : undefined
+    const failed = await new Shell(new Requests(agent), process.stdin, process.stdout, process.stderr, history).run()
+    if (failed && !process.stdin.isTTY) process.exitCode = 1
+  } finally {
+    await agent.disconnect()
+  }
+}

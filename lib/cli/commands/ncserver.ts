@@ -1,0 +1,44 @@
+import type { Command } from 'commander'
+import type { NCServer } from '../../netcluster/index.js'
+import { reasonOf, warn } from '../common/output.js'
+
+/** Adds the command `ncserver`: runs the channel server of this machine. */
+export function ncserver(program: Command): void {
+  program
+    .command('ncserver')
+    .description('serve channels to the processes of this machine')
+    .argument('[config]', 'configuration file, JSON with comments (default: channels control, A and B, no network)')
+    .addHelpText('after', '\nSIGHUP reloads the configuration file; SIGINT and SIGTERM stop the server.')
+    .action(run)
+}
+
+async function run(path: string | undefined): Promise<void> {
+  const { NCServer: Server, readConfig } = await import('../../netcluster/index.js')
+  const server = new Server()
+  server.on('error', ({ message }) => warn(message))
+  if (path !== undefined) server.config = await readConfig(path)
+  const asked = new Promise<void>(resolve => {
+    for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve())
+  })
+  if (path !== undefined) process.on('SIGHUP', () => void reload(server, path))
+  await server.start()
+  process.stdout.write(`${status(server)}\n`)
+  await asked
+  await server.stop()
+}
+
+async function reload(server: NCServer, path: string): Promise<void> {
+  const { readConfig } = await import('../../netcluster/index.js')
+  try {
+    await server.reload(await readConfig(path))
+    process.stdout.write(`${status(server)}\n`)
+  } catch (error) {
+    warn(reasonOf(error))
+  }
+}
+
+function status(server: NCServer): string {
+  const channels = Object.keys(server.config.channels).join(', ')
+  const network = server.address === undefined ? 'no network' : `network at ${server.address}`
+  return `channels ${channels} in ${server.socketdir}; ${network}`
+}

@@ -1,0 +1,237 @@
+import { mkdir, mkdtemp, rm } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { type Command, Option } from 'commander'
+import type { AppHost } from '../../apps/index.js'
+import { whyUnwritable } from '../../common/disk/unwritable.js'
+import type { Telepathine, TelepathineOptions } from '../../index.js'
+import type { Dispatcher } from '../../work/index.js'
+import { jsonOrText, peerAddress, type PeerAddress, integer, repeatable } from '../common/arguments.js'
+import { examples } from '../common/ask.js'
+import { configurable } from '../common/config.js'
+import { aborted, type Shutdown, listenForSignals } from '../common/shutdown.js'
+import { logger, plain, print, printJSON, warn } from '../common/output.js'
+
+interface PeerOptions {
+  readonly bind?: string
+  readonly network?: readonly string[]
+  readonly cluster?: string
+  readonly token?: string
+  readonly private?: boolean
+  readonly httpHost?: readonly string[]
+  readonly legacy?: boolean
+  readonly maxBodyBytes?: number
+  readonly data: string
+  readonly apps: string | false
+  readonly deployKey?: readonly string[]
+  readonly appEnv?: readonly string[]
+  readonly queue?: string
+  readonly drain: number
+  readonly grace: number
+  readonly preset?: 'local' | 'lan' | 'wan'
+  readonly udp: boolean
+  readonly metadata?: unknown
+  readonly json?: boolean
+}
+
+/** Printed states of apps. Other states are printed only with `--json`. */
+const appStates: Readonly<Record<string, string>> = {
+  running: 'runs',
+  waiting: 'crashed and will be restarted',
+  failed: 'does not run',
+  stopped: 'is stopped',
+}
+
+/** Time for the peer to leave after its tasks are done. It is longer than the time after which apps are killed. */
+const stopMs = 10_000
+/** Interval at which the peer checks for pending calls. */
+const pollMs = 20
+
+/** Adds the command `peer`: runs a peer until Ctrl-C. */
+export function peer(program: Command): void {
+  const command = program
+    .command('peer')
+    .description('run a peer, until Ctrl-C')
+    .argument('<host:port>', 'address for other peers; host auto finds it, port 0 selects a free one', peerAddress)
+    .argument('[seed...]', 'addresses of other peers, host:port each; a name stands for all of its addresses')
+    .option('--bind <host>', 'address on which the peer listens (default: <host>)')
+    .option('--network <key>', 'key of a closed cluster (can be repeated: the first encrypts, all decrypt)', repeatable)
+    .option('--cluster <name>', 'name of the cluster; peers connect only within it')
+    .option('--token <token>', 'token that clients need to change or run something')
+    .option('--private', 'clients need the token to read as well')
+    .option('--http-host <name>', 'further host name for HTTP clients (can be repeated)', repeatable)
+    .option('--legacy', 'also serve POST /hello, /start and /stop of the original telepathine')
+    .option('--max-body-bytes <number>', 'largest JSON body of a request', integer(1_024, 2 ** 30))
+    .option('--data <dir>', 'folder for data that survives a restart', '.telepathine')
+    .option('--apps <dir>', "folder of the peer's own worker apps", 'apps')
+    .option('--no-apps', 'run no worker apps')
+    .option('--deploy-key <file>', 'public key for signed apps (can be repeated)', repeatable)
+    .option('--app-env <name>', 'environment variable that apps receive (can be repeated)', repeatable)
+    .option('--queue <url>', 'queue for durable work: file:<folder>, nats://<host> or amqp://<host>')
+    .option('--drain <seconds>', 'time to keep serving after SIGTERM, for load balancers', integer(0, 3_600), 0)
+    .option('--grace <seconds>', 'time for running tasks to finish after that', integer(0, 86_400), 25)
+    .addOption(new Option('--preset <name>', 'settings for a kind of network').choices(['local', 'lan', 'wan']))
+    .option('--no-udp', 'use only TCP')
+    .option('--metadata <json>', 'metadata that all peers can read', jsonOrText)
+    .option('--json', 'print lines of JSON')
+    .addHelpText('after', '\nSet secrets in the environment: other users of the machine can read command lines.')
+    .addHelpText('after', examples('peer :1111', 'peer :2222 :1111', 'peer 10.0.0.2:1111 10.0.0.1:1111 --token SECRET'))
+    .action(run)
+  configurable(command)
+}
+
+async function run(address: PeerAddress, seeds: readonly string[], options: PeerOptions): Promise<void> {
+  const leaving = listenForSignals()
+  /** Functions that stop the started parts. */
+  const ends: (() => unknown)[] = []
+  let isUp = false
+  const up = start(address, seeds, options, leaving, ends).then(() => (isUp = true))
+  try {
+    await Promise.race([up, aborted(leaving.requested)])
+    await aborted(leaving.requested)
+  } finally {
+    const late = setTimeout(() => process.exit(1), leaveMs(options)).unref()
+    for (const end of ends.toReversed()) await end()
+    clearTimeout(late)
+  }
+  // an unfinished start would keep the process running
+  if (!isUp) process.exit()
+}
+
+/** Starts a peer with all its parts. Keys and queue are checked before other peers can see it. */
+async function start(
+  address: PeerAddress, seeds: readonly string[], options: PeerOptions, leaving: Shutdown, ends: (() => unknown)[],
+): Promise<void> {
+  const { Telepathine: Peer } = await import('../../index.js')
+  const { Dispatcher: Work, openQueue } = await import('../../work/index.js')
+  const data = resolve(options.data)
+  const folder = await folderFor(address, data).catch((cause: unknown) => {
+    const remedy = 'set --data or TELEPATHINE_DATA to a writable folder'
+    throw new Error(`cannot write to the data folder ${data}: ${whyUnwritable(cause)}; ${remedy}`, { cause })
+  })
+  if (address.port === 0) ends.push(() => rm(folder, { recursive: true, force: true }))
+  const self = new Peer(address.port, seeds, settings(address, folder, options))
+  ends.push(() => self.stop())
+  const host = options.apps === false ? undefined : await hostFor(self, folder, options.apps, options)
+  const queue = options.queue === undefined ? undefined : await openQueue(options.queue)
+  ends.push(() => queue?.close())
+  // events of other peers are printed after the name of this one
+  let introduced: () => void = () => undefined
+  const introduction = new Promise<void>((done) => (introduced = done))
+  const printEvent = options.json ? printEventJSON : printEventText
+  self.on('peer:start', (name) => introduction.then(() => printEvent('start', name)))
+  self.on('peer:stop', (name, reason) => introduction.then(() => printEvent('stop', name, reason)))
+  self.on('peer:rejected', ({ address: from, reason, count }) => {
+    warn(`rejected ${from}: ${reason}${count > 1 ? ` (and ${count - 1} more)` : ''}`)
+  })
+  await self.start().ready()
+  // `ready()` rejects if the peer cannot bind, so only later errors are printed
+  self.on('error', (error) => warn(error.message))
+  const work = new Work(self, queue && { queue })
+  ends.push(() => work.stop({ grace: 0 }), () => finish(self, work, host, options, leaving))
+  await host?.start()
+  introduce(self, seeds, options)
+  introduced()
+}
+
+/** Time for the whole shutdown. */
+function leaveMs({ drain, grace }: PeerOptions): number {
+  return (drain + grace) * 1_000 + stopMs
+}
+
+/** Waits for tasks that run on this peer or were sent through it. */
+async function finish(
+  self: Telepathine, work: Dispatcher, host: AppHost | undefined, options: PeerOptions, { forced }: Shutdown,
+): Promise<void> {
+  const { drain, grace, json } = options
+  // reports itself as not ready until it is finally stopped
+  void self.stop({ drainMS: leaveMs(options) })
+  await Promise.race([delay(drain * 1_000, undefined, { ref: false }), aborted(forced)])
+  const endsAt = performance.now() + grace * 1_000
+  const count = (): number => Math.max(work.stats.inflight, work.stats.pending)
+  if (!json && count() > 0) print(`${count()} running: they have ${grace} s to finish; press Ctrl-C again to end them`)
+  void aborted(forced).then(() => host?.stop({ grace: 0 }))
+  await host?.stop({ grace: grace * 1_000 })
+  while (work.stats.pending > 0 && !forced.aborted && performance.now() < endsAt) await delay(pollMs)
+}
+
+async function hostFor(self: Telepathine, folder: string, apps: string, options: PeerOptions): Promise<AppHost> {
+  const [{ AppHost: Host }, { readPEM }] = await Promise.all([
+    import('../../apps/index.js'), import('../../common/disk/text-files.js'),
+  ])
+  const { deployKey = [], appEnv = [], json, legacy, grace } = options
+  const deployKeys = await Promise.all(deployKey.map((file) => readPEM(file)))
+  const host = new Host(self, {
+    apps, data: join(folder, 'apps'), deployKeys, env: appEnv, legacy: legacy ?? false, grace: grace * 1_000,
+  })
+  host.on('output', (app, line) => {
+    if (json) printJSON({ type: 'output', app, line })
+    else print(plain(`[${app}] ${line}`))
+  })
+  const printed = new Map<string, string>()
+  host.on('state', (app, { state, error }) => {
+    if (!json && !(state in appStates)) return
+    if ((printed.get(app) ?? 'stopped') === state) return
+    printed.set(app, state)
+    if (json) {
+      printJSON({ type: 'app', app, state, ...(error !== undefined && { error }) })
+    } else {
+      print(plain(`* ${app} ${appStates[state]}${error === undefined ? '' : `: ${error}`}`))
+    }
+  })
+  host.on('refused', ({ app, reason }) => warn(`refused ${app}: ${reason}`))
+  return host
+}
+
+/** Creates the peer's own folder inside `data`. A peer with a random port gets a temporary one. */
+async function folderFor({ host, port }: PeerAddress, data: string): Promise<string> {
+  await mkdir(data, { recursive: true, mode: 0o700 })
+  if (port === 0) return mkdtemp(join(data, 'temporary-'))
+  const folder = join(data, `${host.replaceAll(':', '-')}-${port}`)
+  await mkdir(folder, { recursive: true, mode: 0o700 })
+  return folder
+}
+
+function settings(address: PeerAddress, folder: string, options: PeerOptions): TelepathineOptions {
+  const { token, legacy, maxBodyBytes, httpHost, bind, network, cluster, preset, metadata } = options
+  return {
+    address: address.host,
+    snapshot: join(folder, 'snapshot.json'),
+    udp: options.udp,
+    logger,
+    ...(bind !== undefined && { bind }),
+    ...(network && { network }),
+    ...(cluster !== undefined && { cluster }),
+    ...(preset !== undefined && { preset }),
+    ...(metadata !== undefined && { metadata }),
+    http: {
+      private: options.private ?? false,
+      // no other code of this process publishes them
+      processMetrics: true,
+      legacy: legacy ?? false,
+      ...(token !== undefined && { token }),
+      ...(httpHost && { hosts: httpHost }),
+      ...(maxBodyBytes !== undefined && { maxBodyBytes }),
+    },
+  }
+}
+
+/** Prints the name of the peer, its page, and how to join it. */
+function introduce(self: Telepathine, seeds: readonly string[], options: PeerOptions): void {
+  if (options.json) return printJSON({ type: 'up', name: self.name, page: `http://${self.name}/`, pid: process.pid })
+  print(`${self.name} is up`)
+  print(`  look at it:  http://${self.name}/`)
+  print(`  join it:     telepathine peer <host:port> ${self.name}`)
+  if (seeds.length > 0) print(`  joins:       ${seeds.join(' ')}`)
+  return print('  leave:       Ctrl-C')
+}
+
+type PeerEvent = 'start' | 'stop'
+
+function printEventJSON(type: PeerEvent, name: string, reason?: string): void {
+  printJSON({ type, peer: name, ...(reason !== undefined && { reason }) })
+}
+
+function printEventText(type: PeerEvent, name: string, reason?: string): void {
+  print(type === 'start' ? `+ ${name} is there` : `- ${name} ${reason === 'left' ? 'left' : 'does not answer'}`)
+}

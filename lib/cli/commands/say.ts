@@ -1,0 +1,23 @@
+import type { Command } from 'commander'
+import { integer, jsonOrText, type PeerAddress } from '../common/arguments.js'
+import { type AskOptions, peerCommand, clientFor, examples } from '../common/ask.js'
+
+/** Adds the command `say`: sends an event to all peers. */
+export function say(program: Command): void {
+  peerCommand(program, 'say')
+    .description('send an event to all peers')
+    .argument('<event>')
+    .argument('[data]', 'JSON; anything else is sent as text', jsonOrText)
+    .option('--ttl <seconds>', 'how long peers that join later still hear it (default: 20)', integer(0, 31_536_000))
+    .option('--no-newcomers', 'only for peers that have joined already')
+    .addHelpText('after', examples('say :1111 order:new \'{"id":42}\'', 'say :1111 greeting hello --no-newcomers'))
+    .action(async (address: PeerAddress, event: string, data: unknown, options: SayCommandOptions) => {
+      const query = new URLSearchParams()
+      if (options.ttl !== undefined) query.set('durationMS', String(options.ttl * 1_000))
+      if (!options.newcomers) query.set('newcomers', 'false')
+      const path = `/events/${encodeURIComponent(event)}?${query.toString()}`
+      await clientFor(address, options).ask(path, { method: 'POST', json: data ?? null })
+    })
+}
+
+type SayCommandOptions = AskOptions & { readonly ttl?: number; readonly newcomers: boolean }

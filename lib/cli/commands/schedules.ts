@@ -1,0 +1,50 @@
+import type { Command } from 'commander'
+import type { ScheduleRow } from '../../http/live/protocol.js'
+import type { PeerAddress } from '../common/arguments.js'
+import { type AskOptions, clientFor, examples, peerCommand } from '../common/ask.js'
+import { print, printJSON, printTable } from '../common/output.js'
+
+interface ScheduleOptions extends AskOptions {
+  readonly run?: string
+  readonly pause?: string
+  readonly resume?: string
+  readonly remove?: string
+}
+
+/** Adds the command `schedules`: shows and changes the schedules in the queue of a peer. */
+export function schedules(program: Command): void {
+  peerCommand(program, 'schedules')
+    .description('show the schedules in the queue of a peer, with the next time and the last outcome')
+    .option('--run <name>', 'enqueue a job of a schedule now, and print its token')
+    .option('--pause <name>', 'pause a schedule')
+    .option('--resume <name>', 'resume a paused schedule')
+    .option('--remove <name>', 'remove a schedule')
+    .option('--json', 'print JSON')
+    .addHelpText('after', examples('schedules :1111', 'schedules :1111 --run report', 'schedules :1111 --pause report'))
+    .addHelpText('after', '\nOptions take the id of a schedule, if it has one, in place of the name.')
+    .action(async (address: PeerAddress, options: ScheduleOptions) => {
+      const client = clientFor(address, options)
+      const { run, pause, resume, remove, json } = options
+      const change = (method: 'POST' | 'DELETE', kind: string, name: string): Promise<unknown> =>
+        client.ask(`/${kind}/${encodeURIComponent(name)}`, { method })
+      if (run !== undefined) return print(((await change('POST', 'schedules', run)) as { token: string }).token)
+      if (pause !== undefined) return void (await change('POST', 'pauses', pause))
+      if (resume !== undefined) return void (await change('DELETE', 'pauses', resume))
+      if (remove !== undefined) return void (await change('DELETE', 'schedules', remove))
+      const found = (await client.ask('/schedules')) as readonly ScheduleRow[]
+      if (json) return printJSON(found)
+      const head = ['JOB', 'WHEN', 'NEXT', 'LAST', 'OUTCOME']
+      if (found.every(({ name, id = name }) => id === name)) return printTable(head, found.map(rowOf))
+      printTable(['ID', ...head], found.map((row) => [row.id ?? row.name, ...rowOf(row)]))
+    })
+}
+
+function rowOf({ name, when, timeZone, isPaused, nextAt, lastAt, lastOutcome, lastError }: ScheduleRow): string[] {
+  const times = typeof when === 'number' ? `every ${when} ms` : [when, timeZone].filter(Boolean).join(' ')
+  const outcome = lastError === undefined ? lastOutcome : `${lastError.code}: ${lastError.message}`
+  return [name, times, isPaused ? 'paused' : timeOf(nextAt), timeOf(lastAt), outcome ?? '-']
+}
+
+function timeOf(ms: number | undefined): string {
+  return ms === undefined ? '-' : new Date(ms).toISOString().replace('.000Z', 'Z')
+}

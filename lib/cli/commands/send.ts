@@ -1,0 +1,133 @@
+import { text } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type Command, Option } from 'commander'
+import { appName, jsonOrText, type PeerAddress, integer, repeatable } from '../common/arguments.js'
+import type { PeerClient, PeerRequest } from '../common/client.js'
+import { type AskOptions, peerCommand, clientFor, examples, interruption } from '../common/ask.js'
+import { printJSON, printValue } from '../common/output.js'
+
+interface SendOptions extends AskOptions {
+  readonly job?: boolean
+  readonly stream?: boolean
+  readonly timeout?: number
+  readonly target?: string
+  readonly tag?: readonly string[]
+  readonly key?: string
+  readonly idempotent?: boolean
+  readonly durable?: boolean
+  readonly wait?: boolean
+  readonly delay?: number
+  readonly attempts?: number
+}
+
+const jobHint = '; add --job to send to a job that peers serve'
+
+/** Adds the command `send`: sends a task to a worker app or to any other service. */
+export function send(program: Command): void {
+  peerCommand(program, 'send')
+    .description('send one task to a worker app and print its result')
+    .argument('<app>', 'apps/<folder>/<worker>, or with --job the name of a job')
+    .argument('[json]', 'the task as JSON; anything else is sent as text; - reads standard input')
+    .option('--job', 'send to a job that peers serve, not to an app')
+    .option('--stream', 'print each result as a line of JSON when it arrives')
+    .option('--timeout <seconds>', 'time limit for the task (default: 30)', integer(1, 86_400))
+    .option('--target <peer>', 'peer that does the task')
+    .option('--tag <tag>', 'only peers with this tag (can be repeated)', repeatable)
+    .addOption(new Option('--key <key>', 'tasks with the same key are done once'))
+    .option('--idempotent', 'the task can run twice: retry on another peer when one is lost')
+    .addOption(
+      new Option('--durable', 'store the task in the queue of the peer, and print its token')
+        .conflicts('stream'),
+    )
+    .option('--wait', 'with --durable: wait for the result and print it')
+    .addOption(
+      new Option('--delay <seconds>', 'as --durable, and start the task after this time')
+        .argParser(integer(0, 31_536_000)).implies({ durable: true }),
+    )
+    .addOption(
+      new Option('--attempts <number>', 'as --durable, with this number of attempts (default: 5)')
+        .argParser(integer(1, 1_000)).implies({ durable: true }),
+    )
+    .option('--json', 'print the result as JSON, even if it is text')
+    .addHelpText(
+      'after',
+      examples(
+        "send :1111 apps/wordcount/counter 'to be or not to be'",
+        "send :1111 apps/wordcount/counter - < book.txt",
+        'send :1111 resize \'{"width":100}\' --job --timeout 5',
+        'send :1111 invoice \'{"for":"me"}\' --job --durable',
+      ),
+    )
+    .action(async (address: PeerAddress, name: string, given: string | undefined, options: SendOptions) => {
+      const client = clientFor(address, { timeout: taskSeconds, ...options })
+      const path = options.job ? `/jobs/${encodeURIComponent(name)}` : `/apps/${appName(name, jobHint)}`
+      const task = given === '-' ? await text(process.stdin) : given
+      const question = {
+        method: 'POST',
+        json: task === undefined ? null : jsonOrText(task),
+        headers: headersOf(options),
+        signal: interruption(),
+      } as const
+      if (options.durable) return sendDurable(client, path, question, options)
+      if (!options.stream) {
+        const result = await client.ask(path, question)
+        return options.json ? printJSON(result ?? null) : printValue(result ?? null)
+      }
+      for await (const line of client.follow(path, question)) {
+        if (line.type === 'chunk') printJSON(line['value'])
+        else if (line.type === 'end') return finish(line)
+      }
+      throw new Error(`${client.name} closed the connection before the end of the stream`)
+    })
+}
+
+/** The time limit that a peer gives a task by default. */
+const taskSeconds = 30
+
+interface Stored {
+  readonly token: string
+  readonly done?: false
+}
+
+/** Milliseconds between two requests for the outcome. */
+const pollMs = 500
+
+async function sendDurable(
+  client: PeerClient, path: string, question: PeerRequest, options: SendOptions,
+): Promise<void> {
+  const { delay, attempts, wait, json } = options
+  const headers = {
+    ...question.headers,
+    prefer: 'respond-async',
+    'x-telepathine-durable': 'true',
+    ...(delay !== undefined && { 'x-telepathine-delay-ms': String(delay * 1_000) }),
+    ...(attempts !== undefined && { 'x-telepathine-attempts': String(attempts) }),
+  }
+  const { token } = (await client.ask(path, { ...question, headers })) as Stored
+  if (!wait) return json ? printJSON({ token }) : printValue(token)
+  const { signal } = question
+  for (;;) {
+    const { status, value } = await client.askWithStatus(`/jobs/${token}`, signal === undefined ? {} : { signal })
+    if (status !== 202) return json ? printJSON(value ?? null) : printValue(value ?? null)
+    await sleep(pollMs, undefined, signal === undefined ? {} : { signal })
+  }
+}
+
+function headersOf({ timeout, target, tag, key, idempotent }: SendOptions): Readonly<Record<string, string>> {
+  return {
+    ...(timeout !== undefined && { 'x-telepathine-timeout-ms': String(timeout * 1_000) }),
+    ...(target !== undefined && { 'x-telepathine-target': target }),
+    ...(tag !== undefined && { 'x-telepathine-tags': tag.join(',') }),
+    ...(key !== undefined && { 'idempotency-key': key }),
+    ...(idempotent && { 'x-telepathine-idempotent': 'true' }),
+  }
+}
+
+function finish(line: Readonly<Record<string, unknown>>): void {
+  if (line['ok'] === true) {
+    if (line['value'] !== undefined) printJSON(line['value'])
+    return
+  }
+  const error = line['error'] as { code?: string; message?: string } | undefined
+  throw new Error(`${error?.code ?? 'failed'}: ${error?.message ?? 'the worker gave no reason'}`)
+}

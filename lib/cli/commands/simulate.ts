@@ -1,0 +1,151 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { totalmem } from 'node:os'
+import { join } from 'node:path'
+import { getHeapStatistics } from 'node:v8'
+import { InvalidArgumentError, Option, type Command } from 'commander'
+import { otherRuntime } from '../../common/runtime.js'
+import { choices, heapBytes, run, type Request } from '../../../simulation/run.js'
+
+/** Largest heap, for which 15 % of the machine's memory stay free. */
+const heapMaxMiB = Math.floor((totalmem() / 2 ** 20) * 0.85)
+
+/** Set for the process with the largest heap, which must not start another one whatever heap it reports. */
+const grownVariable = 'TELEPATHINE_LARGEST_HEAP'
+
+/** Options that only some scenarios have. */
+const special: Readonly<Record<string, readonly [flags: string, about: string, parse?: (text: string) => unknown]>> = {
+  updates: ['--updates <n>', 'number of updates; overload: limit for each peer', whole(1)],
+  crashes: ['--crashes <n>', 'number of crashes', whole(1)],
+  joins: ['--joins <n>', 'number of peers that join; churn: that join or leave', whole(1)],
+  seconds: ['--seconds <n>', 'duration of the measurement in virtual seconds', whole(1)],
+  pausing: ['--pausing <share>', 'share of the peers that stall at times', share],
+  count: ['--count <n>', 'number of seeds, beginning with --seed', whole(1)],
+  steps: ['--steps <n>', 'only the first steps', whole(0)],
+  without: ['--without <kinds>', 'skip these kinds of steps', (text) => text.split(',')],
+  shrink: ['--shrink', 'search for a shorter run that still fails'],
+  beside: ['--beside <folder>', 'built package of another release for half of the peers', packageFolder],
+}
+
+interface Options extends Partial<Request['settings']> {
+  readonly latency?: readonly [number, number]
+  readonly updates?: number
+  readonly crashes?: number
+  readonly joins?: number
+  readonly count?: number
+  readonly shrink?: boolean
+  readonly svg?: string
+  readonly json?: boolean
+}
+
+/** Adds the command `simulate`: runs a cluster on virtual time, measures it and checks it. */
+export function simulate(program: Command): void {
+  const command = program
+    .command('simulate')
+    .description('simulate a cluster on virtual time, with faults, measurements and checks')
+    .argument('[scenario]', 'scenario to run', scenarioName)
+    .option('--peers <n>', 'number of peers', whole(2))
+    .option('--seed <n>', 'seed of the random numbers (default: 1)', whole(0))
+    .option('--loss <share>', 'share of lost datagrams, 0 to 1', share)
+    .option('--latency <least,most>', 'range of the latency in milliseconds', range)
+    .option('--svg <file>', 'write the curve as an SVG image')
+    .option('--json', 'print the result as JSON')
+  for (const [name, [flags, about, parse]] of Object.entries(special)) {
+    const knowing = choices.filter(({ options }) => options.includes(name)).map((choice) => choice.name)
+    const option = new Option(flags, `${knowing.join(', ')}: ${about}`)
+    command.addOption(parse === undefined ? option : option.argParser(parse))
+  }
+  const list = choices.map(({ name, about }) => `  ${name.padEnd(12)} ${about}`).join('\n')
+  command.addHelpText('after', `\nScenarios:\n${list}`)
+  command.action(async (scenario: string | undefined, options: Options) => {
+    if (scenario === undefined) {
+      command.outputHelp()
+      return
+    }
+    const request = requestOf(command, scenario, options)
+    process.exitCode = fits(request) || !canGrow() ? await runHere(request) : await runWithMoreMemory()
+  })
+}
+
+async function runHere(request: Request): Promise<number> {
+  const isWell = await run(request, {
+    print: (line) => void process.stdout.write(`${line}\n`),
+    log: (line) => void process.stderr.write(`${line}\n`),
+  })
+  return isWell ? 0 : 1
+}
+
+/** Whether the heap of this process is large enough for the peers, or as large as this machine allows. */
+function fits({ settings: { peers = 0 } }: Request): boolean {
+  return getHeapStatistics().heap_size_limit >= Math.min(heapBytes(peers), heapMaxMiB * 2 ** 20)
+}
+
+/** Whether a new process may get a larger heap. Bun and Deno do not take the flags of Node.js. */
+function canGrow(): boolean {
+  return otherRuntime() === undefined && process.env[grownVariable] === undefined
+}
+
+/** Runs the same command in a process with the largest heap. Returns its exit code. */
+async function runWithMoreMemory(): Promise<number> {
+  const flags = [`--max-old-space-size=${heapMaxMiB}`, '--max-semi-space-size=64']
+  const args = [...process.execArgv, ...flags, ...process.argv.slice(1)]
+  const child = spawn(process.execPath, args, { stdio: 'inherit', env: { ...process.env, [grownVariable]: '1' } })
+  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => child.kill(signal))
+  const [code] = (await once(child, 'exit')) as [number | null]
+  return code ?? 1
+}
+
+function requestOf(command: Command, scenario: string, options: Options): Request {
+  const known = choices.find(({ name }) => name === scenario)?.options ?? []
+  for (const name of Object.keys(options)) {
+    if (name in special && !known.includes(name)) command.error(`error: ${scenario} has no option '--${name}'`)
+  }
+  const settings = {
+    seed: options.seed ?? 1,
+    peers: options.peers,
+    loss: options.loss,
+    latencyMs: options.latency,
+    times: options.updates ?? options.crashes ?? options.joins,
+    seconds: options.seconds,
+    pausing: options.pausing,
+    steps: options.steps,
+    without: options.without ?? [],
+    beside: options.beside,
+  }
+  const { count = 1, shrink = false, json = false, svg } = options
+  // the name under which the user started the command
+  const words = process.env['npm_lifecycle_event'] === 'simulate' ? 'npm run simulate --' : 'telepathine simulate'
+  return { scenario, settings, count, shrink, json, svg, command: words }
+}
+
+function scenarioName(text: string): string {
+  if (choices.some(({ name }) => name === text)) return text
+  throw new InvalidArgumentError(`It must be one of ${choices.map(({ name }) => name).join(', ')}.`)
+}
+
+function whole(least: number): (text: string) => number {
+  return (text) => {
+    const value = Number(text)
+    if (text.trim() !== '' && Number.isSafeInteger(value) && value >= least) return value
+    throw new InvalidArgumentError(`It must be an integer from ${least}.`)
+  }
+}
+
+function packageFolder(text: string): string {
+  if (existsSync(join(text, 'dist/lib/index.js'))) return text
+  throw new InvalidArgumentError('It must be the folder of a built package.')
+}
+
+function share(text: string): number {
+  const value = Number(text)
+  if (text.trim() !== '' && value >= 0 && value <= 1) return value
+  throw new InvalidArgumentError('It must be a number from 0 to 1.')
+}
+
+function range(text: string): readonly [number, number] {
+  const [least, most, ...rest] = text.split(',').map((part) => (part.trim() === '' ? NaN : Number(part)))
+  const isPair = least !== undefined && most !== undefined && rest.length === 0
+  if (isPair && least >= 0 && most >= least && most < Infinity) return [least, most]
+  throw new InvalidArgumentError('It must be two numbers, the least and the most.')
+}

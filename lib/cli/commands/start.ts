@@ -1,0 +1,145 @@
+import { existsSync } from 'node:fs'
+import { dirname, resolve } from 'node:path'
+import { Readable } from 'node:stream'
+import type { Command } from 'commander'
+import type { Deployment, Manifest, SignedManifest } from '../../apps/index.js'
+import { appName, type PeerAddress, integer } from '../common/arguments.js'
+import { type AskOptions, peerCommand, clientFor, examples, interruption } from '../common/ask.js'
+import type { PeerClient } from '../common/client.js'
+import { plain, print, printJSON, Progress } from '../common/output.js'
+import { follow, summarize } from '../common/rollout.js'
+
+interface StartOptions extends AskOptions {
+  readonly sign?: string
+  readonly peers?: number
+  readonly cluster: string
+  readonly rollback?: boolean
+  readonly trial: boolean
+  readonly timeout: number
+}
+
+interface KnownVersions {
+  readonly versions: readonly SignedManifest[]
+  readonly highest?: number
+  readonly previous?: Readonly<Record<string, SignedManifest>>
+}
+
+/** Adds the command `start`: starts a worker app on every peer. */
+export function start(program: Command): void {
+  peerCommand(program, 'start')
+    .description('start a worker app on every peer')
+    .argument('<app>', 'apps/<folder>/<worker>')
+    .option('--sign <file>', 'deploy the local app, signed with this private key (see keygen --deploy)')
+    .option('--peers <number>', 'number of peers that run the app (default: all)', integer(1, 100_000))
+    .option('--rollback', 'return to the version that ran before; requires --sign')
+    .option('--cluster <name>', 'name of the cluster in the signature', 'telepathine')
+    .option('--no-trial', 'do not start the app locally first')
+    .option('--timeout <seconds>', 'time to wait for the peers', integer(1, 86_400), 60)
+    .option('--json', 'print JSON')
+    .addHelpText(
+      'after',
+      `\nWithout --sign, peers start the version deployed last, or the app in their own folders.\n${examples(
+        'start :1111 apps/wordcount/counter',
+        'start :1111 apps/wordcount/counter --sign deploy.pem --peers 3',
+        'start :1111 apps/wordcount/counter --sign deploy.pem --rollback',
+      )}`,
+    )
+    .action(async (address: PeerAddress, path: string, options: StartOptions, command: Command) => {
+      const app = appName(path)
+      if (options.rollback && options.sign === undefined) command.error('error: --rollback requires --sign')
+      const client = clientFor(address, options)
+      const progress = new Progress()
+      const key = options.sign === undefined ? undefined : await readKey(options.sign)
+      // an interrupted deployment must remove its temporary files
+      const signal = interruption()
+      const deploying = key === undefined ? undefined : deploy(client, app, path, key, options, progress, signal)
+      const hash = await deploying?.catch((error: unknown) => {
+        throw signal.aborted ? new Error('interrupted', { cause: error }) : error
+      })
+      const { peers } = options
+      const json = { ...(hash !== undefined && { hash }), ...(peers !== undefined && { peers }) }
+      const { order } = (await client.ask(`/apps/${app}`, { method: 'PUT', json })) as { order: string }
+      const rollout = await follow(client, app, order, 'running', options.timeout * 1_000, progress, signal)
+      if (options.json) printJSON(rollout)
+      else summarize(rollout, 'running')
+      if (!rollout.complete) throw new Error(`${app} does not run everywhere`)
+    })
+}
+
+/** Deploys the app to the peer. Resolves to the hash of the manifest. */
+async function deploy(
+  client: PeerClient, app: string, path: string, privateKey: string, options: StartOptions, progress: Progress,
+  signal: AbortSignal,
+): Promise<string> {
+  const { deployApp, findApp, packApp, tryApp } = await import('../../apps/index.js')
+  const [folder = ''] = app.split('/')
+  // a peer of an earlier release answers only with its own versions
+  const { versions, highest = 0, previous } = (await client.ask(`/apps/${folder}`)) as KnownVersions
+  const known = versions.map(manifestOf)
+  const version = Math.max(highest, known[0]?.version ?? 0) + 1
+  const signing = { app: folder, version, cluster: options.cluster, privateKey }
+  const tell = (text: string): void => (options.json ? undefined : print(plain(text)))
+  if (options.rollback) {
+    const ran = previous?.[app]
+    const before = ran ? manifestOf(ran) : known[1]
+    if (!before) throw new Error(`${client.name} has no previous version of ${folder}`)
+    tell(`goes back to what was version ${before.version}, as version ${version}`)
+    return send(client, deployApp(before, signing), progress, signal)
+  }
+  const source = dirname(resolve(path))
+  if (!existsSync(source)) throw new Error(`app must be a local path with --sign, got ${path}: no folder ${source}`)
+  progress.show(`packing ${source}`)
+  // an error then names the source folder, not the copy
+  await findApp(app, source)
+  await using packed = await packApp(source, { signal })
+  progress.clear()
+  const leftOut = packed.leftOut.length === 0 ? '' : `, without ${packed.leftOut.slice(0, 5).join(', ')}`
+  const more = packed.leftOut.length > 5 ? ` and ${packed.leftOut.length - 5} more` : ''
+  tell(`packed ${packed.files} files, ${size(packed.bytes)}, as version ${version}${leftOut}${more}`)
+  if (options.trial) {
+    progress.show(`trying ${app} here`)
+    await tryApp(app, packed.folder)
+    progress.clear()
+    signal.throwIfAborted()
+    tell('it starts here')
+  }
+  const { archive, ...rest } = packed
+  const isThere = known.some(({ sha256 }) => sha256 === packed.sha256)
+  return await send(client, deployApp(isThere ? rest : { ...rest, archive }, signing), progress, signal)
+}
+
+function manifestOf({ text }: SignedManifest): Manifest {
+  return JSON.parse(text) as Manifest
+}
+
+async function send(
+  client: PeerClient, deployment: Deployment, progress: Progress, signal: AbortSignal,
+): Promise<string> {
+  const { bytes, body, hash } = deployment
+  async function* counted(): AsyncGenerator<Uint8Array> {
+    let sent = 0
+    for await (const chunk of body() as AsyncIterable<Uint8Array>) {
+      yield chunk
+      sent += chunk.length
+      progress.show(`sending: ${size(sent)} of ${size(bytes)}`)
+    }
+  }
+  const from = Readable.from(counted(), { objectMode: false })
+  const upload = { type: 'application/vnd.telepathine.app', bytes, from }
+  await client.ask('/deploy', { method: 'POST', upload, signal })
+  progress.clear()
+  return hash
+}
+
+async function readKey(file: string): Promise<string> {
+  const { readPEM } = await import('../../common/disk/text-files.js')
+  try {
+    return await readPEM(file)
+  } catch (error) {
+    throw new Error(`cannot read the key in ${file}: ${(error as Error).message}`, { cause: error })
+  }
+}
+
+function size(bytes: number): string {
+  return bytes < 1e6 ? `${Math.ceil(bytes / 1e3)} kB` : `${(bytes / 1e6).toFixed(1)} MB`
+}

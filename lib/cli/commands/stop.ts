@@ -1,0 +1,25 @@
+import type { Command } from 'commander'
+import { appName, type PeerAddress, integer } from '../common/arguments.js'
+import { type AskOptions, peerCommand, clientFor, examples, interruption } from '../common/ask.js'
+import { printJSON, Progress } from '../common/output.js'
+import { follow, summarize } from '../common/rollout.js'
+
+/** Adds the command `stop`: stops a worker app on every peer. */
+export function stop(program: Command): void {
+  peerCommand(program, 'stop')
+    .description('stop a worker app on every peer')
+    .argument('<app>', 'apps/<folder>/<worker>')
+    .option('--timeout <seconds>', 'time to wait for the peers', integer(1, 86_400), 60)
+    .option('--json', 'print JSON')
+    .addHelpText('after', examples('stop :1111 apps/wordcount/counter'))
+    .action(async (address: PeerAddress, path: string, options: AskOptions & { timeout: number }) => {
+      const app = appName(path)
+      const client = clientFor(address, options)
+      const { order } = (await client.ask(`/apps/${app}`, { method: 'DELETE' })) as { order: string }
+      const timeoutMs = options.timeout * 1_000
+      const rollout = await follow(client, app, order, 'stopped', timeoutMs, new Progress(), interruption())
+      if (options.json) printJSON(rollout)
+      else summarize(rollout, 'stopped')
+      if (!rollout.complete) throw new Error(`${app} is not stopped everywhere`)
+    })
+}

@@ -1,0 +1,104 @@
+import { type Command, Option } from 'commander'
+import { unwrapped } from '../../common/disk/text-files.js'
+import { jsonOrText } from './arguments.js'
+
+/**
+ * Lets users set the options of a command in the environment (`TELEPATHINE_HTTP_HOST` for `--http-host`) and in a JSON
+ * file (`{ "httpHost": "a.example" }`). The command line has precedence over the environment, and that over the file.
+ *
+ * A file is read only if the user names it. Files that happen to be in a folder must not change the command.
+ */
+export function configurable(command: Command, env: NodeJS.ProcessEnv = process.env): Command {
+  command.addOption(new Option('--config <file>', 'read options from a JSON file').env('TELEPATHINE_CONFIG'))
+  const hint = '\nOptions can also be set in the environment as TELEPATHINE_<OPTION> (flags: true or false).'
+  return command.addHelpText('after', hint).hook('preAction', async () => {
+    for (const option of command.options) {
+      const variable = variableOf(option)
+      // an environment file may begin with a byte-order mark
+      const given = env[variable] ?? env[`\uFEFF${variable}`]
+      const negated = option.negate ? env[variable.replace('_', '_NO_')] : undefined
+      if (given === undefined && flag(unwrapped(negated ?? '')) === true) adopt(command, option, false, variable)
+      if (given === undefined || option.envVar) continue
+      const value = isFreeText(option) ? given : unwrapped(given)
+      adopt(command, option, isFlag(option) ? flag(value) : value, variable)
+    }
+    const file = command.opts<{ config?: string }>().config
+    if (file !== undefined) await apply(command, file)
+  })
+}
+
+/** Name of an option's environment variable. For `--no-udp` it is `TELEPATHINE_UDP`, or `TELEPATHINE_NO_UDP`. */
+function variableOf(option: Option): string {
+  const name = option.attributeName().replaceAll(/[A-Z]/g, (letter) => `_${letter}`)
+  return `TELEPATHINE_${name.toUpperCase()}`
+}
+
+function flag(text: string): unknown {
+  if (/^(1|true|yes|on)$/i.test(text)) return true
+  return /^(0|false|no|off)$/i.test(text) ? false : text
+}
+
+/** Whether an option accepts any text. Quotes and line breaks then belong to the value, as in a folder name. */
+function isFreeText(option: Option): boolean {
+  const hasRule = isFlag(option) || option.parseArg !== undefined || option.argChoices !== undefined
+  return !hasRule || option.parseArg === jsonOrText || option.attributeName() === 'network'
+}
+
+function isFlag(option: Option): boolean {
+  return option.isBoolean() || option.negate
+}
+
+/** Sets an option unless the user has set it elsewhere. */
+function adopt(command: Command, option: Option, value: unknown, source: string): void {
+  const name = option.attributeName()
+  const before = command.getOptionValueSource(name)
+  if (before !== undefined && before !== 'default') return
+  // a pair such as `--apps <dir>` and `--no-apps` takes a text, true for the default, or false
+  const isPair = !isFlag(option) && command.options.some((each) => each.negate && each.attributeName() === name)
+  const switched = isPair && typeof value === 'string' ? flag(unwrapped(value)) : value
+  if (!isPair || typeof switched !== 'boolean') {
+    command.setOptionValueWithSource(name, parse(option, value, source), source)
+  } else command.setOptionValueWithSource(name, switched && command.getOptionValue(name), source)
+}
+
+async function apply(command: Command, file: string): Promise<void> {
+  for (const [name, value] of Object.entries(await read(file))) {
+    const option = command.options.find((each) => each.attributeName() === name && name !== 'config')
+    if (!option) {
+      const names = command.options.map((each) => each.attributeName()).filter((each) => each !== 'config')
+      const rule = `option must be one of ${[...new Set(names)].join(', ')}`
+      throw new Error(`${file}: ${rule}, got ${JSON.stringify(name)}`)
+    }
+    adopt(command, option, value, file)
+  }
+}
+
+async function read(file: string): Promise<object> {
+  const { readSettings } = await import('../../common/disk/settings.js')
+  const content = await readSettings(file).catch((error: Error) => {
+    throw new Error(`cannot read the options in ${file}: ${error.message.replace(`${file}: `, '')}`, { cause: error })
+  })
+  if (typeof content === 'object' && content !== null && !Array.isArray(content)) return content
+  throw new Error(`${file} must contain an object: { "option": value }`)
+}
+
+/** Parses a value in the same way as on the command line. */
+function parse(option: Option, value: unknown, source: string): unknown {
+  if (isFlag(option) && typeof value === 'boolean') return value
+  // in a file, a JSON value is already parsed
+  if (option.parseArg === jsonOrText && typeof value !== 'string') return value
+  const texts = (Array.isArray(value) ? value : [value]) as unknown[]
+  const isPlain = texts.every((text) => typeof text === 'string' || typeof text === 'number')
+  const refuse = (rule: string): Error =>
+    new Error(`${source}: option ${option.attributeName()} must be ${rule}, got ${JSON.stringify(value)}`)
+  if (isFlag(option)) throw refuse('true or false')
+  if (!isPlain) throw refuse('a string, a number or a list of them')
+  let parsed: unknown
+  try {
+    for (const text of texts) parsed = option.parseArg ? option.parseArg(String(text), parsed) : String(text)
+  } catch (error) {
+    if (option.argChoices !== undefined) throw refuse(`one of ${option.argChoices.join(', ')}`)
+    throw refuse((error as Error).message.replace(/^It must be |\.$/g, ''))
+  }
+  return parsed
+}

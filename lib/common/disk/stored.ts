@@ -1,0 +1,148 @@
+import { rename, rm } from 'node:fs/promises'
+import { createDebug } from '../debug.js'
+import { createDurable } from './durable-file.js'
+import { describe } from '../arguments.js'
+import { TelepathineError } from '../errors.js'
+import { type Clock, systemClock } from '../time/clock.js'
+
+const log = createDebug('telepathine:stored')
+
+type Kind = 'snapshot' | 'app store' | 'manifest' | 'orders' | 'queue'
+
+/** The version of a stored file. */
+interface Format {
+  readonly format: number
+  /** The first release that reads this format. */
+  readonly release: string
+}
+
+/**
+ * The present format of each kind of stored data. Each file contains its own, so an older release can refuse it and
+ * name the release to use. A file without a format has format 1.
+ */
+const formats: Readonly<Record<Kind, Format>> = {
+  snapshot: { format: 1, release: '1.0.0' },
+  'app store': { format: 1, release: '1.0.0' },
+  manifest: { format: 1, release: '1.0.0' },
+  orders: { format: 1, release: '1.0.0' },
+  queue: { format: 1, release: '1.0.0' },
+}
+
+/** The version to write into a file of this kind. */
+export function formatOf(kind: Kind): Format {
+  return formats[kind]
+}
+
+/** The error in the format of stored data; undefined if this release can read it. */
+export function formatFault(kind: Kind, content: unknown): string | undefined {
+  const { format = 1, release } = (content ?? {}) as { format?: unknown; release?: unknown }
+  const known = formats[kind].format
+  if (Number.isInteger(format) && (format as number) >= 1 && (format as number) <= known) return undefined
+  const isRelease = typeof release === 'string' && /^\d[\w.+-]{0,50}$/.test(release)
+  const remedy = isRelease ? `use telepathine ${release} or later` : 'use the release of telepathine that wrote it'
+  return `must have format ${known === 1 ? 1 : `1 to ${known}`}, got ${describe(format)}: ${remedy}`
+}
+
+/**
+ * Refuses a file of a later release. The caller must neither overwrite nor delete it then.
+ *
+ * @param content the parsed file
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function checkFormat(kind: Kind, path: string, content: unknown): void {
+  const fault = formatFault(kind, content)
+  if (fault !== undefined) throw new TelepathineError('ERR_OPTION', `${kind} ${path} ${fault}`)
+}
+
+/** Writes a file atomically: after a crash it has the old or the new content. */
+export async function writeWhole(path: string, text: string): Promise<void> {
+  const aside = `${path}.${process.pid}.tmp`
+  try {
+    const handle = await createDurable(aside, 'w', 0o600)
+    try {
+      await handle.writeFile(`${text}\n`)
+      await handle.sync()
+    } finally {
+      await handle.close()
+    }
+    await rename(aside, path)
+  } catch (error) {
+    await rm(aside, { force: true })
+    throw error
+  }
+}
+
+/** Pause before a failed write is repeated. */
+const retryMs = 5_000
+
+/** Arguments of a {@link StoredFile}. */
+export interface StoredFileParts {
+  readonly kind: Kind
+  readonly path: string
+  /** The text to write. */
+  readonly text: () => string
+  /** Called with the first of several equal failures in a row. */
+  readonly failed: (error: Error) => void
+  readonly clock?: Clock
+}
+
+/** Keeps a file up to date. A write that failed is repeated until it succeeds. */
+export class StoredFile {
+  readonly #parts: StoredFileParts
+  readonly #clock: Clock
+  #cancel: (() => void) | undefined
+  #writing: Promise<void> = Promise.resolve()
+  #isQueued = false
+  /** The last reported failure; undefined after a success. */
+  #failure: string | undefined
+
+  constructor(parts: StoredFileParts) {
+    this.#parts = parts
+    this.#clock = parts.clock ?? systemClock
+  }
+
+  /** Writes in `ms`, with all changes up to then. */
+  touch(ms: number): void {
+    this.#cancel ??= this.#clock.after(ms, () => void this.flush())
+  }
+
+  /** Writes now; resolves after the attempt. Never rejects. */
+  flush(): Promise<void> {
+    this.rest()
+    if (this.#isQueued) return this.#writing
+    this.#isQueued = true
+    this.#writing = this.#writing.then(() => {
+      this.#isQueued = false
+      return this.#write()
+    })
+    return this.#writing
+  }
+
+  /** Writes pending changes, and does not repeat a failed write. */
+  async close(): Promise<void> {
+    await (this.#cancel ? this.flush() : this.#writing)
+    this.rest()
+  }
+
+  /** Cancels a scheduled write. */
+  rest(): void {
+    this.#cancel?.()
+    this.#cancel = undefined
+  }
+
+  async #write(): Promise<void> {
+    const { kind, path, text, failed } = this.#parts
+    try {
+      await writeWhole(path, text())
+      this.#failure = undefined
+    } catch (cause) {
+      const { code, message } = cause as NodeJS.ErrnoException
+      log('%s is not written: %s', path, message)
+      this.touch(retryMs)
+      const failure = code ?? message
+      if (this.#failure === failure) return
+      this.#failure = failure
+      failed(Object.assign(new Error(`${kind} ${path} cannot be written: ${message}`, { cause }), { code, path }))
+    }
+  }
+}

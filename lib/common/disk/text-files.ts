@@ -1,0 +1,67 @@
+import { createReadStream } from 'node:fs'
+import { TelepathineError } from '../errors.js'
+
+/** Largest file that is read. */
+const bytesMax = 16 << 20
+
+/** Reads a key or certificates in PEM from a file; {@link plainPEM} normalises the text. */
+export async function readPEM(path: string): Promise<string> {
+  const bytes = await readBytes(path)
+  // notes beside the key may have any encoding, while the key itself is ASCII
+  return decodeUTF16(bytes) ?? bytes.toString('latin1')
+}
+
+/**
+ * Normalises a key or certificates in PEM for OpenSSL. Some editors save UTF-16, or end lines with a carriage return
+ * alone. Files of variables hold one line with `\\\
+ * ` or a blank for each line end. YAML indents.
+ *
+ * A text in which OpenSSL finds a block is returned unchanged. Lines that are commented out never count.
+ */
+export function plainPEM<T extends string | Uint8Array>(given: T): T | string {
+  const decoded = typeof given === 'string' ? undefined : decodeUTF16(given)
+  const text = decoded ?? (typeof given === 'string' ? given : Buffer.from(given).toString('latin1'))
+  if (/^-----BEGIN [^-\r\n]+-----[ \t]*\r?\n[^-]*\n-----END /m.test(text)) return decoded ?? given
+  const lines = text.split(/(?:\\[rn]|[\r\n])+/).map((line) => line.trim().replace(/^["']/, ''))
+  const blocks = lines.filter((line) => /^[\w+/=-]/.test(line)).join('\n')
+    .matchAll(/(?:^|(?<=----- ))-----BEGIN ([A-Z ]+)-----([^-]+)-----END \1-----/gm)
+  const plain = Array.from(blocks, ([, label = '', body = '']) => {
+    const rows = body.replaceAll(/\s/g, '').match(/.{1,64}/g) ?? []
+    return [`-----BEGIN ${label}-----`, ...rows, `-----END ${label}-----`, ''].join('\n')
+  })
+  return plain.length === 0 ? decoded ?? given : plain.join('')
+}
+
+/** Minimum length of a secret. */
+export const secretLengthMin = { network: 16, token: 8 } as const
+
+/** A secret without surrounding quotes and blanks. If the rest would be too short, they are part of the secret. */
+export function bareSecret(secret: string, kind: keyof typeof secretLengthMin): string {
+  const bare = unwrapped(secret)
+  return bare.length < secretLengthMin[kind] ? secret : bare
+}
+
+/**
+ * A value without the characters that files, shells and editors add: a byte-order mark, blanks, line breaks, quotes.
+ */
+export function unwrapped(text: string): string {
+  return text.trim().replace(/^(["'])(.*)\1$/s, '$2')
+}
+
+/** Reads a small file, such as one that a person wrote. */
+export async function readBytes(path: string): Promise<Buffer> {
+  const chunks: Buffer[] = []
+  for await (const chunk of createReadStream(path, { end: bytesMax }) as AsyncIterable<Buffer>) chunks.push(chunk)
+  const bytes = Buffer.concat(chunks)
+  if (bytes.length <= bytesMax) return bytes
+  throw new TelepathineError('ERR_OPTION', `${path} must have at most ${bytesMax} bytes`)
+}
+
+/** Decodes UTF-16; undefined for other bytes. Such a text begins with a byte-order mark or an ASCII character. */
+export function decodeUTF16(bytes: Uint8Array): string | undefined {
+  const [first, second] = bytes
+  if (bytes.length < 2) return undefined
+  const isLittle = (first === 0xff && second === 0xfe) || (first !== 0 && second === 0)
+  const isBig = (first === 0xfe && second === 0xff) || (first === 0 && second !== 0)
+  return isLittle || isBig ? new TextDecoder(isLittle ? 'utf-16le' : 'utf-16be').decode(bytes) : undefined
+}

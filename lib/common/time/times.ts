@@ -1,0 +1,69 @@
+import { describe } from '../arguments.js'
+import { type ErrorCode, TelepathineError } from '../errors.js'
+import { warnOnce } from '../warnings.js'
+
+/** Since 1973, unix time in milliseconds has been above this. A smaller number is a duration or unix seconds. */
+const momentMin = 1e11
+/** A longer duration means "for ever", like Infinity and Number.MAX_SAFE_INTEGER. */
+const momentMax = 1e13
+
+/**
+ * Checks a time in unix milliseconds, which may have passed. Infinity is valid.
+ *
+ * @param wall the present time; a user's own clock may count from elsewhere
+ * @throws TelepathineError with `code`
+ */
+export function checkMoment(name: string, value: unknown, wall: number, code: ErrorCode): number {
+  if (isMoment(value, wall)) return value
+  throw new TelepathineError(code, momentRule(name, value))
+}
+
+/** As {@link checkMoment}, for an argument where a release took any number. A small one has passed, with a warning. */
+export function tolerateMoment(name: string, value: unknown, wall: number, code: ErrorCode): number {
+  if (typeof value !== 'number' || Number.isNaN(value)) return checkMoment(name, value, wall, code)
+  if (!isMoment(value, wall)) warnOnce(`${code} ${name}`, `${momentRule(name, value)}. This time has passed`, code)
+  return value
+}
+
+/**
+ * Checks a duration in milliseconds.
+ *
+ * @throws TelepathineError with `code`
+ */
+export function checkDuration(name: string, value: unknown, code: ErrorCode): number {
+  if (typeof value === 'number' && value >= 0 && !looksLikeMoment(value)) return value
+  const hint = looksLikeMoment(value) ? ', which is a moment' : ''
+  throw new TelepathineError(code, `${name} must be a duration in milliseconds from 0, got ${describe(value)}${hint}`)
+}
+
+/** As {@link checkDuration}, for an argument where a release took any length. Years cause a warning. */
+export function tolerateDuration(name: string, value: unknown): number {
+  if (!looksLikeMoment(value)) return checkDuration(name, value, 'ERR_OPTION')
+  warnOnce(`long ${name}`, `${name} is a duration in milliseconds, got ${value}, which looks like a moment`)
+  return value
+}
+
+/**
+ * Converts a value that compares like a duration, such as `'20'` from the environment, with a warning. Other values
+ * stay as they are. For arguments where a release did not check the type.
+ */
+export function coerceDuration(name: string, value: unknown): unknown {
+  if (typeof value === 'number' || typeof value === 'symbol') return value
+  const ms = Number(value)
+  if (!(ms >= 0)) return value
+  warnOnce(`type of ${name}`, `${name} must be a number, got ${describe(value)}; it counts as ${ms}`)
+  return ms
+}
+
+function isMoment(value: unknown, wall: number): value is number {
+  return typeof value === 'number' && (value >= momentMin || (wall < momentMin && !Number.isNaN(value)))
+}
+
+function looksLikeMoment(duration: unknown): duration is number {
+  return typeof duration === 'number' && duration >= momentMin && duration < momentMax
+}
+
+function momentRule(name: string, value: unknown): string {
+  const example = 'for a minute from now pass Date.now() + 60_000'
+  return `${name} must be unix time in milliseconds, got ${describe(value)}; ${example}`
+}

@@ -1,0 +1,123 @@
+import type { PeerRow, ProblemRow, RefusalRow, RumourRow } from '../../http/live/protocol.js'
+import type { Mirror } from '../../http/live/mirror.js'
+import { clock, plural, some, visible } from './format.js'
+
+/** The health of a cluster, in sentences for operators. The most severe problem comes first. */
+export interface Diagnosis {
+  readonly level: 'good' | 'warn' | 'bad'
+  readonly lines: readonly string[]
+}
+
+/** Peers that failed within this time may have failed for the same reason. */
+const groupMs = 10_000
+/** Smallest such group worth reporting: a number of peers, and a share of the cluster. */
+const groupMin = 3
+const groupShareMin = 0.1
+/** Longest list of sentences of one kind. */
+const sentencesMax = 3
+
+/** The diagnosis of the peer that the page shows. Undefined before the first snapshot. */
+export function diagnosisOf({ self, peers, rumours, refusals, problems }: Mirror): Diagnosis | undefined {
+  const rows = <Row>(table: ReadonlyMap<string, Row>): Row[] => [...table.values()]
+  return self && diagnose(self.name, rows(peers), rows(rumours), rows(refusals), rows(problems))
+}
+
+/** Diagnoses a cluster from the tables of one peer, named `self`. */
+export function diagnose(
+  self: string, peers: readonly PeerRow[], rumours: readonly RumourRow[], refusals: readonly RefusalRow[] = [],
+  problems: readonly ProblemRow[] = [],
+): Diagnosis {
+  const dead = peers.filter(({ state }) => state === 'dead')
+  const suspects = peers.filter(({ state }) => state === 'suspect')
+  const known = peers.filter(({ state }) => state !== 'left')
+  const lines = [
+    ...refusals.slice(0, sentencesMax).map(({ key, reason }) => {
+      return `Seed ${visible(key)} refuses this peer: ${visible(reason)}.`
+    }),
+    ...deadLines(known, dead),
+    ...problemLines(self, problems),
+    ...suspects.slice(0, sentencesMax).map(({ key }) => suspectLine(key, self, rumours)),
+    ...(suspects.length > sentencesMax ? [`${suspects.length - sentencesMax} more peers are suspected.`] : []),
+    ...peers.flatMap(({ key, state, muteSince }) => {
+      // peers of earlier releases do not send `muteSince`
+      if (state !== 'alive' || !muteSince) return []
+      return `${visible(key)} has not answered on its connection since ${clock(muteSince)}.`
+    }).slice(0, sentencesMax),
+    ...selfLines(self, rumours),
+  ]
+  if (dead.length > 0 || (refusals.length > 0 && known.length < 2)) return { level: 'bad', lines }
+  if (lines.length > 0) return { level: 'warn', lines }
+  if (known.length < 2) return { level: 'warn', lines: ['This peer is alone in its cluster.'] }
+  return { level: 'good', lines: [`${known.length} of ${known.length} peers alive, no suspicions.`] }
+}
+
+/** The first problem of each kind. The details of a peer list all of its own. */
+function problemLines(self: string, problems: readonly ProblemRow[]): string[] {
+  const firsts = problems.filter(({ kind }, at) => problems.findIndex((other) => other.kind === kind) === at)
+  return firsts.map(({ peer, kind, cause, remedy }) => {
+    const others = new Set(problems.filter((other) => other.kind === kind).map((other) => other.peer))
+    others.delete(peer)
+    const also = others.size === 0 ? '' : ` Also on ${some([...others])}.`
+    return visible(`${peer === self ? 'This peer' : peer}: ${cause}; ${remedy}.${also}`)
+  })
+}
+
+function deadLines(known: readonly PeerRow[], dead: readonly PeerRow[]): string[] {
+  if (dead.length === 0) return []
+  const names = some(dead.map(({ key }) => visible(key)))
+  const lines = [`${dead.length} of ${plural(known.length, 'peer')} dead: ${names}.`]
+  if (dead.length * 2 >= known.length) {
+    lines.push('At least half of the cluster is gone. This peer may be in the minority of a partition.')
+  }
+  const hosts = new Map<string, PeerRow[]>()
+  for (const peer of known) hosts.set(hostOf(peer.key), [...(hosts.get(hostOf(peer.key)) ?? []), peer])
+  const deadHosts = [...hosts].filter(([, all]) => all.length > 1 && all.every(({ state }) => state === 'dead'))
+  for (const [host, all] of deadHosts.slice(0, sentencesMax)) {
+    lines.push(`All ${all.length} peers on host ${visible(host)} are dead.`)
+  }
+  const group = largestGroup(dead)
+  const [first] = group
+  const isLarge = group.length >= Math.max(groupMin, known.length * groupShareMin)
+  if (first && isLarge && deadHosts.length === 0) {
+    const when = `within ${groupMs / 1_000} s, at ${clock(first.since)}`
+    lines.push(`${group.length} peers failed ${when}: a partition or a shared fault.`)
+  }
+  return lines
+}
+
+/** The largest set of peers that failed within `groupMs`, the earliest first. */
+function largestGroup(dead: readonly PeerRow[]): readonly PeerRow[] {
+  const sorted = [...dead].sort((a, b) => a.since - b.since)
+  let best: readonly PeerRow[] = []
+  let from = 0
+  for (const [to, { since }] of sorted.entries()) {
+    while (since - (sorted[from]?.since ?? since) > groupMs) from++
+    if (to + 1 - from > best.length) best = sorted.slice(from, to + 1)
+  }
+  return best
+}
+
+function suspectLine(peer: string, self: string, rumours: readonly RumourRow[]): string {
+  const by = rumours.filter(({ about, verdict, stands }) => about === peer && verdict === 'suspect' && stands)
+  const names = by.map((rumour) => (rumour.by === self ? 'this peer' : visible(rumour.by)))
+  return `${visible(peer)} is suspected${names.length > 0 ? ` by ${some(names, 2)}` : ''}.`
+}
+
+/** What other peers report about this one. */
+function selfLines(self: string, rumours: readonly RumourRow[]): string[] {
+  return ([['dead', 'was declared dead'], ['suspect', 'is suspected']] as const).flatMap(([reported, predicate]) => {
+    const by = rumours.filter(({ about, verdict, stands }) => about === self && verdict === reported && stands)
+    return by.length === 0 ? [] : `This peer ${predicate} by ${some(by.map((rumour) => visible(rumour.by)))}.`
+  })
+}
+
+/** The host in a peer's name. */
+export function hostOf(name: string): string {
+  return name.slice(0, name.lastIndexOf(':'))
+}
+
+/** Returns a function that shortens these names: to the port if all share one host. */
+export function shortNames(names: readonly string[]): (name: string) => string {
+  const isOneHost = new Set(names.map(hostOf)).size <= 1
+  return (name) => visible(isOneHost ? name.slice(hostOf(name).length) : name)
+}

@@ -1,0 +1,211 @@
+import { Mirror } from '../../http/live/mirror.js'
+import { LiveClose, liveProtocol, liveVersion } from '../../http/live/protocol.js'
+import type {
+  Happening, KeyRow, KeyWant, LiveMessage, LiveWant, StreamWant, TableName,
+} from '../../http/live/protocol.js'
+import { addressOf, findProblem } from './address.js'
+
+const happeningsMax = 2_000
+const keysMax = 1_000
+/** Samples of each queue: five minutes. */
+const jobSamplesMax = 150
+/** Delay before the page connects again. It doubles with each attempt, up to the maximum. */
+const retryMs = 250
+const retryMsMax = 5_000
+
+/** A part of the feed that components can listen to. */
+export type Topic = TableName | 'status' | 'history' | 'keys' | 'stream'
+
+/** The state of the connection. `denied` means that reading needs a token, and none or a wrong one was sent. */
+export type Status = 'connecting' | 'live' | 'lost' | 'denied'
+
+/** Figures of one job name at one time. The rates are per second, over all its workers. */
+export type JobSample = readonly [at: number, waiting: number, done: number, failed: number]
+
+/** The connection to the peer and the data from it. Connects again by itself, with the same search and filter. */
+export class Feed {
+  readonly mirror = new Mirror()
+  status: Status = 'connecting'
+  /** Time of the last message, by `performance.now()`. 0 before the first. */
+  receivedAt = 0
+  /** The latest last. At most `happeningsMax`. */
+  happenings: Happening[] = []
+  /** Number of happenings that the peer left out because there were too many. */
+  missed = 0
+  /** The keys of the search by {@link keyId}, the latest change last. At most `keysMax`. */
+  readonly keys = new Map<string, KeyRow>()
+  /** By job name, since the page was opened, the latest last. At most `jobSamplesMax` each. */
+  readonly jobSamples = new Map<string, readonly JobSample[]>()
+  /** Number of keys that match the search. Undefined until the peer has answered. */
+  found: number | undefined
+  token: string | undefined
+  /** Whether the peer refused the last token. */
+  wasWrong = false
+  /** Why the first connection failed, for users. Undefined until that is known. */
+  problem: string | undefined
+  #id = 0
+  #want: LiveWant = { stream: {}, keys: null }
+  #socket: WebSocket | undefined
+  #retryMs = retryMs
+  readonly #listeners = new Map<Topic, Set<() => void>>()
+  readonly #changed = new Set<Topic>()
+  #isNotifying = false
+
+  constructor() {
+    this.#connect()
+  }
+
+  /** The time by the peer's clock, unix ms. Stops while there is no connection. */
+  now(): number {
+    return this.status === 'live' ? this.mirror.at + (performance.now() - this.receivedAt) : this.mirror.at
+  }
+
+  /** Calls `listener` when the topic has changed, at most once per frame. Returns a function that removes it. */
+  listen(topic: Topic, listener: () => void): () => void {
+    const listeners = this.#listeners.get(topic) ?? new Set()
+    this.#listeners.set(topic, listeners.add(listener))
+    return () => listeners.delete(listener)
+  }
+
+  /** Begins a search among the keys of all peers. Null ends it. */
+  search(keys: KeyWant | null): void {
+    if (keys) this.found = undefined
+    else this.keys.clear()
+    this.#request({ keys })
+  }
+
+  /** Sets the filter for happenings. */
+  filter(stream: StreamWant): void {
+    this.#request({ stream })
+  }
+
+  /** Connects again with this token, or without one. */
+  authorize(token: string | undefined): void {
+    this.token = token
+    this.wasWrong = false
+    this.#retryMs = retryMs
+    this.#connect()
+  }
+
+  #request(want: LiveWant): void {
+    this.#want = { ...this.#want, ...want }
+    if (this.status === 'live') this.#socket?.send(JSON.stringify({ type: 'want', want }))
+  }
+
+  #connect(): void {
+    const socket = new WebSocket(addressOf('/live', 'ws'), liveProtocol)
+    this.#socket?.close()
+    this.#socket = socket
+    const ifCurrent = (run: () => void): void => {
+      if (this.#socket === socket) run()
+    }
+    socket.addEventListener('open', () => {
+      const token = this.token === undefined ? {} : { token: this.token }
+      socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: this.#want, ...token }))
+    })
+    socket.addEventListener('message', ({ data }) => {
+      ifCurrent(() => this.#receive(JSON.parse(String(data)) as LiveMessage))
+    })
+    socket.addEventListener('close', ({ code }) => ifCurrent(() => this.#closed(code)))
+  }
+
+  #closed(code: number): void {
+    this.#socket = undefined
+    this.#notify('status')
+    if (code === LiveClose.unauthorized && this.token !== undefined) {
+      // the peer may let the page read without a token
+      this.token = undefined
+      this.wasWrong = true
+      return this.#connect()
+    }
+    if (code === LiveClose.unauthorized) {
+      this.status = 'denied'
+      return
+    }
+    this.status = 'lost'
+    if (this.receivedAt === 0) {
+      void findProblem().then((problem) => {
+        this.problem = problem
+        this.#notify('status')
+      })
+    }
+    setTimeout(() => this.#socket ?? this.#connect(), this.#retryMs)
+    this.#retryMs = Math.min(this.#retryMs * 2, retryMsMax)
+  }
+
+  #receive(message: LiveMessage): void {
+    this.receivedAt = performance.now()
+    for (const table of this.mirror.apply(message)) this.#notify(table)
+    if (message.type === 'snapshot') {
+      this.status = 'live'
+      this.#retryMs = retryMs
+      this.#notify('status')
+      this.#notify('history')
+      return
+    }
+    const { sample, queue, stream, missed = 0, keys } = message
+    if (queue !== undefined) this.#notify('queues')
+    if (sample) {
+      this.#sampleQueues()
+      this.#notify('history')
+    }
+    if (stream) {
+      // our own ids, as those of the peer begin again when it restarts
+      const numbered = stream.map((happening) => ({ ...happening, id: ++this.#id }))
+      this.happenings = [...this.happenings, ...numbered].slice(-happeningsMax)
+      this.missed += missed
+      this.#notify('stream')
+    }
+    if (!keys) return
+    if (keys.found) {
+      this.keys.clear()
+      this.found = keys.found.count
+    }
+    for (const row of keys.set ?? []) {
+      const id = keyId(row)
+      if (!this.keys.delete(id) && !keys.found && this.found !== undefined) this.found++
+      this.keys.set(id, row)
+    }
+    for (const gone of keys.gone ?? []) {
+      if (this.keys.delete(keyId(gone)) && this.found !== undefined) this.found--
+    }
+    for (const id of this.keys.keys()) {
+      if (this.keys.size <= keysMax) break
+      this.keys.delete(id)
+    }
+    this.#notify('keys')
+  }
+
+  #sampleQueues(): void {
+    const { queue, queues, workers, at } = this.mirror
+    // while the engine is silent, the rows are out of date
+    if (queue?.silentSince !== null) return
+    for (const name of this.jobSamples.keys()) if (!queues.has(name)) this.jobSamples.delete(name)
+    const rates = new Map<string, readonly [done: number, failed: number]>()
+    for (const { service, calls, errors } of workers.values()) {
+      const [done, failed] = rates.get(service) ?? [0, 0]
+      rates.set(service, [done + (calls ?? 0) - (errors ?? 0), failed + (errors ?? 0)])
+    }
+    for (const { key, waiting } of queues.values()) {
+      const sample: JobSample = [at, waiting, ...(rates.get(key) ?? [0, 0])]
+      this.jobSamples.set(key, [...(this.jobSamples.get(key) ?? []), sample].slice(-jobSamplesMax))
+    }
+  }
+
+  #notify(topic: Topic): void {
+    this.#changed.add(topic)
+    if (this.#isNotifying) return
+    this.#isNotifying = true
+    requestAnimationFrame(() => {
+      this.#isNotifying = false
+      const changed = [...this.#changed]
+      this.#changed.clear()
+      for (const each of changed) for (const listener of this.#listeners.get(each) ?? []) listener()
+    })
+  }
+}
+
+/** Identifies a key of a peer or of something shared. Their names contain no NUL. */
+export function keyId({ peer, key }: { readonly peer: string; readonly key: string }): string {
+  return `${peer}\0${key}`
+}

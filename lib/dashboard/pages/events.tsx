@@ -1,0 +1,96 @@
+import { useEffect, useRef, useState } from 'preact/hooks'
+import { happeningKinds, type Happening, type HappeningKind } from '../../http/live/protocol.js'
+import { Field, Form } from '../parts/form.js'
+import { count, preciseClock } from '../data/format.js'
+import { useFeed, useShared } from '../data/hooks.js'
+import { List, type Column } from '../parts/list.js'
+import { pathOf, request, valueOf } from '../data/request.js'
+import { Panel, Text } from '../parts/text.js'
+
+/** The filter of the events view. The page keeps it while another view is open. */
+export interface EventsQuery {
+  readonly text: string
+  readonly kinds: readonly HappeningKind[]
+}
+
+/** Time without typing before the filter changes. */
+const typingMs = 150
+
+/** What the page calls the kind `rumour`; the others go by their names. */
+const titleOf = (kind: HappeningKind): string => (kind === 'rumour' ? 'suspicion' : kind)
+
+const columns: readonly Column<Happening>[] = [
+  { id: 'at', title: 'Time', cell: ({ at }) => preciseClock(at) },
+  { id: 'kind', title: 'Kind', cell: (each) => <span class={`word ${levelOf(each)}`}>{titleOf(each.kind)}</span> },
+  { id: 'peer', title: 'Peer', cell: ({ peer }) => <Text of={peer} /> },
+  { id: 'name', title: 'Name', cell: ({ name }) => <Text of={name} className="mono" /> },
+  {
+    id: 'text', title: 'Value', cell: ({ kind, text }) => (kind === 'rumour'
+      ? <span class="faint">reported by <Text of={text} /></span>
+      : <Text of={text} className="mono" />),
+  },
+]
+
+/** The view `events`: a live list of all that this peer learns, the latest first. */
+export function Events({ query, change }: {
+  readonly query: EventsQuery
+  readonly change: (query: EventsQuery) => void
+}) {
+  const feed = useFeed('stream', 'status')
+  const [paused, setPaused] = useState<{ readonly rows: readonly Happening[] }>()
+  const isFirst = useRef(true)
+  const { text, kinds } = query
+  useEffect(() => {
+    // the first filter is the one that the feed already has
+    if (isFirst.current) return void (isFirst.current = false)
+    const timer = setTimeout(() => feed.filter({ text, kinds }), typingMs)
+    return () => clearTimeout(timer)
+  }, [feed, text, kinds])
+  const wanted = text.toLowerCase()
+  const rows = (paused?.rows ?? feed.happenings)
+    .filter(({ kind, peer, name }) => kinds.includes(kind) && `${peer} ${name}`.toLowerCase().includes(wanted))
+    .reverse()
+  const waiting = paused ? (feed.happenings.at(-1)?.id ?? 0) - (paused.rows.at(-1)?.id ?? 0) : 0
+  const togglePause = (): void => setPaused(paused ? undefined : { rows: feed.happenings })
+  const toggle = (kind: HappeningKind): void => {
+    change({ text, kinds: kinds.includes(kind) ? kinds.filter((each) => each !== kind) : [...kinds, kind] })
+  }
+  return (
+    <main class="single">
+      <Panel title="Events" note={feed.missed > 0 ? `${count(feed.missed)} more not shown` : undefined}>
+        <div class="bar">
+          <input type="search" class="search" placeholder="Search name or peer" aria-label="Search events"
+            value={text} onInput={({ currentTarget }) => change({ kinds, text: currentTarget.value })} />
+          <button type="button" class="pause" aria-pressed={paused !== undefined} onClick={togglePause}>
+            {paused ? `Resume${waiting > 0 ? ` (${count(waiting)} new)` : ''}` : 'Pause'}
+          </button>
+          <span class="kinds" role="group" aria-label="Kinds">
+            {happeningKinds.map((kind) => (
+              <button key={kind} type="button" class="chip" aria-pressed={kinds.includes(kind)}
+                onClick={() => toggle(kind)}>{titleOf(kind)}</button>
+            ))}
+          </span>
+        </div>
+        <List label="Events, the latest first" className="events" {...{ columns, rows }} keyOf={({ id }) => String(id)}
+          empty={kinds.length === 0 ? 'No kind selected.' : 'No events since this page was opened.'} />
+        <SayForm />
+      </Panel>
+    </main>
+  )
+}
+
+function SayForm() {
+  const { feed } = useShared()
+  return (
+    <Form label="Say" act={(field) => request(feed, 'POST', pathOf('events', field('event')), valueOf(field('data')))}>
+      <Field name="event" label="event" />
+      <Field name="data" label="data: JSON or text" wide />
+    </Form>
+  )
+}
+
+function levelOf({ kind, name }: Happening): string {
+  if (kind === 'peer') return name === 'failed' ? 'dead' : name === 'is there' ? 'alive' : 'left'
+  if (kind === 'rumour') return name === 'alive' ? 'alive' : name === 'dead' ? 'dead' : 'suspect'
+  return kind === 'missed' || kind === 'rejected' ? 'suspect' : kind
+}

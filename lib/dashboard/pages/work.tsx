@@ -1,0 +1,165 @@
+import { useState } from 'preact/hooks'
+import type { AppRow, WorkerRow } from '../../http/live/protocol.js'
+import { Field, Form, useWriteAccess } from '../parts/form.js'
+import { byName, count, plural, rate, some, took } from '../data/format.js'
+import { useFeed, useShared } from '../data/hooks.js'
+import { List, type Column } from '../parts/list.js'
+import { pathOf, request, valueOf } from '../data/request.js'
+import { Panel, Text } from '../parts/text.js'
+
+/** Prefix of the services of worker apps. */
+const appPrefix = 'apps/'
+
+/** A row of the table: a service with all its workers, or one of these workers. */
+interface Line {
+  readonly id: string
+  readonly service: string
+  /** Undefined in the row of the whole service. */
+  readonly peer: string | undefined
+  readonly workers: readonly WorkerRow[]
+  readonly apps: readonly AppRow[]
+}
+
+/** The view `work`: services and worker apps with their figures. */
+export function Work() {
+  const { mirror } = useFeed('workers', 'apps', 'status')
+  const [open, setOpen] = useState<ReadonlySet<string>>(new Set())
+  const [chosen, setChosen] = useState<string>()
+  const services = servicesOf([...mirror.workers.values()], [...mirror.apps.values()])
+  const isOpen = (service: string): boolean => open.has(service) || services.length === 1
+  const lines = services.flatMap((line) => [line, ...(isOpen(line.service) ? partsOf(line) : [])])
+  const toggle = (service: string): void => {
+    const next = new Set(open)
+    if (!next.delete(service)) next.add(service)
+    setOpen(next)
+  }
+  const columns = columnsFor(isOpen, toggle)
+  const app = lines.find(({ id }) => id === chosen)?.service ?? ''
+  return (
+    <main class="single">
+      <Panel title="Work" note={plural(services.length, 'service')}>
+        <List label="List of services" className="work" rows={lines} keyOf={({ id }) => id} columns={columns}
+          empty="No services." chosen={chosen} onChoose={({ id }) => setChosen(id)} />
+        <Actions key={app} service={app} />
+        <p class="hint faint">
+          Workers report at least every five seconds while they receive calls. A dash means that there is no report.
+        </p>
+      </Panel>
+    </main>
+  )
+}
+
+function columnsFor(isOpen: (service: string) => boolean, toggle: (service: string) => void): Column<Line>[] {
+  const total = (of: (worker: WorkerRow) => number | null) => ({ workers }: Line): number | null => {
+    const reported = workers.map(of).filter((value) => value !== null)
+    return reported.length === 0 ? null : reported.reduce((sum, value) => sum + value, 0)
+  }
+  const most = (of: (worker: WorkerRow) => number | null) => ({ workers }: Line): number | null => {
+    const reported = workers.map(of).filter((value) => value !== null)
+    return reported.length === 0 ? null : Math.max(...reported)
+  }
+  const figure = (
+    id: string, title: string, value: (line: Line) => number | null, format: (value: number) => string, level = '',
+  ): Column<Line> => ({
+    id, title, cell: (line) => {
+      const found = value(line)
+      if (found === null) return <span class="faint">–</span>
+      return <span class={found > 0 ? level : ''}>{format(found)}</span>
+    },
+  })
+  return [
+    {
+      id: 'service', title: 'Service', cell: ({ service, peer, workers, apps }) => (peer !== undefined
+        ? <span class="inset"><Text of={peer} /></span>
+        : <>
+          <button type="button" class="plain" aria-expanded={isOpen(service)} onClick={() => toggle(service)}>
+            <span aria-hidden="true" class="twist">{isOpen(service) ? '▾' : '▸'}</span>{' '}
+            <Text of={service} className="mono" />
+          </button>
+          <span class="faint"> {workers.length > 0 || apps.length === 0 ? `×${workers.length}` : ''}</span>
+        </>),
+    },
+    { id: 'app', title: 'App', cell: (line) => <AppState {...line} /> },
+    figure('calls', 'Calls/s', total(({ calls }) => calls), rate),
+    figure('errors', 'Errors/s', total(({ errors }) => errors), rate, 'bad'),
+    figure('refused', 'Refused/s', total(({ refused }) => refused), rate, 'warn'),
+    figure('running', 'Running', total(({ running }) => running), count),
+    figure('waiting', 'Queued', total(({ waiting }) => waiting), count, 'warn'),
+    figure('p50', 'p50', most(({ p50 }) => p50), took),
+    figure('p99', 'p99', most(({ p99 }) => p99), took),
+    {
+      id: 'load', title: 'Load',
+      cell: ({ peer, workers: [worker] }) => peer !== undefined && worker && <Text of={worker.load} />,
+    },
+    {
+      id: 'tags', title: 'Version, tags', cell: ({ workers }) => {
+        const distinct = (values: string[]): string => some([...new Set(values)].filter((value) => value !== ''), 2)
+        const parts = [distinct(workers.map(({ version }) => version)), distinct(workers.map(({ tags }) => tags))]
+        return <Text of={parts.filter((part) => part !== '').join(' · ')} />
+      },
+    },
+  ]
+}
+
+/** The state of an app at one peer, or a summary of all peers that have it. */
+function AppState({ peer, apps }: Line) {
+  const [first] = apps
+  if (!first) return null
+  if (peer !== undefined) return <><AppWord {...first} /> <Text of={first.error} className="bad" /></>
+  const failed = apps.find(({ state }) => state === 'failed')
+  const running = apps.filter(({ state }) => state === 'running').length
+  const known = apps.filter((app) => app.peer !== '').length
+  if (failed) return <><AppWord {...failed} /> <Text of={failed.error} className="bad" /></>
+  if (!first.isWanted) return <span class="faint">stopped</span>
+  return <span class={`word ${running === known ? 'alive' : 'suspect'}`}>running on {running} of {known}</span>
+}
+
+function AppWord({ state }: AppRow) {
+  const level = state === 'running' ? 'alive' : state === 'failed' ? 'dead' : state === 'stopped' ? 'left' : 'suspect'
+  return <span class={`word ${level}`}><Text of={state} /></span>
+}
+
+function servicesOf(workers: readonly WorkerRow[], apps: readonly AppRow[]): Line[] {
+  const names = new Set([...workers.map(({ service }) => service), ...apps.map(({ app }) => appPrefix + app)])
+  return [...names].sort(byName).map((service) => ({
+    id: service,
+    service,
+    peer: undefined,
+    workers: workers.filter((worker) => worker.service === service).sort((a, b) => byName(a.peer, b.peer)),
+    apps: apps.filter(({ app }) => appPrefix + app === service),
+  }))
+}
+
+/** The rows of a service's peers: those that serve it, and those that are to run its app. */
+function partsOf({ service, workers, apps }: Line): Line[] {
+  const peers = new Set([...workers, ...apps].map(({ peer }) => peer).filter((peer) => peer !== ''))
+  return [...peers].sort(byName).map((peer) => {
+    const isIts = (row: { readonly peer: string }): boolean => row.peer === peer
+    return { id: `${peer} ${service}`, service, peer, workers: workers.filter(isIts), apps: apps.filter(isIts) }
+  })
+}
+
+/** Forms that send a task to a service, and that start or stop an app. */
+function Actions({ service }: { readonly service: string }) {
+  const { feed } = useShared()
+  const { mayWrite, why } = useWriteAccess()
+  if (!mayWrite) return <p class="hint faint">{why}</p>
+  const app = service.startsWith(appPrefix) ? service.slice(appPrefix.length) : ''
+  const appPath = (field: (name: string) => string): string => pathOf('apps', ...field('app').split('/'))
+  return (
+    <div class="acts">
+      <Form label="Send" act={(field) => {
+        return request(feed, 'POST', pathOf('jobs', field('service')), valueOf(field('input')))
+      }}>
+        <Field name="service" label="service" value={service} />
+        <Field name="input" label="task: JSON or text" wide />
+      </Form>
+      <Form label="Start" act={(field) => request(feed, 'PUT', appPath(field), {})}>
+        <Field name="app" label="app: folder/worker" value={app} />
+      </Form>
+      <Form label="Stop" act={(field) => request(feed, 'DELETE', appPath(field))}>
+        <Field name="app" label="app: folder/worker" value={app} />
+      </Form>
+    </div>
+  )
+}

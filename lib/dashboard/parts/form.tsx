@@ -1,0 +1,108 @@
+import type { ComponentChildren } from 'preact'
+import { useState } from 'preact/hooks'
+import { visible } from '../data/format.js'
+import { useFeed, useShared } from '../data/hooks.js'
+import { type Answer, request } from '../data/request.js'
+
+/** Whether this page may write to the peer. If not, `why` tells users the reason. */
+export function useWriteAccess(): { readonly mayWrite: boolean; readonly why: string } {
+  const { mirror } = useFeed('status')
+  const { writes, mayWrite = false } = mirror.self ?? {}
+  const why = writes === 'never'
+    ? 'Read-only: this peer can be reached from other machines and has no token.'
+    : 'Read-only without the token. Unlock at the top of the page.'
+  return { mayWrite, why }
+}
+
+/** A form with one button, and the answer to its last request. Absent while the page is read-only. */
+export function Form({ label, about, act, children }: {
+  readonly label: string
+  /** Distinguishes forms with the same label, for screen readers. */
+  readonly about?: string
+  /** Sends the request. `field` returns the input with a given name. */
+  readonly act: (field: (name: string) => string) => Promise<Answer>
+  readonly children: ComponentChildren
+}) {
+  const { mayWrite } = useWriteAccess()
+  const [answer, setAnswer] = useState<Answer>()
+  const [isBusy, setBusy] = useState(false)
+  if (!mayWrite) return null
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault()
+    setBusy(true)
+    void act(fieldsOf(event)).then((received) => {
+      setAnswer(received)
+      setBusy(false)
+    })
+  }
+  return (
+    <form class="act" aria-label={about === undefined ? label : `${label} ${about}`} onSubmit={submit}>
+      {children}
+      <button type="submit" disabled={isBusy}>{label}</button>
+      {answer && <output class={answer.isOk ? 'good' : 'bad'}>{visible(answer.text.slice(0, 2_000))}</output>}
+    </form>
+  )
+}
+
+/** Returns a function that makes the `act` of a {@link Form} without inputs. Calls `done` after each success. */
+export function useActions(done?: () => void) {
+  const { feed } = useShared()
+  return (method: string, path: string, json?: unknown) => async (): Promise<Answer> => {
+    const answer = await request(feed, method, path, json)
+    if (!answer.isOk) return answer
+    done?.()
+    return { isOk: true, text: 'done' }
+  }
+}
+
+/** A text input of a {@link Form}. */
+export function Field({ name, label, value = '', wide = false }: {
+  readonly name: string
+  readonly label: string
+  readonly value?: string
+  readonly wide?: boolean
+}) {
+  const shown = { name, placeholder: label, 'aria-label': label, defaultValue: value, class: wide ? 'wide' : '' }
+  return <input {...shown} autocomplete="off" spellcheck={false} />
+}
+
+/** Returns a function that reads the inputs of a submitted form by name. */
+function fieldsOf({ currentTarget }: SubmitEvent): (name: string) => string {
+  const data = new FormData(currentTarget as HTMLFormElement)
+  return (name) => {
+    const value = data.get(name)
+    return typeof value === 'string' ? value : ''
+  }
+}
+
+/** The control that takes the token and forgets it. Without a token, it shows whether the page may write. */
+export function Lock() {
+  const { feed } = useShared()
+  const { mirror, status, wasWrong } = useFeed('status')
+  const [isOpen, setOpen] = useState(false)
+  const { self } = mirror
+  if (status !== 'denied' && self?.writes !== 'token') {
+    return <span class="tag">{self?.writes === 'open' ? 'writable' : 'read-only'}</span>
+  }
+  if (self?.mayWrite && status !== 'denied') {
+    return <button type="button" onClick={() => feed.authorize(undefined)}>Lock</button>
+  }
+  const why = wasWrong ? 'Wrong token.' : status === 'denied' ? 'This page needs the token.' : ''
+  if (!isOpen && status !== 'denied' && !wasWrong) {
+    return <button type="button" onClick={() => setOpen(true)}>Unlock</button>
+  }
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault()
+    const token = fieldsOf(event)('token')
+    if (token !== '') feed.authorize(token)
+    setOpen(false)
+  }
+  return (
+    <form class="unlock" aria-label="Unlock" onSubmit={submit}>
+      <input name="token" type="password" placeholder="token" aria-label="Token" autocomplete="current-password"
+        ref={(input) => input?.focus()} onKeyDown={({ key }) => key === 'Escape' && setOpen(false)} />
+      <button type="submit">Unlock</button>
+      {why !== '' && <span class="bad" role="alert">{why}</span>}
+    </form>
+  )
+}

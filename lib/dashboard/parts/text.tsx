@@ -1,0 +1,45 @@
+import type { ComponentChildren } from 'preact'
+import type { PeerRow } from '../../http/live/protocol.js'
+import { visible } from '../data/format.js'
+
+/** Shows a text from the network. It isolates the text direction and escapes invisible characters. */
+export function Text({ of, className = '' }: { readonly of: string; readonly className?: string }) {
+  return <bdi class={className} title={of.length > 24 ? visible(of) : undefined}>{visible(of)}</bdi>
+}
+
+/** The state of a peer as a shape, a word and a colour. */
+export function State({ of: state }: { readonly of: PeerRow['state'] }) {
+  return <span class={`state ${state}`}><Glyph state={state} /> {state}</span>
+}
+
+/** The shape of a state, for readers who cannot distinguish the colours. */
+export function Glyph({ state }: { readonly state: PeerRow['state'] }) {
+  return <svg class="glyph" viewBox="-6 -6 12 12" aria-hidden="true"><Shape state={state} size={4.5} /></svg>
+}
+
+/** The shape of a state inside an SVG drawing, centred on the origin. */
+export function Shape({ state, size }: { readonly state: PeerRow['state']; readonly size: number }) {
+  const s = size
+  if (state === 'alive') return <circle r={s} class="shape alive" />
+  if (state === 'suspect') {
+    return <path d={`M0 ${-1.25 * s}L${1.2 * s} ${0.9 * s}H${-1.2 * s}Z`} class="shape suspect" />
+  }
+  if (state === 'left') return <circle r={s * 0.8} class="shape left" />
+  return <path d={`M${-s} ${-s}L${s} ${s}M${-s} ${s}L${s} ${-s}`} class="shape dead" />
+}
+
+/** A section of the page with a heading. */
+export function Panel(props: {
+  readonly title: string
+  readonly note?: ComponentChildren
+  readonly className?: string
+  readonly children: ComponentChildren
+}) {
+  const { title, note, className = '', children } = props
+  return (
+    <section class={`panel ${className}`} aria-label={title}>
+      <header><h2>{title}</h2>{note !== undefined && <span class="note">{note}</span>}</header>
+      {children}
+    </section>
+  )
+}

@@ -1,0 +1,170 @@
+import type { Member } from '../membership/member.js'
+import type { Mesh } from '../membership/mesh.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/** A peer is asked again after this time. It doubles up to `askAgainMsMax`. */
+const askAgainMs = 20
+const askAgainMsMax = 250
+/** A peer that has not answered for so long is asked over a connection: a refusal shows that it has ended. */
+const silentMs = 100
+/** Time for a peer that lacks nothing but the leave message. */
+const leaveMs = 1_000
+
+interface Question {
+  firstAt: number
+  dueAt: number
+  pauseMs: number
+  hasAnswered: boolean
+  hasOffered: boolean
+  /** Whether the member was live at some time since the leave. */
+  wasLive: boolean
+}
+
+/** What {@link Leaving} uses of its peer. */
+export interface LeavingParts {
+  readonly mesh: Mesh
+  /** Asks a member how much it holds of the own log. Its answer also requests the rest. */
+  ask(member: Member, overConnection: boolean, now: number): void
+  /** Whether a member may lack values of the shared tables. With `isDeep`, also deletions. */
+  lacksTables(member: Member, isDeep: boolean): boolean
+  /** Asks a member to fetch these, and to confirm that. */
+  handOver(member: Member, overConnection: boolean): void
+  /** Whether there are any. */
+  readonly hasTables: boolean
+  /** Whether a seed may still turn out to be a peer. */
+  awaitsSeeds(): boolean
+  /** Whether a newcomer has made contact that is no member yet. */
+  awaitsStrangers(): boolean
+}
+
+/**
+ * Keeps a peer running after its leave message, until all live peers have confirmed its whole log. The message is the
+ * last entry, so a peer that has it has all writes too. Then each confirms the shared tables, which may hold entries
+ * that no other peer has.
+ *
+ * A peer that falls silent meanwhile is not waited for if another one has confirmed: it gets the log from that one.
+ */
+export class Leaving {
+  readonly #parts: LeavingParts
+  /** Version of the last write of the user; 0: there is none. */
+  readonly #writtenVersion: number
+  readonly #since: number
+  readonly #until: number
+  /** The members that have not confirmed everything. */
+  readonly #questions = new Map<Member, Question>()
+  #nextCheck = -Infinity
+  /** The peers that may lack writes; undefined while this peer waits. */
+  #unconfirmed: readonly string[] | undefined
+
+  constructor(parts: LeavingParts, writtenVersion: number, now: number, until: number) {
+    this.#parts = parts
+    this.#writtenVersion = writtenVersion
+    this.#since = now
+    this.#until = until
+  }
+
+  get until(): number {
+    return this.#until
+  }
+
+  /** Undefined while the peer must go on. Then the names of the peers that may lack some of its writes. */
+  get unconfirmed(): readonly string[] | undefined {
+    return this.#unconfirmed
+  }
+
+  /** Whether a live peer may lack the leave message. */
+  get isUnheard(): boolean {
+    return [...this.#questions.keys()].some(({ isLive }) => isLive)
+  }
+
+  get nextWake(): number {
+    return this.#nextCheck
+  }
+
+  /** A member has reported how much it holds. */
+  answered(member: Member): void {
+    const question = this.#questions.get(member)
+    if (question !== undefined) question.hasAnswered = true
+  }
+
+  /** An answer, a death or a new member may have changed what is left. */
+  changed(now: number): void {
+    if (this.#unconfirmed === undefined) this.#nextCheck = Math.min(this.#nextCheck, now)
+  }
+
+  tick(now: number): void {
+    if (now < this.#nextCheck) return
+    const { mesh } = this.#parts
+    const { self } = mesh
+    let isKept = this.#writtenVersion === 0 && !this.#parts.hasTables
+    for (const member of mesh.members()) {
+      if (member === self || !member.introduced) continue
+      isKept ||= member.isLive && !this.#lacksWrites(member)
+      if (member.isLive) this.#add(member, now)
+    }
+    // With no live peer, those that fell silent get a moment to show that they run.
+    if (!isKept && mesh.liveCount === 0) for (const member of mesh.stopped) this.#add(member, now)
+    for (const member of this.#questions.keys()) if (this.#isSettled(member)) this.#questions.delete(member)
+    const politeUntil = this.#since + leaveMs
+    const lacking = [...this.#questions.keys()].filter((each) => this.#lacksWrites(each) && (each.isLive || !isKept))
+    const isAwaited = lacking.some((each) => this.#questions.get(each)?.wasLive === true || now < politeUntil)
+    const isSeeking = !isKept && mesh.liveCount === 0 && this.#parts.awaitsSeeds()
+    const isPolite = (this.isUnheard || this.#parts.awaitsStrangers()) && now < politeUntil
+    if (now >= this.#until || (!isAwaited && !isSeeking && !isPolite)) {
+      this.#unconfirmed = lacking.map(({ name }) => name)
+      this.#nextCheck = Infinity
+    } else this.#nextCheck = Math.min(this.#until, this.#ask(now), now < politeUntil ? politeUntil : Infinity)
+  }
+
+  #add(member: Member, now: number): void {
+    if (this.#isSettled(member)) return
+    const question = this.#questions.get(member) ??
+      { firstAt: Infinity, dueAt: now, pauseMs: askAgainMs, hasAnswered: false, hasOffered: false, wasLive: false }
+    question.wasLive ||= member.isLive
+    this.#questions.set(member, question)
+  }
+
+  #lacksWrites(member: Member): boolean {
+    return member.contact.heldVersion < this.#writtenVersion || this.#parts.lacksTables(member, false)
+  }
+
+  #holdsLog(member: Member): boolean {
+    return member.contact.heldVersion >= this.#parts.mesh.self.maxVersion
+  }
+
+  /** Whether a member has confirmed everything, or has ended for certain. */
+  #isSettled(member: Member): boolean {
+    const { mesh } = this.#parts
+    if (mesh.named(member.name) !== member) return true
+    if (this.#holdsLog(member) && !this.#parts.lacksTables(member, true)) return true
+    return member.state === 'left' || (member.state === 'dead' && member.contact.wasRefused)
+  }
+
+  /** Returns when to ask next. */
+  #ask(now: number): number {
+    let next = now + askAgainMsMax
+    const isOpen = ({ firstAt, hasAnswered }: Question): boolean => !hasAnswered && firstAt <= now
+    let open = [...this.#questions.values()].filter((each) => isOpen(each) && now < each.firstAt + silentMs).length
+    for (const [member, question] of this.#questions) {
+      if (question.firstAt === Infinity && open++ >= thresholds.askedMax) {
+        crossings.askedMax++
+        next = Math.min(next, now + askAgainMs)
+        continue
+      }
+      const offers = this.#holdsLog(member)
+      if (now >= question.dueAt || (offers && !question.hasOffered)) {
+        const overConnection = !question.hasAnswered && now >= question.firstAt + silentMs
+        if (offers) this.#parts.handOver(member, overConnection)
+        // Its answers also show that it runs.
+        if (!offers || question.hasOffered) this.#parts.ask(member, overConnection, now)
+        question.hasOffered = offers
+        question.firstAt = Math.min(question.firstAt, now)
+        question.dueAt = now + question.pauseMs
+        question.pauseMs = Math.min(askAgainMsMax, 2 * question.pauseMs)
+        question.hasAnswered = false
+      }
+      next = Math.min(next, question.dueAt)
+    }
+    return next
+  }
+}

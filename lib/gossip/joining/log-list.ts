@@ -1,0 +1,55 @@
+import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
+import { readEntries, writeEntries, type DigestEntry } from '../wire/digest.js'
+import type { Member } from '../membership/member.js'
+import { readName } from '../wire/message.js'
+
+/**
+ * How far the sender of a list has come with joining, as numbered on the wire.
+ *
+ * - `complete`: it holds what its cluster holds. Releases that send no state count as that.
+ * - `seeking`: it waits for answers of its own seeds.
+ * - `gathering`: those have answered, and none of them is complete.
+ * - `receiving`: a complete peer has answered it, and is its only source.
+ */
+export const joinStates = ['complete', 'seeking', 'gathering', 'receiving'] as const
+
+export type JoinState = (typeof joinStates)[number]
+
+/** Most sources in a list. */
+export const sourcesMax = 16
+
+/** How far a peer has come with joining, and whom a newcomer should ask: those that answered it, or may. */
+export interface JoinProgress {
+  readonly state: JoinState
+  readonly sources: readonly string[]
+}
+
+/** The answer to a newcomer: all logs that the sender holds. */
+export interface LogList extends JoinProgress {
+  readonly logs: readonly DigestEntry[]
+  /** The deep sum of its shared tables; 0: they are empty, or in the logs. */
+  readonly tableSum: number
+}
+
+/** Writes a list at the end of a message. */
+export function writeLogList(
+  writer: Writer, members: readonly Member[], progress: JoinProgress, tableSum: number, now: number,
+): void {
+  writeEntries(writer, members, now)
+  if (progress.state === 'complete' && tableSum === 0) return
+  const sources = progress.sources.slice(0, sourcesMax)
+  writer.u8(joinStates.indexOf(progress.state))
+  writer.varint(sources.length)
+  for (const name of sources) writer.text(name)
+  writer.u32(tableSum)
+}
+
+/** Throws {@link Malformed}. */
+export function readLogList(reader: Reader): LogList {
+  const logs = readEntries(reader)
+  if (reader.left === 0) return { logs, state: 'complete', sources: [], tableSum: 0 }
+  const state = joinStates[reader.u8()] ?? 'gathering'
+  const count = reader.varint()
+  if (count > sourcesMax) throw new Malformed('over the limit')
+  return { logs, state, sources: Array.from({ length: count }, () => readName(reader)), tableSum: reader.u32() }
+}

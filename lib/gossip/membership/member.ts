@@ -1,0 +1,127 @@
+import type { Capabilities } from '../capabilities.js'
+import type { Identity } from '../identity.js'
+import type { KeySpace, LogPosition } from '../state/keyspace.js'
+import type { OmissionCause } from '../state/omissions.js'
+import type { PhiAccrualDetector } from './phi.js'
+
+/** For users, a suspect is still alive. */
+export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
+
+export interface Suspicion {
+  since: number
+  /** The suspected heartbeat. A higher one refutes the suspicion. */
+  readonly beat: number
+  /** The highest heartbeat that its regular observers suspected. */
+  latestBeat: number
+  /** Names of the observers that confirm it. Each one shortens the timeout. Bounded by `observersMax`. */
+  readonly observers: Set<string>
+  /** Since when this peer has probed the suspect as a stand-in, without an answer. */
+  unansweredSince?: number | undefined
+}
+
+/** State of the direct communication with a member. Most members are known only through others, and have none. */
+export class Contact {
+  detector: PhiAccrualDetector | undefined = undefined
+  suspicion: Suspicion | undefined = undefined
+  /** Watched outside the usual order, because it left an exchange unanswered. */
+  watchedForNow = false
+  /** Heartbeat at its death. Only a higher one revives it. */
+  deadBeat = 0
+  /** Heartbeat of its latest refutation. */
+  refutedBeat = 0
+  /** When it died or left. */
+  stoppedAt = Infinity
+  /** When it was last probed. */
+  probedAt = -Infinity
+  /** Declared dead because its connection was refused. */
+  wasRefused = false
+  /** It was alive although its connection was refused, so refusals prove nothing. */
+  ignoresRefusals = false
+  /** Datagrams without an answer since the last answered one. */
+  unanswered = 0
+  /** When a datagram was last answered. */
+  answeredAt = -Infinity
+  /** Bytes queued on its connection, as the host reports them. */
+  queuedBytes = 0
+  /** Since when a broadcast has waited for its connection to drain; Infinity: none waits. */
+  fullSince = Infinity
+  /** A transfer of its log to this peer is expected to last until then. */
+  incomingUntil = -Infinity
+  /** Batches of its log came out of order. Up to this version, a batch does not mean that the rest follows. */
+  disorderedVersion = 0
+  /** How much of this peer's log it is known to hold. */
+  heldVersion = 0
+  /** It held the same shared values as this peer after so many changes of the tables here. */
+  heldChanges = -1
+  /** This peer leaves, and the member has confirmed that it holds its tables. */
+  holdsTables = false
+  /** This peer has slept since then, and has no later word of it; Infinity: it has. See `waking.ts`. */
+  unheardSince = Infinity
+  /** When it was last reported that entries of its log were left out, by the limit that they exceed. */
+  omittedAt: Partial<Record<OmissionCause, number>> | undefined = undefined
+}
+
+const noContact: Readonly<Contact> = Object.freeze(new Contact())
+
+/**
+ * One incarnation of a peer, as the local peer knows it. There can be many thousands, so the log and the contact are
+ * created only when needed.
+ */
+export class Member implements LogPosition {
+  readonly identity: Identity
+  state: MemberState = 'alive'
+  /** Highest heartbeat received. */
+  beat = 0
+  /** First entry of its log. Once it has arrived, users know the member. */
+  metadata: Uint8Array | undefined = undefined
+  /** What it announced that it understands. Undefined until that arrives, and for releases that announce nothing. */
+  capabilities: Capabilities | undefined = undefined
+  /** Its log; undefined while there is nothing beyond the opening. */
+  space: KeySpace | undefined
+  /** What the summary counts for it: twice the version, plus 1 if alive; 0: nothing. */
+  summed = 0
+  #contact: Contact | undefined = undefined
+
+  constructor(identity: Identity, space?: KeySpace) {
+    this.identity = identity
+    this.space = space
+  }
+
+  get name(): string {
+    return this.identity.name
+  }
+
+  get isLive(): boolean {
+    return this.state === 'alive' || this.state === 'suspect'
+  }
+
+  /** Since when it may have been gone, if it has stopped; Infinity for a live one. */
+  get lostAt(): number {
+    const { stoppedAt, unheardSince } = this.contact
+    return stoppedAt === Infinity ? Infinity : Math.min(stoppedAt, unheardSince)
+  }
+
+  /** Whether its metadata has arrived, and users know it. */
+  get introduced(): boolean {
+    return this.metadata !== undefined
+  }
+
+  get maxVersion(): number {
+    if (this.space !== undefined) return this.space.maxVersion
+    return this.metadata === undefined ? 0 : this.capabilities === undefined ? 1 : 2
+  }
+
+  get gcVersion(): number {
+    return this.space === undefined ? 0 : this.space.gcVersion
+  }
+
+  /** Read-only; see `editContact`. */
+  get contact(): Readonly<Contact> {
+    return this.#contact ?? noContact
+  }
+
+  /** Creates the contact if necessary. */
+  editContact(): Contact {
+    return (this.#contact ??= new Contact())
+  }
+}

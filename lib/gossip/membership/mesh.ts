@@ -1,0 +1,413 @@
+import { dropOldest } from '../../common/pure/bounded.js'
+import { Capabilities } from '../capabilities.js'
+import type { GossipConfig } from '../config.js'
+import { isShared } from '../state/entry.js'
+import type { Expiry } from '../state/expiry.js'
+import { HeardEvents } from '../state/heard-events.js'
+import { areEqual } from '../signing/merkle.js'
+import { identify } from '../identity.js'
+import { KeySpace } from '../state/keyspace.js'
+import type { KeySpaceListener } from '../state/keyspace.js'
+import { Member } from './member.js'
+import type { SignatureProvider } from '../signing/signature-provider.js'
+import type { EffectQueue } from '../effect-queue.js'
+import { Ring } from './ring.js'
+import { Roster } from './roster.js'
+import { Summary } from '../spread/summary.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/** Changes within this time are recent: digests and heartbeats list them first. */
+const recentMs = 3_000
+/** Distinct capability announcements that are shared between members. A cluster has two during an upgrade. */
+const announcementsMax = 16
+/** The return of a member is reported after so long without contact. */
+const apartMsMin = 3_600_000
+
+/** How an incarnation ended, and how long ago. */
+export interface StoppedState {
+  readonly how: 'dead' | 'left'
+  readonly agoMs: number
+}
+
+interface Forgotten {
+  readonly incarnation: number
+  readonly beat: number
+  /** When contact with it ended. */
+  readonly lostAt: number
+}
+
+/** The membership list, including the local peer. At most `maxPeers` other members. */
+export class Mesh {
+  readonly rings: readonly [Ring, Ring] = [new Ring(0), new Ring(1)]
+  readonly summary = new Summary()
+  /** Dead members and members that left, until they are forgotten. */
+  readonly stopped = new Set<Member>()
+  self!: Member
+  /** Set in clusters with certificates. */
+  readonly signatureProvider: SignatureProvider | undefined
+  readonly #config: GossipConfig
+  readonly #expiry: Expiry
+  readonly #listener: KeySpaceListener
+  readonly #effects: EffectQueue
+  readonly #roster = new Roster()
+  /** Recently changed members and when they changed, the latest last. Bounded by `recentChangesMax`. */
+  readonly #recent = new Map<Member, number>()
+  /** The last incarnation of each forgotten member, by name. Bounded by `forgottenMax`. */
+  readonly #forgotten = new Map<string, Forgotten>()
+  /** Ids of forgotten and replaced incarnations, whose logs are not requested any more. Bounded by `forgottenMax`. */
+  readonly #pastIds = new Set<number>()
+  /** Recent capability announcements, the own one first. At most `announcementsMax`. */
+  readonly #announcements: Capabilities[] = []
+  /** Whether this peer is a newcomer: until it holds what the first peers that it met held. */
+  isJoining = false
+  /** Set when a ring or what its members understand has changed, and neighbours must be looked up again. */
+  ringsChanged = true
+  /** Rises when a member comes, goes or announces what it understands. */
+  changes = 0
+  /** Called when a member is alive again that was dead or forgotten. */
+  returned: (member: Member) => void = () => undefined
+  /** Until `until`, messages may have waited since `from`, because this peer has slept; see `waking.ts`. */
+  backlog = { from: -Infinity, until: -Infinity }
+  /** Forgotten members that are back, until it is known what they understand. */
+  readonly #returning = new WeakSet<Member>()
+  readonly #heard: HeardEvents
+
+  constructor(
+    config: GossipConfig,
+    expiry: Expiry,
+    listener: KeySpaceListener,
+    effects: EffectQueue,
+    signatureProvider?: SignatureProvider,
+    heard = new HeardEvents(config.maxPeers),
+  ) {
+    this.#heard = heard
+    this.#config = config
+    this.#expiry = expiry
+    this.#listener = listener
+    this.#effects = effects
+    this.signatureProvider = signatureProvider
+  }
+
+  /** Sets the local peer, and removes its previous incarnation. */
+  setSelf(self: Member): void {
+    const former = this.#roster.named(self.name)
+    if (former !== undefined) {
+      this.#roster.remove(former)
+      this.#recent.delete(former)
+      this.#leaveRings(former)
+      this.summary.touch(former)
+    }
+    this.self = self
+    this.#roster.add(self)
+    self.metadata = this.#config.metadata
+    self.capabilities = this.#config.capabilities
+    if (self.capabilities !== undefined) this.#announcements[0] = self.capabilities
+    this.#joinRings(self)
+  }
+
+  get size(): number {
+    return this.#roster.size
+  }
+
+  /** In no particular order. The order changes when a member is forgotten. */
+  members(): readonly Member[] {
+    return this.#roster.all()
+  }
+
+  named(name: string): Member | undefined {
+    return this.#roster.named(name)
+  }
+
+  withId(id: number): Member | undefined {
+    return this.#roster.withId(id)
+  }
+
+  /** Whether this incarnation is over: it was forgotten with at least this heartbeat, or a later one was forgotten. */
+  isForgotten(name: string, incarnation: number, beat: number): boolean {
+    const last = this.#forgotten.get(name)
+    if (last === undefined) return false
+    return incarnation < last.incarnation || (incarnation === last.incarnation && beat <= last.beat)
+  }
+
+  /** Whether a higher incarnation was forgotten. Then this one is either over, or it started with an earlier clock. */
+  isBelowForgotten(name: string, incarnation: number): boolean {
+    return incarnation < (this.#forgotten.get(name)?.incarnation ?? 0)
+  }
+
+  /** An incarnation has answered a request, so it runs. A higher one that was forgotten no longer keeps it out. */
+  admit(name: string, incarnation: number): void {
+    if (this.isBelowForgotten(name, incarnation)) this.#forgotten.delete(name)
+  }
+
+  /** Whether this incarnation was forgotten or replaced. If it is alive after all, it will contact this peer itself. */
+  isPast(id: number): boolean {
+    return this.#pastIds.has(id)
+  }
+
+  /**
+   * Finds or adds a member. A newer incarnation replaces an older one.
+   *
+   * @returns undefined if a newer incarnation is known, if this one was forgotten, or if there are too many members
+   */
+  getOrAdd(
+    name: string,
+    incarnation: number,
+    beat: number,
+    stopped: StoppedState | undefined,
+    now: number,
+  ): Member | undefined {
+    const known = this.#roster.named(name)
+    if (known !== undefined) {
+      if (known.identity.incarnation === incarnation) return known
+      if (known.identity.incarnation > incarnation || known === this.self) {
+        this.#addPast(identify(name, incarnation).id)
+        return undefined
+      }
+    }
+    if (this.isForgotten(name, incarnation, beat)) return undefined
+    const identity = identify(name, incarnation)
+    const isTooOld = stopped !== undefined && stopped.agoMs >= this.#config.forgetAfterMs / 2
+    if (isTooOld || (known === undefined && !this.#hasRoomFor(name, stopped, now))) {
+      // Other peers can share a stopped member for longer. It must not be requested, nor waited for, all that time.
+      if (stopped !== undefined) this.#addPast(identity.id)
+      return undefined
+    }
+    const forgotten = this.#forgotten.get(name)
+    if (forgotten?.incarnation === incarnation && stopped === undefined) this.reunited(name, now - forgotten.lostAt)
+    this.#forgotten.delete(name)
+    this.#pastIds.delete(identity.id)
+    if (known !== undefined) this.#supersede(known, now)
+    const member = new Member(identity)
+    member.beat = beat
+    if (now < this.backlog.until) member.editContact().unheardSince = this.backlog.from
+    if (stopped !== undefined) {
+      member.state = stopped.how
+      member.editContact().deadBeat = beat
+      member.editContact().stoppedAt = now - stopped.agoMs
+      this.stopped.add(member)
+    }
+    this.#roster.add(member)
+    if (forgotten?.incarnation === incarnation && stopped === undefined) this.#returning.add(member)
+    return member
+  }
+
+  /** Whether one more member fits. A live one can take the place of the member that stopped first. */
+  #hasRoomFor(name: string, stopped: StoppedState | undefined, now: number): boolean {
+    const { maxPeers } = this.#config
+    if (this.#roster.size <= maxPeers) return true
+    if (stopped !== undefined) return false
+    let first: Member | undefined
+    for (const member of this.stopped) {
+      if (first === undefined || member.contact.stoppedAt < first.contact.stoppedAt) first = member
+    }
+    if (first !== undefined) this.forget(first, now)
+    else this.#effects.notify({ kind: 'rejected', from: name, reason: `too many peers: maxPeers is ${maxPeers}` })
+    return first !== undefined
+  }
+
+  /** The log of a member, created if necessary. */
+  spaceOf(member: Member, now: number): KeySpace {
+    if (member.space === undefined) {
+      const signed = this.signatureProvider !== undefined
+      member.space = new KeySpace(member.name, this.#config, this.#expiry, this.#listener, signed)
+      member.space.heardSequence = this.#heard.latest(member.name, [member.identity.incarnation])
+      const { metadata, capabilities } = member
+      if (metadata !== undefined) member.space.writeOpening({ metadata, capabilities }, now)
+    }
+    return member.space
+  }
+
+  /** Handles a member's metadata: from now on it is visible to users. */
+  introduce(member: Member, metadata: Uint8Array): void {
+    if (member.introduced) return
+    member.metadata = metadata
+    const { name, incarnation } = member.identity
+    this.#effects.notify({ kind: 'peer:new', peer: name, incarnation, metadata })
+    this.changes++
+    if (!member.isLive) return
+    this.#joinRings(member)
+    this.#effects.notify({ kind: 'peer:start', peer: name })
+  }
+
+  /** Handles a member's capability announcement. Members with equal announcements share one object. */
+  setCapabilities(member: Member, bytes: Uint8Array): void {
+    // The number of observers depends on it, and it can arrive after the neighbours were looked up.
+    this.ringsChanged = true
+    this.changes++
+    const known = this.#announcements.find((capabilities) => areEqual(capabilities.bytes, bytes))
+    member.capabilities = known ?? new Capabilities(bytes.slice())
+    if (this.#returning.delete(member)) this.returned(member)
+    if (known !== undefined) return
+    if (this.#announcements.push(member.capabilities) > announcementsMax) this.#announcements.splice(1, 1)
+  }
+
+  /** Whether all live members understand an addition. Takes time in proportion to their number. */
+  allUnderstand(addition: string): boolean {
+    return this.members().every((member) => !member.isLive || member.capabilities?.additions.has(addition) === true)
+  }
+
+  /** Marks a member as dead or left. */
+  stop(member: Member, how: 'dead' | 'left', now: number): void {
+    if (!member.isLive) return
+    member.state = how
+    member.editContact().deadBeat = member.beat
+    member.editContact().stoppedAt = now
+    this.stopped.add(member)
+    this.#leaveRings(member)
+    this.markChanged(member, now)
+    if (member.introduced) {
+      this.#effects.notify({ kind: 'peer:stop', peer: member.name, reason: how === 'left' ? 'left' : 'failed' })
+    }
+  }
+
+  /** Marks a dead member as alive. */
+  revive(member: Member, now: number): void {
+    this.reunited(member.name, now - member.contact.stoppedAt)
+    member.state = 'alive'
+    member.editContact().stoppedAt = Infinity
+    member.editContact().suspicion = undefined
+    this.stopped.delete(member)
+    this.markChanged(member, now)
+    if (!member.introduced) return
+    this.#joinRings(member)
+    this.returned(member)
+    this.#effects.notify({ kind: 'peer:start', peer: member.name })
+  }
+
+  /** This peer has slept, and learns that a member was alive at this time. */
+  heardAt(member: Member, at: number, now: number): void {
+    const { unheardSince } = member.contact
+    if (at <= unheardSince) return
+    if (at >= now) this.reunited(member.name, now - unheardSince)
+    member.editContact().unheardSince = at >= now ? Infinity : at
+    this.summary.touch(member)
+  }
+
+  /** Reports that there is contact with a peer again, if it had ended long ago. */
+  reunited(peer: string, apartMs: number): void {
+    if (apartMs > apartMsMin) this.#effects.notify({ kind: 'reunited', peer, apartMs })
+  }
+
+  /** Drops the logs of all other members, without a notice: this peer stops. */
+  close(now: number): void {
+    for (const member of this.members()) if (member !== this.self) this.#dropLog(member, now)
+  }
+
+  #dropLog({ identity, space }: Member, now: number): void {
+    if (space === undefined) return
+    const heard = Math.min(space.eventSequence, space.unheardSequence - 1)
+    this.#heard.remember(identity.id, Math.max(heard, space.heardSequence), space.eventsUntil, now)
+    space.clear()
+  }
+
+  /** Removes a member and its log. */
+  forget(member: Member, now: number): void {
+    this.#remove(member, now)
+    const { name, incarnation } = member.identity
+    this.#forgotten.set(name, { incarnation, beat: member.beat, lostAt: member.lostAt })
+    if (dropOldest(this.#forgotten, thresholds.forgottenMax)) crossings.forgottenMax++
+    if (member.introduced) this.#effects.notify({ kind: 'peer:forgotten', peer: member.name })
+  }
+
+  /** Called when a member's log has grown, or its state has changed. Digests list it first for a while. */
+  markChanged(member: Member, now: number): void {
+    this.summary.touch(member)
+    this.#recent.delete(member)
+    this.#recent.set(member, now)
+    if (dropOldest(this.#recent, thresholds.recentChangesMax)) crossings.recentChangesMax++
+  }
+
+  /** Members that changed within `recentMs`, in no particular order. */
+  recentlyChanged(now: number): Member[] {
+    for (const [member, at] of this.#recent) {
+      if (at > now - recentMs) break
+      this.#recent.delete(member)
+    }
+    return [...this.#recent.keys()]
+  }
+
+  /** Whether all known members are alive or have left, and no log has changed within `recentMs`. */
+  isQuiet(now: number): boolean {
+    if (this.recentlyChanged(now).length > 0) return false
+    for (const { state } of this.stopped) if (state === 'dead') return false
+    return true
+  }
+
+  /** Whether digests include a member. Dead members are included for half of `forgetAfterMs`. */
+  isShared(member: Member, now: number): boolean {
+    return member.introduced && now < member.lostAt + this.#config.forgetAfterMs / 2
+  }
+
+  /** Whether a message that arrives now may be about members that the others have forgotten since it was sent. */
+  mayBeStale(now: number): boolean {
+    return now < this.backlog.until && now >= this.backlog.from + this.#config.forgetAfterMs / 2
+  }
+
+  /** Whether the log of a member must not be passed on: the others may have forgotten it while this peer slept. */
+  isWithheld(member: Member, now: number): boolean {
+    return now >= member.contact.unheardSince + this.#config.forgetAfterMs / 2
+  }
+
+  /** One number for the state of all shared members. */
+  summaryValue(now: number): number {
+    return this.summary.value(this.#counts, now)
+  }
+
+  readonly #counts = (member: Member, now: number): boolean =>
+    this.isShared(member, now) && this.#roster.named(member.name) === member
+
+  get liveCount(): number {
+    return this.rings[0].size - 1
+  }
+
+  /** Removes an older incarnation and its keys. */
+  #supersede(member: Member, now: number): void {
+    this.stop(member, 'dead', now)
+    this.#remove(member, now)
+  }
+
+  /**
+   * Removes a member, and reports that its keys are gone. If it returns, all its keys are reported as new. So handlers
+   * always know what can be read.
+   */
+  #remove(member: Member, now: number): void {
+    if (member.introduced) {
+      // also those whose lifetime has just ended: their expiry will not be reported any more
+      for (const key of member.space?.keys(-Infinity) ?? []) {
+        if (!isShared(key)) this.#effects.notify({ kind: 'delete', peer: member.name, key })
+      }
+    }
+    this.#leaveRings(member)
+    this.#roster.remove(member)
+    this.#recent.delete(member)
+    this.stopped.delete(member)
+    this.#addPast(member.identity.id)
+    this.summary.touch(member)
+    this.#dropLog(member, now)
+  }
+
+  #addPast(id: number): void {
+    this.#pastIds.add(id)
+    if (dropOldest(this.#pastIds, thresholds.forgottenMax)) crossings.forgottenMax++
+  }
+
+  #joinRings(member: Member): void {
+    this.rings[0].add(member)
+    this.rings[1].add(member)
+    this.ringsChanged = true
+    this.changes++
+  }
+
+  #leaveRings(member: Member): void {
+    this.rings[0].remove(member)
+    this.rings[1].remove(member)
+    const contact = member.editContact()
+    contact.detector = undefined
+    contact.suspicion = undefined
+    contact.watchedForNow = false
+    contact.queuedBytes = 0
+    contact.fullSince = Infinity
+    this.ringsChanged = true
+    this.changes++
+  }
+}

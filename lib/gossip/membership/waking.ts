@@ -1,0 +1,82 @@
+import type { GossipConfig } from '../config.js'
+import type { Member } from './member.js'
+import type { Mesh } from './mesh.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/** After waking, messages that arrive within this time may have waited in a socket all along. */
+const backlogMs = 1_000
+/** Time between two rounds of questions, and between two parts of a round. */
+const roundMs = 1_000
+const partMs = 100
+
+/**
+ * Notices that this peer has slept, and finds out which members are still there.
+ *
+ * The others forget a peer that has been gone for `forgetAfterMs`. A sleeper would bring it back, with keys that it had
+ * deleted. So the sleep counts as time without contact: until a member has answered, its log is not passed on.
+ */
+export class Sleep {
+  readonly #mesh: Mesh
+  readonly #ask: (member: Member, now: number) => void
+  /** Shorter pauses are no sleep. */
+  readonly #pauseMsMin: number
+  #activeAt: number
+  #wokeAt = -Infinity
+  #nextRound = Infinity
+  #toAsk: Member[] = []
+  /** The heartbeat of each unheard member once the waiting messages have been read. */
+  readonly #beats = new Map<Member, number>()
+
+  constructor(config: GossipConfig, mesh: Mesh, ask: (member: Member, now: number) => void, now: number) {
+    this.#mesh = mesh
+    this.#ask = ask
+    this.#pauseMsMin = Math.max(config.forgetAfterMs / 8, 2 * config.heartbeatIntervalMs + backlogMs)
+    this.#activeAt = now
+  }
+
+  get nextWake(): number {
+    return this.#nextRound
+  }
+
+  /** Call it before any input is handled. */
+  notice(now: number): void {
+    const from = this.#activeAt
+    this.#activeAt = now
+    if (now - from < this.#pauseMsMin) return
+    const mesh = this.#mesh
+    mesh.backlog = { from, until: now + backlogMs }
+    this.#wokeAt = this.#nextRound = now
+    this.#toAsk = []
+    this.#beats.clear()
+    for (const member of mesh.members()) {
+      if (member !== mesh.self) member.editContact().unheardSince = Math.min(member.contact.unheardSince, from)
+    }
+  }
+
+  /** A member has answered a request that was sent at `askedAt`. */
+  answered(member: Member, askedAt: number, now: number): void {
+    if (askedAt >= this.#wokeAt) this.#mesh.heardAt(member, now, now)
+  }
+
+  tick(now: number): void {
+    if (now < this.#nextRound) return
+    let isOver = false
+    if (this.#toAsk.length === 0) {
+      const unheard = this.#mesh.members().filter(({ contact }) => contact.unheardSince < Infinity)
+      if (now >= this.#mesh.backlog.until) for (const member of unheard) this.#compareBeat(member, now)
+      this.#toAsk = unheard.filter(({ isLive, contact }) => isLive && contact.unheardSince < Infinity)
+      isOver = unheard.length === 0 && now >= this.#mesh.backlog.until
+    }
+    for (const member of this.#toAsk.splice(0, thresholds.askedMax)) this.#ask(member, now)
+    if (this.#toAsk.length > 0) crossings.askedMax++
+    if (isOver) this.#beats.clear()
+    this.#nextRound = isOver ? Infinity : now + (this.#toAsk.length > 0 ? partMs : roundMs)
+  }
+
+  /** A member that this peer cannot reach shows through others that it runs. */
+  #compareBeat(member: Member, now: number): void {
+    const before = this.#beats.get(member) ?? Infinity
+    if (member.state === 'alive' && member.beat > before) this.#mesh.heardAt(member, now, now)
+    else this.#beats.set(member, member.beat)
+  }
+}

@@ -1,0 +1,431 @@
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { Malformed, Reader, Writer } from '../wire/bytes.js'
+import { Kind, kindMax, reservedLength, timedFlag } from '../state/entry.js'
+import type { Entry } from '../state/entry.js'
+import { areEqual, AuditPaths, leafMark, MerkleTree } from './merkle.js'
+import { certificateBytesMax, hashBytes, saltBytes, signatureBytesMax } from './signature-provider.js'
+import type { SignatureProvider, Signer, Verifier } from './signature-provider.js'
+import { tailLength, tailLengthBytes } from '../state/value-heap.js'
+
+/** Fields of a signed head before the signature: head, event count, heartbeat, entry count, salt. */
+const preludeBytes = 3 * 6 + 1 + saltBytes
+const signedHeadBytesMax = preludeBytes + signatureBytesMax
+/** Last bytes of a stored value with a proof: lifetime, kind, number of hashes, length of the tail. */
+const tailEndBytes = 6 + 1 + 1 + tailLengthBytes
+
+/** What the owner signs, together with a Merkle root: `count` entries up to version `head`, the newest of its log. */
+class SignedHead {
+  readonly bytes: Uint8Array
+  /** Version of the newest entry. */
+  readonly head: number
+  /** Number of the latest event. */
+  readonly sequence: number
+  /** The owner's heartbeat at the time of signing. */
+  readonly beat: number
+  readonly count: number
+
+  constructor(bytes: Uint8Array) {
+    const reader = new Reader(bytes)
+    this.bytes = bytes
+    this.head = reader.u48()
+    this.sequence = reader.u48()
+    this.beat = reader.u48()
+    this.count = reader.u8() + 1
+    if (bytes.length <= preludeBytes || this.count > this.head) throw new Malformed('batch larger than its log')
+  }
+
+  get salt(): Uint8Array {
+    return this.bytes.subarray(preludeBytes - saltBytes, preludeBytes)
+  }
+
+  get signature(): Uint8Array {
+    return this.bytes.subarray(preludeBytes)
+  }
+}
+
+/** What a section of a signed log begins with. */
+export interface SignatureHeading {
+  /** Sent only with the beginning of a log. */
+  readonly certificate: Uint8Array | undefined
+  readonly signedHead: SignedHead
+  readonly root: Uint8Array
+}
+
+/** The owner of a log, in one incarnation. */
+export interface LogOwner {
+  readonly cluster: string
+  readonly name: string
+  readonly incarnation: number
+}
+
+/**
+ * Signs the own log, or verifies another peer's log.
+ *
+ * The owner signs its entries in batches of up to 256. The entries are the leaves of a Merkle tree, and the
+ * owner signs the root. Each entry is stored and relayed with its signed head and its audit path, the hashes that lead
+ * to the root.
+ *
+ * So any peer can relay any part of a log, and the receiver can verify each entry. One signature, which costs about as
+ * much as a hundred hashes, covers a whole batch. The newest signed head also proves how long the log is.
+ */
+export class LogSignature {
+  readonly certificate: Uint8Array
+  readonly provider: SignatureProvider
+  readonly incarnation: number
+  readonly #verify: Verifier | undefined
+  readonly #signer: Signer | undefined
+  readonly #beat: () => number
+  /** Cluster, name and incarnation. Each signature covers them, so it is worthless for another log. */
+  readonly #binding: Uint8Array
+  #newest: SignedHead | undefined
+  #root: Uint8Array = nothing
+
+  private constructor(
+    provider: SignatureProvider,
+    owner: LogOwner,
+    certificate: Uint8Array,
+    key: Verifier | Signer,
+    beat = () => 0,
+  ) {
+    const writer = new Writer()
+    for (const text of ['telepathine log 1', owner.cluster, owner.name]) writer.text(text)
+    writer.varint(owner.incarnation)
+    this.provider = provider
+    this.incarnation = owner.incarnation
+    this.#binding = writer.take()
+    this.certificate = certificate
+    this.#beat = beat
+    if (typeof key === 'function') this.#verify = key
+    else this.#signer = key
+  }
+
+  /** Signs the own log of this incarnation. `beat` returns the current heartbeat. */
+  static forSelf(provider: SignatureProvider, owner: LogOwner, beat: () => number): LogSignature {
+    const signer = provider.signer()
+    return new LogSignature(provider, owner, signer.certificate, signer, beat)
+  }
+
+  /** Verifies the log of another peer; undefined if its certificate is not trusted. */
+  static forPeer(provider: SignatureProvider, owner: LogOwner, certificate: Uint8Array): LogSignature | undefined {
+    const verify = provider.trust(certificate, owner.name, owner.incarnation)
+    return verify && new LogSignature(provider, owner, certificate.slice(), verify)
+  }
+
+  /** Highest version that the owner has signed. */
+  get head(): number {
+    return this.#newest?.head ?? 0
+  }
+
+  /**
+   * Verifies a signed head and its Merkle root, and remembers the newest one. Returns false if the owner did not sign
+   * it.
+   */
+  accept(signedHead: SignedHead, root: Uint8Array): boolean {
+    if (this.#newest !== undefined && areEqual(signedHead.bytes, this.#newest.bytes)) return areEqual(root, this.#root)
+    if (this.#verify?.(this.#signable(signedHead.bytes, root), signedHead.signature) !== true) return false
+    if (signedHead.head > this.head) {
+      this.#newest = signedHead
+      this.#root = root.slice()
+    }
+    return true
+  }
+
+  /** Writes the heading of a section. With `isFirst` it includes the certificate. */
+  write(writer: Writer, isFirst: boolean): EntryProofs {
+    const signedHead = this.#newest as SignedHead
+    if (isFirst) writer.bytes(this.certificate)
+    writer.bytes(signedHead.bytes)
+    writer.raw(this.#root)
+    return new EntryProofs(this, signedHead)
+  }
+
+  /** Signs a batch of own entries. `keep` receives each value with its proof, to be stored. */
+  sign(entries: readonly Entry[], sequence: number, keep: (entry: Entry, value: BorrowedBytes) => void): void {
+    const prelude = new Writer(preludeBytes)
+    prelude.u48((entries.at(-1) as Entry).version)
+    prelude.u48(sequence)
+    prelude.u48(this.#beat())
+    prelude.u8(entries.length - 1)
+    const salt = this.provider.salt()
+    prelude.raw(salt)
+    const head = prelude.take()
+    const leaves = entries.map((entry) => (entry.gone ? replacedLeaf : this.#leafOf(entry, salt)))
+    const tree = new MerkleTree(leaves, this.provider)
+    const signature = (this.#signer as Signer).sign(this.#signable(head, tree.root))
+    const signedHead = new SignedHead(concat([head, signature]))
+    this.#newest = signedHead
+    this.#root = tree.root
+    for (const [index, entry] of entries.entries()) {
+      if (entry.gone) continue
+      const { kind, lifetimeMs, valueEnd } = tailOf(entry)
+      const value = entry.chunk?.bytes.subarray(entry.offset, valueEnd) as Uint8Array
+      keep(entry, withTail(value, 0, value.length, { kind, lifetimeMs, siblings: tree.siblings(index), signedHead }))
+    }
+  }
+
+  #leafOf(entry: Entry, salt: Uint8Array): Uint8Array {
+    const { kind, lifetimeMs, valueEnd } = tailOf(entry)
+    const value = entry.chunk?.bytes.subarray(entry.offset, valueEnd) as Uint8Array
+    const { version, sequence, key } = entry
+    return this.leaf({ kind, lifetimeMs, version, sequence, key, value }, salt)
+  }
+
+  /** Leaf hash of an entry. */
+  leaf(fields: SignedFields, salt: Uint8Array): Uint8Array {
+    scratch.u8(leafMark)
+    scratch.raw(salt)
+    scratch.u8(fields.kind)
+    scratch.varint(fields.version)
+    scratch.varint(fields.sequence)
+    scratch.varint(fields.lifetimeMs)
+    scratch.text(fields.key)
+    return this.provider.hash(scratch.lend(), fields.value)
+  }
+
+  #signable(signedHead: Uint8Array, root: Uint8Array): Uint8Array {
+    return concat([this.#binding, signedHead.subarray(0, preludeBytes), root])
+  }
+}
+
+/** The fields of an entry that its leaf hash covers. */
+export interface SignedFields {
+  /** As on the wire: includes `timedFlag` if the entry has a lifetime. */
+  readonly kind: number
+  readonly version: number
+  readonly sequence: number
+  /** Counted from when it was written; 0: it does not expire. */
+  readonly lifetimeMs: number
+  readonly key: string
+  readonly value: Uint8Array
+}
+
+/**
+ * Writes or reads the proofs of one section, in version order. Each proof omits what it shares with the previous one.
+ */
+export class EntryProofs {
+  readonly #signature: LogSignature | undefined
+  #signedHead: SignedHead
+  #paths: AuditPaths
+
+  /** Without a signature proofs can be skipped, but not read. */
+  constructor(signature: LogSignature | undefined, signedHead: SignedHead) {
+    this.#signature = signature
+    this.#signedHead = signedHead
+    this.#paths = new AuditPaths(signedHead.count)
+  }
+
+  /** Writes a record exactly as its owner signed it, plus the remaining lifetime. */
+  write(writer: Writer, entry: Entry, previous: number, now: number): void {
+    const { bytes } = entry.chunk as { bytes: Uint8Array }
+    const { kind, lifetimeMs, valueEnd, siblingsAt, signedHeadAt, end } = tailOf(entry)
+    const isTimed = (kind & timedFlag) !== 0
+    const plain = kind & ~timedFlag
+    writer.u8(kind)
+    writer.varint(entry.version - previous)
+    if (plain <= Kind.event) writer.text(entry.key)
+    else if (plain > kindMax) writer.text(entry.key.slice(reservedLength))
+    if (plain === Kind.event) writer.varint(entry.sequence)
+    if (isTimed) {
+      const isOver = entry.kind === Kind.tombstone || entry.deadline <= now
+      writer.varint(isOver ? 0 : Math.ceil(entry.deadline - now))
+      writer.varint(lifetimeMs)
+    }
+    if (plain !== Kind.tombstone) writer.bytes(bytes, entry.offset, valueEnd)
+    if (areEqual(bytes.subarray(signedHeadAt, end), this.#signedHead.bytes)) writer.u8(0)
+    else {
+      this.#setSignedHead(bytes.slice(signedHeadAt, end))
+      writer.bytes(this.#signedHead.bytes)
+    }
+    this.#paths.write(writer, this.#index(entry.version), bytes, siblingsAt)
+  }
+
+  /** Verifies the proof of an entry. Returns the value with its proof, to be stored. Throws {@link Malformed}. */
+  read(reader: Reader, fields: SignedFields, source: Uint8Array, start: number, end: number): BorrowedBytes {
+    const isFirst = this.#readSignedHead(reader) || this.#paths.isFresh
+    const signature = this.#signature as LogSignature
+    const signedHead = this.#signedHead
+    const leaf = signature.leaf(fields, signedHead.salt)
+    const isOfTree = this.#paths.read(reader, this.#index(fields.version), leaf, signature.provider)
+    if (!isOfTree || (isFirst && !signature.accept(signedHead, this.#paths.root))) {
+      throw new Malformed('not signed by the owner of the log')
+    }
+    const { kind, lifetimeMs } = fields
+    return withTail(source, start, end, { kind, lifetimeMs, siblings: this.#paths.siblings, signedHead })
+  }
+
+  /** Skips the proof of an entry. */
+  skip(reader: Reader, version: number): void {
+    this.#readSignedHead(reader)
+    this.#paths.skip(reader, this.#index(version))
+  }
+
+  #readSignedHead(reader: Reader): boolean {
+    const bytes = reader.bytes(signedHeadBytesMax)
+    if (bytes.length === 0) return false
+    this.#setSignedHead(bytes.slice())
+    return true
+  }
+
+  #setSignedHead(signedHead: Uint8Array): void {
+    this.#signedHead = new SignedHead(signedHead)
+    this.#paths = new AuditPaths(this.#signedHead.count)
+  }
+
+  #index(version: number): number {
+    const { head, count } = this.#signedHead
+    if (version > head || version <= head - count) throw new Malformed('version outside its batch')
+    return version - (head - count) - 1
+  }
+}
+
+/**
+ * A proof shows who wrote an entry to peers that do not have its log. It begins with this credential, which is the same
+ * for the whole log: the incarnation and its certificate.
+ */
+export function credentialOf({ certificate, incarnation }: LogSignature): Uint8Array {
+  const writer = new Writer()
+  writer.varint(incarnation)
+  writer.bytes(certificate)
+  return writer.take()
+}
+
+/** Size of the credential at the beginning of a proof; 0 if there is none. */
+export function credentialLength(proof: Uint8Array): number {
+  return unlessMalformed(() => {
+    const reader = new Reader(proof)
+    reader.counter()
+    reader.bytes(certificateBytesMax)
+    return reader.at
+  }) ?? 0
+}
+
+/** The rest of a proof: what was signed beside key and value, and the path to the signature. */
+export function proofOf(entry: Entry): Uint8Array {
+  const { bytes } = entry.chunk as { bytes: Uint8Array }
+  const { kind, lifetimeMs, siblingsAt, signedHeadAt, end } = tailOf(entry)
+  const writer = new Writer()
+  writer.u8(kind)
+  writer.varint(entry.version)
+  writer.varint(lifetimeMs)
+  writer.bytes(bytes, signedHeadAt, end)
+  writer.raw(bytes, siblingsAt, signedHeadAt)
+  return writer.take()
+}
+
+/** Checks the proofs that begin with one credential. Those of one batch in a row cost one signature. */
+export class ProofChecker {
+  readonly #signature: LogSignature | undefined
+  #accepted: { readonly signedHead: Uint8Array; readonly root: Uint8Array } | undefined
+
+  constructor(provider: SignatureProvider, owner: Omit<LogOwner, 'incarnation'>, credential: Uint8Array) {
+    this.#signature = unlessMalformed(() => {
+      const reader = new Reader(credential)
+      const incarnation = reader.counter()
+      return LogSignature.forPeer(provider, { ...owner, incarnation }, reader.bytes(certificateBytesMax))
+    })
+  }
+
+  /** Whether the rest of a proof shows that the owner wrote this key and value. Never throws. */
+  holds(proof: Uint8Array, key: string, value: Uint8Array): boolean {
+    const signature = this.#signature
+    if (signature === undefined) return false
+    return unlessMalformed(() => this.#check(signature, new Reader(proof), key, value)) === true
+  }
+
+  #check(signature: LogSignature, reader: Reader, key: string, value: Uint8Array): boolean {
+    const signed = { kind: reader.u8(), version: reader.counter(), lifetimeMs: reader.counter() }
+    const fields = { ...signed, sequence: 0, key, value }
+    const signedHead = new SignedHead(reader.bytes(signedHeadBytesMax).slice())
+    const index = fields.version - (signedHead.head - signedHead.count) - 1
+    if (index < 0 || index >= signedHead.count) return false
+    const paths = new AuditPaths(signedHead.count)
+    paths.read(reader, index, signature.leaf(fields, signedHead.salt), signature.provider)
+    const before = this.#accepted
+    if (before !== undefined && areEqual(before.signedHead, signedHead.bytes)) return areEqual(before.root, paths.root)
+    if (!signature.accept(signedHead, paths.root)) return false
+    this.#accepted = { signedHead: signedHead.bytes, root: paths.root.slice() }
+    return true
+  }
+}
+
+function unlessMalformed<T>(read: () => T): T | undefined {
+  try {
+    return read()
+  } catch (error) {
+    if (error instanceof Malformed) return undefined
+    throw error
+  }
+}
+
+/** Reads the heading of a section. Throws {@link Malformed}. */
+export function readHeading(reader: Reader, isFirst: boolean): SignatureHeading {
+  const certificate = isFirst ? reader.bytes(certificateBytesMax) : undefined
+  const signedHead = new SignedHead(reader.bytes(signedHeadBytesMax).slice())
+  const at = reader.skip(hashBytes)
+  return { certificate, signedHead, root: reader.source.subarray(at, at + hashBytes) }
+}
+
+/** An own value in the stored format, before it is signed. */
+export function withoutProof(value: BorrowedBytes, kind: Kind, lifetimeMs: number): BorrowedBytes {
+  const isTimed = kind !== Kind.tombstone && lifetimeMs !== Infinity
+  const tail = isTimed ? { kind: kind | timedFlag, lifetimeMs: Math.ceil(lifetimeMs) } : { kind, lifetimeMs: 0 }
+  return withTail(value, 0, value.length, { ...tail, siblings: [], signedHead: undefined })
+}
+
+interface Tail {
+  readonly kind: number
+  readonly lifetimeMs: number
+  readonly siblings: readonly Uint8Array[]
+  readonly signedHead: SignedHead | undefined
+}
+
+/**
+ * A value in the stored format: the value, its audit path, the signed head, and the signed fields that {@link Entry}
+ * lacks. The result is valid until the next call.
+ */
+function withTail(source: BorrowedBytes, start: number, end: number, tail: Tail): BorrowedBytes {
+  const { kind, lifetimeMs, siblings, signedHead } = tail
+  scratch.raw(source, start, end)
+  for (const sibling of siblings) scratch.raw(sibling)
+  if (signedHead !== undefined) scratch.raw(signedHead.bytes)
+  scratch.u48(lifetimeMs)
+  scratch.u8(kind)
+  scratch.u8(siblings.length)
+  const length = scratch.length - (end - start) + tailLengthBytes
+  scratch.u8(length >> 8)
+  scratch.u8(length & 0xff)
+  return scratch.lend()
+}
+
+/** Offsets of the parts of a stored value. */
+function tailOf(entry: Entry): {
+  readonly kind: number
+  readonly lifetimeMs: number
+  readonly valueEnd: number
+  readonly siblingsAt: number
+  readonly signedHeadAt: number
+  readonly end: number
+} {
+  const { bytes } = entry.chunk as { bytes: Uint8Array }
+  const valueEnd = entry.offset + entry.length - tailLength(bytes, entry.offset + entry.length)
+  const end = entry.offset + entry.length - tailEndBytes
+  const reader = new Reader(bytes, end)
+  const lifetimeMs = reader.u48()
+  const kind = reader.u8()
+  return { kind, lifetimeMs, valueEnd, siblingsAt: valueEnd, signedHeadAt: valueEnd + reader.u8() * hashBytes, end }
+}
+
+function concat(parts: readonly Uint8Array[]): Uint8Array {
+  const whole = new Uint8Array(parts.reduce((length, part) => length + part.length, 0))
+  let at = 0
+  for (const part of parts) {
+    whole.set(part, at)
+    at += part.length
+  }
+  return whole
+}
+
+const scratch = new Writer()
+const nothing = new Uint8Array(0)
+/** Leaf of an entry that was replaced before it was signed. */
+const replacedLeaf = new Uint8Array(hashBytes)

@@ -1,0 +1,160 @@
+import type { Reader, Writer } from '../wire/bytes.js'
+import { hashBytes } from './signature-provider.js'
+
+/** The part of a `SignatureProvider` that trees use. */
+interface Hasher {
+  hash(head: Uint8Array, rest: Uint8Array): Uint8Array
+}
+
+/** Prefixes of hashed data. They keep leaves and inner nodes apart. */
+export const leafMark = 0
+const nodeMark = 1
+
+/** Number of levels above the leaves. */
+export function depthOf(count: number): number {
+  return 32 - Math.clz32(count - 1)
+}
+
+/** How many levels below `depth` have a sibling for this leaf. The last node of a level can be without one. */
+export function siblingsBelow(depth: number, index: number, count: number): number {
+  let siblings = 0
+  for (let level = 0; level < depth; level++) siblings += Number(hasSibling(level, index, count))
+  return siblings
+}
+
+function hasSibling(level: number, index: number, count: number): boolean {
+  return ((index >> level) ^ 1) << level < count
+}
+
+/** A Merkle tree (CRYPTO 1987). A node without a sibling moves up unchanged. */
+export class MerkleTree {
+  /** From the leaves to the root. */
+  readonly #levels: (readonly Uint8Array[])[] = []
+
+  constructor(leaves: readonly Uint8Array[], hasher: Hasher) {
+    let level = leaves
+    this.#levels.push(level)
+    while (level.length > 1) {
+      const above: Uint8Array[] = []
+      for (let i = 0; i < level.length; i += 2) {
+        const [left, right] = [level[i] as Uint8Array, level[i + 1]]
+        above.push(right === undefined ? left : join(left, right, hasher))
+      }
+      this.#levels.push((level = above))
+    }
+  }
+
+  get root(): Uint8Array {
+    return this.#levels.at(-1)?.[0] as Uint8Array
+  }
+
+  /** Audit path of a leaf: the siblings on the way to the root, lowest first. */
+  siblings(index: number): Uint8Array[] {
+    const siblings: Uint8Array[] = []
+    for (let level = 0; level < this.#levels.length - 1; level++) {
+      const sibling = this.#levels[level]?.[(index >> level) ^ 1]
+      if (sibling !== undefined) siblings.push(sibling)
+    }
+    return siblings
+  }
+}
+
+/**
+ * Encodes and verifies the audit paths of several leaves of one tree, in ascending order. Each path omits the hashes
+ * that follow from the previous one, so most leaves need one hash or none.
+ */
+export class AuditPaths {
+  readonly count: number
+  /** The previous leaf; -1: none. */
+  #last = -1
+  /** Nodes on the path of the previous leaf, and their siblings, by level. */
+  readonly #nodes: Uint8Array[] = []
+  readonly #siblings: (Uint8Array | undefined)[] = []
+
+  constructor(count: number) {
+    this.count = count
+  }
+
+  /** Whether no leaf has been handled yet. */
+  get isFresh(): boolean {
+    return this.#last < 0
+  }
+
+  /** Number of hashes sent for a leaf. */
+  hashesSent(index: number): number {
+    return siblingsBelow(this.isFresh ? depthOf(this.count) : this.#meeting(index) - 1, index, this.count)
+  }
+
+  /**
+   * Writes the hashes of a leaf's audit path that the reader does not know yet. `source` holds the whole path from
+   * `start` on.
+   */
+  write(writer: Writer, index: number, source: Uint8Array, start: number): void {
+    writer.raw(source, start, start + this.hashesSent(index) * hashBytes)
+    this.#last = index
+  }
+
+  /** Skips the hashes sent for a leaf. */
+  skip(reader: Reader, index: number): void {
+    reader.skip(this.hashesSent(index) * hashBytes)
+    this.#last = index
+  }
+
+  /**
+   * Reads a leaf's hashes and computes the path to the root. The caller must verify `root` after the first leaf. For
+   * later leaves, false means that the leaf is not in the same tree.
+   */
+  read(reader: Reader, index: number, leaf: Uint8Array, hasher: Hasher): boolean {
+    const isFirst = this.isFresh
+    const meeting = isFirst ? depthOf(this.count) : this.#meeting(index)
+    const neighbour = isFirst ? undefined : this.#nodes[meeting - 1]
+    let node = leaf
+    for (let level = 0; level < meeting; level++) {
+      this.#nodes[level] = node
+      let sibling: Uint8Array | undefined
+      if (neighbour !== undefined && level === meeting - 1) sibling = neighbour
+      else if (hasSibling(level, index, this.count)) {
+        const at = reader.skip(hashBytes)
+        sibling = reader.source.slice(at, at + hashBytes)
+      }
+      this.#siblings[level] = sibling
+      if (sibling !== undefined) node = (index >> level) & 1 ? join(sibling, node, hasher) : join(node, sibling, hasher)
+    }
+    this.#last = index
+    if (!isFirst) return areEqual(node, this.#nodes[meeting] as Uint8Array)
+    this.#nodes[meeting] = node
+    return true
+  }
+
+  /** The computed root. */
+  get root(): Uint8Array {
+    return this.#nodes[depthOf(this.count)] as Uint8Array
+  }
+
+  /** Audit path of the last leaf, lowest hash first. */
+  get siblings(): Uint8Array[] {
+    const depth = depthOf(this.count)
+    return this.#siblings.slice(0, depth).filter((sibling) => sibling !== undefined)
+  }
+
+  /** Level at which the path of a leaf joins the path of the previous one. */
+  #meeting(index: number): number {
+    return depthOf((this.#last ^ index) + 1)
+  }
+}
+
+const pair = new Uint8Array(1 + 2 * hashBytes)
+const nothing = new Uint8Array(0)
+
+function join(left: Uint8Array, right: Uint8Array, hasher: Hasher): Uint8Array {
+  pair[0] = nodeMark
+  pair.set(left, 1)
+  pair.set(right, 1 + hashBytes)
+  return hasher.hash(pair, nothing)
+}
+
+export function areEqual(a: Uint8Array, b: Uint8Array): boolean {
+  if (a.length !== b.length) return false
+  for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false
+  return true
+}

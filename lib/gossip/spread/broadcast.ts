@@ -1,0 +1,383 @@
+import type { Reader } from '../wire/bytes.js'
+import { Writer } from '../wire/bytes.js'
+import type { GossipConfig } from '../config.js'
+import { Detours } from './detours.js'
+import type { FlowControl } from './flow.js'
+import type { Member } from '../membership/member.js'
+import type { Mesh } from '../membership/mesh.js'
+import { Message } from '../wire/message.js'
+import type { Post } from './outbox.js'
+import type { Arc } from '../membership/ring.js'
+import type { Sections } from '../wire/sections.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/** Time that a broadcast waits for a congested connection before it skips the peer. */
+const congestedMs = 100
+/** Newcomers within this time are announced in the same datagrams. */
+const newcomerDelayMs = 20
+/**
+ * Backlog of a connection above which relayed broadcasts skip it, as a multiple of `queuedBytesHigh`. Anti-entropy
+ * sends only what is still in force.
+ */
+const relayBacklogMax = 4
+/** Ring number and end of the arc, between the header and the sections. */
+const arcBytes = 5
+/** In place of the ring number: the receiver does not relay the message. */
+const directMark = 2
+/** Up to this many live peers, a death is sent to each directly. More datagrams at once would stall the sender. */
+const deathPeersMax = 2_000
+/** Time after which the second ring repeats what was sent directly. */
+export const repeatAfterMs = 10
+
+/**
+ * Sends new entries to all live peers at once, by **arc broadcast**.
+ *
+ * The live peers form a ring, ordered by the hash of their names. The origin splits the ring into `arcs` arcs, and
+ * sends the entries to the first peer of each. That peer splits the rest of its arc in the same way. So each peer
+ * receives the message once, after log(n) hops.
+ *
+ * Small messages travel as datagrams on two rings with different hashes: one covers for losses on the other. Large
+ * batches use connections, which lose nothing, and need only one ring. Anti-entropy repairs what both rings miss.
+ *
+ * In a small cluster the origin sends the same datagram to every peer, which saves the time of the relays. The second
+ * ring repeats it a little later, also for peers that the origin does not know yet.
+ *
+ * Relays may have crashed. So a death goes to every peer directly, also in a large cluster. A small message that took a
+ * connection is sent to the rest of the arc if its relay turns out to be dead.
+ *
+ * All entries written between two ticks travel together.
+ */
+export class Broadcast {
+  readonly #config: GossipConfig
+  readonly #mesh: Mesh
+  readonly #post: Post
+  readonly #sections: Sections
+  readonly #flow: FlowControl
+  readonly #writer = new Writer()
+  /** Own entries up to this version have been sent. */
+  #sentVersion = 0
+  /** Members that contacted this peer first, and that the others may not know yet. Bounded by the number of members. */
+  readonly #newcomers = new Set<Member>()
+  #newcomersDue = 0
+  #pendingBytes = 0
+  /** Nothing is sent before this time, because connections are congested. A drained connection resets it. */
+  #blockedUntil = -Infinity
+  /** The arcs that the broadcast waits for, while others could take more. */
+  #delaying: { readonly arcs: readonly Arc[]; readonly since: number } | undefined
+  /** How long each peer has delayed the others in total, since all entries were last sent. */
+  readonly #delays = new Map<Member, number>()
+  /** When to send the next entries, or Infinity. */
+  #dueAt = Infinity
+  #headBytes = 0
+  /** When to repeat the entries after `#repeatFrom`, the latest that were sent directly; Infinity: never. */
+  #repeatDue = Infinity
+  #repeatFrom = 0
+  /** Own entries up to this version include a death. */
+  #deathVersion = 0
+  readonly #detours = new Detours()
+
+  constructor(config: GossipConfig, mesh: Mesh, post: Post, sections: Sections, flow: FlowControl) {
+    this.#config = config
+    this.#mesh = mesh
+    this.#post = post
+    this.#sections = sections
+    this.#flow = flow
+  }
+
+  /** Nothing is pending at the start of an incarnation: peers that join ask for the whole log. */
+  start(): void {
+    this.#sentVersion = 0
+    this.#deathVersion = 0
+    this.#flow.restart()
+    this.#dueAt = -Infinity
+    this.#pendingBytes = 0
+    this.#blockedUntil = -Infinity
+    this.#repeatDue = Infinity
+    this.#newcomers.clear()
+  }
+
+  /** Own entries up to this version have been sent. */
+  get sentVersion(): number {
+    return this.#sentVersion
+  }
+
+  /** Size of the own entries that wait to be sent. */
+  get pendingBytes(): number {
+    return this.#pendingBytes
+  }
+
+  /**
+   * Schedules `bytes` of new own entries. With `mayWait` they leave together with later ones, or after
+   * `gossipIntervalMs`.
+   */
+  queue(bytes: number, mayWait: boolean, now: number): void {
+    this.#flow.made(bytes, now)
+    if (this.#mesh.liveCount > 0) this.#pendingBytes += bytes
+    this.#dueAt = mayWait ? Math.min(this.#dueAt, now + this.#config.gossipIntervalMs) : -Infinity
+  }
+
+  /** Schedules the announcement of a member that contacted this peer first. */
+  introduce(member: Member, now: number): void {
+    if (this.#newcomers.size === 0) this.#newcomersDue = now + newcomerDelayMs
+    this.#newcomers.add(member)
+  }
+
+  /** The latest own entry is a death. Others may have died at the same time, so it must not depend on relays. */
+  avoidRelays(): void {
+    this.#deathVersion = this.#mesh.self.maxVersion
+  }
+
+  /** A member has died or left. Sends what it had to relay lately to the rest of its arc. */
+  reroute(relay: Member): void {
+    for (const { body, ring, until } of this.#detours.through(relay)) this.#relay(body, ring, relay, until)
+  }
+
+  /** Called when a connection has drained. */
+  unblock(): void {
+    this.#blockedUntil = -Infinity
+  }
+
+  nextWake(now: number): number {
+    const others = Math.min(this.#repeatDue, this.#newcomers.size > 0 ? this.#newcomersDue : Infinity)
+    if (this.#sentVersion === this.#mesh.self.maxVersion) return others
+    return Math.min(others, Math.max(this.#dueAt, this.#blockedUntil, this.#flow.readyAt(now)))
+  }
+
+  flush(now: number): void {
+    const { self } = this.#mesh
+    this.#detours.expire(now)
+    if (this.#newcomers.size > 0 && now >= this.#newcomersDue) this.#sendNewcomers(now)
+    if (now >= this.#repeatDue) this.#repeat(now)
+    if (this.#sentVersion === self.maxVersion) return
+    if (this.#mesh.liveCount === 0) {
+      this.#sentVersion = self.maxVersion
+      this.#pendingBytes = 0
+    } else if (now < Math.max(this.#dueAt, this.#blockedUntil)) return
+    else if (!this.#sendDatagram(now)) this.#sendStream(now)
+    if (this.#sentVersion < self.maxVersion) return
+    this.#dueAt = Infinity
+    this.#delaying = undefined
+    if (this.#delays.size > 0) this.#delays.clear()
+  }
+
+  /**
+   * Sends the own leave message over every route at once, because this peer cannot repair a loss later. `neighbours`
+   * get it over their open connections: otherwise they would take the closed connection for a crash.
+   */
+  leave(neighbours: Iterable<Member>, now: number): void {
+    this.#repeat(now)
+    const { self } = this.#mesh
+    const writer = this.#begin()
+    const from = self.maxVersion - 1
+    this.#sections.write(writer, self, from, this.#post.datagramBytesMax, true, now)
+    this.#sentVersion = self.maxVersion
+    const message = this.#finish(writer)
+    const arcs = this.#arcs(0, self.identity.places[0])
+    const heads = new Set(arcs.map(({ head }) => head))
+    // An arc that ends at its own head: the neighbour relays to no other peer.
+    const others = [...neighbours].filter((head) => head.isLive && !heads.has(head))
+    const toOthers = others.map((head) => ({ head, until: head.identity.places[0] }))
+    this.#sendToArcs(message, 0, [...arcs, ...toOthers], 'stream')
+    this.#sendAround(message, 1, undefined)
+  }
+
+  #sendDatagram(now: number): boolean {
+    const { self } = this.#mesh
+    if (!this.#config.udp || this.#flow.allowance(now) <= 0) return false
+    const writer = this.#begin()
+    const to = this.#sections.write(writer, self, this.#sentVersion, this.#post.datagramBytesMax, false, now)
+    if (to !== self.maxVersion) return false
+    const message = this.#finish(writer)
+    this.#flow.leaving(to, now)
+    this.#flow.spend(message.length, now)
+    const isSmall = this.#mesh.liveCount <= thresholds.directPeersMax
+    if (!isSmall) crossings.directPeersMax++
+    if (isSmall && this.#mesh.allUnderstand('direct')) {
+      if (this.#repeatDue === Infinity) this.#repeatDue = now + repeatAfterMs
+      // Only the latest entries need it: later ones reveal the loss of earlier ones.
+      this.#repeatFrom = this.#sentVersion
+      this.#sendDirectly(message)
+    } else {
+      const hasDeath = this.#deathVersion > this.#sentVersion && this.#mesh.liveCount <= deathPeersMax
+      if (hasDeath) this.#sendToEach(message)
+      else this.#sendAround(message, 0, undefined)
+      this.#sendAround(message, 1, undefined)
+    }
+    this.#sentVersion = to
+    this.#pendingBytes = 0
+    return true
+  }
+
+  /** Sends the same datagram to all live peers. */
+  #sendDirectly(message: Uint8Array): void {
+    const { rings: [ring], self } = this.#mesh
+    message[this.#headBytes] = directMark
+    const names: string[] = []
+    for (let i = 0; i < ring.size; i++) {
+      const member = ring.at(i) as Member
+      if (member === self) continue
+      if (this.#post.datagramsReach(member)) names.push(member.name)
+      else this.#post.stream('news', member.name, [message])
+    }
+    this.#post.datagrams('news', names, [message])
+  }
+
+  /** Sends each live peer an arc that ends at that peer. Every release understands it, and relays it to no other. */
+  #sendToEach(message: Uint8Array): void {
+    const { rings: [ring], self } = this.#mesh
+    const arcs = ring.following(self, Infinity).map((head) => ({ head, until: head.identity.places[0] }))
+    this.#sendToArcs(message, 0, arcs, undefined)
+  }
+
+  /** Sends the latest entries that left directly once more, on the second ring. */
+  #repeat(now: number): void {
+    if (this.#repeatDue === Infinity) return
+    this.#repeatDue = Infinity
+    const { self } = this.#mesh
+    const writer = this.#begin()
+    const from = this.#repeatFrom
+    const to = this.#sections.write(writer, self, from, this.#post.datagramBytesMax, false, now)
+    if (to > from) this.#sendAround(this.#finish(writer), 1, undefined)
+  }
+
+  #sendStream(now: number): void {
+    const { self } = this.#mesh
+    this.#countDelays(now)
+    // Any burst fills the connections for a moment. On another route, later batches would overtake earlier ones.
+    const isWorthWaitingFor = (member: Member): boolean => {
+      const waitedMs = Math.max(now - member.contact.fullSince, this.#delays.get(member) ?? 0)
+      return waitedMs < congestedMs ? member.state === 'alive' : isReachable(member)
+    }
+    while (this.#sentVersion < self.maxVersion) {
+      if (this.#flow.allowance(now) <= 0) return
+      const arcs = this.#arcs(0, self.identity.places[0], isWorthWaitingFor)
+      const full = arcs.filter((arc) => arc.head.contact.queuedBytes >= thresholds.queuedBytesHigh)
+      if (full.length > 0) {
+        for (const { head } of full) {
+          if (head.contact.fullSince === Infinity) head.editContact().fullSince = now
+        }
+        const waited = Math.max(...full.map(({ head }) => head.contact.fullSince)) + congestedMs
+        this.#blockedUntil = full.length === arcs.length ? now + congestedMs : waited
+        if (this.#blockedUntil > now) {
+          if (full.length < arcs.length) this.#delaying = { arcs: full, since: now }
+          return
+        }
+      }
+      const writer = this.#begin()
+      const start = writer.length
+      const end = this.#flow.messageBytes(thresholds.broadcastBatchBytes)
+      this.#sentVersion = this.#sections.write(writer, self, this.#sentVersion, end, true, now)
+      if (this.#sentVersion < self.maxVersion) crossings.broadcastBatchBytes++
+      const bytes = writer.length - start
+      this.#flow.leaving(this.#sentVersion, now)
+      this.#flow.spend(bytes, now)
+      this.#pendingBytes = this.#sentVersion === self.maxVersion ? 0 : Math.max(0, this.#pendingBytes - bytes)
+      // Skip a peer whose connection stays congested, so that it does not delay the others. Anti-entropy updates it
+      // later.
+      const open = arcs.filter((arc) => arc.head.contact.queuedBytes < thresholds.queuedBytesHigh)
+      const message = this.#finish(writer)
+      this.#sendToArcs(message, 0, open, 'stream')
+      this.#detours.keep({ body: message.subarray(start), ring: 0, arcs: open })
+    }
+  }
+
+  #countDelays(now: number): void {
+    if (this.#delaying === undefined) return
+    const { arcs, since } = this.#delaying
+    for (const { head } of arcs) this.#delays.set(head, (this.#delays.get(head) ?? 0) + now - since)
+    this.#delaying = undefined
+  }
+
+  /** Broadcasts the beginning of each newcomer's log, which holds its metadata. */
+  #sendNewcomers(now: number): void {
+    const waiting = [...this.#newcomers].filter((member) => member.isLive && member.maxVersion > 0)
+    this.#newcomers.clear()
+    while (waiting.length > 0) {
+      const writer = this.#begin()
+      let some = false
+      while (waiting.length > 0) {
+        const member = waiting[waiting.length - 1] as Member
+        if (this.#sections.write(writer, member, 0, this.#post.datagramBytesMax, !some, now) === 0) break
+        waiting.pop()
+        some = true
+      }
+      const message = this.#finish(writer)
+      this.#sendAround(message, 0, undefined)
+      this.#sendAround(message, 1, undefined)
+    }
+  }
+
+  /** Starts a message: its header, and room for the arc. */
+  #begin(): Writer {
+    const writer = this.#post.begin(Message.news, this.#writer)
+    this.#headBytes = writer.length
+    for (let i = 0; i < arcBytes; i++) writer.u8(0)
+    return writer
+  }
+
+  #finish(writer: Writer): Uint8Array {
+    this.#sections.end(writer)
+    return writer.take()
+  }
+
+  #arcs(ring: 0 | 1, until: number, canRelay = isReachable): Arc[] {
+    return this.#mesh.rings[ring].arcs(this.#mesh.self, until, this.#config.arcs, canRelay)
+  }
+
+  #sendAround(message: Uint8Array, ring: 0 | 1, via: 'stream' | undefined): void {
+    this.#sendToArcs(message, ring, this.#arcs(ring, this.#mesh.self.identity.places[ring]), via)
+  }
+
+  #sendToArcs(message: Uint8Array, ring: 0 | 1, arcs: readonly Arc[], via: 'stream' | undefined): void {
+    const body = message.subarray(this.#headBytes + arcBytes)
+    for (const { head, until } of arcs) {
+      const start = message.slice(0, this.#headBytes + arcBytes)
+      start[this.#headBytes] = ring
+      new DataView(start.buffer).setUint32(this.#headBytes + 1, until)
+      if (via === 'stream') this.#post.stream('news', head.name, [start, body])
+      else this.#post.send('news', head, [start, body])
+    }
+  }
+
+  /**
+   * Reads a broadcast with `readBody`, then relays it along the arc that it names. Old messages are not relayed again.
+   */
+  receive(reader: Reader, isFresh: boolean, readBody: () => void): void {
+    const ring = reader.u8()
+    const until = reader.u32()
+    const start = reader.at
+    readBody()
+    if (!isFresh || ring === directMark) return
+    this.#relay(reader.source.subarray(start, reader.end), ring === 1 ? 1 : 0, this.#mesh.self, until)
+  }
+
+  /** Sends a broadcast to the members after `first`, up to the position `until`. */
+  #relay(body: Uint8Array, ring: 0 | 1, first: Member, until: number): void {
+    // It is the last of its arc. Splitting from there to there would mean the whole ring.
+    if (until === first.identity.places[ring]) return
+    const isBatch = body.length > this.#post.datagramBytesMax
+    const arcs = this.#mesh.rings[ring].arcs(first, until, this.#config.arcs, isBatch ? takesBatches : isReachable)
+    if (arcs.length === 0) return
+    if (isBatch || !this.#config.udp) this.#detours.keep({ body, ring, arcs })
+    const writer = this.#post.begin(Message.news, this.#writer)
+    writer.u8(ring)
+    const base = writer.take()
+    for (const { head, until: end } of arcs) {
+      if (head.contact.queuedBytes > relayBacklogMax * thresholds.queuedBytesHigh) continue
+      const start = new Uint8Array(base.length + 4)
+      start.set(base)
+      new DataView(start.buffer).setUint32(base.length, end)
+      this.#post.send('news', head, [start, body])
+    }
+  }
+}
+
+/** Whether a member can relay at once: suspects and peers with a congested connection cannot. */
+function isReachable(member: Member): boolean {
+  return member.state === 'alive' && member.contact.queuedBytes < thresholds.queuedBytesHigh
+}
+
+/** The same for relayed batches, which keep their route for as long as they can. */
+function takesBatches(member: Member): boolean {
+  return member.state === 'alive' && member.contact.queuedBytes <= relayBacklogMax * thresholds.queuedBytesHigh
+}

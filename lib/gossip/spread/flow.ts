@@ -1,0 +1,222 @@
+import { dropOldest } from '../../common/pure/bounded.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/**
+ * Flow control after van Renesse, Dumitriu, Gough and Thomas, "Efficient reconciliation and flow control for
+ * anti-entropy protocols" (LADIS 2008), section 4. All rates are bytes per second of own updates.
+ *
+ * Each peer has a rate limit `tau`. As in TCP, it grows in steps while other peers keep up, and shrinks by a factor
+ * when they fall behind. At each exchange the partners share their limits by demand. So a busy peer can use what idle
+ * peers do not need, and the total stays the same.
+ *
+ * The paper detects overload by messages that are full. Messages have no such bound here, so the age of the oldest
+ * update that a partner lacks is used instead.
+ */
+const rateMin = 4 << 10
+const rateMax = 512 << 20
+const rateFirst = 128 << 20
+/** A partner is behind if it lacks an update of this age. */
+const behindMs = 1_000
+/** How long a partner's report counts, and how many of the latest reports are kept. */
+const reportMs = 3_000
+const reportsMax = 8
+/** Time between two adjustments, and how often in a row most partners must be behind before the rate falls. */
+const lookEveryMs = 500
+const overflowsToSlow = 2
+const slowFactor = 0.75
+/** First step of growth. Each further step is twice as large while no partner is behind. */
+const growStep = 8 << 10
+/** After a decrease, the rate is not shared for this long. */
+const holdMs = 5_000
+/** Largest burst: this time at the current rate, but at least `burstBytesMin`. */
+const burstMs = 100
+const burstBytesMin = 16 << 10
+/** Each partner keeps at least this fraction (1 / `shareMin`) of the shared total. */
+const shareMin = 16
+/** Time constant of the moving averages. */
+const averageMs = 2_000
+/** Resolution of the marks that record when updates were sent. */
+const markEveryMs = 50
+
+/** Limits the rate at which a peer sends its own updates. */
+export class FlowControl {
+  #rate = rateFirst
+  readonly #demand = new Average()
+  readonly #sent = new Average()
+  /** When the average of the bytes sent falls below one byte a second. */
+  #idleFrom = -Infinity
+  #tokens = burstBytesMin
+  #tokensAt = 0
+  #slowedAt = -Infinity
+  #nextLook = -Infinity
+  #overflows = 0
+  #step = growStep
+  /** How far behind the latest partners were. At most `reportsMax`. */
+  readonly #reports = new Map<string, { readonly behindMs: number; readonly at: number }>()
+  /** First version after each point in time, oldest first. At most `updateMarksMax`. */
+  readonly #marks: { readonly version: number; readonly at: number }[] = []
+
+  /** The rate limit, tau in the paper. */
+  get rate(): number {
+    return this.#rate
+  }
+
+  /** Average size of the updates made lately, rho in the paper. */
+  demand(now: number): number {
+    return this.#demand.at(now)
+  }
+
+  /** Records an own update of `bytes`. */
+  made(bytes: number, now: number): void {
+    this.#demand.add(bytes, now)
+  }
+
+  /**
+   * The updates up to this version leave now. Their age counts from here: if it included their wait for the rate
+   * limit, a low rate would lower itself for ever.
+   */
+  leaving(version: number, now: number): void {
+    const last = this.#marks[this.#marks.length - 1]
+    if (last !== undefined && now < last.at + markEveryMs) return
+    this.#marks.push({ version, at: now })
+    if (this.#marks.length <= thresholds.updateMarksMax) return
+    crossings.updateMarksMax++
+    this.#marks.shift()
+  }
+
+  /** Called when own versions start from 1 again. */
+  restart(): void {
+    this.#marks.length = 0
+    this.#reports.clear()
+  }
+
+  /** Whether nothing was sent lately. Reports then say nothing about the rate. */
+  isIdle(now: number): boolean {
+    return now > this.#idleFrom
+  }
+
+  /** Bytes that can be sent now. */
+  allowance(now: number): number {
+    this.#tokens = Math.min(this.#burst, this.#tokens + ((now - this.#tokensAt) * this.#rate) / 1_000)
+    this.#tokensAt = now
+    return this.#tokens
+  }
+
+  /** Records sent bytes. One message can overdraw the allowance, but by at most a burst, so that no pause is long. */
+  spend(bytes: number, now: number): void {
+    this.#sent.add(bytes, now)
+    this.#idleFrom = now + averageMs * Math.log(this.#sent.at(now))
+    this.#tokens = Math.max(-this.#burst, this.#tokens - bytes)
+  }
+
+  get #burst(): number {
+    return Math.max(burstBytesMin, (this.#rate * burstMs) / 1_000)
+  }
+
+  /** Largest message within the rate limit and `max`. */
+  messageBytes(max: number): number {
+    return Math.min(max, this.#burst)
+  }
+
+  /** How much can wait before `set` returns false: what one second can send, at most `max`. */
+  patience(max: number): number {
+    return Math.min(max, Math.max(burstBytesMin, this.#rate))
+  }
+
+  /** When the allowance becomes positive again. */
+  readyAt(now: number): number {
+    if (this.#tokens > 0) return now
+    return this.#tokensAt + Math.max(1, Math.ceil((-this.#tokens * 1_000) / this.#rate))
+  }
+
+  /**
+   * Records that a partner knows the own log up to `version`. If most partners stay behind, the rate falls below what
+   * was sent lately. One slow partner changes nothing.
+   */
+  reported(partner: string, version: number, now: number): void {
+    if (this.isIdle(now)) return
+    const sent = this.#sent.at(now)
+    this.#reports.delete(partner)
+    this.#reports.set(partner, { behindMs: Math.max(0, now - this.#sentAfter(version)), at: now })
+    dropOldest(this.#reports, reportsMax)
+    if (now < this.#nextLook) return
+    this.#nextLook = now + lookEveryMs
+    if (!this.#areBehind(now)) {
+      this.#overflows = 0
+      this.#rate = Math.min(rateMax, this.#rate + this.#step)
+      this.#step = Math.min(rateMax, this.#step * 2)
+    } else if (sent >= rateMin && ++this.#overflows >= overflowsToSlow) {
+      this.#overflows = 0
+      this.#rate = Math.max(rateMin, Math.min(this.#rate, sent) * slowFactor)
+      this.#step = growStep
+      this.#slowedAt = now
+    }
+  }
+
+  /** Age in ms of the oldest update that any partner lacked lately. */
+  lagMs(now: number): number {
+    let lagMs = 0
+    for (const report of this.#reports.values()) {
+      if (report.at >= now - reportMs) lagMs = Math.max(lagMs, report.behindMs)
+    }
+    return lagMs
+  }
+
+  /** When the first update after `version` was sent, or Infinity. */
+  #sentAfter(version: number): number {
+    for (const mark of this.#marks) if (mark.version > version) return mark.at
+    return Infinity
+  }
+
+  #areBehind(now: number): boolean {
+    let behind = 0
+    let heard = 0
+    for (const report of this.#reports.values()) {
+      if (report.at < now - reportMs) continue
+      heard++
+      if (report.behindMs > behindMs) behind++
+    }
+    return behind * 2 > heard
+  }
+
+  /**
+   * Shares the rate limits with a partner by demand. Both compute the same split from the same four numbers. A limit
+   * that was never tested is not shared: its owner takes over the partner's.
+   */
+  share(partnerDemand: number, partnerRate: number, now: number): void {
+    // A partner that has not noticed the overload yet must not restore the rate.
+    if (now - this.#slowedAt < holdMs || partnerRate >= rateFirst) return
+    if (this.#rate >= rateFirst) {
+      this.#rate = Math.max(rateMin, partnerRate)
+      return
+    }
+    const mine = this.demand(now)
+    const total = this.#rate + partnerRate
+    const slack = total - mine - partnerDemand
+    let share: number
+    if (slack >= 0) share = mine + slack / 2
+    else if (mine <= total / 2) share = mine
+    else if (partnerDemand <= total / 2) share = total - partnerDemand
+    else share = total / 2
+    // Keep a minimum to grow from, regardless of the partner's demand.
+    this.#rate = Math.min(rateMax, Math.max(rateMin, total / shareMin, share))
+  }
+}
+
+/** Moving average of bytes per second. */
+class Average {
+  #value = 0
+  #at = 0
+
+  at(now: number): number {
+    if (now !== this.#at) {
+      this.#value *= Math.exp((this.#at - now) / averageMs)
+      this.#at = now
+    }
+    return this.#value
+  }
+
+  add(bytes: number, now: number): void {
+    this.#value = this.at(now) + (bytes * 1_000) / averageMs
+  }
+}

@@ -1,0 +1,116 @@
+import { copyBytes, Reader, Writer } from '../wire/bytes.js'
+import type { GossipConfig } from '../config.js'
+import { sumBytes, sumStart } from '../../common/pure/hash.js'
+import type { Member } from '../membership/member.js'
+import type { Mesh } from '../membership/mesh.js'
+import type { Send } from '../effects.js'
+import { clusterTag, writeHeader } from '../wire/message.js'
+import type { MessageKind } from '../wire/message.js'
+import type { EffectQueue, TrafficClass } from '../effect-queue.js'
+
+/** Datagrams end with a checksum. That of UDP misses one damaged datagram in 65,000, and some links have none. */
+const checksumBytes = 4
+/** After this many unanswered datagrams in a row, messages use the connection. */
+const unansweredMax = 3
+
+/**
+ * Encodes messages and chooses their route. Small messages are sent as datagrams. Large ones use the connection, and so
+ * do small ones while datagrams to the peer go unanswered.
+ */
+export class Post {
+  readonly tag: readonly [number, number]
+  /** Largest message that fits a datagram with its checksum. */
+  readonly datagramBytesMax: number
+  /** How often datagrams to any member began to go unanswered. */
+  closures = 0
+  readonly #scratch = new Writer(2_048)
+  readonly #config: GossipConfig
+  readonly #mesh: Mesh
+  readonly #effects: EffectQueue
+
+  constructor(config: GossipConfig, mesh: Mesh, effects: EffectQueue) {
+    this.#config = config
+    this.#mesh = mesh
+    this.#effects = effects
+    this.tag = clusterTag(config.cluster)
+    this.datagramBytesMax = config.maxDatagramBytes - checksumBytes
+  }
+
+  /** Begins a message with its header. The default writer is shared: take its bytes before the next call. */
+  begin(kind: MessageKind, writer = this.#scratch): Writer {
+    const { self } = this.#mesh
+    writer.truncate(0)
+    writeHeader(writer, kind, this.tag, { name: self.name, incarnation: self.identity.incarnation, beat: self.beat })
+    return writer
+  }
+
+  /** Whether datagrams to this peer are answered, or have not been tried. */
+  datagramsReach(member: Member | undefined): boolean {
+    return this.#config.udp && (member === undefined || member.contact.unanswered < unansweredMax)
+  }
+
+  /** Sends a message by datagram or connection, depending on its size and on whether datagrams are answered. */
+  send(kind: TrafficClass, member: Member, parts: readonly Uint8Array[]): void {
+    let bytes = 0
+    for (const part of parts) bytes += part.length
+    if (bytes <= this.datagramBytesMax && this.datagramsReach(member)) this.datagram(kind, member.name, parts)
+    else this.stream(kind, member.name, parts)
+  }
+
+  datagram(kind: TrafficClass, to: string, parts: readonly Uint8Array[]): void {
+    this.#effects.send(kind, to, 'datagram', [checked(parts)])
+  }
+
+  /** Sends the same datagram to several peers. */
+  datagrams(kind: TrafficClass, to: readonly string[], parts: readonly Uint8Array[]): void {
+    if (to.length === 0) return
+    const whole = [checked(parts)]
+    for (const name of to) this.#effects.send(kind, name, 'datagram', whole)
+  }
+
+  stream(kind: TrafficClass, to: string, parts: readonly Uint8Array[]): void {
+    const member = this.#mesh.named(to)
+    // The receiver would close the connection. It requests what it lacks, and gets that without the oversized entries.
+    const frameBytesMax = kind === 'news' ? member?.capabilities?.limits?.maxFrameBytes : undefined
+    if (frameBytesMax !== undefined && parts.reduce((sum, { length }) => sum + length, 0) > frameBytesMax) return
+    const bytes = this.#effects.send(kind, to, 'stream', parts)
+    if (member !== undefined) member.editContact().queuedBytes += bytes
+  }
+
+  /** Records a datagram that asks for an answer. */
+  asked(member: Member): void {
+    if (++member.editContact().unanswered === unansweredMax) this.closures++
+  }
+
+  /** Records an answer. */
+  answered(member: Member, now: number): void {
+    const contact = member.editContact()
+    contact.unanswered = 0
+    contact.answeredAt = now
+  }
+}
+
+/** Opens a received message. Returns undefined if the checksum of a datagram is wrong. */
+export function open(message: Uint8Array, via: Send['via']): Reader | undefined {
+  // Sockets deliver Buffers, whose `subarray` is slow and whose `slice` does not copy.
+  const bytes = new Uint8Array(message.buffer, message.byteOffset, message.length)
+  if (via === 'stream') return new Reader(bytes)
+  const end = bytes.length - checksumBytes
+  if (end < 0 || new Reader(bytes, end).u32() !== sumBytes(sumStart, bytes, 0, end)) return undefined
+  return new Reader(bytes, 0, end)
+}
+
+/** Joins the parts of a datagram and appends the checksum. */
+function checked(parts: readonly Uint8Array[]): Uint8Array {
+  let end = 0
+  for (const part of parts) end += part.length
+  const whole = new Uint8Array(end + checksumBytes)
+  let at = 0
+  for (const part of parts) {
+    copyBytes(part, 0, part.length, whole, at)
+    at += part.length
+  }
+  const sum = sumBytes(sumStart, whole, 0, end)
+  for (let i = 0; i < checksumBytes; i++) whole[end + i] = sum >>> (24 - 8 * i)
+  return whole
+}

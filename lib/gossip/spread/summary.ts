@@ -1,0 +1,65 @@
+import { mix32 } from '../../common/pure/hash.js'
+import type { Member } from '../membership/member.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/**
+ * One number for the state of all members: the sum of a hash of each member's id, version and liveness. Peers with
+ * equal summaries know the same, and need no exchange.
+ *
+ * Only changed members are hashed again. Recent values are kept: a partner with one of these is merely behind, while an
+ * unknown value means that this peer lacks something.
+ */
+export class Summary {
+  /** The latest result of `value`. */
+  #value = 0
+  /** Whether `#stale` has members. */
+  #isStale = false
+  readonly #stale = new Set<Member>()
+  #low = 0
+  #high = 0
+  readonly #history: number[] = []
+  #next = 0
+
+  /** Called when a member's version or liveness has changed, or whether it is shared. */
+  touch(member: Member): void {
+    this.#stale.add(member)
+    this.#isStale = true
+  }
+
+  /** The summary, 0 .. 2^48 - 1. `counts` decides which members are included. */
+  value(counts: (member: Member, now: number) => boolean, now = 0): number {
+    if (!this.#isStale) return this.#value
+    for (const member of this.#stale) {
+      this.#count(member, member.summed, -1)
+      member.summed = counts(member, now) ? member.maxVersion * 2 + (member.isLive ? 1 : 0) : 0
+      this.#count(member, member.summed, 1)
+    }
+    this.#stale.clear()
+    this.#isStale = false
+    this.#value = this.#high * 0x1_0000_0000 + this.#low
+    this.#remember()
+    return this.#value
+  }
+
+  /** Whether this peer had this summary lately. */
+  passed(value: number): boolean {
+    return this.#history.includes(value)
+  }
+
+  #count(member: Member, summed: number, sign: 1 | -1): void {
+    if (summed === 0) return
+    const { id } = member.identity
+    const low = mix32((id >>> 0) ^ mix32(summed >>> 0) ^ Math.floor(summed / 0x1_0000_0000))
+    const high = mix32(low ^ Math.floor(id / 0x1_0000_0000)) & 0xffff
+    this.#low = (this.#low + sign * low) >>> 0
+    this.#high = (this.#high + sign * high) & 0xffff
+  }
+
+  #remember(): void {
+    const { summariesMax } = thresholds
+    if (this.#value === this.#history[(this.#next + summariesMax - 1) % summariesMax]) return
+    if (this.#next < this.#history.length) crossings.summariesMax++
+    this.#history[this.#next] = this.#value
+    this.#next = (this.#next + 1) % summariesMax
+  }
+}

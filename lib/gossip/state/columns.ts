@@ -1,0 +1,61 @@
+import { assert } from '../../common/pure/checks.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+type Cells = Uint8Array | Uint32Array | Float64Array
+
+/**
+ * A column of numbers without an end: it grows when a cell beyond its memory is set, and all other cells are 0. A typed
+ * array would ignore such a write in silence.
+ */
+export class Column {
+  #cells: Uint32Array | Float64Array
+
+  /** The type of `cells` decides which numbers fit. The column takes over their memory. */
+  constructor(cells: Uint32Array | Float64Array) {
+    this.#cells = cells
+  }
+
+  at(index: number): number {
+    return this.#cells[index] ?? 0
+  }
+
+  set(index: number, value: number): void {
+    if (!(index >= 0 && index < this.#cells.length)) this.#grow(index)
+    this.#cells[index] = value
+  }
+
+  add(index: number, term: number): void {
+    if (!(index >= 0 && index < this.#cells.length)) this.#grow(index)
+    ;(this.#cells[index] as number) += term
+  }
+
+  #grow(index: number): void {
+    assert(index >= 0, 'the index of a cell is not negative')
+    this.#cells = grown(this.#cells, index + 1)
+  }
+
+  /** Frees the memory of the cells from `length` on. */
+  truncate(length: number): void {
+    this.#cells = this.#cells.slice(0, length)
+  }
+
+  /** Numbers the rows again, and frees the memory of all others. `kept` has the former number of each. */
+  renumber(kept: Uint32Array, cellsPerRow = 1): void {
+    const cells = new (this.#cells.constructor as typeof Float64Array)(kept.length * cellsPerRow)
+    kept.forEach((former, row) => {
+      for (let i = 0; i < cellsPerRow; i++) cells[row * cellsPerRow + i] = this.at(former * cellsPerRow + i)
+    })
+    this.#cells = cells
+  }
+}
+
+/** The array itself if it has at least this length, otherwise a longer copy. */
+export function grown<T extends Cells>(cells: T, length: number): T {
+  if (length <= cells.length) return cells
+  const doubles = cells.byteLength < thresholds.doublingBytesMax
+  if (!doubles) crossings.doublingBytesMax++
+  const step = doubles ? cells.length : cells.length >>> 2
+  const longer = new (cells.constructor as new (length: number) => T)(Math.max(length, cells.length + step))
+  longer.set(cells)
+  return longer
+}

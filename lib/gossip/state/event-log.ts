@@ -1,0 +1,354 @@
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { copyBytes } from '../wire/bytes.js'
+import { assert, changed } from '../../common/pure/checks.js'
+import { Column } from './columns.js'
+import { entryOverheadBytes } from '../config.js'
+import { Entry, Kind } from './entry.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { newChunk, type ValueChunk } from './value-heap.js'
+
+/** Columns of {@link EventBlock.numbers} and {@link EventBlock.places}, and how many there are of each. */
+const column = { version: 0, deadline: 1, sequence: 2, kind: 0, offset: 1, length: 2 } as const
+const columns = 3
+/** The kind of a dropped event. */
+const dropped = 0xff
+
+const blockBytesMin = 128
+/** A block is copied if its events count for less than this part of its memory, so that `maxEventBytes` bounds that. */
+const sparseShare = 3 / 4
+/** It is also copied if fewer of its events are in force. */
+const inForceShare = 1 / 4
+
+/** Consecutive events. */
+interface EventBlock {
+  readonly keys: string[]
+  /** Version, deadline and sequence number of each event. */
+  readonly numbers: Column
+  /** Kind of each event, and where its value is. */
+  readonly places: Column
+  /** The values. `live` is the size of those in force. */
+  chunk: ValueChunk
+  /** Whether the memory of the values is a received message. */
+  readonly isMessage: boolean
+  /** Index of the first event that may be in force. */
+  head: number
+  /** Number of events in force. */
+  count: number
+  /** No event expires before this time. */
+  dueAt: number
+}
+
+/**
+ * The events and membership messages of one log, in version order.
+ *
+ * Events are many, and live for seconds. As an object each, they would be copied by the garbage collector twice, which
+ * takes longer than their delivery. So they are stored in columns, and an {@link Entry} is made when one is read.
+ */
+export class EventLog {
+  /** What all events count towards `maxEventBytes`. */
+  bytes = 0
+  changesUntilCheck = 0
+  /** Oldest first. None is empty. */
+  #blocks: EventBlock[] = []
+  #valueBytes = 0
+  readonly #signed: boolean
+
+  /** `signed`: all values end with a proof; see `lib/gossip/signing/log-signature.ts`. */
+  constructor(signed = false) {
+    this.#signed = signed
+  }
+
+  /** Appends an event. Copies its value, and points the entry to the copy. */
+  append(entry: Entry, value: BorrowedBytes, start: number, end: number): void {
+    this.#copy(entry, value, start, end)
+    changed(this)
+  }
+
+  #copy(entry: Entry, value: BorrowedBytes, start: number, end: number): void {
+    const block = this.#blockFor(end - start)
+    const offset = block.chunk.used
+    copyBytes(value, start, end, block.chunk.bytes, offset)
+    block.chunk.used += end - start
+    this.#add(block, entry, offset, end - start)
+  }
+
+  /** The same with a value in a received message. The log can keep the memory of the message instead of a copy. */
+  appendReceived(entry: Entry, message: Uint8Array, start: number, end: number): void {
+    if (message.length < thresholds.sharedBytesMin || this.#signed) return this.append(entry, message, start, end)
+    let block = this.#blocks[this.#blocks.length - 1]
+    if (block?.chunk.bytes !== message) {
+      crossings.sharedBytesMin++
+      block = this.#begin(message, true)
+    }
+    this.#add(block, entry, start, end - start)
+    changed(this)
+  }
+
+  /** All events of a message were appended. If they are a small part of it, they move to the block before it. */
+  endMessage(): void {
+    const block = this.#blocks[this.#blocks.length - 1]
+    if (block?.isMessage !== true || !isSparse(block)) return
+    this.#blocks.pop()
+    for (let i = block.head; i < block.keys.length; i++) {
+      const entry = entryAt(block, i)
+      if (entry === undefined) continue
+      const { key, offset, length } = entry
+      this.bytes -= entryOverheadBytes + key.length + length
+      this.#valueBytes -= length
+      this.#copy(entry, block.chunk.bytes, offset, offset + length)
+    }
+    changed(this)
+  }
+
+  /** Drops the oldest events up to `version`, until all count at most `bytesMax` or only the newest is left. */
+  dropOldest(bytesMax: number, version = Infinity): void {
+    while (this.bytes > bytesMax) {
+      const block = this.#blocks[0] as EventBlock
+      if (block.count === 1 && this.#blocks.length === 1) return
+      if (block.numbers.at(block.head * columns + column.version) > version) return
+      this.#drop(block, block.head)
+      if (block.count === 0) this.#blocks.shift()
+    }
+  }
+
+  /** Drops all events that have expired. Returns when the next one does, or Infinity. */
+  expire(now: number): number {
+    let next = Infinity
+    for (let i = this.#blocks.length - 1; i >= 0; i--) {
+      const block = this.#blocks[i] as EventBlock
+      if (block.dueAt <= now) {
+        this.#expireIn(block, now)
+        if (block.count === 0) this.#blocks.splice(i, 1)
+        else if (i < this.#blocks.length - 1) this.#tidy(i)
+      }
+      if (block.count > 0) next = Math.min(next, block.dueAt)
+    }
+    changed(this)
+    return next
+  }
+
+  /** Replaces the value of an event, unless it was dropped. */
+  replaceValue(version: number, value: BorrowedBytes): void {
+    const { block, index } = this.#find(version - 1)
+    const at = index * columns
+    if (block === undefined || block.numbers.at(at + column.version) !== version) return
+    if (block.places.at(at + column.kind) === dropped) return
+    const growth = value.length - block.places.at(at + column.length)
+    reserve(block, value.length)
+    const { chunk } = block
+    block.places.set(at + column.offset, chunk.used)
+    block.places.set(at + column.length, value.length)
+    chunk.bytes.set(value, chunk.used)
+    chunk.used += value.length
+    chunk.live += growth
+    this.#valueBytes += growth
+    this.bytes += growth
+  }
+
+  /**
+   * Returns a function that reads the events after `version`: the next one with each call, undefined after the last.
+   * All its results are the same object.
+   */
+  after(version: number): () => Entry | undefined {
+    let { block, index, at } = this.#find(version)
+    const shared = new Entry(Kind.event, '', 0, 0)
+    return () => {
+      while (block !== undefined) {
+        while (index < block.keys.length) {
+          const entry = entryAt(block, index++, shared)
+          if (entry !== undefined) return entry
+        }
+        block = this.#blocks[++at]
+        index = block?.head ?? 0
+      }
+      return undefined
+    }
+  }
+
+  /** All entries of the kinds from `least` to `most`. */
+  ofKinds(least: Kind, most: Kind): Entry[] {
+    const found: Entry[] = []
+    for (const block of this.#blocks) {
+      for (let i = block.head; i < block.keys.length; i++) {
+        const kind = block.places.at(i * columns + column.kind)
+        if (kind >= least && kind <= most) found.push(entryAt(block, i) as Entry)
+      }
+    }
+    return found
+  }
+
+  /** See `CheckedTable`. */
+  check(): number {
+    const total = { events: 0, bytes: 0, valueBytes: 0 }
+    let previous = 0
+    for (const { keys, numbers, places, chunk, head, count, dueAt } of this.#blocks) {
+      let found = 0
+      let live = 0
+      for (let i = 0, at = 0; i < keys.length; i++, at += columns) {
+        assert(numbers.at(at + column.version) > previous, 'the versions of events rise')
+        previous = numbers.at(at + column.version)
+        if (places.at(at + column.kind) === dropped) continue
+        const length = places.at(at + column.length)
+        assert(places.at(at + column.offset) + length <= chunk.bytes.length, 'an event lies within its block')
+        assert(i >= head && numbers.at(at + column.deadline) >= dueAt, 'a block knows its first and its next event')
+        found++
+        live += length
+        total.bytes += entryOverheadBytes + (keys[i] as string).length + length
+      }
+      assert(found > 0 && found === count && live === chunk.live, 'a block counts its events, and has some')
+      total.events += keys.length
+      total.valueBytes += live
+    }
+    assert(total.bytes === this.bytes && total.valueBytes === this.#valueBytes, 'a log counts its events')
+    return total.events
+  }
+
+  #add(block: EventBlock, entry: Entry, offset: number, length: number): void {
+    append(block, entry, offset, length)
+    this.#valueBytes += length
+    this.bytes += entryOverheadBytes + entry.key.length + length
+    point(entry, block.chunk, offset, length)
+  }
+
+  /** The newest block, with room for a value, or a new one. */
+  #blockFor(length: number): EventBlock {
+    const block = this.#blocks[this.#blocks.length - 1]
+    const { blockEventsMax, blockBytesMax } = thresholds
+    if (block !== undefined && !block.isMessage) {
+      if (block.keys.length >= blockEventsMax) crossings.blockEventsMax++
+      else if (block.chunk.used + length > blockBytesMax) crossings.blockBytesMax++
+      else {
+        reserve(block, length)
+        return block
+      }
+    }
+    const size = Math.min(blockBytesMax, Math.max(blockBytesMin, this.#valueBytes))
+    return this.#begin(new Uint8Array(Math.max(length, size)), false)
+  }
+
+  #begin(bytes: Uint8Array, isMessage: boolean): EventBlock {
+    // Blocks of one log mostly have as many events.
+    const count = this.#blocks[this.#blocks.length - 1]?.keys.length ?? 1
+    const block = this.#newBlock(bytes, isMessage, count)
+    // The previous block was not checked while it was the newest.
+    if (this.#blocks.push(block) > 1) this.#tidy(this.#blocks.length - 2)
+    return block
+  }
+
+  #newBlock(bytes: Uint8Array, isMessage: boolean, room: number): EventBlock {
+    const chunk = newChunk(bytes, this.#signed)
+    const numbers = new Column(new Float64Array(room * columns))
+    const places = new Column(new Uint32Array(room * columns))
+    return { keys: [], numbers, places, chunk, isMessage, head: 0, count: 0, dueAt: Infinity }
+  }
+
+  #expireIn(block: EventBlock, now: number): void {
+    const { numbers, places, keys } = block
+    let dueAt = Infinity
+    for (let i = block.head; i < keys.length; i++) {
+      if (places.at(i * columns + column.kind) === dropped) continue
+      const deadline = numbers.at(i * columns + column.deadline)
+      if (deadline <= now) this.#drop(block, i)
+      else if (deadline < dueAt) dueAt = deadline
+    }
+    block.dueAt = dueAt
+  }
+
+  #drop(block: EventBlock, index: number): void {
+    const { places, keys, chunk } = block
+    const length = places.at(index * columns + column.length)
+    places.set(index * columns + column.kind, dropped)
+    this.bytes -= entryOverheadBytes + (keys[index] as string).length + length
+    this.#valueBytes -= length
+    chunk.live -= length
+    block.count--
+    while (block.head < keys.length && places.at(block.head * columns + column.kind) === dropped) block.head++
+  }
+
+  /** Copies the events in force to memory of their size, if they are a small part of their block. */
+  #tidy(at: number): void {
+    const block = this.#blocks[at] as EventBlock
+    const { chunk, keys } = block
+    if (!isSparse(block) && block.count >= keys.length * inForceShare) return
+    const copy = this.#newBlock(new Uint8Array(chunk.live), false, block.count)
+    for (let i = block.head; i < keys.length; i++) {
+      const entry = entryAt(block, i)
+      if (entry === undefined) continue
+      const { offset, length } = entry
+      copyBytes(chunk.bytes, offset, offset + length, copy.chunk.bytes, copy.chunk.used)
+      append(copy, entry, copy.chunk.used, length)
+      copy.chunk.used += length
+    }
+    this.#blocks[at] = copy
+  }
+
+  /** The place of the first event after `version`, which may be dropped. After the last event, the end of the log. */
+  #find(version: number): { block: EventBlock | undefined; index: number; at: number } {
+    let at = this.#blocks.length - 1
+    // Most callers ask for the newest events.
+    while (at > 0 && (this.#blocks[at] as EventBlock).numbers.at(column.version) > version) at--
+    const block = this.#blocks[at]
+    if (block === undefined) return { block, index: 0, at }
+    let low = block.head
+    let high = block.keys.length
+    while (low < high) {
+      const middle = (low + high) >> 1
+      if (block.numbers.at(middle * columns + column.version) <= version) low = middle + 1
+      else high = middle
+    }
+    const next = low === block.keys.length ? this.#blocks[at + 1] : undefined
+    return next === undefined ? { block, index: low, at } : { block: next, index: next.head, at: at + 1 }
+  }
+}
+
+/** Whether a block takes much more memory than its events count for. */
+function isSparse({ chunk, count }: EventBlock): boolean {
+  const counted = chunk.live + count * entryOverheadBytes
+  return counted < chunk.buffer.byteLength * sparseShare && chunk.bytes.length > blockBytesMin
+}
+
+/** Appends an event whose value is in the memory of the block. */
+function append(block: EventBlock, entry: Entry, offset: number, length: number): void {
+  const at = block.keys.push(entry.key) * columns - columns
+  const { numbers, places } = block
+  numbers.set(at + column.version, entry.version)
+  places.set(at + column.kind, entry.kind)
+  numbers.set(at + column.deadline, entry.deadline)
+  numbers.set(at + column.sequence, entry.sequence)
+  places.set(at + column.offset, offset)
+  places.set(at + column.length, length)
+  block.chunk.live += length
+  block.count++
+  if (entry.deadline < block.dueAt) block.dueAt = entry.deadline
+}
+
+/** Makes room for a value, in larger memory if necessary. Entries that were read keep the old one. */
+function reserve(block: EventBlock, length: number): void {
+  const { chunk } = block
+  const needed = chunk.used + length
+  if (needed <= chunk.bytes.length) return
+  const bytes = new Uint8Array(Math.max(needed, chunk.bytes.length * 2))
+  bytes.set(chunk.bytes.subarray(0, chunk.used))
+  block.chunk = Object.assign(newChunk(bytes, chunk.signed), { used: chunk.used, live: chunk.live })
+}
+
+/** An event as an entry; undefined if it was dropped. */
+function entryAt(block: EventBlock, index: number, entry = new Entry(Kind.event, '', 0, 0)): Entry | undefined {
+  const { numbers, places, keys, chunk } = block
+  const at = index * columns
+  const kind = places.at(at + column.kind)
+  if (kind === dropped) return undefined
+  entry.kind = kind as Kind
+  entry.key = keys[index] as string
+  entry.version = numbers.at(at + column.version)
+  entry.deadline = numbers.at(at + column.deadline)
+  entry.sequence = numbers.at(at + column.sequence)
+  point(entry, chunk, places.at(at + column.offset), places.at(at + column.length))
+  return entry
+}
+
+function point(entry: Entry, chunk: ValueChunk, offset: number, length: number): void {
+  entry.chunk = length === 0 ? undefined : chunk
+  entry.offset = offset
+  entry.length = length
+}

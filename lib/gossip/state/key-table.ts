@@ -1,0 +1,246 @@
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { assert, changed } from '../../common/pure/checks.js'
+import { Column } from './columns.js'
+import { Entry, Kind } from './entry.js'
+import type { Expiry, Timer, TimerOwner } from './expiry.js'
+import { KeyIndex } from './key-index.js'
+import type { RawRecord } from '../wire/raw-record.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { ValueHeap } from './value-heap.js'
+
+/** In the log, in place of the row of an entry that was replaced or deleted. */
+const noRow = 0xffff_ffff
+
+/**
+ * The latest entry of each key of one log, by key and in version order.
+ *
+ * An object for each entry would take as much memory as a typical value. So entries are stored in columns, and an
+ * {@link Entry} is made when one is read. Changes of that object have no effect here.
+ */
+export class KeyTable {
+  changesUntilCheck = 0
+  readonly #index: KeyIndex
+  readonly #heap: ValueHeap
+  readonly #expiry: Expiry
+  readonly #owner: TimerOwner
+  /** By row: twice the entry's position in the log, plus its kind. */
+  readonly #states = new Column(new Uint32Array(8))
+  /** By row, for entries with a deadline. */
+  #timers: (Timer | undefined)[] = []
+  /** The log: version and row of each entry, in the order of arrival. */
+  readonly #versions = new Column(new Float64Array(8))
+  readonly #rows = new Column(new Uint32Array(8))
+  #length = 0
+  /** Entries before this position are unconfirmed. From here on, versions rise. */
+  #start = 0
+
+  constructor(expiry: Expiry, owner: TimerOwner, hashSeed: number, isSigned: boolean) {
+    this.#index = new KeyIndex(hashSeed)
+    this.#heap = new ValueHeap(isSigned)
+    this.#expiry = expiry
+    this.#owner = owner
+  }
+
+  /** Number of entries, tombstones included. */
+  get size(): number {
+    return this.#index.size
+  }
+
+  // ---- reading
+
+  get(key: string): Entry | undefined {
+    const row = this.#index.find(key)
+    return row < 0 ? undefined : this.at(row, key)
+  }
+
+  /** The entry that a timer belongs to. */
+  of({ row }: Timer): Entry {
+    return this.at(row)
+  }
+
+  /** Calls a function for all entries, in the order in which their keys first came. */
+  forEach(each: (entry: Entry) => void): void {
+    for (const row of this.#index.rows()) each(this.at(row))
+  }
+
+  /** Returns a function that reads the confirmed entries after `version`: one with each call, then undefined. */
+  after(version: number): () => Entry | undefined {
+    let position = this.#start
+    for (let high = this.#length; position < high;) {
+      const middle = (position + high) >>> 1
+      if (this.#versions.at(middle) <= version) position = middle + 1
+      else high = middle
+    }
+    return () => {
+      while (position < this.#length) {
+        const row = this.#rows.at(position++)
+        if (row !== noRow) return this.at(row)
+      }
+      return undefined
+    }
+  }
+
+  /** The entries that were not put again since {@link KeyTable.unconfirmAll}. */
+  unconfirmed(): Entry[] {
+    const entries: Entry[] = []
+    for (let position = 0; position < this.#start; position++) {
+      const row = this.#rows.at(position)
+      if (row !== noRow) entries.push(this.at(row))
+    }
+    return entries
+  }
+
+  /** The entry in a row. */
+  at(row: number, key = this.#index.keyAt(row)): Entry {
+    const state = this.#states.at(row)
+    const version = this.#versions.at(state >>> 1)
+    const entry = new Entry((state & 1) as Kind, key, version, this.#timers[row]?.deadline ?? Infinity)
+    this.#heap.point(entry, row)
+    return entry
+  }
+
+  // ---- writing
+
+  /** Stores a value or tombstone in place of the previous one. Copies the value, and points the entry to the copy. */
+  put(entry: Entry, source: BorrowedBytes, start: number, end: number): void {
+    const { size } = this.#index
+    const row = this.#index.add(entry.key)
+    if (size === this.#index.size) this.#release(row)
+    this.#log(row, entry.kind, entry.version, entry.deadline)
+    this.#heap.put(row, source, start, end)
+    this.#heap.point(entry, row)
+    changed(this)
+  }
+
+  /** Stores a record if its key is new. Returns its row, or -1. */
+  putNew(raw: RawRecord, deadline: number): number {
+    const row = this.#index.addNew(raw.source, raw.keyStart, raw.keyEnd)
+    if (row < 0) return row
+    this.#log(row, Kind.set, raw.version, deadline)
+    this.#heap.put(row, raw.source, raw.valueStart, raw.valueEnd)
+    changed(this)
+    return row
+  }
+
+  /** Appends a row to the log, and starts its timer. */
+  #log(row: number, kind: Kind, version: number, deadline: number): void {
+    const position = this.#length++
+    this.#versions.set(position, version)
+    this.#rows.set(position, row)
+    this.#states.set(row, 2 * position + kind)
+    if (deadline !== Infinity) this.#timers[row] = this.#expiry.add(this.#owner, deadline, row)
+  }
+
+  /** Replaces the value of a stored entry, which keeps its version. Points the entry to the copy. */
+  replaceValue(entry: Entry, value: BorrowedBytes): void {
+    const row = this.#rowOf(entry.key)
+    this.#heap.release(row)
+    this.#heap.put(row, value, 0, value.length)
+    this.#heap.point(entry, row)
+    changed(this)
+  }
+
+  /** Turns a stored entry into a tombstone. */
+  entomb(entry: Entry): void {
+    const row = this.#rowOf(entry.key)
+    entry.kind = Kind.tombstone
+    this.#states.set(row, this.#states.at(row) | Kind.tombstone)
+  }
+
+  /** Gives the entry of a timer that was due a new deadline. */
+  postpone({ row }: Timer, deadline: number): void {
+    this.#timers[row] = this.#expiry.add(this.#owner, deadline, row)
+  }
+
+  /** Removes a stored entry. */
+  delete({ key }: Entry): void {
+    const row = this.#rowOf(key)
+    this.#release(row)
+    const kept = this.#index.delete(row)
+    if (kept !== undefined) this.#renumber(kept)
+    changed(this)
+  }
+
+  #rowOf(key: string): number {
+    const row = this.#index.find(key)
+    assert(row >= 0, 'an entry that changes is in its table')
+    return row
+  }
+
+  /** Begins the log again. The present entries stay readable by key. */
+  unconfirmAll(): void {
+    this.#start = this.#length
+  }
+
+  /** Cancels all timers. The table must not be used afterwards. */
+  close(): void {
+    for (const timer of this.#timers) if (timer !== undefined) this.#expiry.cancel(timer)
+  }
+
+  /** Frees the value, the timer and the position of a row. */
+  #release(row: number): void {
+    this.#heap.release(row)
+    const timer = this.#timers[row]
+    if (timer !== undefined) {
+      this.#timers[row] = undefined
+      this.#expiry.cancel(timer)
+    }
+    this.#rows.set(this.#states.at(row) >>> 1, noRow)
+    if (this.#length <= 2 * this.#index.size + thresholds.replacedMin) return
+    crossings.replacedMin++
+    this.#sweep()
+  }
+
+  /** Removes replaced entries from the log. */
+  #sweep(): void {
+    let length = 0
+    let start = 0
+    for (let position = 0; position < this.#length; position++) {
+      const row = this.#rows.at(position)
+      if (row === noRow) continue
+      if (position < this.#start) start++
+      this.#states.set(row, 2 * length + (this.#states.at(row) & 1))
+      this.#versions.set(length, this.#versions.at(position))
+      this.#rows.set(length++, row)
+    }
+    this.#length = length
+    this.#start = start
+  }
+
+  /** Follows a compaction of the index, and frees the memory of deleted rows. */
+  #renumber(kept: Uint32Array): void {
+    this.#sweep()
+    this.#versions.truncate(this.#length)
+    this.#rows.truncate(this.#length)
+    this.#states.renumber(kept)
+    this.#heap.renumber(kept)
+    const timers = this.#timers
+    this.#timers = []
+    kept.forEach((former, row) => {
+      this.#rows.set(this.#states.at(row) >>> 1, row)
+      const timer = timers[former]
+      if (timer === undefined) return
+      timer.row = row
+      this.#timers[row] = timer
+    })
+  }
+
+  /** See `CheckedTable`. */
+  check(): number {
+    let count = 0
+    let previous = 0
+    for (let position = 0; position < this.#length; position++) {
+      const version = this.#versions.at(position)
+      assert(position < this.#start || version > previous, 'the versions of a log rise')
+      if (position >= this.#start) previous = version
+      const row = this.#rows.at(position)
+      if (row === noRow) continue
+      count++
+      assert(this.#index.has(row), 'each entry of a log has a key')
+      assert(this.#states.at(row) >>> 1 === position, 'each row knows its position in the log')
+      assert((this.#timers[row]?.row ?? row) === row, 'each timer knows its row')
+    }
+    assert(count === this.#index.size && this.#start <= this.#length, 'each key has one entry in the log')
+    return this.#length + this.#index.check() + this.#heap.check(this.#index)
+  }
+}

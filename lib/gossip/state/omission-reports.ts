@@ -1,0 +1,49 @@
+import type { Reader } from '../wire/bytes.js'
+import type { GossipConfig } from '../config.js'
+import type { EffectQueue } from '../effect-queue.js'
+import type { Member } from '../membership/member.js'
+import type { Mesh } from '../membership/mesh.js'
+import { Message } from '../wire/message.js'
+import { omissionCauses, type Omission, type OmissionCause } from './omissions.js'
+import type { Post } from '../spread/outbox.js'
+
+/** Least time between two reports about one log. */
+const reportEveryMs = 10_000
+
+/** Reports on both sides that a peer has left out entries of another one. */
+export class OmissionReports {
+  readonly #config: GossipConfig
+  readonly #mesh: Mesh
+  readonly #post: Post
+  readonly #effects: EffectQueue
+
+  constructor(config: GossipConfig, mesh: Mesh, post: Post, effects: EffectQueue) {
+    this.#config = config
+    this.#mesh = mesh
+    this.#post = post
+    this.#effects = effects
+  }
+
+  /** This peer has left out an entry. */
+  leftOut(owner: string, { key, head, isEvent }: Omission, cause: OmissionCause, now: number): void {
+    if (!isEvent) this.#effects.notify({ kind: 'omitted', key, head })
+    const member = this.#mesh.named(owner)
+    if (member === undefined || now < (member.contact.omittedAt?.[cause] ?? -Infinity) + reportEveryMs) return
+    member.editContact().omittedAt = { ...member.contact.omittedAt, [cause]: now }
+    const limit = cause === 'source' ? 0 : this.#config[cause]
+    this.#effects.notify({ kind: 'incomplete', owner, by: this.#mesh.self.name, cause, limit })
+    if (cause === 'source' || !member.isLive || member.capabilities?.additions.has('omissions') !== true) return
+    const writer = this.#post.begin(Message.omission)
+    writer.u8(omissionCauses.indexOf(cause))
+    writer.varint(limit)
+    this.#post.stream('repair', owner, [writer.take()])
+  }
+
+  /** Another peer has left out entries of this one. */
+  receive(reader: Reader, sender: Member): void {
+    const cause = omissionCauses[reader.u8()]
+    const limit = reader.varint()
+    if (cause === undefined) reader.unknown++
+    else this.#effects.notify({ kind: 'incomplete', owner: this.#mesh.self.name, by: sender.name, cause, limit })
+  }
+}

@@ -1,0 +1,105 @@
+import { textLength } from '../wire/bytes.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/** The limits of one peer for a single entry. */
+export interface EntryLimits {
+  readonly maxKeyBytes: number
+  readonly maxValueBytes: number
+}
+
+/** The limits for which a peer leaves out entries of others, as numbered on the wire. */
+export const omissionCauses = ['maxKeyBytes', 'maxValueBytes', 'maxStateBytes'] as const
+
+/** `source`: the owner is gone, and the peer that sent its log had left the entry out. */
+export type OmissionCause = (typeof omissionCauses)[number] | 'source'
+
+/** A peer that can be sent a delta with omissions. */
+export interface Receiver {
+  readonly limits: EntryLimits
+  /** Whether the owner is gone, so that the receiver may never get a missing entry. It then takes the rest. */
+  readonly takesAny: boolean
+}
+
+/** How much of a value stays known when it is left out: enough for its stamp. */
+export const omittedHeadBytes = 8
+
+/** What is known of an entry that was left out. */
+export interface Omission {
+  readonly key: string
+  readonly valueBytes: number
+  /** The first bytes of the value. */
+  readonly head: Uint8Array
+  /** When the entry expires; Infinity: never. */
+  readonly deadline: number
+  readonly isEvent: boolean
+}
+
+/** The limit that an entry exceeds, if any. */
+export function exceededLimit(key: string, valueBytes: number, limits: EntryLimits): OmissionCause | undefined {
+  if (valueBytes > limits.maxValueBytes) return 'maxValueBytes'
+  return key.length * 3 > limits.maxKeyBytes && textLength(key) > limits.maxKeyBytes ? 'maxKeyBytes' : undefined
+}
+
+/**
+ * The entries that a copy has left out, because they exceed a limit of this peer. A delta must contain all entries in
+ * force, so the copy passes its log on only up to the first of them. It goes further for a receiver that would leave
+ * the entry out as well.
+ */
+export class Omissions {
+  /** Entries that are too large, by version. At most `omissionsMax`. */
+  readonly #listed = new Map<number, Omission>()
+  /** First version that was left out and is not listed. */
+  firstUnlisted = Infinity
+  /** Size of the copy's values when it last had no room for an entry; -Infinity: it always had. */
+  fullAtBytes = -Infinity
+
+  /** An entry exceeds the limit for its key or value. */
+  add(version: number, omission: Omission): void {
+    if (this.#listed.size < thresholds.omissionsMax) return void this.#listed.set(version, omission)
+    crossings.omissionsMax++
+    this.#unlist(version)
+  }
+
+  /** Forgets the events that have ended. */
+  expire(now: number): void {
+    for (const [version, { isEvent, deadline }] of this.#listed) {
+      if (isEvent && deadline <= now) this.#listed.delete(version)
+    }
+  }
+
+  /** There was no room for an entry beside values of this size. */
+  dropped(version: number, valueBytes: number): void {
+    this.fullAtBytes = valueBytes
+    this.#unlist(version)
+  }
+
+  /** A later entry has replaced the one with this version. */
+  replaced(version: number): void {
+    this.#listed.delete(version)
+  }
+
+  /** The tombstone that stood for the entry with this version is gone. */
+  collected(version: number, now: number): void {
+    if ((this.#listed.get(version)?.deadline ?? now) > now) this.#unlist(version)
+    this.#listed.delete(version)
+  }
+
+  #unlist(version: number): void {
+    this.firstUnlisted = Math.min(this.firstUnlisted, version)
+  }
+
+  get(version: number): Omission | undefined {
+    return this.#listed.get(version)
+  }
+
+  /** The last version up to which a delta that begins after `from` is complete for a receiver. */
+  completeUntil(from: number, receiver: Receiver | undefined): number {
+    let first = this.firstUnlisted
+    for (const [version, { key, valueBytes }] of this.#listed) {
+      if (version <= from || version >= first) continue
+      if (receiver?.takesAny === true) continue
+      if (receiver === undefined || exceededLimit(key, valueBytes, receiver.limits) === undefined) first = version
+    }
+    return Math.max(from, first - 1)
+  }
+}

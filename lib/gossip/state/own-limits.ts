@@ -1,0 +1,59 @@
+/** What a peer may write to its own log. Each check throws `ERR_TOO_LARGE`. */
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { textLength } from '../wire/bytes.js'
+import { capabilitiesKey } from '../capabilities.js'
+import { entryOverheadBytes, libraryBytes, type GossipConfig } from '../config.js'
+import { isLibrarys } from './entry.js'
+import { TelepathineError } from '../../common/errors.js'
+import { sizeOfKeyValue, type KeySpace } from './keyspace.js'
+
+/**
+ * Copies of earlier releases silently drop what exceeds twice their `maxStateBytes`, tombstones and shared entries
+ * included. These are the shares of it for all entries, and for the copies of other peers' writes.
+ */
+const releasedShare = 1.9
+const copiesShare = 1.5
+
+export function checkSizes({ maxKeyBytes, maxValueBytes }: GossipConfig, key: string, value: BorrowedBytes): void {
+  if (key.length * 3 > maxKeyBytes && textLength(key) > maxKeyBytes) {
+    throw tooLarge(`a name of ${textLength(key)} bytes is too long; maxKeyBytes is ${maxKeyBytes}`)
+  }
+  if (value.length > maxValueBytes) {
+    throw tooLarge(`a value of ${value.length} bytes is too large; maxValueBytes is ${maxValueBytes}`)
+  }
+}
+
+/** Checks a key against `maxStateBytes`. `countsTombstones` is asked only close to that limit. */
+export function checkRoom(
+  { maxStateBytes }: GossipConfig, own: KeySpace, key: string, value: BorrowedBytes, countsTombstones: () => boolean,
+): void {
+  const added = sizeOfKeyValue(key, value)
+  if (own.stateBytes + added <= maxStateBytes) return
+  const growth = added - own.sizeOf(key)
+  const tombstoneBytes = own.tombstoneBytes > 0 && countsTombstones() ? own.tombstoneBytes : 0
+  // The announced capabilities do not count towards the user's limit.
+  const size = own.valueBytes + tombstoneBytes + growth - own.sizeOf(capabilitiesKey)
+  if (growth <= 0 || size <= maxStateBytes + (isLibrarys(key) ? libraryBytes : 0)) return
+  throw tooLarge(`this peer's keys and values would take ${size} bytes; maxStateBytes is ${maxStateBytes}`)
+}
+
+/** Checks that a peer of release 1.1.0 can hold the log with this entry. */
+export function checkRoomOfRelease(
+  { maxStateBytes }: GossipConfig, own: KeySpace, key: string, value: BorrowedBytes, now: number,
+): void {
+  const growth = value.length - (own.get(key, now)?.length ?? -entryOverheadBytes - key.length)
+  const size = own.stateBytes + growth
+  if (growth <= 0 || size <= releasedShare * maxStateBytes) return
+  const limit = `peers of release 1.1.0 hold less than twice maxStateBytes, which is ${maxStateBytes}`
+  throw tooLarge(`this peer's keys and shared entries would take ${size} bytes; ${limit}`)
+}
+
+/** Whether a copy of a shared entry fits, and leaves room for the user's writes. Does not throw. */
+export function fitsAsCopy(config: GossipConfig, own: KeySpace, key: string, record: Uint8Array): boolean {
+  if (record.length > config.maxValueBytes || textLength(key) > config.maxKeyBytes) return false
+  return own.stateBytes + sizeOfKeyValue(key, record) <= copiesShare * config.maxStateBytes
+}
+
+function tooLarge(message: string): TelepathineError {
+  return new TelepathineError('ERR_TOO_LARGE', message)
+}

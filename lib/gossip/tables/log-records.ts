@@ -1,0 +1,73 @@
+import { encodeText } from '../wire/bytes.js'
+import type { Entry } from '../state/entry.js'
+import type { KeySpace } from '../state/keyspace.js'
+import { credentialLength, credentialOf, proofOf, type LogSignature } from '../signing/log-signature.js'
+import type { RawRecord } from '../wire/raw-record.js'
+import { valueOf } from '../state/value-heap.js'
+import { Author } from './authors.js'
+import { Flag, flagsOf, isRecord, readCopy } from './record.js'
+import type { TableStore } from './store.js'
+import { wholeWrite, type Write } from './table.js'
+
+/** Merges the records of logs into the tables. */
+export class LogRecords {
+  readonly #store: TableStore
+  readonly #isSigned: boolean
+  /** The owner of each log, or of each signature: the own log outlasts an incarnation. */
+  readonly #owners = new WeakMap<KeySpace | LogSignature, Author>()
+
+  constructor(store: TableStore, isSigned: boolean) {
+    this.#store = store
+    this.#isSigned = isSigned
+  }
+
+  /** A record of an unsigned log, in its message. */
+  mergeRaw(space: KeySpace, raw: RawRecord, now: number): void {
+    const { source, keyStart, keyEnd, valueStart: start, valueEnd: end } = raw
+    const [author, deadline] = [this.#ownerOf(space), now + raw.leftMs]
+    const proof = undefined
+    this.#merge({ key: source, keyStart, keyEnd, source, start, end, author, proof, deadline, isEnd: false }, now)
+  }
+
+  /** A record that its log has stored. An own one comes again when it has been signed. */
+  mergeEntry(space: KeySpace, entry: Entry, now: number): void {
+    const write = wholeWrite(encodeText(entry.key), valueOf(entry), this.#ownerOf(space), entry.deadline)
+    if (space.signature !== undefined) write.proof = proofOf(entry)
+    this.#merge(write, now)
+  }
+
+  /** A record that this peer has just written. */
+  mergeOwn(entry: Entry, now: number): void {
+    this.#merge(wholeWrite(encodeText(entry.key), valueOf(entry), this.#store.self, entry.deadline), now)
+  }
+
+  #merge(write: Write, now: number): void {
+    if (!isRecord(write.source, write.start, write.end)) return
+    const original = (flagsOf(write.source, write.start) & Flag.origin) === 0 ? write : this.#originalOf(write)
+    const table = original && this.#store.ofKey(write.key, write.keyStart, write.keyEnd)
+    if (original === undefined || table === undefined) return
+    original.keyStart += table.prefixBytes.length
+    this.#store.merge(table, original, now)
+  }
+
+  /** The write of which a log holds a copy. */
+  #originalOf(write: Write): Write | undefined {
+    const copy = readCopy(write.source.subarray(write.start, write.end))
+    if (copy === undefined) return undefined
+    const { origin, record } = copy
+    const length = this.#isSigned && copy.proof !== undefined ? credentialLength(copy.proof) : 0
+    const [credential, proof] = length === 0 ? [] : [copy.proof?.slice(0, length), copy.proof?.subarray(length)]
+    const author = new Author(origin, this.#isSigned ? write.author.name : origin, credential)
+    return { ...write, source: record, start: 0, end: record.length, author, proof }
+  }
+
+  #ownerOf(space: KeySpace): Author {
+    const { name, signature } = space
+    let owner = this.#owners.get(signature ?? space)
+    if (owner === undefined) {
+      owner = new Author(name, name, signature && credentialOf(signature))
+      this.#owners.set(signature ?? space, owner)
+    }
+    return owner
+  }
+}

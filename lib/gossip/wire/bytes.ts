@@ -1,0 +1,418 @@
+/**
+ * Reads and writes the basic types of the wire format. The reader trusts no byte: it never reads past the end, and
+ * accepts no length beyond the message. It throws {@link Malformed}, which `Gossip.receive` catches.
+ *
+ * Text is encoded as WTF-8: UTF-8 that also allows lone surrogates, so that any JavaScript string survives.
+ */
+
+import { type BorrowedBytes, Lender } from '../../common/pure/borrowed.js'
+import { assert } from '../../common/pure/checks.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/** Thrown by {@link Reader} for invalid bytes. */
+export class Malformed extends Error {
+  override readonly name = 'Malformed'
+}
+
+/** Largest size of a {@link Writer.varint}. */
+export const varintBytesMax = 8
+
+/** Largest accepted version, heartbeat or incarnation: 2^48 - 1. */
+export const counterMax = 2 ** 48 - 1
+
+/** Size of `n` as a {@link Writer.varint}. */
+export function varintLength(n: number): number {
+  let length = 1
+  while (n >= 0x80) {
+    n = Math.floor(n / 0x80)
+    length++
+  }
+  return length
+}
+
+/** Size of a text as WTF-8. */
+export function textLength(text: string): number {
+  let length = text.length
+  for (let i = 0; i < text.length; i++) {
+    const code = text.charCodeAt(i)
+    if (code < 0x80) continue
+    if (code < 0x800) length += 1
+    else if (isPair(text, i, code)) {
+      length += 2
+      i++
+    } else length += 2
+  }
+  return length
+}
+
+function isPair(text: string, i: number, code: number): boolean {
+  if (code < 0xd800 || code > 0xdbff || i + 1 >= text.length) return false
+  const low = text.charCodeAt(i + 1)
+  return low >= 0xdc00 && low <= 0xdfff
+}
+
+/** A growing byte buffer. */
+export class Writer {
+  #bytes: Uint8Array
+  #length = 0
+  #lender: Lender | undefined
+
+  constructor(initialBytes = 256) {
+    this.#bytes = new Uint8Array(initialBytes)
+  }
+
+  get length(): number {
+    return this.#length
+  }
+
+  /** Drops everything after `length`. */
+  truncate(length: number): void {
+    this.#length = length
+  }
+
+  #reserve(count: number): Uint8Array {
+    const needed = this.#length + count
+    if (needed > this.#bytes.length) {
+      const grown = new Uint8Array(Math.max(needed, this.#bytes.length * 2))
+      grown.set(this.#bytes.subarray(0, this.#length))
+      this.#bytes = grown
+    }
+    return this.#bytes
+  }
+
+  u8(n: number): void {
+    const bytes = this.#reserve(1)
+    bytes[this.#length++] = n
+  }
+
+  u32(n: number): void {
+    const bytes = this.#reserve(4)
+    const at = this.#length
+    bytes[at] = n >>> 24
+    bytes[at + 1] = n >>> 16
+    bytes[at + 2] = n >>> 8
+    bytes[at + 3] = n
+    this.#length = at + 4
+  }
+
+  /** Six bytes, for 0 .. 2^48 - 1. */
+  u48(n: number): void {
+    const bytes = this.#reserve(6)
+    const at = this.#length
+    const high = Math.floor(n / 0x1_0000_0000)
+    bytes[at] = high >>> 8
+    bytes[at + 1] = high
+    bytes[at + 2] = n >>> 24
+    bytes[at + 3] = n >>> 16
+    bytes[at + 4] = n >>> 8
+    bytes[at + 5] = n
+    this.#length = at + 6
+  }
+
+  /** Seven bits per byte, least significant first, for 0 .. 2^53 - 1. */
+  varint(n: number): void {
+    const bytes = this.#reserve(varintBytesMax)
+    let at = this.#length
+    while (n >= 0x8000_0000) {
+      bytes[at++] = (n % 0x80) | 0x80
+      n = Math.floor(n / 0x80)
+    }
+    while (n >= 0x80) {
+      bytes[at++] = (n & 0x7f) | 0x80
+      n >>>= 7
+    }
+    bytes[at++] = n
+    this.#length = at
+  }
+
+  /** Writes the length, then the bytes. */
+  bytes(source: BorrowedBytes, start = 0, end = source.length): void {
+    this.varint(end - start)
+    this.raw(source, start, end)
+  }
+
+  /** Writes the bytes without their length. */
+  raw(source: BorrowedBytes, start = 0, end = source.length): void {
+    const count = end - start
+    const bytes = this.#reserve(count)
+    copyBytes(source, start, end, bytes, this.#length)
+    this.#length += count
+  }
+
+  /** Writes the length in bytes, then the text. */
+  text(text: string): void {
+    const count = text.length
+    // Most texts are short ASCII. Assume that first, and encode again if it is wrong.
+    if (count < 0x80) {
+      const bytes = this.#reserve(count + 1)
+      const start = this.#length
+      bytes[start] = count
+      let at = start + 1
+      let i = 0
+      for (; i < count; i++) {
+        const code = text.charCodeAt(i)
+        if (code >= 0x80) break
+        bytes[at++] = code
+      }
+      if (i === count) {
+        this.#length = at
+        return
+      }
+    }
+    const length = textLength(text)
+    this.varint(length)
+    const bytes = this.#reserve(length)
+    this.#length = writeText(text, bytes, this.#length)
+  }
+
+  /** Returns a copy of the bytes and empties the writer. */
+  take(): Uint8Array {
+    const taken = this.#bytes.slice(0, this.#length)
+    this.#length = 0
+    return taken
+  }
+
+  /** Returns the bytes without a copy and empties the writer. They are valid until its next use. */
+  lend(): BorrowedBytes {
+    const lent = this.#bytes.subarray(0, this.#length)
+    if (this.#bytes.length > thresholds.lentBytesMax) {
+      crossings.lentBytesMax++
+      this.#bytes = new Uint8Array(thresholds.lentBytesMax)
+    }
+    this.#length = 0
+    return (this.#lender ??= new Lender()).lend(lent)
+  }
+
+  /** Returns the bytes without a copy and empties the writer, which then uses a new buffer. */
+  give(): Uint8Array {
+    const given = this.#bytes.subarray(0, this.#length)
+    this.#bytes = new Uint8Array(Math.min(this.#bytes.length, 1024))
+    this.#length = 0
+    return given
+  }
+}
+
+/** Copies a range. For short ranges, like most values, a loop is faster than `set`. */
+export function copyBytes(source: BorrowedBytes, start: number, end: number, target: Uint8Array, at: number): void {
+  assert(end <= source.length && at + end - start <= target.length, 'a copy lies within its source and its target')
+  if (end - start > 48) {
+    target.set(start === 0 && end === source.length ? source : source.subarray(start, end), at)
+    return
+  }
+  for (let i = start; i < end; i++) target[at++] = source[i] as number
+}
+
+/** The bytes of a text, without its length. */
+export function encodeText(text: string): Uint8Array {
+  const bytes = new Uint8Array(textLength(text))
+  writeText(text, bytes, 0)
+  return bytes
+}
+
+/** Encodes a text, in at most three bytes per character. Returns where it ends. */
+export function writeText(text: string, bytes: Uint8Array, at: number): number {
+  for (let i = 0; i < text.length; i++) {
+    let code = text.charCodeAt(i)
+    if (code < 0x80) {
+      bytes[at++] = code
+      continue
+    }
+    if (code < 0x800) {
+      bytes[at++] = 0xc0 | (code >> 6)
+      bytes[at++] = 0x80 | (code & 0x3f)
+      continue
+    }
+    if (isPair(text, i, code)) {
+      code = 0x10000 + ((code - 0xd800) << 10) + (text.charCodeAt(++i) - 0xdc00)
+      bytes[at++] = 0xf0 | (code >> 18)
+      bytes[at++] = 0x80 | ((code >> 12) & 0x3f)
+    } else {
+      bytes[at++] = 0xe0 | (code >> 12)
+    }
+    bytes[at++] = 0x80 | ((code >> 6) & 0x3f)
+    bytes[at++] = 0x80 | (code & 0x3f)
+  }
+  assert(at <= bytes.length, 'a text lies within its target')
+  return at
+}
+
+/** Reads a message from the beginning to the end. */
+export class Reader {
+  readonly source: Uint8Array
+  at: number
+  readonly end: number
+  /** Number of skipped items that only a later release knows. */
+  unknown = 0
+
+  constructor(source: Uint8Array, at = 0, end = source.length) {
+    this.source = source
+    this.at = at
+    this.end = end
+  }
+
+  get left(): number {
+    return this.end - this.at
+  }
+
+  /** Skips `count` bytes and returns their offset. */
+  skip(count: number): number {
+    const start = this.at
+    if (count > this.end - start) throw new Malformed('ends too early')
+    this.at = start + count
+    return start
+  }
+
+  u8(): number {
+    return this.source[this.skip(1)] as number
+  }
+
+  u32(): number {
+    const at = this.skip(4)
+    const bytes = this.source
+    return (
+      (bytes[at] as number) * 0x100_0000 +
+      (((bytes[at + 1] as number) << 16) | ((bytes[at + 2] as number) << 8) | (bytes[at + 3] as number))
+    )
+  }
+
+  u48(): number {
+    const at = this.skip(2)
+    const high = ((this.source[at] as number) << 8) | (this.source[at + 1] as number)
+    return high * 0x1_0000_0000 + this.u32()
+  }
+
+  varint(): number {
+    const first = this.at < this.end ? (this.source[this.at] as number) : 0x80
+    if (first >= 0x80) return this.#longVarint()
+    this.at++
+    return first
+  }
+
+  /** Apart from the common case, because it computes with floating-point numbers. */
+  #longVarint(): number {
+    const bytes = this.source
+    let at = this.at
+    let n = 0
+    let scale = 1
+    for (let i = 0; i < varintBytesMax; i++) {
+      if (at >= this.end) throw new Malformed('ends too early')
+      const byte = bytes[at++] as number
+      n += (byte & 0x7f) * scale
+      if (byte < 0x80) {
+        if (n > Number.MAX_SAFE_INTEGER) break
+        this.at = at
+        return n
+      }
+      scale *= 0x80
+    }
+    throw new Malformed('number too large')
+  }
+
+  /** A version, heartbeat or incarnation. The bound leaves room to add to it. */
+  counter(): number {
+    const n = this.varint()
+    if (n > counterMax) throw new Malformed('number too large')
+    return n
+  }
+
+  /** A length of at most `max`, checked against the remaining bytes. */
+  length(max: number): number {
+    const length = this.varint()
+    if (length > max) throw new Malformed('over the limit')
+    if (length > this.end - this.at) throw new Malformed('ends too early')
+    return length
+  }
+
+  /** Bytes with their length. They share memory with the message. */
+  bytes(max: number): Uint8Array {
+    const length = this.length(max)
+    const start = this.skip(length)
+    return this.source.subarray(start, start + length)
+  }
+
+  /** A text that is likely to repeat, such as the name of a peer or an event. Uses a cache. */
+  text(maxBytes: number): string {
+    const length = this.length(maxBytes)
+    const start = this.skip(length)
+    return readText(this.source, start, start + length)
+  }
+
+  /** A text that is likely to be unique, such as a key. */
+  rareText(maxBytes: number): string {
+    const length = this.length(maxBytes)
+    const start = this.skip(length)
+    return decodeText(this.source, start, start + length)
+  }
+}
+
+/** Must be a power of two. */
+const recentSlots = 4_096
+const recentTexts = Array.from({ length: recentSlots }, () => '')
+const codes: number[] = []
+
+/** Decodes a text. Short ASCII texts are looked up in a cache first, so that repeated names share one string. */
+function readText(source: Uint8Array, start: number, end: number): string {
+  const length = end - start
+  if (length === 0) return ''
+  if (length > 32) return decodeText(source, start, end)
+  let hash = length
+  for (let i = start; i < end; i++) hash = (Math.imul(hash, 31) + (source[i] as number)) | 0
+  const slot = (hash ^ (hash >>> 15)) & (recentSlots - 1)
+  const recent = recentTexts[slot] as string
+  if (recent.length === length) {
+    let i = 0
+    while (i < length && recent.charCodeAt(i) === source[start + i]) i++
+    if (i === length) return recent
+  }
+  const text = decodeText(source, start, end)
+  if (text.length === length) recentTexts[slot] = text
+  return text
+}
+
+/** Room for the characters of a short text, by its length. Changing the length of one array takes longer. */
+const shortCodes: (number[] | undefined)[] = Array.from({ length: 129 }, () => undefined)
+
+/** Throws {@link Malformed}. */
+export function decodeText(source: Uint8Array, start: number, end: number): string {
+  const length = end - start
+  if (length >= shortCodes.length) return decodeAnyText(source, start, end)
+  const ascii = (shortCodes[length] ??= Array.from({ length }, () => 0))
+  let bits = 0
+  for (let i = 0; i < length; i++) bits |= ascii[i] = source[start + i] as number
+  return bits < 0x80 ? String.fromCharCode.apply(null, ascii) : decodeAnyText(source, start, end)
+}
+
+function decodeAnyText(source: Uint8Array, start: number, end: number): string {
+  let text = ''
+  let count = 0
+  for (let at = start; at < end; ) {
+    const lead = source[at++] as number
+    if (lead < 0x80) {
+      codes[count++] = lead
+    } else {
+      const extra = lead >= 0xf0 ? 3 : lead >= 0xe0 ? 2 : 1
+      if (lead < 0xc2 || lead > 0xf4 || at + extra > end) throw new Malformed('not text')
+      let code = lead & (0x3f >> extra)
+      for (let i = 0; i < extra; i++) {
+        const byte = source[at++] as number
+        if ((byte & 0xc0) !== 0x80) throw new Malformed('not text')
+        code = (code << 6) | (byte & 0x3f)
+      }
+      const least = extra === 1 ? 0x80 : extra === 2 ? 0x800 : 0x10000
+      if (code < least || code > 0x10ffff) throw new Malformed('not text')
+      if (code >= 0x10000) {
+        code -= 0x10000
+        codes[count++] = 0xd800 + (code >> 10)
+        code = 0xdc00 + (code & 0x3ff)
+      }
+      codes[count++] = code
+    }
+    if (count >= 1024) {
+      codes.length = count
+      text += String.fromCharCode.apply(null, codes)
+      count = 0
+    }
+  }
+  codes.length = count
+  return text + String.fromCharCode.apply(null, codes)
+}

@@ -1,0 +1,93 @@
+import { refuse } from '../common/arguments.js'
+import { type Address, addressLookup, familyOf, formatAddress, isLoopback, parseAddress } from '../net/address/address.js'
+
+/**
+ * Returns the present addresses of the peers, each as `host:port` or `[v6]:port`. They may include the peer's own. The
+ * peer calls it every 5 s. If it throws, rejects or takes more than 30 s, the former addresses stay in use.
+ */
+export type SeedFunction = () => readonly string[] | PromiseLike<readonly string[]>
+
+/** The addresses to join a cluster through, in canonical form. */
+export class SeedAddresses {
+  readonly #addresses = new Set<string>()
+  /** Those that the peer was made with. */
+  readonly #given = new Set<string>()
+  readonly #mapped: ReturnType<typeof addressLookup>
+  #function: SeedFunction | undefined
+  /** Further hosts at which this peer listens. */
+  ownHosts: ReadonlySet<string> = new Set()
+
+  constructor(addressMap: Readonly<Record<string, string>>) {
+    this.#mapped = addressLookup(addressMap)
+  }
+
+  /**
+   * Sets the seeds that the peer was made with.
+   * @throws TelepathineError `ERR_ADDRESS`
+   */
+  give(seeds: readonly string[] | SeedFunction): void {
+    if (typeof seeds === 'function') this.#function = seeds
+    else for (const seed of seeds) this.#given.add(this.add(seed))
+  }
+
+  isGiven(address: string): boolean {
+    return this.#given.has(address)
+  }
+
+  get hasFunction(): boolean {
+    return this.#function !== undefined
+  }
+
+  /** Calls the seed function, and checks its result. No addresses without a function. */
+  async call(): Promise<string[]> {
+    const list = this.#function
+    const listed: unknown = list === undefined ? [] : await list()
+    if (!Array.isArray(listed)) throw refuse('its result', listed, 'an array of addresses', 'ERR_ADDRESS')
+    return [...new Set(Array.from(listed, canonical))]
+  }
+
+  /**
+   * Adds `host:port`, `:port` (127.0.0.1) or `[v6]:port`, and returns its canonical form.
+   * @throws TelepathineError `ERR_ADDRESS`
+   */
+  add(seed: unknown): string {
+    const address = canonical(seed)
+    this.#addresses.add(address)
+    return address
+  }
+
+  /** The seeds of the peer `name`: all addresses except its own. */
+  of(name: string): string[] {
+    return [...this.#addresses].filter((address) => !this.isOwn(address, name))
+  }
+
+  /** All seeds, for a peer that has no name yet. */
+  all(): string[] {
+    return [...this.#addresses]
+  }
+
+  /** The host and port that a dial of an address uses. */
+  targetOf(address: string): Address {
+    return this.#mapped(parseAddress(address))
+  }
+
+  /** The host name and port that a dial of a seed uses. Undefined for an IP address, and for `localhost`. */
+  hostNameOf(seed: string): Address | undefined {
+    const target = this.targetOf(seed)
+    return familyOf(target.host) === 0 && !isLoopback(target.host) ? target : undefined
+  }
+
+  /** Whether an address leads to the peer `name`: directly, through the address map, or as `localhost`. */
+  isOwn(address: string, name: string): boolean {
+    const own = parseAddress(name)
+    const given = parseAddress(address)
+    const isOwnHost = (host: string): boolean =>
+      host === own.host || this.ownHosts.has(host) || (host === 'localhost' && isLoopback(own.host))
+    return [given, this.#mapped(given)].some(({ host, port }) => port === own.port && isOwnHost(host))
+  }
+}
+
+function canonical(seed: unknown): string {
+  const { host, port } = parseAddress(seed, 1)
+  return formatAddress(host, port)
+}

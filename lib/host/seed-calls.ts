@@ -1,0 +1,76 @@
+import type { Clock } from '../common/time/clock.js'
+import { describe } from '../common/arguments.js'
+import { TelepathineError } from '../common/errors.js'
+import type { SeedAddresses } from './seed-addresses.js'
+import { lookEveryMs } from './seed-lookups.js'
+
+/** A call that has no result after this many further looks has failed. */
+const looksMax = 6
+
+/** What {@link SeedCalls} use of their host. */
+export interface SeedCallParts {
+  /** Name of the peer. */
+  readonly name: string
+  readonly seeds: SeedAddresses
+  readonly clock: Clock
+  /** Called when a call begins, and when it has ended. */
+  busy(isBusy: boolean): void
+  /** Receives the present addresses, without the peer's own ones. */
+  found(addresses: readonly string[]): void
+  /** Receives the first of several failures in a row. */
+  failed(error: Error): void
+}
+
+/** Calls the seed function at regular intervals, one call at a time, for one incarnation. A failure changes nothing. */
+export class SeedCalls {
+  /** The result of the last successful call, without the peer's own addresses. */
+  listed: readonly string[] = []
+  readonly #parts: SeedCallParts
+  /** The call whose result counts, and the looks that it has held up. */
+  #call: { looks: number } | undefined
+  #hasFailed = false
+  #cancelTimer: (() => void) | undefined
+
+  constructor(parts: SeedCallParts) {
+    this.#parts = parts
+  }
+
+  start(): void {
+    this.#cancelTimer = this.#parts.clock.after(lookEveryMs, () => this.start())
+    if (this.#call !== undefined && ++this.#call.looks < looksMax) return
+    const isOverdue = this.#call !== undefined
+    void this.#look()
+    if (isOverdue) this.#fail(new Error(`no result within ${looksMax * lookEveryMs / 1_000} s`))
+  }
+
+  stop(): void {
+    this.#call = undefined
+    this.#cancelTimer?.()
+  }
+
+  async #look(): Promise<void> {
+    const { name, seeds } = this.#parts
+    const call = (this.#call = { looks: 0 })
+    this.#parts.busy(true)
+    const outcome = await seeds.call().catch((error: unknown) => ({ error }))
+    if (this.#call !== call) return
+    this.#call = undefined
+    this.#parts.busy(false)
+    if (!Array.isArray(outcome)) return this.#fail(outcome.error)
+    this.#hasFailed = false
+    this.listed = outcome.filter((address) => !seeds.isOwn(address, name))
+    return this.#parts.found(this.listed)
+  }
+
+  #fail(cause: unknown): void {
+    if (this.#hasFailed) return
+    this.#hasFailed = true
+    this.#parts.failed(functionFailure(cause))
+  }
+}
+
+/** The error for a failed call of the seed function. */
+export function functionFailure(cause: unknown): TelepathineError {
+  const reason = cause instanceof Error ? cause.message : describe(cause)
+  return new TelepathineError('ERR_ADDRESS', `the seed function failed: ${reason}`, { cause })
+}

@@ -1,0 +1,58 @@
+import type { QueueInfo } from '../../work/index.js'
+import type { QueuePoller } from '../queue-poller.js'
+import type { QueueRow, QueueState } from './protocol.js'
+
+const rowsMax = 1_000
+/** Most peers that a row names. */
+const peersMax = 10
+
+/** The last known job counts of a peer's queue. Never waits for the queue engine. */
+export class QueueStatus {
+  /** At most `rowsMax`. While the engine does not answer, these are the last known counts. */
+  rows: readonly QueueRow[] = []
+  /** A new object after each change. Null without a queue. */
+  state: QueueState | null = null
+  readonly #poller: QueuePoller
+  readonly #now: () => number
+  #answer: ReturnType<QueuePoller['query']>
+
+  /** @param now returns unix time in ms */
+  constructor(poller: QueuePoller, now: () => number) {
+    this.#poller = poller
+    this.#now = now
+  }
+
+  /** Starts a query if one is due. The result appears in `rows` and `state` when it arrives. */
+  update(): void {
+    const answer = this.#poller.query()
+    if (answer === this.#answer) return
+    this.#answer = answer
+    if (answer === undefined) {
+      this.rows = []
+      this.state = null
+      return
+    }
+    this.state ??= { silentSince: null, more: 0 }
+    void answer.then((queues) => {
+      if (answer === this.#answer) this.#receive(queues)
+    })
+  }
+
+  #receive(queues: readonly QueueInfo[] | undefined): void {
+    const { silentSince = null, more = 0 } = this.state ?? {}
+    if (queues === undefined) {
+      if (silentSince === null) this.state = { silentSince: this.#now(), more }
+      return
+    }
+    this.rows = queues.slice(0, rowsMax).map(rowOf)
+    const omitted = queues.length - this.rows.length
+    if (silentSince !== null || omitted !== more) this.state = { silentSince: null, more: omitted }
+  }
+}
+
+function rowOf(info: QueueInfo): QueueRow {
+  const { name, waiting, delayed = null, running = null, dead = null, unreadable = 0 } = info
+  const { isPaused = false, perSecond = null } = info
+  const otherQueues = info.otherQueues?.slice(0, peersMax).join(', ') ?? ''
+  return { key: name, waiting, delayed, running, dead, unreadable, isPaused, perSecond, otherQueues }
+}

@@ -1,0 +1,129 @@
+import type { Notice } from '../gossip/effects.js'
+import { parseAddress } from '../net/address/address.js'
+import { Diagnosis } from '../peer/diagnosis/diagnosis.js'
+import type { PeerPort } from '../peer/port.js'
+import type { Problem } from '../peer/health/problems.js'
+import type { Standing } from '../peer/state.js'
+import { decodeValue } from '../common/codec/values.js'
+
+/** A peer, as the peer that serves HTTP sees it. */
+export interface Member {
+  /** `host:port`. */
+  readonly name: string
+  readonly address: string
+  readonly port: number
+  readonly state: Standing['state']
+  /** Whether it is the peer that answers. */
+  readonly self: boolean
+  readonly incarnation: number
+  /** When it came up or went down, as seen from the peer that answers. Unix ms. */
+  readonly since: number
+  readonly metadata: unknown
+  /** What it reports as wrong. Absent if it reports nothing. */
+  readonly problems?: readonly Problem[]
+}
+
+/** What the gossip state does not keep about a peer. Times are unix ms. */
+interface Sighting {
+  readonly firstSeen: number
+  /** When it came up or went down. */
+  since: number
+  isUp: boolean
+  metadata: unknown
+}
+
+/** The members of the cluster, as this peer sees them, and since when. */
+export class MemberList {
+  readonly #port: PeerPort
+  /** Bounded by the known peers. */
+  readonly #sightings = new Map<string, Sighting>()
+  readonly #startedAt: number
+
+  constructor(port: PeerPort) {
+    this.#port = port
+    this.#startedAt = port.clock.wall()
+  }
+
+  notices(batch: readonly Notice[]): void {
+    for (const notice of batch) {
+      switch (notice.kind) {
+        case 'peer:new':
+          this.#changed(notice.peer, true).metadata = decoded(notice.metadata)
+          break
+        case 'peer:start':
+          if (this.#sightings.get(notice.peer)?.isUp !== true) this.#changed(notice.peer, true)
+          break
+        case 'peer:stop':
+          this.#changed(notice.peer, false)
+          break
+        case 'peer:forgotten':
+          this.#sightings.delete(notice.peer)
+          break
+        default:
+      }
+    }
+  }
+
+  /** Whether this peer holds what its cluster held when it came, or is alone. */
+  get hasJoined(): boolean {
+    return this.#port.hasJoined
+  }
+
+  /** Whether it also lacks nothing. */
+  get isComplete(): boolean {
+    return this.#port.isComplete
+  }
+
+  /** Why this peer is running but not ready: most of its seeds refuse it. */
+  get obstacle(): string | undefined {
+    return this.#port.state.refusals.obstacle
+  }
+
+  /** This peer and all known peers, sorted by address and port. */
+  all(): Member[] {
+    const { name, state } = this.#port
+    const others = this.#port.state.allPeers().flatMap((peer) => {
+      const { since = this.#startedAt, metadata } = this.#sightings.get(peer) ?? {}
+      return this.#member(peer, false, since, metadata)
+    })
+    const all = [...this.#member(name, true, this.#startedAt, state.metadata), ...others]
+    return all.sort((a, b) => (a.address === b.address ? a.port - b.port : a.address < b.address ? -1 : 1))
+  }
+
+  /** The seeds that are not known as peers. */
+  unknownSeeds(): string[] {
+    return this.#port.state.seeds().filter((seed) => this.#port.state.standing(seed) === undefined)
+  }
+
+  /** When this peer discovered another one. Unix ms. */
+  firstSeen(peer: string): number {
+    return this.#sightings.get(peer)?.firstSeen ?? this.#startedAt
+  }
+
+  /** Notes that a peer came up or went down. */
+  #changed(peer: string, isUp: boolean): Sighting {
+    const now = this.#port.clock.wall()
+    const sighting = this.#sightings.get(peer) ?? { firstSeen: now, since: now, isUp, metadata: undefined }
+    this.#sightings.set(peer, sighting)
+    return Object.assign(sighting, { since: now, isUp })
+  }
+
+  #member(name: string, self: boolean, since: number, metadata: unknown): Member[] {
+    const standing = this.#port.state.standing(name)
+    if (!standing) return []
+    const { host: address, port } = parseAddress(name)
+    const { state, incarnation } = standing
+    const problems = this.#port.owned(Diagnosis)?.of(name) ?? []
+    const member = { name, address, port, state, self, incarnation, since, metadata }
+    return [problems.length === 0 ? member : { ...member, problems }]
+  }
+}
+
+/** Decodes metadata. Undefined if that fails, which an event of the peer reports. */
+function decoded(metadata: Uint8Array): unknown {
+  try {
+    return metadata.length === 0 ? undefined : decodeValue(metadata)
+  } catch {
+    return undefined
+  }
+}

@@ -1,0 +1,69 @@
+import { createDebug } from '../common/debug.js'
+import type { Clock } from '../common/time/clock.js'
+import type { Dispatcher, QueueInfo } from '../work/index.js'
+
+const log = createDebug('telepathine:http')
+
+/** Minimum time from one query to the next. */
+const intervalMs = 1_000
+/**
+ * Minimum pause after an answer, as a multiple of the time it took. To count 20,000 dead letters, JetStream is busy for
+ * 150 ms.
+ */
+const pauseFactor = 9
+const pauseMsMax = 10_000
+/** Readers wait for an answer this long. */
+const timeoutMs = 1_000
+
+/**
+ * Queries the queue engine for its job counts, and shares each answer between all readers. It queries at most once a
+ * second, for at most a tenth of the time, and never while a query is pending.
+ */
+export class QueuePoller {
+  readonly #clock: Clock
+  readonly #work: Pick<Dispatcher, 'hasQueue' | 'queues'>
+  /** The last answer, or the pending one. */
+  #answer: Promise<readonly QueueInfo[] | undefined> | undefined
+  #nextQueryAt = -Infinity
+  #isPending = false
+
+  constructor(clock: Clock, work: Pick<Dispatcher, 'hasQueue' | 'queues'>) {
+    this.#clock = clock
+    this.#work = work
+  }
+
+  /**
+   * Returns recent job counts, or undefined if the peer has no queue. Resolves with undefined if the engine does not
+   * answer within a second. Never rejects.
+   */
+  query(): Promise<readonly QueueInfo[] | undefined> | undefined {
+    if (!this.#work.hasQueue) return (this.#answer = undefined)
+    if (this.#isPending || this.#clock.now() < this.#nextQueryAt) return this.#answer
+    return (this.#answer = this.#queryEngine())
+  }
+
+  #queryEngine(): Promise<readonly QueueInfo[] | undefined> {
+    const startedAt = this.#clock.now()
+    this.#nextQueryAt = startedAt + intervalMs
+    this.#isPending = true
+    return new Promise((resolve) => {
+      const cancel = this.#clock.after(timeoutMs, () => resolve(undefined))
+      const settle = (counts?: readonly QueueInfo[]): void => {
+        this.#isPending = false
+        cancel()
+        resolve(counts)
+      }
+      const answered = (counts: readonly QueueInfo[]): void => {
+        const now = this.#clock.now()
+        this.#nextQueryAt = Math.max(this.#nextQueryAt, now + Math.min(pauseFactor * (now - startedAt), pauseMsMax))
+        // later readers get an answer that came after the timeout
+        this.#answer = Promise.resolve(counts)
+        settle(counts)
+      }
+      this.#work.queues().then(answered, (error: unknown) => {
+        log('queue engine failed: %O', error)
+        settle()
+      })
+    })
+  }
+}

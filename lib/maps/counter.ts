@@ -1,0 +1,117 @@
+import { EventEmitter } from 'node:events'
+import { refuse } from '../common/arguments.js'
+import { headBytes } from '../gossip/tables/record.js'
+import type { Table } from '../gossip/tables/table.js'
+import { encodeValue } from '../common/codec/values.js'
+import { ExactSum } from './exact-sum.js'
+import type { Shared } from './shared.js'
+
+/**
+ * Number of shares from which on no further process can add to a counter. Shares outlive their processes, so one that
+ * crashes and restarts for days would fill the memory of all peers.
+ */
+export const sharesMax = 100_000
+
+/** The events of a {@link Counter}. */
+export interface CounterEvents {
+  /** The sum is another one. Changes that arrive together are reported once. */
+  change: [value: number]
+}
+
+/**
+ * A counter that all peers share. Each adds to a share of its own, so no addition is lost to another. See
+ * {@link Telepathine.counter}.
+ */
+export class Counter extends EventEmitter<CounterEvents> {
+  /** Name of the counter. */
+  readonly name: string
+  readonly #shared: Shared
+  readonly #table: Table
+  /** The sum of the shares of all other processes; undefined after one has changed. */
+  #others: ExactSum | undefined
+  /** The sum that listeners know. */
+  #reported: number | undefined
+  #isReporting = false
+
+  /** @internal */
+  constructor(shared: Shared, table: Table, name: string) {
+    super()
+    this.name = name
+    this.#shared = shared
+    this.#table = table
+    shared.observe(table, (row) => {
+      if (table.keyAt(row) !== shared.origin) this.#others = undefined
+      if (this.listenerCount('change') === 0) this.#reported = undefined
+      else if (!this.#isReporting) shared.later(() => this.#report())
+      this.#isReporting = this.listenerCount('change') > 0
+    })
+  }
+
+  /** What all peers have added, as far as this one knows. Peers that know the same read the same number. */
+  get value(): number {
+    // Additions that did not know of each other can exceed the largest number together.
+    return Math.max(-Number.MAX_VALUE, Math.min(Number.MAX_VALUE, this.#sumWith(this.#shareOf(this.#shared.origin))))
+  }
+
+  #sumWith(own: number): number {
+    if (this.#others === undefined) {
+      this.#others = new ExactSum()
+      for (const key of this.#shared.keys(this.#table)) {
+        if (key !== this.#shared.origin) this.#others.add(this.#shareOf(key))
+      }
+    }
+    return this.#others.copy().add(own).value
+  }
+
+  #shareOf(origin: string): number {
+    const reading = this.#shared.read(this.#table, origin)
+    const share = reading && this.#shared.decode(reading.record, headBytes)
+    return Number.isFinite(share) ? (share as number) : 0
+  }
+
+  /**
+   * Adds a number, which can be negative.
+   *
+   * @returns false if too much waits to be sent: it was added, but wait for the peer's `drain` before you continue
+   * @throws TelepathineError `ERR_VALUE`, also if the sum would be infinite; `ERR_OVERLOAD`, `ERR_STOPPED`;
+   * `ERR_TOO_LARGE` in a new process at `maxSharedBytes`, or if 100,000 others have added to this counter. Nothing has
+   * changed then.
+   */
+  add(amount = 1): boolean {
+    this.#shared.checkName(this.name, 'name')
+    if (!Number.isFinite(amount)) throw refuse('amount', amount, 'a finite number', 'ERR_VALUE')
+    const table = this.#table
+    const { origin } = this.#shared
+    if (table.size >= sharesMax && this.#shared.read(table, origin) === undefined) {
+      throw refuse(`number of processes that added to ${this.name}`, table.size, `below ${sharesMax}`, 'ERR_TOO_LARGE')
+    }
+    const share = this.#shareOf(origin) + amount
+    // A smaller amount vanishes in the rounding of a sum that is close to the limit.
+    if (!Number.isFinite(share) || (Math.abs(amount) > 1e290 && !Number.isFinite(this.#sumWith(share)))) {
+      throw refuse('amount', amount, `a number that keeps ${this.name} finite`, 'ERR_VALUE')
+    }
+    return this.#shared.write(table, origin, encodeValue(share, 64, headBytes), undefined)
+  }
+
+  /**
+   * Removes the counter for all peers: it reads 0, and its shares are freed. It can be used again. A process that adds
+   * later, but has not heard of it yet, keeps its whole share.
+   *
+   * @returns whether any process had added to it
+   * @throws TelepathineError `ERR_OVERLOAD`, `ERR_STOPPED`
+   */
+  delete(): boolean {
+    this.#shared.checkName(this.name, 'name')
+    const origins = [...this.#shared.keys(this.#table)]
+    for (const origin of origins) this.#shared.delete(this.#table, origin)
+    return origins.length > 0
+  }
+
+  #report(): void {
+    this.#isReporting = false
+    const { value } = this
+    if (value === this.#reported) return
+    this.#reported = value
+    for (const listener of this.rawListeners('change')) this.#shared.call(listener, this.name, [value])
+  }
+}

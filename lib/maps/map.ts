@@ -1,0 +1,211 @@
+import { EventEmitter } from 'node:events'
+import { refuse } from '../common/arguments.js'
+import { OptionReader } from '../common/options.js'
+import { checkDuration, checkMoment } from '../common/time/times.js'
+import { nameBytesMax } from '../gossip/identity.js'
+import { headBytes } from '../gossip/tables/record.js'
+import { State, type Reading, type Table } from '../gossip/tables/table.js'
+import { type Stream, streamOptions, type StreamOptions } from '../peer/events/stream.js'
+import { stampBytes } from '../peer/stamps.js'
+import { compile } from '../peer/events/topics.js'
+import { encodeValue } from '../common/codec/values.js'
+import type { Shared } from './shared.js'
+
+const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
+
+/** Options of {@link SharedMap}. */
+export interface SharedMapOptions {
+  /**
+   * How long a deletion holds, in milliseconds; default a day, and at least 10 seconds. A peer that was cut off for
+   * longer can bring the key back.
+   */
+  deletionMS?: number
+}
+
+/** A change of a shared map, as {@link SharedMap.watch} yields it. */
+export interface SharedChange<V = unknown> {
+  /** The key. */
+  readonly key: string
+  /** The new value; undefined: the key was deleted, or has expired. */
+  readonly value: V | undefined
+  /** Name of the peer that made the change, this one included. */
+  readonly by: string
+  /** Unix time in milliseconds; undefined: never. */
+  readonly expiresAt: number | undefined
+}
+
+/** The events of a {@link SharedMap}. */
+export interface SharedMapEvents<V = unknown> {
+  /** A key has a new value, or none: the value is undefined then. `by` is the peer that made the change. */
+  change: [key: string, value: V | undefined, by: string, expiresAt: number | undefined]
+}
+
+/** Room that a value needs when it is copied for release 1.1.0: flags and the name of its writer. */
+const takenOverBytes = headBytes - stampBytes + 2 + nameBytesMax
+
+/**
+ * A map that all peers of a cluster share. Every peer can change it, and reads its own copy without asking the network.
+ * Of several writes to a key the last one wins, on every peer. The content survives its writers, for as long as one
+ * peer runs. See {@link Telepathine.map}.
+ *
+ * `change` reports the changes of all peers, this one included.
+ */
+export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
+  /** Name of the map. */
+  readonly name: string
+  readonly #shared: Shared
+  readonly #table: Table
+  readonly #watchers = new Set<(change: SharedChange<V>) => void>()
+
+  /** @internal */
+  constructor(shared: Shared, table: Table, name: string) {
+    super()
+    this.name = name
+    this.#shared = shared
+    this.#table = table
+    shared.observe(table, (row) => {
+      if (this.#watchers.size === 0 && this.listenerCount('change') === 0) return
+      const [key, reading] = [table.keyAt(row), table.at(row)]
+      shared.later(() => this.#deliver(key, reading))
+    })
+  }
+
+  /** @internal */
+  configure(options: SharedMapOptions): void {
+    const { deletionMS } = mapOptions.read(options)
+    if (deletionMS === undefined) return
+    this.#shared.setDeletionMs(this.#table, checkDuration('option deletionMS', deletionMS, 'ERR_OPTION'))
+  }
+
+  /** Number of keys. */
+  get size(): number {
+    return this.#table.size
+  }
+
+  /** The value of a key, or undefined. */
+  get(key: string): V | undefined {
+    const reading = this.#shared.read(this.#table, key)
+    return reading && this.#decode(reading)
+  }
+
+  /**
+   * A key with all that is known of it.
+   *
+   * @internal
+   */
+  entry(key: string): SharedChange<V> | undefined {
+    const reading = this.#shared.read(this.#table, key)
+    if (reading === undefined) return undefined
+    const by = this.#shared.writerOf(this.#table, key, reading)
+    return { key, value: this.#decode(reading), by, expiresAt: this.#shared.unixTime(reading.deadline) }
+  }
+
+  /** Whether a key has a value. */
+  has(key: string): boolean {
+    return this.#shared.read(this.#table, key) !== undefined
+  }
+
+  /**
+   * Sets a key for all peers. The value can be anything that {@link Telepathine.set} accepts.
+   *
+   * @param expiresAt unix time in milliseconds at which the key expires everywhere; default never
+   * @returns false if too much waits to be sent: the key is set, but wait for the peer's `drain` before you continue
+   * @throws TelepathineError as {@link Telepathine.set}. Nothing has changed then.
+   */
+  set(key: string, value: V, expiresAt?: number): boolean {
+    const shared = this.#shared
+    shared.checkName(key, 'key')
+    let ttlMs: number | undefined
+    if (expiresAt !== undefined && expiresAt !== Infinity) {
+      const wall = shared.clock.wall()
+      ttlMs = checkMoment('expiresAt', expiresAt, wall, 'ERR_VALUE') - wall
+    }
+    const record = encodeValue(value, Math.max(0, shared.maxValueBytes - takenOverBytes), headBytes)
+    if (ttlMs === undefined || ttlMs > 0) return shared.write(this.#table, key, record, ttlMs)
+    this.delete(key)
+    return true
+  }
+
+  /**
+   * Deletes a key for all peers, also an earlier value that has not arrived here yet. Returns whether it had a value.
+   *
+   * @throws TelepathineError `ERR_KEY`, `ERR_TOO_LARGE` for too long a key, `ERR_OVERLOAD`, `ERR_STOPPED`
+   */
+  delete(key: string): boolean {
+    this.#shared.checkName(key, 'key')
+    return this.#shared.delete(this.#table, key)
+  }
+
+  /**
+   * Deletes all keys that this peer knows, for all peers. Each is reported by `change`.
+   *
+   * @throws TelepathineError as {@link SharedMap.delete}. After `ERR_OVERLOAD`, call it again at `drain`.
+   */
+  clear(): void {
+    this.#shared.checkName(this.name, 'name')
+    for (const key of this.keys()) this.#shared.delete(this.#table, key)
+  }
+
+  /** The keys, in no particular order. */
+  keys(): IterableIterator<string> {
+    return this.#shared.keys(this.#table)
+  }
+
+  /** All keys with their values. */
+  *entries(): IterableIterator<[key: string, value: V]> {
+    for (const key of this.keys()) {
+      const reading = this.#shared.read(this.#table, key)
+      if (reading !== undefined) yield [key, this.#decode(reading) as V]
+    }
+  }
+
+  /** The values, in the order of the keys. */
+  *values(): IterableIterator<V> {
+    for (const [, value] of this.entries()) yield value
+  }
+
+  /** Calls a function for each key, as a Map does. */
+  forEach(each: (value: V, key: string, map: this) => unknown, thisArg?: unknown): void {
+    if (typeof each !== 'function') throw refuse('each', each, 'a function')
+    for (const [key, value] of this.entries()) each.call(thisArg, value, key, this)
+  }
+
+  /** The same as {@link SharedMap.entries}. */
+  [Symbol.iterator](): IterableIterator<[key: string, value: V]> {
+    return this.entries()
+  }
+
+  /**
+   * The changes of all peers as an async iterator, from now on. In the pattern, the segment `*` matches any one segment
+   * between colons, and `**` any number. For the end and for slow readers see {@link Telepathine.watch}.
+   *
+   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`
+   */
+  watch(pattern = '**', options: StreamOptions = {}): Stream<SharedChange<V>> {
+    if (typeof pattern !== 'string' || pattern === '') {
+      throw refuse('pattern', pattern, 'a string that is not empty', 'ERR_KEY')
+    }
+    const matches = compile(pattern) ?? ((key: string) => key === pattern)
+    return this.#shared.stream<SharedChange<V>>(streamOptions.map.read(options), (push) => {
+      const watcher = (change: SharedChange<V>): void => {
+        if (matches(change.key)) push(change)
+      }
+      this.#watchers.add(watcher)
+      return () => this.#watchers.delete(watcher)
+    })
+  }
+
+  #decode({ record }: Reading): V | undefined {
+    return this.#shared.decode(record, headBytes) as V | undefined
+  }
+
+  #deliver(key: string, reading: Reading): void {
+    const listeners = this.rawListeners('change')
+    const by = this.#shared.writerOf(this.#table, key, reading)
+    const hasValue = reading.state === State.value
+    const value = hasValue ? this.#decode(reading) : undefined
+    const expiresAt = hasValue ? this.#shared.unixTime(reading.deadline) : undefined
+    for (const watcher of this.#watchers) watcher({ key, value, by, expiresAt })
+    for (const listener of listeners) this.#shared.call(listener, this.name, [key, value, by, expiresAt])
+  }
+}

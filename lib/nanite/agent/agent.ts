@@ -1,0 +1,343 @@
+import { createDebug } from '../../common/debug.js'
+import { isThenable, refuse } from '../../common/arguments.js'
+import { checkTexts } from '../../common/options.js'
+import { type PeerPort, portOf } from '../../peer/port.js'
+import { TelepathineError } from '../../common/errors.js'
+import type { Telepathine } from '../../telepathine.js'
+import { Dispatcher, type Call, type Withdraw } from '../../work/index.js'
+import { EncodedValue } from '../../work/wire/payload.js'
+import { attach, type Actor } from './actor.js'
+import type { Advert } from '../mapper/agent-registry.js'
+import { FileExchange, type BroadcastOptions, type FileDelivery, type FileReader } from '../files.js'
+import { PushInbox, type PushOutcome } from './inbox.js'
+import { Reporter } from '../losses.js'
+import { Mapper } from '../mapper/mapper.js'
+import { agentSettings, checkStatus, graceMsDefault, stopSettings, type AgentSettings } from '../options.js'
+import { exceptionHandlerOf, perform, Routes, type Action } from './routes.js'
+import { StatusPublisher } from './status-publisher.js'
+import type { AgentOptions, Authorize, Deliverable, StopOptions } from '../types.js'
+import { decodeRequest, encodeIntermediate, encodeOutcome, encodeResult, queuedName, serviceName } from '../wire.js'
+
+const log = createDebug('telepathine:nanite')
+
+/** The highest `maxPayloadBytes`. The dispatcher applies its own limit to a result. */
+const resultBytesMax = 2 ** 30
+
+/** The authorization of requests, and the answer to those that are denied. */
+interface Security {
+  readonly authorize: Authorize
+  readonly deny: unknown
+}
+
+/**
+ * Offers actors to all mappers, on this peer and on others. A peer can have one agent.
+ *
+ * ```ts
+ * const agent = new Agent(peer, { tags: ['fast'] })
+ * agent.register(new Mock())
+ * agent.status_proc = () => queue.length
+ * ```
+ */
+export class Agent {
+  readonly #peer: Telepathine
+  readonly #port: PeerPort
+  readonly #publisher: StatusPublisher
+  readonly #settings: AgentSettings
+  readonly #work: Dispatcher
+  readonly #withdraw: Withdraw
+  /** Consumers of the queue, by route. */
+  readonly #consumers = new Map<string, Withdraw>()
+  readonly #routes = new Routes()
+  readonly #tags: Set<string>
+  readonly #files: FileExchange
+  readonly #inbox: PushInbox
+  #status: (() => unknown) | undefined
+  #security: Security | undefined
+  #mapper: Mapper | undefined
+  #stopped: Promise<void> | undefined
+
+  /**
+   * @throws TelepathineError `ERR_OPTION` for an invalid peer or option, `ERR_BUSY` if the peer has an agent already
+   */
+  constructor(peer: Telepathine, options: AgentOptions = {}) {
+    this.#settings = agentSettings(options)
+    this.#port = portOf(peer)
+    this.#peer = peer
+    this.#status = this.#settings.status
+    this.#tags = new Set(this.#settings.tags)
+    const { queue } = this.#settings
+    this.#work = new Dispatcher(peer, queue === undefined ? {} : { queue })
+    this.#files = new FileExchange(peer, this.#work, this.#settings)
+    const serve = (input: unknown, call: Call): AsyncGenerator => this.#serve(input, call)
+    this.#withdraw = this.#work.serve(serviceName, serve, { concurrency: this.#settings.prefetch })
+    const run = (deliverable: Deliverable): Promise<PushOutcome> => this.#servePush(deliverable)
+    this.#inbox = new PushInbox({ port: this.#port, work: this.#work, reporter: new Reporter(peer), run })
+    const { pingMs } = this.#settings
+    const advert = (): Advert => ({ services: this.services, tags: this.tags, pingMs, capacity: this.#inbox.capacity })
+    this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#status)
+  }
+
+  /** The name of the agent's peer. */
+  get identity(): string {
+    return this.#peer.name
+  }
+
+  /** The routes that the agent serves: `/mock/list`. */
+  get services(): readonly string[] {
+    return this.#routes.services
+  }
+
+  /** Tags by which mappers can choose the agent. */
+  get tags(): readonly string[] {
+    return [...this.#tags]
+  }
+
+  /** A mapper for requests from this agent. */
+  get mapper(): Mapper {
+    return (this.#mapper ??= new Mapper(this.#peer))
+  }
+
+  /** Returns the status for each ping; undefined for the default. See {@link AgentOptions.status_proc}. */
+  get status_proc(): (() => unknown) | undefined {
+    return this.#status
+  }
+
+  /** Sets the function, and publishes its status at once. */
+  set status_proc(status: (() => unknown) | undefined) {
+    this.#status = checkStatus(status)
+    this.#publisher.ping()
+  }
+
+  /** The same as {@link Agent.status_proc}. */
+  get statusProc(): (() => unknown) | undefined {
+    return this.#status
+  }
+
+  /** The same as {@link Agent.status_proc}. */
+  set statusProc(status: (() => unknown) | undefined) {
+    this.status_proc = status
+  }
+
+  /**
+   * Offers the exposed methods of an actor, each as `/prefix/method`. The default prefix is the name of the class in
+   * snake case: `rack_worker` for `RackWorker`. Replaces an actor with the same prefix.
+   *
+   * @throws TelepathineError `ERR_OPTION` for an invalid actor, `ERR_KEY` for an invalid prefix
+   */
+  register(actor: Actor, prefix?: string): this {
+    this.#routes.register(actor, prefix)
+    attach(actor, this)
+    this.#updateConsumers()
+    this.#publisher.advertise()
+    return this
+  }
+
+  /** Adds tags. */
+  tag(...tags: readonly string[]): this {
+    for (const tag of checkTexts('tags', tags)) this.#tags.add(tag)
+    this.#publisher.advertise()
+    return this
+  }
+
+  /**
+   * Authorizes each request with a function, or an object with a method `authorize`. Requests that are not allowed are
+   * answered with `deny`, without running the action.
+   *
+   * @throws TelepathineError `ERR_OPTION`
+   */
+  register_security(security: Authorize | { authorize: Authorize }, deny: unknown = 'Denied'): void {
+    const authorize: unknown = typeof security === 'function' ? security : security?.authorize?.bind(security)
+    if (typeof authorize !== 'function') throw refuse('security', security, 'a function or an object with authorize')
+    this.#security = { authorize: authorize as Authorize, deny }
+  }
+
+  /** The same as {@link Agent.register_security}. */
+  registerSecurity(security: Authorize | { authorize: Authorize }, deny?: unknown): void {
+    this.register_security(security, deny)
+  }
+
+  /**
+   * Sends a file to all agents that subscribe to its domain; see {@link Agent.subscribe_to_files}. A relative path
+   * starts from `file_root`, or else from the working directory.
+   *
+   * @throws TelepathineError (by rejection) `ERR_KEY` for an invalid destination, `ERR_TOO_LARGE`, `ERR_OPTION`;
+   * `ERR_OVERLOAD` if 10,000 files wait
+   * @throws the system's error (by rejection) if the file cannot be read
+   */
+  broadcast_file(path: string, options?: BroadcastOptions): Promise<FileDelivery> {
+    return this.#files.broadcast(path, options)
+  }
+
+  /** The same as {@link Agent.broadcast_file}. */
+  broadcastFile(path: string, options?: BroadcastOptions): Promise<FileDelivery> {
+    return this.broadcast_file(path, options)
+  }
+
+  /**
+   * Receives the files of a domain. With `write`, each is written below `file_root`, completely or not at all; other
+   * destinations are refused. Then `reader` is called with the content, the destination and the sender's `meta`.
+   *
+   * @returns a function that ends the subscription
+   * @throws TelepathineError `ERR_OPTION`, `ERR_KEY`; `ERR_BUSY` if the domain has a subscription already
+   */
+  subscribe_to_files(domain?: string, write?: boolean, reader?: FileReader): Withdraw {
+    return this.#files.subscribe(domain, write, reader)
+  }
+
+  /** The same as {@link Agent.subscribe_to_files}. */
+  subscribeToFiles(domain?: string, write?: boolean, reader?: FileReader): Withdraw {
+    return this.subscribe_to_files(domain, write, reader)
+  }
+
+  /**
+   * Stops the agent: no new requests arrive, and running and waiting ones may finish within `grace` milliseconds,
+   * 30,000 by default. So may its files and its own pushes. A push that it must abandon is a {@link LostPushError}. The
+   * peer keeps running.
+   */
+  stop(options?: StopOptions): Promise<void> {
+    return (this.#stopped ??= this.#stop(stopSettings(options) ?? graceMsDefault))
+  }
+
+  /** The same as {@link Agent.stop}, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.stop()
+  }
+
+  async #stop(grace: number): Promise<void> {
+    const { clock } = this.#port
+    const endAt = clock.now() + grace
+    this.#publisher.stop()
+    const consumers = Array.from(this.#consumers.values(), (withdraw) => withdraw({ grace }))
+    await Promise.all([this.#withdraw({ grace }), this.#inbox.stop(grace), this.#files.stop(grace), ...consumers])
+    await this.#mapper?.stopWithin(endAt - clock.now())
+    await this.#work.stop()
+  }
+
+  async *#serve(input: unknown, call: Call): AsyncGenerator<unknown, unknown> {
+    const request = decodeRequest(input)
+    if (request === undefined) throw new TelepathineError('ERR_VALUE', 'not a request')
+    const action = this.#routes.find(request.type)
+    // The mapper may know the routes of an earlier incarnation. This refusal sends it to another agent.
+    if (action === undefined) throw new TelepathineError('ERR_DRAINING', `${request.type} is not served here`)
+    const deliverable: Deliverable = Object.freeze({
+      ...request, from: call.from, deadline: call.deadline, signal: call.signal,
+    })
+    if (!(await this.#isAllowed(deliverable))) return sealResult(this.#security?.deny)
+    try {
+      return yield* this.#run(action, deliverable, sealResult)
+    } catch (error) {
+      this.#handleException(action, deliverable, error)
+      throw error
+    }
+  }
+
+  /** An action that throws has run, too. */
+  async #servePush(deliverable: Deliverable): Promise<PushOutcome> {
+    const action = this.#routes.find(deliverable.type)
+    if (action === undefined) return 'ERR_NO_WORKER'
+    if (!(await this.#isAllowed(deliverable))) return 'ERR_DENIED'
+    try {
+      const steps = this.#run(action, deliverable, () => undefined)
+      for await (const _ of steps) deliverable.signal.throwIfAborted()
+    } catch (error) {
+      log('%s, pushed by %s: %O', deliverable.type, deliverable.from, error)
+      this.#handleException(action, deliverable, error)
+    }
+    return 'done'
+  }
+
+  /** Consumes the queue for all routes that are served now, and for no others. */
+  #updateConsumers(): void {
+    if (!this.#work.hasQueue) return
+    const { services } = this
+    const { prefetch: concurrency } = this.#settings
+    for (const [type, withdraw] of this.#consumers) {
+      if (services.includes(type)) continue
+      void withdraw()
+      this.#consumers.delete(type)
+    }
+    for (const type of services) {
+      if (this.#consumers.has(type)) continue
+      const serve = (input: unknown, call: Call): Promise<unknown> => this.#serveQueued(input, call)
+      const options = { durable: true, concurrency } as const
+      this.#consumers.set(type, this.#work.serve(queuedName(type), serve, options))
+    }
+  }
+
+  /** Serves a queued request. An exception in the action is an answer, too; other errors lead to a retry. */
+  async #serveQueued(input: unknown, call: Call): Promise<unknown> {
+    const { identity } = this
+    const replies = this.#serve(input, call)
+    try {
+      for (;;) {
+        const { done, value } = await replies.next()
+        if (done !== true) continue
+        const [result] = unseal(value)
+        return encodeOutcome({ identity, result, error: undefined })
+      }
+    } catch (error) {
+      if (error instanceof TelepathineError) throw error
+      const { name, message } = error instanceof Error ? error : new Error(String(error))
+      return encodeOutcome({ identity, result: undefined, error: { name, message } })
+    }
+  }
+
+  /** Runs an action: yields its intermediate results, and returns what `seal` makes of its result. */
+  async *#run(action: Action, deliverable: Deliverable, seal: (result: unknown) => unknown): AsyncGenerator {
+    const returned = perform(action, deliverable)
+    const outcome: unknown = isThenable(returned) ? await returned : returned
+    const iterator = iteratorOf(outcome)
+    if (iterator === undefined) return seal(outcome)
+    let isDone = false
+    try {
+      for (;;) {
+        const step = await iterator.next()
+        isDone = step.done === true
+        if (isDone) return seal(step.value)
+        yield encodeIntermediate(step.value)
+      }
+    } finally {
+      if (!isDone) await iterator.return?.()
+    }
+  }
+
+  async #isAllowed(deliverable: Deliverable): Promise<boolean> {
+    if (this.#security === undefined) return true
+    try {
+      return (await this.#security.authorize(deliverable)) === true
+    } catch (error) {
+      log('authorize: %O', error)
+      return false
+    }
+  }
+
+  #handleException({ actor, method }: Action, deliverable: Deliverable, error: unknown): void {
+    try {
+      exceptionHandlerOf(actor)?.call(actor, method, deliverable, error)
+    } catch (another) {
+      log('on_exception of %s: %O', deliverable.type, another)
+    }
+  }
+}
+
+/** Encodes a result at once, as the next request may change it. The dispatcher reports one that cannot be encoded. */
+function sealResult(result: unknown): unknown {
+  const reply = encodeResult(result)
+  if (typeof result !== 'object') return reply
+  try {
+    return EncodedValue.of(reply, resultBytesMax)
+  } catch {
+    return reply
+  }
+}
+
+function unseal(reply: unknown): readonly unknown[] {
+  return (reply instanceof EncodedValue ? reply.decode() : reply) as readonly unknown[]
+}
+
+/** Returns a value as an iterator if it is a generator; otherwise undefined. */
+function iteratorOf(value: unknown): Iterator<unknown> | AsyncIterator<unknown> | undefined {
+  const kind = Object.prototype.toString.call(value)
+  const isGenerator = kind === '[object Generator]' || kind === '[object AsyncGenerator]'
+  return isGenerator ? (value as Iterator<unknown> | AsyncIterator<unknown>) : undefined
+}

@@ -1,0 +1,172 @@
+import { AsyncResource } from 'node:async_hooks'
+import { TelepathineError } from '../../common/errors.js'
+import { afterLong } from '../../common/time/clock.js'
+import type { PeerPort } from '../../peer/port.js'
+import { settledWithin } from '../../common/time/deadlines.js'
+import { type HandlerContext, runHandler } from '../../work/server/handler.js'
+import type { Call, Dispatcher, Withdraw } from '../../work/index.js'
+import { EncodedValue } from '../../work/wire/payload.js'
+import type { Service } from '../../work/server/service.js'
+import { Switchboard } from '../../work/wire/switchboard.js'
+import { LostPushError, type Reporter } from '../losses.js'
+import type { Deliverable } from '../types.js'
+import {
+  decodeRequest, pushFailures, pushServiceName, serviceName, type PushFailure, type WireRequest,
+} from '../wire.js'
+
+/** Most bytes of waiting pushes, as for the waiting calls of a dispatcher. */
+const waitingBytesMax = 256 << 20
+
+/** The last reply to a push. */
+export type PushOutcome = 'done' | PushFailure
+
+/** A push from its acceptance to the end of its action. */
+class AcceptedPush implements HandlerContext {
+  readonly request: EncodedValue
+  readonly call: Call
+  readonly dueAt: number
+  readonly controller = new AbortController()
+  readonly outcome: Promise<PushOutcome>
+  answer: (outcome: PushOutcome) => void = () => undefined
+  isRunning = false
+  isFinished = false
+  nestedCalls: HandlerContext['nestedCalls']
+  leaveQueue: () => void = () => undefined
+  cancelTimer: () => void = () => undefined
+
+  constructor(request: EncodedValue, call: Call, dueAt: number) {
+    this.request = request
+    this.call = call
+    this.dueAt = dueAt
+    this.outcome = new Promise((resolve) => (this.answer = resolve))
+  }
+
+  /** Undefined for an invalid request. */
+  decode(): WireRequest | undefined {
+    try {
+      return decodeRequest(this.request.decode())
+    } catch {
+      return undefined
+    }
+  }
+
+  abort(reason: TelepathineError): void {
+    this.controller.abort(reason)
+    for (const nested of this.nestedCalls ?? []) nested.abort(reason)
+  }
+}
+
+/** What a {@link PushInbox} needs from its agent. */
+export interface InboxParts {
+  readonly port: PeerPort
+  /** It serves the requests already. */
+  readonly work: Dispatcher
+  readonly reporter: Reporter
+  /** Runs the action. Never rejects. */
+  readonly run: (deliverable: Deliverable) => Promise<PushOutcome>
+}
+
+/**
+ * The pushes that an agent has accepted. They take the same slots as requests, but do not end with their call. So a
+ * push outlives its mapper, and a mapper that stays learns the outcome.
+ */
+export class PushInbox {
+  readonly #parts: InboxParts
+  readonly #board: Switchboard
+  readonly #requests: Service
+  /** Bounded by the slots and their queue. */
+  readonly #pushes = new Set<AcceptedPush>()
+  readonly #withdraw: Withdraw
+  readonly #unobserve: () => void
+  #waitingBytes = 0
+
+  constructor(parts: InboxParts) {
+    const { port, work } = parts
+    this.#parts = parts
+    this.#board = port.owned(Switchboard) as Switchboard
+    this.#requests = this.#board.server.services.get(serviceName) as Service
+    // The slots of the requests are the limit.
+    this.#withdraw = work.serve(pushServiceName, (input, call) => this.#accept(input, call), { concurrency: 1_000_000 })
+    this.#unobserve = port.observe({ stopping: () => this.#abandon() })
+  }
+
+  /** Requests and pushes that the agent holds at most. */
+  get capacity(): number {
+    const { concurrency, queueMax } = this.#requests.slots
+    return concurrency + queueMax
+  }
+
+  /** Refuses further pushes. After `graceMs`, aborts those that run and returns those that wait to their mappers. */
+  async stop(graceMs: number): Promise<void> {
+    const withdrawn = this.#withdraw({ grace: Infinity })
+    const outcomes = Array.from(this.#pushes, ({ outcome }) => outcome)
+    if (graceMs > 0) await settledWithin(this.#parts.port.clock, graceMs, outcomes)
+    this.#abandon()
+    this.#unobserve()
+    await withdrawn
+  }
+
+  #accept(input: unknown, call: Call): PushOutcome | Promise<PushOutcome> {
+    if (!(input instanceof Uint8Array)) return 'ERR_VALUE'
+    const { running, concurrency, waiting, queueMax } = this.#requests.slots
+    if (running >= concurrency && (waiting >= queueMax || this.#waitingBytes > waitingBytesMax)) return 'ERR_BUSY'
+    const { clock } = this.#parts.port
+    const leftMs = (call.deadline ?? Infinity) - clock.wall()
+    const push = new AcceptedPush(new EncodedValue(input), call, clock.now() + leftMs)
+    this.#pushes.add(push)
+    this.#waitingBytes += input.length
+    call.emit('accepted').catch(() => undefined)
+    push.cancelTimer = afterLong(clock, leftMs, () => this.#expire(push))
+    // The action continues the trace of its own push, not of the one that frees the slot.
+    const scope = new AsyncResource('telepathine:push')
+    const begin = (): void => void scope.runInAsyncScope(() => runHandler(push, () => this.#run(push)))
+    push.leaveQueue = this.#board.server.runner.enterJob(this.#requests, false, begin)
+    return push.outcome
+  }
+
+  async #run(push: AcceptedPush): Promise<void> {
+    const { call: { from, deadline }, controller: { signal } } = push
+    push.isRunning = true
+    this.#waitingBytes -= push.request.bytes.length
+    const request = push.decode()
+    const running = request && this.#parts.run(Object.freeze({ ...request, from, deadline, signal }))
+    const outcome = await (running ?? Promise.resolve('ERR_VALUE' as const))
+    push.isFinished = true
+    this.#end(push, outcome)
+    this.#board.server.runner.leaveJob(this.#requests)
+  }
+
+  #expire(push: AcceptedPush): void {
+    if (push.isRunning) push.abort(new TelepathineError('ERR_TIMEOUT', 'the deadline of the push has passed'))
+    else this.#end(push, 'ERR_TIMEOUT')
+  }
+
+  #abandon(): void {
+    for (const push of this.#pushes) {
+      this.#end(push, push.isRunning ? 'ERR_PEER_LOST' : 'ERR_DRAINING')
+      if (push.isRunning) push.abort(new TelepathineError('ERR_STOPPED', 'the agent was stopped'))
+    }
+  }
+
+  #end(push: AcceptedPush, outcome: PushOutcome): void {
+    if (!this.#pushes.delete(push)) return
+    push.cancelTimer()
+    if (!push.isRunning) {
+      push.leaveQueue()
+      this.#waitingBytes -= push.request.bytes.length
+    }
+    push.answer(outcome)
+    if (outcome !== 'done') this.#report(push, outcome)
+  }
+
+  /** The agent reports a loss even if the mapper still listens, because the mapper may end before the reply arrives. */
+  #report(push: AcceptedPush, code: PushFailure): void {
+    const request = push.decode()
+    if (request === undefined) return
+    const { name } = this.#parts.port
+    // The mapper may have sent a returned push to another agent.
+    const maybeExecuted = code === 'ERR_PEER_LOST' || code === 'ERR_DRAINING' || code === 'ERR_NO_WORKER'
+    const why = `${name} ${pushFailures[code]}`
+    this.#parts.reporter.report(new LostPushError(request, code, why, { peer: name, maybeExecuted }))
+  }
+}

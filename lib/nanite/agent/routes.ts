@@ -1,0 +1,84 @@
+import { refuse } from '../../common/arguments.js'
+import { TelepathineError } from '../../common/errors.js'
+import { Actor, isActor, type ActorClass } from './actor.js'
+import { checkPrefix, prefixOf, routeOf } from '../names.js'
+import type { Deliverable, ExceptionHandler } from '../types.js'
+
+/** A method of an actor that can be called by a route. */
+export interface Action {
+  readonly actor: Actor
+  readonly method: string
+}
+
+type Method = (payload: unknown, deliverable: Deliverable) => unknown
+
+/** The method for a prefix without a method name. */
+const indexMethod = 'index'
+
+/** The registered actors of an agent, and their routes. */
+export class Routes {
+  /** By prefix. */
+  readonly #actors = new Map<string, ReadonlyMap<string, Action>>()
+
+  /** All routes, in the order of registration. */
+  get services(): readonly string[] {
+    return [...this.#actors].flatMap(([prefix, actions]) =>
+      Array.from(actions.keys(), (method) => routeOf(prefix, method)))
+  }
+
+  /**
+   * Adds an actor, and replaces one with the same prefix.
+   *
+   * @throws TelepathineError `ERR_OPTION`, `ERR_KEY`
+   */
+  register(actor: unknown, prefix?: string): void {
+    if (!isActor(actor)) throw refuse('actor', actor, 'an instance of a class that extends Actor')
+    const { name } = actor.constructor
+    if (prefix === undefined && name === '') {
+      throw new TelepathineError('ERR_KEY', 'prefix must be given for an actor whose class has no name')
+    }
+    this.#actors.set(checkPrefix(prefix ?? prefixOf(name)), actionsOf(actor))
+  }
+
+  /**
+   * Finds the action for a route. The longest registered prefix determines the actor; the rest is the method, by
+   * default `index`. Returns undefined for an unknown route.
+   */
+  find(route: string): Action | undefined {
+    const path = route.replaceAll(/\/+/g, '/').replaceAll(/^\/|\/$/g, '')
+    const slash = path.lastIndexOf('/')
+    const named = slash === -1 ? undefined : this.#actors.get(path.slice(0, slash))?.get(path.slice(slash + 1))
+    return named ?? this.#actors.get(path)?.get(indexMethod)
+  }
+}
+
+/** Runs an action, with the actor's current method of that name. */
+export function perform({ actor, method }: Action, deliverable: Deliverable): unknown {
+  return methodsOf(actor)[method]?.(deliverable.payload, deliverable)
+}
+
+/** Returns the exception handler of an actor's class, or undefined. */
+export function exceptionHandlerOf(actor: Actor): ExceptionHandler | undefined {
+  const { on_exception: given } = actor.constructor as unknown as ActorClass
+  const handler: unknown = typeof given === 'string' ? methodsOf(actor)[given] : given
+  return typeof handler === 'function' ? (handler as ExceptionHandler) : undefined
+}
+
+/** Returns the exposed actions of an actor. Other exposed names are ignored, with a process warning. */
+function actionsOf(actor: Actor): ReadonlyMap<string, Action> {
+  const { name, expose = [] } = actor.constructor as unknown as ActorClass
+  const methods: unknown = typeof expose === 'string' ? [expose] : expose
+  if (!Array.isArray(methods)) throw refuse(`expose of ${name}`, expose, 'an array of method names')
+  const actions = new Map<string, Action>()
+  for (const method of methods.map(String)) {
+    const run: unknown = methodsOf(actor)[method]
+    const isOwn = typeof run === 'function' && run !== methodsOf(Actor.prototype)[method]
+    if (isOwn && !method.includes('/')) actions.set(method, { actor, method })
+    else process.emitWarning(`${name} exposes ${JSON.stringify(method)}, which is none of its methods; it is ignored`)
+  }
+  return actions
+}
+
+function methodsOf(actor: Actor): Readonly<Record<string, Method | undefined>> {
+  return actor as unknown as Readonly<Record<string, Method | undefined>>
+}

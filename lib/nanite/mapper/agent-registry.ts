@@ -1,0 +1,298 @@
+import type { PeerPort } from '../../peer/port.js'
+import type { Telepathine } from '../../telepathine.js'
+import type { Choosable } from '../../work/routing/selection.js'
+import { agentKey, Announcements, statusKey, type AnnouncementHandlers } from '../agent/announcements.js'
+import { Room } from './room.js'
+import type { Candidate } from '../types.js'
+
+/** Interval between checks for silent agents, in ms. */
+const checkMs = 1_000
+/** Delay of a ping that is tolerated, in ms. */
+const graceMs = 1_000
+/** Most services and tags of an agent. An advert with more is ignored. */
+const servicesMax = 10_000
+const tagsMax = 1_000
+
+/** What an agent publishes, besides its status. */
+export interface Advert {
+  readonly services: readonly string[]
+  readonly tags: readonly string[]
+  readonly pingMs: number
+  /** Requests that the agent holds at most. Releases up to 1.1.0 have none, nor a service for pushes. */
+  readonly capacity: number | undefined
+}
+
+/** An agent that this peer has discovered. */
+export class KnownAgent implements Candidate, Choosable {
+  readonly identity: string
+  services: readonly string[] = []
+  tags: readonly string[] = []
+  status: unknown
+  timestamp = 0
+  outstanding = 0
+  readonly #room = new Room()
+  #isAvailable = false
+  #pingMs = 0
+  #heardAt = 0
+
+  constructor(identity: string) {
+    this.identity = identity
+  }
+
+  /** The same as `identity`, for the dispatcher's policies. */
+  get peer(): string {
+    return this.identity
+  }
+
+  /** Requests from this mapper alone. */
+  get pressure(): number {
+    return this.outstanding
+  }
+
+  get room(): Room {
+    return this.#room
+  }
+
+  /** Whether requests can be sent to it. */
+  get isAvailable(): boolean {
+    return this.#isAvailable
+  }
+
+  set isAvailable(isAvailable: boolean) {
+    this.#isAvailable = isAvailable
+  }
+
+  update({ services, tags, pingMs, capacity }: Advert): void {
+    this.#room.capacity = capacity
+    this.services = services
+    this.tags = tags
+    this.#pingMs = pingMs
+  }
+
+  /** Records a sign of life. */
+  heard(now: number, wall: number): void {
+    this.#heardAt = now
+    this.timestamp = wall
+  }
+
+  /** Shortens the silence by the time in which this process could read no ping. */
+  forgive(ms: number, now: number): void {
+    this.#heardAt = Math.min(now, this.#heardAt + ms)
+  }
+
+  isSilent(now: number, timeoutMs: number): boolean {
+    return now - this.#heardAt > Math.max(timeoutMs, this.#pingMs) + graceMs
+  }
+}
+
+/** Handles the events of an {@link AgentRegistry}. */
+export interface AgentRegistryHandlers {
+  registered(agent: KnownAgent): void
+  unregistered(agent: KnownAgent): void
+  /** An agent may have new routes or tags. */
+  advertised?(): void
+  /** The agent died or is silent. Returns whether to remove it from the registry. */
+  timedOut(agent: KnownAgent): boolean
+}
+
+/**
+ * The agents in reach, with their routes and status, from what they publish and from the peers known to be alive.
+ * Bounded by the number of known peers.
+ */
+export class AgentRegistry implements AnnouncementHandlers {
+  readonly agents = new Map<string, KnownAgent>()
+  readonly #peer: Telepathine
+  readonly #port: PeerPort
+  readonly #announcements: Announcements
+  readonly #timeoutMs: number
+  readonly #handlers: AgentRegistryHandlers
+  /** Available agents by route, sorted by name. */
+  readonly #byService = new Map<string, KnownAgent[]>()
+  readonly #live = new Set<string>()
+  #unsubscribe: () => void = () => undefined
+  #cancelCheck: (() => void) | undefined
+
+  constructor(peer: Telepathine, port: PeerPort, timeoutMs: number, handlers: AgentRegistryHandlers) {
+    this.#peer = peer
+    this.#port = port
+    this.#announcements = Announcements.of(peer)
+    this.#timeoutMs = timeoutMs
+    this.#handlers = handlers
+  }
+
+  open(): void {
+    this.#unsubscribe = this.#announcements.subscribe(this)
+    if (this.#port.isRunning) this.started()
+  }
+
+  close(): void {
+    this.#unsubscribe()
+    this.stopped()
+  }
+
+  /** The agents for a route, sorted by name. `/foo` also finds `/foo/index`. The result must not be changed. */
+  candidates(type: string): readonly KnownAgent[] {
+    return this.#byService.get(type) ?? this.#byService.get(`${type}/index`) ?? none
+  }
+
+  published(name: string, key: string, value: unknown): void {
+    if (key === agentKey) this.#advertised(name, value)
+    else if (key === statusKey) this.#updateStatus(name, value)
+  }
+
+  retracted(name: string, key: string): void {
+    const agent = key === agentKey ? this.agents.get(name) : undefined
+    if (agent === undefined) return
+    this.forgotten(name)
+    if (agent.isAvailable) this.#handlers.unregistered(agent)
+    agent.isAvailable = false
+  }
+
+  alive(name: string): void {
+    this.#live.add(name)
+    // The advert can be read now, but other parts of the peer, such as the dispatcher, get this event later.
+    queueMicrotask(() => this.#live.has(name) && this.#readAdvert(name))
+  }
+
+  dead(name: string, reason: string): void {
+    this.#live.delete(name)
+    const agent = this.agents.get(name)
+    if (agent === undefined || !agent.isAvailable) return
+    if (reason === 'left') this.retracted(name, agentKey)
+    else this.#timedOut(agent)
+  }
+
+  forgotten(name: string): void {
+    const agent = this.agents.get(name)
+    if (agent === undefined) return
+    this.#unlist(agent)
+    this.agents.delete(name)
+  }
+
+  started(): void {
+    if (this.#cancelCheck !== undefined) return
+    for (const name of [this.#peer.name, ...this.#peer.livePeers()]) {
+      this.#live.add(name)
+      this.#readAdvert(name)
+    }
+    this.#scheduleCheck()
+  }
+
+  stopped(): void {
+    this.#cancelCheck?.()
+    this.#cancelCheck = undefined
+    this.agents.clear()
+    this.#byService.clear()
+    this.#live.clear()
+  }
+
+  #readAdvert(name: string): void {
+    const advert = this.#announcements.read(name, agentKey)
+    if (advert !== undefined) this.#advertised(name, advert)
+  }
+
+  #advertised(name: string, value: unknown): void {
+    const advert = parseAdvert(value)
+    if (advert === undefined) return this.retracted(name, agentKey)
+    let agent = this.agents.get(name)
+    if (agent === undefined) {
+      agent = new KnownAgent(name)
+      agent.status = this.#announcements.read(name, statusKey)
+      this.agents.set(name, agent)
+    }
+    this.#unlist(agent)
+    agent.update(advert)
+    this.#heard(agent)
+    this.#handlers.advertised?.()
+  }
+
+  #updateStatus(name: string, status: unknown): void {
+    const agent = this.agents.get(name)
+    // An agent that was removed for its silence is back. Its advert has not changed.
+    if (agent === undefined) return this.#readAdvert(name)
+    agent.status = status
+    this.#heard(agent)
+  }
+
+  /** Records a sign of life, and makes the agent available if its peer is alive. */
+  #heard(agent: KnownAgent): void {
+    agent.heard(this.#port.clock.now(), this.#port.clock.wall())
+    if (!this.#live.has(agent.identity)) return
+    const isNew = !agent.isAvailable
+    agent.isAvailable = true
+    this.#list(agent)
+    if (isNew) this.#handlers.registered(agent)
+  }
+
+  #timedOut(agent: KnownAgent): void {
+    this.#unlist(agent)
+    agent.isAvailable = false
+    if (this.#handlers.timedOut(agent)) this.forgotten(agent.identity)
+  }
+
+  /** Checks periodically for agents that are silent although their peer is alive. */
+  #scheduleCheck(): void {
+    const { clock } = this.#port
+    const dueAt = clock.now() + checkMs
+    this.#cancelCheck = clock.after(checkMs, () => {
+      const now = clock.now()
+      for (const agent of this.agents.values()) {
+        agent.forgive(now - dueAt, now)
+        if (agent.isAvailable && agent.isSilent(now, this.#timeoutMs)) this.#timedOut(agent)
+      }
+      this.#scheduleCheck()
+    })
+  }
+
+  #list(agent: KnownAgent): void {
+    for (const service of agent.services) {
+      const listed = this.#byService.get(service) ?? []
+      const at = indexOf(listed, agent.identity)
+      if (listed[at] === agent) continue
+      listed.splice(at, 0, agent)
+      this.#byService.set(service, listed)
+    }
+  }
+
+  #unlist(agent: KnownAgent): void {
+    for (const service of agent.services) {
+      const listed = this.#byService.get(service)
+      if (listed === undefined) continue
+      const at = indexOf(listed, agent.identity)
+      if (listed[at] === agent) listed.splice(at, 1)
+      if (listed.length === 0) this.#byService.delete(service)
+    }
+  }
+}
+
+const none: readonly KnownAgent[] = []
+
+/** The index of an agent in a sorted list, or the index at which to insert it. */
+function indexOf(listed: readonly KnownAgent[], identity: string): number {
+  let from = 0
+  let to = listed.length
+  while (from < to) {
+    const middle = (from + to) >>> 1
+    if ((listed[middle] as KnownAgent).identity < identity) from = middle + 1
+    else to = middle
+  }
+  return from
+}
+
+/** Checks an advert from another peer. Returns undefined if it is invalid. */
+function parseAdvert(value: unknown): Advert | undefined {
+  const advert: Partial<Advert> = typeof value === 'object' && value !== null ? value : {}
+  const { services, tags, pingMs, capacity = 0 } = advert
+  if (!Array.isArray(services) || !Array.isArray(tags) || !Number.isFinite(pingMs)) return undefined
+  if (services.length > servicesMax || tags.length > tagsMax) return undefined
+  return {
+    services: services.filter(isText),
+    tags: tags.filter(isText),
+    pingMs: pingMs as number,
+    capacity: Number.isSafeInteger(capacity) && capacity > 0 ? capacity : undefined,
+  }
+}
+
+function isText(value: unknown): value is string {
+  return typeof value === 'string'
+}

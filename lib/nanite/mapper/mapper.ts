@@ -1,0 +1,325 @@
+import { randomBytes } from 'node:crypto'
+import { awaited } from '../../common/time/clock.js'
+import { StallWatch } from '../../common/time/stall-watch.js'
+import { warnOnce } from '../../common/warnings.js'
+import { type PeerPort, portOf } from '../../peer/port.js'
+import { TelepathineError } from '../../common/errors.js'
+import type { Random } from '../../common/pure/random.js'
+import type { Telepathine } from '../../telepathine.js'
+import { outsideHandler } from '../../work/server/handler.js'
+import { Dispatcher } from '../../work/index.js'
+import { EncodedValue } from '../../work/wire/payload.js'
+import { AgentRegistry, type KnownAgent } from './agent-registry.js'
+import { Courier, outOfReach } from './courier.js'
+import { Job } from './job.js'
+import { Reporter } from '../losses.js'
+import { checkRoute } from '../names.js'
+import { OfflineQueue } from './offline.js'
+import {
+  graceMsDefault, mapperSettings, requestArguments, requestSettings, stopSettings, type MapperSettings,
+  type RequestSettings,
+} from '../options.js'
+import { lossOf, type Failure, type Order } from './order.js'
+import { PendingOrders, type Goal } from './pending.js'
+import { QueuedOrders } from './queued.js'
+import { AgentSelector } from './selectors.js'
+import type { Callback, Candidate, How, MapperOptions, PushOptions, RequestOptions, StopOptions } from '../types.js'
+import { encodeRequest } from '../wire.js'
+
+/** Largest encoded request, as for the calls of a dispatcher. */
+const requestBytesMax = 64 << 20
+
+const mapperStopped: Failure = { code: 'ERR_STOPPED', message: 'the mapper was stopped' }
+
+/**
+ * Sends requests to agents. It knows the agents in reach, their routes and their load, and chooses among them. Any
+ * number of mappers can exist, on the same peer or on others, without coordination.
+ *
+ * ```ts
+ * const mapper = new Mapper(peer)
+ * const token = mapper.request('/mock/list', 'a filter', (results) => console.log(results))
+ * ```
+ */
+export class Mapper {
+  readonly #peer: Telepathine
+  readonly #port: PeerPort
+  readonly #settings: MapperSettings
+  readonly #registry: AgentRegistry
+  readonly #random: Random
+  readonly #reporter: Reporter
+  readonly #pending: PendingOrders
+  readonly #stalls: StallWatch
+  readonly #courier: Courier
+  readonly #offline: OfflineQueue<Order>
+  readonly #queued: QueuedOrders
+  readonly #unobserve: () => void
+  #isOpen = false
+  #stopped: Promise<void> | undefined
+
+  /** @throws TelepathineError `ERR_OPTION` for an invalid peer or option */
+  constructor(peer: Telepathine, options: MapperOptions = {}) {
+    this.#settings = mapperSettings(options)
+    this.#port = portOf(peer)
+    this.#peer = peer
+    const { queue, redeliveryMs, agentTimeoutMs } = this.#settings
+    const { clock, random } = this.#port
+    const failed = (order: Order, agent: string, failure: Failure): void => this.#fail(order, agent, failure)
+    const work = new Dispatcher(peer, queue === undefined ? {} : { queue })
+    this.#random = random.fork('nanite')
+    this.#reporter = new Reporter(peer)
+    this.#pending = new PendingOrders(clock)
+    this.#queued = new QueuedOrders({ clock, work, pending: this.#pending, failed })
+    this.#offline = new OfflineQueue(clock, redeliveryMs, (order) => outsideHandler(() => this.#redeliver(order)))
+    this.#registry = new AgentRegistry(peer, this.#port, agentTimeoutMs, {
+      registered: (agent) => this.#registered(agent),
+      unregistered: ({ identity }) => this.#notify('unregister', identity),
+      advertised: () => this.#agentsChanged(),
+      timedOut: ({ identity }) => this.#notify('timeout', identity) !== false,
+    })
+    this.#stalls = new StallWatch(clock)
+    this.#courier = new Courier({
+      clock,
+      stalls: this.#stalls,
+      registry: this.#registry,
+      selector: new AgentSelector(this.#random),
+      requests: work,
+      // The room of the agents bounds these calls.
+      pushes: new Dispatcher(peer, { maxPending: 10_000_000 }),
+      failed,
+      stranded: (order, agent, failure) => this.#stranded(order, agent, failure),
+      reopen: (order) => this.#reopen(order),
+    })
+    this.#unobserve = this.#port.observe({
+      started: () => this.#stalls.start(),
+      beforeStop: () => this.#pending.are('handed over') ? undefined : this.#pending.until('handed over', Infinity),
+      stopping: () => {
+        this.#stalls.stop()
+        queueMicrotask(() => this.#peerStopped())
+      },
+    })
+    this.#registry.open()
+    this.#isOpen = true
+  }
+
+  /** The name of the mapper's peer. */
+  get identity(): string {
+    return this.#peer.name
+  }
+
+  /** Number of requests without an outcome, and of pushes that no agent or queue has accepted yet. */
+  get pending(): number {
+    return this.#pending.size
+  }
+
+  /** The agents in reach, or only those that serve a route, in no particular order. */
+  agents(type?: string): Candidate[] {
+    if (type !== undefined) return [...this.#registry.candidates(checkRoute(type))]
+    return Array.from(this.#registry.agents.values()).filter(({ isAvailable }) => isAvailable)
+  }
+
+  /**
+   * Sends a request to one or more agents. The payload is any value that peers can share, and is copied at once. A
+   * selector or {@link RequestOptions} may follow it.
+   *
+   * @param type the route: `/foo/bar` is the action `bar` of the actor `Foo`, `/foo` its action `index`
+   * @param callback called once with the results, asynchronously
+   * @returns the token of the request, as in {@link Job.token} and {@link Deliverable.token}; `offline` if it waits for
+   * an agent; false if no agent can serve it, in which case the callback is not called
+   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`, `ERR_STOPPED`; `ERR_OVERLOAD` if too many requests wait
+   */
+  request<T = unknown>(type: string, callback?: Callback<T>): string | false
+  /** As above. */
+  request<T = unknown>(type: string, payload: unknown, callback?: Callback<T>): string | false
+  /** As above. */
+  request<T = unknown>(
+    type: string, payload: unknown, how: How<RequestOptions> | undefined, callback?: Callback<T>,
+  ): string | false
+  request(type: string, ...given: readonly unknown[]): string | false {
+    const { payload, how, callback } = requestArguments<Callback>(given)
+    const settings = requestSettings(how, false, this.#settings)
+    const order = this.#order(type, payload, settings, false, callback)
+    const started = this.#start(order)
+    return started === true ? order.job.token : started
+  }
+
+  /**
+   * Sends a request to one or more agents without waiting for a result. It waits while the agents are full. It runs, or
+   * the peer emits a {@link LostPushError} as its `error` event.
+   *
+   * @returns true, or the value that {@link Mapper.request} returns if no agent can serve it
+   * @throws TelepathineError as {@link Mapper.request}; `ERR_VALUE` or `ERR_TOO_LARGE` for an invalid payload
+   */
+  push(type: string, payload: unknown = '', how?: How<PushOptions>): boolean | 'offline' {
+    return this.#start(this.#order(type, payload, requestSettings(how, true, this.#settings), true, undefined))
+  }
+
+  /**
+   * Stops the mapper. Waits for all pending requests and pushes for up to `grace` milliseconds. Without `grace`, it
+   * waits up to 30 seconds for pushes on their way to an agent or the queue. The rest is reported with `ERR_STOPPED`.
+   * The peer keeps running.
+   */
+  stop(options?: StopOptions): Promise<void> {
+    const graceMs = this.#stopped === undefined ? stopSettings(options) : 0
+    return (this.#stopped ??= this.#stop(graceMs ?? graceMsDefault, graceMs === undefined ? 'handed over' : 'complete'))
+  }
+
+  /** @internal Like `stop` without `grace`, within another time. */
+  stopWithin(ms: number): Promise<void> {
+    return (this.#stopped ??= this.#stop(ms, 'handed over'))
+  }
+
+  /** The same as {@link Mapper.stop}, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.stop()
+  }
+
+  async #stop(graceMs: number, goal: Goal): Promise<void> {
+    if (graceMs > 0 && !this.#pending.are(goal)) await awaited(this.#port.clock, this.#pending.until(goal, graceMs))
+    // A callback below may try to send another request, which must find the mapper stopped.
+    await Promise.resolve()
+    this.#unobserve()
+    this.#stalls.stop()
+    this.#registry.close()
+    this.#queued.stop()
+    for (const order of this.#offline.stop()) this.#fail(order, '', mapperStopped)
+    await this.#courier.stop(mapperStopped)
+  }
+
+  #order(
+    type: string, payload: unknown, settings: RequestSettings, isPush: boolean, callback: Callback | undefined,
+  ): Order {
+    checkRoute(type)
+    if (this.#stopped !== undefined) throw new TelepathineError('ERR_STOPPED', 'this mapper is stopped; create another')
+    const token = this.#token()
+    let request: Order['request']
+    try {
+      request = EncodedValue.of(encodeRequest({ type, payload, token }), requestBytesMax)
+    } catch (error) {
+      request = error instanceof TelepathineError ? error : new TelepathineError('ERR_VALUE', String(error))
+    }
+    const hasCallback = callback !== undefined
+    const { timeoutMs = isPush ? Infinity : hasCallback ? settings.defaultTimeoutMs : undefined } = settings
+    const dueAt = timeoutMs === undefined ? undefined : this.#port.clock.now() + timeoutMs
+    const job = this.#job(type, token, settings, callback)
+    return { isPush, hasCallback, request, settings, job, dueAt, waitsForRoom: isPush }
+  }
+
+  #job(type: string, token: string, { handler }: RequestSettings, callback?: Callback): Job {
+    const failed = (error: unknown): void => this.#reporter.report(error)
+    const job: Job = new Job({ token, type, callback, handler, failed, completed: () => this.#pending.delete(job) })
+    return job
+  }
+
+  #start(order: Order): true | false | 'offline' {
+    const { job, settings, request } = order
+    if (settings.persistent) this.#queued.check(settings)
+    const agents = settings.persistent ? [] : this.#courier.choose(job.type, settings)
+    if (agents.length === 0 && !settings.persistent && !settings.offlineFailsafe) return false
+    if (order.isPush && request instanceof Error) throw request
+    const isOffline = agents.length === 0 && !settings.persistent
+    const isQueued = agents.length === 0 && this.#queued.canTake(settings)
+    if (isOffline && !isQueued) this.#offline.checkRoom()
+    if (order.isPush || isOffline) this.#pending.checkRoom()
+    this.#pending.add(order)
+    if (agents.length > 0) this.#courier.deliver(order, agents)
+    else if (request instanceof Error) queueMicrotask(() => this.#fail(order, '', request as TelepathineError))
+    else if (isQueued) void this.#queued.add(order)
+    else this.#wait(order)
+    return isOffline ? 'offline' : true
+  }
+
+  /** Makes an order wait for an agent until its deadline. */
+  #wait(order: Order): void {
+    const { job, settings, dueAt = Infinity } = order
+    order.waitsForRoom = true
+    this.#pending.setInTransit(job, false)
+    this.#offline.add(order, dueAt - this.#port.clock.now(), () => {
+      if (settings.timeoutMs === undefined && this.#settings.timeoutMs === undefined) {
+        const remedy = 'pass the option timeout, or timeout: 0 to wait without a limit'
+        warnOnce('offline timeout', `no agent served ${job.type} within the default timeout; ${remedy}`, 'ERR_TIMEOUT')
+      }
+      this.#fail(order, settings.target ?? '', { code: 'ERR_TIMEOUT', message: 'no agent served the route in time' })
+    })
+  }
+
+  /** Sends an order that waits for an agent. Returns false if there is still none. */
+  #redeliver(order: Order): boolean {
+    try {
+      const agents = this.#courier.choose(order.job.type, order.settings)
+      if (agents.length === 0) return false
+      this.#pending.setInTransit(order.job, order.isPush)
+      this.#courier.deliver(order, agents)
+    } catch (cause) {
+      queueMicrotask(() => this.#fail(order, '', { code: 'ERR_HANDLER', message: 'the selector threw', cause }))
+    }
+    return true
+  }
+
+  /** The agent of an order has not begun it, and no other is in reach. */
+  #stranded(order: Order, agent: string, failure: Failure): void {
+    const { job, settings, hasCallback, isPush } = order
+    if (!settings.offlineFailsafe) {
+      if (!isPush || failure !== outOfReach) return this.#fail(order, agent, failure)
+      // One stall or restart of the agent must not cost the whole backlog.
+      job.removeTarget(agent)
+      const ms = Math.min(this.#settings.agentTimeoutMs, (order.dueAt ?? Infinity) - this.#port.clock.now())
+      return this.#offline.add(order, ms, () => this.#fail(order, agent, failure))
+    }
+    job.removeTarget(agent)
+    if (!hasCallback && !isPush && settings.timeoutMs === undefined) order.dueAt = undefined
+    if (this.#port.isRunning && this.#queued.canTake(settings)) void this.#queued.add(order)
+    else this.#wait(order)
+  }
+
+  /** A push is pending again, after an agent had accepted it. */
+  #reopen(order: Order): Order {
+    const reopened = { ...order, job: this.#job(order.job.type, order.job.token, order.settings) }
+    this.#pending.add(reopened)
+    return reopened
+  }
+
+  #fail(order: Order, agent: string, failure: Failure): void {
+    if (!order.hasCallback) this.#reporter.report(lossOf(order, agent, failure))
+    else if (failure.code === 'ERR_HANDLER') this.#reporter.report(failure.cause)
+    order.job.addMissing(agent, failure.code)
+  }
+
+  /** Offline orders stay, as the peer may start again. The process may end instead, so their number is reported. */
+  #peerStopped(): void {
+    const message = `${this.identity} was stopped`
+    this.#courier.strandWaiting({ code: 'ERR_STOPPED', message })
+    this.#pending.endWaits()
+    const { size } = this.#offline
+    if (size === 0 || this.#stopped !== undefined) return
+    const remedy = 'start the peer again to send them, or call mapper.stop() to have each one reported'
+    const waiting = `${size} requests or pushes wait for an agent`
+    this.#reporter.report(new TelepathineError('ERR_STOPPED', `${message} while ${waiting}; ${remedy}`))
+  }
+
+  #registered({ identity }: KnownAgent): void {
+    // Agents found by the constructor are reported after it has returned.
+    if (this.#isOpen) this.#notify('register', identity)
+    else queueMicrotask(() => this.#notify('register', identity))
+    this.#agentsChanged()
+  }
+
+  #agentsChanged(): void {
+    this.#offline.retrySoon()
+    this.#courier.agentsChanged()
+  }
+
+  #notify(what: 'register' | 'unregister' | 'timeout', identity: string): unknown {
+    try {
+      return this.#settings.callbacks[what]?.(identity, this)
+    } catch (error) {
+      this.#reporter.report(error)
+      return undefined
+    }
+  }
+
+  /** Creates a token that cannot be guessed. In a simulation it comes from the seed, so that runs are reproducible. */
+  #token(): string {
+    if (this.#port.isReal) return randomBytes(16).toString('hex')
+    return Array.from({ length: 4 }, () => this.#random.below(2 ** 32).toString(16).padStart(8, '0')).join('')
+  }
+}

@@ -1,0 +1,77 @@
+import { TelepathineError } from '../../common/errors.js'
+import { afterLong, type Clock } from '../../common/time/clock.js'
+
+/** Number of waiting items at which new ones are refused. */
+const waitingMax = 10_000
+
+/**
+ * Requests that no agent can serve at present, in order. They are retried periodically, and as soon as an agent
+ * appears.
+ */
+export class OfflineQueue<T> {
+  /** The items, and the functions that cancel their timers. */
+  readonly #waiting = new Map<T, () => void>()
+  readonly #clock: Clock
+  readonly #everyMs: number
+  readonly #deliver: (item: T) => boolean
+  #cancelTimer: (() => void) | undefined
+  #cancelSoon: (() => void) | undefined
+
+  /** @param deliver returns false if there is still no agent. It must not change the queue */
+  constructor(clock: Clock, everyMs: number, deliver: (item: T) => boolean) {
+    this.#clock = clock
+    this.#everyMs = everyMs
+    this.#deliver = deliver
+  }
+
+  get size(): number {
+    return this.#waiting.size
+  }
+
+  /** @throws TelepathineError `ERR_OVERLOAD` if no new item may wait */
+  checkRoom(): void {
+    if (this.#waiting.size < waitingMax) return
+    throw new TelepathineError('ERR_OVERLOAD', `at most ${waitingMax} requests can wait for an agent`)
+  }
+
+  /** Adds an item. After `ms` without a delivery, removes it and calls `expired`. */
+  add(item: T, ms: number, expired: () => void): void {
+    this.#waiting.set(item, afterLong(this.#clock, ms, () => {
+      this.#waiting.delete(item)
+      expired()
+    }))
+    this.#cancelTimer ??= this.#schedule()
+  }
+
+  /** Retries soon, after an agent has appeared. */
+  retrySoon(): void {
+    if (this.#waiting.size > 0) this.#cancelSoon ??= this.#clock.soon(() => this.#retry())
+  }
+
+  /** Stops the retries, and returns the waiting items. */
+  stop(): T[] {
+    this.#cancelTimer?.()
+    this.#cancelSoon?.()
+    for (const cancel of this.#waiting.values()) cancel()
+    const waiting = [...this.#waiting.keys()]
+    this.#waiting.clear()
+    return waiting
+  }
+
+  #schedule(): () => void {
+    return this.#clock.after(this.#everyMs, () => {
+      this.#cancelTimer = undefined
+      this.#retry()
+      if (this.#waiting.size > 0) this.#cancelTimer ??= this.#schedule()
+    })
+  }
+
+  #retry(): void {
+    this.#cancelSoon = undefined
+    for (const [item, cancel] of this.#waiting) {
+      if (!this.#deliver(item)) continue
+      cancel()
+      this.#waiting.delete(item)
+    }
+  }
+}

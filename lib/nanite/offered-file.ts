@@ -1,0 +1,70 @@
+import { createHash } from 'node:crypto'
+import type { Stats } from 'node:fs'
+import { open, type FileHandle } from 'node:fs/promises'
+import { refuse } from '../common/arguments.js'
+import { TelepathineError } from '../common/errors.js'
+
+/** Size of a read, in bytes. */
+const chunkBytes = 64 * 1024
+
+/**
+ * A file as it was when it was offered. Each receiver reads it from the disk at its own time, so a checksum keeps a
+ * rewritten file from arriving half old and half new. The file may grow, or be replaced by a rename.
+ */
+export class OfferedFile {
+  readonly bytes: number
+  readonly mode: number
+  readonly #handle: FileHandle
+  readonly #checksum: string
+
+  /** @param checkSize throws for a file that is too large */
+  static async open(path: string, checkSize: (bytes: number) => void): Promise<OfferedFile> {
+    const handle = await open(path)
+    try {
+      const stats = await handle.stat()
+      if (!stats.isFile()) throw refuse('path', path, 'a regular file')
+      checkSize(stats.size)
+      const hash = createHash('sha256')
+      for await (const chunk of read(handle, stats.size)) hash.update(chunk)
+      return new OfferedFile(handle, stats, hash.digest('hex'))
+    } catch (error) {
+      await handle.close()
+      throw error
+    }
+  }
+
+  private constructor(handle: FileHandle, { size, mode }: Stats, checksum: string) {
+    this.#handle = handle
+    this.bytes = size
+    this.mode = mode
+    this.#checksum = checksum
+  }
+
+  /** The content. @throws TelepathineError `ERR_BUSY` at the end, if it has changed */
+  async *chunks(): AsyncGenerator<Buffer> {
+    const hash = createHash('sha256')
+    for await (const chunk of read(this.#handle, this.bytes)) {
+      hash.update(chunk)
+      yield chunk
+    }
+    if (hash.digest('hex') !== this.#checksum) throw changedError()
+  }
+
+  close(): Promise<void> {
+    return this.#handle.close()
+  }
+}
+
+async function* read(handle: FileHandle, bytes: number): AsyncGenerator<Buffer> {
+  for (let at = 0; at < bytes; ) {
+    const chunk = Buffer.allocUnsafe(Math.min(chunkBytes, bytes - at))
+    const { bytesRead } = await handle.read(chunk, 0, chunk.length, at)
+    if (bytesRead === 0) throw changedError()
+    at += bytesRead
+    yield chunk.subarray(0, bytesRead)
+  }
+}
+
+function changedError(): TelepathineError {
+  return new TelepathineError('ERR_BUSY', 'the file was changed while it was sent')
+}

@@ -1,0 +1,78 @@
+import { type Address, addressLookup, familyOf, formatAddress, parseAddress } from './address.js'
+import { type HostResolver, hostResolver } from './host-resolver.js'
+
+/** Most entries in each cache. Beyond it, the cache is cleared. */
+const cachedMax = 4_096
+
+/** Datagrams use a cached look-up of this age, in ms. */
+const freshMs = 10_000
+/** Most datagrams that wait for the look-up of one host name; further ones are lost. */
+const waitingMax = 64
+
+/** How long an address without a route is avoided, in ms. */
+const avoidMs = 60_000
+
+/** Where to send frames and datagrams for a peer or seed. */
+export interface Destination extends Address {
+  /** The address before the address map was applied: the name of a peer. */
+  readonly name: string
+  /** 0 for a DNS name. */
+  readonly family: 0 | 4 | 6
+}
+
+/** Finds the host and port for a peer name: applies the address map, and picks an address for a DNS name. */
+export class AddressBook {
+  readonly #map: (address: Address) => Address
+  readonly #destinations = new Map<string, Destination | undefined>()
+  /** Addresses without a route, and until when to avoid them. */
+  readonly #avoided = new Map<string, number>()
+  readonly #names: HostResolver
+
+  /** @throws TelepathineError `ERR_ADDRESS` for a malformed address map */
+  constructor(addressMap: Readonly<Record<string, string>>, names = hostResolver) {
+    this.#map = addressLookup(addressMap)
+    this.#names = names
+  }
+
+  /** Returns the destination for a name; undefined if it is no address, since names also come from other peers. */
+  find(to: string): Destination | undefined {
+    if (this.#destinations.has(to)) return this.#destinations.get(to)
+    if (this.#destinations.size >= cachedMax) this.#destinations.clear()
+    const destination = this.#parse(to)
+    this.#destinations.set(to, destination)
+    return destination
+  }
+
+  /**
+   * Picks an address of a host name for datagrams from a socket of the given family, or undefined. Calls
+   * back at once if the answer is cached.
+   *
+   * An IPv6 socket reaches both families. IPv4 comes first: peers of the first releases listen on IPv4 alone if they
+   * have a host name.
+   */
+  resolve(host: string, family: 4 | 6, found: (host: string | undefined) => void): void {
+    this.#names.find(host, freshMs, waitingMax, (_error, addresses) => {
+      const ipv4 = addresses.filter((each) => each.family === 4)
+      const usable = family === 4 ? ipv4 : [...ipv4, ...addresses.filter((each) => each.family === 6)]
+      const now = performance.now()
+      const best = usable.find(({ address }) => !((this.#avoided.get(address) ?? 0) > now)) ?? usable[0]
+      found(best?.address)
+    })
+  }
+
+  /** Prefers the other addresses of a host for a while, after the system reported no route to this one. */
+  avoid(address: string): void {
+    if (this.#avoided.size >= cachedMax) this.#avoided.clear()
+    this.#avoided.set(address, performance.now() + avoidMs)
+  }
+
+  #parse(to: string): Destination | undefined {
+    try {
+      const address = parseAddress(to, 1)
+      const { host, port } = this.#map(address)
+      return { host, port, family: familyOf(host), name: formatAddress(address.host, address.port) }
+    } catch {
+      return undefined
+    }
+  }
+}

@@ -1,0 +1,122 @@
+import { isIPv4 } from 'node:net'
+import ipaddr from 'ipaddr.js'
+import { TelepathineError } from '../../common/errors.js'
+
+/** The address of a socket. */
+export interface Address {
+  /** In canonical form: an IPv4 or IPv6 literal without brackets, or a DNS name in lower case. */
+  readonly host: string
+  /** 0 to 65535. Port 0 lets the system choose. */
+  readonly port: number
+}
+
+/**
+ * Parses `host:port`, `:port` (127.0.0.1) or `[v6]:port`.
+ * @param portMin smallest port allowed: 0 to bind, 1 to dial
+ * @throws TelepathineError `ERR_ADDRESS`
+ */
+export function parseAddress(text: unknown, portMin: 0 | 1 = 0): Address {
+  const parts = typeof text === 'string' ? /^(?:\[([^[\]]+)\]|([^:[\]]*)):(0|[1-9]\d{0,4})$/.exec(text) : null
+  const port = Number(parts?.[3])
+  const host = parts?.[1] === undefined ? nameOrV4(parts?.[2] || '127.0.0.1') : v6(parts[1])
+  if (parts === null || host === undefined || port < portMin || port > 65_535) {
+    throw invalid('address', `host:port, :port or [v6]:port with a port from ${portMin} to 65535`, text)
+  }
+  return { host, port }
+}
+
+/** Formats an address with a canonical host: `127.0.0.1:9000`, `[::1]:9000`. */
+export function formatAddress(host: string, port: number): string {
+  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+}
+
+/**
+ * Parses a host into its canonical form: `FE80::0:1` and `[fe80::1]` become `fe80::1`, `Example.com` becomes
+ * `example.com`, and an IPv4-mapped IPv6 address becomes IPv4.
+ * @throws TelepathineError `ERR_ADDRESS`
+ */
+export function parseHost(text: unknown): string {
+  const host = typeof text === 'string' ? (v6(text.replace(/^\[(.*)\]$/, '$1')) ?? nameOrV4(text)) : undefined
+  if (host === undefined) throw invalid('host', 'an IPv4 or IPv6 address or a DNS name', text)
+  return host
+}
+
+/**
+ * The remote host of a socket, from the address that the system reports. Accepts any text: a link-local address ends
+ * with the name of a network interface, which may contain nearly any character.
+ */
+export function remoteHost(reported = '0.0.0.0'): string {
+  return reported.replace(/^::ffff:(?=[\d.]+$)/i, '')
+}
+
+/** Returns 4 or 6 for an IP address, 0 for a DNS name. Expects a canonical host. */
+export function familyOf(host: string): 0 | 4 | 6 {
+  if (host.includes(':')) return 6
+  return isIPv4(host) ? 4 : 0
+}
+
+/** Whether a host is a loopback address or `localhost`. Expects a canonical host. */
+export function isLoopback(host: string): boolean {
+  if (isIPv4(host)) return host.startsWith('127.')
+  return host === 'localhost' || host === '::1'
+}
+
+/** Whether a canonical host means all addresses of a machine. */
+export function isUnspecified(host: string): boolean {
+  return host === '0.0.0.0' || host === '::'
+}
+
+/**
+ * Returns a function that rewrites addresses before they are dialled. Entries map a host to a host, or `host:port` to
+ * `host:port`; the latter take precedence. Each address is rewritten once, not repeatedly.
+ * @throws TelepathineError `ERR_ADDRESS` for a malformed entry, or one that maps a host to `host:port` or vice versa
+ */
+export function addressLookup(table: Readonly<Record<string, string>>): (address: Address) => Address {
+  const hosts = new Map<string, string>()
+  const addresses = new Map<string, Address>()
+  for (const [from, to] of Object.entries(table)) {
+    if (isHost(from)) {
+      hosts.set(parseHost(from), parseHost(to))
+    } else {
+      const { host, port } = parseAddress(from, 1)
+      addresses.set(formatAddress(host, port), parseAddress(to, 1))
+    }
+  }
+  return (address) => {
+    if (addresses.size === 0 && hosts.size === 0) return address
+    const whole = addresses.get(formatAddress(address.host, address.port))
+    if (whole !== undefined) return whole
+    const host = hosts.get(address.host)
+    return host === undefined ? address : { host, port: address.port }
+  }
+}
+
+function isHost(text: string): boolean {
+  return v6(text.replace(/^\[(.*)\]$/, '$1')) !== undefined || nameOrV4(text) !== undefined
+}
+
+/** The zone of a link-local address: the interface by name (`eth0.100`, `br-4f2a`) or number. */
+const zonePattern = /%[\w.@+-]{1,64}$/
+
+function v6(text: string): string | undefined {
+  const zone = zonePattern.exec(text)?.[0] ?? ''
+  const literal = text.slice(0, text.length - zone.length)
+  if (literal.includes('%') || !ipaddr.IPv6.isValid(literal)) return undefined
+  const address = ipaddr.IPv6.parse(literal)
+  return address.isIPv4MappedAddress() ? address.toIPv4Address().toString() : address.toRFC5952String() + zone
+}
+
+/** Follows the URL standard: a name that ends with a number must be an IPv4 address, so `1.2.3` is no DNS name. */
+function nameOrV4(text: string): string | undefined {
+  if (isIPv4(text)) return text
+  const name = text.toLowerCase().replace(/\.$/, '')
+  const labels = name.split('.')
+  const fit = labels.every((label) => /^[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$/.test(label))
+  if (!fit || name.length > 253) return undefined
+  return /^(\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? '') ? undefined : name
+}
+
+function invalid(what: string, rule: string, value: unknown): TelepathineError {
+  const got = typeof value === 'string' ? JSON.stringify(value.slice(0, 300)) : String(value)
+  return new TelepathineError('ERR_ADDRESS', `${what} must be ${rule}, got ${got}`)
+}

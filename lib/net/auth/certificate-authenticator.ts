@@ -1,0 +1,71 @@
+import { X509Certificate } from 'node:crypto'
+import type { Socket, TcpNetConnectOpts } from 'node:net'
+import { connect, type TLSSocket } from 'node:tls'
+import { parseAddress } from '../address/address.js'
+import { type Authenticator, type HandshakeHandlers, strict, tlsCode } from './authenticator.js'
+import { type Certificates, covers } from './certificates.js'
+import { TlsHandshakes } from '../tcp/handshakes.js'
+
+/** Mutual TLS: accepts peers with a certificate from the cluster's authority that is valid for the peer's name. */
+export class CertificateAuthenticator implements Authenticator {
+  readonly #certificates: Certificates
+  readonly #handshakes: TlsHandshakes
+  /** The authority in use when each connection was authenticated. */
+  readonly #authorities = new WeakMap<Socket, string>()
+
+  constructor(certificates: Certificates, handshakeMs: number) {
+    this.#certificates = certificates
+    // TLS accepts every certificate and `accept` checks the result: only there is the reason known.
+    const options = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: handshakeMs }
+    this.#handshakes = new TlsHandshakes({ ...certificates.context, ...options }, explain)
+  }
+
+  dial(where: TcpNetConnectOpts): TLSSocket {
+    // The peer's name is in its hello, after the handshake: `objection` compares it with the certificate.
+    const tls = connect({ ...this.#certificates.context, ...where, ...strict, checkServerIdentity: () => undefined })
+    this.#authorities.set(tls, this.#certificates.authority)
+    return tls
+  }
+
+  /** Clients begin alike, with or without a certificate. */
+  isPeerHello(): boolean {
+    return true
+  }
+
+  accept(socket: Socket, handlers: HandshakeHandlers): void {
+    this.#handshakes.begin(socket, {
+      accepted: (tls) => {
+        if (tls.authorized) {
+          this.#authorities.set(tls, this.#certificates.authority)
+          handlers.accepted(tls)
+        } else {
+          tls.destroy()
+          handlers.rejected(explain(String(tls.authorizationError)))
+        }
+      },
+      rejected: (reason) => handlers.rejected(reason),
+    })
+  }
+
+  renew(): void {
+    this.#handshakes.renew(this.#certificates.context)
+  }
+
+  objection(socket: TLSSocket, name?: string): string | undefined {
+    if (this.#authorities.get(socket) !== this.#certificates.authority) return 'certificate of a former authority'
+    if (name === undefined) return undefined
+    // On the dialling side, Node.js 20 returns the result of getPeerX509Certificate only once.
+    const { raw } = socket.getPeerCertificate() as { raw?: Buffer }
+    if (raw !== undefined && covers(new X509Certificate(raw), parseAddress(name).host)) return undefined
+    return `its certificate is not valid for the name ${name}`
+  }
+
+  explain(error: NodeJS.ErrnoException, established: boolean): string | undefined {
+    const code = tlsCode(error)
+    return code !== undefined && established ? `damaged TLS: ${code}` : code && explain(code)
+  }
+}
+
+function explain(code: string): string {
+  return `certificate refused: ${code}`
+}

@@ -1,0 +1,93 @@
+import { createHash, hash, randomBytes, sign, verify, X509Certificate, type KeyObject } from 'node:crypto'
+import { type BorrowedBytes, forOneCall } from '../../common/pure/borrowed.js'
+import {
+  hashBytes, saltBytes, type SignatureProvider, type Signer, type Verifier,
+} from '../../gossip/signing/signature-provider.js'
+import { parseAddress } from '../address/address.js'
+import { type Certificates, covers } from './certificates.js'
+
+/** Most intermediate certificates between a peer and the authority. */
+const intermediatesMax = 3
+/** How long before the start of its certificate an incarnation may have begun, since clocks differ. */
+const earlyMs = 24 * 3_600_000
+/** Up to this length, copying two parts together is cheaper than hashing them one after the other. */
+const copiedBytesMax = 4_096
+/** Extended key usages that are accepted: TLS server and client. A certificate without any is accepted, too. */
+const keyUsages = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2']
+
+/** Signs logs with the key of the peer's certificate, and verifies signers by the cluster's authority. */
+export class CertificateSignatures implements SignatureProvider {
+  readonly #certificates: Certificates
+  readonly #joined = Buffer.alloc(copiedBytesMax)
+
+  constructor(certificates: Certificates) {
+    this.#certificates = certificates
+  }
+
+  signer(): Signer {
+    const { chain, key } = this.#certificates
+    return { certificate: chain, sign: (statement) => sign(digestFor(key), statement, key) }
+  }
+
+  /** The certificate must be valid at the start of the incarnation. It may expire or be replaced later. */
+  trust(certificate: Uint8Array, name: string, incarnation: number): Verifier | undefined {
+    try {
+      const chain = unpack(certificate)
+      const [own] = chain
+      if (own === undefined || !covers(own, parseAddress(name).host)) return undefined
+      const allowed = own.keyUsage as readonly string[] | undefined
+      if (allowed !== undefined && !allowed.some((usage) => keyUsages.includes(usage))) return undefined
+      if (!this.#isIssuedByAuthority(chain, incarnation)) return undefined
+      const key = own.publicKey
+      return (statement, signature) => verify(digestFor(key), statement, key, signature)
+    } catch {
+      return undefined
+    }
+  }
+
+  /** The first 16 bytes of SHA-256. */
+  hash(head: BorrowedBytes, rest: Uint8Array): Uint8Array {
+    const length = head.length + rest.length
+    if (length > copiedBytesMax) {
+      return createHash('sha256').update(forOneCall(head)).update(rest).digest().subarray(0, hashBytes)
+    }
+    this.#joined.set(head)
+    this.#joined.set(rest, head.length)
+    return hash('sha256', this.#joined.subarray(0, length), 'buffer').subarray(0, hashBytes)
+  }
+
+  salt(): Uint8Array {
+    return randomBytes(saltBytes)
+  }
+
+  #isIssuedByAuthority(chain: readonly X509Certificate[], atMs: number): boolean {
+    for (const [i, certificate] of chain.entries()) {
+      if (i > 0 && !certificate.ca) return false
+      const { validFrom, validTo } = certificate
+      if (!(atMs >= Date.parse(validFrom) - earlyMs && atMs <= Date.parse(validTo))) return false
+      const isIssuer = (issuer: X509Certificate): boolean =>
+        issuer.ca && certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey)
+      if (this.#certificates.authorities.some(isIssuer)) return true
+      const next = chain[i + 1]
+      if (next === undefined || !isIssuer(next)) return false
+    }
+    return false
+  }
+}
+
+/** Parses the format of {@link Certificates.chain}. */
+function unpack(bytes: Uint8Array): X509Certificate[] {
+  const chain: X509Certificate[] = []
+  const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+  for (let at = 0; at < buffer.length && chain.length <= intermediatesMax; ) {
+    const end = at + 2 + buffer.readUInt16BE(at)
+    chain.push(new X509Certificate(buffer.subarray(at + 2, end)))
+    at = end
+  }
+  return chain
+}
+
+/** Ed25519 and Ed448 include a digest; other keys need one. */
+function digestFor(key: KeyObject): string | undefined {
+  return key.asymmetricKeyType === 'ed25519' || key.asymmetricKeyType === 'ed448' ? undefined : 'sha256'
+}

@@ -1,0 +1,118 @@
+import { constants, createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
+import { createSecureContext, type SecureContextOptions } from 'node:tls'
+import { TelepathineError } from '../../common/errors.js'
+import { certificateBytesMax } from '../../gossip/signing/signature-provider.js'
+import { familyOf } from '../address/address.js'
+
+/** A peer's certificate and key, and the authority that it trusts, in PEM. */
+export interface CertificateOptions {
+  /** The peer's certificate, valid for its address. Intermediate certificates may follow. */
+  readonly cert: string | Uint8Array
+  /** The private key of `cert`. */
+  readonly key: string | Uint8Array
+  /** The certificate of the cluster's authority. May hold several while one replaces another. */
+  readonly ca: string | Uint8Array
+}
+
+/** The certificates of one peer. Printing it reveals no private key. */
+export class Certificates {
+  /** Undefined until a peer with `address: 'auto'` has found it. */
+  #address: string | undefined
+  #own!: X509Certificate
+  #context!: SecureContextOptions
+  #authority = ''
+  #authorities: readonly X509Certificate[] = []
+  #chain: Uint8Array = new Uint8Array(0)
+  #key!: KeyObject
+
+  /** @throws Error that explains what is wrong, without secrets */
+  constructor(options: CertificateOptions, address: string | undefined) {
+    this.#address = address
+    this.replace(options)
+  }
+
+  /**
+   * Sets the address that the peer has found.
+   * @throws TelepathineError `ERR_OPTION` if the certificate is not valid for it
+   */
+  assign(address: string): void {
+    if (!covers(this.#own, address)) {
+      throw new TelepathineError('ERR_OPTION', `option tls: ${mismatch(this.#own, address)}, which address auto found`)
+    }
+    this.#address = address
+  }
+
+  /** Replaces all certificates. Throws as the constructor does, and changes nothing then. */
+  replace(options: CertificateOptions): void {
+    const [cert, key, ca] = [options.cert, options.key, options.ca].map((pem) => Buffer.from(pem))
+    const own = new X509Certificate(cert!)
+    if (this.#address !== undefined && !covers(own, this.#address)) throw new Error(mismatch(own, this.#address))
+    const authorities = split(ca!)
+    if (!authorities.some((each) => each.ca)) throw new Error('ca is not the certificate of an authority')
+    const chain = pack(split(cert!))
+    if (chain.length > certificateBytesMax) {
+      throw new Error(`cert with its intermediates must have at most ${certificateBytesMax} bytes, got ${chain.length}`)
+    }
+    // Without tickets no session can be resumed after its authority was replaced.
+    const secureOptions = constants.SSL_OP_NO_TICKET
+    const context = { cert, key, ca, minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', secureOptions } as const
+    // Throws if the key does not match, or OpenSSL refuses the certificates for another reason.
+    createSecureContext(context)
+    this.#own = own
+    this.#context = context
+    this.#authority = ca!.toString('base64')
+    this.#authorities = authorities
+    this.#chain = chain
+    this.#key = createPrivateKey(key!)
+  }
+
+  /** Options for `node:tls`. */
+  get context(): SecureContextOptions {
+    return this.#context
+  }
+
+  /** Identifies the trusted authorities: changes when they do. */
+  get authority(): string {
+    return this.#authority
+  }
+
+  /** The trusted authorities. */
+  get authorities(): readonly X509Certificate[] {
+    return this.#authorities
+  }
+
+  /** The peer's certificate and its intermediates in DER, each after its length, as other peers receive them. */
+  get chain(): Uint8Array {
+    return this.#chain
+  }
+
+  /** The private key of the certificate. */
+  get key(): KeyObject {
+    return this.#key
+  }
+}
+
+function mismatch(certificate: X509Certificate, address: string): string {
+  return `cert is valid for ${certificate.subjectAltName ?? 'no host'}, not for ${address}`
+}
+
+/** Splits a PEM text into its certificates. Other text is tried as a single certificate. */
+function split(pem: Buffer): X509Certificate[] {
+  const texts = pem.toString('latin1').match(/-----BEGIN CERTIFICATE-----[^]*?-----END CERTIFICATE-----/g)
+  return (texts ?? [pem]).map((text) => new X509Certificate(text))
+}
+
+function pack(chain: readonly X509Certificate[]): Uint8Array {
+  const parts = chain.flatMap(({ raw }) => {
+    const length = Buffer.alloc(2)
+    length.writeUInt16BE(raw.length)
+    return [length, raw]
+  })
+  return Buffer.concat(parts)
+}
+
+/** Whether a certificate is valid for a host. */
+export function covers(certificate: X509Certificate, host: string): boolean {
+  if (familyOf(host) !== 0) return certificate.checkIP(host) !== undefined
+  return certificate.checkHost(host, { subject: 'never' }) !== undefined
+}

@@ -1,0 +1,80 @@
+import { constants } from 'node:crypto'
+import type { Socket, TcpNetConnectOpts } from 'node:net'
+import { connect, createSecureContext, type SecureContextOptions, type TLSSocket } from 'node:tls'
+import { type Authenticator, type HandshakeHandlers, strict, tlsCode } from './authenticator.js'
+import { offersNetworkKey } from './client-hello.js'
+import { TlsHandshakes } from '../tcp/handshakes.js'
+import type { Keyring, NetworkKey } from './keyring.js'
+
+/**
+ * TLS 1.3 with an external pre-shared key and no certificates. OpenSSL combines the key with an ephemeral exchange
+ * (`psk_dhe_ke`, its default), which gives forward secrecy: a key that leaks later does not decrypt recorded traffic.
+ */
+const tlsOptions: SecureContextOptions = {
+  minVersion: 'TLSv1.3',
+  maxVersion: 'TLSv1.3',
+  // OpenSSL accepts a key from a callback only with SHA-256.
+  ciphers: 'TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256',
+  // Trust no certificate, not even those of the system's authorities.
+  ca: [],
+  // Without tickets no session can be resumed after its key was replaced.
+  secureOptions: constants.SSL_OP_NO_TICKET,
+}
+
+const noCommonKey = 'no network key in common'
+
+/** Accepts peers that have one of the cluster's pre-shared keys. */
+export class KeyAuthenticator implements Authenticator {
+  readonly isPeerHello = offersNetworkKey
+  readonly #keyring: Keyring
+  readonly #context = createSecureContext(tlsOptions)
+  readonly #handshakes: TlsHandshakes
+  /** The key that authenticated each connection. */
+  readonly #keys = new WeakMap<Socket, NetworkKey>()
+
+  constructor(keyring: Keyring, handshakeMs: number) {
+    this.#keyring = keyring
+    const pskCallback = (socket: TLSSocket, identity: string): NodeJS.ArrayBufferView | null => {
+      const key = keyring.identified(identity)
+      if (key === undefined) return null
+      this.#keys.set(socket, key)
+      return key.connections.export()
+    }
+    const options = { ...tlsOptions, pskCallback, handshakeTimeout: handshakeMs }
+    this.#handshakes = new TlsHandshakes(options, () => noCommonKey)
+  }
+
+  dial(where: TcpNetConnectOpts): TLSSocket {
+    const key = this.#keyring.first
+    const tls = connect({
+      ...where,
+      ...strict,
+      secureContext: this.#context,
+      pskCallback: () => ({ psk: key.connections.export(), identity: key.identity }),
+      // Called only if the server presents a certificate instead of using the key.
+      checkServerIdentity: () => new Error(noCommonKey),
+    })
+    this.#keys.set(tls, key)
+    return tls
+  }
+
+  accept(socket: Socket, handlers: HandshakeHandlers): void {
+    this.#handshakes.begin(socket, handlers)
+  }
+
+  renew(): void {
+    // Each handshake reads the keyring anew.
+  }
+
+  objection(socket: TLSSocket): string | undefined {
+    // OpenSSL reports a handshake with a pre-shared key as a resumed session.
+    const key = socket.isSessionReused() ? this.#keys.get(socket) : undefined
+    if (key === undefined) return noCommonKey
+    return this.#keyring.find(key.id) === undefined ? 'its network key was replaced' : undefined
+  }
+
+  explain(error: NodeJS.ErrnoException, established: boolean): string | undefined {
+    const code = tlsCode(error)
+    return code !== undefined && established ? `damaged TLS: ${code}` : code && noCommonKey
+  }
+}

@@ -1,0 +1,89 @@
+import { createSecretKey, hkdfSync, type KeyObject } from 'node:crypto'
+import { bareSecret } from '../../common/disk/text-files.js'
+
+/** The keys derived from one pre-shared key. Printing it reveals no key. */
+export interface NetworkKey {
+  /** Identifies the key in datagrams, without revealing it: 32 bits. */
+  readonly id: number
+  /** The same id in hexadecimal, for TLS. */
+  readonly identity: string
+  /** For AES-256-GCM. */
+  readonly datagrams: KeyObject
+  /** External pre-shared key for TLS 1.3. */
+  readonly connections: KeyObject
+}
+
+/** Characters that files, shells and editors add around a key. */
+const quotes = [['', ''], ['"', '"'], ["'", "'"], ['\uFEFF', '']] as const
+const endings = ['', '\n', '\r\n', '\r', ' ']
+
+/**
+ * The pre-shared keys of a cluster. The first key encrypts; all of them decrypt.
+ *
+ * The keys on the wire are derived by HKDF from the purpose and the cluster name. So two clusters that share a key by
+ * mistake still cannot communicate.
+ *
+ * Each key encrypts exactly as given, line break included, for compatibility with the first releases. Decryption also
+ * accepts keys that differ only in surrounding quotes or whitespace.
+ */
+export class Keyring {
+  readonly #cluster: string
+  #keys: readonly NetworkKey[] = []
+  #given: readonly string[] = []
+  /** The keys with other quotes and line ends. Derived when a peer first uses an unknown key. */
+  #variants: readonly NetworkKey[] | undefined
+
+  /** @param keys at least one, each with enough entropy to withstand guessing */
+  constructor(keys: readonly string[], cluster: string) {
+    this.#cluster = cluster
+    this.replace(keys)
+  }
+
+  /** Replaces all keys. The first one seals, all of them open. */
+  replace(keys: readonly string[]): void {
+    this.#given = keys
+    this.#keys = keys.map((key) => derive(key, this.#cluster))
+    this.#variants = undefined
+  }
+
+  /** The key that encrypts. */
+  get first(): NetworkKey {
+    return this.#keys[0] as NetworkKey
+  }
+
+  /** Finds a key by its id. */
+  find(id: number): NetworkKey | undefined {
+    const hasId = (key: NetworkKey): boolean => key.id === id
+    return this.#keys.find(hasId) ?? this.#otherKeys().find(hasId)
+  }
+
+  /** Finds a key by its TLS identity. */
+  identified(identity: string): NetworkKey | undefined {
+    const hasIdentity = (key: NetworkKey): boolean => key.identity === identity
+    return this.#keys.find(hasIdentity) ?? this.#otherKeys().find(hasIdentity)
+  }
+
+  #otherKeys(): readonly NetworkKey[] {
+    return (this.#variants ??= [...new Set(this.#given.flatMap(variantsOf))].map((key) => derive(key, this.#cluster)))
+  }
+}
+
+/** The same key with every combination of quotes and line ends. */
+function variantsOf(key: string): string[] {
+  const bare = bareSecret(key, 'network')
+  return quotes.flatMap(([before, behind]) => endings.map((ending) => before + bare + behind + ending))
+}
+
+const salt = 'telepathine network key, version 1'
+
+function derive(key: string, cluster: string): NetworkKey {
+  const bytesFor = (purpose: string, length: number): Buffer =>
+    Buffer.from(hkdfSync('sha256', key, salt, `${purpose}\0${cluster}`, length))
+  const id = bytesFor('id', 4)
+  return {
+    id: id.readUInt32BE(),
+    identity: id.toString('hex'),
+    datagrams: createSecretKey(bytesFor('datagrams', 32)),
+    connections: createSecretKey(bytesFor('connections', 32)),
+  }
+}

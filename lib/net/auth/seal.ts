@@ -1,0 +1,100 @@
+import { createCipheriv, createDecipheriv, randomBytes } from 'node:crypto'
+import { versions } from '../../gossip/capabilities.js'
+import type { Keyring } from './keyring.js'
+import { ReplayFilter } from './replay-filter.js'
+
+/**
+ * The format of encrypted datagrams, with AES-256-GCM:
+ *
+ *     0      1        2       6        14       18                      end - 16
+ *     magic  version  key id  session  counter  time (6 bytes), message  tag
+ *     `---- associated data -´`---- nonce ----´ `----- encrypted ------´
+ *
+ * A nonce must never repeat under one key. Each sender draws a random session of 64 bits at its start and counts its
+ * datagrams; when the counter is used up, it draws another session. Random 96-bit nonces would not do: all peers
+ * together may send only 2^32 datagrams with them (NIST SP 800-38D), and a thousand peers do so within a day.
+ *
+ * Receivers detect replays by session and counter. A receiver that has just started has not seen them, so it relies on
+ * the time in the datagram.
+ */
+const magic = 0x73
+const sealVersion = versions.datagrams[1]
+const sessionAt = 6
+const counterAt = 14
+const bodyAt = 18
+const timeBytes = 6
+const tagBytes = 16
+
+/** Bytes that encryption adds to a datagram. */
+export const sealBytes = bodyAt + timeBytes + tagBytes
+
+/** Largest difference between a datagram's time and our clock, in ms. A replay can succeed only within this time. */
+const freshMs = 30_000
+
+const counterMax = 2 ** 32 - 1
+
+/** Encrypts and authenticates the datagrams of a closed cluster. */
+export class Seal {
+  readonly #keyring: Keyring
+  readonly #wall: () => number
+  readonly #replays: ReplayFilter
+  #session = randomBytes(8)
+  #counter = 0
+
+  /** @param wall returns unix time in ms */
+  constructor(keyring: Keyring, wall: () => number = Date.now) {
+    this.#keyring = keyring
+    this.#wall = wall
+    // Datagrams are accepted with a time up to freshMs in the past or future.
+    this.#replays = new ReplayFilter(2 * freshMs, wall())
+  }
+
+  /** Encrypts a message, given in parts. */
+  seal(parts: readonly Uint8Array[]): Buffer {
+    const { id, datagrams } = this.#keyring.first
+    const header = Buffer.allocUnsafe(bodyAt + timeBytes)
+    header[0] = magic
+    header[1] = sealVersion
+    header.writeUInt32BE(id, 2)
+    header.set(this.#session, sessionAt)
+    header.writeUInt32BE(this.#nextCounter(), counterAt)
+    header.writeUIntBE(this.#wall(), bodyAt, timeBytes)
+    const cipher = createCipheriv('aes-256-gcm', datagrams, header.subarray(sessionAt, bodyAt))
+    cipher.setAAD(header.subarray(0, sessionAt))
+    const body = cipher.update(Buffer.concat([header.subarray(bodyAt), ...parts]))
+    cipher.final()
+    return Buffer.concat([header.subarray(0, bodyAt), body, cipher.getAuthTag()])
+  }
+
+  /** Decrypts a datagram, or returns the reason why it is not accepted. */
+  open(bytes: Uint8Array): Uint8Array | string {
+    if (bytes.length < sealBytes || bytes[0] !== magic) return 'not sealed with a network key'
+    if (bytes[1] !== sealVersion) return 'sealed in another version'
+    const source = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+    const key = this.#keyring.find(source.readUInt32BE(2))
+    if (key === undefined) return 'sealed with another network key, or for another cluster'
+    const nonce = source.subarray(sessionAt, bodyAt)
+    const decipher = createDecipheriv('aes-256-gcm', key.datagrams, nonce, { authTagLength: tagBytes })
+    decipher.setAAD(source.subarray(0, sessionAt)).setAuthTag(source.subarray(-tagBytes))
+    const body = decipher.update(source.subarray(bodyAt, -tagBytes))
+    try {
+      decipher.final()
+    } catch {
+      return 'sealed with a network key, and forged or damaged'
+    }
+    const now = this.#wall()
+    const ageMs = now - body.readUIntBE(0, timeBytes)
+    if (Math.abs(ageMs) > freshMs) return `replayed, or clocks differ: ${Math.round(Math.abs(ageMs) / 1_000)} s`
+    const session = source.toString('latin1', sessionAt, counterAt)
+    if (!this.#replays.isNew(session, source.readUInt32BE(counterAt), now)) return 'replayed'
+    return body.subarray(timeBytes)
+  }
+
+  #nextCounter(): number {
+    if (this.#counter === counterMax) {
+      this.#session = randomBytes(8)
+      this.#counter = 0
+    }
+    return this.#counter++
+  }
+}

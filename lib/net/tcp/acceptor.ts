@@ -1,0 +1,195 @@
+import type { Socket } from 'node:net'
+import { formatAddress, remoteHost } from '../address/address.js'
+import type { Authenticator } from '../auth/authenticator.js'
+import { offersNetworkKey } from '../auth/client-hello.js'
+import { ConnectionLimit, type ConnectionPermit } from './connection-limit.js'
+import type { SocketLimits } from '../limits.js'
+import { preamble, type SniffedProtocol, sniff, sniffShared } from './sniff.js'
+import type { PortServer } from '../transport.js'
+
+/** Receives the connections that an {@link Acceptor} has sorted. */
+export interface AcceptorHandlers {
+  /** Takes a paused socket that speaks the peer protocol, from its first byte on. Calls `identified` on its hello. */
+  peer(socket: Socket, identified: () => void): void
+  /** Takes a connection that speaks HTTP; see {@link TransportHandlers.http}. */
+  http: ((socket: Socket, head: Uint8Array) => void) | undefined
+  /** Takes all connections that are not from peers. Then `http` gets none. */
+  server?: PortServer | undefined
+  /** Reports a connection that was refused and closed. */
+  rejected(from: string, reason: string): void
+}
+
+/** Receives the result of reading the first bytes of a connection. The socket is paused. */
+interface DetectionHandlers<P> {
+  detected(protocol: P, head: Buffer): void
+  /** The first bytes are late, or the acceptor closes. */
+  undecided(head: Buffer, isClosing: boolean): void
+}
+
+const refusedProtocols = { peer: 'openly, without a key', tls: 'TLS, and no key is set here', http: 'HTTP' } as const
+
+const empty = Buffer.alloc(0)
+const ignore = (): void => undefined
+
+/**
+ * Accepts incoming connections: enforces the connection limit, detects the protocol from the first bytes, and passes
+ * the socket to the authenticator, the peer protocol or the HTTP server.
+ */
+export class Acceptor {
+  readonly #limits: SocketLimits
+  readonly #authenticator: Authenticator | undefined
+  readonly #handlers: AcceptorHandlers
+  readonly #connections: ConnectionLimit
+  /** Sockets with an unknown protocol or an unfinished TLS handshake, and what `close` does with each. */
+  readonly #pending = new Map<Socket, () => void>()
+  readonly #http = new Set<Socket>()
+
+  /** @param authenticator if set, every connection except HTTP must pass it */
+  constructor(limits: SocketLimits, authenticator: Authenticator | undefined, handlers: AcceptorHandlers) {
+    this.#limits = limits
+    this.#authenticator = authenticator
+    this.#handlers = handlers
+    this.#connections = new ConnectionLimit(limits)
+  }
+
+  accept(socket: Socket): void {
+    const { server } = this.#handlers
+    if (server !== undefined) return this.#detectShared(socket, server)
+    const permit = this.#admit(socket)
+    if (permit === undefined) return
+    this.#detect(socket, sniff, {
+      detected: (protocol, head) => this.#sort(socket, permit, protocol, head),
+      undecided: (head, isClosing) => this.#drop(socket, head, isClosing),
+    })
+  }
+
+  /** Only peers count against the limits here: the clients of a server may be many, and silent for long. */
+  #detectShared(socket: Socket, server: PortServer): void {
+    const isPeer = (hello: Uint8Array) => (this.#authenticator?.isPeerHello ?? offersNetworkKey)(hello)
+    const serve = (head: Buffer): void => {
+      if (socket.destroyed) return
+      // From now on, errors are for the server to handle.
+      socket.off('error', ignore)
+      if (head.length > 0) socket.unshift(head)
+      server.accept(socket)
+    }
+    const stopWaiting = this.#detect(socket, (bytes) => sniffShared(bytes, isPeer), {
+      detected: (protocol, head) => {
+        if (protocol === 'client') return serve(head)
+        server.forget(socket)
+        socket.setKeepAlive(true, this.#limits.idleMs)
+        const permit = this.#admit(socket)
+        if (permit !== undefined) this.#sort(socket, permit, protocol, head)
+      },
+      undecided: (head, isClosing) => {
+        if (head[0] === preamble[0]) this.#drop(socket, head, isClosing)
+        else serve(head)
+      },
+    })
+    server.arrived(socket, stopWaiting)
+  }
+
+  /** Counts a connection against the limits. Refuses it and returns undefined if there is no room. */
+  #admit(socket: Socket): ConnectionPermit | undefined {
+    const { remoteAddress } = socket
+    if (remoteAddress === undefined) {
+      // The remote end has closed the connection already.
+      socket.destroy()
+      return undefined
+    }
+    const evict = (): void => this.#reject(socket, 'slow to send its hello, and the limit was reached')
+    const permit = this.#connections.acquire(remoteHost(remoteAddress), evict)
+    if (typeof permit !== 'string') {
+      socket.on('close', permit.release)
+      return permit
+    }
+    this.#reject(socket, permit)
+    return undefined
+  }
+
+  #sort(socket: Socket, permit: ConnectionPermit, protocol: SniffedProtocol, head: Buffer): void {
+    if (protocol === 'http' && this.#handlers.http !== undefined) {
+      this.#http.add(socket)
+      socket.on('close', () => this.#http.delete(socket))
+      this.#handlers.http(socket, head)
+    } else if (protocol === 'tls' && this.#authenticator !== undefined) {
+      socket.unshift(head)
+      this.#authenticate(this.#authenticator, socket, permit)
+    } else if (protocol === 'peer' && this.#authenticator === undefined) {
+      socket.unshift(head)
+      this.#handlers.peer(socket, permit.identified)
+    } else {
+      this.#reject(socket, protocol === 'unknown' ? 'not a peer' : `speaks ${refusedProtocols[protocol]}`)
+    }
+  }
+
+  #authenticate(authenticator: Authenticator, socket: Socket, permit: ConnectionPermit): void {
+    this.#pending.set(socket, () => socket.destroy())
+    authenticator.accept(socket, {
+      accepted: (tls) => {
+        this.#pending.delete(socket)
+        this.#handlers.peer(tls, permit.identified)
+      },
+      rejected: (reason) => this.#pending.has(socket) && this.#reject(socket, reason),
+    })
+    socket.on('close', () => this.#pending.delete(socket))
+  }
+
+  /**
+   * Closes pending connections, and with `includingHttp` those that speak HTTP. A server that shares the port gets what
+   * may be its own.
+   */
+  close(includingHttp = false): void {
+    for (const end of this.#pending.values()) end()
+    if (includingHttp) for (const socket of this.#http) socket.destroy()
+  }
+
+  /** Reads until the first bytes show the protocol. Returns a function that ends the wait before its time limit. */
+  #detect<P>(socket: Socket, find: (bytes: Uint8Array) => P | undefined, handlers: DetectionHandlers<P>): () => void {
+    let head: Buffer = empty
+    let isWaiting = true
+    const data = (bytes: Buffer): void => {
+      head = head.length === 0 ? bytes : Buffer.concat([head, bytes])
+      const protocol = find(head)
+      if (protocol === undefined) return
+      stop()
+      socket.pause()
+      handlers.detected(protocol, head)
+    }
+    const end = (): void => void socket.destroy()
+    const abandon = (isClosing: boolean): void => {
+      stop()
+      socket.pause()
+      handlers.undecided(head, isClosing)
+    }
+    const stopWaiting = (): void => {
+      if (isWaiting) abandon(false)
+    }
+    // After a stall of this process, bytes that arrived in time are still unread: read them first.
+    const timer = setTimeout(() => setImmediate(stopWaiting), this.#limits.helloMs).unref()
+    const stop = (): void => {
+      isWaiting = false
+      this.#pending.delete(socket)
+      clearTimeout(timer)
+      socket.off('data', data).off('end', end).off('close', stop)
+    }
+    this.#pending.set(socket, () => abandon(true))
+    socket.on('data', data).on('end', end).on('close', stop)
+    // Without a listener, an error before the next handler adds its own would end the process.
+    socket.on('error', ignore)
+    return stopWaiting
+  }
+
+  /** Port scans and health checks connect and send nothing. They are not reported. */
+  #drop(socket: Socket, head: Buffer, isClosing: boolean): void {
+    if (head.length > 0 && !isClosing) this.#reject(socket, `no hello within ${this.#limits.helloMs} ms`)
+    else socket.destroy()
+  }
+
+  #reject(socket: Socket, reason: string): void {
+    const from = formatAddress(remoteHost(socket.remoteAddress), socket.remotePort ?? 0)
+    this.#pending.delete(socket)
+    socket.destroy()
+    this.#handlers.rejected(from, reason)
+  }
+}

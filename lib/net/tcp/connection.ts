@@ -1,0 +1,266 @@
+import type { Socket } from 'node:net'
+import { TLSSocket } from 'node:tls'
+import { formatAddress, remoteHost } from '../address/address.js'
+import { endHeader, FrameDecoder, headerBytes } from './frame.js'
+import { decodeHello, encodeHello, type Hello, helloBytesMax } from './hello.js'
+import type { SocketLimits } from '../limits.js'
+import type { PeerLink } from './link.js'
+import { preamble, sniff } from './sniff.js'
+import type { Traffic } from '../transport.js'
+
+/** Handles the events of a {@link Connection}. */
+export interface ConnectionHandlers {
+  /** The peer sent its hello. */
+  identified(connection: Connection, hello: Hello): void
+  /** A frame arrived, after the hello. */
+  frame(connection: Connection, bytes: Uint8Array): void
+  /** The system has taken all buffers of the last {@link Connection.write}. */
+  written(connection: Connection): void
+  /** The peer violated the protocol. The connection closes next. */
+  rejected(connection: Connection, reason: string): void
+  /** The connection is closed. No further event follows. */
+  closed(connection: Connection, error: NodeJS.ErrnoException | undefined): void
+}
+
+/** A TCP connection with the peer protocol: preamble, hello, frames. The side that dialled sends its hello first. */
+export class Connection {
+  /** A TLSSocket if the cluster is closed. */
+  readonly socket: Socket
+  /** Whether this side dialled. */
+  readonly outbound: boolean
+  /** The address dialled, or the remote socket address of an incoming connection. For reports. */
+  readonly remote: string
+  /** The peer's hello; undefined until it arrives. */
+  hello: Hello | undefined
+  /** The peer's link; undefined before the hello of an incoming connection, and once the link is removed. */
+  link: PeerLink | undefined
+  /** The serial in our own hello; undefined until it is sent. */
+  serial: number | undefined
+  /** Bytes of the last `write` that the system has not taken yet. */
+  unsentBytes = 0
+  /** Whether a frame that needs an answer was written since the last bytes arrived. Set by the link. */
+  wantsAnswer = false
+  /** How long an answer has been missing, in ms, at the last sweep. */
+  unansweredMs = 0
+  /** Whether this side has ended its stream. Frames still arrive, but none are sent. */
+  finished = false
+  readonly #handlers: ConnectionHandlers
+  readonly #limits: SocketLimits
+  readonly #traffic: Traffic
+  readonly #decoder: FrameDecoder
+  /** Bytes received before the preamble is complete; undefined afterwards. */
+  #preamble: Uint8Array | undefined = new Uint8Array(0)
+  #timer: NodeJS.Timeout | undefined
+  #error: NodeJS.ErrnoException | undefined
+  #frameBytesMax: number
+  /** Traffic at the last sweep, and for how long it has not changed. */
+  #sweptBytesIn = 0
+  #sweptBytes = 0
+  #idleMs = 0
+  /** Completed writes, and their number at the last sweep if a write was pending then; otherwise -1. */
+  #writes = 0
+  #writesAtSweep = -1
+  /** Complete chunks at the last sweep, and for how long an incomplete one has been pending. */
+  #sweptChunks = 0
+  #stalledMs = 0
+
+  constructor(
+    socket: Socket,
+    dialled: string | undefined,
+    frameBytesMax: number,
+    limits: SocketLimits,
+    traffic: Traffic,
+    handlers: ConnectionHandlers,
+  ) {
+    this.socket = socket
+    this.#handlers = handlers
+    this.#limits = limits
+    this.#traffic = traffic
+    this.#frameBytesMax = frameBytesMax
+    this.outbound = dialled !== undefined
+    this.remote = dialled ?? remoteName(socket)
+    this.#decoder = new FrameDecoder(helloBytesMax, (bytes) => this.#frame(bytes), () => this.#ended())
+    socket.on('data', (bytes: Buffer) => this.#data(bytes))
+    socket.on('end', () => this.#ended())
+    socket.on('error', (error) => (this.#error = error))
+    socket.on('close', () => this.#closed())
+    if (this.outbound) {
+      this.#startTimer(limits.dialMs, () => this.socket.destroy(fault('ETIMEDOUT', `no answer from ${this.remote}`)))
+      socket.once('connect', () => this.#expectHello())
+      if (socket instanceof TLSSocket) socket.once('secureConnect', () => this.#expectHello())
+    } else {
+      this.#expectHello()
+    }
+  }
+
+  /** Whether TCP connected the socket to itself. That can happen when the dialled port is also the local one. */
+  get isSelfConnected(): boolean {
+    const { localPort, remotePort, localAddress, remoteAddress } = this.socket
+    return localPort === remotePort && localAddress === remoteAddress
+  }
+
+  /** Whether the remote end has sent the preamble of a peer. */
+  get isPeer(): boolean {
+    return this.#preamble === undefined
+  }
+
+  sendHello(hello: Hello): void {
+    this.serial = hello.serial
+    const bytes = encodeHello(hello)
+    this.#traffic.frameBytesOut += bytes.length
+    this.socket.write(bytes)
+  }
+
+  /** Writes buffers as one batch. `unsentBytes` must be 0; `written` is called when the system has taken them. */
+  write(buffers: readonly Uint8Array[], bytes: number): void {
+    this.unsentBytes = bytes
+    this.#traffic.frameBytesOut += bytes
+    const last = buffers.length - 1
+    if (last > 0) this.socket.cork()
+    for (let i = 0; i < last; i++) this.socket.write(buffers[i]!)
+    this.socket.write(buffers[last]!, this.#written)
+    if (last > 0) this.socket.uncork()
+  }
+
+  /** Ends our side of the stream. Pending writes are still sent, and frames accepted, until the peer closes too. */
+  finish(): void {
+    if (this.finished) return
+    this.finished = true
+    if (this.socket instanceof TLSSocket) this.socket.write(endOfStream)
+    else this.socket.end()
+    this.#startTimer(this.#limits.helloMs, () => this.socket.destroy())
+  }
+
+  /** Gives up a dial before its hello. A TLS handshake is completed first, or the peer would report it as rejected. */
+  withdraw(): void {
+    const { socket } = this
+    this.finished = true
+    if (socket instanceof TLSSocket && !socket.connecting) socket.once('secureConnect', () => socket.end())
+    else socket.destroy()
+  }
+
+  destroy(): void {
+    this.socket.destroy()
+  }
+
+  /** Closes the connection after a protocol violation. */
+  reject(reason: string): void {
+    this.#error = fault('EPROTO', reason)
+    this.#handlers.rejected(this, reason)
+    // Send pending writes first: our hello shows the peer which version it should speak.
+    if (this.socket.writableLength > 0) this.socket.destroySoon()
+    else this.socket.destroy()
+  }
+
+  /**
+   * Updates the idle times and rejects a frame that has stalled. Called every `sweepMs`.
+   * @returns time without any traffic, in ms
+   */
+  sweep(): number {
+    const { bytesRead } = this.socket
+    // The kernel accepts more bytes only after the peer has acknowledged some.
+    const hasProgress = this.#writesAtSweep >= 0 && this.#writes > this.#writesAtSweep
+    const isUnanswered = this.wantsAnswer && bytesRead === this.#sweptBytesIn && !hasProgress
+    this.unansweredMs = isUnanswered ? this.unansweredMs + this.#limits.sweepMs : 0
+    this.#writesAtSweep = this.unsentBytes > 0 ? this.#writes : -1
+    this.#sweptBytesIn = bytesRead
+    const bytes = bytesRead + this.socket.bytesWritten
+    this.#idleMs = bytes === this.#sweptBytes ? this.#idleMs + this.#limits.sweepMs : 0
+    this.#sweptBytes = bytes
+    const { pending, chunks } = this.#decoder
+    this.#stalledMs = pending && chunks === this.#sweptChunks ? this.#stalledMs + this.#limits.sweepMs : 0
+    this.#sweptChunks = chunks
+    if (this.hello !== undefined && this.#stalledMs >= this.#limits.stallMs) {
+      this.reject(`half a frame for ${this.#stalledMs} ms`)
+    }
+    return this.#idleMs
+  }
+
+  #data(bytes: Buffer): void {
+    if (this.#error !== undefined) return
+    this.wantsAnswer = false
+    this.#traffic.frameBytesIn += bytes.length
+    const rest = this.#preamble === undefined ? bytes : this.#readPreamble(bytes)
+    const reason = rest === undefined ? undefined : this.#decoder.push(rest)
+    if (reason !== undefined && this.#error === undefined && !this.socket.destroyed) this.reject(reason)
+  }
+
+  /** Reads the preamble. Returns the bytes after it, or undefined while it is incomplete. */
+  #readPreamble(bytes: Buffer): Uint8Array | undefined {
+    const received = Buffer.concat([this.#preamble ?? bytes, bytes])
+    const protocol = sniff(received)
+    this.#preamble = received
+    if (protocol === undefined) return undefined
+    if (protocol === 'peer') {
+      this.#preamble = undefined
+      return received.subarray(preamble.length)
+    }
+    this.reject(protocol === 'unknown' ? 'not a peer' : `not a peer: speaks ${protocol.toUpperCase()}`)
+    return undefined
+  }
+
+  #frame(bytes: Uint8Array): void {
+    if (this.socket.destroyed || this.#error !== undefined) return
+    if (this.hello !== undefined) return this.#handlers.frame(this, bytes)
+    const hello = decodeHello(bytes)
+    if (typeof hello === 'string') return this.reject(hello)
+    this.hello = hello
+    this.#decoder.limitBytes = this.#frameBytesMax
+    this.#stopTimer()
+    this.#handlers.identified(this, hello)
+  }
+
+  /** The peer ended its stream, but may still read. If its process is gone, our next write fails. */
+  #ended(): void {
+    if (this.unsentBytes === 0) return void this.socket.destroy()
+    this.finish()
+    this.socket.destroySoon()
+  }
+
+  readonly #written = (error?: Error | null): void => {
+    if (error) return
+    this.unsentBytes = 0
+    this.#writes++
+    this.#handlers.written(this)
+  }
+
+  #closed(): void {
+    this.#stopTimer()
+    this.#handlers.closed(this, this.#error)
+  }
+
+  #expectHello(): void {
+    this.#startTimer(this.#limits.helloMs, () => {
+      // Port scans and health checks connect and send nothing. They are not reported.
+      if (this.socket.bytesRead > 0 && !this.finished) this.reject(`no hello within ${this.#limits.helloMs} ms`)
+      this.socket.destroy(fault('ETIMEDOUT', `no answer from ${this.remote}`))
+    })
+  }
+
+  #startTimer(ms: number, expired: () => void): void {
+    clearTimeout(this.#timer)
+    const timer = setTimeout(() => {
+      // After a stall of this process, bytes that arrived in time are still unread: they may cancel the timer.
+      setImmediate(() => {
+        if (this.#timer === timer) expired()
+      })
+    }, ms)
+    this.#timer = timer.unref()
+  }
+
+  #stopTimer(): void {
+    clearTimeout(this.#timer)
+    this.#timer = undefined
+  }
+}
+
+const endOfStream = Buffer.alloc(headerBytes)
+endOfStream.writeUInt32BE(endHeader)
+
+function remoteName(socket: Socket): string {
+  return formatAddress(remoteHost(socket.remoteAddress), socket.remotePort ?? 0)
+}
+
+function fault(code: string, reason: string): NodeJS.ErrnoException {
+  return Object.assign(new Error(reason), { code })
+}

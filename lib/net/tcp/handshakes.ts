@@ -1,0 +1,52 @@
+import type { Socket } from 'node:net'
+import { createServer, type SecureContextOptions, type Server, type TLSSocket, type TlsOptions } from 'node:tls'
+import { type HandshakeHandlers, tlsCode } from '../auth/authenticator.js'
+
+/** The server side of TLS handshakes, on sockets that another server has accepted. */
+export class TlsHandshakes {
+  /** Never listens: `begin` passes it the connections. */
+  readonly #server: Server
+  /** Handshakes in progress, by remote address and port. */
+  readonly #handlers = new Map<string, HandshakeHandlers>()
+
+  /** @param explain turns a TLS error code into a reason for the operator */
+  constructor(options: TlsOptions, explain: (code: string) => string) {
+    this.#server = createServer(options)
+    this.#server.on('secureConnection', (socket) => this.#take(socket)?.accepted(socket))
+    this.#server.on('tlsClientError', (error, socket) => {
+      const handlers = this.#take(socket)
+      socket.destroy()
+      const code = tlsCode(error)
+      if (code === 'ERR_TLS_HANDSHAKE_TIMEOUT') handlers?.rejected('slow TLS handshake')
+      else if (code !== undefined) handlers?.rejected(explain(code))
+    })
+  }
+
+  /** Starts a handshake. The client's first bytes must be at the front of the socket. */
+  begin(socket: Socket, handlers: HandshakeHandlers): void {
+    const key = remoteKey(socket)
+    this.#handlers.set(key, handlers)
+    socket.on('close', () => {
+      if (this.#handlers.get(key) !== handlers) return
+      this.#handlers.delete(key)
+      handlers.rejected('broke off the TLS handshake')
+    })
+    this.#server.emit('connection', socket)
+  }
+
+  /** Uses another key, certificate and authority from the next handshake on. */
+  renew(options: SecureContextOptions): void {
+    this.#server.setSecureContext(options)
+  }
+
+  #take(socket: TLSSocket): HandshakeHandlers | undefined {
+    const key = remoteKey(socket)
+    const handlers = this.#handlers.get(key)
+    this.#handlers.delete(key)
+    return handlers
+  }
+}
+
+function remoteKey(socket: Socket): string {
+  return `${socket.remoteAddress} ${socket.remotePort}`
+}

@@ -1,0 +1,67 @@
+import { versions } from '../../gossip/capabilities.js'
+import { headerBytes } from './frame.js'
+import { formatAddress, parseAddress } from '../address/address.js'
+import { preamble } from './sniff.js'
+
+const protocolVersion = versions.hello[1]
+
+/** Largest hello accepted, in bytes. */
+export const helloBytesMax = 2_048
+
+/**
+ * The first frame in each direction of a connection.
+ *
+ *     u8 version, 8 bytes instance, u32 serial, u16 length and cluster, u16 length and name
+ *
+ * Later releases may append fields. Receivers ignore bytes after the name.
+ */
+export interface Hello {
+  /** Identifies the sender's open sockets: random, 16 hexadecimal digits. */
+  readonly instance: string
+  /** Increases with every hello of the instance; 32 bits. */
+  readonly serial: number
+  readonly cluster: string
+  /** The address that other peers dial. */
+  readonly name: string
+}
+
+/** Encodes the first bytes of a connection: the preamble, and the hello as a frame. */
+export function encodeHello(hello: Hello): Uint8Array {
+  const cluster = Buffer.from(hello.cluster)
+  const name = Buffer.from(hello.name)
+  const bytes = Buffer.alloc(preamble.length + headerBytes + 17 + cluster.length + name.length)
+  bytes.set(preamble)
+  let at = bytes.writeUInt32BE(bytes.length - preamble.length - headerBytes, preamble.length)
+  at = bytes.writeUInt8(protocolVersion, at)
+  at += bytes.write(hello.instance, at, 'hex')
+  at = bytes.writeUInt32BE(hello.serial, at)
+  at = bytes.writeUInt16BE(cluster.length, at)
+  at += cluster.copy(bytes, at)
+  at = bytes.writeUInt16BE(name.length, at)
+  name.copy(bytes, at)
+  return bytes
+}
+
+/** Decodes the frame with the peer's hello, or returns the reason if it is invalid. Never throws. */
+export function decodeHello(frame: Uint8Array): Hello | string {
+  const bytes = Buffer.from(frame.buffer, frame.byteOffset, frame.byteLength)
+  if (bytes[0] !== protocolVersion) return `protocol version ${bytes[0] ?? 'missing'}, not ${protocolVersion}`
+  try {
+    const nameAt = 15 + bytes.readUInt16BE(13)
+    const end = nameAt + 2 + bytes.readUInt16BE(nameAt)
+    if (end > bytes.length) return 'malformed hello'
+    const name = utf8.decode(bytes.subarray(nameAt + 2, end))
+    const address = parseAddress(name, 1)
+    if (formatAddress(address.host, address.port) !== name) return 'malformed name in hello'
+    return {
+      instance: bytes.toString('hex', 1, 9),
+      serial: bytes.readUInt32BE(9),
+      cluster: utf8.decode(bytes.subarray(15, nameAt)),
+      name,
+    }
+  } catch {
+    return 'malformed hello'
+  }
+}
+
+const utf8 = new TextDecoder('utf-8', { fatal: true })

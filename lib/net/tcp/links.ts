@@ -1,0 +1,55 @@
+import { PeerLink } from './link.js'
+import type { SocketLimits } from '../limits.js'
+import type { Traffic } from '../transport.js'
+
+/** The links of a connection pool, by peer name and by alias. */
+export class LinkTable {
+  readonly #limits: SocketLimits
+  readonly #traffic: Traffic
+  /** By peer name; before the peer's hello, by the address that was dialled. */
+  readonly #links = new Map<string, PeerLink>()
+  /** Other addresses of a peer. An entry lasts as long as its link. */
+  readonly #aliases = new Map<string, PeerLink>()
+
+  constructor(limits: SocketLimits, traffic: Traffic) {
+    this.#limits = limits
+    this.#traffic = traffic
+  }
+
+  find(to: string): PeerLink | undefined {
+    return this.#links.get(to) ?? this.#aliases.get(to)
+  }
+
+  /** Returns the link with exactly this name; creates it if necessary. */
+  named(name: string): PeerLink {
+    let link = this.#links.get(name)
+    if (link === undefined) this.#links.set(name, (link = new PeerLink(name, this.#limits, this.#traffic)))
+    return link
+  }
+
+  all(): IterableIterator<PeerLink> {
+    return this.#links.values()
+  }
+
+  /** Merges the link of an address into that of the peer found there, and keeps the address as an alias. */
+  merge(asked: PeerLink, link: PeerLink): void {
+    asked.queue.moveTo(link.queue)
+    this.remove(asked)
+    link.aliases.push(asked.name)
+    this.#aliases.set(asked.name, link)
+  }
+
+  /** Removes a link, drops its frames and closes its connections. */
+  remove(link: PeerLink): void {
+    clearTimeout(link.retry)
+    link.retry = undefined
+    link.discard()
+    this.#links.delete(link.name)
+    for (const alias of link.aliases) this.#aliases.delete(alias)
+    for (const connection of [link.dialled, link.connection]) {
+      if (connection === undefined) continue
+      connection.link = undefined
+      connection.destroy()
+    }
+  }
+}

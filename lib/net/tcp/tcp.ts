@@ -1,0 +1,461 @@
+import { randomBytes } from 'node:crypto'
+import { connect, type Socket } from 'node:net'
+import type { TLSSocket } from 'node:tls'
+import { systemClock } from '../../common/time/clock.js'
+import { StallWatch } from '../../common/time/stall-watch.js'
+import { Acceptor } from './acceptor.js'
+import type { AddressBook, Destination } from '../address/address-book.js'
+import type { Authenticator } from '../auth/authenticator.js'
+import { Connection, type ConnectionHandlers } from './connection.js'
+import { findDeadConnections } from './dead-connections.js'
+import type { Hello } from './hello.js'
+import { shuffledLookup } from '../address/host-resolver.js'
+import type { SocketLimits } from '../limits.js'
+import type { PeerLink } from './link.js'
+import { LinkTable } from './links.js'
+import type { LinkDown, Traffic, TransportHandlers } from '../transport.js'
+
+export interface PoolOptions {
+  /** Our own name: the address that other peers dial. */
+  readonly name: string
+  readonly cluster: string
+  readonly maxFrameBytes: number
+  /** Authenticates all connections if the cluster is closed. */
+  readonly authenticator: Authenticator | undefined
+  readonly addresses: AddressBook
+  readonly limits: SocketLimits
+  readonly traffic: Traffic
+  readonly handlers: TransportHandlers
+}
+
+const lookup = shuffledLookup()
+
+/** How long the peer with the larger name lets the other one dial first. */
+const dialDelayMs = 300
+
+/** After a connection of this duration it is safe to dial again without a pause. */
+const lastingMs = 1_000
+
+/** Turns of the event loop in which a process reads what has arrived on a connection, and then its end. */
+const endReadTurns = 3
+
+/** One TCP connection per peer, reused for all frames in both directions, whichever side dialled it. */
+export class ConnectionPool implements ConnectionHandlers {
+  readonly #options: PoolOptions
+  readonly #acceptor: Acceptor
+  /** Callbacks for the connection limit, by incoming connection without a hello. */
+  readonly #identified = new WeakMap<Connection, () => void>()
+  /** Identifies this pool in its hellos. */
+  readonly #instance = randomBytes(8).toString('hex')
+  #serial = 0
+  readonly #links: LinkTable
+  readonly #connections = new Set<Connection>()
+  #kept: ReadonlySet<string> = new Set()
+  /** Links to flush at the end of this turn of the event loop. */
+  #scheduled: PeerLink[] = []
+  readonly #sweeper: NodeJS.Timeout
+  readonly #stalls = new StallWatch(systemClock)
+  #isCheckingDead = false
+  /** Resolves `close` when the last connection is gone; set once the pool closes. */
+  #emptied: (() => void) | undefined
+
+  constructor(options: PoolOptions) {
+    this.#options = options
+    this.#acceptor = new Acceptor(options.limits, options.authenticator, {
+      peer: (socket, identified) => this.#receive(socket, identified),
+      http: options.handlers.http?.bind(options.handlers),
+      server: options.handlers.server,
+      rejected: (from, reason) => this.#rejected(from, reason),
+    })
+    this.#links = new LinkTable(options.limits, options.traffic)
+    // Sweep after reading what has arrived. Otherwise a stall of this process looks like silence of the peers.
+    this.#sweeper = setInterval(() => setImmediate(() => this.#sweep()), options.limits.sweepMs).unref()
+    this.#stalls.start()
+  }
+
+  /** Open connections, including those still being established. */
+  get connections(): number {
+    return this.#connections.size
+  }
+
+  /** Sends a frame; see {@link Transport.sendFrame}. */
+  send(to: string, parts: readonly Uint8Array[]): number {
+    if (this.#closing) return 0
+    const link = this.#links.find(to) ?? this.#links.named(to)
+    link.add(parts)
+    if (link.connection !== undefined) this.#schedule(link)
+    else if (link.defersDial) this.#dialNow(link)
+    else this.#dial(link)
+    return link.backlogBytes
+  }
+
+  /** Sets the peers to stay connected to; see {@link Transport.keep}. */
+  keep(names: readonly string[]): void {
+    if (this.#closing) return
+    this.#kept = new Set(names)
+    for (const link of this.#links.all()) {
+      link.kept = this.#kept.has(link.name)
+      if (!link.kept && link.retry !== undefined && link.queue.frames === 0) this.#links.remove(link)
+    }
+    for (const name of this.#kept) {
+      if (name === this.#options.name) continue
+      const link = this.#links.named(name)
+      link.kept = true
+      // Usually each peer keeps the other. If both dialled, one connection would be closed again.
+      if (this.#options.name > name) this.#deferDial(link)
+      else this.#dial(link)
+    }
+  }
+
+  #deferDial(link: PeerLink): void {
+    if (link.connection !== undefined || link.dialled !== undefined || link.retry !== undefined) return
+    link.defersDial = true
+    link.retry = setTimeout(() => this.#dialNow(link), dialDelayMs).unref()
+  }
+
+  #dialNow(link: PeerLink): void {
+    if (!link.defersDial) return
+    link.defersDial = false
+    clearTimeout(link.retry)
+    link.retry = undefined
+    this.#dial(link)
+  }
+
+  /** Closes all connections to a peer without calling `linkDown`; see {@link Transport.drop}. */
+  drop(name: string): void {
+    const link = this.#links.find(name)
+    if (link !== undefined) this.#links.remove(link)
+  }
+
+  /** Replaces connections that were authenticated by replaced keys or authorities; see {@link Transport.renew}. */
+  renew(): void {
+    const { authenticator } = this.#options
+    authenticator?.renew()
+    // A copy, because dialling adds to the set.
+    const before = Array.from(this.#connections)
+    for (const connection of before) {
+      const { socket, hello, outbound } = connection
+      if (hello === undefined) {
+        if (outbound) this.#redialUnidentified(connection)
+      } else if (authenticator?.objection(socket as TLSSocket, hello.name) !== undefined) {
+        connection.finish()
+      }
+    }
+  }
+
+  /** Unsent bytes for a peer. */
+  backlog(to: string): number {
+    return this.#links.find(to)?.backlogBytes ?? 0
+  }
+
+  /** Accepts an incoming connection. */
+  accept(socket: Socket): void {
+    if (this.#closing) return void socket.destroy()
+    this.#acceptor.accept(socket)
+  }
+
+  #receive(socket: Socket, identified: () => void): void {
+    if (this.#closing) return void socket.destroy()
+    const { limits, maxFrameBytes, traffic } = this.#options
+    const connection = new Connection(socket, undefined, maxFrameBytes, limits, traffic, this)
+    this.#identified.set(connection, identified)
+    this.#connections.add(connection)
+    socket.resume()
+  }
+
+  /** Sends the queued frames, for at most `lingerMs`, and closes all connections. */
+  async close(lingerMs: number): Promise<void> {
+    clearInterval(this.#sweeper)
+    this.#stalls.stop()
+    this.#acceptor.close()
+    const emptied = new Promise<void>((resolve) => (this.#emptied = resolve))
+    for (const link of this.#links.all()) {
+      clearTimeout(link.retry)
+      if (link.backlogBytes === 0) link.dialled?.destroy()
+    }
+    for (const connection of this.#connections) {
+      const link = connection.link
+      if (connection.hello === undefined && (!connection.outbound || connection.finished)) connection.destroy()
+      else if (link?.connection === connection && link.backlogBytes === 0) connection.finish()
+    }
+    const timer = setTimeout(() => {
+      for (const connection of this.#connections) connection.destroy()
+    }, lingerMs)
+    if (this.#connections.size === 0) this.#emptied?.()
+    await emptied
+    clearTimeout(timer)
+    this.#acceptor.close(true)
+    for (const link of this.#links.all()) this.#links.remove(link)
+  }
+
+  identified(connection: Connection, hello: Hello): void {
+    const { name, cluster, authenticator, handlers } = this.#options
+    const dialledLink = connection.link
+    this.#identified.get(connection)?.()
+    if (!connection.outbound) this.#sendHello(connection)
+    if (hello.instance === this.#instance) {
+      // We dialled ourselves. A socket connected to itself also proves that no process listens on that port.
+      const how = connection.isSelfConnected ? 'refused' : 'unreachable'
+      if (dialledLink !== undefined) this.#failed(dialledLink, how)
+      else connection.finish()
+      return
+    }
+    const objection = authenticator?.objection(connection.socket as TLSSocket, hello.name)
+    if (objection !== undefined) {
+      connection.reject(objection)
+      if (dialledLink !== undefined) this.#failed(dialledLink, 'unreachable')
+      return
+    }
+    const foreign = hello.cluster !== cluster
+    if (foreign || hello.name === name) {
+      const clusters = `of cluster ${JSON.stringify(hello.cluster)}, not ${JSON.stringify(cluster)}`
+      connection.reject(foreign ? clusters : `has our own name, ${name}`)
+      if (dialledLink !== undefined) this.#failed(dialledLink, 'unreachable')
+      return
+    }
+    const link = this.#assign(connection, hello.name)
+    this.#schedule(link)
+    const current = link.connection
+    const isSameInstance = current?.hello?.instance === hello.instance
+    // A peer that dials again has given up the first connection, with the frames that were on their way.
+    const haveCrossed = connection.outbound || performance.now() - link.upAtMs < lastingMs
+    const isUninterrupted = isSameInstance && haveCrossed && current?.unansweredMs === 0
+    if (isSameInstance && current?.finished === false && this.#rank(current) > this.#rank(connection)) {
+      return connection.finish()
+    }
+    if (isSameInstance) current?.finish()
+    else current?.destroy()
+    // Once our hello is sent on a dialled connection, the peer answers it, and both sides compare the ranks.
+    if (link.dialled !== undefined && link.dialled.serial === undefined) {
+      link.dialled.withdraw()
+      link.dialled.link = undefined
+      link.dialled = undefined
+    }
+    clearTimeout(link.retry)
+    link.retry = undefined
+    link.defersDial = false
+    link.connection = connection
+    link.resetBeforeHello = false
+    link.upAtMs = performance.now()
+    link.queue.rewind()
+    if (!isUninterrupted && !this.#closing) handlers.linkUp(link.name)
+  }
+
+  frame(connection: Connection, bytes: Uint8Array): void {
+    const link = connection.link
+    // The frame follows a rejected hello, or the link was dropped.
+    if (link === undefined || this.#closing) return
+    this.#options.traffic.framesIn++
+    this.#options.handlers.frame(bytes, link.name)
+  }
+
+  written(connection: Connection): void {
+    const link = connection.link
+    if (link?.connection !== connection) return
+    if (!link.proceed()) this.#schedule(link)
+    if (this.#closing) {
+      if (link.backlogBytes === 0) connection.finish()
+    } else if (link.hasDrained()) {
+      this.#options.handlers.drained(link.name)
+    }
+  }
+
+  rejected(connection: Connection, reason: string): void {
+    // From our hello, a peer of another release learns which version to speak.
+    if (!connection.outbound && connection.isPeer && connection.serial === undefined) this.#sendHello(connection)
+    this.#rejected(connection.remote, reason)
+  }
+
+  closed(connection: Connection, error: NodeJS.ErrnoException | undefined): void {
+    const reason = error && this.#options.authenticator?.explain(error, connection.hello !== undefined)
+    if (reason !== undefined) this.#rejected(connection.remote, reason)
+    const link = connection.link
+    this.#connections.delete(connection)
+    connection.link = undefined
+    if (this.#connections.size === 0) this.#emptied?.()
+    if (link?.dialled === connection) {
+      link.dialled = undefined
+      if (link.connection === undefined) this.#closedBeforeHello(link, error?.code)
+    } else if (link?.connection === connection) {
+      link.connection = undefined
+      if (link.dialled === undefined) this.#closedAfterHello(link)
+    }
+  }
+
+  #rejected(from: string, reason: string): void {
+    this.#options.traffic.rejected++
+    if (!this.#closing) this.#options.handlers.rejected(from, reason)
+  }
+
+  get #closing(): boolean {
+    return this.#emptied !== undefined
+  }
+
+  #dial(link: PeerLink): void {
+    if (link.connection !== undefined || link.dialled !== undefined || link.retry !== undefined) return
+    const destination = this.#options.addresses.find(link.name)
+    if (destination === undefined || destination.name === this.#options.name) {
+      link.retry = setTimeout(() => this.#failed(link, 'unreachable'), 0)
+    } else this.#connect(link, destination)
+  }
+
+  #connect(link: PeerLink, { host, port }: Destination): void {
+    const { maxFrameBytes, authenticator, limits, traffic } = this.#options
+    const where = { host, port, lookup }
+    const socket = authenticator === undefined ? connect(where) : authenticator.dial(where)
+    socket.once('connect', () => socket.setNoDelay().setKeepAlive(true, limits.idleMs))
+    const connection = new Connection(socket, link.name, maxFrameBytes, limits, traffic, this)
+    socket.once(authenticator === undefined ? 'connect' : 'secureConnect', () => {
+      if (!connection.finished) this.#sendHello(connection)
+    })
+    link.dialled = connection
+    this.#connections.add(connection)
+    connection.link = link
+  }
+
+  #sendHello(connection: Connection): void {
+    const { name, cluster } = this.#options
+    this.#serial = (this.#serial + 1) >>> 0
+    connection.sendHello({ instance: this.#instance, serial: this.#serial, cluster, name })
+  }
+
+  /** Assigns a connection to the link of the peer that its hello names, and returns that link. */
+  #assign(connection: Connection, name: string): PeerLink {
+    const dialledLink = connection.link
+    if (dialledLink?.dialled === connection) dialledLink.dialled = undefined
+    const link = this.#links.named(name)
+    link.kept = this.#kept.has(name)
+    connection.link = link
+    if (dialledLink === undefined || dialledLink === link) return link
+    // A kept link was dialled by the peer's name: another peer has that address now.
+    if (dialledLink.kept) this.#failed(dialledLink, 'unreachable')
+    else this.#links.merge(dialledLink, link)
+    return link
+  }
+
+  /**
+   * Of two connections between the same peers, the one with the higher rank stays. The rank is the serial in the hello
+   * of the peer with the larger name, so both sides decide alike without a message. A later connection replaces an
+   * earlier one. If both sides dial at once, the connection dialled by the smaller name stays.
+   */
+  #rank(connection: Connection): number {
+    const { hello, serial } = connection
+    if (hello === undefined) return -1
+    return this.#options.name > hello.name ? (serial ?? -1) : hello.serial
+  }
+
+  /** Dials again in place of a connection that has not received a hello. */
+  #redialUnidentified(connection: Connection): void {
+    const link = connection.link
+    if (link?.dialled === connection) {
+      link.dialled = undefined
+      this.#dial(link)
+    }
+    connection.destroy()
+  }
+
+  /**
+   * A peer that closes before its hello is probably about to exit. A second dial finds out: if the process is gone, the
+   * connection is refused; if it closes again, the peer does not accept us.
+   */
+  #closedBeforeHello(link: PeerLink, code: string | undefined): void {
+    const isReset = code === undefined || code === 'ECONNRESET' || code === 'EPIPE'
+    const isFirstReset = isReset && !link.resetBeforeHello
+    if (isReset && !isFirstReset) {
+      this.#rejected(link.name, 'closes the connection before its hello: it has another key, or is no peer')
+    }
+    link.resetBeforeHello = isFirstReset
+    if (isFirstReset && !this.#closing) this.#dial(link)
+    else this.#failed(link, code === 'ECONNREFUSED' ? 'refused' : 'unreachable')
+  }
+
+  #closedAfterHello(link: PeerLink): void {
+    link.queue.rewind()
+    if (performance.now() - link.upAtMs >= lastingMs) link.failures = 0
+    if ((link.kept || link.queue.frames > 0) && !this.#closing) this.#redial(link)
+    else this.#down(link, 'closed')
+  }
+
+  /** No connection could be established: drops the queue, and dials a kept peer again. */
+  #failed(link: PeerLink, how: LinkDown): void {
+    link.dialled = undefined
+    link.retry = undefined
+    link.discard()
+    link.failures = Math.max(1, link.failures)
+    if (link.kept && !this.#closing) this.#redial(link)
+    this.#down(link, how)
+  }
+
+  #down(link: PeerLink, how: LinkDown): void {
+    if (!link.kept) this.#links.remove(link)
+    if (this.#closing) return
+    this.#options.handlers.linkDown(link.name, how)
+    if (link.hasDrained()) this.#options.handlers.drained(link.name)
+  }
+
+  /** Dials at once after the first failure, then with exponential backoff. */
+  #redial(link: PeerLink): void {
+    const failures = link.failures++
+    if (failures === 0) return this.#dial(link)
+    const { retryMinMs, retryMaxMs } = this.#options.limits
+    const pauseMs = Math.min(retryMaxMs, retryMinMs * 2 ** (failures - 1))
+    link.retry = setTimeout(() => {
+      link.retry = undefined
+      this.#dial(link)
+    }, pauseMs).unref()
+  }
+
+  /** Flushes a link at the end of this turn of the event loop, so that all frames of the turn go out in one write. */
+  #schedule(link: PeerLink): void {
+    if (this.#scheduled.length === 0) setImmediate(() => this.#flush(endReadTurns))
+    if (!link.scheduled) this.#scheduled.push(link)
+    link.scheduled = true
+  }
+
+  /** After a stall, first reads the ends of connections. That is bounded, as a busy process stalls again and again. */
+  #flush(turnsLeft: number): void {
+    if (turnsLeft > 0 && this.#stalls.recovery() !== undefined) {
+      return void setImmediate(() => this.#flush(turnsLeft - 1))
+    }
+    const scheduled = this.#scheduled
+    this.#scheduled = []
+    for (const each of scheduled) each.flush()
+  }
+
+  #sweep(): void {
+    const unanswered: Connection[] = []
+    for (const connection of this.#connections) {
+      const idleMs = connection.sweep()
+      const link = connection.link
+      if (link?.connection !== connection) continue
+      const { limits } = this.#options
+      if (connection.unansweredMs >= limits.answerMs) unanswered.push(connection)
+      else if (connection.outbound && idleMs >= limits.idleMs && !link.kept && link.backlogBytes === 0) {
+        connection.finish()
+      }
+    }
+    if (unanswered.length > 0 && this.#options.handlers.unanswered !== undefined) void this.#replaceDead(unanswered)
+  }
+
+  /** Requests an answer on each connection, and dials a replacement for those that are dead. */
+  async #replaceDead(unanswered: readonly Connection[]): Promise<void> {
+    const { handlers, limits, addresses } = this.#options
+    for (const connection of unanswered) {
+      const link = connection.link
+      if (link !== undefined) handlers.unanswered?.(link.name, connection.unansweredMs)
+    }
+    // Most peers just had nothing to say. Asking the system is expensive, so it waits until a request has failed.
+    const asked = unanswered.filter(({ unansweredMs }) => unansweredMs >= limits.answerMs + limits.sweepMs)
+    if (this.#isCheckingDead || asked.length === 0) return
+    this.#isCheckingDead = true
+    const dead = await findDeadConnections(asked, limits.deadMs)
+    this.#isCheckingDead = false
+    for (const connection of dead) {
+      const link = connection.link
+      const destination = link && addresses.find(link.name)
+      const isCurrent = link?.connection === connection && link.dialled === undefined && connection.unansweredMs > 0
+      // The old connection stays in use until the new one has exchanged hellos.
+      if (isCurrent && destination !== undefined && !this.#closing) this.#connect(link, destination)
+    }
+  }
+}

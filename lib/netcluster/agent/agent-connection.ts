@@ -1,0 +1,320 @@
+import { randomUUID } from 'node:crypto'
+import type { Socket } from 'node:net'
+import { createDebug } from '../../common/debug.js'
+import { FrameDecoder } from '../../net/tcp/frame.js'
+import { type BatchTarget, encodeFrames, type MessageBatch } from '../server/message-batch.js'
+import {
+  channelOf, decodeNote, encodeCount, encodeNote, frameBytesMax, kinds, messageParts,
+} from '../packet.js'
+import { Tally } from '../server/tally.js'
+
+const log = createDebug('telepathine:netcluster')
+
+/** Version of the protocol between agents and servers. */
+export const protocol = 1
+/** Time to receive the hello of an agent. */
+const helloMs = 5_000
+/** Unacknowledged bytes of an agent above which no more is read from it. */
+const windowBytes = 1024 * 1024
+/** An agent that reads nothing for this time is stalled, and no longer slows down others. */
+const stallMs = 1_000
+/** Largest backlog of a stalled agent. It misses messages beyond that, and receives their number. */
+const backlogBytesMax = 16 * 1024 * 1024
+
+/** Handles the events of an {@link AgentConnection}. */
+export interface AgentConnectionHandlers {
+  /** The agent sent a valid hello. */
+  joined(agent: AgentConnection): void
+  /** Messages arrived, in the order in which they were emitted. */
+  received(agent: AgentConnection, messages: readonly Uint8Array[]): void
+  /** The connection is closed. */
+  left(agent: AgentConnection): void
+}
+
+/** The answer to the request `showclient`. */
+export interface ClientInfo {
+  /** The server's id for the connection. */
+  readonly uuid: string
+  /** The agent's channel. */
+  readonly channel: string
+  /** The agent's process id. */
+  readonly pid: number
+  /** The time of the connection, in ISO 8601. */
+  readonly since: string
+  /** Messages received from the agent. */
+  readonly received: number
+  /** Messages sent to the agent. */
+  readonly sent: number
+  /** Messages that the agent missed because it was too slow. */
+  readonly missed: number
+  /** Bytes waiting to be sent to the agent. */
+  readonly waitingBytes: number
+  /** Whether the agent reads nothing at present. It does not slow down others then. */
+  readonly stalled: boolean
+}
+
+interface PendingWrite {
+  release: (() => void) | undefined
+  readonly bytes: number
+  /** The messages that it carries or reports as missed. */
+  readonly messages: number
+}
+
+/**
+ * The server's side of the connection to an agent.
+ *
+ * Every batch of messages that an agent sends is acknowledged once all receivers have taken it. That gives back
+ * pressure: while too much is unacknowledged, nothing more is read from the agent. It also tells the agent which
+ * messages are in doubt if the server dies. A stalled receiver is not waited for; it gets a bounded backlog instead.
+ * A {@link Tally} lets it count the messages of that backlog if the server ends first.
+ */
+export class AgentConnection implements BatchTarget {
+  readonly uuid = randomUUID()
+  readonly channel: string
+  /** Resolves when the connection is closed, and its tally is removed or left for the agent. */
+  readonly closed: Promise<void>
+  readonly #socket: Socket
+  readonly #handlers: AgentConnectionHandlers
+  readonly #decoder = new FrameDecoder(frameBytesMax, frame => this.#receive(frame))
+  readonly #since = new Date()
+  readonly #socketdir: string | undefined
+  /** Undefined for an agent of a release that does not read it. */
+  #tally: Tally | undefined
+  #pid = 0
+  #hasJoined = false
+  #fault: string | undefined
+  /** Before the hello it limits the time for it, afterwards it detects a stall. */
+  #timer: NodeJS.Timeout
+  /** Messages from the bytes being decoded. */
+  #messages: Uint8Array[] = []
+  #received = 0
+  #sent = 0
+  #missed = 0
+  /** Messages for the agent: sent, missed, and responses. */
+  #due = 0
+  /** Those of them that the system has not taken, neither as a message nor in a number of missed ones. */
+  #owed = 0
+  /** Writes that the system has not taken yet. */
+  readonly #pendingWrites: PendingWrite[] = []
+  #backlogBytes = 0
+  #isStalled = false
+  /** Missed messages that were not reported to the agent yet. */
+  #unreportedMisses = 0
+  /** Bytes from the agent that receivers have not taken. */
+  #unacknowledgedBytes = 0
+  /** The batches of the agent that are not counted as delivered, the oldest first. */
+  readonly #tracked: { readonly messages: number; isDelivered: boolean }[] = []
+  /** Delivered messages for which the acknowledgement is still to be sent. */
+  #deliveredMessages = 0
+  #isAcknowledging = false
+  /** Whether the server stops, and takes no more messages. */
+  #isEnding = false
+
+  constructor(socket: Socket, channel: string, socketdir: string | undefined, handlers: AgentConnectionHandlers) {
+    this.#socketdir = socketdir
+    this.#socket = socket
+    this.channel = channel
+    this.#handlers = handlers
+    this.#timer = setTimeout(() => this.destroy(), helloMs)
+    socket.on('data', (bytes: Buffer) => this.#read(bytes))
+    socket.on('error', error => log('%s of %s: %s', this.uuid, channel, error.message))
+    this.closed = new Promise(resolve => socket.on('close', () => resolve(this.#closed())))
+  }
+
+  get info(): ClientInfo {
+    return {
+      uuid: this.uuid,
+      channel: this.channel,
+      pid: this.#pid,
+      since: this.#since.toISOString(),
+      received: this.#received,
+      sent: this.#sent,
+      missed: this.#missed,
+      waitingBytes: this.#backlogBytes,
+      stalled: this.#isStalled,
+    }
+  }
+
+  /** The number of messages for the agent that it would lose if the connection ended now. */
+  get owed(): number {
+    return this.#owed
+  }
+
+  deliver(batch: MessageBatch): void {
+    if (!this.#socket.writable) return
+    const { buffers, bytes, messages } = batch
+    if (this.#unreportedMisses > 0 || this.#backlogBytes > backlogBytesMax) {
+      this.#unreportedMisses += messages
+      this.#missed += messages
+    } else {
+      this.#sent += messages
+      const held = this.#isStalled ? undefined : batch.retain()
+      this.#write(buffers, { bytes, messages, release: held && (() => held.release()) })
+    }
+    this.#count(messages)
+  }
+
+  /** Sends a message to this agent alone. */
+  reply(frame: Uint8Array): void {
+    if (!this.#socket.writable) return
+    this.#send(frame, 1)
+    this.#count(1)
+  }
+
+  /** Starts to read from the agent. */
+  resume(): void {
+    this.#socket.resume()
+  }
+
+  /** Takes no more messages. Closes the connection when those taken are acknowledged, and all is written. */
+  end(): void {
+    this.#isEnding = true
+    if (!this.#hasJoined) return this.destroy()
+    this.#socket.resume()
+    this.#endIfSettled()
+  }
+
+  destroy(): void {
+    if (this.#owed > 0) this.#tally?.write(this.#due)
+    this.#tally?.close(this.#owed > 0)
+    this.#socket.destroy()
+  }
+
+  #count(messages: number): void {
+    this.#due += messages
+    this.#owed += messages
+    if (this.#socket.writableLength > 0 || this.#unreportedMisses > 0) this.#tally?.write(this.#due)
+  }
+
+  /** Disconnects an agent that sends requests but never reads the answers. */
+  #send(frame: Uint8Array, messages = 0, release?: () => void): void {
+    if (this.#backlogBytes > 2 * backlogBytesMax) return this.destroy()
+    this.#write(encodeFrames([frame]), { bytes: frame.length, messages, release })
+  }
+
+  #endIfSettled(): void {
+    if (!this.#isEnding || this.#tracked.length > 0 || !this.#socket.writable) return
+    this.#reportMisses()
+    if (this.#deliveredMessages > 0) this.#send(encodeCount(kinds.acknowledged, this.#deliveredMessages))
+    this.#deliveredMessages = 0
+    this.#send(Uint8Array.of(kinds.closing))
+    this.#socket.end()
+  }
+
+  #read(bytes: Buffer): void {
+    if (this.#isEnding) return
+    const fault = this.#decoder.push(bytes) ?? this.#fault
+    if (fault !== undefined) {
+      log('%s of %s is disconnected: %s', this.uuid, this.channel, fault)
+      return this.destroy()
+    }
+    const messages = this.#messages
+    if (messages.length === 0) return
+    this.#messages = []
+    this.#received += messages.length
+    this.#handlers.received(this, messages)
+  }
+
+  /** Counts messages as unacknowledged, and returns the function to call when all receivers have taken them. */
+  track(messages: readonly Uint8Array[]): () => void {
+    const bytes = messages.reduce((sum, message) => sum + message.length, 0)
+    this.#unacknowledgedBytes += bytes
+    if (this.#unacknowledgedBytes > windowBytes) this.#socket.pause()
+    const batch = { messages: messages.length, isDelivered: false }
+    this.#tracked.push(batch)
+    return () => {
+      this.#unacknowledgedBytes -= bytes
+      if (this.#unacknowledgedBytes <= windowBytes / 2) this.#socket.resume()
+      batch.isDelivered = true
+      // An acknowledgement counts from the oldest message, and a later batch may have had faster receivers.
+      while (this.#tracked[0]?.isDelivered === true) this.#deliveredMessages += this.#tracked.shift()!.messages
+      this.#endIfSettled()
+      if (this.#isAcknowledging) return
+      this.#isAcknowledging = true
+      setImmediate(() => this.#acknowledge())
+    }
+  }
+
+  /** Acknowledges all delivered messages with a single count, and repeats that once the count is written. */
+  #acknowledge(): void {
+    const count = this.#deliveredMessages
+    this.#isAcknowledging = count > 0 && this.#socket.writable
+    if (!this.#isAcknowledging) return
+    this.#deliveredMessages = 0
+    this.#send(encodeCount(kinds.acknowledged, count), 0, () => this.#acknowledge())
+  }
+
+  #receive(frame: Uint8Array): void {
+    if (!this.#hasJoined) return this.#join(frame)
+    const parts = messageParts(frame)
+    if (parts === undefined) this.#fault = 'not a message'
+    else if (channelOf(frame, parts.channelEnd) !== this.channel) this.#fault = 'a message of another channel'
+    else this.#messages.push(frame)
+  }
+
+  #join(frame: Uint8Array): void {
+    const hello = decodeNote(kinds.hello, frame)
+    if (hello === undefined || hello['protocol'] !== protocol || hello['channel'] !== this.channel) {
+      this.#fault = 'no hello of this protocol and channel'
+      return
+    }
+    this.#hasJoined = true
+    this.#pid = typeof hello['pid'] === 'number' ? hello['pid'] : 0
+    if (hello['readsTally'] === true) this.#tally = new Tally(this.#socketdir, this.uuid)
+    clearTimeout(this.#timer)
+    this.#timer = setTimeout(() => this.#stall(), stallMs)
+    this.#send(encodeNote(kinds.welcome, { protocol, uuid: this.uuid }))
+    this.#handlers.joined(this)
+  }
+
+  #write(buffers: readonly Uint8Array[], write: PendingWrite): void {
+    this.#pendingWrites.push(write)
+    this.#backlogBytes += write.bytes
+    if (this.#pendingWrites.length === 1) this.#timer.refresh()
+    this.#socket.cork()
+    for (const buffer of buffers.slice(0, -1)) this.#socket.write(buffer)
+    this.#socket.write(buffers.at(-1) ?? '', () => this.#written())
+    this.#socket.uncork()
+  }
+
+  #written(): void {
+    const written = this.#pendingWrites.shift()
+    if (written === undefined) return
+    this.#backlogBytes -= written.bytes
+    this.#owed -= written.messages
+    written.release?.()
+    if (this.#pendingWrites.length > 0) return void this.#timer.refresh()
+    this.#isStalled = false
+    this.#reportMisses()
+  }
+
+  #reportMisses(): void {
+    const misses = this.#unreportedMisses
+    if (misses === 0 || !this.#socket.writable) return
+    this.#unreportedMisses = 0
+    this.#send(encodeCount(kinds.missed, misses), misses)
+  }
+
+  /** Releases all pending batches, so that their senders no longer wait for this agent. */
+  #stall(): void {
+    if (this.#pendingWrites.length === 0 || this.#socket.destroyed) return
+    this.#isStalled = true
+    log('%s of %s is stalled', this.uuid, this.channel)
+    this.#releaseAll()
+  }
+
+  #releaseAll(): void {
+    for (const write of this.#pendingWrites) {
+      const { release } = write
+      write.release = undefined
+      release?.()
+    }
+  }
+
+  #closed(): void {
+    clearTimeout(this.#timer)
+    this.#tally?.close(false)
+    this.#releaseAll()
+    this.#handlers.left(this)
+  }
+}

@@ -1,0 +1,82 @@
+import { refuse } from '../../common/arguments.js'
+import { dropOldest } from '../../common/pure/bounded.js'
+import type { NCPacket } from '../packet.js'
+import { eventMatcher, type Matcher } from '../pattern.js'
+
+/** Receives each packet whose event matches the pattern. */
+export type NCListener = (packet: NCPacket) => unknown
+
+interface Entry {
+  readonly pattern: string | RegExp
+  readonly listener: NCListener
+  readonly matches: Matcher
+  readonly once: boolean
+}
+
+/** Most event names in the cache of matching listeners. */
+const cachedMax = 1_024
+
+/** Listeners by pattern, called in the order of their registration. */
+export class Listeners {
+  #entries: readonly Entry[] = []
+  readonly #byEvent = new Map<string, readonly Entry[]>()
+
+  /** @throws TelepathineError `ERR_KEY` for an invalid pattern, `ERR_OPTION` for an invalid listener */
+  add(pattern: string | RegExp, listener: NCListener, once: boolean): void {
+    const matches = eventMatcher(pattern)
+    if (typeof listener !== 'function') {
+      throw refuse('listener', listener, 'a function')
+    }
+    this.#change([...this.#entries, { pattern, listener, matches, once }])
+  }
+
+  /** Removes the last listener that was added with this pattern. */
+  remove(pattern: string | RegExp, listener: NCListener): void {
+    const found = this.#entries.findLast(entry => entry.listener === listener && isSame(entry.pattern, pattern))
+    if (found !== undefined) this.#drop(found)
+  }
+
+  /** Whether an event has any listeners. */
+  has(event: string): boolean {
+    return this.#of(event).length > 0
+  }
+
+  /** Calls the listeners of a packet. Exceptions and rejected promises go to `failed`. */
+  call(packet: NCPacket, failed: (error: unknown) => void): void {
+    for (const entry of this.#of(packet.event)) {
+      if (entry.once) {
+        if (!this.#entries.includes(entry)) continue
+        this.#drop(entry)
+      }
+      try {
+        const result = entry.listener(packet)
+        if (result instanceof Promise) result.catch(failed)
+      } catch (error) {
+        failed(error)
+      }
+    }
+  }
+
+  #of(event: string): readonly Entry[] {
+    let entries = this.#byEvent.get(event)
+    if (entries === undefined) {
+      entries = this.#entries.filter(entry => entry.matches(event))
+      this.#byEvent.set(event, entries)
+      dropOldest(this.#byEvent, cachedMax)
+    }
+    return entries
+  }
+
+  #drop(entry: Entry): void {
+    this.#change(this.#entries.filter(other => other !== entry))
+  }
+
+  #change(entries: readonly Entry[]): void {
+    this.#entries = entries
+    this.#byEvent.clear()
+  }
+}
+
+function isSame(one: string | RegExp, other: string | RegExp): boolean {
+  return typeof one === typeof other && String(one) === String(other)
+}

@@ -1,0 +1,93 @@
+import { createServer, type Server } from 'node:net'
+import { createDebug } from '../../common/debug.js'
+import { TelepathineError } from '../../common/errors.js'
+import { AgentConnection, type AgentConnectionHandlers } from '../agent/agent-connection.js'
+import { listenAt } from '../folder.js'
+import type { MessageBatch } from './message-batch.js'
+import { socketPath } from '../names.js'
+
+const log = createDebug('telepathine:netcluster')
+
+/** Most agents on one channel. */
+const agentsMax = 4_096
+/** How long `close` waits for the agents to read their messages. */
+const closeMs = 5_000
+
+/** Handles the events of a {@link Channel}. */
+export interface ChannelHandlers extends Pick<AgentConnectionHandlers, 'received'> {
+  /** Messages were lost when the channel closed. */
+  failed(error: Error): void
+}
+
+/** A channel: the socket on which the server listens, and the agents connected to it. */
+export class Channel {
+  readonly name: string
+  readonly #server: Server
+  /** Connected agents, by uuid. Bounded by {@link agentsMax}. */
+  readonly agents = new Map<string, AgentConnection>()
+  /** All connections, including those without a hello. */
+  readonly #connections = new Set<AgentConnection>()
+  readonly #failed: ChannelHandlers['failed']
+  #isActive = false
+
+  private constructor(name: string, socketdir: string | undefined, { received, failed }: ChannelHandlers) {
+    this.name = name
+    this.#failed = failed
+    const handlers: AgentConnectionHandlers = {
+      joined: agent => this.agents.set(agent.uuid, agent),
+      received,
+      left: agent => {
+        this.agents.delete(agent.uuid)
+        this.#connections.delete(agent)
+      },
+    }
+    this.#server = createServer({ pauseOnConnect: true }, socket => {
+      const connection = new AgentConnection(socket, name, socketdir, handlers)
+      this.#connections.add(connection)
+      if (this.#isActive) connection.resume()
+    })
+    this.#server.on('error', error => log('%s: %s', name, error.message))
+    this.#server.maxConnections = agentsMax
+  }
+
+  /** Starts to read from the agents. */
+  activate(): void {
+    this.#isActive = true
+    for (const connection of this.#connections) connection.resume()
+  }
+
+  /**
+   * Opens a channel. Agents can connect, but nothing is read from them until {@link Channel.activate}. Rejects if
+   * another server has the channel; see {@link listenAt}.
+   */
+  static async open(name: string, socketdir: string | undefined, handlers: ChannelHandlers): Promise<Channel> {
+    const channel = new Channel(name, socketdir, handlers)
+    await listenAt(channel.#server, socketPath(socketdir, name))
+    return channel
+  }
+
+  /** Sends a batch to all agents except its sender. */
+  deliver(batch: MessageBatch, sender: AgentConnection | undefined): void {
+    for (const agent of this.agents.values()) if (agent !== sender) agent.deliver(batch)
+  }
+
+  /** Writes the pending messages, then closes the connections and the socket. Node.js removes the socket's file. */
+  async close(): Promise<void> {
+    const closed = new Promise<void>(done => this.#server.close(() => done()))
+    for (const connection of this.#connections) connection.end()
+    const overdue = setTimeout(() => this.#giveUp(), closeMs)
+    await Promise.all([closed, ...[...this.#connections].map(connection => connection.closed)])
+    clearTimeout(overdue)
+  }
+
+  #giveUp(): void {
+    for (const connection of this.#connections) {
+      const { owed, info: { pid } } = connection
+      connection.destroy()
+      if (owed === 0) continue
+      const agent = `the agent of process ${pid} on channel ${this.name}`
+      const message = `up to ${owed} messages were lost: ${agent} did not read them within ${closeMs} ms of the stop`
+      this.#failed(new TelepathineError('ERR_TIMEOUT', message))
+    }
+  }
+}

@@ -1,0 +1,55 @@
+import { bulkBit, type FrameChunk, chunkBytesMax, encodeChunks, moreBit } from '../../net/tcp/frame.js'
+
+/** A receiver of messages: the connection of an agent, or the network. */
+export interface BatchTarget {
+  /** Sends a batch, and retains it until it is sent. */
+  deliver(batch: MessageBatch): void
+}
+
+/**
+ * Messages that arrived together, encoded once for all their receivers, with a reference count. When the last receiver
+ * releases the batch, it counts as delivered, and the sender gets its acknowledgement.
+ */
+export class MessageBatch {
+  /** The frames, encoded for the wire. */
+  readonly buffers: readonly Uint8Array[]
+  readonly bytes: number
+  /** Number of messages. */
+  readonly messages: number
+  readonly #delivered: () => void
+  #references = 1
+
+  constructor(frames: readonly Uint8Array[], delivered: () => void) {
+    this.buffers = encodeFrames(frames)
+    this.bytes = this.buffers.reduce((sum, buffer) => sum + buffer.length, 0)
+    this.messages = frames.length
+    this.#delivered = delivered
+  }
+
+  /** Adds a reference. */
+  retain(): this {
+    this.#references++
+    return this
+  }
+
+  /** Removes a reference. The creator has the first one, and releases it after passing the batch to all receivers. */
+  release(): void {
+    if (--this.#references === 0) this.#delivered()
+  }
+}
+
+/** Encodes frames for the wire. */
+export function encodeFrames(frames: readonly Uint8Array[]): Uint8Array[] {
+  return encodeChunks(frames.flatMap(cut))
+}
+
+function cut(frame: Uint8Array): FrameChunk | FrameChunk[] {
+  if (frame.length <= chunkBytesMax) return { header: frame.length, parts: [frame] }
+  const chunks: FrameChunk[] = []
+  for (let at = 0; at < frame.length; at += chunkBytesMax) {
+    const part = frame.subarray(at, at + chunkBytesMax)
+    const more = at + part.length < frame.length ? moreBit : 0
+    chunks.push({ header: bulkBit + more + part.length, parts: [part] })
+  }
+  return chunks
+}

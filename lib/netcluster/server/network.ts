@@ -1,0 +1,293 @@
+import { randomUUID } from 'node:crypto'
+import { networkInterfaces } from 'node:os'
+import { createDebug } from '../../common/debug.js'
+import { dropOldest } from '../../common/pure/bounded.js'
+import { TelepathineError } from '../../common/errors.js'
+import { formatAddress, parseAddress } from '../../net/address/address.js'
+import { FrameDecoder } from '../../net/tcp/frame.js'
+import { Telepathine } from '../../index.js'
+import type { ServerSettings } from '../config.js'
+import { Discovery } from './discovery.js'
+import type { BatchTarget, MessageBatch } from './message-batch.js'
+import { frameBytesMax, messageParts } from '../packet.js'
+import { isSession, RemoteServer, type Session } from './remote-server.js'
+
+const log = createDebug('telepathine:netcluster')
+
+/** The keys and the events that servers use in the cluster. */
+const sessionKey = 'netcluster:session'
+/** The number of messages so far, with the id of the own session. */
+const sentKey = 'netcluster:sent'
+/** With the name of a server appended: the number of messages before its welcome, with the id of its session. */
+const welcomeKey = 'netcluster:welcomed:'
+const welcomeEvent = 'netcluster:welcome'
+const batchEvent = 'netcluster:batch'
+/** Lifetime of an event. Lost events are repaired during this time. */
+const eventMs = 20_000
+/** How long the start waits for a welcome from another server. */
+const welcomeMs = 2_000
+/** Time after a batch at which the count is published, and after which a refused write is repeated. */
+const publishMs = 100
+/** Most forgotten servers whose counts are kept, in case they were only cut off. */
+const forgottenMax = 1_024
+/** Largest batch: the largest message and others that arrived with it. */
+const batchBytesMax = frameBytesMax + 1024 * 1024
+
+/** Handles the events of a {@link ServerNetwork}. */
+export interface NetworkHandlers {
+  /** Messages from another server, in its order. */
+  received(messages: readonly Uint8Array[]): void
+  /** An error that does not end the connection to the network. */
+  failed(error: Error): void
+}
+
+/** The value of a key with a number of messages. */
+type Count = readonly [session: string, messages: number]
+
+/**
+ * Connects a server with those of other machines. Each server is a peer of a cluster, and sends a batch of messages as
+ * one event. Received messages go to local agents and never back to the network, so they cannot circulate.
+ *
+ * A new peer also receives the events of the last seconds. But the agents of a restarted server would then get messages
+ * twice. So each server sends a welcome event when it discovers a new session, and the new server ignores earlier
+ * events of that sender. Servers that started later need no welcome: all their messages are new.
+ *
+ * Events expire, and limits drop them. So a server also publishes its welcomes and the number of its messages as keys,
+ * which always arrive, in order with the events. The receiver compares that number with its own count.
+ */
+export class ServerNetwork implements BatchTarget {
+  readonly #settings: ServerSettings
+  readonly #handlers: NetworkHandlers
+  readonly #session: Session = { id: randomUUID(), since: Date.now(), counts: true }
+  readonly #peer: Telepathine
+  #discovery: Discovery | undefined
+  /** The other servers, by peer name. Bounded by the number of known peers. */
+  readonly #servers = new Map<string, RemoteServer>()
+  /** Servers whose peers were forgotten, by the id of their session. Bounded by {@link forgottenMax}. */
+  readonly #forgotten = new Map<string, RemoteServer>()
+  /** The welcomes that the peer has not accepted yet, by peer name. */
+  readonly #welcomes = new Map<string, Count>()
+  /** Batches that are sent, but retained until the peer's backlog is small. */
+  readonly #retained: MessageBatch[] = []
+  /** Messages that the peer refused, and that are not reported yet. */
+  #lost = 0
+  #lossCause: unknown
+  /** All messages for the network, also lost ones. */
+  #sent = 0
+  #publishTimer: NodeJS.Timeout | undefined
+  #isClosed = false
+  #onWelcome: () => void = () => undefined
+
+  private constructor(settings: ServerSettings, handlers: NetworkHandlers) {
+    const { listen } = settings
+    const { host, port } = listen === undefined ? { host: firstAddress(), port: 0 } : parseAddress(listen)
+    this.#settings = settings
+    this.#handlers = handlers
+    this.#peer = new Telepathine(port, settings.seeds, {
+      address: host,
+      cluster: settings.cluster,
+      maxValueBytes: batchBytesMax,
+      ...(settings.network === undefined ? {} : { network: settings.network }),
+    })
+    this.#peer.on('drain', () => this.#retained.splice(0).forEach(batch => batch.release()))
+    this.#peer.on('peer:forgotten', name => this.#forget(name))
+    this.#peer.on('events:missed', (name, count) => {
+      if (this.#servers.get(name)?.session.counts === true) return
+      const message = `${count} batches of one or more messages of the server ${name} were missed`
+      handlers.failed(new TelepathineError('ERR_OVERLOAD', message))
+    })
+    this.#peer.know(sessionKey, (name, session) => this.#welcome(name, session))
+    this.#peer.know(sentKey, (name, count) => this.#receiveCount(name, count))
+    this.#peer.know(`${welcomeKey}*`, (name, count) => {
+      if (isCount(count)) this.#receiveWelcome(name, ...count)
+    })
+    this.#peer.hear<string>(welcomeEvent, (id, name) => this.#receiveWelcome(name, id, undefined))
+    this.#peer.hear<Uint8Array>(batchEvent, (batch, name) => this.#receiveBatch(name, batch))
+  }
+
+  /**
+   * Joins the network.
+   * @throws the errors of {@link Telepathine}
+   */
+  static async open(settings: ServerSettings, handlers: NetworkHandlers): Promise<ServerNetwork> {
+    const network = new ServerNetwork(settings, handlers)
+    try {
+      await network.#open()
+      return network
+    } catch (error) {
+      await network.close()
+      throw error
+    }
+  }
+
+  /** The address that other servers dial: `host:port`. */
+  get name(): string {
+    return this.#peer.name
+  }
+
+  deliver(batch: MessageBatch): void {
+    this.#sendWelcomes()
+    this.#sent += batch.messages
+    this.#publishLater()
+    try {
+      const hasRoom = this.#peer.say(batchEvent, Buffer.concat(batch.buffers), eventMs)
+      if (!hasRoom) this.#retained.push(batch.retain())
+    } catch (error) {
+      this.#lost += batch.messages
+      this.#lossCause = error
+      // No timer follows, and a reload may still route messages here.
+      if (this.#isClosed) this.#reportLost()
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#discovery?.close()
+    if (this.#publishTimer !== undefined) this.#publish()
+    await this.#peer.stop()
+    for (const batch of this.#retained.splice(0)) batch.release()
+  }
+
+  async #open(): Promise<void> {
+    const { seeds, addr, port, cluster, network } = this.#settings
+    await this.#peer.start().ready()
+    this.#peer.on('error', error => this.#handlers.failed(error))
+    this.#peer.set(sessionKey, this.#session)
+    const own = parseAddress(this.#peer.name)
+    const beacon = { cluster, port: own.port, session: this.#session.id }
+    const found = (address: string): void => {
+      log('found %s by multicast', address)
+      this.#peer.addPeer(address)
+    }
+    try {
+      this.#discovery = await Discovery.open({ group: addr, port, host: own.host, network, beacon, found })
+    } catch (error) {
+      log('no multicast on %s: %s', own.host, error)
+      if (seeds.length === 0) this.#handlers.failed(error as Error)
+    }
+  }
+
+  /** Resolves when another server has welcomed this one, after 2 s at most. Without seeds it resolves at once. */
+  async welcomed(): Promise<void> {
+    const isAlone = this.#settings.seeds.every(seed => canonical(seed) === this.#peer.name)
+    if (isAlone || [...this.#servers.values()].some(server => server.isWelcoming)) return
+    await new Promise<void>(done => {
+      const timer = setTimeout(done, welcomeMs)
+      this.#onWelcome = () => {
+        clearTimeout(timer)
+        done()
+      }
+    })
+  }
+
+  /** Welcomes a new session of another server. */
+  #welcome(name: string, session: unknown): void {
+    if (!isSession(session) || this.#servers.get(name)?.session.id === session.id) return
+    this.#servers.set(name, this.#forgotten.get(session.id) ?? new RemoteServer(session, this.#session))
+    this.#forgotten.delete(session.id)
+    this.#welcomes.set(name, [session.id, this.#sent])
+    this.#sendWelcomes()
+  }
+
+  #sendWelcomes(): void {
+    for (const [name, count] of this.#welcomes) {
+      const isSent = this.#tryToWrite(() => {
+        this.#peer.set(welcomeKey + keyPart(name), count)
+        this.#peer.say(welcomeEvent, count[0], eventMs)
+      })
+      if (!isSent) return
+      this.#welcomes.delete(name)
+    }
+  }
+
+  #forget(name: string): void {
+    const server = this.#servers.get(name)
+    if (server === undefined) return
+    this.#servers.delete(name)
+    this.#welcomes.delete(name)
+    this.#forgotten.set(server.session.id, server)
+    dropOldest(this.#forgotten, forgottenMax)
+    this.#tryToWrite(() => this.#peer.delete(welcomeKey + keyPart(name)))
+  }
+
+  #publishLater(): void {
+    if (!this.#isClosed) this.#publishTimer ??= setTimeout(() => this.#publish(), publishMs)
+  }
+
+  #publish(): void {
+    clearTimeout(this.#publishTimer)
+    this.#publishTimer = undefined
+    this.#sendWelcomes()
+    this.#tryToWrite(() => this.#peer.set(sentKey, [this.#session.id, this.#sent] satisfies Count))
+    this.#reportLost()
+  }
+
+  /** Returns false if the peer refuses a write, and publishes again later. */
+  #tryToWrite(write: () => unknown): boolean {
+    try {
+      write()
+      return true
+    } catch (error) {
+      log('%s', error)
+      this.#publishLater()
+      return false
+    }
+  }
+
+  #reportLost(): void {
+    if (this.#lost === 0) return
+    const message = `${this.#lost} messages were not sent to the network`
+    this.#lost = 0
+    this.#handlers.failed(new TelepathineError('ERR_OVERLOAD', message, { cause: this.#lossCause }))
+  }
+
+  #receiveWelcome(name: string, id: string, sent: number | undefined): void {
+    const server = this.#servers.get(name)
+    if (id !== this.#session.id || server === undefined) return
+    server.welcomed(sent)
+    log('welcomed by %s', name)
+    this.#onWelcome()
+  }
+
+  #receiveCount(name: string, count: unknown): void {
+    const server = this.#servers.get(name)
+    const missed = isCount(count) && count[0] === server?.session.id ? server.missedOf(count[1]) : 0
+    if (missed === 0) return
+    this.#handlers.failed(new TelepathineError('ERR_OVERLOAD', `${missed} messages of the server ${name} were missed`))
+  }
+
+  #receiveBatch(name: string, batch: Uint8Array): void {
+    const server = this.#servers.get(name)
+    if (server?.isCurrent !== true || !(batch instanceof Uint8Array)) {
+      return log('ignored messages of %s from before its welcome', name)
+    }
+    const messages: Uint8Array[] = []
+    const decoder = new FrameDecoder(frameBytesMax, frame => messages.push(frame))
+    const fault = decoder.push(batch)
+    if (fault !== undefined || decoder.pending || !messages.every(messageParts)) {
+      return log('ignored invalid messages of %s', name)
+    }
+    server.received(messages.length)
+    this.#handlers.received(messages)
+  }
+}
+
+function isCount(value: unknown): value is Count {
+  return Array.isArray(value) && typeof value[0] === 'string' && Number.isSafeInteger(value[1])
+}
+
+/** A peer's name without the delimiter of keys. */
+function keyPart(name: string): string {
+  return encodeURIComponent(name)
+}
+
+/** The first IPv4 address of this machine in a network, or else loopback. */
+function firstAddress(): string {
+  const all = Object.values(networkInterfaces()).flatMap(entries => entries ?? [])
+  return all.find(({ family, internal }) => family === 'IPv4' && !internal)?.address ?? '127.0.0.1'
+}
+
+function canonical(seed: string): string {
+  const { host, port } = parseAddress(seed)
+  return formatAddress(host, port)
+}

@@ -1,0 +1,147 @@
+import { Socket } from 'node:net'
+import { TelepathineError } from '../../common/errors.js'
+import { FrameDecoder } from '../../net/tcp/frame.js'
+import { protocol } from '../agent/agent-connection.js'
+import { encodeFrames } from './message-batch.js'
+import { decodeCount, decodeNote, encodeNote, frameBytesMax, kinds } from '../packet.js'
+
+/** Time for the server to answer. */
+const welcomeMs = 5_000
+
+/** Handles the events of a {@link ServerConnection}. */
+export interface ServerConnectionHandlers {
+  /** A message arrived. */
+  message(frame: Uint8Array): void
+  /** The server delivered this number of messages, the oldest first. */
+  acknowledged(messages: number): void
+  /** The server dropped this number of messages, because this agent was too slow. */
+  missed(messages: number): void
+  /** The server stops, and has not taken the messages that it did not acknowledge. */
+  closing(): void
+  /** The connection is closed. */
+  closed(): void
+}
+
+type WriteCallback = (error?: Error | null) => void
+
+/**
+ * A socket that is read to its end although a write has failed. Node.js would destroy it, and with it the messages
+ * that the server wrote and confirmed before it ended.
+ */
+class ReadToEndSocket extends Socket {
+  override _write(chunk: unknown, encoding: BufferEncoding, done: WriteCallback): void {
+    super._write(chunk, encoding, error => done(unlessClosed(error)))
+  }
+
+  override _writev(chunks: { chunk: unknown; encoding: BufferEncoding }[], done: WriteCallback): void {
+    super._writev?.(chunks, error => done(unlessClosed(error)))
+  }
+}
+
+function unlessClosed(error: NodeJS.ErrnoException | null | undefined): Error | null | undefined {
+  return error?.code === 'EPIPE' || error?.code === 'ECONNRESET' ? undefined : error
+}
+
+/** The agent's side of a single connection to a channel. */
+export class ServerConnection {
+  /** The server's id for this connection. */
+  readonly uuid: string
+  readonly #socket: Socket
+  #writing = false
+
+  private constructor(socket: Socket, uuid: string) {
+    this.#socket = socket
+    this.uuid = uuid
+  }
+
+  /**
+   * Connects to the socket at `path` and exchanges hellos.
+   *
+   * @throws the system's error (`ENOENT`, `ECONNREFUSED`) if no server listens
+   * @throws TelepathineError `ERR_TIMEOUT` without an answer, `ERR_DENIED` if the process there has another protocol,
+   * `ERR_STOPPED` if `signal` aborts
+   */
+  static open(
+    path: string,
+    channel: string,
+    handlers: ServerConnectionHandlers,
+    signal: AbortSignal,
+  ): Promise<ServerConnection> {
+    return new Promise((opened, failed) => {
+      const socket = new ReadToEndSocket().connect(path)
+      let connection: ServerConnection | undefined
+      const fail = (error: Error): void => {
+        clearTimeout(timer)
+        signal.removeEventListener('abort', aborted)
+        socket.destroy()
+        if (connection === undefined) failed(error)
+      }
+      const aborted = (): void => fail(new TelepathineError('ERR_STOPPED', `channel ${channel}: disconnected`))
+      const late = `channel ${channel}: the server at ${path} did not answer within ${welcomeMs} ms`
+      const timer = setTimeout(() => fail(new TelepathineError('ERR_TIMEOUT', late)), welcomeMs)
+      signal.addEventListener('abort', aborted)
+      if (signal.aborted) aborted()
+      const welcome = (frame: Uint8Array): void => {
+        const note = decodeNote(kinds.welcome, frame)
+        if (note?.['protocol'] !== protocol) {
+          return fail(refused(channel, `the process at ${path} is no server of this protocol`))
+        }
+        clearTimeout(timer)
+        signal.removeEventListener('abort', aborted)
+        connection = new ServerConnection(socket, String(note['uuid']))
+        opened(connection)
+      }
+      const decoder = new FrameDecoder(frameBytesMax, frame => {
+        if (socket.destroyed) return
+        if (connection === undefined) return welcome(frame)
+        if (frame[0] === kinds.message) handlers.message(frame)
+        else if (frame[0] === kinds.acknowledged) handlers.acknowledged(decodeCount(frame))
+        else if (frame[0] === kinds.missed) handlers.missed(decodeCount(frame))
+        else if (frame[0] === kinds.closing) handlers.closing()
+      })
+      const hello = encodeNote(kinds.hello, { protocol, channel, pid: process.pid, readsTally: true })
+      socket.on('connect', () => encodeFrames([hello]).forEach(buffer => socket.write(buffer)))
+      socket.on('data', bytes => {
+        const fault = decoder.push(bytes)
+        if (fault !== undefined) fail(refused(channel, fault))
+      })
+      socket.on('error', (error: NodeJS.ErrnoException) => fail(withPath(error, channel, path)))
+      socket.on('close', () => {
+        if (connection === undefined) fail(refused(channel, `${path} was closed at once`))
+        else handlers.closed()
+      })
+    })
+  }
+
+  /** Whether the last write is pending. */
+  get busy(): boolean {
+    return this.#writing
+  }
+
+  /** Writes frames, and calls `written` when the system has taken them. */
+  write(frames: readonly Uint8Array[], written: () => void): void {
+    const buffers = encodeFrames(frames)
+    this.#writing = true
+    this.#socket.cork()
+    for (const buffer of buffers.slice(0, -1)) this.#socket.write(buffer)
+    this.#socket.write(buffers.at(-1) ?? '', error => {
+      this.#writing = false
+      if (!error) written()
+    })
+    this.#socket.uncork()
+  }
+
+  /** Closes the connection at once, also if the server reads nothing. */
+  destroy(): void {
+    this.#socket.destroy()
+  }
+}
+
+function refused(channel: string, why: string): TelepathineError {
+  return new TelepathineError('ERR_DENIED', `channel ${channel}: ${why}`)
+}
+
+function withPath(error: NodeJS.ErrnoException, channel: string, path: string): Error {
+  const message = `channel ${channel}: no server listens at ${path} (${error.message})`
+  return Object.assign(new Error(message, { cause: error }), { code: error.code })
+}

@@ -1,0 +1,253 @@
+import { EventEmitter } from 'node:events'
+import { resolve } from 'node:path'
+import { createDebug } from '../../common/debug.js'
+import { TelepathineError } from '../../common/errors.js'
+import { warnUnheard } from '../../common/warnings.js'
+import type { AgentConnection } from '../agent/agent-connection.js'
+import { Channel } from './channel.js'
+import { checkConfig, defaultConfig, type NCConfig, type ServerSettings } from '../config.js'
+import { Control } from './control.js'
+import { SocketFolder } from '../folder.js'
+import { type BatchTarget, MessageBatch } from './message-batch.js'
+import { controlChannel, defaultSocketDir } from '../names.js'
+import { ServerNetwork } from './network.js'
+import { channelOf, decodePacket, formatPacket, messageParts } from '../packet.js'
+import { routesOf } from '../routes.js'
+
+const log = createDebug('telepathine:netcluster')
+
+/** The events of an {@link NCServer}. */
+export interface NCServerEvents {
+  /**
+   * An error that does not stop the server: messages were lost between servers or at a stop, or multicast is not
+   * available. Without a listener it is printed as a process warning.
+   */
+  error: [error: Error]
+}
+
+/**
+ * Serves channels to the agents of this machine. Forwards their messages to other channels, and to the servers of other
+ * machines, according to its configuration.
+ *
+ * ```ts
+ * const server = new NCServer()
+ * server.config = JSON.parse(readFileSync('config.json', 'utf8'))
+ * await server.start()
+ * ```
+ */
+export class NCServer extends EventEmitter<NCServerEvents> {
+  /** The configuration to start with. Use {@link NCServer.reload} to change a running server. */
+  config: NCConfig = defaultConfig
+  readonly #control = new Control({
+    showConfig: () => withoutSecret(this.config),
+    agentsOf: channel => this.#channels.get(channel)?.agents,
+    reload: config => this.reload(config),
+  })
+  readonly #channels = new Map<string, Channel>()
+  #settings: ServerSettings | undefined
+  #network: ServerNetwork | undefined
+  /** The receivers of the messages of each channel. */
+  #routes = new Map<string, { readonly channels: readonly Channel[]; readonly network: BatchTarget | undefined }>()
+  /** The last start, reload or stop. The next one waits for it. */
+  #lastChange: Promise<unknown> = Promise.resolve()
+
+  /**
+   * Opens the channels and joins the network. With seeds, it waits up to 2 s for another server. Does nothing if the
+   * server runs already.
+   *
+   * Errors: TelepathineError `ERR_OPTION` for an invalid configuration, `ERR_DENIED` for a folder of another user; the
+   * system's errors, such as `EADDRINUSE` if another server has the channels. Nothing stays open then.
+   *
+   * @param callback called with the result. The promise does not reject then.
+   */
+  start(callback?: (error?: Error) => unknown): Promise<void> {
+    const started = this.#enqueue(async () => {
+      if (this.#settings !== undefined) return
+      await this.#apply(this.config)
+      await this.#network?.welcomed()
+    })
+    if (callback === undefined) return started
+    return started.then(() => void callback(), (error: unknown) => void callback(error as Error))
+  }
+
+  /**
+   * Applies another configuration to a running server: opens new channels, closes removed ones, and changes the rules
+   * of the others while their agents stay connected. If it rejects, with the errors of {@link NCServer.start}, the
+   * former configuration remains in use.
+   */
+  reload(config: NCConfig): Promise<void> {
+    return this.#enqueue(async () => {
+      if (this.#settings === undefined) throw new TelepathineError('ERR_STOPPED', 'reload: the server is not running')
+      await this.#apply(config)
+    })
+  }
+
+  /**
+   * Disconnects the agents once they have read their pending messages, after 5 s at most, and closes everything. The
+   * agents keep the messages that the server has not taken for the next one. `start` may be called again.
+   */
+  stop(): Promise<void> {
+    return this.#enqueue(async () => {
+      this.#settings = undefined
+      this.#routes.clear()
+      const channels = [...this.#channels.values()]
+      this.#channels.clear()
+      await Promise.all([...channels.map(channel => channel.close()), this.#network?.close()])
+      this.#network = undefined
+    })
+  }
+
+  /** The same as {@link NCServer.stop}, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.stop()
+  }
+
+  /** The folder of the sockets. */
+  get socketdir(): string {
+    return resolve(this.config.socketdir ?? defaultSocketDir())
+  }
+
+  /** The address that servers of other machines dial, `host:port`; undefined without a network. */
+  get address(): string | undefined {
+    return this.#network?.name
+  }
+
+  #enqueue(change: () => Promise<void>): Promise<void> {
+    const changed = this.#lastChange.then(change)
+    this.#lastChange = changed.catch(() => undefined)
+    return changed
+  }
+
+  async #apply(config: NCConfig): Promise<void> {
+    const settings = checkConfig(config)
+    const before = this.#settings
+    if (before !== undefined && before.socketdir !== settings.socketdir) {
+      throw new TelepathineError('ERR_OPTION', 'configuration: socketdir must not change while the server runs')
+    }
+    const added = [...settings.channels.keys()].filter(name => !this.#channels.has(name))
+    const opened = await this.#open(added, settings.socketdir)
+    try {
+      await this.#changeNetwork(before, settings)
+    } catch (error) {
+      await Promise.all(opened.map(channel => channel.close()))
+      throw error
+    }
+    for (const channel of opened) this.#channels.set(channel.name, channel)
+    const removed = [...this.#channels.values()].filter(({ name }) => !settings.channels.has(name))
+    for (const { name } of removed) this.#channels.delete(name)
+    this.config = config
+    this.#settings = settings
+    this.#updateRoutes(settings)
+    for (const channel of opened) channel.activate()
+    await Promise.all(removed.map(channel => channel.close()))
+    log('serves %s', [...this.#channels.keys()].join(', '))
+  }
+
+  /** Opens all channels, or none. */
+  #open(names: readonly string[], socketdir: string | undefined): Promise<Channel[]> {
+    return new SocketFolder(socketdir).exclusively(async () => {
+      const opened: Channel[] = []
+      try {
+        for (const name of names) {
+          opened.push(await Channel.open(name, socketdir, {
+            received: (agent, messages) => this.#fromAgent(agent, messages),
+            failed: error => this.#report(error),
+          }))
+        }
+        return opened
+      } catch (error) {
+        await Promise.all(opened.map(channel => channel.close()))
+        throw error
+      }
+    })
+  }
+
+  /** Joins the network in `settings` if it is another one. Returns to the old network on an error. */
+  async #changeNetwork(before: ServerSettings | undefined, settings: ServerSettings): Promise<void> {
+    if (before !== undefined && networkOf(before) === networkOf(settings)) return
+    await this.#network?.close()
+    this.#network = undefined
+    try {
+      this.#network = await this.#join(settings)
+    } catch (error) {
+      if (before !== undefined) this.#network = await this.#join(before)
+      if (before !== undefined) this.#updateRoutes(before)
+      throw error
+    }
+  }
+
+  async #join(settings: ServerSettings): Promise<ServerNetwork | undefined> {
+    if (!settings.connecttonet) return undefined
+    return ServerNetwork.open(settings, {
+      received: messages => this.#fromNetwork(messages),
+      failed: error => this.#report(error),
+    })
+  }
+
+  #updateRoutes(settings: ServerSettings): void {
+    this.#routes = new Map([...routesOf(settings.channels)].map(([name, targets]) => {
+      const channels = targets.map(target => this.#channels.get(target)).filter(channel => channel !== undefined)
+      return [name, { channels, network: settings.channels.get(name)?.propagatetonet ? this.#network : undefined }]
+    }))
+  }
+
+  #fromAgent(agent: AgentConnection, messages: readonly Uint8Array[]): void {
+    if (this.#settings?.channels.get(agent.channel)?.dumptoconsole) print(messages)
+    const batch = new MessageBatch(messages, agent.track(messages))
+    const route = this.#routes.get(agent.channel)
+    for (const channel of route?.channels ?? []) channel.deliver(batch, agent)
+    route?.network?.deliver(batch)
+    batch.release()
+    if (agent.channel !== controlChannel || this.#settings?.startcontrol !== true) return
+    for (const message of messages) this.#control.receive(agent, message)
+  }
+
+  /** Delivers messages by the rules of their channel, but neither to `control` nor back to the network. */
+  #fromNetwork(messages: readonly Uint8Array[]): void {
+    if (this.#settings?.dumpnet) print(messages)
+    for (const [name, group] of groupByChannel(messages)) {
+      if (name === controlChannel) continue
+      const batch = new MessageBatch(group, () => undefined)
+      for (const channel of this.#routes.get(name)?.channels ?? []) channel.deliver(batch, undefined)
+      batch.release()
+    }
+  }
+
+  #report(error: Error): void {
+    log('%s', error.message)
+    if (this.listenerCount('error') > 0) this.emit('error', error)
+    else warnUnheard(error)
+  }
+}
+
+/** Groups consecutive messages of the same channel. */
+function groupByChannel(messages: readonly Uint8Array[]): [channel: string, messages: Uint8Array[]][] {
+  const groups: [string, Uint8Array[]][] = []
+  for (const message of messages) {
+    const channel = channelOf(message, messageParts(message)?.channelEnd ?? 0)
+    const last = groups.at(-1)
+    if (last?.[0] === channel) last[1].push(message)
+    else groups.push([channel, [message]])
+  }
+  return groups
+}
+
+/** A string that differs between different networks. */
+function networkOf({ connecttonet, addr, port, seeds, listen, cluster, network }: ServerSettings): string {
+  return connecttonet ? JSON.stringify([addr, port, seeds, listen, cluster, network]) : ''
+}
+
+/** The configuration for `showconfig`. */
+function withoutSecret(config: NCConfig): object {
+  return config.network === undefined ? config : { ...config, network: '(secret)' }
+}
+
+function print(messages: readonly Uint8Array[]): void {
+  for (const message of messages) {
+    try {
+      console.log(formatPacket(decodePacket(message)))
+    } catch (error) {
+      log('cannot be printed: %s', error)
+    }
+  }
+}

@@ -1,0 +1,194 @@
+import { type BackpressureMessage, channels } from '../../diagnostics.js'
+import type { Clock } from '../../common/time/clock.js'
+import { warnOnce } from '../../common/warnings.js'
+import type { Notice } from '../../gossip/effects.js'
+import type { Gossip } from '../../gossip/gossip.js'
+import { parseAddress } from '../../net/address/address.js'
+import { Beliefs } from '../beliefs.js'
+import type { Announcer } from './emitter.js'
+import { userKey } from '../names.js'
+import { type ClusterState, undecodable } from '../state.js'
+import { stampBytes, type Stamps } from '../stamps.js'
+import { Topics, type Subscription } from './topics.js'
+
+/** A handler of the user; its arguments depend on the method that added it. */
+type Handler = (...values: never[]) => unknown
+
+/** What {@link Delivery} uses of its peer. */
+export interface DeliveryParts {
+  readonly announcer: Announcer
+  readonly gossip: Gossip
+  readonly clock: Clock
+  readonly state: ClusterState
+  readonly stamps: Stamps
+  /** A handler may stop the peer: the rest of a batch is not delivered then. */
+  isRunning(): boolean
+  /** The stamp of a key's deletion by a believer; 0: none that is remembered. */
+  deletionOf(key: string): number
+  /** An own key has changed. */
+  wrote(): void
+  /** This peer has joined its cluster. */
+  joined(): void
+  rejected(from: string, reason: string): void
+  failed(error: unknown): void
+}
+
+/** Delivers what other peers did to the user's handlers, to the listeners of the emitter, and to observers. */
+export class Delivery {
+  /** Handlers of `hear`, called with `(data, fromPeer)`. */
+  readonly hears = new Topics<Handler>()
+  /** Handlers of `know`, called with `(peer, value, key, expiresAt)`. */
+  readonly knows = new Topics<Handler>()
+  readonly beliefs: Beliefs
+  readonly #parts: DeliveryParts
+
+  constructor(parts: DeliveryParts) {
+    this.#parts = parts
+    const { gossip, clock, state } = parts
+    this.beliefs = new Beliefs({
+      gossip,
+      clock,
+      deletionOf: (key) => parts.deletionOf(key),
+      wrote: () => parts.wrote(),
+      adopted: (handlers, peer, key, value, deadline) => {
+        const decoded = state.decode(peer, value, stampBytes)
+        if (decoded !== undecodable) this.#call(handlers, key, [peer, decoded, key, state.unixTime(deadline)])
+      },
+      failed: (error) => parts.failed(error),
+    })
+  }
+
+  /** While the peer leaves, it reports only that others leave out its last writes. */
+  notices(batch: readonly Notice[]): void {
+    for (const notice of batch) {
+      if (this.#parts.isRunning()) this.#deliver(notice)
+      else if (notice.kind === 'incomplete') this.#deliverIncomplete(notice)
+      else if (notice.kind === 'event') this.#parts.gossip.unheard(notice.peer, notice.sequence ?? Infinity)
+    }
+  }
+
+  /** Reports a key of another peer. */
+  set(peer: string, key: string, value: unknown, expiresAt: number | undefined): void {
+    const { announcer } = this.#parts
+    this.#call(this.knows.find(key), key, [peer, value, key, expiresAt])
+    announcer.announce('set', peer, key, value, expiresAt)
+    announcer.announceIn('set', key, peer, value, expiresAt)
+  }
+
+  /** Reports to observers that `set` and `say` return false, or true again. */
+  backpressure(state: BackpressureMessage['state']): void {
+    if (channel.backpressure.hasSubscribers) channel.backpressure.publish({ self: this.#parts.gossip.name, state })
+  }
+
+  #deliver(notice: Notice): void {
+    const { kind } = notice
+    const key = 'key' in notice ? userKey(notice.key) : ''
+    if (key === undefined) return
+    const { announcer, gossip } = this.#parts
+    const self = gossip.name
+    switch (kind) {
+      case 'set':
+        return this.#deliverSet(notice.peer, key, notice.value, notice.deadline)
+      case 'event':
+        return this.#deliverEvent(notice.peer, notice.event, notice.value)
+      case 'delete':
+        return void announcer.announce('delete', notice.peer, key)
+      case 'expired':
+        return this.#deliverExpired(notice.peer, key, notice.value, notice.deadline)
+      case 'missed':
+        return void announcer.announceIn('events', 'missed', notice.peer, notice.count)
+      case 'peer:new':
+        return this.#deliverPeer(notice.peer, notice.incarnation, notice.metadata)
+      case 'peer:start':
+        if (channel.start.hasSubscribers) channel.start.publish({ self, peer: notice.peer })
+        return void announcer.announceIn('peer', 'start', notice.peer)
+      case 'peer:stop':
+        if (channel.stop.hasSubscribers) channel.stop.publish({ self, peer: notice.peer, reason: notice.reason })
+        return void announcer.announceIn('peer', 'stop', notice.peer, notice.reason)
+      case 'peer:forgotten':
+        if (channel.forgotten.hasSubscribers) channel.forgotten.publish({ self, peer: notice.peer })
+        return void announcer.announceIn('peer', 'forgotten', notice.peer)
+      case 'suspected':
+        if (channel.suspect.hasSubscribers) channel.suspect.publish({ self, peer: notice.peer, by: notice.by })
+        return
+      case 'trusted':
+        if (channel.trust.hasSubscribers) channel.trust.publish({ self, peer: notice.peer })
+        return
+      case 'rejected':
+        return this.#parts.rejected(notice.from, notice.reason)
+      case 'drain':
+        this.backpressure('drained')
+        this.beliefs.settle()
+        return void announcer.announce('drain')
+      case 'joined':
+        return this.#parts.joined()
+      case 'incomplete':
+        return this.#deliverIncomplete(notice)
+      case 'omitted':
+        return this.beliefs.omitted(key, notice.head)
+      case 'reunited':
+        return this.beliefs.reunited(notice.peer, notice.apartMs)
+      default:
+        return kind satisfies never
+    }
+  }
+
+  #deliverIncomplete({ owner, by, cause, limit }: Extract<Notice, { kind: 'incomplete' }>): void {
+    const bytes = cause === 'maxValueBytes' ? limit - stampBytes : limit
+    const why = cause === 'source' ? 'that of the peer that passed them on' : `its ${cause} is ${bytes}`
+    const reason = `${by} leaves out entries of ${owner} that are over the limit: ${why}`
+    this.#parts.rejected(by === this.#parts.gossip.name ? owner : by, reason)
+    warnOnce(reason, `${reason}; give all peers the same limits`, 'ERR_TOO_LARGE')
+  }
+
+  #deliverSet(peer: string, key: string, value: Uint8Array, deadline: number | undefined): void {
+    const { announcer, state, stamps } = this.#parts
+    stamps.see(value)
+    this.beliefs.take(peer, key, value, deadline)
+    if (this.knows.find(key).length === 0 && !announcer.isHeard('set') && !announcer.isWanted('set', key)) return
+    const decoded = state.decode(peer, value, stampBytes)
+    if (decoded !== undecodable) this.set(peer, key, decoded, state.unixTime(deadline))
+  }
+
+  #deliverEvent(peer: string, event: string, value: Uint8Array): void {
+    const { announcer, state } = this.#parts
+    const heard = this.hears.find(event)
+    if (heard.length === 0 && !announcer.isWanted('say')) return
+    const data = state.decode(peer, value, 0)
+    if (data === undecodable) return
+    this.#call(heard, event, [data, peer])
+    announcer.announceIn('say', event, data, peer)
+  }
+
+  #deliverExpired(peer: string, key: string, value: Uint8Array, deadline: number): void {
+    const { announcer, state } = this.#parts
+    if (!announcer.isWanted('key')) return
+    const decoded = state.decode(peer, value, stampBytes)
+    if (decoded !== undecodable) announcer.announceIn('key', 'expired', peer, key, decoded, state.unixTime(deadline))
+  }
+
+  #deliverPeer(name: string, incarnation: number, encoded: Uint8Array): void {
+    const { announcer, gossip, state } = this.#parts
+    if (channel.new.hasSubscribers) channel.new.publish({ self: gossip.name, peer: name })
+    const { host: address, port } = parseAddress(name)
+    const metadata = encoded.length === 0 ? undefined : state.decode(name, encoded, 0)
+    if (metadata === undecodable) return
+    announcer.announceIn('peer', 'new', { name, address, port, incarnation, metadata })
+  }
+
+  #call(subscriptions: readonly Subscription<Handler>[], name: string, values: readonly unknown[]): void {
+    const { announcer } = this.#parts
+    for (const { active, handler } of subscriptions) if (active) announcer.call(handler, name, values)
+  }
+}
+
+/** Channels for observers; see `diagnostics.ts`. */
+const channel = {
+  new: channels['telepathine:peer:new'],
+  start: channels['telepathine:peer:start'],
+  stop: channels['telepathine:peer:stop'],
+  suspect: channels['telepathine:peer:suspect'],
+  trust: channels['telepathine:peer:trust'],
+  forgotten: channels['telepathine:peer:forgotten'],
+  backpressure: channels['telepathine:backpressure'],
+}

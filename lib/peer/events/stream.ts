@@ -1,0 +1,110 @@
+import { checkInteger, checkSignal, OptionReader } from '../../common/options.js'
+
+/** Options of a {@link Stream}. */
+export interface StreamOptions {
+  /** Ends the stream, without an error, when it aborts. */
+  signal?: AbortSignal
+  /** How many items may wait for a slow reader; beyond that the oldest are dropped. 1 to 1,000,000, default 1,024. */
+  buffer?: number
+}
+
+const bufferDefault = 1_024
+
+/** Readers of {@link StreamOptions}, for each call that returns a stream. */
+export const streamOptions = {
+  watch: readerFor('watch()'), listen: readerFor('listen()'), map: readerFor('map.watch()'),
+}
+
+function readerFor(call: string): OptionReader<StreamOptions> {
+  return new OptionReader<StreamOptions>(['signal', 'buffer'], { warnsIn: call })
+}
+
+/**
+ * Incoming items as an async iterator. It collects from its creation on. It ends when its signal aborts, when the loop
+ * ends, or when the peer stops; items that wait are still delivered then.
+ */
+export class Stream<T> implements AsyncIterableIterator<T> {
+  /** How many items were dropped because the reader was too slow. */
+  missed = 0
+  readonly #bufferMax: number
+  readonly #items: T[] = []
+  readonly #readers: ((result: IteratorResult<T>) => void)[] = []
+  #ended = false
+  readonly #close: () => void
+
+  /**
+   * @param subscribe starts the flow into `push` and returns a function that ends it
+   * @param closed called once when the stream has ended
+   * @throws TelepathineError `ERR_OPTION` for an invalid option
+   */
+  constructor(
+    options: StreamOptions,
+    subscribe: (push: (item: T) => void) => () => void,
+    closed: (stream: Stream<T>) => void = () => undefined,
+  ) {
+    const { signal, buffer = bufferDefault } = options
+    this.#bufferMax = checkInteger('buffer', buffer, 1, 1_000_000)
+    checkSignal(signal)
+    const abort = (): void => void this.return()
+    const unsubscribe = subscribe((item) => this.#push(item))
+    this.#close = () => {
+      signal?.removeEventListener('abort', abort)
+      unsubscribe()
+      closed(this)
+    }
+    if (signal?.aborted) abort()
+    else signal?.addEventListener('abort', abort)
+  }
+
+  /** Whether the stream has ended; waiting items can still be read. */
+  get hasEnded(): boolean {
+    return this.#ended
+  }
+
+  /** The next item; waits for one if necessary. */
+  next(): Promise<IteratorResult<T>> {
+    if (this.#items.length > 0) return Promise.resolve({ done: false, value: this.#items.shift() as T })
+    if (this.#ended) return Promise.resolve(done)
+    return new Promise((resolve) => this.#readers.push(resolve))
+  }
+
+  /** Ends the stream and drops all waiting items. */
+  return(): Promise<IteratorResult<T>> {
+    this.#items.length = 0
+    this.end()
+    return Promise.resolve(done)
+  }
+
+  /** Ends the stream after the waiting items. */
+  end(): void {
+    if (this.#ended) return
+    this.#ended = true
+    this.#close()
+    for (const reader of this.#readers.splice(0)) reader(done)
+  }
+
+  /** Returns this stream. */
+  [Symbol.asyncIterator](): this {
+    return this
+  }
+
+  /** The same as {@link Stream.return}, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return()
+  }
+
+  #push(item: T): void {
+    const reader = this.#readers.shift()
+    if (reader) {
+      reader({ done: false, value: item })
+      return
+    }
+    if (this.#items.length === this.#bufferMax) {
+      this.#items.shift()
+      this.missed++
+    }
+    this.#items.push(item)
+  }
+}
+
+const done = { done: true, value: undefined } as const

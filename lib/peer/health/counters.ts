@@ -1,0 +1,145 @@
+import { Distribution } from '../../common/pure/distribution.js'
+import type { Notice } from '../../gossip/effects.js'
+import type { Gossip, GossipCensus, GossipStats } from '../../gossip/gossip.js'
+import type { Clock } from '../../common/time/clock.js'
+import { userKey } from '../names.js'
+import type { Traffic, Transport } from '../../net/transport.js'
+import type { Rejections } from './rejections.js'
+import { setAt } from '../stamps.js'
+
+/** What counters are read from. */
+export interface CountersParts {
+  readonly gossip: Gossip
+  readonly clock: Clock
+  readonly transport: Transport
+  readonly rejections: Rejections
+}
+
+/** Ranges of the delay of values, in seconds: from a direct broadcast to a repair. */
+const delayBounds = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60]
+
+/** What can be measured of a peer: counters since it was made, and gauges. Events only count; readers do the rest. */
+export class Counters {
+  /** Own changes. */
+  readonly own = { set: 0, delete: 0, say: 0 }
+  /** Changes of other peers, and own keys that expired. */
+  readonly heard = { set: 0, delete: 0, expired: 0, say: 0, missed: 0 }
+  /** Changes of membership. */
+  readonly peers = { new: 0, start: 0, left: 0, failed: 0, forgotten: 0, suspect: 0, trust: 0 }
+  /** Frames of the layers on the peer, and their bytes. */
+  readonly frames = { sent: { messages: 0, bytes: 0 }, received: { messages: 0, bytes: 0 } }
+  /** Messages of the layers whose kind only a later release knows: skipped. */
+  unknownFrames = 0
+  /**
+   * Seconds from a value being set to its arrival here, by the clocks of both peers. Excludes values that were set
+   * before their peer was discovered: their age is not a delay.
+   */
+  readonly delays = new Distribution(delayBounds)
+  readonly #parts: CountersParts
+  /** When each peer was discovered, unix ms. Bounded by the peers known. */
+  readonly #knownSince = new Map<string, number>()
+
+  constructor(parts: CountersParts) {
+    this.#parts = parts
+  }
+
+  notices(batch: readonly Notice[]): void {
+    for (const notice of batch) this.#count(notice)
+  }
+
+  /** Own name. */
+  get name(): string {
+    return this.#parts.gossip.name
+  }
+
+  /** Number of this incarnation: as a rule unix ms of its start. */
+  get incarnation(): number {
+    return this.#parts.gossip.incarnation
+  }
+
+  /** Heartbeats of this incarnation, refutations included. */
+  get heartbeats(): number {
+    return this.#parts.gossip.peer(this.name)?.beat ?? 0
+  }
+
+  get stats(): GossipStats {
+    return this.#parts.gossip.stats
+  }
+
+  /** Counts peers, keys and events; takes time with the number of peers. */
+  census(): GossipCensus {
+    return this.#parts.gossip.census(this.#parts.clock.now())
+  }
+
+  /** Network traffic of this incarnation. */
+  get traffic(): Readonly<Traffic> {
+    return this.#parts.transport.traffic
+  }
+
+  /** Open and opening connections; undefined for a transport without any. */
+  get connections(): number | undefined {
+    return this.#parts.transport.connections
+  }
+
+  /** Bytes that wait on the connections to all live peers. */
+  get queuedBytes(): number {
+    const { gossip, transport } = this.#parts
+    return gossip.peers('live').reduce((sum, peer) => sum + transport.backlog(peer), 0)
+  }
+
+  /** Messages, sections and entries whose kind only a later release knows. */
+  get unknown(): number {
+    return this.stats.unknown + this.unknownFrames
+  }
+
+  /** Rejected input by kind. */
+  get rejections(): Rejections['byKind'] {
+    return this.#parts.rejections.byKind
+  }
+
+  #count(notice: Notice): void {
+    if ('key' in notice && userKey(notice.key) === undefined) return
+    switch (notice.kind) {
+      case 'set':
+        this.heard.set++
+        return this.#arrived(notice.peer, notice.value)
+      case 'delete':
+      case 'expired':
+        this.heard[notice.kind]++
+        return
+      case 'event':
+        this.heard.say++
+        return
+      case 'missed':
+        this.heard.missed += notice.count
+        return
+      case 'peer:new':
+        this.peers.new++
+        this.#knownSince.set(notice.peer, this.#parts.clock.wall())
+        return
+      case 'peer:start':
+        this.peers.start++
+        return
+      case 'peer:stop':
+        this.peers[notice.reason]++
+        return
+      case 'peer:forgotten':
+        this.peers.forgotten++
+        this.#knownSince.delete(notice.peer)
+        return
+      case 'suspected':
+        this.peers.suspect++
+        return
+      case 'trusted':
+        this.peers.trust++
+        return
+      default:
+    }
+  }
+
+  #arrived(peer: string, value: Uint8Array): void {
+    const at = setAt(value) ?? -Infinity
+    if (at < (this.#knownSince.get(peer) ?? Infinity)) return
+    this.delays.add(Math.max(0, this.#parts.clock.wall() - at) / 1_000)
+  }
+}

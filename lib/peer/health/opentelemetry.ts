@@ -1,0 +1,179 @@
+import { createRequire } from 'node:module'
+import type * as OpenTelemetry from '@opentelemetry/api'
+import type { CallMessage, ServeMessage, TraceContext } from '../../diagnostics.js'
+import { parseAddress } from '../../net/address/address.js'
+
+type Api = typeof OpenTelemetry
+
+/** The span of a call or of its handler, until it ends. */
+export interface CallSpan {
+  /** Context of the span, for the worker. */
+  readonly context: TraceContext
+  /** Runs a function within the span; spans that begin there are its children. */
+  run<R>(work: () => R): R
+  /** The call goes to a worker. */
+  attempted(worker: string, attempt: number): void
+  /** The call is a job with this token. */
+  identified(token: string): void
+  /** The call ended: with an error, or undefined. */
+  ended(error: unknown): void
+  /** The call ended because its caller needs no more results. That is no error. */
+  abandoned(): void
+}
+
+/** Key under which all copies of `@opentelemetry/api` 1.x find what the application has registered. */
+const registered = Symbol.for('opentelemetry.js.api.1')
+
+/** The API once it was looked up; `null` if it cannot be loaded from here. */
+let found: Api | null | undefined
+
+/** Whether the application uses OpenTelemetry. */
+export function isTraced(): boolean {
+  return registered in globalThis
+}
+
+/** Begins the span of a call; undefined without OpenTelemetry. */
+export function spanOfCall(message: CallMessage): CallSpan | undefined {
+  const api = apiNow()
+  if (api === undefined) return undefined
+  const { PRODUCER, CLIENT } = api.SpanKind
+  const kind = isAwaited(message) ? CLIENT : PRODUCER
+  const span = tracer(api).startSpan(message.service, { kind, attributes: attributesOf(message, 'send') })
+  return new Spanned(api, span, api.context.active())
+}
+
+/** Begins the span of a handler, a child of the caller's span; undefined without OpenTelemetry. */
+export function spanOfServing(message: ServeMessage): CallSpan | undefined {
+  const api = apiNow()
+  if (api === undefined) return undefined
+  const { CONSUMER, SERVER } = api.SpanKind
+  const kind = isAwaited(message) ? SERVER : CONSUMER
+  const remote = remoteContext(api, message.trace)
+  // never the active context: that belongs to another call
+  const parent = remote === undefined ? api.ROOT_CONTEXT : api.trace.setSpanContext(api.ROOT_CONTEXT, remote)
+  const links = message.kind === 'enqueue' && remote !== undefined ? [{ context: remote }] : []
+  const attributes = attributesOf(message, 'process')
+  const span = tracer(api).startSpan(message.service, { kind, attributes, links }, parent)
+  if (span.isRecording()) span.setAttributes(addressOf('client', message.from))
+  return new Spanned(api, span, parent)
+}
+
+/**
+ * The API, if the application has registered something with it. It is not loaded before that, because even its no-op
+ * tracer would cost every call. All copies of it share what was registered.
+ */
+function apiNow(): Api | undefined {
+  if (!isTraced()) return undefined
+  if (found === undefined) {
+    try {
+      found = createRequire(import.meta.url)('@opentelemetry/api') as Api
+    } catch {
+      found = null
+    }
+  }
+  return found ?? undefined
+}
+
+/** Whether the caller waits for a result. */
+function isAwaited({ kind }: CallMessage | ServeMessage): boolean {
+  return kind === 'request' || kind === 'stream'
+}
+
+function tracer(api: Api): OpenTelemetry.Tracer {
+  return api.trace.getTracer('telepathine')
+}
+
+/** Attributes by OpenTelemetry's conventions for remote procedure calls, and for a job also those for messaging. */
+function attributesOf(message: CallMessage | ServeMessage, operation: 'send' | 'process'): OpenTelemetry.Attributes {
+  const { self, service, kind } = message
+  const attributes = { 'rpc.system.name': 'telepathine', 'rpc.method': service, 'telepathine.call.kind': kind }
+  if (kind !== 'enqueue') return attributes
+  return {
+    ...attributes,
+    'messaging.system.name': 'telepathine',
+    // the former name, for backends that know only that
+    'messaging.system': 'telepathine',
+    'messaging.operation.type': operation,
+    'messaging.operation.name': operation === 'send' ? 'enqueue' : 'process',
+    'messaging.destination.name': service,
+    'messaging.client.id': self,
+  }
+}
+
+/** Releases have used the second name, which the conventions have replaced. */
+function statusOf(code: string): OpenTelemetry.Attributes {
+  return { 'rpc.status_code': code, 'rpc.response.status_code': code }
+}
+
+function addressOf(role: 'client' | 'server', peer: string): OpenTelemetry.Attributes {
+  const { host, port } = parseAddress(peer)
+  return { [`${role}.address`]: host, [`${role}.port`]: port }
+}
+
+/** Sets attributes only on recorded spans; with sampling, most are not. */
+class Spanned implements CallSpan {
+  readonly #api: Api
+  readonly #span: OpenTelemetry.Span
+  readonly #within: OpenTelemetry.Context
+  readonly #isRecording: boolean
+
+  constructor(api: Api, span: OpenTelemetry.Span, parent: OpenTelemetry.Context) {
+    this.#api = api
+    this.#span = span
+    this.#within = api.trace.setSpan(parent, span)
+    this.#isRecording = span.isRecording()
+  }
+
+  get context(): TraceContext {
+    const { traceId, spanId, traceFlags, traceState } = this.#span.spanContext()
+    const flags = traceFlags.toString(16).padStart(2, '0')
+    return { traceparent: `00-${traceId}-${spanId}-${flags}`, tracestate: traceState?.serialize() ?? '' }
+  }
+
+  run<R>(work: () => R): R {
+    return this.#api.context.with(this.#within, work)
+  }
+
+  attempted(worker: string, attempt: number): void {
+    if (!this.#isRecording) return
+    const address = addressOf('server', worker)
+    this.#span.setAttributes(address)
+    if (attempt > 1) this.#span.addEvent('retry', { 'telepathine.call.attempt': attempt, ...address })
+  }
+
+  identified(token: string): void {
+    if (this.#isRecording) this.#span.setAttribute('messaging.message.id', token)
+  }
+
+  abandoned(): void {
+    if (this.#isRecording) this.#span.setAttribute('telepathine.call.cancelled', true)
+    this.ended(undefined)
+  }
+
+  ended(error: unknown): void {
+    if (this.#isRecording) this.#conclude(error)
+    this.#span.end()
+  }
+
+  #conclude(error: unknown): void {
+    if (error === undefined) return void this.#span.setAttributes(statusOf('OK'))
+    const { code, name, message } = detailsOf(error)
+    this.#span.recordException(error instanceof Error ? error : message)
+    this.#span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message })
+    this.#span.setAttribute('error.type', code ?? name)
+    if (code !== undefined) this.#span.setAttributes(statusOf(code))
+  }
+}
+
+function detailsOf(error: unknown): { code: string | undefined; name: string; message: string } {
+  if (!(error instanceof Error)) return { code: undefined, name: '_OTHER', message: 'something that is no Error' }
+  const { code } = error as { code?: unknown }
+  return { code: typeof code === 'string' ? code : undefined, name: error.name, message: error.message }
+}
+
+function remoteContext(api: Api, trace: TraceContext | undefined): OpenTelemetry.SpanContext | undefined {
+  if (trace === undefined) return undefined
+  const [, traceId = '', spanId = '', flags = '00'] = trace.traceparent.split('-')
+  const traceState = trace.tracestate === '' ? {} : { traceState: api.createTraceState(trace.tracestate) }
+  return { traceId, spanId, traceFlags: parseInt(flags, 16), isRemote: true, ...traceState }
+}

@@ -1,0 +1,148 @@
+import type { Clock } from '../../common/time/clock.js'
+import { escaped } from '../../common/escapes.js'
+import { warnOnce } from '../../common/warnings.js'
+
+/** Receives a line when a problem begins, and one when it is over. `console`, pino and winston fit. */
+export interface Logger {
+  /** A problem has begun. The line names cause and remedy. */
+  warn(line: string): unknown
+  /** A problem is over. */
+  info(line: string): unknown
+}
+
+/** The kinds of problems; `docs/operating.md` describes them. */
+export const problemKinds = [
+  'seeds', 'udp', 'tcp', 'address', 'key', 'cluster', 'clock', 'stall', 'limit', 'queue', 'push',
+] as const
+
+/** See {@link problemKinds}. */
+export type ProblemKind = (typeof problemKinds)[number]
+
+/** A sign that something is wrong. */
+export interface Finding {
+  readonly kind: ProblemKind
+  /** Tells problems of one kind apart: a peer, a service, an option. */
+  readonly subject: string
+  readonly cause: string
+  readonly remedy: string
+  /** The text of an error. It may be private, so only the logger gets it, after the cause. */
+  readonly detail?: string
+}
+
+/** A problem that stands. Other peers may report kinds that only a later release knows. */
+export interface Problem extends Omit<Finding, 'kind' | 'detail'> {
+  readonly kind: string
+  /** Unix time in milliseconds. */
+  readonly since: number
+}
+
+/** How long a single event, such as a stall, counts as a problem. */
+export const eventLastsMs = 60_000
+/** Most problems of one kind at a time. Strangers can cause some kinds. */
+export const perKindMax = 5
+/** Longest subject, cause or remedy. */
+export const textLengthMax = 400
+
+/**
+ * The problems of one peer. A problem begins with the first report of a finding, and ends when the reports have ceased.
+ * The logger, the metrics and the other peers all read this one list.
+ */
+export class Problems {
+  /** Whether the peer looks for problems. Reports are ignored otherwise. */
+  isWatching = false
+  /** Rises when a problem begins or ends. */
+  revision = 0
+  /** How many problems of each kind have begun. */
+  readonly begun = zeroes()
+  readonly #clock: Clock
+  readonly #name: () => string
+  readonly #logger: Logger | undefined
+  readonly #standing = new Map<string, { readonly problem: Problem; readonly beganAt: number; endsAt: number }>()
+  #counts = zeroes()
+
+  constructor(clock: Clock, name: () => string, logger: Logger | undefined) {
+    this.#clock = clock
+    this.#name = name
+    this.#logger = logger
+  }
+
+  /** The oldest first. */
+  get standing(): Problem[] {
+    return Array.from(this.#standing.values(), ({ problem }) => problem)
+  }
+
+  /** How many problems of each kind stand. */
+  get counts(): Readonly<Record<ProblemKind, number>> {
+    return this.#counts
+  }
+
+  /** Begins a problem, or prolongs it. It ends after `lastsMs` without a further report. */
+  report({ kind, subject, cause, remedy, detail }: Finding, lastsMs = eventLastsMs): void {
+    if (!this.isWatching) return
+    const now = this.#clock.now()
+    const key = `${kind} ${subject}`
+    const known = this.#standing.get(key)
+    if (known !== undefined) known.endsAt = Math.max(known.endsAt, now + lastsMs)
+    if (known !== undefined || this.#counts[kind] >= perKindMax) return
+    const since = Math.round(this.#clock.wall())
+    const problem = { kind, subject: oneLine(subject), cause: oneLine(cause), remedy: oneLine(remedy), since }
+    this.#standing.set(key, { problem, beganAt: now, endsAt: now + lastsMs })
+    this.#counts[kind]++
+    this.begun[kind]++
+    this.revision++
+    this.#log('warn', `${problem.cause}${detail === undefined ? '' : `: ${oneLine(detail)}`}; ${problem.remedy}`)
+  }
+
+  /** Ends the problems whose reports have ceased. */
+  expire(): void {
+    const now = this.#clock.now()
+    for (const [key, { problem, beganAt, endsAt }] of this.#standing) {
+      if (now < endsAt) continue
+      this.#standing.delete(key)
+      this.#counts[problem.kind as ProblemKind]--
+      this.revision++
+      this.#log('info', `over, ${Math.round((now - beganAt) / 1_000)} s after it was reported: ${problem.cause}`)
+    }
+  }
+
+  /** A stall of this process says nothing about the other problems, so it does not count towards their end. */
+  postpone(ms: number): void {
+    for (const each of this.#standing.values()) each.endsAt += ms
+  }
+
+  /** Forgets all problems without a line, because a stop solves none of them. */
+  clear(): void {
+    this.#standing.clear()
+    this.#counts = zeroes()
+    this.revision++
+  }
+
+  #log(level: keyof Logger, text: string): void {
+    const failed = (error: unknown): void => {
+      warnOnce('logger', `option logger: ${level}() must not throw, got ${messageOf(error)}`)
+    }
+    try {
+      const result = this.#logger?.[level](`telepathine ${this.#name()}: ${text}`)
+      if (result instanceof Promise) result.catch(failed)
+    } catch (error) {
+      failed(error)
+    }
+  }
+}
+
+/** The message of anything that was thrown, short enough for a line. Never throws. */
+export function messageOf(thrown: unknown): string {
+  try {
+    return String(thrown instanceof Error ? thrown.message : thrown).slice(0, textLengthMax / 2)
+  } catch {
+    return 'a value without a text'
+  }
+}
+
+function oneLine(text: string): string {
+  return escaped(text).slice(0, textLengthMax)
+}
+
+function zeroes(): Record<ProblemKind, number> {
+  return Object.fromEntries(problemKinds.map((kind) => [kind, 0])) as Record<ProblemKind, number>
+}

@@ -1,0 +1,34 @@
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
+import type { HTTPSettings } from '../options.js'
+import type { PeerPort } from '../port.js'
+
+/** The HTTP server of a peer, for one incarnation. */
+export interface HTTPService {
+  /** Serves a connection whose first bytes, `head`, have been read already. */
+  accept(socket: Socket, head: Uint8Array): void
+  /** Answers a request that a user's server has received; see `mount.ts`. */
+  handle(request: IncomingMessage, response: ServerResponse): void
+  /** Takes over the connection of a WebSocket that a user's server has received. */
+  upgrade(request: IncomingMessage, socket: Socket, head: Buffer): void
+  /** Answers `/readyz` with 503, and serves on until balancers have noticed. */
+  drain(): void
+  /** Closes all connections. Requests under way get a moment to finish. */
+  close(): Promise<void>
+}
+
+/** Makes the server of a peer. `isLocal`: only this machine reaches the peer. */
+type Serve = (port: PeerPort, settings: HTTPSettings & { readonly isLocal: boolean }) => HTTPService
+
+let load: (() => Promise<Serve>) | undefined
+
+/** Registers the HTTP server, which is loaded for the first peer that has the option `http`. */
+export function registerHTTP(loader: () => Promise<Serve>): void {
+  load = loader
+}
+
+/** Starts the HTTP server of a peer. */
+export async function serveHTTP(...[port, settings]: Parameters<Serve>): Promise<HTTPService> {
+  if (load === undefined) throw new Error('no HTTP server is registered: import lib/index.ts')
+  return (await load())(port, settings)
+}

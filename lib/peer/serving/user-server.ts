@@ -1,0 +1,196 @@
+import type { Cluster } from 'node:cluster'
+import type { Server as HTTPServer } from 'node:http'
+import type { Server as HTTPSServer } from 'node:https'
+import type { Http2SecureServer, Http2Session } from 'node:http2'
+import type { AddressInfo, Socket } from 'node:net'
+import { Server as TLSServer } from 'node:tls'
+import { TelepathineError } from '../../common/errors.js'
+import type { PortServer } from '../../net/transport.js'
+import { FastifyApp } from './fastify.js'
+import type { HTTPService } from './http.js'
+import { Mount } from './mount.js'
+import { ServerClients } from './server-clients.js'
+
+/** A server that can share the port of a peer; see `TelepathineOptions.server`. */
+export type SharedServer = HTTPServer | HTTPSServer | Http2SecureServer
+
+/** The methods of a server that would report or close a port of its own. */
+type Replaced = Pick<HTTPServer, 'address' | 'close' | 'getConnections' | 'listen'>
+
+/**
+ * A server of the user that shares the port of a peer. It never listens itself, so this class replaces some of its
+ * methods: `listening`, `address()`, `close()` and those for its connections work as if it did.
+ */
+export class UserServer implements PortServer {
+  static readonly #known = new WeakMap<SharedServer, UserServer>()
+  readonly #isSecure: boolean
+  readonly #server: SharedServer
+  readonly #clients: ServerClients
+  /** Sessions of HTTP/2. They stay open while idle, so `close` must end them. */
+  readonly #sessions = new Set<Http2Session>()
+  readonly #fastify: FastifyApp | undefined
+  /** The address of the port while it is open and the server accepts connections. */
+  #address: AddressInfo | undefined
+  /** A peer listens for this server, or is about to. */
+  #isTaken = false
+  #mount: Mount | undefined
+
+  /** Returns the only object for a server: a later peer may use the same server again. */
+  static of(server: SharedServer): UserServer {
+    let known = this.#known.get(server)
+    if (known === undefined) this.#known.set(server, (known = new UserServer(server)))
+    return known
+  }
+
+  private constructor(server: SharedServer) {
+    this.#server = server
+    this.#isSecure = server instanceof TLSServer
+    this.#clients = new ServerClients(server as HTTPServer)
+    this.#fastify = FastifyApp.attach(server as HTTPServer, () => this.#address)
+    if ('updateSettings' in server) server.on('session', (session) => this.#addSession(session))
+    this.#replaceMethods()
+  }
+
+  /**
+   * Reserves the server for a peer that starts, and serves its own routes below a path.
+   *
+   * @throws TelepathineError `ERR_OPTION` if the server listens already, or belongs to another peer
+   */
+  take(path = '', routes?: HTTPService): void {
+    checkIdle(this.#server)
+    if (this.#isTaken) throw alreadyListening('option server')
+    this.#isTaken = true
+    if (routes === undefined) return
+    this.#mount ??= new Mount(this.#server as HTTPServer, this.#isSecure)
+    this.#mount.serve(path, routes)
+  }
+
+  opened(address: AddressInfo): void {
+    this.#address = address
+    this.#isTaken = true
+    this.#clients.open()
+    // Node.js also needs this event to enforce the time limits of requests.
+    process.nextTick(() => this.#address === address && this.#server.emit('listening'))
+    this.#fastify?.listen()
+  }
+
+  arrived(socket: Socket, stopWaiting: () => void): void {
+    this.#clients.arrived(socket, stopWaiting)
+  }
+
+  forget(socket: Socket): void {
+    this.#clients.forget(socket)
+  }
+
+  accept(socket: Socket): void {
+    if (!this.#clients.admit(socket)) return
+    applySettings(this.#server, socket)
+    this.#server.emit('connection', socket)
+    // A TLS server reads the socket itself.
+    if (!this.#isSecure) socket.resume()
+  }
+
+  closed(): void {
+    this.#address = undefined
+    this.#isTaken = false
+  }
+
+  /** The port could not be opened. Returns the error for the user. */
+  failed(error: unknown): unknown {
+    this.closed()
+    const { isWorker } = process.getBuiltinModule('node:cluster') as unknown as Cluster
+    if (!isWorker || (error as NodeJS.ErrnoException).code !== 'EADDRINUSE') return error
+    const rule = 'port must differ between the workers of node:cluster, because each of them is a peer'
+    return new TelepathineError('ERR_OPTION', `${rule}: add cluster.worker.id to it`, { cause: error })
+  }
+
+  /** Closes the server without the port, which belongs to the peer. */
+  #close(close: () => void, done: unknown): void {
+    this.#address = undefined
+    if (typeof done === 'function') this.#server.once('close', done as () => void)
+    if ('closeIdleConnections' in this.#server) this.#server.closeIdleConnections()
+    for (const session of this.#sessions) session.close()
+    this.#clients.close(close)
+  }
+
+  #addSession(session: Http2Session): void {
+    if (this.#clients.isClosing) return session.close()
+    this.#sessions.add(session)
+    session.once('close', () => this.#sessions.delete(session))
+  }
+
+  #replaceMethods(): void {
+    const server = this.#server as HTTPServer
+    const { address, close, getConnections, listen } = server
+    const prototype = Object.getPrototypeOf(server) as object
+    const isListening = (): boolean => Reflect.get(prototype, 'listening', server) === true
+    const replaced: Replaced = {
+      address: () => this.#address ?? address.call(server),
+      close: (done) => {
+        if (this.#clients.isOpen && !isListening()) this.#close(() => close.call(server), done)
+        // A second call: Node.js would emit `close` at once, because it does not count these connections.
+        else if (this.#clients.isClosing && !isListening()) server.once('close', done ?? (() => undefined))
+        else close.call(server, done)
+        return server
+      },
+      getConnections: (report) => {
+        const { count } = this.#clients
+        return getConnections.call(server, (error, own) => report(error, own + count))
+      },
+      listen: (...options: unknown[]) => {
+        if (this.#fastify?.answer(options[0]) === true) return server
+        if (this.#isTaken) throw alreadyListening('the server')
+        return Reflect.apply(listen, server, options) as HTTPServer
+      },
+    }
+    Object.assign(server, replaced)
+    const { closeAllConnections } = server as Partial<HTTPServer>
+    if (closeAllConnections !== undefined) {
+      server.closeAllConnections = () => {
+        this.#clients.closeUndetected()
+        closeAllConnections.call(server)
+      }
+    }
+    // The method of an HTTP/2 server does nothing without a port of its own.
+    const dispose = server[Symbol.asyncDispose]
+    server[Symbol.asyncDispose] = () => this.#clients.isOpen
+      ? new Promise((resolve) => server.close(() => resolve()))
+      : dispose.call(server)
+    Object.defineProperty(server, 'listening', {
+      configurable: true,
+      get: () => this.#address !== undefined || isListening(),
+    })
+  }
+}
+
+/** The fields in which a server keeps its options for new sockets. `keepAliveInitialDelay` is in seconds. */
+interface SocketSettings {
+  readonly allowHalfOpen: boolean
+  readonly noDelay: boolean
+  readonly keepAlive: boolean
+  readonly keepAliveInitialDelay: number
+  readonly highWaterMark: number
+}
+
+/** Sets up a socket as the server would have, had it accepted the connection. */
+function applySettings(server: SharedServer, socket: Socket): void {
+  const { allowHalfOpen, noDelay, keepAlive, keepAliveInitialDelay, highWaterMark } = server as Partial<SocketSettings>
+  Object.assign(socket, { server, allowHalfOpen: allowHalfOpen ?? !(server instanceof TLSServer) })
+  if (noDelay === false) socket.setNoDelay(false)
+  if (keepAlive === true) socket.setKeepAlive(true, (keepAliveInitialDelay ?? 0) * 1_000)
+  if (highWaterMark === undefined || highWaterMark === socket.writableHighWaterMark) return
+  // Streams have no public way to change it.
+  for (const state of ['_readableState', '_writableState']) {
+    Object.assign(Reflect.get(socket, state) as object, { highWaterMark })
+  }
+}
+
+/** @throws TelepathineError `ERR_OPTION` if a server listens */
+export function checkIdle(server: SharedServer): void {
+  if (server.listening) throw alreadyListening('option server')
+}
+
+function alreadyListening(what: string): TelepathineError {
+  const rule = 'must not listen, because the peer listens for it: leave out its listen()'
+  return new TelepathineError('ERR_OPTION', `${what} ${rule}`)
+}

@@ -1,0 +1,277 @@
+/**
+ * The engine for RabbitMQ, by AMQP 0-9-1. What must not be lost is in quorum queues, and every message is confirmed.
+ *
+ * ```
+ * <name>.work.<service>   quorum queue   jobs
+ * <name>.later.<ms>       quorum queue   jobs that wait for their delay, in steps of powers of two
+ * <name>.dead             quorum queue   dead letters of all services
+ * <name>.outcomes         stream         outcomes, for a limited time, and claims to doubtful jobs
+ * <name>.blob.<id>        queue          pieces of a large value
+ * <name>.key.<token>      queue          decides which of several jobs with one key is valid
+ * <name>.turn             queue          belongs to the connection that creates queues at the moment
+ * <queue>                 exchange       has the name of a queue, and marks that the queue would survive a crash
+ * ```
+ *
+ * **Who holds a job.** The broker keeps a job for its consumer as long as the connection is open. The engine's thread
+ * answers heartbeats, so a blocked peer keeps its jobs. The broker closes a connection after two missing heartbeats. It
+ * also closes the channel of a job that is held for longer than `consumer_timeout`, half an hour by default.
+ *
+ * **Doubtful deliveries.** A job is doubtful if it is delivered again, or is older than the connection; see
+ * `deliveries.ts`. A crash of the broker may leave two copies of a job, of which one is valid; see
+ * `outcome-stream.ts`.
+ */
+import type { ConsumeMessage } from 'amqplib'
+import { TelepathineError } from '../../common/errors.js'
+import { browse, type BrowseOptions } from './browse.js'
+import { BrokerClient, type Connect, transferFactor } from './broker.js'
+import { BrokerDeliveries } from './deliveries.js'
+import { decodeHeader, newMark, revisionOf } from './header.js'
+import { JobQueues } from './job-queues.js'
+import { JobKeys } from './keys.js'
+import { OutcomeStream } from './outcome-stream.js'
+import { classic, quorum, singleConsumer } from './queues.js'
+import { firstAttempt } from '../attempts.js'
+import type {
+  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineSettings, NewJob, OutcomeListener,
+} from '../engine.js'
+import { decodeDeadLetter, encodeDeadLetter, messageOf } from '../remote.js'
+
+const heartbeatSeconds = 30
+const persistMsDefault = 15_000
+const pieceBytes = 256 << 10
+
+/**
+ * Opens a queue: `amqp://[user:password@]host[:port][/vhost]`.
+ *
+ * @param persistMs how long operations are repeated while the broker is away, milliseconds
+ */
+export async function open(url: string, settings: EngineSettings, persistMs = persistMsDefault): Promise<Engine> {
+  const amqp = await import('amqplib')
+  const { address, user, password } = parseAddress(url)
+  if (!address.searchParams.has('heartbeat')) address.searchParams.set('heartbeat', String(heartbeatSeconds))
+  const socket = {
+    clientProperties: { connection_name: 'telepathine' },
+    // otherwise small packets wait until the broker has acknowledged earlier ones, which takes 40 ms each time
+    noDelay: true,
+    keepAlive: true,
+    // amqplib does not decode a login with characters beyond ASCII correctly
+    ...(user === '' && password === '' ? undefined : { credentials: amqp.credentials.plain(user, password) }),
+  }
+  const connect: Connect = (signal) => amqp.connect(address.href, Object.assign({ signal }, socket))
+  const engine = new AMQPEngine(connect, settings, persistMs)
+  try {
+    await engine.connected
+    return engine
+  } catch (cause) {
+    await engine.close()
+    address.username = address.password = ''
+    const message = `RabbitMQ at ${address.href} cannot be used: ${messageOf(cause)}`
+    throw new TelepathineError('ERR_QUEUE', message, { cause })
+  }
+}
+
+/** @internal */
+export class AMQPEngine implements Engine {
+  readonly priorityMax = 0
+  /** Resolves when the first connection is ready. */
+  readonly connected: Promise<void>
+  readonly #name: string
+  readonly #keepMs: number
+  readonly #broker: BrokerClient
+  readonly #outcomes: OutcomeStream
+  readonly #keys: JobKeys
+  readonly #jobs: JobQueues
+  readonly #deliveries: BrokerDeliveries
+
+  constructor(connect: Connect, { name, keepMs }: EngineSettings, persistMs = persistMsDefault) {
+    this.#name = name
+    this.#keepMs = keepMs
+    const broker = new BrokerClient({
+      connect, persistMs,
+      turnQueue: this.#queue('turn'),
+      prepare: async (connection) => {
+        await Promise.all([
+          this.#outcomes.declare(connection), connection.queues.ensure(this.#queue('dead'), singleConsumer(quorum)),
+        ])
+      },
+      reconnected: () => this.#outcomes.resume(),
+    })
+    const outcomes = new OutcomeStream(broker, this.#queue('outcomes'), keepMs)
+    const keys = new JobKeys(broker, (token) => this.#queue(`key.${token}`), this.#queue('outcomes'), keepMs)
+    const jobs = new JobQueues(broker, (suffix) => this.#queue(suffix))
+    this.#broker = broker
+    this.#outcomes = outcomes
+    this.#keys = keys
+    this.#jobs = jobs
+    this.#deliveries = new BrokerDeliveries({ broker, jobs, keys, outcomes, keepMs })
+    this.connected = broker.connect().then(() => outcomes.checkKeep())
+  }
+
+  async join(): Promise<void> {
+    // not needed: the broker notices lost connections itself
+  }
+
+  async add({ token, service, bytes, delayMs, isKeyed }: NewJob): Promise<boolean> {
+    if (isKeyed && await this.#keys.isKnown(token)) return false
+    const header = { attempt: firstAttempt, jobId: newMark(), serial: 0, isKeyed, dueAt: Date.now() + delayMs }
+    await this.#jobs.publish({ service, token, bytes }, header)
+    return true
+  }
+
+  consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
+    return this.#deliveries.consume(service, concurrency, deliver)
+  }
+
+  finish(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    return this.#deliveries.settle(delivery, ({ token }) => this.#outcomes.store(token, outcome))
+  }
+
+  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
+    return this.#deliveries.requeue(delivery, delayMs, isCounted)
+  }
+
+  isCurrent(delivery: Delivery): Promise<boolean> {
+    return this.#deliveries.isCurrent(delivery)
+  }
+
+  bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    return this.#deliveries.settle(delivery, async ({ token, service, bytes, header }) => {
+      await this.#broker.persist(async (connection) => {
+        await connection.queues.ensure(this.#queue('dead'), singleConsumer(quorum))
+        const headers = { service, copy: header.jobId, serial: header.serial + 1, keyed: header.isKeyed }
+        const body = encodeDeadLetter(outcome, bytes)
+        await connection.publish('', this.#queue('dead'), body, { messageId: token, headers })
+      })
+      await this.#outcomes.store(token, outcome)
+    })
+  }
+
+  outcome(token: string): Promise<Uint8Array | undefined> {
+    return this.#outcomes.outcome(token)
+  }
+
+  watch(token: string, listener: OutcomeListener): Promise<() => void> {
+    return this.#outcomes.watch(token, listener)
+  }
+
+  async dead(service: string, limit: number): Promise<DeadLetter[]> {
+    const isWanted = ({ content, properties: { headers } }: ConsumeMessage): boolean =>
+      headers?.['service'] === service && decodeDeadLetter(content) !== undefined
+    const messages = await this.#browse('dead', { isWanted, limit })
+    // by revision, as a dead letter may have been published twice
+    const letters = new Map<string, DeadLetter>()
+    for (const { content, properties: { messageId, headers } } of messages) {
+      const letter = decodeDeadLetter(content)
+      const token = String(messageId)
+      if (letter === undefined) continue
+      const { outcome, job: bytes } = letter
+      letters.set(revisionOf(token, decodeHeader(headers)), { token, service, outcome, bytes })
+    }
+    return [...letters.values()]
+  }
+
+  async revive(token: string): Promise<boolean> {
+    return this.#takeDeadLetter(token, async ({ content, properties: { headers } }) => {
+      const letter = decodeDeadLetter(content)
+      if (letter === undefined) return false
+      const header = decodeHeader(headers)
+      // after the key has expired, another job may have been stored with it
+      const isValid = !header.isKeyed || await this.#keys.isValid(token, header.jobId)
+      if (isValid === undefined) {
+        throw new TelepathineError('ERR_QUEUE', `RabbitMQ: the node with the key of ${token} is down`)
+      }
+      if (!isValid) return false
+      await this.#outcomes.store(token, new Uint8Array(0))
+      const job = { service: String(headers?.['service']), token, bytes: letter.job }
+      await this.#jobs.publish(job, { ...header, attempt: firstAttempt, dueAt: 0 })
+      return true
+    })
+  }
+
+  async discard(token: string, outcome: Uint8Array): Promise<boolean> {
+    return this.#takeDeadLetter(token, async () => {
+      await this.#outcomes.store(token, outcome)
+      return true
+    })
+  }
+
+  /** AMQP counts only waiting messages, and only in queues whose names are known. */
+  async depths(): Promise<Depth[]> {
+    return this.#broker.persist((connection) =>
+      Promise.all(this.#jobs.known(connection).map(async ({ service, queue }) => {
+        const waiting = await connection.queues.count(queue)
+        return { service, waiting, delayed: undefined, running: undefined, dead: undefined }
+      })))
+  }
+
+  async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
+    const queue = this.#queue(`blob.${id}`)
+    await this.#broker.persist(async (connection) => {
+      // an earlier try may have left some pieces
+      await connection.queues.delete(queue)
+      await connection.queues.declare(queue, singleConsumer(expires ? { ...classic, expires: this.#keepMs } : classic))
+      const count = Math.max(1, Math.ceil(bytes.length / pieceBytes))
+      const pieces = Array.from({ length: count }, (_, at) => bytes.subarray(at * pieceBytes, (at + 1) * pieceBytes))
+      await Promise.all(pieces.map((piece, at) => connection.publish('', queue, piece, { headers: { at, count } })))
+    }, transferFactor)
+  }
+
+  async blob(id: string): Promise<Uint8Array | undefined> {
+    const pieces: Buffer[] = []
+    let count = -1
+    for (const { content, properties: { headers } } of await this.#browse(`blob.${id}`)) {
+      pieces[Number(headers?.['at'])] = content
+      count = Number(headers?.['count'])
+    }
+    return pieces.length === count && !pieces.includes(undefined as never) ? Buffer.concat(pieces) : undefined
+  }
+
+  async dropBlob(id: string): Promise<void> {
+    await this.#broker.persist((connection) => connection.queues.delete(this.#queue(`blob.${id}`)))
+  }
+
+  lost(): void {
+    // as in join
+  }
+
+  async close(): Promise<void> {
+    if (this.#broker.isClosed) return
+    this.#deliveries.close()
+    this.#outcomes.close()
+    await this.#broker.close()
+  }
+
+  /** Removes a dead letter if `act` resolves to true. Resolves to whether it was removed. */
+  async #takeDeadLetter(token: string, act: (message: ConsumeMessage) => Promise<boolean>): Promise<boolean> {
+    // revisions that have been removed; a second copy of one is removed without calling `act`
+    const taken = new Set<string>()
+    await this.#browse('dead', {
+      isWanted: ({ properties }) => properties.messageId === token,
+      take: async (message) => {
+        const revision = revisionOf(token, decodeHeader(message.properties.headers))
+        if (!taken.has(revision) && await act(message)) taken.add(revision)
+        return taken.has(revision)
+      },
+    })
+    return taken.size > 0
+  }
+
+  #browse(suffix: string, options?: BrowseOptions): Promise<ConsumeMessage[]> {
+    return this.#broker.persist((connection) => browse(connection, this.#queue(suffix), options), transferFactor)
+  }
+
+  #queue(suffix: string): string {
+    return `${this.#name}.${suffix}`
+  }
+}
+
+function parseAddress(url: string): { address: URL; user: string; password: string } {
+  try {
+    const address = new URL(url)
+    return { address, user: decodeURIComponent(address.username), password: decodeURIComponent(address.password) }
+  } catch {
+    // neither the URL nor the cause may appear in the error, as they contain the password
+    const form = 'amqp://[user:password@]host[:port][/vhost], with special characters encoded, such as %40 for @'
+    throw new TelepathineError('ERR_OPTION', `queue url must be ${form}`)
+  }
+}

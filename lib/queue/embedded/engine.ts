@@ -1,0 +1,387 @@
+/**
+ * The engine for queues whose processes all change one sorted table: a folder (`lib/queue/lmdb/engine.ts`) and memory
+ * (`memory/`). No process owns the queue, so none has to take over when another fails. Any other process returns the
+ * jobs of a dead one to the queue.
+ *
+ * - `ledger.ts` stores jobs and outcomes as entries of the table; `writer.ts` groups changes into transactions
+ * - `local-consumers.ts` takes jobs for this process, by the pauses and limits in `lib/queue/rules.ts`
+ * - `lock-table.ts` has the locks, and `local-locks.ts` the requests of this process for them
+ * - `record-table.ts` has the schedules
+ */
+import type { Clock } from '../../common/time/clock.js'
+import { createDebug } from '../../common/debug.js'
+import { TelepathineError } from '../../common/errors.js'
+import type {
+  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLists, EngineLocks, EngineRecord,
+  EngineRecords, NewJob, OutcomeListener, Predecessors, Readiness,
+} from '../engine.js'
+import { Ledger, priorityMax, type Table } from './ledger.js'
+import { LocalConsumers } from './local-consumers.js'
+import { LocalLocks } from './local-locks.js'
+import { LockTable } from './lock-table.js'
+import { lookLine, type NeighboursListener } from '../lmdb/neighbours.js'
+import { RecordTable } from './record-table.js'
+import { limitsName, pausesName, storeRule } from '../rules.js'
+import { Writer } from './writer.js'
+
+const log = createDebug('telepathine:queue')
+
+/** The table of a queue as one process has it open, and its way to the other processes. */
+export interface EmbeddedHost {
+  readonly table: Table
+  /** The id of this process. */
+  readonly process: string
+  readonly clock: Clock
+  /** Calls `run` after the steps that are requested together with the current one. */
+  soon(run: () => void): void
+  /** Runs a function in a transaction. When it rejects, the transaction had no effect. */
+  transaction(act: () => void): Promise<unknown>
+  /** Makes later reads see what other processes have written by now. */
+  refresh(): void
+  /** A read has failed. */
+  failed?(): void
+  /** Sends notices to all other processes. */
+  notify(lines: readonly string[]): void
+  /** A dead process was removed from the table. */
+  forget?(process: string): Promise<void>
+  /** Called after the last transaction. */
+  close(): Promise<void>
+}
+
+/** Pause before a failed step is tried again. */
+const againMs = 1_000
+
+/**
+ * Notices to the neighbours, one a line: `job <service>` when jobs may be ready, with `*` for any service,
+ * `out <token>` when a job has an outcome, `cancel <token>` when a job was cancelled, and `lock <process> <id>` when a
+ * request has its lock.
+ */
+export class EmbeddedEngine implements Engine, NeighboursListener {
+  readonly priorityMax = priorityMax
+  readonly locks: EngineLocks = { lock: (request) => this.#locks.lock(request) }
+  readonly records: EngineRecords = {
+    all: async () => this.#read(() => this.#records.all()),
+    get: async (name) => this.#read(() => this.#records.get(name)),
+    replace: (record, jobs) => this.#replace(record, jobs),
+  }
+  readonly control: EngineControl = {
+    has: async (token) => this.#read(() => this.#ledger.has(token)),
+    cancel: (token, outcome) => this.#cancel(token, outcome),
+    onCancel: (listener) => {
+      this.#consumers.cancelListeners.add(listener)
+      return () => void this.#consumers.cancelListeners.delete(listener)
+    },
+    rules: async () => this.#read(() => this.#consumers.rules()),
+    setRule: (service, change) => storeRule(this.records, service, change),
+    park: (delivery) => this.#consumers.park(delivery),
+    begin: (delivery) => this.#consumers.begin(delivery),
+    refund: (delivery) => this.#consumers.refund(delivery),
+    readiness: (delivery, after) => this.#readiness(delivery, after),
+  }
+  readonly lists: EngineLists = {
+    page: async (...args) => this.#read(() => this.#ledger.list(...args)),
+    held: async (service) => this.#read(() => this.#ledger.held(service)),
+  }
+  readonly #host: EmbeddedHost
+  readonly #ledger: Ledger
+  readonly #writer: Writer
+  readonly #locks: LocalLocks
+  readonly #records: RecordTable
+  readonly #keepMs: number
+  readonly #consumers: LocalConsumers
+  readonly #watches = new Map<string, Set<OutcomeListener>>()
+  /** Jobs that this process stores or has just stored, without those whose outcomes it was notified of. */
+  readonly #newTokens = new Set<string>()
+  #storedTokens: string[] = []
+  /** Watched jobs whose outcomes were announced and are not read yet. */
+  #settledTokens: string[] = []
+  #closed: Promise<void> | undefined
+
+  constructor(host: EmbeddedHost, keepMs: number) {
+    const { table, process, clock } = host
+    this.#host = host
+    this.#ledger = new Ledger(table)
+    const transactions = {
+      transaction: (act: () => void) => host.transaction(act),
+      wall: () => Math.floor(clock.wall()),
+      soon: (run: () => void) => host.soon(run),
+    }
+    this.#writer = new Writer(transactions, this.#ledger, (notices) => this.#notify(notices))
+    this.#keepMs = keepMs
+    this.#records = new RecordTable(table)
+    this.#consumers = new LocalConsumers({
+      ledger: this.#ledger, records: this.#records, writer: this.#writer, process, clock,
+      read: (read) => this.#read(read),
+    })
+    this.#locks = new LocalLocks({
+      table: new LockTable(table),
+      process,
+      clock,
+      read: (read) => this.#read(read),
+      write: (step) => this.#writer.write(step),
+      isClosed: () => this.#closed !== undefined,
+    })
+  }
+
+  /** Registers this process. Resolves to the ids of all processes that have the queue open. */
+  async enter(): Promise<string[]> {
+    this.#read(() => this.#ledger.check())
+    await this.#writer.write((ledger) => ledger.enter(this.#host.process))
+    return this.#read(() => this.#ledger.processes())
+  }
+
+  async join(): Promise<void> {
+    // not needed: the operating system reports dead processes, and more reliably than membership
+  }
+
+  async add(job: NewJob): Promise<boolean> {
+    const { token, service } = job
+    try {
+      for (;;) {
+        const isNew = await this.#writer.write((ledger, now, notices) => {
+          const isAdded = ledger.add(job, now)
+          if (isAdded === true) {
+            notices.add(`job ${service}`)
+            // others may finish the job before this process knows that it is stored
+            this.#newTokens.add(token)
+          }
+          return isAdded
+        })
+        if (isNew !== undefined) return isNew
+      }
+    } finally {
+      this.#forget(token)
+    }
+  }
+
+  async consume(
+    service: string, concurrency: number, deliver: (delivery: Delivery) => void,
+  ): Promise<EngineConsumer> {
+    this.checkOpen()
+    return this.#consumers.add(service, concurrency, deliver)
+  }
+
+  async isCurrent(): Promise<boolean> {
+    return true
+  }
+
+  finish(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    return this.#consumers.settle(delivery, (held, ledger, now, notices) => {
+      if (ledger.finish(held, outcome, now + this.#keepMs)) addOutcome(notices, ledger, held.token)
+    })
+  }
+
+  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
+    return this.#consumers.requeue(delivery, delayMs, isCounted)
+  }
+
+  bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    return this.#consumers.settle(delivery, (held, ledger, _, notices) => {
+      if (ledger.bury(held, outcome)) addOutcome(notices, ledger, held.token)
+    })
+  }
+
+  async outcome(token: string): Promise<Uint8Array | undefined> {
+    return this.#read(() => this.#ledger.outcome(token))
+  }
+
+  async watch(token: string, listener: OutcomeListener): Promise<() => void> {
+    let listeners = this.#watches.get(token)
+    if (listeners === undefined) this.#watches.set(token, (listeners = new Set()))
+    listeners.add(listener)
+    // most callers wait for a job as soon as it is stored
+    const known = this.#newTokens.has(token) ? undefined : await this.outcome(token)
+    if (known !== undefined) listener(known)
+    return () => {
+      listeners.delete(listener)
+      if (listeners.size === 0 && this.#watches.get(token) === listeners) this.#watches.delete(token)
+    }
+  }
+
+  async dead(service: string, limit: number): Promise<DeadLetter[]> {
+    return this.#read(() => this.#ledger.dead(service, limit))
+  }
+
+  async revive(token: string): Promise<boolean> {
+    return this.#writer.write((ledger, now, notices) => {
+      const isRevived = ledger.revive(token, now)
+      if (isRevived) notices.add('job *')
+      return isRevived
+    })
+  }
+
+  async discard(token: string, outcome: Uint8Array): Promise<Uint8Array | false> {
+    return this.#writer.write((ledger, now, notices) => {
+      const bytes = ledger.discard(token, outcome, now + this.#keepMs)
+      if (bytes !== undefined) addOutcome(notices, ledger, token)
+      return bytes ?? false
+    })
+  }
+
+  async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
+    // outside the transaction, as it may take long
+    const due = this.#read(() => this.#ledger.dueOf(token))
+    return this.#writer.write((ledger, now, notices) => {
+      const bytes = ledger.cancel(token, due, outcome, now + this.#keepMs)
+      if (bytes !== undefined) addOutcome(notices.add(`cancel ${token}`), ledger, token)
+      return bytes
+    })
+  }
+
+  async #readiness(delivery: Delivery, after: Predecessors): Promise<Readiness> {
+    const held = this.#consumers.heldOf(delivery)
+    if (held === undefined) return 'waits'
+    if (this.#read(() => this.#ledger.isHeld(held) && this.#ledger.isFree(held.token))) return 'ready'
+    const readiness = await this.#writer.write((ledger, now) => ledger.readiness(held, after, now))
+    if (readiness !== 'waits') return readiness
+    await this.#consumers.refund(delivery)
+    await this.#consumers.settle(delivery, (_, ledger, now, notices) => {
+      if (ledger.defer(held, now)) notices.add(`job ${held.service}`)
+    })
+    return readiness
+  }
+
+  async depths(): Promise<Depth[]> {
+    return this.#read(() => this.#ledger.depths())
+  }
+
+  async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
+    await this.#writer.write((ledger, now) => ledger.putBlob(id, bytes, expires ? now + this.#keepMs : undefined))
+  }
+
+  async blob(id: string): Promise<Uint8Array | undefined> {
+    return this.#read(() => this.#ledger.blob(id))
+  }
+
+  async dropBlob(id: string): Promise<void> {
+    await this.#writer.write((ledger) => ledger.dropBlob(id))
+  }
+
+  #replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
+    return this.#writer.write((ledger, now, notices) => {
+      const revision = this.#records.replace(record)
+      if (revision === undefined) return undefined
+      if (record.name === pausesName || record.name === limitsName) notices.add('job *')
+      for (const job of jobs) if (ledger.add(job, now)) notices.add(`job ${job.service}`)
+      return revision
+    })
+  }
+
+  lost(): void {
+    // as in join
+  }
+
+  close(): Promise<void> {
+    return (this.#closed ??= this.#close())
+  }
+
+  async #close(): Promise<void> {
+    this.#consumers.stopAll()
+    // if this fails, the neighbours return the held jobs to the queue once this process is gone
+    await this.#writer.write((ledger, now, notices) => {
+      this.#consumers.returnParked(now, notices)
+      for (const service of ledger.leave(this.#host.process, false, now)) notices.add(`job ${service}`)
+      this.#locks.passOrphans(now, notices)
+    }).catch((error: unknown) => log('%O', error))
+    await this.#writer.end()
+    await this.#host.close()
+  }
+
+  /** Forgets a new token before the next event, so that its sender can watch it first. */
+  #forget(token: string): void {
+    if (this.#storedTokens.push(token) > 1) return
+    process.nextTick(() => {
+      for (const each of this.#storedTokens) this.#newTokens.delete(each)
+      this.#storedTokens = []
+    })
+  }
+
+  protected checkOpen(): void {
+    if (this.#closed !== undefined) throw new TelepathineError('ERR_QUEUE', 'the queue was closed')
+  }
+
+  /** Reads the latest state, which other processes may have changed. */
+  #read<T>(read: () => T): T {
+    this.checkOpen()
+    try {
+      this.#host.refresh()
+      return read()
+    } catch (error) {
+      this.#host.failed?.()
+      throw error
+    }
+  }
+
+  /** Passes notices on to the neighbours and to this process. */
+  #notify(notices: ReadonlySet<string>): void {
+    const lines = [...notices]
+    this.#host.notify(lines)
+    for (const line of lines) this.notified(line)
+  }
+
+  notified(line: string): void {
+    if (line.startsWith('out ')) this.#settled(line.slice(4))
+    else if (line.startsWith('job ')) this.#consumers.look()
+    else if (line.startsWith('cancel ')) this.#consumers.checkCancelled(line.slice(7))
+    else if (line.startsWith('lock ')) this.#locks.notified(...(line.slice(5).split(' ') as [string, string]))
+    else if (line === lookLine) this.#lookForAll()
+  }
+
+  #settled(token: string): void {
+    this.#newTokens.delete(token)
+    if (this.#watches.has(token) && this.#settledTokens.push(token) === 1) queueMicrotask(() => this.#reportSettled())
+  }
+
+  /** Reads the outcomes of one batch of notices together: a refresh costs more than a read. */
+  #reportSettled(): void {
+    const tokens = this.#settledTokens
+    this.#settledTokens = []
+    let outcomes: (Uint8Array | undefined)[] = []
+    try {
+      outcomes = this.#read(() => tokens.map((token) => this.#ledger.outcome(token)))
+    } catch (error) {
+      // each listener then reads its outcome itself
+      log('%O', error)
+    }
+    tokens.forEach((token, at) => this.#watches.get(token)?.forEach((listener) => listener(outcomes[at])))
+  }
+
+  /** Notices may have been missed: looks for jobs and locks, and has all watches look for their outcomes. */
+  #lookForAll(): void {
+    this.#newTokens.clear()
+    this.#consumers.checkCancelled()
+    this.#consumers.look()
+    this.#locks.look()
+    for (const listeners of this.#watches.values()) for (const listener of listeners) listener()
+  }
+
+  // ---- neighbours
+
+  died(process: string): void {
+    void this.#reclaim(process)
+  }
+
+  /** Returns the jobs of a dead process to the queue, and passes on its locks. */
+  async #reclaim(process: string): Promise<void> {
+    if (this.#closed !== undefined) return
+    try {
+      // it may have been killed between a commit and its notices
+      this.#lookForAll()
+      if (!this.#read(() => this.#ledger.processes()).includes(process)) return await this.#locks.checkOrphans()
+      await this.#writer.write((ledger, now, notices) => {
+        for (const service of ledger.leave(process, true, now)) notices.add(`job ${service}`)
+        this.#locks.passOrphans(now, notices)
+      })
+      await this.#host.forget?.(process)
+    } catch (error) {
+      log('%s: %O', process, error)
+      this.#host.clock.after(againMs, () => this.died(process))
+    }
+  }
+}
+
+/** Adds the notices of an outcome. The jobs that waited for it may belong to any service. */
+function addOutcome(notices: Set<string>, ledger: Ledger, token: string): void {
+  notices.add(`out ${token}`)
+  if (ledger.hasWoken) notices.add('job *')
+}

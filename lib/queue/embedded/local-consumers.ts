@@ -1,0 +1,304 @@
+import { afterLong, type Clock } from '../../common/time/clock.js'
+import { createDebug } from '../../common/debug.js'
+import { nextAttempt } from '../attempts.js'
+import type { CancelListener, Delivery, EngineConsumer, Rules } from '../engine.js'
+import type { HeldJob, Ledger } from './ledger.js'
+import { Pace } from '../pace.js'
+import type { RecordTable } from './record-table.js'
+import { lastStartOf, limitsName, pausesName, rateName, rateRecord, RuleReader, rulesLookMs } from '../rules.js'
+import type { Step, Writer } from './writer.js'
+
+const log = createDebug('telepathine:queue')
+
+/** Pause before a failed step is tried again. */
+const againMs = 1_000
+
+interface LocalConsumer {
+  readonly service: string
+  readonly deliver: (delivery: Delivery) => void
+  readonly pace: Pace
+  /** How many more jobs it may hold. */
+  free: number
+  isTaking: boolean
+  isStopped: boolean
+  /** Whether a job was settled that the current take does not know of, so that another take must follow. */
+  isTakeDue: boolean
+  /** Whether a job may have been cancelled that the current take has not delivered yet. */
+  isTakeStale: boolean
+  /** Called when the current take has ended. */
+  readonly onIdle: (() => void)[]
+}
+
+interface LocalDelivery extends Delivery {
+  readonly held: HeldJob
+  consumer: LocalConsumer
+  /** Whether it no longer counts against the consumer, as its settlement is committed or being committed. */
+  isFree: boolean
+  isPaced: boolean
+}
+
+/** A step of a transaction about a job that this process holds. */
+export type HeldStep<T> = (held: HeldJob, ...args: Parameters<Step<void>>) => T
+
+export interface LocalConsumersParts {
+  readonly ledger: Ledger
+  readonly records: RecordTable
+  readonly writer: Writer
+  /** The id of this process. */
+  readonly process: string
+  readonly clock: Clock
+  readonly read: <T>(read: () => T) => T
+}
+
+/**
+ * The consumers of this process in an embedded queue, and the jobs that they hold. The transaction that takes jobs also
+ * reads the pause and the limit of their service, so a consumer holds only jobs that may begin.
+ */
+export class LocalConsumers {
+  readonly cancelListeners = new Set<CancelListener>()
+  readonly #parts: LocalConsumersParts
+  readonly #consumers = new Set<LocalConsumer>()
+  readonly #held = new Map<number, LocalDelivery>()
+  readonly #parked = new Set<LocalDelivery>()
+  readonly #rules = new RuleReader()
+  #ids = 0
+  #cancelTimer: (() => void) | undefined
+
+  constructor(parts: LocalConsumersParts) {
+    this.#parts = parts
+  }
+
+  add(service: string, concurrency: number, deliver: (delivery: Delivery) => void): EngineConsumer {
+    const consumer: LocalConsumer = {
+      service, deliver, pace: new Pace(), free: concurrency, isTaking: false, isStopped: false, isTakeDue: false,
+      isTakeStale: false, onIdle: [],
+    }
+    this.#consumers.add(consumer)
+    // what a stopped consumer still holds leaves less room for this one
+    for (const delivery of this.#held.values()) {
+      if (delivery.service !== service || !delivery.consumer.isStopped) continue
+      delivery.consumer = consumer
+      if (!delivery.isFree) consumer.free--
+    }
+    this.look()
+    return {
+      stop: async () => {
+        consumer.isStopped = true
+        this.#consumers.delete(consumer)
+        if (consumer.isTaking) await new Promise<void>((resolve) => consumer.onIdle.push(resolve))
+      },
+    }
+  }
+
+  stopAll(): void {
+    for (const consumer of this.#consumers) consumer.isStopped = true
+    this.#consumers.clear()
+    this.#cancelTimer?.()
+  }
+
+  /** Returns the parked jobs to the queue, as a part of the transaction in which this process leaves. */
+  returnParked(now: number, notices: Set<string>): void {
+    for (const { held } of this.#parked) {
+      if (this.#parts.ledger.requeue(held, held.attempt, 0, now)) notices.add(`job ${held.service}`)
+    }
+  }
+
+  /** The pauses and limits, as a part of a read or a transaction. */
+  rules(): Rules {
+    const { records } = this.#parts
+    return this.#rules.read(records.get(pausesName), records.get(limitsName))
+  }
+
+  // ---- taking jobs
+
+  /** Takes jobs that may begin, for consumers that may hold more. */
+  look(): void {
+    // the others look when their take has ended, or a job is settled
+    if (![...this.#consumers].some(mayTake)) return
+    try {
+      this.#parts.read(() => this.#lookNow())
+    } catch (error) {
+      log('%O', error)
+      this.#lookIn(againMs)
+    }
+  }
+
+  #lookNow(): void {
+    const { ledger, clock } = this.#parts
+    const now = Math.floor(clock.wall())
+    const due = ledger.nextDue()
+    // if due jobs are not taken now, a consumer looks again when it settles a job
+    let lookAt = due > now ? due + 1 : Infinity
+    for (const consumer of this.#consumers) {
+      if (!mayTake(consumer) || !(due <= now || ledger.isReady(consumer.service))) continue
+      const takeAt = due <= now ? now : this.#allowedAt(consumer, now)
+      if (takeAt <= now) void this.#take(consumer)
+      else lookAt = Math.min(lookAt, Math.ceil(takeAt), now + rulesLookMs)
+    }
+    if (lookAt !== Infinity) this.#lookIn(lookAt - now)
+  }
+
+  #lookIn(ms: number): void {
+    this.#cancelTimer?.()
+    this.#cancelTimer = afterLong(this.#parts.clock, ms, () => this.look())
+  }
+
+  /** When the rules let a consumer take its next job. */
+  #allowedAt(consumer: LocalConsumer, now: number): number {
+    const { service, pace } = consumer
+    const { paused, limits } = this.rules()
+    const perSecond = limits.get(service)
+    if (paused.has(service)) return Infinity
+    if (perSecond === undefined) return now
+    // further jobs would all begin at once, when there are slots again
+    for (const parked of this.#parked) if (parked.consumer === consumer) return Infinity
+    return pace.dueAt(lastStartOf(this.#parts.records.get(rateName(service))), perSecond, now)
+  }
+
+  async #take(consumer: LocalConsumer): Promise<void> {
+    consumer.isTaking = true
+    consumer.isTakeDue = consumer.isTakeStale = false
+    let isPaced = false
+    // last, so that jobs which are settled in the same transaction make room for new ones
+    const taken = await this.#parts.writer.writeLast((ledger, now, notices) => {
+      // the jobs may belong to services of other processes
+      if (ledger.ripen(now)) notices.add('job *')
+      if (consumer.isStopped || consumer.free <= 0) return []
+      const { paused, limits } = this.rules()
+      const perSecond = limits.get(consumer.service)
+      isPaced = perSecond !== undefined
+      if (paused.has(consumer.service)) return []
+      if (perSecond !== undefined) return this.#takePaced(consumer, perSecond, now)
+      return ledger.take(consumer.service, this.#parts.process, consumer.free)
+    }).catch((error: unknown) => {
+      log('%O', error)
+      return undefined
+    })
+    for (const held of taken ?? []) {
+      if (!consumer.isTakeStale || this.#isHeld(held)) this.#deliver(consumer, held, isPaced)
+    }
+    // only now, as jobs that were settled during their delivery set `isTakeDue`
+    consumer.isTaking = false
+    for (const resolve of consumer.onIdle.splice(0)) resolve()
+    if (taken === undefined) this.#lookIn(againMs)
+    else if (consumer.isTakeDue && !consumer.isStopped) void this.#take(consumer)
+    else if (consumer.free > 0) this.look()
+  }
+
+  #takePaced(consumer: LocalConsumer, perSecond: number, now: number): HeldJob[] {
+    const { ledger, records, process } = this.#parts
+    const { service, pace, free } = consumer
+    if (this.#allowedAt(consumer, now) > now) return []
+    const rate = records.get(rateName(service))
+    const lastStart = lastStartOf(rate)
+    const taken = ledger.take(service, process, pace.allowed(lastStart, perSecond, now, free))
+    if (taken.length > 0) records.replace(rateRecord(service, rate, pace.use(lastStart, perSecond, now, taken.length)))
+    return taken
+  }
+
+  #deliver(consumer: LocalConsumer, held: HeldJob, isPaced: boolean): void {
+    const { token, service, bytes, attempt } = held
+    const id = ++this.#ids
+    const delivery: LocalDelivery = {
+      id, token, service, bytes, attempt, isDoubtful: false, isPaced, held, consumer, isFree: false,
+    }
+    this.#held.set(id, delivery)
+    consumer.free--
+    consumer.deliver(delivery)
+  }
+
+  // ---- held jobs
+
+  /** Reports a job if it was cancelled while this process holds it. Without a token, looks at all. */
+  checkCancelled(token?: string): void {
+    for (const consumer of this.#consumers) consumer.isTakeStale = true
+    for (const { id, held, isFree } of this.#held.values()) {
+      if (isFree || (token !== undefined && held.token !== token) || this.#isHeld(held)) continue
+      for (const listener of this.cancelListeners) listener({ id, token: held.token })
+    }
+  }
+
+  /** True if the queue cannot be read: the outcome of a cancelled job stays all the same. */
+  #isHeld(held: HeldJob): boolean {
+    try {
+      return this.#parts.read(() => this.#parts.ledger.isHeld(held))
+    } catch (error) {
+      log('%O', error)
+      return true
+    }
+  }
+
+  /** The job of a delivery; undefined once that is settled. */
+  heldOf({ id }: Delivery): HeldJob | undefined {
+    return this.#held.get(id)?.held
+  }
+
+  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
+    return this.settle(delivery, (held, ledger, now, notices) => {
+      if (ledger.requeue(held, nextAttempt(held.attempt, isCounted), delayMs, now)) notices.add(`job ${held.service}`)
+    })
+  }
+
+  async park({ id }: Delivery): Promise<void> {
+    const delivery = this.#held.get(id)
+    if (delivery === undefined) return
+    this.#parked.add(delivery)
+    await this.#parts.writer.write((ledger) => ledger.park(delivery.held, true))
+  }
+
+  async begin(given: Delivery): Promise<boolean> {
+    const delivery = this.#held.get(given.id)
+    if (delivery === undefined) return false
+    const { service, held, isPaced } = delivery
+    const mayBegin = await this.#parts.writer.write((ledger) => {
+      const { paused, limits } = this.rules()
+      return !paused.has(service) && (isPaced || !limits.has(service)) && ledger.park(held, false)
+    })
+    if (!mayBegin) await this.requeue(given, 0, false)
+    this.#parked.delete(delivery)
+    if (isPaced) this.look()
+    return mayBegin
+  }
+
+  async refund({ id }: Delivery): Promise<void> {
+    const { writer, records } = this.#parts
+    const delivery = this.#held.get(id)
+    if (delivery?.isPaced !== true) return
+    const { service, consumer } = delivery
+    delivery.isPaced = false
+    await writer.write(() => {
+      const rate = records.get(rateName(service))
+      const lastStart = consumer.pace.refund(lastStartOf(rate))
+      if (lastStart !== undefined) records.replace(rateRecord(service, rate, lastStart))
+    })
+  }
+
+  /** Runs the step that ends a delivery, unless that has ended already. */
+  settle({ id }: Delivery, settle: HeldStep<void>): Promise<void> {
+    const delivery = this.#held.get(id)
+    if (delivery === undefined) return Promise.resolve()
+    const { consumer, held } = delivery
+    const settled = this.#parts.writer.write((ledger, now, notices) => {
+      settle(held, ledger, now, notices)
+      if (!delivery.isFree) delivery.consumer.free++
+      delivery.isFree = true
+    })
+    // takes the next job in the same transaction; if a take is being committed already, in the one after it
+    if (consumer.isTaking) consumer.isTakeDue = true
+    else if (!consumer.isStopped) void this.#take(consumer)
+    return settled.then(() => {
+      this.#held.delete(id)
+      if ((this.#parked.size > 0 && this.#parked.delete(delivery)) || delivery.consumer !== consumer) this.look()
+    }, (error: unknown) => {
+      if (delivery.isFree && this.#held.has(id)) {
+        delivery.isFree = false
+        delivery.consumer.free--
+      }
+      throw error
+    })
+  }
+}
+
+function mayTake({ isTaking, free }: LocalConsumer): boolean {
+  return !isTaking && free > 0
+}

@@ -1,0 +1,102 @@
+import type { Clock } from '../../common/time/clock.js'
+import type { EngineLock, LockRequest } from '../engine.js'
+import type { LockTable, LockUser } from './lock-table.js'
+import type { Step } from './writer.js'
+
+/** Pause before a lock that could not be given up is given up again. */
+const againMs = 1_000
+
+export interface LocalLocksParts {
+  readonly table: LockTable
+  readonly clock: Clock
+  /** The id of this process. */
+  readonly process: string
+  readonly read: <T>(read: () => T) => T
+  readonly write: <T>(step: Step<T>) => Promise<T>
+  readonly isClosed: () => boolean
+}
+
+/**
+ * The locks of this process in an embedded queue. A lock passes on when it is released, or when the operating system
+ * reports that its process is gone. So it needs no lease, and a process that is blocked or stopped keeps its locks.
+ *
+ * Notices to other processes: `lock <process> <id>` when a request has its lock.
+ */
+export class LocalLocks {
+  readonly #parts: LocalLocksParts
+  /** Functions that have a request look at its lock. */
+  readonly #waiting = new Map<number, () => void>()
+  #ids = 0
+
+  constructor(parts: LocalLocksParts) {
+    this.#parts = parts
+  }
+
+  async lock({ name, signal }: LockRequest): Promise<EngineLock | undefined> {
+    const { table, process, read, write } = this.#parts
+    const user = { process, id: ++this.#ids }
+    const turn = await write((_, now, notices) => {
+      const given = table.request(name, user)
+      addNotice(notices, table.pass(name, now))
+      return given
+    })
+    const leave = (): Promise<void> => this.#leave(name, user, turn)
+    const look = (): void => this.#waiting.get(user.id)?.()
+    signal.addEventListener('abort', look)
+    try {
+      for (;;) {
+        const token = read(() => table.token(name, user))
+        if (token !== undefined) return { token, release: leave }
+        if (signal.aborted) break
+        await new Promise<void>((resolve) => this.#waiting.set(user.id, resolve))
+      }
+    } catch (error) {
+      void leave()
+      throw error
+    } finally {
+      signal.removeEventListener('abort', look)
+      this.#waiting.delete(user.id)
+    }
+    // in the background: it is repeated while the queue cannot be written
+    void leave()
+    return undefined
+  }
+
+  /** The words of a notice after `lock`. */
+  notified(process: string, id: string): void {
+    if (process === this.#parts.process) this.#waiting.get(Number(id))?.()
+  }
+
+  /** Notices may have been missed: all requests look at their locks. */
+  look(): void {
+    for (const look of this.#waiting.values()) look()
+  }
+
+  /** Passes on the locks of processes that are gone, as a part of a transaction. */
+  passOrphans(now: number, notices: Set<string>): void {
+    const { table } = this.#parts
+    for (const name of table.orphans()) addNotice(notices, table.pass(name, now))
+  }
+
+  /** The same in a transaction of its own, if there are any: a release without locks may have removed the process. */
+  async checkOrphans(): Promise<void> {
+    const { table, read, write } = this.#parts
+    if (read(() => table.orphans()).length > 0) await write((_, now, notices) => this.passOrphans(now, notices))
+  }
+
+  /** Resolves when the request is removed, or the queue is closed, which removes it as well. */
+  async #leave(name: string, user: LockUser, turn: number): Promise<void> {
+    const { table, clock, write, isClosed } = this.#parts
+    while (!isClosed()) {
+      try {
+        return await write((_, now, notices) => addNotice(notices, table.leave(name, user, turn, now)))
+      } catch {
+        await new Promise<void>((resolve) => clock.after(againMs, resolve))
+      }
+    }
+  }
+}
+
+function addNotice(notices: Set<string>, user: LockUser | undefined): void {
+  if (user !== undefined) notices.add(`lock ${user.process} ${user.id}`)
+}

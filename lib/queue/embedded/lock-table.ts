@@ -1,0 +1,109 @@
+/**
+ * The locks of the embedded queue, in the same table as its jobs. Every method is a part of a transaction.
+ *
+ * ```
+ * lock   name          → version, token, process, id      a lock that is held
+ * turn   name, turn    → process, id                      waits for it; the lowest turn is next
+ * turns                → the last turn
+ * token                → the highest token of all locks that were given up
+ * ```
+ *
+ * A lock belongs to its process as long as the ledger has an entry `life` for that process. Releases without locks
+ * remove that entry as well when a process has died, so they need not know of locks.
+ */
+import { TelepathineError } from '../../common/errors.js'
+import type { KeyPart, Table } from './ledger.js'
+
+const version = 1
+/** Sorts after every name. */
+const textMax = '\u{10ffff}'
+
+/** One request for a lock. */
+export interface LockUser {
+  readonly process: string
+  /** Unique within the process. */
+  readonly id: number
+}
+
+type LockRow = readonly [version: number, token: number, process: string, id: number]
+type TurnRow = readonly [process: string, id: number]
+
+export class LockTable {
+  readonly #table: Table
+
+  constructor(table: Table) {
+    this.#table = table
+  }
+
+  /** Adds a request. Returns its turn. Callers MUST then call {@link LockTable.pass}. */
+  request(name: string, { process, id }: LockUser): number {
+    // a later release may have changed what the entries mean
+    this.#row(name)
+    const turn = ((this.#table.get(['turns']) ?? 0) as number) + 1
+    this.#table.put(['turns'], turn)
+    this.#table.put(['turn', name, turn], [process, id])
+    return turn
+  }
+
+  /** The token of a lock if this user holds it. */
+  token(name: string, { process, id }: LockUser): number | undefined {
+    const row = this.#row(name)
+    return row?.[2] === process && row[3] === id ? row[1] : undefined
+  }
+
+  /** Ends a request, whether it waits or holds the lock. Returns the next holder, if there is a new one. */
+  leave(name: string, user: LockUser, turn: number, now: number): LockUser | undefined {
+    this.#table.remove(['turn', name, turn])
+    if (this.token(name, user) === undefined) return undefined
+    this.#free(name)
+    return this.pass(name, now)
+  }
+
+  /** Gives a lock to the next user if its holder is gone. Returns that user. */
+  pass(name: string, now: number): LockUser | undefined {
+    const row = this.#row(name)
+    if (row !== undefined) {
+      if (this.#isAlive(row[2])) return undefined
+      this.#free(name)
+    }
+    for (;;) {
+      const [next] = this.#rows(['turn', name], 1)
+      if (next === undefined) return undefined
+      const [process, id] = next.value as TurnRow
+      this.#table.remove(next.key)
+      if (!this.#isAlive(process)) continue
+      const token = Math.max(now, ((this.#table.get(['token']) ?? 0) as number) + 1)
+      const held: LockRow = [version, token, process, id]
+      this.#table.put(['lock', name], held)
+      return { process, id }
+    }
+  }
+
+  /** The locks whose processes are gone. */
+  orphans(): string[] {
+    const held = this.#rows(['lock']).filter(({ value }) => !this.#isAlive((value as LockRow)[2]))
+    return held.map(({ key }) => key[1] as string)
+  }
+
+  /** Remembers the token, so that the next one is higher even if the clock was set back. */
+  #free(name: string): void {
+    const [, token] = this.#row(name) as LockRow
+    this.#table.put(['token'], Math.max(token, (this.#table.get(['token']) ?? 0) as number))
+    this.#table.remove(['lock', name])
+  }
+
+  #row(name: string): LockRow | undefined {
+    const row = this.#table.get(['lock', name]) as LockRow | undefined
+    if (row === undefined || row[0] === version) return row
+    throw new TelepathineError('ERR_QUEUE', `a later release of telepathine holds the lock ${JSON.stringify(name)}`)
+  }
+
+  #isAlive(process: string): boolean {
+    return this.#table.get(['life', process]) !== undefined
+  }
+
+  #rows(prefix: KeyPart[], limit?: number): { key: KeyPart[], value: unknown }[] {
+    const range = { start: prefix, end: [...prefix, textMax], ...(limit !== undefined && { limit }) }
+    return [...this.#table.getRange(range)] as { key: KeyPart[], value: unknown }[]
+  }
+}

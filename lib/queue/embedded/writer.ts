@@ -1,0 +1,137 @@
+import { createDebug } from '../../common/debug.js'
+import { TelepathineError } from '../../common/errors.js'
+import type { Ledger } from './ledger.js'
+
+const log = createDebug('telepathine:queue')
+
+/**
+ * One step of a transaction. It adds to `notices` what other processes need to know. A step may run again after a
+ * failed transaction, which had no effect.
+ */
+export type Step<T> = (ledger: Ledger, now: number, notices: Set<string>) => T
+
+export interface Transactions {
+  /** Runs a function in a transaction. Resolves when its changes are on disk. */
+  transaction(act: () => void): Promise<unknown>
+  /** Unix time in milliseconds. */
+  wall(): number
+  /** Calls `run` after the steps that are requested together with the current one. */
+  soon(run: () => void): void
+}
+
+/**
+ * MDB_NOTFOUND: under heavy load, LMDB rarely fails to commit, as it splits a record of its list of free pages while it
+ * reads it. Nothing of the transaction is on disk then, and the next one reads the list anew.
+ */
+const freeListCode = -30_798
+
+interface PendingStep {
+  readonly step: Step<unknown>
+  readonly resolve: (result: unknown) => void
+  readonly reject: (error: unknown) => void
+  hasThrown: boolean
+  /** What its last run returned or threw. */
+  result: unknown
+}
+
+/**
+ * Writes to a ledger in transactions. Steps that are requested in one turn of the event loop, or during a transaction,
+ * share the next transaction: a sync to disk takes as long for one step as for a thousand.
+ */
+export class Writer {
+  readonly #transactions: Transactions
+  readonly #ledger: Ledger
+  readonly #notify: (notices: ReadonlySet<string>) => void
+  #steps: PendingStep[] = []
+  #lastSteps: PendingStep[] = []
+  #writing: Promise<void> | undefined
+  /** Set once the writer has ended. */
+  #endedBy: TelepathineError | undefined
+
+  /** @param notify called after each transaction with its notices, once its steps have resolved */
+  constructor(transactions: Transactions, ledger: Ledger, notify: (notices: ReadonlySet<string>) => void) {
+    this.#transactions = transactions
+    this.#ledger = ledger
+    this.#notify = notify
+  }
+
+  /** Rejects all further steps. Resolves when the current transaction has ended. */
+  async end(): Promise<void> {
+    this.#endedBy ??= new TelepathineError('ERR_QUEUE', 'the queue was closed')
+    await this.#writing
+  }
+
+  /**
+   * Runs a step in the next transaction.
+   *
+   * @throws TelepathineError `ERR_QUEUE` by rejection if the step had no effect
+   */
+  write<T>(step: Step<T>): Promise<T> {
+    return this.#add(this.#steps, step)
+  }
+
+  /** Like {@link Writer.write}, after all other steps of that transaction. */
+  writeLast<T>(step: Step<T>): Promise<T> {
+    return this.#add(this.#lastSteps, step)
+  }
+
+  #add<T>(steps: PendingStep[], step: Step<T>): Promise<T> {
+    return new Promise<T>((resolve, reject) => {
+      steps.push({ step, resolve: resolve as PendingStep['resolve'], reject, hasThrown: false, result: undefined })
+      this.#writing ??= new Promise((written) => this.#transactions.soon(() => void this.#writeAll().then(written)))
+    })
+  }
+
+  async #writeAll(): Promise<void> {
+    while (this.#steps.length + this.#lastSteps.length > 0) {
+      const steps = [...this.#steps, ...this.#lastSteps]
+      this.#steps = []
+      this.#lastSteps = []
+      const notices = new Set<string>()
+      let failure = await this.#transact(steps, notices)
+      if (codeOf(failure?.cause) === freeListCode) failure = await this.#transact(steps, notices)
+      for (const { resolve, reject, hasThrown, result } of steps) {
+        if (failure !== undefined || hasThrown) reject(failure ?? result)
+        else resolve(result)
+      }
+      if (notices.size > 0) this.#notify(notices)
+      // callers that were waiting now request their next steps, which share the next transaction
+      await new Promise<void>((resolve) => this.#transactions.soon(resolve))
+    }
+    this.#writing = undefined
+  }
+
+  /** Commits all steps or none. Returns the error if it is none. */
+  async #transact(steps: readonly PendingStep[], notices: Set<string>): Promise<TelepathineError | undefined> {
+    if (this.#endedBy !== undefined) return this.#endedBy
+    try {
+      await this.#transactions.transaction(() => {
+        const now = this.#transactions.wall()
+        notices.clear()
+        this.#ledger.begin(now)
+        for (const step of steps) run(step, this.#ledger, now, notices)
+        this.#ledger.end()
+      })
+      return undefined
+    } catch (cause) {
+      notices.clear()
+      log('transaction: %O', cause)
+      return new TelepathineError('ERR_QUEUE', `the queue cannot be written: ${String(cause)}`, { cause })
+    }
+  }
+}
+
+/** Keeps the error of a step, so that the other steps of the transaction succeed. */
+function run(pending: PendingStep, ledger: Ledger, now: number, notices: Set<string>): void {
+  try {
+    pending.result = pending.step(ledger, now, notices)
+    pending.hasThrown = false
+  } catch (error) {
+    pending.result = error
+    pending.hasThrown = true
+  }
+}
+
+function codeOf(error: unknown): unknown {
+  return (error as { code?: unknown } | undefined)?.code
+}

@@ -1,0 +1,410 @@
+/**
+ * The engine for NATS JetStream. Jobs are messages in a work queue stream, each with a subject of its own. One pull
+ * consumer per service delivers them. Further streams hold the state that the server does not keep, as the last message
+ * of a subject:
+ *
+ * ```
+ * <name>.job.<service>.<token>     a job, until it is acknowledged
+ * <name>.dead.<service>.<token>    a dead letter: outcome and job
+ * <name>.outcome.<token>           an outcome, for a limited time
+ * <name>.fading.<id>.<n>           pieces of a large result, for as long
+ * <name>.fading.=<stream>.<seq>    tombstone of a removed message, for as long; see `jetstream/messages.ts`
+ * <name>.told.<token>.…            republished outcomes and dead letters; not stored
+ * <name>.blob.<id>.<n>             pieces of a large input
+ * <name>.hops.<seq>                for the job with that sequence number: how often it was returned without an attempt,
+ *                                  and its last failed attempt
+ * <name>.lease.<peer>.<life>.<n>   what a process holds, in pieces, in memory
+ * <name>.started                   sequence number of the last job when the server started, in memory
+ * <name>.life.<life>               answered by the engine's thread as long as the process lives
+ * <name>.lock.<lock>               who holds a lock; see `locks.ts`
+ * <name>.locked.<lock>             republished changes of locks; not stored
+ * <name>.lock.=time                messages whose timestamps show the server's time
+ * <name>.holder.<holder>           answered while that request holds its lock
+ * <name>.schedule.<name>           a schedule; see `records.ts`
+ * <name>.after.…                   jobs that wait for others; see `waits.ts`
+ * <name>.rules                     a pause or a limit has changed; not stored; see `rules.ts`
+ * <name>.cancelled                 a job was cancelled; not stored
+ * ```
+ *
+ * **Who holds a job.** The engine's thread extends all its deliveries every quarter of `ackWaitMs`, so a blocked peer
+ * keeps its jobs. JetStream does not report broken connections, so each process also publishes what it holds. When
+ * membership reports a peer as dead, the others ask for its thread; see `leases.ts`.
+ *
+ * **Doubtful deliveries.** The server cannot tell a lost process from a lost connection, so every repeated delivery is
+ * doubtful. A killed server forgets the deliveries and acknowledgements of its last moments, and delivers those jobs as
+ * if for the first time. So all jobs that existed when the server started are doubtful as well. It can also bring back
+ * finished jobs that it never delivers; see `leftovers.ts`.
+ *
+ * **One outcome.** The server stores an outcome only if the token has none. Of a cancellation and a result, the first
+ * one counts.
+ *
+ * **Messages per job.** The job is published and confirmed, then delivered. Its outcome is published and confirmed,
+ * then the job is acknowledged. Nothing waits for the acknowledgement: if it is lost, the next consumer finds the
+ * outcome.
+ */
+import type { JetStreamManager } from '@nats-io/jetstream'
+import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
+import { TelepathineError } from '../../common/errors.js'
+import type {
+  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLocks, EngineRecords, EngineSettings,
+  NewJob, OutcomeListener,
+} from '../engine.js'
+import { StreamDeliveries } from './deliveries.js'
+import { Leases } from './leases.js'
+import { Leftovers } from './leftovers.js'
+import { StreamLocks } from './locks.js'
+import { StreamRecords } from './records.js'
+import { Messages, noneBefore, persist, persistMs, type StoredMessage, tryMs } from './messages.js'
+import { StreamRules } from './rules.js'
+import { decodeName, encodeName, Streams } from './streams.js'
+import { parseUrl, withoutLogin } from './url.js'
+import { StreamWaits } from './waits.js'
+import { decodeDeadLetter, messageOf, settled, startWatch } from '../remote.js'
+
+/** Reconnects without end, even if the server refuses the login: its operator may still be configuring it. */
+const reconnectOptions = {
+  maxReconnectAttempts: -1, reconnectTimeWait: 250, ignoreAuthErrorAbort: true, timeout: persistMs,
+  pingInterval: 5_000,
+}
+/** How often a keyed job is published while the job in its place keeps changing. */
+const triesMax = 100
+const pieceBytes = 256 << 10
+/** On the outcome of a job that was cancelled or discarded. */
+const finalHeaders = { Final: '1' }
+
+/**
+ * Opens a queue: `nats://[user:password@]host:port[,host:port]…[?replicas=3]`.
+ *
+ * @param lost called when the client has given up the connection for good, so that the engine is of no use any more
+ */
+export async function open(
+  url: string, settings: EngineSettings, lost: (why: Error) => void = () => undefined,
+): Promise<Engine> {
+  const { connect, headers } = await import('@nats-io/transport-node')
+  const { options, replicas } = parseUrl(url)
+  let nc: NatsConnection | undefined
+  let engine: JetStreamEngine | undefined
+  try {
+    nc = await connect({ ...options, ...reconnectOptions, noAsyncTraces: true })
+    const jsm = await managerOf(nc)
+    engine = new JetStreamEngine(nc, jsm, headers, settings)
+    await engine.prepare(replicas)
+    engine.onLost(lost)
+    return engine
+  } catch (cause) {
+    await (engine ?? nc)?.close()
+    const where = withoutLogin(url)
+    throw new TelepathineError('ERR_QUEUE', `JetStream at ${where} cannot be used: ${messageOf(cause)}`, { cause })
+  }
+}
+
+/** Waits for a cluster that is still electing its leader, but not for a server without JetStream. */
+async function managerOf(nc: NatsConnection): Promise<JetStreamManager> {
+  const { jetstreamManager } = await import('@nats-io/jetstream')
+  return persist(async () => {
+    try {
+      return await jetstreamManager(nc, { timeout: tryMs })
+    } catch (error) {
+      if (!(error instanceof Error) || error.name !== 'JetStreamNotEnabled') throw error
+      throw new TelepathineError('ERR_QUEUE', error.message, { cause: error })
+    }
+  })
+}
+
+/** @internal */
+export class JetStreamEngine implements Engine {
+  readonly priorityMax = 0
+  readonly locks: EngineLocks
+  readonly records: EngineRecords
+  readonly control: EngineControl = {
+    has: (token) => this.#has(token),
+    cancel: (token, outcome) => this.#cancel(token, outcome),
+    onCancel: (listener) => {
+      this.#deliveries.cancelListeners.add(listener)
+      return () => void this.#deliveries.cancelListeners.delete(listener)
+    },
+    rules: () => this.#rules.read(),
+    setRule: (service, change) => this.#rules.set(service, change),
+    park: (delivery) => this.#deliveries.park(delivery),
+    begin: (delivery) => this.#deliveries.begin(delivery),
+    refund: (delivery) => this.#deliveries.refund(delivery),
+    readiness: (delivery, after) => this.#deliveries.readiness(delivery, after),
+  }
+  readonly #nc: NatsConnection
+  readonly #messages: Messages
+  readonly #streams: Streams
+  readonly #leases: Leases
+  readonly #leftovers: Leftovers
+  readonly #rules: StreamRules
+  readonly #waits: StreamWaits
+  readonly #deliveries: StreamDeliveries
+  readonly #watches = new Set<OutcomeListener>()
+  #isClosed = false
+
+  constructor(
+    nc: NatsConnection, jsm: JetStreamManager, newHeaders: () => MsgHdrs, { name, keepMs }: EngineSettings,
+  ) {
+    this.#nc = nc
+    this.#messages = new Messages(nc, jsm, newHeaders, name)
+    this.#streams = new Streams(nc, jsm, this.#messages, keepMs)
+    this.#leases = new Leases(nc, this.#messages)
+    this.#leftovers = new Leftovers(this.#messages, this.#streams)
+    this.locks = new StreamLocks(nc, this.#messages, this.#streams)
+    this.records = new StreamRecords(this.#messages, this.#streams, (job) => this.add(job))
+    this.#rules = new StreamRules(nc, this.#messages, this.records)
+    const isOpen = async (token: string): Promise<boolean> => (await this.#unfinished(token)) !== undefined
+    this.#waits = new StreamWaits({ messages: this.#messages, streams: this.#streams, isOpen })
+    this.#deliveries = new StreamDeliveries({
+      nc, messages: this.#messages, streams: this.#streams, leases: this.#leases, rules: this.#rules,
+      records: this.records, waits: this.#waits, outcome: (token) => this.outcome(token),
+    })
+    void this.#watchConnection()
+  }
+
+  /** Creates the streams that are missing. */
+  async prepare(replicas: number): Promise<void> {
+    await this.#streams.prepare(replicas)
+    await this.#connected()
+  }
+
+  /** Calls `lost` if the client gives up the connection, unless the engine is closed. */
+  onLost(lost: (why: Error) => void): void {
+    void this.#nc.closed().then((cause) => {
+      if (!this.#isClosed) lost(new Error('the connection to JetStream was given up', { cause }))
+    })
+  }
+
+  join(peer: string): Promise<void> {
+    return this.#leases.join(peer)
+  }
+
+  async add({ token, service, bytes, delayMs, isKeyed, after }: NewJob): Promise<void> {
+    await this.#streams.consumer(service)
+    if (after !== undefined && !(isKeyed && await this.#has(token))) {
+      await this.#waits.link({ token, bytes }, after.tokens)
+    }
+    const headers = {
+      ...(isKeyed && { Keyed: '1' }),
+      ...(after !== undefined && { Waits: String(after.expiresAt) }),
+      ...(delayMs > 0 && { Due: String(Date.now() + delayMs) }),
+    }
+    const subject = ['job', encodeName(service), token]
+    if (!isKeyed) return void await this.#messages.publish(subject, bytes, headers, { id: token })
+    let leftover: StoredMessage | undefined
+    // the stream refuses a second job with the same key, but only until the first one is done
+    for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
+      if (tries === triesMax) throw new TelepathineError('ERR_QUEUE', `JetStream keeps refusing the job ${token}`)
+      if (await this.#messages.publish(subject, bytes, headers, { lastSubjectSequence: leftover?.seq ?? 0 }) > 0) {
+        if (leftover !== undefined) await this.#messages.remove('jobs', leftover.seq)
+        return
+      }
+      leftover = await this.#messages.last('jobs', ...subject)
+      if (leftover !== undefined && !(await this.#leftovers.isAcknowledged(leftover))) return
+    }
+  }
+
+  consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
+    return this.#deliveries.consume(service, concurrency, deliver)
+  }
+
+  isCurrent(delivery: Delivery): Promise<boolean> {
+    return this.#deliveries.isCurrent(delivery)
+  }
+
+  finish(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    return this.#deliveries.finish(delivery, outcome)
+  }
+
+  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
+    return this.#deliveries.requeue(delivery, delayMs, isCounted)
+  }
+
+  bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    return this.#deliveries.bury(delivery, outcome)
+  }
+
+  async outcome(token: string): Promise<Uint8Array | undefined> {
+    const [known, letter] = await Promise.all([
+      this.#finalOutcome(token),
+      this.#messages.last('dead', 'dead', '*', token),
+    ])
+    return known === undefined ? letter && decodeDeadLetter(letter.data)?.outcome : known.data
+  }
+
+  async #has(token: string): Promise<boolean> {
+    // in this order, as a job's outcome is stored before the job is removed
+    return (await this.#unfinished(token)) !== undefined || (await this.outcome(token)) !== undefined
+  }
+
+  watch(token: string, listener: OutcomeListener): Promise<() => void> {
+    // The server may pass a message to its subscribers before the message is stored. Streams republish outcomes once
+    // they are stored, so an outcome that the lookup below does not find arrives here later.
+    const subscription = this.#nc.subscribe(this.#messages.subject('told', token, '*'), {
+      callback: (_, { data, subject }) => {
+        // a dead letter has its service there, whose encoded name is never this word
+        if (subject.endsWith('.done')) return listener(data)
+        // a cancellation may have come first
+        this.#finalOutcome(token).then((known) => listener(known?.data ?? decodeDeadLetter(data)?.outcome), () => {
+          listener()
+        })
+      },
+    })
+    this.#watches.add(listener)
+    const end = (): void => {
+      this.#watches.delete(listener)
+      subscription.unsubscribe()
+    }
+    return startWatch(end, this.outcome(token), listener)
+  }
+
+  async dead(service: string, limit: number): Promise<DeadLetter[]> {
+    const letters: DeadLetter[] = []
+    const subject = this.#messages.subject('dead', encodeName(service), '*')
+    for (let seq = 1; letters.length < limit;) {
+      const next = await this.#messages.next('dead', subject, seq)
+      if (next === undefined) break
+      const letter = decodeDeadLetter(next.data)
+      const token = next.subject.split('.').at(-1) as string
+      if (letter !== undefined) letters.push({ token, service, bytes: letter.job, outcome: letter.outcome })
+      seq = next.seq + 1
+    }
+    return letters
+  }
+
+  async revive(token: string): Promise<boolean> {
+    const message = await this.#messages.last('dead', 'dead', '*', token)
+    const letter = message && decodeDeadLetter(message.data)
+    if (message === undefined || letter === undefined) return false
+    const service = message.subject.split('.').at(-2) as string
+    const subject = ['job', service, token]
+    const [copy, known] = await Promise.all([
+      this.#messages.last('jobs', ...subject), this.#finalOutcome(token),
+    ])
+    // it was cancelled or discarded, by a process that did not get to remove it
+    if (known?.headers.has('Final')) return this.#messages.remove('dead', message.seq).then(() => false)
+    // the buried job itself, if its acknowledgement was lost: it has no attempts left
+    const isBuried = copy !== undefined && copy.seq <= Number(message.headers.get('Job'))
+    if (isBuried) await this.#messages.remove('jobs', copy.seq)
+    // a doubtful delivery of the revived job would be taken for done
+    if (known !== undefined) await this.#messages.remove('outcomes', known.seq)
+    await this.#messages.publish(subject, letter.job, { Revived: String(message.seq) }, { lastSubjectSequence: 0 })
+    // false if the job was buried again meanwhile, which replaced the dead letter
+    await this.#messages.remove('dead', message.seq)
+    return true
+  }
+
+  async discard(token: string, outcome: Uint8Array): Promise<boolean> {
+    const letter = await this.#messages.last('dead', 'dead', '*', token)
+    if (letter === undefined) return false
+    await this.#messages.publish(['outcome', token], outcome, finalHeaders, noneBefore)
+    await this.#waits.passFailure({ token, bytes: decodeDeadLetter(letter.data)?.job ?? letter.data })
+    return this.#messages.remove('dead', letter.seq)
+  }
+
+  async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
+    const job = await this.#unfinished(token)
+    if (job === undefined) return undefined
+    const isOpen = (await this.outcome(token)) === undefined
+    if (isOpen) await this.#messages.publish(['outcome', token], outcome, finalHeaders, noneBefore)
+    // the first outcome counts. It may be that of an earlier try, which did not get to the rest
+    const known = await this.#finalOutcome(token)
+    if (known?.headers.has('Final') !== true) return undefined
+    this.#messages.send(this.#messages.subject('cancelled'), `${token} ${job.seq}`)
+    await this.#waits.passFailure({ token, bytes: job.data })
+    await this.#messages.remove('jobs', job.seq)
+    this.#deliveries.purgeHops(job.seq)
+    // its worker may have buried it just before
+    const letter = await this.#messages.last('dead', 'dead', '*', token)
+    if (letter !== undefined) await this.#messages.remove('dead', letter.seq)
+    return isOpen ? job.data : undefined
+  }
+
+  async depths(): Promise<Depth[]> {
+    const [jobs, counters] = await Promise.all([this.#streams.consumersOf('jobs'), this.#streams.consumersOf('dead')])
+    const counted = new Map(counters.map((counter) => [counter.name, counter]))
+    // a server that was killed may still count jobs as running that are done and no longer in the stream
+    const heldMax = await this.#messages.count('jobs') - jobs.reduce((sum, { num_pending: count }) => sum + count, 0)
+    return Promise.all(jobs.map(async ({ name, config, num_pending: waiting, num_ack_pending: held }) => {
+      const running = Math.max(0, Math.min(held, heldMax))
+      const service = decodeName(config.description ?? '')
+      const { num_pending: dead } = counted.get(name) ?? (await this.#streams.countDead(name, service))
+      return { service, waiting, delayed: undefined, running, dead }
+    }))
+  }
+
+  async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
+    const count = Math.max(1, Math.ceil(bytes.length / pieceBytes))
+    // the first piece is written last: if it exists, all others do
+    for (let at = count - 1; at >= 0; at--) {
+      const piece = bytes.subarray(at * pieceBytes, (at + 1) * pieceBytes)
+      await this.#messages.publish([expires ? 'fading' : 'blob', id, String(at)], piece, { Count: String(count) })
+    }
+  }
+
+  async blob(id: string): Promise<Uint8Array | undefined> {
+    for (const [stream, kind] of [['blobs', 'blob'], ['outcomes', 'fading']] as const) {
+      const pieces: Uint8Array[] = []
+      for (let at = 0, count = 1; at < count; at++) {
+        const piece = await this.#messages.last(stream, kind, id, String(at))
+        if (piece === undefined) break
+        count = Number(piece.headers.get('Count'))
+        pieces.push(piece.data)
+        if (at === count - 1) return Buffer.concat(pieces)
+      }
+    }
+    return undefined
+  }
+
+  async dropBlob(id: string): Promise<void> {
+    await this.#messages.purge('blobs', this.#messages.subject('blob', id, '*'))
+  }
+
+  lost(peer: string): void {
+    this.#leases.lost(peer)
+  }
+
+  async close(): Promise<void> {
+    if (this.#isClosed) return
+    this.#isClosed = this.#messages.isClosed = true
+    this.#rules.close()
+    await this.#deliveries.close()
+    this.#leases.close()
+    await settled(this.#nc.drain(), tryMs)
+    await this.#nc.close()
+    this.#messages.close()
+  }
+
+  // ---- the server
+
+  #finalOutcome(token: string): Promise<StoredMessage | undefined> {
+    return this.#messages.last('outcomes', 'outcome', token)
+  }
+
+  /** A job that waits or runs. */
+  async #unfinished(token: string): Promise<StoredMessage | undefined> {
+    const job = await this.#messages.last('jobs', 'job', '*', token)
+    return job === undefined || await this.#leftovers.isAcknowledged(job) ? undefined : job
+  }
+
+  /** Finds the jobs from before the server's start. Resolves when the stream for leases exists again. */
+  async #connected(): Promise<void> {
+    const lastBeforeStart = this.#streams.lastBeforeStart()
+    this.#deliveries.doubtfulJobs.connected(lastBeforeStart)
+    this.#leftovers.connected(lastBeforeStart)
+    await lastBeforeStart
+  }
+
+  /** After a reconnect, the server may be another one, or have lost its memory. */
+  async #watchConnection(): Promise<void> {
+    for await (const { type } of this.#nc.status()) {
+      if (type === 'disconnect') this.#deliveries.disconnected()
+      if (type === 'disconnect' || type === 'reconnect') this.#rules.outdate()
+      if (type !== 'reconnect') continue
+      this.#streams.forgetConsumers()
+      void this.#connected().then(() => this.#leases.renew())
+      this.#deliveries.reconnected()
+      // outcomes may have been published while the connection was down
+      for (const listener of this.#watches) listener()
+    }
+  }
+}

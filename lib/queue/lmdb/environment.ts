@@ -1,0 +1,212 @@
+import { mkdir, readdir, realpath, rename, rm } from 'node:fs/promises'
+import { resolve } from 'node:path'
+import { createDebug } from '../../common/debug.js'
+import { TelepathineError } from '../../common/errors.js'
+import type { KeyPart, Table } from '../embedded/ledger.js'
+import { type Database, transact } from './transaction.js'
+
+const log = createDebug('telepathine:queue')
+
+/** Numbers the temporary folders of backups, of which several may have the same target. */
+let backups = 0
+
+/** Runs a function while no other process opens the folder or commits; see `opening.ts`. */
+type Alone = <T>(act: () => T) => Promise<T>
+
+/**
+ * An LMDB environment: a folder that this process has open.
+ *
+ * A process must not open a folder twice. The second opening opens and closes the lock file, and the operating system
+ * then releases *all* locks that the process has on it. The next process to open the folder takes itself for the first
+ * one, and creates the writers' lock anew.
+ *
+ * LMDB fails for good (MDB_PANIC) when it cannot write the meta page, which names the last transaction. That happens on
+ * a full disk whose file system copies on write. The folder has to be opened again then.
+ */
+export class Environment implements Table {
+  readonly #open: () => Database
+  #database: Database
+  /** The current transaction, or the last one. */
+  #last: Promise<unknown> = Promise.resolve()
+  /** Why LMDB failed; undefined while it works. */
+  #fault: TelepathineError | undefined
+  #reopening: Promise<void> | undefined
+  /** Copies under way. LMDB crashes the process if the database is closed during one. */
+  readonly #copies = new Set<Promise<void>>()
+  #isClosed = false
+
+  constructor(open: () => Database) {
+    this.#open = open
+    this.#database = open()
+  }
+
+  /** Makes later reads see what other processes have written by now. */
+  refresh(): void {
+    this.#usable().resetReadTxn()
+  }
+
+  get(key: KeyPart[]): unknown {
+    return this.#usable().get(key)
+  }
+
+  put(key: KeyPart[], value: unknown): unknown {
+    return this.#database.put(key, value)
+  }
+
+  remove(key: KeyPart[]): unknown {
+    return this.#database.remove(key)
+  }
+
+  getRange(range: { start: KeyPart[], end: KeyPart[], limit?: number }): Iterable<{ key: unknown, value: unknown }> {
+    return this.#usable().getRange(range)
+  }
+
+  /** Runs transactions one at a time: one that begins after LMDB has failed would never end. */
+  async transaction(act: () => void): Promise<void> {
+    const before = this.#last
+    const transaction = before.then(() => this.#transact(act))
+    this.#last = transaction.catch(() => undefined)
+    return transaction
+  }
+
+  /**
+   * Copies the database to a folder, which appears complete or not at all.
+   *
+   * @throws TelepathineError by rejection: `ERR_OPTION` if the folder has files in it. System errors are passed on.
+   */
+  async backup(path: string): Promise<void> {
+    const folder = resolve(path)
+    const found = await readdir(folder).catch((error: NodeJS.ErrnoException) => {
+      if (error.code === 'ENOENT') return []
+      throw error
+    })
+    if (found.length > 0) {
+      throw new TelepathineError('ERR_OPTION', `backup folder must be new or empty, got ${folder} with ${found[0]}`)
+    }
+    const temporary = `${folder}.${process.pid}-${++backups}.tmp`
+    try {
+      await mkdir(temporary, { recursive: true, mode: 0o700 })
+      await this.#copyTo(temporary)
+      await rename(temporary, folder)
+    } catch (error) {
+      await rm(temporary, { recursive: true, force: true })
+      throw error
+    }
+  }
+
+  /** Opens the folder again if LMDB has failed. */
+  reopen(alone: Alone): Promise<void> {
+    if (this.#fault === undefined) return Promise.resolve()
+    return (this.#reopening ??= this.#reopen(alone).finally(() => (this.#reopening = undefined)))
+  }
+
+  /** Waits for the backups that have begun to copy. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    await this.#reopening?.catch(() => undefined)
+    await this.#closeDatabase()
+  }
+
+  async #copyTo(folder: string): Promise<void> {
+    if (this.#isClosed) throw new TelepathineError('ERR_QUEUE', 'the queue was closed')
+    const copy = this.#usable().backup(folder, true)
+    this.#copies.add(copy)
+    await copy.finally(() => this.#copies.delete(copy))
+  }
+
+  async #closeDatabase(): Promise<void> {
+    await Promise.allSettled(this.#copies)
+    await this.#database.close()
+  }
+
+  async #transact(act: () => void): Promise<void> {
+    const database = this.#usable()
+    try {
+      await transact(database, act)
+    } catch (error) {
+      const cause = await causeOf(error)
+      // the code does not say whether LMDB still works: ENOSPC and EIO occur in both cases
+      if (!isUsable(database)) {
+        this.#fault = new TelepathineError('ERR_QUEUE', `the queue is opened again: ${String(cause)}`, { cause })
+      }
+      throw cause
+    }
+  }
+
+  async #reopen(alone: Alone): Promise<void> {
+    await this.#closeDatabase()
+    this.#database = await alone(this.#open)
+    this.#fault = undefined
+  }
+
+  #usable(): Database {
+    if (this.#fault !== undefined) throw this.#fault
+    return this.#database
+  }
+}
+
+/** lmdb-js reports why a commit failed in a second promise. Its rejection ends the process unless it is handled. */
+async function causeOf(error: unknown): Promise<unknown> {
+  const { commitError } = error as { commitError?: Promise<never> }
+  return commitError === undefined ? error : commitError.catch((cause: unknown) => cause)
+}
+
+/** Once LMDB has failed, reads fail as well. */
+function isUsable(database: Database): boolean {
+  try {
+    database.resetReadTxn()
+    database.get(['format'])
+    return true
+  } catch (error) {
+    log('%O', error)
+    return false
+  }
+}
+
+/** One of several uses of an environment in this process. */
+export interface EnvironmentShare {
+  readonly environment: Environment
+  /** The last share to close closes the environment. */
+  close(): Promise<void>
+}
+
+interface SharedEnvironment {
+  readonly environment: Promise<Environment>
+  users: number
+}
+
+/** Open environments by folder. */
+const shared = new Map<string, SharedEnvironment>()
+/** Environments that are being closed. */
+const closing = new Map<string, Promise<void>>()
+
+/** Creates the folder if it is missing. Resolves to its real path, which is the same for all processes. */
+export async function folderAt(path: string): Promise<string> {
+  await mkdir(path, { recursive: true, mode: 0o700 })
+  return realpath(path)
+}
+
+/** Opens a folder, or shares the environment if this process has it open. */
+export async function openEnvironment(folder: string, open: () => Database, alone: Alone): Promise<EnvironmentShare> {
+  await closing.get(folder)
+  let known = shared.get(folder)
+  const isFirst = known === undefined
+  if (known === undefined) shared.set(folder, (known = { environment: alone(() => new Environment(open)), users: 0 }))
+  const current = known
+  current.users++
+  const leave = async (): Promise<void> => {
+    if (--current.users > 0) return
+    shared.delete(folder)
+    const closed = current.environment.then((environment) => environment.close(), () => undefined)
+    closing.set(folder, closed.catch(() => undefined).finally(() => closing.delete(folder)))
+    await closed
+  }
+  try {
+    // a new user waits as well: a process that is opening the folder now did not ask it to hold its commits
+    if (!isFirst) await alone(() => undefined)
+    return { environment: await current.environment, close: leave }
+  } catch (error) {
+    await leave()
+    throw error
+  }
+}

@@ -1,0 +1,62 @@
+/**
+ * Write transactions of LMDB that never hold the writers' lock while they wait for the event loop.
+ *
+ * The two kinds that lmdb-js offers do not fit. An asynchronous one takes the lock in a thread, and then waits for the
+ * event loop: a blocked loop stops all other processes, and an exiting process never ends. A synchronous one blocks the
+ * loop during the sync to disk, and for as long as a stopped process has the lock.
+ *
+ * So this module begins a batch, whose thread takes the lock, and waits a moment for that without leaving the present
+ * turn of the event loop. The changes then join the transaction of the batch, which the thread commits by itself. If
+ * the lock does not come in time, the batch stays empty. It ends once the lock has been free, and the next one begins.
+ */
+import type { RootDatabase, TransactionFlags } from 'lmdb'
+import type { KeyPart } from '../embedded/ledger.js'
+
+export type Database = RootDatabase<unknown, KeyPart[]>
+
+/** Options of the database that let a batch begin with its second operation, before its function has returned. */
+export const batchOptions = { eventTurnBatching: false, batchStartThreshold: 1, txnStartThreshold: 1 } as const
+
+/** How long each batch blocks the event loop while it waits for the lock, milliseconds. */
+const waitsMs = [0.5, 2, 10, 50]
+/** First pause between two looks at the lock. It grows with the time that has passed. */
+const pollMs = 0.02
+/** Neither abortable nor committed at once, so that it is a part of the batch. */
+const joinFlags = 0 as TransactionFlags
+/** A key that no row has. */
+const absent = ['absent']
+const sleeper = new Int32Array(new SharedArrayBuffer(4))
+
+/** Runs a function in a transaction. Resolves when its changes are on disk. Callers MUST run one at a time. */
+export async function transact(database: Database, act: () => void): Promise<void> {
+  for (const waitMs of waitsMs) if (await tryBatch(database, act, waitMs)) return
+  // the threads of Node.js are busy, or other processes were always faster; either way the lock has just been free
+  database.transactionSync(act)
+}
+
+/** Resolves to whether the function has run. */
+async function tryBatch(database: Database, act: () => void, waitMs: number): Promise<boolean> {
+  let outcome: { readonly error: unknown } | boolean = false
+  await database.batch(() => {
+    void database.remove(absent)
+    void database.remove(absent)
+    // an error that left the batch would leave its promise unhandled
+    try {
+      outcome = hasLockWithin(database, waitMs)
+      if (outcome) database.transactionSync(act, joinFlags)
+    } catch (error) {
+      outcome = { error }
+    }
+  })
+  if (typeof outcome === 'boolean') return outcome
+  throw (outcome as { readonly error: unknown }).error
+}
+
+function hasLockWithin(database: Database, ms: number): boolean {
+  for (const beganAt = performance.now(); database.getWriteTxnId() === 0;) {
+    const passedMs = performance.now() - beganAt
+    if (passedMs >= ms) return false
+    Atomics.wait(sleeper, 0, 0, pollMs + passedMs / 4)
+  }
+  return true
+}

@@ -1,0 +1,97 @@
+import type { Clock } from '../common/time/clock.js'
+import { SendBuffer } from '../common/send-buffer.js'
+import type { StallWatch } from '../common/time/stall-watch.js'
+import { TelepathineError } from '../common/errors.js'
+
+/** Largest queue with the batch in transit, in bytes. */
+const queueBytesMax = 80 << 20
+/** Largest batch, in bytes. A larger event is sent alone. */
+const batchBytesMax = 1 << 20
+/** Estimated overhead of an event in a batch, in bytes. */
+const eventOverheadBytes = 32
+/** How long `close` waits for the peer. */
+const closeMs = 10_000
+
+/** What an {@link EventQueue} needs. */
+export interface EventQueueParts {
+  /** The name of the peer. */
+  readonly name: string
+  readonly clock: Clock
+  readonly stalls: StallWatch
+  /** Sends events, and resolves when the peer has passed them to its listeners. */
+  send(batch: readonly Uint8Array[]): Promise<unknown>
+  /** Reports events that may not have arrived. */
+  failed(error: unknown, events: readonly Uint8Array[]): void
+}
+
+/**
+ * Events for one peer. Large calls can overtake each other, so only one batch is in transit at a time; events emitted
+ * meanwhile form the next one. That keeps them in order. Each event is either confirmed or reported.
+ */
+export class EventQueue {
+  readonly #parts: EventQueueParts
+  readonly #buffer = new SendBuffer({ bytesMax: queueBytesMax, overheadBytes: eventOverheadBytes })
+  #isSending = false
+  #isPeerGone = false
+
+  constructor(parts: EventQueueParts) {
+    this.#parts = parts
+  }
+
+  /** Adds an event, whose bytes must not change. Reports it and returns false if the queue is full. */
+  add(event: Uint8Array): boolean {
+    if (!this.#buffer.share([event])) {
+      const message = `too many events for ${this.#parts.name}: an event was lost`
+      this.#parts.failed(new TelepathineError('ERR_OVERLOAD', message), [event])
+      return false
+    }
+    if (!this.#isSending) void this.#send()
+    return true
+  }
+
+  /** Sends no further batch, so that none reaches a successor. The one in transit may still be confirmed. */
+  peerGone(): void {
+    this.#isPeerGone = true
+  }
+
+  /** Resolves when the present events are confirmed or reported, after 10 s at most. Undefined if there are none. */
+  flushed(): Promise<void> | undefined {
+    return this.#buffer.isEmpty ? undefined : this.#buffer.flushed(this.#parts.clock, closeMs)
+  }
+
+  /** Resolves when each event is confirmed or reported, after 10 s at most. */
+  async close(): Promise<void> {
+    await this.#buffer.flushed(this.#parts.clock, closeMs)
+    this.#giveUp('ERR_TIMEOUT', `did not answer within ${closeMs} ms`)
+  }
+
+  async #send(): Promise<void> {
+    this.#isSending = true
+    // Events emitted in the same turn go into the first batch.
+    await Promise.resolve()
+    while (this.#buffer.hasUnsent && !this.#isPeerGone) {
+      const recovery = this.#parts.stalls.recovery()
+      if (recovery !== undefined) {
+        await recovery
+        continue
+      }
+      const batch = this.#buffer.nextBatch(batchBytesMax)
+      try {
+        await this.#parts.send(batch)
+        this.#buffer.acknowledge(batch.length)
+      } catch (error) {
+        const lost = this.#buffer.takeSent()
+        if (lost.length > 0) this.#parts.failed(error, lost)
+      }
+    }
+    this.#isSending = false
+    if (this.#isPeerGone) this.#giveUp('ERR_PEER_LOST', 'is gone')
+  }
+
+  #giveUp(code: 'ERR_TIMEOUT' | 'ERR_PEER_LOST', why: string): void {
+    const lost = this.#buffer.takeAll()
+    if (lost.length === 0) return
+    const message = `${lost.length} events may not have arrived: ${this.#parts.name} ${why}`
+    this.#parts.failed(new TelepathineError(code, message), lost)
+  }
+}

@@ -1,0 +1,200 @@
+import { SendBuffer } from '../common/send-buffer.js'
+import { defaultLimits } from '../net/limits.js'
+import { highWaterBytes, type PeerPort } from '../peer/port.js'
+import { beginsStream, frameBytesMax, frameHeadBytes, type FrameHead, toParts, writeHead } from './frame.js'
+import { Inbox } from './inbox.js'
+import { messageBytesMax } from './message.js'
+
+/** Unacknowledged bytes of a peer. Beyond this, all are dropped. Peers share the memory of equal messages. */
+const heldBytesMax = 2 * messageBytesMax
+/** Backlog of a connection up to which a stopping peer writes to it. The rest of its limit is for the last gossip. */
+const lastBacklogBytes = defaultLimits.linkBytesMax - (2 << 20)
+
+/**
+ * Another peer with Socket.IO servers, and the messages from and to it. A message is kept until the peer acknowledges
+ * it, and sent again after a lost connection.
+ */
+export class RemotePeer {
+  readonly name: string
+  /** 0 while it is unknown. */
+  incarnation = 0
+  isAlive = false
+  /** When it failed, by the clock of this peer; Infinity while it is alive. */
+  failedAt = Infinity
+  /** Groups of its servers, by uid. */
+  readonly servers = new Map<string, string>()
+  /** How many of them each Socket.IO cluster has. */
+  readonly clusters = new Map<string, number>()
+  /** Whether the list of its servers has arrived. */
+  isListed = false
+  readonly #port: PeerPort
+  readonly #deliver: (message: Buffer) => void
+  readonly #outbox: SendBuffer
+  #inbox: Inbox
+  /** Whether messages are kept. */
+  #isOpen = false
+  /** Whether the peer has acknowledged parts since its stream began. */
+  #isStarted = false
+  /** Whether parts have arrived that are not acknowledged. */
+  #owesAcknowledgement = false
+  /** Whether the connection takes no more for now. */
+  #isCongested = false
+  /** The oldest part at the latest check. It is overdue if the next check finds it again. */
+  #checked = 0
+  /** Number of the last part that carries a packet, as opposed to a change in the list of servers. */
+  #lastPacket = 0
+
+  /** @param firstNumber of the parts for this peer; above all that it may have received */
+  constructor(name: string, port: PeerPort, firstNumber: number, deliver: (message: Buffer) => void) {
+    this.name = name
+    this.#port = port
+    this.#deliver = deliver
+    this.#outbox = new SendBuffer({ bytesMax: heldBytesMax, first: firstNumber })
+    this.#inbox = new Inbox(messageBytesMax, deliver)
+  }
+
+  /** Number of the next part for this peer. */
+  get nextNumber(): number {
+    return this.#outbox.end
+  }
+
+  /** Whether messages are kept for this peer. If not, the next one must be a {@link RemotePeer.start}. */
+  get isOpen(): boolean {
+    return this.#isOpen
+  }
+
+  /** Whether a volatile message can go out at once. */
+  get isReady(): boolean {
+    return this.isAlive && this.#isOpen && !this.#isCongested
+  }
+
+  /** Whether packets are not acknowledged. */
+  get hasPackets(): boolean {
+    return this.#lastPacket >= this.#outbox.first
+  }
+
+  /**
+   * Whether the peer gets the messages of a Socket.IO cluster. It gets those of all namespaces, because the notice of a
+   * new one may still be on its way.
+   */
+  isIn(cluster: string): boolean {
+    return this.isListed ? this.clusters.has(cluster) : this.isAlive
+  }
+
+  /** Begins anew with this message. Earlier ones that have not arrived are dropped. */
+  start(message: Uint8Array): void {
+    this.close()
+    this.#outbox.share(toParts(message, true))
+    this.#isOpen = true
+    this.#isStarted = false
+  }
+
+  /** Drops the messages, and takes none until the next start. */
+  close(): void {
+    this.#outbox.takeAll()
+    this.#isCongested = false
+    this.#isOpen = false
+  }
+
+  /** Adds a message, to be sent by {@link RemotePeer.flush}. Returns false when too many are not acknowledged. */
+  add(parts: readonly Uint8Array[], isPacket = true): boolean {
+    if (!this.#isOpen) return true
+    if (!this.#outbox.share(parts)) return false
+    if (isPacket) this.#lastPacket = this.#outbox.end - 1
+    return true
+  }
+
+  /** Sends the waiting parts, as far as the connection takes them. */
+  flush(): void {
+    this.#write(highWaterBytes)
+  }
+
+  /** Sends the waiting parts without back pressure, before a stop. Returns false if packets may not get out. */
+  flushLast(): boolean {
+    this.#isCongested = false
+    this.#write(lastBacklogBytes)
+    this.acknowledge()
+    // A stopped peer gives its connections a second, and does not learn whether that was enough.
+    return !this.hasPackets || (this.isAlive && this.#port.backlog(this.name) <= highWaterBytes)
+  }
+
+  /** Resolves when the peer has acknowledged the present packets or has failed, after `ms` at most. */
+  async delivered(ms: number): Promise<void> {
+    if (this.isAlive && this.hasPackets) await this.#outbox.flushed(this.#port.clock, ms)
+  }
+
+  /** The peer has failed or left. */
+  stopped(): void {
+    this.isAlive = false
+    this.failedAt = this.#port.clock.now()
+    this.#outbox.endWaits()
+  }
+
+  /** The connection has room again. */
+  drained(): void {
+    this.#isCongested = false
+    this.flush()
+  }
+
+  /** The connection was lost or replaced. */
+  resend(): void {
+    this.#outbox.rewind()
+    this.drained()
+  }
+
+  /** Sends again what should have arrived long ago. Returns whether parts are not acknowledged. */
+  check(): boolean {
+    const { first, isEmpty } = this.#outbox
+    const isOverdue = !isEmpty && this.#checked === first
+    this.#checked = isEmpty ? 0 : first
+    if (isOverdue && this.#port.backlog(this.name) === 0) this.resend()
+    return !isEmpty
+  }
+
+  /** A later incarnation knows nothing of the earlier one's messages. */
+  renew(incarnation: number): void {
+    this.incarnation = incarnation
+    this.isListed = false
+    this.#inbox = new Inbox(messageBytesMax, this.#deliver)
+    this.close()
+  }
+
+  /**
+   * Takes the acknowledgement of a frame, before its parts. Closes if the peer has forgotten this one: then it begins a
+   * new stream, and acknowledges nothing. Late frames of a replaced connection acknowledge nothing either.
+   */
+  acknowledged({ acknowledged, first }: FrameHead, frame: Buffer): void {
+    const isNewStream = beginsStream(frame) && first > this.#inbox.received
+    if (acknowledged > 0) {
+      this.#outbox.acknowledgeThrough(acknowledged)
+      this.#isStarted ||= isNewStream || this.#inbox.received > 0
+    } else if (isNewStream && this.#isStarted) {
+      this.close()
+    }
+  }
+
+  /** Takes the parts of a frame. Returns false when it is malformed. */
+  receive(head: FrameHead, frame: Buffer): boolean {
+    this.#owesAcknowledgement ||= frame.length > frameHeadBytes
+    return this.#inbox.take(head.first, frame)
+  }
+
+  /** Acknowledges what has arrived, unless a frame has done so. */
+  acknowledge(): void {
+    if (this.#owesAcknowledgement && this.isAlive) this.#send(0, [])
+  }
+
+  #write(backlogBytesMax: number): void {
+    while (this.isAlive && this.#outbox.hasUnsent && !this.#isCongested) {
+      const first = this.#outbox.firstUnsent
+      this.#isCongested = this.#send(first, this.#outbox.nextBatch(frameBytesMax - frameHeadBytes)) > backlogBytesMax
+    }
+  }
+
+  #send(first: number, parts: readonly Uint8Array[]): number {
+    this.#owesAcknowledgement = false
+    const { incarnation: sender } = this.#port
+    const head = writeHead({ sender, receiver: this.incarnation, acknowledged: this.#inbox.received, first })
+    return this.#port.send(this.name, [head, ...parts])
+  }
+}

@@ -1,0 +1,147 @@
+import { TelepathineError } from '../../common/errors.js'
+import { ownBytes } from '../../common/codec/values.js'
+import { AdmissionQueue } from './pending-limit.js'
+import { CallFlag, callFormShift } from '../wire/call-message.js'
+import { type Routing, workerInfo } from '../routing/chooser.js'
+import { CallError } from '../errors.js'
+import { currentHandler } from '../server/handler.js'
+import { type CallSettings, type DispatcherSettings, nameBytes, timeoutMsDefault } from '../options.js'
+import type { CallSpec, OutgoingCall, ResultSink } from './outgoing.js'
+import { encodePayload, type Form, formOf } from '../wire/payload.js'
+import type { Switchboard } from '../wire/switchboard.js'
+import { callKind, CallTrace } from '../tracing.js'
+import type { WorkerInfo } from '../types.js'
+
+/** Makes the calls of one dispatcher: checks them, applies its limits and encodes their inputs. */
+export class Caller {
+  /** Owns the calls. */
+  readonly admission: AdmissionQueue
+  /** Whether the dispatcher is stopping, so that only running handlers may make calls. */
+  isStopping = false
+  isStopped = false
+  readonly #board: Switchboard
+  readonly #maxPayloadBytes: number
+
+  constructor(board: Switchboard, { maxPending, maxPayloadBytes }: DispatcherSettings) {
+    this.#board = board
+    this.#maxPayloadBytes = maxPayloadBytes
+    this.admission = new AdmissionQueue(board.port.clock, maxPending, board.port.problems)
+  }
+
+  /** Calls one worker, now or, with the `wait` option, once there is room. */
+  callOne(name: string, input: unknown, flags: number, settings: CallSettings, sink: ResultSink): void {
+    if (!settings.wait) return void this.call(name, input, flags, settings, timeoutMsDefault, sink)
+    const { timeoutMs = timeoutMsDefault, signal } = settings
+    const start = (leftMs: number): void =>
+      void this.call(name, input, flags, { ...settings, timeoutMs: leftMs }, timeoutMsDefault, sink)
+    this.admission.wait(timeoutMs, signal, start, sink.failed)
+  }
+
+  /**
+   * Makes a call. Returns undefined when it fails before it begins.
+   *
+   * @param defaultMs the timeout when the settings have none
+   */
+  call(
+    name: string, input: unknown, flags: number, settings: CallSettings, defaultMs: number, sink: ResultSink,
+  ): OutgoingCall | undefined {
+    try {
+      return this.#begin(name, input, flags, settings, defaultMs, sink)
+    } catch (error) {
+      if ((error as TelepathineError).code === 'ERR_OVERLOAD') this.#board.client.outcomes?.add(name, 'ERR_OVERLOAD')
+      sink.failed(error as TelepathineError)
+      return undefined
+    }
+  }
+
+  /** The peers that a call to several goes to. */
+  targets(name: string, { select, target, tags }: CallSettings): string[] {
+    nameBytes('name', name, 'ERR_KEY')
+    this.#checkRunning()
+    const workers = this.#board.client.chooser.candidates(name, { ...defaultRouting, target, tags }).map(workerInfo)
+    if (typeof select !== 'function') return workers.map(({ peer }) => peer)
+    const selected = select(workers) ?? []
+    const all = (Array.isArray(selected) ? selected : [selected]) as readonly (WorkerInfo | string)[]
+    return [...new Set(all.map((each) => (typeof each === 'string' ? each : each.peer)))]
+  }
+
+  /** Encodes an input once for calls to several peers. */
+  encode(input: unknown): EncodedInput {
+    const form = formOf(input)
+    return new EncodedInput(form, ownBytes(encodePayload(input, form, this.#maxPayloadBytes)))
+  }
+
+  #begin(
+    name: string, input: unknown, flags: number, settings: CallSettings, defaultMs: number, sink: ResultSink,
+  ): OutgoingCall {
+    const { port } = this.#board
+    const serviceBytes = this.#board.nameBytes(name)
+    this.#checkRunning()
+    const handler = currentHandler()
+    if (this.isStopping && handler === undefined) throw stoppedError()
+    this.admission.check()
+    const { signal, timeoutMs = defaultMs, key } = settings
+    if (signal?.aborted === true) throw new CallError('ERR_ABORTED', 'the call was aborted', { cause: signal.reason })
+    const beganAt = port.clock.now()
+    const dueAt = beganAt + timeoutMs
+    // a push outlives the handler that makes it
+    const parent = (flags & CallFlag.push) === 0 ? handler : undefined
+    const form = input instanceof EncodedInput ? input.form : formOf(input)
+    const trace = CallTrace.of(port.name, name, callKind(flags))
+    const spec: CallSpec = {
+      owner: this.admission,
+      service: name,
+      serviceBytes,
+      keyBytes: key,
+      flags: (key === undefined ? flags : flags | CallFlag.keyed) | (form << callFormShift),
+      beganAt,
+      dueAt: parent === undefined ? dueAt : Math.min(dueAt, parent.dueAt),
+      idempotent: settings.idempotent,
+      routing: routingOf(settings),
+      sink,
+      signal,
+      parent,
+      trace,
+    }
+    return trace === undefined ? this.#send(spec, input, form) : trace.run(() => this.#send(spec, input, form))
+  }
+
+  #send(spec: CallSpec, input: unknown, form: Form): OutgoingCall {
+    // encode last: the bytes lie in scratch memory, which the next encoding overwrites
+    const bytes = input instanceof EncodedInput ? input.bytes : encodePayload(input, form, this.#maxPayloadBytes)
+    return this.#board.client.call(spec, bytes)
+  }
+
+  #checkRunning(): void {
+    if (this.isStopped) throw stoppedError()
+    const { port } = this.#board
+    if (port.isRunning) return
+    throw new TelepathineError('ERR_STOPPED', `${port.name} does not run: start() it and wait for ready()`)
+  }
+}
+
+export const stoppedMessage = 'the dispatcher was stopped; create another'
+
+export function stoppedError(): TelepathineError {
+  return new TelepathineError('ERR_STOPPED', stoppedMessage)
+}
+
+class EncodedInput {
+  readonly form: Form
+  readonly bytes: Uint8Array
+
+  constructor(form: Form, bytes: Uint8Array) {
+    this.form = form
+    this.bytes = bytes
+  }
+}
+
+const defaultRouting: Routing = { policy: 'p2c', target: undefined, tags: undefined, probe: 0 }
+
+function routingOf({ select, target, tags, keyText, probe }: CallSettings): Routing {
+  if (select === undefined && target === undefined && tags === undefined && keyText === undefined && probe === 0) {
+    return defaultRouting
+  }
+  const policy = select === undefined || select === 'all' ? (keyText === undefined ? 'p2c' : { key: keyText }) : select
+  return { policy, target, tags, probe }
+}

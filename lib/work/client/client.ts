@@ -1,0 +1,498 @@
+import type { PeerPort } from '../../peer/port.js'
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import type { ErrorCode, TelepathineError } from '../../common/errors.js'
+import { ownBytes } from '../../common/codec/values.js'
+import { addressAttempt, CallFlag, callMessage } from '../wire/call-message.js'
+import { EndpointChooser } from '../routing/chooser.js'
+import { Deadlines } from '../../common/time/deadlines.js'
+import { CallError, noWorker, refusalError, RemoteError } from '../errors.js'
+import {
+  countMessage, MessageKind, newMessage, pieceBytesMax, readU32, Refusal, refusalBytes, replyFormShift, replyHeadBytes,
+  replyPieces, serialsMessages,
+} from '../wire/frame.js'
+import { chunkCost } from '../server/incoming.js'
+import { type KeyLane, KeyLanes } from './key-lanes.js'
+import { LoadProbes } from '../routing/load.js'
+import { type CallOwner, type CallSpec, OutgoingCall, type ResultSink } from './outgoing.js'
+import { decodePayload, PieceReceiver } from '../wire/payload.js'
+import { readRecord } from '../wire/error-record.js'
+import { type AttemptFailure, backoffMs, isUnavailable, nextStep, RetryBudget } from './retry.js'
+import type { Endpoint, Roster } from '../routing/roster.js'
+import { leastBusy, sample } from '../routing/selection.js'
+import type { PeerSession, PeerSessions } from '../wire/session.js'
+import type { OutcomeCounts } from '../stats.js'
+import { abandonment, publishAttempt } from '../tracing.js'
+
+/** Interval at which workers are asked whether they still have the calls without a deadline. */
+const verifyMs = 5_000
+
+/** Counters of the calls from this peer. */
+export interface ClientCounts {
+  called: number
+  /** Retries because a worker was busy. */
+  bounced: number
+  /** Retries because a worker was lost or leaving. */
+  retried: number
+  /** Replies to calls that were settled already. */
+  late: number
+}
+
+/** What a client needs of the switchboard. */
+export interface ClientParts {
+  readonly port: PeerPort
+  readonly roster: Roster
+  readonly sessions: PeerSessions
+  readonly maxPayloadBytes: number
+}
+
+/**
+ * Makes calls and settles each exactly once, with replies that are late, repeated or missing.
+ *
+ * An unsettled call is in one place: in the session of its current attempt, among the pausing calls, or held in the
+ * lane of its key. Settling it removes it from there, so that a late reply finds nothing.
+ */
+export class Client {
+  readonly chooser: EndpointChooser
+  readonly counts: ClientCounts = { called: 0, bounced: 0, retried: 0, late: 0 }
+  /** Calls that are not settled. */
+  pending = 0
+  /** Undefined until metrics are collected. */
+  outcomes: OutcomeCounts | undefined
+  readonly #parts: ClientParts
+  readonly #deadlines: Deadlines<OutgoingCall>
+  readonly #budget = new RetryBudget()
+  readonly #probes: LoadProbes
+  readonly #lanes: KeyLanes
+  /** Calls between two attempts, or waiting for answers to probes. */
+  readonly #pausing = new Set<OutgoingCall>()
+  #lastSerial = 0
+  #cancelVerify: (() => void) | undefined
+
+  constructor(parts: ClientParts) {
+    const { clock, random } = parts.port
+    this.#parts = parts
+    this.chooser = new EndpointChooser(parts.roster, random, clock)
+    this.#probes = new LoadProbes(clock)
+    this.#lanes = new KeyLanes({
+      clock,
+      random,
+      chooser: this.chooser,
+      sessions: parts.sessions,
+      send: (call, endpoint) => this.#send(call, endpoint),
+      giveUp: (call) => this.#fail(call, call.lastError?.() ?? noWorker(call.spec.service, call.spec.routing)),
+    })
+    this.#deadlines = new Deadlines(clock, (call) => this.#timedOut(call))
+  }
+
+  /** Makes a call with an encoded input. */
+  call(spec: CallSpec, input: BorrowedBytes): OutgoingCall {
+    const { flags, serviceBytes, keyBytes } = spec
+    const isLarge = input.length > pieceBytesMax
+    const trace = spec.trace?.bytes
+    const allFlags = flags | (isLarge ? CallFlag.pieces : 0) | (trace === undefined ? 0 : CallFlag.traced)
+    const message = callMessage(allFlags, serviceBytes, keyBytes, isLarge ? undefined : input, trace)
+    const call = new OutgoingCall(spec, message, isLarge ? ownBytes(input) : undefined)
+    this.counts.called++
+    this.#budget.callMade()
+    this.pending++
+    spec.owner.pending++
+    if (spec.signal !== undefined || spec.parent !== undefined) this.#abortWith(call)
+    this.#deadlines.add(call)
+    const { policy, probe } = spec.routing
+    if (typeof policy === 'object') this.#lanes.add(call, policy.key)
+    else if (probe === 0 || !this.#probe(call)) this.#begin(call)
+    return call
+  }
+
+  /** Fails a call that is not settled, and cancels it at the worker. */
+  cancel(call: OutgoingCall, code: ErrorCode, why: string, cause?: unknown): void {
+    if (call.isSettled) return
+    const maybeExecuted = call.session !== undefined
+    const error = new CallError(code, why, { peer: call.endpoint?.peer, maybeExecuted, cause })
+    this.#sendCancel(call)
+    this.#fail(call, error)
+  }
+
+  /** Cancels a call whose results the caller no longer needs. */
+  abandon(call: OutgoingCall, why: string): void {
+    this.cancel(call, 'ERR_ABORTED', why, call.spec.trace && abandonment(why))
+  }
+
+  /** The caller has read a chunk of a stream. Returns its credit to the worker. */
+  consumed(call: OutgoingCall, cost: number): void {
+    if (!call.isSettled) call.session?.post(countMessage(MessageKind.credit, call.serial, cost))
+  }
+
+  /** Fails the calls of one owner, or all, with `ERR_STOPPED`. */
+  stop(owner: CallOwner | undefined, why: string): void {
+    const sessions = this.#parts.sessions.values()
+    const sent = Array.from(sessions, ({ outgoing }) => outgoing.values()).flat()
+    for (const call of [...this.#pausing, ...this.#lanes.held(), ...sent]) {
+      if (owner === undefined || call.spec.owner === owner) this.cancel(call, 'ERR_STOPPED', why)
+    }
+    if (this.pending > 0) return
+    this.#deadlines.stop()
+    this.#cancelVerify?.()
+    this.#cancelVerify = undefined
+  }
+
+  // ---- messages from workers: each method returns false when the message is malformed
+
+  accepted(session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
+    const call = this.#replied(session, frame, serial, at, end)
+    if (call === 'malformed') return false
+    if (call !== undefined) this.#succeed(call, undefined)
+    return true
+  }
+
+  refused(session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
+    if (end - at < refusalBytes) return false
+    const call = this.#replied(session, frame, serial, at, end)
+    if (call === 'malformed') return false
+    if (call === undefined) return true
+    const why = frame[at] as Refusal
+    // calls that wait for the worker of their key do not show how busy the others are
+    if (call.lane === undefined) this.#budget.answered(why === Refusal.busy)
+    if (why === Refusal.lost) this.#attemptFailed(call, { kind: 'lost' })
+    else this.#attemptFailed(call, { kind: 'refused', why, retryAfterMs: readU32(frame, at + replyHeadBytes) })
+    return true
+  }
+
+  /** A result, a chunk or a failure. */
+  output(
+    kind: MessageKind, session: PeerSession, frame: Buffer, serial: number, at: number, end: number,
+  ): boolean {
+    const call = this.#replied(session, frame, serial, at, end)
+    if (call === 'malformed') return false
+    if (call === undefined) return true
+    const flags = frame[at]!
+    if ((flags & replyPieces) !== 0) {
+      call.output = new PieceReceiver()
+      call.outputKind = kind
+      call.outputForm = flags >>> replyFormShift
+    } else {
+      this.#take(call, kind, flags >>> replyFormShift, frame, at + replyHeadBytes, end)
+    }
+    return true
+  }
+
+  outputPiece(session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
+    if (end - at < 5) return false
+    const call = session.outgoing.get(serial)
+    const output = call?.output
+    if (call === undefined || output === undefined) {
+      this.counts.late++
+      return true
+    }
+    if (!output.take(readU32(frame, at + 1), frame[at] === 1, frame.subarray(at + 5, end))) {
+      this.#sendCancel(call)
+      this.#attemptFailed(call, { kind: 'lost' })
+      return true
+    }
+    const { maxPayloadBytes } = this.#parts
+    if (output.bytes > maxPayloadBytes) {
+      const why = `the output of ${session.name} exceeds maxPayloadBytes, which is ${maxPayloadBytes}`
+      this.cancel(call, 'ERR_TOO_LARGE', why)
+      return true
+    }
+    const acked = output.ack()
+    if (acked > 0) session.post(countMessage(MessageKind.outputAck, serial, acked))
+    if (!output.isComplete) return true
+    output.assemble(this.#parts.port.clock, (value) => {
+      if (call.output !== output) return
+      call.output = undefined
+      session.post(countMessage(MessageKind.outputAck, serial, output.ack(true)))
+      this.#take(call, call.outputKind, call.outputForm, value, 0, value.length)
+    })
+    return true
+  }
+
+  /** A worker answers a probe. */
+  probed(session: PeerSession, frame: Buffer, at: number, end: number): boolean {
+    if (end - at !== replyHeadBytes) return false
+    this.#parts.roster.load(session.name).report(readU32(frame, at + 1), readU32(frame, at + 5))
+    this.#probes.answered(session.name)
+    session.probeAnswered()
+    return true
+  }
+
+  /** After a lost connection, the worker lists the calls that it has. Cancels those that are settled here. */
+  verifyAwaited(session: PeerSession, serials: readonly number[]): void {
+    for (const serial of serials) {
+      if (session.outgoing.get(serial) === undefined) session.post(newMessage(MessageKind.cancel, serial, 0))
+    }
+  }
+
+  // ---- lost connections and workers
+
+  /** Pieces of inputs may have been lost with the connection. */
+  connectionLost(session: PeerSession): void {
+    for (const serial of session.pieces.cancelAll(MessageKind.inputPiece)) {
+      const call = session.outgoing.get(serial)
+      if (call === undefined) continue
+      this.#sendCancel(call)
+      this.#attemptFailed(call, { kind: 'lost' })
+    }
+    session.probesLost()
+  }
+
+  /** @param isUnreached whether no connection came about, so that calls sent meanwhile cannot have arrived */
+  workerLost(session: PeerSession, isUnreached: boolean): void {
+    session.pieces.cancelAll(MessageKind.inputPiece)
+    for (const call of session.outgoing.values()) {
+      this.#attemptFailed(call, { kind: isUnreached && !call.mayHaveLeft ? 'unsent' : 'lost' })
+    }
+    // last, as calls that this starts are not among the lost ones
+    session.probesLost()
+    this.#probes.answered(session.name)
+  }
+
+  #verifyLater(): void {
+    this.#cancelVerify ??= this.#parts.port.clock.after(verifyMs, () => this.#verifyEndless())
+  }
+
+  /**
+   * A worker that took this peer for dead has dropped its calls, and this peer may see no lost connection. Without a
+   * deadline, such a call would never end. The worker refuses those that it does not know.
+   */
+  #verifyEndless(): void {
+    this.#cancelVerify = undefined
+    const oldAt = this.#parts.port.clock.now() - verifyMs
+    for (const session of this.#parts.sessions.values()) {
+      const endless = session.outgoing.values().filter(({ dueAt }) => dueAt === Infinity)
+      if (endless.length > 0) this.#verifyLater()
+      const old = endless.filter(({ spec }) => spec.beganAt <= oldAt)
+      for (const message of serialsMessages(MessageKind.verifyRunning, old)) session.post(message)
+    }
+  }
+
+  // ---- attempts
+
+  #begin(call: OutgoingCall): void {
+    const endpoint = this.chooser.choose(call)
+    if (endpoint !== undefined) this.#send(call, endpoint)
+    else this.#fail(call, call.selectorError ?? noWorker(call.spec.service, call.spec.routing))
+  }
+
+  /** Probes some workers and begins the call when they have answered. Returns false when there is no choice. */
+  #probe(call: OutgoingCall): boolean {
+    const { spec: { service, routing } } = call
+    const { chooser } = this
+    const { port, sessions } = this.#parts
+    const probed = sample(chooser.healthy(chooser.candidates(service, routing)), routing.probe, port.random)
+    if (probed.length < 2) return false
+    this.#pausing.add(call)
+    call.cancelPause = this.#probes.start(probed.map(({ peer }) => peer), () => {
+      call.cancelPause = undefined
+      this.#pausing.delete(call)
+      // a worker may have been lost meanwhile
+      const endpoint = leastBusy(chooser.candidates(service, routing).filter((each) => probed.includes(each)))
+      if (endpoint === undefined) this.#begin(call)
+      else this.#send(call, endpoint)
+    })
+    for (const { peer } of probed) sessions.open(peer).probe()
+    return true
+  }
+
+  /** Calls `done` when these peers have answered a message, or after `msMax`. Returns a function that cancels. */
+  whenAnswered(sessions: readonly PeerSession[], msMax: number, done: () => void): () => void {
+    for (const session of sessions) session.probe()
+    return this.#probes.start(sessions.map(({ name }) => name), done, sessions.length === 0 ? 0 : msMax)
+  }
+
+  /** Aborts the call when its signal aborts, or when the handler that made it ends. */
+  #abortWith(call: OutgoingCall): void {
+    const { signal, parent } = call.spec
+    const abort = (reason: unknown): void => this.cancel(call, 'ERR_ABORTED', 'the call was aborted', reason)
+    call.abort = signal === undefined ? abort : () => abort(signal.reason)
+    signal?.addEventListener('abort', call.abort)
+    if (parent !== undefined) (parent.nestedCalls ??= new Set()).add(call)
+  }
+
+  #send(call: OutgoingCall, endpoint: Endpoint): void {
+    const { peer } = endpoint
+    const { port } = this.#parts
+    const session = this.#parts.sessions.open(peer)
+    const serial = session.outgoing.next(this.#lastSerial)
+    this.#lastSerial = serial
+    call.serial = serial
+    call.session = session
+    call.endpoint = endpoint
+    call.attempt++
+    call.mayHaveLeft = session.isConnected
+    session.outgoing.add(call)
+    endpoint.load.callSent()
+    call.spec.trace?.attempted(peer)
+    publishAttempt(port.name, call.spec.service, peer, call.attempt)
+    const budgetMs = call.dueAt === Infinity ? Infinity : call.dueAt - port.clock.now()
+    if (budgetMs === Infinity) this.#verifyLater()
+    // the message of the previous attempt may still be unsent
+    if (call.attempt > 1) call.message = Buffer.from(call.message)
+    addressAttempt(call.message, serial, call.attempt, budgetMs)
+    session.post(call.message)
+    if (call.input === undefined) return
+    session.pieces.add(MessageKind.inputPiece, serial, call.input, () => call.lane?.uploaded(call))
+  }
+
+  #attemptFailed(call: OutgoingCall, failure: AttemptFailure): void {
+    const { endpoint, spec } = call
+    const peer = endpoint?.peer ?? ''
+    this.#endAttempt(call)
+    if (failure.kind === 'lost' && endpoint !== undefined) this.chooser.failed(spec.service, endpoint)
+    const error = (): TelepathineError => {
+      if (failure.kind === 'refused') return refusalError(failure.why, spec.service, peer, failure.retryAfterMs)
+      const maybeExecuted = failure.kind === 'lost'
+      const what = maybeExecuted ? 'the call may have been executed' : 'the call was not begun'
+      return new CallError('ERR_PEER_LOST', `${peer} was lost; ${what}`, { peer, maybeExecuted })
+    }
+    if (call.lane !== undefined) return this.#retryInLane(call, call.lane, failure, error)
+    const step = nextStep(failure, call, this.#budget)
+    if (step === 'settle') return this.#fail(call, error())
+    ;(call.tried ??= new Set()).add(peer)
+    if (step === 'later') return this.#retryLater(call, error)
+    const next = this.chooser.choose(call)
+    if (next === undefined) return this.#fail(call, call.selectorError ?? error())
+    this.#countRetry(failure)
+    this.#send(call, next)
+  }
+
+  /**
+   * A call with a key goes elsewhere only if its worker has withdrawn the service. It waits for a worker that is full
+   * or out of reach, where a call without a key would try another. Without another, both kinds fail at once.
+   */
+  #retryInLane(call: OutgoingCall, lane: KeyLane, failure: AttemptFailure, error: () => TelepathineError): void {
+    if (isUnavailable(failure)) {
+      const isStillChosen = this.chooser.choose(call)?.peer === call.endpoint?.peer
+      if (isStillChosen && !this.chooser.hasChoice(call)) return this.#fail(call, error())
+    } else {
+      const step = nextStep(failure, call, this.#budget)
+      if (step === 'settle') return this.#fail(call, error())
+      if (step === 'elsewhere') (call.tried ??= new Set()).add(call.endpoint?.peer ?? '')
+    }
+    call.lastError = error
+    this.#countRetry(failure)
+    lane.putBack(call, failure)
+  }
+
+  #countRetry(failure: AttemptFailure): void {
+    if (failure.kind === 'refused' && failure.why === Refusal.busy) this.counts.bounced++
+    else this.counts.retried++
+  }
+
+  /** Retries after a pause, at another worker if there is one. */
+  #retryLater(call: OutgoingCall, error: () => TelepathineError): void {
+    const { clock, random } = this.#parts.port
+    this.#pausing.add(call)
+    call.cancelPause = clock.after(backoffMs(call.losses, random), () => {
+      call.cancelPause = undefined
+      this.#pausing.delete(call)
+      let endpoint = this.chooser.choose(call)
+      if (endpoint === undefined) {
+        call.tried = undefined
+        endpoint = this.chooser.choose(call)
+      }
+      if (endpoint === undefined) return this.#fail(call, call.selectorError ?? error())
+      this.counts.retried++
+      this.#send(call, endpoint)
+    })
+  }
+
+  #sendCancel(call: OutgoingCall): void {
+    call.session?.post(newMessage(MessageKind.cancel, call.serial, 0))
+  }
+
+  /** Removes the call from the session of its current attempt. */
+  #endAttempt(call: OutgoingCall): void {
+    const { session, endpoint, serial } = call
+    if (session === undefined) return
+    session.outgoing.delete(call)
+    if (call.input !== undefined) session.pieces.cancel(MessageKind.inputPiece, serial)
+    endpoint?.load.callEnded()
+    call.session = undefined
+    call.output = undefined
+  }
+
+  // ---- outcomes
+
+  /** Takes the load from a reply. Returns the call that it answers; undefined when that is settled. */
+  #replied(
+    session: PeerSession, frame: Buffer, serial: number, at: number, end: number,
+  ): OutgoingCall | undefined | 'malformed' {
+    if (end - at < replyHeadBytes) return 'malformed'
+    const call = session.outgoing.get(serial)
+    if (call === undefined) this.counts.late++
+    const load = call?.endpoint?.load ?? this.#parts.roster.load(session.name)
+    load.report(readU32(frame, at + 1), readU32(frame, at + 5))
+    return call
+  }
+
+  #take(call: OutgoingCall, kind: MessageKind, form: number, bytes: Uint8Array, at: number, end: number): void {
+    const { endpoint } = call
+    const peer = endpoint?.peer ?? ''
+    let value: unknown
+    try {
+      value = decodePayload(bytes, form, at, end)
+    } catch (cause) {
+      this.cancel(call, 'ERR_VALUE', `the output of ${peer} cannot be decoded`, cause)
+      return
+    }
+    if (kind === MessageKind.chunk) {
+      call.hasOutput = true
+      call.spec.sink.chunk?.(value, chunkCost(end - at))
+      return
+    }
+    this.#budget.answered(false)
+    if (kind === MessageKind.result) {
+      endpoint?.health.succeeded()
+      this.#succeed(call, value)
+      return
+    }
+    if (endpoint !== undefined) this.chooser.failed(call.spec.service, endpoint)
+    const cause = new RemoteError(readRecord(value), peer)
+    this.#fail(call, new CallError('ERR_HANDLER', cause.message, { peer, maybeExecuted: true, cause }))
+  }
+
+  #timedOut(call: OutgoingCall): void {
+    const { endpoint, spec: { service } } = call
+    if (endpoint !== undefined && !call.isHeld) this.chooser.failed(service, endpoint)
+    const where = endpoint === undefined ? '' : ` at ${endpoint.peer}`
+    this.cancel(call, 'ERR_TIMEOUT', `the call of ${JSON.stringify(service)}${where} timed out`)
+  }
+
+  #succeed(call: OutgoingCall, value: unknown): void {
+    const { trace } = call.spec
+    const sink = this.#settle(call, undefined)
+    if (trace === undefined) sink.done(value)
+    else trace.settled({ result: value }, () => sink.done(value))
+  }
+
+  #fail(call: OutgoingCall, error: TelepathineError): void {
+    // a refusal of the last attempt says nothing about an earlier one whose worker was lost
+    if (call.losses > 0 && error instanceof CallError) Object.assign(error, { maybeExecuted: true })
+    const { trace } = call.spec
+    const sink = this.#settle(call, error.code)
+    if (trace === undefined) sink.failed(error)
+    else trace.settled({ error }, () => sink.failed(error))
+  }
+
+  /** Ends a call. Returns its sink, which the released call refers to no longer. `code` is undefined on success. */
+  #settle(call: OutgoingCall, code: ErrorCode | undefined): ResultSink {
+    call.isSettled = true
+    const { service, beganAt, owner, signal, parent, sink } = call.spec
+    this.outcomes?.add(service, code, this.#parts.port.clock.now() - beganAt)
+    this.#endAttempt(call)
+    if (call.cancelPause !== undefined) {
+      call.cancelPause()
+      this.#pausing.delete(call)
+    }
+    call.lane?.remove(call)
+    this.pending--
+    owner.pending--
+    owner.freed()
+    signal?.removeEventListener('abort', call.abort)
+    parent?.nestedCalls?.delete(call)
+    this.#deadlines.remove(call)
+    call.release()
+    return sink
+  }
+}

@@ -1,0 +1,120 @@
+import type { ResultSink } from './outgoing.js'
+import type { Gathered, GatherOutcome, GatherResult, Missing } from '../types.js'
+
+interface CancellableCall {
+  cancel(why: string): void
+}
+
+interface Reader<T> {
+  resolve(result: IteratorResult<GatherOutcome<T>>): void
+  reject(error: unknown): void
+}
+
+const end = { done: true, value: undefined } as const
+
+/** The answers of many peers to one call, one by one and as a whole. Bounded by the number of peers. */
+export class Gathering<T = unknown> implements Gathered<T> {
+  readonly #results = new Map<string, T>()
+  readonly #errors = new Map<string, Error>()
+  readonly #missing: Missing[] = []
+  readonly #need: number
+  /** Calls under way by peer. */
+  readonly #calls = new Map<string, CancellableCall>()
+  readonly #unread: GatherOutcome<T>[] = []
+  readonly #readers: Reader<T>[] = []
+  readonly #onEnd: (() => void)[] = []
+  #isEnded = false
+  #haveAllStarted = false
+  #error: unknown
+
+  /** @param need the number of results after which the other calls are cancelled */
+  constructor(need: number) {
+    this.#need = need
+  }
+
+  async result(): Promise<GatherResult<T>> {
+    if (!this.#isEnded) await new Promise<void>((resolve) => this.#onEnd.push(resolve))
+    if (this.#error !== undefined) throw this.#error as Error
+    const complete = this.#missing.length === 0
+    return { results: this.#results, errors: this.#errors, missing: this.#missing, complete }
+  }
+
+  next(): Promise<IteratorResult<GatherOutcome<T>>> {
+    const outcome = this.#unread.shift()
+    if (outcome !== undefined) return Promise.resolve({ done: false, value: outcome })
+    if (this.#error !== undefined) return Promise.reject(this.#error)
+    if (this.#isEnded) return Promise.resolve(end)
+    return new Promise((resolve, reject) => this.#readers.push({ resolve, reject }))
+  }
+
+  return(): Promise<IteratorResult<GatherOutcome<T>>> {
+    this.#unread.length = 0
+    this.#cancel('the reader has left')
+    return Promise.resolve(end)
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return()
+  }
+
+  /** Calls each peer; `call` makes one call. */
+  start(peers: readonly string[], call: (peer: string, sink: ResultSink) => CancellableCall): void {
+    const unanswered = new Set(peers)
+    const answered = (peer: string): void => {
+      unanswered.delete(peer)
+      this.#calls.delete(peer)
+      if (this.#haveAllStarted && unanswered.size === 0) this.#end()
+    }
+    for (const peer of peers) {
+      const started = call(peer, {
+        done: (value) => {
+          this.#results.set(peer, value as T)
+          this.#push({ peer, value: value as T })
+          answered(peer)
+          if (this.#results.size >= this.#need) this.#cancel(`${this.#need} results are enough`)
+        },
+        failed: (error) => {
+          if (error.code === 'ERR_HANDLER') {
+            this.#errors.set(peer, error)
+            this.#push({ peer, error })
+          } else {
+            this.#missing.push({ peer, reason: error.code })
+          }
+          answered(peer)
+        },
+      })
+      // a call may fail at once
+      if (unanswered.has(peer)) this.#calls.set(peer, started)
+    }
+    this.#haveAllStarted = true
+    if (unanswered.size === 0) this.#end()
+  }
+
+  /** Fails the whole gathering before it has started. */
+  fail(error: unknown): void {
+    this.#error = error
+    for (const { reject } of this.#readers.splice(0)) reject(error)
+    this.#end()
+  }
+
+  #cancel(why: string): void {
+    for (const call of this.#calls.values()) call.cancel(why)
+  }
+
+  #push(outcome: GatherOutcome<T>): void {
+    const reader = this.#readers.shift()
+    if (reader === undefined) this.#unread.push(outcome)
+    else reader.resolve({ done: false, value: outcome })
+  }
+
+  #end(): void {
+    if (this.#isEnded) return
+    this.#isEnded = true
+    for (const { resolve } of this.#readers.splice(0)) resolve(end)
+    for (const ended of this.#onEnd.splice(0)) ended()
+  }
+}

@@ -1,0 +1,130 @@
+import type { TelepathineError } from '../../common/errors.js'
+import type { Routing } from '../routing/chooser.js'
+import type { Timed } from '../../common/time/deadlines.js'
+import { MessageKind } from '../wire/frame.js'
+import type { HandlerContext } from '../server/handler.js'
+import type { KeyLane } from './key-lanes.js'
+import type { PieceReceiver } from '../wire/payload.js'
+import type { AttemptHistory } from './retry.js'
+import type { Endpoint } from '../routing/roster.js'
+import type { PeerSession } from '../wire/session.js'
+import type { CallTrace } from '../tracing.js'
+
+/** Receives the outcome of a call: either `done` or `failed`, once and last. */
+export interface ResultSink {
+  done(value: unknown): void
+  failed(error: TelepathineError): void
+  /** One of several values; `cost` is the credit that it holds until {@link Client.consumed}. */
+  chunk?(value: unknown, cost: number): void
+}
+
+/** Owns calls: they are counted and stopped together. */
+export interface CallOwner {
+  pending: number
+  /** A call of the owner has ended. */
+  freed(): void
+}
+
+/** What a call is made with. */
+export interface CallSpec {
+  readonly owner: CallOwner
+  readonly service: string
+  readonly serviceBytes: Uint8Array
+  readonly keyBytes: Uint8Array | undefined
+  readonly flags: number
+  /** These times are on the peer's clock. */
+  readonly beganAt: number
+  readonly dueAt: number
+  readonly idempotent: boolean
+  readonly routing: Routing
+  readonly sink: ResultSink
+  readonly signal: AbortSignal | undefined
+  /** The handler that makes the call, which ends with it. */
+  readonly parent: HandlerContext | undefined
+  readonly trace: CallTrace | undefined
+}
+
+/** A call made by this peer, from its first attempt until it is settled. */
+export class OutgoingCall implements Timed, AttemptHistory {
+  spec: CallSpec
+  readonly dueAt: number
+  previousTimed: Timed | undefined
+  nextTimed: Timed | undefined
+  readonly idempotent: boolean
+  isSettled = false
+  hasOutput = false
+  bounces = 0
+  moves = 0
+  losses = 0
+  /** Number of the latest attempt; 0 before the first. */
+  attempt = 0
+  /** The session of the current attempt; undefined between attempts. */
+  session: PeerSession | undefined
+  endpoint: Endpoint | undefined
+  serial = 0
+  /** Whether the current attempt may have reached the network. */
+  mayHaveLeft = false
+  message: Buffer
+  /** An input that is sent in pieces; undefined when the message contains it. */
+  input: Uint8Array | undefined
+  /** Peers of earlier attempts. */
+  tried: Set<string> | undefined
+  /** Collects a large output, of this kind and form. */
+  output: PieceReceiver | undefined
+  outputKind: MessageKind = MessageKind.result
+  outputForm = 0
+  selectorError: TelepathineError | undefined
+  /** For a call with a key: its lane, its place there, and whether the lane holds it back. */
+  lane: KeyLane | undefined
+  place = 0
+  isHeld = false
+  /** Creates the error of the last attempt of a held call. */
+  lastError: (() => TelepathineError) | undefined
+  /** Called when the signal aborts or the handler that made the call ends. */
+  abort: (reason: unknown) => void = ignore
+  /** Cancels the pause before the next attempt, or the probes. */
+  cancelPause: (() => void) | undefined
+
+  constructor(spec: CallSpec, message: Buffer, input: Uint8Array | undefined) {
+    this.spec = spec
+    this.message = message
+    this.input = input
+    this.dueAt = spec.dueAt
+    this.idempotent = spec.idempotent
+  }
+
+  /**
+   * Releases everything that the settled call refers to. Old tables may hold the call itself until the next full
+   * collection; if they held the rest as well, collections would take four times as long.
+   */
+  release(): void {
+    this.spec = releasedSpec
+    this.message = noMessage
+    this.input = undefined
+    this.endpoint = undefined
+    this.selectorError = undefined
+    this.lane = undefined
+    this.lastError = undefined
+    this.abort = ignore
+  }
+}
+
+function ignore(): void {}
+
+const noMessage = Buffer.alloc(0)
+
+const releasedSpec: CallSpec = {
+  owner: { pending: 0, freed: ignore },
+  service: '',
+  serviceBytes: noMessage,
+  keyBytes: undefined,
+  flags: 0,
+  beganAt: 0,
+  dueAt: Infinity,
+  idempotent: false,
+  routing: { policy: 'random', target: undefined, tags: undefined, probe: 0 },
+  sink: { done: ignore, failed: ignore },
+  signal: undefined,
+  parent: undefined,
+  trace: undefined,
+}

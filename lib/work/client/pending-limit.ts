@@ -1,0 +1,107 @@
+import { AsyncResource } from 'node:async_hooks'
+import { TelepathineError } from '../../common/errors.js'
+import { afterLong, type Clock } from '../../common/time/clock.js'
+import type { Problems } from '../../peer/health/problems.js'
+
+interface QueuedCall {
+  start(): void
+  fail(error: TelepathineError): void
+}
+
+/**
+ * Limits the calls that a dispatcher has under way. Calls with the `wait` option queue for room, first come, first
+ * served; the queue has as many places as there may be calls under way. A queued call has no serial and no encoded
+ * input yet.
+ */
+export class AdmissionQueue {
+  /** Calls under way. The client counts them up and down. */
+  pending = 0
+  readonly #clock: Clock
+  readonly #pendingMax: number
+  readonly #problems: Problems | undefined
+  readonly #queue = new Set<QueuedCall>()
+  #cancelStart: (() => void) | undefined
+
+  constructor(clock: Clock, pendingMax: number, problems?: Problems) {
+    this.#problems = problems
+    this.#clock = clock
+    this.#pendingMax = pendingMax
+  }
+
+  get waiting(): number {
+    return this.#queue.size
+  }
+
+  /** @throws TelepathineError `ERR_OVERLOAD` when there is no room for another call */
+  check(): void {
+    if (this.pending >= this.#pendingMax) throw this.#full(`${this.pending} calls under way`)
+  }
+
+  /**
+   * Calls `start` once there is room, with the rest of `timeoutMs`. Calls `fail` when the time is over, the signal
+   * aborts, or the queue is full.
+   */
+  wait(
+    timeoutMs: number, signal: AbortSignal | undefined, start: (leftMs: number) => void,
+    fail: (error: TelepathineError) => void,
+  ): void {
+    if (this.pending < this.#pendingMax && this.#queue.size === 0) return start(timeoutMs)
+    if (this.#queue.size >= this.#pendingMax) return fail(this.#full(`${this.#queue.size} calls waiting`))
+    const dueAt = this.#clock.now() + timeoutMs
+    // the call belongs to the handler that runs now, not to the one whose end makes room
+    const startHere = AsyncResource.bind(start)
+    const leave = (): void => {
+      this.#queue.delete(call)
+      cancelTimer()
+      signal?.removeEventListener('abort', onAbort)
+    }
+    const onAbort = (): void => {
+      call.fail(new TelepathineError('ERR_ABORTED', 'the call was aborted', { cause: signal?.reason }))
+    }
+    const call: QueuedCall = {
+      start: () => {
+        leave()
+        startHere(Math.max(1, dueAt - this.#clock.now()))
+      },
+      fail: (error) => {
+        leave()
+        fail(error)
+      },
+    }
+    const onTimeout = (): void => {
+      call.fail(new TelepathineError('ERR_TIMEOUT', `the call waited ${timeoutMs} ms for room`))
+    }
+    const cancelTimer = afterLong(this.#clock, timeoutMs, onTimeout)
+    signal?.addEventListener('abort', onAbort)
+    this.#queue.add(call)
+  }
+
+  /** A call has ended. Queued calls start in another turn, as one that fails at once makes room again. */
+  freed(): void {
+    if (this.#queue.size === 0) return
+    this.#cancelStart ??= this.#clock.soon(() => {
+      this.#cancelStart = undefined
+      for (const call of this.#queue) {
+        if (this.pending >= this.#pendingMax) break
+        call.start()
+      }
+    })
+  }
+
+  /** Fails all queued calls with `ERR_STOPPED`. */
+  stop(why: string): void {
+    this.#cancelStart?.()
+    this.#cancelStart = undefined
+    for (const call of this.#queue) call.fail(new TelepathineError('ERR_STOPPED', why))
+  }
+
+  #full(what: string): TelepathineError {
+    this.#problems?.report({
+      kind: 'limit',
+      subject: 'maxPending',
+      cause: `the limit maxPending is reached, and calls fail with ERR_OVERLOAD: ${what}`,
+      remedy: 'call with wait: true, add workers, or raise it',
+    })
+    return new TelepathineError('ERR_OVERLOAD', `maxPending is ${this.#pendingMax}, got ${what}`)
+  }
+}

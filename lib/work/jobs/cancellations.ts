@@ -1,0 +1,101 @@
+import type { PeerPort } from '../../peer/port.js'
+import { isSuccess } from '../../queue/predecessors.js'
+import type { JobClaims } from './claims.js'
+import type { Consumers } from './consumers.js'
+import { decodeJob, decodeOutcome, encodeOutcome } from './job.js'
+import { cancelledMessage } from './job-call.js'
+import type { JobStore } from './job-store.js'
+import type { Settlement } from './settlement.js'
+
+/** Pause before the peers are asked again whether a cancelled job's handler runs, doubled up to the second. */
+const askAgainMs = 10
+const askAgainMsMax = 1_000
+
+export interface CancellationsParts {
+  readonly port: PeerPort
+  readonly store: JobStore
+  readonly consumers: Consumers
+  readonly claims: JobClaims
+  readonly settlement: Settlement
+}
+
+/**
+ * Asks the peers to end a job, and resolves to whether one of them holds it.
+ *
+ * @param isStored whether the engine has the outcome already
+ */
+export type AskWorker = (isStored: boolean) => Promise<boolean>
+
+/** Cancels and discards jobs. A cancellation is reported only when its outcome is stored, so no crash can undo it. */
+export class Cancellations {
+  /** Ends the engine's reports of cancelled jobs. */
+  readonly end: () => void
+  readonly #parts: CancellationsParts
+
+  constructor(parts: CancellationsParts) {
+    this.#parts = parts
+    this.end = parts.store.engine.control?.onCancel((delivery) => parts.consumers.cancel(delivery)) ?? (() => undefined)
+  }
+
+  /** Cancels a job that waits, runs, or is a dead letter. Resolves to false if it is finished or unknown. */
+  async cancel(token: string, askWorker: AskWorker): Promise<boolean> {
+    const { store } = this.#parts
+    const { control } = store.engine
+    // only its worker can find the job
+    if (control === undefined) return (await askWorker(false)) || this.discard(token)
+    const bytes = await control.cancel(token, this.#aborted(cancelledMessage))
+    if (bytes === undefined) return this.discard(token)
+    this.#dropInput(bytes)
+    // a worker of 1.1.0 gets no report from its engine
+    await askWorker(true).catch(() => false)
+    return true
+  }
+
+  /** Ends a job if this peer holds it, and stores its outcome unless the caller has. Resolves to whether it did. */
+  async cancelHere(token: string, isStored: boolean): Promise<boolean> {
+    const { consumers, settlement, store: { engine } } = this.#parts
+    const delivery = consumers.held(token)
+    if (delivery === undefined) return false
+    if (engine.control === undefined) {
+      // first, so that the handler's own outcome is not stored meanwhile
+      consumers.cancel(delivery)
+      await settlement.cancelled(delivery, decodeJob(delivery.bytes))
+      return true
+    }
+    // the caller may use another queue, in which the same key has the same token
+    const stored = isStored ? engine.outcome(token) : engine.control.cancel(token, this.#aborted(cancelledMessage))
+    if ((await stored) === undefined) return false
+    consumers.cancel(delivery)
+    return true
+  }
+
+  /** For the outcome of a cancelled job, resolves when no live peer runs its handler. Undefined for other outcomes. */
+  handlerEnded(token: string, stored: Uint8Array, isOver: () => boolean): Promise<void> | undefined {
+    const outcome = isSuccess(stored) ? undefined : decodeOutcome(stored)
+    const isCancelled = outcome?.isDone === false && outcome.code === 'ERR_ABORTED'
+    return isCancelled && outcome.message === cancelledMessage ? this.#untilFree(token, isOver) : undefined
+  }
+
+  async discard(token: string): Promise<boolean> {
+    const discarded = await this.#parts.store.engine.discard(token, this.#aborted('the job was discarded'))
+    if (discarded instanceof Uint8Array) this.#dropInput(discarded)
+    return discarded !== false
+  }
+
+  async #untilFree(token: string, isOver: () => boolean): Promise<void> {
+    const { claims, store } = this.#parts
+    for (let ms = askAgainMs; !isOver() && await claims.isHeldAnywhere(token); ms = Math.min(2 * ms, askAgainMsMax)) {
+      await store.pause(ms)
+    }
+  }
+
+  #aborted(message: string): Uint8Array {
+    const peer = this.#parts.port.name
+    return encodeOutcome({ isDone: false, peer, attempt: 0, code: 'ERR_ABORTED', message, record: undefined })
+  }
+
+  #dropInput(bytes: Uint8Array): void {
+    const job = decodeJob(bytes)
+    if (job !== undefined) this.#parts.store.dropBlob(job.input)
+  }
+}

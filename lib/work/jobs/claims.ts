@@ -1,0 +1,115 @@
+import type { PeerPort } from '../../peer/port.js'
+import type { Delivery } from '../../queue/engine.js'
+import type { JobStore } from './job-store.js'
+
+/** The internal service by which peers ask each other whether they hold a job. */
+export const holdersName = '\0holders'
+
+/** Time that peers have to answer, and longest pause before they are asked again. */
+const answerMs = 2_000
+/** Pause before this peer checks again whether it still holds the job, or knows other peers by now. */
+const recheckMs = 50
+/** A peer with seeds that still knows no other peer after this time counts as alone. */
+const aloneMs = 5_000
+
+/**
+ * Asks the other live peers whether any of them holds a job. A peer that does not answer may hold it. Resolves to
+ * undefined when no other peer with the queue is known.
+ */
+export type AskHolders = (token: string, withinMs: number) => Promise<boolean | undefined>
+
+/**
+ * The jobs that this peer holds, and its claims to doubtful deliveries.
+ *
+ * A delivery is doubtful when the engine lost contact with an earlier consumer, which may be alive. A peer may begin
+ * such a job only when no live peer holds it. It claims the job before it asks, so that of two peers that ask each
+ * other at least one learns of the other.
+ */
+export class JobClaims {
+  readonly #port: PeerPort
+  readonly #store: JobStore
+  readonly #askers: ReadonlySet<AskHolders>
+  /** Tokens of jobs that run here or wait for a slot. Bounded by the concurrency of the services. */
+  readonly #held = new Set<string>()
+  /** Doubtful deliveries by token. Bounded likewise. */
+  readonly #claimed = new Map<string, Delivery>()
+  readonly #beganAt: number
+
+  /** @param askers one function for each dispatcher that was given the queue and has not stopped */
+  constructor(port: PeerPort, store: JobStore, askers: ReadonlySet<AskHolders>) {
+    this.#port = port
+    this.#store = store
+    this.#askers = askers
+    this.#beganAt = port.clock.now()
+  }
+
+  has(token: string): boolean {
+    return this.#held.has(token) || this.#claimed.has(token)
+  }
+
+  hold(token: string): void {
+    this.#held.add(token)
+  }
+
+  release(token: string): void {
+    this.#held.delete(token)
+  }
+
+  /** Gives up all jobs, so that other peers may begin them. */
+  clear(): void {
+    this.#held.clear()
+    this.#claimed.clear()
+  }
+
+  /**
+   * Claims a doubtful delivery, which may take several rounds of questions. Resolves to
+   *
+   * - `free` when this peer may begin the job
+   * - `over` when the job is done, or the delivery is outdated
+   * - `closed` when the consumer has closed meanwhile
+   */
+  async claim(delivery: Delivery, isClosed: () => boolean): Promise<'free' | 'over' | 'closed'> {
+    const { engine } = this.#store
+    const { token } = delivery
+    for (;;) {
+      let waitMs = recheckMs
+      if (!this.has(token)) {
+        this.#claimed.set(token, delivery)
+        const isHeld = await this.#isHeldElsewhere(token)
+        if (isHeld === false) {
+          // look for the outcome after the answers: a peer stores it before it gives up the job
+          const outcome = await this.#store.persist(() => engine.outcome(token))
+          if (outcome === undefined) {
+            return (await this.#store.persist(() => engine.isCurrent(delivery))) ? 'free' : 'over'
+          }
+          await this.#store.persist(() => engine.finish(delivery, outcome))
+          return 'over'
+        }
+        this.unclaim(delivery)
+        // a random pause, or two peers would keep claiming at the same time
+        if (isHeld === true) waitMs = answerMs * this.#port.random.unit()
+      }
+      if (isClosed()) return 'closed'
+      await this.#store.pause(waitMs)
+    }
+  }
+
+  /** Whether this or another live peer holds a job, or may hold it. */
+  async isHeldAnywhere(token: string): Promise<boolean> {
+    const [ask] = this.#askers
+    return this.has(token) || (await ask?.(token, answerMs)) === true
+  }
+
+  unclaim(delivery: Delivery): void {
+    if (this.#claimed.get(delivery.token) === delivery) this.#claimed.delete(delivery.token)
+  }
+
+  /** Undefined while this peer has just started and knows no other, as every job would seem free. */
+  async #isHeldElsewhere(token: string): Promise<boolean | undefined> {
+    const [ask] = this.#askers
+    if (ask === undefined) return true
+    const isHeld = await ask(token, answerMs)
+    const isNew = this.#port.hasSeeds && this.#port.clock.now() - this.#beganAt < aloneMs
+    return isNew ? isHeld : isHeld ?? false
+  }
+}

@@ -1,0 +1,75 @@
+import { TelepathineError } from '../../common/errors.js'
+import type { Delivery } from '../../queue/engine.js'
+import type { HandlerContext } from '../server/handler.js'
+import type { JobRecord } from './job.js'
+import type { Call } from '../types.js'
+
+/** A durable job that a handler runs here, and the `Call` that the handler receives. */
+export class JobCall implements Call, HandlerContext {
+  readonly delivery: Delivery
+  readonly job: JobRecord
+  /** Set when the handler begins, if the job has a time limit. */
+  deadline: number | undefined
+  dueAt = Infinity
+  readonly streams = false
+  nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
+  /** The last emitted value, which is the result when the handler returns none. */
+  lastChunk: unknown
+  /** Whether the job was given back, so that its outcome here no longer counts. */
+  isAborted = false
+  isFinished = false
+  /** Whether it has its slot, and waits for the engine to let it begin. */
+  isWaiting = false
+  hasSucceeded = false
+  /** Resolves when the handler has finished and the outcome is stored. */
+  settled: Promise<void> | undefined
+  /** Whether it was cancelled, so that it is not tried again. */
+  isCancelled = false
+  readonly #controller = new AbortController()
+
+  constructor(delivery: Delivery, job: JobRecord) {
+    this.delivery = delivery
+    this.job = job
+  }
+
+  get from(): string {
+    return this.job.from
+  }
+
+  get key(): string | undefined {
+    return this.job.key
+  }
+
+  get attempt(): number {
+    return this.delivery.attempt
+  }
+
+  get signal(): AbortSignal {
+    return this.#controller.signal
+  }
+
+  async emit(chunk: unknown): Promise<void> {
+    if (this.isAborted) throw this.signal.reason as Error
+    this.lastChunk = chunk
+  }
+
+  /** Gives the job back: aborts the handler and the calls that it made. */
+  abort(why: string): void {
+    if (this.isAborted) return
+    this.isAborted = true
+    this.end(new TelepathineError('ERR_STOPPED', why))
+  }
+
+  /** Aborts the handler and the calls that it made. This peer keeps the job, and settles it. */
+  end(reason: TelepathineError): void {
+    this.isFinished = true
+    this.#controller.abort(reason)
+    for (const call of this.nestedCalls ?? []) call.abort(reason)
+  }
+}
+
+export const cancelledMessage = 'the job was cancelled'
+
+export function cancelledError(): TelepathineError {
+  return new TelepathineError('ERR_ABORTED', cancelledMessage)
+}

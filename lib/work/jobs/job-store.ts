@@ -1,0 +1,125 @@
+import { createDebug } from '../../common/debug.js'
+import { TelepathineError } from '../../common/errors.js'
+import type { PeerPort } from '../../peer/port.js'
+import type { Engine } from '../../queue/engine.js'
+import { ownBytes } from '../../common/codec/values.js'
+import { CallError } from '../errors.js'
+import { decodeOutcome, decodeStoredValue, inlineBytesMax, jobError, newToken, type StoredValue } from './job.js'
+import { encodePayload, type Form, formOf } from '../wire/payload.js'
+
+const log = createDebug('telepathine:work')
+
+/** Pause before a failed step is retried, doubled each time from the first to the second. */
+const retryMs = 50
+const retryMsMax = 5_000
+
+/** Stores values in a queue engine, large ones as blobs, and retries steps that must succeed. */
+export class JobStore {
+  readonly engine: Engine
+  readonly #port: PeerPort
+  readonly #maxPayloadBytes: number
+  readonly #failed: ((error: Error) => void) | undefined
+  /** Functions that end a pause early. */
+  readonly #pauses = new Set<() => void>()
+  #isEnded = false
+
+  /** @param failed hears of each failure of the engine that causes a retry */
+  constructor(engine: Engine, port: PeerPort, maxPayloadBytes: number, failed?: (error: Error) => void) {
+    this.#failed = failed
+    this.engine = engine
+    this.#port = port
+    this.#maxPayloadBytes = maxPayloadBytes
+  }
+
+  get isEnded(): boolean {
+    return this.#isEnded
+  }
+
+  /** Stops all retries; steps under way fail. */
+  end(): void {
+    this.#isEnded = true
+    this.endPauses()
+  }
+
+  /** Repeats a step until the engine does not fail. */
+  async persist<T>(step: () => Promise<T>): Promise<T> {
+    for (let waitMs = retryMs; ; waitMs = Math.min(2 * waitMs, retryMsMax)) {
+      try {
+        return await step()
+      } catch (error) {
+        if (this.#isEnded || !isEngineFailure(error)) throw error
+        log('queue: %s', error.message)
+        this.#failed?.(error)
+      }
+      await this.pause(waitMs)
+    }
+  }
+
+  pause(ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      const end = (): void => {
+        cancelTimer()
+        this.#pauses.delete(end)
+        resolve()
+      }
+      const cancelTimer = this.#port.clock.after(ms, end)
+      this.#pauses.add(end)
+    })
+  }
+
+  /** Ends all pauses, as the conditions have changed. */
+  endPauses(): void {
+    for (const end of this.#pauses) end()
+  }
+
+  /**
+   * Prepares an input or a result for its record. Returns a promise only if the value is so large that it becomes a
+   * blob.
+   *
+   * @param isResult results are retried until they are stored, and their blobs expire with the outcome
+   * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`
+   */
+  put(value: unknown, isResult: boolean): StoredValue | Promise<StoredValue> {
+    const form = formOf(value)
+    const bytes = ownBytes(encodePayload(value, form, this.#maxPayloadBytes))
+    return bytes.length > inlineBytesMax ? this.#putBlob(form, bytes, isResult) : { form, bytes, blob: undefined }
+  }
+
+  async #putBlob(form: Form, bytes: Uint8Array, isResult: boolean): Promise<StoredValue> {
+    const blob = newToken(this.#port.clock.wall(), this.engine.random)
+    const put = (): Promise<void> => this.engine.putBlob(blob, bytes, isResult)
+    await (isResult ? this.persist(put) : put())
+    return { form, bytes: new Uint8Array(0), blob }
+  }
+
+  /** Deletes the blob of a value whose record is gone. */
+  dropBlob({ blob }: StoredValue): void {
+    if (blob === undefined) return
+    this.persist(() => this.engine.dropBlob(blob)).catch((error: unknown) => log('%O', error))
+  }
+
+  /** Reads the blob of a value; undefined when it has none. @throws TelepathineError `ERR_VALUE` when it is gone */
+  async blob({ blob }: StoredValue): Promise<Uint8Array | undefined> {
+    if (blob === undefined) return undefined
+    const bytes = await this.engine.blob(blob)
+    if (bytes === undefined) throw new TelepathineError('ERR_VALUE', `the blob ${blob} of the job is gone`)
+    return bytes
+  }
+
+  async value(stored: StoredValue): Promise<unknown> {
+    return decodeStoredValue(stored, await this.blob(stored))
+  }
+
+  /** Resolves to the result in a stored outcome; rejects with the error in it. */
+  async result(stored: Uint8Array, token: string): Promise<unknown> {
+    const outcome = decodeOutcome(stored)
+    if (outcome === undefined) throw new CallError('ERR_VALUE', `the outcome of job ${token} cannot be read`)
+    if (!outcome.isDone) throw jobError(outcome)
+    const { result } = outcome
+    return decodeStoredValue(result, result.blob === undefined ? undefined : await this.blob(result))
+  }
+}
+
+export function isEngineFailure(error: unknown): error is TelepathineError {
+  return error instanceof TelepathineError && error.code === 'ERR_QUEUE'
+}

@@ -1,0 +1,213 @@
+/**
+ * What the queue stores about a job and its outcome: an encoded list that begins with a version. Other programs can
+ * write to the store, so every field is checked when it is read.
+ */
+import { createHash, randomFillSync } from 'node:crypto'
+import { TelepathineError, errorCodes, type ErrorCode } from '../../common/errors.js'
+import type { Random } from '../../common/pure/random.js'
+import { decodeViews, encodeFields, encodeValue, ownBytes } from '../../common/codec/values.js'
+import { CallError, RemoteError } from '../errors.js'
+import { decodePayload, Form } from '../wire/payload.js'
+import { encodeRecord, type ErrorRecord, readRecord } from '../wire/error-record.js'
+
+const version = 1
+/** The version of jobs that a worker of release 1.0.0 must leave to others, as it would begin them too early. */
+const laterVersion = 2
+/** Position of a job's first predecessor among its fields. */
+const afterAt = 12
+/** Largest record of a job. */
+const recordBytesMax = 1 << 20
+/** Largest input or result within its record. A larger one is stored as a blob. */
+export const inlineBytesMax = 256 << 10
+
+const forms: ReadonlySet<unknown> = new Set(Object.values(Form))
+
+/** An input or a result. */
+export interface StoredValue {
+  readonly form: Form
+  /** Empty when the value is a blob. */
+  readonly bytes: Uint8Array
+  /** The id of the blob. */
+  readonly blob: string | undefined
+}
+
+/** A job as its sender stored it. */
+export interface JobRecord {
+  /** Name of the peer that enqueued it. */
+  readonly from: string
+  readonly key: string | undefined
+  /** Most attempts. */
+  readonly attempts: number
+  readonly backoffMs: number
+  /** These times are Unix time in milliseconds. */
+  readonly expiresAt: number
+  readonly enqueuedAt: number
+  /** The encoded trace context. */
+  readonly trace: Uint8Array | undefined
+  readonly input: StoredValue
+  /** Longest time of an attempt. 1.0.0 does not know it, and ignores it. */
+  readonly timeoutMs?: number | undefined
+  /** Tokens of jobs that must be done before. Such a job has {@link laterVersion}. */
+  readonly after?: readonly string[] | undefined
+}
+
+export type JobOutcome = JobResult | JobFailure
+
+export interface JobResult {
+  readonly isDone: true
+  /** Name of the worker. */
+  readonly peer: string
+  readonly attempt: number
+  readonly result: StoredValue
+}
+
+export interface JobFailure {
+  readonly isDone: false
+  readonly peer: string
+  readonly attempt: number
+  readonly code: ErrorCode
+  readonly message: string
+  /** What the handler threw; with `ERR_HANDLER` only. */
+  readonly record: ErrorRecord | undefined
+}
+
+export function encodeJob(job: JobRecord): Uint8Array {
+  const { from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, input: { form, bytes, blob } } = job
+  const { timeoutMs, after } = job
+  const jobVersion = after === undefined ? version : laterVersion
+  const fields = [jobVersion, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob]
+  if (after !== undefined) fields.push(timeoutMs, ...after)
+  else if (timeoutMs !== undefined) fields.push(timeoutMs)
+  return ownBytes(encodeFields(fields, recordBytesMax))
+}
+
+/** Undefined when the bytes are malformed or of a later release. */
+export function decodeJob(stored: Uint8Array): JobRecord | undefined {
+  const fields = fieldsOf(stored, laterVersion)
+  const [, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob, timeout] = fields
+  const input = readStoredValue(form, bytes, blob)
+  if (input === undefined || typeof from !== 'string' || !isOptionalText(key)) return undefined
+  if (!isCount(attempts) || !isCount(backoffMs) || typeof expiresAt !== 'number' || typeof enqueuedAt !== 'number') {
+    return undefined
+  }
+  if (trace !== undefined && !(trace instanceof Uint8Array)) return undefined
+  const timeoutMs = isCount(timeout) ? timeout : undefined
+  const job = { from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, input, timeoutMs }
+  return fields.length > afterAt ? { ...job, after: fields.slice(afterAt).map(String) } : job
+}
+
+export function encodeOutcome(outcome: JobOutcome): Uint8Array {
+  const { isDone, peer, attempt } = outcome
+  if (isDone) {
+    const { form, bytes, blob } = outcome.result
+    return ownBytes(encodeFields([version, true, peer, attempt, form, bytes, blob], recordBytesMax))
+  }
+  const { code, message, record } = outcome
+  const encode = (some: ErrorRecord | undefined): Uint8Array =>
+    ownBytes(encodeValue([version, false, peer, attempt, code, message, some], inlineBytesMax))
+  return record === undefined ? encode(undefined) : encodeRecord(record, encode)
+}
+
+/** Undefined when the bytes are malformed or of a later release. */
+export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
+  const [, isDone, peer, attempt, ...rest] = fieldsOf(stored)
+  if (typeof peer !== 'string' || !isCount(attempt)) return undefined
+  if (isDone === true) {
+    const result = readStoredValue(rest[0], rest[1], rest[2])
+    return result && { isDone, peer, attempt, result }
+  }
+  const [code, message, record] = rest
+  if (isDone !== false || !isCode(code) || typeof message !== 'string') return undefined
+  return { isDone, peer, attempt, code, message, record: record === undefined ? undefined : readRecord(record) }
+}
+
+/** Decodes an input or a result. `blob` holds its bytes if they are stored as one. */
+export function decodeStoredValue({ form, bytes }: StoredValue, blob: Uint8Array | undefined): unknown {
+  // programs may read all of the value's `buffer`, so it must not be that of the record
+  const source = blob ?? (form === Form.encoded ? bytes : Buffer.from(bytes))
+  return decodePayload(source, form, 0, source.length)
+}
+
+/** The error that users get for a failed job. */
+export function jobError({ code, message, peer, record, attempt }: JobFailure): TelepathineError {
+  // a discarded job was a dead letter, so it was begun; a denied job was begun only if it had an earlier attempt
+  const isBegun = code === 'ERR_HANDLER' || code === 'ERR_PEER_LOST' || code === 'ERR_ABORTED'
+  return new CallError(code, message, {
+    peer,
+    maybeExecuted: isBegun || attempt > (code === 'ERR_DENIED' ? 1 : 0),
+    ...(record !== undefined && { cause: new RemoteError(record, peer) }),
+  })
+}
+
+/** @param latest the latest version that the caller understands */
+function fieldsOf(stored: Uint8Array, latest = version): readonly unknown[] {
+  try {
+    const fields = decodeViews(stored)
+    if (Array.isArray(fields) && (fields[0] === version || fields[0] === latest)) return fields
+  } catch {
+    // malformed
+  }
+  return []
+}
+
+function readStoredValue(form: unknown, bytes: unknown, blob: unknown): StoredValue | undefined {
+  if (!forms.has(form) || !(bytes instanceof Uint8Array) || !isOptionalText(blob)) return undefined
+  return { form: form as Form, bytes, blob }
+}
+
+function isOptionalText(value: unknown): value is string | undefined {
+  return value === undefined || typeof value === 'string'
+}
+
+function isCount(value: unknown): value is number {
+  return Number.isSafeInteger(value) && (value as number) >= 0
+}
+
+function isCode(value: unknown): value is ErrorCode {
+  return (errorCodes as readonly unknown[]).includes(value)
+}
+
+/** In the order of their character codes, so that encoded times sort like the times. */
+const digits = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
+const timeDigits = 8
+/** 96 random bits in each token. */
+const randomBytes = 12
+/** Random bytes for many tokens, as each request to the system has its price. */
+const pool = Buffer.alloc(randomBytes * 256)
+let poolBytesLeft = 0
+let lastMs = -1
+let lastPrefix = ''
+
+/**
+ * Creates the token of a job: 24 letters, digits, `-` and `_`, which cannot be guessed.
+ *
+ * It begins with the time, so that tokens sort by age. Jobs enqueued together are then neighbours in a sorted store,
+ * which changes a few pages at its end instead of one anywhere for each job.
+ *
+ * @param random of a simulation, in place of the system's
+ */
+export function newToken(nowMs: number, random?: Random): string {
+  if (random !== undefined) {
+    const bytes = Buffer.from(Array.from({ length: randomBytes }, () => random.below(256)))
+    return timePrefix(nowMs) + bytes.toString('base64url')
+  }
+  if (poolBytesLeft === 0) poolBytesLeft = randomFillSync(pool).length
+  poolBytesLeft -= randomBytes
+  return timePrefix(nowMs) + pool.toString('base64url', poolBytesLeft, poolBytesLeft + randomBytes)
+}
+
+/** The token of a job with a key: the same for the same service and key. */
+export function keyedToken(service: string, key: string): string {
+  return createHash('sha256').update(`${service}\0${key}`).digest('base64url').slice(0, 24)
+}
+
+function timePrefix(nowMs: number): string {
+  if (nowMs === lastMs) return lastPrefix
+  let [prefix, rest] = ['', Math.max(0, Math.floor(nowMs))]
+  for (let at = 0; at < timeDigits; at++) {
+    prefix = digits.charAt(rest % 64) + prefix
+    rest = Math.floor(rest / 64)
+  }
+  lastMs = nowMs
+  return (lastPrefix = prefix)
+}

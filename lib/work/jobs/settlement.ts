@@ -1,0 +1,175 @@
+import { createDebug } from '../../common/debug.js'
+import { dropOldest } from '../../common/pure/bounded.js'
+import type { PeerPort } from '../../peer/port.js'
+import { attemptsMade, backoffAfter, hasAttemptsLeft } from '../../queue/attempts.js'
+import type { Delivery } from '../../queue/engine.js'
+import { Refusal } from '../wire/frame.js'
+import { refusalOf } from '../server/handler.js'
+import { encodeOutcome, type JobFailure, type JobOutcome, type JobRecord, type StoredValue } from './job.js'
+import { cancelledMessage, type JobCall } from './job-call.js'
+import type { JobStore } from './job-store.js'
+import { recordOf } from '../wire/error-record.js'
+
+const log = createDebug('telepathine:work')
+
+/** Delay of a job that is put back because it was not begun. */
+const notBegunMs = 500
+
+/**
+ * Settles deliveries: stores the outcome of a job, or puts the job back for another attempt.
+ *
+ * A job is acknowledged after its handler has finished, so it runs at least once. It runs again when its worker dies
+ * before the outcome is stored.
+ */
+export class Settlement {
+  readonly #port: PeerPort
+  readonly #store: JobStore
+  readonly #stacks: boolean
+  readonly #unreadable = new UnreadableJobs()
+
+  /** @param stacks whether outcomes contain the stacks of errors */
+  constructor(port: PeerPort, store: JobStore, stacks: boolean) {
+    this.#port = port
+    this.#store = store
+    this.#stacks = stacks
+  }
+
+  succeeded(delivery: Delivery, job: JobRecord, result: StoredValue): Promise<void> {
+    return this.#finish(delivery, job, { isDone: true, peer: this.#port.name, attempt: delivery.attempt, result })
+  }
+
+  expired(delivery: Delivery, job: JobRecord): Promise<void> {
+    return this.#finish(delivery, job, this.#failure(delivery, 'ERR_TIMEOUT', 'the job expired before it was begun'))
+  }
+
+  /** @param job undefined if it cannot be read */
+  cancelled(delivery: Delivery, job: JobRecord | undefined): Promise<void> {
+    const input = job?.input ?? { form: 0, bytes: new Uint8Array(0), blob: undefined }
+    return this.#finish(delivery, { input }, this.#failure(delivery, 'ERR_ABORTED', cancelledMessage))
+  }
+
+  workersLost(delivery: Delivery, job: JobRecord): Promise<void> {
+    const message = `the worker was lost in each of ${job.attempts} attempts`
+    return this.#bury(delivery, this.#failure(delivery, 'ERR_PEER_LOST', message))
+  }
+
+  /** The handler threw: retries the job, or makes it a dead letter after its last attempt or when it is denied. */
+  async threw(service: string, delivery: Delivery, job: JobRecord, thrown: unknown): Promise<void> {
+    const refusal = refusalOf(thrown)
+    if (refusal === Refusal.draining) return this.notBegun(delivery)
+    if (refusal === Refusal.denied) {
+      const message = `${service} denied the job: ${recordOf(thrown, false).message}`
+      return this.#bury(delivery, this.#failure(delivery, 'ERR_DENIED', message))
+    }
+    const failure = this.#handlerFailure(delivery, thrown)
+    if (!hasAttemptsLeft(delivery.attempt, true, job.attempts)) return this.#bury(delivery, failure)
+    await this.#putBack(delivery, backoffAfter(delivery.attempt, job.backoffMs, this.#port.random.unit()), true)
+  }
+
+  /** The outcome cannot be stored although the engine works. The job must not be held for ever. */
+  async unstorable({ delivery, job, hasSucceeded }: JobCall, cause: unknown): Promise<void> {
+    const what = hasSucceeded
+      ? 'the job is done, but its result cannot be stored'
+      : 'the job failed, and its error cannot be stored'
+    const error = new Error(`${what}: ${recordOf(cause, false).message}`, { cause })
+    const failure = this.#handlerFailure(delivery, error)
+    try {
+      // not a dead letter, which could be retried
+      if (hasSucceeded) return await this.#finish(delivery, job, failure)
+    } catch (finishError) {
+      log('%s %s: %O', delivery.service, delivery.token, finishError)
+    }
+    await this.#bury(delivery, failure).catch((buryError: unknown) => log('%O', buryError))
+  }
+
+  /** A later release stored the job. Leaves it to a worker that can read it. */
+  unreadable(delivery: Delivery): Promise<void> {
+    const pauseMs = this.#unreadable.add(delivery.token, delivery.service, this.#port.clock.now())
+    return this.#putBack(delivery, pauseMs, false)
+  }
+
+  unreadableCounts(): ReadonlyMap<string, number> {
+    return this.#unreadable.counts(this.#port.clock.now())
+  }
+
+  /** @param token of the failed job that this one waits for */
+  predecessorFailed(delivery: Delivery, token: string): Promise<void> {
+    const message = `the job ${token} failed, which has to be done before`
+    return this.#bury(delivery, this.#failure(delivery, 'ERR_ABORTED', message))
+  }
+
+  /** Puts a job back that was not begun. The delay gives other workers a chance to take it. */
+  notBegun(delivery: Delivery): Promise<void> {
+    return this.#putBack(delivery, notBegunMs, false)
+  }
+
+  /** Gives a job back at once. If the engine fails, closing it does the same. */
+  async release(delivery: Delivery): Promise<void> {
+    try {
+      await this.#putBack(delivery, 0, false)
+    } catch (error) {
+      log('%s %s: %O', delivery.service, delivery.token, error)
+    }
+  }
+
+  #finish(delivery: Delivery, { input }: Pick<JobRecord, 'input'>, outcome: JobOutcome): Promise<void> {
+    const store = this.#store
+    const finished = store.persist(() => store.engine.finish(delivery, encodeOutcome(outcome)))
+    return input.blob === undefined ? finished : finished.then(() => store.dropBlob(input))
+  }
+
+  #bury(delivery: Delivery, failure: JobFailure): Promise<void> {
+    return this.#store.persist(() => this.#store.engine.bury(delivery, encodeOutcome(failure)))
+  }
+
+  #putBack(delivery: Delivery, delayMs: number, isAttempt: boolean): Promise<void> {
+    return this.#store.persist(() => this.#store.engine.requeue(delivery, delayMs, isAttempt))
+  }
+
+  #handlerFailure(delivery: Delivery, thrown: unknown): JobFailure {
+    const record = recordOf(thrown, this.#stacks)
+    return { ...this.#failure(delivery, 'ERR_HANDLER', record.message), record }
+  }
+
+  #failure(
+    { attempt }: Delivery,
+    code: 'ERR_TIMEOUT' | 'ERR_PEER_LOST' | 'ERR_DENIED' | 'ERR_HANDLER' | 'ERR_ABORTED',
+    message: string,
+  ): JobFailure {
+    const isBegun = code === 'ERR_HANDLER' || code === 'ERR_DENIED'
+    const attempts = attemptsMade(attempt, isBegun)
+    return { isDone: false, peer: this.#port.name, attempt: attempts, code, message, record: undefined }
+  }
+}
+
+/** How long a job is left to other workers, doubled each time from the first to the second. */
+const unreadableMs = 1_000
+const unreadableMsMax = 60_000
+/** A job that has not come back for so long was taken by another worker. */
+const takenMs = 10_000
+const unreadableJobsMax = 10_000
+
+/** Jobs of a later release that were delivered here and cannot be read. */
+export class UnreadableJobs {
+  readonly #jobs = new Map<string, { readonly service: string; readonly pauseMs: number; readonly dueAt: number }>()
+
+  /** Returns how long to leave the job to other workers, in milliseconds. */
+  add(token: string, service: string, now: number): number {
+    const known = this.#jobs.get(token)
+    const pauseMs = known === undefined ? unreadableMs : Math.min(2 * known.pauseMs, unreadableMsMax)
+    this.#jobs.delete(token)
+    this.#jobs.set(token, { service, pauseMs, dueAt: now + pauseMs })
+    dropOldest(this.#jobs, unreadableJobsMax)
+    return pauseMs
+  }
+
+  /** The number of unreadable jobs by service. */
+  counts(now: number): Map<string, number> {
+    const counts = new Map<string, number>()
+    for (const [token, { service, dueAt }] of this.#jobs) {
+      if (dueAt + takenMs < now) this.#jobs.delete(token)
+      else counts.set(service, (counts.get(service) ?? 0) + 1)
+    }
+    return counts
+  }
+}

@@ -1,0 +1,69 @@
+import { afterLong, type Clock } from '../../common/time/clock.js'
+import { TelepathineError } from '../../common/errors.js'
+
+interface Waiter {
+  readonly owner: object
+  readonly isMet: () => boolean
+  settle(error?: TelepathineError): void
+}
+
+/** What a waiter waits for, and for how long. */
+export interface WaitCondition {
+  /** For error messages. */
+  readonly what: string
+  readonly isMet: () => boolean
+  readonly timeoutMs: number
+  readonly signal: AbortSignal | undefined
+}
+
+/** Waits for conditions that depend on the roster. */
+export class Waiters {
+  readonly #clock: Clock
+  readonly #waiters = new Set<Waiter>()
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Resolves once the condition is met. Rejects after the timeout, or when the signal aborts. */
+  wait(owner: object, { what, isMet, timeoutMs, signal }: WaitCondition): Promise<void> {
+    if (signal?.aborted === true) return Promise.reject(abortedBy(signal))
+    if (isMet()) return Promise.resolve()
+    return new Promise((resolve, reject) => {
+      const onAbort = (): void => waiter.settle(abortedBy(signal))
+      const onTimeout = (): void => {
+        waiter.settle(new TelepathineError('ERR_TIMEOUT', `${what} took longer than ${timeoutMs} ms`))
+      }
+      const cancelTimer = afterLong(this.#clock, timeoutMs, onTimeout)
+      const waiter: Waiter = {
+        owner,
+        isMet,
+        settle: (error) => {
+          this.#waiters.delete(waiter)
+          cancelTimer()
+          signal?.removeEventListener('abort', onAbort)
+          if (error === undefined) resolve()
+          else reject(error)
+        },
+      }
+      signal?.addEventListener('abort', onAbort)
+      this.#waiters.add(waiter)
+    })
+  }
+
+  /** Settles the waiters whose condition is met now. */
+  check(): void {
+    for (const waiter of this.#waiters) if (waiter.isMet()) waiter.settle()
+  }
+
+  /** Fails the waiters of one owner, or all, with `ERR_STOPPED`. */
+  stop(owner: object | undefined, why: string): void {
+    for (const waiter of this.#waiters) {
+      if (owner === undefined || waiter.owner === owner) waiter.settle(new TelepathineError('ERR_STOPPED', why))
+    }
+  }
+}
+
+function abortedBy(signal: AbortSignal | undefined): TelepathineError {
+  return new TelepathineError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason })
+}

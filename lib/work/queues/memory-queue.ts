@@ -1,0 +1,125 @@
+import { type Clock, systemClock } from '../../common/time/clock.js'
+import { seededRandom } from '../../common/pure/random.js'
+import { portOf } from '../../peer/port.js'
+import type { EngineSettings } from '../../queue/engine.js'
+import { MemoryConnection, MemoryStore } from '../../queue/memory/connection.js'
+import { checkFaults, type Faults, noFaults, type QueueFaults } from '../../queue/memory/faults.js'
+import { Queue, type QueuePeer } from '../../queue/queue.js'
+import type { Telepathine } from '../../telepathine.js'
+
+export function openMemory({ keepMs }: EngineSettings): MemoryQueue {
+  return new MemoryQueue(new MemoryStore(keepMs))
+}
+
+/** What a queue in memory is made of. */
+interface MemoryParts {
+  readonly store: MemoryStore
+  readonly clock: FollowingClock
+  /** The queue that this one was made from. */
+  readonly parent: MemoryQueue | undefined
+  readonly peer: QueuePeer | undefined
+}
+
+/**
+ * A queue for tests, which `openQueue('memory:')` returns. It has the features of a folder, except for backups, and
+ * stores nothing beyond this process.
+ *
+ * Pass it to the dispatchers of several peers: each peer then counts as a process of its own, and uses its own clock.
+ * In a simulation that is virtual time, and a crash of the peer returns its jobs and locks.
+ */
+export class MemoryQueue extends Queue {
+  readonly #parts: MemoryParts
+  readonly #children = new Map<QueuePeer, MemoryQueue>()
+  #faults: Faults | undefined
+  #isClosed = false
+  #isCrashed = false
+
+  /** @internal */
+  constructor(store: MemoryStore, parent?: MemoryQueue, peer?: QueuePeer) {
+    const simulated = peer?.clock.simulated
+    const clock = new FollowingClock(simulated?.clock ?? peer?.clock ?? systemClock)
+    const random = peer?.random.fork('queue') ?? seededRandom(store.connections.size)
+    const connection = new MemoryConnection({ store, clock, random, faults: () => this.#currentFaults() })
+    super('memory:', connection.engine, clock)
+    this.#parts = { store, clock, parent, peer }
+    simulated?.onCrash(() => {
+      this.#isCrashed = true
+      connection.crash()
+    })
+  }
+
+  /**
+   * The queue as one peer has it open. Its locks belong to that peer, and its faults hit that peer alone.
+   *
+   * @throws TelepathineError `ERR_OPTION` if `peer` is not a Telepathine
+   */
+  of(peer: Telepathine): MemoryQueue {
+    return this.forPeer(portOf(peer))
+  }
+
+  /**
+   * Replaces the faults of this queue; `{}` ends them. They apply to all peers that have none of their own.
+   *
+   * @throws TelepathineError `ERR_OPTION`
+   */
+  setFaults(faults: QueueFaults): void {
+    this.#faults = checkFaults(faults)
+  }
+
+  /** Closes the queue for all peers that use it; the result of {@link MemoryQueue.of} for its own peer. */
+  override async close(): Promise<void> {
+    // functions that held its locks will never end
+    if (this.#isCrashed) return
+    this.#isClosed = true
+    await Promise.all([...this.#children.values()].map((child) => child.close()))
+    await super.close()
+  }
+
+  /** @internal */
+  override forPeer(peer: QueuePeer): MemoryQueue {
+    const { store, clock, parent, peer: own } = this.#parts
+    if (own === peer || this.#isClosed) return this
+    if (parent !== undefined) return parent.forPeer(peer)
+    const known = this.#children.get(peer)
+    if (known !== undefined && !known.#isClosed) return known
+    // by the system's time, this process would take the outcomes of a simulation for expired
+    clock.followed = peer.clock.simulated?.outside ?? peer.clock
+    const child = new MemoryQueue(store, this, peer)
+    this.#children.set(peer, child)
+    return child
+  }
+
+  #currentFaults(): Faults {
+    const { parent } = this.#parts
+    return this.#faults ?? (parent === undefined ? noFaults : parent.#currentFaults())
+  }
+}
+
+/** The clock of a queue, which is opened before its peers are known. */
+class FollowingClock implements Clock {
+  followed: Clock
+
+  constructor(followed: Clock) {
+    this.followed = followed
+  }
+
+  get simulated(): Clock['simulated'] {
+    return this.followed.simulated
+  }
+
+  now(): number {
+    return this.followed.now()
+  }
+
+  wall(): number {
+    return this.followed.wall()
+  }
+
+  after(ms: number, run: () => void): () => void {
+    return this.followed.after(ms, run)
+  }
+
+  soon(run: () => void): () => void {
+    return this.followed.soon(run)
+  }
+}

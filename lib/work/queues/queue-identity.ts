@@ -1,0 +1,201 @@
+import { createHash } from 'node:crypto'
+import { describe } from '../../common/arguments.js'
+import { warnOnce } from '../../common/warnings.js'
+import type { Notice } from '../../gossip/effects.js'
+import { systemKey } from '../../peer/names.js'
+import type { PeerObserver, PeerPort } from '../../peer/port.js'
+import { encodeValue, ownBytes } from '../../common/codec/values.js'
+import type { EngineRecord } from '../../queue/engine.js'
+import type { Queue } from '../../queue/queue.js'
+import { readAdvert } from '../routing/adverts.js'
+import type { Roster } from '../routing/roster.js'
+
+const version = 1
+const recordName = '\0identity'
+/** The advert has the identity, and behind it the names that the peer wants to lead. */
+const advertName = 'wq'
+const advertKey = systemKey(advertName)
+const ledMax = 50
+const bytesMax = 16_384
+/** A difference counts when it has lasted this long. Peers read a new identity within five seconds of each other. */
+const settleMs = 6_000
+
+/** The queue of another peer. */
+interface OtherQueue {
+  readonly identity: string
+  readonly led: readonly unknown[]
+  /** When the identity was first seen; monotonic. */
+  readonly seenAt: number
+}
+
+/**
+ * Finds peers that serve or lead the same name from another queue. Each of them runs every schedule and leads.
+ *
+ * The identity of a queue comes from a random record in it, and from its place. Each peer advertises it. Peers of 1.1.0
+ * and earlier do not, and are not compared.
+ */
+export class QueueIdentity implements PeerObserver {
+  readonly #port: PeerPort
+  readonly #queue: Queue
+  readonly #roster: Roster
+  /** By peer. Bounded by the members. */
+  readonly #others = new Map<string, OtherQueue>()
+  /** The names of the peer's leaders; a name may have several. */
+  readonly #led: string[] = []
+  readonly #unobserve: () => void
+  #identity: string | undefined
+  #seenAt = 0
+  #isAdvertised = false
+  #isEnded = false
+  #cancelTimer: (() => void) | undefined
+
+  constructor(port: PeerPort, queue: Queue, roster: Roster) {
+    this.#port = port
+    this.#queue = queue
+    this.#roster = roster
+    if (queue.engine.records === undefined && queue.place !== '') this.#identity = hashOf(queue.place)
+    this.#unobserve = port.observe(this)
+  }
+
+  /**
+   * Takes over the stored identity, or stores one. Resolves to it; to undefined if another peer was faster and the
+   * record is gone again.
+   *
+   * @param found see {@link identityIn}
+   */
+  async update(found: string | undefined): Promise<string | undefined> {
+    const stored = found ?? await this.#create()
+    const identity = stored && hashOf(`${stored} ${this.#queue.place}`)
+    if (this.#isEnded || (identity === this.#identity && this.#isAdvertised)) return stored
+    if (identity !== this.#identity) this.#seenAt = this.#port.clock.now()
+    this.#identity = identity
+    this.#changed()
+    return stored
+  }
+
+  /** Counts a name as led here. Returns a function that ends that. */
+  lead(name: string): () => void {
+    this.#led.push(name)
+    this.#changed()
+    return () => {
+      this.#led.splice(this.#led.indexOf(name), 1)
+      this.#changed()
+    }
+  }
+
+  /** The live peers that take the jobs of a name from another queue, by name. */
+  strangers(): Map<string, string[]> {
+    const strangers = new Map<string, string[]>()
+    for (const peer of this.#differing().keys()) {
+      for (const [name, { offer }] of this.#roster.offersOf(peer)) {
+        if (offer.durable) strangers.set(name, [...strangers.get(name) ?? [], peer])
+      }
+    }
+    return strangers
+  }
+
+  end(): void {
+    this.#unobserve()
+    this.#identity = undefined
+    if (this.#isAdvertised) this.#changed()
+    this.#isEnded = true
+    this.stopping()
+  }
+
+  started(): void {
+    this.#changed()
+  }
+
+  stopping(): void {
+    this.#cancelTimer?.()
+    this.#cancelTimer = undefined
+  }
+
+  notices(batch: readonly Notice[]): void {
+    for (const notice of batch) {
+      if (notice.kind === 'peer:forgotten') {
+        this.#others.delete(notice.peer)
+      } else if (notice.kind === 'peer:start') {
+        this.#watch()
+      } else if ((notice.kind === 'set' || notice.kind === 'delete') && notice.key === advertKey) {
+        this.#heard(notice.peer, (notice.kind === 'set' ? readAdvert(notice.value) : undefined) ?? [])
+      }
+    }
+  }
+
+  #heard(peer: string, [identity, ...led]: readonly unknown[]): void {
+    if (typeof identity !== 'string') return void this.#others.delete(peer)
+    const known = this.#others.get(peer)
+    const seenAt = known?.identity === identity ? known.seenAt : this.#port.clock.now()
+    this.#others.set(peer, { identity, led, seenAt })
+    this.#watch()
+  }
+
+  async #create(): Promise<string | undefined> {
+    const { records } = this.#queue.engine
+    const random = this.#port.random.fork('queue identity')
+    const numbers = [this.#port.clock.wall(), random.below(2 ** 32), random.below(2 ** 32)]
+    const bytes = ownBytes(encodeValue([version, hashOf(numbers.join(' '))], bytesMax))
+    await records?.replace({ name: recordName, revision: 0, bytes }, [])
+    const record = await records?.get(recordName)
+    return record && identityIn([record])
+  }
+
+  #changed(): void {
+    if (this.#isEnded || !this.#port.isRunning) return
+    const fields = [this.#identity, ...this.#led.slice(0, ledMax)]
+    const advert = this.#identity === undefined ? undefined : ownBytes(encodeValue(fields, bytesMax))
+    try {
+      this.#isAdvertised = this.#port.advertise(advertName, advert)
+    } catch {
+      // the peer's state is full; the next update tries it again
+      this.#isAdvertised = false
+    }
+    this.#watch()
+  }
+
+  #differing(): Map<string, OtherQueue> {
+    const own = this.#identity
+    return new Map([...this.#others].filter(([peer, { identity }]) =>
+      own !== undefined && identity !== own && peer !== this.#port.name && this.#roster.isAlive(peer)))
+  }
+
+  /** Compares the names again and again while a live peer has another queue. */
+  #watch(): void {
+    if (this.#cancelTimer !== undefined || !this.#port.isRunning) return
+    this.#cancelTimer = this.#port.clock.after(0, () => this.#compareAll())
+  }
+
+  #compareAll(): void {
+    const { clock } = this.#port
+    let waitMs = Infinity
+    for (const [peer, other] of this.#differing()) {
+      const leftMs = Math.ceil(Math.max(other.seenAt, this.#seenAt) + settleMs - clock.now())
+      if (leftMs <= 0) this.#compare(peer, other)
+      waitMs = Math.min(waitMs, leftMs <= 0 ? settleMs : leftMs)
+    }
+    this.#cancelTimer = waitMs === Infinity ? undefined : clock.after(waitMs, () => this.#compareAll())
+  }
+
+  #compare(peer: string, { led }: OtherQueue): void {
+    const own = this.#roster.offersOf(this.#port.name)
+    const [served] = [...this.#roster.offersOf(peer)]
+      .find(([name, { offer }]) => offer.durable && own.get(name)?.offer.durable) ?? []
+    const name = served ?? this.#led.find((each) => led.includes(each))
+    if (name === undefined) return
+    const message = `${peer} ${served === undefined ? 'leads' : 'serves'} ${describe(name)} from another queue than `
+      + `${this.#port.name} (${this.#queue.url}). Each queue has its own jobs, schedules, locks and leaders. `
+      + 'Open the same queue on all peers: one folder on one machine, or a server for several machines'
+    warnOnce(`another queue ${this.#port.name} ${name}`, message, 'ERR_QUEUE')
+  }
+}
+
+/** The stored identity. It changes when a queue loses its data. */
+export function identityIn(records: readonly EngineRecord[]): string | undefined {
+  const bytes = records.find(({ name }) => name === recordName)?.bytes
+  return bytes && Buffer.from(bytes).toString('base64url')
+}
+
+function hashOf(text: string): string {
+  return createHash('sha256').update(text).digest('base64url').slice(0, 16)
+}

@@ -1,0 +1,159 @@
+import type { Random } from '../../common/pure/random.js'
+import type { Clock } from '../../common/time/clock.js'
+import { CallError } from '../errors.js'
+import type { OutgoingCall } from '../client/outgoing.js'
+import type { Endpoint, Roster } from './roster.js'
+import { choose, matches, type Policy, type TagFilter } from './selection.js'
+import type { Selector, WorkerInfo } from '../types.js'
+
+/** How the endpoint of a call is chosen. */
+export interface Routing {
+  readonly policy: Policy | { readonly key: string } | Selector
+  readonly target: string | undefined
+  readonly tags: TagFilter | undefined
+  /** Number of workers whose load is probed first; 0 for none. */
+  readonly probe: number
+}
+
+/** Services whose round-robin turns are remembered. */
+const turnsMax = 1_024
+
+/** Chooses endpoints for calls, and avoids those that keep failing. */
+export class EndpointChooser {
+  readonly #roster: Roster
+  readonly #random: Random
+  readonly #clock: Clock
+  /** Round-robin turns by service. */
+  readonly #turns = new Map<string, number>()
+  /** When the last ejection ends. */
+  #ejectedUntil = -Infinity
+
+  constructor(roster: Roster, random: Random, clock: Clock) {
+    this.#roster = roster
+    this.#random = random
+    this.#clock = clock
+  }
+
+  /** All endpoints that a call may go to, ejected ones included. */
+  candidates(service: string, { target, tags }: Routing): readonly Endpoint[] {
+    let endpoints = this.#roster.endpoints(service)
+    if (target !== undefined) endpoints = endpoints.filter(({ peer }) => peer === target)
+    if (tags !== undefined) endpoints = endpoints.filter((endpoint) => matches(endpoint.tags, tags))
+    return endpoints
+  }
+
+  /** The endpoint for the next attempt of a call; undefined when none is left. */
+  choose(call: OutgoingCall): Endpoint | undefined {
+    const { spec: { service, routing }, tried } = call
+    const { policy } = routing
+    let endpoints = this.candidates(service, routing)
+    if (tried !== undefined) endpoints = endpoints.filter(({ peer }) => !tried.has(peer))
+    // only the membership moves a key
+    if (endpoints.length > 1 && typeof policy !== 'object') endpoints = this.healthy(endpoints)
+    if (typeof policy === 'function') return select(call, policy, endpoints)
+    return choose(policy, endpoints, this.#random, () => this.#nextTurn(service))
+  }
+
+  /** Whether more than one endpoint could serve a call. */
+  hasChoice({ spec: { service, routing } }: OutgoingCall): boolean {
+    return this.candidates(service, routing).length > 1
+  }
+
+  /** The endpoints that are not ejected. */
+  healthy(endpoints: readonly Endpoint[]): readonly Endpoint[] {
+    if (this.#ejectedUntil === -Infinity) return endpoints
+    const now = this.#clock.now()
+    if (now < this.#ejectedUntil) return withoutEjected(endpoints, now)
+    this.#ejectedUntil = -Infinity
+    return endpoints
+  }
+
+  /** A call failed at an endpoint. Ejects it after several failures in a row. */
+  failed(service: string, endpoint: Endpoint): void {
+    if (!endpoint.health.failed()) return
+    const now = this.#clock.now()
+    if (!mayEject(this.#roster.endpoints(service), now)) return
+    this.#ejectedUntil = Math.max(this.#ejectedUntil, endpoint.health.eject(now))
+  }
+
+  #nextTurn(service: string): number {
+    const turn = this.#turns.get(service) ?? 0
+    if (this.#turns.size >= turnsMax) this.#turns.clear()
+    this.#turns.set(service, turn + 1)
+    return turn
+  }
+}
+
+/** The endpoint that the user's function selects. When it throws, the call keeps the error. */
+function select(call: OutgoingCall, selector: Selector, endpoints: readonly Endpoint[]): Endpoint | undefined {
+  try {
+    const selected: unknown = selector(endpoints.map(workerInfo))
+    for (const each of Array.isArray(selected) ? selected : [selected]) {
+      const name = typeof each === 'object' && each !== null ? (each as Partial<WorkerInfo>).peer : each
+      const endpoint = endpoints.find(({ peer }) => peer === name)
+      if (endpoint !== undefined) return endpoint
+    }
+  } catch (cause) {
+    call.selectorError = new CallError('ERR_OPTION', `the select function threw ${String(cause)}`, { cause })
+  }
+  return undefined
+}
+
+/** An endpoint as users see it. */
+export function workerInfo({ peer, status, offer }: Endpoint): WorkerInfo {
+  return { peer, load: status, tags: offer.tags, version: offer.version }
+}
+
+/** Failures in a row until an endpoint is ejected. */
+const failuresMax = 5
+/** Length of the first ejection; each further one is twice as long, up to the maximum. */
+const ejectionMs = 10_000
+const ejectionMsMax = 300_000
+
+/**
+ * The health of an endpoint as this caller sees it. Errors, timeouts and losses are failures. A refusal as busy is not:
+ * the load accounts for it already, and ejecting busy workers would take away the capacity that is missing.
+ */
+export class Health {
+  #failures = 0
+  #ejections = 0
+  #ejectedUntil = -Infinity
+
+  isEjected(now: number): boolean {
+    return now < this.#ejectedUntil
+  }
+
+  succeeded(): void {
+    this.#failures = 0
+    this.#ejections = 0
+  }
+
+  /** Returns true when the endpoint should be ejected. */
+  failed(): boolean {
+    return ++this.#failures >= failuresMax
+  }
+
+  /** Ejects the endpoint. Returns the end of the ejection. */
+  eject(now: number): number {
+    this.#ejectedUntil = now + Math.min(ejectionMs * 2 ** this.#ejections, ejectionMsMax)
+    this.#ejections++
+    this.#failures = 0
+    return this.#ejectedUntil
+  }
+}
+
+interface WithHealth {
+  readonly health: Health
+}
+
+/** The endpoints that are not ejected; or all of them when more than half are, as the cause lies elsewhere then. */
+export function withoutEjected<E extends WithHealth>(endpoints: readonly E[], now: number): readonly E[] {
+  const kept = endpoints.filter(({ health }) => !health.isEjected(now))
+  return kept.length * 2 < endpoints.length ? endpoints : kept
+}
+
+/** Whether one more endpoint may be ejected: never more than half. */
+export function mayEject(endpoints: readonly WithHealth[], now: number): boolean {
+  const ejected = endpoints.filter(({ health }) => health.isEjected(now)).length
+  return (ejected + 1) * 2 <= endpoints.length
+}

@@ -1,0 +1,172 @@
+import { isSystems } from '../../peer/names.js'
+import { loadAdvertName, type Offer, offerPrefix, readAdvert, readOffer } from './adverts.js'
+import { Health } from './chooser.js'
+import { LoadEstimate } from './load.js'
+import type { Choosable } from './selection.js'
+import { type ServiceStats, statsFromAdvert } from '../stats.js'
+
+/** Where a call can go: one service at one peer. */
+export class Endpoint implements Choosable {
+  readonly peer: string
+  readonly offer: Offer
+  readonly tags: ReadonlySet<string>
+  /** Shared by all endpoints of the peer. */
+  readonly load: LoadEstimate
+  readonly health = new Health()
+
+  constructor(peer: string, offer: Offer, load: LoadEstimate) {
+    this.peer = peer
+    this.offer = offer
+    this.tags = new Set(offer.tags)
+    this.load = load
+  }
+
+  get pressure(): number {
+    return this.load.inflight / this.offer.concurrency
+  }
+
+  get outstanding(): number {
+    return this.load.outstanding
+  }
+
+  get status(): unknown {
+    return this.load.status
+  }
+}
+
+interface KnownPeer {
+  readonly load: LoadEstimate
+  readonly endpoints: Map<string, Endpoint>
+  isAlive: boolean
+}
+
+/** A service at a live peer, as the dashboard shows it. */
+export interface EndpointSummary {
+  readonly service: string
+  readonly peer: string
+  readonly version: string | undefined
+  readonly tags: readonly string[]
+  readonly concurrency: number
+  /** The peer's own measure of its load. */
+  readonly status: unknown
+  /** Estimated number of calls that run or wait at the peer, for all its services. */
+  readonly inflight: number
+  /** Undefined when the peer advertises no statistics. */
+  readonly stats: ServiceStats | undefined
+}
+
+const idleStats: ServiceStats = {
+  running: 0, waiting: 0, calls: 0, errors: 0, refused: 0, p50: undefined, p99: undefined,
+}
+
+/**
+ * The services of all peers, as they advertise them. Bounded by the size of a peer's state and by the number of peers.
+ */
+export class Roster {
+  readonly #peers = new Map<string, KnownPeer>()
+  /** Endpoints at live peers by service, sorted by peer. */
+  readonly #live = new Map<string, readonly Endpoint[]>()
+  readonly #onChange: () => void
+
+  /** @param onChange called when the live endpoints of a service change */
+  constructor(onChange: () => void) {
+    this.#onChange = onChange
+  }
+
+  /** The endpoints of a service at live peers, sorted by peer. The array never changes. */
+  endpoints(service: string): readonly Endpoint[] {
+    return this.#live.get(service) ?? none
+  }
+
+  /** Whether any peer, or the given one, offers a service, even if it is dead. */
+  knows(service: string, peer?: string): boolean {
+    if (peer !== undefined) return this.#peers.get(peer)?.endpoints.has(service) === true
+    return [...this.#peers.values()].some(({ endpoints }) => endpoints.has(service))
+  }
+
+  isAlive(peer: string): boolean {
+    return this.#peers.get(peer)?.isAlive === true
+  }
+
+  /** The endpoints of a peer, by service. */
+  offersOf(peer: string): ReadonlyMap<string, Endpoint> {
+    return this.#peers.get(peer)?.endpoints ?? new Map()
+  }
+
+  summary(): EndpointSummary[] {
+    const summaries: EndpointSummary[] = []
+    for (const [service, endpoints] of this.#live) {
+      if (isSystems(service)) continue
+      for (const { peer, offer, load } of endpoints) {
+        const { version, tags, concurrency } = offer
+        const { status, inflight } = load
+        const stats = load.stats && (load.stats.get(service) ?? idleStats)
+        summaries.push({ service, peer, version, tags, concurrency, status, inflight, stats })
+      }
+    }
+    return summaries
+  }
+
+  load(peer: string): LoadEstimate {
+    return this.#peer(peer).load
+  }
+
+  /** A peer offers a service; undefined when it withdraws it. */
+  offer(peer: string, service: string, offer: Offer | undefined): void {
+    const known = this.#peer(peer)
+    if (offer === undefined) known.endpoints.delete(service)
+    else known.endpoints.set(service, new Endpoint(peer, offer, known.load))
+    this.#update(service)
+  }
+
+  /** A peer advertises an offer or its load. A malformed advert counts as none. */
+  advert(peer: string, name: string, value: Uint8Array | undefined): void {
+    const fields = value === undefined ? undefined : readAdvert(value)
+    if (name.startsWith(offerPrefix)) this.offer(peer, name.slice(offerPrefix.length), readOffer(fields))
+    else if (name === loadAdvertName) this.#reportLoad(this.load(peer), fields)
+  }
+
+  setAlive(peer: string, isAlive: boolean): void {
+    const known = isAlive ? this.#peer(peer) : this.#peers.get(peer)
+    if (known === undefined || known.isAlive === isAlive) return
+    known.isAlive = isAlive
+    // after a restart its stamps begin again
+    if (!isAlive) known.load.reset()
+    for (const service of known.endpoints.keys()) this.#update(service)
+  }
+
+  forget(peer: string): void {
+    this.setAlive(peer, false)
+    this.#peers.delete(peer)
+  }
+
+  #reportLoad(load: LoadEstimate, fields: readonly unknown[] | undefined): void {
+    const [stamp, inflight, status, stats] = fields ?? []
+    load.status = status
+    load.stats = statsFromAdvert(stats)
+    if (Number.isSafeInteger(stamp) && Number.isSafeInteger(inflight)) load.report(stamp as number, inflight as number)
+  }
+
+  #peer(peer: string): KnownPeer {
+    let known = this.#peers.get(peer)
+    if (known === undefined) {
+      known = { load: new LoadEstimate(), endpoints: new Map(), isAlive: false }
+      this.#peers.set(peer, known)
+    }
+    return known
+  }
+
+  #update(service: string): void {
+    const live: Endpoint[] = []
+    for (const { isAlive, endpoints } of this.#peers.values()) {
+      const endpoint = isAlive ? endpoints.get(service) : undefined
+      if (endpoint !== undefined) live.push(endpoint)
+    }
+    live.sort((a, b) => (a.peer < b.peer ? -1 : 1))
+    if (live.length > 0) this.#live.set(service, live)
+    else this.#live.delete(service)
+    this.#onChange()
+  }
+}
+
+const none: readonly Endpoint[] = []

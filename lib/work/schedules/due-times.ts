@@ -1,0 +1,163 @@
+/** Decides which times of a schedule get jobs. All times are unix milliseconds. */
+import type { Clock } from '../../common/time/clock.js'
+import type { Timetable } from '../../common/time/timetable.js'
+
+/** What happens to times that passed while no process could issue them. */
+export type Missed = 'last' | 'all' | 'none'
+
+/** A time that passed less than this before a peer began to run was not missed: it is only late. */
+const lateMs = 10_000
+/** A running peer issues its times up to this late. After a longer stall it counts as just started. */
+const stallMs = 300_000
+/** A jump of the clock counts once it has lasted this long. */
+const jumpHoldMs = 5_000
+/** A schedule that is further ahead than this was advanced by another clock, and one of the two is wrong. */
+const aheadMs = 60_000
+const gapsMax = 4
+
+/**
+ * How far a schedule has come. `lastMs` never falls, so no time gets a second job, whichever clock is wrong. A clock
+ * that was ahead leaves a gap behind it, and the schedule continues there when the clock is put right.
+ */
+export interface Progress {
+  /** The last time that has had its job, or gets none. */
+  readonly lastMs: number
+  /** The latest stretches before `lastMs` that were passed over. */
+  readonly gaps: readonly Gap[]
+}
+
+/** A stretch of time in which no time has had a job. Both ends are outside. */
+export interface Gap {
+  readonly afterMs: number
+  readonly untilMs: number
+  /** Whether the schedule continues here. */
+  readonly isOpen: boolean
+}
+
+export interface Moment {
+  readonly nowMs: number
+  /** Earlier times were missed. */
+  readonly missedBeforeMs: number
+}
+
+/** The times that are due, the earliest first, and the progress behind them. */
+export interface Due {
+  readonly times: readonly number[]
+  readonly progress: Progress
+}
+
+/** What a schedule does with times that have passed. */
+export interface DueRules {
+  readonly missed: Missed
+  /** Earlier times get no job, as it would have expired. */
+  readonly sinceMs: number
+  /** Most times; the rest is due afterwards. Undefined for only the latest one. */
+  readonly limit: number | undefined
+}
+
+/** Undefined if the progress stays as it is. */
+export function dueTimes(timetable: Timetable, progress: Progress, moment: Moment, rules: DueRules): Due | undefined {
+  const { nowMs, missedBeforeMs } = moment
+  const { missed, sinceMs, limit } = rules
+  const gap = gapAt(progress, nowMs)
+  const afterMs = startOf(progress, gap, nowMs)
+  const firstMs = Math.max(afterMs + 1, sinceMs, missed === 'all' ? -Infinity : missedBeforeMs)
+  const times: number[] = []
+  if (limit !== undefined) {
+    for (let at = timetable.next(firstMs - 1); at !== undefined && at <= nowMs && times.length < limit;) {
+      times.push(at)
+      at = timetable.next(at)
+    }
+  }
+  if (times.length === 0 && (limit === undefined || missed === 'last')) {
+    const latest = timetable.previous(nowMs + 1) ?? -Infinity
+    if (latest >= (missed === 'last' ? Math.max(afterMs + 1, sinceMs) : firstMs)) times.push(latest)
+  }
+  const [first] = times
+  const last = times.at(-1)
+  if (gap !== undefined) {
+    return last === undefined && gap.isOpen ? undefined : { times, progress: openAt(progress, gap, last ?? afterMs) }
+  }
+  if (first === undefined || last === undefined) return undefined
+  const hasLeapt = timetable.next(afterMs) !== first
+  return { times, progress: { lastMs: last, gaps: gapsUntil(progress, hasLeapt ? first : afterMs) } }
+}
+
+/** The progress of a schedule whose times up to now get no jobs, as after a pause or a new definition. */
+export function passedOver(progress: Progress | undefined, nowMs: number): Progress {
+  progress ??= { lastMs: 0, gaps: [] }
+  const gap = gapAt(progress, nowMs)
+  if (gap !== undefined) return openAt(progress, gap, nowMs)
+  return nowMs > progress.lastMs ? { lastMs: nowMs, gaps: gapsUntil(progress, nowMs) } : progress
+}
+
+/** The first time after now that will get a job. */
+export function nextTime(timetable: Timetable, progress: Progress, nowMs: number): number | undefined {
+  const next = timetable.next(nowMs)
+  if (next === undefined || next > progress.lastMs || gapAt(progress, next) !== undefined) return next
+  return timetable.next(progress.lastMs)
+}
+
+/** Whether a clock has advanced a schedule that was far ahead of this time. */
+export function isAhead({ lastMs }: Progress, nowMs: number): boolean {
+  return lastMs - nowMs > aheadMs
+}
+
+function gapAt(progress: Progress, nowMs: number): Gap | undefined {
+  const gap = progress.gaps.find(({ afterMs, untilMs }) => afterMs <= nowMs && nowMs < untilMs)
+  // a clock that is only a little behind must not issue the times of a pause that has just ended
+  return gap?.isOpen === true || isAhead(progress, nowMs) ? gap : undefined
+}
+
+/** The time after which jobs are due. A gap is not caught up when it opens: it may be a pause. */
+function startOf({ lastMs }: Progress, gap: Gap | undefined, nowMs: number): number {
+  if (gap === undefined) return lastMs
+  return gap.isOpen ? gap.afterMs : Math.max(gap.afterMs, nowMs - lateMs)
+}
+
+function openAt({ lastMs, gaps }: Progress, gap: Gap, afterMs: number): Progress {
+  return { lastMs, gaps: gaps.map((each) => (each === gap ? { ...gap, afterMs, isOpen: true } : each)) }
+}
+
+/** Closes the gaps, and adds the one from the last time until the given one. */
+function gapsUntil({ lastMs, gaps }: Progress, untilMs: number): Gap[] {
+  const added = untilMs - lastMs > aheadMs ? [{ afterMs: lastMs, untilMs }] : []
+  return [...gaps, ...added].slice(-gapsMax).map((gap) => ({ ...gap, isOpen: false }))
+}
+
+/** The time of a scheduler. It knows since when the scheduler has run, and ignores short jumps ahead. */
+export class ScheduleClock {
+  readonly #clock: Clock
+  /** Unix time minus monotonic time. */
+  #offsetMs = 0
+  /** These times are monotonic. */
+  #runningSince = 0
+  #readAt = -Infinity
+  #jumpedAt: number | undefined
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** The scheduler does not run until the next reading. */
+  interrupt(): void {
+    this.#readAt = -Infinity
+  }
+
+  /** @param isTrusted whether a jump counts at once, as for a call of the program */
+  read(isTrusted = false): Moment {
+    const [now, wall] = [this.#clock.now(), this.#clock.wall()]
+    const hasStalled = now - this.#readAt > stallMs
+    const hasJumped = wall - now - this.#offsetMs > lateMs
+    this.#readAt = now
+    this.#jumpedAt = hasJumped ? this.#jumpedAt ?? now : undefined
+    const isHeld = hasJumped && !hasStalled && !isTrusted && now - (this.#jumpedAt as number) < jumpHoldMs
+    if (!isHeld) {
+      if (hasJumped || hasStalled) this.#runningSince = now
+      this.#offsetMs = wall - now
+      this.#jumpedAt = undefined
+    }
+    const nowMs = Math.floor(isHeld ? now + this.#offsetMs : wall)
+    return { nowMs, missedBeforeMs: nowMs - Math.ceil(Math.min(now - this.#runningSince, stallMs)) - lateMs }
+  }
+}

@@ -1,0 +1,90 @@
+import { describe } from '../../common/arguments.js'
+import { timeText } from '../../common/time/timetable.js'
+import { warnOnce } from '../../common/warnings.js'
+import type { PeerPort } from '../../peer/port.js'
+import type { Engine, NewJob } from '../../queue/engine.js'
+import { dueTimes, isAhead, type Moment } from './due-times.js'
+import { ExpiredJobs, isUnfinished } from '../jobs/expired-jobs.js'
+import { encodeJob, keyedToken } from '../jobs/job.js'
+import type { Schedule, ScheduleStore } from './schedule-store.js'
+
+/** Most jobs of a schedule that are issued in one step, and most of their bytes. */
+const jobsMax = 100
+const jobsBytesMax = 256 << 10
+
+/**
+ * Issues the jobs of a schedule. Its record contains the last time that has had a job. A peer raises that time and adds
+ * the jobs in one step, which succeeds for one peer only.
+ */
+export class Issuer {
+  readonly #port: PeerPort
+  readonly #engine: Engine
+  readonly #store: ScheduleStore
+  readonly #expired: ExpiredJobs
+
+  constructor(port: PeerPort, engine: Engine, store: ScheduleStore) {
+    this.#port = port
+    this.#engine = engine
+    this.#store = store
+    this.#expired = new ExpiredJobs(port, engine)
+  }
+
+  /** Issues jobs that are due. Resolves to whether there were any; the schedule has to be read again then. */
+  async issueDue(schedule: Schedule, moment: Moment): Promise<boolean> {
+    const { id, name, revision, parts: { missed, overlap, expiresAfterMs = Infinity, input }, timetable } = schedule
+    if (schedule.isPaused) return false
+    if (isAhead(schedule, moment.nowMs)) warnAhead(schedule, moment.nowMs)
+    const fitting = Math.max(1, Math.min(jobsMax, Math.floor(jobsBytesMax / (input.length + 1))))
+    const limit = overlap === 'skip' ? undefined : fitting
+    const due = dueTimes(timetable, schedule, moment, { missed, sinceMs: moment.nowMs - expiresAfterMs + 1, limit })
+    if (due === undefined) return false
+    if (expiresAfterMs !== Infinity) await this.#removeExpired(schedule, expiresAfterMs, moment.nowMs)
+    const times = (await this.overlapping(schedule)) === undefined ? due.times : []
+    const jobs = times.map((at) => {
+      const key = keyOf(schedule, at)
+      return this.job(schedule, keyedToken(name, key), key, at)
+    })
+    const last = { token: jobs.at(-1)?.token ?? schedule.token, issuedAt: times.at(-1) ?? schedule.issuedAt }
+    // if another peer was faster, it has issued them
+    await this.#store.write(id, revision, { ...schedule, ...due.progress, ...last }, jobs)
+    return true
+  }
+
+  /** The token of the job that waits or runs, if the schedule allows no further one beside it. */
+  async overlapping({ token, parts: { overlap } }: Schedule): Promise<string | undefined> {
+    return overlap === 'skip' && token !== undefined && await isUnfinished(this.#engine, token) ? token : undefined
+  }
+
+  /** Removes the jobs that have expired since the schedule last advanced, so that they do not pile up. */
+  #removeExpired(schedule: Schedule, afterMs: number, nowMs: number): Promise<void> {
+    const { name, timetable, lastMs, token, issuedAt } = schedule
+    const untilMs = Math.min(lastMs, nowMs - afterMs)
+    const times = new Map<string, number>()
+    for (let at = timetable.next(lastMs - afterMs); at !== undefined && at <= untilMs; at = timetable.next(at)) {
+      if (times.set(keyedToken(name, keyOf(schedule, at)), at).size === jobsMax) break
+    }
+    // it may come from `runSchedule`, and would keep a schedule without overlap from going on
+    if (token !== undefined && issuedAt <= nowMs - afterMs) times.set(token, issuedAt)
+    return this.#expired.remove(name, [...times.keys()], Math.max(...times.values()) + afterMs)
+  }
+
+  /** @param atMs the time of the job */
+  job({ name: service, parts }: Schedule, token: string, key: string | undefined, atMs: number): NewJob {
+    const { attempts, backoffMs, priority, form, input: bytes, timeoutMs, expiresAfterMs = Infinity } = parts
+    const { name: from, clock } = this.#port
+    const input = { form, bytes, blob: undefined }
+    const times = { expiresAt: atMs + expiresAfterMs, enqueuedAt: clock.wall() }
+    const job = encodeJob({ from, key, attempts, backoffMs, ...times, trace: undefined, input, timeoutMs })
+    return { token, service, bytes: job, delayMs: 0, priority, isKeyed: true }
+  }
+}
+
+function keyOf({ id, service }: Schedule, atMs: number): string {
+  return `schedule:${service === undefined ? '' : `${id}:`}${timeText(atMs)}`
+}
+
+function warnAhead({ id, lastMs }: Schedule, nowMs: number): void {
+  const message = `the schedule ${describe(id)} has reached ${timeText(lastMs)}, but it is ${timeText(nowMs)} here: `
+    + 'a clock is or was wrong. No time gets a second job, unless you unschedule it and define it again'
+  warnOnce('schedule ahead', message, 'ERR_QUEUE')
+}

@@ -1,0 +1,309 @@
+import { describe, refuse } from '../../common/arguments.js'
+import { createDebug } from '../../common/debug.js'
+import { type Timetable, timetableOf, timeText, type When, whenOf } from '../../common/time/timetable.js'
+import { warnOnce } from '../../common/warnings.js'
+import type { PeerPort } from '../../peer/port.js'
+import type { Engine, NewJob } from '../../queue/engine.js'
+import { type Moment, nextTime, passedOver, type Progress, ScheduleClock } from './due-times.js'
+import { Issuer } from './issuer.js'
+import { decodeOutcome, jobError, newToken } from '../jobs/job.js'
+import { nameBytesMax, type scheduleSettings } from '../options.js'
+import { encodePayload, formOf } from '../wire/payload.js'
+import { identityIn, type QueueIdentity } from '../queues/queue-identity.js'
+import { encodeDefinition, scheduledInputBytesMax, type ScheduleRecord } from './schedule.js'
+import { type Schedule, ScheduleStore } from './schedule-store.js'
+import type { ScheduleInfo } from '../types.js'
+
+const log = createDebug('telepathine:work')
+
+/** Longest time until this peer notices a schedule that another one has defined. */
+const lookMs = 5_000
+/** Peers look at different moments, so that mostly one of them issues a job. */
+const spreadMs = 50
+/** Pause before a schedule is tried again after an error. */
+const againMs = 1_000
+/** Most schedules that are handled at a time. They share their writes to disk. */
+const batchMax = 250
+
+export interface SchedulerParts {
+  readonly port: PeerPort
+  readonly engine: Engine
+  readonly identity?: QueueIdentity
+}
+
+/** A stretch of unix time in which a schedule has nothing to issue. */
+interface Rest {
+  readonly fromMs: number
+  readonly untilMs: number
+}
+
+interface Change {
+  readonly record: ScheduleRecord
+  readonly jobs?: readonly NewJob[]
+}
+
+/** Changes schedules, and issues their jobs in time. Every peer with the queue does this. */
+export class Scheduler {
+  readonly #parts: SchedulerParts
+  readonly #store: ScheduleStore
+  readonly #issuer: Issuer
+  readonly #clock: ScheduleClock
+  readonly #rests = new WeakMap<Schedule, Rest>()
+  /** The schedules that this process has defined, as it saw them last, and the identity of their queue. */
+  readonly #own = new Map<string, Schedule>()
+  #ownIdentity: string | undefined
+  /** When all schedules are read again, and when the timer ends; both monotonic. */
+  #readAllAt = 0
+  #wakeAt = Infinity
+  #cancelTimer: (() => void) | undefined
+  #isRunning = false
+  /** The last round; one runs at a time. */
+  #round: Promise<void> = Promise.resolve()
+
+  constructor(parts: SchedulerParts) {
+    this.#parts = parts
+    this.#store = new ScheduleStore(parts.engine)
+    this.#issuer = new Issuer(parts.port, parts.engine, this.#store)
+    this.#clock = new ScheduleClock(parts.port.clock)
+  }
+
+  start(): void {
+    if (this.#isRunning || this.#parts.engine.records === undefined) return
+    this.#isRunning = true
+    this.#readAllAt = -Infinity
+    this.#clock.interrupt()
+    this.#clock.read()
+    this.#wake()
+  }
+
+  stop(): void {
+    this.#isRunning = false
+    this.#cancelTimer?.()
+  }
+
+  // ---- definitions
+
+  /** Stores a schedule, unless there is an equal one. */
+  async define(name: string, times: unknown, value: unknown, settings: Settings): Promise<void> {
+    const { id = name, timeZone, ...rules } = settings
+    const form = formOf(value)
+    const input = new Uint8Array(encodePayload(value, form, scheduledInputBytesMax))
+    const when = await whenOf(times, timeZone, this.#parts.port.clock.wall())
+    const timetable = await timetableOf(when)
+    const definition = encodeDefinition({ ...rules, when, form, input })
+    await this.#change(id, (known, { nowMs }) => {
+      if (known !== undefined && known.name !== name) {
+        throw refuse('id', id, `unique in the queue (choose another, or unschedule that of ${describe(known.name)})`)
+      }
+      if (known !== undefined && Buffer.compare(known.definition, definition) === 0) return undefined
+      const { isPaused = false, token, issuedAt = 0 } = known ?? {}
+      const progress = firstProgress(known, when, timetable, nowMs)
+      return { record: { ...progress, service: id === name ? undefined : name, definition, isPaused, token, issuedAt } }
+    })
+    const schedule = this.#store.known.get(id)
+    if (schedule !== undefined) this.#own.set(id, schedule)
+  }
+
+  /** Resolves to false if there is no such schedule. */
+  async remove(id: string): Promise<boolean> {
+    this.#own.delete(id)
+    return isId(id) && this.#store.remove(id)
+  }
+
+  /** Resolves to false if there is no such schedule. */
+  async pause(id: string, isPaused: boolean): Promise<boolean> {
+    return isId(id) && this.#change(id, (known, { nowMs }) => {
+      if (known === undefined || known.isPaused === isPaused) return undefined
+      // what passed during the pause was not missed
+      return { record: { ...known, ...(!isPaused && passedOver(known, nowMs)), isPaused } }
+    })
+  }
+
+  /** Issues a job now, unless it would overlap. Resolves to the token; to undefined if there is no such schedule. */
+  async trigger(id: string): Promise<string | undefined> {
+    if (!isId(id)) return undefined
+    const own = newToken(this.#parts.port.clock.wall(), this.#parts.engine.random)
+    let token: string | undefined
+    await this.#change(id, async (known, { nowMs }) => {
+      token = known && ((await this.#issuer.overlapping(known)) ?? own)
+      if (known === undefined || token !== own) return undefined
+      return { record: { ...known, token, issuedAt: nowMs }, jobs: [this.#issuer.job(known, own, undefined, nowMs)] }
+    })
+    return token
+  }
+
+  async list(): Promise<ScheduleInfo[]> {
+    await this.#store.readAll()
+    const schedules = [...this.#store.known.values()].toSorted((a, b) => (a.id < b.id ? -1 : 1))
+    return this.#inBatches(schedules, (schedule) => this.#infoOf(schedule))
+  }
+
+  async #infoOf(schedule: Schedule): Promise<ScheduleInfo> {
+    const { port: { clock }, engine } = this.#parts
+    const { id, name, parts: { when, missed, overlap, expiresAfterMs }, timetable, isPaused, token } = schedule
+    const stored = token === undefined ? undefined : await engine.outcome(token)
+    const outcome = stored && decodeOutcome(stored)
+    return {
+      id,
+      name,
+      when: textOf(when),
+      timeZone: 'cron' in when ? when.timeZone : undefined,
+      missed,
+      overlap,
+      expiresAfter: expiresAfterMs,
+      isPaused,
+      nextAt: isPaused ? undefined : nextTime(timetable, schedule, clock.wall()),
+      lastAt: token === undefined ? undefined : schedule.issuedAt,
+      lastToken: token,
+      lastOutcome: outcome && (outcome.isDone ? 'done' : 'failed'),
+      lastError: outcome?.isDone === false ? jobError(outcome) : undefined,
+    }
+  }
+
+  /**
+   * Changes a schedule until no other peer does so at the same time.
+   *
+   * @param change returns undefined to leave it as it is
+   * @returns whether there was one
+   */
+  async #change(
+    id: string,
+    change: (known: Schedule | undefined, moment: Moment) => Promise<Change | undefined> | Change | undefined,
+  ): Promise<boolean> {
+    for (;;) {
+      const known = await this.#store.read(id)
+      if (!this.#isRunning) this.#clock.interrupt()
+      const moment = this.#clock.read(true)
+      // a new definition must not lose a job that is due under the old one
+      if (known !== undefined && (await this.#issuer.issueDue(known, moment))) continue
+      const changed = await change(known, moment)
+      if (changed && !(await this.#store.write(id, known?.revision ?? 0, changed.record, changed.jobs))) continue
+      const stored = this.#store.known.get(id)
+      if (stored !== undefined) {
+        if (this.#own.has(id)) this.#own.set(id, stored)
+        // a time that has passed is decided at once
+        const next = stored.timetable.next(Math.min(stored.lastMs, moment.nowMs)) ?? Infinity
+        this.#wakeIn(next - this.#parts.port.clock.wall())
+      }
+      return known !== undefined
+    }
+  }
+
+  // ---- rounds
+
+  /** Has a round begin after this time at the latest. */
+  #wakeIn(ms: number): void {
+    const { clock, random } = this.#parts.port
+    const waitMs = Math.max(0, Math.min(ms, lookMs))
+    if (!this.#isRunning || clock.now() + waitMs >= this.#wakeAt) return
+    this.#wakeAt = clock.now() + waitMs
+    this.#cancelTimer?.()
+    this.#cancelTimer = clock.after(waitMs + random.unit() * spreadMs, () => this.#wake())
+  }
+
+  #wake(): void {
+    this.#wakeAt = Infinity
+    this.#round = this.#round.then(() => this.#run())
+  }
+
+  /** Never rejects. */
+  async #run(): Promise<void> {
+    const { clock } = this.#parts.port
+    if (this.#isRunning && clock.now() >= this.#readAllAt) {
+      this.#readAllAt = clock.now() + lookMs
+      await this.#readAll().catch((error: unknown) => log('schedules: %O', error))
+    }
+    if (!this.#isRunning) return
+    const beganAt = clock.now()
+    const { nowMs } = this.#clock.read()
+    let nextMs = Infinity
+    const due: string[] = []
+    for (const schedule of this.#store.known.values()) {
+      const rest = this.#rests.get(schedule)
+      if (rest !== undefined && rest.fromMs <= nowMs && nowMs < rest.untilMs) nextMs = Math.min(nextMs, rest.untilMs)
+      else due.push(schedule.id)
+    }
+    for (const atMs of await this.#inBatches(due, (id) => this.#issue(id))) nextMs = Math.min(nextMs, atMs)
+    this.#wakeIn(Math.min(beganAt + nextMs - nowMs, this.#readAllAt) - clock.now())
+  }
+
+  /** Issues what is due of one schedule. Resolves to the time at which more may be due. Never rejects. */
+  async #issue(id: string): Promise<number> {
+    try {
+      const schedule = this.#isRunning ? await this.#store.read(id) : undefined
+      if (schedule === undefined) return Infinity
+      const moment = this.#clock.read()
+      const { nowMs } = moment
+      if (await this.#issuer.issueDue(schedule, moment)) return nowMs
+      if (this.#own.has(id)) this.#own.set(id, schedule)
+      const untilMs = schedule.isPaused ? Infinity : schedule.timetable.next(nowMs) ?? Infinity
+      this.#rests.set(schedule, { fromMs: nowMs, untilMs })
+      return untilMs
+    } catch (error) {
+      log('schedule %s: %O', id, error)
+      return this.#clock.read().nowMs + againMs
+    }
+  }
+
+  async #readAll(): Promise<void> {
+    const { identity } = this.#parts
+    const records = await this.#store.readAll()
+    if (identity === undefined) return
+    const found = identityIn(records)
+    if (this.#ownIdentity !== undefined && found !== this.#ownIdentity) await this.#restore()
+    else this.#followOwn(new Set(records.map(({ name }) => name)))
+    this.#ownIdentity = await identity.update(found)
+  }
+
+  /** @param stored the ids in a list of records that still had the identity, so that missing ones were removed */
+  #followOwn(stored: ReadonlySet<string>): void {
+    for (const id of this.#own.keys()) {
+      const schedule = this.#store.known.get(id)
+      if (schedule !== undefined) this.#own.set(id, schedule)
+      else if (!stored.has(id)) this.#own.delete(id)
+    }
+  }
+
+  /** The queue has lost its records: stores the schedules of this process again. */
+  async #restore(): Promise<void> {
+    const message = `the queue has lost its data. This process defines its ${this.#own.size} schedules again; `
+      + 'jobs, pauses, limits and the schedules of processes that have ended are gone'
+    warnOnce(`lost queue ${this.#ownIdentity}`, message, 'ERR_QUEUE')
+    const { nowMs } = this.#clock.read()
+    await this.#inBatches([...this.#own.values()], (schedule) => {
+      // another peer may have issued later times than this one has seen. A last time is rather repeated than lost
+      const progress = schedule.timetable.next(nowMs) === undefined ? {} : passedOver(schedule, nowMs)
+      return this.#store.write(schedule.id, 0, { ...schedule, ...progress })
+    })
+  }
+
+  async #inBatches<T, R>(items: readonly T[], act: (item: T) => Promise<R>): Promise<R[]> {
+    const results: R[] = []
+    for (let at = 0; at < items.length; at += batchMax) {
+      // a folder answers reads without a turn of the event loop
+      if (at > 0) await new Promise<void>((resolve) => void this.#parts.port.clock.soon(resolve))
+      results.push(...await Promise.all(items.slice(at, at + batchMax).map(act)))
+    }
+    return results
+  }
+}
+
+type Settings = ReturnType<typeof scheduleSettings>
+
+/** Where a new definition begins: now, or before its last time if that has passed, so that `missed` decides once. */
+function firstProgress(known: Schedule | undefined, when: When, timetable: Timetable, nowMs: number): Progress {
+  if (known !== undefined && textOf(known.parts.when) === textOf(when)) return passedOver(known, nowMs)
+  const last = timetable.next(nowMs) === undefined ? timetable.previous(nowMs + 1) : undefined
+  if (last !== undefined) return { lastMs: last - 1, gaps: [] }
+  return passedOver('atMs' in when ? undefined : known, nowMs)
+}
+
+/** The times of a schedule as its user gave them. */
+function textOf(when: When): string | number {
+  return 'cron' in when ? when.written ?? when.cron : 'everyMs' in when ? when.everyMs : timeText(when.atMs)
+}
+
+/** Whether a schedule can have this id. Engines limit the size of a name. */
+function isId(id: unknown): boolean {
+  return typeof id === 'string' && id !== '' && Buffer.byteLength(id) <= nameBytesMax
+}

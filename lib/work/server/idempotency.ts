@@ -1,0 +1,75 @@
+import { Form } from '../wire/payload.js'
+
+/** Bounds of the cache: calls, bytes of results, and their age. */
+const callsMax = 10_000
+const bytesMax = 64 << 20
+const ageMsMax = 10 * 60_000
+
+interface CachedCall<C> {
+  readonly inputHash: string
+  /** Undefined once the call has finished. */
+  running: C | undefined
+  result: Uint8Array | undefined
+  form: Form
+  expiresAt: number
+}
+
+/** What the cache knows of a key; `other`: it was used with another input. */
+export type CacheEntry<C> =
+  | { readonly kind: 'new' }
+  | { readonly kind: 'other' }
+  | { readonly kind: 'running'; readonly call: C }
+  | { readonly kind: 'done'; readonly result: Uint8Array; readonly form: Form }
+
+/**
+ * Calls of one service by idempotency key. A repeated call joins the first while that runs, and gets its result
+ * afterwards. A call that failed is forgotten, so that it can be retried.
+ */
+export class IdempotencyCache<C> {
+  readonly #calls = new Map<string, CachedCall<C>>()
+  #bytes = 0
+
+  find(key: string, inputHash: string, now: number): CacheEntry<C> {
+    const cached = this.#calls.get(key)
+    if (cached === undefined) return { kind: 'new' }
+    if (cached.running === undefined && cached.expiresAt <= now) {
+      this.#remove(key, cached)
+      return { kind: 'new' }
+    }
+    if (cached.inputHash !== inputHash) return { kind: 'other' }
+    if (cached.running !== undefined) return { kind: 'running', call: cached.running }
+    return cached.result === undefined ? { kind: 'new' } : { kind: 'done', result: cached.result, form: cached.form }
+  }
+
+  begin(key: string, inputHash: string, call: C): void {
+    this.#calls.set(key, { inputHash, running: call, result: undefined, form: Form.encoded, expiresAt: Infinity })
+    this.#trim()
+  }
+
+  succeeded(key: string, call: C, result: Uint8Array, form: Form, now: number): void {
+    const cached = this.#calls.get(key)
+    if (cached?.running !== call) return
+    this.#calls.delete(key)
+    const { inputHash } = cached
+    this.#calls.set(key, { inputHash, running: undefined, result, form, expiresAt: now + ageMsMax })
+    this.#bytes += result.length
+    this.#trim()
+  }
+
+  failed(key: string, call: C): void {
+    if (this.#calls.get(key)?.running === call) this.#calls.delete(key)
+  }
+
+  /** Removes the oldest results. Running calls stay; the slots of the service bound them. */
+  #trim(): void {
+    for (const [key, cached] of this.#calls) {
+      if (this.#calls.size <= callsMax && this.#bytes <= bytesMax) return
+      if (cached.running === undefined) this.#remove(key, cached)
+    }
+  }
+
+  #remove(key: string, cached: CachedCall<C>): void {
+    this.#calls.delete(key)
+    this.#bytes -= cached.result?.length ?? 0
+  }
+}

@@ -1,0 +1,226 @@
+import { TelepathineError } from '../../common/errors.js'
+import { CallFlag, type CallHead } from '../wire/call-message.js'
+import type { Timed } from '../../common/time/deadlines.js'
+import type { HandlerContext } from './handler.js'
+import { type Form, formOf, PieceReceiver } from '../wire/payload.js'
+import type { Indexed, Service } from './service.js'
+import type { PeerSession } from '../wire/session.js'
+import type { ServeTrace } from '../tracing.js'
+import type { Call } from '../types.js'
+
+/** Bytes of chunks that may be on their way to a caller or unread there. Each chunk costs its overhead as well. */
+export const creditBytes = 256 * 1024
+const chunkOverheadBytes = 512
+/** Bytes of chunks that may wait here for a slow caller. */
+const queuedBytesMax = 16 << 20
+
+/** The credit that a chunk takes. */
+export function chunkCost(bytes: number): number {
+  return bytes + chunkOverheadBytes
+}
+
+/** What an incoming call needs of the server. */
+export interface IncomingParts {
+  /** Sends a chunk; calls `sent` once it has left, for a large one when all of it has arrived. */
+  sendChunk(call: IncomingCall, chunk: Uint8Array, form: Form, sent: () => void): void
+  /** Encodes a value into memory of its own. */
+  encode(value: unknown, form: Form): Uint8Array
+  /** Converts a time on the peer's clock to Unix time. */
+  wall(at: number): number
+}
+
+interface QueuedChunk {
+  readonly bytes: Uint8Array
+  readonly form: Form
+  /** Resolves the promise of `emit`. */
+  readonly sent: () => void
+}
+
+/** A call to this peer, from its arrival until no caller waits for its outcome. */
+export class IncomingCall implements Timed, HandlerContext, Indexed {
+  readonly service: Service
+  readonly session: PeerSession
+  readonly serial: number
+  readonly flags: number
+  readonly attempt: number
+  readonly key: string | undefined
+  /** The caller's encoded trace context. */
+  readonly traceBytes: Uint8Array | undefined
+  trace: ServeTrace | undefined
+  readonly dueAt: number
+  previousTimed: Timed | undefined
+  nextTimed: Timed | undefined
+  index = -1
+  /** The encoded input; undefined once the handler runs. */
+  input: Uint8Array | undefined
+  /** Collects an input that arrives in pieces. */
+  pieces: PieceReceiver | undefined
+  /** `joined`: gets the result of another call with the same idempotency key. */
+  state: 'arriving' | 'waiting' | 'running' | 'joined' | 'done' = 'arriving'
+  /** Whether no caller waits for the outcome any more. */
+  isOver = false
+  /** When the handler began, on the peer's clock, and how long it ran. */
+  beganAt = 0
+  tookMs = 0
+  /** Calls that joined this one; and the one that this call joined. */
+  followers: Set<IncomingCall> | undefined
+  leader: IncomingCall | undefined
+  nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
+  /** The last emitted value, which is the result for a caller that does not stream. */
+  lastChunk: unknown
+  readonly #parts: IncomingParts
+  #controller: AbortController | undefined
+  #abortReason: unknown
+  #credit = creditBytes
+  #queue: QueuedChunk[] = []
+  #queuedBytes = 0
+  #isSending = false
+  #onFlushed: (() => void) | undefined
+
+  constructor(
+    service: Service, session: PeerSession, serial: number, head: CallHead, dueAt: number, parts: IncomingParts,
+  ) {
+    this.service = service
+    this.session = session
+    this.serial = serial
+    this.flags = head.flags
+    this.attempt = head.attempt
+    this.key = head.key
+    this.traceBytes = head.trace
+    this.dueAt = dueAt
+    this.#parts = parts
+    if ((head.flags & CallFlag.pieces) !== 0) this.pieces = new PieceReceiver()
+  }
+
+  get isFinished(): boolean {
+    return this.state === 'done'
+  }
+
+  get isPush(): boolean {
+    return (this.flags & CallFlag.push) !== 0
+  }
+
+  get isStream(): boolean {
+    return (this.flags & CallFlag.stream) !== 0
+  }
+
+  /** The deadline as Unix time. */
+  get deadlineWall(): number | undefined {
+    return this.dueAt === Infinity ? undefined : Math.round(this.#parts.wall(this.dueAt))
+  }
+
+  /** Created when the handler asks for it. */
+  get signal(): AbortSignal {
+    if (this.#controller === undefined) {
+      this.#controller = new AbortController()
+      if (this.#abortReason !== undefined) this.#controller.abort(this.#abortReason)
+    }
+    return this.#controller.signal
+  }
+
+  /** Aborts the handler and the calls that it made. */
+  abort(reason: TelepathineError): void {
+    if (this.#abortReason !== undefined) return
+    this.#abortReason = reason
+    this.isOver = true
+    const queue = this.#queue
+    this.#queue = []
+    this.#queuedBytes = 0
+    for (const { sent } of queue) sent()
+    this.#controller?.abort(reason)
+    for (const call of this.nestedCalls ?? []) call.abort(reason)
+    this.#onFlushed = undefined
+  }
+
+  async emit(chunk: unknown): Promise<void> {
+    if (this.#abortReason !== undefined) throw this.#abortReason as Error
+    if (this.state === 'done') throw new TelepathineError('ERR_ABORTED', 'the call is over')
+    if (!this.isStream) {
+      this.lastChunk = chunk
+      return
+    }
+    const form = formOf(chunk)
+    const bytes = this.#parts.encode(chunk, form)
+    if (this.#queuedBytes + bytes.length > queuedBytesMax) {
+      const waiting = `${this.#queuedBytes} bytes wait for a slow caller`
+      throw new TelepathineError('ERR_OVERLOAD', `${waiting}; await the promise of emit()`)
+    }
+    await new Promise<void>((sent) => {
+      this.#queue.push({ bytes, form, sent })
+      this.#queuedBytes += bytes.length
+      this.#pump()
+    })
+    if (this.#abortReason !== undefined) throw this.#abortReason as Error
+  }
+
+  /** The caller has read chunks and has room for `bytes` more bytes. */
+  addCredit(bytes: number): void {
+    this.#credit = Math.min(this.#credit + bytes, creditBytes)
+    this.#pump()
+  }
+
+  /** Calls `run` once all chunks have left; never when the call is aborted first. */
+  whenFlushed(run: () => void): void {
+    if (this.#queue.length === 0 && !this.#isSending) run()
+    else this.#onFlushed = run
+  }
+
+  #pump(): void {
+    while (!this.#isSending && this.#credit > 0) {
+      const next = this.#queue.shift()
+      if (next === undefined) break
+      this.#queuedBytes -= next.bytes.length
+      this.#credit -= chunkCost(next.bytes.length)
+      this.#isSending = true
+      let isSynchronous = true
+      this.#parts.sendChunk(this, next.bytes, next.form, () => {
+        this.#isSending = false
+        next.sent()
+        // a small chunk leaves at once, and this loop continues by itself
+        if (!isSynchronous) this.#pump()
+      })
+      isSynchronous = false
+    }
+    if (this.#queue.length > 0 || this.#isSending) return
+    const run = this.#onFlushed
+    this.#onFlushed = undefined
+    run?.()
+  }
+}
+
+/** The `Call` that a handler receives. */
+export class ServedCall implements Call {
+  readonly #call: IncomingCall
+
+  constructor(call: IncomingCall) {
+    this.#call = call
+  }
+
+  get from(): string {
+    return this.#call.session.name
+  }
+
+  get deadline(): number | undefined {
+    return this.#call.deadlineWall
+  }
+
+  get signal(): AbortSignal {
+    return this.#call.signal
+  }
+
+  get attempt(): number {
+    return this.#call.attempt
+  }
+
+  get key(): string | undefined {
+    return this.#call.key
+  }
+
+  get streams(): boolean {
+    return this.#call.isStream
+  }
+
+  emit(chunk: unknown): Promise<void> {
+    return this.#call.emit(chunk)
+  }
+}

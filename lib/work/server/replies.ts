@@ -1,0 +1,71 @@
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import type { PeerPort } from '../../peer/port.js'
+import { encodeValue } from '../../common/codec/values.js'
+import type { ServerCounts } from './active-calls.js'
+import {
+  type LoadReport, messageHeadBytes, MessageKind, pieceBytesMax, type Refusal, refusalMessage, replyFormShift,
+  replyHeadBytes, replyMessage, replyPieces,
+} from '../wire/frame.js'
+import type { IncomingCall } from './incoming.js'
+import type { Form } from '../wire/payload.js'
+import { encodeRecord, recordOf, withoutCauses } from '../wire/error-record.js'
+import type { PeerSession } from '../wire/session.js'
+import { publishRefusal } from '../tracing.js'
+
+/** Sends replies to callers. Each reply reports the load of this peer. */
+export class Replies {
+  readonly #port: PeerPort
+  readonly #counts: ServerCounts
+  #stamp = 0
+
+  constructor(port: PeerPort, counts: ServerCounts) {
+    this.#port = port
+    this.#counts = counts
+  }
+
+  load(): LoadReport {
+    return { stamp: ++this.#stamp, inflight: this.#counts.inflight }
+  }
+
+  answerProbe(session: PeerSession): void {
+    session.post(replyMessage(MessageKind.load, 0, this.load(), 0, 0))
+  }
+
+  accept({ session, serial }: IncomingCall): void {
+    session.post(replyMessage(MessageKind.accept, serial, this.load(), 0, 0))
+  }
+
+  /** @param service empty when the caller named none that is known here */
+  refuse(session: PeerSession, serial: number, why: Refusal, service = '', retryAfterMs = 0): void {
+    session.post(refusalMessage(serial, this.load(), why, retryAfterMs))
+    publishRefusal(this.#port.name, session.name, service, why)
+  }
+
+  /** Sends a value, in pieces if it is large. Calls `sent` when a small value is posted, or a large one has arrived. */
+  value(call: IncomingCall, kind: MessageKind, bytes: Uint8Array, form: Form, sent: () => void): void {
+    const { session, serial } = call
+    if (bytes.length <= pieceBytesMax) {
+      this.smallValue(call, kind, bytes, form)
+      sent()
+    } else {
+      session.post(replyMessage(kind, serial, this.load(), replyPieces | (form << replyFormShift), 0))
+      session.pieces.add(MessageKind.outputPiece, serial, bytes, sent)
+    }
+  }
+
+  /** Posts a copy of a value of at most `pieceBytesMax`. */
+  smallValue({ session, serial }: IncomingCall, kind: MessageKind, bytes: BorrowedBytes, form: Form): void {
+    const message = replyMessage(kind, serial, this.load(), form << replyFormShift, bytes.length)
+    message.set(bytes, messageHeadBytes + replyHeadBytes)
+    session.post(message)
+  }
+
+  /** Encodes what a handler threw, for the caller and the calls that joined its own. */
+  encodeError(call: IncomingCall, thrown: unknown, withStack: boolean, bytesMax: number): BorrowedBytes {
+    const record = recordOf(thrown, withStack)
+    // peers of the first release cannot read causes, and all callers get the same bytes
+    const canReadCauses = [call, ...call.followers ?? []].every(({ session }) =>
+      this.#port.understands('causes', session.name))
+    return encodeRecord(canReadCauses ? record : withoutCauses(record), (some) => encodeValue(some, bytesMax))
+  }
+}

@@ -1,0 +1,296 @@
+import { createHash } from 'node:crypto'
+import { afterLong } from '../../common/time/clock.js'
+import { TelepathineError } from '../../common/errors.js'
+import type { PeerPort } from '../../peer/port.js'
+import { ownBytes } from '../../common/codec/values.js'
+import { ActiveCalls, type ServerCounts } from './active-calls.js'
+import { readCall } from '../wire/call-message.js'
+import { refusalCode } from '../errors.js'
+import { countMessage, MessageKind, readU32, Refusal } from '../wire/frame.js'
+import { IncomingCall, type IncomingParts } from './incoming.js'
+import { encodePayload } from '../wire/payload.js'
+import { Replies } from './replies.js'
+import { HandlerRunner } from './runner.js'
+import type { Service } from './service.js'
+import type { PeerSession } from '../wire/session.js'
+import { abandonment } from '../tracing.js'
+
+/** Time without calls for withdrawn services after which callers count as redirected, and longest wait for it. */
+const quietMs = 100
+export const quietMsMax = 1_000
+
+export interface ServerLimits {
+  readonly maxPayloadBytes: number
+  readonly maxHeldBytes: number
+  /** Whether callers receive the stacks of errors. */
+  readonly stacks: boolean
+}
+
+/**
+ * Serves calls: admits or refuses them, and has the handlers run. Callers choose workers by hints; only the slots here
+ * decide what runs.
+ */
+export class Server {
+  readonly counts: ServerCounts = { served: 0, busy: 0, late: 0, inflight: 0, heldBytes: 0 }
+  readonly services = new Map<string, Service>()
+  readonly replies: Replies
+  readonly runner: HandlerRunner
+  readonly #calls: ActiveCalls
+  /** Services being withdrawn. A new service may already have the name of one. */
+  readonly #draining = new Set<Service>()
+  readonly #port: PeerPort
+  readonly #limits: ServerLimits
+  readonly #incomingParts: IncomingParts
+  /** When a call last came for a withdrawn or unknown service. */
+  #missedAt = -Infinity
+
+  constructor(port: PeerPort, limits: ServerLimits) {
+    const { counts } = this
+    const { maxPayloadBytes, stacks } = limits
+    const replies = new Replies(port, counts)
+    const calls = new ActiveCalls(port, counts, replies)
+    this.#port = port
+    this.#limits = limits
+    this.#calls = calls
+    this.replies = replies
+    this.runner = new HandlerRunner({ port, maxPayloadBytes, stacks, counts, replies, calls })
+    this.#incomingParts = {
+      sendChunk: (call, chunk, form, sent) => replies.value(call, MessageKind.chunk, chunk, form, sent),
+      encode: (value, form) => ownBytes(encodePayload(value, form, maxPayloadBytes)),
+      wall: (at) => port.clock.wall() + at - port.clock.now(),
+    }
+  }
+
+  // ---- messages from callers: `call` and `inputPiece` return false when the message is malformed
+
+  call(session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
+    const head = readCall(frame, at, end)
+    if (head === undefined) return false
+    if (session.incoming.get(serial) !== undefined) return true
+    const service = this.services.get(head.service)
+    if (service === undefined || service.isDraining) {
+      this.#missedAt = this.#port.clock.now()
+      if (service === undefined) this.replies.refuse(session, serial, Refusal.unknown)
+      else this.#refuse(service, session, serial, Refusal.draining)
+      return true
+    }
+    const dueAt = head.budgetMs === 0 ? Infinity : this.#port.clock.now() + head.budgetMs
+    const call = new IncomingCall(service, session, serial, head, dueAt, this.#incomingParts)
+    if (!session.incoming.add(call)) this.#refuse(service, session, serial, Refusal.busy)
+    else if (call.pieces === undefined) this.#admit(call, frame.subarray(head.inputAt, end), false)
+    else this.#calls.watchDeadline(call)
+    return true
+  }
+
+  inputPiece(session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
+    if (end - at < 5) return false
+    const call = session.incoming.get(serial)
+    const pieces = call?.pieces
+    if (call === undefined || pieces === undefined) {
+      this.counts.late++
+      return true
+    }
+    const piece = frame.subarray(at + 5, end)
+    if (!pieces.take(readU32(frame, at + 1), frame[at] === 1, piece)) {
+      this.#reject(call, Refusal.lost)
+      return true
+    }
+    this.counts.heldBytes += piece.length
+    const isTooLarge = pieces.bytes > this.#limits.maxPayloadBytes
+    if (isTooLarge || this.counts.heldBytes > this.#limits.maxHeldBytes) {
+      this.#reject(call, isTooLarge ? Refusal.tooLarge : Refusal.busy)
+      return true
+    }
+    const acked = pieces.ack()
+    if (acked > 0) session.post(countMessage(MessageKind.inputAck, serial, acked))
+    if (!pieces.isComplete) return true
+    pieces.assemble(this.#port.clock, (value) => {
+      if (call.isOver) return
+      session.post(countMessage(MessageKind.inputAck, serial, pieces.ack(true)))
+      this.counts.heldBytes -= pieces.bytes
+      call.pieces = undefined
+      this.#admit(call, value, true)
+    })
+    return true
+  }
+
+  cancel(session: PeerSession, serial: number): void {
+    const call = session.incoming.get(serial)
+    if (call === undefined) this.counts.late++
+    else this.#calls.drop(call, abandonment(`${session.name} cancelled the call`))
+  }
+
+  /** After a lost connection, the caller lists the calls that it waits for. Refuses those that are unknown here. */
+  verifyRunning(session: PeerSession, serials: readonly number[]): void {
+    for (const serial of serials) {
+      if (session.incoming.get(serial) === undefined) this.replies.refuse(session, serial, Refusal.lost)
+    }
+  }
+
+  // ---- lost connections and callers
+
+  /** Pieces of outputs may have been lost with the connection. */
+  connectionLost(session: PeerSession): void {
+    for (const serial of session.pieces.cancelAll(MessageKind.outputPiece)) {
+      const call = session.incoming.get(serial)
+      if (call === undefined) continue
+      this.replies.refuse(session, serial, Refusal.lost)
+      this.#calls.drop(call, callerLostError(session))
+    }
+  }
+
+  callerLost(session: PeerSession): void {
+    session.pieces.cancelAll(MessageKind.outputPiece)
+    for (const call of session.incoming.values()) {
+      const isCancelled = call.service.settings.onCallerLost === 'cancel' || call.state !== 'running'
+      if (isCancelled) this.#calls.drop(call, callerLostError(session))
+      else this.#calls.leave(call)
+    }
+  }
+
+  // ---- withdrawing services
+
+  /** Refuses new calls of a service. Resolves when the admitted ones have finished; aborts them after `graceMs`. */
+  async drain(service: Service, graceMs: number): Promise<void> {
+    service.isDraining = true
+    this.#draining.add(service)
+    if (service.calls.size > 0) {
+      await new Promise<void>((resolve) => {
+        const cancelTimer = afterLong(this.#port.clock, graceMs, () => {
+          this.abort(service)
+          resolve()
+        })
+        service.onEmpty = () => {
+          cancelTimer()
+          resolve()
+        }
+      })
+    }
+    this.#draining.delete(service)
+    if (this.services.get(service.name) === service) this.services.delete(service.name)
+  }
+
+  /**
+   * Calls `done` when callers seem to know which services were withdrawn. Until then their calls are refused, and go to
+   * other workers. A call on its way would be lost if the peer closed its connections. Returns a function that cancels.
+   */
+  whenRedirected(done: () => void): () => void {
+    const { clock } = this.#port
+    const beganAt = clock.now()
+    const look = (): void => {
+      const now = clock.now()
+      if (now - this.#missedAt < quietMs && now - beganAt < quietMsMax) cancel = clock.after(quietMs, look)
+      else done()
+    }
+    let cancel = clock.after(quietMs, look)
+    return () => cancel()
+  }
+
+  /** Aborts the calls of a service and refuses their callers. */
+  abort(service: Service): void {
+    for (const call of service.calls.values()) {
+      const isWaiting = call.state === 'waiting'
+      for (const { session, serial } of unanswered(call)) {
+        if (isWaiting) this.#refuse(service, session, serial, Refusal.draining)
+        else this.replies.refuse(session, serial, Refusal.lost, service.name)
+      }
+      for (const follower of call.followers ?? []) this.#calls.leave(follower)
+      call.followers = undefined
+      this.#calls.drop(call, new TelepathineError('ERR_STOPPED', `${service.name} was withdrawn`))
+    }
+  }
+
+  /** Aborts all calls, and waits for no handler. */
+  stop(): void {
+    for (const service of [...this.services.values(), ...this.#draining]) {
+      this.abort(service)
+      service.onEmpty()
+    }
+    this.#calls.stop()
+  }
+
+  // ---- admission
+
+  /**
+   * The input is complete: runs the call, queues it, joins it to another, or refuses it.
+   *
+   * @param isOwn whether the input's bytes stay as they are after this turn
+   */
+  #admit(call: IncomingCall, input: Uint8Array, isOwn: boolean): void {
+    const { service, session, serial, key } = call
+    const hash = key === undefined || call.isStream ? undefined : hashOf(input)
+    if (key !== undefined && hash !== undefined && this.#isRepeated(call, key, hash)) return
+    const { slots } = service
+    const hasRoom = slots.running < slots.concurrency || this.counts.heldBytes <= this.#limits.maxHeldBytes
+    const admission = hasRoom ? slots.admit(call) : 'full'
+    if (admission === 'full') {
+      this.counts.busy++
+      service.stats.refused()
+      session.incoming.delete(call)
+      return this.#refuse(service, session, serial, Refusal.busy)
+    }
+    this.counts.inflight++
+    service.calls.add(call)
+    if (key !== undefined && hash !== undefined) service.idempotent.begin(key, hash, call)
+    this.#calls.watchDeadline(call)
+    if (call.isPush) this.#accept(call)
+    if (admission === 'run') {
+      call.input = input
+      this.runner.start(call)
+    } else {
+      call.input = isOwn ? input : Buffer.from(input)
+      call.state = 'waiting'
+      this.counts.heldBytes += input.length
+    }
+  }
+
+  /** Answers a call whose idempotency key is known; false when it is not. */
+  #isRepeated(call: IncomingCall, key: string, hash: string): boolean {
+    const known = call.service.idempotent.find(key, hash, this.#port.clock.now())
+    if (known.kind === 'new') return false
+    if (known.kind === 'other') {
+      this.#reject(call, Refusal.keyReused)
+    } else if (known.kind === 'done') {
+      call.state = 'done'
+      if (call.isPush) this.#accept(call)
+      else this.replies.value(call, MessageKind.result, known.result, known.form, () => this.#calls.leave(call))
+    } else if (call.isPush) {
+      this.#accept(call)
+    } else {
+      call.state = 'joined'
+      call.leader = known.call
+      ;(known.call.followers ??= new Set()).add(call)
+      this.#calls.watchDeadline(call)
+    }
+    return true
+  }
+
+  #accept(call: IncomingCall): void {
+    this.replies.accept(call)
+    this.#calls.leave(call)
+  }
+
+  #refuse(service: Service, session: PeerSession, serial: number, why: Refusal): void {
+    this.runner.outcomes?.add(service.name, refusalCode(why), undefined)
+    this.replies.refuse(session, serial, why, service.name, why === Refusal.busy ? service.slots.retryAfterMs : 0)
+  }
+
+  /** Refuses a call that has an entry in its session. */
+  #reject(call: IncomingCall, why: Refusal): void {
+    this.#refuse(call.service, call.session, call.serial, why)
+    this.#calls.drop(call, callerLostError(call.session))
+  }
+}
+
+/** A call and those that joined it whose callers have not been answered. */
+function unanswered(call: IncomingCall): IncomingCall[] {
+  return [call, ...(call.followers ?? [])].filter(({ session, serial }) => session.incoming.get(serial) === call)
+}
+
+function hashOf(input: Uint8Array): string {
+  return createHash('sha256').update(input).digest('base64')
+}
+
+function callerLostError({ name }: PeerSession): TelepathineError {
+  return new TelepathineError('ERR_PEER_LOST', `the caller ${name} was lost`)
+}

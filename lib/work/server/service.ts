@@ -1,0 +1,85 @@
+import type { Offer } from '../routing/adverts.js'
+import { IdempotencyCache } from './idempotency.js'
+import type { IncomingCall } from './incoming.js'
+import { Slots } from './admission.js'
+import { StatsWindow } from '../stats.js'
+import type { Handler, ServeOptions } from '../types.js'
+
+/** The options of a service, with defaults filled in. */
+export type ServiceSettings = Required<Omit<ServeOptions, 'version'>> & { readonly version: string | undefined }
+
+/** A service that this peer offers. */
+export class Service {
+  readonly name: string
+  readonly handler: Handler
+  readonly settings: ServiceSettings
+  /** Shared by calls and durable jobs. */
+  readonly slots: Slots<IncomingCall | JobTurn>
+  readonly idempotent = new IdempotencyCache<IncomingCall>()
+  readonly stats = new StatsWindow()
+  /** Admitted calls whose handlers have not finished. Bounded by concurrency and queue. */
+  readonly calls = new UnorderedList<IncomingCall>()
+  /** Whether it is being withdrawn and refuses new calls. */
+  isDraining = false
+  /** Called when {@link calls} becomes empty. */
+  onEmpty: () => void = () => undefined
+
+  constructor(name: string, handler: Handler, settings: ServiceSettings) {
+    this.name = name
+    this.handler = handler
+    this.settings = settings
+    this.slots = new Slots(settings.concurrency, settings.queue)
+  }
+
+  /** What the peer advertises of the service. */
+  get offer(): Offer {
+    const { version, concurrency, tags, durable } = this.settings
+    return { version, concurrency, tags, durable }
+  }
+}
+
+/** A durable job that waits for a slot among the calls of its service. */
+export class JobTurn {
+  readonly begin: () => void
+
+  constructor(begin: () => void) {
+    this.begin = begin
+  }
+}
+
+/** An item that knows its index in an {@link UnorderedList}; -1 while it is in none. */
+export interface Indexed {
+  index: number
+}
+
+/** An array without order: adding and removing take constant time and leave no garbage. */
+export class UnorderedList<T extends Indexed> {
+  readonly #items: T[] = []
+
+  get size(): number {
+    return this.#items.length
+  }
+
+  add(item: T): void {
+    item.index = this.#items.length
+    this.#items.push(item)
+  }
+
+  /** Returns false when the item is not there. */
+  delete(item: T): boolean {
+    const { index } = item
+    if (index < 0) return false
+    const last = this.#items.pop() as T
+    if (last !== item) {
+      this.#items[index] = last
+      last.index = index
+    }
+    item.index = -1
+    return true
+  }
+
+  /** A copy of the items. */
+  values(): T[] {
+    return [...this.#items]
+  }
+}

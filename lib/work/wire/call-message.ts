@@ -1,0 +1,106 @@
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { messageHeadBytes, MessageKind, newMessage, readU32, writeU32 } from './frame.js'
+
+/**
+ * The message that makes a call:
+ *
+ *     flags u8 | attempt u8 | budget u32, ms | length u8, service | length u8, key | length u16, trace context | input
+ *
+ * The key is there with `CallFlag.keyed`, the trace context with `CallFlag.traced`, and the input without
+ * `CallFlag.pieces`.
+ */
+
+/** Flags of a call. The bits above them hold the `Form` of its input. */
+export const CallFlag = { push: 1, stream: 2, keyed: 4, pieces: 8, traced: 16 } as const
+export const callFormShift = 5
+
+/** Largest encoded trace context; see `encodeTrace`. */
+export const traceBytesMax = 537
+
+const fixedBytes = 7
+/** Some 49 days. A longer budget is sent as no limit, and the caller cancels the call at its deadline. */
+const budgetMsMax = 2 ** 32 - 1
+
+/** A call message without its input. */
+export interface CallHead {
+  readonly flags: number
+  readonly attempt: number
+  /** Milliseconds until the deadline; 0 for no limit. */
+  readonly budgetMs: number
+  readonly service: string
+  readonly key: string | undefined
+  /** The encoded trace context, in memory of its own. */
+  readonly trace: Uint8Array | undefined
+  /** Offset of the input in the frame. */
+  readonly inputAt: number
+}
+
+/** Creates a call message; {@link addressAttempt} completes it. Copies `input`; undefined when it follows in pieces. */
+export function callMessage(
+  flags: number,
+  service: Uint8Array,
+  key: Uint8Array | undefined,
+  input: BorrowedBytes | undefined,
+  trace?: Uint8Array,
+): Buffer {
+  const keyBytes = key === undefined ? 0 : 1 + key.length
+  const traceBytes = trace === undefined ? 0 : 2 + trace.length
+  const inputBytes = input?.length ?? 0
+  const message = newMessage(MessageKind.call, 0, fixedBytes + service.length + keyBytes + traceBytes + inputBytes)
+  message[messageHeadBytes] = flags
+  let at = messageHeadBytes + 6
+  message[at++] = service.length
+  message.set(service, at)
+  at += service.length
+  if (key !== undefined) {
+    message[at++] = key.length
+    message.set(key, at)
+    at += key.length
+  }
+  if (trace !== undefined) {
+    message.writeUInt16BE(trace.length, at)
+    message.set(trace, at + 2)
+    at += 2 + trace.length
+  }
+  if (input !== undefined) message.set(input, at)
+  return message
+}
+
+/** Writes into a call message what differs between attempts. `budgetMs` is Infinity for no limit. */
+export function addressAttempt(message: Buffer, serial: number, attempt: number, budgetMs: number): void {
+  writeU32(message, 4, serial)
+  message[messageHeadBytes + 1] = Math.min(attempt, 255)
+  writeU32(message, messageHeadBytes + 2, budgetMs > budgetMsMax ? 0 : Math.max(1, budgetMs))
+}
+
+/** Reads a call message that lies between `at` and `end`; undefined when it is malformed. */
+export function readCall(frame: Buffer, at: number, end: number): CallHead | undefined {
+  if (end - at < fixedBytes) return undefined
+  const flags = frame[at]!
+  const attempt = frame[at + 1]!
+  const budgetMs = readU32(frame, at + 2)
+  const serviceAt = at + fixedBytes
+  const serviceEnd = serviceAt + frame[at + 6]!
+  if (serviceEnd > end || serviceEnd === serviceAt) return undefined
+  const service = frame.toString('utf8', serviceAt, serviceEnd)
+  const isPlain = (flags & (CallFlag.keyed | CallFlag.traced)) === 0
+  if (isPlain) return { flags, attempt, budgetMs, service, key: undefined, trace: undefined, inputAt: serviceEnd }
+  let inputAt = serviceEnd
+  let key: string | undefined
+  let trace: Uint8Array | undefined
+  if ((flags & CallFlag.keyed) !== 0) {
+    if (inputAt + 1 > end) return undefined
+    const keyAt = inputAt + 1
+    inputAt = keyAt + frame[inputAt]!
+    if (inputAt > end) return undefined
+    key = frame.toString('utf8', keyAt, inputAt)
+  }
+  if ((flags & CallFlag.traced) !== 0) {
+    if (inputAt + 2 > end) return undefined
+    const traceAt = inputAt + 2
+    inputAt = traceAt + frame.readUInt16BE(inputAt)
+    if (inputAt > end || inputAt - traceAt > traceBytesMax) return undefined
+    trace = Uint8Array.from(frame.subarray(traceAt, inputAt))
+  }
+  return { flags, attempt, budgetMs, service, key, trace, inputAt }
+}

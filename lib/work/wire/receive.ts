@@ -1,0 +1,79 @@
+import type { PeerPort } from '../../peer/port.js'
+import type { Client } from '../client/client.js'
+import { isFromWorker, MessageKind, readMessages, readSerials, readU32 } from './frame.js'
+import type { Server } from '../server/server.js'
+import type { PeerSession } from './session.js'
+
+/** The parts of a peer that take messages. */
+export interface MessageReceivers {
+  readonly port: PeerPort
+  readonly client: Client
+  readonly server: Server
+}
+
+/** Passes each message of a frame to the client or the server. Returns false when the frame is malformed. */
+export function receiveMessages(receivers: MessageReceivers, session: PeerSession, frame: Buffer): boolean {
+  return readMessages(frame, (kind, serial, at, end) => isFromWorker(kind)
+    ? takeFromWorker(receivers, session, frame, kind, serial, at, end)
+    : takeFromCaller(receivers, session, frame, kind, serial, at, end))
+}
+
+function takeFromCaller(
+  { port, server }: MessageReceivers, session: PeerSession, frame: Buffer,
+  kind: number, serial: number, at: number, end: number,
+): boolean {
+  switch (kind) {
+    case MessageKind.call:
+      return server.call(session, frame, serial, at, end)
+    case MessageKind.cancel:
+      server.cancel(session, serial)
+      return at === end
+    case MessageKind.inputPiece:
+      return server.inputPiece(session, frame, serial, at, end)
+    case MessageKind.credit:
+      if (end - at === 4) session.incoming.get(serial)?.addCredit(readU32(frame, at))
+      return end - at === 4
+    case MessageKind.outputAck:
+      if (end - at === 4) session.pieces.acked(MessageKind.outputPiece, serial, readU32(frame, at))
+      return end - at === 4
+    case MessageKind.verifyRunning:
+      server.verifyRunning(session, readSerials(frame, at, end))
+      return true
+    case MessageKind.probe:
+      server.replies.answerProbe(session)
+      return at === end
+    default:
+      // a later release sent it
+      port.counters.unknownFrames++
+      return true
+  }
+}
+
+function takeFromWorker(
+  { port, client }: MessageReceivers, session: PeerSession, frame: Buffer,
+  kind: number, serial: number, at: number, end: number,
+): boolean {
+  switch (kind) {
+    case MessageKind.accept:
+      return client.accepted(session, frame, serial, at, end)
+    case MessageKind.refuse:
+      return client.refused(session, frame, serial, at, end)
+    case MessageKind.result:
+    case MessageKind.failure:
+    case MessageKind.chunk:
+      return client.output(kind, session, frame, serial, at, end)
+    case MessageKind.outputPiece:
+      return client.outputPiece(session, frame, serial, at, end)
+    case MessageKind.inputAck:
+      if (end - at === 4) session.pieces.acked(MessageKind.inputPiece, serial, readU32(frame, at))
+      return end - at === 4
+    case MessageKind.verifyAwaited:
+      client.verifyAwaited(session, readSerials(frame, at, end))
+      return true
+    case MessageKind.load:
+      return client.probed(session, frame, at, end)
+    default:
+      port.counters.unknownFrames++
+      return true
+  }
+}

@@ -1,0 +1,87 @@
+import { assert, changed } from '../../common/pure/checks.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/** An item that a {@link SerialTable} finds by its serial. */
+export interface Numbered {
+  readonly serial: number
+}
+
+/** The table does not grow beyond this for an item whose slot is taken. */
+const slotsMax = 1 << 20
+
+/**
+ * A table of calls by serial, 32 bits wide. The low bits of a serial are the index of its slot, so {@link next} skips
+ * serials whose slot is taken.
+ *
+ * A Map would cost more. Under churn it replaces its tables. An old table keeps the next one, and all the calls that
+ * were in it, from being collected early.
+ */
+export class SerialTable<T extends Numbered> {
+  size = 0
+  changesUntilCheck = 0
+  #slots: (T | undefined)[] = emptySlots(thresholds.serialSlotsMin)
+
+  get(serial: number): T | undefined {
+    const item = this.#slots[serial & (this.#slots.length - 1)]
+    return item?.serial === serial ? item : undefined
+  }
+
+  /** The next serial after `last` whose slot is free. */
+  next(last: number): number {
+    if (this.size * 2 >= this.#slots.length) this.#resize(this.#slots.length * 2)
+    let serial = last
+    do serial = (serial + 1) >>> 0
+    while (this.#slots[serial & (this.#slots.length - 1)] !== undefined)
+    return serial
+  }
+
+  /** Adds an item. Returns false when it finds no slot, which never happens to serials from {@link next}. */
+  add(item: T): boolean {
+    let { length } = this.#slots
+    while (this.#slots[item.serial & (length - 1)] !== undefined) {
+      length *= 2
+      if (length > slotsMax || this.get(item.serial) !== undefined) return false
+      this.#resize(length)
+    }
+    this.#slots[item.serial & (length - 1)] = item
+    this.size++
+    changed(this)
+    return true
+  }
+
+  delete(item: T): void {
+    if (this.get(item.serial) !== item) return
+    this.#slots[item.serial & (this.#slots.length - 1)] = undefined
+    this.size--
+    const { serialSlotsMin } = thresholds
+    if (this.size === 0 && this.#slots.length > 64 * serialSlotsMin) this.#slots = emptySlots(serialSlotsMin)
+    changed(this)
+  }
+
+  /** A copy of the items. */
+  values(): T[] {
+    return this.size === 0 ? [] : this.#slots.filter((item) => item !== undefined)
+  }
+
+  /** See `CheckedTable`. */
+  check(): number {
+    const { length } = this.#slots
+    const items = this.#slots.filter((item) => item !== undefined)
+    assert(length > 0 && (length & (length - 1)) === 0, 'the number of slots is a power of two')
+    assert(items.every((item) => this.get(item.serial) === item), 'each item is found by its serial')
+    assert(items.length === this.size, 'a table counts its items')
+    return length
+  }
+
+  /** Items with different slots keep different slots in a larger table. */
+  #resize(length: number): void {
+    crossings.serialSlotsMin++
+    const slots = emptySlots<T>(length)
+    for (const item of this.#slots) if (item !== undefined) slots[item.serial & (length - 1)] = item
+    this.#slots = slots
+  }
+}
+
+function emptySlots<T>(length: number): (T | undefined)[] {
+  return Array.from({ length }, () => undefined)
+}

@@ -1,0 +1,193 @@
+import { highWaterBytes, type PeerPort } from '../../peer/port.js'
+import { frameBytesMax, frameHead, frameHeadBytes, incarnation32, MessageKind, newMessage, pieceHead } from './frame.js'
+import type { IncomingCall } from '../server/incoming.js'
+import type { OutgoingCall } from '../client/outgoing.js'
+import { PieceSender } from './payload.js'
+import { SerialTable } from './serials.js'
+
+/**
+ * The calls between this peer and another, or itself. The messages of one turn of the event loop go out in one frame.
+ * While the connection is congested, frames wait here, in order.
+ */
+export class PeerSession {
+  readonly name: string
+  /** The other peer's latest known incarnation, in 32 bits; 0 while it is unknown. */
+  incarnation = 0
+  /** The incarnation that it replaced; 0 for none. */
+  formerIncarnation = 0
+  /** Whether a connection is open, as far as the port has reported. */
+  isConnected: boolean
+  /** Calls from here to the other peer. Bounded by `maxPending`. */
+  readonly outgoing = new SerialTable<OutgoingCall>()
+  /** Calls from the other peer to here. Bounded by the slots and queues of the services. */
+  readonly incoming = new SerialTable<IncomingCall>()
+  readonly pieces: PieceSender
+  readonly #owner: PeerSessions
+  readonly #isSelf: boolean
+  /** The frame of this turn; its head comes first. */
+  #frame: Uint8Array[] = []
+  #frameBytes = frameHeadBytes
+  #isScheduled = false
+  #unsentFrames: Uint8Array[][] = []
+  #isCongested = false
+  /** A callback for each unanswered probe. The other peer answers in order. */
+  readonly #probes: (() => void)[] = []
+
+  constructor(name: string, isSelf: boolean, owner: PeerSessions) {
+    this.name = name
+    this.#isSelf = isSelf
+    this.#owner = owner
+    // the peers are mostly connected before their first call
+    this.isConnected = isSelf || owner.port.isConnected(name)
+    this.pieces = new PieceSender(owner.port.clock, (kind, serial, offset, isLast, bytes) => {
+      this.post(pieceHead(kind, serial, offset, isLast, bytes.length), bytes)
+    })
+  }
+
+  /** Whether there are neither calls nor messages. */
+  get isIdle(): boolean {
+    const hasMessages = this.#frame.length > 0 || this.#unsentFrames.length > 0
+    return this.outgoing.size === 0 && this.incoming.size === 0 && !hasMessages
+  }
+
+  /** Sends a message at the end of the turn. `rest` continues it; neither may change afterwards. */
+  post(message: Uint8Array, rest?: Uint8Array): void {
+    const bytes = message.length + (rest?.length ?? 0)
+    if (this.#frameBytes + bytes > frameBytesMax) this.flush()
+    if (this.#frame.length === 0) this.greet()
+    this.#frame.push(message)
+    if (rest !== undefined) this.#frame.push(rest)
+    this.#frameBytes += bytes
+  }
+
+  /** Asks for the other peer's load. Calls `ended` when the answer has arrived or is lost. */
+  probe(ended: () => void = ignore): void {
+    this.#probes.push(ended)
+    this.post(newMessage(MessageKind.probe, 0, 0))
+  }
+
+  probeAnswered(): void {
+    this.#probes.shift()?.()
+  }
+
+  probesLost(): void {
+    for (const ended of this.#probes.splice(0)) ended()
+  }
+
+  /** Sends a frame at the end of the turn even without messages, as its head carries the incarnations. */
+  greet(): void {
+    if (this.#frame.length === 0) this.#frame.push(headPlaceholder)
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    this.#owner.schedule(this)
+  }
+
+  endTurn(): void {
+    this.#isScheduled = false
+    this.flush()
+    if (!this.#isSelf) return
+    const frames = this.#unsentFrames
+    this.#unsentFrames = []
+    for (const frame of frames) this.#owner.loopBack(Buffer.concat(frame), this.name)
+  }
+
+  flush(): void {
+    const frame = this.#frame
+    if (frame.length === 0) return
+    frame[0] = frameHead(this.#owner.incarnation, this.incarnation)
+    this.#frame = []
+    this.#frameBytes = frameHeadBytes
+    // an own frame waits for the end of the turn: answers to it must not overtake the message that is being posted
+    if (this.#isSelf || this.#isCongested) this.#unsentFrames.push(frame)
+    else this.#send(frame)
+  }
+
+  /** The connection has room again, or was replaced. */
+  drained(): void {
+    this.#isCongested = false
+    const frames = this.#unsentFrames
+    this.#unsentFrames = []
+    for (const frame of frames) {
+      if (this.#isCongested) this.#unsentFrames.push(frame)
+      else this.#send(frame)
+    }
+  }
+
+  /** Drops all unsent messages, as the other peer is lost. */
+  discard(): void {
+    this.#frame = []
+    this.#frameBytes = frameHeadBytes
+    this.#unsentFrames = []
+    this.#isCongested = false
+  }
+
+  #send(frame: Uint8Array[]): void {
+    if (this.#owner.port.send(this.name, frame) > highWaterBytes) this.#isCongested = true
+  }
+}
+
+function ignore(): void {}
+
+const headPlaceholder = new Uint8Array(0)
+
+/** The sessions of a peer. Bounded by the known peers, as idle sessions end with their peer. */
+export class PeerSessions {
+  readonly port: PeerPort
+  /** Delivers a frame that this peer sends to itself. */
+  readonly loopBack: (frame: Uint8Array, from: string) => void
+  readonly #sessions = new Map<string, PeerSession>()
+  /** Sessions that send a frame at the end of this turn of the event loop. */
+  #scheduled: PeerSession[] = []
+  #cancelFlush: (() => void) | undefined
+
+  constructor(port: PeerPort, loopBack: (frame: Uint8Array, from: string) => void) {
+    this.port = port
+    this.loopBack = loopBack
+  }
+
+  /** This peer's incarnation, in 32 bits. It can rise while the peer runs, as after a clock that went back. */
+  get incarnation(): number {
+    return incarnation32(this.port.incarnation)
+  }
+
+  /** Returns the session with a peer, or undefined. */
+  find(name: string): PeerSession | undefined {
+    return this.#sessions.get(name)
+  }
+
+  /** Returns the session with a peer. Creates it if there is none. */
+  open(name: string): PeerSession {
+    let session = this.#sessions.get(name)
+    if (session === undefined) {
+      session = new PeerSession(name, name === this.port.name, this)
+      this.#sessions.set(name, session)
+    }
+    return session
+  }
+
+  values(): Iterable<PeerSession> {
+    return this.#sessions.values()
+  }
+
+  endIdle(session: PeerSession): void {
+    if (session.isIdle && this.#sessions.get(session.name) === session) this.#sessions.delete(session.name)
+  }
+
+  /** Sends the frame of a session at the end of this turn. */
+  schedule(session: PeerSession): void {
+    this.#cancelFlush ??= this.port.clock.soon(() => this.flush())
+    this.#scheduled.push(session)
+  }
+
+  flush(): void {
+    this.#cancelFlush?.()
+    this.#cancelFlush = undefined
+    const scheduled = this.#scheduled
+    this.#scheduled = []
+    for (const session of scheduled) session.endTurn()
+  }
+
+  clear(): void {
+    this.#sessions.clear()
+  }
+}

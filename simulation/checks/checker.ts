@@ -1,0 +1,141 @@
+import type { Notice } from '../../lib/gossip/effects.js'
+import type { PeerView } from '../../lib/gossip/gossip.js'
+import { Pairs } from './pairs.js'
+import { GroundTruth } from './ground-truth.js'
+import type { TrafficClass } from '../world/traffic.js'
+
+/** A violated invariant of the protocol. */
+export interface Violation {
+  /** The invariant, in words. */
+  readonly invariant: string
+  /** Virtual milliseconds since the start of the simulation. */
+  readonly atMs: number
+  /** Names of the peers involved: first the observer, then the peer that it observed. */
+  readonly peers: readonly string[]
+  /** The state or behaviour that the invariant demands. */
+  readonly expected: string
+  /** The actual state or behaviour. */
+  readonly found: string
+}
+
+/** State of a peer that checks can read. */
+export interface ObservedPeer {
+  /** Its epoch stays while the process runs, also through a stop and start of the peer. */
+  readonly machine?: { readonly epoch: number }
+  readonly index: number
+  readonly name: string
+  /** Rises with every start. A restarted observer knows nothing that it saw before. */
+  readonly epoch: number
+  /** The membership entry that it has for a peer or for itself. Undefined: unknown, or not accessible. */
+  view(peer: string): PeerView | undefined
+  /** Its copy of a key of a peer. `version` is undefined if only the value is accessible. */
+  read(peer: string, key: string): { value: Uint8Array; version: number | undefined } | undefined
+  keys(peer: string): string[]
+  /** Names of the other peers that it considers alive. */
+  live(): string[]
+}
+
+/** Checks one invariant during a run. It can read everything, and must change nothing. */
+export interface Check {
+  /** A peer delivered a notice to its user: `notice` is `batch[at]`. */
+  noticed?(observer: ObservedPeer, notice: Notice, batch: readonly Notice[], at: number): void
+  /** A peer started or ended. */
+  began?(peer: ObservedPeer): void
+  ended?(peer: ObservedPeer, how: 'crashed' | 'left'): void
+  /** A peer sent a message. */
+  sent?(from: number, via: 'datagram' | 'stream', kind: TrafficClass, bytes: number): void
+  /** A peer processed a message or a timer. */
+  stepped?(observer: ObservedPeer): void
+  /** Called periodically for expensive checks: `up` are all running peers, `watched` the observers to check. */
+  swept?(up: readonly ObservedPeer[], watched: readonly ObservedPeer[]): void
+}
+
+/** Reports a violation. */
+export type Report = (invariant: string, peers: readonly string[], expected: string, found: string) => void
+
+/** Everything that a check can use. */
+export interface CheckContext {
+  readonly truth: GroundTruth
+  readonly report: Report
+  /** The incarnation of a peer in the observer's last `peer:new`. Later notices of the observer refer to it. */
+  reportedIncarnation(observer: ObservedPeer, peer: string): number | undefined
+  nowMs(): number
+}
+
+/** Only this many violations are kept: later ones usually follow from the first. */
+const violationsMax = 100
+
+/** Records the ground truth, passes all events of a run to the checks, and collects violations. */
+export class Checker {
+  readonly truth: GroundTruth
+  readonly violations: Violation[] = []
+  readonly #checks: Check[] = []
+  /** Checks with a `sent` or `stepped` method. Both events are frequent. */
+  readonly #ofMessages: Check[] = []
+  readonly #ofSteps: Check[] = []
+  readonly #known = new Pairs<number>()
+  readonly #nowMs: () => number
+
+  constructor(nowMs: () => number, checks: readonly ((context: CheckContext) => Check)[]) {
+    this.#nowMs = nowMs
+    this.truth = new GroundTruth(nowMs)
+    for (const check of checks) this.add(check)
+  }
+
+  /** Records a violation. */
+  readonly report: Report = (invariant, peers, expected, found) => {
+    if (this.violations.length >= violationsMax) return
+    this.violations.push({ invariant, atMs: this.#nowMs(), peers, expected, found })
+  }
+
+  /** Adds a check and returns it. */
+  add<C extends Check>(check: (context: CheckContext) => C): C {
+    const added = check({
+      truth: this.truth,
+      report: this.report,
+      reportedIncarnation: (observer, peer) => this.#known.get(observer, peer),
+      nowMs: this.#nowMs,
+    })
+    this.#checks.push(added)
+    if (added.sent !== undefined) this.#ofMessages.push(added)
+    if (added.stepped !== undefined) this.#ofSteps.push(added)
+    return added
+  }
+
+  /** A peer delivered these notices to its user. */
+  noticed(observer: ObservedPeer, notices: readonly Notice[]): void {
+    for (let i = 0; i < notices.length; i++) {
+      const notice = notices[i] as Notice
+      for (const check of this.#checks) check.noticed?.(observer, notice, notices, i)
+      if (notice.kind === 'peer:new') this.#known.set(observer, notice.peer, notice.incarnation)
+      else if (notice.kind === 'peer:forgotten') this.#known.delete(observer, notice.peer)
+    }
+  }
+
+  /** A peer started. Its incarnation can be reported later, with {@link GroundTruth.addIncarnation}. */
+  began(peer: ObservedPeer, incarnation?: number): void {
+    this.truth.started(peer.name, incarnation)
+    for (const check of this.#checks) check.began?.(peer)
+  }
+
+  /** A peer ended. */
+  ended(peer: ObservedPeer, how: 'crashed' | 'left'): void {
+    this.truth.ended(peer.name, how)
+    for (const check of this.#checks) check.ended?.(peer, how)
+  }
+
+  /** A peer sent a message. */
+  sent(from: number, via: 'datagram' | 'stream', kind: TrafficClass, bytes: number): void {
+    for (const check of this.#ofMessages) check.sent?.(from, via, kind, bytes)
+  }
+
+  /** A peer processed a message or a timer. */
+  stepped(observer: ObservedPeer): void {
+    for (const check of this.#ofSteps) check.stepped?.(observer)
+  }
+
+  /** Runs the expensive checks. */
+  sweep(up: readonly ObservedPeer[], watched: readonly ObservedPeer[]): void {
+    for (const check of this.#checks) check.swept?.(up, watched)
+  }
+}

@@ -1,0 +1,287 @@
+import { defaultConfig, type GossipConfig } from '../../lib/gossip/config.js'
+import type { Notice } from '../../lib/gossip/effects.js'
+
+import { Gossip, type PeerView } from '../../lib/gossip/gossip.js'
+import type { LinkDown, TransportHandlers } from '../../lib/net/transport.js'
+import type { VirtualClock } from '../world/clock.js'
+import type { Machine } from '../world/machine.js'
+import { VirtualSignatureProvider } from './signature-provider.js'
+import type { ScheduledEvent } from '../world/queue.js'
+import { classOf } from '../world/traffic.js'
+import { VirtualTransport } from '../world/transport.js'
+import type { SimulatedPeer, World } from '../world/world.js'
+
+/** The protocol of one release, with its configuration. */
+export interface Protocol {
+  readonly Gossip: typeof Gossip
+  readonly config: GossipConfig
+}
+
+/**
+ * A peer that consists of the protocol's state machine alone, without events, promises or decoded values. Thousands fit
+ * into one process. Its messages are the same as those of a {@link FullPeer}.
+ */
+export class BarePeer implements SimulatedPeer, TransportHandlers {
+  readonly machine: Machine
+  readonly index: number
+  readonly name: string
+  readonly #world: World
+  readonly #protocol: Protocol
+  readonly #seeds: readonly string[]
+  /** Receives all notices before the checks, those about keys of layers included. */
+  layer: ((notices: readonly Notice[]) => void) | undefined
+  #gossip: Gossip | undefined
+  #transport: VirtualTransport | undefined
+  #clock: VirtualClock | undefined
+  #incarnation = 0
+  /** Timer of the current epoch. */
+  #wake: Wake | undefined
+  /** Times of all scheduled wakes, microseconds, latest first. */
+  readonly #wakesAtUs: number[] = []
+
+  constructor(world: World, seeds: readonly string[], config = defaultConfig) {
+    this.#world = world
+    this.machine = world.addMachine()
+    this.index = this.machine.index
+    this.name = this.machine.name
+    this.#seeds = seeds
+    this.#protocol = { Gossip, config }
+    world.peers.push(this)
+  }
+
+  get isUp(): boolean {
+    return this.#gossip !== undefined
+  }
+
+  get epoch(): number {
+    return this.machine.epoch
+  }
+
+  /** The protocol's state machine. Throws if the peer is not running. */
+  get gossip(): Gossip {
+    if (this.#gossip === undefined) throw new Error(`${this.name} is not running`)
+    return this.#gossip
+  }
+
+  /** Its sockets; undefined before the first start. */
+  get transport(): VirtualTransport | undefined {
+    return this.#transport
+  }
+
+  /**
+   * Starts without any state of an earlier run. If the clock has moved back, the new incarnation number is lower than
+   * the last one, and the protocol has to correct that. The arguments replace the protocol and the seeds until the next
+   * start.
+   */
+  start({ Gossip: Machine, config }: Protocol = this.#protocol, seeds = this.#seeds): void {
+    this.#clock = this.machine.boot()
+    this.#transport = new VirtualTransport(this.machine, this.#world.network)
+    const signatures = config.identified ? new VirtualSignatureProvider(this.name) : undefined
+    this.#gossip = new Machine(config, this.#world.random.fork(`peer ${this.index}`), signatures)
+    this.#wake = new Wake(this, this.machine.epoch)
+    this.#wakesAtUs.length = 0
+    this.#incarnation = Math.floor(this.#clock.wall())
+    this.#transport.openNow(config, this)
+    this.#gossip.start(this.name, this.#incarnation, this.#nowMs())
+    this.#world.checker.began(this, this.#incarnation)
+    for (const seed of seeds) this.#gossip.join(seed)
+    this.#act()
+  }
+
+  /** Kills the peer; see {@link Machine.crash}. */
+  crash(silently = true): void {
+    if (!this.isUp) return
+    this.#world.checker.ended(this, 'crashed')
+    this.machine.crash(silently)
+    this.#gossip = undefined
+  }
+
+  /** Sends a leave message and stops. */
+  leave(): void {
+    this.gossip.tick(this.#nowMs())
+    this.gossip.leave(this.#nowMs())
+    this.#act()
+    this.#world.checker.ended(this, 'left')
+    const wakeMs = this.gossip.nextWake()
+    if (wakeMs < Infinity) {
+      this.#world.checker.report('nothing left after stop', [this.name], 'no wake', `one at ${wakeMs} ms`)
+    }
+    this.#gossip = undefined
+    void this.#transport?.close()
+    this.machine.crash(false)
+  }
+
+  /** See {@link Gossip.set}. */
+  set(key: string, value: Uint8Array, ttlMs?: number): boolean {
+    const isBelow = this.gossip.set(key, value, ttlMs, this.#nowMs())
+    this.#world.checker.truth.wrote(this.name, key, value, this.#nowMs() + (ttlMs ?? Infinity))
+    this.#wakeLater(this.gossip)
+    return isBelow
+  }
+
+  /** See {@link Gossip.delete}. */
+  delete(key: string): boolean {
+    const wasThere = this.gossip.delete(key, this.#nowMs())
+    if (wasThere) this.#world.checker.truth.wrote(this.name, key, undefined, Infinity)
+    this.#wakeLater(this.gossip)
+    return wasThere
+  }
+
+  /** See {@link Gossip.say}. */
+  say(event: string, value: Uint8Array, lifetimeMs = 20_000, forNewcomers = true): boolean {
+    const isBelow = this.gossip.say(event, value, lifetimeMs, false, this.#nowMs(), forNewcomers)
+    this.#world.checker.truth.said(this.name, event, value, this.#nowMs() + lifetimeMs, forNewcomers)
+    this.#wakeLater(this.gossip)
+    return isBelow
+  }
+
+  /** Lets a layer use the protocol, and performs the effects. */
+  act(run: (gossip: Gossip, nowMs: number) => void): void {
+    run(this.gossip, this.#nowMs())
+    this.#wakeLater(this.gossip)
+  }
+
+  view(peer: string): PeerView | undefined {
+    return this.#gossip?.peer(peer)
+  }
+
+  read(peer: string, key: string): { value: Uint8Array; version: number } | undefined {
+    return this.#gossip?.get(peer, key, this.#nowMs())
+  }
+
+  keys(peer: string): string[] {
+    return this.#gossip?.keys(peer, this.#nowMs()).filter((key) => !isOfLayer(key)) ?? []
+  }
+
+  live(): string[] {
+    return this.#gossip?.peers('live') ?? []
+  }
+
+  #nowMs(): number {
+    return this.#world.time.nowMs
+  }
+
+  datagram(bytes: Uint8Array, from: string): void {
+    this.#receive(bytes, 'datagram', from)
+  }
+
+  frame(bytes: Uint8Array, from: string): void {
+    this.#receive(bytes, 'stream', from)
+  }
+
+  linkUp(peer: string): void {
+    this.#gossip?.linkUp(peer, this.#nowMs())
+    this.#act()
+  }
+
+  linkDown(peer: string, how: LinkDown): void {
+    this.#gossip?.linkDown(peer, how, this.#nowMs())
+    this.#act()
+  }
+
+  drained(peer: string): void {
+    this.#gossip?.backlog(peer, this.#transport?.backlog(peer) ?? 0, this.#nowMs())
+    this.#act()
+  }
+
+  rejected(): void {}
+
+  error(error: Error): void {
+    throw error
+  }
+
+  #receive(bytes: Uint8Array, via: 'datagram' | 'stream', from: string): void {
+    const gossip = this.#gossip
+    if (gossip === undefined) return
+    try {
+      if (!gossip.receive(bytes, via, from, this.#nowMs())) return this.#world.stepped(this)
+    } catch (error) {
+      return this.#threw(error)
+    }
+    // a peer learns of a higher incarnation of its own only from messages about membership, not from heartbeats
+    if (classOf(bytes) !== 'liveness') this.#noteIncarnation(gossip)
+    this.#act()
+  }
+
+  /** An exception is a violation, regardless of the input. It ends the peer, as it would end a process. */
+  #threw(error: unknown): void {
+    const found = error instanceof Error ? (error.stack ?? error.message) : String(error)
+    this.#world.checker.report('nothing throws', [this.name], 'input to be dropped or taken', found)
+    this.crash(false)
+  }
+
+  #noteIncarnation({ incarnation }: Gossip): void {
+    if (incarnation <= this.#incarnation) return
+    this.#incarnation = incarnation
+    this.#world.checker.truth.addIncarnation(this.name, incarnation)
+  }
+
+  /** Performs the effects of the protocol and schedules its next wake. */
+  #act(): void {
+    const gossip = this.#gossip
+    const transport = this.#transport
+    if (gossip === undefined || transport === undefined) return
+    const { links, sends, drops, notices } = gossip.drain()
+    if (links !== undefined) transport.keep(links)
+    for (const peer of drops) transport.drop(peer)
+    for (const { to, via, parts } of sends) {
+      if (via === 'datagram') transport.sendDatagram(to, parts)
+      else gossip.backlog(to, transport.sendFrame(to, parts), this.#nowMs())
+    }
+    if (notices.length > 0) this.layer?.(notices)
+    const known = notices.filter((notice) => !('key' in notice) || !isOfLayer(notice.key))
+    if (known.length > 0) this.#world.noticed(this, known)
+    this.#world.stepped(this)
+    this.#wakeLater(gossip)
+  }
+
+  #wakeLater(gossip: Gossip): void {
+    const wakeMs = gossip.nextWake() - this.#nowMs()
+    // timers of Node.js have whole milliseconds; a wake without delay takes a microsecond, so that time advances
+    const atUs = this.#world.time.nowUs + (wakeMs <= 0 ? 1 : Math.ceil(wakeMs) * 1_000)
+    // an earlier wake suffices, because it schedules the next one; so does one that differs only by rounding
+    const roundedUs = wakeMs <= 0 ? 0 : 999
+    if (atUs === Infinity || (this.#wakesAtUs.at(-1) ?? Infinity) <= atUs + roundedUs || !this.#wake) return
+    this.#wakesAtUs.push(atUs)
+    this.#world.time.at(atUs, this.#wake)
+  }
+
+  /** Runs the timers of the protocol that are due. */
+  wake(): void {
+    const gossip = this.#gossip
+    this.#wakesAtUs.pop()
+    if (gossip === undefined) return
+    if (gossip.nextWake() > this.#nowMs()) return this.#wakeLater(gossip)
+    try {
+      gossip.tick(this.#nowMs())
+    } catch (error) {
+      return this.#threw(error)
+    }
+    this.#act()
+  }
+}
+
+/** Whether a layer of the library wrote a key. An older release reports the capabilities like any other key, too. */
+function isOfLayer(key: string): boolean {
+  return key.startsWith('\0')
+}
+
+/**
+ * Timer of a bare peer. After a stall it runs last: the peer must read the waiting messages before it suspects their
+ * senders.
+ */
+class Wake implements ScheduledEvent {
+  readonly #peer: BarePeer
+  readonly #epoch: number
+
+  constructor(peer: BarePeer, epoch: number) {
+    this.#peer = peer
+    this.#epoch = epoch
+  }
+
+  run(): void {
+    const { machine } = this.#peer
+    if (machine.epoch !== this.#epoch || machine.defers('soon', this)) return
+    this.#peer.wake()
+  }
+}

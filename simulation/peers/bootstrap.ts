@@ -1,0 +1,55 @@
+import { Writer } from '../../lib/gossip/wire/bytes.js'
+import type { GossipConfig } from '../../lib/gossip/config.js'
+import { Expiry } from '../../lib/gossip/state/expiry.js'
+import { identify } from '../../lib/gossip/identity.js'
+import type { KeySpaceListener } from '../../lib/gossip/state/keyspace.js'
+import { Member } from '../../lib/gossip/membership/member.js'
+import { Mesh } from '../../lib/gossip/membership/mesh.js'
+import { clusterTag, Message, writeHeader } from '../../lib/gossip/wire/message.js'
+import { EffectQueue } from '../../lib/gossip/effect-queue.js'
+import { Sections } from '../../lib/gossip/wire/sections.js'
+
+/** A peer that has just started. */
+export interface BootstrapPeer {
+  readonly name: string
+  readonly incarnation: number
+}
+
+/**
+ * Encodes one delta that describes all peers, sent by the first. Peers that receive it form a cluster at once, where
+ * thousands of peers would need most of an hour to join one by one.
+ *
+ * @throws RangeError if there are no peers
+ */
+export function bootstrapMessage(newPeers: readonly BootstrapPeer[], config: GossipConfig): Uint8Array {
+  const mesh = new Mesh(config, new Expiry(), ignoreChanges, new EffectQueue())
+  const [first, ...others] = newPeers.map(({ name, incarnation }) => new Member(identify(name, incarnation)))
+  if (first === undefined) throw new RangeError('peers must not be empty')
+  mesh.setSelf(first)
+  const writer = new Writer(1 << 20)
+  writeHeader(writer, Message.delta, clusterTag(config.cluster), { ...first.identity, beat: 0 })
+  // the delta answers no request, and carries no rates
+  for (let i = 0; i < 4; i++) writer.u8(0)
+  const sections = new Sections(mesh, config, () => {})
+  for (const member of [first, ...others]) {
+    member.metadata = config.metadata
+    member.capabilities = config.capabilities
+    sections.write(writer, member, 0, Infinity, true, 0)
+  }
+  sections.end(writer)
+  writer.varint(0)
+  return writer.take()
+}
+
+/** Ignores all changes: the mesh only serves to encode the message. */
+const ignoreChanges: KeySpaceListener = {
+  changed() {},
+  removed() {},
+  expired() {},
+  event() {},
+  eventsMissed() {},
+  omitted() {},
+  shared() {},
+  sharedMissed() {},
+  aboutPeer() {},
+}

@@ -1,0 +1,119 @@
+import { writeFileSync } from 'node:fs'
+import { plot, svg } from './chart.js'
+import type { Output, Request } from '../run.js'
+import type { Outcome, Progress, Scenario, Settings } from '../scenarios/scenario.js'
+import { isWell, replay, shrink } from '../scenarios/shrink.js'
+import { Trace } from './trace.js'
+
+/** Only this many violations are printed as text: later ones usually follow from the first. */
+const printedMax = 10
+
+/** A finished run. */
+interface Run {
+  readonly settings: Settings
+  readonly outcome: Outcome
+  readonly wallMs: number
+}
+
+/** Runs a scenario with each requested seed and prints the results. Returns true if all runs succeeded. */
+export async function report(scenario: Scenario, request: Request, { print, log }: Output): Promise<boolean> {
+  const { count, json, command } = request
+  const progress = everySecond(log)
+  const runs: Run[] = []
+  let isAllWell = true
+  for (let i = 0; i < count; i++) {
+    const settings = { ...request.settings, seed: request.settings.seed + i }
+    const beganAt = performance.now()
+    const outcome = await scenario.run(settings, progress)
+    const run = { settings, outcome, wallMs: Math.round(performance.now() - beganAt) }
+    runs.push(run)
+    if (count > 1) progress(`${i + 1} of ${count} seeds, up to ${settings.seed}`)
+    if (!json) print(count > 1 ? summary(run) : details(scenario, run))
+    if (request.svg !== undefined) writeFileSync(request.svg, svg(outcome.curve, replay(scenario, settings, command)))
+    if (isWell(outcome)) continue
+    isAllWell = false
+    log(`failed: ${replay(scenario, settings, command)}`)
+    if (!request.shrink) continue
+    const logSmaller = (smaller: Settings): void => log(`still fails: ${replay(scenario, smaller, command)}`)
+    const least = await shrink(scenario, settings, logSmaller)
+    log(`smallest: ${replay(scenario, least, command)}`)
+  }
+  if (json) print(JSON.stringify(count > 1 ? combined(scenario, runs) : single(scenario, runs[0] as Run)))
+  else if (count > 1) print(`${runs.filter(({ outcome }) => isWell(outcome)).length} of ${count} runs succeeded`)
+  return isAllWell
+}
+
+/** The object that `--json` prints for a single run. */
+function single(scenario: Scenario, { settings, outcome, wallMs }: Run): Readonly<Record<string, unknown>> {
+  return {
+    scenario: scenario.name,
+    seed: settings.seed,
+    ...outcome.figures,
+    virtualMs: Math.round(outcome.virtualMs),
+    wallMs,
+    converged: outcome.isConverged,
+    violations: outcome.violations,
+    trace: outcome.trace,
+  }
+}
+
+/** The object that `--json` prints for several runs: totals, and a summary of each. */
+function combined(scenario: Scenario, runs: readonly Run[]): Readonly<Record<string, unknown>> {
+  const trace = new Trace()
+  for (const { outcome } of runs) trace.text(outcome.trace)
+  const sum = (of: (run: Run) => number): number => Math.round(runs.reduce((total, run) => total + of(run), 0))
+  return {
+    scenario: scenario.name,
+    seed: runs[0]?.settings.seed,
+    count: runs.length,
+    peers: runs[0]?.settings.peers,
+    failed: runs.filter(({ outcome }) => !isWell(outcome)).map(({ settings }) => settings.seed),
+    convergedMs: Math.max(...runs.map(({ outcome }) => Number(outcome.figures['convergedMs'] ?? 0))),
+    virtualMs: sum(({ outcome }) => outcome.virtualMs),
+    wallMs: sum(({ wallMs }) => wallMs),
+    converged: runs.every(({ outcome }) => outcome.isConverged),
+    violations: runs.flatMap(({ settings: { seed }, outcome }) => outcome.violations.map((one) => ({ seed, ...one }))),
+    trace: String(trace),
+    runs: runs.map(({ settings, outcome }) => ({
+      seed: settings.seed,
+      ...outcome.figures,
+      virtualMs: Math.round(outcome.virtualMs),
+      converged: outcome.isConverged,
+      violations: outcome.violations.length,
+      trace: outcome.trace,
+    })),
+  }
+}
+
+function details(scenario: Scenario, run: Run): string {
+  const { outcome } = run
+  const figures = Object.entries(single(scenario, run)).filter(([name]) => name !== 'violations')
+  const lines = figures.map(([name, value]) => `${name.padEnd(28)} ${JSON.stringify(value)}`)
+  lines.push(...violated(outcome), `${'violations'.padEnd(28)} ${outcome.violations.length}`)
+  const chart = plot(outcome.curve)
+  if (chart !== '') lines.push('', chart)
+  return lines.join('\n')
+}
+
+function summary({ settings: { seed }, outcome }: Run): string {
+  const figures = Object.entries(outcome.figures).map(([name, value]) => `${name} ${JSON.stringify(value)}`)
+  const end = outcome.isConverged ? '' : ', did not converge'
+  return [`seed ${seed}: ${figures.join(', ')}${end}, trace ${outcome.trace}`, ...violated(outcome)].join('\n')
+}
+
+function violated({ violations }: Outcome): string[] {
+  return violations.slice(0, printedMax).map(({ invariant, atMs, peers, expected, found }) => {
+    const who = peers.length === 0 ? '' : ` (${peers.join(' about ')})`
+    return `violated at ${atMs} ms: ${invariant}${who}: expected ${expected}, found ${found}`
+  })
+}
+
+/** Passes on at most one line a second, and none in the first second. */
+function everySecond(log: Progress): Progress {
+  let loggedAt = performance.now()
+  return (line) => {
+    if (performance.now() - loggedAt < 1_000) return
+    loggedAt = performance.now()
+    log(line)
+  }
+}

@@ -1,8 +1,0 @@
-import type { Switch } from './rewrite.js'
-
-/**
- * Faults that the search has found and that are not mended yet. Each has a switch that takes its trigger out of all
- * plans, so that the search can go on to others, and a shrunk plan in `test/simulation/search/kept`. The mend of a
- * fault moves its switch to `releasedfaults.ts`.
- */
-export const openFaults: Readonly<Record<string, Switch>> = {}

@@ -1,0 +1,113 @@
+import { fork, type ChildProcess } from 'node:child_process'
+import { once } from 'node:events'
+import { createServer, type AddressInfo } from 'node:net'
+import { extname } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Fact } from './facts.js'
+import type { Order, Setup } from './program.js'
+import type { Stage } from './stage.js'
+
+/** The first message to a process. Orders follow. */
+export interface Launch {
+  readonly setup: Setup
+  readonly address: string
+  readonly port: number
+}
+
+const lookMs = 5
+
+/** Milliseconds on a clock that all processes of this computer share. */
+export function sharedTime(): number {
+  return Number(process.hrtime.bigint() / 1_000n) / 1_000
+}
+
+/** A port that was free a moment ago. */
+export async function freePort(): Promise<number> {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address() as AddressInfo
+  await once(server.close(), 'close')
+  return port
+}
+
+/** Processes with real sockets. Each machine is an address of the loopback network, as Linux has them. */
+export class RealStage implements Stage {
+  readonly isExact = false
+  readonly #port: number
+  readonly #record: (fact: Fact) => void
+  readonly #children = new Map<number, ChildProcess>()
+  /** By machine: resolves when its last process has ended, and all of its facts have arrived. */
+  readonly #ends = new Map<number, Promise<unknown>>()
+  readonly #stalledUntil = new Map<ChildProcess, number>()
+
+  constructor(port: number, record: (fact: Fact) => void) {
+    this.#port = port
+    this.#record = record
+  }
+
+  now(): number {
+    return sharedTime()
+  }
+
+  async wait(ms: number, isDone = (): boolean => false): Promise<void> {
+    for (const until = this.now() + ms; this.now() < until && !isDone();) {
+      await sleep(Math.min(lookMs, until - this.now()))
+      for (const [child, at] of this.#stalledUntil) {
+        if (at <= this.now() && this.#stalledUntil.delete(child)) child.kill('SIGCONT')
+      }
+    }
+  }
+
+  addressOf(machine: number): string {
+    return `${hostOf(machine)}:${this.#port}`
+  }
+
+  /** No name server knows these machines, so a peer gets the list of their addresses. */
+  publish(machines: readonly number[]): readonly string[] {
+    return machines.map((machine) => this.addressOf(machine))
+  }
+
+  async launch(machine: number, setup: Setup): Promise<void> {
+    await this.#ends.get(machine)
+    const file = new URL(`./real-process${extname(import.meta.url)}`, import.meta.url)
+    const child = fork(file, { serialization: 'advanced' })
+    this.#children.set(machine, child)
+    this.#ends.set(machine, once(child, 'close'))
+    child.on('exit', (code, signal) => {
+      const message = `process ${setup.number} ended with ${code ?? signal}`
+      if (signal !== 'SIGKILL') this.#record({ at: this.now(), by: 0, is: 'broke', how: 'crash', message })
+    })
+    await once(child, 'message')
+    child.on('message', (fact: Fact) => this.#record(fact))
+    child.send({ setup, address: hostOf(machine), port: this.#port } satisfies Launch)
+  }
+
+  send(machine: number, order: Order): void {
+    // an order to a process that has crashed is lost, and the crash is reported
+    this.#children.get(machine)?.send(order, () => {})
+  }
+
+  kill(machine: number): void {
+    this.#children.get(machine)?.kill('SIGKILL')
+    this.#children.delete(machine)
+  }
+
+  stall(machine: number, ms: number): void {
+    const child = this.#children.get(machine)
+    if (child === undefined) return
+    child.kill('SIGSTOP')
+    this.#stalledUntil.set(child, Math.max(this.#stalledUntil.get(child) ?? 0, this.now() + ms))
+  }
+
+  /** The loopback network has no faults. Plans for it have no such steps. */
+  disturb(): void {}
+
+  async close(): Promise<void> {
+    for (const machine of this.#children.keys()) this.kill(machine)
+    await Promise.all(this.#ends.values())
+  }
+}
+
+function hostOf(machine: number): string {
+  return `127.0.${1 + (machine >> 7)}.${1 + (machine & 127)}`
+}

@@ -1,0 +1,136 @@
+import { seededRandom, type Random } from '../../lib/common/pure/random.js'
+import { localNetwork } from '../world/conditions.js'
+import { Machine } from '../world/machine.js'
+import { Network } from '../world/network.js'
+import { present, type Release } from '../release.js'
+import { VirtualTime } from '../world/time.js'
+import { VirtualTransport } from '../world/transport.js'
+import type { Fact } from './facts.js'
+import type { NetworkStep, World } from './plan.js'
+import { Program, type Order, type Setup } from './program.js'
+import type { Stage } from './stage.js'
+
+const host = 'peers.test'
+/** So many events at one instant mean that time no longer advances. */
+const eventsAtOnceMax = 2_000_000
+
+/** Machines on virtual time and a virtual network. */
+export class SimulatedStage implements Stage {
+  readonly isExact = true
+  readonly #world: World
+  readonly #releases: readonly Release[]
+  readonly #record: (fact: Fact) => void
+  readonly #time = new VirtualTime()
+  readonly #random: Random
+  readonly #network: Network
+  readonly #machines: Machine[] = []
+  readonly #programs = new Map<number, Program>()
+  /** Whether code has run since promises last had a chance to settle. */
+  #hasRun = false
+
+  constructor(world: World, releases: readonly Release[], record: (fact: Fact) => void) {
+    this.#world = world
+    this.#releases = releases
+    this.#record = record
+    this.#random = seededRandom(world.seed)
+    const unheard = { sent: () => {}, delivered: () => {} }
+    this.#network = new Network(this.#time, this.#random.fork('network'), unheard, { latencyMs: world.latencyMs })
+  }
+
+  now(): number {
+    return this.#time.nowMs
+  }
+
+  async wait(ms: number, isDone = (): boolean => false): Promise<void> {
+    const time = this.#time
+    const untilUs = time.nowUs + Math.round(ms * 1_000)
+    await turn()
+    for (let atUs = time.nowUs, events = 0; !isDone() && time.step(untilUs); atUs = time.nowUs) {
+      events = time.nowUs === atUs ? events + 1 : 0
+      if (events > eventsAtOnceMax) throw new Error(`${events} events ran while no time passed`)
+      if (!this.#hasRun) continue
+      this.#hasRun = false
+      await turn()
+    }
+  }
+
+  addressOf(machine: number): string {
+    return this.#machine(machine).name
+  }
+
+  publish(machines: readonly number[]): readonly string[] {
+    this.#network.setName(host, machines.map((index) => this.#machine(index).index))
+    return [`${host}:${this.#machine(0).port}`]
+  }
+
+  launch(index: number, setup: Setup, release: number | undefined): undefined {
+    const machine = this.#machine(index)
+    const clock = machine.boot()
+    const { epoch, host: address, port } = machine
+    const transport = new VirtualTransport(machine, this.#network)
+    this.#programs.set(index, new Program(setup, {
+      release: this.#releases[release ?? -1] ?? present,
+      port,
+      options: { address, clock, transport, random: this.#random.fork(`process ${setup.number}`) },
+      wall: () => clock.wall(),
+      after: (ms, run) => void clock.after(ms, run),
+      report: (happening) => {
+        // promises of a killed process still settle
+        if (machine.epoch === epoch) this.#record({ at: this.now(), by: setup.number, ...happening })
+      },
+    }))
+  }
+
+  send(machine: number, order: Order): void {
+    this.#programs.get(machine)?.obey(order)
+  }
+
+  kill(machine: number, silently: boolean): void {
+    this.#programs.delete(machine)
+    this.#machine(machine).crash(silently)
+  }
+
+  stall(machine: number, ms: number): void {
+    this.#machine(machine).pause(ms)
+  }
+
+  disturb(step: NetworkStep): void {
+    const network = this.#network
+    const indexOf = (machine: number): number => this.#machine(machine).index
+    switch (step.op) {
+      case 'partition':
+        return network.partition(step.machines.map(indexOf))
+      case 'link':
+        return network.link(indexOf(step.from), indexOf(step.to), step.changes)
+      case 'clog':
+        return network.clog(indexOf(step.from), indexOf(step.to), step.ms)
+      case 'weather':
+        return network.set(step.changes)
+      case 'heal':
+        network.set({ ...localNetwork, latencyMs: this.#world.latencyMs })
+        return network.heal()
+      case 'skew':
+        this.#machine(step.machine).clockSkewMs += step.ms
+    }
+  }
+
+  async close(): Promise<void> {
+    for (const machine of this.#programs.keys()) this.kill(machine, true)
+    await turn()
+  }
+
+  #machine(index: number): Machine {
+    while (this.#machines.length <= index) {
+      const machine = new Machine(this.#time, this.#machines.length)
+      machine.beforeRun = () => (this.#hasRun = true)
+      this.#network.attach(machine)
+      this.#machines.push(machine)
+    }
+    return this.#machines[index] as Machine
+  }
+}
+
+/** Lets promises settle. */
+function turn(): Promise<void> {
+  return new Promise((resolve) => setImmediate(resolve))
+}

@@ -1,0 +1,117 @@
+import type { Clock, SimulatedProcess } from '../../lib/common/time/clock.js'
+import type { ScheduledEvent } from './queue.js'
+import type { Machine } from './machine.js'
+
+/**
+ * Clock of a machine from one boot to the next crash. After that, its timers no longer run, and it takes no new ones.
+ * `wall` includes the clock error of the machine; `now` is the same on all machines.
+ */
+export class VirtualClock implements Clock {
+  readonly #machine: Machine
+  readonly #epoch: number
+  #pending = 0
+  #simulated: SimulatedProcess | undefined
+
+  constructor(machine: Machine, epoch = machine.epoch) {
+    this.#machine = machine
+    this.#epoch = epoch
+  }
+
+  /** Number of timers that are still to run. */
+  get pending(): number {
+    return this.#pending
+  }
+
+  get simulated(): SimulatedProcess {
+    const machine = this.#machine
+    return (this.#simulated ??= {
+      clock: new VirtualClock(machine, this.#epoch),
+      outside: outsideOf(machine),
+      onCrash: (run) => (machine.epoch === this.#epoch ? void machine.onCrash.push(run) : run()),
+    })
+  }
+
+  now(): number {
+    return this.#machine.time.nowMs
+  }
+
+  wall(): number {
+    return this.#machine.time.wallMs + this.#machine.clockSkewMs
+  }
+
+  after(ms: number, run: () => void): () => void {
+    // at least a microsecond: otherwise a timer that renews itself with no delay would stop virtual time
+    return this.#set(Math.max(1, Math.min(ms, maxDelayMs) * 1_000), 'timer', run)
+  }
+
+  soon(run: () => void): () => void {
+    return this.#set(0, 'soon', run)
+  }
+
+  awaited(promise: Promise<void>): Promise<void> {
+    const machine = this.#machine
+    if (machine.epoch !== this.#epoch) return Promise.resolve()
+    // After a crash nothing would settle it.
+    return new Promise((resolve) => {
+      const end = (): void => {
+        machine.awaited.delete(end)
+        resolve()
+      }
+      machine.awaited.add(end)
+      machine.onAwaited()
+      void promise.then(end)
+    })
+  }
+
+  #set(delayUs: number, phase: 'timer' | 'soon', run: () => void): () => void {
+    const machine = this.#machine
+    if (machine.epoch !== this.#epoch) return () => {}
+    let isPending = true
+    this.#pending++
+    const settle = (): boolean => {
+      if (!isPending) return false
+      isPending = false
+      this.#pending--
+      return true
+    }
+    const timer: ScheduledEvent = {
+      run: () => {
+        if (!isPending || machine.epoch !== this.#epoch || machine.defers(phase, timer)) return
+        settle()
+        machine.beforeRun()
+        run()
+      },
+    }
+    machine.time.after(Number.isNaN(delayUs) ? 1 : delayUs, timer)
+    return settle
+  }
+}
+
+/** A clock on the same virtual time that does not depend on the state of the machine. */
+function outsideOf(machine: Machine): Clock {
+  const { time } = machine
+  const set = (delayUs: number, run: () => void): (() => void) => {
+    let isPending = true
+    time.after(delayUs, {
+      run: () => {
+        if (!isPending) return
+        machine.beforeRun()
+        run()
+      },
+    })
+    return () => void (isPending = false)
+  }
+  const outside: Clock = {
+    now: () => time.nowMs,
+    wall: () => time.wallMs,
+    after: (ms, run) => set(Math.max(1, ms * 1_000), run),
+    soon: (run) => set(0, run),
+    get simulated() {
+      return { clock: outside, outside, onCrash: () => undefined }
+    },
+  }
+  return outside
+}
+
+/** Longer delays count as a year. */
+const maxDelayMs = 365 * 24 * 3_600_000

@@ -1,0 +1,251 @@
+import { thresholds } from '../../lib/common/pure/thresholds.js'
+import type { LinkDown } from '../../lib/net/transport.js'
+import type { Machine } from './machine.js'
+import type { Network } from './network.js'
+import type { ScheduledEvent } from './queue.js'
+import type { VirtualTransport } from './transport.js'
+
+/** Without an answer, a dial is repeated after this wait, which doubles each time, until the timeout. */
+const dialRetryMs = 1_000
+const dialTimeoutMs = 3_000
+
+/** Retransmission timeout of a stream. */
+const retransmitMs = 200
+
+/** A stream breaks after this time without progress. */
+const stallTimeoutMs = 10_000
+
+/** Limit for the bytes that wait for one peer. Further frames are dropped. */
+const linkBytesMax = 32 << 20
+
+/** Send and receive buffers of both kernels. Only bytes beyond them wait in the process. */
+const kernelBufferBytes = (): number => 4 * thresholds.queuedBytesHigh
+
+/** Once its backlog has reached the high mark, a link reports `drained` below the low mark. */
+const highWaterBytes = (): number => thresholds.queuedBytesHigh / 2
+const lowWaterBytes = (): number => thresholds.queuedBytesHigh / 8
+
+/** Largest TCP segment. */
+const segmentBytes = 1_400
+
+/**
+ * One end of a simulated TCP connection. Frames arrive in order or not at all. Lost segments are retransmitted, so loss
+ * shows as delay. If nothing gets through, frames wait, and after a timeout the connection breaks.
+ */
+export class Link {
+  readonly owner: VirtualTransport
+  readonly peer: string
+  readonly #network: Network
+  #state: 'dialling' | 'up' | 'down' = 'dialling'
+  #other: Link | undefined
+  /** Frames that are not sent yet. */
+  #waiting: Uint8Array[] = []
+  /** Bytes that the other end has not received yet. */
+  #bytes = 0
+  #wasHigh = false
+  #arrivesUs = 0
+  #stalledAtUs: number | undefined
+  #dialledAtUs = 0
+
+  constructor(owner: VirtualTransport, peer: string, network: Network) {
+    this.owner = owner
+    this.peer = peer
+    this.#network = network
+  }
+
+  get isUp(): boolean {
+    return this.#state === 'up'
+  }
+
+  get isDown(): boolean {
+    return this.#state === 'down'
+  }
+
+  /** Bytes that wait in the process, beyond the kernel buffers. */
+  get backlogBytes(): number {
+    return Math.max(0, this.#bytes - (this.#state === 'up' ? kernelBufferBytes() : 0))
+  }
+
+  /** Sends a frame. False: too many bytes are waiting, and the frame was dropped. */
+  send(frame: Uint8Array): boolean {
+    if (this.#bytes > 0 && this.#bytes + frame.length > linkBytesMax) return false
+    this.#bytes += frame.length
+    this.#wasHigh ||= this.backlogBytes >= highWaterBytes()
+    if (this.#state === 'up' && this.#stalledAtUs === undefined && this.#passes()) this.#transmit(frame)
+    else this.#wait(frame)
+    return true
+  }
+
+  /** Starts to dial the peer. */
+  dial(): void {
+    this.#dialledAtUs = this.#network.time.nowUs
+    this.#attempt(dialRetryMs)
+  }
+
+  /** Closes this end. The other end is notified, after all frames in flight, unless the host went `silent`. */
+  close(silent = false): void {
+    if (this.#state === 'down') return
+    this.#state = 'down'
+    const other = this.#other
+    if (other === undefined || silent) return
+    const travelUs = this.#network.travelUs(this.owner.machine, other.owner.machine, 0)
+    this.#network.time.at(
+      Math.max(this.#arrivesUs, this.#network.time.nowUs + Math.ceil(travelUs)),
+      this.#inputOf(other.owner, () => {
+        if (this.#passes()) other.#fail('closed')
+      }),
+    )
+  }
+
+  /** Continues a stalled stream at its next retransmission. The longer the stall, the later that is (TCP backoff). */
+  networkChanged(): void {
+    const stalledAtUs = this.#stalledAtUs
+    if (stalledAtUs === undefined || !this.#passes()) return
+    const backoffUs = Math.min(this.#network.time.nowUs - stalledAtUs, 2_000_000)
+    this.#network.time.after((retransmitMs * 1_000 + backoffUs) * this.#network.unit(), {
+      run: () => {
+        if (this.#stalledAtUs === stalledAtUs && this.#passes()) this.#flush()
+      },
+    })
+  }
+
+  #attempt(retryMs: number): void {
+    const { time } = this.#network
+    const from = this.owner.machine
+    const to = this.#network.machine(this.peer)
+    const leftUs = this.#dialledAtUs + dialTimeoutMs * 1_000 - time.nowUs
+    const again = (): void => {
+      if (this.#state !== 'dialling') return
+      if (time.nowUs >= this.#dialledAtUs + dialTimeoutMs * 1_000) this.#fail('unreachable')
+      else this.#attempt(retryMs * 2)
+    }
+    time.after(Math.min(retryMs * 1_000, leftUs), this.#inputOf(this.owner, again))
+    if (to === undefined || !this.#passes() || this.#network.chance(this.#network.conditions(from, to).loss)) return
+    // TCP handshake, then the first message of the protocol
+    const travelUs = this.#travelUs(from, to, 0) + this.#travelUs(to, from, 0) + this.#travelUs(from, to, 100)
+    const syn: ScheduledEvent = {
+      run: () => {
+        if (this.#state !== 'dialling' || this.#other !== undefined || to.isSilent || to.defers('input', syn)) return
+        if (to.socket === undefined) return this.#answer(to, () => this.#fail('refused'))
+        to.beforeRun()
+        this.#other = to.socket.accept(this)
+        this.#answer(to, () => this.#open())
+      },
+    }
+    time.after(travelUs, syn)
+  }
+
+  #answer(from: Machine, then: () => void): void {
+    this.#network.time.after(this.#travelUs(from, this.owner.machine, 100), this.#inputOf(this.owner, then))
+  }
+
+  /** Connects this end to the other, which has dialled. */
+  accepted(other: Link): void {
+    this.#other = other
+    this.#open()
+  }
+
+  #open(): void {
+    if (this.#state !== 'dialling') return
+    this.#state = 'up'
+    this.owner.opened(this)
+    this.#flush()
+  }
+
+  #fail(how: LinkDown): void {
+    if (this.#state === 'down') return
+    const wasDialling = this.#state === 'dialling'
+    this.#state = 'down'
+    this.owner.failed(this, how, wasDialling, this.#waiting.length)
+    this.#waiting = []
+  }
+
+  #flush(): void {
+    const frames = this.#waiting
+    this.#waiting = []
+    this.#stalledAtUs = undefined
+    for (const frame of frames) this.#transmit(frame)
+  }
+
+  #wait(frame: Uint8Array): void {
+    this.#waiting.push(frame)
+    if (this.#state !== 'up' || this.#stalledAtUs !== undefined) return
+    const stalledAtUs = this.#network.time.nowUs
+    this.#stalledAtUs = stalledAtUs
+    const broken = (): void => {
+      if (this.#stalledAtUs !== stalledAtUs || this.#state !== 'up') return
+      const other = this.#other
+      this.#fail('closed')
+      if (other !== undefined) this.#network.time.after(0, this.#inputOf(other.owner, () => other.#fail('closed')))
+    }
+    this.#network.time.after(stallTimeoutMs * 1_000, this.#inputOf(this.owner, broken))
+  }
+
+  #transmit(frame: Uint8Array): void {
+    const other = this.#other
+    if (other === undefined) return
+    const from = this.owner.machine
+    const to = other.owner.machine
+    this.#network.frameSent(from, this.peer, frame)
+    const { time } = this.#network
+    const travelUs = this.#travelUs(from, to, frame.length) + this.#retransmissionUs(from, to, frame.length)
+    this.#arrivesUs = Math.max(this.#arrivesUs, time.nowUs + Math.ceil(travelUs))
+    const arrival: ScheduledEvent = {
+      run: () => {
+        if (to.isSilent || !this.#passes()) return this.#wait(frame)
+        if (other.#state === 'down') return this.#answer(to, () => this.#fail('closed'))
+        if (to.defers('input', arrival)) return
+        to.beforeRun()
+        other.#open()
+        this.#delivered(frame.length)
+        this.#network.delivered(from, to, 'stream', frame)
+        other.owner.frameArrives(frame, this.owner.machine.name)
+      },
+    }
+    time.at(this.#arrivesUs, arrival)
+  }
+
+  #delivered(bytes: number): void {
+    this.#bytes -= bytes
+    if (!this.#wasHigh || this.backlogBytes >= lowWaterBytes() || this.#state === 'down') return
+    this.#wasHigh = false
+    this.#network.time.after(0, this.#inputOf(this.owner, () => this.owner.drained(this)))
+  }
+
+  /** Draws the delay by retransmissions of lost segments. */
+  #retransmissionUs(from: Machine, to: Machine, bytes: number): number {
+    const { loss, latencyMs } = this.#network.conditions(from, to)
+    if (loss === 0) return 0
+    const segments = Math.ceil(bytes / segmentBytes)
+    if (!this.#network.chance(1 - (1 - loss) ** segments)) return 0
+    // fast retransmit needs duplicate acknowledgements for later segments; the last segments wait for the timeout
+    let delayUs = segments > 4 ? 4_000 * latencyMs[1] : retransmitMs * 1_000
+    let waitUs = retransmitMs * 1_000
+    for (; waitUs < 5_000_000 && this.#network.chance(loss); waitUs *= 2) delayUs += waitUs
+    return delayUs
+  }
+
+  #travelUs(from: Machine, to: Machine, bytes: number): number {
+    return this.#network.travelUs(from, to, bytes)
+  }
+
+  /** Whether both directions are open: a stream needs both. */
+  #passes(): boolean {
+    const from = this.owner.machine
+    const to = this.#other?.owner.machine ?? this.#network.machine(this.peer)
+    if (to === undefined) return false
+    return this.#network.passes(from, to, 'stream') && this.#network.passes(to, from, 'stream')
+  }
+
+  /** An event for the process of `owner`. It waits while the event loop is stalled, and is lost after a crash. */
+  #inputOf(owner: VirtualTransport, run: () => void): ScheduledEvent {
+    const event: ScheduledEvent = {
+      run: () => {
+        if (owner.isClosed || owner.machine.defers('input', event)) return
+        owner.machine.beforeRun()
+        run()
+      },
+    }
+    return event
+  }
+}

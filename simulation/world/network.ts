@@ -1,0 +1,323 @@
+import { OptionReader } from '../../lib/common/options.js'
+import { happens, type Random } from '../../lib/common/pure/random.js'
+import { checkConditions, localNetwork, type Conditions } from './conditions.js'
+import type { Machine } from './machine.js'
+import type { ScheduledEvent } from './queue.js'
+import type { VirtualTime } from './time.js'
+
+/** Observes all messages on the network. */
+export interface TrafficListener {
+  /**
+   * A machine sends a message, which can still get lost.
+   *
+   * @internal
+   */
+  sent(from: Machine, to: string, via: 'datagram' | 'stream', bytes: Uint8Array): void
+  /**
+   * The peer on `to` receives a message.
+   *
+   * @internal
+   */
+  delivered(from: Machine, to: Machine, via: 'datagram' | 'stream', bytes: Uint8Array): void
+}
+
+/** Longest queue in front of a slow uplink, milliseconds of sending. Beyond it, datagrams are dropped. */
+const uplinkQueueMs = 100
+
+const conditionNames = Object.keys(localNetwork) as (keyof Conditions)[]
+const setOptions = new OptionReader<Partial<Conditions>>(conditionNames, { warnsIn: 'network.set()' })
+const linkOptions = new OptionReader<Partial<Conditions>>(conditionNames, { warnsIn: 'network.link()' })
+
+/**
+ * The virtual network between all machines. Each direction of a link has its {@link Conditions}, by default
+ * {@link Network.usual}. Partitions, cuts and clogged links come on top. Machines go by the index of their peer.
+ */
+export class Network {
+  /** @internal */
+  readonly time: VirtualTime
+  readonly #random: Random
+  readonly #listener: TrafficListener
+  readonly #machines: Machine[] = []
+  readonly #byName = new Map<string, Machine>()
+  /** The machines that each host name resolves to. */
+  readonly #hostNames = new Map<string, readonly Machine[]>()
+  #usual: Conditions
+  /** Links with settings of their own, by {@link linkKey}: the settings, and the conditions that result. */
+  readonly #overrides = new Map<number, { changes: Partial<Conditions>; result: Conditions }>()
+  readonly #cloggedUntilUs = new Map<number, number>()
+
+  constructor(time: VirtualTime, random: Random, tap: TrafficListener, usual: Partial<Conditions> = {}) {
+    this.time = time
+    this.#random = random
+    this.#listener = tap
+    this.#usual = checkConditions({ ...localNetwork, ...usual })
+  }
+
+  /** Conditions of all links without settings of their own. */
+  get usual(): Conditions {
+    return this.#usual
+  }
+
+  /**
+   * Number of machines.
+   *
+   * @internal
+   */
+  get size(): number {
+    return this.#machines.length
+  }
+
+  /**
+   * Connects a machine.
+   *
+   * @internal
+   */
+  attach(machine: Machine): void {
+    this.#machines.push(machine)
+    this.#byName.set(machine.name, machine)
+  }
+
+  /**
+   * The machine with this address, `host:port`, or undefined.
+   *
+   * @internal
+   */
+  machine(address: string): Machine | undefined {
+    return this.#byName.get(address)
+  }
+
+  /**
+   * Lets a host name resolve to these machines, as a headless service does. Without machines, look-ups of it fail.
+   *
+   * @throws RangeError if there is no such peer
+   * @internal
+   */
+  setName(host: string, machines: readonly number[]): void {
+    this.#hostNames.set(host, machines.map((index) => this.#at(index)))
+  }
+
+  /**
+   * The machines that a host name resolves to.
+   *
+   * @internal
+   */
+  resolve(host: string): readonly Machine[] {
+    return this.#hostNames.get(host) ?? []
+  }
+
+  /**
+   * The machines behind `host:port`, if the host is a name.
+   *
+   * @internal
+   */
+  behind(address: string): readonly Machine[] {
+    if (this.#hostNames.size === 0) return []
+    const colon = address.lastIndexOf(':')
+    return this.resolve(address.slice(0, colon)).filter(({ port }) => port === Number(address.slice(colon + 1)))
+  }
+
+  /**
+   * Changes the conditions of all links. Settings by {@link Network.link} take precedence.
+   *
+   * @throws RangeError if a condition is out of range
+   */
+  set(changes: Partial<Conditions>): void {
+    this.#usual = checkConditions({ ...this.#usual, ...setOptions.read(changes ?? {}) })
+    for (const link of this.#overrides.values()) link.result = { ...this.#usual, ...link.changes }
+    this.#changed()
+  }
+
+  /**
+   * Changes one direction of one link. `{ streams: false }` blocks TCP, and `{ datagrams: false }` blocks UDP.
+   *
+   * @throws RangeError if there is no such peer, or if a condition is out of range
+   */
+  link(from: number, to: number, changes: Partial<Conditions>): void {
+    const key = this.#key(from, to)
+    const all = { ...this.#overrides.get(key)?.changes, ...linkOptions.read(changes ?? {}) }
+    this.#overrides.set(key, { changes: all, result: checkConditions({ ...this.#usual, ...all }) })
+    this.#changed()
+  }
+
+  /** Blocks all traffic in one direction of a link. The other direction is not affected. */
+  cut(from: number, to: number): void {
+    this.link(from, to, { datagrams: false, streams: false })
+  }
+
+  /** Resets one direction of a link to the usual conditions. */
+  mend(from: number, to: number): void {
+    this.#overrides.delete(this.#key(from, to))
+    this.#cloggedUntilUs.delete(this.#key(from, to))
+    this.#changed()
+  }
+
+  /** Holds back all messages in one direction of a link. They all arrive together after `ms`. */
+  clog(from: number, to: number, ms: number): void {
+    this.#cloggedUntilUs.set(this.#key(from, to), this.time.nowUs + Math.ceil(ms * 1_000))
+  }
+
+  /** Splits the network: machines reach only their own group. Those that are not listed form one more group. */
+  partition(...groups: readonly (readonly number[])[]): void {
+    for (const machine of this.#machines) machine.group = 0
+    groups.forEach((group, index) => {
+      for (const member of group) {
+        this.#at(member).group = index + 1
+      }
+    })
+    this.#changed()
+  }
+
+  /** Ends partitions, and resets all settings of single links. */
+  heal(): void {
+    for (const machine of this.#machines) machine.group = 0
+    this.#overrides.clear()
+    this.#cloggedUntilUs.clear()
+    this.#changed()
+  }
+
+  /**
+   * Whether a message sent now could arrive.
+   *
+   * @internal
+   */
+  passes(from: Machine, to: Machine, via: 'datagram' | 'stream'): boolean {
+    if (from.group !== to.group) return false
+    const conditions = this.conditions(from, to)
+    return via === 'datagram' ? conditions.datagrams : conditions.streams
+  }
+
+  /**
+   * Current conditions of one direction of a link.
+   *
+   * @internal
+   */
+  conditions(from: Machine, to: Machine): Conditions {
+    if (this.#overrides.size === 0) return this.#usual
+    return this.#overrides.get(linkKey(from.index, to.index))?.result ?? this.#usual
+  }
+
+  /**
+   * Microseconds until a message of `bytes` arrives if it is sent now and not lost.
+   *
+   * @internal
+   */
+  travelUs(from: Machine, to: Machine, bytes: number): number {
+    const [least, most] = this.conditions(from, to).latencyMs
+    const leavesUs = this.#leave(from, bytes)
+    const arrivesUs = leavesUs + (least + (most - least) * this.#random.unit()) * 1_000
+    if (this.#cloggedUntilUs.size === 0) return arrivesUs
+    const cloggedUntilUs = this.#cloggedUntilUs.get(linkKey(from.index, to.index)) ?? 0
+    return Math.max(arrivesUs, cloggedUntilUs - this.time.nowUs)
+  }
+
+  /** Draws from the random numbers of the network: true with probability `chance`, 0 .. 1. */
+  chance(chance: number): boolean {
+    return happens(this.#random, chance)
+  }
+
+  /** Draws from the random numbers of the network: a number from 0 to less than 1. */
+  unit(): number {
+    return this.#random.unit()
+  }
+
+  /**
+   * Sends a datagram, which can get lost. Datagrams above `maxBytes` are dropped.
+   *
+   * @internal
+   */
+  sendDatagram(from: Machine, address: string, bytes: Uint8Array, maxBytes: number): void {
+    this.#listener.sent(from, address, 'datagram', bytes)
+    const to = this.#byName.get(address) ?? this.behind(address)[0]
+    if (to === undefined || bytes.length > maxBytes || !this.passes(from, to, 'datagram')) return
+    const conditions = this.conditions(from, to)
+    if (happens(this.#random, conditions.loss)) return
+    if (from.uplinkFreeAtUs - this.time.nowUs > uplinkQueueMs * 1_000) return
+    const copies = happens(this.#random, conditions.duplication) ? 2 : 1
+    for (let copy = 0; copy < copies; copy++) {
+      let travelUs = this.travelUs(from, to, bytes.length)
+      if (happens(this.#random, conditions.reordering)) {
+        travelUs += conditions.latencyMs[1] * 10_000 * this.#random.unit()
+      }
+      const arrives = happens(this.#random, conditions.corruption) ? this.#corrupted(bytes) : bytes
+      this.time.after(travelUs, new Datagram(from, to, arrives))
+    }
+  }
+
+  /**
+   * Reports to the listener that a frame is sent.
+   *
+   * @internal
+   */
+  frameSent(from: Machine, to: string, bytes: Uint8Array): void {
+    this.#listener.sent(from, to, 'stream', bytes)
+  }
+
+  /**
+   * Reports to the listener that a message has arrived.
+   *
+   * @internal
+   */
+  delivered(from: Machine, to: Machine, via: 'datagram' | 'stream', bytes: Uint8Array): void {
+    this.#listener.delivered(from, to, via, bytes)
+  }
+
+  #at(index: number): Machine {
+    const machine = this.#machines[index]
+    if (machine === undefined) throw indexError(index, this.#machines.length)
+    return machine
+  }
+
+  #key(from: number, to: number): number {
+    return linkKey(this.#at(from).index, this.#at(to).index)
+  }
+
+  /** Occupies the sender's uplink with `bytes`. Returns the microseconds until they are sent. */
+  #leave(from: Machine, bytes: number): number {
+    if (from.uplinkBytesPerSecond === Infinity) return 0
+    const startsUs = Math.max(this.time.nowUs, from.uplinkFreeAtUs)
+    from.uplinkFreeAtUs = startsUs + (bytes * 1_000_000) / from.uplinkBytesPerSecond
+    return from.uplinkFreeAtUs - this.time.nowUs
+  }
+
+  #corrupted(bytes: Uint8Array): Uint8Array {
+    const copy = bytes.slice()
+    const bit = this.#random.below(Math.max(1, copy.length * 8))
+    copy[bit >> 3] = (copy[bit >> 3] ?? 0) ^ (1 << (bit & 7))
+    return copy
+  }
+
+  /** Lets stalled streams try again. */
+  #changed(): void {
+    for (const machine of this.#machines) machine.socket?.networkChanged()
+  }
+}
+
+/** The error for the index of a peer that does not exist. */
+export function indexError(index: number, count: number): RangeError {
+  return new RangeError(`index must be an integer from 0 to ${count - 1}, got ${index}`)
+}
+
+/** A datagram in flight. */
+class Datagram implements ScheduledEvent {
+  readonly #from: Machine
+  readonly #to: Machine
+  readonly #bytes: Uint8Array
+
+  constructor(from: Machine, to: Machine, bytes: Uint8Array) {
+    this.#from = from
+    this.#to = to
+    this.#bytes = bytes
+  }
+
+  run(): void {
+    const to = this.#to
+    if (to.socket === undefined || to.defersDatagram(this.#bytes.length, this)) return
+    to.beforeRun()
+    to.socket.arrives(this.#bytes, this.#from)
+  }
+}
+
+/** Identifies one direction of a link. */
+function linkKey(from: number, to: number): number {
+  return from * 0x100_0000 + to
+}

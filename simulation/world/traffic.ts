@@ -1,0 +1,61 @@
+import { Message } from '../../lib/gossip/wire/message.js'
+
+/** Purpose of a message: `news` (broadcast), `repair` (anti-entropy) or `liveness` (heartbeat). */
+export type TrafficClass = 'news' | 'repair' | 'liveness'
+
+/** Number and size of messages. */
+export interface Count {
+  /** Datagrams and stream frames. */
+  messages: number
+  /** Payload bytes, without IP, UDP and TCP headers. */
+  bytes: number
+}
+
+/** Offset of the kind in an encoded message. */
+const kindAt = 2
+
+const classes: Readonly<Record<number, TrafficClass>> = {
+  [Message.heartbeat]: 'liveness',
+  [Message.echo]: 'liveness',
+  [Message.digest]: 'repair',
+  [Message.delta]: 'repair',
+  [Message.news]: 'news',
+}
+
+/** The class of an encoded message. */
+export function classOf(message: Uint8Array): TrafficClass {
+  return classes[message[kindAt] ?? 0] ?? 'repair'
+}
+
+/** Counters at zero. */
+export function noTraffic(): Record<TrafficClass, Count> {
+  return { news: { messages: 0, bytes: 0 }, repair: { messages: 0, bytes: 0 }, liveness: { messages: 0, bytes: 0 } }
+}
+
+/** Counts one message. */
+export function count(counts: Readonly<Record<TrafficClass, Count>>, kind: TrafficClass, bytes: number): void {
+  const counted = counts[kind]
+  counted.messages++
+  counted.bytes += bytes
+}
+
+/** Difference between the counters `now` and `before`. */
+export function since(
+  now: Readonly<Record<TrafficClass, Count>>,
+  before: Readonly<Record<TrafficClass, Count>>,
+): Record<TrafficClass, Count> {
+  const counts = noTraffic()
+  for (const kind of ['news', 'repair', 'liveness'] as const) {
+    counts[kind].messages = now[kind].messages - before[kind].messages
+    counts[kind].bytes = now[kind].bytes - before[kind].bytes
+  }
+  return counts
+}
+
+/** Sum of all classes. */
+export function total({ news, repair, liveness }: Readonly<Record<TrafficClass, Count>>): Count {
+  return {
+    messages: news.messages + repair.messages + liveness.messages,
+    bytes: news.bytes + repair.bytes + liveness.bytes,
+  }
+}

@@ -1,0 +1,271 @@
+import {
+  noTraffic, type LinkDown, type OpenOptions, type Traffic, type Transport, type TransportHandlers,
+} from '../../lib/net/transport.js'
+import { Link } from './link.js'
+import type { Machine } from './machine.js'
+import type { Network } from './network.js'
+import type { ScheduledEvent } from './queue.js'
+
+/** First and longest wait before a kept link is dialled again. The wait doubles with each failure. */
+const redialMs = 100
+const redialMaxMs = 5_000
+
+/** Time that a look-up takes, and a dial of a host name that fails at once. */
+const localAnswerUs = 500
+
+/** Sockets of a peer on the virtual network, valid until its machine crashes. */
+export class VirtualTransport implements Transport {
+  readonly machine: Machine
+  readonly #network: Network
+  readonly #epoch: number
+  readonly #links = new Map<string, Link>()
+  /** The link that a dial of a host name has led to. It serves that name until it is down. */
+  readonly #aliases = new Map<string, Link>()
+  #kept = new Set<string>()
+  readonly #redialMs = new Map<string, number>()
+  #handlers: TransportHandlers | undefined
+  #maxDatagramBytes = 0
+  #maxFrameBytes = 0
+  readonly traffic: Traffic = noTraffic()
+
+  constructor(machine: Machine, network: Network) {
+    this.machine = machine
+    this.#network = network
+    this.#epoch = machine.epoch
+  }
+
+  /** Whether it was not opened yet, was closed, or ended with a crash. */
+  get isClosed(): boolean {
+    return this.#handlers === undefined
+  }
+
+  /** Number of connections, including those being dialled. */
+  get links(): number {
+    return this.#links.size
+  }
+
+  async open(options: OpenOptions, handlers: TransportHandlers): Promise<{ host: string; port: number }> {
+    return this.openNow(options, handlers)
+  }
+
+  /** Like {@link open}, but synchronous: bare peers use no promises. */
+  openNow(
+    options: Pick<OpenOptions, 'maxDatagramBytes' | 'maxFrameBytes'>,
+    handlers: TransportHandlers,
+  ): { host: string; port: number } {
+    const { machine } = this
+    if (machine.epoch !== this.#epoch) throw systemError('ENETDOWN', 'network is down')
+    if (machine.socket !== undefined) throw systemError('EADDRINUSE', `address already in use ${machine.name}`)
+    machine.socket = this
+    this.#handlers = handlers
+    this.#maxDatagramBytes = options.maxDatagramBytes
+    this.#maxFrameBytes = options.maxFrameBytes
+    return { host: machine.host, port: machine.port }
+  }
+
+  sendDatagram(to: string, parts: readonly Uint8Array[]): void {
+    if (this.isClosed) return
+    const bytes = join(parts)
+    this.traffic.datagramsOut++
+    this.traffic.datagramBytesOut += bytes.length
+    this.#network.sendDatagram(this.machine, to, bytes, this.#maxDatagramBytes)
+  }
+
+  sendFrame(to: string, parts: readonly Uint8Array[]): number {
+    if (this.isClosed) return 0
+    const bytes = join(parts)
+    const link = this.#find(to) ?? this.#dialAddress(to)
+    if (link === undefined || bytes.length > this.#maxFrameBytes || !link.send(bytes)) {
+      this.traffic.dropped++
+    } else {
+      this.traffic.framesOut++
+      this.traffic.frameBytesOut += bytes.length
+    }
+    return link?.backlogBytes ?? 0
+  }
+
+  addressesOf(host: string): Promise<readonly string[]> {
+    return new Promise((resolve, reject) => {
+      this.#answerLocally(() => {
+        const hosts = this.#network.resolve(host).map((machine) => machine.host)
+        if (hosts.length > 0) resolve(hosts)
+        else reject(systemError('ENOTFOUND', `${host} has no address`))
+      })
+    })
+  }
+
+  keep(names: readonly string[]): void {
+    if (this.isClosed) return
+    this.#kept = new Set(names)
+    for (const name of names) if (!this.#links.has(name) && !this.#redialMs.has(name)) this.#dial(name)
+  }
+
+  drop(name: string): void {
+    this.#kept.delete(name)
+    const link = this.#links.get(name)
+    this.#links.delete(name)
+    link?.close()
+  }
+
+  backlog(to: string): number {
+    return this.#find(to)?.backlogBytes ?? 0
+  }
+
+  async close(): Promise<void> {
+    if (this.isClosed) return
+    if (this.machine.socket === this) this.machine.socket = undefined
+    this.#shut(false)
+  }
+
+  /** Ends all connections after a crash. The other ends are notified unless the whole host is down. */
+  sever(): void {
+    this.#shut(this.machine.isSilent)
+  }
+
+  /** Receives a datagram. */
+  arrives(bytes: Uint8Array, from: Machine): void {
+    this.traffic.datagramsIn++
+    this.traffic.datagramBytesIn += bytes.length
+    this.#network.delivered(from, this.machine, 'datagram', bytes)
+    this.#handlers?.datagram(bytes, from.name)
+  }
+
+  /** Receives a frame. */
+  frameArrives(bytes: Uint8Array, from: string): void {
+    this.traffic.framesIn++
+    this.traffic.frameBytesIn += bytes.length
+    this.#handlers?.frame(bytes, from)
+  }
+
+  /** Accepts a connection and returns this side's end of it. */
+  accept(dialler: Link): Link {
+    const from = dialler.owner.machine.name
+    const known = this.#links.get(from)
+    // both sides dialled at once: the first connection serves both
+    const link = known !== undefined && !known.isUp && !known.isDown ? known : new Link(this, from, this.#network)
+    this.#links.set(from, link)
+    link.accepted(dialler)
+    return link
+  }
+
+  /** A link is up. */
+  opened(link: Link): void {
+    this.#redialMs.delete(link.peer)
+    this.#handlers?.linkUp(link.peer)
+  }
+
+  /** A link was refused, timed out or broke. */
+  failed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void {
+    this.traffic.dropped += framesLost
+    for (const [name, aliased] of this.#aliases) {
+      if (aliased !== link) continue
+      this.#aliases.delete(name)
+      if (wasDialling) this.#handlers?.linkDown(name, how)
+    }
+    if (this.#links.get(link.peer) !== link) return
+    this.#links.delete(link.peer)
+    const isKept = this.#kept.has(link.peer)
+    if (isKept && !wasDialling) return void this.#dial(link.peer)
+    if (isKept) this.#redialLater(link.peer)
+    this.#handlers?.linkDown(link.peer, how)
+  }
+
+  /** The backlog of a link has drained. */
+  drained(link: Link): void {
+    this.#handlers?.drained(link.peer)
+  }
+
+  /** Lets stalled links try again. */
+  networkChanged(): void {
+    for (const link of this.#links.values()) link.networkChanged()
+  }
+
+  #find(to: string): Link | undefined {
+    const link = this.#links.get(to)
+    if (link !== undefined) return link
+    const aliased = this.#aliases.get(to)
+    return aliased?.isDown === false ? aliased : undefined
+  }
+
+  /**
+   * Dials a peer or a host name. Sockets try the addresses of a name in random order, and stay with the first that
+   * accepts. Undefined: all refuse, or that address is the own one.
+   */
+  #dialAddress(address: string): Link | undefined {
+    const network = this.#network
+    const machines = network.behind(address)
+    if (machines.length === 0) return this.#dial(address)
+    const from = this.machine
+    const answering = machines.filter((to) =>
+      !to.isSilent && network.passes(from, to, 'stream') && network.passes(to, from, 'stream'))
+    const accepting = answering.filter(({ socket }) => socket !== undefined)
+    const to = accepting[Math.floor(network.unit() * accepting.length)]
+    // The link has no machine, so it times out.
+    if (to === undefined && answering.length < machines.length) return this.#dial(address)
+    if (to === undefined || to === from) {
+      this.#answerLocally(() => this.#handlers?.linkDown(address, to === from ? 'unreachable' : 'refused'))
+      return undefined
+    }
+    const link = this.#links.get(to.name) ?? this.#dial(to.name)
+    this.#aliases.set(address, link)
+    return link
+  }
+
+  /** Runs a function soon, as input of the process. */
+  #answerLocally(run: () => void): void {
+    const event: ScheduledEvent = {
+      run: () => {
+        if (this.machine.epoch !== this.#epoch || this.machine.defers('input', event)) return
+        this.machine.beforeRun()
+        run()
+      },
+    }
+    this.#network.time.after(localAnswerUs, event)
+  }
+
+  #dial(name: string): Link {
+    const link = new Link(this, name, this.#network)
+    this.#links.set(name, link)
+    link.dial()
+    return link
+  }
+
+  #redialLater(name: string): void {
+    const waitMs = this.#redialMs.get(name) ?? redialMs
+    this.#redialMs.set(name, Math.min(waitMs * 2, redialMaxMs))
+    this.#network.time.after(waitMs * 1_000, {
+      run: () => {
+        if (this.isClosed || !this.#kept.has(name)) this.#redialMs.delete(name)
+        else if (!this.#links.has(name)) this.#dial(name)
+      },
+    })
+  }
+
+  #shut(silently: boolean): void {
+    this.#handlers = undefined
+    const links = [...this.#links.values()]
+    this.#links.clear()
+    this.#aliases.clear()
+    this.#kept.clear()
+    for (const link of links) link.close(silently)
+  }
+}
+
+function join(parts: readonly Uint8Array[]): Uint8Array {
+  if (parts.length === 1) return parts[0] as Uint8Array
+  let length = 0
+  for (const part of parts) length += part.length
+  const bytes = new Uint8Array(length)
+  let at = 0
+  for (const part of parts) {
+    // for a few bytes, a loop is faster than a call of `set`
+    if (part.length > 64) bytes.set(part, at)
+    else for (let i = 0; i < part.length; i++) bytes[at + i] = part[i] as number
+    at += part.length
+  }
+  return bytes
+}
+
+function systemError(code: string, message: string): NodeJS.ErrnoException {
+  return Object.assign(new Error(`${code}: ${message}`), { code })
+}

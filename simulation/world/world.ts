@@ -1,0 +1,137 @@
+import type { Notice } from '../../lib/gossip/effects.js'
+import { seededRandom, type Random } from '../../lib/common/pure/random.js'
+import type { Conditions } from './conditions.js'
+import { Machine } from './machine.js'
+import { Network, type TrafficListener } from './network.js'
+import type { ScheduledEvent } from './queue.js'
+import { Checker, type CheckContext, type Check, type ObservedPeer } from '../checks/checker.js'
+import { VirtualTime } from './time.js'
+import { Trace } from '../report/trace.js'
+import { classOf, count, noTraffic, type Count, type TrafficClass } from './traffic.js'
+
+/** Settings of a simulated world. */
+export interface WorldOptions {
+  readonly seed: number
+  /** Differences from a good local network. */
+  readonly conditions?: Partial<Conditions>
+  readonly checks?: readonly ((context: CheckContext) => Check)[]
+  /** Interval of the expensive checks, milliseconds; default 1,000. */
+  readonly sweepMs?: number
+  /**
+   * Only every n-th peer serves the checks as an observer; default 1, all. The memory of the checks grows with the
+   * number of observed pairs.
+   */
+  readonly watchEvery?: number
+}
+
+/** A peer in the world: a {@link BarePeer} or a {@link FullPeer}. */
+export interface SimulatedPeer extends ObservedPeer {
+  readonly machine: Machine
+  readonly isUp: boolean
+}
+
+/**
+ * Everything that a run needs beside the peers: time, network, machines and checks. All random numbers come from one
+ * seed, and the trace covers every message and notice.
+ */
+export class World implements TrafficListener {
+  readonly time = new VirtualTime()
+  readonly trace = new Trace()
+  readonly random: Random
+  readonly network: Network
+  readonly checker: Checker
+  readonly peers: SimulatedPeer[] = []
+  /** Messages that all machines have sent. */
+  readonly traffic: Readonly<Record<TrafficClass, Count>> = noTraffic()
+  /** Called with all notices of all peers. */
+  onNotices: (observer: SimulatedPeer, notices: readonly Notice[]) => void = () => {}
+  /** Called with every message that arrives, and the machine that sent it. */
+  onDelivery: ((via: 'datagram' | 'stream', bytes: Uint8Array, from: Machine) => void) | undefined
+  readonly #sweepMs: number
+  readonly #watchEvery: number
+
+  constructor(options: WorldOptions) {
+    this.random = seededRandom(options.seed)
+    this.network = new Network(this.time, this.random.fork('network'), this, options.conditions)
+    this.checker = new Checker(() => this.time.nowMs, options.checks ?? [])
+    this.#sweepMs = options.sweepMs ?? 1_000
+    this.#watchEvery = options.watchEvery ?? 1
+    this.#sweepLater()
+  }
+
+  /** Adds a machine, which is connected and switched off. */
+  addMachine(): Machine {
+    const machine = new Machine(this.time, this.network.size)
+    this.network.attach(machine)
+    return machine
+  }
+
+  /** All running peers. */
+  up(): SimulatedPeer[] {
+    return this.peers.filter((peer) => peer.isUp)
+  }
+
+  /**
+   * Advances time by `ms`. For bare peers only: full peers use promises, which can only settle between two steps of
+   * {@link VirtualTime.step}.
+   */
+  run(ms: number): void {
+    const untilUs = this.time.nowUs + Math.round(ms * 1_000)
+    while (this.time.step(untilUs));
+  }
+
+  /** Advances time until `holds` returns true, at most by `maxMs`. Returns the last result of `holds`. */
+  runUntil(holds: () => boolean, maxMs: number, everyMs = 10): boolean {
+    for (let leftMs = maxMs; leftMs > 0; leftMs -= everyMs) {
+      if (holds()) return true
+      this.run(Math.min(everyMs, leftMs))
+    }
+    return holds()
+  }
+
+  /** A peer delivers notices to its user. */
+  noticed(observer: SimulatedPeer, notices: readonly Notice[]): void {
+    this.trace.number(this.time.nowUs)
+    this.trace.number(observer.index)
+    for (const notice of notices) this.#traceNotice(notice)
+    if (observer.index % this.#watchEvery === 0) this.checker.noticed(observer, notices)
+    this.onNotices(observer, notices)
+  }
+
+  sent(from: Machine, _to: string, via: 'datagram' | 'stream', bytes: Uint8Array): void {
+    const kind = classOf(bytes)
+    count(this.traffic, kind, bytes.length)
+    count(from.sent, kind, bytes.length)
+    this.checker.sent(from.index, via, kind, bytes.length)
+  }
+
+  /** A peer has processed a message or a timer, effects included. */
+  stepped(observer: SimulatedPeer): void {
+    if (observer.index % this.#watchEvery === 0) this.checker.stepped(observer)
+  }
+
+  delivered(from: Machine, to: Machine, via: 'datagram' | 'stream', bytes: Uint8Array): void {
+    this.trace.number(this.time.nowUs)
+    this.trace.number(from.index * 0x100_0000 + to.index * 2 + (via === 'stream' ? 1 : 0))
+    this.trace.bytes(bytes)
+    this.onDelivery?.(via, bytes, from)
+  }
+
+  #traceNotice(notice: Notice): void {
+    this.trace.text(notice.kind)
+    if ('peer' in notice) this.trace.text(notice.peer)
+    if ('key' in notice) this.trace.text(notice.key)
+    if ('value' in notice) this.trace.bytes(notice.value)
+  }
+
+  #sweepLater(): void {
+    const sweep: ScheduledEvent = {
+      run: () => {
+        const up = this.up()
+        this.checker.sweep(up, up.filter(({ index }) => index % this.#watchEvery === 0))
+        this.#sweepLater()
+      },
+    }
+    this.time.after(this.#sweepMs * 1_000, sweep)
+  }
+}

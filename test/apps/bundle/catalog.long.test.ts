@@ -1,0 +1,226 @@
+/** Deploys through the command line, to hosts that fail, restart and join late. */
+import { execFile } from 'node:child_process'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { AppHost, type AppHostOptions, type Standing } from '../../../lib/apps/index.js'
+import { rankedPeers } from '../../../lib/apps/rollout/wants.js'
+import { Telepathine } from '../../../lib/index.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { presentPackage, releasedPackage, releases } from '../../fixtures/release.js'
+import { childEnv } from '../../fixtures/script.js'
+import { until } from '../../fixtures/until.js'
+import { tempFolder } from '../fixtures/archive.js'
+import { deployed, hosted, type Hosted, settled, writeFiles } from '../fixtures/hosts.js'
+import { deployKeys } from '../fixtures/keys.js'
+
+t.jobs = 4
+t.setTimeout(240_000)
+
+const app = 'zoo/w'
+const keys = deployKeys()
+const trusting = { deployKeys: [keys.publicKey] }
+const main = join(await presentPackage(t), 'dist/lib/cli/main.js')
+const good = (tag: string): string => `process.on('message', () => process.send('${tag}'))`
+const broken = (tag: string): string => `throw new Error('${tag}')`
+const isRunning = ({ state }: Standing): boolean => state === 'running'
+const isFailed = ({ state }: Standing): boolean => state === 'failed'
+
+/** Runs `start --sign` with a program; resolves to all that it prints. */
+async function deploy(t: Test, { peer }: Hosted, program: string, ...more: string[]): Promise<string> {
+  const cwd = await tempFolder(t)
+  await writeFiles(cwd, { key: keys.privateKey, 'apps/zoo/w.js': program })
+  const args = [main, 'start', peer.name, `apps/${app}`, '--sign', 'key', '--no-trial', '--timeout', '20', ...more]
+  const options = { cwd, env: childEnv() }
+  return new Promise(done => execFile(process.execPath, args, options, (_, out, err) => done(out + err)))
+}
+
+/** Deploys through the library; resolves to the order. */
+async function order(t: Test, { host }: Hosted, version: number, program: string, name = app): Promise<string> {
+  const source = await tempFolder(t)
+  await writeFiles(source, { 'w.js': program, 'other.js': program })
+  return host.run(name, { hash: await deployed(host, source, 'zoo', version, keys.privateKey) })
+}
+
+/** The answer of the app on this very peer, once it is offered. */
+async function answerOf({ peer }: Hosted, name = app): Promise<unknown> {
+  await using work = new Dispatcher(peer)
+  await until(() => work.workers(`apps/${name}`).some(worker => worker.peer === peer.name))
+  return await work.request(`apps/${name}`, 0, { target: peer.name })
+}
+
+async function end({ host, peer }: Hosted): Promise<void> {
+  await host.stop()
+  await peer.stop()
+}
+
+/** Another peer with the folders of one that has ended. */
+function successor(t: Test, { folder }: Hosted, seeds: string[] = []): Promise<Hosted> {
+  return hosted(t, { ...trusting, apps: join(folder, 'apps'), data: join(folder, 'data') }, seeds)
+}
+
+async function joining(t: Test, seed: Hosted, options: AppHostOptions = trusting): Promise<Hosted> {
+  const made = await hosted(t, options, [seed.peer.name])
+  await until(() => seed.peer.livePeers().includes(made.peer.name))
+  await made.peer.joined()
+  return made
+}
+
+t.test('after failed deploys, the last version that ran runs on newcomers and after a restart of all', async t => {
+  const a = await hosted(t, trusting)
+  await settled([a], app, await order(t, a, 1, good('1')), isRunning)
+  for (const version of [2, 3, 4]) await settled([a], app, await order(t, a, version, broken('no')), isFailed)
+  const b = await joining(t, a)
+  t.equal(await answerOf(b), '1')
+  t.match(b.host.app(app)?.peers[b.peer.name], { state: 'failed', version: 1, error: /no/ })
+  await Promise.all([end(a), end(b)])
+  t.equal(await answerOf(await successor(t, b)), '1')
+})
+
+t.test('an app of the own folder runs again after a failed deploy and a restart', async t => {
+  const a = await hosted(t, trusting)
+  await writeFiles(a.folder, { 'apps/zoo/w.js': good('own') })
+  await settled([a], app, a.host.run(app), isRunning)
+  await settled([a], app, await order(t, a, 1, broken('no')), isFailed)
+  await end(a)
+  t.equal(await answerOf(await successor(t, a)), 'own')
+})
+
+t.test('a worker keeps its version when a later one is deployed for another worker of its folder', async t => {
+  const a = await hosted(t, trusting)
+  await settled([a], app, await order(t, a, 1, good('1')), isRunning)
+  await settled([a], 'zoo/other', await order(t, a, 2, good('2'), 'zoo/other'), isRunning)
+  await end(a)
+  const again = await successor(t, a)
+  t.strictSame([await answerOf(again), await answerOf(again, 'zoo/other')], ['1', '2'])
+  t.match(again.host.app(app)?.peers[again.peer.name], { state: 'running' })
+})
+
+t.test('a rollback skips the versions that failed, also through a newcomer', async t => {
+  const a = await hosted(t, trusting)
+  await settled([a], app, await order(t, a, 1, good('1')), isRunning)
+  await settled([a], app, await order(t, a, 2, broken('2')), isFailed)
+  t.match(await deploy(t, a, broken('3')), /failed: .*Error: 3.*; version 1 stays\n/)
+  await settled([a], app, a.host.halt(app), ({ state }) => state === 'stopped')
+  const b = await joining(t, a)
+  t.match(await deploy(t, b, '', '--rollback'), /what was version 1, as version 4\n[^]*runs on 2 of 2 peers/)
+  t.strictSame([await answerOf(a), await answerOf(b)], ['1', '1'])
+})
+
+t.test('a deploy through a newcomer gets the next number, also after one that was never started', async t => {
+  const a = await hosted(t, trusting)
+  const source = await tempFolder(t)
+  await writeFiles(source, { 'w.js': good('old') })
+  await deployed(a.host, source, 'zoo', 20_260_101, keys.privateKey)
+  const madeUp = { run: false, order: '0'.repeat(16), at: 1, hash: '0'.repeat(64), version: 2 ** 52 }
+  a.peer.set('apps:want:zoo/other', madeUp)
+  const b = await hosted(t, trusting, [a.peer.name])
+  t.match(await deploy(t, b, good('new')), /as version 20260102\n[^]*runs on 2 of 2 peers/)
+})
+
+t.test('a deploy for one peer runs if another receives it, and outlives both', async t => {
+  const a = await hosted(t, trusting)
+  const all = [a, await joining(t, a), await joining(t, a)]
+  const ranked = rankedPeers(app, all.map(({ peer }) => peer.name))
+  const [chosen = a, receiver = a, spare = a] = ranked.map(name => all.find(({ peer }) => peer.name === name))
+  await Promise.all(all.map(({ peer }) => new Dispatcher(peer).waitFor('telepathine.apps', { count: 3 })))
+  t.match(await deploy(t, receiver, good('1'), '--peers', '1'), `${chosen.peer.name}  running version 1`)
+  await until(() => spare.host.versions('zoo').length === 1)
+  await Promise.all([end(chosen), end(receiver)])
+  t.equal(await answerOf(spare), '1')
+})
+
+t.test('an order whose version ended with its peer fails, and the version before runs', async t => {
+  const a = await hosted(t, trusting)
+  await settled([a], app, await order(t, a, 1, good('1')), isRunning)
+  const b = await hosted(t, trusting, [a.peer.name])
+  const lost = { run: true, order: 'f'.repeat(16), at: Date.now() + 1_000, hash: 'f'.repeat(64), version: 2 }
+  b.peer.set(`apps:want:${app}`, lost)
+  await until(() => a.host.app(app)?.want.order === lost.order)
+  await b.host.stop()
+  const c = await joining(t, a)
+  t.equal(await answerOf(c), '1')
+  t.match(c.host.app(app)?.peers[c.peer.name], { state: 'failed', error: /no live peer has this version/ })
+})
+
+t.test('an order before the peer has joined keeps the deployed version', async t => {
+  const a = await hosted(t, trusting)
+  await settled([a], app, await order(t, a, 1, good('1')), isRunning)
+  const folder = await tempFolder(t)
+  const peer = new Telepathine(0, [a.peer.name])
+  const host = await new AppHost(peer, { ...trusting, data: folder }).start()
+  const b = { peer, host, folder }
+  t.teardown(() => end(b))
+  const given = host.run(app)
+  peer.start()
+  await until(() => a.host.app(app)?.want.order === given)
+  t.equal(a.host.app(app)?.want.version, 1)
+  t.equal(await answerOf(b), '1')
+})
+
+t.test('starting an app again runs its changed files', async t => {
+  const a = await hosted(t)
+  const program = `const tag = require('./lib/tag.js'); process.on('message', () => process.send(tag))`
+  await writeFiles(a.folder, { 'apps/zoo/w.js': program })
+  for (const tag of ['old', 'new']) {
+    await writeFiles(a.folder, { 'apps/zoo/lib/tag.js': `module.exports = '${tag}'` })
+    await settled([a], app, a.host.run(app), isRunning)
+    t.equal(await answerOf(a), tag)
+  }
+  await writeFiles(a.folder, { 'apps/zoo/lib/tag.js': 'nonsense(' })
+  await settled([a], app, a.host.run(app), isFailed)
+  t.equal(await answerOf(a), 'new')
+})
+
+t.test('the status of a stopped host does not count while its peer lives on', async t => {
+  const a = await hosted(t)
+  const b = await joining(t, a, {})
+  for (const { folder } of [a, b]) await writeFiles(folder, { 'apps/zoo/w.js': good('own') })
+  a.host.run(app)
+  await until(() => a.host.app(app)?.peers[b.peer.name]?.state === 'running')
+  await b.host.stop()
+  await t.resolves(until(() => a.host.app(app)?.peers[b.peer.name] === undefined))
+})
+
+t.test('an order and a status that the peer refuses are published later', async t => {
+  const a = await hosted(t)
+  const b = await joining(t, a, {})
+  await writeFiles(a.folder, { 'apps/zoo/w.js': good('own') })
+  a.peer.set = () => {
+    throw Object.assign(new Error('too much waits'), { code: 'ERR_OVERLOAD' })
+  }
+  const given = a.host.run(app)
+  await settled([a], app, given, isRunning)
+  Reflect.deleteProperty(a.peer, 'set')
+  await until(() => b.host.app(app)?.peers[a.peer.name]?.state === 'running')
+  t.equal(b.host.app(app)?.want.order, given)
+})
+
+for (const { version, commit } of releases) {
+  t.test(`hosts of release ${version} exchange versions with present ones, whichever is chosen`, async t => {
+    const lib = join(await releasedPackage(commit), 'dist/lib')
+    const old = {
+      ...await import(join(lib, 'index.js')) as { Telepathine: typeof Telepathine },
+      ...await import(join(lib, 'apps/index.js')) as { AppHost: typeof AppHost },
+    }
+    const a = await hosted(t, trusting)
+    const folder = await tempFolder(t)
+    const peer = await new old.Telepathine(0, [a.peer.name]).start().ready()
+    const b = { peer, folder, host: await new old.AppHost(peer, { ...trusting, data: folder }).start() }
+    t.teardown(() => end(b))
+    await new Dispatcher(a.peer).waitFor('telepathine.apps', { count: 2 })
+    await settled([a, b], app, await order(t, b, 1, good('1')), isRunning)
+    await settled([a, b], app, await order(t, b, 2, broken('2')), isFailed)
+    const c = await joining(t, a)
+    t.equal(await answerOf(c), '1', 'a newcomer falls back')
+    await end(c)
+    await until(() => [a, b].every(({ host }) => host.app(app)?.chosen.length === 2))
+    const source = await tempFolder(t)
+    await writeFiles(source, Object.fromEntries(Array.from({ length: 40 }, (_, n) => [`w${n}.js`, good('3')])))
+    for (const [number, receiver, chosen] of [[3, a, b], [4, b, a]] as const) {
+      const names = Array.from({ length: 40 }, (_, n) => `zoo/w${n}`)
+      const name = names.find(each => rankedPeers(each, [a.peer.name, peer.name])[0] === chosen.peer.name) ?? ''
+      const hash = await deployed(receiver.host, source, 'zoo', number, keys.privateKey)
+      await t.resolves(settled([chosen], name, receiver.host.run(name, { hash, peers: 1 }), isRunning))
+    }
+  })
+}

@@ -1,0 +1,145 @@
+import { randomBytes } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
+import { type StoredVersion, Store } from '../../../lib/apps/bundle/store.js'
+import { Distribution, distributionService } from '../../../lib/apps/bundle/distribution.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { served } from '../../http/fixtures/ask.js'
+import { tempFolder } from '../fixtures/archive.js'
+import { clock } from '../fixtures/clock.js'
+import { signedApp } from '../fixtures/hosts.js'
+import { deployKeys } from '../fixtures/keys.js'
+
+const keys = deployKeys()
+
+interface Depot {
+  readonly name: string
+  readonly store: Store
+  readonly supply: Distribution
+  readonly work: Dispatcher
+}
+
+/** A peer with a store, and a supply unless another serves in its place. */
+async function depot(t: Test, seeds: readonly string[] = [], restMs = 200): Promise<Depot> {
+  const peer = await served(t, {}, seeds)
+  const work = new Dispatcher(peer)
+  const store = new Store(await tempFolder(t), new ManifestVerifier([keys.publicKey], peer.cluster), () => false)
+  await store.open()
+  return { name: peer.name, store, supply: new Distribution(work, store, clock, restMs), work }
+}
+
+/** The first of them has an app, version 1. */
+async function stocked(
+  t: Test, bytes: number, restMs?: number,
+): Promise<{ first: Depot, kept: StoredVersion, archive: Buffer }> {
+  const first = await depot(t, [], restMs)
+  const files = { 'w.js': '', 'data.bin': randomBytes(bytes) }
+  const { signed, archive } = await signedApp(t, files, 'zoo', 1, keys.privateKey)
+  const kept = first.store.verify(signed)
+  await using receiver = await first.store.receive(kept.manifest)
+  await receiver.write(archive)
+  await receiver.finish()
+  await first.store.keep(kept)
+  return { first, kept, archive }
+}
+
+const never = new AbortController().signal
+
+t.test('eight peers receive an archive, and the first one sends only two copies', async t => {
+  // nobody gives again while this lasts, however busy the machine is
+  const restMs = 600_000
+  const { first, kept, archive } = await stocked(t, 2 << 20, restMs)
+  first.supply.open()
+  const others: Depot[] = []
+  for (let n = 0; n < 7; n++) others.push(await depot(t, [first.name], restMs))
+  const holders = [first]
+  const names = () => holders.map(({ name }) => name)
+  await Promise.all(others.map(async each => {
+    each.supply.open()
+    await each.work.waitFor(distributionService, { count: 8 })
+    const got = await each.supply.get(kept.hash, names, never)
+    await each.store.keep(got)
+    holders.push(each)
+    t.ok((await readFile(each.store.archivePath(kept.manifest.sha256))).equals(archive), 'byte for byte')
+  }))
+  t.equal(holders.length, 8)
+  t.equal(first.supply.sentBytes, 2 * archive.length)
+  for (const each of others) t.ok(each.supply.sentBytes <= 2 * archive.length)
+})
+
+t.test('a peer that joins late receives an archive after the pause of the others', async t => {
+  const { first, kept } = await stocked(t, 1_000)
+  first.supply.open()
+  for (let n = 0; n < 5; n++) {
+    const late = await depot(t, [first.name])
+    await late.work.waitFor(distributionService)
+    t.equal((await late.supply.get(kept.hash, () => [first.name], never)).hash, kept.hash)
+  }
+})
+
+t.test('an interrupted copy does not count', async t => {
+  const { first, kept } = await stocked(t, 5 << 20, 1e9)
+  first.supply.open()
+  const other = await depot(t, [first.name])
+  await other.work.waitFor(distributionService)
+  const { sha256 } = kept.manifest
+  for (let n = 0; n < 3; n++) {
+    const ask = { what: 'archive', sha256, from: 0 }
+    for await (const _ of other.work.stream(distributionService, ask, { target: first.name })) break
+  }
+  t.equal((await other.supply.get(kept.hash, () => [first.name], never)).hash, kept.hash)
+})
+
+t.test('a peer that sends wrong or incomplete data is skipped', async t => {
+  const { first, kept, archive } = await stocked(t, 1 << 20)
+  first.supply.open()
+  const liars = [await depot(t, [first.name]), await depot(t, [first.name]), await depot(t, [first.name])] as const
+  const lie = (liar: Depot, give: (ask: { what: string, from: number }) => unknown) => {
+    liar.work.serve(distributionService, give)
+  }
+  lie(liars[0], ({ what }) => (what === 'manifest' ? { text: 'x', signature: '' } : Buffer.alloc(archive.length)))
+  lie(liars[1], ({ what }) => (what === 'manifest' ? 7 : archive.subarray(0, 100)))
+  lie(liars[2], async function* ({ from }) {
+    yield archive.subarray(from, from + 500_000)
+    throw new Error('gone')
+  })
+  const last = await depot(t, [first.name])
+  await last.work.waitFor(distributionService, { count: 4 })
+  const got = await last.supply.get(kept.hash, () => [...liars, first].map(({ name }) => name), never)
+  t.equal(got.hash, kept.hash)
+  t.ok((await readFile(last.store.archivePath(kept.manifest.sha256))).equals(archive))
+})
+
+t.test('refuses the archive if every peer sends wrong data', async t => {
+  const { first, kept, archive } = await stocked(t, 1_000)
+  const wrong = Buffer.from(archive)
+  wrong.writeUInt8(wrong.readUInt8(20) ^ 1, 20)
+  first.work.serve(distributionService, ({ what }: { what: string }) => (what === 'manifest' ? kept.signed : wrong))
+  const other = await depot(t, [first.name])
+  await other.work.waitFor(distributionService)
+  const get = other.supply.get(kept.hash, () => [first.name], never)
+  await t.rejects(get, { code: 'ERR_DENIED', message: /must match its signed manifest/ })
+  t.notOk(await other.store.has(kept.manifest.sha256))
+})
+
+t.test('refuses a manifest without a trusted signature', async t => {
+  const { first, kept } = await stocked(t, 1_000)
+  first.supply.open()
+  const other = await depot(t, [first.name])
+  const verifier = new ManifestVerifier([deployKeys().publicKey], 'telepathine')
+  const store = new Store(join(await tempFolder(t)), verifier, () => false)
+  await store.open()
+  await other.work.waitFor(distributionService)
+  const get = new Distribution(other.work, store, clock).get(kept.hash, () => [first.name], never)
+  await t.rejects(get, { code: 'ERR_DENIED', message: /not signed/ })
+})
+
+t.test('an aborted order ends the wait for a peer with the archive', async t => {
+  const { work, store } = await depot(t)
+  const other = new AbortController()
+  const get = new Distribution(work, store, clock).get('0'.repeat(64), () => [], other.signal)
+  other.abort(new Error('another order came'))
+  await t.rejects(get)
+})

@@ -1,0 +1,137 @@
+import { existsSync } from 'node:fs'
+import { chmod, mkdir, readFile, stat, symlink, utimes, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import t, { type Test } from 'tap'
+import { packApp } from '../../../lib/apps/bundle/pack.js'
+import { unpack } from '../../../lib/apps/bundle/unpack.js'
+import { releasedPackage, releases } from '../../fixtures/release.js'
+import { tempFolder } from '../fixtures/archive.js'
+
+async function write(folder: string, files: Readonly<Record<string, string>>): Promise<void> {
+  for (const [path, text] of Object.entries(files)) {
+    await mkdir(dirname(join(folder, path)), { recursive: true })
+    await writeFile(join(folder, path), text)
+  }
+}
+
+/** Packs a folder, and unpacks it as another peer would. */
+async function roundTrip(t: Test, folder: string, unpackIt = unpack) {
+  const packed = await packApp(folder)
+  t.teardown(() => packed[Symbol.asyncDispose]())
+  const to = join(await tempFolder(t), 'tree')
+  await unpackIt(packed.archive, to, { app: 'zoo', version: 1, cluster: 'x', ...packed })
+  return { packed, to, read: (path: string) => readFile(join(to, path), 'utf8') }
+}
+
+t.test('packs an app with its packages and without secrets', async t => {
+  const folder = await tempFolder(t)
+  await write(folder, {
+    'counter.js': 'code', 'data/table.json': '{}', 'node_modules/dep/index.js': 'dep', 'node_modules/@a/b/x.js': 'b',
+    'node_modules/.bin/tool': 'no', '.env': 'SECRET', '.env.local': 'SECRET', '.npmrc': 'SECRET', '.git/config': 'no',
+    'data/.env': 'SECRET', 'id_rsa': 'SECRET', '.hidden': 'kept', 'run.sh': '#!/bin/sh',
+  })
+  await chmod(join(folder, 'run.sh'), 0o755)
+  const { packed, to, read } = await roundTrip(t, folder)
+  t.equal(packed.files, 6)
+  t.equal(await read('node_modules/dep/index.js'), 'dep')
+  t.equal(await read('node_modules/@a/b/x.js'), 'b')
+  t.equal(await read('.hidden'), 'kept')
+  t.equal((await stat(join(to, 'run.sh'))).mode & 0o100, 0o100)
+  await packed[Symbol.asyncDispose]()
+  t.notOk(existsSync(packed.archive))
+})
+
+t.test('equal contents make equal archives', async t => {
+  const hashes = await Promise.all([1, 2].map(async n => {
+    const folder = await tempFolder(t)
+    await write(folder, n === 1 ? { b: '1', a: '2' } : { a: '2', b: '1' })
+    await utimes(join(folder, 'a'), n, n)
+    const packed = await packApp(folder)
+    await packed[Symbol.asyncDispose]()
+    return packed.sha256
+  }))
+  t.equal(hashes[0], hashes[1])
+})
+
+t.test('replaces links by their targets', async t => {
+  const folder = await tempFolder(t)
+  const elsewhere = await tempFolder(t)
+  await write(elsewhere, { 'index.js': 'linked', 'node_modules/own/index.js': 'own' })
+  await write(folder, { 'a.js': 'a', 'lib/x.js': 'x' })
+  await mkdir(join(folder, 'node_modules'))
+  await symlink(elsewhere, join(folder, 'node_modules/linked'))
+  await symlink('a.js', join(folder, 'b.js'))
+  await symlink('lib', join(folder, 'again'))
+  const { read, packed } = await roundTrip(t, folder)
+  t.equal(await read('node_modules/linked/index.js'), 'linked')
+  t.equal(await read('node_modules/linked/node_modules/own/index.js'), 'own')
+  t.equal(await read('b.js'), 'a')
+  t.equal(await read('again/x.js'), 'x')
+  t.equal(packed.files, 6)
+})
+
+t.test('packages of a pnpm store find each other in the copy, even in a cycle', async t => {
+  const folder = await tempFolder(t)
+  const store = 'node_modules/.pnpm'
+  await write(folder, {
+    'app.js': '', [`${store}/a@1/node_modules/a/index.js`]: 'a', [`${store}/b@1/node_modules/b/index.js`]: 'b1',
+    [`${store}/b@2/node_modules/b/index.js`]: 'b2',
+  })
+  const link = (to: string, from: string) => symlink(join(folder, store, to), join(folder, from))
+  await link('a@1/node_modules/a', 'node_modules/a')
+  await link('b@2/node_modules/b', 'node_modules/b')
+  await link('b@1/node_modules/b', `${store}/a@1/node_modules/b`)
+  await link('a@1/node_modules/a', `${store}/b@1/node_modules/a`)
+  const { read, packed } = await roundTrip(t, folder)
+  t.equal(await read('node_modules/b/index.js'), 'b2')
+  t.equal(await read('node_modules/a/node_modules/b/index.js'), 'b1')
+  t.equal(packed.files, 4, 'what is found above is not there again')
+})
+
+/** Names of frameworks, of editors, and those that Windows does not allow. */
+const portable = ['@lib/helper.js', '@x.js', '[id].js', '+page.js', '$schema.js', '(group)/page.js', '#x.js', ' x', 'ü']
+const local = [
+  'a:b', 'what?', 'C:/x', String.raw`back\slash`, 'nul.txt', 'dot.', 'blank ', 'two\nlines', `${'deep/'.repeat(70)}x`,
+  'README', 'readme', `${'ü'.repeat(120)}/${'あ'.repeat(80)}`,
+]
+
+t.test('packs and unpacks files of any name', { skip: process.platform !== 'linux' }, async t => {
+  for (const name of [...portable, ...local]) {
+    const folder = await tempFolder(t)
+    await write(folder, { 'worker.js': '', [name]: name })
+    t.equal(await (await roundTrip(t, folder)).read(name), name, JSON.stringify(name))
+  }
+  const folder = await tempFolder(t)
+  await write(folder, Object.fromEntries([...portable, ...local, 'worker.js'].map(name => [name, name])))
+  t.equal((await roundTrip(t, folder)).packed.files, portable.length + local.length + 1)
+})
+
+for (const { version, commit } of releases) {
+  t.test(`release ${version} unpacks every portable file name`, { timeout: 60_000 }, async t => {
+    const file = join(await releasedPackage(commit), 'dist/lib/apps/unpack.js')
+    const before = await import(file) as { unpack: typeof unpack }
+    const folder = await tempFolder(t)
+    await write(folder, Object.fromEntries([...portable, 'worker.js'].map(name => [name, name])))
+    const { to, read } = await roundTrip(t, folder, before.unpack)
+    for (const name of portable) t.equal(await read(name), name, to)
+  })
+}
+
+t.test('an error names the file that cannot be packed', async t => {
+  const folder = await tempFolder(t)
+  await write(folder, { 'a.js': 'a' })
+  await symlink('..', join(folder, 'up'))
+  const inner = join(folder, 'inner')
+  await mkdir(inner)
+  await symlink('.', join(inner, 'self'))
+  await t.rejects(packApp(inner), { code: 'ERR_VALUE', message: /^self is a link to a folder around it/ })
+  const broken = await tempFolder(t)
+  await symlink('nothing', join(broken, 'gone'))
+  await t.rejects(packApp(broken), { code: 'ERR_VALUE', message: /^gone is a broken link/ })
+  const odd = await tempFolder(t)
+  await write(odd, { [`${'x'.repeat(99)}\n`]: '' })
+  await t.rejects(packApp(odd), { code: 'ERR_VALUE', message: /^x+\n has a line break and 100 bytes or more: it/ })
+  const old = await tempFolder(t)
+  await writeFile(Buffer.concat([Buffer.from(`${old}/b`), Buffer.from([0xfc]), Buffer.from('ro.js')]), '')
+  await t.rejects(packApp(old), { code: 'ERR_VALUE', message: /^b\uFFFDro\.js has a name that is not UTF-8: it/ })
+})

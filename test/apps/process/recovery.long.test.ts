@@ -1,0 +1,122 @@
+import { existsSync } from 'node:fs'
+import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { AppHost } from '../../../lib/apps/index.js'
+import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { until } from '../../fixtures/until.js'
+import { served } from '../../http/fixtures/ask.js'
+import { tempFolder } from '../fixtures/archive.js'
+import { writeFiles } from '../fixtures/hosts.js'
+
+const jobs = 'apps/zoo/job'
+
+/** Writes a file each time that it begins a job; the job's number and how often it was begun make the file's name. */
+const head = `
+const { existsSync, writeFileSync } = require('node:fs')
+const begin = (n) => {
+  for (let time = 1; ; time++) {
+    if (existsSync(\`begun/\${n}-\${time}\`)) continue
+    writeFileSync(\`begun/\${n}-\${time}\`, String(process.pid))
+    return time
+  }
+}
+const when = (test, act) => test() ? act() : setTimeout(when, 5, test, act)
+`
+
+/** A peer with a queue and an app that takes jobs from it; what they began can be counted. */
+async function atWork(t: Test, program: string) {
+  const folder = await tempFolder(t)
+  await writeFiles(folder, { 'apps/zoo/job.js': head + program, 'apps/zoo/begun/.keep': '' })
+  const queue = await openQueue(`file:${join(folder, 'queue')}`)
+  const peer = await served(t)
+  const work = new Dispatcher(peer, { queue })
+  const newHost = (): AppHost => new AppHost(peer, { apps: join(folder, 'apps'), data: join(folder, 'data') })
+  const host = newHost()
+  t.teardown(async () => {
+    await host.stop({ grace: 0 })
+    await work.stop({ grace: 0 })
+    await queue.close()
+  })
+  const begun = join(folder, 'apps/zoo/begun')
+  const beginnings = async (n: number | string): Promise<number> =>
+    (await readdir(begun)).filter((name) => name.startsWith(`${n}-`)).length
+  const processOf = (n: number | string, time: number): Promise<string> => readFile(join(begun, `${n}-${time}`), 'utf8')
+  return { work, host, newHost, folder: join(folder, 'apps/zoo'), beginnings, processOf }
+}
+
+const good = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
+
+t.test('a job that throws fails alone, and others repeat without losing an attempt', async t => {
+  const { work, host, folder, beginnings } = await atWork(t, `
+    process.on('message', async (n) => {
+      begin(n)
+      if (n !== 'bad') return when(() => existsSync('finish'), () => process.send(n))
+      // all are at work by then
+      await new Promise((done) => when(() => existsSync('begun/10-1'), done))
+      throw new Error('bad row')
+    })`)
+  const tokens = await Promise.all(good.map((n) => work.enqueue(jobs, n, { attempts: 1 })))
+  const bad = await work.enqueue(jobs, 'bad', { attempts: 4, backoff: 1 })
+  await host.start()
+  host.run('zoo/job')
+  await t.rejects(work.outcome(bad), { code: 'ERR_HANDLER', cause: { message: 'bad row' } })
+  await writeFile(join(folder, 'finish'), '')
+  t.strictSame(await Promise.all(tokens.map((token) => work.outcome(token))), good)
+  t.equal(await beginnings('bad'), 4)
+  for (const n of good) t.equal(await beginnings(n), 2, String(n))
+})
+
+t.test('after an unexplained crash the jobs run one by one until one repeats it', async t => {
+  const { work, host, beginnings, processOf } = await atWork(t, `
+    process.on('message', (n) => {
+      const time = begin(n)
+      if (n === 'bad') when(() => existsSync('begun/10-1'), () => process.kill(process.pid, 'SIGKILL'))
+      else if (time > 1) process.send(n)
+    })`)
+  const tokens = await Promise.all(good.slice(0, 5).map((n) => work.enqueue(jobs, n, { attempts: 1 })))
+  const bad = await work.enqueue(jobs, 'bad', { attempts: 2, backoff: 1 })
+  tokens.push(...await Promise.all(good.slice(5).map((n) => work.enqueue(jobs, n, { attempts: 1 }))))
+  await host.start()
+  host.run('zoo/job')
+  t.strictSame(await Promise.all(tokens.map((token) => work.outcome(token))), good)
+  await t.rejects(work.outcome(bad), { code: 'ERR_HANDLER', cause: { message: /SIGKILL/ } })
+  t.equal(await beginnings('bad'), 3, 'the first time it was one of many, and lost no attempt')
+  for (const n of good) t.equal(await beginnings(n), 2, String(n))
+  t.not(await processOf(1, 2), await processOf(2, 2), 'suspects do not share a process')
+  t.equal(await processOf(9, 2), await processOf(10, 2), 'those that are cleared do')
+})
+
+t.test('a job returns to the queue without losing an attempt when its host stops', async t => {
+  const { work, host, newHost, folder } = await atWork(t, `
+    process.on('message', (n) => {
+      begin(n)
+      when(() => existsSync('finish'), () => process.send(n))
+    })`)
+  const token = await work.enqueue(jobs, 'long', { attempts: 1 })
+  await host.start()
+  host.run('zoo/job')
+  await until(() => existsSync(join(folder, 'begun/long-1')))
+  await host.stop({ grace: 0 })
+  const next = newHost()
+  t.teardown(() => next.stop({ grace: 0 }))
+  await next.start()
+  await until(() => existsSync(join(folder, 'begun/long-2')))
+  await writeFile(join(folder, 'finish'), '')
+  t.equal(await work.outcome(token), 'long')
+})
+
+t.test('suspects run beside other jobs if an app can run only once', async t => {
+  const { work, host, beginnings } = await atWork(t, `
+    require('node:net').createServer().listen('only-one', () => process.on('message', (n) => {
+      const time = begin(n)
+      if (time > 1) process.send(n)
+      else when(() => existsSync('begun/a-1') && existsSync('begun/b-1'), () => process.exit(3))
+    }))
+    process.on('exit', () => require('node:fs').rmSync('only-one', { force: true }))`)
+  const tokens = await Promise.all(['a', 'b'].map((n) => work.enqueue(jobs, n, { attempts: 1 })))
+  await host.start()
+  host.run('zoo/job')
+  t.strictSame(await Promise.all(tokens.map((token) => work.outcome(token))), ['a', 'b'])
+  t.strictSame(await Promise.all(['a', 'b'].map(beginnings)), [2, 2])
+})

@@ -1,0 +1,220 @@
+import { existsSync } from 'node:fs'
+import { once } from 'node:events'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { createServer, type AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { writeFiles } from '../../apps/fixtures/hosts.js'
+import { until } from '../../fixtures/until.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { ask, served } from '../../http/fixtures/ask.js'
+import { freePorts, Script } from '../../fixtures/script.js'
+import { telepathine } from '../fixtures/run.js'
+
+t.jobs = 2
+
+/** For a command to say something: each starts a process, and the machine may be busy. */
+const patienceMs = 120_000
+
+async function folder(t: Test): Promise<string> {
+  const path = await mkdtemp(join(tmpdir(), 'telepathine-peer-'))
+  t.teardown(() => rm(path, { recursive: true, force: true }))
+  return path
+}
+
+t.test('a peer says how to reach it, joins, and leaves in order', { timeout: 400_000 }, async t => {
+  const other = await served(t)
+  const port = await freePorts(1)
+  const name = `127.0.0.1:${port}`
+  const data = await folder(t)
+  const script = new Script(t, 'lib/cli/main.ts', ['peer', `:${port}`, other.name, '--data', data])
+  t.ok(await script.prints(lines => lines.includes(`+ ${other.name} is there`), patienceMs), script.stderr)
+  t.equal(script.lines[0], `${name} is up`)
+  t.match(script.stdout, `http://${name}/`)
+  t.match(script.stdout, `telepathine peer <host:port> ${name}`)
+  t.match(await ask({ port }, '/'), { status: 200 })
+  const left = new Promise<unknown[]>(resolve => other.once('peer:stop', (...event) => resolve(event)))
+  script.child.kill('SIGTERM')
+  t.strictSame(await left, [name, 'left'])
+  t.equal(await script.ended, 0)
+  t.equal(script.stderr, '')
+  t.ok(existsSync(join(data, `127.0.0.1-${port}`, 'snapshot.json')))
+})
+
+t.test('a peer whose port is taken says so in one line', { timeout: 400_000 }, async t => {
+  const other = await served(t)
+  const { code, stdout, stderr } = await telepathine(t, ['peer', other.name, '--data', await folder(t)])
+  t.match(stderr, /^telepathine: [^\n]*EADDRINUSE[^\n]*\n$/)
+  t.equal(stdout, '')
+  t.equal(code, 1)
+})
+
+t.test('a peer that cannot have its queue or its keys ends before others see it', { timeout: 400_000 }, async t => {
+  const data = await folder(t)
+  await writeFile(join(data, 'file'), 'no key')
+  const queue = `file:${data}/file`
+  const other = await served(t)
+  const seen: string[] = []
+  other.on('peer:new', ({ name }) => seen.push(name))
+  for (const wrong of [['--queue', queue], ['--deploy-key', join(data, 'file')]]) {
+    const port = await freePorts(1)
+    const result = await telepathine(t, ['peer', `:${port}`, other.name, '--data', data, ...wrong])
+    t.match(result, { code: 1, stdout: '', stderr: /^telepathine: [^\n]+\n$/ }, wrong.join(' '))
+  }
+  t.strictSame(seen, [])
+})
+
+t.test('a peer that is still starting ends at the first signal', { timeout: 400_000 }, async t => {
+  // takes the connection and says nothing
+  const broker = createServer().listen(0, '127.0.0.1')
+  await once(broker, 'listening')
+  const connected = new Promise((resolve) => broker.once('connection', resolve))
+  t.teardown(() => broker.close())
+  const { port } = broker.address() as AddressInfo
+  const queue = `amqp://127.0.0.1:${port}`
+  const script = new Script(t, 'lib/cli/main.ts', ['peer', ':0', '--data', await folder(t), '--queue', queue])
+  await connected
+  script.child.kill('SIGTERM')
+  t.equal(await script.ended, 0)
+})
+
+t.test('SIGTERM lets tasks finish that run here or were given through the peer', { timeout: 400_000 }, async t => {
+  const data = await folder(t)
+  await writeFiles(data, { 'apps/zoo/slow.js': `process.on('message', (name) => {
+    console.log('begins ' + name)
+    const look = () => require('node:fs').existsSync(name) ? process.send(name) : setTimeout(look, 5)
+    look()
+  })` })
+  const port = await freePorts(1)
+  const other = await served(t)
+  let release: (() => void) | undefined
+  new Dispatcher(other).serve('far', () => new Promise<void>((resolve) => (release = resolve)))
+  const args = ['peer', `:${port}`, other.name, '--data', data, '--apps', join(data, 'apps'), '--preset', 'local']
+  const script = new Script(t, 'lib/cli/main.ts', args)
+  t.ok(await script.prints((lines) => lines.includes(`+ ${other.name} is there`), patienceMs), script.stderr)
+  await ask({ port }, '/apps/zoo/slow', { method: 'PUT', json: {} })
+  t.ok(await script.prints((lines) => lines.includes('* zoo/slow runs'), patienceMs), script.stderr)
+  const near = ask({ port }, '/apps/zoo/slow', { method: 'POST', json: 'one' })
+  const far = ask({ port }, '/jobs/far', { method: 'POST', json: null })
+  t.ok(await script.prints((lines) => lines.includes('[zoo/slow] begins one'), patienceMs), script.stderr)
+  await until(() => release !== undefined)
+  script.child.kill('SIGTERM')
+  t.ok(await script.prints((lines) => lines.some((line) => /^2 running.* 25 s/.test(line)), patienceMs), script.stderr)
+  await writeFiles(data, { 'apps/zoo/one': '' })
+  t.match(await near, { status: 200, json: 'one' })
+  t.equal(script.child.exitCode, null)
+  release?.()
+  t.match(await far, { status: 200 })
+  t.equal(await script.ended, 0)
+})
+
+t.test('rejects a peer with another key, and both peers report it', { timeout: 400_000 }, async t => {
+  const port = await freePorts(2)
+  const peer = async (at: number, key: string, ...seeds: string[]): Promise<Script> => new Script(t, 'lib/cli/main.ts',
+    ['peer', `:${at}`, ...seeds, '--no-apps', '--data', await folder(t)], { TELEPATHINE_NETWORK: key })
+  const [a, b] = [await peer(port, 'a'.repeat(43)), await peer(port + 1, `b${'a'.repeat(42)}`, `:${port}`)]
+  await until(() => /no network key in common/.test(a.stderr) && /no network key in common/.test(b.stderr), patienceMs)
+  // The datagram that the other key sealed may be reported before the connection.
+  t.match(a.stderr, /^telepathine: rejected 127\.0\.0\.1:\d+: no network key in common$/m)
+})
+
+t.test('commands read and write what a peer knows', { timeout: 400_000 }, async t => {
+  const peer = await served(t, { http: { token: 'long-secret' } })
+  const { name } = peer
+  const run = async (...args: string[]) => telepathine(t, args, { TELEPATHINE_TOKEN: 'long-secret' })
+  const [set, refused, text] = await Promise.all([
+    run('set', name, 'load', '{"one":0.25}'),
+    telepathine(t, ['set', name, 'load', '1']),
+    run('set', name, 'greeting', 'hello there', '--ttl', '3600'),
+  ])
+  t.strictSame(set, { code: 0, stdout: '', stderr: '' })
+  t.match(refused, { code: 1, stdout: '', stderr: /^telepathine: [^\n]*token[^\n]*TELEPATHINE_TOKEN\n$/ })
+  t.equal(text.code, 0)
+  t.strictSame(peer.get('load'), { one: 0.25 })
+  const answers = await Promise.all([
+    run('get', name, 'load'),
+    run('get', name, 'greeting'),
+    run('get', name, 'load', '--json'),
+    run('get', name, 'nothing'),
+    run('keys', name),
+    run('members', name),
+    run('members', name, '--json'),
+  ])
+  const [load, greeting, json, nothing, keys, members, membersJSON] = answers
+  t.strictSame(load, { code: 0, stdout: '{"one":0.25}\n', stderr: '' })
+  t.equal(greeting?.stdout, 'hello there\n')
+  t.match(JSON.parse(json?.stdout ?? ''), { key: 'load', peer: name, value: { one: 0.25 }, expiresAt: null })
+  t.match(nothing, { code: 1, stdout: '', stderr: `telepathine: ${name} has no key "nothing"\n` })
+  t.equal(keys?.stdout, 'greeting\nload\n')
+  t.match(members?.stdout, new RegExp(`^PEER.*\\n${name} +alive`))
+  t.match(JSON.parse(membersJSON?.stdout ?? ''), [{ name, state: 'alive', self: true }])
+  t.equal((await run('set', name, 'load', '--delete')).code, 0)
+  t.equal(peer.get('load'), undefined)
+})
+
+t.test('with --map, commands change a shared map at one peer and read it at another', { timeout: 400_000 }, async t => {
+  const [one, other] = [await served(t), await served(t)]
+  other.addPeer(one.name)
+  const name = 'größe/1'
+  const map = other.map(name)
+  const run = async (...args: string[]) => telepathine(t, [...args, '--map', name])
+  const written = await Promise.all([run('set', one.name, 'a/b?', '{"n":1}'), run('set', one.name, 'mode', 'night')])
+  for (const result of written) t.strictSame(result, { code: 0, stdout: '', stderr: '' })
+  await until(() => map.size === 2, patienceMs)
+  t.strictSame(map.get('a/b?'), { n: 1 })
+  t.equal(one.get('mode'), undefined, 'the keys of the peer are not touched')
+  const [mode, keys, nothing, both] = await Promise.all([
+    run('get', other.name, 'mode'),
+    run('keys', other.name),
+    run('get', other.name, 'nothing'),
+    run('get', other.name, 'mode', '--peer', one.name),
+  ])
+  t.strictSame(mode, { code: 0, stdout: 'night\n', stderr: '' })
+  t.equal(keys.stdout, 'a/b?\nmode\n')
+  t.match(nothing, { code: 1, stdout: '', stderr: /has no key "nothing"/ })
+  t.match(both, { code: 2, stdout: '', stderr: /--peer.*cannot be used with.*--map/ })
+  t.equal((await run('set', other.name, 'mode', '--delete')).code, 0)
+  await until(() => !one.map(name).has('mode'), patienceMs)
+  t.strictSame([...one.map(name).keys()], ['a/b?'])
+})
+
+t.test('what is said and set can be followed', { timeout: 400_000 }, async t => {
+  const peer = await served(t)
+  const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name, 'order:*', '--count', '2'])
+  const know = new Script(t, 'lib/cli/main.ts', ['know', peer.name, '--json'])
+  // each is known to listen once it prints; so it is told again until it does
+  const telling = setInterval(() => {
+    peer.set('key', { n: 1 })
+    peer.say('order:new', { id: 1 })
+  }, 50)
+  t.teardown(() => clearInterval(telling))
+  t.equal(await hear.ended, 0)
+  t.strictSame(hear.lines, Array.from({ length: 2 }, () => `${peer.name} order:new {"id":1}`))
+  t.ok(await know.prints(lines => lines.length > 0, patienceMs), know.stderr)
+  t.strictSame(JSON.parse(know.lines[0] ?? ''), { peer: peer.name, key: 'key', value: { n: 1 }, expiresAt: null })
+  know.child.kill('SIGINT')
+  t.equal(await know.ended, 0, 'Ctrl-C is how it ends')
+})
+
+t.test('a command whose peer is not there says so, and one that follows it too', { timeout: 400_000 }, async t => {
+  const port = await freePorts(1)
+  const { code, stderr } = await telepathine(t, ['members', `:${port}`])
+  t.equal(code, 1)
+  t.match(stderr, new RegExp(`^telepathine: no peer listens at 127\\.0\\.0\\.1:${port}[^\\n]*\\n$`))
+  const peer = await served(t)
+  const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name])
+  const telling = setInterval(() => peer.say('x'), 50)
+  t.ok(await hear.prints(lines => lines.length > 0, patienceMs))
+  clearInterval(telling)
+  await peer.stop()
+  t.equal(await hear.ended, 1)
+  t.match(hear.stderr, `telepathine: ${peer.name} has stopped\n`)
+})
+
+t.test('a peer that cannot create its data folder names the folder and the option', async t => {
+  const data = join(t.testdir({ file: '' }), 'file', 'data')
+  const { code, stderr } = await telepathine(t, ['peer', ':0', '--data', data])
+  t.equal(code, 1)
+  t.match(stderr, /^telepathine: cannot write to the data folder .*data: .*; set --data or TELEPATHINE_DATA/)
+})

@@ -1,0 +1,123 @@
+import t, { type Test } from 'tap'
+import { served } from '../../http/fixtures/ask.js'
+import { queued } from '../../http/fixtures/queued.js'
+import { telepathine } from '../fixtures/run.js'
+import { until } from '../../fixtures/until.js'
+
+t.jobs = 2
+t.setTimeout(120_000)
+
+const token = 'long-secret'
+
+/** A peer with a queue, and what asks it. */
+async function asked(t: Test) {
+  const { peer, work } = await queued(t, { http: { token } })
+  const run = (...args: string[]) => telepathine(t, ['queue', peer.name, ...args], { TELEPATHINE_TOKEN: token })
+  return { peer, work, run }
+}
+
+t.test('what is in the queue is a table, or JSON', async t => {
+  const { peer, work, run } = await asked(t)
+  await work.enqueue('invoice', 1)
+  await work.enqueue('invoice', 2, { delay: 3_600_000 })
+  await work.enqueue('mail/send', 3)
+  const [table, json, open] = await Promise.all([run(), run('--json'), telepathine(t, ['queue', peer.name])])
+  t.strictSame(table, {
+    code: 0,
+    stdout: [
+      'JOB        WAITING  DELAYED  RUNNING  DEAD',
+      'invoice    1        1        0        0',
+      'mail/send  1        0        0        0',
+      '',
+    ].join('\n'),
+    stderr: '',
+  })
+  t.strictSame(JSON.parse(json.stdout), await work.queues())
+  t.equal(open.stdout, table.stdout, 'figures take no token')
+})
+
+t.test('dead letters are shown, tried again and dropped, by those who have the token', async t => {
+  const { peer, work, run } = await asked(t)
+  let isWell = false
+  work.serve('a/b', (input: string) => {
+    if (!isWell) throw new RangeError(`${input} is\u001b[31m ill`)
+    return { well: input }
+  }, { durable: true })
+  const [one, two] = await Promise.all(['one', 'two'].map(input => work.enqueue('a/b', input, { attempts: 1 })))
+  if (one === undefined || two === undefined) throw new Error('not stored')
+  await Promise.all([one, two].map(each => t.rejects(work.outcome(each))))
+  const waits = await work.enqueue('nobody', 1)
+
+  const [table, json, failed, none, wrong, locked] = await Promise.all([
+    run('a/b'), run('a/b', '--json'), run('--outcome', one), run('--outcome', waits), run('--retry', 'A'.repeat(24)),
+    telepathine(t, ['queue', peer.name, 'a/b']),
+  ])
+  t.equal(table.code, 0)
+  t.match(table.stdout, /^TOKEN +AGE +ATTEMPTS +ERROR\n/)
+  t.match(table.stdout, new RegExp(`^${one} +\\d+s +1 +ERR_HANDLER: one is ill$`, 'm'))
+  t.match(table.stdout, new RegExp(`^${two} +\\d+s +1 +ERR_HANDLER: two is ill$`, 'm'))
+  const letters = JSON.parse(json.stdout) as { token: string, input: string, from: string }[]
+  t.strictSame(new Map(letters.map(({ token, input, from }) => [token, `${input} ${from}`])), new Map([
+    [one, `one ${peer.name}`], [two, `two ${peer.name}`],
+  ]))
+  t.match(failed, { code: 1, stdout: '', stderr: /^telepathine: [^\n]*ill\n$/ })
+  t.strictSame(none, { code: 1, stdout: '', stderr: `telepathine: ${waits} has no outcome yet\n` })
+  t.strictSame(wrong, { code: 1, stdout: '', stderr: 'telepathine: no dead letter has this token\n' })
+  t.match(locked, { code: 1, stdout: '', stderr: /^telepathine: [^\n]*TELEPATHINE_TOKEN\n$/ })
+
+  isWell = true
+  const [retried, dropped] = await Promise.all([run('--retry', one), run('--discard', two)])
+  for (const done of [retried, dropped]) t.strictSame(done, { code: 0, stdout: '', stderr: '' })
+  t.strictSame(await work.outcome(one), { well: 'one' })
+  const [outcome, gone, left] = await Promise.all([run('--outcome', one), run('--outcome', two), run('a/b', '--json')])
+  t.strictSame(outcome, { code: 0, stdout: '{"well":"one"}\n', stderr: '' })
+  t.match(gone, { code: 1, stderr: /discarded/ })
+  t.equal(left.stdout, '[]\n')
+})
+
+t.test('the jobs of a name are listed by state, and cancelled', async t => {
+  const { peer, work, run } = await asked(t)
+  work.serve('a/b', async (_, call) => {
+    await call.emit({ percent: 40 })
+    await new Promise(resolve => call.signal.addEventListener('abort', resolve))
+  }, { durable: true, concurrency: 1 })
+  const token = await work.enqueue('a/b', 1, { key: 'k' })
+  await until(async () => await work.progress(token) !== undefined)
+  await Promise.all(Array.from({ length: 101 }, () => work.enqueue('later', 1, { delay: 3_600_000 })))
+  const [running, first, json, nameless, stateless] = await Promise.all([
+    run('a/b', '--state', 'running'), run('later', '--state', 'delayed'), run('later', '--state', 'delayed', '--json'),
+    run('--state', 'running'), run('later', '--from', '1-2'),
+  ])
+  t.match(running.stdout, /^TOKEN +AGE +FROM +KEY +PROGRESS\n/)
+  t.match(running.stdout, new RegExp(`^${token} +\\d+s +${peer.name} +k +{"percent":40}$`, 'm'))
+  t.match(first.stdout, /^[\w-]{24} +\d+s +\S+ +- +due in 59m$/m)
+  const { next } = JSON.parse(json.stdout) as { next: string }
+  t.equal(first.stdout.split('\n').at(-2), `more: --from ${next}`)
+  t.equal((await run('later', '--state', 'delayed', '--from', next)).stdout.split('\n').length, 3, 'the last job')
+  t.strictSame(nameless, { code: 1, stdout: '', stderr: 'telepathine: the name of the jobs is missing\n' })
+  t.match(stateless, { code: 1, stderr: 'telepathine: --from needs --state\n' })
+  t.match(await run('--discard', token), { code: 0 })
+  await t.rejects(work.outcome(token), { code: 'ERR_ABORTED' })
+})
+
+t.test('a name is paused, resumed and limited', async t => {
+  const { work, run } = await asked(t)
+  await work.enqueue('a/b')
+  t.strictSame(await run('a/b', '--per-second', '0.5'), { code: 0, stdout: '', stderr: '' })
+  t.match((await run()).stdout, /^JOB .* LIMIT\na\/b .* 0\.5\/s\n$/)
+  t.match(await run('a/b', '--pause'), { code: 0 })
+  t.match((await run()).stdout, /^a\/b .* paused, 0\.5\/s$/m)
+  t.match(await run('a/b', '--per-second', 'Infinity'), { code: 0 })
+  t.match((await run()).stdout, /^a\/b .* paused$/m)
+  t.match(await work.queues(), [{ isPaused: true, perSecond: undefined }])
+  t.match(await run('a/b', '--resume'), { code: 0 })
+  t.notMatch((await run()).stdout, /LIMIT/)
+  t.match(await run('a/b', '--per-second', 'x'), { code: 2, stderr: /number above 0/ })
+})
+
+t.test('a peer without a queue has nothing in it', async t => {
+  const { name } = await served(t)
+  const [all, dead] = await Promise.all([telepathine(t, ['queue', name]), telepathine(t, ['queue', name, 'x'])])
+  t.match(all, { code: 0, stdout: /^JOB.*\n$/ })
+  t.match(dead, { code: 0, stdout: /^TOKEN.*\n$/ })
+})

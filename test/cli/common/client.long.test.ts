@@ -1,0 +1,31 @@
+import { once } from 'node:events'
+import { createServer, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import t, { type Test } from 'tap'
+import { peerAddress } from '../../../lib/cli/common/arguments.js'
+import { PeerClient } from '../../../lib/cli/common/client.js'
+
+async function clientOf(t: Test, listener: RequestListener, silenceMs = 30): Promise<PeerClient> {
+  const server = createServer(listener).listen(0, '127.0.0.1')
+  t.teardown(() => server.close().closeAllConnections())
+  await once(server, 'listening')
+  return new PeerClient(peerAddress(`:${(server.address() as AddressInfo).port}`), undefined, silenceMs)
+}
+
+t.test('a request fails if the peer does not begin or finish its answer', async (t) => {
+  const remedy = /for 0.03 s: the peer stands still.*--answer-timeout/
+  const mute = await clientOf(t, () => undefined)
+  await t.rejects(mute.ask('/peers'), remedy)
+  await t.rejects(mute.ask('/state/a', { method: 'PUT', json: 'x'.repeat(100_000) }), remedy)
+  await t.rejects(mute.follow('/events').next(), remedy)
+  await t.rejects((await clientOf(t, (_, response) => void response.write('['))).ask('/peers'), remedy)
+})
+
+t.test('a stream that has begun may be silent for longer', async (t) => {
+  const client = await clientOf(t, (_, response) => {
+    response.flushHeaders()
+    void sleep(400).then(() => response.end('{"type":"late"}\n'))
+  }, 300)
+  t.match(await client.follow('/events').next(), { value: { type: 'late' } })
+})

@@ -1,0 +1,154 @@
+import fc from 'fast-check'
+import { Packr } from 'msgpackr'
+import t from 'tap'
+import { forOneCall } from '../../../lib/common/pure/borrowed.js'
+import { TelepathineError } from '../../../lib/common/errors.js'
+import { decodeValue, encodeValue } from '../../../lib/common/codec/values.js'
+import { tune } from '../../fixtures/checks.js'
+import { holds } from '../../fixtures/holds.js'
+
+const bytesMax = 1 << 20
+
+function roundTrip(value: unknown): unknown {
+  return decodeValue(Uint8Array.from(encodeValue(value, bytesMax)))
+}
+
+t.test('values keep their types', async (t) => {
+  const values: unknown[] = [
+    undefined, null, true, false, 0, 127, 128, -1, -33, 65_536, 2 ** 40, 1.5, NaN, Infinity, Number.MIN_SAFE_INTEGER,
+    10n, -(2n ** 63n), 2n ** 100n, '', 'é', '💬', 'x'.repeat(40), 'é'.repeat(300), 'y'.repeat(70_000),
+    Buffer.from([0, 255, 128]), new Uint8Array([1, 2]), new Float64Array([1.5, NaN]), new ArrayBuffer(3),
+    new Date(5), new Date('2300-01-01'), /a+/gi,
+    [], [1, [2, [undefined]]], {}, { a: { b: [null] } },
+    new Set([1, 'a', new Set()]), new Map<unknown, unknown>([['a', 1], [{ b: 1 }, new Map([[1, new Set([2n])]])]]),
+    { list: [new Map([['deep', [new Map()]]])], same: [NaN] },
+  ]
+  for (const value of values) t.strictSame(roundTrip(value), value)
+  const error = roundTrip(new RangeError('out', { cause: 'why' })) as Error
+  t.ok(error instanceof RangeError)
+  t.match(error, { message: 'out', cause: 'why' })
+})
+
+t.test('a text of any length and characters has the bytes of MessagePack', async (t) => {
+  const packr = new Packr({ useRecords: false })
+  for (const character of ['x', 'é', '語', '💬', '\ud800']) {
+    for (const count of [1, 31, 32, 63, 64, 85, 86, 127, 128, 255, 256, 4_095, 4_096, 4_097, 21_845, 65_535, 65_536]) {
+      const text = character.repeat(count)
+      const bytes = Uint8Array.from(encodeValue(text, bytesMax, 7)).subarray(7)
+      t.ok(packr.pack(text.toWellFormed()).equals(bytes), `${count} times ${JSON.stringify(character)}`)
+      t.equal(decodeValue(bytes), text.toWellFormed())
+    }
+  }
+  t.throws(() => encodeValue('x'.repeat(100), 101), { code: 'ERR_TOO_LARGE' })
+  t.equal(encodeValue('x'.repeat(100), 102).length, 102)
+})
+
+t.test('a value arrives whole behind a head of any length', async (t) => {
+  for (const value of [{ a: 1 }, 'x'.repeat(100), '語'.repeat(4_096), 'x'.repeat(2 << 20)]) {
+    for (const headBytes of [255, 256, 1_024, 1_025, 1_284, 20_000]) {
+      t.same(decodeValue(encodeValue(value, 4 << 20, headBytes), headBytes), value, `${headBytes}`)
+    }
+  }
+})
+
+t.test('any JSON value arrives unchanged', async () => {
+  holds(fc.property(fc.jsonValue(), (value) => {
+    const expected: unknown = JSON.parse(JSON.stringify(value))
+    return JSON.stringify(roundTrip(expected)) === JSON.stringify(expected).replaceAll('"__proto__":', '"__proto_":')
+  }))
+})
+
+t.test('encoding a Map leaves the original unchanged', async (t) => {
+  const value = { untouched: [1], map: new Map([['a', 1]]) }
+  t.strictSame(roundTrip(value), value)
+  t.ok(value.map instanceof Map)
+})
+
+t.test('objects with toJSON arrive as its result, instances as plain objects', async (t) => {
+  class Point {
+    x = 1
+  }
+  t.strictSame(roundTrip([new URL('http://a/b'), new Point()]), ['http://a/b', { x: 1 }])
+})
+
+t.test('a value that cannot be encoded is refused with its position', async (t) => {
+  const loop: { self?: unknown } = {}
+  loop.self = loop
+  const refused: [unknown, RegExp][] = [
+    [() => 1, /a function$/],
+    [Symbol('s'), /a symbol$/],
+    [{ a: { b: [1, () => 1] } }, /a function at a\.b\.1$/],
+    [[new Map([['k', Symbol('s')]])], /a symbol at 0\.0\.1$/],
+    [new Set([() => 1]), /a function at 0/],
+    [new Error('x', { cause: () => 1 }), /a function at cause/],
+    [loop, /refers to itself at self\.self/],
+    [{ p: Promise.resolve() }, /a Promise at p/],
+    [new WeakMap(), /a WeakMap/],
+    [Object(5), /a Number/],
+  ]
+  for (const [value, message] of refused) t.throws(() => encodeValue(value, bytesMax), { code: 'ERR_VALUE', message })
+})
+
+t.test('a value over the limit is refused', async (t) => {
+  t.equal(encodeValue('x'.repeat(98), 100).length, 100)
+  t.throws(() => encodeValue('x'.repeat(99), 100), {
+    code: 'ERR_TOO_LARGE', message: /takes 101 bytes, allowed are 100/,
+  })
+  let many: unknown = 'x'
+  for (let i = 0; i < 40; i++) many = [many, many]
+  t.throws(() => encodeValue(many, bytesMax), { code: 'ERR_TOO_LARGE' })
+})
+
+t.test('the encoder releases its buffer after a large value', async (t) => {
+  tune(t, false)
+  encodeValue('x'.repeat(4 << 20), 8 << 20)
+  t.ok(forOneCall(encodeValue('small', bytesMax)).buffer.byteLength <= 1 << 20)
+})
+
+t.test('the encoder leaves the requested bytes free', async (t) => {
+  const bytes = encodeValue({ a: 1 }, bytesMax, 7)
+  t.equal(bytes.length, 7 + encodeValue({ a: 1 }, bytesMax).length)
+  t.strictSame(decodeValue(Uint8Array.from(encodeValue({ a: 1 }, bytesMax, 7)), 7), { a: 1 })
+})
+
+t.test('decoded buffers are copies', async (t) => {
+  const bytes = Uint8Array.from(encodeValue(Buffer.from('abc'), bytesMax))
+  const before = Uint8Array.from(bytes)
+  ;(decodeValue(bytes) as Buffer).fill(0)
+  t.strictSame(bytes, before)
+})
+
+t.test('a key named __proto__ pollutes no prototype', async (t) => {
+  const value = roundTrip(JSON.parse('{"__proto__":{"polluted":1}}')) as Record<string, unknown>
+  t.equal(Object.getPrototypeOf(value), Object.prototype)
+  t.equal(value['polluted'], undefined)
+})
+
+t.test('invalid bytes are refused: wrong counts, deep nesting, unknown extensions, trailing bytes', async (t) => {
+  const hostile = [
+    [], [0xc1], [0xdd, 0xff, 0xff, 0xff, 0xff], [0xdf, 0xff, 0xff, 0xff, 0xff, 0x01], [0xdc, 0xff],
+    [0xc6, 0xff, 0xff, 0xff, 0xff],
+    [0xdb, 0x7f, 0xff, 0xff, 0xff, 0x61], [0xd9], [0xcb, 0], [0x01, 0x02], [0xa5, 0x61],
+    Array.from({ length: 200 }, () => 0x91),
+    // records, references and bundles of strings, which the decoder knows and we do not use
+    [0xd4, 0x72, 0x40, 0x91, 0xa1, 0x61, 0x01], [0xd6, 0x69, 0, 0, 0, 1, 0x90], [0xd6, 0x70, 0, 0, 0, 1],
+    [0xd6, 0x62, 0, 0, 0, 9], [0xc7, 1, 0x73, 0, 0x90], [0xd4, 0x55, 0],
+    // extensions of ours that hold nonsense
+    [0xd4, 0x6d, 0, 0x01], [0xd4, 0x78, 0, 0x92, 0xa1, 0x28, 0xa0], [0xd5, 0x74, 0x63, 0], [0xd4, 0x65, 0, 0xc0],
+  ]
+  for (const bytes of hostile) {
+    const name = Buffer.from(bytes.slice(0, 8)).toString('hex')
+    t.throws(() => decodeValue(Uint8Array.from(bytes)), { code: 'ERR_VALUE' }, name)
+  }
+})
+
+t.test('any bytes are decoded or refused with a coded error', async () => {
+  holds(fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
+    try {
+      decodeValue(bytes)
+    } catch (error) {
+      return error instanceof TelepathineError && error.code === 'ERR_VALUE'
+    }
+    return true
+  }), 2_000)
+})

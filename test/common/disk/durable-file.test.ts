@@ -1,0 +1,50 @@
+import { constants, readFileSync, statSync } from 'node:fs'
+import files, { type FileHandle } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
+import { join } from 'node:path'
+import { stub } from 'sinon'
+import t, { type Test } from 'tap'
+import { createDurable } from '../../../lib/common/disk/durable-file.js'
+
+/** Lets `open` return handles on which these methods throw. */
+function openWithout(t: Test, ...methods: (keyof FileHandle)[]) {
+  const { open } = files
+  const opened = stub(files, 'open').callsFake(async (...values) => {
+    const denied = methods.map((name) => [name, () => Promise.reject(new Error(`no ${String(name)}`))])
+    return Object.assign(await open(...values), Object.fromEntries(denied) as object)
+  })
+  syncBuiltinESMExports()
+  t.teardown(() => {
+    opened.restore()
+    syncBuiltinESMExports()
+  })
+  return opened
+}
+
+async function writesAll(t: Test): Promise<void> {
+  const path = join(t.testdir(), 'file')
+  for (const [flags, text] of [['wx', 'the longer text'], ['w', 'text']] as const) {
+    const file = await createDurable(path, flags, 0o600)
+    await file.chmod(0o664)
+    await file.writeFile(text)
+    await file.utimes(5, 7.25)
+    await file.sync()
+    await file.close()
+  }
+  const { mode, mtimeMs } = statSync(path)
+  t.strictSame([readFileSync(path, 'utf8'), mode & 0o777, mtimeMs], ['text', 0o664, 7_250])
+  await t.rejects(createDurable(path, 'wx', 0o600), { code: 'EEXIST' })
+}
+
+t.test('a file gets content, mode and time with the handles of Plug\'n\'Play', async (t) => {
+  openWithout(t, 'sync', 'utimes')
+  await writesAll(t)
+})
+
+t.test('under the permission model, each write waits for the disk', async (t) => {
+  Object.assign(process, { permission: {} })
+  t.teardown(() => void Reflect.deleteProperty(process, 'permission'))
+  const opened = openWithout(t, 'sync', 'utimes', 'chmod', 'chown')
+  await writesAll(t)
+  t.equal(Number(opened.firstCall.args[1]) & constants.O_SYNC, constants.O_SYNC)
+})

@@ -1,0 +1,181 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { x as extract } from 'tar'
+import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
+import { Orders } from '../../../lib/apps/rollout/orders.js'
+import { Store } from '../../../lib/apps/bundle/store.js'
+import { Snapshot } from '../../../lib/host/snapshot.js'
+import * as telepathine from '../../../lib/index.js'
+import * as telepathineWork from '../../../lib/work/index.js'
+import { signedApp } from '../../apps/fixtures/hosts.js'
+import { deployKeys } from '../../apps/fixtures/keys.js'
+import { firstRelease, releasedPackage, releases } from '../../fixtures/release.js'
+import { childEnv, tsx } from '../../fixtures/script.js'
+import { until } from '../../fixtures/until.js'
+import { World } from '../../fixtures/world.js'
+import { copyOf, unwritten, written } from '../fixtures/written.js'
+
+type Verifier = typeof ManifestVerifier
+
+/** What a reader does with the formats that 1.1.0 added. */
+type Additions = 'absent' | 'used' | 'ignored'
+
+/** Opens a queue that `fixtures/queue-writer.ts` left, finds its outcomes, and does its jobs. */
+async function finishJobs(
+  t: Test, folder: string, { Telepathine }: typeof telepathine, { Dispatcher, openQueue }: typeof telepathineWork,
+  additions: Additions,
+): Promise<void> {
+  const tokens = JSON.parse(await readFile(join(folder, 'tokens.json'), 'utf8')) as Record<string, string>
+  const token = (name: string): string => tokens[name] as string
+  const large = 'x'.repeat(300_000)
+  const queue = await openQueue(`file://${folder}`)
+  const peer = await new Telepathine(0).start().ready()
+  const work = new Dispatcher(peer, { queue })
+  t.teardown(async () => {
+    await work.stop()
+    await queue.close()
+    await peer.stop()
+  })
+  t.match(await work.peek(token('done')), { value: { n: 42 } })
+  t.match(await work.peek(token('doneLarge')), { value: large })
+  t.equal(await work.enqueue('done', 'again', { key: 'answer' }), token('done'), 'its key is known')
+  const [letter] = await work.dead('dead')
+  t.match(letter, { token: token('dead'), input: 'a page', attempts: 1, error: { message: 'no ink' } })
+
+  for (const name of ['job', 'held', 'dead']) {
+    work.serve(name, (input, { attempt }) => [input, attempt], { durable: true })
+  }
+  const outcomeOf = (name: string): Promise<unknown> => work.outcome(token(name), { timeout: 20_000 })
+  t.strictSame(await outcomeOf('waiting'), ['waiting', 1])
+  t.strictSame(await outcomeOf('large'), [large, 1])
+  t.strictSame(await outcomeOf('delayed'), ['delayed', 1])
+  t.strictSame(await outcomeOf('held'), ['held', 2], 'its worker was killed')
+  t.equal(await work.retry(token('dead')), true)
+  t.strictSame(await outcomeOf('dead'), ['a page', 1])
+  if (additions === 'used') await useAdditions(t, work, queue, token)
+  const left = additions === 'ignored' ? ['after', 'before', 'limited', 'paused', 'timed'] : []
+  t.strictSame((await work.queues()).map(({ name }) => name).sort(), left, 'nothing else is left')
+}
+
+/** Finds the locks, schedules, pauses, rate limits and jobs of version 2 in a queue, and removes them. */
+async function useAdditions(
+  t: Test, work: telepathineWork.Dispatcher, queue: telepathineWork.Queue, token: (name: string) => string,
+): Promise<void> {
+  const outcomeOf = (name: string): Promise<unknown> => work.outcome(token(name), { timeout: 20_000 })
+  const infoOf = async (name: string): Promise<unknown> => (await work.queues()).find(info => info.name === name)
+  // the writer's clock was ahead, so only the stored tokens make these higher
+  for (const name of ['released', 'held']) {
+    t.ok(await queue.lock(name, hold => hold.token > Number(token(`${name}Lock`))), `token of the ${name} lock`)
+  }
+
+  t.match(await infoOf('paused'), { waiting: 1, isPaused: true })
+  t.match(await infoOf('limited'), { waiting: 1, perSecond: 5 })
+  await work.resume('paused')
+  for (const name of ['paused', 'limited', 'before']) work.serve(name, input => input, { durable: true })
+  t.equal(await outcomeOf('paused'), 'paused')
+  t.equal(await outcomeOf('limited'), 'limited')
+  await work.limit('limited', Infinity)
+
+  work.serve('timed', (_, { signal }) => once(signal, 'abort'), { durable: true })
+  await t.rejects(outcomeOf('timed'), { code: 'ERR_HANDLER', message: 'the attempt took longer than 1 ms' })
+  t.match(await work.dead('timed'), [{ token: token('timed') }])
+  t.equal(await outcomeOf('before'), 'before')
+  // only now: an old job that comes too early is put back for long
+  work.serve('after', input => input, { durable: true })
+  t.equal(await outcomeOf('after'), 'after')
+  await t.rejects(outcomeOf('afterFailure'), { message: new RegExp(token('timed')) })
+  for (const name of ['timed', 'afterFailure']) t.equal(await work.discard(token(name)), true)
+
+  const scheduleOf = async (name: string) => (await work.schedules()).find(info => info.name === name)
+  t.match(await scheduleOf('nightly'), { when: '0 3 * * *', timeZone: 'Europe/Berlin', isPaused: true })
+  work.serve('once', (input, { key }) => [input, key], { durable: true })
+  await until(async () => (await scheduleOf('once'))?.lastToken !== undefined)
+  const missed = await work.outcome((await scheduleOf('once'))?.lastToken as string, { timeout: 20_000 })
+  t.strictSame(missed, ['missed', 'schedule:2025-06-01T00:00:00.000Z'])
+}
+
+for (const { version, commit } of releases) {
+  t.test(`the files that ${version} wrote can be read completely`, async t => {
+    const folder = await copyOf(t, commit.slice(0, 7))
+    const snapshot = new Snapshot(join(folder, 'snapshot.json'), new World().clock, unwritten, t.error)
+    t.match(await snapshot.load(), { incarnation: /^17\d{11}$/, peers: ['127.0.0.1:21901'] })
+
+    const verifier = new ManifestVerifier([await readFile(join(folder, 'deploy.key.pub'), 'utf8')], 'telepathine')
+    const store = new Store(join(folder, 'apps'), verifier, () => false)
+    await store.open()
+    t.strictSame(store.versions('wordcount').map(({ manifest }) => manifest.version), [2, 1])
+    const [last] = store.all
+    t.match(await readFile(join(await store.unpacked(last!.manifest), 'counter.js'), 'utf8'), 'version: 2')
+
+    const orders = new Orders(join(folder, 'apps/orders.json'))
+    await orders.load(Date.UTC(2026))
+    t.match(orders.all.get('wordcount/counter'), { want: { run: true, version: 2, hash: last!.hash }, isProven: true })
+  })
+}
+
+for (const { version, commit } of releases) {
+  t.test(`jobs that ${version} stored in a folder run, and their outcomes are found`, async t => {
+    const folder = t.testdir()
+    await extract({ file: join(written, commit.slice(0, 7), 'queue.tar.gz'), cwd: folder })
+    await finishJobs(t, folder, telepathine, telepathineWork, commit === firstRelease.commit ? 'absent' : 'used')
+  })
+}
+
+for (const { version, commit } of releases) {
+  t.test(`release ${version} runs jobs that the sources stored in a folder`, { timeout: 60_000 }, async t => {
+    const folder = t.testdir()
+    const writer = join(import.meta.dirname, '../../fixtures/queue-writer.ts')
+    const sources = join(import.meta.dirname, '../../../lib')
+    const child = spawn(process.execPath, [...tsx, writer, sources, folder], { env: childEnv(), stdio: 'inherit' })
+    await once(child, 'exit')
+    const before = join(await releasedPackage(commit), 'dist/lib')
+    const old = await import(join(before, 'index.js')) as typeof telepathine
+    const oldWork = await import(join(before, 'work/index.js')) as typeof telepathineWork
+    await finishJobs(t, folder, old, oldWork, commit === firstRelease.commit ? 'ignored' : 'used')
+  })
+}
+
+for (const { version, commit } of releases) {
+  t.test(`release ${version} reads the files that the sources write`, { timeout: 60_000 }, async t => {
+    const before = join(await releasedPackage(commit), 'dist/lib')
+    const old = {
+      ...(await import(join(before, 'host/snapshot.js')) as { Snapshot: typeof Snapshot }),
+      ...(await import(join(before, 'apps/manifest.js')) as Record<'Trust' | 'ManifestVerifier', Verifier>),
+      ...(await import(join(before, 'apps/store.js')) as { Store: typeof Store }),
+      ...(await import(join(before, 'apps/orders.js')) as { Orders: typeof Orders }),
+    }
+    const folder = t.testdir()
+    const memory = { incarnation: 1_800_000_000_000, peers: ['127.0.0.1:9000', '[::1]:9001'] }
+    const snapshotOf = (Kind: typeof Snapshot): Snapshot =>
+      new Kind(join(folder, 'snapshot.json'), new World().clock, () => memory, t.error)
+    await snapshotOf(Snapshot).flush()
+    t.strictSame(await snapshotOf(old.Snapshot).load(), memory)
+
+    const keys = deployKeys()
+    const store = new Store(join(folder, 'apps'), new ManifestVerifier([keys.publicKey], 'telepathine'), () => false)
+    const { signed, archive } = await signedApp(t, { 'w.js': 'a worker' }, 'zoo', 1, keys.privateKey)
+    const kept = store.verify(signed)
+    await using receiver = await store.receive(kept.manifest)
+    await receiver.write(archive)
+    await receiver.finish()
+    await store.keep(kept)
+    const OldVerifier = commit === firstRelease.commit ? old.Trust : old.ManifestVerifier
+    const oldStore = new old.Store(join(folder, 'apps'), new OldVerifier([keys.publicKey], 'telepathine'), () => false)
+    await oldStore.open()
+    t.match(oldStore.all, [{ hash: kept.hash, manifest: kept.manifest }])
+    t.equal(await readFile(join(await oldStore.unpacked(kept.manifest), 'w.js'), 'utf8'), 'a worker')
+
+    const want = { run: true, order: '0'.repeat(16), at: 1, peers: 2, hash: kept.hash, version: 1 }
+    const orders = new Orders(join(folder, 'orders.json'))
+    await orders.load(1)
+    t.ok(orders.take('zoo/w', want))
+    orders.prove('zoo/w', want.order)
+    await orders.close()
+    const oldOrders = new old.Orders(join(folder, 'orders.json'))
+    await oldOrders.load(1)
+    t.strictSame([...oldOrders.all], [['zoo/w', { want, isProven: true }]])
+  })
+}

@@ -1,0 +1,83 @@
+import { existsSync } from 'node:fs'
+import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
+import { Orders } from '../../../lib/apps/rollout/orders.js'
+import { Store } from '../../../lib/apps/bundle/store.js'
+import { Snapshot } from '../../../lib/host/snapshot.js'
+import { checkFormat, formatOf, StoredFile } from '../../../lib/common/disk/stored.js'
+import { until } from '../../fixtures/until.js'
+import { World } from '../../fixtures/world.js'
+import { copyOf, unwritten } from '../fixtures/written.js'
+
+t.test('a file of a later release is refused and stays unchanged', async t => {
+  const text = JSON.stringify({ format: 2, release: '1.4.0', incarnation: 'of another kind' })
+  const path = join(t.testdir({ file: text }), 'file')
+  const message = (kind: string): string => `${kind} ${path} must have format 1, got 2: use telepathine 1.4.0 or later`
+  const snapshot = new Snapshot(path, new World().clock, unwritten, t.error)
+  await t.rejects(snapshot.load(), { code: 'ERR_OPTION', message: message('snapshot') })
+  await writeFile(path, `[${text}]`)
+  const orders = new Orders(path)
+  const want = { run: true, order: '0'.repeat(16), at: 1, peers: undefined, hash: undefined, version: undefined }
+  orders.take('zoo/early', want)
+  await t.rejects(orders.load(1), { code: 'ERR_OPTION', message: message('orders') })
+  orders.take('zoo/late', want)
+  await orders.close()
+  t.equal(await readFile(path, 'utf8'), `[${text}]`)
+})
+
+t.test('an app store of a later release is refused, and nothing in it is removed', async t => {
+  const verifier = new ManifestVerifier([], 'telepathine')
+  const files = {
+    'format.json': JSON.stringify({ format: 2, release: '1.4.0' }),
+    'manifests/wordcount/3.json': JSON.stringify({ format: 2, release: '1.4.0', text: 'another kind' }),
+  }
+  for (const [name, text] of Object.entries(files)) {
+    const folder = await copyOf(t, 'eb64492')
+    await mkdir(join(folder, 'apps/incoming'), { recursive: true })
+    await writeFile(join(folder, 'apps/incoming/half'), '')
+    await writeFile(join(folder, 'apps', name), text)
+    const before = await readdir(join(folder, 'apps'), { recursive: true })
+    const kind = name === 'format.json' ? 'app store' : 'manifest'
+    const message = `${kind} ${join(folder, 'apps', name)} must have format 1, got 2: use telepathine 1.4.0 or later`
+    await t.rejects(new Store(join(folder, 'apps'), verifier, () => false).open(), { code: 'ERR_OPTION', message })
+    const after = await readdir(join(folder, 'apps'), { recursive: true })
+    t.strictSame(before.filter(path => !after.includes(path) && !path.startsWith('incoming')), [])
+  }
+})
+
+t.test('an invalid format is refused without repeating its text', async t => {
+  const remedy = /got "x": use the release of telepathine that wrote it$/
+  t.throws(() => checkFormat('orders', 'a', { format: 'x', release: '\u001b[31m' }), { message: remedy })
+  for (const content of [undefined, null, 7, {}, [], formatOf('orders')]) checkFormat('orders', 'a', content)
+})
+
+t.test('a failed write is reported once, with the file, and repeated until it succeeds', async t => {
+  const folder = join(t.testdir(), 'missing')
+  const path = join(folder, 'file')
+  const world = new World()
+  const errors: Error[] = []
+  let text = 'before'
+  const failed = (error: Error): unknown => errors.push(error)
+  const file = new StoredFile({ kind: 'orders', path, text: () => text, failed, clock: world.clock })
+  await file.flush()
+  await file.flush()
+  const message = new RegExp(`^orders ${path} cannot be written: ENOENT`)
+  t.match(errors, [{ code: 'ENOENT', path, message }])
+  t.equal(errors.length, 1)
+  await mkdir(folder)
+  text = 'after'
+  await world.run(5_000)
+  await until(() => existsSync(path))
+  t.equal(await readFile(path, 'utf8'), 'after\n')
+  await file.close()
+  await rm(folder, { recursive: true })
+  await file.flush()
+  t.equal(errors.length, 2, 'a failure after a success is another one')
+  await file.close()
+  await mkdir(folder)
+  await world.run(60_000)
+  await file.close()
+  t.notOk(existsSync(path), 'a file that was closed is left alone')
+})

@@ -1,0 +1,51 @@
+import t from 'tap'
+import { type BorrowedBytes, forOneCall } from '../../../lib/common/pure/borrowed.js'
+import { Writer } from '../../../lib/gossip/wire/bytes.js'
+import { decodeValue, encodeValue, ownBytes } from '../../../lib/common/codec/values.js'
+import { tune } from '../../fixtures/checks.js'
+
+const isOverwritten = (bytes: BorrowedBytes): boolean => Array.from(bytes).every((byte) => byte === 0xc1)
+const values = [{ a: 1 }, 'x'.repeat(100), 'x'.repeat(3_000)]
+
+t.test('the encoder overwrites its bytes at its next use, and when other code can run', async (t) => {
+  tune(t, true)
+  for (const value of values) {
+    // @ts-expect-error borrowed bytes cannot be kept as owned ones
+    const first: Uint8Array = encodeValue(value, 10_000)
+    const second = encodeValue(value, 10_000)
+    t.ok(isOverwritten(first))
+    t.strictSame(decodeValue(second), value)
+    await Promise.resolve()
+    t.ok(isOverwritten(second))
+  }
+})
+
+t.test('a writer overwrites the bytes that it lent at its next loan', async (t) => {
+  tune(t, true)
+  const writer = new Writer()
+  writer.text('a longer text')
+  const first = writer.lend()
+  writer.u8(7)
+  t.strictSame(Array.from(writer.lend()), [7])
+  t.ok(isOverwritten(first))
+})
+
+for (const isOn of [false, true]) {
+  for (const scratchBytesMax of [1_024, 8_192, 1 << 20]) {
+    t.test(`owned bytes stay valid: checks ${isOn}, buffers released above ${scratchBytesMax}`, async (t) => {
+      tune(t, isOn, { scratchBytesMax })
+      const all = [...values, 'y'.repeat(3_000), 'z'.repeat(20_000), 'w'.repeat(20_000), 1]
+      const owned = all.map((value) => ownBytes(encodeValue(value, 30_000)))
+      await Promise.resolve()
+      t.strictSame(owned.map((bytes) => decodeValue(bytes)), all)
+    })
+  }
+}
+
+t.test('a decoded value shares no memory with its bytes', async (t) => {
+  const value = [Buffer.from('abc'), Uint8Array.of(1), Float64Array.of(1.5), Uint8Array.of(2).buffer]
+  const bytes = encodeValue(value, 1_000)
+  const [decoded, expected] = [decodeValue(bytes), decodeValue(ownBytes(bytes))]
+  forOneCall(bytes).fill(0)
+  t.strictSame(decoded, expected)
+})

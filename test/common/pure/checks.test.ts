@@ -1,0 +1,117 @@
+import t from 'tap'
+import { copyBytes, writeText } from '../../../lib/gossip/wire/bytes.js'
+import { changed } from '../../../lib/common/pure/checks.js'
+import { Entry, Kind } from '../../../lib/gossip/state/entry.js'
+import { EventLog } from '../../../lib/gossip/state/event-log.js'
+import { Expiry } from '../../../lib/gossip/state/expiry.js'
+import { identify } from '../../../lib/gossip/identity.js'
+import { KeyTable } from '../../../lib/gossip/state/key-table.js'
+import { Member } from '../../../lib/gossip/membership/member.js'
+import { Roster } from '../../../lib/gossip/membership/roster.js'
+import { Gossip } from '../../../lib/gossip/gossip.js'
+import { defaultConfig } from '../../../lib/gossip/config.js'
+import { seededRandom } from '../../../lib/common/pure/random.js'
+import { SerialTable } from '../../../lib/work/wire/serials.js'
+import { tune } from '../../fixtures/checks.js'
+
+const owner = { expire() {} }
+const value = Uint8Array.of(1, 2, 3)
+
+/** The items that the checks of a growing table look at. */
+function checkedItems(changes: number): number {
+  let size = 0
+  let items = 0
+  const check = (): number => {
+    items += size
+    return size
+  }
+  const table = { changesUntilCheck: 0, check }
+  while (++size <= changes) changed(table)
+  return items
+}
+
+t.test('the checks of a table take constant time for each change', async (t) => {
+  tune(t, true)
+  const items = checkedItems(10_000)
+  t.ok(items >= 5_000 && items <= 20_000, `${items} items`)
+})
+
+t.test('no table is checked outside of the self-check mode', async (t) => {
+  tune(t, false)
+  t.equal(checkedItems(10_000), 0)
+})
+
+/** Each damages a table, and returns a function that makes a valid change. */
+const damages: Record<string, () => (i: number) => unknown> = {
+  'the versions of a log rise': () => {
+    const table = new KeyTable(new Expiry(), owner, 1, false)
+    const put = (version: number): void => table.put(new Entry(Kind.set, `k${version}`, version, Infinity), value, 0, 3)
+    put(1_000)
+    return (i) => put(i)
+  },
+  'a chunk counts its values': () => {
+    const table = new KeyTable(new Expiry(), owner, 1, false)
+    const entry = new Entry(Kind.set, 'first', 1, Infinity)
+    table.put(entry, value, 0, 3)
+    if (entry.chunk !== undefined) entry.chunk.live++
+    return (i) => table.put(new Entry(Kind.set, `k${i}`, i + 1, Infinity), value, 0, 3)
+  },
+  'a log counts its events': () => {
+    const log = new EventLog()
+    log.bytes++
+    return (i) => log.append(new Entry(Kind.event, 'e', i, 1_000), value, 0, 3)
+  },
+  'the totals of timers match the buckets': () => {
+    const expiry = new Expiry()
+    expiry.add(owner, 1).isPending = false
+    return (i) => expiry.add(owner, i)
+  },
+  'each member is found by its hash': () => {
+    const roster = new Roster()
+    const member = new Member(identify('10.0.0.1:1', 1))
+    roster.add(member)
+    Object.assign(member, { identity: identify('10.0.0.2:1', 1) })
+    const other = new Member(identify('10.0.0.3:1', 1))
+    return (i) => (i % 2 === 1 ? roster.add(other) : roster.remove(other))
+  },
+  'a table counts its values': () => {
+    const gossip = new Gossip(defaultConfig, seededRandom(1))
+    const table = gossip.tables.open('M', 'map')
+    table.size++
+    return (i) => gossip.share(table, `k${i}`, Uint8Array.of(0, 0, 0, 0, 0, 0, 1, 0, 1), undefined, 0)
+  },
+  'each item is found by its serial': () => {
+    const table = new SerialTable()
+    const item = { serial: 0 }
+    table.add(item)
+    item.serial = 1
+    const other = { serial: 2 }
+    return (i) => (i % 2 === 1 ? table.add(other) : table.delete(other))
+  },
+}
+
+for (const [invariant, damage] of Object.entries(damages)) {
+  t.test(`a damaged table reports that this no longer holds: ${invariant}`, async (t) => {
+    tune(t, true)
+    const change = damage()
+    t.throws(() => {
+      for (let i = 1; i <= 200; i++) change(i)
+    }, { message: new RegExp(`broken invariant: ${invariant}`) })
+  })
+}
+
+t.test('bytes cannot be written past the end of their target, in any mode', async (t) => {
+  tune(t, false)
+  t.throws(() => copyBytes(value, 0, 3, new Uint8Array(4), 2), /broken invariant/)
+  t.throws(() => copyBytes(value, 0, 4, new Uint8Array(4), 0), /broken invariant/)
+  t.throws(() => writeText('éé', new Uint8Array(3), 0), /broken invariant/)
+})
+
+t.test('timers stay counted when their owner cancels many while they are due', async (t) => {
+  tune(t, true, { cancelledTimersMin: 0 })
+  const expiry = new Expiry()
+  const cancelling = { expire: () => timers.forEach((timer) => expiry.cancel(timer)) }
+  const timers = [1, 1, 1, 100, 100].map((deadline) => expiry.add(cancelling, deadline))
+  expiry.run(50)
+  t.doesNotThrow(() => expiry.check())
+})

@@ -1,0 +1,31 @@
+import t from 'tap'
+import { releaseIn } from '../../../simulation/release.js'
+import { releasedPackage, releases } from '../../fixtures/release.js'
+import { Cluster, Peer } from '../fixtures/cluster.js'
+
+// the first run builds the released package
+t.setTimeout(390_000)
+
+for (const { version, commit } of releases) {
+  t.test(`a new peer has joined a cluster of ${version} when it holds all keys`, async (t) => {
+    const { Gossip, defaultConfig } = await releaseIn(await releasedPackage(commit))
+    for (const streamBytesPerMs of [100_000, 20]) {
+      const cluster = new Cluster()
+      for (let i = 1; i <= 5; i++) {
+        const name = `10.0.0.${i}:9000`
+        const peer = new Peer(cluster, name, new Gossip(defaultConfig, cluster.random.fork(name)))
+        cluster.peers.push(peer)
+        peer.start(1, cluster.peers.slice(0, 1))
+      }
+      cluster.until(() => cluster.isWhole(), 5_000)
+      const others = [...cluster.peers]
+      for (const peer of others) for (let i = 0; i < 300; i++) peer.set(`key ${i}`, 'x'.repeat(50))
+      cluster.run(2_000)
+      cluster.streamBytesPerMs = streamBytesPerMs
+      const late = cluster.add({}, '10.0.0.9:9000').start(cluster.now, [others[0] as Peer])
+      const ms = cluster.until(() => late.reported('joined').length > 0, 60_000)
+      t.equal(others.reduce((sum, other) => sum + late.keys(other).length, 0), 1_500, `after ${ms} ms`)
+      t.equal(late.live().length, 5)
+    }
+  })
+}

@@ -1,0 +1,259 @@
+import t from 'tap'
+import { Cluster, type Peer } from '../fixtures/cluster.js'
+
+/** A peer that joins a running cluster. */
+function join(cluster: Cluster, ...seeds: readonly Peer[]): Peer {
+  return cluster.add().start(cluster.now, seeds)
+}
+
+/** Runs until a peer has joined, and returns how long that took. */
+function untilJoined(cluster: Cluster, peer: Peer, withinMs = 5_100): number {
+  const start = cluster.now
+  while (peer.reported('joined').length === 0) {
+    if (cluster.now > start + withinMs) throw new Error(`not joined after ${withinMs} ms`)
+    cluster.run(1)
+  }
+  return cluster.now - start
+}
+
+/** Number of keys that a peer holds of the others. */
+function keysOf(peer: Peer, others: readonly Peer[]): number {
+  return others.reduce((sum, other) => sum + peer.keys(other).length, 0)
+}
+
+t.test('a peer without seeds has joined at once, and one without an answer after 5 seconds', async (t) => {
+  const cluster = new Cluster()
+  t.equal(untilJoined(cluster, cluster.add().start(1)), 1)
+  const alone = cluster.add().start(1, [cluster.add()])
+  t.ok(untilJoined(cluster, alone) >= 5_000)
+  const silent = cluster.add()
+  silent.silent = true
+  t.ok(untilJoined(cluster, cluster.add().start(1, [silent])) >= 5_000)
+})
+
+t.test('a new peer has joined when it holds all keys, however slow its connection', async (t) => {
+  for (const streamBytesPerMs of [100_000, 10]) {
+    const cluster = Cluster.formed(8)
+    const others = [...cluster.peers]
+    for (const peer of others) for (let i = 0; i < 30; i++) peer.set(`key ${i}`, 'x'.repeat(500))
+    cluster.run(2_000)
+    cluster.streamBytesPerMs = streamBytesPerMs
+    const late = join(cluster, others[0] as Peer)
+    const ms = untilJoined(cluster, late, 60_000)
+    t.equal(keysOf(late, others), 240, `after ${ms} ms`)
+    t.equal(late.live().length, 8)
+    t.ok(streamBytesPerMs === 10 ? ms > 5_000 : ms < 100, `${ms} ms`)
+    const at = late.notices.findIndex(({ notice }) => notice.kind === 'joined')
+    t.equal(late.notices.slice(0, at).filter(({ notice }) => notice.kind === 'set').length, 240, 'all were reported')
+  }
+})
+
+t.test('a seed that is alone does not hide the cluster of another one', async (t) => {
+  const cluster = Cluster.formed(4)
+  const others = [...cluster.peers]
+  for (const peer of others) peer.set('key', 'value')
+  cluster.run(1_000)
+  const fresh = cluster.add().start(cluster.now)
+  const late = cluster.add().start(cluster.now, [fresh, others[0] as Peer])
+  t.ok(untilJoined(cluster, late) < 100)
+  t.equal(keysOf(late, others), 4)
+})
+
+t.test('a peer whose seeds are down has joined when another one finds it', async (t) => {
+  const cluster = new Cluster()
+  const [first, down, late] = [cluster.add(), cluster.add(), cluster.add()]
+  first.start(1, [down, late])
+  cluster.run(1_000)
+  late.set('key', 'value')
+  late.start(cluster.now, [first])
+  t.ok(untilJoined(cluster, first) < 100)
+  t.strictSame(first.keys(late), ['key'])
+  t.ok(untilJoined(cluster, late) < 20)
+})
+
+t.test('peers that do not answer cost at most a second, and none once they count as failed', async (t) => {
+  const cluster = Cluster.formed(4)
+  const [a, b] = cluster.peers as [Peer, Peer]
+  b.silent = true
+  const waitedMs = untilJoined(cluster, join(cluster, a))
+  t.ok(waitedMs >= 1_000 && waitedMs < 1_100, `a silent peer may hold a shared entry: ${waitedMs} ms`)
+  cluster.run(5_000)
+  t.ok(untilJoined(cluster, join(cluster, a, b)) < 100, 'the others know that the seed has failed')
+  t.ok(untilJoined(cluster, join(cluster, a, cluster.add())) < 100, 'the port of the seed is closed')
+  const gone = cluster.add()
+  gone.silent = true
+  const ms = untilJoined(cluster, join(cluster, a, gone))
+  t.ok(ms >= 1_000 && ms < 1_100, `${ms} ms`)
+})
+
+t.test('a peer waits for a stalled seed, and hears nothing from before', async (t) => {
+  const cluster = Cluster.formed(5)
+  const others = [...cluster.peers]
+  const [a, b] = others as [Peer, Peer]
+  for (const peer of others) for (let i = 0; i < 30; i++) peer.set(`key ${i}`, 'x'.repeat(500))
+  b.say('before', '', 20_000, false)
+  cluster.run(1_000)
+  a.stalledUntil = cluster.now + 3_000
+  const late = join(cluster, a)
+  t.ok(untilJoined(cluster, late) < 3_200)
+  t.equal(keysOf(late, others), 150)
+  cluster.run(3_000)
+  t.strictSame(late.reported('event'), [])
+})
+
+t.test('earlier incarnations in the lists of seeds do not hold up a restarted peer', async (t) => {
+  const cluster = Cluster.formed(6)
+  const [a, b, c, d] = cluster.peers as [Peer, Peer, Peer, Peer]
+  for (const peer of [c, d]) {
+    peer.set('key', 'value')
+    cluster.run(100)
+    peer.crash()
+    peer.silent = true
+  }
+  // `b` learns later than `a` that `d` has restarted
+  cluster.cut(b, d)
+  const [again, other] = [cluster.again(c), cluster.again(d)]
+  cluster.cut(a, b)
+  other.start(cluster.now, [a])
+  cluster.run(3)
+  t.ok(untilJoined(cluster, again.start(cluster.now, [a, b])) < 1_000)
+})
+
+t.test('forty peers that join through one seed at the same time hold all keys', async (t) => {
+  const cluster = Cluster.formed(3)
+  const others = [...cluster.peers]
+  for (const peer of others) for (let i = 0; i < 20; i++) peer.set(`key ${i}`, 'x'.repeat(250))
+  cluster.run(1_000)
+  cluster.streamBytesPerMs = 500
+  const late = Array.from({ length: 40 }, () => join(cluster, others[0] as Peer))
+  for (const peer of late) {
+    untilJoined(cluster, peer, 20_000)
+    t.equal(keysOf(peer, others), 60)
+  }
+})
+
+t.test('a new peer holds all that was set before it came, while datagrams are lost and others write', async (t) => {
+  for (let seed = 1; seed <= 5; seed++) {
+    const cluster = Cluster.formed(12, {}, seed)
+    const others = [...cluster.peers]
+    const set = (key: string): void => {
+      for (const peer of others) peer.set(key, 'x'.repeat(cluster.random.below(400)))
+    }
+    for (let i = 0; i < 10; i++) set(`early ${i}`)
+    cluster.run(2_000)
+    cluster.loss = 0.2
+    const late = join(cluster, others[seed % 12] as Peer, others[0] as Peer)
+    for (let i = 0; late.reported('joined').length === 0; i++) {
+      if (i > 1_000) throw new Error(`seed ${seed}: has not joined`)
+      set(`late ${i}`)
+      cluster.run(1)
+    }
+    const early = others.flatMap((peer) => late.keys(peer).filter((key) => key.startsWith('early')))
+    t.equal(early.length, 120, `seed ${seed}`)
+  }
+})
+
+t.test('a regular exchange with the seed during the transfer does not delay the join', async (t) => {
+  const cluster = Cluster.formed(1)
+  const seed = cluster.peers[0] as Peer
+  for (let i = 0; i < 100; i++) seed.set(`key ${i}`, 'x'.repeat(1_000))
+  cluster.streamBytesPerMs = 1_000
+  const late = join(cluster, seed)
+  cluster.run(20)
+  // the seed answers with a request for this key, and without a list
+  late.gossip.set('own', new Uint8Array(1), undefined, cluster.now)
+  late.gossip.exchange(cluster.now)
+  late.perform()
+  const ms = untilJoined(cluster, late)
+  t.ok(ms < 200, `${ms} ms`)
+  t.equal(keysOf(late, [seed]), 100)
+})
+
+t.test('a peer that joins through newcomers holds what their cluster holds', async (t) => {
+  for (const length of [1, 2, 6]) {
+    const cluster = Cluster.formed(2)
+    const others = [...cluster.peers]
+    for (const peer of others) for (let i = 0; i < 200; i++) peer.set(`key ${i}`, 'x'.repeat(500))
+    cluster.run(1_000)
+    cluster.streamBytesPerMs = 1_000
+    const [first] = others as [Peer]
+    first.stalledUntil = cluster.now + 1_500
+    let last = join(cluster, first)
+    for (let i = 0; i < length; i++) last = join(cluster, last)
+    untilJoined(cluster, last)
+    t.equal(keysOf(last, others), 400, `through ${length}`)
+    t.ok(last.gossip.isComplete)
+  }
+})
+
+t.test('newcomers that have only each other as seeds join at once', async (t) => {
+  const cluster = new Cluster()
+  const peers = Array.from({ length: 5 }, () => cluster.add())
+  peers.forEach((peer, i) => peer.set('key', `${i}`))
+  peers.forEach((peer, i) => peer.start(1, [peers[(i + 1) % 5] as Peer]))
+  for (const peer of peers) {
+    untilJoined(cluster, peer, 1_000)
+    t.equal(keysOf(peer, peers), 5)
+  }
+})
+
+t.test('a restarted seed does not wait for its own former log', async (t) => {
+  for (let seed = 1; seed <= 5; seed++) {
+    const cluster = Cluster.formed(3, {}, seed)
+    const [first, second] = cluster.peers as [Peer, Peer]
+    first.leave()
+    cluster.run(3_000)
+    // The others try their seed again just as it starts.
+    const again = cluster.again(first).start(cluster.now)
+    again.gossip.join(cluster.add().name)
+    second.gossip.exchange(cluster.now)
+    t.ok(untilJoined(cluster, again, 60_000) < 1_500, `seed ${seed}`)
+  }
+})
+
+t.test('a peer that gives up with a part knows that, until the rest has arrived', async (t) => {
+  const cluster = Cluster.formed(1)
+  const [first] = cluster.peers as [Peer]
+  for (let i = 0; i < 2_000; i++) first.set(`key ${i}`, 'x'.repeat(500))
+  cluster.streamBytesPerMs = 1_000
+  const late = join(cluster, first)
+  cluster.run(200)
+  first.stalledUntil = cluster.now + 8_000
+  cluster.cut(first, late)
+  untilJoined(cluster, late, 6_000)
+  t.ok(late.keys(first).length < 2_000)
+  t.notOk(late.gossip.isComplete)
+  cluster.cut(first, late, false)
+  cluster.until(() => late.gossip.isComplete, 20_000)
+  t.equal(late.keys(first).length, 2_000)
+  t.equal(late.reported('joined').length, 1)
+})
+
+t.test('a seed that ends while it waits for its own seed has led the newcomer there', async (t) => {
+  const cluster = new Cluster()
+  const holder = cluster.add().start(1)
+  holder.set('key', 'value')
+  cluster.run(100)
+  holder.stalledUntil = cluster.now + 4_000
+  const seed = join(cluster, holder)
+  const late = join(cluster, seed)
+  cluster.run(300)
+  seed.leave()
+  untilJoined(cluster, late)
+  t.strictSame(late.keys(holder), ['key'])
+})
+
+t.test('another newcomer does not end the wait for a seed that starts late', async (t) => {
+  const cluster = new Cluster()
+  const [holder, seed] = [cluster.add().start(1), cluster.add()]
+  holder.set('key', 'value')
+  const first = join(cluster, seed)
+  const second = join(cluster, first)
+  cluster.run(1_000)
+  t.strictSame([first.reported('joined'), second.reported('joined')], [[], []])
+  seed.start(cluster.now, [holder])
+  for (const peer of [first, second]) {
+    untilJoined(cluster, peer)
+    t.strictSame(peer.keys(holder), ['key'])
+  }
+})

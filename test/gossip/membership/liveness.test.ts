@@ -1,0 +1,212 @@
+import t from 'tap'
+import { defaultConfig } from '../../../lib/gossip/config.js'
+import { Reader } from '../../../lib/gossip/wire/bytes.js'
+import { clusterTag, Message, readHeader } from '../../../lib/gossip/wire/message.js'
+import { Cluster, type Peer } from '../fixtures/cluster.js'
+import { ringOf } from '../fixtures/failures.js'
+
+function kindOf(bytes: Uint8Array): number | undefined {
+  const header = readHeader(new Reader(bytes), clusterTag(defaultConfig.cluster))
+  return typeof header === 'string' ? undefined : header.kind
+}
+
+/** To how many peers each heartbeat of a peer goes, on average. */
+function recipients(cluster: Cluster, { name }: Peer): number {
+  const beats: number[] = []
+  for (const { bytes } of cluster.messages) {
+    const header = readHeader(new Reader(bytes), clusterTag(defaultConfig.cluster))
+    if (typeof header === 'string' || header.name !== name || header.kind !== Message.heartbeat) continue
+    beats.push(header.beat)
+  }
+  return beats.length / new Set(beats).size
+}
+
+t.test('observers take turns, and eight receive every heartbeat beside an older release', async (t) => {
+  const cluster = Cluster.formed(12)
+  const one = cluster.peers[0]!
+  cluster.keepsMessages = true
+  cluster.run(5_000)
+  t.equal(recipients(cluster, one), 2)
+  const old = cluster.add({ capabilities: undefined }).start(1, [one])
+  cluster.run(3_000)
+  cluster.messages.splice(0)
+  cluster.run(5_000)
+  t.equal(recipients(cluster, one), 8)
+  old.leave()
+  cluster.run(3_000)
+  cluster.messages.splice(0)
+  cluster.run(5_000)
+  t.equal(recipients(cluster, one), 2)
+})
+
+t.test('observers take turns, even if peers learn late what a newcomer understands', async (t) => {
+  // The announcement of two such newcomers fits one datagram, but not what the second one understands.
+  const cluster = new Cluster({ metadata: new Uint8Array(600) })
+  cluster.delay = () => 40
+  for (const count of [4, 2]) {
+    for (let i = 0; i < count; i++) cluster.add().start(1, cluster.peers.slice(0, 1))
+    cluster.run(5_000)
+  }
+  cluster.keepsMessages = true
+  cluster.run(5_000)
+  for (const peer of cluster.peers) t.equal(recipients(cluster, peer), 2, peer.name)
+})
+
+t.test('observers keep their turns while others join', async (t) => {
+  const cluster = Cluster.formed(12)
+  const first = [...cluster.peers]
+  let late = 0
+  for (let i = 0; i < 140; i++) {
+    if (i % 7 === 0) cluster.add().start(1, first.slice(0, 1))
+    cluster.run(100)
+    for (const one of first) for (const other of first) if (one.gossip.peer(other.name, cluster.now)!.phi > 1) late++
+  }
+  t.ok(late < 35, `${late} heartbeats are late`)
+})
+
+t.test('a live peer that refused a connection refutes its death at once', async (t) => {
+  const cluster = Cluster.formed(9)
+  // Peers go on to contact a seed, like the first one.
+  const one = cluster.peers[1]!
+  const others = cluster.peers.filter((other) => other !== one)
+  for (const name of one.links.slice(0, 2)) {
+    cluster.run(5_000)
+    cluster.named(name)?.refused(one.name)
+    cluster.run(10)
+    t.notOk(others.some((other) => other.live().includes(one.name)), 'all hold it for dead')
+    t.ok(cluster.until(() => others.every((other) => other.live().includes(one.name)), 5_000) <= 50)
+  }
+})
+
+t.test('unanswered bytes on a connection count as lag until the peer answers', async (t) => {
+  const cluster = Cluster.formed(3, {}, 5)
+  const [one, other] = [cluster.peers[0]!, cluster.peers[1]!]
+  const mute = (): (number | undefined)[] => [one.gossip.stats.lagMs, one.gossip.peer(other.name, cluster.now)?.muteMs]
+  other.silent = true
+  one.gossip.unanswered(other.name, 1_000, cluster.now)
+  one.perform()
+  t.strictSame(mute(), [0, 0], 'the peer is asked for an echo first')
+  one.gossip.unanswered(other.name, 2_000, cluster.now)
+  t.strictSame(mute(), [2_000, 2_000])
+  cluster.run(500)
+  t.strictSame(mute()[1], 2_500)
+  other.silent = false
+  one.gossip.unanswered(other.name, 2_500, cluster.now)
+  one.perform()
+  cluster.run(100)
+  t.strictSame(mute(), [0, 0], 'the echo came over the connection')
+  one.gossip.unanswered(other.name, 2_000, cluster.now)
+  one.gossip.linkUp(other.name, cluster.now)
+  t.strictSame(mute(), [0, 0], 'the connection was replaced')
+})
+
+t.test('both sides of a partition find all peers of the other one dead within seconds', async (t) => {
+  const cluster = Cluster.formed(50, {}, 3)
+  const sides = [0, 1].map((side) => cluster.peers.filter((_, i) => i % 2 === side)) as [Peer[], Peer[]]
+  for (const one of sides[0]) for (const other of sides[1]) cluster.cut(one, other)
+  cluster.run(5_500)
+  for (const side of sides) {
+    for (const peer of side) t.equal(peer.live().length, side.length - 1, peer.name)
+  }
+})
+
+t.test('observers that take turns notice a silent peer within 2.5 seconds, and do not suspect live ones', async (t) => {
+  const cluster = Cluster.formed(12, {}, 3)
+  cluster.run(20_000)
+  for (const peer of cluster.peers) t.same(peer.reported('suspected'), [])
+  const [one, ...others] = cluster.peers as [Peer, ...Peer[]]
+  one.silent = true
+  const isNoticed = (): boolean => others.every((other) => other.reported('peer:stop').length === 1)
+  t.ok(cluster.until(isNoticed, 5_000) <= 2_500)
+})
+
+t.test('a peer survives a stall of 1.75 seconds, whenever it begins', async (t) => {
+  const cluster = Cluster.formed(12, {}, 3)
+  for (let i = 0; i < 48; i++) {
+    cluster.peers[i % 12]!.stalledUntil = cluster.now + 1_750
+    cluster.run(5_000 + 50 * i)
+  }
+  t.ok(cluster.peers.some((peer) => peer.reported('suspected').length > 0), 'the stalls are long enough to be noticed')
+  t.same(cluster.peers.flatMap((peer) => peer.reported('peer:stop')), [])
+})
+
+t.test('a peer that slept finds within seconds that another one fell silent meanwhile', async (t) => {
+  const cluster = Cluster.formed(3)
+  const [sleeper, victim] = [cluster.peers[1]!, cluster.peers[2]!]
+  sleeper.stalledUntil = cluster.now + 70_000
+  victim.silent = true
+  // The suspicion waits in its socket, and the death is lost.
+  cluster.until(() => cluster.peers[0]!.toldAt('suspected', victim) !== undefined, 5_000)
+  cluster.run(20)
+  cluster.cut(sleeper, cluster.peers[0]!)
+  cluster.run(sleeper.stalledUntil - cluster.now - 1)
+  cluster.cut(sleeper, cluster.peers[0]!, false)
+  // Like a host, it reads its input before it ticks.
+  sleeper.stalledUntil += 1
+  t.ok(cluster.until(() => !sleeper.live().includes(victim.name), 100_000) <= 5_000)
+})
+
+t.test('a death counts at peers that know a later heartbeat than its sender', async (t) => {
+  const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
+  const ring = ringOf(cluster)
+  const [victim, caller] = [ring[0]!, ring[7]!]
+  cluster.cut(victim, caller)
+  cluster.run(5_000)
+  // The caller alone notices the crash, and only the others have received this broadcast.
+  victim.set('k', '1')
+  cluster.run(3)
+  victim.up = false
+  caller.refused(victim.name)
+  cluster.run(10)
+  t.same(ring.filter((peer) => peer.up && peer.live().includes(victim.name)).map(({ name }) => name), [])
+})
+
+t.test('a peer that both rings missed has the key within 200 ms', async (t) => {
+  const cluster = Cluster.formed(12)
+  const origin = cluster.peers[0]!
+  for (const peer of cluster.peers.slice(1)) {
+    peer.silent = true
+    origin.set('k', peer.name)
+    cluster.run(20)
+    peer.silent = false
+    cluster.run(180)
+    t.equal(peer.get(origin, 'k'), peer.name)
+    cluster.run(1_000)
+  }
+})
+
+t.test('constant changes cause at most four follow-up heartbeats a second', async (t) => {
+  const cluster = Cluster.formed(12)
+  const [origin, other] = [cluster.peers[0]!, cluster.peers[1]!]
+  const before = other.gossip.stats.sent.liveness.messages
+  for (let i = 0; i < 100; i++) {
+    origin.set('k', String(i))
+    cluster.run(20)
+  }
+  const perSecond = (other.gossip.stats.sent.liveness.messages - before) / 2
+  t.ok(perSecond <= 14, `${perSecond} messages a second; each heartbeat goes to two peers, and two are regular`)
+})
+
+t.test('a refutation ends a suspicion at a peer that learned its heartbeat earlier', async (t) => {
+  const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
+  const ring = ringOf(cluster)
+  const [suspect, other] = [ring[0]!, ring[7]!]
+  // The other peer is deaf for a while, and then receives the messages in the worst order.
+  const held: Parameters<Peer['receive']>[] = []
+  const receive = other.receive.bind(other)
+  const accuser = ring[1]!
+  cluster.cut(suspect, accuser)
+  other.receive = (...message) => {
+    if (kindOf(message[0]) === Message.news) held.push(message)
+    else if (accuser.toldAt('suspected', suspect) === undefined) receive(...message)
+  }
+  cluster.until(() => accuser.toldAt('trusted', suspect) !== undefined, 5_000)
+  cluster.cut(suspect, accuser, false)
+  suspect.set('k', '1')
+  cluster.run(2)
+  const from = (peer: Peer): typeof held => held.filter((message) => message[2] === peer.name)
+  for (const message of [from(suspect).at(-1)!, from(accuser)[0]!]) receive(...message)
+  t.equal(other.gossip.peer(suspect.name)?.state, 'suspect')
+  receive(...from(suspect)[0]!)
+  t.equal(other.gossip.peer(suspect.name)?.state, 'alive')
+})

@@ -1,0 +1,34 @@
+import t from 'tap'
+import { Cluster } from '../fixtures/cluster.js'
+import { fail, ringOf } from '../fixtures/failures.js'
+
+for (const [size, count] of [[12, 5], [12, 11], [30, 29]] as const) {
+  t.test(`all notice within 20 ms that ${count} ring neighbours of ${size} peers have crashed`, async (t) => {
+    const cluster = Cluster.formed(size)
+    cluster.run(10_000)
+    t.ok(fail(cluster, ringOf(cluster).slice(0, count), 'crash') <= 20)
+  })
+}
+
+t.test('all notice ring neighbours that crash one after the other, the outer ones first', async (t) => {
+  const cluster = Cluster.formed(16)
+  const ring = ringOf(cluster)
+  for (const i of [0, 4, 1, 3, 2]) t.ok(fail(cluster, [ring[i]!], 'crash') <= 10, `position ${i}`)
+})
+
+t.test('all notice a crash between neighbours that have just left', async (t) => {
+  const cluster = Cluster.formed(16)
+  const ring = ringOf(cluster)
+  for (const i of [0, 1, 3, 4]) {
+    ring[i]!.leave()
+    cluster.run(5)
+  }
+  t.ok(fail(cluster, [ring[2]!], 'crash') <= 50)
+})
+
+t.test('the survivors of a crash return to four connections', async (t) => {
+  const cluster = Cluster.formed(20)
+  fail(cluster, ringOf(cluster).slice(0, 6), 'crash')
+  cluster.run(2_000)
+  t.same(new Set(cluster.peers.filter(({ up }) => up).map(({ links }) => links.length)), new Set([4]))
+})

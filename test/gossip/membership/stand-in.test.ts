@@ -1,0 +1,37 @@
+import t from 'tap'
+import { Cluster } from '../fixtures/cluster.js'
+import { fail, ringOf } from '../fixtures/failures.js'
+
+for (const [size, count] of [[12, 3], [12, 5], [24, 12]] as const) {
+  t.test(`all notice within 3 seconds that ${count} ring neighbours of ${size} peers are silent`, async (t) => {
+    const cluster = Cluster.formed(size)
+    cluster.run(10_000)
+    const ms = fail(cluster, ringOf(cluster).slice(0, count), 'silence')
+    t.ok(ms <= 3_000, `${ms} ms`)
+  })
+}
+
+t.test('stand-ins confirm the suspicion of a peer that has one observer left', async (t) => {
+  const cluster = Cluster.formed(12)
+  const ring = ringOf(cluster)
+  const ms = fail(cluster, [0, 2, 3, 4].map((i) => ring[i]!), 'silence')
+  t.ok(ms <= 3_000, `${ms} ms`)
+})
+
+t.test('ring neighbours survive a common stall of 1.75 seconds, whenever it begins', async (t) => {
+  const cluster = Cluster.formed(12)
+  const ring = ringOf(cluster)
+  for (let i = 0; i < 20; i++) {
+    for (let k = 0; k < 5; k++) ring[(i + k) % 12]!.stalledUntil = cluster.now + 1_750
+    cluster.run(4_000 + 50 * i)
+  }
+  t.same(cluster.peers.flatMap((peer) => peer.reported('peer:stop')), [])
+})
+
+t.test('a peer that is cut off does not stand in for others', async (t) => {
+  const cluster = Cluster.formed(20)
+  const one = cluster.peers[3]!
+  one.silent = true
+  cluster.run(2_600)
+  t.ok(one.reported('suspected').length <= 5, 'it suspects the four that it observes, and at most a partner')
+})

@@ -1,0 +1,128 @@
+import t from 'tap'
+import { Reader } from '../../../lib/gossip/wire/bytes.js'
+import { clusterTag, Message, readHeader } from '../../../lib/gossip/wire/message.js'
+import { defaultConfig } from '../../../lib/gossip/config.js'
+import { Cluster, type Peer } from '../fixtures/cluster.js'
+import { fail } from '../fixtures/failures.js'
+
+/** The first byte after the header of each broadcast: ring 0 or 1, or 2 for a message that is not relayed. */
+function routes(cluster: Cluster): number[] {
+  return cluster.messages.flatMap(({ bytes }) => {
+    const reader = new Reader(bytes)
+    const header = readHeader(reader, clusterTag(defaultConfig.cluster))
+    return typeof header !== 'string' && header.kind === Message.news ? [reader.u8()] : []
+  })
+}
+
+const times = (count: number, value: number): number[] => Array.from({ length: count }, () => value)
+
+t.test('up to 64 others, the origin sends a key to each peer itself, and the second ring repeats it', async (t) => {
+  const cluster = Cluster.formed(8)
+  const one = cluster.peers[0]!
+  const others = cluster.peers.slice(1)
+  cluster.keepsMessages = true
+  one.set('k', '1')
+  t.same(routes(cluster), times(7, 2))
+  cluster.run(1.5)
+  t.ok(others.every((other) => other.get(one, 'k') === '1'))
+  cluster.run(30)
+  t.same(routes(cluster), [...times(7, 2), ...times(7, 1)])
+})
+
+t.test('of several datagrams within 10 ms, the latest is repeated', async (t) => {
+  const cluster = Cluster.formed(4)
+  const one = cluster.peers[0]!
+  cluster.keepsMessages = true
+  for (let i = 0; i < 5; i++) {
+    one.set(`k${i}`, '1')
+    cluster.run(1)
+  }
+  cluster.run(30)
+  t.same(routes(cluster), [...times(15, 2), ...times(3, 1)])
+})
+
+t.test('a key that is lost on the way to a peer arrives with the repetition', async (t) => {
+  const cluster = Cluster.formed(8)
+  const [one, other] = [cluster.peers[0]!, cluster.peers[1]!]
+  cluster.cut(one, other)
+  one.set('k', '1')
+  cluster.run(5)
+  t.equal(other.get(one, 'k'), undefined)
+  cluster.cut(one, other, false)
+  cluster.run(8)
+  t.equal(other.get(one, 'k'), '1')
+})
+
+t.test('a peer that leaves repeats first what it sent directly', async (t) => {
+  const cluster = Cluster.formed(8)
+  const [one, other] = [cluster.peers[0]!, cluster.peers[1]!]
+  cluster.cut(one, other)
+  one.set('k', '1')
+  cluster.run(2)
+  cluster.cut(one, other, false)
+  one.leave()
+  cluster.run(5)
+  t.equal(other.get(one, 'k'), '1')
+})
+
+for (const [what, cluster] of [
+  ['with more peers', Cluster.formed(66)],
+  ['beside a peer of an older release', Cluster.formed(6, { capabilities: undefined })],
+] as const) {
+  t.test(`${what}, both rings carry a key`, async (t) => {
+    cluster.keepsMessages = true
+    cluster.peers[0]!.set('k', '1')
+    cluster.run(30)
+    t.same(new Set(routes(cluster)), new Set([0, 1]))
+  })
+}
+
+/** Sets 5,000 keys of 100 bytes in one turn, more than a connection takes at once. */
+function burst(cluster: Cluster, origin: Peer): void {
+  for (let i = 0; i < 5_000; i++) origin.gossip.set(`k${i}`, new Uint8Array(100), undefined, cluster.now)
+  origin.tick()
+}
+
+for (const size of [20, 100]) {
+  t.test(`a burst reaches each of ${size} peers by broadcast alone`, async (t) => {
+    const cluster = Cluster.formed(size)
+    const [origin, ...others] = cluster.peers as [Peer, ...Peer[]]
+    // relays read many batches in one turn
+    for (const other of others) other.stalledUntil = cluster.now + 30
+    burst(cluster, origin)
+    cluster.run(1_000)
+    t.same(others.filter(({ gossip }) => gossip.stats.received.news.bytes < 5_000 * 100).map(({ name }) => name), [])
+    t.ok(others.every((other) => other.get(origin, 'k4999') !== undefined))
+  })
+}
+
+t.test('a burst waits 100 ms for a congested connection, and then goes around it', async (t) => {
+  for (let i = 1; i < 20; i += 3) {
+    const cluster = Cluster.formed(20)
+    const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]
+    origin.gossip.backlog(slow.name, 1 << 20, cluster.now)
+    burst(cluster, origin)
+    cluster.run(130)
+    t.ok(cluster.peers.every((peer) => peer === slow || peer.get(origin, 'k4999') !== undefined), slow.name)
+  }
+})
+
+t.test('a slow connection that keeps draining does not set the pace for the others', async (t) => {
+  for (let i = 1; i < 20; i += 3) {
+    const cluster = Cluster.formed(20)
+    const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]
+    slow.streamBytesPerMs = 2_000
+    for (let k = 0; k < 300; k++) origin.gossip.set(`k${k}`, new Uint8Array(10_000), undefined, cluster.now)
+    origin.tick()
+    const hasAll = (peer: Peer): boolean => peer.get(origin, 'k299') !== undefined
+    const ms = cluster.until(() => cluster.peers.every((peer) => peer === slow || hasAll(peer)), 5_000)
+    t.ok(ms < 500, `${ms} ms beside ${slow.name}, which needs 1,500`)
+    cluster.until(() => hasAll(slow), 10_000)
+  }
+})
+
+t.test('a death reaches every peer although most relays have crashed too', async (t) => {
+  // As beside an older release, other entries take the rings.
+  const cluster = Cluster.formed(40, { capabilities: undefined })
+  t.ok(fail(cluster, cluster.peers.slice(15), 'crash') <= 10)
+})

@@ -1,0 +1,68 @@
+import t, { type Test } from 'tap'
+import { seededRandom } from '../../../lib/common/pure/random.js'
+import { mixedReleases, releaseIn } from '../../../simulation/release.js'
+import { Simulation } from '../../../simulation/simulation.js'
+import { firstRelease, type PublishedRelease, releasedPackage, releases } from '../../fixtures/release.js'
+
+// slow on a busy machine
+t.setTimeout(390_000)
+
+/**
+ * Peers of two releases join, stall and say events for present peers, over a network that loses datagrams. The
+ * simulation's own checks find events that arrive twice, in the wrong order, or not at all.
+ */
+async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<void> {
+  const released = await releaseIn(await releasedPackage(release.commit))
+  for (let seed = 1; seed <= 10; seed++) {
+    const releaseOf = mixedReleases(seed, seed % 3 === 0 ? undefined : released)
+    const sim = new Simulation({ peers: 6, seed, loss: 0.1, releaseOf })
+    const dice = seededRandom(seed)
+    const isNew = (index: number): boolean => release !== firstRelease || releaseOf(index, 0) !== released
+    /** By peer: the events that it heard. */
+    const heard: string[][] = []
+    /** By event: the peers that had joined, and those that joined later. */
+    const said: { readonly event: string; readonly present: number }[] = []
+    /** A stalled process says nothing. */
+    const stalledUntil = new Map<number, number>()
+    const listen = (index: number): void => {
+      const events: string[] = (heard[index] = [])
+      sim.peers[index]?.hear('**', function () { events.push(this.event) })
+    }
+    for (const index of sim.peers.keys()) listen(index)
+    await sim.run(5_000)
+    for (let round = 0; round < 12; round++) {
+      const canSpeak = (index: number): boolean => isNew(index) && (stalledUntil.get(index) ?? 0) <= sim.now()
+      const speakers = [...sim.peers.keys()].filter(canSpeak)
+      const speaker = speakers[dice.below(speakers.length)]
+      if (speaker === undefined) continue
+      const event = `${speaker}:${round}`
+      const stalled = dice.below(sim.peers.length)
+      if (stalled !== speaker) {
+        const ms = 1_000 + dice.below(5_000)
+        sim.pause(stalled, ms)
+        stalledUntil.set(stalled, sim.now() + ms)
+      }
+      sim.peers[speaker]?.say(event, round, { newcomers: false })
+      said.push({ event, present: sim.peers.length })
+      await sim.run(dice.below(3_000))
+      if (round % 3 === 0) {
+        sim.add()
+        listen(sim.peers.length - 1)
+        await sim.run(8_000)
+      }
+    }
+    await sim.run(15_000)
+    t.strictSame(sim.violations, [], `seed ${seed}`)
+    for (const [index, events] of heard.entries()) {
+      const expected = said.filter(({ event, present }) => index < present && !event.startsWith(`${index}:`))
+      const missing = expected.filter(({ event }) => !events.includes(event))
+      const surplus = events.filter((event) => !expected.some((said) => said.event === event))
+      t.strictSame(missing, [], `seed ${seed}: peer ${index} was there`)
+      if (isNew(index)) t.strictSame(surplus, [], `seed ${seed}: peer ${index} was not there`)
+    }
+  }
+}
+
+for (const release of releases) {
+  t.test(`events for present peers reach them beside peers of ${release.version}`, (t) => sayToPresentPeers(t, release))
+}

@@ -1,0 +1,190 @@
+import t from 'tap'
+import { VirtualSignatureProvider } from '../../../simulation/peers/signature-provider.js'
+import { Cluster, type Peer } from '../fixtures/cluster.js'
+import { nameOf } from '../fixtures/members.js'
+
+/** Sends an event that newcomers do not hear. */
+function sayToPresent(peer: Peer, event: string): void {
+  peer.say(event, '', 20_000, false)
+}
+
+function heard(peer: Peer): string[] {
+  return peer.reported('event').map(({ event }) => event)
+}
+
+/** A peer that joins a running cluster. */
+function join(cluster: Cluster, ...seeds: readonly Peer[]): Peer {
+  return cluster.add().start(cluster.now, seeds)
+}
+
+t.test('an event for present peers reaches them, and no newcomer', async (t) => {
+  for (const size of [2, 60]) {
+    const cluster = Cluster.formed(size)
+    const [a, b] = cluster.peers as [Peer, Peer]
+    a.set('key', 'value')
+    for (const event of ['one', 'two']) sayToPresent(a, event)
+    a.say('three')
+    sayToPresent(a, 'four')
+    cluster.run(3_000)
+    const late = join(cluster, b)
+    cluster.run(3_000)
+    t.strictSame(heard(b), ['one', 'two', 'three', 'four'])
+    t.strictSame(heard(late), ['three'])
+    t.strictSame(late.reported('missed'), [], 'the others do not count as missed')
+    sayToPresent(a, 'five')
+    cluster.run(1_000)
+    t.strictSame(heard(late), ['three', 'five'], 'it is no newcomer any more')
+  }
+})
+
+t.test('a stalled peer hears what was said meanwhile, even when it was taken for dead', async (t) => {
+  const cluster = Cluster.formed(5)
+  const [a, b] = cluster.peers as [Peer, Peer]
+  b.stalledUntil = cluster.now + 12_000
+  cluster.run(8_000)
+  t.ok(a.toldAt('peer:stop', b))
+  sayToPresent(a, 'news')
+  cluster.run(8_000)
+  t.strictSame(heard(b), ['news'])
+})
+
+t.test('a restarted peer is a newcomer', async (t) => {
+  const cluster = Cluster.formed(3)
+  const [a, b] = cluster.peers as [Peer, Peer]
+  sayToPresent(a, 'before')
+  cluster.run(100)
+  b.crash()
+  const again = cluster.again(b).start(cluster.now, [a])
+  cluster.run(3_000)
+  sayToPresent(a, 'after')
+  cluster.run(100)
+  t.strictSame(heard(again), ['after'])
+})
+
+t.test('the peers in a cluster hear what a newcomer says at once, also a single one', async (t) => {
+  for (const size of [1, 5]) {
+    const cluster = Cluster.formed(size)
+    const [a] = cluster.peers as [Peer]
+    const late = join(cluster, a)
+    sayToPresent(late, 'hello')
+    cluster.run(1_000)
+    for (const peer of cluster.peers.slice(0, size)) t.strictSame(heard(peer), ['hello'])
+  }
+})
+
+t.test('peers that joined at the same time hear each other, also before they have met', async (t) => {
+  for (let seed = 1; seed <= 20; seed++) {
+    const cluster = new Cluster({}, seed)
+    const first = cluster.add().start(cluster.now)
+    cluster.run(1_000)
+    const [b, c] = [0, 1].map(() => {
+      const peer = join(cluster, first)
+      cluster.run(1 + cluster.random.below(10))
+      return peer
+    }) as [Peer, Peer]
+    cluster.until(() => [b, c].every((peer) => peer.reported('joined').length > 0), 100)
+    for (const peer of [b, c]) sayToPresent(peer, peer.name)
+    cluster.run(3_000)
+    t.strictSame([heard(b), heard(c)], [[c.name], [b.name]], `seed ${seed}`)
+  }
+})
+
+t.test('a peer whose seeds were down is a newcomer when it finds the cluster', async (t) => {
+  const cluster = Cluster.formed(5)
+  const [a, b] = cluster.peers as [Peer, Peer]
+  const late = cluster.add()
+  for (const peer of cluster.peers.slice(0, 5)) cluster.cut(late, peer)
+  late.start(cluster.now, [a])
+  cluster.run(10_000)
+  t.equal(late.reported('joined').length, 1, 'it was alone')
+  for (const peer of [a, b]) sayToPresent(peer, 'before')
+  cluster.run(1_000)
+  for (const peer of cluster.peers.slice(0, 5)) cluster.cut(late, peer, false)
+  cluster.run(3_000)
+  sayToPresent(b, 'after')
+  cluster.run(1_000)
+  t.strictSame(heard(late), ['after'])
+  t.equal(late.reported('joined').length, 1)
+})
+
+t.test('a peer hears what was said while it was cut off, also when it has to resync', async (t) => {
+  const cluster = new Cluster({ tombstoneGraceMs: 2_000 })
+  const a = cluster.add().start(cluster.now)
+  for (let i = 0; i < 10; i++) a.set(`key ${i}`, 'value')
+  cluster.run(1_000)
+  sayToPresent(a, 'before')
+  const b = join(cluster, a)
+  cluster.run(1_000)
+  cluster.cut(a, b)
+  sayToPresent(a, 'cut')
+  for (let i = 0; i < 5; i++) a.delete(`key ${i}`)
+  cluster.run(10_000)
+  cluster.cut(a, b, false)
+  cluster.run(3_000)
+  t.strictSame(heard(b), ['cut'])
+  t.equal(b.keys(a).length, 5)
+})
+
+t.test('a peer that was found by an older one is the newcomer', async (t) => {
+  const cluster = new Cluster()
+  const [older, younger] = [cluster.add(), cluster.add()]
+  older.start(cluster.now, [younger])
+  sayToPresent(older, 'alone')
+  cluster.run(3_000)
+  younger.start(cluster.now)
+  cluster.until(() => cluster.isWhole(), 5_000)
+  sayToPresent(older, 'together')
+  cluster.run(100)
+  t.strictSame(heard(younger), ['together'])
+})
+
+t.test('the sides of a split hear each other, also when they were forgotten', async (t) => {
+  for (const forgetAfterMs of [60_000, 10_000]) {
+    const cluster = new Cluster({ forgetAfterMs })
+    const [a, b] = [cluster.add(), cluster.add()]
+    a.start(cluster.now)
+    cluster.run(10)
+    b.start(cluster.now, [a])
+    cluster.run(1_000)
+    cluster.cut(a, b)
+    cluster.run(20_000)
+    t.equal(b.reported('peer:forgotten').length, forgetAfterMs === 10_000 ? 1 : 0)
+    sayToPresent(a, 'news')
+    cluster.cut(a, b, false)
+    cluster.run(3_000)
+    t.strictSame(heard(b), ['news'])
+  }
+})
+
+t.test('the mark survives relays of the first release, and its peers hear everything', async (t) => {
+  const cluster = new Cluster()
+  const first = cluster.add({ capabilities: undefined })
+  first.start(cluster.now)
+  const a = join(cluster, first)
+  cluster.run(1_000)
+  sayToPresent(a, 'present')
+  sayToPresent(first, 'unmarked')
+  first.say('all')
+  cluster.run(1_000)
+  a.silent = true
+  const late = join(cluster, first)
+  cluster.run(3_000)
+  t.strictSame(heard(late).toSorted(), ['all', 'unmarked'])
+})
+
+t.test('signed logs keep the mark', async (t) => {
+  const cluster = new Cluster({ identified: true, udp: false })
+  const add = (i: number): Peer => cluster.add({}, nameOf(i), new VirtualSignatureProvider(nameOf(i)))
+  const [a, b, late] = [add(1), add(2), add(3)]
+  a.start(cluster.now)
+  cluster.run(10)
+  b.start(cluster.now, [a])
+  cluster.run(1_000)
+  // more than one signature covers
+  for (let i = 0; i < 300; i++) a.say(`event ${i}`, '', 20_000, i % 3 === 0)
+  cluster.run(1_000)
+  late.start(cluster.now, [b])
+  cluster.run(1_000)
+  t.equal(heard(b).length, 300)
+  t.strictSame(heard(late), heard(b).filter((_, i) => i % 3 === 0))
+})

@@ -1,0 +1,68 @@
+import t from 'tap'
+import { HeardEvents } from '../../../lib/gossip/state/heard-events.js'
+import { identify } from '../../../lib/gossip/identity.js'
+import { Cluster, type Peer } from '../fixtures/cluster.js'
+import { nameOf, textOf } from '../fixtures/members.js'
+
+const hourMs = 3_600_000
+const heardBy = (peer: Peer): string[] => peer.reported('event').map(({ value }) => textOf(value))
+
+t.test('an event that outlasts a partition beyond forgetAfterMs is heard once', async (t) => {
+  const cluster = Cluster.formed(2, { forgetAfterMs: 10_000 })
+  const [a, b] = cluster.peers as [Peer, Peer]
+  a.say('event', 'before', hourMs)
+  for (const round of ['first', 'second']) {
+    cluster.run(100)
+    cluster.cut(a, b)
+    cluster.run(20_000)
+    a.say('event', round, hourMs)
+    cluster.cut(a, b, false)
+    cluster.run(5_000)
+  }
+  t.equal(b.reported('peer:forgotten').length, 2)
+  t.strictSame(heardBy(b), ['before', 'first', 'second'])
+  t.strictSame(b.reported('missed'), [])
+})
+
+t.test('a receiver that stops and starts hears only the events that are new to it', async (t) => {
+  const cluster = Cluster.formed(2)
+  const [a, b] = cluster.peers as [Peer, Peer]
+  a.say('event', 'before')
+  cluster.run(100)
+  b.leave()
+  a.say('event', 'meanwhile')
+  cluster.run(100)
+  b.start(2)
+  cluster.run(1_000)
+  t.strictSame(heardBy(b), ['before', 'meanwhile'])
+})
+
+t.test('the events of a sender whose clock went back are heard once, whoever remembers its last run', async (t) => {
+  const cluster = new Cluster()
+  const remembers = cluster.add().start(1)
+  const former = cluster.add().start(1_000_000, [remembers])
+  cluster.run(1_000)
+  former.crash()
+  const fresh = cluster.add().start(1)
+  const sender = cluster.again(former)
+  cluster.cut(sender, remembers)
+  sender.start(5, [fresh])
+  for (const text of ['one', 'two']) sender.say('event', text)
+  cluster.run(1_000)
+  t.strictSame(heardBy(fresh), ['one', 'two'])
+  cluster.cut(sender, remembers, false)
+  sender.gossip.join(remembers.name)
+  sender.tick()
+  cluster.run(3_000)
+  t.ok(sender.gossip.incarnation > 1_000_000)
+  sender.say('event', 'three')
+  cluster.run(1_000)
+  t.strictSame([heardBy(fresh), heardBy(remembers)], [['one', 'two', 'three'], ['one', 'two', 'three']])
+})
+
+t.test('senders whose events have ended are forgotten first', async (t) => {
+  const heard = new HeardEvents(20_000)
+  heard.remember(identify(nameOf(0), 1).id, 7, hourMs, 0)
+  for (let i = 1; i <= 20_000; i++) heard.remember(identify(nameOf(i), 1).id, 3, i, i)
+  t.strictSame([0, 1, 20_000].map((i) => heard.latest(nameOf(i), [1])), [7, 0, 3])
+})

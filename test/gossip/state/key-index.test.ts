@@ -1,0 +1,67 @@
+import t from 'tap'
+import { keyBytesMax } from '../../../lib/gossip/config.js'
+import { KeyIndex } from '../../../lib/gossip/state/key-index.js'
+import { bytesOf } from '../fixtures/members.js'
+
+t.test('any string is a key of its own', async (t) => {
+  const keys = ['', '\0', 'a', 'a\0', 'é', 'e\u0301', '€', '😀', '\ud83d', '\ude00', '\ufffd', 'x'.repeat(keyBytesMax)]
+  const index = new KeyIndex(7)
+  const rows = keys.map((key) => index.add(key))
+  t.strictSame(rows, [...keys.keys()])
+  t.strictSame(keys.map((key) => index.find(key)), rows)
+  t.strictSame(rows.map((row) => index.keyAt(row)), keys)
+})
+
+t.test('a key above the limit is not found, and cannot be added', async (t) => {
+  const index = new KeyIndex(7)
+  const long = 'x'.repeat(keyBytesMax + 1)
+  t.equal(index.find(long), -1)
+  t.throws(() => index.add(long), RangeError)
+  t.equal(index.size, 0)
+})
+
+t.test('keys with equal hashes stay apart', async (t) => {
+  const index = new KeyIndex(0)
+  // Hashes have 30 bits, so about 18 pairs of these collide.
+  for (let i = 0; i < 200_000; i++) index.add(`key:${i}`)
+  t.equal(index.size, 200_000)
+})
+
+t.test('a deleted key that is longer than all others together frees its memory', async (t) => {
+  const index = new KeyIndex(7)
+  for (let i = 0; i < 100; i++) index.add(String(i))
+  t.equal(index.delete(index.add('x'.repeat(10_000)))?.length, 100)
+})
+
+t.test('a key is the same from its bytes and from its string, in any script', async (t) => {
+  const index = new KeyIndex(7)
+  const addNew = (key: string): number => index.addNew(bytesOf(`<${key}>`), 1, 1 + bytesOf(key).length)
+  for (const key of ['a', 'a键b']) index.add(key)
+  t.equal(index.find('b'), -1)
+  t.strictSame(['a', 'a键b', 'b', 'b', 'ä', 'x😀', ''].map(addNew), [-1, -1, 2, -1, 3, 4, 5])
+  t.strictSame(['b', 'ä', 'x😀', ''].map((key) => index.add(key)), [2, 3, 4, 5])
+  t.strictSame(['ä', 'new'].map((key) => index.addBytes(bytesOf(key), 0, bytesOf(key).length)), [3, 6])
+  t.strictSame([...index.rows()].map((row) => index.keyAt(row)), ['a', 'a键b', 'b', 'ä', 'x😀', '', 'new'])
+})
+
+t.test('an iteration continues like that of a Set while rows are deleted, added and numbered again', async (t) => {
+  const visit = (keys: Iterable<string>, add: (key: string) => unknown, remove: (key: string) => unknown): string[] => {
+    for (let i = 0; i < 1_000; i++) add(String(i))
+    return Array.from(keys, (key) => {
+      if (key === '300') for (let i = 0; i < 1_000; i++) if (i % 7 !== 0) remove(String(i))
+      if (key === '700') add('1')
+      return key
+    })
+  }
+  const set = new Set<string>()
+  const index = new KeyIndex(7)
+  let compactions = 0
+  function* keys(): Iterable<string> {
+    for (const row of index.rows()) yield index.keyAt(row)
+  }
+  t.strictSame(
+    visit(keys(), (key) => index.add(key), (key) => index.delete(index.find(key)) && compactions++),
+    visit(set, (key) => set.add(key), (key) => set.delete(key)),
+  )
+  t.equal(compactions, 2)
+})

@@ -1,0 +1,113 @@
+import t from 'tap'
+import { findOwnAddress } from '../../lib/host/auto-address.js'
+import { SeedAddresses } from '../../lib/host/seed-addresses.js'
+import { type SeedFunction, Telepathine } from '../../lib/index.js'
+import { familyOf } from '../../lib/net/address/address.js'
+import { certificatesOf } from '../fixtures/tls.js'
+import { until } from '../fixtures/until.js'
+import { World } from '../fixtures/world.js'
+import { ask } from '../http/fixtures/ask.js'
+
+/** A machine with a bridge as its first interface, and routes through the second one. */
+const bridged = ['127.0.0.1', '172.17.0.1', '10.0.0.5', 'fe80::1', 'fd00::5']
+
+/** Searches on a machine that the test describes. The name `silent` never gets an answer. */
+function search(given: string[] | SeedFunction, { own = bridged, bind = 'auto', listed = [] as string[] } = {}) {
+  const world = new World()
+  const seeds = new SeedAddresses({})
+  seeds.give(given)
+  const stop = new AbortController()
+  const addressesOf = async (host: string): Promise<string[]> => {
+    if (host === 'silent') return new Promise(() => undefined)
+    if (listed.length === 0) throw Object.assign(new Error('no address'), { code: 'ENOTFOUND' })
+    return listed
+  }
+  const found = findOwnAddress({
+    seeds, transport: { addressesOf }, clock: world.clock, bind, port: 9_000, signal: stop.signal,
+    local: {
+      all: () => own,
+      sourceOf: async ({ host }) => own.findLast((each) => familyOf(each) === familyOf(host) && each !== '127.0.0.1'),
+    },
+  })
+  const result = found.catch((error: Error & { code: string }) => `${error.code}: ${error.message}`)
+  return { world, seeds, stop, result: async () => (await world.run(31_000), result) }
+}
+
+t.test('the address is the local one that the seeds list, otherwise the source of a route to them', async (t) => {
+  const cases: [string, string, ...Parameters<typeof search>][] = [
+    ['listed by a name', '172.17.0.1', ['peers:9000'], { listed: ['10.0.0.9', '172.17.0.1'] }],
+    ['listed by a function', '172.17.0.1', () => ['10.0.0.9:9000', '172.17.0.1:9000']],
+    ['listed with the own port', '10.0.0.5', ['172.17.0.1:9001', '10.0.0.5:9000']],
+    ['not listed yet', '10.0.0.5', ['peers:9000'], { listed: ['10.0.0.9'] }],
+    ['a name from a function', 'fd00::5', () => ['peers:9000'], { listed: ['fd00::9'] }],
+    ['both families', '10.0.0.5', ['peers:9000'], { listed: ['fd00::5', '10.0.0.5'] }],
+    ['IPv6 alone', 'fd00::5', ['10.0.0.9:9000', '[fd00::9]:9000'], { own: ['127.0.0.1', 'fd00::5'] }],
+    ['loopback beside others', '10.0.0.5', [':9000', '10.0.0.9:9000']],
+    ['loopback alone', '127.0.0.1', [':9001']],
+    ['a silent name beside another', '10.0.0.5', ['silent:9000', '10.0.0.9:9000']],
+    ['the only address', '10.0.0.5', ['peers:9000'], { own: ['127.0.0.1', '169.254.172.2', '10.0.0.5', 'fe80::1'] }],
+    ['bound to one address', 'fd00::5', ['10.0.0.9:9000'], { bind: 'fd00::5' }],
+    ['bound to IPv4', '10.0.0.5', ['[fd00::5]:9000', '10.0.0.9:9000'], { bind: '0.0.0.0' }],
+  ]
+  for (const [name, address, ...given] of cases) t.equal(await search(...given).result(), address, name)
+})
+
+t.test('a machine with several addresses waits until the name lists a peer', async (t) => {
+  const listed: string[] = []
+  const { world, result } = search(['peers:9000'], { listed })
+  await world.run(20_000)
+  listed.push('fd00::5')
+  t.equal(await result(), 'fd00::5')
+})
+
+t.test('a search without a result names the cause and the candidates', async (t) => {
+  t.equal(await search(['peers:9000']).result(), 'ERR_ADDRESS: option address auto found no address: the look-up of '
+    + 'peers failed (ENOTFOUND); check the seeds, or set address to one of 172.17.0.1, 10.0.0.5, fd00::5')
+  t.match(await search([]).result(), 'no seed gives an address')
+  t.match(await search(['silent:9000']).result(), 'no seed gives an address')
+  t.match(await search(() => Promise.reject(new Error('denied'))).result(), 'the seed function failed: denied')
+  t.match(await search(['[fd00::9]:9000'], { own: ['10.0.0.5', 'fe80::1'] }).result(), 'no route leads to fd00::9')
+})
+
+t.test('a stop ends the search', async (t) => {
+  const { stop, result } = search(['silent:9000'])
+  stop.abort()
+  t.match(await result(), /^ERR_STOPPED/)
+})
+
+t.test('a peer that listens on all interfaces does not dial its other addresses', async (t) => {
+  const { seeds, result } = search(['10.0.0.9:9000', '[fd00::5]:9000'], { bind: '::' })
+  t.equal(await result(), 'fd00::5')
+  t.ok(seeds.isOwn('10.0.0.5:9000', '[fd00::5]:9000'))
+  t.notOk(seeds.isOwn('10.0.0.5:9001', '[fd00::5]:9000'))
+})
+
+const network = 'the key of this test'
+
+t.test('auto needs a closed cluster', async (t) => {
+  t.throws(() => new Telepathine(0, [], { address: 'auto' }), { code: 'ERR_OPTION', message: /needs network or tls/ })
+})
+
+t.test('a peer joins under the address that it has found, with a key or a certificate', async (t) => {
+  for (const options of [{ network }, { tls: certificatesOf('one') }]) {
+    const first = await new Telepathine(0, [], options).start().ready()
+    const second = new Telepathine(0, async () => [first.name], { ...options, address: 'auto' })
+    t.teardown(() => Promise.all([first.stop(), second.stop()]))
+    await second.start().joined()
+    t.equal(second.address, '127.0.0.1')
+    await until(() => first.livePeers().includes(`127.0.0.1:${second.port}`))
+  }
+})
+
+t.test('a certificate must be valid for the address that the peer has found', async (t) => {
+  const peer = new Telepathine(0, [':9000'], { address: 'auto', tls: certificatesOf('two') })
+  await t.rejects(peer.start().ready(), { code: 'ERR_OPTION', message: /not for 127\.0\.0\.1, which address auto/ })
+})
+
+t.test('a peer is not ready while an address of its function refuses its key', async (t) => {
+  const first = await new Telepathine(0, [], { network: 'the key of another cluster' }).start().ready()
+  const second = await new Telepathine(0, () => [first.name], { address: 'auto', network, http: true }).start().ready()
+  t.teardown(() => Promise.all([first.stop(), second.stop()]))
+  await until(() => second.rejections > 0)
+  t.match(await ask(second, '/readyz'), { status: 503, json: { error: { code: 'ERR_DENIED' } } })
+})

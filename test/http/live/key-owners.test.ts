@@ -1,0 +1,46 @@
+import t from 'tap'
+import { KeyOwners } from '../../../lib/http/live/key-owners.js'
+import { KeySearch } from '../../../lib/http/live/key-search.js'
+import { Telepathine } from '../../../lib/index.js'
+import { portOf } from '../../../lib/peer/port.js'
+
+t.test('keys of shared maps are found beside those of peers', async (t) => {
+  const peer = new Telepathine(0)
+  const port = portOf(peer)
+  peer.map('settings').set('mode', 'night')
+  const search = new KeySearch(port, { text: 'mo' })
+  t.match(search.flush(), { found: { count: 1 }, set: [{ peer: 'map settings', key: 'mode', text: '"night"' }] })
+  const owners = new KeyOwners(port)
+  const changed: string[] = []
+  const off = owners.watchShared((owner, key) => changed.push(`${owner} ${key}`))
+  peer.map('settings').set('mode', 'day')
+  peer.map('other').set('x', 1)
+  off()
+  peer.map('other').set('x', 2)
+  t.strictSame(changed, ['map settings mode', 'map other x'])
+  t.strictSame([...owners.keys('map other')], ['x'])
+  t.equal(owners.held('map other', 'y', 100), undefined)
+  t.equal(owners.held('map former', 'y', 100), undefined)
+  t.strictSame([...owners.keys('map former')], [])
+  t.notOk(owners.shared().some(({ key }) => key === 'map former'), 'reading creates no map')
+})
+
+t.test('presence lists and counters are found too, and their changes are reported', async (t) => {
+  const peer = new Telepathine(0)
+  const port = portOf(peer)
+  const owners = new KeyOwners(port)
+  const changed: string[] = []
+  const off = owners.watchShared((owner, key) => changed.push(`${owner} ${key}`))
+  const gone = peer.presence('users').track('anna', { tab: 1 })
+  peer.counter('served').add(3)
+  t.strictSame(changed, ['presence users anna', 'counters served'])
+  t.strictSame(owners.shared(), [{ key: 'counters', size: 1 }, { key: 'presence users', size: 1 }])
+  const found = new KeySearch(port, {}).flush()?.set ?? []
+  t.strictSame(found.map(({ peer: owner, key, text }) => [owner, key, text]), [
+    ['counters', 'served', '3'], ['presence users', 'anna', '[{"peer":"127.0.0.1:0","meta":{"tab":1}}]'],
+  ])
+  gone()
+  t.equal(owners.held('presence users', 'anna', 100), undefined)
+  t.equal(changed.length, 3)
+  off()
+})

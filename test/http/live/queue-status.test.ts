@@ -1,0 +1,66 @@
+import t from 'tap'
+import type { QueuePoller } from '../../../lib/http/queue-poller.js'
+import { QueueStatus } from '../../../lib/http/live/queue-status.js'
+import type { QueueInfo } from '../../../lib/work/index.js'
+
+/** A status with a fake poller. `update` sets its next answer. */
+function made() {
+  const next: { answer: ReturnType<QueuePoller['query']> } = { answer: undefined }
+  let now = 1_000
+  const status = new QueueStatus({ query: () => next.answer } as QueuePoller, () => now++)
+  const update = async (answer: Promise<QueueInfo[] | undefined> | undefined): Promise<void> => {
+    next.answer = answer
+    status.update()
+    await answer
+    await new Promise(resolve => setImmediate(resolve))
+  }
+  return { status, update }
+}
+
+const info: QueueInfo = { name: 'a', waiting: 2, delayed: undefined, running: 1, dead: undefined }
+const row = {
+  key: 'a', waiting: 2, delayed: null, running: 1, dead: null, unreadable: 0, isPaused: false, perSecond: null,
+  otherQueues: '',
+}
+
+t.test('rows contain the last counts of the engine, and null for counts that it does not report', async t => {
+  const { status, update } = made()
+  await update(undefined)
+  t.strictSame([status.rows, status.state], [[], null])
+  await update(Promise.resolve([info]))
+  t.strictSame([status.rows, status.state], [[row], { silentSince: null, more: 0 }])
+  const { state } = status
+  await update(Promise.resolve([{ ...info, waiting: 3 }]))
+  t.strictSame(status.rows, [{ ...row, waiting: 3 }])
+  t.equal(status.state, state, 'the same object without a change')
+})
+
+t.test('while the engine does not answer, the last rows stay, with the time since when', async t => {
+  const { status, update } = made()
+  await update(Promise.resolve([info]))
+  await update(Promise.resolve(undefined))
+  t.strictSame([status.rows, status.state], [[row], { silentSince: 1_000, more: 0 }])
+  const { state } = status
+  await update(Promise.resolve(undefined))
+  t.equal(status.state, state, 'since the first missing answer')
+  await update(Promise.resolve([]))
+  t.strictSame([status.rows, status.state], [[], { silentSince: null, more: 0 }])
+})
+
+t.test('without a queue there are no rows, even if an answer arrives late', async t => {
+  const { status, update } = made()
+  let answer = (_: QueueInfo[]): void => undefined
+  void update(new Promise(resolve => (answer = resolve)))
+  t.strictSame(status.state, { silentSince: null, more: 0 }, 'the engine has not answered yet')
+  await update(undefined)
+  answer([info])
+  await new Promise(resolve => setImmediate(resolve))
+  t.strictSame([status.rows, status.state], [[], null])
+})
+
+t.test('names beyond the limit are counted, but have no rows', async t => {
+  const { status, update } = made()
+  await update(Promise.resolve(Array.from({ length: 1_234 }, (_, i) => ({ ...info, name: `job ${i}` }))))
+  t.equal(status.rows.length, 1_000)
+  t.strictSame(status.state, { silentSince: null, more: 234 })
+})

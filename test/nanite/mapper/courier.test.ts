@@ -1,0 +1,198 @@
+import { stub } from 'sinon'
+import t from 'tap'
+import { Actor, Agent } from '../../../lib/nanite/index.js'
+import { portOf } from '../../../lib/peer/port.js'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { facts, Mail, numbers, oneAtATime, post, sorted } from '../fixtures/mail.js'
+import { SimulatedAgents } from '../fixtures/simulated-agents.js'
+
+t.test('a push outlasts the timeout of its mapper; its own timeout ends it with a report', async (t) => {
+  const { sim, mapper, sent, lost } = await post(200, 1, oneAtATime, { timeout: 500 })
+  for (const i of numbers(5)) mapper.push('/mail/send', i)
+  mapper.push('/mail/send', 'urgent', { timeout: 300 })
+  mapper.push('/no/agent', 'offline', { timeout: 400, offline_failsafe: true })
+  await sim.run(2_000)
+  t.strictSame(sent(), numbers(5))
+  t.match(facts(lost), [['urgent', 'ERR_TIMEOUT'], ['offline', 'ERR_TIMEOUT', false]])
+  t.match(lost[0], { type: '/mail/send', token: /^[0-9a-f]{32}$/, message: /^a push of "\/mail\/send" / })
+})
+
+t.test('a push with a payload that cannot be sent throws; a request without a callback is reported', async (t) => {
+  const { sim, mapper, lost } = await post(1, 1)
+  const payload = { onSent(): void {} }
+  t.throws(() => mapper.push('/mail/send', payload), { code: 'ERR_VALUE', message: /onSent/ })
+  t.throws(() => mapper.push('/no/agent', payload, { offline_failsafe: true }), { code: 'ERR_VALUE' })
+  mapper.request('/mail/send', payload)
+  await sim.run(100)
+  t.match(lost, [{ code: 'ERR_VALUE', type: '/mail/send' }])
+  t.equal(mapper.pending, 0)
+})
+
+t.test('the pushes of a killed agent are reported, and without a listener counted in warnings', async (t) => {
+  const { cluster, sim, mapper, sent, lost } = await post(200, 2, oneAtATime)
+  for (const i of numbers(3)) mapper.push('/mail/send', i)
+  await sim.run(300)
+  sim.crash(0)
+  await sim.run(2_000)
+  t.strictSame(sent(), [0])
+  t.strictSame(facts(lost).sort(), [[1, 'ERR_PEER_LOST', true], [2, 'ERR_PEER_LOST', true]])
+  cluster.peer(2).removeAllListeners('error')
+  const warnings = await warningsOf(async () => {
+    for (const i of numbers(12)) mapper.push('/mail/send', i)
+    await sim.run(100)
+    sim.crash(1)
+    await sim.run(2_000)
+  })
+  t.match(warnings, { length: 2, 0: /may be lost/ }, 'the first and the tenth')
+})
+
+t.test('an agent that stops returns its waiting pushes, and another agent runs them', async (t) => {
+  const { cluster, sim, mapper, mails, lost } = await post(200, 2, oneAtATime)
+  for (const i of numbers(5)) mapper.push('/mail/send', i)
+  await sim.run(50)
+  void cluster.agent(0).stop({ grace: 250 })
+  await sim.run(2_000)
+  t.strictSame(mails.map(({ sent }) => sorted(sent)), ['0', '2,3,4'])
+  t.strictSame(facts(lost), [[1, 'ERR_PEER_LOST', true]])
+})
+
+for (const part of ['agent', 'peer'] as const) {
+  t.test(`pushes outlive their mapper, and the agent reports those left when its ${part} stops`, async (t) => {
+    const { cluster, sim, mapper, sent, errors, lost } = await post(200, 1, oneAtATime)
+    for (const i of numbers(4)) mapper.push('/mail/send', i)
+    await mapper.stop()
+    await sim.run(500)
+    void (part === 'agent' ? cluster.agent(0).stop({ grace: 0 }) : cluster.peer(0).stop())
+    await sim.run(1_000)
+    t.strictSame([sent(), lost], [[0, 1], []])
+    t.match(facts(errors[0]), [[2, 'ERR_PEER_LOST'], [3, 'ERR_DRAINING']])
+  })
+}
+
+t.test('a peer that stops reports how many requests wait for an agent, and sends them after a start', async (t) => {
+  const { cluster, sim, mapper, lost } = await post(1, 1, undefined, { offline_failsafe: true })
+  mapper.push('/late/send', 'kept')
+  void cluster.peer(1).stop()
+  await sim.run(1_000)
+  t.match(lost, [{ code: 'ERR_STOPPED', message: /while 1 requests or pushes wait/ }])
+  const mail = new Mail(cluster.peer(0), 1)
+  cluster.agent(0).register(mail, 'late')
+  cluster.peer(1).start()
+  await sim.run(3_000)
+  t.strictSame(mail.sent, ['kept'])
+})
+
+t.test('a denied push is reported', async (t) => {
+  const { cluster, sim, mapper, lost } = await post(1, 1)
+  cluster.agent(0).register_security(() => false)
+  mapper.push('/mail/send', 1)
+  await sim.run(100)
+  t.strictSame(facts(lost), [[1, 'ERR_DENIED', false]])
+})
+
+t.test('the push of an action outlives the deadline of that action', async (t) => {
+  const { sim, mapper, sent, errors } = await post(500, 1)
+  mapper.request('/mail/forward', 'on', { timeout: 100 }, () => undefined)
+  await sim.run(1_000)
+  t.strictSame([sent(), errors.flat()], [['on'], []])
+})
+
+t.test('pushes and requests to one agent begin in the order in which they were made', async (t) => {
+  const { cluster, sim, mapper } = await post(1, 1)
+  for (const i of numbers(6)) {
+    if (i % 2 === 0) mapper.push('/mock/echo', i)
+    else cluster.ask('/mock/echo', i)
+  }
+  await sim.run(100)
+  t.strictSame(cluster.mocks[0]?.seen.map(({ payload }) => payload), numbers(6))
+})
+
+t.test('a payload that is changed later arrives as it was, offline or at a second agent', async (t) => {
+  const { cluster, sim, mapper, sent } = await post(1, 2, oneAtATime, { offline_failsafe: true })
+  const order = { id: 0 }
+  void cluster.agent(0).stop()
+  for (order.id of [1, 2]) mapper.push('/mail/send', order)
+  for (order.id of [3, 4]) cluster.ask('/mail/send', order, { tags: ['new'] })
+  const large = Buffer.alloc(100_000, 1)
+  mapper.push('/mail/send', large, { tags: ['new'] })
+  large.fill(2)
+  await sim.run(100)
+  cluster.agent(1).tag('new')
+  await sim.run(100)
+  t.strictSame(sent().slice(0, 4), [{ id: 1 }, { id: 2 }, { id: 3 }, { id: 4 }])
+  t.ok(Buffer.alloc(100_000, 1).equals(sent()[4] as Buffer))
+})
+
+t.test('an action may return the same object for each request', async (t) => {
+  const cluster = await SimulatedAgents.of(1)
+  const result = { id: 0 }
+  Object.assign(cluster.mocks[0] as object, { echo: (id: number) => Object.assign(result, { id }) })
+  const asked = [1, 2, 3].map((id) => cluster.ask('/mock/echo', id))
+  await cluster.sim.run(100)
+  t.strictSame(asked.flatMap(({ outcomes }) => Object.values(outcomes[0]?.results ?? {})), [
+    { id: 1 }, { id: 2 }, { id: 3 },
+  ])
+})
+
+t.test('a request and a push for a route that their agent has lost go to another agent', async (t) => {
+  const { cluster, sim, mapper, mails } = await post(1, 2, oneAtATime)
+  cluster.agent(0).register(new (class extends Actor {})(), 'mail')
+  mapper.push('/mail/send', 1)
+  cluster.ask('/mail/send', 2)
+  await sim.run(100)
+  t.equal(sorted(mails[1]?.sent ?? []), '1,2')
+})
+
+t.test('an agent that restarts is not chosen by the routes or the status of its earlier incarnation', async (t) => {
+  const { cluster, sim, mapper } = await post(1, 2, oneAtATime, { callbacks: { timeout: () => false } })
+  sim.crash(0)
+  sim.crash(1, { silent: true })
+  sim.restart(1)
+  await sim.run(3_000)
+  new Agent(sim.restart(0), { status_proc: () => new Promise(() => undefined) }).register(new Mail(cluster.peer(0), 1))
+  await sim.run(3_000)
+  t.strictSame(mapper.agents().map(({ identity, status }) => [identity, status]), [[cluster.name(0), undefined]])
+})
+
+t.test('a push is reported if its frame is lost although the mapper sees no lost connection', async (t) => {
+  const { cluster, sim, mapper, sent, lost } = await post(12_000, 1)
+  mapper.push('/mail/send', 'slow')
+  await sim.run(10)
+  const send = stub(portOf(cluster.peer(1)), 'send').returns(0)
+  mapper.push('/mail/send', 'dropped')
+  await sim.run(10)
+  send.restore()
+  await sim.run(12_100)
+  t.strictSame([sent(), facts(lost)], [['slow'], [['dropped', 'ERR_PEER_LOST', true]]])
+})
+
+t.test('a mapper that stood still sends nothing to an agent that was killed meanwhile', async (t) => {
+  const { cluster, sim, mapper, sent, lost } = await post(1, 2)
+  const asked: ReturnType<typeof cluster.ask>[] = []
+  cluster.peer(2).after(1, () => {
+    for (const i of numbers(20)) mapper.push('/mail/send', i, 'rr')
+    asked.push(...numbers(2).map((i) => cluster.ask('/mock/echo', i, 'rr')))
+  })
+  sim.pause(2, 3_500)
+  sim.crash(0)
+  await sim.run(10_000)
+  t.strictSame(facts(lost), [])
+  t.equal(sorted(sent()), numbers(20).join())
+  t.strictSame(asked.map(({ outcomes }) => outcomes[0]?.results), numbers(2).map((i) => ({ [cluster.name(1)]: i })))
+})
+
+t.test('a mapper that stood still for longer than agent_timeout keeps its agents', async (t) => {
+  const timeout = stub()
+  const { sim } = await post(1, 2, undefined, { callbacks: { timeout } })
+  sim.pause(2, 20_000)
+  await sim.run(25_000)
+  t.equal(timeout.callCount, 0)
+})
+
+t.test('a peer that stops right after a burst hands over the pushes of its mapper', async (t) => {
+  const { cluster, sim, mapper, sent, lost } = await post(1, 1, oneAtATime)
+  for (const i of numbers(50)) mapper.push('/mail/send', i)
+  await cluster.peer(1).stop()
+  await sim.run(1_000)
+  t.strictSame([sent(), lost], [numbers(50), []])
+})

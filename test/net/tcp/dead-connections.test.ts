@@ -1,0 +1,41 @@
+import { once } from 'node:events'
+import { connect, createServer, type Socket } from 'node:net'
+import t, { type Test } from 'tap'
+import { findDeadConnections, readUnacknowledged } from '../../../lib/net/tcp/dead-connections.js'
+
+/** Opens a connection, and returns both ends. */
+async function pair(t: Test, host: string): Promise<[Socket, Socket]> {
+  const server = createServer({ pauseOnConnect: true }).listen(0, host)
+  await once(server, 'listening')
+  const near = connect((server.address() as { port: number }).port, host)
+  const [far] = (await once(server, 'connection')) as [Socket]
+  if (near.connecting) await once(near, 'connect')
+  t.teardown(() => {
+    near.destroy()
+    far.destroy()
+    server.close()
+  })
+  return [near, far]
+}
+
+const skip = process.platform !== 'linux' && 'only Linux reports unacknowledged bytes'
+
+for (const host of ['127.0.0.1', '::1']) {
+  t.test(`reads unacknowledged bytes from the system: ${host}`, { skip }, async (t) => {
+    const [near, far] = await pair(t, host)
+    t.strictSame((await readUnacknowledged())(near), { bytes: 0, retransmits: 0 })
+    near.write(Buffer.alloc(20 << 20))
+    const unacknowledged = (await readUnacknowledged())(near)
+    t.ok(unacknowledged !== undefined && unacknowledged.bytes > 0, 'the remote end does not read')
+    const connections = [{ socket: near, unansweredMs: 1e6 }, { socket: far, unansweredMs: 1e6 }]
+    t.strictSame(await findDeadConnections(connections, 1e6), [connections[1]], 'a slow connection is not dead')
+    t.strictSame(await findDeadConnections(connections, 1e7), [])
+  })
+}
+
+t.test('a closed connection has no unacknowledged bytes to report', async (t) => {
+  const [near] = await pair(t, '127.0.0.1')
+  near.destroy()
+  await once(near, 'close')
+  t.equal((await readUnacknowledged())(near), undefined)
+})

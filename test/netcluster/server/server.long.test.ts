@@ -1,0 +1,163 @@
+/** Servers and agents in processes of their own. `SEED` and `ROUNDS` choose another random run. */
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import t, { type Test } from 'tap'
+import { seededRandom, shuffle } from '../../../lib/common/pure/random.js'
+import type * as netcluster from '../../../lib/netcluster/index.js'
+import { Program } from '../../fixtures/program.js'
+import { presentPackage, releasedPackage, releases } from '../../fixtures/release.js'
+import { freePorts } from '../../fixtures/script.js'
+import { until } from '../../fixtures/until.js'
+import { socketFolder, TestAgent } from '../fixtures/channels.js'
+
+const present = await presentPackage(t)
+const run = await Program.of(t, join(import.meta.dirname, '../fixtures/part.ts'))
+t.jobs = 4
+t.setTimeout(600_000)
+
+async function starter(t: Test): Promise<[(role: string) => Promise<Program>, socketdir: string]> {
+  const socketdir = await socketFolder(t)
+  return [async role => {
+    const program = run(present, socketdir, role)
+    await program.logs('up\n')
+    return program
+  }, socketdir]
+}
+
+const numbers = (program: Program, word: string): number[] => program.logged(word).map(([n]) => Number(n))
+const missedBy = (program: Program): number => numbers(program, 'missed').reduce((sum, count) => sum + count, 0)
+const range = (first: number, count: number): number[] => Array.from({ length: count }, (_, i) => first + i)
+
+/** Emits small messages until all receivers have the last, as one that lags may miss some. Returns their number. */
+async function fence(sender: Program, receivers: readonly Program[], first: number): Promise<number> {
+  for (let n = first; n < first + 30; n++) {
+    sender.order('emit', n, 1, 0)
+    const isHeard = (): boolean => receivers.every(({ stdout }) => stdout.includes(`heard ${n}\n`))
+    if (await until(isHeard, 3_000).then(() => true, () => false)) return n + 1 - first
+  }
+  throw new Error('no message reaches all receivers')
+}
+
+const onLoopback = { listen: '127.0.0.1:0', addr: '239.255.44.54', dumpnet: false }
+
+const seed = Number(process.env['SEED'] ?? 1)
+void t.test(`each message arrives or is reported, while parts stop, die and stand still (seed ${seed})`, {
+  timeout: 600_000,
+}, async t => {
+  const [start] = await starter(t)
+  const random = seededRandom(seed)
+  const faults = ['server SIGTERM', 'server SIGKILL', 'sender SIGTERM', 'sender SIGKILL']
+  let server = await start('server')
+  let [sender, ...receivers] = await Promise.all([start('A'), start('B'), start('C')]) as [Program, ...Program[]]
+  let plan: string[] = []
+  for (let round = 0, first = 0; round < Number(process.env['ROUNDS'] ?? faults.length); round++) {
+    if (plan.length === 0) plan = shuffle(random, [...faults])
+    const [victim, signal] = plan.pop()!.split(' ') as [string, NodeJS.Signals]
+    const [count, bytes] = [1_000 + random.below(2_000), 1_000 + random.below(10_000)]
+    const missedBefore = receivers.map(missedBy)
+    const connections = receivers.map(receiver => receiver.stdout.split('up\n').length - 1)
+    const emitter = sender
+    const index = random.below(2)
+    const [busy, other] = [receivers[index]!, receivers[1 - index]!]
+    busy.child.kill('SIGSTOP')
+    sender.order('emit', first, count, bytes)
+    await sender.logs(`emitted ${first} `)
+    // Before or after the server has stopped waiting for the busy receiver.
+    const awaited = `heard ${first + (victim === 'server' ? random.below(count) : 0)}\n`
+    await until(() => other.stdout.includes(awaited) || missedBy(other) > missedBefore[1 - index]!)
+    const ending = victim === 'server' ? server : sender
+    ending.child.kill(signal)
+    await sleep(random.below(200))
+    busy.child.kill('SIGCONT')
+    await ending.ended
+    if (victim === 'server') {
+      // A receiver that is away is promised nothing, so the sender waits for both.
+      sender.child.kill('SIGSTOP')
+      server = await start('server')
+      await Promise.all(receivers.map((receiver, i) => receiver.logs('up\n', connections[i]! + 1)))
+      sender.child.kill('SIGCONT')
+    } else sender = await start('A')
+
+    const fences = await fence(sender, receivers, first + count)
+    const undelivered = new Set(numbers(emitter, 'undelivered'))
+    const heard = receivers.map(receiver => numbers(receiver, 'heard').filter(n => n >= first))
+    // A killed sender cannot report the messages that it had not passed on.
+    const isKilled = victim === 'sender' && signal === 'SIGKILL'
+    const last = isKilled ? Math.max(...heard.flat().filter(n => n < first + count)) : Infinity
+    heard.forEach((got, i) => {
+      const arrived = new Set(got)
+      const absent = range(first, count + fences).filter(n => !arrived.has(n))
+      const unreported = absent.filter(n => !undelivered.has(n) && n <= last)
+      const missed = missedBy(receivers[i]!) - missedBefore[i]!
+      const what = `round ${round}, ${signal} to the ${victim}, receiver ${i}`
+      t.ok(got.every((n, at) => at === 0 || n > got[at - 1]!), `${what}: once, and in order`)
+      const counts = `${got.length} heard, ${absent.length} absent, ${unreported.length} not undelivered`
+      t.ok(unreported.length <= missed && missed <= absent.length, `${what}: ${counts}, ${missed} missed`)
+    })
+    first += count + fences
+    if (random.unit() < 0.5) {
+      busy.child.kill(random.unit() < 0.5 ? 'SIGTERM' : 'SIGKILL')
+      await busy.ended
+      receivers = receivers.with(index, await start(index === 0 ? 'B' : 'C'))
+    }
+  }
+})
+
+for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
+  void t.test(`a receiver that stands still beyond a ${signal} of the server learns how much it missed`, async t => {
+    const [start, socketdir] = await starter(t)
+    const server = await start('server')
+    const [sender, witness, busy] = await Promise.all([start('A'), start('B'), start('C')])
+    busy.child.kill('SIGSTOP')
+    sender.order('emit', 0, 2_000, 10_000)
+    await sender.logs('emitted')
+    const count = 2_000 + await fence(sender, [witness], 2_000)
+    server.child.kill(signal)
+    await server.ended
+    busy.child.kill('SIGCONT')
+    await busy.logs('missed')
+    const heard = numbers(busy, 'heard')
+    t.ok(heard.length > 0, 'the messages in its socket arrive')
+    t.strictSame([heard, missedBy(busy)], [range(0, heard.length), count - heard.length])
+    if (signal === 'SIGKILL') return
+    t.match(server.stdout, /error up to \d+ messages were lost: the agent of process \d+ on channel C did not read/)
+    t.strictSame(await readdir(socketdir), [])
+  })
+}
+
+for (const { version, commit } of releases) {
+  void t.test(`messages pass between agents and servers of ${version} and of the sources`, async t => {
+    const folders = [await releasedPackage(commit), present]
+    const [old, own] = await Promise.all(folders.map(folder => import(join(folder, 'dist/lib/netcluster/index.js'))))
+    const errors: unknown[] = []
+    const seeds: string[] = []
+    const agents: TestAgent[] = []
+    const servers: netcluster.NCServer[] = []
+    const port = await freePorts(1)
+    // The third server is welcomed by one of the release, the second by one of the sources.
+    for (const [ofServer, ofAgent] of [[own, old], [old, own], [own, own]] as (typeof netcluster)[][]) {
+      const server = new ofServer!.NCServer().on('error', error => /messages/.test(error.message) && errors.push(error))
+      const [socketdir, channels] = [await socketFolder(t), { control: {}, A: { propagatetonet: true } }]
+      server.config = { socketdir, channels, seeds: [...seeds], port, ...onLoopback }
+      t.teardown(() => server.stop())
+      await server.start()
+      const agent = new ofAgent!.NCAgent({ socketdir })
+      t.teardown(() => agent.disconnect())
+      agent.events.on('undelivered', packets => errors.push(packets))
+      await agent.connect('A')
+      seeds.push(server.address!)
+      servers.push(server)
+      agents.push(new TestAgent(agent))
+    }
+    const count = ({ packets }: TestAgent, name: string): number => packets.filter(({ event }) => event === name).length
+    await until(() => {
+      agents.forEach(({ agent }, i) => agent.emit(`ping ${i}`))
+      return agents.every(each => agents.every((_, i) => count(each, `ping ${i}`) > 0))
+    })
+    for (const { agent } of agents) for (let i = 0; i < 100; i++) agent.emit('n', i)
+    await until(() => agents.every(each => count(each, 'n') >= 300))
+    for (const server of servers) await server.stop()
+    t.strictSame([agents.map(each => count(each, 'n')), errors], [[300, 300, 300], []])
+  })
+}

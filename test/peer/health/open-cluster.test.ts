@@ -1,0 +1,24 @@
+import { once } from 'node:events'
+import t from 'tap'
+import { checkOptions, type TelepathineOptions } from '../../../lib/peer/options.js'
+import { Telepathine } from '../../../lib/index.js'
+import { warnIfOpen } from '../../../lib/peer/health/open-cluster.js'
+
+t.test('a peer that other machines reach warns, once, if its cluster has neither name nor key', async (t) => {
+  const warnings: Error[] = []
+  const keep = (warning: Error): void => void warnings.push(warning)
+  process.on('warning', keep)
+  t.teardown(() => process.off('warning', keep))
+  const harmless: TelepathineOptions[] = [
+    {}, { address: 'localhost' }, { bind: '0.0.0.0', cluster: 'mine' }, { bind: '::', network: 'a key of its own' },
+  ]
+  for (const options of harmless) warnIfOpen(checkOptions(options))
+  const warned = once(process, 'warning')
+  const peer = await new Telepathine(0, [], { bind: '0.0.0.0' }).start().ready()
+  t.teardown(() => peer.stop())
+  await warned
+  warnIfOpen(checkOptions({ bind: '0.0.0.0' }))
+  await new Promise((resolve) => setImmediate(resolve))
+  t.match(warnings, [{ code: 'ERR_OPTION', message: /^cluster should be a name of your own .* "telepathine"/ }])
+  t.equal(warnings.length, 1)
+})

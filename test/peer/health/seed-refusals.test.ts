@@ -1,0 +1,161 @@
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { createServer, type Socket } from 'node:net'
+import t, { type Test } from 'tap'
+import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
+import { encodeHello } from '../../../lib/net/tcp/hello.js'
+import type { LinkDown, OpenOptions, TransportHandlers } from '../../../lib/net/transport.js'
+import { SeedRefusals } from '../../../lib/peer/health/seed-refusals.js'
+import { MemoryTransport, World } from '../../fixtures/world.js'
+import { ask, served } from '../../http/fixtures/ask.js'
+
+/** Refusals under a clock and a cluster that the test sets. */
+function refusals(seeds: readonly string[]) {
+  const world = { now: 0, joined: [] as string[], live: 0 }
+  const refusing = new SeedRefusals({
+    now: () => world.now,
+    seeds: () => seeds,
+    isJoined: (seed) => world.joined.includes(seed),
+    liveCount: () => world.live,
+  })
+  return { world, refusing }
+}
+
+const foreign = 'of cluster "a", not "b"'
+
+t.test('a lone peer that a seed refuses is not ready, until a seed lets it in', async (t) => {
+  const { world, refusing } = refusals(['a:1'])
+  t.equal(refusing.obstacle, undefined)
+  refusing.add('a:1', foreign)
+  t.match(refusing.obstacle, /^the seed a:1 refuses this peer \(of cluster "a", not "b"\)/)
+  world.joined = ['a:1']
+  world.live = 1
+  t.equal(refusing.obstacle, undefined)
+})
+
+t.test('only a refusal by a seed counts, and only for the release, the name or the key', async (t) => {
+  const { refusing } = refusals(['a:1'])
+  refusing.add('b:1', foreign)
+  refusing.add('a:1', 'too many connections')
+  t.same(refusing.standing, [])
+})
+
+t.test('two new peers that meet each other stay unready while an old one refuses both', async (t) => {
+  const { world, refusing } = refusals(['old:1', 'new:1'])
+  world.joined = ['new:1']
+  world.live = 1
+  refusing.add('old:1', 'protocol version 2, not 1')
+  t.match(refusing.obstacle, /old:1/)
+})
+
+t.test('a peer in company stays ready when a seed refuses it later', async (t) => {
+  const { world, refusing } = refusals(['a:1', 'b:1'])
+  world.now = 60_000
+  world.live = 1
+  refusing.add('a:1', foreign)
+  t.equal(refusing.obstacle, undefined)
+  world.live = 0
+  t.match(refusing.obstacle, /a:1/, 'alone it is not')
+})
+
+t.test('a refusal that is not repeated is over', async (t) => {
+  const { world, refusing } = refusals(['a:1'])
+  refusing.add('a:1', foreign)
+  world.now = 31_000
+  t.equal(refusing.obstacle, undefined)
+})
+
+const [key, otherKey] = ['a key of the first cluster', 'a key of another cluster']
+
+/** Starts a peer whose only seed belongs to a cluster with other options, and returns the reason of its refusal. */
+async function refused(t: Test, theirs: TelepathineOptions, ours: TelepathineOptions): Promise<string> {
+  const seed = await new Telepathine(0, [], theirs).start().ready()
+  t.teardown(() => seed.stop())
+  return refusedBy(t, seed.name, ours)
+}
+
+async function refusedBy(t: Test, seed: string, options: TelepathineOptions): Promise<string> {
+  const peer = new Telepathine(0, [seed], { http: true, ...options })
+  t.teardown(() => peer.stop())
+  const told = new Promise<string>((resolve) => {
+    peer.on('peer:rejected', ({ address, reason }) => address === seed && resolve(reason))
+  })
+  await peer.start().ready()
+  const reason = await told
+  const { status, json } = await ask(peer, '/readyz')
+  t.equal(status, 503)
+  t.match(json, { error: { code: 'ERR_DENIED', message: `the seed ${seed} refuses this peer (${reason})` } })
+  t.match((await ask(peer, '/plain')).text, `<p>Not ready: the seed ${seed} refuses this peer`)
+  return reason
+}
+
+t.test('/readyz and peer:rejected say why seeds refuse a peer', async (t) => {
+  t.match(await refused(t, { cluster: 'a' }, { cluster: 'b' }), /cluster "a", not "b"/)
+  t.match(await refused(t, { network: key }, { network: otherKey }), /no network key in common/)
+  t.match(await refused(t, { network: key }, {}), /^closes the connection before its hello/)
+  t.match(await refused(t, {}, { network: key }), /^closes the connection before its hello/)
+})
+
+t.test('a seed of a later release that answers with another version refuses, too', async (t) => {
+  const sockets = new Set<Socket>()
+  const server = createServer((socket) => {
+    sockets.add(socket.on('error', () => undefined))
+    const hello = Buffer.from(encodeHello({ instance: '00'.repeat(8), serial: 1, cluster: 'telepathine', name: 'a:1' }))
+    hello[12] = 9
+    socket.write(hello)
+  })
+  server.listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  t.teardown(() => {
+    for (const socket of sockets) socket.destroy()
+    server.close()
+  })
+  const { port } = server.address() as { port: number }
+  t.equal(await refusedBy(t, `127.0.0.1:${port}`, {}), 'protocol version 9, not 1')
+})
+
+t.test('a seed that answers datagrams, while no TCP connection reaches it, is reported', async (t) => {
+  const seed = await new Telepathine(0).start().ready()
+  t.teardown(() => seed.stop())
+  // Lets datagrams through to the seed, and refuses connections, as nothing listens there for TCP.
+  const firewall = createSocket('udp4').bind(0, '127.0.0.1')
+  t.teardown(() => firewall.close())
+  await once(firewall, 'listening')
+  firewall.on('message', (bytes) => firewall.send(bytes, seed.port, '127.0.0.1'))
+  const reason = await refusedBy(t, `127.0.0.1:${firewall.address().port}`, {})
+  t.equal(reason, 'answers datagrams, but TCP does not get through')
+  t.strictSame(seed.livePeers(), [], 'the peer has not joined')
+})
+
+/** Reports each connection that did not come about, once the peer knows. */
+class ToldTransport extends MemoryTransport {
+  failed: () => void = () => undefined
+
+  override open(options: OpenOptions, handlers: TransportHandlers): Promise<{ host: string; port: number }> {
+    const linkDown = (peer: string, how: LinkDown): void => {
+      handlers.linkDown(peer, how)
+      this.failed()
+    }
+    return super.open(options, { ...handlers, linkDown })
+  }
+}
+
+t.test('a seed that starts right after a connection was refused is not reported', async (t) => {
+  const world = new World(3)
+  const transport = new ToldTransport(world)
+  const seed = world.peer(9_000)
+  const peer = world.peer(9_001, [seed.name], { transport }).start()
+  transport.failed = () => void seed.start()
+  const reasons: string[] = []
+  peer.on('peer:rejected', ({ reason }) => reasons.push(reason))
+  await world.until(() => peer.livePeers().length === 1)
+  t.strictSame(reasons, [])
+  await world.stop()
+})
+
+t.test('a seed of the same cluster refuses nobody', async (t) => {
+  const a = await served(t)
+  const b = await served(t, {}, [a.name])
+  if (b.livePeers().length === 0) await once(b as never, 'peer:start')
+  t.match(await ask(b, '/readyz'), { status: 200 })
+})

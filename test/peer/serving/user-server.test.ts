@@ -1,0 +1,291 @@
+import { createHash, randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import {
+  Agent, createServer, get, type RequestListener, type Server, type ServerResponse,
+} from 'node:http'
+import { connect as connectHTTP2, createSecureServer } from 'node:http2'
+import { createServer as createSecure, get as getSecure } from 'node:https'
+import { connect, type AddressInfo, Socket } from 'node:net'
+import { connect as connectTLS } from 'node:tls'
+import { promisify } from 'node:util'
+import t, { type Test } from 'tap'
+import { WebSocket, WebSocketServer } from 'ws'
+import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
+import type { SharedServer } from '../../../lib/peer/serving/user-server.js'
+import { certificatesOf } from '../../fixtures/tls.js'
+import { until } from '../../fixtures/until.js'
+
+const network = 'the key of this cluster'
+const { ca } = certificatesOf('one')
+
+/** Starts two peers of a cluster. A server shares the port of the first. */
+async function pair(t: Test, server: SharedServer, options: TelepathineOptions = {}): Promise<Telepathine> {
+  const peer = new Telepathine(0, [], { preset: 'local', server, ...options })
+  const other = new Telepathine(0, [], { preset: 'local', ...options })
+  t.teardown(async () => {
+    await Promise.all([peer.stop(), other.stop()])
+    server.close()
+  })
+  await Promise.all([peer.start().ready(), other.start().ready()])
+  const joined = new Promise(resolve => other.once('peer:start', resolve))
+  other.addPeer(peer.name)
+  await joined
+  other.set('key', 'from the other')
+  for await (const { value } of peer.watch('key')) {
+    t.equal(value, 'from the other')
+    break
+  }
+  return peer
+}
+
+/** Requests a path of a server, and returns the status and the text. */
+async function ask({ port }: { port: number }, options: { agent?: Agent, secure?: boolean } = {}): Promise<string> {
+  const where = { host: '127.0.0.1', port, path: '/', ca, agent: options.agent ?? false }
+  const [answer] = await once((options.secure ? getSecure : get)(where), 'response') as [NodeJS.ReadableStream]
+  let text = ''
+  for await (const chunk of answer) text += String(chunk)
+  return text
+}
+
+/** Sends a message to a WebSocket, and returns the answer. */
+async function echo(t: Test, url: string): Promise<string> {
+  const socket = new WebSocket(url, { ca })
+  t.teardown(() => socket.terminate())
+  await once(socket, 'open')
+  socket.send('a message')
+  return String((await once(socket, 'message'))[0])
+}
+
+function withEcho<S extends SharedServer>(t: Test, server: S): S {
+  const sockets = new WebSocketServer({ server: server as Server })
+  sockets.on('connection', socket => socket.on('message', data => socket.send(data)))
+  t.teardown(() => sockets.close())
+  return server
+}
+
+for (const [name, options] of [['open', {}], ['closed by a key', { network }]] as const) {
+  t.test(`HTTP, WebSockets and a cluster that is ${name} share a port`, async t => {
+    const peer = await pair(t, withEcho(t, createServer((_, response) => response.end('hello'))), options)
+    t.equal(await ask(peer), 'hello')
+    t.equal(await echo(t, `ws://127.0.0.1:${peer.port}`), 'a message')
+    t.equal(peer.rejections, 0)
+  })
+
+  t.test(`HTTPS, WebSockets and a cluster that is ${name} share a port`, async t => {
+    const server = createSecure(certificatesOf('one'), (_, response) => response.end('hello'))
+    const peer = await pair(t, withEcho(t, server), options)
+    t.equal(await ask(peer, { secure: true }), 'hello')
+    t.equal(await echo(t, `wss://127.0.0.1:${peer.port}`), 'a message')
+    t.equal(peer.rejections, 0)
+  })
+}
+
+t.test('HTTP shares the port of a cluster with certificates', async t => {
+  const server = createServer((_, response) => response.end('hello'))
+  t.equal(await ask(await pair(t, server, { tls: certificatesOf('one') })), 'hello')
+})
+
+t.test('the server sees the address of its client, also with IPv6', async t => {
+  const server = createServer(({ socket }, response) => response.end(socket.remoteAddress))
+  const { port } = await pair(t, server, { address: '::1' })
+  const [answer] = await once(get({ host: '::1', port, agent: false }), 'response') as [NodeJS.ReadableStream]
+  t.equal(String((await once(answer, 'data'))[0]), '::1')
+})
+
+t.test('HTTP/2 shares the port', async t => {
+  const server = createSecureServer(certificatesOf('one'), (_, response) => response.end('hello'))
+  const peer = await pair(t, server, { network })
+  const session = connectHTTP2(`https://127.0.0.1:${peer.port}`, { ca })
+  const [bytes] = await once(session.request({ ':path': '/' }), 'data') as [Buffer]
+  t.equal(bytes.toString(), 'hello')
+  session.close()
+})
+
+t.test('the server reports the port as its own, until the peer stops', async t => {
+  const server = createServer()
+  const peer = new Telepathine(0, [], { server })
+  t.teardown(() => peer.stop())
+  t.notOk(server.listening)
+  const listening = once(server, 'listening')
+  await peer.start().ready()
+  await listening
+  t.ok(server.listening)
+  t.match(server.address(), { address: '127.0.0.1', family: 'IPv4', port: peer.port })
+  t.throws(() => server.listen(0), { code: 'ERR_OPTION' })
+  t.throws(() => new Telepathine(0, [], { server }), { code: 'ERR_OPTION' })
+  await peer.stop()
+  t.notOk(server.listening)
+  t.equal(server.address(), null)
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.not((server.address() as AddressInfo).port, peer.port)
+  await t.rejects(peer.start().ready(), { code: 'ERR_OPTION' }, 'it listens by itself now')
+  await new Promise(resolve => server.close(resolve))
+  await peer.start().ready()
+  t.ok(server.listening)
+})
+
+t.test('a server is free again when its peer finds the port taken', async t => {
+  const taken = createServer().listen(0, '127.0.0.1')
+  t.teardown(() => taken.close())
+  await once(taken, 'listening')
+  const server = createServer()
+  const peer = new Telepathine((taken.address() as AddressInfo).port, [], { server })
+  await t.rejects(peer.start().ready(), { code: 'EADDRINUSE' })
+  t.notOk(server.listening)
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  server.close()
+})
+
+t.test('connections outlast the peer, and serve its next incarnation', async t => {
+  const sockets = new Set<Socket>()
+  const server = createServer((request, response) => {
+    sockets.add(request.socket)
+    response.end('hello')
+  })
+  const peer = await pair(t, server)
+  const agent = new Agent({ keepAlive: true, maxSockets: 1 })
+  t.teardown(() => agent.destroy())
+  t.equal(await ask(peer, { agent }), 'hello')
+  await peer.stop()
+  t.equal(await ask(peer, { agent }), 'hello')
+  await t.rejects(ask(peer), { code: 'ECONNREFUSED' })
+  await peer.start().ready()
+  t.equal(await ask(peer, { agent }), 'hello')
+  t.equal(sockets.size, 1)
+  t.equal(await ask(peer), 'hello')
+})
+
+t.test('close waits for requests under way, closes idle connections, and leaves the peer running', async t => {
+  const answers: ServerResponse[] = []
+  const server = createServer((_, response) => void answers.push(response))
+  const peer = await pair(t, server)
+  const unused = connect(peer.port, '127.0.0.1').resume()
+  await once(unused, 'connect')
+  const requested = once(server, 'request')
+  const answer = ask(peer)
+  await requested
+  await until(async () => await promisify(server.getConnections.bind(server))() === 2)
+  let isClosed = false
+  const closed = promisify(server.close.bind(server))().then(() => (isClosed = true))
+  const again = promisify(server.close.bind(server))()
+  t.notOk(server.listening)
+  await t.rejects(ask(peer), { code: 'ECONNRESET' })
+  t.notOk(isClosed)
+  answers[0]?.end('complete')
+  t.equal(await answer, 'complete')
+  await Promise.all([closed, again])
+  t.equal(peer.livePeers().length, 1)
+})
+
+t.test('requests of any size arrive whole, in one piece or many', async t => {
+  const digest = (bytes: Iterable<Uint8Array>) => {
+    const hash = createHash('sha256')
+    for (const each of bytes) hash.update(each)
+    return hash.digest('hex')
+  }
+  const sum: RequestListener = (request, response) => {
+    const parts: Buffer[] = []
+    request.on('data', (part: Buffer) => parts.push(part)).on('end', () => response.end(digest(parts)))
+  }
+  const plain = await pair(t, createServer(sum), { network })
+  const secure = await pair(t, createSecure(certificatesOf('one'), sum), { network })
+  for (const size of [0, 1, 1_000, 65_536, 3_000_000]) {
+    const body = randomBytes(size)
+    const head = Buffer.from(`POST / HTTP/1.1\r\nHost: x\r\nContent-Length: ${size}\r\n`)
+    const last = Buffer.from('Connection: close\r\n\r\n')
+    // two requests in a row, the second one before the first is answered
+    const all = Buffer.concat([head, Buffer.from('\r\n'), body, head, last, body])
+    for (const first of [1, 3, 20, head.length + 2, all.length]) {
+      for (const { port } of [plain, secure]) {
+        const where = { port, host: '127.0.0.1' }
+        const client = port === plain.port ? connect(where) : connectTLS({ ...where, ca })
+        client.setNoDelay().write(all.subarray(0, first), () => setImmediate(() => client.write(all.subarray(first))))
+        let text = ''
+        for await (const chunk of client) text += String(chunk)
+        t.equal(text.split(digest([body])).length, 3, `${size} bytes, the first ${first} of them alone`)
+      }
+    }
+  }
+})
+
+t.test('a client can close its side before the answer, as with any server', async t => {
+  const server = createServer(({ socket }, response) => {
+    socket.on('end', () => setImmediate(() => response.end('complete')))
+  })
+  Object.assign(server, { httpAllowHalfOpen: true })
+  const { port } = await pair(t, server)
+  const client = connect({ port, host: '127.0.0.1', allowHalfOpen: true })
+  client.end('GET / HTTP/1.1\r\nHost: x\r\n\r\n')
+  let text = ''
+  for await (const chunk of client) text += String(chunk)
+  t.match(text, /complete/)
+})
+
+t.test('bad requests and failed handshakes are events of the server, not rejections of the peer', async t => {
+  const plain = createServer()
+  const peer = await pair(t, plain)
+  const bad = connect(peer.port, '127.0.0.1').end('PROPFIND nothing')
+  t.match(await once(plain, 'clientError'), [{ code: /^HPE_/ }, Object])
+  bad.destroy()
+  const secure = createSecure(certificatesOf('one'))
+  const other = await pair(t, secure, { network })
+  const open = connect(other.port, '127.0.0.1').end('GET / HTTP/1.1\r\n\r\n')
+  t.match(await once(secure, 'tlsClientError'), [{ code: 'ERR_SSL_HTTP_REQUEST' }, Object])
+  open.destroy()
+  t.equal(peer.rejections + other.rejections, 0)
+})
+
+t.test('the time limits of the server hold for slow requests', async t => {
+  const server = createServer({ headersTimeout: 50, requestTimeout: 50, connectionsCheckingInterval: 10 })
+  const { port } = await pair(t, server)
+  const client = connect(port, '127.0.0.1')
+  client.write('GET / HTTP/1.1\r\n')
+  t.match(String((await once(client, 'data'))[0]), /^HTTP\/1\.1 408 /)
+  client.destroy()
+})
+
+t.test('maxConnections of the server holds for its clients, not for peers', async t => {
+  const server = createServer((_, response) => response.end('hello'))
+  server.maxConnections = 1
+  const peer = await pair(t, server)
+  const agent = new Agent({ keepAlive: true })
+  t.teardown(() => agent.destroy())
+  await ask(peer, { agent })
+  const dropped = once(server, 'drop')
+  await t.rejects(ask(peer), { code: 'ECONNRESET' })
+  t.match(await dropped, [{ localPort: peer.port, remoteAddress: '127.0.0.1' }])
+  t.equal(peer.livePeers().length, 1)
+})
+
+t.test('sockets of clients get the settings of the server', async t => {
+  const settings = { keepAlive: true, keepAliveInitialDelay: 7_000, noDelay: false, highWaterMark: 1_234 }
+  const server = createServer(settings, (request, response) => {
+    const marks = [request.socket.readableHighWaterMark, request.readableHighWaterMark, response.writableHighWaterMark]
+    response.end(marks.join())
+  })
+  const peer = await pair(t, server)
+  const keepAlive = t.capture(Socket.prototype, 'setKeepAlive', Socket.prototype.setKeepAlive)
+  const noDelay = t.capture(Socket.prototype, 'setNoDelay', Socket.prototype.setNoDelay)
+  t.equal(await ask(peer), '1234,1234,1234')
+  t.ok(keepAlive().some(({ args }) => args.join() === 'true,7000'))
+  t.ok(noDelay().some(({ args }) => args[0] === false))
+})
+
+t.test('the TCP socket of an HTTPS client refers to the server of the user', async t => {
+  const server = createSecure(certificatesOf('one'), (_, response) => response.end())
+  const connected = once(server, 'connection')
+  await ask(await pair(t, server), { secure: true })
+  t.equal(((await connected)[0] as { server: unknown }).server, server)
+})
+
+t.test('disposing an HTTP/2 server closes it and its idle sessions', async t => {
+  const server = createSecureServer(certificatesOf('one'), (_, response) => response.end('hello'))
+  const peer = await pair(t, server)
+  const session = connectHTTP2(`https://127.0.0.1:${peer.port}`, { ca })
+  t.teardown(() => session.destroy())
+  await once(session.request({ ':path': '/' }).resume(), 'end')
+  const disposed = server[Symbol.asyncDispose]()
+  await until(() => session.destroyed)
+  await disposed
+  t.notOk(server.listening)
+})

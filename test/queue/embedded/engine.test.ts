@@ -1,0 +1,45 @@
+import t from 'tap'
+import { systemClock } from '../../../lib/common/time/clock.js'
+import { EmbeddedEngine } from '../../../lib/queue/embedded/engine.js'
+import { MemoryTable } from '../../../lib/queue/memory/table.js'
+
+const tokens = ['a', 'b', 'c']
+
+/** An engine that watches three jobs. They have outcomes, whose notices have not come yet. */
+async function watching() {
+  const table = new MemoryTable()
+  const reads = { refreshes: 0, isFailing: false }
+  const engine = new EmbeddedEngine({
+    table,
+    process: 'p',
+    clock: systemClock,
+    soon: queueMicrotask,
+    transaction: async (act) => act(),
+    refresh: () => {
+      reads.refreshes++
+      if (reads.isFailing) throw new Error('as planned')
+    },
+    notify: () => undefined,
+    close: async () => undefined,
+  }, 1_000)
+  const heard: (string | undefined)[] = []
+  const listener = (outcome?: Uint8Array): number => heard.push(outcome && Buffer.from(outcome).toString())
+  for (const token of tokens) await engine.watch(token, listener)
+  for (const token of tokens) table.put(['job', token], [Buffer.from(token)])
+  reads.refreshes = 0
+  const announce = async (): Promise<void> => tokens.forEach((token) => engine.notified(`out ${token}`))
+  return { reads, heard, announce }
+}
+
+t.test('outcomes that are announced together are read after one refresh', async (t) => {
+  const { reads, heard, announce } = await watching()
+  await announce()
+  t.strictSame([heard, reads.refreshes], [tokens, 1])
+})
+
+t.test('listeners are called without an outcome if the read fails', async (t) => {
+  const { reads, heard, announce } = await watching()
+  reads.isFailing = true
+  await announce()
+  t.strictSame(heard, [undefined, undefined, undefined])
+})

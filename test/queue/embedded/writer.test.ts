@@ -1,0 +1,114 @@
+import t from 'tap'
+import { Ledger } from '../../../lib/queue/embedded/ledger.js'
+import { type Transactions, Writer } from '../../../lib/queue/embedded/writer.js'
+import { UndoableTable } from '../fixtures/undoable.js'
+
+/** A store whose next `failing` transactions fail when they commit, as in LMDB. */
+class Store implements Transactions {
+  readonly table = new UndoableTable()
+  readonly ledger = new Ledger(this.table)
+  committed = 0
+  failing = 0
+  readonly wall = Date.now
+  readonly soon = setImmediate
+
+  async transaction(act: () => void): Promise<unknown> {
+    await new Promise((resolve) => setImmediate(resolve))
+    const before = this.table.copy()
+    act()
+    if (this.failing === 0) return this.committed++
+    this.failing--
+    this.table.restore(before)
+    throw Object.assign(new Error('MDB_NOTFOUND'), { code: -30_798 })
+  }
+}
+
+const job = (token: string) => {
+  return { token, service: 's', bytes: new Uint8Array(1), delayMs: 0, priority: 0, isKeyed: false }
+}
+
+t.test('steps of one turn share a transaction, and so do steps that are requested during a transaction', async (t) => {
+  const store = new Store()
+  const writer = new Writer(store, store.ledger, () => undefined)
+  const add = (token: string) => writer.write((ledger, now) => ledger.add(job(token), now))
+  const first = add('a').then(() => add('d'))
+  await Promise.all([add('b'), add('c'), first])
+  t.equal(store.committed, 2)
+  const late: Promise<unknown>[] = []
+  await Promise.all([add('e'), writer.write(() => void late.push(add('f'), add('g')))])
+  await Promise.all(late)
+  t.equal(store.committed, 4)
+  t.strictSame(store.ledger.depths().map(({ waiting }) => waiting), [7])
+})
+
+t.test('last steps run after all others of their transaction', async (t) => {
+  const store = new Store()
+  const writer = new Writer(store, store.ledger, () => undefined)
+  const order: string[] = []
+  await Promise.all([
+    writer.writeLast(() => order.push('last')), writer.write(() => order.push('first')),
+    writer.write(() => order.push('second')),
+  ])
+  t.strictSame(order, ['first', 'second', 'last'])
+})
+
+t.test('a transaction that LMDB could not commit is repeated once', async (t) => {
+  const store = new Store()
+  const heard: string[][] = []
+  const writer = new Writer(store, store.ledger, (notices) => heard.push([...notices]))
+  store.failing = 1
+  let runs = 0
+  const isNew = await writer.write((ledger, now, notices) => {
+    runs++
+    notices.add(`run ${runs}`)
+    return ledger.add(job('a'), now)
+  })
+  t.equal(isNew, true)
+  t.equal(runs, 2)
+  t.strictSame(heard, [['run 2']])
+  t.strictSame(store.ledger.depths().map(({ waiting }) => waiting), [1], 'counted once')
+  t.equal(store.ledger.take('s', 'me', 5).length, 1, 'stored once')
+})
+
+t.test('steps are rejected if the second commit fails as well, and later ones succeed', async (t) => {
+  const store = new Store()
+  const heard: string[][] = []
+  const writer = new Writer(store, store.ledger, (notices) => heard.push([...notices]))
+  store.failing = 2
+  const add = () => writer.write((ledger, now, notices) => {
+    notices.add('job s')
+    return ledger.add(job('a'), now)
+  })
+  await t.rejects(add(), { code: 'ERR_QUEUE', message: /cannot be written: Error: MDB_NOTFOUND/ })
+  t.strictSame(heard, [])
+  t.strictSame(store.ledger.depths(), [])
+  t.equal(await add(), true)
+  t.strictSame(heard, [['job s']])
+  t.strictSame(store.ledger.depths().map(({ waiting }) => waiting), [1])
+})
+
+t.test('a step that throws does not affect the others', async (t) => {
+  const store = new Store()
+  const writer = new Writer(store, store.ledger, () => undefined)
+  const failing = writer.write(() => {
+    throw new RangeError('mine')
+  })
+  const other = writer.write((ledger, now) => ledger.add(job('a'), now))
+  await t.rejects(failing, { message: 'mine' })
+  t.equal(await other, true)
+  t.equal(store.committed, 1)
+})
+
+t.test('the writer ends after the current transaction, and rejects later steps', async (t) => {
+  const store = new Store()
+  const writer = new Writer(store, store.ledger, () => undefined)
+  const add = (token: string) => writer.write((ledger, now) => ledger.add(job(token), now))
+  const added = add('a')
+  await new Promise((resolve) => setImmediate(resolve))
+  const late = t.rejects(add('b'), { code: 'ERR_QUEUE', message: /was closed/ })
+  await writer.end()
+  await late
+  t.equal(await added, true)
+  await t.rejects(add('c'), { code: 'ERR_QUEUE', message: /was closed/ })
+  t.equal(store.committed, 1)
+})

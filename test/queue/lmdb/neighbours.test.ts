@@ -1,0 +1,53 @@
+import t from 'tap'
+import { lookLine } from '../../../lib/queue/lmdb/neighbours.js'
+import { until } from '../../fixtures/until.js'
+import { connectTo, folder, neighbourIn } from '../fixtures/neighbour.js'
+
+t.test('new neighbours both look at the queue, as they missed each other\'s notices until then', async (t) => {
+  const neighbour = await neighbourIn(t, await folder(t))
+  const { neighbours, heard } = neighbour
+  const { lines, greet } = await connectTo(t, neighbour)
+  neighbours.notify('job s\n')
+  greet()
+  await until(() => lines().length > 0 && heard.length > 0)
+  t.strictSame(lines(), [lookLine], 'the new process')
+  t.strictSame(heard, [lookLine], 'the other one')
+  neighbours.notify('job s\n')
+  await until(() => lines().length > 1)
+  t.strictSame(lines(), [lookLine, 'job s'])
+})
+
+t.test('neighbours receive notices from each other, and the death of one is reported', async (t) => {
+  const path = await folder(t)
+  const [one, other] = [await neighbourIn(t, path), await neighbourIn(t, path)]
+  other.meet(one.neighbours.id, other.neighbours.id)
+  await until(() => one.heard.length > 0 && other.heard.length > 0)
+  one.neighbours.notify('job a\n')
+  other.neighbours.notify('job b\n')
+  await until(() => one.heard.length > 1 && other.heard.length > 1)
+  t.strictSame([one.heard, other.heard], [[lookLine, 'job b'], [lookLine, 'job a']])
+  other.neighbours.close()
+  await until(() => one.dead.length > 0)
+  t.strictSame(one.dead, [other.neighbours.id])
+})
+
+t.test('notices for a neighbour that does not read take little memory, and it looks when it reads again', async (t) => {
+  const neighbour = await neighbourIn(t, await folder(t))
+  const { neighbours, heard } = neighbour
+  const { socket, lines, greet } = await connectTo(t, neighbour)
+  greet()
+  await until(() => heard.length > 0)
+  socket.pause()
+  const before = process.memoryUsage().external + process.memoryUsage().heapUsed
+  const line = `out ${'x'.repeat(59)}\n`
+  const text = line.repeat(1_024)
+  for (let i = 0; i < 1_000; i++) {
+    neighbours.notify(text)
+    await new Promise((resolve) => setImmediate(resolve))
+  }
+  const grown = process.memoryUsage().external + process.memoryUsage().heapUsed - before
+  t.ok(grown < 32 << 20, `${grown >> 20} MiB of 64`)
+  socket.resume()
+  await until(() => lines().at(-1) === lookLine && lines().length > 1)
+  t.ok(lines().length < 40_000, `${lines().length} lines were sent`)
+})

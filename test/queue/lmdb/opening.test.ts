@@ -1,0 +1,111 @@
+import { once } from 'node:events'
+import { rename } from 'node:fs/promises'
+import { createServer } from 'node:net'
+import { join } from 'node:path'
+import t from 'tap'
+import type { Gate } from '../../../lib/queue/lmdb/opening.js'
+import { until } from '../../fixtures/until.js'
+import { connectTo, folder, neighbourIn, type TestNeighbour } from '../fixtures/neighbour.js'
+
+t.test('no process commits while another opens the folder', async (t) => {
+  const path = await folder(t)
+  const [writes, opens] = [await neighbourIn(t, path), await neighbourIn(t, path)]
+  const order: string[] = []
+  let end = (): void => undefined
+  const current = writes.gate.pass(() => new Promise<void>((resolve) => (end = resolve))).then(() => order.push('old'))
+  await new Promise((resolve) => setImmediate(resolve))
+  const opened = opens.neighbours.opening.alone(() => {
+    // requested now, this transaction has to wait
+    void writes.gate.pass(async () => order.push('new'))
+    order.push('opened')
+  })
+  await until(() => writes.gate.isHeld)
+  end()
+  await Promise.all([current, opened])
+  await until(() => order.length === 3)
+  t.strictSame(order, ['old', 'opened', 'new'])
+})
+
+t.test('eight processes that open at once take turns', async (t) => {
+  const path = await folder(t)
+  const all = await Promise.all(Array.from({ length: 8 }, () => neighbourIn(t, path)))
+  let committing = 0
+  const commit = async (gate: Gate): Promise<void> => {
+    await gate.pass(async () => {
+      committing++
+      for (let turn = 0; turn < 5; turn++) await new Promise((resolve) => setImmediate(resolve))
+      committing--
+    })
+  }
+  const seen: number[] = []
+  await Promise.all(all.map(async ({ neighbours, gate }) => {
+    await neighbours.opening.alone(() => seen.push(committing))
+    for (let i = 0; i < 20; i++) await commit(gate)
+  }))
+  t.strictSame(seen, all.map(() => 0))
+})
+
+t.test('a process with a lower id goes first, even if it comes after the others were asked', async (t) => {
+  const path = await folder(t)
+  const two = [await neighbourIn(t, path), await neighbourIn(t, path)]
+  const [first, second] = two.toSorted((a, b) => (a.neighbours.id < b.neighbours.id ? -1 : 1)) as
+    [TestNeighbour, TestNeighbour]
+  // a third process is still committing, so both have to wait for it
+  const slow = await neighbourIn(t, path)
+  let end = (): void => undefined
+  void slow.gate.pass(() => new Promise<void>((resolve) => (end = resolve)))
+  const order: string[] = []
+  const late = second.neighbours.opening.alone(() => order.push('second'))
+  await until(() => slow.gate.isHeld && first.gate.isHeld)
+  const early = first.neighbours.opening.alone(() => order.push('first'))
+  await until(() => second.gate.isHeld)
+  end()
+  await Promise.all([early, late])
+  t.strictSame(order, ['first', 'second'])
+})
+
+t.test('the folder opens although a process is dead and another one does not answer', async (t) => {
+  const path = await folder(t)
+  const { neighbours } = await neighbourIn(t, path)
+  // a dead process leaves its socket behind
+  const gone = createServer().listen(join(path, 'gone.sock'))
+  await once(gone, 'listening')
+  await rename(join(path, 'gone.sock'), join(path, 'left.sock'))
+  gone.close()
+  const silent = createServer().listen(join(path, 'silent.sock'))
+  await once(silent, 'listening')
+  t.teardown(() => silent.close())
+  t.equal(await neighbours.opening.alone(() => 'opened'), 'opened')
+})
+
+t.test('commits resume when an opening process disconnects', async (t) => {
+  const neighbour = await neighbourIn(t, await folder(t))
+  const { socket, lines } = await connectTo(t, neighbour)
+  socket.write('open anybody_here\n')
+  await until(() => lines().length > 1)
+  t.strictSame(lines(), ['wait', 'go'])
+  t.ok(neighbour.gate.isHeld)
+  socket.destroy()
+  t.equal(await neighbour.gate.pass(async () => 'passed'), 'passed')
+})
+
+t.test('a process with the same id in another pid namespace is refused', {
+  skip: process.platform !== 'linux' && 'LEFT OUT: only Linux has namespaces',
+}, async (t) => {
+  const path = await folder(t)
+  const neighbour = await neighbourIn(t, path)
+  const { neighbours, gate } = neighbour
+  const { socket, lines } = await connectTo(t, neighbour)
+  socket.write(`open anybody_here ${process.pid} pid:[1]\n`)
+  await once(socket, 'end')
+  t.strictSame(lines(), ['twin'])
+  t.notOk(gate.isHeld)
+  const other = await neighbourIn(t, path)
+  t.equal(await other.neighbours.opening.alone(() => 'opened'), 'opened', 'the same process may open it twice')
+  const twin = createServer((asker) => asker.end('wait\ntwin\n')).listen(join(path, 'twin.sock'))
+  await once(twin, 'listening')
+  t.teardown(() => twin.close())
+  const refused = { code: 'ERR_QUEUE', message: new RegExp(`also with id ${process.pid}.*--pid`) }
+  await t.rejects(neighbours.opening.alone(() => t.fail('opened')), refused)
+  await until(() => !other.gate.isHeld)
+})

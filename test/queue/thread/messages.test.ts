@@ -1,0 +1,27 @@
+import { once } from 'node:events'
+import { MessageChannel } from 'node:worker_threads'
+import t from 'tap'
+import { detached, Mailbox } from '../../../lib/queue/thread/messages.js'
+
+t.test('items of one turn of the event loop arrive as one message, in order', async (t) => {
+  const { port1, port2 } = new MessageChannel()
+  t.teardown(() => port1.close())
+  const mailbox = new Mailbox<number>(port1)
+  const received = async (): Promise<unknown> => (await once(port2, 'message') as unknown[])[0]
+  mailbox.send(1)
+  mailbox.send(2)
+  await Promise.resolve()
+  mailbox.send(3)
+  t.strictSame(await received(), [1, 2, 3])
+  mailbox.send(4)
+  t.strictSame(await received(), [4])
+})
+
+t.test('bytes are sent without the rest of their buffer', (t) => {
+  const large = new Uint8Array(1_000).fill(7)
+  const part = detached(large.subarray(10, 13))
+  t.strictSame([...part], [7, 7, 7])
+  t.equal(part.buffer.byteLength, 3)
+  t.equal(detached(large), large, 'a whole buffer is not copied')
+  t.end()
+})

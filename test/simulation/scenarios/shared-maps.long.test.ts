@@ -1,0 +1,53 @@
+import t, { type Test } from 'tap'
+import type { Notice } from '../../../lib/gossip/effects.js'
+import { Pulling } from '../../../lib/gossip/tables/pulling.js'
+import { Stamps } from '../../../lib/peer/stamps.js'
+import { Tracked } from '../../../lib/maps/presence.js'
+import { maps } from '../../../simulation/scenarios/chaos.js'
+import type { Outcome } from '../../../simulation/scenarios/scenario.js'
+import { defaultSettings } from '../fixtures/settings.js'
+
+const run = (seed: number): Outcome | Promise<Outcome> => maps.run({ ...defaultSettings, seed }, () => {})
+
+/** Whether a planted fault violates an invariant in one of the first runs. */
+async function isViolated(name: string): Promise<boolean> {
+  for (let seed = 1; seed <= 20; seed++) {
+    if ((await run(seed)).violations.some(({ invariant }) => invariant === name)) return true
+  }
+  return false
+}
+
+/** Replaces a method until the test ends. `t.intercept` takes a stack trace at each call, which is too slow here. */
+function plant<T, K extends keyof T>(t: Test, prototype: T, name: K, faulty: T[K]): void {
+  const sound = prototype[name]
+  prototype[name] = faulty
+  t.teardown(() => void (prototype[name] = sound))
+}
+
+t.test('maps, counters and presence lists keep their promises under random faults', async (t) => {
+  for (const seed of [5, 16, 44, 85, 199]) {
+    const { isConverged, violations } = await run(seed)
+    t.strictSame([isConverged, violations], [true, []], `seed ${seed}`)
+  }
+})
+
+t.test('a write that ignores the one it replaces is found', async (t) => {
+  const { write } = Stamps.prototype
+  plant(t, Stamps.prototype, 'write', function (this: Stamps, bytes: Uint8Array) {
+    write.call(this, bytes)
+  })
+  t.ok(await isViolated('a later write wins'))
+})
+
+t.test('entries and shares that no peer repairs are found', async (t) => {
+  plant(t, Pulling.prototype, 'want', () => undefined)
+  for (const invariant of ['maps agree', 'counters agree']) t.ok(await isViolated(invariant), invariant)
+})
+
+t.test('presence lists that miss the end of an entry are found', async (t) => {
+  const { notices } = Tracked.prototype
+  plant(t, Tracked.prototype, 'notices', function (this: Tracked, batch: readonly Notice[]) {
+    notices.call(this, batch.filter(({ kind }) => kind !== 'delete'))
+  })
+  t.ok(await isViolated('presence lists agree'))
+})

@@ -1,0 +1,44 @@
+import t from 'tap'
+import { bytes, hosts, type TestHost } from '../fixtures/wire.js'
+
+t.test('a dial of a host name stays with one machine that accepts, and any of them can be the one', async (t) => {
+  const reached = new Set<number>()
+  for (let seed = 1; seed <= 10; seed++) {
+    const { world, hosts: all } = hosts(4, {}, seed)
+    const [a, b] = all as [TestHost, TestHost]
+    world.network.setName('peers', [1, 2, 3])
+    b.machine.crash(false)
+    for (let i = 0; i < 3; i++) {
+      a.transport.sendFrame('peers:9000', [bytes('x')])
+      world.run(100)
+    }
+    const frames = all.map(({ events }) => events.filter((event) => event.startsWith('frame')).length)
+    t.strictSame(frames.toSorted((x, y) => x - y), [0, 0, 0, 3])
+    t.strictSame(a.events, [`up ${all[frames.indexOf(3)]?.machine.name}`])
+    reached.add(frames.indexOf(3))
+  }
+  t.strictSame(reached, new Set([2, 3]))
+})
+
+t.test('a dial of a host name fails if it leads to the own machine, or if no machine accepts', async (t) => {
+  const { world, hosts: all } = hosts(3)
+  const [a, b, c] = all as [TestHost, TestHost, TestHost]
+  b.machine.crash(false)
+  c.machine.crash(true)
+  for (const [index, name] of ['own', 'dead', 'silent'].entries()) {
+    world.network.setName(name, [index])
+    a.transport.sendFrame(`${name}:9000`, [bytes('x')])
+  }
+  world.run(5_000)
+  t.strictSame(a.events, ['down own:9000 unreachable', 'down dead:9000 refused', 'down silent:9000 unreachable'])
+})
+
+t.test('a look-up returns the hosts of a name, and fails without any', async (t) => {
+  const { world, hosts: all } = hosts(3)
+  const [a] = all as [TestHost]
+  world.network.setName('peers', [0, 2])
+  const [found, missing] = [a.transport.addressesOf('peers'), a.transport.addressesOf('other')]
+  world.run(10)
+  await t.rejects(missing, { code: 'ENOTFOUND' })
+  t.strictSame(await found, ['10.0.0.0', '10.0.0.2'])
+})

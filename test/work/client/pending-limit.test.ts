@@ -1,0 +1,50 @@
+import t from 'tap'
+import type { Clock } from '../../../lib/common/time/clock.js'
+import { AdmissionQueue } from '../../../lib/work/client/pending-limit.js'
+
+/** A clock whose timers fire when the test says so. */
+function manualClock() {
+  const timers: { readonly ms: number; readonly run: () => void }[] = []
+  const soon: (() => void)[] = []
+  const later = (ms: number, run: () => void): (() => void) => {
+    timers.push({ ms, run })
+    return () => undefined
+  }
+  const clock = { now: () => 0, after: later, soon: (run: () => void) => { soon.push(run); return () => undefined } }
+  return { timers, soon, clock: clock as unknown as Clock }
+}
+
+t.test('queued calls start in order once there is room, in a later turn', async (t) => {
+  const { clock, soon } = manualClock()
+  const queue = new AdmissionQueue(clock, 2)
+  const started: string[] = []
+  const wait = (name: string): void => {
+    queue.wait(1_000, undefined, () => {
+      started.push(name)
+      queue.pending++
+    }, (error) => started.push(`${name}: ${error.code}`))
+  }
+  for (const name of ['a', 'b', 'c', 'd', 'e']) wait(name)
+  t.strictSame(started, ['a', 'b', 'e: ERR_OVERLOAD'], 'as many calls wait as may be under way')
+  t.throws(() => queue.check(), { code: 'ERR_OVERLOAD' })
+  queue.pending--
+  queue.freed()
+  t.equal(started.length, 3)
+  soon.shift()?.()
+  t.strictSame(started.slice(3), ['c'])
+  queue.stop('stopped')
+  t.strictSame(started.slice(4), ['d: ERR_STOPPED'])
+  t.equal(queue.waiting, 0)
+})
+
+t.test('a timeout of more than 24 days neither overflows the system timer nor ends early', async (t) => {
+  const { clock, timers } = manualClock()
+  const queue = new AdmissionQueue(clock, 1)
+  queue.pending = 1
+  queue.wait(3e9, undefined, () => t.fail('started'), (error) => t.equal(error.code, 'ERR_TIMEOUT'))
+  t.equal(timers[0]?.ms, 2 ** 31 - 1)
+  timers[0]?.run()
+  t.equal(queue.waiting, 1)
+  timers[1]?.run()
+  t.equal(queue.waiting, 0)
+})

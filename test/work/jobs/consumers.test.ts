@@ -1,0 +1,158 @@
+import t from 'tap'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { forEver, queuedCrew } from '../fixtures/simulated.js'
+
+const enqueueAll = <T>(count: number, enqueue: (n: number) => Promise<T>): Promise<T[]> =>
+  Promise.all(Array.from({ length: count }, (_, n) => enqueue(n)))
+
+/** The most times that lie within one second. */
+function mostInASecond(times: readonly number[]): number {
+  return Math.max(...times.map((from) => times.filter((time) => time >= from && time < from + 1_000).length))
+}
+
+t.test('the crash of a limited worker costs no attempt, and an urgent job begins next', async (t) => {
+  const { crew, sim } = await queuedCrew(2)
+  const work = crew.work(0)
+  const begun: unknown[] = []
+  await work.limit('sms', 1)
+  await enqueueAll(300, (n) => work.enqueue('sms', n, { attempts: 1 }))
+  crew.work(1).serve('sms', (n) => begun.push(n), { durable: true })
+  await sim.run(1_500)
+  await work.enqueue('sms', 'urgent', { priority: 9 })
+  await sim.run(1_000)
+  sim.crash(1)
+  work.serve('sms', (n) => begun.push(n), { durable: true })
+  await sim.run(2_000)
+  t.strictSame(begun, [0, 1, 'urgent', 2, 3])
+  t.match(await work.queues(), [{ waiting: 296, running: 0, dead: 0 }])
+})
+
+t.test('a job that waits for a slot or for another job loses no attempt with its worker', async (t) => {
+  const { crew, sim, queue, restart } = await queuedCrew(2)
+  const work = crew.work(0)
+  const first = await work.enqueue('first')
+  const tokens = await Promise.all([[], [first]].map((after) => work.enqueue('busy', '', { attempts: 1, after })))
+  queue.setFaults({ latencyMs: [5, 5] })
+  for (let round = 0; round < 3; round++) {
+    await crew.value(work.pause('busy'))
+    const worker = restart(1)
+    worker.serve('busy', forEver, { durable: true, concurrency: 2 })
+    await sim.run(500)
+    for (const _ of [1, 2]) void worker.request('busy', '', { timeout: 60_000 })
+    await crew.value(work.resume('busy'))
+    await sim.run(100)
+    t.match(await crew.value(work.queues()), [{ name: 'busy', running: 1, dead: 0 }, { name: 'first' }])
+  }
+  sim.crash(1)
+  for (const name of ['first', 'busy']) work.serve(name, (_, { attempt }) => attempt, { durable: true })
+  t.strictSame(await crew.value(Promise.all(tokens.map((token) => work.outcome(token)))), [1, 1])
+})
+
+for (const callMs of [10, 150]) {
+  t.test(`a limit keeps its rate beside direct calls of ${callMs} ms that fill all slots`, async (t) => {
+    const { crew, sim } = await queuedCrew(1)
+    const work = crew.work(0)
+    let [jobs, calls] = [0, 0]
+    await work.limit('mixed', 10)
+    await enqueueAll(100, () => work.enqueue('mixed', 'job'))
+    work.serve('mixed', (what: string) => {
+      if (what === 'job') jobs++
+      return crew.sleep(0, callMs * (0.5 + ((7 * calls) % 10) / 10))
+    }, { durable: true, concurrency: 4 })
+    const call = (): void => void work.request('mixed', 'call').then(() => (calls++, call()))
+    for (let caller = 0; caller < 20; caller++) call()
+    await sim.run(2_990)
+    t.ok(jobs >= 28 && jobs <= 30, `${jobs} jobs`)
+    t.ok(calls > 6_000 / callMs, `${calls} calls`)
+  })
+}
+
+t.test('limited jobs do not begin in a burst when their slots become free', async (t) => {
+  const { crew, sim } = await queuedCrew(1)
+  const work = crew.work(0)
+  const begun: number[] = []
+  work.serve('jammed', (what: string) => (what === 'call' ? crew.sleep(0, 3_000) : begun.push(sim.now())), {
+    durable: true, concurrency: 50,
+  })
+  await work.limit('jammed', 10)
+  for (let n = 0; n < 50; n++) void work.request('jammed', 'call')
+  await sim.run(10)
+  await enqueueAll(50, () => work.enqueue('jammed', 'job'))
+  await sim.run(5_000)
+  t.ok(begun.length >= 20 && mostInASecond(begun) <= 11, `${begun.length}, ${mostInASecond(begun)} in a second`)
+})
+
+t.test('a high limit is reached and kept on a slow queue', async (t) => {
+  const { crew, sim, queue } = await queuedCrew(2)
+  let begun = 0
+  await crew.work(0).limit('fast', 500)
+  await enqueueAll(600, () => crew.work(0).enqueue('fast'))
+  queue.setFaults({ latencyMs: [2, 10] })
+  for (const at of [0, 1]) crew.work(at).serve('fast', () => void begun++, { durable: true })
+  await sim.run(1_000)
+  t.ok(begun >= 480 && begun <= 525, `${begun}`)
+})
+
+t.test('a clock that was ahead for a moment does not stop a limited name', async (t) => {
+  const { crew, sim } = await queuedCrew(1)
+  let begun = 0
+  await crew.work(0).limit('timed', 2)
+  await enqueueAll(30, () => crew.work(0).enqueue('timed'))
+  crew.work(0).serve('timed', () => void begun++, { durable: true })
+  sim.skewClock(0, 30 * 86_400_000)
+  await sim.run(1_200)
+  sim.skewClock(0, -30 * 86_400_000)
+  begun = 0
+  await sim.run(5_000)
+  t.ok(begun >= 8 && begun <= 10, `${begun}`)
+})
+
+t.test('jobs that wait for their start leave the slots to direct calls', async (t) => {
+  const { crew, sim } = await queuedCrew(1)
+  const work = crew.work(0)
+  const begun: unknown[] = []
+  work.serve('mail', (input) => begun.push(input), { durable: true, concurrency: 1 })
+  await work.limit('mail', 0.001)
+  await enqueueAll(3, () => work.enqueue('mail', 'job'))
+  await sim.run(1_000)
+  await crew.value(work.request('mail', 'call'))
+  t.strictSame(begun, ['job', 'call'])
+})
+
+t.test('a job begins as soon as the last of its predecessors is done, however long it has waited', async (t) => {
+  const { crew, sim } = await queuedCrew(2)
+  const work = crew.work(0)
+  const times: number[] = []
+  crew.work(1).serve('last', () => times.push(sim.now()), { durable: true })
+  work.serve('part', () => times.push(sim.now()), { durable: true })
+  const after = await enqueueAll(3, (n) => work.enqueue('part', n, { delay: n * 10_000 }))
+  await work.enqueue('last', '', { after })
+  await sim.run(20_010)
+  t.equal(times.length, 4)
+})
+
+t.test('a key that is used again is no predecessor of the jobs that waited for its first use', async (t) => {
+  const { crew, sim } = await queuedCrew(1, { keep: 1_000 })
+  const work = crew.work(0)
+  const withdraw = work.serve('nightly', () => undefined, { durable: true })
+  const first = await work.enqueue('nightly', '', { key: 'k', delay: 10 })
+  const token = await work.enqueue('report', '', { after: [first] })
+  await sim.run(2_000)
+  await crew.value(withdraw())
+  await crew.value(work.cancel(await work.enqueue('nightly', '', { key: 'k' })))
+  work.serve('report', () => 'made', { durable: true })
+  t.equal(await crew.value(work.outcome(token)), 'made')
+})
+
+t.test('an unknown predecessor counts as done, with a warning', async (t) => {
+  const { crew } = await queuedCrew(1)
+  const work = crew.work(0)
+  work.serve('orphan', () => 'begun', { durable: true })
+  const known = await work.enqueue('orphan')
+  t.strictSame(await warningsOf(() => work.enqueue('orphan', '', { after: [known] })), [])
+  const warned = await warningsOf(async () => {
+    const token = await work.enqueue('orphan', '', { after: [known, 'x'.repeat(24)] })
+    t.equal(await crew.value(work.outcome(token)), 'begun')
+  })
+  t.match(warned, [/^after of "orphan" has the unknown job x{24}, which counts as done/])
+})

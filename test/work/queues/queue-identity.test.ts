@@ -1,0 +1,61 @@
+import t from 'tap'
+import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
+import { Simulation } from '../../../simulation/index.js'
+import { until } from '../../fixtures/until.js'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { folder, peerWith } from '../fixtures/queued.js'
+import { forEver } from '../fixtures/simulated.js'
+
+/** The first two peers share a queue, and the third has its own. */
+async function cluster() {
+  const sim = new Simulation({ peers: 3 })
+  const [shared, own] = [await openQueue('memory:'), await openQueue('memory:')]
+  const [a, b, c] = sim.peers.map((peer, at) => new Dispatcher(peer, { queue: at < 2 ? shared : own }))
+  return { sim, a: a as Dispatcher, b: b as Dispatcher, c: c as Dispatcher }
+}
+
+const serve = (work: Dispatcher, name: string) => work.serve(name, () => undefined, { durable: true })
+
+async function otherQueues(work: Dispatcher, name: string): Promise<readonly string[] | undefined> {
+  return (await work.queues()).find((info) => info.name === name)?.otherQueues
+}
+
+t.test('peers that serve one name from different queues warn, and list each other', async (t) => {
+  const { sim, a, b, c } = await cluster()
+  const [first, second, third] = sim.peers.map(({ name }) => name)
+  for (const work of [a, b]) serve(work, 'bill')
+  serve(c, 'mail')
+  a.serve('mail', () => undefined)
+  t.strictSame(await warningsOf(() => sim.run(15_000)), [], 'different names, and direct calls, are no mistake')
+  serve(c, 'bill')
+  const warnings = await warningsOf(() => sim.run(15_000))
+  t.equal(warnings.length, 3, 'each peer warns once')
+  t.ok(warnings.some((text) => text.startsWith(`${third} serves "bill" from another queue than ${first} (memory:)`)))
+  t.strictSame(await otherQueues(a, 'bill'), [third])
+  t.strictSame((await otherQueues(c, 'bill'))?.toSorted(), [first, second].toSorted())
+  await c.stop({ grace: 0 })
+  await sim.run(1_000)
+  t.equal(await otherQueues(a, 'bill'), undefined)
+})
+
+t.test('peers that lead one name from different queues warn', async (t) => {
+  const { sim, a, c } = await cluster()
+  for (const work of [a, c]) work.lead('boss', forEver)
+  const warnings = await warningsOf(() => sim.run(10_000))
+  t.match(warnings, [/ leads "boss" from another queue/, / leads "boss" from another queue/])
+})
+
+t.test('a copy of a folder is another queue, and the folder itself is not', async (t) => {
+  const [path, copy] = [await folder(t), await folder(t)]
+  const queue: Queue = await openQueue(`file:${path}`)
+  const a = await peerWith(t, queue)
+  await until(async () => (await queue.engine.records?.all())?.length === 1)
+  await queue.backup(copy)
+  const same = await peerWith(t, await openQueue(`file:${path}/.`), [a.peer.name])
+  const other = await peerWith(t, await openQueue(`file:${copy}`), [a.peer.name])
+  for (const { work } of [same, other]) serve(work, 'bill')
+  await a.work.waitFor('bill', { count: 2 })
+  await until(async () => (await otherQueues(other.work, 'bill')) !== undefined)
+  await until(async () => (await otherQueues(a.work, 'bill')) !== undefined)
+  t.strictSame(await otherQueues(a.work, 'bill'), [other.peer.name])
+})

@@ -1,0 +1,117 @@
+import t from 'tap'
+import { TelepathineError } from '../../../lib/common/errors.js'
+import type { PeerPort } from '../../../lib/peer/port.js'
+import { Advertiser } from '../../../lib/work/routing/adverts.js'
+import { serviceSettings } from '../../../lib/work/options.js'
+import { Roster } from '../../../lib/work/routing/roster.js'
+import { Server } from '../../../lib/work/server/server.js'
+import { Service } from '../../../lib/work/server/service.js'
+import { Crew } from '../fixtures/crew.js'
+
+/** A port with a clock of its own, whose adverts are refused while `isOverloaded`. */
+class FakePort {
+  readonly name = 'a:1'
+  readonly isRunning = true
+  readonly isReal = false
+  isOverloaded = false
+  error: Error | undefined
+  readonly adverts: string[] = []
+  #now = 0
+  readonly #timers = new Set<{ readonly at: number; readonly run: () => void }>()
+  readonly clock = {
+    now: () => this.#now,
+    after: (ms: number, run: () => void) => {
+      const timer = { at: this.#now + ms, run }
+      this.#timers.add(timer)
+      return () => void this.#timers.delete(timer)
+    },
+  }
+
+  advertise(name: string): boolean {
+    this.adverts.push(name)
+    if (this.error !== undefined) throw this.error
+    return !this.isOverloaded
+  }
+
+  /** Advances the clock by 10 ms a step. */
+  run(ms: number): void {
+    for (const end = this.#now + ms; this.#now < end; this.#now += 10) {
+      const due = [...this.#timers].filter(({ at }) => at <= this.#now)
+      for (const timer of due) {
+        if (this.#timers.delete(timer)) timer.run()
+      }
+    }
+  }
+}
+
+function newAdvertiser() {
+  const port = new FakePort()
+  const server = new Server(port as unknown as PeerPort, { maxPayloadBytes: 1e6, maxHeldBytes: 1e6, stacks: false })
+  const adverts = new Advertiser(port as unknown as PeerPort, server, new Roster(() => undefined))
+  const service = new Service('double', (n: number) => 2 * n, serviceSettings({}))
+  server.services.set(service.name, service)
+  return { port, adverts, service }
+}
+
+t.test('an offer is advertised at once, with the load, and an idle load only once', async (t) => {
+  const { port, adverts, service } = newAdvertiser()
+  adverts.offer(service)
+  port.run(10_000)
+  t.strictSame(port.adverts, ['wsdouble', 'wl'])
+})
+
+t.test('adverts that are refused are sent again every second', async (t) => {
+  const { port, adverts, service } = newAdvertiser()
+  port.isOverloaded = true
+  adverts.offer(service)
+  port.run(5_000)
+  t.ok(port.adverts.length >= 8 && port.adverts.length <= 12, `${port.adverts.length} attempts in 5 s`)
+  port.isOverloaded = false
+  port.adverts.length = 0
+  port.run(5_000)
+  t.strictSame(port.adverts, ['wsdouble', 'wl'])
+})
+
+t.test('an advert that throws in a timer is sent again later', async (t) => {
+  for (const code of ['ERR_TOO_LARGE', 'ERR_STOPPED'] as const) {
+    const { port, adverts, service } = newAdvertiser()
+    port.isOverloaded = true
+    adverts.offer(service)
+    port.error = new TelepathineError(code, 'refused')
+    port.run(3_000)
+    Object.assign(port, { error: undefined, isOverloaded: false, adverts: [] })
+    port.run(3_000)
+    t.strictSame(port.adverts, ['wsdouble', 'wl'])
+  }
+})
+
+t.test('a refused offer is not sent after its withdrawal', async (t) => {
+  const { port, adverts, service } = newAdvertiser()
+  port.isOverloaded = true
+  adverts.offer(service)
+  port.isOverloaded = false
+  adverts.withdraw(service)
+  port.adverts.length = 0
+  port.run(3_000)
+  t.strictSame(port.adverts, ['wl'])
+})
+
+t.test('the load is advertised without statistics that do not fit', async (t) => {
+  const crew = await Crew.of(2)
+  const name = 'n'.repeat(150)
+  crew.work(1).serve(name, () => 1)
+  await crew.sim.run(100)
+  await crew.value(crew.work(0).request(name))
+  const status = 's'.repeat(16_300)
+  crew.work(1).status = () => status
+  await crew.sim.run(2_000)
+  t.ok(crew.work(0).workers(name)[0]?.load === status)
+})
+
+t.test('a service whose offer is too large is not served', async (t) => {
+  const crew = await Crew.of(1)
+  t.throws(() => crew.work(0).serve('a', () => 1, { version: 'v'.repeat(20_000) }), { code: 'ERR_TOO_LARGE' })
+  t.strictSame(crew.work(0).workers('a'), [])
+  crew.work(0).serve('a', () => 2)
+  t.equal(await crew.value(crew.work(0).request('a')), 2)
+})

@@ -1,0 +1,38 @@
+import t from 'tap'
+import { Health, mayEject, withoutEjected } from '../../../lib/work/routing/chooser.js'
+
+const fail = (health: Health, times: number): boolean[] => Array.from({ length: times }, () => health.failed())
+
+t.test('an endpoint is to be ejected after five failures without a success between', async (t) => {
+  const health = new Health()
+  t.strictSame(fail(health, 4), [false, false, false, false])
+  health.succeeded()
+  t.strictSame(fail(health, 5), [false, false, false, false, true])
+})
+
+t.test('each ejection is twice as long as the one before, until a call succeeds', async (t) => {
+  const health = new Health()
+  t.equal(health.eject(0), 10_000)
+  t.ok(health.isEjected(9_999))
+  t.notOk(health.isEjected(10_000))
+  t.equal(health.eject(10_000), 30_000)
+  for (let i = 0; i < 10; i++) health.eject(0)
+  t.equal(health.eject(0), 300_000)
+  health.succeeded()
+  t.equal(health.eject(0), 10_000)
+})
+
+t.test('at most half of the endpoints are ejected', async (t) => {
+  const endpoints = Array.from({ length: 5 }, () => ({ health: new Health() }))
+  let ejected = 0
+  for (const { health } of endpoints) {
+    if (!mayEject(endpoints, 0)) continue
+    health.eject(0)
+    ejected++
+  }
+  t.equal(ejected, 2)
+  t.equal(withoutEjected(endpoints, 1).length, 3)
+  t.equal(withoutEjected(endpoints, 20_000).length, 5)
+  t.equal(withoutEjected(endpoints.slice(0, 3), 1).length, 3, 'all are used when more than half are ejected')
+  t.notOk(mayEject(endpoints.slice(0, 1), 20_000), 'a single endpoint is never ejected')
+})

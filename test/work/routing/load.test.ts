@@ -1,0 +1,44 @@
+import t from 'tap'
+import { LoadEstimate } from '../../../lib/work/routing/load.js'
+
+t.test('the estimate is the latest report plus the calls sent since', async (t) => {
+  const load = new LoadEstimate()
+  t.equal(load.inflight, 0)
+  load.report(5, 10)
+  load.callSent()
+  load.callSent()
+  t.equal(load.inflight, 12)
+  load.report(4, 100)
+  t.equal(load.inflight, 12, 'gossip older than the last reply is ignored')
+  load.report(6, 3)
+  t.equal(load.inflight, 3)
+})
+
+t.test('the estimate is never below the calls under way from here', async (t) => {
+  const load = new LoadEstimate()
+  for (let i = 0; i < 5; i++) load.callSent()
+  load.report(1, 0)
+  t.equal(load.inflight, 5)
+  load.callEnded()
+  t.equal(load.inflight, 4)
+})
+
+t.test('reports count anew after a restart of the worker', async (t) => {
+  const load = new LoadEstimate()
+  load.report(900, 50)
+  load.reset()
+  load.report(1, 7)
+  t.equal(load.inflight, 7)
+})
+
+t.test('reports count on when their stamps exceed the 32 bits of a reply', async (t) => {
+  const load = new LoadEstimate()
+  load.report(2 ** 32 - 1, 1)
+  load.report(0, 2)
+  t.equal(load.inflight, 2)
+  load.report(2 ** 32 + 5, 3)
+  load.report(4, 100)
+  t.equal(load.inflight, 3, 'an advert has the whole stamp')
+  load.report(6, 4)
+  t.equal(load.inflight, 4)
+})

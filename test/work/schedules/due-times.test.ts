@@ -1,0 +1,76 @@
+import fc from 'fast-check'
+import t from 'tap'
+import { timetableOf } from '../../../lib/common/time/timetable.js'
+import { type DueRules, dueTimes, type Missed, nextTime, passedOver, type Progress } from '../../../lib/work/schedules/due-times.js'
+import { holds } from '../../fixtures/holds.js'
+
+const hourMs = 3_600_000
+const start = 500_000 * hourMs
+const seconds = await timetableOf({ everyMs: 1_000 })
+const hours = await timetableOf({ everyMs: hourMs })
+const at = (nowMs: number) => ({ nowMs, missedBeforeMs: nowMs - 10_000 })
+const rulesOf = (missed: Missed, more: Partial<DueRules> = {}): DueRules => ({ missed, sinceMs: 0, limit: 10, ...more })
+
+t.test('missed times are due once, all, or not at all', async (t) => {
+  for (const missed of ['last', 'all', 'none'] as const) {
+    const due = (lastMs: number) => dueTimes(seconds, { lastMs, gaps: [] }, at(start + 500), rulesOf(missed))?.times
+    t.strictSame(due(start - 2_000), [start - 1_000, start], `${missed}: only late`)
+    t.equal(due(start), undefined, `${missed}: nothing new`)
+  }
+  const due = (missed: Missed, more?: Partial<DueRules>, lastMs = start - 2 * hourMs) =>
+    dueTimes(hours, { lastMs, gaps: [] }, at(start + 600_000), rulesOf(missed, more))?.times
+  t.strictSame(due('last'), [start])
+  t.strictSame(due('all'), [start - hourMs, start])
+  t.strictSame(due('all', { limit: 1 }), [start - hourMs], 'the rest comes later')
+  t.strictSame(due('all', { limit: undefined }), [start])
+  t.strictSame(due('all', { sinceMs: start }), [start])
+  t.equal(due('last', { sinceMs: start + 1 }), undefined)
+  t.equal(due('none'), undefined)
+  t.equal(due('none', { limit: undefined }), undefined)
+  t.equal(due('last', {}, start), undefined, 'it was issued')
+})
+
+t.test('a schedule continues in the time that a clock has leapt over, and catches up there', async (t) => {
+  let progress: Progress = { lastMs: start, gaps: [] }
+  const step = (hour: number): number[] => {
+    const due = dueTimes(hours, progress, at(start + hour * hourMs), rulesOf('last'))
+    progress = due?.progress ?? progress
+    return due?.times.map((time) => (time - start) / hourMs) ?? []
+  }
+  t.strictSame([5.5, 0.5].map(step), [[5], []])
+  t.equal(nextTime(hours, progress, start + hourMs / 2), start + hourMs)
+  t.strictSame([1, 3.5, 4].map(step), [[1], [3], [4]])
+  t.equal(nextTime(hours, progress, start + 4.5 * hourMs), start + 6 * hourMs)
+  t.strictSame([5, 6].map(step), [[], [6]], 'the time that came early has had its job')
+})
+
+t.test('a clock that is a little behind issues no time of a pause', async (t) => {
+  const resumed = passedOver({ lastMs: start, gaps: [] }, start + hourMs)
+  t.equal(dueTimes(seconds, resumed, at(start + hourMs - 5_000), rulesOf('all')), undefined)
+})
+
+t.test('no time is due twice or early, whatever the clocks do', async (t) => {
+  const step = fc.record({
+    nowMs: fc.integer({ min: 0, max: 60 }).map((n) => start + n * 7_300),
+    missed: fc.constantFrom<Missed>('last', 'all', 'none'),
+    limit: fc.constantFrom(undefined, 1, 100),
+    isPassedOver: fc.integer({ min: 0, max: 5 }).map((n) => n === 0),
+  })
+  let count = 0
+  holds(fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
+    let progress = passedOver(undefined, start + 100_000)
+    const issued = new Set<number>()
+    for (const { nowMs, missed, limit, isPassedOver } of steps) {
+      if (isPassedOver) progress = passedOver(progress, nowMs)
+      const due = dueTimes(seconds, progress, at(nowMs), rulesOf(missed, { limit }))
+      if (due === undefined) continue
+      const isWrong = due.times.some((time) => time > nowMs || issued.has(time))
+      if (isWrong || due.progress.lastMs < progress.lastMs) return false
+      for (const time of due.times) issued.add(time)
+      progress = due.progress
+    }
+    count += issued.size
+    return true
+  }), 500)
+  t.ok(count > 10_000)
+})

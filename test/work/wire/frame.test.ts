@@ -1,0 +1,44 @@
+import fc from 'fast-check'
+import t from 'tap'
+import {
+  countMessage, frameHead, incarnation32, messageHeadBytes, MessageKind, readFrameHead, readMessages, readSerials,
+  readU32, Refusal, refusalBytes, refusalMessage, serialsMessages,
+} from '../../../lib/work/wire/frame.js'
+import { holds } from '../../fixtures/holds.js'
+
+t.test('a frame head names two incarnations; other bytes have no head', async (t) => {
+  t.strictSame(readFrameHead(frameHead(5, 0)), { sender: 5, receiver: 0 })
+  for (const bad of [[], [0x77], [0x74, 1, 0, 0, 0, 1, 0, 0, 0, 0], [0x77, 2, 0, 0, 0, 1, 0, 0, 0, 0],
+    [0x77, 1, 0, 0, 0, 0, 0, 0, 0, 0]]) {
+    t.equal(readFrameHead(Uint8Array.from(bad)), undefined)
+  }
+})
+
+t.test('an incarnation in 32 bits is never 0 and differs from the next', async (t) => {
+  t.ok(incarnation32(0) > 0 && incarnation32(2 ** 47) < 2 ** 32)
+  t.not(incarnation32(1_700_000_000_000), incarnation32(1_700_000_000_001))
+})
+
+t.test('numbers and serials read as they were written', async (t) => {
+  const count = countMessage(MessageKind.credit, 5, 2 ** 32 - 1)
+  t.equal(readU32(count, messageHeadBytes), 2 ** 32 - 1)
+  const refusal = refusalMessage(1, { stamp: 2, inflight: 3 }, Refusal.busy, 1e12)
+  t.equal(refusal.length, messageHeadBytes + refusalBytes)
+  const calls = Array.from({ length: 10_000 }, (_, i) => ({ serial: 2 ** 32 - 1 - i }))
+  const messages = serialsMessages(MessageKind.verifyRunning, calls)
+  t.equal(messages.length, 2)
+  const serials = messages.flatMap((message) => readSerials(message, messageHeadBytes, message.length))
+  t.strictSame(serials, calls.map(({ serial }) => serial))
+  t.strictSame(serialsMessages(MessageKind.verifyRunning, []), [])
+})
+
+t.test('hostile bytes never throw, and each message ends within its frame', async () => {
+  holds(fc.property(fc.uint8Array({ maxLength: 100 }), (tail) => {
+    const bytes = Buffer.concat([frameHead(1, 1), tail])
+    readMessages(bytes, (_kind, _serial, at, end) => {
+      if (at > end || end > bytes.length) throw new Error('beyond the end')
+      return true
+    })
+    return true
+  }), 2_000)
+})

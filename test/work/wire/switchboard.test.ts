@@ -1,0 +1,86 @@
+import t from 'tap'
+import { portOf } from '../../../lib/peer/port.js'
+import { frameHead, incarnation32 } from '../../../lib/work/wire/frame.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { Crew } from '../fixtures/crew.js'
+
+const dayMs = 86_400_000
+
+/** Peer 0 serves, and peer 1 has a call under way there. */
+async function calling() {
+  const crew = await Crew.of(2)
+  const serve = (work: Dispatcher): void => {
+    work.serve('echo', (value) => value)
+    work.serve('stuck', () => new Promise(() => undefined))
+  }
+  serve(crew.work(0))
+  await crew.sim.run(100)
+  await crew.value(crew.work(1).request('echo'))
+  const stuck = crew.watch(crew.work(1).request('stuck'))
+  await crew.sim.run(100)
+  const restart = async (skewMs: number): Promise<Dispatcher> => {
+    crew.sim.skewClock(0, skewMs)
+    void crew.peer(0).stop()
+    await crew.sim.run(1)
+    const work = new Dispatcher(crew.sim.restart(0))
+    serve(work)
+    await crew.sim.run(5_000)
+    return work
+  }
+  return { crew, stuck, restart }
+}
+
+for (const days of [24, 26, 49, 50, 80, -1, -30]) {
+  t.test(`a peer calls and is called after a restart with a clock that differs by ${days} days`, async (t) => {
+    const { crew, stuck, restart } = await calling()
+    crew.work(1).serve('back', () => 'back')
+    const work = await restart(days * dayMs)
+    t.equal(stuck.error?.code, 'ERR_PEER_LOST')
+    t.equal(await crew.value(crew.work(1).request('echo', 'ok', { timeout: 1_000 })), 'ok')
+    t.equal(await crew.value(work.request('back', 0, { timeout: 1_000 })), 'back')
+  })
+}
+
+t.test('a late frame of a predecessor ends no call of its successor, whatever its age', async (t) => {
+  for (const days of [0, 30]) {
+    const { crew, restart } = await calling()
+    const late = frameHead(incarnation32(portOf(crew.peer(0)).incarnation), 0)
+    await restart(days * dayMs)
+    await crew.value(crew.work(1).request('echo', 0, { timeout: 1_000 }))
+    const call = crew.watch(crew.work(1).request('echo', 'ok', { timeout: 1_000 }))
+    portOf(crew.peer(1)).frame(late, crew.name(0))
+    t.equal(await crew.value(call), 'ok')
+  }
+})
+
+t.test('a simulated dispatcher waits for its callers as a real one does', async (t) => {
+  const crew = await Crew.of(3)
+  crew.work(1).serve('name', () => 'worker')
+  await crew.sim.run(100)
+  await crew.value(crew.work(0).request('name'))
+  crew.sim.pause(0, 300)
+  const { tookMs } = await crew.settles(crew.work(1).stop())
+  t.ok(tookMs >= 400 && tookMs < 450, `${tookMs} ms: the stall, and 100 ms without calls`)
+})
+
+t.test('a dispatcher stops although its simulation is not run', async (t) => {
+  const crew = await Crew.of(2)
+  crew.work(1).serve('name', () => 'worker')
+  await crew.sim.run(100)
+  await crew.value(crew.work(0).request('name'))
+  await t.resolves(crew.work(1).stop())
+})
+
+t.test('the wait for callers ends when the peer stops', async (t) => {
+  for (const stallMs of [0, 500]) {
+    const crew = await Crew.of(2)
+    crew.work(1).serve('name', () => 'worker')
+    await crew.sim.run(100)
+    await crew.value(crew.work(0).request('name'))
+    crew.sim.pause(0, stallMs)
+    const stopped = crew.watch(crew.work(1).stop())
+    await crew.sim.run(20)
+    void crew.peer(1).stop()
+    t.ok((await crew.settles(stopped)).tookMs < 50)
+  }
+})
