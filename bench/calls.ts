@@ -21,12 +21,25 @@ const args = readArguments()
 const repetitions = args.repetitions ?? 5
 const floodMs = args.quick ? 300 : 1_000
 
-interface Ended { end(): Promise<void> }
-interface Caller { call(command: 'flood', inflight: number, ms: number): Promise<Run> }
+interface Ended {
+  end(): Promise<void>
+}
+interface Caller {
+  call(command: 'flood', inflight: number, ms: number): Promise<Run>
+}
 /** A connected caller, and all processes to end afterwards, in reverse order. */
-interface Setup { caller: Caller; all: Ended[] }
+interface Setup {
+  caller: Caller
+  all: Ended[]
+}
 /** Calls per second with 1, 64 and 256 calls at a time, and latencies in milliseconds with one at a time. */
-interface Speed { at1: number[]; at64: number[]; at256: number[]; p50: number[]; p99: number[] }
+interface Speed {
+  at1: number[]
+  at64: number[]
+  at256: number[]
+  p50: number[]
+  p99: number[]
+}
 
 const newSpeed = (): Speed => ({ at1: [], at64: [], at256: [], p50: [], p99: [] })
 
@@ -61,7 +74,7 @@ async function startCluster(serviceMs: readonly number[], concurrency = 1): Prom
 async function moleculer(transport: MoleculerTransport): Promise<Setup> {
   const worker = await spawnChild<MoleculerCommands>('moleculer')
   const caller = await spawnChild<MoleculerCommands>('moleculer')
-  await Promise.all([worker, caller].map(child => child.call('load')))
+  await Promise.all([worker, caller].map((child) => child.call('load')))
   await Promise.all([worker.call('start', [0], transport), caller.call('start', [1], transport)])
   await caller.call('waitForEcho')
   return { caller, all: [worker, caller] }
@@ -102,7 +115,7 @@ async function measureSpeed(): Promise<Partial<Record<Side, Speed>>> {
   const speeds: Partial<Record<Side, Speed>> = {}
   const sides: { speed: Speed; caller: Caller; all: Ended[] }[] = []
   for (const [side, setUp] of Object.entries(setups) as [Side, () => Promise<Setup>][]) {
-    if (args.wants(side)) sides.push({ speed: speeds[side] = newSpeed(), ...await setUp() })
+    if (args.wants(side)) sides.push({ speed: (speeds[side] = newSpeed()), ...(await setUp()) })
   }
   // the first round warms up; the sides take turns, so that other load affects them alike
   for (const { caller } of sides) await measure(caller, newSpeed())
@@ -119,7 +132,7 @@ async function measureSlow(select: 'p2c' | 'random'): Promise<number[]> {
   const p99: number[] = []
   for (let i = 0; i < Math.min(3, repetitions); i++) {
     const all = await startCluster([20, 20, 20, 100], 4)
-    const perSecond = 0.7 * (3 * (4 / 0.020) + 4 / 0.100)
+    const perSecond = 0.7 * (3 * (4 / 0.02) + 4 / 0.1)
     const run = await all[0]?.call('steady', perSecond, args.quick ? 2 : 5, { select })
     p99.push(quantile(run?.latencies ?? [], 0.99))
     await endAll(all)
@@ -144,7 +157,12 @@ async function measureKill(): Promise<{ failures: number[]; slowest: number[] }>
   return { failures, slowest }
 }
 
-interface Large { ms: number; p99: number; max: number; isSame: boolean }
+interface Large {
+  ms: number
+  p99: number
+  max: number
+  isSame: boolean
+}
 
 async function measureLarge(): Promise<Large[]> {
   const all = await startCluster([0])
@@ -182,60 +200,91 @@ const { ours = newSpeed(), floor = newSpeed(), moleculerTcp = newSpeed() } = spe
 const speed = (name: string, unit: string, of: keyof Speed, rest: Partial<Figure> = {}): Figure => {
   const each = (side: Side): Figure['ours'] => sample(speeds[side]?.[of] ?? [])
   return {
-    name, unit, ours: each('ours'), floor: each('floor'),
+    name,
+    unit,
+    ours: each('ours'),
+    floor: each('floor'),
     rivals: {
-      moleculerTcp: each('moleculerTcp'), moleculerNats: each('moleculerNats'), nats: each('nats'),
+      moleculerTcp: each('moleculerTcp'),
+      moleculerNats: each('moleculerNats'),
+      nats: each('nats'),
       bullmq: each('bullmq'),
     },
     ...rest,
   }
 }
 
-report('calls', [
-  speed('calls of 100 bytes, one at a time', '/s', 'at1', {
-    better: 'more',
-    note: 'caller and worker are a process each, NATS and Redis one more on the same cores. floor: an echo of '
-      + 'msgpackr over one connection, writes of a turn in one. BullMQ alone stores the jobs: it stands for work '
-      + 'that outlives its caller',
-  }),
-  speed('calls of 100 bytes, 64 at a time', '/s', 'at64', { better: 'more' }),
-  speed('calls of 100 bytes, 256 at a time', '/s', 'at256', { better: 'more' }),
-  {
-    name: '64 at a time, by the floor', unit: 'times', better: 'more', target: { atLeast: 0.8 },
-    ours: sample(ratios(ours.at64, floor.at64)),
-  },
-  {
-    name: '64 at a time, by moleculer TCP', unit: 'times', better: 'more', target: { atLeast: 2 },
-    ours: sample(ratios(ours.at64, moleculerTcp.at64)),
-  },
-  speed('one at a time, p50', 'ms', 'p50'),
-  speed('one at a time, p99', 'ms', 'p99'),
-  {
-    name: 'p50 by the floor', unit: 'times', target: { atMost: 1.5 }, ours: sample(ratios(ours.p50, floor.p50)),
-    reason: 'a call also chooses a worker, takes a slot and has a deadline; the floor is an echo',
-  },
-  { name: 'p99, one of four workers five times slower, 70 % load', unit: 'ms', ours: sample(slow) },
-  { name: 'the same with select: random', unit: 'ms', ours: sample(slowRandom) },
-  {
-    name: 'p99 of the default by that of random', unit: 'times', target: { atMost: 0.5 },
-    ours: sample(ratios(slow, slowRandom)),
-  },
-  {
-    name: 'failures, one of four workers killed, idempotent', unit: 'count', target: { atMost: 0, statistic: 'max' },
-    ours: sample(kill?.failures ?? []), note: '1,000 calls a second',
-  },
-  {
-    name: 'the slowest call meanwhile', unit: 'ms', target: { atMost: 1_000, statistic: 'max' },
-    ours: sample(kill?.slowest ?? []),
-  },
-  { name: '50 MB there and back', unit: 'ms', ours: sample(large.map(({ ms }) => ms)) },
-  {
-    name: 'p99 of small calls meanwhile', unit: 'ms', target: { atMost: 15 }, ours: sample(large.map(({ p99 }) => p99)),
-    note: '1,000 a second on the same connection',
-  },
-  {
-    name: 'memory of each of 10,000 calls under way, caller', unit: 'bytes', target: { atMost: 2_000 },
-    ours: sample(memory),
-  },
-], args)
+report(
+  'calls',
+  [
+    speed('calls of 100 bytes, one at a time', '/s', 'at1', {
+      better: 'more',
+      note:
+        'caller and worker are a process each, NATS and Redis one more on the same cores. floor: an echo of ' +
+        'msgpackr over one connection, writes of a turn in one. BullMQ alone stores the jobs: it stands for work ' +
+        'that outlives its caller',
+    }),
+    speed('calls of 100 bytes, 64 at a time', '/s', 'at64', { better: 'more' }),
+    speed('calls of 100 bytes, 256 at a time', '/s', 'at256', { better: 'more' }),
+    {
+      name: '64 at a time, by the floor',
+      unit: 'times',
+      better: 'more',
+      target: { atLeast: 0.8 },
+      ours: sample(ratios(ours.at64, floor.at64)),
+    },
+    {
+      name: '64 at a time, by moleculer TCP',
+      unit: 'times',
+      better: 'more',
+      target: { atLeast: 2 },
+      ours: sample(ratios(ours.at64, moleculerTcp.at64)),
+    },
+    speed('one at a time, p50', 'ms', 'p50'),
+    speed('one at a time, p99', 'ms', 'p99'),
+    {
+      name: 'p50 by the floor',
+      unit: 'times',
+      target: { atMost: 1.5 },
+      ours: sample(ratios(ours.p50, floor.p50)),
+      reason: 'a call also chooses a worker, takes a slot and has a deadline; the floor is an echo',
+    },
+    { name: 'p99, one of four workers five times slower, 70 % load', unit: 'ms', ours: sample(slow) },
+    { name: 'the same with select: random', unit: 'ms', ours: sample(slowRandom) },
+    {
+      name: 'p99 of the default by that of random',
+      unit: 'times',
+      target: { atMost: 0.5 },
+      ours: sample(ratios(slow, slowRandom)),
+    },
+    {
+      name: 'failures, one of four workers killed, idempotent',
+      unit: 'count',
+      target: { atMost: 0, statistic: 'max' },
+      ours: sample(kill?.failures ?? []),
+      note: '1,000 calls a second',
+    },
+    {
+      name: 'the slowest call meanwhile',
+      unit: 'ms',
+      target: { atMost: 1_000, statistic: 'max' },
+      ours: sample(kill?.slowest ?? []),
+    },
+    { name: '50 MB there and back', unit: 'ms', ours: sample(large.map(({ ms }) => ms)) },
+    {
+      name: 'p99 of small calls meanwhile',
+      unit: 'ms',
+      target: { atMost: 15 },
+      ours: sample(large.map(({ p99 }) => p99)),
+      note: '1,000 a second on the same connection',
+    },
+    {
+      name: 'memory of each of 10,000 calls under way, caller',
+      unit: 'bytes',
+      target: { atMost: 2_000 },
+      ours: sample(memory),
+    },
+  ],
+  args,
+)
 process.exit()

@@ -22,13 +22,13 @@ const folder = mkdtempSync(join(tmpdir(), 'bench-'))
 type Process = Child<ChannelsCommands>
 
 /** Messages per second, microseconds of server CPU per message, and the total number of faults. */
-interface Rates { rates: number[]; passing: number[]; faults: number }
+interface Rates {
+  rates: number[]
+  passing: number[]
+  faults: number
+}
 
-async function rate(
-  middle: Process,
-  listener: Process,
-  say: () => Promise<{ begun: number }>,
-): Promise<Rates> {
+async function rate(middle: Process, listener: Process, say: () => Promise<{ begun: number }>): Promise<Rates> {
   const result: Rates = { rates: [], passing: [], faults: 0 }
   for (let i = 0; i < repetitions; i++) {
     await listener.call('clear')
@@ -36,8 +36,8 @@ async function rate(
     const { begun } = await say()
     await until('all arrives', async () => (await listener.call('received')).count >= count, 60_000)
     const { last, outOfOrder, count: received } = await listener.call('received')
-    result.rates.push(count / (last - begun) * 1_000)
-    result.passing.push(((await middle.call('received')).cpuMs - cpuMs) / count * 1_000)
+    result.rates.push((count / (last - begun)) * 1_000)
+    result.passing.push((((await middle.call('received')).cpuMs - cpuMs) / count) * 1_000)
     result.faults += outOfOrder + received - count
   }
   return result
@@ -48,15 +48,15 @@ async function ours(): Promise<Rates & { backMs: number[] }> {
   const [server, speaker, listener] = children as [Process, Process, Process]
   await server.call('serve', folder)
   await Promise.all([speaker.call('join', folder, 'A'), listener.call('join', folder, 'B')])
-  const result = { ...await rate(server, listener, () => speaker.call('say', count)), backMs: [] as number[] }
-  log(`ours: ${result.rates.map(each => each.toFixed(0)).join(' ')}, ${result.faults} faults`)
+  const result = { ...(await rate(server, listener, () => speaker.call('say', count))), backMs: [] as number[] }
+  log(`ours: ${result.rates.map((each) => each.toFixed(0)).join(' ')}, ${result.faults} faults`)
   for (let i = 0, last = server; i < repetitions; i++) {
     const [next] = await spawnChildren<ChannelsCommands>(1, 'channels')
-    const back = Promise.all([speaker, listener].map(agent => agent.call('reconnected')))
+    const back = Promise.all([speaker, listener].map((agent) => agent.call('reconnected')))
     last.signal('SIGKILL')
     await last.end()
     const up = await next!.call('serve', folder)
-    result.backMs.push(Math.max(...await back) - up)
+    result.backMs.push(Math.max(...(await back)) - up)
     children.push(next!)
     last = next!
   }
@@ -71,7 +71,7 @@ async function floor(): Promise<Rates> {
   await listener.call('listenRaw', folder)
   await speaker.call('writeRaw', folder)
   const result = await rate(middle, listener, () => speaker.call('sayRaw', count))
-  log(`floor: ${result.rates.map(each => each.toFixed(0)).join(' ')}`)
+  log(`floor: ${result.rates.map((each) => each.toFixed(0)).join(' ')}`)
   await endAll(children)
   return result
 }
@@ -83,21 +83,31 @@ const measured = {
 rmSync(folder, { recursive: true, force: true })
 const figures: Figure[] = [
   {
-    name: 'agent to agent, from channel to channel', unit: '/s', better: 'more', target: { atLeast: 50_000 },
-    ours: measured.ours && sample(measured.ours.rates), floor: measured.floor && sample(measured.floor.rates),
+    name: 'agent to agent, from channel to channel',
+    unit: '/s',
+    better: 'more',
+    target: { atLeast: 50_000 },
+    ours: measured.ours && sample(measured.ours.rates),
+    floor: measured.floor && sample(measured.floor.rates),
     note: `${count} messages of 100 bytes a time; floor: frames by msgpackr through a process that passes on bytes`,
   },
   {
-    name: 'lost or out of order', unit: 'count', target: { atMost: 0 },
+    name: 'lost or out of order',
+    unit: 'count',
+    target: { atMost: 0 },
     ours: measured.ours && sample([measured.ours.faults]),
     floor: measured.floor && sample([measured.floor.faults]),
   },
   {
-    name: 'CPU of the server per message', unit: 'µs',
-    ours: measured.ours && sample(measured.ours.passing), floor: measured.floor && sample(measured.floor.passing),
+    name: 'CPU of the server per message',
+    unit: 'µs',
+    ours: measured.ours && sample(measured.ours.passing),
+    floor: measured.floor && sample(measured.floor.passing),
   },
   {
-    name: 'agents are back when a killed server is up again', unit: 'ms', target: { atMost: 1_000, statistic: 'max' },
+    name: 'agents are back when a killed server is up again',
+    unit: 'ms',
+    target: { atMost: 1_000, statistic: 'max' },
     ours: measured.ours && sample(measured.ours.backMs),
   },
 ]

@@ -52,7 +52,7 @@ async function kills(count: number, times: number): Promise<number[]> {
   const taken: number[] = []
   for (let i = 0; i < times; i++) {
     await sleep(settleMs)
-    await cluster.all(child => child.call('changes'))
+    await cluster.all((child) => child.call('changes'))
     const victim = cluster.take(Math.floor(Math.random() * cluster.members.length))
     const watch = new Watch()
     const begun = now()
@@ -69,7 +69,10 @@ async function kills(count: number, times: number): Promise<number[]> {
 }
 
 /** Detection times of a rival in milliseconds, and the reason if it exceeded the limit. */
-interface Losses { taken: number[]; gaveUp?: string }
+interface Losses {
+  taken: number[]
+  gaveUp?: string
+}
 
 /** Measures each failure in a new cluster. Never the first member fails, because the others joined through it. */
 async function losses(side: 'original' | 'moleculerTcp' | 'serf', count: number, signal: Signal): Promise<Losses> {
@@ -88,7 +91,11 @@ async function losses(side: 'original' | 'moleculerTcp' | 'serf', count: number,
   return result
 }
 
-interface Pauses { stopped: number[]; back: number[]; converged: number[] }
+interface Pauses {
+  stopped: number[]
+  back: number[]
+  converged: number[]
+}
 
 /** Stops random members for a while. Measures detection, the return, and the exchange of missed changes. */
 async function pauses(count: number, times: number): Promise<Pauses> {
@@ -100,7 +107,7 @@ async function pauses(count: number, times: number): Promise<Pauses> {
     const own = (cluster.members[index] as Member).name
     await (cluster.members[index] as Member).child.call('set', 0, 'own', `before ${i}`)
     await sleep(500)
-    await cluster.all(child => child.call('changes'))
+    await cluster.all((child) => child.call('changes'))
     const victim = cluster.take(index)
     const down = new Watch()
     const stopped = now()
@@ -115,17 +122,23 @@ async function pauses(count: number, times: number): Promise<Pauses> {
     const continued = now()
     victim.child.signal('SIGCONT')
     const kept = [{ peer: own, key: 'own', value: `before ${i}` }]
-    await until('it knows what was set meanwhile', async () =>
-      (await victim.child.call('knows', [...entries, ...kept])) === entries.length + 1, 20_000, 5)
+    await until(
+      'it knows what was set meanwhile',
+      async () => (await victim.child.call('knows', [...entries, ...kept])) === entries.length + 1,
+      20_000,
+      5,
+    )
     result.converged.push(now() - continued)
     await until('it is back', () => up.all(cluster, own, 'starts'), 20_000, 50)
     result.back.push(up.last - continued)
     cluster.members.push(victim)
     await cluster.allKnow()
-    const knowing = await cluster.all(child => child.call('knows', kept))
-    if (!knowing.every(known => known === 1)) throw new Error(`${own} lost its own key`)
+    const knowing = await cluster.all((child) => child.call('knows', kept))
+    if (!knowing.every((known) => known === 1)) throw new Error(`${own} lost its own key`)
     falseStops += down.falseStops + up.falseStops
-    const [known, back, converged] = [result.stopped, result.back, result.converged].map(all => all.at(-1)?.toFixed(0))
+    const [known, back, converged] = [result.stopped, result.back, result.converged].map((all) =>
+      all.at(-1)?.toFixed(0),
+    )
     log(`stopped: known after ${known} ms; let go on: back after ${back} ms, converged after ${converged} ms`)
   }
   await cluster.end()
@@ -139,13 +152,13 @@ async function floorKills(count: number): Promise<number[]> {
   for (let i = 0; i < repetitions; i++) {
     const victim = await spawnChild<LinkCommands>('floor-links')
     const port = await victim.call('listen')
-    await Promise.all(survivors.map(child => child.call('watch', port)))
+    await Promise.all(survivors.map((child) => child.call('watch', port)))
     await sleep(500)
     const begun = now()
     victim.signal('SIGKILL')
     await sleep(250)
-    const closed = await Promise.all(survivors.map(child => child.call('closed')))
-    if (closed.every(time => time > 0)) taken.push(Math.max(...closed) - begun)
+    const closed = await Promise.all(survivors.map((child) => child.call('closed')))
+    if (closed.every((time) => time > 0)) taken.push(Math.max(...closed) - begun)
   }
   await endAll(survivors)
   return taken
@@ -170,26 +183,44 @@ async function ofRivals(count: number, signal: Signal): Promise<Pick<Figure, 'ri
   return found
 }
 
-report('death', [
-  {
-    name: 'SIGKILL until the last of 7 survivors has peer:stop', unit: 'ms', target: { atMost: 50 },
-    ours: sample(ours8), floor: sample(floor8), ...await ofRivals(8, 'SIGKILL'),
-    note: 'floor: until the last of as many TCP connections to the process closes; rivals: a new cluster each time; '
-      + 'serf is asked every 50 ms',
-  },
-  {
-    name: 'SIGKILL until the last of 31 survivors has peer:stop', unit: 'ms', target: { atMost: 200 },
-    ours: sample(ours32), floor: sample(floor32), ...await ofRivals(32, 'SIGKILL'),
-  },
-  {
-    name: 'SIGSTOP until the last of 7 has peer:stop', unit: 'ms', target: { atMost: 3_000 },
-    ours: sample(paused.stopped), ...await ofRivals(8, 'SIGSTOP'),
-  },
-  { name: 'SIGCONT until the last of 7 has peer:start', unit: 'ms', ours: sample(paused.back) },
-  { name: 'SIGCONT until it knows what was set meanwhile', unit: 'ms', ours: sample(paused.converged) },
-  {
-    name: 'peer:stop of peers that were alive', unit: 'count', target: { atMost: 0 },
-    ours: args.wants('ours') ? sample([falseStops]) : undefined,
-  },
-], args)
+report(
+  'death',
+  [
+    {
+      name: 'SIGKILL until the last of 7 survivors has peer:stop',
+      unit: 'ms',
+      target: { atMost: 50 },
+      ours: sample(ours8),
+      floor: sample(floor8),
+      ...(await ofRivals(8, 'SIGKILL')),
+      note:
+        'floor: until the last of as many TCP connections to the process closes; rivals: a new cluster each time; ' +
+        'serf is asked every 50 ms',
+    },
+    {
+      name: 'SIGKILL until the last of 31 survivors has peer:stop',
+      unit: 'ms',
+      target: { atMost: 200 },
+      ours: sample(ours32),
+      floor: sample(floor32),
+      ...(await ofRivals(32, 'SIGKILL')),
+    },
+    {
+      name: 'SIGSTOP until the last of 7 has peer:stop',
+      unit: 'ms',
+      target: { atMost: 3_000 },
+      ours: sample(paused.stopped),
+      ...(await ofRivals(8, 'SIGSTOP')),
+    },
+    { name: 'SIGCONT until the last of 7 has peer:start', unit: 'ms', ours: sample(paused.back) },
+    { name: 'SIGCONT until it knows what was set meanwhile', unit: 'ms', ours: sample(paused.converged) },
+    {
+      name: 'peer:stop of peers that were alive',
+      unit: 'count',
+      target: { atMost: 0 },
+      ours: args.wants('ours') ? sample([falseStops]) : undefined,
+    },
+  ],
+  args,
+)
 process.exit()

@@ -25,12 +25,20 @@ const smallCount = 10_000
  * Results of all repetitions: events per second at the slowest subscriber, microseconds of CPU per event at the sender
  * and at the busiest subscriber, and the total number of events that were lost or out of order.
  */
-interface Rates { rates: number[]; saying: number[]; hearing: number[]; faults: number }
+interface Rates {
+  rates: number[]
+  saying: number[]
+  hearing: number[]
+  faults: number
+}
 
 const newRates = (): Rates => ({ rates: [], saying: [], hearing: [], faults: 0 })
 
 /** Commands that all kinds of subscribers have. */
-interface Listener { call(command: 'received'): Promise<Reception>; call(command: 'clear'): Promise<void> }
+interface Listener {
+  call(command: 'received'): Promise<Reception>
+  call(command: 'clear'): Promise<void>
+}
 
 /** A connected sender with its subscribers. */
 interface Setup {
@@ -42,26 +50,31 @@ interface Setup {
 
 /** Measures one round, until all events have arrived or no more come, and adds its results. */
 async function measure({ all: [sender, ...listeners], say, events }: Setup, result: Rates): Promise<void> {
-  await Promise.all(listeners.map(listener => listener.call('clear')))
+  await Promise.all(listeners.map((listener) => listener.call('clear')))
   await sleep(300)
   const cpu = async (): Promise<number[]> =>
-    (await Promise.all([sender, ...listeners].map(each => each.call('received')))).map(({ cpuMs }) => cpuMs)
+    (await Promise.all([sender, ...listeners].map((each) => each.call('received')))).map(({ cpuMs }) => cpuMs)
   const before = await cpu()
   const { begun } = await say()
   let all: Reception[] = []
   let total = -1
   // poll rarely, because the subscribers need the cores
-  await until('events arrive', async () => {
-    const last = total
-    all = await Promise.all(listeners.map(listener => listener.call('received')))
-    total = all.reduce((sum, { count: received }) => sum + received, 0)
-    return total === events * listeners.length || (total === last && total > 0)
-  }, 60_000, 1_000)
+  await until(
+    'events arrive',
+    async () => {
+      const last = total
+      all = await Promise.all(listeners.map((listener) => listener.call('received')))
+      total = all.reduce((sum, { count: received }) => sum + received, 0)
+      return total === events * listeners.length || (total === last && total > 0)
+    },
+    60_000,
+    1_000,
+  )
   result.faults += events * listeners.length - total + all.reduce((sum, { outOfOrder }) => sum + outOfOrder, 0)
-  const [saying = NaN, ...hearing] = (await cpu()).map((after, at) => (after - (before[at] ?? NaN)) / events * 1_000)
+  const [saying = NaN, ...hearing] = (await cpu()).map((after, at) => ((after - (before[at] ?? NaN)) / events) * 1_000)
   result.saying.push(saying)
   result.hearing.push(Math.max(...hearing))
-  result.rates.push(events / (Math.max(...all.map(({ last }) => last)) - begun) * 1_000)
+  result.rates.push((events / (Math.max(...all.map(({ last }) => last)) - begun)) * 1_000)
 }
 
 async function peers(kind: Kind, subscribers: number): Promise<Setup> {
@@ -69,10 +82,15 @@ async function peers(kind: Kind, subscribers: number): Promise<Setup> {
   const ports = await freePorts(children.length)
   const seed = `127.0.0.1:${ports[0]}`
   await Promise.all(children.map((child, i) => child.call('start', kind, ports[i] ?? 0, i === 0 ? [] : [seed])))
-  await until('peers know each other', async () => {
-    const live = await Promise.all(children.map(child => child.call('live')))
-    return live.every(count => count === subscribers)
-  }, 60_000, 100)
+  await until(
+    'peers know each other',
+    async () => {
+      const live = await Promise.all(children.map((child) => child.call('live')))
+      return live.every((count) => count === subscribers)
+    },
+    60_000,
+    100,
+  )
   const all = children as [Child<EventsCommands>, ...Child<EventsCommands>[]]
   const events = kind === 'original' ? smallCount : count
   return { all, say: () => all[0].call(kind === 'original' ? 'sayBuffered' : 'say', events), events, ended: children }
@@ -82,7 +100,7 @@ async function floor(subscribers: number): Promise<Setup> {
   const children: Child<FramesCommands>[] = await spawnChildren(subscribers + 1, 'floor-frames')
   const all = children as [Child<FramesCommands>, ...Child<FramesCommands>[]]
   const port = await all[0].call('listen')
-  await Promise.all(children.slice(1).map(child => child.call('subscribe', port)))
+  await Promise.all(children.slice(1).map((child) => child.call('subscribe', port)))
   return { all, say: () => all[0].call('say', count), events: count, ended: children }
 }
 
@@ -90,8 +108,8 @@ async function broker(kind: 'redis' | 'nats', subscribers: number): Promise<Setu
   const server = await (kind === 'redis' ? startRedis : startNats)()
   const children: Child<BrokerEventsCommands>[] = await spawnChildren(subscribers + 1, 'broker-events')
   const all = children as [Child<BrokerEventsCommands>, ...Child<BrokerEventsCommands>[]]
-  await Promise.all(children.map(child => child.call('connect', kind, server.port)))
-  await Promise.all(children.slice(1).map(child => child.call('hear')))
+  await Promise.all(children.map((child) => child.call('connect', kind, server.port)))
+  await Promise.all(children.slice(1).map((child) => child.call('hear')))
   return { all, say: () => all[0].call('say', count), events: count, ended: [...children, server] }
 }
 
@@ -99,11 +117,15 @@ async function moleculer(subscribers: number, server?: Server): Promise<Setup> {
   const children: Child<MoleculerCommands>[] = await spawnChildren(subscribers + 1, 'moleculer')
   const all = children as [Child<MoleculerCommands>, ...Child<MoleculerCommands>[]]
   const transport = server === undefined ? { tcp: await freePorts(children.length) } : { nats: server.port }
-  await Promise.all(children.map(child => child.call('load')))
+  await Promise.all(children.map((child) => child.call('load')))
   await Promise.all(children.map((child, i) => child.call('start', [i], transport)))
-  await until('nodes know each other', async () =>
-    (await Promise.all(children.map(child => child.call('known')))).every(({ fewest }) => fewest === subscribers),
-  60_000, 100)
+  await until(
+    'nodes know each other',
+    async () =>
+      (await Promise.all(children.map((child) => child.call('known')))).every(({ fewest }) => fewest === subscribers),
+    60_000,
+    100,
+  )
   await sleep(3_000) // until each node knows the subscriptions of the others
   const ended = server === undefined ? children : [...children, server]
   return { all, say: () => all[0].call('say', smallCount), events: smallCount, ended }
@@ -111,13 +133,13 @@ async function moleculer(subscribers: number, server?: Server): Promise<Setup> {
 
 const setups: Partial<Record<Side | 'sealed', (subscribers: number) => Promise<Setup>>> = {
   floor,
-  ours: subscribers => peers('ours', subscribers),
-  sealed: subscribers => peers('sealed', subscribers),
-  original: subscribers => peers('original', subscribers),
-  moleculerTcp: subscribers => moleculer(subscribers),
-  moleculerNats: async subscribers => moleculer(subscribers, await startNats()),
-  nats: subscribers => broker('nats', subscribers),
-  redis: subscribers => broker('redis', subscribers),
+  ours: (subscribers) => peers('ours', subscribers),
+  sealed: (subscribers) => peers('sealed', subscribers),
+  original: (subscribers) => peers('original', subscribers),
+  moleculerTcp: (subscribers) => moleculer(subscribers),
+  moleculerNats: async (subscribers) => moleculer(subscribers, await startNats()),
+  nats: (subscribers) => broker('nats', subscribers),
+  redis: (subscribers) => broker('redis', subscribers),
 }
 
 /** Measures all sides in turn, so that other load affects them alike. The waiting processes are idle. */
@@ -126,14 +148,14 @@ async function measureAll(subscribers: number): Promise<Partial<Record<Side | 's
   const sides: { name: string; setup: Setup; rates: Rates }[] = []
   for (const [name, setUp] of Object.entries(setups) as [Side | 'sealed', (count: number) => Promise<Setup>][]) {
     if (!args.wants(name === 'sealed' ? 'ours' : name)) continue
-    const rates = measured[name] = newRates()
+    const rates = (measured[name] = newRates())
     sides.push({ name, setup: await setUp(subscribers), rates })
   }
   // the first round warms up
   for (const { setup } of sides) await measure(setup, newRates())
   for (let i = 0; i < repetitions; i++) for (const { setup, rates } of sides) await measure(setup, rates)
   for (const { name, setup, rates } of sides) {
-    log(`${name} to ${subscribers}: ${rates.rates.map(each => each.toFixed(0)).join(' ')}, ${rates.faults} faults`)
+    log(`${name} to ${subscribers}: ${rates.rates.map((each) => each.toFixed(0)).join(' ')}, ${rates.faults} faults`)
     await endAll(setup.ended)
   }
   return measured
@@ -146,13 +168,18 @@ async function measureAlone(): Promise<Figure> {
   for (let i = 0; i <= repetitions; i++) await measure(setup, rates)
   await endAll(setup.ended)
   return {
-    name: 'CPU per event where it is said, without a network', unit: 'µs', ours: sample(rates.saying.slice(1)),
+    name: 'CPU per event where it is said, without a network',
+    unit: 'µs',
+    ours: sample(rates.saying.slice(1)),
     note: 'making, encoding and storing it',
   }
 }
 
 const figures: Figure[] = []
-for (const [subscribers, atLeast, to] of [[1, 600_000, 'one subscriber'], [4, 300_000, 'each of four']] as const) {
+for (const [subscribers, atLeast, to] of [
+  [1, 600_000, 'one subscriber'],
+  [4, 300_000, 'each of four'],
+] as const) {
   const { sealed, ...measured } = await measureAll(subscribers)
   const each = (pick: (rates: Rates) => Sample | undefined): Pick<Figure, 'ours' | 'floor' | 'rivals'> => {
     const { ours, floor, ...rest } = measured
@@ -161,32 +188,47 @@ for (const [subscribers, atLeast, to] of [[1, 600_000, 'one subscriber'], [4, 30
   }
   figures.push(
     {
-      name: `say to hear, to ${to}`, unit: '/s', better: 'more', target: { atLeast },
+      name: `say to hear, to ${to}`,
+      unit: '/s',
+      better: 'more',
+      target: { atLeast },
       ...each(({ rates }) => sample(rates)),
       reason: 'all processes share the cores, so the CPU times below limit the rate',
-      note: `${count} events a time, at the slowest; telepathine 0.3.3 and moleculer, which do not say when they have `
-        + `enough: ${smallCount}; NATS and Redis are a process more on the same cores; floor: frames by msgpackr over `
-        + 'TCP',
+      note:
+        `${count} events a time, at the slowest; telepathine 0.3.3 and moleculer, which do not say when they have ` +
+        `enough: ${smallCount}; NATS and Redis are a process more on the same cores; floor: frames by msgpackr over ` +
+        'TCP',
     },
     {
-      name: `the same with a network key, to ${to}`, unit: '/s', better: 'more', ours: sealed && sample(sealed.rates),
+      name: `the same with a network key, to ${to}`,
+      unit: '/s',
+      better: 'more',
+      ours: sealed && sample(sealed.rates),
       note: `TLS; ${sealed?.faults ?? 0} lost or out of order`,
     },
     {
-      name: `lost or out of order, to ${to}`, unit: 'count', target: { atMost: 0 },
+      name: `lost or out of order, to ${to}`,
+      unit: 'count',
+      target: { atMost: 0 },
       ...each(({ faults }) => sample([faults])),
     },
     {
-      name: `CPU per event where it is said, to ${to}`, unit: 'µs', ...each(({ saying }) => sample(saying)),
-      ...subscribers === 1 ? { target: { atMost: 1.2 } } : {},
-      reason: 'the sender keeps each event with its version and lifetime, to repair losses. The last row has the time '
-        + 'before anything is sent. The floor, NATS and Redis keep no event',
+      name: `CPU per event where it is said, to ${to}`,
+      unit: 'µs',
+      ...each(({ saying }) => sample(saying)),
+      ...(subscribers === 1 ? { target: { atMost: 1.2 } } : {}),
+      reason:
+        'the sender keeps each event with its version and lifetime, to repair losses. The last row has the time ' +
+        'before anything is sent. The floor, NATS and Redis keep no event',
     },
     {
-      name: `CPU per event where it is heard, to ${to}`, unit: 'µs', ...each(({ hearing }) => sample(hearing)),
-      ...subscribers === 1 ? { target: { atMost: 1.3 } } : {},
-      reason: 'the floor only decodes an event and calls the handler. A peer also checks its order, and keeps it to '
-        + 'repair the losses of others',
+      name: `CPU per event where it is heard, to ${to}`,
+      unit: 'µs',
+      ...each(({ hearing }) => sample(hearing)),
+      ...(subscribers === 1 ? { target: { atMost: 1.3 } } : {}),
+      reason:
+        'the floor only decodes an event and calls the handler. A peer also checks its order, and keeps it to ' +
+        'repair the losses of others',
     },
   )
 }

@@ -23,7 +23,7 @@ function run(program: string, words: readonly string[], cwd = folder): string {
 /** Packs and installs this package in the empty folder. */
 function install(): void {
   run('npm', ['pack', '--pack-destination', folder], join(benchFolder, '..'))
-  const packed = readdirSync(folder).map(name => join(folder, name))
+  const packed = readdirSync(folder).map((name) => join(folder, name))
   writeFileSync(join(folder, 'package.json'), '{ "private": true }')
   run('npm', ['install', '--no-audit', '--no-fund', '--prefer-offline', ...packed])
 }
@@ -31,8 +31,8 @@ function install(): void {
 /** Disk space of a file or folder, megabytes. */
 function megabytes(path: string): number {
   const stats = lstatSync(path)
-  const within = stats.isDirectory() ? readdirSync(path).map(name => megabytes(join(path, name))) : []
-  return within.reduce((sum, each) => sum + each, stats.blocks * 512 / 1e6)
+  const within = stats.isDirectory() ? readdirSync(path).map((name) => megabytes(join(path, name))) : []
+  return within.reduce((sum, each) => sum + each, (stats.blocks * 512) / 1e6)
 }
 
 /** How long a new process takes to import a package, milliseconds. */
@@ -57,24 +57,37 @@ try {
     times.help.push(wholeMs('node_modules/telepathine/dist/lib/cli/main.js', '--help'))
     times.node.push(wholeMs('--eval', '0'))
   }
-  report('install', [
-    {
-      name: 'disk space with all dependencies', unit: 'MB', target: { atMost: 12 },
-      ours: sample([megabytes(join(folder, 'node_modules'))]),
-      rivals: { ws: args.wants('ws') ? sample([megabytes(join(rivals, 'node_modules/ws'))]) : undefined },
-    },
-    {
-      name: 'import in a new process', unit: 'ms', target: { atMost: 60 },
-      ours: sample(times.ours), rivals: { ws: sample(times.ws) },
-      reason: 'by a CPU profile, V8 spends a third of the time on parsing the 460 kB of the peer. The '
-        + 'constructor and methods such as `map` are synchronous, so they cannot import their code later',
-    },
-    {
-      name: 'telepathine --help', unit: 'ms', target: { atMost: 200 },
-      ours: sample(times.help), floor: sample(times.node),
-      note: 'floor: a Node.js process that does nothing',
-    },
-  ], args)
+  report(
+    'install',
+    [
+      {
+        name: 'disk space with all dependencies',
+        unit: 'MB',
+        target: { atMost: 12 },
+        ours: sample([megabytes(join(folder, 'node_modules'))]),
+        rivals: { ws: args.wants('ws') ? sample([megabytes(join(rivals, 'node_modules/ws'))]) : undefined },
+      },
+      {
+        name: 'import in a new process',
+        unit: 'ms',
+        target: { atMost: 60 },
+        ours: sample(times.ours),
+        rivals: { ws: sample(times.ws) },
+        reason:
+          'by a CPU profile, V8 spends a third of the time on parsing the 460 kB of the peer. The ' +
+          'constructor and methods such as `map` are synchronous, so they cannot import their code later',
+      },
+      {
+        name: 'telepathine --help',
+        unit: 'ms',
+        target: { atMost: 200 },
+        ours: sample(times.help),
+        floor: sample(times.node),
+        note: 'floor: a Node.js process that does nothing',
+      },
+    ],
+    args,
+  )
 } finally {
   rmSync(folder, { recursive: true, force: true })
 }

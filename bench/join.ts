@@ -67,7 +67,7 @@ for (let i = 0; i < repetitions; i++) {
   if (args.wants('ours')) push(silent, await join('ours', false))
   if (args.wants('ours')) push(listening, await join('ours', true))
   if (args.wants('redis')) redis.push(await redisJoin())
-  const [raw, joined, received, read] = [floor, silent, listening, redis].map(all => all.at(-1)?.ms.toFixed(0))
+  const [raw, joined, received, read] = [floor, silent, listening, redis].map((all) => all.at(-1)?.ms.toFixed(0))
   log(`raw ${raw} ms, joined ${joined} ms, with a handler ${received} ms, Redis ${read} ms`)
 }
 /** Only once, because the original is slow. */
@@ -76,35 +76,52 @@ const time = (all: Elapsed[]): Sample | undefined => sample(all.map(({ ms }) => 
 const cpu = (all: Elapsed[]): Sample | undefined => sample(all.map(({ cpuMs }) => cpuMs))
 /** Ratio to the floor of the same repetition, which was measured just before. */
 const ratio = (all: Elapsed[]): Sample | undefined =>
-  sample(all.flatMap(({ ms }, i) => floor[i] === undefined ? [] : [ms / floor[i].ms]))
+  sample(all.flatMap(({ ms }, i) => (floor[i] === undefined ? [] : [ms / floor[i].ms])))
 
-const reason = 'a peer stores each key by name and in version order, to pass it on; the floor only by name. '
-  + 'A new process spends half of its CPU time on compiling, by `--trace-opt`'
+const reason =
+  'a peer stores each key by name and in version order, to pass it on; the floor only by name. ' +
+  'A new process spends half of its CPU time on compiling, by `--trace-opt`'
 
-report('join', [
-  {
-    name: 'start until 100,000 keys of 100 bytes are known', unit: 'ms', target: { atMost: 300 },
-    ours: time(silent), floor: time(floor),
-    rivals: { redis: time(redis), original: time(original) },
-    ...args.wants('original') && original.length === 0
-      ? { gaveUp: { original: `not within ${originalMsMax / 1_000} s` } }
-      : {},
-    note: 'Redis: one HGETALL of a hash, with connecting; it gets no later changes. Floor: the same values '
-      + 'over one connection, by msgpackr',
-    reason,
-  },
-  { name: 'by the floor', unit: 'times', target: { atMost: 2.5 }, ours: ratio(silent) },
-  {
-    name: 'CPU of the newcomer', unit: 'ms', target: { atMost: 330 },
-    ours: cpu(silent), floor: cpu(floor), rivals: { redis: cpu(redis) }, reason,
-  },
-  {
-    name: 'with a handler for every set', unit: 'ms', ours: time(listening), floor: time(floor),
-    note: 'every value decoded and handed over, as on the floor',
-  },
-  { name: 'with the handler, by the floor', unit: 'times', target: { atMost: 2.5 }, ours: ratio(listening) },
-  { name: 'with the handler, CPU of the newcomer', unit: 'ms', ours: cpu(listening), floor: cpu(floor) },
-], args)
+report(
+  'join',
+  [
+    {
+      name: 'start until 100,000 keys of 100 bytes are known',
+      unit: 'ms',
+      target: { atMost: 300 },
+      ours: time(silent),
+      floor: time(floor),
+      rivals: { redis: time(redis), original: time(original) },
+      ...(args.wants('original') && original.length === 0
+        ? { gaveUp: { original: `not within ${originalMsMax / 1_000} s` } }
+        : {}),
+      note:
+        'Redis: one HGETALL of a hash, with connecting; it gets no later changes. Floor: the same values ' +
+        'over one connection, by msgpackr',
+      reason,
+    },
+    { name: 'by the floor', unit: 'times', target: { atMost: 2.5 }, ours: ratio(silent) },
+    {
+      name: 'CPU of the newcomer',
+      unit: 'ms',
+      target: { atMost: 330 },
+      ours: cpu(silent),
+      floor: cpu(floor),
+      rivals: { redis: cpu(redis) },
+      reason,
+    },
+    {
+      name: 'with a handler for every set',
+      unit: 'ms',
+      ours: time(listening),
+      floor: time(floor),
+      note: 'every value decoded and handed over, as on the floor',
+    },
+    { name: 'with the handler, by the floor', unit: 'times', target: { atMost: 2.5 }, ours: ratio(listening) },
+    { name: 'with the handler, CPU of the newcomer', unit: 'ms', ours: cpu(listening), floor: cpu(floor) },
+  ],
+  args,
+)
 process.exit()
 
 function push(all: Elapsed[], taken: Elapsed | undefined): void {

@@ -20,8 +20,13 @@ const bytes = 1 << 20
 const tooManyBytes = (8 << 20) + 1
 
 /** Commands that both kinds of receivers have. */
-interface Receiver { call(command: 'arrived'): Promise<{ hash: string; time: number }> }
-interface Sent { hash: string; begun: number }
+interface Receiver {
+  call(command: 'arrived'): Promise<{ hash: string; time: number }>
+}
+interface Sent {
+  hash: string
+  begun: number
+}
 
 /** Measures the time from sending until the receiver has the value and its hash. Throws if the hash is wrong. */
 async function times(receiver: Receiver, send: () => Promise<Sent>): Promise<number[]> {
@@ -30,11 +35,16 @@ async function times(receiver: Receiver, send: () => Promise<Sent>): Promise<num
     await sleep(100)
     const { hash, begun } = await send()
     let time = 0
-    await until('it arrives whole', async () => {
-      const arrived = await receiver.call('arrived')
-      time = arrived.time
-      return arrived.hash === hash
-    }, 20_000, 50)
+    await until(
+      'it arrives whole',
+      async () => {
+        const arrived = await receiver.call('arrived')
+        time = arrived.time
+        return arrived.hash === hash
+      },
+      20_000,
+      50,
+    )
     taken.push(time - begun)
   }
   return taken
@@ -56,24 +66,35 @@ async function measureOurs(): Promise<{ value: number[]; event: number[]; refuse
   const [port = 0, other = 0] = await freePorts(2)
   await sender.call('start', 'ours', port, [])
   await receiver.call('start', 'ours', other, [`127.0.0.1:${port}`])
-  await until('peers know each other', async () =>
-    (await sender.call('live')) === 1 && (await receiver.call('live')) === 1, 20_000, 50)
+  await until(
+    'peers know each other',
+    async () => (await sender.call('live')) === 1 && (await receiver.call('live')) === 1,
+    20_000,
+    50,
+  )
   const value = await times(receiver, () => sender.call('large', 'set', bytes))
   const event = await times(receiver, () => sender.call('large', 'say', bytes))
   const codes = [await sender.call('refusal', 'set', tooManyBytes), await sender.call('refusal', 'say', tooManyBytes)]
   await endAll([sender, receiver])
-  return { value, event, refused: codes.every(code => code === 'ERR_TOO_LARGE') }
+  return { value, event, refused: codes.every((code) => code === 'ERR_TOO_LARGE') }
 }
 
 const floor = args.wants('floor') ? await measureFloor() : []
 const ours = args.wants('ours') ? await measureOurs() : undefined
 
-report('large', [
-  { name: 'value of 1 MB until heard whole', unit: 'ms', ours: sample(ours?.value ?? []), floor: sample(floor) },
-  { name: 'event of 1 MB until heard whole', unit: 'ms', ours: sample(ours?.event ?? []), floor: sample(floor) },
-  {
-    name: 'above maxValueBytes refused with ERR_TOO_LARGE', unit: '1 = yes', better: 'more', target: { atLeast: 1 },
-    ours: ours && sample([Number(ours.refused)]),
-  },
-], args)
+report(
+  'large',
+  [
+    { name: 'value of 1 MB until heard whole', unit: 'ms', ours: sample(ours?.value ?? []), floor: sample(floor) },
+    { name: 'event of 1 MB until heard whole', unit: 'ms', ours: sample(ours?.event ?? []), floor: sample(floor) },
+    {
+      name: 'above maxValueBytes refused with ERR_TOO_LARGE',
+      unit: '1 = yes',
+      better: 'more',
+      target: { atLeast: 1 },
+      ours: ours && sample([Number(ours.refused)]),
+    },
+  ],
+  args,
+)
 process.exit()

@@ -32,8 +32,9 @@ const repetitions = Number(values.repetitions ?? (values.quick ? 2 : 5))
 /** Short, so that some samples are undisturbed even on a busy machine. */
 const sampleMs = 3
 const samples = values.quick ? 10 : 60
-const chosen = partNames.filter(name => name === 'yardstick' || positionals.length === 0
-  || positionals.some(wanted => name.startsWith(wanted)))
+const chosen = partNames.filter(
+  (name) => name === 'yardstick' || positionals.length === 0 || positionals.some((wanted) => name.startsWith(wanted)),
+)
 if (chosen.length === 1 || (values.keep && positionals.length > 0)) {
   log(`a baseline is of all parts; there are ${partNames.join(', ')}`)
   process.exit(1)
@@ -60,17 +61,30 @@ function compare(baseline: Baseline, timings: Timings): void {
   const { date, commit } = baseline
   const lines = [`beside the baseline of ${date.slice(0, 10)}, commit ${commit}; the fastest, by the yardstick`]
   if (baseline.machine.cpu !== here.cpu || baseline.machine.node !== here.node) {
-    lines.push(`taken on ${baseline.machine.cpu}, Node ${baseline.machine.node}; this is ${here.cpu}, ${here.node}: `
-      + 'small differences say nothing')
+    lines.push(
+      `taken on ${baseline.machine.cpu}, Node ${baseline.machine.node}; this is ${here.cpu}, ${here.node}: ` +
+        'small differences say nothing',
+    )
   }
   const percent = (share: number): string => `${share > 0 ? '+' : ''}${(share * 100).toFixed(1)} %`
   const rows = changes(baseline.timings, timings).map(({ part, before, after, change, noise }) => [
-    part, `${writeNumber(before)} ns`, `${writeNumber(after)} ns`, percent(change),
-    `± ${(noise * 100).toFixed(1)} %`, Math.abs(change) <= noise ? '' : change > 0 ? 'SLOWER' : 'faster',
+    part,
+    `${writeNumber(before)} ns`,
+    `${writeNumber(after)} ns`,
+    percent(change),
+    `± ${(noise * 100).toFixed(1)} %`,
+    Math.abs(change) <= noise ? '' : change > 0 ? 'SLOWER' : 'faster',
   ])
   const all = [['part', 'baseline', 'now', 'change', 'noise', ''], ...rows]
-  const widths = [0, 1, 2, 3, 4, 5].map(column => Math.max(...all.map(row => row[column]?.length ?? 0)))
-  lines.push(...all.map(row => row.map((cell, column) => cell.padEnd(widths[column] ?? 0)).join('  ').trimEnd()))
+  const widths = [0, 1, 2, 3, 4, 5].map((column) => Math.max(...all.map((row) => row[column]?.length ?? 0)))
+  lines.push(
+    ...all.map((row) =>
+      row
+        .map((cell, column) => cell.padEnd(widths[column] ?? 0))
+        .join('  ')
+        .trimEnd(),
+    ),
+  )
   process.stdout.write(`${lines.join('\n')}\n`)
 }
 
@@ -85,10 +99,14 @@ if (values.keep) writeBaseline(timings)
 if (!values.compare && !values.keep) {
   const figures = chosen.map((name: PartName): Figure => {
     const ns = timings[name] ?? []
-    return { name: `${name} (${parts[name]})`, unit: 'µs', ours: sample(ns.map(each => each / 1_000)) }
+    return { name: `${name} (${parts[name]})`, unit: 'µs', ours: sample(ns.map((each) => each / 1_000)) }
   })
   report('micro', figures, {
-    json: values.json, quick: values.quick, repetitions, minutes: undefined, wants: side => side === 'ours',
+    json: values.json,
+    quick: values.quick,
+    repetitions,
+    minutes: undefined,
+    wants: (side) => side === 'ours',
   })
 }
 process.exit()

@@ -49,7 +49,7 @@ async function addSide(name: string, start: Side['start']): Promise<void> {
 }
 
 async function takeTurns({ name, crew, rates }: Side): Promise<void> {
-  const counts = await Promise.all(crew.map(child => child.call('rounds', roundsMs)))
+  const counts = await Promise.all(crew.map((child) => child.call('rounds', roundsMs)))
   rates.push(counts.reduce((sum, count) => sum + count, 0) / (roundsMs / 1_000))
   log(`${name}: ${rates.at(-1)?.toFixed(0)} locks a second`)
 }
@@ -62,7 +62,7 @@ async function handOver(side: Side): Promise<void> {
   await sleep(100)
   const killedAt = Date.now()
   holder.signal('SIGKILL')
-  side.handovers.push(await taken - killedAt)
+  side.handovers.push((await taken) - killedAt)
   log(`${side.name}: the next has the lock after ${side.handovers.at(-1)} ms`)
   await hire(side)
 }
@@ -70,15 +70,15 @@ async function handOver(side: Side): Promise<void> {
 /** Runs a schedule of every second, and replaces a process every few seconds. */
 async function runSchedule(side: Side): Promise<void> {
   const { name, crew, ticks } = side
-  await Promise.all(crew.map(child => child.call('schedule')))
+  await Promise.all(crew.map((child) => child.call('schedule')))
   for (let ms = 0; ms < scheduleMs; ms += killEveryMs) {
     await sleep(killEveryMs)
     const victim = crew.shift()!
-    ticks.push(...await victim.call('ticks'))
+    ticks.push(...(await victim.call('ticks')))
     victim.signal('SIGKILL')
     await hire(side)
   }
-  for (const child of crew) ticks.push(...await child.call('ticks'))
+  for (const child of crew) ticks.push(...(await child.call('ticks')))
   log(`${name}: ${ticks.length} jobs, ${missing(ticks)} missing, ${twice(ticks)} twice`)
 }
 
@@ -92,12 +92,12 @@ function missing(ticks: readonly Tick[]): number {
 if (args.wants('ours')) {
   const seeds: string[] = []
   const url = `file://${join(folder, 'queue')}`
-  await addSide('ours', async child => seeds.push(await child.call('ours', url, seeds)))
+  await addSide('ours', async (child) => seeds.push(await child.call('ours', url, seeds)))
 }
 if (args.wants('bullmq')) {
   const redis = await startRedis()
   ends.push(() => redis.end())
-  await addSide('Redis', child => child.call('redis', redis.port))
+  await addSide('Redis', (child) => child.call('redis', redis.port))
 }
 for (let i = 0; i < repetitions; i++) for (const side of sides) await takeTurns(side)
 for (let i = 0; i < Math.min(2, repetitions); i++) for (const side of sides) await handOver(side)
@@ -105,33 +105,51 @@ for (const side of sides) await runSchedule(side)
 for (const end of ends.toReversed()) await end()
 rmSync(folder, { recursive: true, force: true })
 
-const [ours, theirs] = ['ours', 'Redis'].map(name => sides.find(side => side.name === name))
+const [ours, theirs] = ['ours', 'Redis'].map((name) => sides.find((side) => side.name === name))
 const lateness = (side: Side | undefined) => sample(side?.ticks.map(({ due, at }) => at - due) ?? [])
 const count = (side: Side | undefined, of: typeof twice) => side && sample([of(side.ticks)])
-report('once', [
-  {
-    name: `a lock taken and released, ${processes} processes`, unit: '1/s', better: 'more',
-    ours: sample(ours?.rates ?? []), rivals: { redis: sample(theirs?.rates ?? []) },
-    note: 'ours in a folder, on disk before it counts; Redis: SET NX PX, tried again every 2 ms',
-    reason: 'requests take turns, and each request and each release waits for the disk. Redis writes nothing to disk',
-  },
-  {
-    name: 'SIGKILL of the holder until the next has the lock', unit: 'ms', target: { atMost: 1_000 },
-    ours: sample(ours?.handovers ?? []), rivals: { redis: sample(theirs?.handovers ?? []) },
-    note: 'a lock in Redis ends with its lease of 10 s',
-  },
-  {
-    name: 'a schedule of every second: times without a job', unit: 'count', target: { atMost: 0 },
-    ours: count(ours, missing), rivals: { bullmq: count(theirs, missing) },
-    note: `for ${scheduleMs / 1_000} s, while a process was killed and replaced every ${killEveryMs / 1_000} s`,
-  },
-  {
-    name: 'times with two jobs', unit: 'count', target: { atMost: 0 },
-    ours: count(ours, twice), rivals: { bullmq: count(theirs, twice) },
-  },
-  {
-    name: 'the time of the schedule until the job begins', unit: 'ms',
-    ours: lateness(ours), rivals: { bullmq: lateness(theirs) },
-  },
-], args)
+report(
+  'once',
+  [
+    {
+      name: `a lock taken and released, ${processes} processes`,
+      unit: '1/s',
+      better: 'more',
+      ours: sample(ours?.rates ?? []),
+      rivals: { redis: sample(theirs?.rates ?? []) },
+      note: 'ours in a folder, on disk before it counts; Redis: SET NX PX, tried again every 2 ms',
+      reason: 'requests take turns, and each request and each release waits for the disk. Redis writes nothing to disk',
+    },
+    {
+      name: 'SIGKILL of the holder until the next has the lock',
+      unit: 'ms',
+      target: { atMost: 1_000 },
+      ours: sample(ours?.handovers ?? []),
+      rivals: { redis: sample(theirs?.handovers ?? []) },
+      note: 'a lock in Redis ends with its lease of 10 s',
+    },
+    {
+      name: 'a schedule of every second: times without a job',
+      unit: 'count',
+      target: { atMost: 0 },
+      ours: count(ours, missing),
+      rivals: { bullmq: count(theirs, missing) },
+      note: `for ${scheduleMs / 1_000} s, while a process was killed and replaced every ${killEveryMs / 1_000} s`,
+    },
+    {
+      name: 'times with two jobs',
+      unit: 'count',
+      target: { atMost: 0 },
+      ours: count(ours, twice),
+      rivals: { bullmq: count(theirs, twice) },
+    },
+    {
+      name: 'the time of the schedule until the job begins',
+      unit: 'ms',
+      ours: lateness(ours),
+      rivals: { bullmq: lateness(theirs) },
+    },
+  ],
+  args,
+)
 process.exit()

@@ -26,8 +26,17 @@ const awaitedMs = args.quick ? 1_500 : 4_000
 const jobs = args.quick ? 4_000 : 20_000
 const inflight = 64
 
-interface Speed { awaited: number[]; unawaited: number[]; cpu: number[] }
-interface Side { name: string; speed: Speed; client: Child<QueueCommands>; worker: Child<QueueCommands> }
+interface Speed {
+  awaited: number[]
+  unawaited: number[]
+  cpu: number[]
+}
+interface Side {
+  name: string
+  speed: Speed
+  client: Child<QueueCommands>
+  worker: Child<QueueCommands>
+}
 
 const sides: Side[] = []
 const ends: (() => Promise<void>)[] = []
@@ -52,12 +61,12 @@ async function measure({ name, speed, client, worker }: Side): Promise<void> {
   const cpuMs = (): number => usageOf(client.pid).cpuMs + usageOf(worker.pid).cpuMs
   const [cpuBefore, doneBefore] = [cpuMs(), await worker.call('done')]
   const { perSecond } = await client.call('awaited', inflight, awaitedMs)
-  speed.cpu.push((cpuMs() - cpuBefore) * 1_000 / (await worker.call('done') - doneBefore))
+  speed.cpu.push(((cpuMs() - cpuBefore) * 1_000) / ((await worker.call('done')) - doneBefore))
   await sleep(200)
   const before = await worker.call('done')
   const begun = performance.now()
   await client.call('store', jobs, inflight)
-  await until('all are done', async () => await worker.call('done') >= before + jobs, 120_000, 5)
+  await until('all are done', async () => (await worker.call('done')) >= before + jobs, 120_000, 5)
   const unawaited = jobs / ((performance.now() - begun) / 1_000)
   speed.awaited.push(perSecond)
   speed.unawaited.push(unawaited)
@@ -118,57 +127,96 @@ const [embedded, jetstream, bullmq] = [of('embedded'), of('JetStream'), of('Bull
 /** The rates of an engine beside those of the release. */
 function byRelease(side: string): Figure[] {
   return (['awaited', 'unawaited'] as const).map((way) => ({
-    name: `${side} by 1.1.0, ${way === 'awaited' ? 'each' : 'not'} waited for`, unit: 'times', better: 'more',
-    target: { atLeast: 1 }, ours: sample(ratio(of(side)?.[way], of(`${side} 1.1.0`)?.[way])),
+    name: `${side} by 1.1.0, ${way === 'awaited' ? 'each' : 'not'} waited for`,
+    unit: 'times',
+    better: 'more',
+    target: { atLeast: 1 },
+    ours: sample(ratio(of(side)?.[way], of(`${side} 1.1.0`)?.[way])),
   }))
 }
 
-report('queue', [
-  {
-    name: 'durable jobs, each waited for', unit: '1/s', better: 'more',
-    target: { atLeast: 16_200 }, floor: sample(floor),
-    ours: sample(embedded?.awaited ?? []), rivals: { bullmq: sample(bullmq?.awaited ?? []) },
-    note: '64 at a time, another process does them; ours embedded, on disk before it counts; BullMQ on a Redis that '
-      + 'writes nothing to disk; floor: three commits for each 64 jobs with plain LMDB, in one process',
-    reason: 'LMDB has one writer at a time, and the caller waits for its jobs, so the two processes mostly take turns. '
-      + 'The time of a job is therefore about their CPU time, in the next row',
-  },
-  {
-    name: 'CPU of caller and worker for each', unit: 'µs',
-    ours: sample(embedded?.cpu ?? []), rivals: { bullmq: sample(bullmq?.cpu ?? []) }, note: 'without that of Redis',
-  },
-  {
-    name: 'by BullMQ', unit: 'times', better: 'more', target: { atLeast: 2 },
-    ours: sample(ratio(embedded?.awaited, bullmq?.awaited)),
-  },
-  {
-    name: 'durable jobs, not waited for', unit: '1/s', better: 'more',
-    target: { atLeast: 38_200 }, floor: sample(floor),
-    ours: sample(embedded?.unawaited ?? []), rivals: { bullmq: sample(bullmq?.unawaited ?? []) },
-    note: 'from the first stored to the last done',
-    reason: 'each job is on disk when it is stored, taken and finished. The floor has the rate of these commits alone',
-  },
-  {
-    name: 'by BullMQ, not waited for', unit: 'times', better: 'more', target: { atLeast: 2 },
-    ours: sample(ratio(embedded?.unawaited, bullmq?.unawaited)),
-  },
-  {
-    name: 'on JetStream, each waited for', unit: '1/s', better: 'more',
-    ours: sample(jetstream?.awaited ?? []), rivals: { bullmq: sample(bullmq?.awaited ?? []) },
-  },
-  {
-    name: 'JetStream by BullMQ', unit: 'times', better: 'more', target: { atLeast: 1 },
-    ours: sample(ratio(jetstream?.awaited, bullmq?.awaited)),
-  },
-  {
-    name: 'on JetStream, not waited for', unit: '1/s', better: 'more',
-    ours: sample(jetstream?.unawaited ?? []), rivals: { bullmq: sample(bullmq?.unawaited ?? []) },
-  },
-  {
-    name: 'JetStream by BullMQ, not waited for', unit: 'times', better: 'more', target: { atLeast: 1 },
-    ours: sample(ratio(jetstream?.unawaited, bullmq?.unawaited)),
-  },
-  ...byRelease('embedded'),
-  ...byRelease('JetStream'),
-], args)
+report(
+  'queue',
+  [
+    {
+      name: 'durable jobs, each waited for',
+      unit: '1/s',
+      better: 'more',
+      target: { atLeast: 16_200 },
+      floor: sample(floor),
+      ours: sample(embedded?.awaited ?? []),
+      rivals: { bullmq: sample(bullmq?.awaited ?? []) },
+      note:
+        '64 at a time, another process does them; ours embedded, on disk before it counts; BullMQ on a Redis that ' +
+        'writes nothing to disk; floor: three commits for each 64 jobs with plain LMDB, in one process',
+      reason:
+        'LMDB has one writer at a time, and the caller waits for its jobs, so the two processes mostly take turns. ' +
+        'The time of a job is therefore about their CPU time, in the next row',
+    },
+    {
+      name: 'CPU of caller and worker for each',
+      unit: 'µs',
+      ours: sample(embedded?.cpu ?? []),
+      rivals: { bullmq: sample(bullmq?.cpu ?? []) },
+      note: 'without that of Redis',
+    },
+    {
+      name: 'by BullMQ',
+      unit: 'times',
+      better: 'more',
+      target: { atLeast: 2 },
+      ours: sample(ratio(embedded?.awaited, bullmq?.awaited)),
+    },
+    {
+      name: 'durable jobs, not waited for',
+      unit: '1/s',
+      better: 'more',
+      target: { atLeast: 38_200 },
+      floor: sample(floor),
+      ours: sample(embedded?.unawaited ?? []),
+      rivals: { bullmq: sample(bullmq?.unawaited ?? []) },
+      note: 'from the first stored to the last done',
+      reason:
+        'each job is on disk when it is stored, taken and finished. The floor has the rate of these commits alone',
+    },
+    {
+      name: 'by BullMQ, not waited for',
+      unit: 'times',
+      better: 'more',
+      target: { atLeast: 2 },
+      ours: sample(ratio(embedded?.unawaited, bullmq?.unawaited)),
+    },
+    {
+      name: 'on JetStream, each waited for',
+      unit: '1/s',
+      better: 'more',
+      ours: sample(jetstream?.awaited ?? []),
+      rivals: { bullmq: sample(bullmq?.awaited ?? []) },
+    },
+    {
+      name: 'JetStream by BullMQ',
+      unit: 'times',
+      better: 'more',
+      target: { atLeast: 1 },
+      ours: sample(ratio(jetstream?.awaited, bullmq?.awaited)),
+    },
+    {
+      name: 'on JetStream, not waited for',
+      unit: '1/s',
+      better: 'more',
+      ours: sample(jetstream?.unawaited ?? []),
+      rivals: { bullmq: sample(bullmq?.unawaited ?? []) },
+    },
+    {
+      name: 'JetStream by BullMQ, not waited for',
+      unit: 'times',
+      better: 'more',
+      target: { atLeast: 1 },
+      ours: sample(ratio(jetstream?.unawaited, bullmq?.unawaited)),
+    },
+    ...byRelease('embedded'),
+    ...byRelease('JetStream'),
+  ],
+  args,
+)
 process.exit()

@@ -42,7 +42,7 @@ const { values, positionals } = parseArgs({
 
 await build()
 if (values.compare || values.keep) process.exit(await compare())
-const unknown = positionals.find(name => !list.some(entry => entry.name === name))
+const unknown = positionals.find((name) => !list.some((entry) => entry.name === name))
 if (unknown !== undefined) {
   log(`there is no ${unknown}; there are ${list.map(({ name }) => name).join(', ')}`)
   process.exit(1)
@@ -55,9 +55,9 @@ for (const name of values.rivals ? rivalNames : []) {
 
 // determined now, because the sources can change while the benchmarks run
 const built = commit()
-const kept = existsSync(resultsFile) ? JSON.parse(readFileSync(resultsFile, 'utf8')) as Partial<Results> : {}
+const kept = existsSync(resultsFile) ? (JSON.parse(readFileSync(resultsFile, 'utf8')) as Partial<Results>) : {}
 // Benchmarks that do not run now keep their figures, with their date, commit and machine.
-const results = new Map((kept.results ?? []).map(result => [result.bench, result]))
+const results = new Map((kept.results ?? []).map((result) => [result.bench, result]))
 const chosen = list.filter(({ name }) => positionals.length === 0 || positionals.includes(name))
 const failed: string[] = []
 for (const [i, entry] of chosen.entries()) {
@@ -72,8 +72,9 @@ if (failed.length > 0) {
 
 async function runOne(entry: Entry): Promise<void> {
   const flags = [
-    ...values.rivals ? ['--rivals'] : [], ...values.quick ? ['--quick'] : [],
-    ...entry.name === 'steady' ? ['--minutes', values.quick ? '0.1' : values.minutes] : [],
+    ...(values.rivals ? ['--rivals'] : []),
+    ...(values.quick ? ['--quick'] : []),
+    ...(entry.name === 'steady' ? ['--minutes', values.quick ? '0.1' : values.minutes] : []),
   ]
   const begun = Date.now()
   const msMax = Math.max(timeoutMsMin, secondsOf(entry) * 1_000 * timeoutFactor)
@@ -82,13 +83,21 @@ async function runOne(entry: Entry): Promise<void> {
     failed.push(entry.name)
     return
   }
-  const figures = output.trim().split('\n').map(line => JSON.parse(line) as Figure)
+  const figures = output
+    .trim()
+    .split('\n')
+    .map((line) => JSON.parse(line) as Figure)
   process.stdout.write(`${[`${entry.name}   median (min–max)`, ...plain(figures)].join('\n')}\n\n`)
   if (values.quick) return
   results.set(entry.name, {
-    bench: entry.name, about: entry.about, command: `npm run bench -- ${[...flags, entry.name].join(' ')}`,
-    date: new Date().toISOString(), commit: built, machine: machine(),
-    seconds: Math.round((Date.now() - begun) / 1_000), figures,
+    bench: entry.name,
+    about: entry.about,
+    command: `npm run bench -- ${[...flags, entry.name].join(' ')}`,
+    date: new Date().toISOString(),
+    commit: built,
+    machine: machine(),
+    seconds: Math.round((Date.now() - begun) / 1_000),
+    figures,
   })
   write()
 }
@@ -100,11 +109,16 @@ async function run(name: string, flags: string[], msMax: number): Promise<string
     stdio: ['ignore', 'pipe', 'inherit'],
   })
   const end = (): void => void child.kill('SIGTERM')
-  const timer = setTimeout(() => { log(`${name} hangs`); end() }, msMax)
+  const timer = setTimeout(() => {
+    log(`${name} hangs`)
+    end()
+  }, msMax)
   process.once('exit', end)
   let output = ''
-  child.stdout.setEncoding('utf8').on('data', (text: string) => { output += text })
-  const code = await new Promise<number | null>(resolve => child.once('close', resolve))
+  child.stdout.setEncoding('utf8').on('data', (text: string) => {
+    output += text
+  })
+  const code = await new Promise<number | null>((resolve) => child.once('close', resolve))
   clearTimeout(timer)
   process.off('exit', end)
   return code === 0 ? output : undefined
@@ -112,18 +126,23 @@ async function run(name: string, flags: string[], msMax: number): Promise<string
 
 /** Compares the parts with their baseline, or stores a new one. */
 async function compare(): Promise<number> {
-  const flags = [values.keep ? '--keep' : '--compare', ...values.quick ? ['--quick'] : [], ...positionals]
+  const flags = [values.keep ? '--keep' : '--compare', ...(values.quick ? ['--quick'] : []), ...positionals]
   const child = spawn(process.execPath, ['--import', 'tsx', join(folder, 'micro.ts'), ...flags], {
-    cwd: join(folder, '..'), stdio: 'inherit',
+    cwd: join(folder, '..'),
+    stdio: 'inherit',
   })
   process.once('exit', () => child.kill('SIGTERM'))
-  return new Promise(resolve => child.once('close', code => resolve(code ?? 1)))
+  return new Promise((resolve) => child.once('close', (code) => resolve(code ?? 1)))
 }
 
 function secondsOf({ name, seconds: [alone, withRivals] }: Entry): number {
   const last = values.quick ? undefined : results.get(name)
   const guess = values.rivals ? withRivals : alone
-  return last?.command.includes('--rivals') === values.rivals ? last.seconds ?? guess : values.quick ? guess / 3 : guess
+  return last?.command.includes('--rivals') === values.rivals
+    ? (last.seconds ?? guess)
+    : values.quick
+      ? guess / 3
+      : guess
 }
 
 function write(): void {
@@ -131,7 +150,7 @@ function write(): void {
   // a rival that is missing now may still have figures from an earlier run
   const known = (name: RivalName, there = presence(name)): Presence =>
     ('missing' in there ? kept.rivals?.[name] : undefined) ?? there
-  const found = Object.fromEntries(rivalNames.map(name => [name, known(name)])) as Record<RivalName, Presence>
+  const found = Object.fromEntries(rivalNames.map((name) => [name, known(name)])) as Record<RivalName, Presence>
   const all: Results = { rivals: values.rivals ? found : kept.rivals, results: sorted }
   writeFileSync(resultsFile, `${JSON.stringify(all, undefined, 1)}\n`)
   writeFileSync(join(folder, 'RESULTS.md'), writePage(all))

@@ -16,25 +16,43 @@ const many = `${peers.toLocaleString('en')} peers`
 const command = ['--import', 'tsx', 'lib/cli/main.ts', 'simulate', 'idle', '--seconds', '10', '--json']
 
 /** The figures of the scenario that this benchmark uses. */
-interface Outcome { readonly wallVirtualSecondsPerSecond: number; readonly wallMs: number }
+interface Outcome {
+  readonly wallVirtualSecondsPerSecond: number
+  readonly wallMs: number
+}
 
-const outcomes = Array.from({ length: repetitions }, () => JSON.parse(execFileSync(
-  process.execPath, [...command, '--peers', String(peers)],
-  { cwd: join(benchFolder, '..'), encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] },
-)) as Outcome)
+const outcomes = Array.from(
+  { length: repetitions },
+  () =>
+    JSON.parse(
+      execFileSync(process.execPath, [...command, '--peers', String(peers)], {
+        cwd: join(benchFolder, '..'),
+        encoding: 'utf8',
+        stdio: ['ignore', 'pipe', 'ignore'],
+      }),
+    ) as Outcome,
+)
 
-report('simulator', [
-  {
-    name: `virtual time of ${many} in a second, idle`, unit: 's', better: 'more',
-    target: { atLeast: 10 },
-    ours: sample(outcomes.map(each => each.wallVirtualSecondsPerSecond)),
-  },
-  {
-    name: `${many} started, and idle for 25 virtual seconds`, unit: 's',
-    ours: sample(outcomes.map(each => each.wallMs / 1_000)),
-    note: 'each simulated peer runs the real protocol, with 125 bytes of its own about every other. 10,000 peers are '
-      + '100 million pairs, which do not fit the goal of 8 GB and five minutes: `simulate converge --peers 10000 '
-      + '--updates 5` took 19 GB and 22 minutes of CPU',
-  },
-], args)
+report(
+  'simulator',
+  [
+    {
+      name: `virtual time of ${many} in a second, idle`,
+      unit: 's',
+      better: 'more',
+      target: { atLeast: 10 },
+      ours: sample(outcomes.map((each) => each.wallVirtualSecondsPerSecond)),
+    },
+    {
+      name: `${many} started, and idle for 25 virtual seconds`,
+      unit: 's',
+      ours: sample(outcomes.map((each) => each.wallMs / 1_000)),
+      note:
+        'each simulated peer runs the real protocol, with 125 bytes of its own about every other. 10,000 peers are ' +
+        '100 million pairs, which do not fit the goal of 8 GB and five minutes: `simulate converge --peers 10000 ' +
+        '--updates 5` took 19 GB and 22 minutes of CPU',
+    },
+  ],
+  args,
+)
 process.exit()

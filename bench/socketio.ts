@@ -21,7 +21,13 @@ const stallMs = 2_000
 
 type Process = Child<SocketIOCommands>
 interface Measured {
-  rates: number[]; delays: number[]; cpu: number[]; fetches: number[]; failed: number; missed: number; old: number
+  rates: number[]
+  delays: number[]
+  cpu: number[]
+  fetches: number[]
+  failed: number
+  missed: number
+  old: number
 }
 interface Side {
   readonly name: string
@@ -30,7 +36,7 @@ interface Side {
   readonly servers: Process[]
   ports: number[]
   /** Starts a server that joins the others. */
-  add(): Promise<{ server: Process, port: number }>
+  add(): Promise<{ server: Process; port: number }>
 }
 
 const ends: (() => Promise<void>)[] = []
@@ -40,14 +46,17 @@ async function addSide(name: string, start: (server: Process) => Promise<{ port:
   const servers: Process[] = []
   const ports: number[] = []
   const side: Side = {
-    name, clients, servers, ports,
+    name,
+    clients,
+    servers,
+    ports,
     measured: { rates: [], delays: [], cpu: [], fetches: [], failed: 0, missed: 0, old: 0 },
     async add() {
       const [server] = await spawnChildren<SocketIOCommands>(1, 'socketio')
       const { port } = await start(server!)
       servers.push(server!)
       ports.push(port)
-      await Promise.all(servers.map(each => each.call('knows', servers.length)))
+      await Promise.all(servers.map((each) => each.call('knows', servers.length)))
       return { server: server!, port }
     },
   }
@@ -61,7 +70,7 @@ async function addSide(name: string, start: (server: Process) => Promise<{ port:
 async function flood({ name, measured, clients, servers }: Side): Promise<void> {
   await clients.call('clear')
   const cpu = async (): Promise<number> => {
-    return (await Promise.all(servers.map(server => server.call('cpuMs')))).reduce((sum, ms) => sum + ms, 0)
+    return (await Promise.all(servers.map((server) => server.call('cpuMs')))).reduce((sum, ms) => sum + ms, 0)
   }
   const before = await cpu()
   const { begun } = await servers[0]!.call('flood', packets)
@@ -70,8 +79,8 @@ async function flood({ name, measured, clients, servers }: Side): Promise<void> 
   }
   await until('all arrives', haveAll, 60_000)
   const received = await clients.call('received')
-  measured.rates.push(packets / (Math.max(...received.map(({ last }) => last)) - begun) * 1_000)
-  measured.cpu.push((await cpu() - before) / packets * 1_000)
+  measured.rates.push((packets / (Math.max(...received.map(({ last }) => last)) - begun)) * 1_000)
+  measured.cpu.push((((await cpu()) - before) / packets) * 1_000)
   measured.missed += received.reduce((sum, { outOfOrder }) => sum + outOfOrder, 0)
   log(`${name}: ${measured.rates.at(-1)?.toFixed(0)}/s, ${measured.cpu.at(-1)?.toFixed(1)} µs of CPU each`)
 }
@@ -81,7 +90,7 @@ async function tick({ name, measured, clients, servers }: Side): Promise<void> {
   await clients.call('clear')
   await servers[0]!.call('tick', ticks)
   await sleep(100)
-  const delays = (await clients.call('received')).slice(1).flatMap(each => each.delays)
+  const delays = (await clients.call('received')).slice(1).flatMap((each) => each.delays)
   measured.delays.push(sample(delays)!.median)
   log(`${name}: ${measured.delays.at(-1)?.toFixed(2)} ms`)
 }
@@ -116,14 +125,14 @@ async function die({ name, measured, clients, servers, ports, add }: Side): Prom
   servers.pop()
   ports.pop()
   await endAll([client, server])
-  await Promise.all(servers.map(each => each.call('knows', servers.length)))
+  await Promise.all(servers.map((each) => each.call('knows', servers.length)))
   await clients.call('clear')
 }
 
 /** @param entries the modules of an earlier release; none for these sources */
 function addOurs(name: string, entries: string[] = []): Promise<Side> {
   const seeds: string[] = []
-  return addSide(name, async server => {
+  return addSide(name, async (server) => {
     const started = await server.call('ours', seeds, entries)
     seeds.push(started.name)
     return started
@@ -139,7 +148,7 @@ if (args.wants('ours')) {
 if (args.wants('redisAdapter')) {
   redis = await startRedis()
   ends.push(() => redis!.end())
-  sides.push(await addSide('Redis', server => server.call('redis', redis!.port)))
+  sides.push(await addSide('Redis', (server) => server.call('redis', redis!.port)))
 }
 
 // the first round warms up; the sides take turns, so that other load affects them alike
@@ -153,9 +162,9 @@ for (let i = 0; i < repetitions; i++) {
 for (const side of sides) await stall(side)
 for (const end of ends.toReversed()) await end()
 
-const of = (name: string): Measured | undefined => sides.find(side => side.name === name)?.measured
+const of = (name: string): Measured | undefined => sides.find((side) => side.name === name)?.measured
 const [ours, released, theirs] = [of('ours'), of('1.1.0'), of('Redis')]
-const count = (value: number | undefined) => value === undefined ? undefined : sample([value])
+const count = (value: number | undefined) => (value === undefined ? undefined : sample([value]))
 
 /** A figure divided by that of the release in the same round. */
 function byRelease(name: string, figure: 'rates' | 'cpu' | 'delays'): Figure {
@@ -164,37 +173,58 @@ function byRelease(name: string, figure: 'rates' | 'cpu' | 'delays'): Figure {
   return figure === 'rates' ? { ...row, better: 'more', target: { atLeast: 1 } } : { ...row, target: { atMost: 1 } }
 }
 
-report('socketio', [
-  {
-    name: 'broadcasts to the clients of three servers', unit: '1/s', better: 'more',
-    ours: sample(ours?.rates ?? []), rivals: { redisAdapter: sample(theirs?.rates ?? []) },
-    note: `${packets} packets of 100 bytes from one server; one client at each`,
-  },
-  {
-    name: 'CPU of the three servers for each', unit: 'µs', note: 'without that of Redis',
-    ours: sample(ours?.cpu ?? []), rivals: { redisAdapter: sample(theirs?.cpu ?? []) },
-  },
-  {
-    name: 'one broadcast to a client of another server', unit: 'ms',
-    ours: sample(ours?.delays ?? []), rivals: { redisAdapter: sample(theirs?.delays ?? []) },
-  },
-  {
-    name: 'fetchSockets right after a SIGKILL of another server', unit: 'ms', target: { atMost: 100, statistic: 'max' },
-    ours: sample(ours?.fetches ?? []),
-    ...theirs?.failed ? { gaveUp: { redisAdapter: `fails after ${Math.round(Math.min(...theirs.fetches))} ms` } }
-      : { rivals: { redisAdapter: sample(theirs?.fetches ?? []) } },
-  },
-  {
-    name: 'packets that were missed or out of order', unit: 'count', target: { atMost: 0 },
-    ours: count(ours?.missed), rivals: { redisAdapter: count(theirs?.missed) },
-    note: `also while a server stood still for ${stallMs / 1_000} s`,
-  },
-  {
-    name: 'old packets at a new server', unit: 'count', target: { atMost: 0 },
-    ours: count(ours?.old), rivals: { redisAdapter: count(theirs?.old) },
-  },
-  byRelease('broadcasts', 'rates'),
-  byRelease('CPU for each', 'cpu'),
-  byRelease('delay of one broadcast', 'delays'),
-], args)
+report(
+  'socketio',
+  [
+    {
+      name: 'broadcasts to the clients of three servers',
+      unit: '1/s',
+      better: 'more',
+      ours: sample(ours?.rates ?? []),
+      rivals: { redisAdapter: sample(theirs?.rates ?? []) },
+      note: `${packets} packets of 100 bytes from one server; one client at each`,
+    },
+    {
+      name: 'CPU of the three servers for each',
+      unit: 'µs',
+      note: 'without that of Redis',
+      ours: sample(ours?.cpu ?? []),
+      rivals: { redisAdapter: sample(theirs?.cpu ?? []) },
+    },
+    {
+      name: 'one broadcast to a client of another server',
+      unit: 'ms',
+      ours: sample(ours?.delays ?? []),
+      rivals: { redisAdapter: sample(theirs?.delays ?? []) },
+    },
+    {
+      name: 'fetchSockets right after a SIGKILL of another server',
+      unit: 'ms',
+      target: { atMost: 100, statistic: 'max' },
+      ours: sample(ours?.fetches ?? []),
+      ...(theirs?.failed
+        ? { gaveUp: { redisAdapter: `fails after ${Math.round(Math.min(...theirs.fetches))} ms` } }
+        : { rivals: { redisAdapter: sample(theirs?.fetches ?? []) } }),
+    },
+    {
+      name: 'packets that were missed or out of order',
+      unit: 'count',
+      target: { atMost: 0 },
+      ours: count(ours?.missed),
+      rivals: { redisAdapter: count(theirs?.missed) },
+      note: `also while a server stood still for ${stallMs / 1_000} s`,
+    },
+    {
+      name: 'old packets at a new server',
+      unit: 'count',
+      target: { atMost: 0 },
+      ours: count(ours?.old),
+      rivals: { redisAdapter: count(theirs?.old) },
+    },
+    byRelease('broadcasts', 'rates'),
+    byRelease('CPU for each', 'cpu'),
+    byRelease('delay of one broadcast', 'delays'),
+  ],
+  args,
+)
 process.exit()

@@ -22,7 +22,9 @@ const sets = args.quick ? 2 : 6
 const warmSets = args.quick ? 100 : 2_000
 /** By size: the time of a value, and its multiple of the floor with a process for each peer. */
 const targets: Readonly<Record<number, { ms: number; byFloor?: number }>> = {
-  8: { ms: 1.5, byFloor: 2 }, 32: { ms: 3.5, byFloor: 2.3 }, 60: { ms: 12 },
+  8: { ms: 1.5, byFloor: 2 },
+  32: { ms: 3.5, byFloor: 2.3 },
+  60: { ms: 12 },
 }
 /** Time limits. A cluster or message that exceeds one counts with the limit itself. */
 const joinMsMax = args.quick ? 10_000 : 30_000
@@ -30,16 +32,22 @@ const publishMsMax = 20_000
 
 /** Number of earlier joins of warm processes. */
 const warmJoins = args.quick ? 3 : 50
-const coldReason = 'these are the first values of new processes, so V8 still compiles and interprets the code. '
-  + 'The next row sends the same datagrams with compiled code'
+const coldReason =
+  'these are the first values of new processes, so V8 still compiles and interprets the code. ' +
+  'The next row sends the same datagrams with compiled code'
 
-interface Measured { joins: number[]; cpus: number[]; spreads: number[]; warm: number[] }
+interface Measured {
+  joins: number[]
+  cpus: number[]
+  spreads: number[]
+  warm: number[]
+}
 
 const newMeasured = (): Measured => ({ joins: [], cpus: [], spreads: [], warm: [] })
 
 const clusterStarters: Partial<Record<Side, (size: number) => Promise<SpreadCluster>>> = {
-  ours: size => peerCluster('ours', size),
-  original: size => peerCluster('original', size),
+  ours: (size) => peerCluster('ours', size),
+  original: (size) => peerCluster('original', size),
   moleculerTcp: moleculerCluster,
   serf: serfCluster,
 }
@@ -62,16 +70,16 @@ async function measureJoin(cluster: SpreadCluster, result: Measured): Promise<bo
   const begun = await cluster.join()
   const joined = await within(joinMsMax, 100, () => cluster.joinedAt())
   result.joins.push(joined === undefined ? joinMsMax : joined - begun)
-  if (joined !== undefined) result.cpus.push(await cluster.cpuMs() - before)
+  if (joined !== undefined) result.cpus.push((await cluster.cpuMs()) - before)
   return joined !== undefined
 }
 
 async function measure(cluster: SpreadCluster, result: Measured, warms: boolean): Promise<void> {
-  if (!await measureJoin(cluster, result)) return
+  if (!(await measureJoin(cluster, result))) return
   await sleep(2_000)
   await measureSets(cluster, 1, result.spreads)
   if (!warms) return
-  await warmUp(round => cluster.publish(sets + round))
+  await warmUp((round) => cluster.publish(sets + round))
   await measureSets(cluster, sets + warmSets + 1, result.warm)
 }
 
@@ -99,17 +107,20 @@ async function measureSets(cluster: SpreadCluster, first: number, times: number[
 /** Measures one datagram to each other socket. `count` is that of processes. */
 async function measureFloor(size: number, count: number, isWarm = false): Promise<number[]> {
   const children: Child<DatagramCommands>[] = await spawnChildren(count, 'floor-datagrams')
-  const ports = await Promise.all(children.map(child => child.call('open', size / count)))
+  const ports = await Promise.all(children.map((child) => child.call('open', size / count)))
   const send = (own: number): Promise<number> =>
-    (children[own] as Child<DatagramCommands>).call('send', ports.flat().filter(port => port !== ports[own]?.[0]))
-  if (isWarm) await warmUp(round => send(round % count))
+    (children[own] as Child<DatagramCommands>).call(
+      'send',
+      ports.flat().filter((port) => port !== ports[own]?.[0]),
+    )
+  if (isWarm) await warmUp((round) => send(round % count))
   const times: number[] = []
   for (let i = 0; i < clusters * sets; i++) {
-    await Promise.all(children.map(child => child.call('clear')))
+    await Promise.all(children.map((child) => child.call('clear')))
     await pause()
     const begun = await send(i % count)
     await sleep(50)
-    const received = await Promise.all(children.map(child => child.call('received')))
+    const received = await Promise.all(children.map((child) => child.call('received')))
     if (received.reduce((sum, each) => sum + each.count, 0) === size - 1) {
       times.push(Math.max(...received.map(({ last }) => last)) - begun)
     }
@@ -139,14 +150,16 @@ async function measureSize(size: number): Promise<Figure[]> {
       await measure(cluster, measured, side === 'ours' || side === 'moleculerTcp')
       await cluster.end()
       const { joins, spreads } = measured
-      log(`${side}: ${size} know each other after ${joins.at(-1)?.toFixed(0)} ms, `
-        + `the last of ${spreads.length} sets took ${spreads.at(-1)?.toFixed(1)} ms`)
+      log(
+        `${side}: ${size} know each other after ${joins.at(-1)?.toFixed(0)} ms, ` +
+          `the last of ${spreads.length} sets took ${spreads.at(-1)?.toFixed(1)} ms`,
+      )
     }
   }
   const each = (of: keyof Measured): Pick<Figure, 'ours' | 'rivals' | 'gaveUp'> => {
     const figure: Required<Pick<Figure, 'rivals' | 'gaveUp'>> & Pick<Figure, 'ours'> = { rivals: {}, gaveUp: {} }
     for (const { side, measured } of sides) {
-      const isLost = measured.joins.every(ms => ms === joinMsMax)
+      const isLost = measured.joins.every((ms) => ms === joinMsMax)
       if (side === 'ours') figure.ours = sample(measured[of])
       else if (side === 'floor' || (of === 'warm' && measured.warm.length === 0)) continue
       else if (isLost) figure.gaveUp[side] = `not within ${joinMsMax / 1_000} s`
@@ -156,41 +169,60 @@ async function measureSize(size: number): Promise<Figure[]> {
     return figure
   }
   /** Describes the sides that exceeded a limit sometimes, but not always. */
-  const missed = (of: keyof Measured, msMax: number): string[] => sides.flatMap(({ side, measured }) => {
-    const missing = measured[of].filter(ms => ms === msMax).length
-    if (missing === 0 || measured.joins.every(ms => ms === joinMsMax)) return []
-    const who = side === 'ours' || side === 'floor' ? side : rivals[side].title
-    return [`${who}: ${missing} of ${measured[of].length} not within ${msMax / 1_000} s, which they count as`]
-  })
+  const missed = (of: keyof Measured, msMax: number): string[] =>
+    sides.flatMap(({ side, measured }) => {
+      const missing = measured[of].filter((ms) => ms === msMax).length
+      if (missing === 0 || measured.joins.every((ms) => ms === joinMsMax)) return []
+      const who = side === 'ours' || side === 'floor' ? side : rivals[side].title
+      return [`${who}: ${missing} of ${measured[of].length} not within ${msMax / 1_000} s, which they count as`]
+    })
   const withNote = (notes: string[], first: string): Pick<Figure, 'note'> => {
-    const all = [...notes, ...size === 8 ? [first] : []]
+    const all = [...notes, ...(size === 8 ? [first] : [])]
     return all.length === 0 ? {} : { note: all.join('; ') }
   }
   return [
     {
-      name: `start until all ${size} know each other`, unit: 'ms', ...each('joins'),
-      ...size === 60 ? { target: { atMost: 1_000, statistic: 'max' } } : {},
+      name: `start until all ${size} know each other`,
+      unit: 'ms',
+      ...each('joins'),
+      ...(size === 60 ? { target: { atMost: 1_000, statistic: 'max' } } : {}),
       reason: 'all peers share the cores of one machine; see their CPU time below',
-      ...withNote(missed('joins', joinMsMax),
-        'ours, 0.3.3 and moleculer are in four processes, serf in one each; serf is asked every 100 ms'),
+      ...withNote(
+        missed('joins', joinMsMax),
+        'ours, 0.3.3 and moleculer are in four processes, serf in one each; serf is asked every 100 ms',
+      ),
     },
     {
-      name: `set until the last of ${size} knows`, unit: 'ms', ...each('spreads'), floor: sample(floor),
-      target: { atMost: targets[size]?.ms ?? NaN }, reason: coldReason,
-      ...withNote(missed('spreads', publishMsMax), 'telepathine: a key, set by each process in turn; moleculer: an '
-        + 'event, always of the same node; serf: a user event; floor: a datagram to each of the others'),
+      name: `set until the last of ${size} knows`,
+      unit: 'ms',
+      ...each('spreads'),
+      floor: sample(floor),
+      target: { atMost: targets[size]?.ms ?? NaN },
+      reason: coldReason,
+      ...withNote(
+        missed('spreads', publishMsMax),
+        'telepathine: a key, set by each process in turn; moleculer: an ' +
+          'event, always of the same node; serf: a user event; floor: a datagram to each of the others',
+      ),
     },
     {
-      name: `the same for ${size}, warm`, unit: 'ms', ...each('warm'), floor: sample(warmFloor),
+      name: `the same for ${size}, warm`,
+      unit: 'ms',
+      ...each('warm'),
+      floor: sample(warmFloor),
       ...withNote(missed('warm', publishMsMax), `after ${warmSets} values`),
       reason: 'each peer stores the key with its version, for repairs and newcomers. moleculer and the floor do not',
     },
     {
-      name: `CPU of all processes until all ${size} know each other`, unit: 'ms', ...each('cpus'),
-      floor: sample(floorCpus), ...size === 8 ? { target: { atMost: 60 } } : {},
+      name: `CPU of all processes until all ${size} know each other`,
+      unit: 'ms',
+      ...each('cpus'),
+      floor: sample(floorCpus),
+      ...(size === 8 ? { target: { atMost: 60 } } : {}),
       ...withNote([], 'floor: Node.js opens the same ports and connections, and exchanges one message over each'),
-      reason: 'serf is a native program. Node.js needs the time of the floor for the sockets alone, and compiles all '
-        + 'code at its first use. The last row shows 8 peers with code that has run before',
+      reason:
+        'serf is a native program. Node.js needs the time of the floor for the sockets alone, and compiles all ' +
+        'code at its first use. The last row shows 8 peers with code that has run before',
     },
   ]
 }
@@ -209,8 +241,12 @@ async function measureApart(size: number): Promise<Figure[]> {
   }
   return [
     {
-      name: `set until the last of ${size} processes knows`, unit: 'ms', ours: sample(measured.spreads), floor,
-      target: { atMost: byFloor * (floor?.median ?? NaN) }, reason: coldReason,
+      name: `set until the last of ${size} processes knows`,
+      unit: 'ms',
+      ours: sample(measured.spreads),
+      floor,
+      target: { atMost: byFloor * (floor?.median ?? NaN) },
+      reason: coldReason,
       note: `a process for each peer; the target is ${byFloor} times the floor`,
     },
     { name: `the same for ${size} processes, warm`, unit: 'ms', ours: sample(measured.warm), floor: warmFloor },
@@ -227,13 +263,15 @@ async function measureWarmJoin(size: number): Promise<Figure> {
   }
   await cluster.end()
   return {
-    name: `CPU until all ${size} know each other, warm`, unit: 'ms', ours: sample(measured.cpus),
+    name: `CPU until all ${size} know each other, warm`,
+    unit: 'ms',
+    ours: sample(measured.cpus),
     note: `new peers in processes where ${warmJoins} clusters have formed before`,
   }
 }
 
 const figures: Figure[] = []
-for (const size of sizes) figures.push(...await measureSize(size), ...await measureApart(size))
+for (const size of sizes) figures.push(...(await measureSize(size)), ...(await measureApart(size)))
 if (args.wants('ours')) figures.push(await measureWarmJoin(8))
 report('spread', figures, args)
 process.exit()

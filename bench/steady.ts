@@ -13,25 +13,29 @@ const args = readArguments()
 const minutes = args.minutes ?? 10
 
 const cluster = await Cluster.start('ours', 8)
-await cluster.all(child => child.call('changes'))
-await cluster.all(child => child.call('busy', 50))
+await cluster.all((child) => child.call('changes'))
+await cluster.all((child) => child.call('busy', 50))
 let stops = 0
-const before = await cluster.all(child => child.call('usage'))
+const before = await cluster.all((child) => child.call('usage'))
 const end = now() + minutes * 60_000
 while (now() < end) {
   await sleep(Math.min(30_000, end - now()))
-  for (const changes of await cluster.all(child => child.call('changes'))) stops += changes.stops.length
+  for (const changes of await cluster.all((child) => child.call('changes'))) stops += changes.stops.length
   log(`${Math.ceil((end - now()) / 1_000)} s left, ${stops} false peer:stop`)
 }
-const after = await cluster.all(child => child.call('usage'))
+const after = await cluster.all((child) => child.call('usage'))
 const cpu = after.map((usage, i) => {
   const begun = before[i] ?? usage
-  return (usage.cpuMs - begun.cpuMs) / (usage.time - begun.time) * 100
+  return ((usage.cpuMs - begun.cpuMs) / (usage.time - begun.time)) * 100
 })
 await cluster.end()
 
-report('steady', [
-  { name: `false peer:stop in ${minutes} minutes`, unit: 'count', target: { atMost: 0 }, ours: sample([stops]) },
-  { name: 'CPU of each busy peer', unit: '% of a core', ours: sample(cpu) },
-], args)
+report(
+  'steady',
+  [
+    { name: `false peer:stop in ${minutes} minutes`, unit: 'count', target: { atMost: 0 }, ours: sample([stops]) },
+    { name: 'CPU of each busy peer', unit: '% of a core', ours: sample(cpu) },
+  ],
+  args,
+)
 process.exit()

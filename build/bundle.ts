@@ -15,18 +15,24 @@ interface Manifest {
   readonly inlinedDependencies: Readonly<Record<string, string>>
 }
 
-interface Package { readonly name: string, readonly version: string, readonly license: string, readonly folder: string }
+interface Package {
+  readonly name: string
+  readonly version: string
+  readonly license: string
+  readonly folder: string
+}
 
 const root = join(import.meta.dirname, '..')
 const dist = join(root, 'dist')
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as Manifest
 
 const built = [
-  ...Object.values(manifest.exports).flatMap((target) => typeof target === 'string' ? [] : target.default),
+  ...Object.values(manifest.exports).flatMap((target) => (typeof target === 'string' ? [] : target.default)),
   ...Object.values(manifest.bin),
 ]
-const entries = [...built.map((file) => file.replace(/^(\.\/)?dist\//, '')), ...programs]
-  .map((file) => file.replace(/\.[jt]s$/, ''))
+const entries = [...built.map((file) => file.replace(/^(\.\/)?dist\//, '')), ...programs].map((file) =>
+  file.replace(/\.[jt]s$/, ''),
+)
 
 /** Contains the files of the dashboard, so that bundlers of users include them. */
 const pageFiles: Plugin = {
@@ -54,10 +60,15 @@ const bundle = await rolldown({
   logLevel: 'warn',
 })
 /** What the threads of queues share with a peer. They would load all of the peer's chunk for one such module. */
-const forQueueThreads = new RegExp(String.raw`[\\/](${[
-  'common/(errors|debug|pure/bounded|time/clock)', 'queue/(attempts|capabilities|predecessors|remote|timers)',
-  'msgpackr/(index|pack|unpack)',
-].join('|').replaceAll('/', String.raw`[\\/]`)})\.[jt]s$`)
+const forQueueThreads = new RegExp(
+  String.raw`[\\/](${[
+    'common/(errors|debug|pure/bounded|time/clock)',
+    'queue/(attempts|capabilities|predecessors|remote|timers)',
+    'msgpackr/(index|pack|unpack)',
+  ]
+    .join('|')
+    .replaceAll('/', String.raw`[\\/]`)})\.[jt]s$`,
+)
 
 const { output } = await bundle.write({
   dir: dist,
@@ -97,8 +108,9 @@ function copiedPackages(chunks: readonly OutputChunk[]): Package[] {
       if (folder !== undefined && renderedLength > 0) folders.add(folder)
     }
   }
-  return [...folders].toSorted().map((folder) =>
-    ({ ...JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as Package, folder }))
+  return [...folders]
+    .toSorted()
+    .map((folder) => ({ ...(JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as Package), folder }))
 }
 
 function licenseOf({ name, version, license, folder }: Package): string {

@@ -7,9 +7,15 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 interface Manifest {
-  readonly exports: Readonly<Record<string, string | {
-    readonly types: { readonly import: string, readonly require: string }
-  }>>
+  readonly exports: Readonly<
+    Record<
+      string,
+      | string
+      | {
+          readonly types: { readonly import: string; readonly require: string }
+        }
+    >
+  >
 }
 
 const root = join(import.meta.dirname, '..')

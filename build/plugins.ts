@@ -7,7 +7,8 @@ import type { Plugin } from 'rolldown'
 type Versions = Readonly<Record<string, string>>
 
 const manifest = JSON.parse(readFileSync(join(import.meta.dirname, '../package.json'), 'utf8')) as {
-  readonly dependencies: Versions, readonly peerDependencies: Versions
+  readonly dependencies: Versions
+  readonly peerDependencies: Versions
 }
 const installed = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies })
 
@@ -46,8 +47,11 @@ export const builtins: Plugin = {
   name: 'builtins',
   renderChunk(code, { name }) {
     if (name !== 'peer' && name !== 'basics') return null
-    const direct = code.replace(/^import (\{.*\}) from ("node:.*");$/gm, (_, names: string, from: string) =>
-      `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${from});`)
+    const direct = code.replace(
+      /^import (\{.*\}) from ("node:.*");$/gm,
+      (_, names: string, from: string) =>
+        `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${from});`,
+    )
     // no line moves, so the source map stays valid
     return { code: direct, map: null }
   },
@@ -65,17 +69,23 @@ export const latin: Plugin = {
 }
 
 function escaped(code: string): string {
-  return code.replace(/[\u0100-\uffff]/g, (character) =>
-    `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`)
+  return code.replace(/[\u0100-\uffff]/g, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
 
 /** Writes the files that `#packages` stands for in package.json: the first for Node.js, the other for bundlers. */
 export function writePackages(dist: string): void {
   const names = Object.entries(required)
   const constants = names.map(([variable, name]) => `export const ${variable} = require('${name}')\n`)
-  writeFileSync(join(dist, 'lib/common/packages.js'), [
-    `import { createRequire } from 'node:module'\n`, 'const require = createRequire(import.meta.url)\n', ...constants,
-  ].join(''))
-  writeFileSync(join(dist, 'lib/common/importedpackages.js'),
-    names.map(([variable, name]) => `export { default as ${variable} } from '${name}'\n`).join(''))
+  writeFileSync(
+    join(dist, 'lib/common/packages.js'),
+    [
+      `import { createRequire } from 'node:module'\n`,
+      'const require = createRequire(import.meta.url)\n',
+      ...constants,
+    ].join(''),
+  )
+  writeFileSync(
+    join(dist, 'lib/common/importedpackages.js'),
+    names.map(([variable, name]) => `export { default as ${variable} } from '${name}'\n`).join(''),
+  )
 }

@@ -18,7 +18,14 @@ export type { Clock } from './common/time/clock.js'
 export type { CertificateOptions, Certificates } from './net/auth/certificates.js'
 export type { Keyring, NetworkKey } from './net/auth/keyring.js'
 export type {
-  BoundAddress, LinkDown, OpenOptions, PortServer, Security, Traffic, Transport, TransportHandlers,
+  BoundAddress,
+  LinkDown,
+  OpenOptions,
+  PortServer,
+  Security,
+  Traffic,
+  Transport,
+  TransportHandlers,
 } from './net/transport.js'
 export type { HTTPOptions, PhiOptions, TelepathineOptions } from './peer/options.js'
 export type { Logger } from './peer/health/problems.js'
@@ -27,9 +34,7 @@ export type { Presence, PresenceEntry, PresenceEvents } from './maps/presence.js
 export type { SharedChange, SharedMap, SharedMapEvents, SharedMapOptions } from './maps/map.js'
 export type { Stream, StreamOptions } from './peer/events/stream.js'
 export type { SharedServer } from './peer/serving/user-server.js'
-export type {
-  Heard, HearHandler, Known, KnowHandler, PeerInfo, Rejection, SayOptions, StopOptions, TelepathineEvents,
-}
+export type { Heard, HearHandler, Known, KnowHandler, PeerInfo, Rejection, SayOptions, StopOptions, TelepathineEvents }
 
 registerHTTP(async () => {
   const { HTTPServer } = await import('./http/server.js')

@@ -24,8 +24,15 @@ import { Certificates, type CertificateOptions } from './net/auth/certificates.j
 import { Keyring } from './net/auth/keyring.js'
 import { CertificateSignatures } from './net/auth/certificate-signatures.js'
 import {
-  checkCertificates, checkKeys, checkOptions, checkSayOptions, checkStopOptions, eventDurationMs, type HTTPSettings,
-  type Settings, type TelepathineOptions,
+  checkCertificates,
+  checkKeys,
+  checkOptions,
+  checkSayOptions,
+  checkStopOptions,
+  eventDurationMs,
+  type HTTPSettings,
+  type Settings,
+  type TelepathineOptions,
 } from './peer/options.js'
 import { warnIfOpen } from './peer/health/open-cluster.js'
 import { Counters } from './peer/health/counters.js'
@@ -126,10 +133,13 @@ export class Telepathine extends Emitter {
     this.#stamps = new Stamps(() => this.#clock.wall())
     this.#agenda = new Agenda(this.#clock)
     this.#earlyEvents = new EarlyEvents(gossip.maxEventBytes)
-    this.#rejections = new Rejections(() => this.#clock.now(), (rejection) => {
-      log('%s rejected %d, among them from %s: %s', this.#name, rejection.count, rejection.address, rejection.reason)
-      this.announceIn('peer', 'rejected', rejection)
-    })
+    this.#rejections = new Rejections(
+      () => this.#clock.now(),
+      (rejection) => {
+        log('%s rejected %d, among them from %s: %s', this.#name, rejection.count, rejection.address, rejection.reason)
+        this.announceIn('peer', 'rejected', rejection)
+      },
+    )
     const randomSource = random ?? systemRandom()
     const signatures = security instanceof Certificates ? new CertificateSignatures(security) : undefined
     // not from `randomSource`: the seed changes no result, so repeatable runs do not need it
@@ -225,12 +235,18 @@ export class Telepathine extends Emitter {
     this.#layers.observe(this.#layers.own(Shared, () => this.#shared))
     // in virtual time it runs only for a logger or HTTP, so that other runs keep their course
     if (this.#layers.isReal || http || this.#settings.logger) {
-      this.#layers.observe(this.#layers.own(Diagnosis, () => new Diagnosis({
-        ...machine,
-        problems: this.#layers.problems,
-        seeds: () => this.#host.seeds(),
-        advertise: (name, value) => this.#layers.advertise(name, value),
-      })))
+      this.#layers.observe(
+        this.#layers.own(
+          Diagnosis,
+          () =>
+            new Diagnosis({
+              ...machine,
+              problems: this.#layers.problems,
+              seeds: () => this.#host.seeds(),
+              advertise: (name, value) => this.#layers.advertise(name, value),
+            }),
+        ),
+      )
     }
     this.#host.seed(seeds)
     if (this.#settings.emitValueOnHeartBeat) {
@@ -668,13 +684,16 @@ export class Telepathine extends Emitter {
   /** Reports the peer as not ready, and stops it after `ms` or at the next `stop()`. */
   #drain(ms: number): Promise<void> {
     this.#http?.drain()
-    this.#draining ??= awaited(this.#clock, new Promise<void>((resolve) => {
-      const cancel = afterLong(this.#clock, ms, resolve)
-      this.#drained = () => {
-        cancel()
-        resolve()
-      }
-    })).then(() => {
+    this.#draining ??= awaited(
+      this.#clock,
+      new Promise<void>((resolve) => {
+        const cancel = afterLong(this.#clock, ms, resolve)
+        this.#drained = () => {
+          cancel()
+          resolve()
+        }
+      }),
+    ).then(() => {
       const stopped = this.stop()
       this.#draining = this.#drained = undefined
       return stopped

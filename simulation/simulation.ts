@@ -15,7 +15,8 @@ import { World } from './world/world.js'
 const seedsMax = 3
 
 const simulationOptions = new OptionReader<SimulationOptions>(
-  ['peers', 'seed', 'loss', 'latencyMs', 'options', 'releaseOf'], { warnsIn: 'new Simulation()' },
+  ['peers', 'seed', 'loss', 'latencyMs', 'options', 'releaseOf'],
+  { warnsIn: 'new Simulation()' },
 )
 const crashOptions = new OptionReader<{ silent?: boolean }>(['silent'], { warnsIn: 'Simulation.crash()' })
 
@@ -91,8 +92,14 @@ export class Simulation {
 
   /** @throws RangeError if a setting is out of range */
   constructor(settings: SimulationOptions = {}) {
-    const { peers = 5, seed = 1, loss = 0, latencyMs = [0.5, 1.5], options = {}, releaseOf } =
-      simulationOptions.read(settings)
+    const {
+      peers = 5,
+      seed = 1,
+      loss = 0,
+      latencyMs = [0.5, 1.5],
+      options = {},
+      releaseOf,
+    } = simulationOptions.read(settings)
     if (!Number.isSafeInteger(peers) || peers < 1) throw new RangeError(`peers must be an integer from 1, got ${peers}`)
     if (!Number.isSafeInteger(seed)) throw new RangeError(`seed must be an integer, got ${seed}`)
     this.#world = new World({ seed, conditions: { loss, latencyMs }, checks: standardChecks })

@@ -15,7 +15,10 @@ import { readPage } from './fixtures/markdown.js'
 const began = 1_700_000_000_000
 const names = ['10.0.0.1:9000', '10.0.0.2:9000'] as const
 
-interface Sent { readonly via: 'datagram' | 'stream', readonly bytes: Buffer }
+interface Sent {
+  readonly via: 'datagram' | 'stream'
+  readonly bytes: Buffer
+}
 
 /** As in a peer with the default options, where each value also has a stamp. */
 const config = { ...defaultConfig, maxValueBytes: defaultConfig.maxValueBytes + stampBytes }
@@ -36,9 +39,12 @@ class Pair {
   /** Lets both act, until neither has more to say; gives what was sent. */
   settle(): Sent[] {
     const sent: Sent[] = []
-    for (let before = -1; before < sent.length; ) {
+    for (let before = -1; before < sent.length;) {
       before = sent.length
-      for (const [from, to, name] of [[this.a, this.b, names[0]], [this.b, this.a, names[1]]] as const) {
+      for (const [from, to, name] of [
+        [this.a, this.b, names[0]],
+        [this.b, this.a, names[1]],
+      ] as const) {
         from.tick(this.now)
         const { sends, notices } = from.drain()
         if (from === this.b) this.notices.push(...notices)
@@ -67,12 +73,14 @@ function stamped(value: unknown): Uint8Array {
 }
 
 /** The bytes that stand at the beginning of each line, as far as two blanks or a word. */
-const shown = readPage('ALGORITHM.md').blocks.filter(({ language }) => language === 'hex').map(({ code }) => {
-  const begins = code.split('\n').map(line => /^(?:[\da-f]{2,} )*[\da-f]{2,}(?= )/.exec(line)?.[0] ?? '')
-  return begins.join('').replaceAll(' ', '')
-})
+const shown = readPage('ALGORITHM.md')
+  .blocks.filter(({ language }) => language === 'hex')
+  .map(({ code }) => {
+    const begins = code.split('\n').map((line) => /^(?:[\da-f]{2,} )*[\da-f]{2,}(?= )/.exec(line)?.[0] ?? '')
+    return begins.join('').replaceAll(' ', '')
+  })
 
-t.test('peers send the messages in ALGORITHM.md', async t => {
+t.test('peers send the messages in ALGORITHM.md', async (t) => {
   const pair = new Pair()
   const [digest, delta] = pair.pass(20)
   const [heartbeat] = pair.pass(20).filter(({ bytes }) => bytes[2] === 1)
@@ -81,34 +89,41 @@ t.test('peers send the messages in ALGORITHM.md', async t => {
   pair.a.say('hi', Uint8Array.from(encodeValue('you', 1_000)), 20_000, false, pair.now)
   const [say] = pair.settle()
   const sent = [digest, delta, set, say, heartbeat]
-  t.strictSame(sent.map(message => message?.via), ['stream', 'stream', 'datagram', 'datagram', 'datagram'])
+  t.strictSame(
+    sent.map((message) => message?.via),
+    ['stream', 'stream', 'datagram', 'datagram', 'datagram'],
+  )
   for (const [i, message] of sent.entries()) t.equal(shown[i], message?.bytes.toString('hex'))
 })
 
-t.test('peers understand the bytes in ALGORITHM.md', async t => {
+t.test('peers understand the bytes in ALGORITHM.md', async (t) => {
   const b = new Gossip(config, seededRandom(2))
   b.start(names[1], began + 1, 0)
-  const [, delta, set, say] = shown.map(hex => Buffer.from(hex, 'hex'))
+  const [, delta, set, say] = shown.map((hex) => Buffer.from(hex, 'hex'))
   b.receive(delta!, 'stream', names[0], 0)
   b.receive(set!, 'datagram', names[0], 0)
   b.receive(say!, 'datagram', names[0], 0)
-  const told = b.drain().notices.map(notice => {
+  const told = b.drain().notices.map((notice) => {
     const { kind, peer, key, event, value } = notice as unknown as Record<string, unknown>
     const start = kind === 'event' ? 0 : stampBytes
     return [kind, peer, key ?? event, value instanceof Uint8Array ? decodeValue(value, start) : undefined]
   })
-  t.strictSame(told.filter(([kind]) => kind === 'set' || kind === 'event'), [
-    ['set', names[0], 'load', 0.25], ['event', names[0], 'hi', 'you'],
-  ])
+  t.strictSame(
+    told.filter(([kind]) => kind === 'set' || kind === 'event'),
+    [
+      ['set', names[0], 'load', 0.25],
+      ['event', names[0], 'hi', 'you'],
+    ],
+  )
 })
 
-t.test('the hello in ALGORITHM.md is valid', async t => {
+t.test('the hello in ALGORITHM.md is valid', async (t) => {
   const hello = { instance: '0011223344556677', serial: 1, cluster: 'telepathine', name: names[1] }
   t.equal(shown[5], Buffer.from(encodeHello(hello)).toString('hex'))
   t.strictSame(decodeHello(Buffer.from(shown[5] ?? '', 'hex').subarray(12)), hello)
 })
 
-t.test('a caller and a worker send the call in ALGORITHM.md and its answer', async t => {
+t.test('a caller and a worker send the call in ALGORITHM.md and its answer', async (t) => {
   const [a, b] = [incarnation32(began), incarnation32(began + 1)]
   const call = callMessage(0, Buffer.from('wordcount'), undefined, Uint8Array.from(encodeValue('to be', 1_000)))
   addressAttempt(call, 7, 1, 30_000)
@@ -120,7 +135,7 @@ t.test('a caller and a worker send the call in ALGORITHM.md and its answer', asy
   t.equal(shown.length, 8, 'and that is all')
 })
 
-t.test('the tables in ALGORITHM.md list all kinds of messages', async t => {
+t.test('the tables in ALGORITHM.md list all kinds of messages', async (t) => {
   const { text } = readPage('ALGORITHM.md')
   const between = (from: string, to: string): string => {
     const start = text.indexOf(from)
@@ -130,8 +145,17 @@ t.test('the tables in ALGORITHM.md list all kinds of messages', async t => {
     const cells = [...table.matchAll(/\| (\d+(?:, \d+)*) (?=\|)/g)].flatMap(([, cell]) => cell?.split(', ') ?? [])
     return cells.map(Number).sort((a, b) => a - b)
   }
-  t.strictSame(numbers(between('| kind of record', '\n\n')), Object.values(RecordKind).sort((a, b) => a - b))
-  t.strictSame(numbers(between('| kind | from the caller', '\n\n')), Object.values(MessageKind).sort((a, b) => a - b))
+  t.strictSame(
+    numbers(between('| kind of record', '\n\n')),
+    Object.values(RecordKind).sort((a, b) => a - b),
+  )
+  t.strictSame(
+    numbers(between('| kind | from the caller', '\n\n')),
+    Object.values(MessageKind).sort((a, b) => a - b),
+  )
   const kinds = between('| 1 | kind:', '\n').match(/\d+ \w+/g)
-  t.strictSame(kinds, Object.entries(Message).map(([name, kind]) => `${kind} ${name}`))
+  t.strictSame(
+    kinds,
+    Object.entries(Message).map(([name, kind]) => `${kind} ${name}`),
+  )
 })

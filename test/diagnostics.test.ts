@@ -32,7 +32,10 @@ t.test('subscribe receives the messages of its channel until the subscription en
   subscribeTo('telepathine:peer:start', heard)
   await sim.run(1_000)
   const names = sim.peers.map(({ name }) => name)
-  t.same(seen, [{ self: names[1], peer: names[0] }, { self: names[0], peer: names[1] }])
+  t.same(seen, [
+    { self: names[1], peer: names[0] },
+    { self: names[0], peer: names[1] },
+  ])
   unsubscribe('telepathine:peer:start', heard)
   sim.restart(1)
   await sim.run(5_000)
@@ -47,9 +50,10 @@ t.test('the channels report each change of a peer', async (t) => {
   })
   await sim.run(2_000)
   const [first, , , last] = sim.peers.map(({ name }) => name)
-  const steps = (): string[] => all.flatMap(([kind, seen]) => {
-    return seen.some(({ self, peer }) => self === first && peer === last) ? [kind] : []
-  })
+  const steps = (): string[] =>
+    all.flatMap(([kind, seen]) => {
+      return seen.some(({ self, peer }) => self === first && peer === last) ? [kind] : []
+    })
   t.strictSame(steps(), ['new', 'start'])
   sim.pause(3, 2_200)
   await sim.run(4_000)
@@ -59,7 +63,10 @@ t.test('the channels report each change of a peer', async (t) => {
   sim.crash(3)
   await sim.run(20_000)
   t.strictSame(steps(), ['new', 'start', 'suspect', 'trust', 'stop'])
-  t.match(all[4]?.[1].find(({ self }) => self === first), { peer: last, reason: 'failed' })
+  t.match(
+    all[4]?.[1].find(({ self }) => self === first),
+    { peer: last, reason: 'failed' },
+  )
   await sim.run(900_000)
   t.strictSame(steps(), ['new', 'start', 'suspect', 'trust', 'stop', 'forgotten'])
 })
@@ -91,7 +98,9 @@ t.test('real sockets report connections, garbage and a loaded snapshot', async (
   const b = await new Telepathine(0, [a.name], { preset: 'local' }).start().ready()
   t.teardown(() => b.stop())
   await until(() => up.some(({ self, peer }) => self === a.name && peer === b.name))
-  connect(a.port, '127.0.0.1').on('error', () => undefined).end('hello there, is this a mail server?\r\n')
+  connect(a.port, '127.0.0.1')
+    .on('error', () => undefined)
+    .end('hello there, is this a mail server?\r\n')
   await until(() => rejected.length > 0)
   t.match(rejected, [{ self: a.name, address: /^127\.0\.0\.1:/, reason: 'not a peer', kind: 'protocol' }])
   await until(() => down.some(({ self, peer, how }) => self === a.name && peer === '127.0.0.1:1' && how === 'refused'))

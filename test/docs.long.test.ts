@@ -4,12 +4,14 @@ import t from 'tap'
 import { follow } from './fixtures/pages.js'
 import { top } from './fixtures/script.js'
 
-const guides = readdirSync(join(top, 'docs')).filter(file => file.endsWith('.md')).map(file => `docs/${file}`)
+const guides = readdirSync(join(top, 'docs'))
+  .filter((file) => file.endsWith('.md'))
+  .map((file) => `docs/${file}`)
 
 t.jobs = 2
 // many processes, one after the other
 t.setTimeout(600_000)
 
 for (const path of ['README.md', ...guides, 'SECURITY.md', 'CONTRIBUTING.md']) {
-  t.test(`the code in ${path} runs as shown`, { timeout: 180_000 }, t => follow(t, path))
+  t.test(`the code in ${path} runs as shown`, { timeout: 180_000 }, (t) => follow(t, path))
 }

@@ -10,48 +10,60 @@ import { readPage } from './fixtures/markdown.js'
 import { brokenLinks } from './fixtures/pages.js'
 import { top } from './fixtures/script.js'
 
-const guides = readdirSync(join(top, 'docs')).filter(file => file.endsWith('.md')).map(file => `docs/${file}`)
+const guides = readdirSync(join(top, 'docs'))
+  .filter((file) => file.endsWith('.md'))
+  .map((file) => `docs/${file}`)
 const others = [
-  'ALGORITHM.md', 'ARCHITECTURE.md', 'CHANGELOG.md', 'CONTRIBUTING.md', 'SECURITY.md', 'bench/RESULTS.md',
+  'ALGORITHM.md',
+  'ARCHITECTURE.md',
+  'CHANGELOG.md',
+  'CONTRIBUTING.md',
+  'SECURITY.md',
+  'bench/RESULTS.md',
   'simulation/README.md',
 ]
 
-t.test('all links of the pages lead somewhere', async t => {
+t.test('all links of the pages lead somewhere', async (t) => {
   for (const path of [...guides, ...others]) t.strictSame(brokenLinks(path), [], path)
 })
 
-t.test('README.md links to every guide', async t => {
+t.test('README.md links to every guide', async (t) => {
   const { links } = readPage('README.md')
   for (const path of guides) t.ok(links.includes(path), path)
 })
 
-t.test('the new lines of docs/migrating.md are also in its examples', async t => {
+t.test('the new lines of docs/migrating.md are also in its examples', async (t) => {
   const { text, blocks } = readPage('docs/migrating.md')
   const cells = [...text.matchAll(/^\| `.*? \| (.*?) \|$/gm)].map(([, cell]) => cell ?? '')
   // as far as an ellipsis; a name alone is no line
-  const lines = cells.flatMap(cell => [...cell.matchAll(/`([^`]+)`/g)].map(([, line]) => line?.split('…')[0]?.trim()))
-  const shown = lines.filter(line => line !== undefined && line.includes(' ')) as string[]
+  const lines = cells.flatMap((cell) => [...cell.matchAll(/`([^`]+)`/g)].map(([, line]) => line?.split('…')[0]?.trim()))
+  const shown = lines.filter((line) => line !== undefined && line.includes(' ')) as string[]
   t.ok(shown.length >= 20)
-  for (const line of shown) t.ok(blocks.some(({ code }) => code.includes(line)), line)
+  for (const line of shown)
+    t.ok(
+      blocks.some(({ code }) => code.includes(line)),
+      line,
+    )
 })
 
-t.test('the reference lists all names of the interface', async t => {
+t.test('the reference lists all names of the interface', async (t) => {
   const { text } = readPage('docs/reference.md')
   const read = (path: string): string => readFileSync(join(top, path), 'utf8')
   const options = read('lib/peer/options.ts').match(/interface TelepathineOptions \{.*?^\}/ms)?.[0] ?? ''
   const work = read('lib/work/types.ts')
-  const ofWork = ['Call', 'ServeOptions', 'CallOptions', 'GatherOptions', 'DispatcherOptions'].map(name => {
+  const ofWork = ['Call', 'ServeOptions', 'CallOptions', 'GatherOptions', 'DispatcherOptions'].map((name) => {
     return new RegExp(`interface ${name} .*?^}`, 'ms').exec(work)?.[0] ?? ''
   })
   const fieldsOf = (source: string): string[] => captured(source, /^  (?:readonly )?(\w+)(?:\?:|:|\()/gm)
   const aside = new Set(['constructor', 'on', 'once', 'viewOf']) // inherited, or not for users
-  const membersOf = (prototype: object) => Object.getOwnPropertyNames(prototype).filter(name => !aside.has(name))
+  const membersOf = (prototype: object) => Object.getOwnPropertyNames(prototype).filter((name) => !aside.has(name))
 
-  const section = (title: string): string => text.split(/^## /m).find(part => part.startsWith(`${title}\n`)) ?? ''
+  const section = (title: string): string => text.split(/^## /m).find((part) => part.startsWith(`${title}\n`)) ?? ''
   /** The names that begin a piece of code in the first column. A word in a sentence documents nothing. */
-  const entries = (title: string): string[] => captured(section(title), /^\| (.*?) \|/gm)
-    .flatMap(cell => captured(cell, /`(\w+(?::\w+)*)[^`]*`/g))
-  const inCode = (title: string): string[] => captured(section(title), /`([^`]+)`/g).flatMap(code => code.split(/\W+/))
+  const entries = (title: string): string[] =>
+    captured(section(title), /^\| (.*?) \|/gm).flatMap((cell) => captured(cell, /`(\w+(?::\w+)*)[^`]*`/g))
+  const inCode = (title: string): string[] =>
+    captured(section(title), /`([^`]+)`/g).flatMap((code) => code.split(/\W+/))
   const lists: Record<string, readonly [wanted: readonly string[], listed: readonly string[]]> = {
     'members of a peer': [membersOf(Telepathine.prototype), entries('Telepathine')],
     events: [captured(read('lib/telepathine.ts'), /^  '?([\w:]+)'?: \[/gm), entries('Events of a peer')],
@@ -62,7 +74,11 @@ t.test('the reference lists all names of the interface', async t => {
   }
   for (const [kind, [wanted, listed]] of Object.entries(lists)) {
     t.ok(wanted.length > 10, `${wanted.length} ${kind}`)
-    t.strictSame(wanted.filter(name => !listed.includes(name)), [], kind)
+    t.strictSame(
+      wanted.filter((name) => !listed.includes(name)),
+      [],
+      kind,
+    )
   }
 })
 
@@ -70,7 +86,7 @@ function captured(text: string, pattern: RegExp): string[] {
   return [...text.matchAll(pattern)].map(([, part = '']) => part)
 }
 
-t.test('docs/http.md lists all routes', async t => {
+t.test('docs/http.md lists all routes', async (t) => {
   const peer = await new Telepathine(0, [], { http: true }).start().ready()
   t.teardown(() => peer.stop())
   const data = await mkdtemp(join(tmpdir(), 'telepathine-docs-'))
@@ -88,8 +104,8 @@ t.test('docs/http.md lists all routes', async t => {
   }
 })
 
-t.test('each block that does not run gives the reason', async t => {
-  const silent = [...guides, ...others].flatMap(path => {
+t.test('each block that does not run gives the reason', async (t) => {
+  const silent = [...guides, ...others].flatMap((path) => {
     return readPage(path).blocks.filter(({ info }) => info !== '' && !/^(not run: |needs )\S+/.test(info))
   })
   t.strictSame(silent, [])

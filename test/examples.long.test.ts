@@ -34,31 +34,47 @@ const examples: Record<string, RegExp[]> = {
   wan: [/a knows that 127\.0\.0\.1:\d+ set x = from the LAN/, /b knows that 203\.0\.113\.7:\d+ set x = from the WAN/],
   large: [/size:100, 100 bytes/, /size:150101, 150101 bytes/, /size:1000000, 1000000 bytes/, /ERR_TOO_LARGE/],
   darknet: [
-    /a turned away 127\.0\.0\.1:\d+: no network key in common/, /a turned away 127\.0\.0\.1:\d+: speaks openly/,
-    /wrong key: no network key in common/, /b sees 1 and reads the treasure is under the third stone/,
-    /^wrong key sees 0 and reads undefined/, /^no key sees 0 and reads undefined/,
-    /a sees 1 and reads undefined where no key is/, /b, by the new key, reads it is under the fourth/,
+    /a turned away 127\.0\.0\.1:\d+: no network key in common/,
+    /a turned away 127\.0\.0\.1:\d+: speaks openly/,
+    /wrong key: no network key in common/,
+    /b sees 1 and reads the treasure is under the third stone/,
+    /^wrong key sees 0 and reads undefined/,
+    /^no key sees 0 and reads undefined/,
+    /a sees 1 and reads undefined where no key is/,
+    /b, by the new key, reads it is under the fourth/,
   ],
   files: [/b wrote \S+\.ts, \d+ bytes/, /there it says hello$/, /here it says hello yourself/, /gone on both sides/],
 }
 
 t.jobs = 2
 
-t.test('this file runs every example', async t => {
-  const scripts = readdirSync(join(top, 'simulation/examples')).map(file => file.replace(/\.ts$/, ''))
+t.test('this file runs every example', async (t) => {
+  const scripts = readdirSync(join(top, 'simulation/examples')).map((file) => file.replace(/\.ts$/, ''))
   t.strictSame(scripts.sort(), Object.keys(examples).sort())
   t.strictSame(readdirSync(join(top, 'examples')).sort(), [
-    'cache.js', 'chat.js', 'counter.js', 'cron.js', 'nest', 'online.js', 'ratelimit.js', 'thumbnails', 'topics.js',
+    'cache.js',
+    'chat.js',
+    'counter.js',
+    'cron.js',
+    'nest',
+    'online.js',
+    'ratelimit.js',
+    'thumbnails',
+    'topics.js',
     'workers.js',
   ])
 })
 
 for (const [name, expected] of Object.entries(examples)) {
-  t.test(`the example ${name} prints its result and ends by itself`, { timeout: 30_000 }, async t => {
+  t.test(`the example ${name} prints its result and ends by itself`, { timeout: 30_000 }, async (t) => {
     const script = new Script(t, `simulation/examples/${name}.ts`)
     t.equal(await script.ended, 0)
     t.equal(script.stderr, '')
-    for (const line of expected) t.ok(script.lines.some(printed => line.test(printed)), `${line} in\n${script.stdout}`)
+    for (const line of expected)
+      t.ok(
+        script.lines.some((printed) => line.test(printed)),
+        `${line} in\n${script.stdout}`,
+      )
     t.notMatch(script.stdout, /should not/)
   })
 }
@@ -72,23 +88,25 @@ async function original(name: string, ports: number): Promise<{ code: string; fi
   return { code: `import { Telepathine as T } from '${sourceOf('telepathine')}'\n${code}`, first }
 }
 
-t.test('the shared memory example of the original README runs unchanged', { timeout: 30_000 }, async t => {
+t.test('the shared memory example of the original README runs unchanged', { timeout: 30_000 }, async (t) => {
   const { code, first } = await original('p2p', 8)
   const script = new Script(t, await scriptFile(t, code))
   const writer = `127.0.0.1:${first + 1}`
   // The peers are told of each other in a chain, by ports of which the last has nobody: four of them have company.
-  const wanted = [2, 3, 4, 5].map(i => `127.0.0.1:${first + i}`).flatMap(peer => [
-    `${peer} knows via on('set'.. that peer ${writer} set somekey=somevalue`,
-    `${peer} knows via know('somekey'.. that peer ${writer} set somekey=somevalue`,
-    `${peer} knows via know('*'.. that peer ${writer} set somekey=somevalue`,
-    `${peer} knows via know('*'.. that peer ${writer} set somekey2=somevalue`,
-  ])
-  await script.prints(lines => wanted.every(line => lines.includes(line)), 20_000)
+  const wanted = [2, 3, 4, 5]
+    .map((i) => `127.0.0.1:${first + i}`)
+    .flatMap((peer) => [
+      `${peer} knows via on('set'.. that peer ${writer} set somekey=somevalue`,
+      `${peer} knows via know('somekey'.. that peer ${writer} set somekey=somevalue`,
+      `${peer} knows via know('*'.. that peer ${writer} set somekey=somevalue`,
+      `${peer} knows via know('*'.. that peer ${writer} set somekey2=somevalue`,
+    ])
+  await script.prints((lines) => wanted.every((line) => lines.includes(line)), 20_000)
   for (const line of wanted) t.ok(script.lines.includes(line), `${line}\nin\n${script.stdout}${script.stderr}`)
   t.equal(new Set(script.lines).size, script.lines.length, 'each once')
 })
 
-t.test('the event bus example of the original README runs unchanged', { timeout: 30_000 }, async t => {
+t.test('the event bus example of the original README runs unchanged', { timeout: 30_000 }, async (t) => {
   const { code, first } = await original('events', 2)
   const script = new Script(t, await scriptFile(t, code))
   const wanted = [
@@ -96,42 +114,42 @@ t.test('the event bus example of the original README runs unchanged', { timeout:
     `a received  eventname = eventdata from 127.0.0.1:${first + 1}`,
     `b received reply= undefined  from  127.0.0.1:${first}`,
   ]
-  await script.prints(lines => wanted.every(line => lines.includes(line)), 20_000)
+  await script.prints((lines) => wanted.every((line) => lines.includes(line)), 20_000)
   t.strictSame([...script.lines].sort(), [...wanted].sort(), script.stderr)
 })
 
-t.test('a chat line reaches the others, and those who join later', { timeout: 120_000 }, async t => {
+t.test('a chat line reaches the others, and those who join later', { timeout: 120_000 }, async (t) => {
   const newcomer = await Newcomer.create(t)
   await newcomer.bring('examples')
   const port = await freePorts(1)
   const enter = (name: string): Running => newcomer.start(`node examples/chat.js ${name} :${port}`)
   const anna = enter('Anna')
-  t.ok(await anna.says(text => text.includes(`you are Anna, at 127.0.0.1:${port}`)), anna.output)
+  t.ok(await anna.says((text) => text.includes(`you are Anna, at 127.0.0.1:${port}`)), anna.output)
   const ben = enter('Ben')
-  t.ok(await ben.says(text => text.includes('* Anna is here')), ben.output)
-  t.ok(await anna.says(text => text.includes('* Ben is here')), anna.output)
+  t.ok(await ben.says((text) => text.includes('* Anna is here')), ben.output)
+  t.ok(await anna.says((text) => text.includes('* Ben is here')), anna.output)
   anna.child.stdin?.write('hello\n')
-  t.ok(await ben.says(text => text.includes('Anna: hello')), ben.output)
+  t.ok(await ben.says((text) => text.includes('Anna: hello')), ben.output)
   const carl = enter('Carl')
-  t.ok(await carl.says(text => text.includes('Anna: hello')), carl.output)
+  t.ok(await carl.says((text) => text.includes('Anna: hello')), carl.output)
   anna.child.stdin?.write(`${'x'.repeat(9_000_000)}\nred\x1b[31m\n`)
-  t.ok(await anna.says(text => text.includes('not sent')), 'a line over the limit is reported')
-  t.ok(await ben.says(text => text.includes('Anna: red [31m')), 'control characters do not reach the terminal')
+  t.ok(await anna.says((text) => text.includes('not sent')), 'a line over the limit is reported')
+  t.ok(await ben.says((text) => text.includes('Anna: red [31m')), 'control characters do not reach the terminal')
   t.equal(await newcomer.start(`echo bye | node examples/chat.js Dora :${port}`).ended, 0)
-  t.ok(await ben.says(text => text.includes('Dora: bye')), 'a line from a pipe arrives')
+  t.ok(await ben.says((text) => text.includes('Dora: bye')), 'a line from a pipe arrives')
   ben.child.stdin?.end()
   t.equal(await ben.ended, 0)
-  t.ok(await anna.says(text => text.includes('* Ben is gone')), anna.output)
+  t.ok(await anna.says((text) => text.includes('* Ben is gone')), anna.output)
   t.notMatch(anna.output, 'Anna: hello')
 })
 
-t.test('all pages of the counter show one number, and no click is lost', { timeout: 120_000 }, async t => {
+t.test('all pages of the counter show one number, and no click is lost', { timeout: 120_000 }, async (t) => {
   const newcomer = await Newcomer.create(t)
   await newcomer.bring('examples')
   const port = await freePorts(2)
   const open = async (...args: string[]): Promise<{ running: Running; page: string }> => {
     const running = newcomer.start(`node examples/counter.js ${args.join(' ')}`)
-    t.ok(await running.says(text => text.includes('the page is at')), running.output)
+    t.ok(await running.says((text) => text.includes('the page is at')), running.output)
     return { running, page: /http:\S+/.exec(running.output)?.[0] ?? '' }
   }
   const first = await open(String(port))
@@ -162,7 +180,7 @@ async function shows(page: string, wanted: number): Promise<boolean> {
   return false
 }
 
-t.test('the cron runs each time once while membership is stable', { timeout: 120_000 }, async t => {
+t.test('the cron runs each time once while membership is stable', { timeout: 120_000 }, async (t) => {
   const newcomer = await Newcomer.create(t, { EVERY_SECONDS: '0.5', PATIENCE_SECONDS: '60' })
   await newcomer.bring('examples')
   const port = await freePorts(1)
@@ -170,14 +188,14 @@ t.test('the cron runs each time once while membership is stable', { timeout: 120
   for (const args of [[String(port)], ['0', `:${port}`], ['0', `:${port}`]]) {
     const peer = newcomer.start(`node examples/cron.js ${args.join(' ')}`)
     peers.push(peer)
-    t.ok(await peer.says(text => text.includes('is up')), peer.output)
+    t.ok(await peer.says((text) => text.includes('is up')), peer.output)
   }
   const knowsTwo = (text: string): boolean => (text.match(/takes part/g) ?? []).length >= 2
   for (const peer of peers) t.ok(await peer.says(knowsTwo), peer.output)
   const since = new Date().toISOString()
   const times = (among: readonly Running[], from: string): string[] => {
     const done = among.flatMap(({ output }) => [...output.matchAll(/^(\S+Z) done by/gm)].map(([, time]) => time ?? ''))
-    return done.filter(time => time > from)
+    return done.filter((time) => time > from)
   }
   const comeTo = async (count: number, among: readonly Running[], from: string): Promise<void> => {
     await until(() => times(among, from).length >= count, 60_000)
@@ -188,7 +206,7 @@ t.test('the cron runs each time once while membership is stable', { timeout: 120
   peers[2]?.child.kill('SIGKILL')
   await peers[2]?.ended
   const rest = peers.slice(0, 2)
-  for (const peer of rest) t.ok(await peer.says(text => text.includes('is gone')), peer.output)
+  for (const peer of rest) t.ok(await peer.says((text) => text.includes('is gone')), peer.output)
   const later = new Date().toISOString()
   await comeTo(3, rest, later)
   const after = times(rest, later)
@@ -204,17 +222,25 @@ async function cronRuns(env: object, names: string[], untilMs: number): Promise<
   let now = 0
   for (const name of names) {
     const peer = {
-      name, start: () => peer, ready: () => peer, joined: () => peer, on: () => peer,
-      livePeers: () => names.filter(other => other !== name),
+      name,
+      start: () => peer,
+      ready: () => peer,
+      joined: () => peer,
+      on: () => peer,
+      livePeers: () => names.filter((other) => other !== name),
       know: (_: string, listener: (typeof listeners)[number]) => listeners.push(listener),
-      set: (_: string, time: number) => listeners.forEach(listener => listener(name, time)),
+      set: (_: string, time: number) => listeners.forEach((listener) => listener(name, time)),
     }
     await evaluate<Promise<void>>(`(async () => {${source}})()`, {
       createHash,
-      Telepathine: function () { return peer },
+      Telepathine: function () {
+        return peer
+      },
       process: { argv: [], env, once: () => undefined },
       console: { log: (line: string) => line.includes('done by') && runs.push(line.slice(0, 24)), error: String },
-      Date: class extends Date { static override now = (): number => now },
+      Date: class extends Date {
+        static override now = (): number => now
+      },
       setTimeout: (run: () => void, ms: number) => timers.push({ at: now + (ms >= 1 && ms < 2 ** 31 ? ms : 1), run }),
     })
   }
@@ -227,7 +253,7 @@ async function cronRuns(env: object, names: string[], untilMs: number): Promise<
   return { runs, timers: timers.length }
 }
 
-t.test('the cron runs a job once with a period of 30 days, and with a patience of many periods', async t => {
+t.test('the cron runs a job once with a period of 30 days, and with a patience of many periods', async (t) => {
   const monthly = await cronRuns({ EVERY_SECONDS: 30 * 86_400 }, ['a'], 31 * 86_400_000)
   t.strictSame(monthly, { runs: ['1970-01-31T00:00:00.000Z'], timers: 0 })
   const { runs } = await cronRuns({ EVERY_SECONDS: 1, PATIENCE_SECONDS: 60 }, ['a', 'b'], 100_000)
@@ -250,7 +276,12 @@ function copied<T>(file: string, name: string, globals?: object): T {
 
 /** A peer in this process that has joined the others. */
 async function member(t: Test, ...seeds: Telepathine[]): Promise<[Telepathine, Dispatcher]> {
-  const peer = await new Telepathine(0, seeds.map(({ name }) => name)).start().joined()
+  const peer = await new Telepathine(
+    0,
+    seeds.map(({ name }) => name),
+  )
+    .start()
+    .joined()
   t.teardown(() => peer.stop())
   return [peer, new Dispatcher(peer)]
 }
@@ -262,19 +293,22 @@ async function startTwo(t: Test, file: string, packages: string[] = []): Promise
   for (const name of packages) await newcomer.link(name)
   const port = await freePorts(2)
   const first = newcomer.start(`exec node examples/${file} ${port}`)
-  t.ok(await first.says(text => text.includes(`${port}`)), first.output)
+  t.ok(await first.says((text) => text.includes(`${port}`)), first.output)
   const second = newcomer.start(`exec node examples/${file} ${port + 1} :${port}`)
-  t.ok(await second.says(text => text.includes(`${port + 1}`)), second.output)
+  t.ok(await second.says((text) => text.includes(`${port + 1}`)), second.output)
   return [first, second, [`http://127.0.0.1:${port}/`, `http://127.0.0.1:${port + 1}/`]]
 }
 
 /** The lines that a page of online.js shows. */
 function visitorsOn(page: RawClient): string[] {
   const visitors = [...new Map(page.events<[string, string[]][]>().flat())]
-  return visitors.filter(([, at]) => at.length > 0).map(([name, at]) => `${name} at ${at.join(', ')}`).sort()
+  return visitors
+    .filter(([, at]) => at.length > 0)
+    .map(([name, at]) => `${name} at ${at.join(', ')}`)
+    .sort()
 }
 
-t.test('the page of visitors names the server of each, and none of a dead one', { timeout: 120_000 }, async t => {
+t.test('the page of visitors names the server of each, and none of a dead one', { timeout: 120_000 }, async (t) => {
   const [first, , [one = '', other = '']] = await startTwo(t, 'online.js')
   RawClient.ask(t, one, 'GET /live?name=anna')
   const page = RawClient.ask(t, other, 'GET /live?name=ben')
@@ -285,7 +319,7 @@ t.test('the page of visitors names the server of each, and none of a dead one', 
   t.strictSame(visitorsOn(page), [`ben at ${new URL(other).host}`])
 })
 
-t.test('the page of visitors survives bad requests, and drops vanished visitors', { timeout: 120_000 }, async t => {
+t.test('the page of visitors survives bad requests, and drops vanished visitors', { timeout: 120_000 }, async (t) => {
   const [, , [url = '']] = await startTwo(t, 'online.js')
   for (const name of ['', '%00', 'a%0Ab', 'x'.repeat(2_000)]) {
     t.equal(await RawClient.ask(t, url, `GET /live?name=${name}`).status(), 400, name.slice(0, 9))
@@ -300,21 +334,25 @@ t.test('the page of visitors survives bad requests, and drops vanished visitors'
   await until(() => visitorsOn(page).length === 1)
 })
 
-t.test('the death of a server costs each page a few bytes for each of its visitors', { timeout: 120_000 }, async t => {
-  const [first, , urls] = await startTwo(t, 'online.js')
-  const pages = Array.from({ length: 600 }, (_, i) => RawClient.ask(t, urls[i % 2]!, `GET /live?name=visitor${i}`))
-  const page = pages[1]!
-  await until(() => visitorsOn(page).length === 600, 60_000)
-  const before = page.socket.bytesRead
-  t.ok(before < 600 * 100, `${before} bytes for all arrivals`)
-  first.child.kill('SIGKILL')
-  await until(() => visitorsOn(page).length === 300, 60_000)
-  t.ok(page.socket.bytesRead - before < 300 * 100, `${page.socket.bytesRead - before} bytes for the kill`)
-})
+t.test(
+  'the death of a server costs each page a few bytes for each of its visitors',
+  { timeout: 120_000 },
+  async (t) => {
+    const [first, , urls] = await startTwo(t, 'online.js')
+    const pages = Array.from({ length: 600 }, (_, i) => RawClient.ask(t, urls[i % 2]!, `GET /live?name=visitor${i}`))
+    const page = pages[1]!
+    await until(() => visitorsOn(page).length === 600, 60_000)
+    const before = page.socket.bytesRead
+    t.ok(before < 600 * 100, `${before} bytes for all arrivals`)
+    first.child.kill('SIGKILL')
+    await until(() => visitorsOn(page).length === 300, 60_000)
+    t.ok(page.socket.bytesRead - before < 300 * 100, `${page.socket.bytesRead - before} bytes for the kill`)
+  },
+)
 
-t.test('the cache computes a value once for all processes, until it is dropped', { timeout: 120_000 }, async t => {
+t.test('the cache computes a value once for all processes, until it is dropped', { timeout: 120_000 }, async (t) => {
   const [first, second, urls] = await startTwo(t, 'cache.js')
-  const read = async (): Promise<string[]> => Promise.all(urls.map(async url => (await fetch(`${url}tea`)).text()))
+  const read = async (): Promise<string[]> => Promise.all(urls.map(async (url) => (await fetch(`${url}tea`)).text()))
   const drop = async (): Promise<Response> => fetch(`${urls[1]}prices`, { method: 'DELETE' })
   const computed = (): number => `${first.output}${second.output}`.match(/computes the price of tea/g)?.length ?? 0
   let [price, same] = await read()
@@ -337,7 +375,7 @@ t.test('the cache computes a value once for all processes, until it is dropped',
   t.equal(computed(), before + 2)
 })
 
-t.test('the cache answers 503 for a failure, and finishes requests at a stop', { timeout: 120_000 }, async t => {
+t.test('the cache answers 503 for a failure, and finishes requests at a stop', { timeout: 120_000 }, async (t) => {
   const source = exampleSource('cache.js')
     .replaceAll(/'(telepathine.*)'/g, (_, door: 'telepathine') => `'${sourceOf(door)}'`)
     .replace('await sleep(1_000)', `if (product === 'bad') throw new Error('no database')\n$&`)
@@ -363,13 +401,13 @@ interface Cache {
 }
 type CreateCache = (work: Dispatcher, name: string, compute: (key: string) => unknown, options?: object) => Cache
 
-t.test('the cache keeps a value for its lifetime, up to its size, and drops it by any of its tags', async t => {
+t.test('the cache keeps a value for its lifetime, up to its size, and drops it by any of its tags', async (t) => {
   const [, work] = await member(t)
   let [now, computed] = [0, 0]
   const createCache = copied<CreateCache>('cache.js', 'createCache', { performance: { now: () => now } })
   const cache = createCache(work, 'cache', () => ++computed, { lifetimeMS: 30 * 86_400_000, entriesMax: 2 })
   t.equal(await cache.get('a', ['old']), 1)
-  await new Promise(resolve => setTimeout(resolve, 2)) // behind a timer that has overflowed
+  await new Promise((resolve) => setTimeout(resolve, 2)) // behind a timer that has overflowed
   t.equal(await cache.get('a', ['new']), 1)
   await cache.drop({ tag: 'new' })
   t.equal(await cache.get('a'), 2)
@@ -380,24 +418,29 @@ t.test('the cache keeps a value for its lifetime, up to its size, and drops it b
   t.strictSame(values, [4, 3, 5, 4, 6])
 })
 
-t.test('the cache answers for other keys while thousands wait for a slow one', { timeout: 20_000 }, async t => {
+t.test('the cache answers for other keys while thousands wait for a slow one', { timeout: 20_000 }, async (t) => {
   const [, work] = await member(t)
   let finish: (value: string) => void
-  const slow = new Promise(resolve => (finish = resolve))
-  const cache = copied<CreateCache>('cache.js', 'createCache')(work, 'cache', key => (key === 'slow' ? slow : key))
+  const slow = new Promise((resolve) => (finish = resolve))
+  const cache = copied<CreateCache>('cache.js', 'createCache')(work, 'cache', (key) => (key === 'slow' ? slow : key))
   const waiting = Promise.all(Array.from({ length: 3_000 }, () => cache.get('slow')))
   t.equal(await cache.get('fast'), 'fast')
   finish!('done')
   t.strictSame(new Set(await waiting), new Set(['done']))
 })
 
-t.test('the store of the rate limit answers as the MemoryStore does, also with a window of 30 days', async t => {
+t.test('the store of the rate limit answers as the MemoryStore does, also with a window of 30 days', async (t) => {
   const { MemoryStore } = await import('express-rate-limit')
   const [peer, work] = await member(t)
   const [, otherWork] = await member(t, peer)
   let aheadMs = 0
   const ClusterStore = copied<new (work: Dispatcher, name: string) => Required<Store>>('ratelimit.js', 'ClusterStore', {
-    Date: Object.assign(function (ms: number) { return new Date(ms) }, { now: () => Date.now() + aheadMs }),
+    Date: Object.assign(
+      function (ms: number) {
+        return new Date(ms)
+      },
+      { now: () => Date.now() + aheadMs },
+    ),
   })
   const [one, other] = [new ClusterStore(work, 'month'), new ClusterStore(otherWork, 'month')]
   const memory = new MemoryStore()
@@ -405,8 +448,23 @@ t.test('the store of the rate limit answers as the MemoryStore does, also with a
   memory.init({ windowMs: 86_400_000 } as never)
   for (const each of [work, otherWork]) await each.waitFor('month:reset', { count: 2, timeout: 5_000 })
   const steps = [
-    'get', 'decrement', 'increment', 'increment', 'get', 'decrement', 'get', 'decrement', 'decrement', 'increment',
-    'resetKey', 'get', 'increment', 'resetAll', 'get', 'increment', 'increment',
+    'get',
+    'decrement',
+    'increment',
+    'increment',
+    'get',
+    'decrement',
+    'get',
+    'decrement',
+    'decrement',
+    'increment',
+    'resetKey',
+    'get',
+    'increment',
+    'resetAll',
+    'get',
+    'increment',
+    'increment',
   ] as const
   for (const key of ['127.0.0.1', '', '__proto__', 'x'.repeat(5_000), 42, undefined] as string[]) {
     for (const [i, step] of steps.entries()) {
@@ -425,7 +483,7 @@ t.test('the store of the rate limit answers as the MemoryStore does, also with a
   await until(() => work.workers('month').length === 0)
 })
 
-t.test('the rate limit counts the requests to all processes together', { timeout: 120_000 }, async t => {
+t.test('the rate limit counts the requests to all processes together', { timeout: 120_000 }, async (t) => {
   const [, , urls] = await startTwo(t, 'ratelimit.js', ['express', 'express-rate-limit'])
   const ask = async (i: number): Promise<{ status: number; left: number }> => {
     const { status, headers } = await fetch(urls[i % 2]!)
@@ -442,14 +500,14 @@ t.test('the rate limit counts the requests to all processes together', { timeout
   for (const i of [0, 1]) t.strictSame(await ask(i), { status: 429, left: 0 })
 })
 
-t.test('the services of Nest exchange messages, streams and events', { timeout: 120_000 }, async t => {
+t.test('the services of Nest exchange messages, streams and events', { timeout: 120_000 }, async (t) => {
   const packages = ['@nestjs/core', '@nestjs/common', '@nestjs/microservices', 'reflect-metadata', 'rxjs']
   const [first, second] = await startTwo(t, 'nest/service.js', packages)
   t.match(second.output, /^6\n\[ 1, 2, 3 \]\n/)
-  t.ok(await first.says(text => text.includes('has joined')), first.output)
+  t.ok(await first.says((text) => text.includes('has joined')), first.output)
 })
 
-t.test('the transport for Nest answers each message as its TCP transport does', { timeout: 120_000 }, async t => {
+t.test('the transport for Nest answers each message as its TCP transport does', { timeout: 120_000 }, async (t) => {
   const [peer, work] = await member(t)
   const [tcp] = [await overTCP(t), await serviceOn(t, peer, work)]
   // the first message comes before the peer has started
@@ -457,9 +515,19 @@ t.test('the transport for Nest answers each message as its TCP transport does', 
   t.teardown(() => caller.stop())
   const client = clientOn(caller, new Dispatcher(caller))
   const messages: [unknown, unknown][] = [
-    ['echo', { at: new Date(0), missing: undefined, bytes: Buffer.from('a') }], ['echo', 0], [longPattern, 1], [7, 1],
-    ['context', 1], ['nothing', 1], ['empty', 1], ['falsy', 1], ['user', 1], ['count', 20_000], ['throw', 1],
-    ['refuse', 'no user'], ['refuse', { statusCode: 404, message: ['a', 'b'], code: 'ERR_BUSY', data: { id: 1 } }],
+    ['echo', { at: new Date(0), missing: undefined, bytes: Buffer.from('a') }],
+    ['echo', 0],
+    [longPattern, 1],
+    [7, 1],
+    ['context', 1],
+    ['nothing', 1],
+    ['empty', 1],
+    ['falsy', 1],
+    ['user', 1],
+    ['count', 20_000],
+    ['throw', 1],
+    ['refuse', 'no user'],
+    ['refuse', { statusCode: 404, message: ['a', 'b'], code: 'ERR_BUSY', data: { id: 1 } }],
   ]
   for (const [pattern, data] of messages) {
     const [got, wanted] = [await answerOf(client, pattern, data), await answerOf(tcp.client, pattern, data)]
@@ -470,7 +538,7 @@ t.test('the transport for Nest answers each message as its TCP transport does', 
   t.match(await answerOf(client, 'echo', 1n), { error: TypeError })
 })
 
-t.test('the transport for Nest delivers events as its TCP transport does, and only while it listens', async t => {
+t.test('the transport for Nest delivers events as its TCP transport does, and only while it listens', async (t) => {
   const [peer, work] = await member(t)
   const [otherPeer, otherWork] = await member(t, peer)
   const [tcp, own, other] = [await overTCP(t), await serviceOn(t, peer, work), await serviceOn(t, otherPeer, otherWork)]
@@ -496,7 +564,7 @@ t.test('the transport for Nest delivers events as its TCP transport does, and on
   t.strictSame(await answerOf(clientOn(otherPeer, otherWork), 'echo', 1), { values: [1] }, 'the dispatcher goes on')
 })
 
-t.test('the transport for Nest holds thousands of streams, and ends each with its client', async t => {
+t.test('the transport for Nest holds thousands of streams, and ends each with its client', async (t) => {
   const [peer, work] = await member(t)
   const { log } = await serviceOn(t, peer, work)
   const client = clientOn(...(await member(t, peer)))
@@ -516,7 +584,7 @@ interface Topics {
   publish(topic: string, message: unknown): Promise<void>
 }
 
-t.test('a message of a topic reaches its subscribers in order, and no other process', async t => {
+t.test('a message of a topic reaches its subscribers in order, and no other process', async (t) => {
   const errors: unknown[] = []
   const console = { error: (error: unknown) => errors.push(error) }
   const createTopics = copied<(work: Dispatcher) => Topics>('topics.js', 'createTopics', { console })
@@ -526,24 +594,29 @@ t.test('a message of a topic reaches its subscribers in order, and no other proc
   createTopics(idleWork).subscribe('other', () => undefined)
   await near.publish('news', 'a topic without subscribers is no error')
   const [here, there]: [unknown[], unknown[]] = [[], []]
-  near.subscribe('news', message => here.push(message))
-  const endBroken = far.subscribe('news', () => { throw new Error('broken') })
-  const end = far.subscribe('news', message => there.push(message))
+  near.subscribe('news', (message) => here.push(message))
+  const endBroken = far.subscribe('news', () => {
+    throw new Error('broken')
+  })
+  const end = far.subscribe('news', (message) => there.push(message))
   await work.waitFor('topic:news', { count: 2 })
   const numbers = Array.from({ length: 3_000 }, (_, i) => i)
-  await Promise.all(numbers.map(n => near.publish('news', n)))
+  await Promise.all(numbers.map((n) => near.publish('news', n)))
   await until(() => there.length === 3_000)
   t.strictSame([here.join(), there.join(), errors.length], [numbers.join(), numbers.join(), 3_000])
   t.equal(idleWork.stats.served, 0)
   for (const each of [endBroken, end, end]) each()
   await near.publish('news', 'a subscriber that has just left is no error')
-  far.subscribe('news', message => there.push(message))
+  far.subscribe('news', (message) => there.push(message))
   await until(async () => (await near.publish('news', 'again'), there.length > 3_000))
   t.equal(there[3_000], 'again')
-  await t.rejects(near.publish('news', () => undefined), { code: 'ERR_VALUE' })
+  await t.rejects(
+    near.publish('news', () => undefined),
+    { code: 'ERR_VALUE' },
+  )
 })
 
-t.test('the server of topics survives bad requests, and drops a client that does not read', async t => {
+t.test('the server of topics survives bad requests, and drops a client that does not read', async (t) => {
   const [, , [one = '', other = '']] = await startTwo(t, 'topics.js')
   const post = async (body: string, topic = 'news'): Promise<number> =>
     (await fetch(other + topic, { method: 'POST', body })).status
@@ -564,12 +637,15 @@ t.test('the server of topics survives bad requests, and drops a client that does
   t.equal(await post('the server goes on'), 204)
 })
 
-t.test('the workers form a cluster, and one that dies is replaced', { timeout: 120_000 }, async t => {
+t.test('the workers form a cluster, and one that dies is replaced', { timeout: 120_000 }, async (t) => {
   const port = await freePorts(2)
   const newcomer = await Newcomer.create(t, { WEB_PORT: String(port), PORT: String(port + 1), WORKERS: '3' })
   await newcomer.bring('examples')
   const workers = newcomer.start('exec node examples/workers.js')
-  const isUp = (count: number) => (text: string): boolean => (text.match(/is up/g) ?? []).length >= count
+  const isUp =
+    (count: number) =>
+    (text: string): boolean =>
+      (text.match(/is up/g) ?? []).length >= count
   t.ok(await workers.says(isUp(3)), workers.output)
   const visit = async (): Promise<string> => (await fetch(`http://127.0.0.1:${port}/`)).text()
   const [, pid] = /process (\d+) of/.exec(await visit()) ?? []
@@ -584,40 +660,44 @@ t.test('the workers form a cluster, and one that dies is replaced', { timeout: 1
   t.equal(await workers.ended, 0, workers.output)
 })
 
-t.test('the thumbnail farm makes thumbnails, and reports files that are no pictures', { timeout: 120_000 }, async t => {
-  const newcomer = await Newcomer.create(t, { PORT: String(await freePorts(1)) })
-  await newcomer.bring('examples')
-  const pictures = join(newcomer.folder, 'examples')
-  const red = { width: 400, height: 300, data: Buffer.from('ff0000ff'.repeat(400 * 300), 'hex') }
-  for (const name of ['a', 'b', 'c']) await writeFile(join(pictures, `${name}.png`), encode(red))
-  await writeFile(join(pictures, 'd.png'), 'no picture')
-  const farm = newcomer.start('node examples/thumbnails/farm.js examples')
-  t.equal(await farm.ended, 0, farm.output)
-  t.match(farm.output, /^4 pictures, \d+ workers/m)
-  t.match(farm.output, /^d\.png: not a PNG$/m)
-  for (const name of ['a', 'b', 'c']) {
-    const { width, height, data } = decode(await readFile(join(pictures, `thumbnails/${name}.png`)))
-    t.strictSame([width, height, data.toString('hex', 0, 8)], [128, 96, 'ff0000ffff0000ff'])
-  }
-})
+t.test(
+  'the thumbnail farm makes thumbnails, and reports files that are no pictures',
+  { timeout: 120_000 },
+  async (t) => {
+    const newcomer = await Newcomer.create(t, { PORT: String(await freePorts(1)) })
+    await newcomer.bring('examples')
+    const pictures = join(newcomer.folder, 'examples')
+    const red = { width: 400, height: 300, data: Buffer.from('ff0000ff'.repeat(400 * 300), 'hex') }
+    for (const name of ['a', 'b', 'c']) await writeFile(join(pictures, `${name}.png`), encode(red))
+    await writeFile(join(pictures, 'd.png'), 'no picture')
+    const farm = newcomer.start('node examples/thumbnails/farm.js examples')
+    t.equal(await farm.ended, 0, farm.output)
+    t.match(farm.output, /^4 pictures, \d+ workers/m)
+    t.match(farm.output, /^d\.png: not a PNG$/m)
+    for (const name of ['a', 'b', 'c']) {
+      const { width, height, data } = decode(await readFile(join(pictures, `thumbnails/${name}.png`)))
+      t.strictSame([width, height, data.toString('hex', 0, 8)], [128, 96, 'ff0000ffff0000ff'])
+    }
+  },
+)
 
-t.test('the workers of a thumbnail farm end with it', { timeout: 120_000 }, async t => {
+t.test('the workers of a thumbnail farm end with it', { timeout: 120_000 }, async (t) => {
   const newcomer = await Newcomer.create(t, { PORT: String(await freePorts(1)) })
   await newcomer.bring('examples')
   const farm = newcomer.start('exec node examples/thumbnails/farm.js')
-  t.ok(await farm.says(text => text.includes('thumbnail')), farm.output)
+  t.ok(await farm.says((text) => text.includes('thumbnail')), farm.output)
   farm.child.kill('SIGKILL')
   t.equal(await farm.ended, null, 'no worker keeps the output open')
 })
 
-t.test('a worker of the farm ends if its farm is gone before it has started', { timeout: 30_000 }, async t => {
+t.test('a worker of the farm ends if its farm is gone before it has started', { timeout: 30_000 }, async (t) => {
   const newcomer = await Newcomer.create(t)
   await newcomer.bring('examples')
   const farm = `require('node:child_process').fork('examples/thumbnails/worker.js', { execArgv: [] }); process.exit()`
   t.equal(await newcomer.start(`node -e "${farm}"`).ended, 0, 'no worker keeps the output open')
 })
 
-t.test('a written PNG can be read with every filter and colour type', async t => {
+t.test('a written PNG can be read with every filter and colour type', async (t) => {
   const picture = { width: 3, height: 2, data: Buffer.from(Array.from({ length: 24 }, (_, i) => (i * 83) % 256)) }
   t.strictSame(decode(encode(picture)), picture)
   t.strictSame(shrink(picture, 10), picture, 'nothing is made larger')

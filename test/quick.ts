@@ -10,7 +10,7 @@ import { fileMark } from './runner/report.js'
 import { folderOf, quickFiles, testEnv, top } from './runner/suites.js'
 
 const folder = process.argv[2]
-const files = quickFiles().filter(file => folderOf(file) === folder)
+const files = quickFiles().filter((file) => folderOf(file) === folder)
 if (files.length === 0) throw new Error(`the argument must be a folder of test/ that has quick tests, got ${folder}`)
 Object.assign(process.env, testEnv)
 applyChecksVariable()
@@ -20,5 +20,5 @@ for (const file of files) {
   t.setTimeout(400_000)
   t.comment(`${fileMark}${file}`)
   await import(new URL(file, pathToFileURL(`${top}/`)).href).catch((error: unknown) => t.error(error, 'the file loads'))
-  while (!t.idle) await new Promise(resolve => t.once('idle', resolve))
+  while (!t.idle) await new Promise((resolve) => t.once('idle', resolve))
 }

@@ -46,9 +46,12 @@ t.test('start calls its callback, emits start, and resolves ready, in this order
   peer.on('start', function (self) {
     order.push('start', this === peer && self === peer)
   })
-  t.equal(peer.start(function (self) {
-    order.push('callback', this === peer && self === peer)
-  }), peer)
+  t.equal(
+    peer.start(function (self) {
+      order.push('callback', this === peer && self === peer)
+    }),
+    peer,
+  )
   await world.settle(ready)
   t.strictSame(order, ['callback', true, 'start', true, 'ready', true])
   peer.start(() => order.push('already'))
@@ -123,8 +126,11 @@ t.test('an event reaches all other peers once and in order, also those that join
   a.say('short', 'late?', 100)
   await world.run(500)
   t.strictSame(heard.splice(0), [
-    ['news:x', 1, true], 'once 1', ['say:news:x', 1, true],
-    ['news:y', undefined, true], ['say:news:y', undefined, true],
+    ['news:x', 1, true],
+    'once 1',
+    ['say:news:x', 1, true],
+    ['news:y', undefined, true],
+    ['say:news:y', undefined, true],
   ])
   const late = world.peer(0, [a.name])
   late.hear('**', function (data) {
@@ -132,12 +138,24 @@ t.test('an event reaches all other peers once and in order, also those that join
   })
   late.start()
   await world.run(2_000)
-  t.strictSame(heard, [['news:x', 1], ['news:y', undefined]])
+  t.strictSame(heard, [
+    ['news:x', 1],
+    ['news:y', undefined],
+  ])
   await world.stop()
 })
 
 const hostile = [
-  '*', '**', '__proto__', 'constructor', 'toString', '_listeners', 'a::b', ':', 'prototype', 'hasOwnProperty',
+  '*',
+  '**',
+  '__proto__',
+  'constructor',
+  'toString',
+  '_listeners',
+  'a::b',
+  ':',
+  'prototype',
+  'hasOwnProperty',
 ]
 
 t.test('names such as __proto__ and * are ordinary keys and events', async (t) => {
@@ -255,7 +273,10 @@ t.test('peers that come and go are reported and listed', async (t) => {
 
   const again = world.peer(9_001, [':9000']).start()
   await world.until(() => a.livePeers().length === 1)
-  t.match(events.splice(0), [['new', { name: b.name, metadata: undefined }], ['start', b.name]])
+  t.match(events.splice(0), [
+    ['new', { name: b.name, metadata: undefined }],
+    ['start', b.name],
+  ])
   t.ok(world.wallOffset + world.now >= incarnation)
   world.transports.get(again.name)?.crash()
   await world.until(() => a.deadPeers().length === 1, 20_000)
@@ -352,7 +373,13 @@ t.test('newcomers hear events that still last, unless these were for present pee
   c.hear('**', (data) => heard.push(['c', data]))
   c.start()
   await world.run(1_000)
-  t.strictSame(heard, [['b', 'for all'], ['b', 'for b'], ['b', 'short'], ['c', 'for all'], ['b', 'from c']])
+  t.strictSame(heard, [
+    ['b', 'for all'],
+    ['b', 'for b'],
+    ['b', 'short'],
+    ['c', 'for all'],
+    ['b', 'from c'],
+  ])
   await world.stop()
 })
 
@@ -414,9 +441,12 @@ t.test('set and say return false above the send budget until drain, and throw at
   while (a.say('bulk', data)) said++
   said++
   t.ok(said > 1 && said < 40, `${said} before it was too much`)
-  t.throws(() => {
-    for (; said < 1_000; said++) a.set(`k${said}`, data)
-  }, { code: /ERR_OVERLOAD|ERR_TOO_LARGE/ })
+  t.throws(
+    () => {
+      for (; said < 1_000; said++) a.set(`k${said}`, data)
+    },
+    { code: /ERR_OVERLOAD|ERR_TOO_LARGE/ },
+  )
   await world.until(() => drains > 0, 60_000)
   t.equal(a.say('small', 1), true)
   await world.run(1_000)
@@ -427,7 +457,8 @@ t.test('set and say return false above the send budget until drain, and throw at
 t.test('after and every run between start and stop, with the peer as this', async (t) => {
   const world = new World()
   const calls: string[] = []
-  const peer = world.peer(9_000)
+  const peer = world
+    .peer(9_000)
     .after(100, function () {
       calls.push(`after ${this.peer_name}`)
     })

@@ -8,7 +8,10 @@ import t from 'tap'
 import ts from 'typescript'
 import { bundled, inPage, programs as packaged } from '../build/contents.js'
 
-interface Source { readonly path: string, readonly text: string }
+interface Source {
+  readonly path: string
+  readonly text: string
+}
 
 interface Rule {
   readonly name: string
@@ -33,14 +36,15 @@ const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as
 const declared = new Set([...Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }), ...bundled])
 
 /** What users import: the sources behind the package's `exports`. */
-const doors = Object.values(manifest.exports)
-  .flatMap(target => typeof target === 'string' ? [] : sourceOf(target.default))
+const doors = Object.values(manifest.exports).flatMap((target) =>
+  typeof target === 'string' ? [] : sourceOf(target.default),
+)
 
 /** Where node starts: the commands, their threads and processes, and the scripts that package.json runs. */
 const programs = [
   ...packaged,
   ...Object.values(manifest.bin).map(sourceOf),
-  ...Object.values(manifest.scripts).flatMap(script => script.match(/(?<= )[\w./]+\.ts\b/g) ?? []),
+  ...Object.values(manifest.scripts).flatMap((script) => script.match(/(?<= )[\w./]+\.ts\b/g) ?? []),
 ]
 
 /** Where the page begins that browsers show, and what is built into it. */
@@ -72,13 +76,30 @@ const layers: readonly (readonly string[])[] = [
 
 /** Tests that answer for more than one file. */
 const crossCutting = [
-  'test/tidy.test.ts', 'test/readme.test.ts', 'test/docs.test.ts', 'test/algorithm.test.ts', 'test/examples.test.ts',
-  'test/cluster/', 'test/fuzz/', 'test/package/', 'test/runner/',
+  'test/tidy.test.ts',
+  'test/readme.test.ts',
+  'test/docs.test.ts',
+  'test/algorithm.test.ts',
+  'test/examples.test.ts',
+  'test/cluster/',
+  'test/fuzz/',
+  'test/package/',
+  'test/runner/',
 ]
 
 const machine = new Set([
-  'Date', 'performance', 'setTimeout', 'setInterval', 'setImmediate', 'queueMicrotask', 'Promise', 'process', 'Buffer',
-  'console', 'crypto', 'globalThis',
+  'Date',
+  'performance',
+  'setTimeout',
+  'setInterval',
+  'setImmediate',
+  'queueMicrotask',
+  'Promise',
+  'process',
+  'Buffer',
+  'console',
+  'crypto',
+  'globalThis',
 ])
 
 /** Of these, what the work layer may use: they neither tell the time nor throw dice. */
@@ -86,7 +107,10 @@ const harmlessAtWork = new Set(['Promise', 'Buffer'])
 
 /** Files whose typed arrays have an index that is constant, or masked or clamped by their length. */
 const fixedTables = [
-  'lib/gossip/state/key-index.ts', 'lib/gossip/membership/roster.ts', 'lib/net/auth/replay-filter.ts', 'lib/queue/lmdb/transaction.ts',
+  'lib/gossip/state/key-index.ts',
+  'lib/gossip/membership/roster.ts',
+  'lib/net/auth/replay-filter.ts',
+  'lib/queue/lmdb/transaction.ts',
   'lib/work/stats.ts',
 ]
 
@@ -95,10 +119,12 @@ const rules: readonly Rule[] = [
     name: 'imports point inward only',
     complaints: ({ path, text }) => {
       const own = layerOf(path)
-      return localImports(path, text).filter(to => {
-        const other = layerOf(to)
-        return other.row > own.row || (other.row === own.row && other.place !== own.place)
-      }).map(to => `imports ${to}`)
+      return localImports(path, text)
+        .filter((to) => {
+          const other = layerOf(to)
+          return other.row > own.row || (other.row === own.row && other.place !== own.place)
+        })
+        .map((to) => `imports ${to}`)
     },
     caught: [
       { path: 'lib/gossip/a.ts', text: `import type { Clock } from '../common/time/clock.js'` },
@@ -116,9 +142,10 @@ const rules: readonly Rule[] = [
   },
   {
     name: 'lib and simulation import only declared dependencies, and Node with its prefix',
-    complaints: ({ path, text }) => isSource(path)
-      ? imports(text).filter(name => !/^(\.|node:)/.test(name) && !isDeclared(path, packageOf(name)))
-      : [],
+    complaints: ({ path, text }) =>
+      isSource(path)
+        ? imports(text).filter((name) => !/^(\.|node:)/.test(name) && !isDeclared(path, packageOf(name)))
+        : [],
     caught: [
       { path: 'lib/a.ts', text: `import t from 'tap'` },
       { path: 'lib/http/a.ts', text: `import { render } from 'preact'` },
@@ -129,12 +156,16 @@ const rules: readonly Rule[] = [
   },
   {
     name: 'what users may leave out is loaded where it is wanted alone, and only when it is',
-    complaints: ({ path, text }) => isSource(path)
-      ? imports(text).filter(name => packageOf(name) in manifest.peerDependencies)
-        // users import this entry point because of the package
-        .filter(name => !(path.startsWith('lib/socketio/') && name === 'socket.io-adapter'))
-        .filter(name => !/^lib\/(queue\/|peer\/health\/opentelemetry\.ts$)/.test(path) || isLoadedAtOnce(text, name))
-      : [],
+    complaints: ({ path, text }) =>
+      isSource(path)
+        ? imports(text)
+            .filter((name) => packageOf(name) in manifest.peerDependencies)
+            // users import this entry point because of the package
+            .filter((name) => !(path.startsWith('lib/socketio/') && name === 'socket.io-adapter'))
+            .filter(
+              (name) => !/^lib\/(queue\/|peer\/health\/opentelemetry\.ts$)/.test(path) || isLoadedAtOnce(text, name),
+            )
+        : [],
     caught: [
       { path: 'lib/work/a.ts', text: `const { open } = await import('lmdb')` },
       { path: 'lib/queue/a.ts', text: `import { connect } from '@nats-io/transport-node'` },
@@ -145,11 +176,12 @@ const rules: readonly Rule[] = [
   },
   {
     name: 'the gossip ring knows no clock, no dice and no machine',
-    complaints: ({ path, text }) => /^lib\/(gossip\/|common\/(pure\/|errors\.ts))/.test(path)
-      ? [...machineUses(path, text), ...imports(text).filter(name => !name.startsWith('.'))]
-      : [],
+    complaints: ({ path, text }) =>
+      /^lib\/(gossip\/|common\/(pure\/|errors\.ts))/.test(path)
+        ? [...machineUses(path, text), ...imports(text).filter((name) => !name.startsWith('.'))]
+        : [],
     caught: [
-      ...[...machine].map(name => ({ path: 'lib/gossip/a.ts', text: `export const a = (): unknown => ${name}.a` })),
+      ...[...machine].map((name) => ({ path: 'lib/gossip/a.ts', text: `export const a = (): unknown => ${name}.a` })),
       { path: 'lib/gossip/a.ts', text: 'export const a = new Date()' },
       { path: 'lib/gossip/a.ts', text: 'export const a = () => Math.random()' },
       { path: 'lib/gossip/a.ts', text: 'const { random } = Math' },
@@ -158,9 +190,8 @@ const rules: readonly Rule[] = [
   },
   {
     name: 'the work layer takes time and dice from its peer',
-    complaints: ({ path, text }) => path.startsWith('lib/work/')
-      ? machineUses(path, text).filter(name => !harmlessAtWork.has(name))
-      : [],
+    complaints: ({ path, text }) =>
+      path.startsWith('lib/work/') ? machineUses(path, text).filter((name) => !harmlessAtWork.has(name)) : [],
     caught: [
       { path: 'lib/work/a.ts', text: 'export const a = Date.now()' },
       { path: 'lib/work/a.ts', text: 'setTimeout(() => {}, 1)' },
@@ -171,9 +202,10 @@ const rules: readonly Rule[] = [
   },
   {
     name: 'numbers by row are kept in a Column, which cannot be written past its end',
-    complaints: ({ path, text }) => path.startsWith('lib/') && !fixedTables.includes(path)
-      ? text.match(/(?<!new Column\()new (Big)?(Int|Uint|Float)(16|32|64)Array\b.*/g) ?? []
-      : [],
+    complaints: ({ path, text }) =>
+      path.startsWith('lib/') && !fixedTables.includes(path)
+        ? (text.match(/(?<!new Column\()new (Big)?(Int|Uint|Float)(16|32|64)Array\b.*/g) ?? [])
+        : [],
     caught: [
       { path: 'lib/gossip/a.ts', text: 'const versions = new Float64Array(8)' },
       { path: 'lib/maps/a.ts', text: 'const rows = new Uint32Array(8)' },
@@ -181,7 +213,8 @@ const rules: readonly Rule[] = [
   },
   {
     name: 'no field holds borrowed bytes',
-    complaints: ({ path, text }) => isSource(path) && text.includes('BorrowedBytes') ? borrowedFields(path, text) : [],
+    complaints: ({ path, text }) =>
+      isSource(path) && text.includes('BorrowedBytes') ? borrowedFields(path, text) : [],
     caught: [
       { path: 'lib/a.ts', text: 'class A { #last: BorrowedBytes | undefined }' },
       { path: 'lib/a.ts', text: 'interface A { readonly value: BorrowedBytes }' },
@@ -198,54 +231,66 @@ const rules: readonly Rule[] = [
   },
   {
     name: 'an index.ts is a public door',
-    complaints: ({ path }) => posix.basename(path) === 'index.ts' && !doors.includes(path) ? ['is no door'] : [],
+    complaints: ({ path }) => (posix.basename(path) === 'index.ts' && !doors.includes(path) ? ['is no door'] : []),
     caught: [{ path: 'lib/net/index.ts', text: '' }],
   },
   {
     name: 'nothing is left to do',
-    complaints: ({ path, text }) => path === 'test/tidy.test.ts' ? [] : text.match(/.*\b(TODO|FIXME|XXX)\b.*/g) ?? [],
-    caught: [{ path: 'lib/a.ts', text: '// TODO: later' }, { path: 'lib/a.ts', text: '/* FIXME */' }],
+    complaints: ({ path, text }) =>
+      path === 'test/tidy.test.ts' ? [] : (text.match(/.*\b(TODO|FIXME|XXX)\b.*/g) ?? []),
+    caught: [
+      { path: 'lib/a.ts', text: '// TODO: later' },
+      { path: 'lib/a.ts', text: '/* FIXME */' },
+    ],
   },
   {
     name: 'lines have at most 120 columns',
-    complaints: ({ text }) => text.split('\n')
-      .flatMap((line, i) => line.length > 120 ? [`line ${i + 1} has ${line.length}`] : []),
+    complaints: ({ text }) =>
+      text.split('\n').flatMap((line, i) => (line.length > 120 ? [`line ${i + 1} has ${line.length}`] : [])),
     caught: [{ path: 'lib/a.ts', text: `\n${'x'.repeat(121)}` }],
   },
   {
     name: 'a test is named after the file it answers for',
     complaints: ({ path }) => {
       const test = path.replace(/\.(long|deep)\.test\.ts$/, '.test.ts')
-      if (!test.endsWith('.test.ts') || crossCutting.some(place => within(place, test))) return []
+      if (!test.endsWith('.test.ts') || crossCutting.some((place) => within(place, test))) return []
       const tested = test.replace(/^test\//, '').replace(/\.test\.ts$/, '.ts')
-      const isThere = [`lib/${tested}`, `lib/${tested}x`, tested].some(path => paths.has(path))
+      const isThere = [`lib/${tested}`, `lib/${tested}x`, tested].some((path) => paths.has(path))
       return isThere ? [] : [`neither lib/${tested} nor ${tested}`]
     },
-    caught: [{ path: 'test/gossip/nothing.test.ts', text: '' }, { path: 'test/gossip/nothing.long.test.ts', text: '' }],
+    caught: [
+      { path: 'test/gossip/nothing.test.ts', text: '' },
+      { path: 'test/gossip/nothing.long.test.ts', text: '' },
+    ],
   },
   {
     name: 'quick tests share a process, so none changes the settings of all',
-    complaints: ({ path, text }) => /(?<!\.long|\.deep)\.test\.ts$/.test(path)
-      ? text.match(/^t\.(setTimeout|jobs)\b.*/gm) ?? []
-      : [],
-    caught: [{ path: 'test/a.test.ts', text: 't.jobs = 2' }, { path: 'test/a.test.ts', text: 't.setTimeout(1)' }],
+    complaints: ({ path, text }) =>
+      /(?<!\.long|\.deep)\.test\.ts$/.test(path) ? (text.match(/^t\.(setTimeout|jobs)\b.*/gm) ?? []) : [],
+    caught: [
+      { path: 'test/a.test.ts', text: 't.jobs = 2' },
+      { path: 'test/a.test.ts', text: 't.setTimeout(1)' },
+    ],
   },
 ]
 
 const sources = ['lib', 'simulation', 'test', 'bench', 'build'].flatMap(read)
-const paths = new Set(sources.map(source => source.path))
+const paths = new Set(sources.map((source) => source.path))
 
 for (const { name, complaints, caught } of rules) {
-  t.test(name, async t => {
-    t.strictSame(sources.flatMap(source => complaints(source).map(what => `${source.path}: ${what}`)), [])
+  t.test(name, async (t) => {
+    t.strictSame(
+      sources.flatMap((source) => complaints(source).map((what) => `${source.path}: ${what}`)),
+      [],
+    )
     for (const sample of caught) {
       t.not(complaints(sample).length, 0, `catches ${sample.path}: ${sample.text.slice(0, 60)}`)
     }
   })
 }
 
-t.test('every file of lib and simulation is used by an entry point or a program', async t => {
-  const examples = [...paths].filter(path => path.startsWith('simulation/examples/'))
+t.test('every file of lib and simulation is used by an entry point or a program', async (t) => {
+  const examples = [...paths].filter((path) => path.startsWith('simulation/examples/'))
   t.strictSame(unreached(sources, [...doors, ...programs, ...pages, ...examples]), [])
   const planted = [
     { path: 'lib/a.ts', text: `import './b.js'` },
@@ -256,13 +301,13 @@ t.test('every file of lib and simulation is used by an entry point or a program'
   t.strictSame(unreached(planted, ['lib/a.ts']), ['lib/d.ts'], 'finds a dead file')
 })
 
-t.test('every entry point and program exists', async t => {
+t.test('every entry point and program exists', async (t) => {
   for (const path of [...doors, ...programs]) t.ok(paths.has(path), path)
 })
 
 /** The .ts and .tsx files of a folder, without what was installed or built there. */
 function read(folder: string): Source[] {
-  return readdirSync(join(root, folder), { withFileTypes: true }).flatMap(entry => {
+  return readdirSync(join(root, folder), { withFileTypes: true }).flatMap((entry) => {
     const path = `${folder}/${entry.name}`
     if (entry.isDirectory()) return /^(node_modules|dist)$/.test(entry.name) ? [] : read(path)
     return /\.tsx?$/.test(path) ? [{ path, text: readFileSync(join(root, path), 'utf8') }] : []
@@ -283,9 +328,9 @@ function isSource(path: string): boolean {
 }
 
 /** Where a path stands in the table of layers; outside of all when it is in none. */
-function layerOf(path: string): { readonly row: number, readonly place: string | undefined } {
-  const row = layers.findIndex(places => places.some(place => within(place, path)))
-  return { row: row < 0 ? layers.length : row, place: layers[row]?.find(place => within(place, path)) }
+function layerOf(path: string): { readonly row: number; readonly place: string | undefined } {
+  const row = layers.findIndex((places) => places.some((place) => within(place, path)))
+  return { row: row < 0 ? layers.length : row, place: layers[row]?.find((place) => within(place, path)) }
 }
 
 /** Whether an entry of a table means this path: a file, `lib/net/` with all below, or `lib/*.ts` without. */
@@ -295,11 +340,13 @@ function within(place: string, path: string): boolean {
 }
 
 function imports(text: string): string[] {
-  return ts.preProcessFile(text).importedFiles.map(file => file.fileName)
+  return ts.preProcessFile(text).importedFiles.map((file) => file.fileName)
 }
 
 function localImports(path: string, text: string): string[] {
-  return imports(text).filter(name => name.startsWith('.')).map(name => resolve(path, name))
+  return imports(text)
+    .filter((name) => name.startsWith('.'))
+    .map((name) => resolve(path, name))
 }
 
 function resolve(path: string, name: string): string {
@@ -309,7 +356,7 @@ function resolve(path: string, name: string): string {
 
 /** Whether a file imports something else than types from a package when it is loaded itself. */
 function isLoadedAtOnce(text: string, name: string): boolean {
-  return text.split(/^(?=import\b|export\b)/m).some(part => {
+  return text.split(/^(?=import\b|export\b)/m).some((part) => {
     return /^(import|export)\s+(?!type\b)[^;'"]*['"]/.test(part) && part.includes(`from '${name}'`)
   })
 }
@@ -339,7 +386,7 @@ function borrowedFields(path: string, text: string): string[] {
   const visit = (node: ts.Node, field: ts.Node | undefined): void => {
     if (field !== undefined && ts.isIdentifier(node) && node.text === 'BorrowedBytes') fields.push(field.getText())
     const isField = ts.isPropertyDeclaration(node) || ts.isPropertySignature(node)
-    ts.forEachChild(node, child => visit(child, isField ? node : ts.isFunctionLike(node) ? undefined : field))
+    ts.forEachChild(node, (child) => visit(child, isField ? node : ts.isFunctionLike(node) ? undefined : field))
   }
   visit(ts.createSourceFile(path, text, ts.ScriptTarget.ES2023, true), undefined)
   return fields
@@ -347,7 +394,7 @@ function borrowedFields(path: string, text: string): string[] {
 
 /** The sources that nothing reaches from the roots. One that is only started by its path is reached too. */
 function unreached(among: readonly Source[], roots: readonly string[]): string[] {
-  const texts = new Map(among.map(source => [source.path, source.text]))
+  const texts = new Map(among.map((source) => [source.path, source.text]))
   const reached = new Set<string>()
   const visit = (path: string): void => {
     const text = texts.get(path)
@@ -358,5 +405,5 @@ function unreached(among: readonly Source[], roots: readonly string[]): string[]
     }
   }
   roots.forEach(visit)
-  return [...texts.keys()].filter(path => isSource(path) && !reached.has(path))
+  return [...texts.keys()].filter((path) => isSource(path) && !reached.has(path))
 }

@@ -6,14 +6,24 @@ import { requireRival } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 
 /** The part of BullMQ that this benchmark uses. */
-interface Job { data: { text: string }; waitUntilFinished(events: object): Promise<unknown> }
+interface Job {
+  data: { text: string }
+  waitUntilFinished(events: object): Promise<unknown>
+}
 interface BullMq {
-  Queue: new (name: string, options: object) => {
+  Queue: new (
+    name: string,
+    options: object,
+  ) => {
     add(name: string, data: object, options: object): Promise<Job>
     setMaxListeners(count: number): void
   }
   QueueEvents: new (name: string, options: object) => { waitUntilReady(): Promise<unknown> }
-  Worker: new (name: string, work: (job: Job) => Promise<unknown>, options: object) => {
+  Worker: new (
+    name: string,
+    work: (job: Job) => Promise<unknown>,
+    options: object,
+  ) => {
     waitUntilReady(): Promise<unknown>
   }
 }
@@ -26,21 +36,21 @@ const commands = {
     const nats = await connectNats(port)
     if (isWorker) nats.subscribe('echo', { callback: (_error, message) => message.respond(message.data) })
     await nats.flush()
-    call = async n => (await nats.request('echo', Buffer.from(payload(n)), { timeout: 10_000 })).data
+    call = async (n) => (await nats.request('echo', Buffer.from(payload(n)), { timeout: 10_000 })).data
   },
 
   async bullmq(port: number, isWorker: boolean): Promise<void> {
     const { Queue, QueueEvents, Worker } = requireRival<BullMq>('bullmq')
     const connection = { host: '127.0.0.1', port }
     if (isWorker) {
-      await new Worker('echo', async job => job.data.text, { connection, concurrency: 256 }).waitUntilReady()
+      await new Worker('echo', async (job) => job.data.text, { connection, concurrency: 256 }).waitUntilReady()
       return
     }
     const queue = new Queue('echo', { connection })
     queue.setMaxListeners(0) // `waitUntilFinished` adds listeners for each job
     const events = new QueueEvents('echo', { connection })
     await events.waitUntilReady()
-    call = async n => {
+    call = async (n) => {
       const job = await queue.add('echo', { text: payload(n) }, { removeOnComplete: 10_000 })
       return job.waitUntilFinished(events)
     }

@@ -23,7 +23,9 @@ async function redisClient(port: number): Promise<EventClient> {
   const redis = await connectRedis(port)
   let last: Promise<unknown> = Promise.resolve()
   return {
-    say: text => { last = redis.publish('tick', text) },
+    say: (text) => {
+      last = redis.publish('tick', text)
+    },
     flushed: () => last,
     async hear(each) {
       redis.on('message', (_channel, text) => each(text))
@@ -35,7 +37,7 @@ async function redisClient(port: number): Promise<EventClient> {
 async function natsClient(port: number): Promise<EventClient> {
   const nats = await connectNats(port)
   return {
-    say: text => nats.publish('tick', Buffer.from(text)),
+    say: (text) => nats.publish('tick', Buffer.from(text)),
     flushed: () => nats.flush(),
     async hear(each) {
       nats.subscribe('tick', {
@@ -51,12 +53,13 @@ const commands = {
     client = await (kind === 'redis' ? redisClient : natsClient)(port)
   },
 
-  hear: () => client.hear(text => {
-    const n = numberOf(text)
-    if (n !== received.count) received.outOfOrder += 1
-    received.count += 1
-    received.last = now()
-  }),
+  hear: () =>
+    client.hear((text) => {
+      const n = numberOf(text)
+      if (n !== received.count) received.outOfOrder += 1
+      received.count += 1
+      received.last = now()
+    }),
 
   clear(): void {
     received = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }

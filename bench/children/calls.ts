@@ -35,7 +35,9 @@ const commands = {
 
   /** Serves calls that only end with `release`. */
   hold(concurrency: number): void {
-    const released = new Promise<void>(resolve => { release = resolve })
+    const released = new Promise<void>((resolve) => {
+      release = resolve
+    })
     work.serve('hold', () => released, { concurrency })
   },
 
@@ -45,11 +47,10 @@ const commands = {
     await work.waitFor(name, { count })
   },
 
-  flood: (inflight: number, ms: number): Promise<Run> =>
-    flood(n => work.request('echo', payload(n)), inflight, ms),
+  flood: (inflight: number, ms: number): Promise<Run> => flood((n) => work.request('echo', payload(n)), inflight, ms),
 
   steady: (perSecond: number, seconds: number, options: CallOptions): Promise<Run> =>
-    steady(n => work.request('echo', payload(n), options), perSecond, seconds),
+    steady((n) => work.request('echo', payload(n), options), perSecond, seconds),
 
   /** Measures an echo of `bytes`, and the latency of small calls at the same time. */
   async large(bytes: number, perSecond: number): Promise<{ ms: number; p99: number; max: number; isSame: boolean }> {

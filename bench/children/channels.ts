@@ -26,7 +26,9 @@ const commands = {
   async serve(socketdir: string): Promise<number> {
     const server = new NCServer()
     server.config = {
-      socketdir, connecttonet: false, channels: { control: {}, A: { propagatetochannels: '^B$' }, B: {} },
+      socketdir,
+      connecttonet: false,
+      channels: { control: {}, A: { propagatetochannels: '^B$' }, B: {} },
     }
     await server.start()
     return now()
@@ -34,7 +36,7 @@ const commands = {
 
   async join(socketdir: string, channel: string): Promise<void> {
     agent = new NCAgent({ socketdir })
-    agent.on<string>('tick', packet => hear(packet.data))
+    agent.on<string>('tick', (packet) => hear(packet.data))
     await agent.connect(channel)
   },
 
@@ -53,14 +55,14 @@ const commands = {
   /** Copies all bytes from clients of one socket to clients of another. */
   async relay(folder: string): Promise<void> {
     const outs: Socket[] = []
-    const out = createServer(socket => void outs.push(socket)).listen(join(folder, 'out'))
-    const into = createServer(socket => outs.forEach(each => socket.pipe(each))).listen(join(folder, 'in'))
-    await Promise.all([out, into].map(server => once(server, 'listening')))
+    const out = createServer((socket) => void outs.push(socket)).listen(join(folder, 'out'))
+    const into = createServer((socket) => outs.forEach((each) => socket.pipe(each))).listen(join(folder, 'in'))
+    await Promise.all([out, into].map((server) => once(server, 'listening')))
   },
 
   async listenRaw(folder: string): Promise<void> {
     const socket = connect(join(folder, 'out'))
-    readFrames(socket, message => hear(unpack(message) as string))
+    readFrames(socket, (message) => hear(unpack(message) as string))
     await once(socket, 'connect')
   },
 

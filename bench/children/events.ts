@@ -21,9 +21,16 @@ const commands = {
       received.count += 1
       received.last = now()
     })
-    peer.hear('large', (data: unknown) => { arrived = { time: now(), hash: hash(data as string) } })
-    peer.on('set:large', (_peer: string, value: unknown) => { arrived = { time: now(), hash: hash(value as string) } })
-    await new Promise(resolve => { peer.once('start', resolve); peer.start() })
+    peer.hear('large', (data: unknown) => {
+      arrived = { time: now(), hash: hash(data as string) }
+    })
+    peer.on('set:large', (_peer: string, value: unknown) => {
+      arrived = { time: now(), hash: hash(value as string) }
+    })
+    await new Promise((resolve) => {
+      peer.once('start', resolve)
+      peer.start()
+    })
   },
 
   live: () => peer.livePeers().length,
@@ -40,7 +47,7 @@ const commands = {
     for (let n = 0; n < count; n++) {
       if (peer.say('tick', payload(n)) !== false) continue
       waits += 1
-      await new Promise(resolve => peer.once('drain', resolve))
+      await new Promise((resolve) => peer.once('drain', resolve))
     }
     return { begun, waits }
   },
@@ -81,7 +88,12 @@ const commands = {
  * Events that a subscriber has received. An event without the next number counts as out of order, also after a loss.
  * `cpuMs` is the CPU time of the process so far.
  */
-export interface Reception { count: number; outOfOrder: number; last: number; cpuMs: number }
+export interface Reception {
+  count: number
+  outOfOrder: number
+  last: number
+  cpuMs: number
+}
 
 /** Commands for the parent process. */
 export type EventsCommands = typeof commands

@@ -14,7 +14,7 @@ let send: (message: unknown) => void
 function coalescing(socket: Socket): (message: unknown) => void {
   const writer = new FrameWriter([socket.setNoDelay()])
   let isScheduled = false
-  return message => {
+  return (message) => {
     void writer.write(packr.pack(message))
     if (isScheduled) return
     isScheduled = true
@@ -26,28 +26,36 @@ function coalescing(socket: Socket): (message: unknown) => void {
 }
 
 const commands = {
-  listen: () => new Promise<number>(resolve => {
-    const server = createServer(socket => {
-      const reply = coalescing(socket.on('error', () => {}))
-      readFrames(socket, message => reply(packr.unpack(message)))
-    })
-    server.listen(0, '127.0.0.1', () => resolve((server.address() as { port: number }).port))
-  }),
+  listen: () =>
+    new Promise<number>((resolve) => {
+      const server = createServer((socket) => {
+        const reply = coalescing(socket.on('error', () => {}))
+        readFrames(socket, (message) => reply(packr.unpack(message)))
+      })
+      server.listen(0, '127.0.0.1', () => resolve((server.address() as { port: number }).port))
+    }),
 
-  connect: (port: number) => new Promise<void>(resolve => {
-    const socket = connect(port, '127.0.0.1', resolve)
-    send = coalescing(socket)
-    readFrames(socket, message => {
-      const [id, value] = packr.unpack(message) as [number, unknown]
-      waiting.get(id)?.(value)
-      waiting.delete(id)
-    })
-  }),
+  connect: (port: number) =>
+    new Promise<void>((resolve) => {
+      const socket = connect(port, '127.0.0.1', resolve)
+      send = coalescing(socket)
+      readFrames(socket, (message) => {
+        const [id, value] = packr.unpack(message) as [number, unknown]
+        waiting.get(id)?.(value)
+        waiting.delete(id)
+      })
+    }),
 
-  flood: (inflight: number, ms: number): Promise<Run> => flood(n => new Promise(resolve => {
-    waiting.set(n, resolve)
-    send([n, payload(n)])
-  }), inflight, ms),
+  flood: (inflight: number, ms: number): Promise<Run> =>
+    flood(
+      (n) =>
+        new Promise((resolve) => {
+          waiting.set(n, resolve)
+          send([n, payload(n)])
+        }),
+      inflight,
+      ms,
+    ),
 }
 
 /** Commands for the parent process. */

@@ -9,11 +9,14 @@ let received = { count: 0, last: 0 }
 const commands = {
   async open(count: number): Promise<number[]> {
     for (let i = 0; i < count; i++) {
-      const socket = createSocket('udp4', () => { received.count += 1; received.last = now() })
-      await new Promise<void>(resolve => socket.bind(0, '127.0.0.1', resolve))
+      const socket = createSocket('udp4', () => {
+        received.count += 1
+        received.last = now()
+      })
+      await new Promise<void>((resolve) => socket.bind(0, '127.0.0.1', resolve))
       sockets.push(socket)
     }
-    return sockets.map(socket => socket.address().port)
+    return sockets.map((socket) => socket.address().port)
   },
 
   clear(): void {

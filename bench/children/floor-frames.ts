@@ -14,25 +14,27 @@ let arrived = { hash: '', time: 0 }
 const hash = (text: string): string => createHash('sha256').update(text).digest('hex')
 
 const commands = {
-  listen: () => new Promise<number>(resolve => {
-    const server = createServer(socket => void subscribers.push(socket.setNoDelay().on('error', () => {})))
-    server.listen(0, '127.0.0.1', () => resolve((server.address() as { port: number }).port))
-  }),
+  listen: () =>
+    new Promise<number>((resolve) => {
+      const server = createServer((socket) => void subscribers.push(socket.setNoDelay().on('error', () => {})))
+      server.listen(0, '127.0.0.1', () => resolve((server.address() as { port: number }).port))
+    }),
 
-  subscribe: (port: number) => new Promise<void>(resolve => {
-    const socket = connect(port, '127.0.0.1', resolve)
-    readFrames(socket, message => {
-      const text = unpack(message) as string
-      if (text.length > 100) {
-        arrived = { time: now(), hash: hash(text) }
-        return
-      }
-      const n = numberOf(text)
-      if (n !== received.count) received.outOfOrder += 1
-      received.count += 1
-      received.last = now()
-    })
-  }),
+  subscribe: (port: number) =>
+    new Promise<void>((resolve) => {
+      const socket = connect(port, '127.0.0.1', resolve)
+      readFrames(socket, (message) => {
+        const text = unpack(message) as string
+        if (text.length > 100) {
+          arrived = { time: now(), hash: hash(text) }
+          return
+        }
+        const n = numberOf(text)
+        if (n !== received.count) received.outOfOrder += 1
+        received.count += 1
+        received.last = now()
+      })
+    }),
 
   clear(): void {
     received = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }

@@ -7,17 +7,24 @@ let closedAt = 0
 
 const commands = {
   /** Accepts connections, as the victim. */
-  listen: () => new Promise<number>(resolve => {
-    const server = createServer(socket => void socket.on('error', () => {}))
-    server.listen(0, '127.0.0.1', () => resolve((server.address() as { port: number }).port))
-  }),
+  listen: () =>
+    new Promise<number>((resolve) => {
+      const server = createServer((socket) => void socket.on('error', () => {}))
+      server.listen(0, '127.0.0.1', () => resolve((server.address() as { port: number }).port))
+    }),
 
   /** Connects to the victim, as a survivor. */
-  watch: (port: number) => new Promise<void>(resolve => {
-    closedAt = 0
-    const socket = connect(port, '127.0.0.1', resolve)
-    socket.on('error', () => {}).on('close', () => { closedAt = now() }).resume()
-  }),
+  watch: (port: number) =>
+    new Promise<void>((resolve) => {
+      closedAt = 0
+      const socket = connect(port, '127.0.0.1', resolve)
+      socket
+        .on('error', () => {})
+        .on('close', () => {
+          closedAt = now()
+        })
+        .resume()
+    }),
 
   closed: () => closedAt,
 }

@@ -7,11 +7,11 @@ let peers: PlainPeer[] = []
 
 const commands = {
   async open(own: number[], all: number[]): Promise<void> {
-    peers = await Promise.all(own.map(port => plainPeer(port, all)))
+    peers = await Promise.all(own.map((port) => plainPeer(port, all)))
   },
 
   async join(): Promise<void> {
-    await Promise.all(peers.map(peer => peer.join()))
+    await Promise.all(peers.map((peer) => peer.join()))
   },
 
   cpuMs,

@@ -29,7 +29,7 @@ const commands = {
         table.removeSync(['held'])
       })
     }
-    const perSecond = (next - first) / (now() - begun) * 1_000
+    const perSecond = ((next - first) / (now() - begun)) * 1_000
     await table.close()
     return perSecond
   },

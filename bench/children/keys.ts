@@ -14,7 +14,10 @@ const commands = {
   async own(kind: 'ours' | 'original', port: number, count: number): Promise<void> {
     const Peer = await loadPeer(kind)
     peer = new Peer(port, [], options)
-    await new Promise(resolve => { peer.once('start', resolve); peer.start() })
+    await new Promise((resolve) => {
+      peer.once('start', resolve)
+      peer.start()
+    })
     await setAll(peer, count)
   },
 
@@ -28,23 +31,28 @@ const commands = {
    * every value; otherwise only the last one.
    */
   async join(
-    kind: 'ours' | 'original', port: number, owner: string, count: number, listening: boolean,
+    kind: 'ours' | 'original',
+    port: number,
+    owner: string,
+    count: number,
+    listening: boolean,
   ): Promise<Elapsed> {
     const Peer = await loadPeer(kind)
     peer = new Peer(port, [owner], options)
     const watch = stopwatch()
     const last = keyName(count - 1)
     let received = 0
-    await new Promise<void>(resolve => {
-      if (listening) peer.on('set', (_peer: string, _key: string, value: string) => {
-        if (numberOf(value) >= 0 && ++received === count) resolve()
-      })
+    await new Promise<void>((resolve) => {
+      if (listening)
+        peer.on('set', (_peer: string, _key: string, value: string) => {
+          if (numberOf(value) >= 0 && ++received === count) resolve()
+        })
       else peer.on(`set:${last}`, () => resolve())
       peer.start()
     })
     const taken = watch()
     // the original has one more key, for its heartbeat
-    const known = peer.getRemoteKeys(owner).filter(key => key.startsWith('key:')).length
+    const known = peer.getRemoteKeys(owner).filter((key) => key.startsWith('key:')).length
     if (known !== count) throw new Error(`${known} of ${count} keys`)
     if (peer.getRemote(owner, keyName(7)) !== payload(7)) throw new Error('a value is wrong')
     return taken
@@ -53,14 +61,13 @@ const commands = {
   /** Like `fill`, for Redis. */
   async fillRedis(port: number, pid: number, count: number): Promise<Filled> {
     const redis = await connectRedis(port)
-    const used = async (): Promise<number> =>
-      Number(/^used_memory:(\d+)/m.exec(await redis.info('memory'))?.[1]) || NaN
+    const used = async (): Promise<number> => Number(/^used_memory:(\d+)/m.exec(await redis.info('memory'))?.[1]) || NaN
     const [before, residentBefore] = [await used(), usageOf(pid).privateBytes]
     const begun = now()
     await setInRedis((key, value) => redis.set(key, value), count)
     const takenMs = now() - begun
-    if (await redis.get(keyName(count - 1)) !== payload(count - 1)) throw new Error('a key is missing')
-    return { takenMs, bytes: await used() - before, residentBytes: usageOf(pid).privateBytes - residentBefore }
+    if ((await redis.get(keyName(count - 1))) !== payload(count - 1)) throw new Error('a key is missing')
+    return { takenMs, bytes: (await used()) - before, residentBytes: usageOf(pid).privateBytes - residentBefore }
   },
 
   /** Stores `count` keys in one Redis hash. */
@@ -87,16 +94,22 @@ const commands = {
     if (kind !== 'map') {
       const Peer = await loadPeer(kind)
       peer = new Peer(port, [], options)
-      await new Promise(resolve => { peer.once('start', resolve); peer.start() })
+      await new Promise((resolve) => {
+        peer.once('start', resolve)
+        peer.start()
+      })
     }
-    collect(); collect()
+    collect()
+    collect()
     const before = process.memoryUsage()
     const begun = now()
     if (set !== undefined) for (let n = 0; n < count; n++) set(keyName(n), payload(n))
     else await setAll(peer, count)
     const takenMs = now() - begun
-    await new Promise(resolve => setTimeout(resolve, 2_000)) // the original has a pending timer with a closure per key
-    collect(); collect()
+    // the original has a pending timer with a closure per key
+    await new Promise((resolve) => setTimeout(resolve, 2_000))
+    collect()
+    collect()
     const after = process.memoryUsage()
     if (set === undefined && peer.get(keyName(count - 1)) !== payload(count - 1)) throw new Error('a key is missing')
     return {
@@ -109,7 +122,11 @@ const commands = {
 }
 
 /** Time to set the keys, and their memory after a garbage collection. */
-export interface Filled { takenMs: number; bytes: number; residentBytes: number }
+export interface Filled {
+  takenMs: number
+  bytes: number
+  residentBytes: number
+}
 
 /** Commands for the parent process. */
 export type KeysCommands = typeof commands
@@ -117,7 +134,7 @@ export type KeysCommands = typeof commands
 /** Sets all keys as fast as possible, and waits for `drain` whenever `set` returns false. */
 async function setAll(owner: BenchPeer, count: number): Promise<void> {
   for (let n = 0; n < count; n++) {
-    if (owner.set(keyName(n), payload(n)) === false) await new Promise(resolve => owner.once('drain', resolve))
+    if (owner.set(keyName(n), payload(n)) === false) await new Promise((resolve) => owner.once('drain', resolve))
   }
 }
 

@@ -28,8 +28,15 @@ import { serve } from '../lib/serve.js'
 type Work = (n: number) => unknown
 
 const ignoreChanges: KeySpaceListener = {
-  changed() {}, removed() {}, expired() {}, event() {}, eventsMissed() {}, omitted() {}, aboutPeer() {},
-  shared() {}, sharedMissed() {},
+  changed() {},
+  removed() {},
+  expired() {},
+  event() {},
+  eventsMissed() {},
+  omitted() {},
+  aboutPeer() {},
+  shared() {},
+  sharedMissed() {},
 }
 const nameOf = (n: number): string => `10.0.${n >> 8}.${n & 255}:9000`
 const memberOf = (n: number): Member => new Member(identify(nameOf(n), 1_700_000_000_000 + n))
@@ -49,7 +56,7 @@ const parts: Record<PartName, () => Work> = {
   yardstick() {
     const bytes = randomBytes(1_024)
     const map = new Map<string, number>()
-    return n => {
+    return (n) => {
       let sum = n
       for (const byte of bytes) sum = Math.imul(sum ^ byte, 0x0100_0193)
       const key = `k${sum & 1_023}`
@@ -70,7 +77,7 @@ const parts: Record<PartName, () => Work> = {
   'codec: read': () => {
     const tag = clusterTag('telepathine')
     const sender = { name: nameOf(1), incarnation: 1_700_000_000_000, beat: 4_711 }
-    const bytes = written(writer => writeHeader(writer, Message.news, tag, sender))
+    const bytes = written((writer) => writeHeader(writer, Message.news, tag, sender))
     return () => readHeader(new Reader(bytes), tag)
   },
   'value: encode': () => {
@@ -88,7 +95,9 @@ const parts: Record<PartName, () => Work> = {
     const chunks = Array.from({ length: 100 }, () => ({ header: part.length, parts: [part] }))
     const bytes = Buffer.concat(encodeChunks(chunks))
     let seen = 0
-    const decoder = new FrameDecoder(1 << 20, () => { seen++ })
+    const decoder = new FrameDecoder(1 << 20, () => {
+      seen++
+    })
     return () => {
       decoder.push(bytes)
       return seen
@@ -97,21 +106,21 @@ const parts: Record<PartName, () => Work> = {
   'digest: write': () => {
     const writer = new Writer()
     const members = membersOf(100)
-    return n => {
+    return (n) => {
       writer.truncate(0)
       writeEntries(writer, members, n)
       return writer.length
     }
   },
   'digest: read': () => {
-    const bytes = written(writer => writeEntries(writer, membersOf(100), 0))
+    const bytes = written((writer) => writeEntries(writer, membersOf(100), 0))
     return () => readEntries(new Reader(bytes))
   },
   'delta: write': () => {
     const owner = space()
     for (let n = 0; n < 1_000; n++) owner.write(Kind.set, keyName(n), value, Infinity, 0)
     const writer = new Writer()
-    return n => {
+    return (n) => {
       writer.truncate(0)
       return owner.writeRecords(writer, n % 980, 1_400, false, 0)
     }
@@ -121,10 +130,10 @@ const parts: Record<PartName, () => Work> = {
     const deltas: { from: number; bytes: Uint8Array }[] = []
     for (let from = 0; from < 10_000; from += 10) {
       for (let n = 0; n < 10; n++) owner.write(Kind.set, keyName((from + n) % 1_000), value, Infinity, 0)
-      deltas.push({ from, bytes: written(writer => owner.writeRecords(writer, from, 1 << 16, true, 0)) })
+      deltas.push({ from, bytes: written((writer) => owner.writeRecords(writer, from, 1 << 16, true, 0)) })
     }
     let reader = space()
-    return n => {
+    return (n) => {
       const { from, bytes } = deltas[n % deltas.length] as (typeof deltas)[number]
       if (from === 0) reader = space()
       reader.readRecords(new Reader(bytes), from, 0)
@@ -133,7 +142,7 @@ const parts: Record<PartName, () => Work> = {
   },
   phi: () => {
     const detector = new PhiAccrualDetector({ firstIntervalMs: 500 })
-    return n => {
+    return (n) => {
       detector.heartbeat(n * 500 + (n % 7))
       return detector.phi(n * 500 + 400)
     }
@@ -142,14 +151,14 @@ const parts: Record<PartName, () => Work> = {
     const ring = new Ring(0)
     const members = membersOf(1_000)
     for (const member of members) ring.add(member)
-    return n => {
+    return (n) => {
       const self = members[n % 1_000] as Member
       return ring.arcs(self, self.identity.places[0], 8, () => true)
     }
   },
   'arc broadcast': () => {
     const cluster = formCluster(32)
-    return n => {
+    return (n) => {
       const origin = cluster.peers[n % 32] as Gossip
       origin.set('key', value, undefined, cluster.now)
       origin.tick(cluster.now)
@@ -163,18 +172,18 @@ const parts: Record<PartName, () => Work> = {
   },
   'keys: set': () => {
     const owner = space()
-    return n => owner.write(Kind.set, keyName(n % 10_000), value, Infinity, 0).version
+    return (n) => owner.write(Kind.set, keyName(n % 10_000), value, Infinity, 0).version
   },
   'keys: get': () => {
     const owner = space()
     const keys = Array.from({ length: 10_000 }, (_, n) => keyName(n))
     for (const key of keys) owner.write(Kind.set, key, value, Infinity, 0)
-    return n => owner.get(keys[n % 10_000] ?? '', 0)
+    return (n) => owner.get(keys[n % 10_000] ?? '', 0)
   },
   'keys: set and expire': () => {
     const expiry = new Expiry()
     const owner = new KeySpace(nameOf(0), defaultConfig, expiry, ignoreChanges)
-    return n => {
+    return (n) => {
       owner.write(Kind.set, keyName(n % 10_000), value, n + 500, n)
       expiry.run(n)
       return owner.stateBytes
@@ -227,14 +236,14 @@ function formCluster(count: number): { peers: Gossip[]; now: number; deliver(): 
     },
   }
   for (const [n, peer] of cluster.peers.entries()) peer.start(nameOf(n), 1_700_000_000_000 + n, cluster.now)
-  const byName = new Map(cluster.peers.map(peer => [peer.name, peer]))
+  const byName = new Map(cluster.peers.map((peer) => [peer.name, peer]))
   for (const peer of cluster.peers.slice(1)) peer.join(nameOf(0))
   for (let i = 0; i < 400; i++) {
     cluster.now += 10
     for (const peer of cluster.peers) if (peer.nextWake() <= cluster.now) peer.tick(cluster.now)
     cluster.deliver()
   }
-  if (cluster.peers.some(peer => peer.peers('live').length !== count - 1)) throw new Error('not all know each other')
+  if (cluster.peers.some((peer) => peer.peers('live').length !== count - 1)) throw new Error('not all know each other')
   return cluster
 }
 
@@ -263,7 +272,7 @@ const commands = {
     // warm up the compiler, then estimate the number of runs per sample
     const warmMs = 30
     for (let count = 1; run(count) * count < warmMs * 1e6;) count *= 2
-    const count = Math.max(1, Math.round(sampleMs * 1e6 / run(Math.max(1, done >> 3))))
+    const count = Math.max(1, Math.round((sampleMs * 1e6) / run(Math.max(1, done >> 3))))
     let ns = Infinity
     for (let i = 0; i < samples; i++) ns = Math.min(ns, run(count))
     return ns

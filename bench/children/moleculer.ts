@@ -39,7 +39,7 @@ const commands = {
   /** Starts the nodes with these numbers, and returns the start time. Node 0 serves an echo. */
   async start(numbers: number[], transport: MoleculerTransport): Promise<number> {
     const begun = now()
-    await Promise.all(numbers.map(n => startNode(n, transport)))
+    await Promise.all(numbers.map((n) => startNode(n, transport)))
     return begun
   },
 
@@ -47,7 +47,7 @@ const commands = {
 
   /** Returns the lowest number of others that a node here knows, and the time of the last change. */
   known: () => ({
-    fewest: Math.min(...brokers.map(broker => broker.registry.getNodeList({ onlyAvailable: true }).length - 1)),
+    fewest: Math.min(...brokers.map((broker) => broker.registry.getNodeList({ onlyAvailable: true }).length - 1)),
     lastChange,
   }),
 
@@ -55,7 +55,7 @@ const commands = {
   stops: () => stops.splice(0),
 
   flood: (inflight: number, ms: number): Promise<Run> =>
-    flood(n => (brokers[0] as Broker).call('bench.echo', { text: payload(n) }), inflight, ms),
+    flood((n) => (brokers[0] as Broker).call('bench.echo', { text: payload(n) }), inflight, ms),
 
   clear(): void {
     received = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
@@ -68,7 +68,7 @@ const commands = {
       const done = (brokers[0] as Broker).broadcast('tick', { text: payload(n) })
       if (n % 500 === 499) {
         await done
-        await new Promise(resolve => setImmediate(resolve))
+        await new Promise((resolve) => setImmediate(resolve))
       }
     }
     return { begun }
@@ -101,7 +101,9 @@ async function startNode(n: number, transport: MoleculerTransport): Promise<void
   // broadcasts also reach their sender, so node 0, which sends, does not subscribe
   if (n === 0) broker.createService({ name: 'bench', actions: { echo } })
   else broker.createService({ name: 'ears', events: { tick } })
-  broker.localBus.on('$node.connected', () => { lastChange = now() })
+  broker.localBus.on('$node.connected', () => {
+    lastChange = now()
+  })
   broker.localBus.on('$node.disconnected', ({ node }) => {
     lastChange = now()
     stops.push({ at: brokers.indexOf(broker), peer: node.id, time: lastChange })

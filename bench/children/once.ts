@@ -9,16 +9,26 @@ import { sleep } from '../lib/time.js'
 
 /** The part of BullMQ that this benchmark uses. */
 interface BullMq {
-  Queue: new (name: string, options: object) => {
+  Queue: new (
+    name: string,
+    options: object,
+  ) => {
     upsertJobScheduler(id: string, repeat: { every: number }, template: object): Promise<unknown>
   }
-  Worker: new (name: string, work: (job: { id: string }) => Promise<void>, options: object) => {
+  Worker: new (
+    name: string,
+    work: (job: { id: string }) => Promise<void>,
+    options: object,
+  ) => {
     waitUntilReady(): Promise<unknown>
   }
 }
 
 /** A job that ran here: the time of the schedule that it stands for, and when it began. */
-export interface Tick { due: number; at: number }
+export interface Tick {
+  due: number
+  at: number
+}
 
 const lockMs = 10_000
 const retryMs = 2
@@ -39,16 +49,16 @@ const commands = {
       ticks.push({ due: Date.parse(key.slice('schedule:'.length)), at: Date.now() })
     }
     work.serve('tick', tick, { durable: true })
-    lock = act => queue.lock('bench', act, { wait: Infinity })
+    lock = (act) => queue.lock('bench', act, { wait: Infinity })
     schedule = () => work.schedule('tick', everyMs)
     return peer.name
   },
 
   async redis(port: number): Promise<void> {
     const redis = await connectRedis(port)
-    lock = async act => {
+    lock = async (act) => {
       const token = randomUUID()
-      while (await redis.set('bench', token, 'PX', lockMs, 'NX') === null) await sleep(retryMs)
+      while ((await redis.set('bench', token, 'PX', lockMs, 'NX')) === null) await sleep(retryMs)
       await act()
       await redis.eval(release, 1, 'bench', token)
     }
@@ -72,7 +82,7 @@ const commands = {
 
   /** Resolves once this process has the lock, which it keeps. */
   hold(): Promise<void> {
-    return new Promise(resolve => void lock(() => new Promise(() => resolve())))
+    return new Promise((resolve) => void lock(() => new Promise(() => resolve())))
   },
 
   /** Takes and releases the lock. Returns when this process had it. */
@@ -82,7 +92,7 @@ const commands = {
     return at
   },
 
-  schedule: async (): Promise<void> => void await schedule(),
+  schedule: async (): Promise<void> => void (await schedule()),
   ticks: (): Tick[] => ticks,
 }
 

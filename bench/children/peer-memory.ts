@@ -23,17 +23,17 @@ const commands = {
   async gather(kind: 'ours' | 'original' | 'moleculerTcp' | 'floor', ports: readonly number[]): Promise<number> {
     const before = await usedBytes()
     if (kind === 'floor') {
-      for (const peer of await Promise.all(ports.map(port => plainPeer(port, ports)))) await peer.join()
+      for (const peer of await Promise.all(ports.map((port) => plainPeer(port, ports)))) await peer.join()
     } else await join(kind === 'moleculerTcp' ? moleculerStarter(ports) : await peerStarter(kind, ports), ports.length)
     await sleep(5_000)
-    return (await usedBytes() - before) / ports.length
+    return ((await usedBytes()) - before) / ports.length
   },
 
   /** Returns the memory per peer of peers that know no other. */
   async alone(ports: readonly number[]): Promise<number> {
     const before = await usedBytes()
     for (const port of ports) await join(await peerStarter('ours', [port]), 1)
-    return (await usedBytes() - before) / ports.length
+    return ((await usedBytes()) - before) / ports.length
   },
 }
 
@@ -43,15 +43,18 @@ export type PeerMemoryCommands = typeof commands
 async function join(start: Start, size: number): Promise<void> {
   const known: Known[] = []
   for (let i = 0; i < size; i++) known.push(await start(i))
-  await until('all know each other', () => known.every(count => count() === size - 1), 120_000, 250)
+  await until('all know each other', () => known.every((count) => count() === size - 1), 120_000, 250)
 }
 
 async function peerStarter(kind: 'ours' | 'original', ports: readonly number[]): Promise<Start> {
   const Peer = await loadPeer(kind)
-  return async i => {
+  return async (i) => {
     const peer: BenchPeer = new Peer(ports[i] ?? 0, i === 0 ? [] : [`127.0.0.1:${ports[0]}`], {})
     kept.push(peer)
-    await new Promise(resolve => { peer.once('start', resolve); peer.start() })
+    await new Promise((resolve) => {
+      peer.once('start', resolve)
+      peer.start()
+    })
     return () => peer.livePeers().length
   }
 }
@@ -59,7 +62,7 @@ async function peerStarter(kind: 'ours' | 'original', ports: readonly number[]):
 function moleculerStarter(ports: readonly number[]): Start {
   const { ServiceBroker } = requireRival<{ ServiceBroker: new (options: object) => Broker }>('moleculer')
   const urls = ports.map((port, i) => `tcp://127.0.0.1:${port}/node-${i}`)
-  return async i => {
+  return async (i) => {
     const transporter = { type: 'TCP', options: { udpDiscovery: false, urls, port: ports[i] } }
     const broker = new ServiceBroker({ nodeID: `node-${i}`, logger: false, transporter })
     kept.push(broker)

@@ -5,9 +5,17 @@ import { serve } from '../lib/serve.js'
 import { cpuMs, now } from '../lib/time.js'
 
 /** A `peer:stop` or `peer:start` event. `at` is the index of the observer in this process. */
-export interface Change { at: number; peer: string; time: number }
+export interface Change {
+  at: number
+  peer: string
+  time: number
+}
 
-interface Member { peer: BenchPeer; name: string; live: number }
+interface Member {
+  peer: BenchPeer
+  name: string
+  live: number
+}
 
 const members: Member[] = []
 const stops: Change[] = []
@@ -29,7 +37,11 @@ const commands = {
     const begun = now()
     for (const port of ports) {
       const name = `127.0.0.1:${port}`
-      const peer = new PeerClass(port, seeds.filter(seed => seed !== name), options)
+      const peer = new PeerClass(
+        port,
+        seeds.filter((seed) => seed !== name),
+        options,
+      )
       members.push(follow({ peer, name, live: 0 }))
       peer.start()
     }
@@ -68,8 +80,9 @@ const commands = {
   /** Returns how many of these entries the first peer here has. */
   knows(keys: { peer: string; key: string; value: string }[]): number {
     const { peer, name } = members[0] as Member
-    return keys.filter(entry => entry.value ===
-      (entry.peer === name ? peer.get(entry.key) : peer.getRemote(entry.peer, entry.key))).length
+    return keys.filter(
+      (entry) => entry.value === (entry.peer === name ? peer.get(entry.key) : peer.getRemote(entry.peer, entry.key)),
+    ).length
   },
 
   /** Lets the first peer here set 100 bytes and publish an event every `everyMs`. */
@@ -96,8 +109,14 @@ let PeerClass: Awaited<ReturnType<typeof loadPeer>>
 function follow(member: Member): Member {
   const { peer } = member
   const at = members.length
-  peer.on('peer:start', (name: string) => { lastChange = now(); starts.push({ at, peer: name, time: lastChange }) })
-  peer.on('peer:stop', (name: string) => { lastChange = now(); stops.push({ at, peer: name, time: lastChange }) })
+  peer.on('peer:start', (name: string) => {
+    lastChange = now()
+    starts.push({ at, peer: name, time: lastChange })
+  })
+  peer.on('peer:stop', (name: string) => {
+    lastChange = now()
+    stops.push({ at, peer: name, time: lastChange })
+  })
   peer.on('set', (_owner: string, _key: string, value: unknown) => {
     if (value !== received.value) return
     received.count += 1

@@ -8,14 +8,24 @@ import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 
 /** The part of BullMQ that this benchmark uses. */
-interface Job { data: { text: string }; waitUntilFinished(events: object): Promise<unknown> }
+interface Job {
+  data: { text: string }
+  waitUntilFinished(events: object): Promise<unknown>
+}
 interface BullMq {
-  Queue: new (name: string, options: object) => {
+  Queue: new (
+    name: string,
+    options: object,
+  ) => {
     add(name: string, data: object, options: object): Promise<Job>
     setMaxListeners(count: number): void
   }
   QueueEvents: new (name: string, options: object) => { waitUntilReady(): Promise<unknown> }
-  Worker: new (name: string, work: (job: Job) => Promise<unknown>, options: object) => {
+  Worker: new (
+    name: string,
+    work: (job: Job) => Promise<unknown>,
+    options: object,
+  ) => {
     waitUntilReady(): Promise<unknown>
   }
 }
@@ -40,8 +50,8 @@ const commands = {
       return text
     }
     if (isWorker) work.serve('echo', echo, { durable: true, concurrency })
-    add = n => work.enqueue('echo', payload(n))
-    call = async n => work.outcome(await work.enqueue('echo', payload(n)))
+    add = (n) => work.enqueue('echo', payload(n))
+    call = async (n) => work.outcome(await work.enqueue('echo', payload(n)))
     return peer.name
   },
 
@@ -60,8 +70,8 @@ const commands = {
     queue.setMaxListeners(0) // `waitUntilFinished` adds listeners for each job
     const events = new QueueEvents('echo', { connection })
     await events.waitUntilReady()
-    add = n => queue.add('echo', { text: payload(n) }, { removeOnComplete: 10_000 })
-    call = async n => (await add(n) as Job).waitUntilFinished(events)
+    add = (n) => queue.add('echo', { text: payload(n) }, { removeOnComplete: 10_000 })
+    call = async (n) => ((await add(n)) as Job).waitUntilFinished(events)
   },
 
   awaited: (inflight: number, ms: number): Promise<Run> => flood(call, inflight, ms),

@@ -49,7 +49,11 @@ const commands = {
   async start(port: number, seeds: string[]): Promise<void> {
     const Peer = await load()
     const name = `127.0.0.1:${port}`
-    peer = new Peer(port, seeds.filter(seed => seed !== name), {}) as Sharing
+    peer = new Peer(
+      port,
+      seeds.filter((seed) => seed !== name),
+      {},
+    ) as Sharing
     peer.on('set', (_owner: string, _key: string, value: unknown) => note(value))
     peer.map('bench').on('change', (_key, value, by) => by === name || note(value))
     peer.start()
@@ -67,7 +71,10 @@ const commands = {
   async own(way: 'set' | 'map', port: number, count: number, prefix: string): Promise<void> {
     const Peer = await load()
     peer = new Peer(port, [], roomy) as Sharing
-    await new Promise(resolve => { peer.once('start', resolve); peer.start() })
+    await new Promise((resolve) => {
+      peer.once('start', resolve)
+      peer.start()
+    })
     await commands.fill(way, 0, count, prefix)
   },
 
@@ -75,7 +82,7 @@ const commands = {
   async fill(way: 'set' | 'map', first: number, count: number, prefix = ''): Promise<void> {
     const to = way === 'map' ? peer.map('bench') : peer
     for (let n = first; n < first + count; n++) {
-      if (to.set(prefix + keyName(n), payload(n)) === false) await new Promise(resolve => peer.once('drain', resolve))
+      if (to.set(prefix + keyName(n), payload(n)) === false) await new Promise((resolve) => peer.once('drain', resolve))
     }
   },
 

@@ -17,8 +17,12 @@ interface RedisClient {
   duplicate(): RedisClient
   on(event: 'error', listener: () => void): void
 }
-interface Redis { createClient(options: object): RedisClient }
-interface RedisAdapter { createAdapter(pub: RedisClient, sub: RedisClient): ServerOptions['adapter'] }
+interface Redis {
+  createClient(options: object): RedisClient
+}
+interface RedisAdapter {
+  createAdapter(pub: RedisClient, sub: RedisClient): ServerOptions['adapter']
+}
 
 /** Time between two packets when a server is not to be busy. */
 const pauseMs = 5
@@ -37,14 +41,14 @@ async function listen(adapter: ServerOptions['adapter']): Promise<number> {
 
 const commands = {
   /** @param entries the modules of an earlier release; none for these sources */
-  async ours(seeds: string[], entries: string[]): Promise<{ port: number, name: string }> {
+  async ours(seeds: string[], entries: string[]): Promise<{ port: number; name: string }> {
     const used = { Telepathine, createAdapter }
     for (const entry of entries) Object.assign(used, await import(entry))
     peer = await new used.Telepathine(0, seeds).start().ready()
     return { port: await listen(used.createAdapter(peer)), name: peer.name }
   },
 
-  async redis(redisPort: number): Promise<{ port: number, name: string }> {
+  async redis(redisPort: number): Promise<{ port: number; name: string }> {
     const pub = requireRival<Redis>('redis').createClient({ url: `redis://127.0.0.1:${redisPort}` })
     const sub = pub.duplicate()
     for (const client of [pub, sub]) {
@@ -57,7 +61,7 @@ const commands = {
 
   /** Waits until this server knows so many. */
   knows: (count: number): Promise<void> =>
-    until('all servers are known', async () => await io.of('/').adapter.serverCount() === count, 20_000),
+    until('all servers are known', async () => (await io.of('/').adapter.serverCount()) === count, 20_000),
 
   /** Connects clients, `each` to every server. */
   async connect(ports: number[], each: number): Promise<void> {
@@ -65,14 +69,14 @@ const commands = {
   },
 
   received: (): ClientCount[] => counts,
-  clear: (): void => counts.forEach(each => Object.assign(each, { count: 0, outOfOrder: 0, last: 0, delays: [] })),
+  clear: (): void => counts.forEach((each) => Object.assign(each, { count: 0, outOfOrder: 0, last: 0, delays: [] })),
 
   /** Broadcasts so many packets as fast as the event loop takes them. */
   async flood(count: number): Promise<{ begun: number }> {
     const begun = now()
     for (let n = 0; n < count; n++) {
       io.emit('tick', payload(n), 0)
-      if (n % 20 === 19) await new Promise(resolve => setImmediate(resolve))
+      if (n % 20 === 19) await new Promise((resolve) => setImmediate(resolve))
     }
     return { begun }
   },
@@ -86,9 +90,12 @@ const commands = {
   },
 
   /** Time until `fetchSockets` has ended, and the number of sockets; -1: it failed. */
-  async fetch(): Promise<{ ms: number, sockets: number }> {
+  async fetch(): Promise<{ ms: number; sockets: number }> {
     const begun = now()
-    const sockets = await io.fetchSockets().then(({ length }) => length, () => -1)
+    const sockets = await io.fetchSockets().then(
+      ({ length }) => length,
+      () => -1,
+    )
     return { ms: now() - begun, sockets }
   },
 

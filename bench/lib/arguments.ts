@@ -32,7 +32,7 @@ export function readArguments(): Arguments {
   })
   const { json, quick, only, profile } = values
   const all = ['ours', 'floor', ...rivalNames]
-  const unknown = only?.find(side => !all.includes(side))
+  const unknown = only?.find((side) => !all.includes(side))
   if (unknown !== undefined) throw new Error(`--only ${unknown}: one of ${all.join(', ')}`)
   const isRival = (side: string): side is RivalName => (rivalNames as string[]).includes(side)
   const rivals = values.rivals || only?.some(isRival) === true
@@ -41,9 +41,9 @@ export function readArguments(): Arguments {
   return {
     json,
     quick,
-    repetitions: values.repetitions === undefined ? quick ? 2 : undefined : Number(values.repetitions),
+    repetitions: values.repetitions === undefined ? (quick ? 2 : undefined) : Number(values.repetitions),
     minutes: values.minutes === undefined ? undefined : Number(values.minutes),
-    wants: side => (only === undefined || only.includes(side))
-      && (!isRival(side) || (rivals && !('missing' in presence(side)))),
+    wants: (side) =>
+      (only === undefined || only.includes(side)) && (!isRival(side) || (rivals && !('missing' in presence(side)))),
   }
 }

@@ -10,7 +10,12 @@ import { sample, type Sample } from './sample.js'
 export type Timings = Partial<Record<PartName, number[]>>
 
 /** Content of bench/baseline.json. */
-export interface Baseline { machine: Machine; date: string; commit: string; timings: Timings }
+export interface Baseline {
+  machine: Machine
+  date: string
+  commit: string
+  timings: Timings
+}
 
 const file = join(benchFolder, 'baseline.json')
 
@@ -19,7 +24,7 @@ const leastChange = 0.08
 
 /** Reads the stored baseline, or undefined. */
 export const readBaseline = (): Baseline | undefined =>
-  existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) as Baseline : undefined
+  existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as Baseline) : undefined
 
 /** Stores the timings as the new baseline. */
 export function writeBaseline(timings: Timings): void {
@@ -30,7 +35,13 @@ export function writeBaseline(timings: Timings): void {
 }
 
 /** Change of one part. `change` is 0.1 if it is 10 % slower; up to `noise` the change means nothing. */
-export interface Change { part: PartName; before: number; after: number; change: number; noise: number }
+export interface Change {
+  part: PartName
+  before: number
+  after: number
+  change: number
+  noise: number
+}
 
 /**
  * Compares the fastest samples, because other load only makes a sample slower. The yardstick of each run corrects for
@@ -38,7 +49,7 @@ export interface Change { part: PartName; before: number; after: number; change:
  */
 export function changes(before: Timings, after: Timings): Change[] {
   const machines = fastest(after.yardstick) / fastest(before.yardstick)
-  return partNames.flatMap(part => {
+  return partNames.flatMap((part) => {
     const [a, b] = [sample(before[part] ?? []), sample(after[part] ?? [])]
     if (a === undefined || b === undefined || part === 'yardstick') return []
     const noise = Math.max(leastChange, spread(a) + spread(b))

@@ -36,7 +36,7 @@ async function bundle(): Promise<void> {
     comments: false,
     polyfillRequire: false,
     // Both kinds of chunks find files by their own place: see `benchFolder`, and `lib/common/packaged.ts`.
-    chunkFileNames: ({ name }) => name === 'bench' ? 'bench/lib/[name].js' : 'lib/common/[name].js',
+    chunkFileNames: ({ name }) => (name === 'bench' ? 'bench/lib/[name].js' : 'lib/common/[name].js'),
     codeSplitting: {
       groups: [
         { name: 'bench', test: /[\\/]bench[\\/]lib[\\/]/, priority: 2 },

@@ -4,7 +4,11 @@ import { now, sleep } from './time.js'
 export type MakeCall = (n: number) => Promise<unknown>
 
 /** Result of many calls: latencies in milliseconds, sorted, and failures by error code. */
-export interface Run { perSecond: number; latencies: number[]; failures: Record<string, number> }
+export interface Run {
+  perSecond: number
+  latencies: number[]
+  failures: Record<string, number>
+}
 
 /** Makes calls for `ms`, with `inflight` at a time. Latencies are only measured for one at a time. */
 export async function flood(call: MakeCall, inflight: number, ms: number): Promise<Run> {
@@ -13,14 +17,16 @@ export async function flood(call: MakeCall, inflight: number, ms: number): Promi
   let count = 0
   const begun = now()
   const end = performance.now() + ms
-  await Promise.all(Array.from({ length: inflight }, async () => {
-    for (let at = performance.now(); at < end;) {
-      await call(count++).catch(error => countFailure(failures, error))
-      const done = performance.now()
-      if (inflight === 1) latencies.push(done - at)
-      at = done
-    }
-  }))
+  await Promise.all(
+    Array.from({ length: inflight }, async () => {
+      for (let at = performance.now(); at < end;) {
+        await call(count++).catch((error) => countFailure(failures, error))
+        const done = performance.now()
+        if (inflight === 1) latencies.push(done - at)
+        at = done
+      }
+    }),
+  )
   return { perSecond: (count / (now() - begun)) * 1_000, latencies: latencies.sort((a, b) => a - b), failures }
 }
 
@@ -34,7 +40,12 @@ export async function steady(call: MakeCall, perSecond: number, seconds: number)
     const due = Math.min(perSecond * seconds, Math.floor(((now() - begun) / 1_000) * perSecond))
     for (; n < due; n++) {
       const at = begun + (n / perSecond) * 1_000
-      waiting.push(call(n).then(() => latencies.push(now() - at), error => countFailure(failures, error)))
+      waiting.push(
+        call(n).then(
+          () => latencies.push(now() - at),
+          (error) => countFailure(failures, error),
+        ),
+      )
     }
     await sleep(1)
   }

@@ -15,7 +15,9 @@ export interface Child<C extends Commands> {
 }
 
 /** Options of a child process. */
-export interface ChildOptions { execArgv?: string[] }
+export interface ChildOptions {
+  execArgv?: string[]
+}
 
 const running = new Set<ChildProcess>()
 const callTimeoutMs = 180_000
@@ -24,7 +26,9 @@ const callTimeoutMs = 180_000
 export const childFlags: string[] = []
 
 // SIGKILL, because a process stopped by SIGSTOP does not react to the closed channel.
-process.on('exit', () => { for (const child of running) child.kill('SIGKILL') })
+process.on('exit', () => {
+  for (const child of running) child.kill('SIGKILL')
+})
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => process.exit(1))
 
 /** Starts bench/children/`script` and resolves when it is ready for commands. */
@@ -35,12 +39,14 @@ export async function spawnChild<C extends Commands>(script: string, options: Ch
   })
   running.add(child)
   const waiting = new Map<number, { resolve(result: unknown): void; reject(error: Error): void }>()
-  const gone = new Promise<void>(resolve => child.once('exit', () => {
-    running.delete(child)
-    for (const { reject } of waiting.values()) reject(new Error(`child ${script} (${child.pid}) ended`))
-    waiting.clear()
-    resolve()
-  }))
+  const gone = new Promise<void>((resolve) =>
+    child.once('exit', () => {
+      running.delete(child)
+      for (const { reject } of waiting.values()) reject(new Error(`child ${script} (${child.pid}) ended`))
+      waiting.clear()
+      resolve()
+    }),
+  )
   child.on('error', () => {}) // sending to a child that was just killed
   await new Promise<void>((resolve, reject) => {
     child.once('message', () => resolve())
@@ -60,16 +66,20 @@ export async function spawnChild<C extends Commands>(script: string, options: Ch
       const question: Question = { id: ++lastId, command, args }
       return new Promise((resolve, reject) => {
         const timer = setTimeout(() => settle(() => reject(new Error(`${command}: no answer`))), callTimeoutMs)
-        const settle = (finish: () => void): void => { clearTimeout(timer); waiting.delete(question.id); finish() }
+        const settle = (finish: () => void): void => {
+          clearTimeout(timer)
+          waiting.delete(question.id)
+          finish()
+        }
         waiting.set(question.id, {
-          resolve: result => settle(() => resolve(result as never)),
-          reject: error => settle(() => reject(error)),
+          resolve: (result) => settle(() => resolve(result as never)),
+          reject: (error) => settle(() => reject(error)),
         })
         if (child.connected) child.send(question)
         else settle(() => reject(new Error(`child ${script} (${child.pid}) is gone`)))
       })
     },
-    signal: signal => void child.kill(signal),
+    signal: (signal) => void child.kill(signal),
     async end() {
       if (child.connected) child.disconnect()
       const timer = setTimeout(() => child.kill('SIGKILL'), 5_000)
@@ -81,17 +91,19 @@ export async function spawnChild<C extends Commands>(script: string, options: Ch
 
 /** Starts several children, four at a time. With more, they would compete for the cores and time out. */
 export async function spawnChildren<C extends Commands>(
-  count: number, script: string, options: ChildOptions = {},
+  count: number,
+  script: string,
+  options: ChildOptions = {},
 ): Promise<Child<C>[]> {
   const children: Child<C>[] = []
   while (children.length < count) {
     const batch = Math.min(4, count - children.length)
-    children.push(...await Promise.all(Array.from({ length: batch }, () => spawnChild<C>(script, options))))
+    children.push(...(await Promise.all(Array.from({ length: batch }, () => spawnChild<C>(script, options)))))
   }
   return children
 }
 
 /** Ends all children at once. */
 export const endAll = async (children: readonly { end(): Promise<void> }[]): Promise<void> => {
-  await Promise.all(children.map(child => child.end()))
+  await Promise.all(children.map((child) => child.end()))
 }

@@ -4,7 +4,10 @@ import { freePorts, type Kind } from './peers.js'
 import { until } from './time.js'
 
 /** A peer with its own process. */
-export interface Member { name: string; child: Child<PeersCommands> }
+export interface Member {
+  name: string
+  child: Child<PeersCommands>
+}
 
 /** A cluster of peers with one process each. Peers can be removed and added. */
 export class Cluster {
@@ -43,10 +46,15 @@ export class Cluster {
 
   /** Waits until each member considers all others alive. */
   async allKnow(timeoutMs = 120_000): Promise<void> {
-    await until(`${this.members.length} peers (${this.kind}) know each other`, async () => {
-      const known = await this.all(child => child.call('known'))
-      return known.every(({ fewest }) => fewest === this.members.length - 1)
-    }, timeoutMs, 100)
+    await until(
+      `${this.members.length} peers (${this.kind}) know each other`,
+      async () => {
+        const known = await this.all((child) => child.call('known'))
+        return known.every(({ fewest }) => fewest === this.members.length - 1)
+      },
+      timeoutMs,
+      100,
+    )
   }
 
   /** Calls `ask` for all members at once. */

@@ -24,7 +24,7 @@ type Ask = () => Promise<(number | undefined)[]>
 async function lastOf(ask: Ask, msMax: number): Promise<number | undefined> {
   for (const end = now() + msMax; now() < end; await sleep(50)) {
     const times = await ask()
-    if (times.every(time => time !== undefined)) return Math.max(...times)
+    if (times.every((time) => time !== undefined)) return Math.max(...times)
   }
   return undefined
 }
@@ -34,15 +34,19 @@ export function failureCluster(cluster: Cluster): FailureCluster {
   return {
     pids: cluster.members.map(({ child }) => child.pid),
     async lose(index, signal, msMax) {
-      await cluster.all(child => child.call('changes'))
+      await cluster.all((child) => child.call('changes'))
       const victim = cluster.take(index)
       const times = new Map<number, number>()
       victim.child.signal(signal)
-      const noticed = await lastOf(() => cluster.all(async (child, i) => {
-        const stop = (await child.call('changes')).stops.find(({ peer }) => peer === victim.name)
-        if (stop !== undefined && !times.has(i)) times.set(i, stop.time)
-        return times.get(i)
-      }), msMax)
+      const noticed = await lastOf(
+        () =>
+          cluster.all(async (child, i) => {
+            const stop = (await child.call('changes')).stops.find(({ peer }) => peer === victim.name)
+            if (stop !== undefined && !times.has(i)) times.set(i, stop.time)
+            return times.get(i)
+          }),
+        msMax,
+      )
       victim.child.signal('SIGKILL')
       return noticed
     },
@@ -54,23 +58,33 @@ export function failureCluster(cluster: Cluster): FailureCluster {
 async function moleculer(count: number, isOverNats: boolean): Promise<FailureCluster> {
   const server = isOverNats ? await startNats() : undefined
   const children: Child<MoleculerCommands>[] = await spawnChildren(count, 'moleculer')
-  await Promise.all(children.map(child => child.call('load')))
+  await Promise.all(children.map((child) => child.call('load')))
   const transport = server === undefined ? { tcp: await freePorts(count) } : { nats: server.port }
   await Promise.all(children.map((child, i) => child.call('start', [i], transport)))
-  await until(`${count} nodes know each other`, async () =>
-    (await Promise.all(children.map(child => child.call('known')))).every(({ fewest }) => fewest === count - 1),
-  120_000, 250)
+  await until(
+    `${count} nodes know each other`,
+    async () =>
+      (await Promise.all(children.map((child) => child.call('known')))).every(({ fewest }) => fewest === count - 1),
+    120_000,
+    250,
+  )
   return {
-    pids: [...children.map(({ pid }) => pid), ...server === undefined ? [] : [server.pid]],
+    pids: [...children.map(({ pid }) => pid), ...(server === undefined ? [] : [server.pid])],
     async lose(index, signal, msMax) {
       const others = children.filter((_, i) => i !== index)
       const times = new Map<number, number>()
       children[index]?.signal(signal)
-      const noticed = await lastOf(() => Promise.all(others.map(async (child, i) => {
-        const stop = (await child.call('stops')).find(({ peer }) => peer === `node-${index}`)
-        if (stop !== undefined && !times.has(i)) times.set(i, stop.time)
-        return times.get(i)
-      })), msMax)
+      const noticed = await lastOf(
+        () =>
+          Promise.all(
+            others.map(async (child, i) => {
+              const stop = (await child.call('stops')).find(({ peer }) => peer === `node-${index}`)
+              if (stop !== undefined && !times.has(i)) times.set(i, stop.time)
+              return times.get(i)
+            }),
+          ),
+        msMax,
+      )
       children[index]?.signal('SIGKILL')
       return noticed
     },
@@ -80,9 +94,13 @@ async function moleculer(count: number, isOverNats: boolean): Promise<FailureClu
 
 async function serf(count: number): Promise<FailureCluster> {
   const agents = await startSerfs(count)
-  await Promise.all(agents.slice(1).map(agent => agent.join(agents[0]?.name ?? '')))
-  await until(`${count} agents know each other`, async () =>
-    (await Promise.all(agents.map(agent => agent.alive()))).every(alive => alive === count), 120_000, 250)
+  await Promise.all(agents.slice(1).map((agent) => agent.join(agents[0]?.name ?? '')))
+  await until(
+    `${count} agents know each other`,
+    async () => (await Promise.all(agents.map((agent) => agent.alive()))).every((alive) => alive === count),
+    120_000,
+    250,
+  )
   return {
     pids: agents.map(({ pid }) => pid),
     async lose(index, signal, msMax) {
@@ -90,10 +108,16 @@ async function serf(count: number): Promise<FailureCluster> {
       const others = agents.filter((_, i) => i !== index)
       const times = new Map<number, number>()
       agents[index]?.signal(signal)
-      const noticed = await lastOf(() => Promise.all(others.map(async (agent, i) => {
-        if (!times.has(i) && await agent.failed(victim)) times.set(i, now())
-        return times.get(i)
-      })), msMax)
+      const noticed = await lastOf(
+        () =>
+          Promise.all(
+            others.map(async (agent, i) => {
+              if (!times.has(i) && (await agent.failed(victim))) times.set(i, now())
+              return times.get(i)
+            }),
+          ),
+        msMax,
+      )
       agents[index]?.signal('SIGKILL')
       return noticed
     },

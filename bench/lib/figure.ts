@@ -28,7 +28,7 @@ export function notesOf(figure: Figure): string[] {
   const { note, reason } = figure
   const isBehind = meetsTarget(figure) === false || compareWithRivals(figure)?.result === 'behind'
   const why = isBehind && reason !== undefined ? `Why it is behind: ${reason}` : undefined
-  return [note, why].filter(text => text !== undefined)
+  return [note, why].filter((text) => text !== undefined)
 }
 
 /** Whether ours meets the target; undefined: there is no target or no value. */
@@ -54,7 +54,7 @@ export function compareWithRivals({ unit, better, ours, rivals: theirs = {} }: F
   if (ours === undefined || unit === 'count') return undefined
   const sign = better === 'more' ? -1 : 1
   const [best] = rivalNames
-    .flatMap(name => theirs[name] === undefined ? [] : [{ name, measured: theirs[name] }])
+    .flatMap((name) => (theirs[name] === undefined ? [] : [{ name, measured: theirs[name] }]))
     .sort((a, b) => sign * (a.measured.median - b.measured.median))
   if (best === undefined) return undefined
   const { name, measured } = best

@@ -31,8 +31,8 @@ export class FrameWriter {
     const batch = this.#batch.subarray(0, this.#used)
     this.#batch = Buffer.allocUnsafe(batchBytes)
     this.#used = 0
-    const full = this.#sockets.filter(socket => !socket.write(batch))
-    return full.length === 0 ? undefined : Promise.all(full.map(socket => once(socket, 'drain')))
+    const full = this.#sockets.filter((socket) => !socket.write(batch))
+    return full.length === 0 ? undefined : Promise.all(full.map((socket) => once(socket, 'drain')))
   }
 }
 

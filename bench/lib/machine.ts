@@ -11,6 +11,9 @@ export interface Machine {
 
 /** This machine. */
 export const machine = (): Machine => ({
-  cpu: cpus()[0]?.model.trim() ?? '', cores: cpus().length, memoryBytes: totalmem(),
-  system: `${process.platform} ${release()} ${process.arch}`, node: process.version,
+  cpu: cpus()[0]?.model.trim() ?? '',
+  cores: cpus().length,
+  memoryBytes: totalmem(),
+  system: `${process.platform} ${release()} ${process.arch}`,
+  node: process.version,
 })

@@ -3,9 +3,12 @@ import { requireRival } from './rivals.js'
 /** The part of a NATS connection that the benchmarks use. */
 export interface NatsConnection {
   publish(subject: string, payload: Uint8Array): void
-  subscribe(subject: string, options: {
-    callback(error: Error | null, message: { data: Uint8Array; respond(payload: Uint8Array): boolean }): void
-  }): unknown
+  subscribe(
+    subject: string,
+    options: {
+      callback(error: Error | null, message: { data: Uint8Array; respond(payload: Uint8Array): boolean }): void
+    },
+  ): unknown
   request(subject: string, payload: Uint8Array, options: { timeout: number }): Promise<{ data: Uint8Array }>
   /** Resolves when the server has processed all earlier messages. */
   flush(): Promise<void>

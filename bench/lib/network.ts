@@ -13,10 +13,11 @@ export async function ownNetwork(): Promise<boolean> {
   const unshare = ['-rn', 'sh', '-c', command, 'sh']
   if (spawnSync('unshare', [...unshare, 'true']).status !== 0) return false
   const child = spawn('unshare', [...unshare, process.execPath, ...process.execArgv, ...process.argv.slice(1)], {
-    stdio: 'inherit', env: { ...process.env, [mark]: '1' },
+    stdio: 'inherit',
+    env: { ...process.env, [mark]: '1' },
   })
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.prependListener(signal, () => child.kill(signal))
   }
-  return process.exit(await new Promise<number>(resolve => child.once('close', code => resolve(code ?? 1))))
+  return process.exit(await new Promise<number>((resolve) => child.once('close', (code) => resolve(code ?? 1))))
 }

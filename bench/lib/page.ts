@@ -44,35 +44,42 @@ export function writePage({ rivals: found, results }: Results): string {
     '',
     ...inShort(results),
     ...results.flatMap(section),
-    ...found === undefined ? [] : ['', '## The rivals', '', ...theRivals(found)],
+    ...(found === undefined ? [] : ['', '## The rivals', '', ...theRivals(found)]),
     '',
   ].join('\n')
 }
 
 function section({ bench, about, command, date, commit, machine, figures }: Result): string[] {
   const { cores, cpu, memoryBytes, node, system } = machine
-  const notes = figures.flatMap(figure => notesOf(figure).map(note => `- *${figure.name}*: ${note}`))
+  const notes = figures.flatMap((figure) => notesOf(figure).map((note) => `- *${figure.name}*: ${note}`))
   return [
-    '', `## ${bench}: ${about}`, '',
+    '',
+    `## ${bench}: ${about}`,
+    '',
     `\`${command}\`, ${date.slice(0, 16).replace('T', ' ')} UTC, commit ${commit};`,
-    `${cores} cores of ${cpu}, ${Math.round(memoryBytes / 2 ** 30)} GB, ${system}, Node ${node}`, '',
-    ...markdown(figures), ...notes.length > 0 ? ['', ...notes] : [],
+    `${cores} cores of ${cpu}, ${Math.round(memoryBytes / 2 ** 30)} GB, ${system}, Node ${node}`,
+    '',
+    ...markdown(figures),
+    ...(notes.length > 0 ? ['', ...notes] : []),
   ]
 }
 
 /** Summarises all comparisons, starting with those that a rival wins. */
 function inShort(results: readonly Result[]): string[] {
-  const all = results.flatMap(({ bench, figures }) => figures.map(figure => ({ bench, figure })))
-  const lines = (wanted: 'ahead' | 'level' | 'behind'): string[] => all.flatMap(({ bench, figure }) => {
-    const found = compareWithRivals(figure)
-    if (found?.result !== wanted || figure.ours === undefined) return []
-    const { rival, times, theirs } = found
-    const size = (value: number): string => `${writeNumber(value)} ${figure.unit}`
-    const by = wanted === 'level' || !Number.isFinite(times) ? '' : `, ${writeNumber(times)}×`
-    return [`- ${bench}: ${figure.name}: ours ${size(figure.ours.median)}, ${rival} ${size(theirs.median)}${by}`]
-  })
-  const missed = all.flatMap(({ bench, figure }) => meetsTarget(figure) === false ? [`- ${bench}: ${figure.name}`] : [])
-  const part = (title: string, items: string[]): string[] => items.length === 0 ? [] : [title, '', ...items, '']
+  const all = results.flatMap(({ bench, figures }) => figures.map((figure) => ({ bench, figure })))
+  const lines = (wanted: 'ahead' | 'level' | 'behind'): string[] =>
+    all.flatMap(({ bench, figure }) => {
+      const found = compareWithRivals(figure)
+      if (found?.result !== wanted || figure.ours === undefined) return []
+      const { rival, times, theirs } = found
+      const size = (value: number): string => `${writeNumber(value)} ${figure.unit}`
+      const by = wanted === 'level' || !Number.isFinite(times) ? '' : `, ${writeNumber(times)}×`
+      return [`- ${bench}: ${figure.name}: ours ${size(figure.ours.median)}, ${rival} ${size(theirs.median)}${by}`]
+    })
+  const missed = all.flatMap(({ bench, figure }) =>
+    meetsTarget(figure) === false ? [`- ${bench}: ${figure.name}`] : [],
+  )
+  const part = (title: string, items: string[]): string[] => (items.length === 0 ? [] : [title, '', ...items, ''])
   return [
     ...part('**Where a rival wins:**', lines('behind')),
     ...part('**Level with the best rival:**', lines('level')),
@@ -83,12 +90,14 @@ function inShort(results: readonly Result[]): string[] {
 
 function theRivals(found: Readonly<Partial<Record<RivalName, Presence>>>): string[] {
   // the last run with rivals may have been before one was added
-  return rivalNames.flatMap(name => found[name] === undefined ? [] : [theRival(name, found[name])])
+  return rivalNames.flatMap((name) => (found[name] === undefined ? [] : [theRival(name, found[name])]))
 }
 
 function theRival(name: RivalName, there: Presence): string {
   const { title, how }: Rival = rivals[name]
   if ('missing' in there) return `- **${title}** was left out: ${there.missing}`
-  const versions = Object.entries(there.versions).map(([part, version]) => `${part} ${version}`).join(', ')
+  const versions = Object.entries(there.versions)
+    .map(([part, version]) => `${part} ${version}`)
+    .join(', ')
   return `- **${title}**: ${versions}${how === undefined ? '' : `; ${how}`}`
 }

@@ -7,8 +7,10 @@ import { requireRival } from './rivals.js'
 export type Kind = 'ours' | 'sealed' | 'original'
 
 /** Methods that all kinds have and the benchmarks use. */
-export type BenchPeer = Pick<Telepathine,
-  'start' | 'stop' | 'on' | 'once' | 'set' | 'get' | 'say' | 'hear' | 'livePeers' | 'getRemote' | 'getRemoteKeys'>
+export type BenchPeer = Pick<
+  Telepathine,
+  'start' | 'stop' | 'on' | 'once' | 'set' | 'get' | 'say' | 'hear' | 'livePeers' | 'getRemote' | 'getRemoteKeys'
+>
 
 /** Constructor of a peer of any kind. */
 export type PeerClass = new (port: number, seeds: string[], options: Record<string, unknown>) => BenchPeer
@@ -49,7 +51,7 @@ export async function freePorts(count: number): Promise<number[]> {
   const ports: number[] = []
   while (ports.length < count) {
     const port = portMin + Math.floor(Math.random() * (portMax - portMin))
-    if (given.has(port) || !await isFree(port)) continue
+    if (given.has(port) || !(await isFree(port))) continue
     given.add(port)
     ports.push(port)
   }
@@ -57,13 +59,20 @@ export async function freePorts(count: number): Promise<number[]> {
 }
 
 async function isFree(port: number): Promise<boolean> {
-  const listening = await new Promise<boolean>(resolve => {
+  const listening = await new Promise<boolean>((resolve) => {
     const server = createServer()
     server.once('error', () => resolve(false)).listen(port, '127.0.0.1', () => server.close(() => resolve(true)))
   })
-  return listening && new Promise<boolean>(resolve => {
-    const socket = createSocket('udp4')
-    socket.once('error', () => { socket.close(); resolve(false) })
-      .bind(port, '127.0.0.1', () => socket.close(() => resolve(true)))
-  })
+  return (
+    listening &&
+    new Promise<boolean>((resolve) => {
+      const socket = createSocket('udp4')
+      socket
+        .once('error', () => {
+          socket.close()
+          resolve(false)
+        })
+        .bind(port, '127.0.0.1', () => socket.close(() => resolve(true)))
+    })
+  )
 }

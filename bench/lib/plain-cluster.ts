@@ -16,9 +16,9 @@ export async function plainCluster(size: number, processes: number): Promise<Pla
   const children = await spawnChildren<PlainPeersCommands>(processes, 'floor-peers')
   const ports = await freePorts(size)
   const cpuMs = async (): Promise<number> =>
-    (await Promise.all(children.map(child => child.call('cpuMs')))).reduce((sum, ms) => sum + ms)
+    (await Promise.all(children.map((child) => child.call('cpuMs')))).reduce((sum, ms) => sum + ms)
   const before = await cpuMs()
   await Promise.all(children.map((child, i) => child.call('open', ports.slice(i * each, (i + 1) * each), ports)))
-  await Promise.all(children.map(child => child.call('join')))
-  return { pids: children.map(({ pid }) => pid), joinCpuMs: await cpuMs() - before, end: () => endAll(children) }
+  await Promise.all(children.map((child) => child.call('join')))
+  return { pids: children.map(({ pid }) => pid), joinCpuMs: (await cpuMs()) - before, end: () => endAll(children) }
 }

@@ -23,7 +23,7 @@ export function withFigures(readme: string, results: readonly Result[]): string 
   const [from, to] = [readme.indexOf(begin), readme.indexOf(end)]
   if (from < 0 || to < from) return readme
   const rows = shown.flatMap(([bench, name]) => {
-    const figure = results.find(result => result.bench === bench)?.figures.find(each => each.name === name)
+    const figure = results.find((result) => result.bench === bench)?.figures.find((each) => each.name === name)
     return figure?.ours === undefined || bestRival(figure) === '' ? [] : [row(figure)]
   })
   const head = ['| figure | unit | ours | the best rival |', '| --- | --- | --- | --- |']

@@ -11,7 +11,7 @@ export function report(title: string, figures: readonly Figure[], { json }: Argu
     for (const figure of figures) process.stdout.write(`${JSON.stringify({ bench: title, ...figure })}\n`)
     return
   }
-  const notes = figures.flatMap(figure => notesOf(figure).map(note => `  ${figure.name}: ${note}`))
+  const notes = figures.flatMap((figure) => notesOf(figure).map((note) => `  ${figure.name}: ${note}`))
   process.stdout.write(`${[`${title}   median (min–max)`, ...plain(figures), ...notes].join('\n')}\n\n`)
 }
 

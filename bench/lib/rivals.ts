@@ -20,32 +20,43 @@ const redisServer = { name: 'redis-server', version: '--version', from: 'redis-s
 /** All rivals, in the order of the columns. */
 export const rivals = {
   original: {
-    title: 'telepathine 0.3.3', packages: ['telepathine'],
+    title: 'telepathine 0.3.3',
+    packages: ['telepathine'],
     how: 'gossip and heartbeat interval 200 ms, where its defaults are 2,500 and 2,500',
   },
   moleculerTcp: {
-    title: 'moleculer TCP', packages: ['moleculer'],
+    title: 'moleculer TCP',
+    packages: ['moleculer'],
     how: 'every node is given the addresses of all; no UDP discovery',
   },
   moleculerNats: { title: 'moleculer NATS', packages: ['moleculer', 'nats'], program: natsServer },
   nats: { title: 'NATS', packages: ['@nats-io/transport-node'], program: natsServer, how: 'core NATS, one server' },
   redis: {
-    title: 'Redis', packages: ['ioredis'], program: redisServer,
+    title: 'Redis',
+    packages: ['ioredis'],
+    program: redisServer,
     how: 'one server that writes nothing to disk; ioredis with automatic pipelining',
   },
   redisAdapter: {
-    title: 'Redis adapter', packages: ['@socket.io/redis-adapter', 'redis'], program: redisServer,
+    title: 'Redis adapter',
+    packages: ['@socket.io/redis-adapter', 'redis'],
+    program: redisServer,
     how: 'for Socket.IO; one server that writes nothing to disk',
   },
   bullmq: {
-    title: 'BullMQ', packages: ['bullmq', 'ioredis'], program: redisServer,
+    title: 'BullMQ',
+    packages: ['bullmq', 'ioredis'],
+    program: redisServer,
     how: 'on a Redis that writes nothing to disk',
   },
   ws: { title: 'ws', packages: ['ws'], how: 'no rival, but a small package that many servers load' },
   serf: {
-    title: 'serf', packages: [], program: { name: 'serf', version: 'version', from: 'serf' },
-    how: 'profile `lan`, its default (with `local` some that join together miss each other for 15 s); a program, '
-      + 'spoken to over its RPC',
+    title: 'serf',
+    packages: [],
+    program: { name: 'serf', version: 'version', from: 'serf' },
+    how:
+      'profile `lan`, its default (with `local` some that join together miss each other for 15 s); a program, ' +
+      'spoken to over its RPC',
   },
 } as const satisfies Record<string, Rival>
 

@@ -13,8 +13,11 @@ export function sample(values: readonly number[]): Sample | undefined {
   if (values.length === 0) return undefined
   const sorted = values.toSorted((a, b) => a - b)
   return {
-    median: middle(sorted), min: sorted[0] ?? NaN, max: sorted.at(-1) ?? NaN, count: sorted.length,
-    values: values.map(value => Number(value.toPrecision(5))),
+    median: middle(sorted),
+    min: sorted[0] ?? NaN,
+    max: sorted.at(-1) ?? NaN,
+    count: sorted.length,
+    values: values.map((value) => Number(value.toPrecision(5))),
   }
 }
 

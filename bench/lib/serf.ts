@@ -25,7 +25,10 @@ export interface SerfAgent {
 const packr = new Packr({ useRecords: false, mapsAsObjects: true })
 
 /** Header of a response in serf's RPC protocol. For some commands, a body follows. */
-interface Head { Seq: number; Error: string }
+interface Head {
+  Seq: number
+  Error: string
+}
 
 /** RPC connection to an agent (serf's "RPC protocol", version 1): a stream of MessagePack objects. */
 class SerfConnection {
@@ -36,7 +39,10 @@ class SerfConnection {
   #head: Head | undefined
 
   private constructor(socket: Socket) {
-    this.#socket = socket.setNoDelay().on('data', (bytes: Buffer) => this.#read(bytes)).on('error', () => {})
+    this.#socket = socket
+      .setNoDelay()
+      .on('data', (bytes: Buffer) => this.#read(bytes))
+      .on('error', () => {})
   }
 
   static async open(port: number): Promise<SerfConnection> {
@@ -49,20 +55,24 @@ class SerfConnection {
   }
 
   ask(command: string, body: object | undefined, hasBody: boolean): Promise<unknown> {
-    return new Promise(resolve => this.#send(command, body, { hasBody, isStream: false, resolve }))
+    return new Promise((resolve) => this.#send(command, body, { hasBody, isStream: false, resolve }))
   }
 
   /** Subscribes to future records of a type. */
   stream(type: string, each: (record: unknown) => void): Promise<void> {
-    return new Promise(resolve => {
+    return new Promise((resolve) => {
       // the first response only confirms the subscription
       let hasBegun = false
-      const on = { hasBody: false, isStream: true, resolve: (record: unknown) => {
-        if (hasBegun) each(record)
-        else resolve()
-        hasBegun = true
-        on.hasBody = true
-      } }
+      const on = {
+        hasBody: false,
+        isStream: true,
+        resolve: (record: unknown) => {
+          if (hasBegun) each(record)
+          else resolve()
+          hasBegun = true
+          on.hasBody = true
+        },
+      }
       this.#send('stream', { Type: type }, on)
     })
   }
@@ -72,7 +82,8 @@ class SerfConnection {
   }
 
   #send(
-    command: string, body: object | undefined,
+    command: string,
+    body: object | undefined,
     waiting: { hasBody: boolean; isStream: boolean; resolve(body: unknown): void },
   ): void {
     const Seq = ++this.#seq
@@ -133,10 +144,18 @@ async function startSerf(port: number, rpc: number): Promise<SerfAgent> {
   const name = `127.0.0.1:${port}`
   const received = new Map<string, number>()
   const server: Server = await start('serf', rpc, () => [
-    'agent', '-node', name, '-bind', name, '-rpc-addr', `127.0.0.1:${rpc}`, '-log-level', 'err',
+    'agent',
+    '-node',
+    name,
+    '-bind',
+    name,
+    '-rpc-addr',
+    `127.0.0.1:${rpc}`,
+    '-log-level',
+    'err',
   ])
   const connection = await SerfConnection.open(rpc)
-  await connection.stream('user', record => void received.set((record as { Name: string }).Name, now()))
+  await connection.stream('user', (record) => void received.set((record as { Name: string }).Name, now()))
   return {
     name,
     pid: server.pid,
@@ -144,7 +163,7 @@ async function startSerf(port: number, rpc: number): Promise<SerfAgent> {
       await connection.ask('join', { Existing: [seed], Replay: false }, true)
     },
     alive: async () => {
-      const stats = await connection.ask('stats', undefined, true) as { serf: Record<string, string> }
+      const stats = (await connection.ask('stats', undefined, true)) as { serf: Record<string, string> }
       return Number(stats.serf['members']) - Number(stats.serf['failed']) - Number(stats.serf['left'])
     },
     async failed(member) {
@@ -156,8 +175,8 @@ async function startSerf(port: number, rpc: number): Promise<SerfAgent> {
       await connection.ask('event', { Name: event, Payload: payload, Coalesce: false }, false)
       return at
     },
-    received: event => received.get(event) ?? 0,
-    signal: signal => server.signal(signal),
+    received: (event) => received.get(event) ?? 0,
+    signal: (signal) => server.signal(signal),
     async end() {
       connection.close()
       await server.end()

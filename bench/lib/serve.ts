@@ -4,8 +4,16 @@
 export type Commands = Record<string, (...args: never[]) => unknown>
 
 /** A call of a command, and its result. */
-export interface Question { id: number; command: string; args: unknown[] }
-export interface Answer { id: number; result?: unknown; error?: string }
+export interface Question {
+  id: number
+  command: string
+  args: unknown[]
+}
+export interface Answer {
+  id: number
+  result?: unknown
+  error?: string
+}
 
 /** Executes commands until the parent closes the channel or dies. Then this process ends too. */
 export function serve(commands: Commands): void {

@@ -17,7 +17,9 @@ export interface Server {
 
 /** Functions that kill the running programs. */
 const running = new Set<() => void>()
-process.on('exit', () => { for (const kill of running) kill() })
+process.on('exit', () => {
+  for (const kill of running) kill()
+})
 
 /** When Redis writes its log to disk: never, once a second, or before each response. */
 export type Fsync = 'never' | 'everysec' | 'always'
@@ -25,10 +27,22 @@ export type Fsync = 'never' | 'everysec' | 'always'
 /** Starts a Redis server on a free port, without a limit for slow subscribers. */
 export async function startRedis({ fsync = 'never' }: { fsync?: Fsync } = {}): Promise<Server> {
   const [port = 0] = await freePorts(1)
-  return start('redis-server', port, folder => [
-    '--bind', '127.0.0.1', '--port', `${port}`, '--dir', folder, '--save', '', '--loglevel', 'warning',
-    '--appendonly', fsync === 'never' ? 'no' : 'yes', ...fsync === 'never' ? [] : ['--appendfsync', fsync],
-    '--client-output-buffer-limit', 'pubsub 0 0 0',
+  return start('redis-server', port, (folder) => [
+    '--bind',
+    '127.0.0.1',
+    '--port',
+    `${port}`,
+    '--dir',
+    folder,
+    '--save',
+    '',
+    '--loglevel',
+    'warning',
+    '--appendonly',
+    fsync === 'never' ? 'no' : 'yes',
+    ...(fsync === 'never' ? [] : ['--appendfsync', fsync]),
+    '--client-output-buffer-limit',
+    'pubsub 0 0 0',
   ])
 }
 
@@ -43,7 +57,7 @@ export async function start(name: string, port: number, args: (folder: string) =
   const folder = mkdtempSync(join(tmpdir(), `bench-${name}-`))
   const child = spawn(name, args(folder), { stdio: 'ignore' })
   let isGone = false
-  const gone = new Promise<void>(resolve => child.once('close', () => resolve()).once('error', () => resolve()))
+  const gone = new Promise<void>((resolve) => child.once('close', () => resolve()).once('error', () => resolve()))
   const clean = (): void => rmSync(folder, { recursive: true, force: true })
   const kill = (): void => {
     child.kill('SIGKILL')
@@ -55,14 +69,19 @@ export async function start(name: string, port: number, args: (folder: string) =
     running.delete(kill)
     clean()
   })
-  await until(`${name} listens`, async () => {
-    if (isGone) throw new Error(`${name} ended before it listened`)
-    return answers(port)
-  }, 20_000, 20)
+  await until(
+    `${name} listens`,
+    async () => {
+      if (isGone) throw new Error(`${name} ended before it listened`)
+      return answers(port)
+    },
+    20_000,
+    20,
+  )
   return {
     pid: child.pid ?? 0,
     port,
-    signal: signal => void child.kill(signal),
+    signal: (signal) => void child.kill(signal),
     async end() {
       child.kill('SIGTERM')
       const timer = setTimeout(() => child.kill('SIGKILL'), 5_000)
@@ -74,7 +93,11 @@ export async function start(name: string, port: number, args: (folder: string) =
 }
 
 /** Whether a process listens on a port. */
-const answers = (port: number): Promise<boolean> => new Promise(resolve => {
-  const socket = connect(port, '127.0.0.1', () => { socket.destroy(); resolve(true) })
-  socket.once('error', () => resolve(false))
-})
+const answers = (port: number): Promise<boolean> =>
+  new Promise((resolve) => {
+    const socket = connect(port, '127.0.0.1', () => {
+      socket.destroy()
+      resolve(true)
+    })
+    socket.once('error', () => resolve(false))
+  })

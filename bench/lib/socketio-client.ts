@@ -4,7 +4,12 @@ import { numberOf } from './payload.js'
 import { now } from './time.js'
 
 /** What one client has received: packets, those out of order, the time of the last one, and the delays in ms. */
-export interface ClientCount { count: number; outOfOrder: number; last: number; delays: number[] }
+export interface ClientCount {
+  count: number
+  outOfOrder: number
+  last: number
+  delays: number[]
+}
 
 /** What a packet begins with, up to its number. */
 const beginning = '42["tick","'
@@ -27,37 +32,41 @@ export async function countPackets(port: number): Promise<ClientCount> {
   const send = (text: string): void => {
     socket.write(`\x81${String.fromCharCode(128 + text.length)}\0\0\0\0${text}`, 'latin1')
   }
-  socket.write('GET /socket.io/?EIO=4&transport=websocket HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\n'
-    + 'Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n')
+  socket.write(
+    'GET /socket.io/?EIO=4&transport=websocket HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\n' +
+      'Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n',
+  )
   let isOpen = false
   let rest = Buffer.alloc(0)
-  await new Promise<void>(resolve => socket.on('data', data => {
-    const bytes = rest.length === 0 ? data : Buffer.concat([rest, data])
-    let at = 0
-    if (!isOpen) {
-      const end = bytes.indexOf('\r\n\r\n')
-      if (end < 0) {
-        rest = bytes
-        return
+  await new Promise<void>((resolve) =>
+    socket.on('data', (data) => {
+      const bytes = rest.length === 0 ? data : Buffer.concat([rest, data])
+      let at = 0
+      if (!isOpen) {
+        const end = bytes.indexOf('\r\n\r\n')
+        if (end < 0) {
+          rest = bytes
+          return
+        }
+        isOpen = true
+        at = end + 4
       }
-      isOpen = true
-      at = end + 4
-    }
-    const time = now()
-    while (at + 2 <= bytes.length) {
-      const isLong = bytes[at + 1] === 126
-      if (isLong && at + 4 > bytes.length) break
-      const from = at + (isLong ? 4 : 2)
-      const end = from + (isLong ? bytes.readUInt16BE(at + 2) : bytes[at + 1]!)
-      if (end > bytes.length) break
-      const isPacket = end - from > beginning.length + 100
-      if (isPacket) take(bytes.toString('latin1', from + beginning.length, end), time)
-      else if (bytes[from] === 0x30) send('40')
-      else if (bytes[from] === 0x32) send('3')
-      else if (bytes[from + 1] === 0x30) resolve()
-      at = end
-    }
-    rest = bytes.subarray(at)
-  }))
+      const time = now()
+      while (at + 2 <= bytes.length) {
+        const isLong = bytes[at + 1] === 126
+        if (isLong && at + 4 > bytes.length) break
+        const from = at + (isLong ? 4 : 2)
+        const end = from + (isLong ? bytes.readUInt16BE(at + 2) : bytes[at + 1]!)
+        if (end > bytes.length) break
+        const isPacket = end - from > beginning.length + 100
+        if (isPacket) take(bytes.toString('latin1', from + beginning.length, end), time)
+        else if (bytes[from] === 0x30) send('40')
+        else if (bytes[from] === 0x32) send('3')
+        else if (bytes[from + 1] === 0x30) resolve()
+        at = end
+      }
+      rest = bytes.subarray(at)
+    }),
+  )
   return received
 }

@@ -40,20 +40,31 @@ export const processes = 4
 export async function peerCluster(kind: Kind, size: number, count = processes): Promise<PeerCluster> {
   const each = size / count
   const children: Child<PeersCommands>[] = await spawnChildren(count, 'peers')
-  await Promise.all(children.map(child => child.call('load', kind)))
+  await Promise.all(children.map((child) => child.call('load', kind)))
   const ports = await freePorts(size)
   const value = (round: number): string => `value ${round} `.padEnd(100, '.')
   return {
     size,
-    join: async () => Math.min(...await Promise.all(children.map((child, i) =>
-      child.call('start', ports.slice(i * each, (i + 1) * each), [`127.0.0.1:${ports[0]}`])))),
-    joinedAt: async () => allKnow(await Promise.all(children.map(child => child.call('known'))), size),
-    leave: () => Promise.all(children.map(child => child.call('stop'))),
-    prepare: round => Promise.all(children.map(child => child.call('listenFor', value(round)))),
-    publish: round => (children[round % count] as Child<PeersCommands>)
-      .call('set', Math.floor(Math.random() * each), `key${round}`, value(round)),
+    join: async () =>
+      Math.min(
+        ...(await Promise.all(
+          children.map((child, i) =>
+            child.call('start', ports.slice(i * each, (i + 1) * each), [`127.0.0.1:${ports[0]}`]),
+          ),
+        )),
+      ),
+    joinedAt: async () => allKnow(await Promise.all(children.map((child) => child.call('known'))), size),
+    leave: () => Promise.all(children.map((child) => child.call('stop'))),
+    prepare: (round) => Promise.all(children.map((child) => child.call('listenFor', value(round)))),
+    publish: (round) =>
+      (children[round % count] as Child<PeersCommands>).call(
+        'set',
+        Math.floor(Math.random() * each),
+        `key${round}`,
+        value(round),
+      ),
     async receivedAt() {
-      const received = await Promise.all(children.map(child => child.call('received')))
+      const received = await Promise.all(children.map((child) => child.call('received')))
       const total = received.reduce((sum, one) => sum + one.count, 0)
       return total >= size - 1 ? Math.max(...received.map(({ last }) => last)) : undefined
     },
@@ -66,18 +77,28 @@ export async function peerCluster(kind: Kind, size: number, count = processes): 
 export async function moleculerCluster(size: number): Promise<SpreadCluster> {
   const each = size / processes
   const children: Child<MoleculerCommands>[] = await spawnChildren(processes, 'moleculer')
-  await Promise.all(children.map(child => child.call('load')))
+  await Promise.all(children.map((child) => child.call('load')))
   const tcp = await freePorts(size)
   return {
     size,
-    join: async () => Math.min(...await Promise.all(children.map((child, i) =>
-      child.call('start', Array.from({ length: each }, (_, n) => i * each + n), { tcp })))),
-    joinedAt: async () => allKnow(await Promise.all(children.map(child => child.call('known'))), size),
-    prepare: () => Promise.all(children.map(child => child.call('clear'))),
+    join: async () =>
+      Math.min(
+        ...(await Promise.all(
+          children.map((child, i) =>
+            child.call(
+              'start',
+              Array.from({ length: each }, (_, n) => i * each + n),
+              { tcp },
+            ),
+          ),
+        )),
+      ),
+    joinedAt: async () => allKnow(await Promise.all(children.map((child) => child.call('known'))), size),
+    prepare: () => Promise.all(children.map((child) => child.call('clear'))),
     // the first node is the only one without a listener, so it sends
-    publish: round => (children[0] as Child<MoleculerCommands>).call('sayOnce', 0, round),
+    publish: (round) => (children[0] as Child<MoleculerCommands>).call('sayOnce', 0, round),
     async receivedAt() {
-      const received = await Promise.all(children.map(child => child.call('received')))
+      const received = await Promise.all(children.map((child) => child.call('received')))
       const count = received.reduce((sum, one) => sum + one.count, 0)
       return count >= size - 1 ? Math.max(...received.map(({ last }) => last)) : undefined
     },
@@ -95,17 +116,18 @@ export async function serfCluster(size: number): Promise<SpreadCluster> {
     size,
     async join() {
       const begun = now()
-      await Promise.all(agents.slice(1).map(agent => agent.join(seed)))
+      await Promise.all(agents.slice(1).map((agent) => agent.join(seed)))
       return begun
     },
     // agents do not report the time of a change, so this is the time of their response
     joinedAt: async () =>
-      (await Promise.all(agents.map(agent => agent.alive()))).every(alive => alive === size) ? now() : undefined,
+      (await Promise.all(agents.map((agent) => agent.alive()))).every((alive) => alive === size) ? now() : undefined,
     prepare: async () => {},
-    publish: round => agents[round % size]?.say(`e${round}`, text) ?? Promise.reject(new Error('no agent is running')),
+    publish: (round) =>
+      agents[round % size]?.say(`e${round}`, text) ?? Promise.reject(new Error('no agent is running')),
     async receivedAt(round) {
-      const times = agents.map(agent => agent.received(`e${round}`))
-      return times.every(time => time > 0) ? Math.max(...times) : undefined
+      const times = agents.map((agent) => agent.received(`e${round}`))
+      return times.every((time) => time > 0) ? Math.max(...times) : undefined
     },
     cpuMs: async () => agents.reduce((sum, { pid }) => sum + usageOf(pid).cpuMs, 0),
     end: () => endAll(agents),
@@ -118,4 +140,4 @@ function allKnow(known: readonly { fewest: number; lastChange: number }[], size:
 }
 
 const computed = async (children: readonly Child<PeersCommands | MoleculerCommands>[]): Promise<number> =>
-  (await Promise.all(children.map(child => child.call('usage')))).reduce((sum, { cpuMs }) => sum + cpuMs, 0)
+  (await Promise.all(children.map((child) => child.call('usage')))).reduce((sum, { cpuMs }) => sum + cpuMs, 0)

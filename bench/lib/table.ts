@@ -9,36 +9,42 @@ export function table(figures: readonly Figure[]): { head: string[]; rows: strin
     ['unit', ({ unit }) => unit],
     ['ours', ({ ours }) => writeSample(ours)],
     ...rivalNames.map((name): [string, (figure: Figure) => string] => [
-      rivals[name].title, figure => figure.gaveUp?.[name] ?? writeSample(figure.rivals?.[name]),
+      rivals[name].title,
+      (figure) => figure.gaveUp?.[name] ?? writeSample(figure.rivals?.[name]),
     ]),
     ['beside the best rival', writeComparison],
     ['floor', ({ floor }) => writeSample(floor)],
     ['by the floor', writeByFloor],
     ['target', writeTarget],
   ]
-  const used = columns.filter(([, cell], i) => i < 3 || figures.some(figure => cell(figure) !== ''))
-  return { head: used.map(([title]) => title), rows: figures.map(figure => used.map(([, cell]) => cell(figure))) }
+  const used = columns.filter(([, cell], i) => i < 3 || figures.some((figure) => cell(figure) !== ''))
+  return { head: used.map(([title]) => title), rows: figures.map((figure) => used.map(([, cell]) => cell(figure))) }
 }
 
 /** Formats figures as a Markdown table. */
 export function markdown(figures: readonly Figure[]): string[] {
   const { head, rows } = table(figures)
-  return [head, head.map(() => '---'), ...rows].map(cells => `| ${cells.join(' | ')} |`)
+  return [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`)
 }
 
 /** Formats figures as a table for a terminal. */
 export function plain(figures: readonly Figure[]): string[] {
   const { head, rows } = table(figures)
   const all = [head, ...rows]
-  const widths = head.map((_, column) => Math.max(...all.map(row => row[column]?.length ?? 0)))
-  return all.map(row => row.map((cell, column) => cell.padEnd(widths[column] ?? 0)).join('  ').trimEnd())
+  const widths = head.map((_, column) => Math.max(...all.map((row) => row[column]?.length ?? 0)))
+  return all.map((row) =>
+    row
+      .map((cell, column) => cell.padEnd(widths[column] ?? 0))
+      .join('  ')
+      .trimEnd(),
+  )
 }
 
 /** Formats the comparison with the best rival: `2.3× NATS` means that ours is 2.3 times better. */
 export function writeComparison(figure: Figure): string {
   const stands = compareWithRivals(figure)
   if (stands === undefined) {
-    const gaveUp = Object.values(figure.gaveUp ?? {}).some(what => what !== undefined)
+    const gaveUp = Object.values(figure.gaveUp ?? {}).some((what) => what !== undefined)
     return gaveUp && figure.ours !== undefined ? 'ours alone' : ''
   }
   const times = Number.isFinite(stands.times) ? `${writeNumber(stands.times)}×` : ''

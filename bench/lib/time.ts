@@ -11,7 +11,10 @@ export function cpuMs(): number {
 }
 
 /** Duration of an operation: elapsed time, and CPU time of this process. */
-export interface Elapsed { ms: number; cpuMs: number }
+export interface Elapsed {
+  ms: number
+  cpuMs: number
+}
 
 /** Starts a measurement. The returned function returns the duration so far. */
 export function stopwatch(): () => Elapsed {
@@ -19,7 +22,7 @@ export function stopwatch(): () => Elapsed {
   return () => ({ ms: now() - begun.ms, cpuMs: cpuMs() - begun.cpuMs })
 }
 
-export const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms))
+export const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 /** Calls `ask` repeatedly until it returns true. Throws after `timeoutMs`. */
 export async function until(

@@ -3,7 +3,11 @@ import { Socket as DatagramSocket } from 'node:dgram'
 import type { Socket } from 'node:net'
 
 /** Traffic that this process has sent: payload, without IP, UDP and TCP headers. */
-export interface Sent { datagrams: number; datagramBytes: number; readonly streamBytes: number }
+export interface Sent {
+  datagrams: number
+  datagramBytes: number
+  readonly streamBytes: number
+}
 
 /**
  * Starts to count the traffic of all UDP and TCP sockets of this process. It counts at the sockets, so it treats all
@@ -44,6 +48,6 @@ export function countTraffic(): Sent {
 /** Size of a datagram from the arguments `(message, port, …)` or `(message, offset, length, port, …)` of `send`. */
 function datagramBytes([message, , length, port]: unknown[]): number {
   if (typeof length === 'number' && typeof port === 'number') return length
-  const parts = Array.isArray(message) ? message as Uint8Array[] : [message as Uint8Array]
+  const parts = Array.isArray(message) ? (message as Uint8Array[]) : [message as Uint8Array]
   return parts.reduce((bytes, part) => bytes + part.length, 0)
 }

@@ -2,14 +2,18 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { sleep } from './time.js'
 
 /** CPU time of a process so far, and its private memory. */
-export interface ProcessUsage { cpuMs: number; privateBytes: number }
+export interface ProcessUsage {
+  cpuMs: number
+  privateBytes: number
+}
 
 /** Reads the usage of a process from /proc; NaN: the system has none. CPU time excludes threads that have ended. */
 export function usageOf(pid: number): ProcessUsage {
   try {
     const threads = readdirSync(`/proc/${pid}/task`)
-    const nanoseconds = threads.map(id =>
-      Number(readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8').split(' ')[0]))
+    const nanoseconds = threads.map((id) =>
+      Number(readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8').split(' ')[0]),
+    )
     const rollup = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8')
     const kilobytes = [...rollup.matchAll(/^Private_(?:Clean|Dirty): +(\d+) kB/gm)].map(([, size]) => Number(size))
     return { cpuMs: sum(nanoseconds) / 1e6, privateBytes: sum(kilobytes) * 1_024 }
@@ -23,7 +27,8 @@ export async function usedBytes(): Promise<number> {
   const collect = globalThis.gc
   if (collect === undefined) throw new Error('needs --expose-gc')
   await sleep(100)
-  collect(); collect()
+  collect()
+  collect()
   const { heapUsed, external } = process.memoryUsage()
   return heapUsed + external
 }

@@ -26,8 +26,17 @@ import { Distribution } from './bundle/distribution.js'
 import { rolloutStep } from './rollout/rollout.js'
 import { every } from './timers.js'
 import {
-  chosenPeers, isLater, newOrder, rankedPeers, readStanding, readWant, type Standing, standingKey, type Want,
-  wantedApp, wantKey,
+  chosenPeers,
+  isLater,
+  newOrder,
+  rankedPeers,
+  readStanding,
+  readWant,
+  type Standing,
+  standingKey,
+  type Want,
+  wantedApp,
+  wantKey,
 } from './rollout/wants.js'
 
 const log = createDebug('telepathine:apps')
@@ -104,7 +113,8 @@ const storedOrdersDelayMs = 2_000
 const sparePeers = 2
 
 const hostOptions = new OptionReader<AppHostOptions>(
-  ['apps', 'data', 'deployKeys', 'env', 'maxApps', 'grace', 'legacy'], { warnsIn: 'new AppHost()' },
+  ['apps', 'data', 'deployKeys', 'env', 'maxApps', 'grace', 'legacy'],
+  { warnsIn: 'new AppHost()' },
 )
 const stopOptions = new OptionReader<WithdrawOptions>(['grace'], { warnsIn: 'AppHost.stop()' })
 const runOptions = new OptionReader<StartOptions>(['peers', 'hash'], { warnsIn: 'AppHost.run()' })
@@ -158,8 +168,15 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   /** @throws TelepathineError `ERR_OPTION` */
   constructor(peer: Telepathine, options: AppHostOptions = {}) {
     super()
-    const { apps = 'apps', data = '.telepathine/apps', deployKeys = [], env = [], maxApps = 64, legacy, grace } =
-      hostOptions.read(options)
+    const {
+      apps = 'apps',
+      data = '.telepathine/apps',
+      deployKeys = [],
+      env = [],
+      maxApps = 64,
+      legacy,
+      grace,
+    } = hostOptions.read(options)
     checkInteger('maxApps', maxApps, 1, 1_000)
     findShim()
     this.#peer = peer

@@ -7,7 +7,8 @@ const otherApp = '_other'
 
 /** What is measured of the worker apps here: the state of each, and how often each failed. */
 export function appFamilies(
-  states: ReadonlyMap<string, Standing['state']>, failures: ReadonlyMap<string, number>,
+  states: ReadonlyMap<string, Standing['state']>,
+  failures: ReadonlyMap<string, number>,
 ): Family[] {
   return [
     gauge('apps', 'Worker apps here, by state; waiting: it crashed, and will be started again.', ['state'], () => {

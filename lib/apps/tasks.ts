@@ -59,7 +59,14 @@ export class Tasks {
     return new Promise((done, failed) => {
       const abort = (): void => this.#cancel(task, aborted())
       const task: Task = {
-        id: this.#nextId++, options, done, failed, abort, cancelIdle: undefined, emitted: undefined, isCancelled: false,
+        id: this.#nextId++,
+        options,
+        done,
+        failed,
+        abort,
+        cancelIdle: undefined,
+        emitted: undefined,
+        isCancelled: false,
       }
       this.#tasks.set(task.id, task)
       options.signal.addEventListener('abort', abort)

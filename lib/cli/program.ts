@@ -26,8 +26,29 @@ import { top } from './commands/top.js'
 
 /** The commands in the order of the help. Each has a file of its own in this folder. */
 const commands: readonly ((program: Command) => void)[] = [
-  peer, start, stop, send, queue, schedules, backup, members, top, get, set, keys, know, say, hear, agent, mapper,
-  ncserver, ncclient, simulate, demo, keygen, completion,
+  peer,
+  start,
+  stop,
+  send,
+  queue,
+  schedules,
+  backup,
+  members,
+  top,
+  get,
+  set,
+  keys,
+  know,
+  say,
+  hear,
+  agent,
+  mapper,
+  ncserver,
+  ncclient,
+  simulate,
+  demo,
+  keygen,
+  completion,
 ]
 
 const manifestURL = new URL(import.meta.resolve('telepathine/package.json'))
@@ -44,5 +65,8 @@ for (const add of commands) add(program)
 
 /** Removes the prefix `error:` of Commander, and joins its second line, which may contain a suggestion. */
 function oneLine(text: string): string {
-  return text.replace(/^error: /, '').trim().replaceAll(/\s*\n\s*/g, ' ')
+  return text
+    .replace(/^error: /, '')
+    .trim()
+    .replaceAll(/\s*\n\s*/g, ' ')
 }

@@ -2,7 +2,11 @@ import { type ErrorCode, TelepathineError } from './errors.js'
 
 /** The error for an argument that breaks its rule, as in `port must be an integer from 0 to 65535, got 70000`. */
 export function refuse(
-  name: string, value: unknown, rule: string, code: ErrorCode = 'ERR_OPTION', options?: { cause?: unknown },
+  name: string,
+  value: unknown,
+  rule: string,
+  code: ErrorCode = 'ERR_OPTION',
+  options?: { cause?: unknown },
 ): TelepathineError {
   return new TelepathineError(code, `${name} must be ${rule}, got ${describe(value)}`, options)
 }

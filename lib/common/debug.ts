@@ -11,7 +11,12 @@ interface Output {
 const isOn = /^(yes|on|true|enabled|1)$/i
 /** Numbers of ANSI colours that are legible on light and dark backgrounds. */
 const colors = [6, 2, 3, 4, 5, 1]
-const units = [[86_400_000, 'd'], [3_600_000, 'h'], [60_000, 'm'], [1_000, 's']] as const
+const units = [
+  [86_400_000, 'd'],
+  [3_600_000, 'h'],
+  [60_000, 'm'],
+  [1_000, 's'],
+] as const
 
 /**
  * Returns the log of a part of the library. It does nothing unless the environment variable `DEBUG` selects the name:

@@ -140,16 +140,19 @@ export class SendBuffer {
   /** Resolves when the present messages have left the buffer, after `ms`, or at {@link SendBuffer.endWaits}. */
   flushed(clock: Clock, ms: number): Promise<void> {
     if (this.isEmpty) return Promise.resolve()
-    return awaited(clock, new Promise((resolve) => {
-      const end = (): void => {
-        cancel()
-        this.#waits.delete(wait)
-        resolve()
-      }
-      const wait = { before: this.end, end }
-      const cancel = clock.after(ms, end)
-      this.#waits.add(wait)
-    }))
+    return awaited(
+      clock,
+      new Promise((resolve) => {
+        const end = (): void => {
+          cancel()
+          this.#waits.delete(wait)
+          resolve()
+        }
+        const wait = { before: this.end, end }
+        const cancel = clock.after(ms, end)
+        this.#waits.add(wait)
+      }),
+    )
   }
 
   /** Resolves all promises of {@link SendBuffer.flushed}, and keeps the messages. */

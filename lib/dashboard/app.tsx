@@ -45,14 +45,34 @@ export function App({ feed }: { readonly feed: Feed }) {
       <dialog ref={help} aria-label="Keyboard">
         <h2>Keyboard</h2>
         <dl>
-          <dt><kbd>1</kbd> … <kbd>5</kbd></dt><dd>cluster, state, events, work, queues (if the peer has a queue)</dd>
-          <dt><kbd>/</kbd></dt><dd>search</dd>
-          <dt><kbd>↑</kbd> <kbd>↓</kbd></dt><dd>select a row</dd>
-          <dt><kbd>p</kbd></dt><dd>pause the events</dd>
-          <dt><kbd>t</kbd></dt><dd>theme: system, light, dark</dd>
-          <dt><kbd>Esc</kbd></dt><dd>close</dd>
+          <dt>
+            <kbd>1</kbd> … <kbd>5</kbd>
+          </dt>
+          <dd>cluster, state, events, work, queues (if the peer has a queue)</dd>
+          <dt>
+            <kbd>/</kbd>
+          </dt>
+          <dd>search</dd>
+          <dt>
+            <kbd>↑</kbd> <kbd>↓</kbd>
+          </dt>
+          <dd>select a row</dd>
+          <dt>
+            <kbd>p</kbd>
+          </dt>
+          <dd>pause the events</dd>
+          <dt>
+            <kbd>t</kbd>
+          </dt>
+          <dd>theme: system, light, dark</dd>
+          <dt>
+            <kbd>Esc</kbd>
+          </dt>
+          <dd>close</dd>
         </dl>
-        <form method="dialog"><button type="submit">Close</button></form>
+        <form method="dialog">
+          <button type="submit">Close</button>
+        </form>
       </dialog>
     </SharedContext.Provider>
   )
@@ -71,18 +91,36 @@ function Header({ view }: { readonly view: string }) {
     <header class="top">
       <h1>
         <Text of={self?.cluster ?? 'telepathine'} />
-        {self && <span class="from"> seen from <Text of={self.name} /></span>}
+        {self && (
+          <span class="from">
+            {' '}
+            seen from <Text of={self.name} />
+          </span>
+        )}
       </h1>
       <nav aria-label="Views">
-        {views.filter((name) => name !== 'queues' || mirror.queue !== null).map((name) => (
-          <a key={name} href={`#${name}`} aria-current={name === view ? 'page' : undefined}>{name}</a>
-        ))}
+        {views
+          .filter((name) => name !== 'queues' || mirror.queue !== null)
+          .map((name) => (
+            <a key={name} href={`#${name}`} aria-current={name === view ? 'page' : undefined}>
+              {name}
+            </a>
+          ))}
       </nav>
       <div class="tools">
-        <span class={`status ${status}`} role="status">{status === 'denied' ? 'locked' : status}</span>
+        <span class={`status ${status}`} role="status">
+          {status === 'denied' ? 'locked' : status}
+        </span>
         <Lock />
-        <button type="button" class="theme" onClick={() => setTheme(nextTheme())} aria-label={`Theme: ${theme}`}
-          title="theme (t)">{{ auto: '◐', light: '○', dark: '●' }[theme]}</button>
+        <button
+          type="button"
+          class="theme"
+          onClick={() => setTheme(nextTheme())}
+          aria-label={`Theme: ${theme}`}
+          title="theme (t)"
+        >
+          {{ auto: '◐', light: '○', dark: '●' }[theme]}
+        </button>
       </div>
     </header>
   )
@@ -94,9 +132,18 @@ function ConnectionAlert() {
   const { status } = useFeed('status')
   useNow()
   if (status !== 'lost') return null
-  if (feed.receivedAt === 0) return feed.problem === undefined ? null : <p class="lost" role="alert">{feed.problem}</p>
+  if (feed.receivedAt === 0)
+    return feed.problem === undefined ? null : (
+      <p class="lost" role="alert">
+        {feed.problem}
+      </p>
+    )
   const age = span(performance.now() - feed.receivedAt)
-  return <p class="lost" role="alert">Connection to this peer lost. The data is {age} old.</p>
+  return (
+    <p class="lost" role="alert">
+      Connection to this peer lost. The data is {age} old.
+    </p>
+  )
 }
 
 /** Keyboard shortcuts of the whole page. All but Escape are off while an input has the focus. */

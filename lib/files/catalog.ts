@@ -79,7 +79,7 @@ export class Catalog {
   /** Whether another input has replaced that of an ended sharer, or has deleted this file of it. */
   isOverruled(name: string, { peer, origin: text }: Sharer, live: ReadonlySet<string>): boolean {
     const origin = toOrigin(text)
-    return [...this.#runs.values()].some(run => {
+    return [...this.#runs.values()].some((run) => {
       if (run.peer === peer) return false
       const isLater = live.has(run.peer) || run.origin.since > (origin?.since ?? 0)
       return isLater && (run.origin.source === origin?.source || run.entries.get(name) === Listed.deleted)
@@ -93,16 +93,17 @@ export class Catalog {
    */
   isDeleted(name: string, { peer, origin: text }: Sharer, live: ReadonlySet<string>, only?: string): boolean {
     const origin = toOrigin(text)
-    const runs = [...this.#runs.values()].filter(run => only === undefined || run.peer === only)
-    if (!live.has(peer) && runs.some(run => run.entries.get(name) === Listed.deleted)) return true
+    const runs = [...this.#runs.values()].filter((run) => only === undefined || run.peer === only)
+    if (!live.has(peer) && runs.some((run) => run.entries.get(name) === Listed.deleted)) return true
     if (!origin) return false
-    const related = runs.filter(({ peer: other, origin: { source, place } }) => (
-      source === origin.source || (other === peer && place === origin.place)
-    ))
-    const latest = Math.max(origin.since, ...related.map(run => run.origin.since))
-    const running = related.filter(run => live.has(run.peer))
-    const current = running.length > 0 ? running : related.filter(run => run.origin.since === latest)
-    return current.length > 0 && current.every(run => run.isComplete && !mayHave(run, name))
+    const related = runs.filter(
+      ({ peer: other, origin: { source, place } }) =>
+        source === origin.source || (other === peer && place === origin.place),
+    )
+    const latest = Math.max(origin.since, ...related.map((run) => run.origin.since))
+    const running = related.filter((run) => live.has(run.peer))
+    const current = running.length > 0 ? running : related.filter((run) => run.origin.since === latest)
+    return current.length > 0 && current.every((run) => run.isComplete && !mayHave(run, name))
   }
 }
 

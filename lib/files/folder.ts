@@ -147,7 +147,10 @@ export class Folder {
    * link or a device is in the way
    */
   async write(
-    name: string, data: Uint8Array, time: number, options: WriteOptions = {},
+    name: string,
+    data: Uint8Array,
+    time: number,
+    options: WriteOptions = {},
   ): Promise<Permissions | undefined> {
     const oldBytes = this.#sizes.get(name) ?? 0
     const totalBytes = this.#totalBytes - oldBytes + data.length
@@ -172,7 +175,10 @@ export class Folder {
   }
 
   async #write(
-    name: string, data: Uint8Array, time: number, { executable = false, mode, mayReplace, expected }: WriteOptions,
+    name: string,
+    data: Uint8Array,
+    time: number,
+    { executable = false, mode, mayReplace, expected }: WriteOptions,
   ): Promise<Permissions | undefined> {
     const path = this.#path(name)
     await this.#makeParents(name)
@@ -215,7 +221,7 @@ export class Folder {
     this.#setSize(name, 0)
     if (!(await this.#parentsAreFolders(name)) || !(await this.#stat(path))?.isFile()) return false
     if (!removeUnchanged(path, expected)) return false
-    for (let parent = dirname(path); parent !== this.#root && (await removeEmpty(parent)); ) parent = dirname(parent)
+    for (let parent = dirname(path); parent !== this.#root && (await removeEmpty(parent));) parent = dirname(parent)
     return true
   }
 
@@ -386,7 +392,10 @@ async function removePartial(path: string): Promise<void> {
 }
 
 async function removeEmpty(path: string): Promise<boolean> {
-  return rmdir(path).then(() => true, () => false)
+  return rmdir(path).then(
+    () => true,
+    () => false,
+  )
 }
 
 function tooLarge(what: string, bytes: number, maxBytes: number): TelepathineError {

@@ -54,11 +54,16 @@ export class FileInput extends FileShare {
   }
 
   protected async open(): Promise<void> {
-    const found = new Set([...this.#listing.entries.keys()].filter(name => !name.endsWith('/')))
-    const watch = await Watch.open(this.#path, this.#config.settleMS, {
-      settled: name => (this.#watch ? this.queue.add(name) : found.add(name)),
-      failed: error => this.report(error),
-    }, true)
+    const found = new Set([...this.#listing.entries.keys()].filter((name) => !name.endsWith('/')))
+    const watch = await Watch.open(
+      this.#path,
+      this.#config.settleMS,
+      {
+        settled: (name) => (this.#watch ? this.queue.add(name) : found.add(name)),
+        failed: (error) => this.report(error),
+      },
+      true,
+    )
     this.#watch = watch
     for (const name of [mark, ...found]) this.queue.add(name)
     this.listen('delete', (_: string, key: string) => {
@@ -78,7 +83,7 @@ export class FileInput extends FileShare {
     const watch = this.#watch
     if (!watch) return
     if (name === mark) return this.#complete(watch)
-    if (this.#unreadable.some(folder => !watch.unreadable.has(folder))) this.queue.add(mark)
+    if (this.#unreadable.some((folder) => !watch.unreadable.has(folder))) this.queue.add(mark)
     let file: FileOnDisk | undefined
     try {
       file = await this.#read(name, watch)
@@ -112,7 +117,7 @@ export class FileInput extends FileShare {
   #withdraw(name: string, watch: Watch): void {
     if (!this.#listing.entries.has(name) || !watch.confirms(name, undefined)) return
     const key = this.keyPrefix + name
-    const isInEnded = this.peer.deadPeers().some(peer => this.remote(peer, name) !== undefined)
+    const isInEnded = this.peer.deadPeers().some((peer) => this.remote(peer, name) !== undefined)
     this.#list(name, isInEnded ? Listed.deleted : undefined)
     this.#shared.delete(name)
     // another input of this peer may have shared the name since
@@ -129,7 +134,7 @@ export class FileInput extends FileShare {
   /** Lists all files, also those that are not shared yet. */
   #complete(watch: Watch): void {
     this.#mustRun()
-    const folders = Array.from(watch.unreadable, folder => `${folder}/`)
+    const folders = Array.from(watch.unreadable, (folder) => `${folder}/`)
     for (const name of [...watch.existing, ...folders]) this.#listing.set(name, Listed.present)
     for (const name of this.#listing.entries.keys()) {
       if (name.endsWith('/') && !folders.includes(name)) this.#listing.set(name, undefined)

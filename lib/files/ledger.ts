@@ -44,7 +44,10 @@ export class Ledger<Entry extends object> {
    * @throws TelepathineError (by rejection) `ERR_OPTION` for a ledger of a later release
    */
   static async open<Entry extends object>(
-    folder: string, purpose: string, stateDirectory: string | undefined, isEntry: (entry: Partial<Entry>) => boolean,
+    folder: string,
+    purpose: string,
+    stateDirectory: string | undefined,
+    isEntry: (entry: Partial<Entry>) => boolean,
   ): Promise<Ledger<Entry>> {
     const self = new Ledger<Entry>(folder)
     let text = ''
@@ -103,7 +106,7 @@ export class Ledger<Entry extends object> {
     await mkdir(dirname(this.#file), { recursive: true, mode: 0o700 })
     // an empty ledger first: if the disk refuses that, the entries are not encoded in vain for each change
     await appendFile(this.#file, '', { mode: 0o600 })
-    const lines = [{ format, folder: this.#folder }, ...this.#entries].map(line => JSON.stringify(line))
+    const lines = [{ format, folder: this.#folder }, ...this.#entries].map((line) => JSON.stringify(line))
     await writeWhole(this.#file, lines.join('\n'))
     this.#lines = this.#entries.size
   }

@@ -66,8 +66,14 @@ export function fileConfig(
   allowed: readonly (keyof FileConfig)[],
 ): FileConfig {
   const {
-    keyPrefix = 'file:', maxFileSize = 1 << 20, maxTotalSize = 1 << 30, settleMS = 200,
-    rememberDeletedMS = 24 * 3_600_000, peerSubdirectory = false, source, stateDirectory,
+    keyPrefix = 'file:',
+    maxFileSize = 1 << 20,
+    maxTotalSize = 1 << 30,
+    settleMS = 200,
+    rememberDeletedMS = 24 * 3_600_000,
+    peerSubdirectory = false,
+    source,
+    stateDirectory,
   } = new OptionReader<Partial<FileConfig>>(allowed).read({ ...options })
   const amount = (name: string, value: number) => checkInteger(`option ${name}`, value, 0, Number.MAX_SAFE_INTEGER)
   return {
@@ -78,9 +84,8 @@ export function fileConfig(
     rememberDeletedMS: amount('rememberDeletedMS', rememberDeletedMS),
     peerSubdirectory: checkFlag('option peerSubdirectory', peerSubdirectory),
     source: source === undefined ? undefined : checkText('option source', source),
-    stateDirectory: stateDirectory === undefined
-      ? undefined
-      : resolve(checkText('option stateDirectory', stateDirectory)),
+    stateDirectory:
+      stateDirectory === undefined ? undefined : resolve(checkText('option stateDirectory', stateDirectory)),
   }
 }
 

@@ -75,9 +75,13 @@ export class FileOutput extends FileShare {
    * @throws TelepathineError `ERR_OPTION`
    */
   constructor(peer: Telepathine, path: string, options: FileOutputOptions = {}) {
-    const config = fileConfig(
-      options, ['keyPrefix', 'maxFileSize', 'maxTotalSize', 'peerSubdirectory', 'stateDirectory'],
-    )
+    const config = fileConfig(options, [
+      'keyPrefix',
+      'maxFileSize',
+      'maxTotalSize',
+      'peerSubdirectory',
+      'stateDirectory',
+    ])
     super(peer, config.keyPrefix)
     this.#path = absolutePath(path)
     this.#config = config
@@ -111,7 +115,7 @@ export class FileOutput extends FileShare {
     const only = this.#config.peerSubdirectory ? source.peer : undefined
     const copy = copies.entries.get(target)
     const live = new Set(this.peer.livePeers())
-    const offers = (only === undefined ? this.peer.allPeers() : [only]).flatMap(peer => {
+    const offers = (only === undefined ? this.peer.allPeers() : [only]).flatMap((peer) => {
       const record = this.remote(peer, name)
       return record ? [{ peer, record, origin: originOf(record) }] : []
     })
@@ -138,16 +142,21 @@ export class FileOutput extends FileShare {
   /** Of the ended peers that nothing has overruled, the one that started last counts. */
   #chooseEnded(name: string, offers: Offer[], copy: Copy | undefined, live: ReadonlySet<string>): Offer | undefined {
     const sinceOf = (origin: string | undefined): number => toOrigin(origin)?.since ?? 0
-    const valid = offers.filter(({ peer, origin }) => (
-      !this.#outranked.get(peer)?.has(name) && !this.#catalog.isOverruled(name, { peer, origin }, live)
-      && (peer === copy?.peer || sinceOf(origin) >= sinceOf(copy?.origin))
-    ))
+    const valid = offers.filter(
+      ({ peer, origin }) =>
+        !this.#outranked.get(peer)?.has(name) &&
+        !this.#catalog.isOverruled(name, { peer, origin }, live) &&
+        (peer === copy?.peer || sinceOf(origin) >= sinceOf(copy?.origin)),
+    )
     const latest = Math.max(...valid.map(({ origin }) => sinceOf(origin)))
     return newestOffer(valid.filter(({ origin }) => sinceOf(origin) === latest))
   }
 
   async #write(
-    target: string, { name, peer }: { name: string; peer: string }, record: SharedFile, opened: Folder,
+    target: string,
+    { name, peer }: { name: string; peer: string },
+    record: SharedFile,
+    opened: Folder,
     copies: Ledger<Copy>,
   ): Promise<void> {
     const before = copies.entries.get(target)
@@ -167,7 +176,7 @@ export class FileOutput extends FileShare {
     // the ledger comes first, so a crash leaves no copy that looks like a file of the user
     const mayReplace = async (timeOnDisk: number): Promise<boolean> => {
       const oldTime = before && (await folder.timeOf(target))
-      const old = before?.prints.filter(print => print[1] === oldTime).slice(0, 2) ?? []
+      const old = before?.prints.filter((print) => print[1] === oldTime).slice(0, 2) ?? []
       await copies.set(target, { ...copy, prints: [[hash, timeOnDisk], ...old] })
       return true
     }
@@ -206,21 +215,23 @@ export class FileOutput extends FileShare {
       for (const cancel of this.#graces.values()) cancel()
     }
     this.atClose(cancelGraces)
-    this.atClose(this.#port.observe({
-      stopping: () => {
-        cancelGraces()
-        this.#catalog.forget()
-      },
-      notices: batch => {
-        for (const notice of batch) {
-          this.#catalog.take(notice)
-          if (notice.kind === 'joined') for (const target of this.#targets.keys()) this.queue.add(target)
-          if (notice.kind === 'peer:start' || notice.kind === 'peer:stop' || notice.kind === 'peer:forgotten') {
-            this.#peerChanged(notice.peer, notice.kind)
+    this.atClose(
+      this.#port.observe({
+        stopping: () => {
+          cancelGraces()
+          this.#catalog.forget()
+        },
+        notices: (batch) => {
+          for (const notice of batch) {
+            this.#catalog.take(notice)
+            if (notice.kind === 'joined') for (const target of this.#targets.keys()) this.queue.add(target)
+            if (notice.kind === 'peer:start' || notice.kind === 'peer:stop' || notice.kind === 'peer:forgotten') {
+              this.#peerChanged(notice.peer, notice.kind)
+            }
           }
-        }
-      },
-    }))
+        },
+      }),
+    )
     // the port reports only the adverts of live peers to a new observer
     for (const peer of this.peer.deadPeers()) {
       this.#unread.add(peer)
@@ -232,7 +243,11 @@ export class FileOutput extends FileShare {
     this.#graces.get(peer)?.()
     this.#graces.delete(peer)
     if (kind !== 'peer:stop') this.#outranked.delete(peer)
-    if (kind === 'peer:start') this.#graces.set(peer, systemClock.after(graceMs, () => this.#endGrace(peer)))
+    if (kind === 'peer:start')
+      this.#graces.set(
+        peer,
+        systemClock.after(graceMs, () => this.#endGrace(peer)),
+      )
     if (kind !== 'peer:stop' && this.#unread.delete(peer) && kind === 'peer:start') this.#readListings(peer)
     if (kind === 'peer:forgotten') {
       this.#catalog.forget(peer)
@@ -289,8 +304,8 @@ export class FileOutput extends FileShare {
 }
 
 function newestOffer(offers: readonly Offer[]): Offer | undefined {
-  const record = newest(offers.map(offer => offer.record))
-  return offers.find(offer => offer.record === record)
+  const record = newest(offers.map((offer) => offer.record))
+  return offers.find((offer) => offer.record === record)
 }
 
 function isCopy({ name, peer, prints }: Partial<Copy>): boolean {

@@ -41,7 +41,7 @@ export class NameQueue {
   /** Resolves when the names that wait now are done. Later ones may keep the queue busy for ever. */
   async passed(): Promise<void> {
     if (!this.#running) return
-    await new Promise<void>(resolve => this.#waiting.add(resolve))
+    await new Promise<void>((resolve) => this.#waiting.add(resolve))
   }
 
   /** Accepts no more names, and resolves when the waiting ones are done. */

@@ -72,9 +72,10 @@ export function versionOf(record: FileRecord): FileVersion {
 }
 
 /** Returns the fields about permissions that have a value. */
-export function permissionsOf(
-  { executable, mode }: Pick<FileVersion, 'executable' | 'mode'>,
-): Pick<SharedFile, 'executable' | 'mode'> {
+export function permissionsOf({
+  executable,
+  mode,
+}: Pick<FileVersion, 'executable' | 'mode'>): Pick<SharedFile, 'executable' | 'mode'> {
   return { ...(executable !== undefined && { executable }), ...(mode !== undefined && { mode }) }
 }
 

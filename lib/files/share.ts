@@ -43,7 +43,10 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** Prefix of the keys of files. */
   protected readonly keyPrefix: string
   /** @internal Files to update. */
-  protected readonly queue = new NameQueue(name => this.#attempt(name), name => this.mayOverlap(name))
+  protected readonly queue = new NameQueue(
+    (name) => this.#attempt(name),
+    (name) => this.mayOverlap(name),
+  )
   /** Files that could not be updated because the peer was stopped. They are updated when it starts again. */
   readonly #missed = new Set<string>()
   /** The error code of each file whose last update failed. */
@@ -162,7 +165,9 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** The names that another peer shares. */
   protected namesOf(peer: string): string[] {
     const { keyPrefix } = this
-    return this.peer.getRemoteKeys(peer).flatMap(key => (key.startsWith(keyPrefix) ? key.slice(keyPrefix.length) : []))
+    return this.peer
+      .getRemoteKeys(peer)
+      .flatMap((key) => (key.startsWith(keyPrefix) ? key.slice(keyPrefix.length) : []))
   }
 
   /** The record that another peer shares under a name. */
@@ -172,7 +177,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** The newest record of a file among some peers; undefined if none shares it. */
   protected newestOf(peers: readonly string[], name: string): FileRecord | undefined {
-    return newest(peers.map(peer => this.remote(peer, name)).filter(record => record !== undefined))
+    return newest(peers.map((peer) => this.remote(peer, name)).filter((record) => record !== undefined))
   }
 
   /** Publishes a record. Resolves when the peer can accept the next one. */
@@ -241,7 +246,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Resolves when the peer has drained its buffers or is stopped, when `close` begins, or when that gives up. */
   #drained(): Promise<void> {
-    return (this.#draining ??= new Promise(resolve => {
+    return (this.#draining ??= new Promise((resolve) => {
       const done = () => {
         this.#draining = undefined
         this.peer.off('drain', done)
@@ -284,7 +289,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     await this.queue.close()
     this.#cancelRetry?.()
     this.finish()
-    const [first, ...others] = [...this.#missed].filter(name => !name.startsWith(taskPrefix))
+    const [first, ...others] = [...this.#missed].filter((name) => !name.startsWith(taskPrefix))
     if (first === undefined) return
     const what = `${JSON.stringify(first)}${others.length > 0 ? ` and ${others.length} more files` : ''}`
     const remedy = 'await close() before the peer stops'

@@ -6,7 +6,15 @@ import { Ledger } from './ledger.js'
 import { nameFault } from './name.js'
 import { absolutePath, fileConfig, type FileConfig, type FileSyncOptions } from './options.js'
 import {
-  hashOf, isNewer, isVersion, permissionsOf, recordOf, toRecord, versionOf, type FileRecord, type FileVersion,
+  hashOf,
+  isNewer,
+  isVersion,
+  permissionsOf,
+  recordOf,
+  toRecord,
+  versionOf,
+  type FileRecord,
+  type FileVersion,
 } from './record.js'
 import { FileShare, isStopped, taskPrefix } from './share.js'
 import { Watch } from './watch.js'
@@ -76,7 +84,13 @@ export class FileSync extends FileShare {
    */
   constructor(peer: Telepathine, path: string, options: FileSyncOptions = {}) {
     const config = fileConfig(options, [
-      'keyPrefix', 'maxFileSize', 'maxTotalSize', 'settleMS', 'rememberDeletedMS', 'stateDirectory', 'source',
+      'keyPrefix',
+      'maxFileSize',
+      'maxTotalSize',
+      'settleMS',
+      'rememberDeletedMS',
+      'stateDirectory',
+      'source',
     ])
     super(peer, config.keyPrefix)
     this.#path = absolutePath(path)
@@ -94,7 +108,7 @@ export class FileSync extends FileShare {
     }
     this.#watch = await Watch.open(this.#path, settleMS, {
       settled: (name, deletedAt) => this.#settled(name, deletedAt),
-      failed: error => this.report(error),
+      failed: (error) => this.report(error),
       replaced: () => this.#replaced(),
     })
     await this.queue.passed()
@@ -102,7 +116,7 @@ export class FileSync extends FileShare {
     // local changes are known before remote ones are applied, so neither hides the other
     this.#scanned = true
     this.peer.set(this.syncMark, true)
-    this.listenForFiles(name => this.queue.add(name))
+    this.listenForFiles((name) => this.queue.add(name))
     const handOver = () => {
       for (const name of this.#versions.keys()) this.queue.add(taskPrefix + name)
     }
@@ -296,12 +310,12 @@ export class FileSync extends FileShare {
     const live = this.peer.livePeers()
     const syncs = (peer: string): boolean => this.peer.getRemote(peer, this.syncMark) !== undefined
     const hasClosed = (peer: string): boolean => this.hasSynced(peer) && !syncs(peer)
-    const sharers = live.filter(peer => !hasClosed(peer) && isVersion(this.remote(peer, name), version))
+    const sharers = live.filter((peer) => !hasClosed(peer) && isVersion(this.remote(peer, name), version))
     const shared = this.#shared.get(name)
     const isOurs = shared !== undefined && !isNewer(shared, version) && !isNewer(version, shared)
-    if (isOurs ? sharers.some(peer => peer < this.peer.name) : shared !== undefined) this.#withdraw(name)
+    if (isOurs ? sharers.some((peer) => peer < this.peer.name) : shared !== undefined) this.#withdraw(name)
     if (isOurs || sharers.length > 0 || this.closed) return
-    const rank = live.filter(peer => peer < this.peer.name && syncs(peer)).length
+    const rank = live.filter((peer) => peer < this.peer.name && syncs(peer)).length
     if (rank > 0 && !hasWaited) return this.#awaitTakeOver(name, rank)
     if (version.hash === '') return this.#publish(name, { deleted: true, time: version.time })
     const file = await folder.read(name)

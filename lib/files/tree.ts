@@ -105,11 +105,10 @@ export class Tree {
   async scan(folder: string): Promise<void> {
     this.#watch(folder)
     if (this.#single !== undefined) return this.#handlers.noticed(this.#single, false)
-    const entries = await entriesOf(join(this.base, folder))
-      .catch((error: Error) => {
-        if (!isMissing(error)) this.unreadable.add(folder)
-        this.#fail(folder, error)
-      })
+    const entries = await entriesOf(join(this.base, folder)).catch((error: Error) => {
+      if (!isMissing(error)) this.unreadable.add(folder)
+      this.#fail(folder, error)
+    })
     if (!entries) return
     for (const entry of entries) {
       const name = folder === '' ? entry.name.toString() : `${folder}/${entry.name.toString()}`
@@ -171,7 +170,7 @@ export class Tree {
 
   #isIgnored(name: string): boolean {
     if (this.#single !== undefined) return name !== this.#single
-    const isOwn = [partialPrefix, ledgerPrefix].some(prefix => basename(name).startsWith(prefix))
+    const isOwn = [partialPrefix, ledgerPrefix].some((prefix) => basename(name).startsWith(prefix))
     return isOwn || (this.#followsLinks && volumeParts.test(name))
   }
 
@@ -184,13 +183,15 @@ export class Tree {
 }
 
 /** Lists a folder with the bytes of each name, which need not be UTF-8. */
-async function entriesOf(path: string): Promise<{ readonly name: Buffer, isDirectory(): boolean }[]> {
+async function entriesOf(path: string): Promise<{ readonly name: Buffer; isDirectory(): boolean }[]> {
   if (otherRuntime() !== 'Bun') return readdir(path, { encoding: 'buffer', withFileTypes: true })
   // Bun returns either bytes or types
-  return Promise.all((await readdir(path, 'buffer')).map(async name => {
-    const stats = await lstat(join(path, name.toString())).catch(ifMissing)
-    return { name, isDirectory: () => stats?.isDirectory() === true }
-  }))
+  return Promise.all(
+    (await readdir(path, 'buffer')).map(async (name) => {
+      const stats = await lstat(join(path, name.toString())).catch(ifMissing)
+      return { name, isDirectory: () => stats?.isDirectory() === true }
+    }),
+  )
 }
 
 function parentOf(name: string): string {

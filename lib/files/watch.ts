@@ -79,7 +79,7 @@ export class Watch {
     this.#handlers = handlers
     this.#tree = new Tree(path, isFolder, links, {
       noticed: (name, isCertain) => this.#noticed(name, isCertain),
-      failed: error => handlers.failed(error),
+      failed: (error) => handlers.failed(error),
     })
     // also keeps the process alive
     this.#poller = setInterval(() => void this.#poll(), pollMs)
@@ -135,7 +135,7 @@ export class Watch {
   /** Must be called in the turn in which the user closes. Notes which files exist. */
   mark(): void {
     const names = [...this.#settled.keys(), ...this.#unsettled.keys()]
-    this.#atClose = new Set(names.filter(name => existsSync(join(this.#tree.top, name))))
+    this.#atClose = new Set(names.filter((name) => existsSync(join(this.#tree.top, name))))
   }
 
   /** Reports the changes up to now, and stops. A file that is still being written is reported as an error. */
@@ -163,7 +163,7 @@ export class Watch {
     for (const name of this.#unsettled.keys()) this.#awaited.add(name)
     await this.#look(true, false)
     this.#isScanning = false
-    if (this.#awaited.size > 0) await new Promise<void>(resolve => (this.#onQuiet = resolve))
+    if (this.#awaited.size > 0) await new Promise<void>((resolve) => (this.#onQuiet = resolve))
   }
 
   async #poll(): Promise<void> {
@@ -189,8 +189,11 @@ export class Watch {
         const base = await realpath(tree.top)
         const root = await stat(join(base, sep))
         // a new folder can get the number of the old one; some systems give the time of the last change as the birth
-        const isKnown = base === tree.base && root.dev === before?.dev && root.ino === before.ino
-          && !(isSuspect && root.birthtimeMs !== before.birthtimeMs)
+        const isKnown =
+          base === tree.base &&
+          root.dev === before?.dev &&
+          root.ino === before.ino &&
+          !(isSuspect && root.birthtimeMs !== before.birthtimeMs)
         if (isKnown && !mustScan) return
         if (!isKnown) {
           if (tree.base !== '') this.#handlers.replaced?.()
@@ -220,7 +223,7 @@ export class Watch {
   }
 
   async #compareAll(names: readonly string[]): Promise<void> {
-    await Promise.all(names.map(name => this.#compare(name)))
+    await Promise.all(names.map((name) => this.#compare(name)))
   }
 
   async #compare(name: string): Promise<void> {
@@ -262,7 +265,7 @@ export class Watch {
     const before = [...this.#tree.namesBelow(name)]
     if (state?.isFolder) await this.#tree.scan(name)
     else this.#tree.drop(name)
-    await this.#compareAll(before.filter(below => this.#settled.has(below)))
+    await this.#compareAll(before.filter((below) => this.#settled.has(below)))
   }
 
   #report(name: string, state: FileState | undefined, changedAt: number): void {

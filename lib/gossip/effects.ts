@@ -61,10 +61,13 @@ export type Notice =
   | DeleteNotice
   | ExpiredNotice
   | {
-    readonly kind: 'event'; readonly peer: string; readonly event: string; readonly value: Uint8Array
-    /** Its number among the events of its sender. */
-    readonly sequence?: number
-  }
+      readonly kind: 'event'
+      readonly peer: string
+      readonly event: string
+      readonly value: Uint8Array
+      /** Its number among the events of its sender. */
+      readonly sequence?: number
+    }
   | { readonly kind: 'missed'; readonly peer: string; readonly count: number }
   | { readonly kind: 'peer:new'; readonly peer: string; readonly incarnation: number; readonly metadata: Uint8Array }
   | { readonly kind: 'peer:start'; readonly peer: string }
@@ -78,9 +81,12 @@ export type Notice =
   | { readonly kind: 'joined' }
   /** The peer `by` has left out entries of `owner`, which exceed its `limit`. One of the two is this peer. */
   | {
-    readonly kind: 'incomplete'; readonly owner: string; readonly by: string
-    readonly cause: OmissionCause; readonly limit: number
-  }
+      readonly kind: 'incomplete'
+      readonly owner: string
+      readonly by: string
+      readonly cause: OmissionCause
+      readonly limit: number
+    }
   /** A key was left out here. */
   | { readonly kind: 'omitted'; readonly key: string; readonly head: Uint8Array }
   /** A peer is back in the same incarnation, after more than an hour without contact. */

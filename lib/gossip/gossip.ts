@@ -269,26 +269,29 @@ export class Gossip {
         effects.notify({ kind: 'joined' })
       },
     })
-    const tables: Replication = new Replication({
-      config,
-      store: this.tables,
-      mesh,
-      post,
-      isSigned: this.#signatureProvider !== undefined,
-      own: {
-        maxValueBytes: config.maxValueBytes,
-        copy: (key, record, deadline, at) => this.#copy(key, record, deadline, at),
-        withdraw: (key, at) => void this.delete(key, at, true),
+    const tables: Replication = new Replication(
+      {
+        config,
+        store: this.tables,
+        mesh,
+        post,
+        isSigned: this.#signatureProvider !== undefined,
+        own: {
+          maxValueBytes: config.maxValueBytes,
+          copy: (key, record, deadline, at) => this.#copy(key, record, deadline, at),
+          withdraw: (key, at) => void this.delete(key, at, true),
+        },
+        sentVersion: () => broadcast.sentVersion,
+        isJoining: () => !joining.hasJoined,
+        progressed: (at) => joining.progressed(at),
+        pulled: (peer, at) => joining.pulled(peer, at),
+        learned: (at) => {
+          mesh.markChanged(mesh.self, at)
+          if (joining.hasJoined) antiEntropy.exchange(at)
+        },
       },
-      sentVersion: () => broadcast.sentVersion,
-      isJoining: () => !joining.hasJoined,
-      progressed: (at) => joining.progressed(at),
-      pulled: (peer, at) => joining.pulled(peer, at),
-      learned: (at) => {
-        mesh.markChanged(mesh.self, at)
-        if (joining.hasJoined) antiEntropy.exchange(at)
-      },
-    }, incarnation)
+      incarnation,
+    )
     mesh.returned = (member) => tables.returned(member)
     const sleep = new Sleep(config, mesh, (member, at) => antiEntropy.exchangeWith(member, at), now)
     const omissions = new OmissionReports(config, mesh, post, effects)
@@ -349,15 +352,20 @@ export class Gossip {
     const { mesh, antiEntropy, joining, tables } = this.#runningOrThrow
     tables.beginLeave(now)
     this.#write(Kind.leave, '', new Uint8Array(0), until + leaveEntryMs, now)
-    this.#leaving = new Leaving({
-      mesh,
-      ask: (member, overConnection, at) => antiEntropy.askForReceipt(member, overConnection, at),
-      lacksTables: (member, isDeep) => tables.mayLack(member, isDeep),
-      handOver: (member, overConnection) => tables.handOver(member, overConnection),
-      hasTables: !this.tables.isEmpty,
-      awaitsSeeds: () => joining.awaitsSeeds,
-      awaitsStrangers: () => antiEntropy.awaitsStrangers,
-    }, this.#writtenVersion, now, until)
+    this.#leaving = new Leaving(
+      {
+        mesh,
+        ask: (member, overConnection, at) => antiEntropy.askForReceipt(member, overConnection, at),
+        lacksTables: (member, isDeep) => tables.mayLack(member, isDeep),
+        handOver: (member, overConnection) => tables.handOver(member, overConnection),
+        hasTables: !this.tables.isEmpty,
+        awaitsSeeds: () => joining.awaitsSeeds,
+        awaitsStrangers: () => antiEntropy.awaitsStrangers,
+      },
+      this.#writtenVersion,
+      now,
+      until,
+    )
   }
 
   /** After `beginLeave`: the peers that may lack own writes. Undefined while this peer must go on. */
@@ -567,8 +575,8 @@ export class Gossip {
     this.#running.tables.disconnected(peer)
     liveness.streamReplaced(peer)
     const seed = how === 'closed' ? undefined : listedSeeds.blamedFor(peer)
-    const isMissed = seed !== undefined &&
-      (this.#seeds.has(seed) ? !this.#seeds.isJoined(seed) : listedSeeds.isMissed(seed))
+    const isMissed =
+      seed !== undefined && (this.#seeds.has(seed) ? !this.#seeds.isJoined(seed) : listedSeeds.isMissed(seed))
     if (isMissed) antiEntropy.probe(peer, now)
     const member = mesh.named(peer)
     if (member === undefined) return
@@ -724,7 +732,12 @@ export class Gossip {
    * `forNewcomers`, peers that join later ignore it.
    */
   say(
-    event: string, value: BorrowedBytes, lifetimeMs: number, mayWait: boolean, now: number, forNewcomers = true,
+    event: string,
+    value: BorrowedBytes,
+    lifetimeMs: number,
+    mayWait: boolean,
+    now: number,
+    forNewcomers = true,
   ): boolean {
     checkSizes(this.config, event, value)
     this.#checkBacklog()
@@ -735,7 +748,13 @@ export class Gossip {
   }
 
   #write(
-    kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number, mayWait = false, forNewcomers = true,
+    kind: Kind,
+    key: string,
+    value: BorrowedBytes,
+    deadline: number,
+    now: number,
+    mayWait = false,
+    forNewcomers = true,
   ): Entry {
     this.#now = now
     const latest = deadline === Infinity ? Infinity : now + lifetimeMsMax
@@ -821,7 +840,10 @@ export class Gossip {
     const member = this.#running?.mesh.named(name)
     if (member === undefined) return undefined
     const { identity, state, beat, maxVersion, gcVersion } = member
-    const { incarnation, places: [place] } = identity
+    const {
+      incarnation,
+      places: [place],
+    } = identity
     const { detector } = member.contact
     const phi = now === undefined ? 0 : (detector?.phi(Math.max(now, this.#now)) ?? 0)
     const stateBytes = member.space?.valueBytes ?? 0

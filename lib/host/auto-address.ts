@@ -45,7 +45,12 @@ export async function findOwnAddress(parts: OwnAddressParts): Promise<string> {
     // One silent name server must not hold up the start, but a slow seed may be the only one.
     if (!hasEnded && listing.addresses.length === 0) await within(parts, giveUpAt - clock.now(), isDone)
     const own = local.all().filter(fits)
-    const found = await choose(listing.addresses.filter(({ host }) => fits(host)), own, parts.port, local)
+    const found = await choose(
+      listing.addresses.filter(({ host }) => fits(host)),
+      own,
+      parts.port,
+      local,
+    )
     if (found !== undefined && fits(found)) {
       if (isUnspecified(bind)) seeds.ownHosts = new Set(own)
       return found
@@ -65,16 +70,18 @@ async function list({ seeds, transport }: OwnAddressParts, listing: Listing): Pr
   const resolve = async (given: readonly string[]): Promise<void> => {
     const names: Address[] = []
     for (const target of given.map((address) => seeds.targetOf(address))) {
-      (familyOf(target.host) === 0 ? names : listing.addresses).push(target)
+      ;(familyOf(target.host) === 0 ? names : listing.addresses).push(target)
     }
-    await Promise.all(names.slice(0, triesMax).map(async ({ host, port }) => {
-      try {
-        const hosts = (await transport.addressesOf?.(host)) ?? []
-        for (const each of hosts) listing.addresses.push({ host: parseHost(each), port })
-      } catch (error) {
-        listing.problem = `the look-up of ${host} failed (${(error as NodeJS.ErrnoException).code})`
-      }
-    }))
+    await Promise.all(
+      names.slice(0, triesMax).map(async ({ host, port }) => {
+        try {
+          const hosts = (await transport.addressesOf?.(host)) ?? []
+          for (const each of hosts) listing.addresses.push({ host: parseHost(each), port })
+        } catch (error) {
+          listing.problem = `the look-up of ${host} failed (${(error as NodeJS.ErrnoException).code})`
+        }
+      }),
+    )
   }
   await Promise.all([
     resolve(seeds.all()),
@@ -83,7 +90,10 @@ async function list({ seeds, transport }: OwnAddressParts, listing: Listing): Pr
 }
 
 async function choose(
-  listed: readonly Address[], own: readonly string[], port: number, local: LocalAddresses,
+  listed: readonly Address[],
+  own: readonly string[],
+  port: number,
+  local: LocalAddresses,
 ): Promise<string | undefined> {
   // A hosts file may give loopback for the machine's own name.
   const remote = listed.filter(({ host }) => !isLoopback(host))
@@ -119,7 +129,7 @@ async function within({ clock, signal }: OwnAddressParts, ms: number, done: Prom
 }
 
 function notFound({ addresses: [first], problem }: Listing, own: readonly string[]): TelepathineError {
-  const cause = first === undefined ? problem ?? 'no seed gives an address' : `no route leads to ${first.host}`
+  const cause = first === undefined ? (problem ?? 'no seed gives an address') : `no route leads to ${first.host}`
   const outer = own.filter((host) => !isLoopback(host))
   const remedy = outer.length > 0 ? `or set address to one of ${outer.join(', ')}` : 'and the network of this machine'
   const message = `option address auto found no address: ${cause}; check the seeds, ${remedy}`

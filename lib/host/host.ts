@@ -8,9 +8,7 @@ import { functionSeed } from '../gossip/joining/listed-seeds.js'
 import { isGossip, kindName } from '../gossip/wire/message.js'
 import { formatAddress } from '../net/address/address.js'
 import { Certificates } from '../net/auth/certificates.js'
-import type {
-  LinkDown, OpenOptions, PortServer, Security, Transport, TransportHandlers,
-} from '../net/transport.js'
+import type { LinkDown, OpenOptions, PortServer, Security, Transport, TransportHandlers } from '../net/transport.js'
 import { awaited, type Clock } from '../common/time/clock.js'
 import { findOwnAddress } from './auto-address.js'
 import { SeedAddresses, type SeedFunction } from './seed-addresses.js'
@@ -98,9 +96,8 @@ export class Host {
     this.#seeds = new SeedAddresses(parts.addressMap)
     const { snapshot, clock, owner } = parts
     const content = () => ({ incarnation: this.#incarnation, peers: this.#peersToRejoin() })
-    this.#snapshot = snapshot === undefined
-      ? undefined
-      : new Snapshot(snapshot, clock, content, (error) => owner.failed(error))
+    this.#snapshot =
+      snapshot === undefined ? undefined : new Snapshot(snapshot, clock, content, (error) => owner.failed(error))
   }
 
   /** Sets the seeds that the peer was made with. */
@@ -170,10 +167,12 @@ export class Host {
   #followSeeds(name: string): void {
     const { gossip, transport, clock, owner } = this.#parts
     const busy = { names: false, function: false }
-    const setBusy = (kind: keyof typeof busy) => (isBusy: boolean): void => {
-      busy[kind] = isBusy
-      gossip.isLookingUp = busy.names || busy.function
-    }
+    const setBusy =
+      (kind: keyof typeof busy) =>
+      (isBusy: boolean): void => {
+        busy[kind] = isBusy
+        gossip.isLookingUp = busy.names || busy.function
+      }
     const found = (seed: string, addresses: readonly string[]): void => {
       gossip.listSeed(seed, addresses, clock.now())
       this.#arm()
@@ -283,7 +282,7 @@ export class Host {
 
   /** Addresses to join through, except our own. They include those that the seed function lists. */
   seeds(): string[] {
-    return [...new Set([...this.#seeds.of(this.#parts.gossip.name), ...this.#calls?.listed ?? []])]
+    return [...new Set([...this.#seeds.of(this.#parts.gossip.name), ...(this.#calls?.listed ?? [])])]
   }
 
   #peersToRejoin(): readonly string[] {

@@ -1,5 +1,12 @@
 import { refuse } from '../common/arguments.js'
-import { type Address, addressLookup, familyOf, formatAddress, isLoopback, parseAddress } from '../net/address/address.js'
+import {
+  type Address,
+  addressLookup,
+  familyOf,
+  formatAddress,
+  isLoopback,
+  parseAddress,
+} from '../net/address/address.js'
 
 /**
  * Returns the present addresses of the peers, each as `host:port` or `[v6]:port`. They may include the peer's own. The

@@ -40,7 +40,7 @@ export class SeedCalls {
     if (this.#call !== undefined && ++this.#call.looks < looksMax) return
     const isOverdue = this.#call !== undefined
     void this.#look()
-    if (isOverdue) this.#fail(new Error(`no result within ${looksMax * lookEveryMs / 1_000} s`))
+    if (isOverdue) this.#fail(new Error(`no result within ${(looksMax * lookEveryMs) / 1_000} s`))
   }
 
   stop(): void {

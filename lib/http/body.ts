@@ -10,7 +10,10 @@ import { Refusal } from './errors.js'
  * @throws Refusal 415 or 413
  */
 export function checkBody(request: IncomingMessage, mediaType: string, bytesMax: number): void {
-  const given = /^[^;]*/.exec(request.headers['content-type'] ?? '')?.[0].trim().toLowerCase()
+  const given = /^[^;]*/
+    .exec(request.headers['content-type'] ?? '')?.[0]
+    .trim()
+    .toLowerCase()
   if (given !== mediaType) {
     throw new Refusal(415, 'ERR_VALUE', `content-type must be ${mediaType}, got ${given || 'none'}`)
   }

@@ -14,9 +14,16 @@ const mediaTypes: ReadonlyMap<string, string> = new Map([
  * values from other peers could not run as scripts even if the page inserted them as markup.
  */
 const securityPolicy = [
-  "default-src 'none'", "script-src 'self'", "style-src 'self'", "img-src 'self'", "connect-src 'self'",
-  "base-uri 'none'", "form-action 'none'", "frame-ancestors 'none'",
-  "require-trusted-types-for 'script'", "trusted-types 'none'",
+  "default-src 'none'",
+  "script-src 'self'",
+  "style-src 'self'",
+  "img-src 'self'",
+  "connect-src 'self'",
+  "base-uri 'none'",
+  "form-action 'none'",
+  "frame-ancestors 'none'",
+  "require-trusted-types-for 'script'",
+  "trusted-types 'none'",
 ].join('; ')
 
 interface PageFile {
@@ -43,10 +50,14 @@ export class Dashboard {
   ): Promise<Dashboard | undefined> {
     const built = await read()
     if (!built.has('index.html')) return undefined
-    return new Dashboard(new Map([...built].flatMap(([name, bytes]): [string, PageFile][] => {
-      const mediaType = mediaTypes.get(extname(name))
-      return mediaType === undefined ? [] : [[name, { mediaType, bytes, gzipped: gzipSync(bytes, { level: 9 }) }]]
-    })))
+    return new Dashboard(
+      new Map(
+        [...built].flatMap(([name, bytes]): [string, PageFile][] => {
+          const mediaType = mediaTypes.get(extname(name))
+          return mediaType === undefined ? [] : [[name, { mediaType, bytes, gzipped: gzipSync(bytes, { level: 9 }) }]]
+        }),
+      ),
+    )
   }
 
   /** Answers with the HTML page. */

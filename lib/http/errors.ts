@@ -34,7 +34,11 @@ export class Refusal extends Error {
   readonly details: object
 
   constructor(
-    status: number, code: string, message: string, headers: Readonly<Record<string, string>> = {}, details: object = {},
+    status: number,
+    code: string,
+    message: string,
+    headers: Readonly<Record<string, string>> = {},
+    details: object = {},
   ) {
     super(message)
     this.status = status

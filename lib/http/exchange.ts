@@ -21,12 +21,7 @@ export class Exchange {
   readonly #parameters: Parameters
   readonly #bodyBytesMax: number
 
-  constructor(
-    request: IncomingMessage,
-    response: ServerResponse,
-    parameters: Parameters,
-    bodyBytesMax: number,
-  ) {
+  constructor(request: IncomingMessage, response: ServerResponse, parameters: Parameters, bodyBytesMax: number) {
     this.request = request
     this.response = response
     this.#parameters = parameters

@@ -94,7 +94,10 @@ export class Gateway {
     const { headersMs = 10_000, idleMs = 60_000 } = options
     const connectionsCheckingInterval = Math.min(sweepMs, headersMs)
     const limits = {
-      headersTimeout: headersMs, requestTimeout: requestMs, connectionsCheckingInterval, keepAliveTimeout: keepAliveMs,
+      headersTimeout: headersMs,
+      requestTimeout: requestMs,
+      connectionsCheckingInterval,
+      keepAliveTimeout: keepAliveMs,
     }
     const answer = (request: IncomingMessage, response: ServerResponse): void => void this.#serve(request, response)
     const parts = { IncomingMessage: GatewayRequest, maxHeaderSize: headBytesMax, noDelay: true }

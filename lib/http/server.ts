@@ -65,29 +65,36 @@ export class HTTPServer implements HTTPService {
     this.#offs.push(port.observe(this.#members))
     const queue = new QueuePoller(port.clock, this.#work)
     this.#feed = new LiveFeed({ port, members: this.#members, routes, queue })
-    this.#offs.push(measure(port, queue), routes.add([
-      ...pageRoutes({
-        members: this.#members,
-        processes: () => routes.processes(),
-        now: () => port.clock.wall(),
-        checkRead: (request) => ownGuard.checkAccess(request, { writes: false }),
-      }),
-      ...peerRoutes({
-        members: this.#members,
-        isDraining: () => this.#isDraining || this.#closing.signal.aborted,
-        mayRead: (request) => ownGuard.mayRead(request),
-      }),
-      ...stateRoutes(port),
-      ...sharedRoutes(port),
-      ...eventRoutes(port, this.#closing.signal),
-      ...jobRoutes(this.#work, (service, target) => this.#isAway(routes, port, service, target), this.#closing.signal),
-      ...queueRoutes(this.#work),
-      ...scheduleRoutes(this.#work, (request) => ownGuard.mayWrite(request)),
-      ...this.#feed.routes,
-      ...metricRoutes(familiesOf(port), options.processMetrics),
-      ...openapiRoutes(routes),
-      ...(options.legacy ? legacyRoutes(port.peer, this.#members) : []),
-    ]))
+    this.#offs.push(
+      measure(port, queue),
+      routes.add([
+        ...pageRoutes({
+          members: this.#members,
+          processes: () => routes.processes(),
+          now: () => port.clock.wall(),
+          checkRead: (request) => ownGuard.checkAccess(request, { writes: false }),
+        }),
+        ...peerRoutes({
+          members: this.#members,
+          isDraining: () => this.#isDraining || this.#closing.signal.aborted,
+          mayRead: (request) => ownGuard.mayRead(request),
+        }),
+        ...stateRoutes(port),
+        ...sharedRoutes(port),
+        ...eventRoutes(port, this.#closing.signal),
+        ...jobRoutes(
+          this.#work,
+          (service, target) => this.#isAway(routes, port, service, target),
+          this.#closing.signal,
+        ),
+        ...queueRoutes(this.#work),
+        ...scheduleRoutes(this.#work, (request) => ownGuard.mayWrite(request)),
+        ...this.#feed.routes,
+        ...metricRoutes(familiesOf(port), options.processMetrics),
+        ...openapiRoutes(routes),
+        ...(options.legacy ? legacyRoutes(port.peer, this.#members) : []),
+      ]),
+    )
     const live: UpgradeHandler = (request, socket, head, guard) => this.#feed.accept(request, socket, head, guard)
     this.#gateway = new Gateway({ ...options, routes, webSockets: new Map([['/live', live]]) })
   }

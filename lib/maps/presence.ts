@@ -207,13 +207,16 @@ export class Tracked {
     const known = gossip.keys(peer, now()).filter((key) => key.startsWith(mark))
     if (known.length === 0) return
     this.#returning.get(peer)?.()
-    this.#returning.set(peer, after(returnMs, () => {
-      this.#returning.delete(peer)
-      for (const key of known) {
-        const value = gossip.get(peer, key, now())?.value
-        if (value !== undefined) this.#join(peer, key, value)
-      }
-    }))
+    this.#returning.set(
+      peer,
+      after(returnMs, () => {
+        this.#returning.delete(peer)
+        for (const key of known) {
+          const value = gossip.get(peer, key, now())?.value
+          if (value !== undefined) this.#join(peer, key, value)
+        }
+      }),
+    )
   }
 
   #join(peer: string, key: string, value: BorrowedBytes): void {

@@ -251,7 +251,9 @@ export class Shared implements PeerObserver {
   write(table: Table, key: string, record: BorrowedBytes, ttlMs: number | undefined): boolean {
     const row = ttlMs === undefined ? -1 : table.find(key)
     const before = row < 0 ? undefined : table.at(row)
-    const outlasts = before !== undefined && before.state !== State.ended &&
+    const outlasts =
+      before !== undefined &&
+      before.state !== State.ended &&
       (before.deadline > this.clock.now() + (ttlMs ?? 0) || (flagsOf(before.record) & Flag.lasting) !== 0)
     setFlags(record, outlasts ? Flag.lasting : 0)
     return this.#write(table, key, record, ttlMs)

@@ -40,7 +40,8 @@ export class EventLoopMonitor {
         read: () => only(this.#quantiles()),
       },
       counter('event_loop_active_seconds_total', 'Time that the event loop was busy since HTTP started.', [], () =>
-        only(performance.eventLoopUtilization(this.#utilisationAtStart).active / 1_000)),
+        only(performance.eventLoopUtilization(this.#utilisationAtStart).active / 1_000),
+      ),
     ]
   }
 

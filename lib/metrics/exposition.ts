@@ -96,5 +96,8 @@ function quantilesOf({ name, read }: SummaryFamily): Value[] {
 }
 
 function totals(name: string, labels: Value['labels'], sum: number, count: number): Value[] {
-  return [{ metricName: `${name}_sum`, labels, value: sum }, { metricName: `${name}_count`, labels, value: count }]
+  return [
+    { metricName: `${name}_sum`, labels, value: sum },
+    { metricName: `${name}_count`, labels, value: count },
+  ]
 }

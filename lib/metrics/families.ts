@@ -77,7 +77,10 @@ export function familiesOf(port: PeerPort): Families {
 
 /** Makes a counter `telepathine_<name>`. */
 export function counter(
-  name: string, help: string, labels: readonly string[], read: CounterFamily['read'],
+  name: string,
+  help: string,
+  labels: readonly string[],
+  read: CounterFamily['read'],
 ): CounterFamily {
   return { name: `telepathine_${name}`, help, type: 'counter', labels, read }
 }
@@ -89,7 +92,10 @@ export function gauge(name: string, help: string, labels: readonly string[], rea
 
 /** Makes a histogram `telepathine_<name>`. */
 export function histogram(
-  name: string, help: string, labels: readonly string[], read: HistogramFamily['read'],
+  name: string,
+  help: string,
+  labels: readonly string[],
+  read: HistogramFamily['read'],
 ): HistogramFamily {
   return { name: `telepathine_${name}`, help, type: 'histogram', labels, read }
 }

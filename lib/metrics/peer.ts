@@ -15,13 +15,11 @@ export function peerFamilies(counters: Counters): Family[] {
 function membership(counters: Counters, census: Counters['census']): Family[] {
   return [
     gauge('start_time_seconds', 'Start time of this peer since the epoch: its incarnation.', [], () =>
-      only(counters.incarnation / 1_000)),
-    gauge('members', 'Known peers by state, this one included.', ['state'], () =>
-      each('state', census().members)),
-    counter('member_changes_total', 'State changes of other peers.', ['change'], () =>
-      each('change', counters.peers)),
-    gauge('phi_max', 'Highest suspicion level (phi) among the observed peers.', [], () =>
-      only(census().phiMax)),
+      only(counters.incarnation / 1_000),
+    ),
+    gauge('members', 'Known peers by state, this one included.', ['state'], () => each('state', census().members)),
+    counter('member_changes_total', 'State changes of other peers.', ['change'], () => each('change', counters.peers)),
+    gauge('phi_max', 'Highest suspicion level (phi) among the observed peers.', [], () => only(census().phiMax)),
     counter('heartbeats_total', 'Heartbeat counter of this incarnation.', [], () => only(counters.heartbeats)),
   ]
 }
@@ -40,11 +38,13 @@ function state(counters: Counters, census: Counters['census']): Family[] {
       const { own, others } = census()
       return each('owner', { self: own.eventBytes, others: others.eventBytes })
     }),
-    counter('updates_total', 'Keys and events that this peer wrote.', ['kind'], () =>
-      each('kind', counters.own)),
-    counter('heard_total', 'Keys and events received from other peers; missed: events dropped by a limit.', [
-      'kind',
-    ], () => each('kind', counters.heard)),
+    counter('updates_total', 'Keys and events that this peer wrote.', ['kind'], () => each('kind', counters.own)),
+    counter(
+      'heard_total',
+      'Keys and events received from other peers; missed: events dropped by a limit.',
+      ['kind'],
+      () => each('kind', counters.heard),
+    ),
   ]
 }
 
@@ -52,25 +52,36 @@ function updates(counters: Counters): Family[] {
   return [
     gauge('pending_bytes', 'Bytes of own updates that wait to be sent.', [], () => only(counters.stats.pendingBytes)),
     gauge('send_limit_bytes_per_second', 'Rate at which flow control lets this peer send its own updates.', [], () =>
-      only(counters.stats.bytesPerSecondMax)),
-    counter('backpressure_total', 'Calls of set and say that returned false (held) or threw ERR_OVERLOAD (refused).', [
-      'outcome',
-    ], () => {
-      const { held, refused } = counters.stats
-      return each('outcome', { held, refused })
-    }),
-    gauge('lag_seconds', 'Age of the oldest own update that another peer lacks, or of unanswered data; 0: none.', [],
-      () => only(counters.stats.lagMs / 1_000)),
+      only(counters.stats.bytesPerSecondMax),
+    ),
+    counter(
+      'backpressure_total',
+      'Calls of set and say that returned false (held) or threw ERR_OVERLOAD (refused).',
+      ['outcome'],
+      () => {
+        const { held, refused } = counters.stats
+        return each('outcome', { held, refused })
+      },
+    ),
+    gauge(
+      'lag_seconds',
+      'Age of the oldest own update that another peer lacks, or of unanswered data; 0: none.',
+      [],
+      () => only(counters.stats.lagMs / 1_000),
+    ),
     histogram('update_delay_seconds', 'Time from set at another peer until the value arrived here.', [], () =>
-      only(counters.delays)),
+      only(counters.delays),
+    ),
     gauge('differences', 'Signs of missing updates that are being repaired.', [], () =>
-      only(counters.stats.differences)),
+      only(counters.stats.differences),
+    ),
     counter('exchanges_total', 'Anti-entropy exchanges started: regular, or after a difference.', ['cause'], () => {
       const { regular, pulled } = counters.stats.exchanges
       return each('cause', { regular, difference: pulled })
     }),
     counter('exchanges_unanswered_total', 'Anti-entropy exchanges without an answer.', [], () =>
-      only(counters.stats.exchanges.unanswered)),
+      only(counters.stats.exchanges.unanswered),
+    ),
   ]
 }
 
@@ -84,36 +95,54 @@ function network(counters: Counters): Family[] {
     return each('protocol', { udp, tcp })
   }
   return [
-    counter('sent_messages_total', 'Messages sent, by class.', ['class'],
-      classes('messages', 'sent')),
-    counter('sent_bytes_total', 'Bytes in messages sent, by class.', ['class'],
-      classes('bytes', 'sent')),
-    counter('received_messages_total', 'Messages received, by class.', ['class'],
-      classes('messages', 'received')),
-    counter('received_bytes_total', 'Bytes in messages received, by class.', ['class'],
-      classes('bytes', 'received')),
-    counter('network_sent_messages_total', 'Datagrams (udp) and frames (tcp) sent.', ['protocol'],
-      protocols('messages', 'sent')),
-    counter('network_sent_bytes_total', 'Bytes sent, without headers of IP, UDP and TCP.', ['protocol'],
-      protocols('bytes', 'sent')),
-    counter('network_received_messages_total', 'Datagrams (udp) and frames (tcp) received.', ['protocol'],
-      protocols('messages', 'received')),
-    counter('network_received_bytes_total', 'Bytes received, without headers of IP, UDP and TCP.', ['protocol'],
-      protocols('bytes', 'received')),
+    counter('sent_messages_total', 'Messages sent, by class.', ['class'], classes('messages', 'sent')),
+    counter('sent_bytes_total', 'Bytes in messages sent, by class.', ['class'], classes('bytes', 'sent')),
+    counter('received_messages_total', 'Messages received, by class.', ['class'], classes('messages', 'received')),
+    counter('received_bytes_total', 'Bytes in messages received, by class.', ['class'], classes('bytes', 'received')),
+    counter(
+      'network_sent_messages_total',
+      'Datagrams (udp) and frames (tcp) sent.',
+      ['protocol'],
+      protocols('messages', 'sent'),
+    ),
+    counter(
+      'network_sent_bytes_total',
+      'Bytes sent, without headers of IP, UDP and TCP.',
+      ['protocol'],
+      protocols('bytes', 'sent'),
+    ),
+    counter(
+      'network_received_messages_total',
+      'Datagrams (udp) and frames (tcp) received.',
+      ['protocol'],
+      protocols('messages', 'received'),
+    ),
+    counter(
+      'network_received_bytes_total',
+      'Bytes received, without headers of IP, UDP and TCP.',
+      ['protocol'],
+      protocols('bytes', 'received'),
+    ),
     counter('network_dropped_total', 'Messages not sent, because the peer was slow or unreachable.', [], () =>
-      only(counters.traffic.dropped)),
+      only(counters.traffic.dropped),
+    ),
     counter('rejected_total', 'Messages and connections refused, by reason.', ['reason'], () =>
-      each('reason', counters.rejections)),
+      each('reason', counters.rejections),
+    ),
     counter('unknown_total', 'Messages and entries skipped, because only a later release understands them.', [], () =>
-      only(counters.unknown)),
+      only(counters.unknown),
+    ),
     gauge('connections', 'TCP connections to peers, including those being opened.', [], () =>
-      counters.connections === undefined ? [] : only(counters.connections)),
+      counters.connections === undefined ? [] : only(counters.connections),
+    ),
     gauge('queued_bytes', 'Bytes that wait on connections to peers.', [], () => only(counters.queuedBytes)),
   ]
 }
 
 function byProtocol(
-  traffic: Counters['traffic'], of: 'messages' | 'bytes', way: 'sent' | 'received',
+  traffic: Counters['traffic'],
+  of: 'messages' | 'bytes',
+  way: 'sent' | 'received',
 ): { readonly udp: number; readonly tcp: number } {
   const { datagramsOut, datagramsIn, datagramBytesOut, datagramBytesIn } = traffic
   const { framesOut, framesIn, frameBytesOut, frameBytesIn } = traffic

@@ -6,6 +6,7 @@ export function problemFamilies(problems: Problems): Family[] {
   return [
     gauge('problems', 'Problems of this peer that stand, by kind.', ['kind'], () => each('kind', problems.counts)),
     counter('problems_total', 'Problems of this peer that have begun, by kind.', ['kind'], () =>
-      each('kind', problems.begun)),
+      each('kind', problems.begun),
+    ),
   ]
 }

@@ -19,13 +19,14 @@ export function queueFamilies(query: () => Promise<readonly QueueInfo[] | undefi
       return answer === undefined ? [] : only((await answer) === undefined ? 0 : 1)
     }),
     gauge('queue_jobs', 'Jobs in the queue, by service and state.', ['service', 'state'], async () =>
-      jobCounts((await query()) ?? [])),
+      jobCounts((await query()) ?? []),
+    ),
   ]
 }
 
 /** The number of jobs for each service and each state that the engine reports. */
 function jobCounts(queues: readonly QueueInfo[]): (readonly [Labels, number])[] {
-  const sums = new Map<string, (readonly [Labels, number])>()
+  const sums = new Map<string, readonly [Labels, number]>()
   queues.forEach((queue, at) => {
     const service = at < servicesMax ? queue.name : otherService
     for (const state of states) {

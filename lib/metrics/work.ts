@@ -11,33 +11,49 @@ export function workFamilies(board: () => Switchboard | undefined): Family[] {
   const called = (): OutcomeCounts['services'] => board()?.client.outcomes?.services ?? new Map()
   const served = (): OutcomeCounts['services'] => board()?.server.runner.outcomes?.services ?? new Map()
   return [
-    counter('calls_total', 'Finished calls from this peer, by outcome: ok or an error code.', [
-      'service', 'outcome',
-    ], () => outcomes(called())),
-    histogram('call_duration_seconds', 'Duration of calls from this peer.', ['service'], () =>
-      durations(called())),
+    counter(
+      'calls_total',
+      'Finished calls from this peer, by outcome: ok or an error code.',
+      ['service', 'outcome'],
+      () => outcomes(called()),
+    ),
+    histogram('call_duration_seconds', 'Duration of calls from this peer.', ['service'], () => durations(called())),
     gauge('calls_pending', 'Calls from this peer in progress.', [], () => only(board()?.client.pending ?? 0)),
-    counter('call_retries_total', 'Retries of calls from this peer, because a worker was busy or lost.', [
-      'cause',
-    ], () => {
-      const { bounced = 0, retried = 0 } = board()?.client.counts ?? {}
-      return [[{ cause: 'busy' }, bounced], [{ cause: 'lost' }, retried]]
-    }),
-    counter('serves_total', 'Calls to this peer that finished or were refused, by outcome.', [
-      'service', 'outcome',
-    ], () => outcomes(served())),
+    counter(
+      'call_retries_total',
+      'Retries of calls from this peer, because a worker was busy or lost.',
+      ['cause'],
+      () => {
+        const { bounced = 0, retried = 0 } = board()?.client.counts ?? {}
+        return [
+          [{ cause: 'busy' }, bounced],
+          [{ cause: 'lost' }, retried],
+        ]
+      },
+    ),
+    counter(
+      'serves_total',
+      'Calls to this peer that finished or were refused, by outcome.',
+      ['service', 'outcome'],
+      () => outcomes(served()),
+    ),
     histogram('serve_duration_seconds', 'Duration of handlers.', ['service'], () => durations(served())),
-    gauge('serve_running', 'Running handlers.', ['service'], () =>
-      perService(board(), ({ running }) => running)),
+    gauge('serve_running', 'Running handlers.', ['service'], () => perService(board(), ({ running }) => running)),
     gauge('serve_queued', 'Calls to this peer that wait for a handler.', ['service'], () =>
-      perService(board(), ({ waiting }) => waiting)),
+      perService(board(), ({ waiting }) => waiting),
+    ),
     gauge('serve_concurrency', 'Maximum number of handlers that run at the same time.', ['service'], () =>
-      perService(board(), ({ concurrency }) => concurrency)),
-    counter('enqueues_total', 'Jobs that this peer enqueued, by outcome: ok or an error code.', [
-      'service', 'outcome',
-    ], () => outcomes(board()?.durable?.enqueued.services ?? new Map())),
+      perService(board(), ({ concurrency }) => concurrency),
+    ),
+    counter(
+      'enqueues_total',
+      'Jobs that this peer enqueued, by outcome: ok or an error code.',
+      ['service', 'outcome'],
+      () => outcomes(board()?.durable?.enqueued.services ?? new Map()),
+    ),
     gauge('serve_held_bytes', 'Input bytes of calls that wait or are being received.', [], () =>
-      only(board()?.server.counts.heldBytes ?? 0)),
+      only(board()?.server.counts.heldBytes ?? 0),
+    ),
     counter('late_replies_total', 'Messages received for calls that are finished or unknown.', [], () => {
       const { client, server } = board() ?? {}
       return only((client?.counts.late ?? 0) + (server?.counts.late ?? 0))

@@ -112,7 +112,10 @@ export class FileExchange {
       throw new TelepathineError('ERR_OVERLOAD', `at most ${pendingMax} files can wait to be sent`)
     }
     const broadcast = {
-      path: resolve(this.#settings.fileRoot ?? '.', path), service, destination, timeout,
+      path: resolve(this.#settings.fileRoot ?? '.', path),
+      service,
+      destination,
+      timeout,
       meta: EncodedValue.of(meta, metaBytesMax),
     }
     const key = JSON.stringify([domain, destination])
@@ -133,16 +136,20 @@ export class FileExchange {
     const folder = write ? this.#openFolder() : undefined
     // An error is reported to each sender of a file.
     folder?.catch(() => undefined)
-    const withdraw = this.#work.serve(serviceOf(domain), async (offer, call) => {
-      const { id, bytes, destination, meta, mode } = this.#checkOffer(offer)
-      const data = await this.#read(id, bytes, call)
-      // After the end of its call, a file could replace a later one.
-      const mayReplace = async (): Promise<boolean> => !call.signal.aborted
-      await (await folder)?.write(destination, data, Date.now(), { mode, mayReplace })
-      call.signal.throwIfAborted()
-      await reader(data, destination, meta)
-      return bytes
-    }, { concurrency: receivingMax, queue: pendingMax })
+    const withdraw = this.#work.serve(
+      serviceOf(domain),
+      async (offer, call) => {
+        const { id, bytes, destination, meta, mode } = this.#checkOffer(offer)
+        const data = await this.#read(id, bytes, call)
+        // After the end of its call, a file could replace a later one.
+        const mayReplace = async (): Promise<boolean> => !call.signal.aborted
+        await (await folder)?.write(destination, data, Date.now(), { mode, mayReplace })
+        call.signal.throwIfAborted()
+        await reader(data, destination, meta)
+        return bytes
+      },
+      { concurrency: receivingMax, queue: pendingMax },
+    )
     this.#withdrawals.add(withdraw)
     return (options) => {
       this.#withdrawals.delete(withdraw)
@@ -185,7 +192,8 @@ export class FileExchange {
       const { bytes } = file
       const offer: Offer = { id, bytes, destination, meta: meta.decode(), mode: privateMode(file.mode) }
       const { results, errors, missing } = await this.#work
-        .gather(service, offer, { ttl: timeout, allowEmpty: true }).result()
+        .gather(service, offer, { ttl: timeout, allowEmpty: true })
+        .result()
       const refused = Array.from(errors, ([agent, error]) => ({ agent, reason: codeOf(error) }))
       const silent = missing.map(({ peer, reason }) => ({ agent: peer, reason }))
       return { bytes, delivered: [...results.keys()], missing: [...refused, ...silent] }

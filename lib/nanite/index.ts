@@ -12,6 +12,21 @@ export { LostPushError } from './losses.js'
 export { Mapper } from './mapper/mapper.js'
 export type { SelectorName } from './mapper/selectors.js'
 export type {
-  ActorCallback, AgentOptions, Authorize, Callback, Candidate, Deliverable, ExceptionHandler, How, IntermediateHandler,
-  MapperCallbacks, MapperOptions, MissingAgent, PushOptions, RequestOptions, Selector, StopOptions, TagsWanted,
+  ActorCallback,
+  AgentOptions,
+  Authorize,
+  Callback,
+  Candidate,
+  Deliverable,
+  ExceptionHandler,
+  How,
+  IntermediateHandler,
+  MapperCallbacks,
+  MapperOptions,
+  MissingAgent,
+  PushOptions,
+  RequestOptions,
+  Selector,
+  StopOptions,
+  TagsWanted,
 } from './types.js'

@@ -56,7 +56,7 @@ export class OfferedFile {
 }
 
 async function* read(handle: FileHandle, bytes: number): AsyncGenerator<Buffer> {
-  for (let at = 0; at < bytes; ) {
+  for (let at = 0; at < bytes;) {
     const chunk = Buffer.allocUnsafe(Math.min(chunkBytes, bytes - at))
     const { bytesRead } = await handle.read(chunk, 0, chunk.length, at)
     if (bytesRead === 0) throw changedError()

@@ -4,7 +4,13 @@ import { tolerateDuration } from '../common/time/times.js'
 import type { Queue } from '../work/index.js'
 import { isSelectorName, type SelectorName } from './mapper/selectors.js'
 import type {
-  AgentOptions, How, IntermediateHandler, MapperCallbacks, MapperOptions, RequestOptions, Selector,
+  AgentOptions,
+  How,
+  IntermediateHandler,
+  MapperCallbacks,
+  MapperOptions,
+  RequestOptions,
+  Selector,
 } from './types.js'
 
 const secondsMax = 86_400
@@ -15,7 +21,13 @@ export const graceMsDefault = 30_000
 
 const agentOptions = snakeReader(['pingTime', 'statusProc', 'tags', 'prefetch', 'fileRoot', 'maxFileBytes', 'queue'])
 const mapperOptions = snakeReader([
-  'agentTimeout', 'offlineFailsafe', 'persistent', 'queue', 'offlineRedeliveryFrequency', 'timeout', 'callbacks',
+  'agentTimeout',
+  'offlineFailsafe',
+  'persistent',
+  'queue',
+  'offlineRedeliveryFrequency',
+  'timeout',
+  'callbacks',
 ])
 const callbackOptions = snakeReader<MapperCallbacks>(['register', 'unregister', 'timeout'], 'callbacks')
 const pushNames = ['selector', 'target', 'tags', 'offlineFailsafe', 'persistent', 'timeout']
@@ -98,7 +110,9 @@ export interface RequestSettings {
 
 /** @throws TelepathineError `ERR_OPTION` */
 export function requestSettings(
-  how: How<RequestOptions> | undefined, isPush: boolean, mapper: MapperSettings,
+  how: How<RequestOptions> | undefined,
+  isPush: boolean,
+  mapper: MapperSettings,
 ): RequestSettings {
   const options = typeof how === 'string' || typeof how === 'function' ? { selector: how } : (how ?? {})
   const given = (isPush ? pushOptions : requestOptions).read(options)
@@ -152,7 +166,8 @@ export function checkFunction<F extends (...values: never[]) => unknown>(name: s
 
 /** A reader that also takes names in snake_case, as the original has them. */
 export function snakeReader<T extends object = Record<string, unknown>>(
-  names: readonly (keyof NoInfer<T> & string)[], path?: string,
+  names: readonly (keyof NoInfer<T> & string)[],
+  path?: string,
 ): OptionReader<T> {
   const respell = (name: string): string => name.replaceAll(/_([a-z])/g, (_, letter: string) => letter.toUpperCase())
   return new OptionReader<T>(names, path === undefined ? { respell } : { respell, path })

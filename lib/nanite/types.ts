@@ -21,7 +21,8 @@ export interface Candidate {
 
 /** Chooses any number of agents from those that serve a route. Returns them, or their identities. */
 export type Selector = (
-  candidates: readonly Candidate[], type: string,
+  candidates: readonly Candidate[],
+  type: string,
 ) => Candidate | string | readonly (Candidate | string)[] | null | undefined
 
 /** The required tags. An empty list requires none. */

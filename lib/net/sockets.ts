@@ -13,7 +13,13 @@ import { AddressBook } from './address/address-book.js'
 import { Seal } from './auth/seal.js'
 import { ConnectionPool } from './tcp/tcp.js'
 import {
-  noTraffic, type OpenOptions, type PortServer, type Security, type Traffic, type Transport, type TransportHandlers,
+  noTraffic,
+  type OpenOptions,
+  type PortServer,
+  type Security,
+  type Traffic,
+  type Transport,
+  type TransportHandlers,
 } from './transport.js'
 import { DatagramSocket } from './udp.js'
 
@@ -101,7 +107,10 @@ export class SocketTransport implements Transport {
         socket.destroy()
         resolve(isReached)
       }
-      socket.on('connect', () => end(true)).on('error', () => end(false)).on('timeout', () => end(false))
+      socket
+        .on('connect', () => end(true))
+        .on('error', () => end(false))
+        .on('timeout', () => end(false))
     })
   }
 
@@ -145,7 +154,14 @@ export class SocketTransport implements Transport {
         const name = formatAddress(address, port)
         const limits = this.#limits
         const pool = new ConnectionPool({
-          name, cluster, maxFrameBytes, authenticator, addresses, limits, traffic, handlers,
+          name,
+          cluster,
+          maxFrameBytes,
+          authenticator,
+          addresses,
+          limits,
+          traffic,
+          handlers,
         })
         server.on('connection', (socket) => pool.accept(socket))
         server.on('error', (error) => handlers.error(error))
@@ -188,13 +204,15 @@ export class SocketTransport implements Transport {
 
 /** Wraps handlers so that their exceptions go to `error`. Thrown into a socket's event, they would end the process. */
 function reportingErrors(handlers: TransportHandlers): TransportHandlers {
-  const safely = <A extends unknown[]>(handle: (...values: A) => void) => (...values: A): void => {
-    try {
-      handle(...values)
-    } catch (error) {
-      handlers.error(error as Error)
+  const safely =
+    <A extends unknown[]>(handle: (...values: A) => void) =>
+    (...values: A): void => {
+      try {
+        handle(...values)
+      } catch (error) {
+        handlers.error(error as Error)
+      }
     }
-  }
   return {
     datagram: safely((bytes, from) => handlers.datagram(bytes, from)),
     frame: safely((bytes, from) => handlers.frame(bytes, from)),

@@ -54,8 +54,9 @@ export interface NCConfig {
 }
 
 /** A valid configuration with all defaults. */
-export interface ServerSettings
-  extends Readonly<Required<Omit<NCConfig, 'channels' | 'network' | 'listen' | 'socketdir'>>> {
+export interface ServerSettings extends Readonly<
+  Required<Omit<NCConfig, 'channels' | 'network' | 'listen' | 'socketdir'>>
+> {
   readonly channels: ReadonlyMap<string, Readonly<Required<NCChannelConfig>>>
   readonly network: string | readonly string[] | undefined
   readonly listen: string | undefined
@@ -92,8 +93,17 @@ export async function readConfig(path: string): Promise<NCConfig> {
 export function checkConfig(config: unknown): ServerSettings {
   if (!isObject(config)) throw refuse('configuration', config, 'an object with the key channels')
   const {
-    channels, connecttonet = true, addr = '224.0.0.0', port = 4454, seeds = [], listen, cluster = 'netcluster', network,
-    dumpnet = true, startcontrol = true, socketdir,
+    channels,
+    connecttonet = true,
+    addr = '224.0.0.0',
+    port = 4454,
+    seeds = [],
+    listen,
+    cluster = 'netcluster',
+    network,
+    dumpnet = true,
+    startcontrol = true,
+    socketdir,
   } = configKeys.read(config)
   if (!isMulticast(addr)) throw refuseKey('addr', addr, 'an IPv4 multicast address, 224.0.0.0 to 239.255.255.255')
   if (listen !== undefined && !isReachable(listen)) {
@@ -114,10 +124,22 @@ export function checkConfig(config: unknown): ServerSettings {
   })
 }
 
-const configKeys = new OptionReader<NCConfig>([
-  'channels', 'connecttonet', 'addr', 'port', 'seeds', 'listen', 'cluster', 'network', 'dumpnet', 'startcontrol',
-  'socketdir',
-], { source: 'configuration' })
+const configKeys = new OptionReader<NCConfig>(
+  [
+    'channels',
+    'connecttonet',
+    'addr',
+    'port',
+    'seeds',
+    'listen',
+    'cluster',
+    'network',
+    'dumpnet',
+    'startcontrol',
+    'socketdir',
+  ],
+  { source: 'configuration' },
+)
 
 function checkChannels(value: unknown): ServerSettings['channels'] {
   const channels = new Map<string, Readonly<Required<NCChannelConfig>>>()
@@ -154,11 +176,15 @@ function checkNetwork(network: unknown): ServerSettings['network'] {
 
 function checkRules(name: string, value: unknown): Readonly<Required<NCChannelConfig>> {
   const prefix = `channels.${name}`
-  const { propagatetochannels: to = false, propagatetonet = false, dumptoconsole = false } =
-    new OptionReader<NCChannelConfig>(
-      ['propagatetochannels', 'propagatetonet', 'dumptoconsole'],
-      { source: 'configuration', path: prefix, refusesArrays: true },
-    ).read(value)
+  const {
+    propagatetochannels: to = false,
+    propagatetonet = false,
+    dumptoconsole = false,
+  } = new OptionReader<NCChannelConfig>(['propagatetochannels', 'propagatetonet', 'dumptoconsole'], {
+    source: 'configuration',
+    path: prefix,
+    refusesArrays: true,
+  }).read(value)
   const fault = to === false ? undefined : patternFault(to)
   if (fault !== undefined) throw refuseKey(`${prefix}.propagatetochannels`, to, `false or ${fault}`)
   checkFlag(`configuration: ${prefix}.propagatetonet`, propagatetonet)

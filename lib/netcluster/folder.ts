@@ -106,7 +106,7 @@ async function removeStale(path: string): Promise<void> {
 
 /** Whether a server listens. Only a refused connection proves the opposite; a full queue, for example, does not. */
 function isListening(path: string): Promise<boolean> {
-  return new Promise(done => {
+  return new Promise((done) => {
     const socket = connect(path)
     socket.once('connect', () => {
       socket.destroy()
@@ -127,7 +127,9 @@ async function acquire(lock: string): Promise<void> {
     const found = await stat(lock).catch(() => undefined)
     if (found !== undefined && Date.now() - found.mtimeMs > lockAgeMsMax) {
       const aside = `${lock}.${process.pid}`
-      await rename(lock, aside).then(() => rmdir(aside)).catch(() => undefined)
+      await rename(lock, aside)
+        .then(() => rmdir(aside))
+        .catch(() => undefined)
     } else {
       await sleep(lockRetryMs)
     }

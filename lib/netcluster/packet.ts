@@ -83,8 +83,9 @@ const printedLengthMax = 4_096
 
 /** Formats a packet for the console, as a single line of JSON without characters that control a terminal. */
 export function formatPacket(packet: NCPacket): string {
-  const line = JSON.stringify(packet, (_, value: unknown) => (typeof value === 'bigint' ? `${value}n` : value))
-    .replaceAll(/[\u007f-\u009f\u2028\u2029]/g, char => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
+  const line = JSON.stringify(packet, (_, value: unknown) =>
+    typeof value === 'bigint' ? `${value}n` : value,
+  ).replaceAll(/[\u007f-\u009f\u2028\u2029]/g, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
   if (line.length <= printedLengthMax) return line
   return `${line.slice(0, printedLengthMax)}… (${line.length} characters)`
 }

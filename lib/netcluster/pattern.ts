@@ -21,7 +21,7 @@ const programMax = 1_000
 export function eventMatcher(pattern: unknown): Matcher {
   if (!isRegExp(pattern)) return wholeName(pattern)
   // Unlike `test`, `search` does not depend on `lastIndex`.
-  return name => name.search(pattern) >= 0
+  return (name) => name.search(pattern) >= 0
 }
 
 /**
@@ -29,9 +29,9 @@ export function eventMatcher(pattern: unknown): Matcher {
  * @throws TelepathineError `ERR_KEY`
  */
 export function wholeName(pattern: unknown): Matcher {
-  if (typeof pattern === 'string' && /^[^\\^$.|?*+()[\]{}]+$/.test(pattern)) return name => name === pattern
+  if (typeof pattern === 'string' && /^[^\\^$.|?*+()[\]{}]+$/.test(pattern)) return (name) => name === pattern
   const compiled = compile(pattern)
-  return name => compiled.testExact(name)
+  return (name) => compiled.testExact(name)
 }
 
 /**
@@ -40,7 +40,7 @@ export function wholeName(pattern: unknown): Matcher {
  */
 export function partOfName(pattern: unknown): Matcher {
   const compiled = compile(pattern)
-  return name => compiled.test(name)
+  return (name) => compiled.test(name)
 }
 
 /** Returns the rule that a pattern violates; undefined if it is valid. */

@@ -18,5 +18,5 @@ function others(name: string, pattern: false | string, channels: readonly string
   if (pattern === false) return []
   const matches = partOfName(pattern)
   const namesControl = pattern.includes(controlChannel)
-  return channels.filter(other => other !== name && matches(other) && (other !== controlChannel || namesControl))
+  return channels.filter((other) => other !== name && matches(other) && (other !== controlChannel || namesControl))
 }

@@ -6,7 +6,13 @@ import { plainPEM, secretLengthMin } from '../common/disk/text-files.js'
 import type { Random } from '../common/pure/random.js'
 import type { Clock } from '../common/time/clock.js'
 import {
-  checkChoice, checkFlag, checkInteger, checkNumber, checkText, checkTexts, OptionReader,
+  checkChoice,
+  checkFlag,
+  checkInteger,
+  checkNumber,
+  checkText,
+  checkTexts,
+  OptionReader,
 } from '../common/options.js'
 import { otherRuntime } from '../common/runtime.js'
 import { checkDuration, tolerateDuration } from '../common/time/times.js'
@@ -263,10 +269,18 @@ export function checkOptions(given: TelepathineOptions = {}): Settings {
   const options = peerOptions.read(given)
   const preset = presets[checkChoice('option preset', options.preset ?? 'lan', presetNames)]
   const {
-    heartbeatIntervalMS = preset.heartbeatIntervalMs, gossipIntervalMS = preset.gossipIntervalMs,
-    forgetAfterMS = defaultConfig.forgetAfterMs, maxKeyBytes = defaultConfig.maxKeyBytes, maxFrameBytes,
-    maxStateBytes = defaultConfig.maxStateBytes, maxEventBytes = defaultConfig.maxEventBytes,
-    maxPeers = defaultConfig.maxPeers, cluster = defaultConfig.cluster, bind, snapshot, maxSharedBytes,
+    heartbeatIntervalMS = preset.heartbeatIntervalMs,
+    gossipIntervalMS = preset.gossipIntervalMs,
+    forgetAfterMS = defaultConfig.forgetAfterMs,
+    maxKeyBytes = defaultConfig.maxKeyBytes,
+    maxFrameBytes,
+    maxStateBytes = defaultConfig.maxStateBytes,
+    maxEventBytes = defaultConfig.maxEventBytes,
+    maxPeers = defaultConfig.maxPeers,
+    cluster = defaultConfig.cluster,
+    bind,
+    snapshot,
+    maxSharedBytes,
   } = options
   const heartbeatIntervalMs = checkNumber('option heartbeatIntervalMS', heartbeatIntervalMS, 20, 60_000)
   const address = parseHost(options.address === undefined ? '127.0.0.1' : checkText('option address', options.address))
@@ -331,15 +345,43 @@ export function checkOptions(given: TelepathineOptions = {}): Settings {
 
 const presetNames = Object.keys(presets) as (keyof typeof presets)[]
 
-const peerOptions = new OptionReader<TelepathineOptions>([
-  'address', 'bind', 'addressMap', 'cluster', 'network', 'tls', 'http', 'udp', 'preset', 'gossipIntervalMS',
-  'heartbeatIntervalMS', 'phi', 'forgetAfterMS', 'emitValueOnHeartBeat', 'metadata', 'maxKeyBytes', 'maxValueBytes',
-  'maxFrameBytes', 'maxPeers', 'maxStateBytes', 'maxEventBytes', 'snapshot', 'clock', 'random', 'transport', 'server',
-  'maxSharedBytes', 'logger',
-], { refusesArrays: true })
-const phiOptions = new OptionReader<PhiOptions>(
-  ['threshold', 'acceptablePauseMS', 'minDeviationMS'], { path: 'phi', refusesArrays: true },
+const peerOptions = new OptionReader<TelepathineOptions>(
+  [
+    'address',
+    'bind',
+    'addressMap',
+    'cluster',
+    'network',
+    'tls',
+    'http',
+    'udp',
+    'preset',
+    'gossipIntervalMS',
+    'heartbeatIntervalMS',
+    'phi',
+    'forgetAfterMS',
+    'emitValueOnHeartBeat',
+    'metadata',
+    'maxKeyBytes',
+    'maxValueBytes',
+    'maxFrameBytes',
+    'maxPeers',
+    'maxStateBytes',
+    'maxEventBytes',
+    'snapshot',
+    'clock',
+    'random',
+    'transport',
+    'server',
+    'maxSharedBytes',
+    'logger',
+  ],
+  { refusesArrays: true },
 )
+const phiOptions = new OptionReader<PhiOptions>(['threshold', 'acceptablePauseMS', 'minDeviationMS'], {
+  path: 'phi',
+  refusesArrays: true,
+})
 const httpOptions = new OptionReader<HTTPOptions>(
   ['path', 'token', 'private', 'hosts', 'maxBodyBytes', 'legacy', 'processMetrics'],
   { path: 'http', refusesArrays: true },

@@ -101,9 +101,12 @@ export function portOf(peer: unknown): PeerPort {
   if (typeof (peer as { livePeers?: unknown } | null | undefined)?.livePeers !== 'function') {
     throw refuse('peer', peer, 'a Telepathine')
   }
-  throw new TelepathineError('ERR_OPTION', 'peer must be a Telepathine of this copy of the package, got one of another '
-    + 'copy, or a wrapper: install telepathine once (npm ls telepathine) and keep it out of bundles '
-    + "(Next.js: serverExternalPackages: ['telepathine'])")
+  throw new TelepathineError(
+    'ERR_OPTION',
+    'peer must be a Telepathine of this copy of the package, got one of another ' +
+      'copy, or a wrapper: install telepathine once (npm ls telepathine) and keep it out of bundles ' +
+      "(Next.js: serverExternalPackages: ['telepathine'])",
+  )
 }
 
 /**
@@ -317,7 +320,7 @@ export class PeerPort {
       { kind: 'peer:start', peer } as const,
       ...gossip.keys(peer, now).flatMap((key) => {
         const held = userKey(key) === undefined ? gossip.get(peer, key, now) : undefined
-        return held ? { kind: 'set', peer, key, value: held.value, deadline: held.deadline } as const : []
+        return held ? ({ kind: 'set', peer, key, value: held.value, deadline: held.deadline } as const) : []
       }),
     ])
   }

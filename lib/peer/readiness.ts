@@ -30,7 +30,9 @@ export class Readiness<T> {
   }
 }
 
-interface Named { readonly name: string }
+interface Named {
+  readonly name: string
+}
 
 /** Peers whose `ready()` was called before `start()`, and whether they still wait. */
 const unstarted = new Map<Named, () => boolean>()

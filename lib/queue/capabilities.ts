@@ -19,7 +19,9 @@ const providers: Readonly<Record<Capability, string>> = {
  * @throws TelepathineError `ERR_OPTION` if the engine lacks it
  */
 export function need<C extends Capability>(
-  engine: Capabilities, capability: C, feature: string,
+  engine: Capabilities,
+  capability: C,
+  feature: string,
 ): NonNullable<Capabilities[C]> {
   const found = engine[capability]
   if (found === undefined) throw new TelepathineError('ERR_OPTION', `${feature} needs ${providers[capability]}`)

@@ -196,7 +196,10 @@ export interface EngineLists {
    * @param from the `next` of the page before: numbers with hyphens between them
    */
   page(
-    service: string, state: 'waiting' | 'delayed' | 'dead', limit: number, from: string | undefined,
+    service: string,
+    state: 'waiting' | 'delayed' | 'dead',
+    limit: number,
+    from: string | undefined,
   ): Promise<JobPage>
   /** The jobs of a service that consumers hold. */
   held(service: string): Promise<ListedJob[]>

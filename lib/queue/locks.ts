@@ -51,7 +51,9 @@ export class Locks {
 
   /** Runs a function while it holds a lock. The first word of a name tells what the lock is for. */
   async hold<T>(
-    name: string, act: (hold: LockHold) => T | PromiseLike<T>, { waitMs, signal }: LockSettings,
+    name: string,
+    act: (hold: LockHold) => T | PromiseLike<T>,
+    { waitMs, signal }: LockSettings,
   ): Promise<T> {
     const held = new AbortController()
     const wait = new AbortController()
@@ -96,7 +98,10 @@ export class Locks {
   }
 
   async #acquire(
-    name: string, wait: AbortController, waitMs: number, lost: (why: string) => void,
+    name: string,
+    wait: AbortController,
+    waitMs: number,
+    lost: (why: string) => void,
   ): Promise<EngineLock | undefined> {
     const { signal } = wait
     const locks = need(this.#engine, 'locks', 'lock')

@@ -9,9 +9,9 @@ export const aheadMs = 1_000
  */
 export class Pace {
   /** A last start that was too far ahead, and when this process first saw it. */
-  #ahead: { readonly lastStart: number, seenAt: number } | undefined
+  #ahead: { readonly lastStart: number; seenAt: number } | undefined
   /** The last start that this process stored. */
-  #own: { lastStart: number, readonly gapMs: number } | undefined
+  #own: { lastStart: number; readonly gapMs: number } | undefined
 
   /** When the next job may start. */
   dueAt(lastStart: number, perSecond: number, now: number): number {

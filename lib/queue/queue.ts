@@ -43,7 +43,8 @@ const engines: readonly {
   {
     scheme: /^nats:/,
     packages: ['@nats-io/transport-node', '@nats-io/jetstream'],
-    open: async (url, settings) => (await import('./thread/client.js')).openThread({ kind: 'jetstream', url, settings }),
+    open: async (url, settings) =>
+      (await import('./thread/client.js')).openThread({ kind: 'jetstream', url, settings }),
   },
   {
     scheme: /^amqps?:/,

@@ -5,7 +5,11 @@ import { afterAlive } from './timers.js'
 
 /** Resolves when a promise settles either way, at the latest after `ms`. */
 export async function settled(promise: Promise<unknown>, ms: number, clock: Clock = systemClock): Promise<void> {
-  await within(promise.catch(() => undefined), ms, clock)
+  await within(
+    promise.catch(() => undefined),
+    ms,
+    clock,
+  )
 }
 
 /** Resolves like the promise; to undefined if that takes longer than `ms`. */
@@ -31,7 +35,9 @@ export function messageOf(error: unknown): string {
  * @returns `end`
  */
 export async function startWatch(
-  end: () => void, lookup: Promise<Uint8Array | undefined>, listener: OutcomeListener,
+  end: () => void,
+  lookup: Promise<Uint8Array | undefined>,
+  listener: OutcomeListener,
 ): Promise<() => void> {
   try {
     const outcome = await lookup

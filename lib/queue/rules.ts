@@ -26,7 +26,7 @@ type Limit = readonly [service: string, perSecond: number]
 
 /** Decodes rules, and remembers the last ones, as they are read for each batch of jobs. */
 export class RuleReader {
-  #last: { readonly pauses: EngineRecord | undefined, readonly limits: EngineRecord | undefined } | undefined
+  #last: { readonly pauses: EngineRecord | undefined; readonly limits: EngineRecord | undefined } | undefined
   #rules: Rules = { paused: new Set(), limits: new Map() }
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored a record */
@@ -66,7 +66,9 @@ export async function storeRule(records: EngineRecords, service: string, change:
 
 /** Changes the fields of a record until no other process does so at the same time. Undefined leaves them. */
 async function update(
-  records: EngineRecords, name: string, change: (fields: readonly unknown[]) => readonly unknown[] | undefined,
+  records: EngineRecords,
+  name: string,
+  change: (fields: readonly unknown[]) => readonly unknown[] | undefined,
 ): Promise<void> {
   for (;;) {
     const known = await records.get(name)

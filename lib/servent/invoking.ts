@@ -7,18 +7,26 @@ import { uid } from './uid.js'
 
 /** Receives the result or error of an invocation, once. `id` identifies the invocation. */
 export type InvokeCallback<R = Record<string, unknown>> = (
-  error: Error | null, result: R | undefined, id: string,
+  error: Error | null,
+  result: R | undefined,
+  id: string,
 ) => unknown
 
 /** Invokes a method of a peer; see {@link Peer.invoke}. */
 export type Invoke = (
-  peer: Peer, method: string, params: readonly unknown[], callback: InvokeCallback | undefined,
+  peer: Peer,
+  method: string,
+  params: readonly unknown[],
+  callback: InvokeCallback | undefined,
 ) => Promise<unknown>
 
 /** Sends an invocation with `request`, and passes the result to the callback, or else to the returned promise. */
 export async function invoke(
   request: (id: string) => Promise<unknown>,
-  method: string, params: readonly unknown[], callback: InvokeCallback | undefined, failed: (error: unknown) => void,
+  method: string,
+  params: readonly unknown[],
+  callback: InvokeCallback | undefined,
+  failed: (error: unknown) => void,
 ): Promise<unknown> {
   const id = uid()
   try {
@@ -50,14 +58,18 @@ export function serveInvocation(request: readonly unknown[], parts: ServedParts)
       return refuse('Invalid Request', methodCodes.invalidRequest)
     }
     if (!Array.isArray(params)) return refuse('Invalid params.', methodCodes.invalidParams)
-    const method = parts.methods.map((each) => each.find(name)).find((found) => found !== undefined)
-      ?? (name === 'list' ? listOf(['list', ...parts.methods.flatMap((each) => each.names())]) : undefined)
+    const method =
+      parts.methods.map((each) => each.find(name)).find((found) => found !== undefined) ??
+      (name === 'list' ? listOf(['list', ...parts.methods.flatMap((each) => each.names())]) : undefined)
     if (method === undefined) return refuse('Method not found.', methodCodes.notFound)
     const { peer, broadcast } = parts
     const reply = new Reply({ id, method: name, params, peer, broadcast, resolve, reject })
-    attempt(() => Reflect.apply(method, reply, params), (thrown) => {
-      if (!reply.fail(thrown)) parts.failed(thrown)
-    })
+    attempt(
+      () => Reflect.apply(method, reply, params),
+      (thrown) => {
+        if (!reply.fail(thrown)) parts.failed(thrown)
+      },
+    )
   })
 }
 

@@ -27,7 +27,10 @@ export type Outcome = GatherOutcome<readonly unknown[]>
 
 /** Runs a worker at all nodes. Resolves at the end with the nodes that did not answer. */
 export type Ask = (
-  worker: Worker, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
+  worker: Worker,
+  params: readonly unknown[],
+  ttlMs: number,
+  onOutcome: (outcome: Outcome) => void,
 ) => Promise<readonly Missing[]>
 
 /** What a job needs from its worker. */

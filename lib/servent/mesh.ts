@@ -95,14 +95,16 @@ export class ServentMesh {
     for (const seed of seeds) telepathine.addPeer(seed)
     await telepathine.start().ready()
     if (this.#isStopped) return
-    this.#off.push(this.#port.observe({
-      started: () => this.stalls.start(),
-      beforeStop: () => {
-        const pending = [...this.#queues.values()].flatMap((queue) => queue.flushed() ?? [])
-        return pending.length === 0 ? undefined : Promise.all(pending)
-      },
-      stopping: () => this.stalls.stop(),
-    }))
+    this.#off.push(
+      this.#port.observe({
+        started: () => this.stalls.start(),
+        beforeStop: () => {
+          const pending = [...this.#queues.values()].flatMap((queue) => queue.flushed() ?? [])
+          return pending.length === 0 ? undefined : Promise.all(pending)
+        },
+        stopping: () => this.stalls.stop(),
+      }),
+    )
     this.joinWait.begin([...seeds].filter((seed) => this.#isAwaited(seed)))
     this.#listen('peer:start', (name: string) => {
       this.joinWait.answered()
@@ -140,7 +142,10 @@ export class ServentMesh {
    * @param expected the peers when the job was run. Those that have gone since are missing.
    */
   async ask(
-    name: string, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
+    name: string,
+    params: readonly unknown[],
+    ttlMs: number,
+    onOutcome: (outcome: Outcome) => void,
     expected = this.peers,
   ): Promise<readonly Missing[]> {
     const own = this.telepathine.name
@@ -234,9 +239,10 @@ export class ServentMesh {
       clock: this.#port.clock,
       stalls: this.stalls,
       // Not a push: that is confirmed before the receiver knows the sender, and may drop the events.
-      send: (batch) => runHandler(noHandler, () => {
-        return this.#work.request(service, ['events', this.#handlers.id, batch], options)
-      }),
+      send: (batch) =>
+        runHandler(noHandler, () => {
+          return this.#work.request(service, ['events', this.#handlers.id, batch], options)
+        }),
       failed: (error, events) => this.#handlers.lost(peer, undeliveredError(error, peer.name, events)),
     })
   }

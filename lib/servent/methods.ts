@@ -22,7 +22,11 @@ export class MethodError extends Error {
   readonly params: readonly unknown[]
 
   constructor(
-    message: string, code: string | number, method: string, params: readonly unknown[], options?: ErrorOptions,
+    message: string,
+    code: string | number,
+    method: string,
+    params: readonly unknown[],
+    options?: ErrorOptions,
   ) {
     super(message, options)
     this.name = 'MethodError'

@@ -62,7 +62,9 @@ export class Peer extends EventEmitter {
    * that cannot be sent.
    */
   invoke<R = Record<string, unknown>>(
-    method: string, params: readonly unknown[] = [], callback?: InvokeCallback<R>,
+    method: string,
+    params: readonly unknown[] = [],
+    callback?: InvokeCallback<R>,
   ): Promise<R> {
     return this.#parts.invoke(this, method, params, callback as InvokeCallback | undefined) as Promise<R>
   }

@@ -6,7 +6,9 @@ import type { EventEmitter } from 'node:events'
  * others are still called. Returns whether there are any listeners.
  */
 export function emitSafely(
-  emitter: Pick<EventEmitter, 'rawListeners'>, event: string, values: readonly unknown[],
+  emitter: Pick<EventEmitter, 'rawListeners'>,
+  event: string,
+  values: readonly unknown[],
   failed: (error: unknown) => void,
 ): boolean {
   const listeners = emitter.rawListeners(event)

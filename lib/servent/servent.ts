@@ -202,9 +202,7 @@ export class Servent extends EventEmitter {
    * @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION` for an invalid function, `ERR_BUSY` if this
    * node has a worker of this name already
    */
-  createWorker<A extends readonly unknown[] = [], T = unknown>(
-    name: string, work: WorkerFunction<A, T>,
-  ): Worker<A, T>
+  createWorker<A extends readonly unknown[] = [], T = unknown>(name: string, work: WorkerFunction<A, T>): Worker<A, T>
   /** Creates a worker whose function returns its data, or a promise of them. */
   createWorker<A extends readonly unknown[], T>(name: string, work: (...params: A) => T | PromiseLike<T>): Worker<A, T>
   /** Creates a worker that only distributes jobs. */
@@ -310,7 +308,10 @@ export class Servent extends EventEmitter {
 
   /** Runs a worker at all nodes, after this one has joined them or recovered from a stall. */
   async #ask(
-    worker: Worker, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
+    worker: Worker,
+    params: readonly unknown[],
+    ttlMs: number,
+    onOutcome: (outcome: Outcome) => void,
   ): Promise<readonly Missing[]> {
     const mesh = this.#mesh
     if (this.#isJoining || mesh?.stalls.recovery() !== undefined) {
@@ -318,16 +319,19 @@ export class Servent extends EventEmitter {
     }
     if (mesh === undefined) return askLocally(worker, params, ttlMs, onOutcome)
     const unanswered = mesh.peers.length === 0 ? mesh.joinWait.unanswered : []
-    return [...await mesh.ask(worker.name, params, ttlMs, onOutcome), ...unanswered]
+    return [...(await mesh.ask(worker.name, params, ttlMs, onOutcome)), ...unanswered]
   }
 
   async #askLater(
-    worker: Worker, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
+    worker: Worker,
+    params: readonly unknown[],
+    ttlMs: number,
+    onOutcome: (outcome: Outcome) => void,
   ): Promise<readonly Missing[]> {
     // The job may yet run in this process alone, where instances keep their classes.
     const [sent, local] = [snapshot(params), params.map(localSnapshot)]
     const expected = this.#mesh?.peers ?? []
-    const clock = this.#givenPeer === undefined ? this.#options.clock ?? systemClock : portOf(this.#givenPeer).clock
+    const clock = this.#givenPeer === undefined ? (this.#options.clock ?? systemClock) : portOf(this.#givenPeer).clock
     const sinceMs = clock.now()
     while (this.#starting !== undefined) await this.#starting
     const mesh = this.#mesh
@@ -336,7 +340,7 @@ export class Servent extends EventEmitter {
     const unanswered = mesh?.joinWait.isActive === true ? await mesh.joinWait.wait(ttlMs / 2) : []
     const leftMs = Math.max(1, ttlMs - (clock.now() - sinceMs))
     if (mesh !== undefined && mesh === this.#mesh) {
-      return [...await mesh.ask(worker.name, sent, leftMs, onOutcome, expected), ...unanswered]
+      return [...(await mesh.ask(worker.name, sent, leftMs, onOutcome, expected)), ...unanswered]
     }
     const unasked = new Set([...this.#seeds, ...expected.map(({ name }) => name)])
     const missing = await askLocally(worker, local, leftMs, onOutcome)

@@ -2,7 +2,9 @@ import { randomBytes } from 'node:crypto'
 
 /** Creates a unique id of 24 hexadecimal digits in upper case: 8 for the time in seconds, 4 for the process id. */
 export function uid(): string {
-  const seconds = Math.floor(Date.now() / 1_000).toString(16).padStart(8, '0')
+  const seconds = Math.floor(Date.now() / 1_000)
+    .toString(16)
+    .padStart(8, '0')
   const pid = (process.pid & 0xffff).toString(16).padStart(4, '0')
   return `${seconds}${pid}${randomBytes(6).toString('hex')}`.toUpperCase()
 }

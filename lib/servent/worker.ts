@@ -122,7 +122,10 @@ function hasExactLength(work: (...params: never[]) => unknown): boolean {
 
 /** Runs a job on this node alone, for a servent that does not listen. Has the contract of {@link Ask}. */
 export async function askLocally(
-  worker: Worker, params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void,
+  worker: Worker,
+  params: readonly unknown[],
+  ttlMs: number,
+  onOutcome: (outcome: Outcome) => void,
 ): Promise<readonly Missing[]> {
   const copies = params.map(localSnapshot)
   // Run the function asynchronously, as for a job in the cluster.

@@ -1,7 +1,13 @@
 import { inspect } from 'node:util'
 import {
-  Adapter, type BroadcastFlags, type BroadcastOptions, ClusterAdapter, type ClusterMessage, type ClusterResponse,
-  MessageType, type Session,
+  Adapter,
+  type BroadcastFlags,
+  type BroadcastOptions,
+  ClusterAdapter,
+  type ClusterMessage,
+  type ClusterResponse,
+  MessageType,
+  type Session,
 } from 'socket.io-adapter'
 import { warnOnce } from '../common/warnings.js'
 import type { AdapterHub, LocalServer } from './hub.js'
@@ -22,7 +28,11 @@ interface Packet {
 
 /** A packet without acknowledgement, by far the most frequent message. All others are a type and its data. */
 type Broadcast = [
-  type: number, data: readonly unknown[], rooms: readonly string[], except: readonly string[], flags: BroadcastFlags,
+  type: number,
+  data: readonly unknown[],
+  rooms: readonly string[],
+  except: readonly string[],
+  flags: BroadcastFlags,
   /** Only of packets that can be recovered. */
   number: number | undefined,
 ]
@@ -165,13 +175,16 @@ export class TelepathineAdapter extends ClusterAdapter {
 
   override async restoreSession(pid: string, offset: string): Promise<Session> {
     // Socket.IO takes any falsy value for a session that is not known
-    return await this.#recovery?.restore(pid, offset) as Session
+    return (await this.#recovery?.restore(pid, offset)) as Session
   }
 
   // ---- requests. The base class only responds: its own requests wait for servers that are gone.
 
   override broadcastWithAck(
-    packet: Packet, opts: BroadcastOptions, counted: (clients: number) => void, acknowledged: (packet: unknown) => void,
+    packet: Packet,
+    opts: BroadcastOptions,
+    counted: (clients: number) => void,
+    acknowledged: (packet: unknown) => void,
   ): void {
     const { flags = {} } = opts
     // Socket.IO calls `serverCount` next, and waits for as many counts, whichever servers respond
@@ -204,7 +217,7 @@ export class TelepathineAdapter extends ClusterAdapter {
 
   /** Returns the ids of the matching sockets at all servers. */
   override async sockets(rooms: Set<string>): Promise<Set<string>> {
-    const sockets = await this.fetchSockets({ rooms, except: new Set(), flags: {} }) as { id: string }[]
+    const sockets = (await this.fetchSockets({ rooms, except: new Set(), flags: {} })) as { id: string }[]
     return new Set(sockets.map(({ id }) => id))
   }
 
@@ -218,12 +231,15 @@ export class TelepathineAdapter extends ClusterAdapter {
 
   #fetch(opts: BroadcastOptions, rest?: object): Promise<NonNullable<Response['sockets']>> {
     if (this.#isLocal(opts)) return Promise.resolve([])
-    return new Promise((resolve, reject) => this.#requests.send({
-      type: MessageType.FETCH_SOCKETS,
-      data: { opts: toWire(opts), ...rest },
-      timeoutMs: opts.flags?.timeout || responseMs,
-      settled: (error, responses) => error ? reject(error) : resolve(responses.flatMap(({ sockets }) => sockets ?? [])),
-    }))
+    return new Promise((resolve, reject) =>
+      this.#requests.send({
+        type: MessageType.FETCH_SOCKETS,
+        data: { opts: toWire(opts), ...rest },
+        timeoutMs: opts.flags?.timeout || responseMs,
+        settled: (error, responses) =>
+          error ? reject(error) : resolve(responses.flatMap(({ sockets }) => sockets ?? [])),
+      }),
+    )
   }
 
   /** Socket.IO does not wait for the result, so a rejection would end the process. */
@@ -231,7 +247,12 @@ export class TelepathineAdapter extends ClusterAdapter {
     const last = packet.at(-1)
     if (typeof last !== 'function') return super.serverSideEmit(packet).catch(warn)
     const settled = (error: unknown, responses: readonly Response[]): void => {
-      safely(() => last(error ?? null, responses.map((response) => response.packet)))
+      safely(() =>
+        last(
+          error ?? null,
+          responses.map((response) => response.packet),
+        ),
+      )
     }
     try {
       const data = { packet: packet.slice(0, -1) }
@@ -276,7 +297,7 @@ export class TelepathineAdapter extends ClusterAdapter {
       this.#toClients(uid, { type, data: dataOf({ data, flags }) }, opts, number)
     } else if (typeof content[0] === 'number') {
       // the other type is 'closed', with which release 1.1.0 gives a session to all servers
-      this.#receiveMessage(uid, ...content as [MessageType, MessageData])
+      this.#receiveMessage(uid, ...(content as [MessageType, MessageData]))
     }
   }
 
@@ -303,7 +324,7 @@ export class TelepathineAdapter extends ClusterAdapter {
 }
 
 function toWire({ rooms, except, flags = {} }: BroadcastOptions): WireOptions {
-  return { rooms: [...rooms], except: [...except ?? []], flags }
+  return { rooms: [...rooms], except: [...(except ?? [])], flags }
 }
 
 function isRecoverable({ type, id }: Packet, flags: BroadcastFlags | undefined): boolean {

@@ -102,7 +102,7 @@ export class AdapterHub implements PeerObserver {
   /** The uids of the other live servers of the group. */
   others({ uid: own, group }: LocalServer): string[] {
     const { local, remote } = this.#groups.get(group) ?? noGroup
-    const uids = [...local].flatMap(({ uid }) => uid === own ? [] : [uid])
+    const uids = [...local].flatMap(({ uid }) => (uid === own ? [] : [uid]))
     for (const [{ isAlive }, servers] of remote) if (isAlive) uids.push(...servers)
     return uids
   }
@@ -110,7 +110,7 @@ export class AdapterHub implements PeerObserver {
   /** Like {@link AdapterHub.others}, with the servers of failed peers. */
   listed({ uid: own, group }: LocalServer): string[] {
     const { local, remote } = this.#groups.get(group) ?? noGroup
-    const uids = [...local].flatMap(({ uid }) => uid === own ? [] : [uid])
+    const uids = [...local].flatMap(({ uid }) => (uid === own ? [] : [uid]))
     for (const servers of remote.values()) uids.push(...servers)
     return uids
   }
@@ -168,7 +168,9 @@ export class AdapterHub implements PeerObserver {
     const isPending = [...this.#remotes.values()].some((peer) => peer.isAlive && peer.hasPackets)
     if (first.length === 0 && !isPending) return undefined
     this.#isStopWaiting = true
-    return Promise.all(first).then(() => this.delivered(delayMsMax)).then(() => void (this.#isStopWaiting = false))
+    return Promise.all(first)
+      .then(() => this.delivered(delayMsMax))
+      .then(() => void (this.#isStopWaiting = false))
   }
 
   stopping(): void {

@@ -33,7 +33,7 @@ export function toPayload(data: readonly unknown[], flags: BroadcastFlags, isJSO
 
 /** The arguments that {@link toPayload} was given, as clients get them. */
 export function dataOf({ data, flags }: Payload): readonly unknown[] {
-  return flags.json === undefined ? data : fromJSONText(flags.json) as unknown[]
+  return flags.json === undefined ? data : (fromJSONText(flags.json) as unknown[])
 }
 
 /** The value as its JSON describes it, except that binary data stay. @throws TypeError as `JSON.stringify` */
@@ -54,7 +54,7 @@ class Reduction {
   }
 
   array(array: readonly unknown[], depth: number): readonly unknown[] {
-    let result = array.constructor === Array && !('toJSON' in array) ? array as unknown[] : Array.from(array)
+    let result = array.constructor === Array && !('toJSON' in array) ? (array as unknown[]) : Array.from(array)
     for (let i = 0; i < array.length; i++) {
       const item = array[i]
       const reduced = this.#value(item, i, depth + 1)

@@ -15,7 +15,7 @@ export const failedResponse = 'failed'
 /** The fields of all kinds of responses. */
 export interface Response {
   readonly requestId: string
-  readonly sockets?: readonly { readonly id: string, readonly rooms: readonly string[] }[]
+  readonly sockets?: readonly { readonly id: string; readonly rooms: readonly string[] }[]
   readonly packet?: unknown
   readonly clientCount?: number
   /** Of {@link failedResponse}. */
@@ -68,8 +68,14 @@ export class Requests {
     // unlike the timers of a peer, this one keeps the process alive for the caller
     const cancelTimeout = afterLong({ after }, request.timeoutMs, () => this.#timedOut(id, open))
     const open: OpenRequest = {
-      request, servers: new Set(uids), missing: new Set(uids), responses: [], cancelTimeout, cancelSearch: undefined,
-      isSettled: false, clients: 0,
+      request,
+      servers: new Set(uids),
+      missing: new Set(uids),
+      responses: [],
+      cancelTimeout,
+      cancelSearch: undefined,
+      isSettled: false,
+      clients: 0,
     }
     this.#open.set(id, open)
     if (!isAlone) this.#search(id, open)

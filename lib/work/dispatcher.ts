@@ -17,15 +17,43 @@ import { DurableJobs, type JobAnswer, type JobQuestion } from './jobs/durable.js
 import { noWorker } from './errors.js'
 import { Gathering } from './client/gather.js'
 import {
-  type CallSettings, callSettings, checkToken, type DispatcherSettings, dispatcherSettings, gatherSettings, graceMs,
-  nameBytes, serviceSettings, timeoutMsDefault, waitSettings,
+  type CallSettings,
+  callSettings,
+  checkToken,
+  type DispatcherSettings,
+  dispatcherSettings,
+  gatherSettings,
+  graceMs,
+  nameBytes,
+  serviceSettings,
+  timeoutMsDefault,
+  waitSettings,
 } from './options.js'
 import { Service } from './server/service.js'
 import { Switchboard } from './wire/switchboard.js'
 import type {
-  CallOptions, DeadJob, DeadOptions, DispatcherOptions, EnqueueOptions, Gathered, GatherOptions, Handler, JobsOptions,
-  JobsPage, OutcomeOptions, QueueInfo, ScheduleInfo, ScheduleOptions, ServeOptions, Settled, ValueStream, WaitOptions,
-  Withdraw, WithdrawOptions, WorkerInfo, WorkStats,
+  CallOptions,
+  DeadJob,
+  DeadOptions,
+  DispatcherOptions,
+  EnqueueOptions,
+  Gathered,
+  GatherOptions,
+  Handler,
+  JobsOptions,
+  JobsPage,
+  OutcomeOptions,
+  QueueInfo,
+  ScheduleInfo,
+  ScheduleOptions,
+  ServeOptions,
+  Settled,
+  ValueStream,
+  WaitOptions,
+  Withdraw,
+  WithdrawOptions,
+  WorkerInfo,
+  WorkStats,
 } from './types.js'
 
 /** How long peers have to answer a question about a job. */
@@ -342,9 +370,7 @@ export class Dispatcher {
    * @throws TelepathineError by rejection: `ERR_OPTION`, also with RabbitMQ, which has no schedules; `ERR_KEY`,
    * `ERR_VALUE`, `ERR_TOO_LARGE`, `ERR_QUEUE`
    */
-  async schedule(
-    name: string, when: ScheduleTimes, input?: unknown, options: ScheduleOptions = {},
-  ): Promise<void> {
+  async schedule(name: string, when: ScheduleTimes, input?: unknown, options: ScheduleOptions = {}): Promise<void> {
     return this.#jobs().schedule(name, when, input, options)
   }
 
@@ -544,15 +570,21 @@ export class Dispatcher {
       throw error
     }
     if (board.durable === undefined) {
-      const { port, roster, server: { runner } } = board
+      const {
+        port,
+        roster,
+        server: { runner },
+      } = board
       const { maxPayloadBytes, stacks } = this.#settings
       const jobs = new DurableJobs({ port, runner, roster, queue, maxPayloadBytes, stacks })
       board.durable = jobs
       // an engine's thread may have delivered the job before the question came: read its message first
       const isHeld = (asked: string | JobQuestion): Promise<boolean | JobAnswer> =>
-        new Promise((resolve) => port.clock.after(0, () => {
-          resolve(typeof asked === 'string' ? jobs.isHeld(asked) : jobs.answer(asked))
-        }))
+        new Promise((resolve) =>
+          port.clock.after(0, () => {
+            resolve(typeof asked === 'string' ? jobs.isHeld(asked) : jobs.answer(asked))
+          }),
+        )
       board.offer(new Service(holdersName, isHeld, serviceSettings({})))
     }
     this.#ownJobs = board.durable
@@ -597,7 +629,9 @@ export class Dispatcher {
   /** See {@link AskHolders}. */
   readonly #askHolders = async (token: string, withinMs: number): Promise<boolean | undefined> => {
     const livePeers = (): string[] =>
-      this.workers(holdersName).map(({ peer }) => peer).filter((peer) => peer !== this.#peer.name)
+      this.workers(holdersName)
+        .map(({ peer }) => peer)
+        .filter((peer) => peer !== this.#peer.name)
     const asked = livePeers()
     if (asked.length === 0) return undefined
     const gathered = this.gather<boolean>(holdersName, token, { select: () => asked, ttl: withinMs, allowEmpty: true })

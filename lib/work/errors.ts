@@ -100,7 +100,8 @@ export function refusalError(why: Refusal, service: string, peer: string, retryA
 
 /** The error of a call that no live peer can serve. */
 export function noWorker(
-  service: string, { target, tags }: { readonly target?: string | undefined; readonly tags?: unknown } = {},
+  service: string,
+  { target, tags }: { readonly target?: string | undefined; readonly tags?: unknown } = {},
 ): CallError {
   const who = target === undefined ? 'no live peer serves' : `${target} is not alive or does not serve`
   const condition = tags === undefined ? '' : ' with these tags'

@@ -2,7 +2,13 @@ import { describe, refuse } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import { Queue } from '../queue/queue.js'
 import {
-  checkChoice, checkFlag, checkInteger, checkNumber, checkSignal, checkTexts, OptionReader,
+  checkChoice,
+  checkFlag,
+  checkInteger,
+  checkNumber,
+  checkSignal,
+  checkTexts,
+  OptionReader,
 } from '../common/options.js'
 import { tolerateDuration, tolerateMoment } from '../common/time/times.js'
 import { missedChoices, overlapChoices } from './schedules/schedule.js'
@@ -10,8 +16,18 @@ import type { TagFilter } from './routing/selection.js'
 import type { ServerLimits } from './server/server.js'
 import type { ServiceSettings } from './server/service.js'
 import type {
-  CallOptions, DeadOptions, DispatcherOptions, EnqueueOptions, GatherOptions, JobsOptions, OutcomeOptions, Select,
-  ServeOptions, ScheduleOptions, WaitOptions, WithdrawOptions,
+  CallOptions,
+  DeadOptions,
+  DispatcherOptions,
+  EnqueueOptions,
+  GatherOptions,
+  JobsOptions,
+  OutcomeOptions,
+  Select,
+  ServeOptions,
+  ScheduleOptions,
+  WaitOptions,
+  WithdrawOptions,
 } from './types.js'
 
 /**
@@ -30,29 +46,67 @@ const probesMax = 8
 const attemptsMax = 1_000
 const yearMs = 365 * 86_400_000
 
-const dispatcherOptions = new OptionReader<DispatcherOptions>(
-  ['maxPending', 'maxPayloadBytes', 'maxHeldBytes', 'stacks', 'queue'],
-)
-const serveOptions = new OptionReader<ServeOptions>(
-  ['concurrency', 'queue', 'tags', 'version', 'onCallerLost', 'durable'],
-)
+const dispatcherOptions = new OptionReader<DispatcherOptions>([
+  'maxPending',
+  'maxPayloadBytes',
+  'maxHeldBytes',
+  'stacks',
+  'queue',
+])
+const serveOptions = new OptionReader<ServeOptions>([
+  'concurrency',
+  'queue',
+  'tags',
+  'version',
+  'onCallerLost',
+  'durable',
+])
 const withdrawOptions = new OptionReader<WithdrawOptions>(['grace'])
 const waitOptions = new OptionReader<WaitOptions>(['count', 'timeout', 'signal'])
-const gatherOptions = new OptionReader<GatherOptions>(
-  ['select', 'target', 'tags', 'ttl', 'signal', 'need', 'allowEmpty'],
-)
-const enqueueOptions = new OptionReader<EnqueueOptions>(
-  ['key', 'delay', 'attempts', 'backoff', 'priority', 'expiresAt', 'timeout', 'after'],
-)
-const scheduleOptions = new OptionReader<ScheduleOptions>(
-  ['id', 'timeZone', 'missed', 'overlap', 'expiresAfter', 'attempts', 'backoff', 'priority', 'timeout'],
-)
+const gatherOptions = new OptionReader<GatherOptions>([
+  'select',
+  'target',
+  'tags',
+  'ttl',
+  'signal',
+  'need',
+  'allowEmpty',
+])
+const enqueueOptions = new OptionReader<EnqueueOptions>([
+  'key',
+  'delay',
+  'attempts',
+  'backoff',
+  'priority',
+  'expiresAt',
+  'timeout',
+  'after',
+])
+const scheduleOptions = new OptionReader<ScheduleOptions>([
+  'id',
+  'timeZone',
+  'missed',
+  'overlap',
+  'expiresAfter',
+  'attempts',
+  'backoff',
+  'priority',
+  'timeout',
+])
 const outcomeOptions = new OptionReader<OutcomeOptions>(['timeout', 'signal'])
 const jobsOptions = new OptionReader<JobsOptions>(['state', 'limit', 'from', 'details'])
 const deadOptions = new OptionReader<DeadOptions>(['limit', 'large'])
-const callOptions = new OptionReader<CallOptions>(
-  ['select', 'target', 'tags', 'timeout', 'signal', 'idempotent', 'key', 'probe', 'wait'],
-)
+const callOptions = new OptionReader<CallOptions>([
+  'select',
+  'target',
+  'tags',
+  'timeout',
+  'signal',
+  'idempotent',
+  'key',
+  'probe',
+  'wait',
+])
 const tagOptions = new OptionReader<{ any?: unknown; all?: unknown }>(['any', 'all'], { path: 'tags' })
 const beginOptions = new OptionReader<{ isPaused?: unknown; perSecond?: unknown }>(['isPaused', 'perSecond'])
 
@@ -118,14 +172,31 @@ export interface CallSettings {
 }
 
 const defaultCallSettings: CallSettings = {
-  select: undefined, target: undefined, tags: undefined, timeoutMs: undefined, signal: undefined, idempotent: false,
-  key: undefined, keyText: undefined, probe: 0, wait: false,
+  select: undefined,
+  target: undefined,
+  tags: undefined,
+  timeoutMs: undefined,
+  signal: undefined,
+  idempotent: false,
+  key: undefined,
+  keyText: undefined,
+  probe: 0,
+  wait: false,
 }
 
 export function callSettings(options: CallOptions | undefined): CallSettings {
   if (options === undefined) return defaultCallSettings
-  const { select, target, tags, timeout, signal, idempotent = false, key, probe, wait = false } =
-    callOptions.read(options)
+  const {
+    select,
+    target,
+    tags,
+    timeout,
+    signal,
+    idempotent = false,
+    key,
+    probe,
+    wait = false,
+  } = callOptions.read(options)
   if (probe !== undefined && (target ?? key ?? (select === 'p2c' ? undefined : select)) !== undefined) {
     throw new TelepathineError('ERR_OPTION', 'probe must be without target, key, and select other than p2c')
   }
@@ -186,9 +257,8 @@ export function scheduleSettings(given: ScheduleOptions, priorityMax: number) {
   if (id?.startsWith('\0') === true) throw refuse('id', id, 'a string that does not begin with NUL')
   checkChoice('missed', missed, missedChoices)
   checkChoice('overlap', overlap, overlapChoices)
-  const expiresAfterMs = expiresAfter === Infinity
-    ? undefined
-    : Math.ceil(checkNumber('expiresAfter', expiresAfter, 1_000, yearMs))
+  const expiresAfterMs =
+    expiresAfter === Infinity ? undefined : Math.ceil(checkNumber('expiresAfter', expiresAfter, 1_000, yearMs))
   const { attempts, backoffMs, priority, timeoutMs } = enqueueSettings(rest, priorityMax, 0)
   return { id, timeZone, missed, overlap, expiresAfterMs, attempts, backoffMs, priority, timeoutMs }
 }

@@ -1,6 +1,11 @@
 import { AsyncResource } from 'node:async_hooks'
 import {
-  channels, traces, type CallKind, type CallMessage, type ServeMessage, type TraceContext,
+  channels,
+  traces,
+  type CallKind,
+  type CallMessage,
+  type ServeMessage,
+  type TraceContext,
 } from '../diagnostics.js'
 import { TelepathineError } from '../common/errors.js'
 import { isSystems } from '../peer/names.js'
@@ -64,7 +69,12 @@ export class CallTrace {
   static of(self: string, service: string, kind: CallKind): CallTrace | undefined {
     if ((!calls.hasSubscribers && !isTraced()) || isSystems(service)) return undefined
     const message: CallMessage = {
-      self, service, kind, trace: undefined, worker: undefined, attempts: 0,
+      self,
+      service,
+      kind,
+      trace: undefined,
+      worker: undefined,
+      attempts: 0,
     }
     const span = spanOfCall(message)
     return span === undefined && !calls.hasSubscribers ? undefined : new CallTrace(message, span)
@@ -133,8 +143,12 @@ export class ServeTrace {
    * @param bytes the caller's encoded trace context
    */
   static of(
-    self: string, service: string, from: string,
-    kind: CallKind, attempt: number, bytes: Uint8Array | undefined,
+    self: string,
+    service: string,
+    from: string,
+    kind: CallKind,
+    attempt: number,
+    bytes: Uint8Array | undefined,
   ): ServeTrace | undefined {
     if ((!servings.hasSubscribers && !isTraced()) || isSystems(service)) return undefined
     const trace = bytes === undefined ? undefined : decodeTrace(bytes)

@@ -15,9 +15,7 @@ export interface CallMade {
 }
 
 /** Outcome of a call: the id that the worker returned, or an error. */
-export type CallSettled =
-  | { readonly value: unknown }
-  | { readonly code: string; readonly maybeExecuted: boolean }
+export type CallSettled = { readonly value: unknown } | { readonly code: string; readonly maybeExecuted: boolean }
 
 /** Gauges of a dispatcher, with their limits. */
 export interface Gauges {

@@ -167,8 +167,9 @@ export class History implements Check {
       const hash = fingerprint(reading.value)
       const arrivalMs = seen.arrivalsMs.get(key)
       // The copy can be of any write with this value that was made before it arrived. Their lifetimes can differ.
-      const writes = (record.keys.get(key) ?? []).filter((write) =>
-        write.order >= last && write.hash === hash && write.atMs <= (arrivalMs ?? Infinity))
+      const writes = (record.keys.get(key) ?? []).filter(
+        (write) => write.order >= last && write.hash === hash && write.atMs <= (arrivalMs ?? Infinity),
+      )
       if (writes.length === 0) {
         this.#report('deleted stays deleted', observer, owner.name, `${key} as after write ${last}`, `hash ${hash}`)
       } else if (writes.every((write) => this.#endOf(write, arrivalMs) + lateExpiryMs < this.#context.nowMs())) {

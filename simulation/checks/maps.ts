@@ -109,8 +109,9 @@ export class Maps implements Check {
     if (seen !== undefined && seen.isGone && (stamp === 0 || stamp === seen.write.stamp)) return
     if (seen === undefined && stamp === 0) return
     const nowMs = this.#context.nowMs()
-    const ends = this.#writes.get(key)?.filter((write) =>
-      write.stamp === stamp && (write.isDeletion || write.deadlineMs <= nowMs + 1))
+    const ends = this.#writes
+      .get(key)
+      ?.filter((write) => write.stamp === stamp && (write.isDeletion || write.deadlineMs <= nowMs + 1))
     const end = ends?.find((write) => seen === undefined || order(write, seen.write) >= 0) ?? ends?.[0]
     if (end === undefined) {
       this.#report('nothing is lost', observer, key, `write ${seen?.write.id}, or a later end`, `no value at ${stamp}`)

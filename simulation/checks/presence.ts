@@ -30,7 +30,8 @@ export class Presences {
 
   /** Other peers must list the own entries of a peer as it does now, except those that it changes meanwhile. */
   knowledgeOf(peer: ObservedPeer): Knowledge {
-    const own = [...this.#tracked].filter(([, owner]) => owner === peer.name)
+    const own = [...this.#tracked]
+      .filter(([, owner]) => owner === peer.name)
       .map(([entry]) => ({ entry, isListed: this.#isListed(peer, entry) }))
     return (observer) => {
       for (const { entry, isListed } of own) {

@@ -35,7 +35,11 @@ await until(() => b.getRemote(a.name, 'secret') !== undefined && a.livePeers().l
 for (const reason of ['no network key in common', 'speaks openly, without a key']) {
   await until(() => reasons.includes(reason))
 }
-for (const [who, peer] of [['b', b], ['wrong key', wrong], ['no key', none]] as const) {
+for (const [who, peer] of [
+  ['b', b],
+  ['wrong key', wrong],
+  ['no key', none],
+] as const) {
   console.log(`${who} sees ${peer.livePeers().length} and reads ${peer.getRemote(a.name, 'secret')}`)
 }
 console.log(`a sees ${a.livePeers().length} and reads ${a.getRemote(none.name, 'bait')} where no key is`)

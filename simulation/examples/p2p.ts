@@ -32,12 +32,17 @@ writer.set('somekey', 'somevalue')
 writer.set('somekey2', 'for a while', Date.now() + 2_000)
 
 // All other peers can read them.
-await Promise.all(peers.map((peer) => new Promise((resolve) => {
-  peer.know('somekey2', () => {
-    const keys = peer.getRemoteKeys(writer.name)
-    console.log(`${peer.name} reads ${peer.getRemote(writer.name, 'somekey')}, keys ${keys}`)
-  })
-  peer.once('key:expired', resolve)
-})))
+await Promise.all(
+  peers.map(
+    (peer) =>
+      new Promise((resolve) => {
+        peer.know('somekey2', () => {
+          const keys = peer.getRemoteKeys(writer.name)
+          console.log(`${peer.name} reads ${peer.getRemote(writer.name, 'somekey')}, keys ${keys}`)
+        })
+        peer.once('key:expired', resolve)
+      }),
+  ),
+)
 
 for (const peer of [...peers, writer]) await peer.stop()

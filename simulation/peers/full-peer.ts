@@ -27,13 +27,18 @@ export class FullPeer implements SimulatedPeer {
   #clock: VirtualClock
   /** Events published before the start, which go out with it. */
   #earlyEvents: {
-    readonly event: string; readonly value: Uint8Array; readonly untilMs: number; readonly forNewcomers: boolean
+    readonly event: string
+    readonly value: Uint8Array
+    readonly untilMs: number
+    readonly forNewcomers: boolean
   }[] = []
   #isRunning = false
   epoch = 0
 
   constructor(
-    world: World, seeds: readonly string[] | SeedFunction, options: TelepathineOptions,
+    world: World,
+    seeds: readonly string[] | SeedFunction,
+    options: TelepathineOptions,
     releaseOf: ReleaseOf = () => present,
   ) {
     this.#world = world

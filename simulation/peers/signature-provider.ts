@@ -1,6 +1,10 @@
 import { type BorrowedBytes, forOneCall } from '../../lib/common/pure/borrowed.js'
 import {
-  hashBytes, saltBytes, type SignatureProvider, type Signer, type Verifier,
+  hashBytes,
+  saltBytes,
+  type SignatureProvider,
+  type Signer,
+  type Verifier,
 } from '../../lib/gossip/signing/signature-provider.js'
 import { mix32, sumBytes, sumStart } from '../../lib/common/pure/hash.js'
 

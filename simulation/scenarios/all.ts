@@ -11,5 +11,15 @@ import type { Scenario } from './scenario.js'
 
 /** All scenarios, in the order of the help. */
 export const scenarios: readonly Scenario[] = [
-  converge, idle, crash, join, churn, partition, overload, chaos, signed, maps, dispatch,
+  converge,
+  idle,
+  crash,
+  join,
+  churn,
+  partition,
+  overload,
+  chaos,
+  signed,
+  maps,
+  dispatch,
 ]

@@ -22,8 +22,23 @@ const fuzzerSeed = 2 ** 40
 
 /** Kinds of step. Each seed omits some of them, so that rare combinations occur too. */
 const kinds = [
-  'set', 'expire', 'delete', 'say', 'burst', 'large', 'crash', 'vanish', 'restart', 'leave', 'pause', 'jump',
-  'partition', 'cut', 'clog', 'weather', 'heal',
+  'set',
+  'expire',
+  'delete',
+  'say',
+  'burst',
+  'large',
+  'crash',
+  'vanish',
+  'restart',
+  'leave',
+  'pause',
+  'jump',
+  'partition',
+  'cut',
+  'clog',
+  'weather',
+  'heal',
 ] as const
 
 /** Settings that a cut applies to a link. */
@@ -36,9 +51,23 @@ const cuts: readonly Partial<Conditions>[] = [
 
 /** Relative frequency of each kind. */
 const weights: Readonly<Record<(typeof kinds)[number], number>> = {
-  set: 30, expire: 8, delete: 10, say: 15, burst: 3, large: 2,
-  crash: 2, vanish: 2, restart: 6, leave: 1, pause: 4, jump: 2,
-  partition: 1, cut: 3, clog: 3, weather: 2, heal: 4,
+  set: 30,
+  expire: 8,
+  delete: 10,
+  say: 15,
+  burst: 3,
+  large: 2,
+  crash: 2,
+  vanish: 2,
+  restart: 6,
+  leave: 1,
+  pause: 4,
+  jump: 2,
+  partition: 1,
+  cut: 3,
+  clog: 3,
+  weather: 2,
+  heal: 4,
 }
 
 /**
@@ -63,9 +92,7 @@ interface Layer {
   differences(): string[]
 }
 
-function chaosWith(
-  choice: Choice, config: Partial<GossipConfig>, layerOf?: (cluster: Cluster) => Layer,
-): Scenario {
+function chaosWith(choice: Choice, config: Partial<GossipConfig>, layerOf?: (cluster: Cluster) => Layer): Scenario {
   return {
     ...choice,
     async run(settings, progress) {
@@ -100,11 +127,13 @@ class FaultInjector {
   readonly #layer: Layer | undefined
 
   constructor(
-    settings: Settings, config: Partial<GossipConfig>, beside: Release | undefined,
+    settings: Settings,
+    config: Partial<GossipConfig>,
+    beside: Release | undefined,
     layerOf: ((cluster: Cluster) => Layer) | undefined,
   ) {
     // not drawn from the random numbers of the run: `--peers` must not change the other choices
-    const peers = settings.peers ?? 3 + (settings.seed * 7919) % (layerOf === undefined ? 18 : 6)
+    const peers = settings.peers ?? 3 + ((settings.seed * 7919) % (layerOf === undefined ? 18 : 6))
     const loss = settings.loss
     this.cluster = new Cluster({
       peers,
@@ -218,7 +247,12 @@ class FaultInjector {
         if (!peer.isUp) this.cluster.start(peer)
         return
       case 'partition':
-        world.network.partition(shuffle(dice, peers.map(({ index }) => index)).slice(0, 1 + dice.below(peers.length)))
+        world.network.partition(
+          shuffle(
+            dice,
+            peers.map(({ index }) => index),
+          ).slice(0, 1 + dice.below(peers.length)),
+        )
         return
       case 'cut':
         world.network.link(peer.index, other.index, pick(dice, cuts) ?? {})

@@ -92,7 +92,10 @@ export class Cluster {
   /** Adds a peer without starting it. */
   add(): BarePeer {
     const index = this.peers.length
-    const seeds = [0, 1, 2].slice(0, seedsMax).filter((seed) => seed !== index).map(nameOf)
+    const seeds = [0, 1, 2]
+      .slice(0, seedsMax)
+      .filter((seed) => seed !== index)
+      .map(nameOf)
     const peer = new BarePeer(this.world, seeds, this.#config)
     this.peers.push(peer)
     return peer

@@ -12,7 +12,18 @@ import type { Outcome, Scenario, Settings } from './scenario.js'
 
 /** Kinds of step beside calls. */
 const kinds = [
-  'crash', 'vanish', 'restart', 'leave', 'pause', 'partition', 'cut', 'clog', 'weather', 'heal', 'withdraw', 'stop',
+  'crash',
+  'vanish',
+  'restart',
+  'leave',
+  'pause',
+  'partition',
+  'cut',
+  'clog',
+  'weather',
+  'heal',
+  'withdraw',
+  'stop',
 ] as const
 type Kind = (typeof kinds)[number]
 
@@ -28,7 +39,9 @@ const quietMs = 60_000
 
 /** Settings that a cut applies to a link. */
 const cuts: readonly Partial<Conditions>[] = [
-  { datagrams: false }, { streams: false }, { datagrams: false, streams: false },
+  { datagrams: false },
+  { streams: false },
+  { datagrams: false, streams: false },
 ]
 
 /**
@@ -120,7 +133,11 @@ class DispatchRun {
     const task: Task = { id: 0, ms: 1 }
     const asked = this.#nodes.flatMap(({ work }) => services.map((service) => work.request(service, task)))
     let answered = 0
-    for (const call of asked) call.then(() => answered++, () => undefined)
+    for (const call of asked)
+      call.then(
+        () => answered++,
+        () => undefined,
+      )
     await this.sim.run(1_000)
     this.#isWell = answered === asked.length
   }
@@ -161,15 +178,19 @@ class DispatchRun {
   #serve(index: number, work: Dispatcher, service: keyof typeof slots): void {
     const [concurrency, queue] = slots[service]
     const peer = this.sim.peers[index] as Telepathine
-    work.serve(service, async ({ id, ms, fails, padding }: Task, call: Call) => {
-      if (id !== 0) {
-        this.#executions++
-        this.#check.executed(id, peer.name)
-      }
-      if (ms > 0) await new Promise<void>((resolve) => peer.after(ms, () => resolve()))
-      if (fails) throw new Error(`as asked, ${call.attempt}`)
-      return padding === undefined ? { id } : { id, padding }
-    }, { concurrency, queue })
+    work.serve(
+      service,
+      async ({ id, ms, fails, padding }: Task, call: Call) => {
+        if (id !== 0) {
+          this.#executions++
+          this.#check.executed(id, peer.name)
+        }
+        if (ms > 0) await new Promise<void>((resolve) => peer.after(ms, () => resolve()))
+        if (fails) throw new Error(`as asked, ${call.attempt}`)
+        return padding === undefined ? { id } : { id, padding }
+      },
+      { concurrency, queue },
+    )
   }
 
   #restart(index: number): void {
@@ -189,8 +210,13 @@ class DispatchRun {
     // the dispatchers of one peer share all gauges except their admission queues
     const waiting = [work, ...stopping].reduce((sum, { stats }) => sum + stats.waiting, 0)
     return {
-      pending, waiting, pendingMax: pendingMax * dispatchers, inflight, inflightMax: slotsMax * dispatchers,
-      heldBytes, heldBytesMax: 256 << 20,
+      pending,
+      waiting,
+      pendingMax: pendingMax * dispatchers,
+      inflight,
+      inflightMax: slotsMax * dispatchers,
+      heldBytes,
+      heldBytesMax: 256 << 20,
     }
   }
 
@@ -213,7 +239,9 @@ class DispatchRun {
       if (happens(dice, 0.2)) options.probe = 2 + dice.below(2)
       if (controller !== undefined) options.signal = controller.signal
       const task: Task = {
-        id, ms: happens(dice, 0.3) ? 0 : dice.below(300), fails: happens(dice, 0.05),
+        id,
+        ms: happens(dice, 0.3) ? 0 : dice.below(300),
+        fails: happens(dice, 0.05),
         padding: isLarge ? new Uint8Array(dice.below(400_000)) : undefined,
       }
       const beganMs = this.sim.now()

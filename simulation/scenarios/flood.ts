@@ -58,7 +58,8 @@ export class Flood {
   staleness(): number[] {
     const { nowMs, peers } = this.#cluster
     return this.writers.flatMap(({ peer, setAtMs, known }) =>
-      peers.flatMap(({ index }) => (index === peer.index ? [] : [nowMs - (setAtMs[known[index] ?? 0] ?? nowMs)])))
+      peers.flatMap(({ index }) => (index === peer.index ? [] : [nowMs - (setAtMs[known[index] ?? 0] ?? nowMs)])),
+    )
   }
 
   #next(writer: Writer): void {

@@ -53,12 +53,15 @@ export class SharedMaps {
     this.#check = checker.add((context) => new Maps(context, (observer, key) => this.#read(observer, key)))
     this.#counters = checker.add((context) => new Counters(context, (observer) => this.#shares(observer)))
     this.#presences = new Presences(checker.report)
-    const checks = { 'maps': this.#check, 'counters': this.#counters, 'presence lists': this.#presences }
+    const checks = { maps: this.#check, counters: this.#counters, 'presence lists': this.#presences }
     for (const [what, check] of Object.entries(checks)) {
-      checker.add((context) => new Agreement(context, `${what} agree`, {
-        knowledgeOf: (peer) => check.knowledgeOf(peer),
-        reach: (one, other) => this.#reach(one.index, other.index),
-      }))
+      checker.add(
+        (context) =>
+          new Agreement(context, `${what} agree`, {
+            knowledgeOf: (peer) => check.knowledgeOf(peer),
+            reach: (one, other) => this.#reach(one.index, other.index),
+          }),
+      )
     }
     for (const peer of cluster.peers) {
       peer.layer = (notices) => {
@@ -117,25 +120,33 @@ export class SharedMaps {
     const { gossip, shares } = shared
     if (gossip.incarnation === 0) return undefined
     const { nowMs } = this.#cluster
-    return new Map([...shares.keys(nowMs)].map((key) => {
-      return [key, idOf(shares.get(key, nowMs)?.record as Uint8Array)]
-    }))
+    return new Map(
+      [...shares.keys(nowMs)].map((key) => {
+        return [key, idOf(shares.get(key, nowMs)?.record as Uint8Array)]
+      }),
+    )
   }
 
   /** Whether two running peers take part, and messages pass between them in both directions. */
   #reach(one: number, other: number): boolean {
     const { network } = this.#cluster.world
-    const [a, b] = [this.#cluster.peers[one], this.#cluster.peers[other]]
-      .map((peer) => (peer !== undefined && takesPart(peer) ? peer.machine : undefined))
+    const [a, b] = [this.#cluster.peers[one], this.#cluster.peers[other]].map((peer) =>
+      peer !== undefined && takesPart(peer) ? peer.machine : undefined,
+    )
     if (a === undefined || b === undefined || a.isPaused || b.isPaused) return false
     return (['datagram', 'stream'] as const).every((via) => network.passes(a, b, via) && network.passes(b, a, via))
   }
 
   /** Where counters and presence lists are wrong. */
   #otherDifferences(up: readonly BarePeer[]): string[] {
-    const counted = new Set(up.map((peer) => {
-      return [...this.#shares(peer) ?? []].map(([key, sum]) => `${key}: ${sum}`).toSorted().join(', ')
-    }))
+    const counted = new Set(
+      up.map((peer) => {
+        return [...(this.#shares(peer) ?? [])]
+          .map(([key, sum]) => `${key}: ${sum}`)
+          .toSorted()
+          .join(', ')
+      }),
+    )
     const listed = new Set(up.map((peer) => [...this.#of(peer).listed].toSorted().join(', ')))
     const tracked = up.reduce((sum, peer) => sum + this.#of(peer).untracks.length, 0)
     const own = up.map((peer) => `${peer.name} ${peer.epoch}`).filter((key) => this.#added.has(key))
@@ -153,16 +164,18 @@ export class SharedMaps {
     const up = this.#cluster.peers.filter((peer) => peer.isUp && takesPart(peer))
     const first = up[0]
     if (first === undefined) return []
-    return this.#otherDifferences(up).concat(this.#keys.flatMap((key) => {
-      const expected = this.#read(first, key)?.id
-      const differing = up.find((peer) => this.#read(peer, key)?.id !== expected)
-      if (differing !== undefined) return [`${key} differs at ${first.name} and ${differing.name}`]
-      const stored = this.#of(first).table.prefix + key
-      const copies = up.filter(({ gossip, name }) => gossip.get(name, stored, this.#cluster.nowMs) !== undefined)
-      // Logs keep their records for earlier releases.
-      const isRight = copies.length === 0 || this.#hadEarlier
-      return isRight ? [] : [`${key} is in the logs of ${copies.map(({ name }) => name).join(', ')}`]
-    }))
+    return this.#otherDifferences(up).concat(
+      this.#keys.flatMap((key) => {
+        const expected = this.#read(first, key)?.id
+        const differing = up.find((peer) => this.#read(peer, key)?.id !== expected)
+        if (differing !== undefined) return [`${key} differs at ${first.name} and ${differing.name}`]
+        const stored = this.#of(first).table.prefix + key
+        const copies = up.filter(({ gossip, name }) => gossip.get(name, stored, this.#cluster.nowMs) !== undefined)
+        // Logs keep their records for earlier releases.
+        const isRight = copies.length === 0 || this.#hadEarlier
+        return isRight ? [] : [`${key} is in the logs of ${copies.map(({ name }) => name).join(', ')}`]
+      }),
+    )
   }
 
   #read(observer: ObservedPeer, key: string): MapReading | undefined {
@@ -181,14 +194,20 @@ export class SharedMaps {
     const { gossip } = peer
     const stamps = new Stamps(() => time.wallMs + (this.#skewMs.get(peer) ?? 0))
     const listed = new Set<string>()
-    const report = (change: 'join' | 'leave') => (name: string, entry: PresenceEntry): void => {
-      this.#presences.reported(peer, change, `${entry.peer} ${name}`)
-      if (change === 'join') listed.add(`${entry.peer} ${name}`)
-      else listed.delete(`${entry.peer} ${name}`)
-    }
+    const report =
+      (change: 'join' | 'leave') =>
+      (name: string, entry: PresenceEntry): void => {
+        this.#presences.reported(peer, change, `${entry.peer} ${name}`)
+        if (change === 'join') listed.add(`${entry.peer} ${name}`)
+        else listed.delete(`${entry.peer} ${name}`)
+      }
     const list = { joined: report('join'), left: report('leave'), isAsked: true }
     const shared: Shared = {
-      epoch: peer.epoch, gossip, stamps, listed, untracks: [],
+      epoch: peer.epoch,
+      gossip,
+      stamps,
+      listed,
+      untracks: [],
       table: gossip.tables.open('M', 'map'),
       shares: gossip.tables.open('C', 'counter'),
       tracked: new Tracked({
@@ -216,7 +235,12 @@ export class SharedMaps {
 }
 
 function write(
-  { gossip, stamps }: Shared, table: Table, key: string, record: Uint8Array, ttlMs: number | undefined, nowMs: number,
+  { gossip, stamps }: Shared,
+  table: Table,
+  key: string,
+  record: Uint8Array,
+  ttlMs: number | undefined,
+  nowMs: number,
 ): void {
   stamps.write(record, stampIn(table, key))
   gossip.share(table, key, record, ttlMs, nowMs)

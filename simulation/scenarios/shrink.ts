@@ -2,8 +2,28 @@ import { timesOptions, type Outcome, type Scenario, type Settings } from './scen
 
 /** Kinds of step to omit, in this order. Those that make a run hardest to understand come first. */
 const dispensable = [
-  'stranger', 'corruption', 'reordering', 'duplication', 'loss', 'clog', 'weather', 'jump', 'pause', 'cut',
-  'partition', 'heal', 'leave', 'vanish', 'crash', 'restart', 'large', 'burst', 'say', 'expire', 'delete', 'set',
+  'stranger',
+  'corruption',
+  'reordering',
+  'duplication',
+  'loss',
+  'clog',
+  'weather',
+  'jump',
+  'pause',
+  'cut',
+  'partition',
+  'heal',
+  'leave',
+  'vanish',
+  'crash',
+  'restart',
+  'large',
+  'burst',
+  'say',
+  'expire',
+  'delete',
+  'set',
 ]
 
 /**
@@ -11,7 +31,9 @@ const dispensable = [
  * steps stay the same, but the failure can be a different one.
  */
 export async function shrink(
-  scenario: Scenario, failing: Settings, onSmaller: (smaller: Settings) => void,
+  scenario: Scenario,
+  failing: Settings,
+  onSmaller: (smaller: Settings) => void,
 ): Promise<Settings> {
   let best = failing
   const stillFails = async (settings: Settings): Promise<boolean> => {

@@ -64,7 +64,10 @@ export class Commands {
     const wanted = Math.ceil((this.#oneOf(0.4, 0.9, 1.2) * maxStateBytes) / (size + 100))
     const writing = { space, shape: 'bytes', size, count: this.#afford(wanted, size), heedsDrain: false } as const
     const [key, other] = [`${this.#fills++}.`, `${this.#fills++}.`]
-    const again: Command[] = [{ op: 'delete', space, key, count: writing.count }, { op: 'set', key: other, ...writing }]
+    const again: Command[] = [
+      { op: 'delete', space, key, count: writing.count },
+      { op: 'set', key: other, ...writing },
+    ]
     return [{ op: 'set', key, ...writing }, ...again.slice(0, this.#oneOf(0, 1, 2))]
   }
 

@@ -54,27 +54,43 @@ type Membership =
 
 type Data =
   | {
-    readonly is: 'set'; readonly space: Space; readonly key: string; readonly id: number; readonly bytes: number
-    readonly ttlMs: number
-    /** What the writer read for the key before. */
-    readonly over: number | undefined
-  }
+      readonly is: 'set'
+      readonly space: Space
+      readonly key: string
+      readonly id: number
+      readonly bytes: number
+      readonly ttlMs: number
+      /** What the writer read for the key before. */
+      readonly over: number | undefined
+    }
   | { readonly is: 'deleted'; readonly space: Space; readonly key: string; readonly over: number | undefined }
   /** A handler reported a key. No `id`: it was deleted or has expired. */
   | {
-    readonly is: 'saw'; readonly space: Space; readonly peer: string; readonly key: string
-    readonly id: number | undefined
-  }
+      readonly is: 'saw'
+      readonly space: Space
+      readonly peer: string
+      readonly key: string
+      readonly id: number | undefined
+    }
   | {
-    readonly is: 'refused'; readonly op: string; readonly isShared: boolean; readonly code: string
-    readonly message: string; readonly keyBytes: number; readonly bytes: number; readonly isNested: boolean
-  }
+      readonly is: 'refused'
+      readonly op: string
+      readonly isShared: boolean
+      readonly code: string
+      readonly message: string
+      readonly keyBytes: number
+      readonly bytes: number
+      readonly isNested: boolean
+    }
   /** A write returned false; `drain` was emitted. */
   | { readonly is: 'held' | 'drained' }
   | {
-    readonly is: 'said'; readonly id: number; readonly bytes: number; readonly durationMs: number
-    readonly newcomers: boolean
-  }
+      readonly is: 'said'
+      readonly id: number
+      readonly bytes: number
+      readonly durationMs: number
+      readonly newcomers: boolean
+    }
   | { readonly is: 'heard'; readonly peer: string; readonly id: number }
   | { readonly is: 'missed'; readonly peer: string; readonly count: number }
   | { readonly is: 'tracked' | 'untracked'; readonly id: number }
@@ -83,11 +99,14 @@ type Data =
 
 type Calls =
   | {
-    readonly is: 'called'; readonly id: number; readonly timeoutMs: number; readonly idempotent: boolean
-    readonly key: string | undefined
-    /** A small call to a peer of a settled cluster. */
-    readonly isProbe: boolean
-  }
+      readonly is: 'called'
+      readonly id: number
+      readonly timeoutMs: number
+      readonly idempotent: boolean
+      readonly key: string | undefined
+      /** A small call to a peer of a settled cluster. */
+      readonly isProbe: boolean
+    }
   | { readonly is: 'executed'; readonly id: number; readonly input: number }
   | { readonly is: 'answered'; readonly id: number; readonly result: number }
   | { readonly is: 'failed'; readonly id: number; readonly code: string; readonly maybeExecuted: boolean }

@@ -56,7 +56,10 @@ if (options.durable === true && (isReal || options.beside.length > 0)) {
 interface Search<P extends { readonly world: { readonly seed: number }; readonly steps: readonly object[] }> {
   readonly rules: Readonly<Record<string, string>>
   draw(seed: number): P
-  run(plan: P, isTraced: boolean): Promise<{
+  run(
+    plan: P,
+    isTraced: boolean,
+  ): Promise<{
     readonly findings: readonly { readonly rule: string; readonly at: number; readonly message: string }[]
     readonly tally: Tally
   }>

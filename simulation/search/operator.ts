@@ -44,7 +44,9 @@ export class Operator {
   #sum = 0
 
   constructor(
-    stage: Stage, world: World, abilitiesOf: (release: number | undefined) => Abilities,
+    stage: Stage,
+    world: World,
+    abilitiesOf: (release: number | undefined) => Abilities,
     record: (fact: Fact) => void,
   ) {
     this.#stage = stage
@@ -233,7 +235,9 @@ export class Operator {
   }
 
   async #probe(): Promise<void> {
-    const callers = this.#running().filter(({ makesCalls }) => makesCalls).slice(-probesMax)
+    const callers = this.#running()
+      .filter(({ makesCalls }) => makesCalls)
+      .slice(-probesMax)
     const targets = callers.map(({ machine }) => this.#stage.addressOf(machine))
     const timeout = this.#stage.isExact ? 1_000 : 3_000
     for (const { machine } of callers) this.#stage.send(machine, { op: 'probe', targets, timeout })

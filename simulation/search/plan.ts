@@ -108,13 +108,19 @@ export type Space = 'keys' | 'maps' | 'beliefs'
 export type Command =
   | (Writing & { readonly op: 'set'; readonly space: Space; readonly key: string; readonly ttlMs?: number })
   | {
-    readonly op: 'delete'; readonly space: Space; readonly key: string; readonly count: number
-    /** Leaves out keys that this process cannot read. */
-    readonly ifPresent?: boolean
-  }
+      readonly op: 'delete'
+      readonly space: Space
+      readonly key: string
+      readonly count: number
+      /** Leaves out keys that this process cannot read. */
+      readonly ifPresent?: boolean
+    }
   | (Writing & {
-    readonly op: 'say'; readonly durationMS: number; readonly newcomers: boolean; readonly buffer: boolean
-  })
+      readonly op: 'say'
+      readonly durationMS: number
+      readonly newcomers: boolean
+      readonly buffer: boolean
+    })
   | CallCommand
   | { readonly op: 'track'; readonly name: string; readonly count: number }
   | { readonly op: 'untrack'; readonly count: number }

@@ -5,7 +5,14 @@ import type { Dispatcher } from '../../lib/work/index.js'
 import type { Release } from '../release.js'
 import type { Abilities, Happening, View } from './facts.js'
 import {
-  paces, stopMs, type CallCommand, type Command, type Feature, type Handler, type Limits, type World,
+  paces,
+  stopMs,
+  type CallCommand,
+  type Command,
+  type Feature,
+  type Handler,
+  type Limits,
+  type World,
 } from './plan.js'
 import { bytesOf, idOf, idsPerProcess, isNested, makeValue, spoil, type Payload } from './values.js'
 import { believed, readView, sumOf } from './view.js'
@@ -126,9 +133,13 @@ export class Program {
     const peer = this.#peer.start()
     const joined = this.#setup.isFirstRelease ? peer.ready() : peer.joined()
     const { report } = this.#around
-    joined.then(() => this.#isRunning && report({ is: 'joined', view: this.#view() }), (error: unknown) => {
-      if (codeOf(error) !== 'ERR_STOPPED') report({ is: 'broke', how: 'crash', message: `joined(): ${String(error)}` })
-    })
+    joined.then(
+      () => this.#isRunning && report({ is: 'joined', view: this.#view() }),
+      (error: unknown) => {
+        if (codeOf(error) !== 'ERR_STOPPED')
+          report({ is: 'broke', how: 'crash', message: `joined(): ${String(error)}` })
+      },
+    )
   }
 
   async #stop(drains: boolean): Promise<void> {
@@ -292,12 +303,19 @@ export class Program {
     const value = makeValue(id, order)
     const choice = target === undefined ? key !== undefined && { select: { key } } : { target }
     report({ is: 'called', id, timeoutMs: timeout, idempotent, key, isProbe: target !== undefined })
-    this.#work?.request(target === undefined ? 'echo' : 'probe', [id, takesMs, fails, value], {
-      timeout, idempotent, ...choice,
-    }).then((result) => report({ is: 'answered', id, result: this.#keep(result) }), (error: unknown) => {
-      const { maybeExecuted = false } = error as { maybeExecuted?: boolean }
-      report({ is: 'failed', id, code: codeOf(error), maybeExecuted })
-    })
+    this.#work
+      ?.request(target === undefined ? 'echo' : 'probe', [id, takesMs, fails, value], {
+        timeout,
+        idempotent,
+        ...choice,
+      })
+      .then(
+        (result) => report({ is: 'answered', id, result: this.#keep(result) }),
+        (error: unknown) => {
+          const { maybeExecuted = false } = error as { maybeExecuted?: boolean }
+          report({ is: 'failed', id, code: codeOf(error), maybeExecuted })
+        },
+      )
     if (order.size <= copiedBytesMax) spoil(value)
     return true
   }

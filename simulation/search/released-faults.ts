@@ -4,10 +4,30 @@
  */
 import type { Plan, Step } from './plan.js'
 import {
-  commands, commandsIn, does, has, limits, rangeOf, settle, steps, when, type Rewrite, type Switch,
+  commands,
+  commandsIn,
+  does,
+  has,
+  limits,
+  rangeOf,
+  settle,
+  steps,
+  when,
+  type Rewrite,
+  type Switch,
 } from './rewrite.js'
 import {
-  isAbsence, isBulky, isCrash, isEnd, isStart, isStop, mayFail, noStopInHandlers, roomy, settleBeforeSleep, shortStalls,
+  isAbsence,
+  isBulky,
+  isCrash,
+  isEnd,
+  isStart,
+  isStop,
+  mayFail,
+  noStopInHandlers,
+  roomy,
+  settleBeforeSleep,
+  shortStalls,
   wait,
 } from './triggers.js'
 import { isNested } from './values.js'
@@ -15,7 +35,8 @@ import { isNested } from './values.js'
 const dayMs = 86_400_000
 const hasShared = has('maps', 'counters', 'beliefs')
 const releasesDoNotListen = steps((step) =>
-  step.op === 'start' && step.release !== undefined ? { ...step, listens: false } : step)
+  step.op === 'start' && step.release !== undefined ? { ...step, listens: false } : step,
+)
 const noCallKeys = commands((command) => {
   if (command.op !== 'call') return command
   const { key: _, ...rest } = command
@@ -24,11 +45,16 @@ const noCallKeys = commands((command) => {
 
 export const releasedFaults: Readonly<Record<string, Switch>> = {
   'long-log-stops': commands((command) =>
-    'count' in command ? { ...command, count: Math.min(command.count, 50_000) } : command),
+    'count' in command ? { ...command, count: Math.min(command.count, 50_000) } : command,
+  ),
   'own-change-has-other-value': when(has('maps'), releasesDoNotListen),
-  'expiry-goes-unreported': when(does((command) => 'ttlMs' in command), releasesDoNotListen),
+  'expiry-goes-unreported': when(
+    does((command) => 'ttlMs' in command),
+    releasesDoNotListen,
+  ),
   'refusal-hides-execution': commands((command) =>
-    command.op === 'call' ? { ...command, idempotent: false } : command),
+    command.op === 'call' ? { ...command, idempotent: false } : command,
+  ),
   'name-forms-islands': steps((step, _, plan) => {
     if (step.op !== 'start' || step.seeds !== 'name') return step
     const started = plan.steps.slice(0, plan.steps.indexOf(step)).filter((each) => each.op === 'start')
@@ -36,7 +62,8 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
   }),
   /** A deeply nested value is accepted, and no peer can read it. */
   'deep-value-lost': commands((command) =>
-    'shape' in command && isNested(command) ? { ...command, size: Math.min(command.size, 30) } : command),
+    'shape' in command && isNested(command) ? { ...command, size: Math.min(command.size, 30) } : command,
+  ),
   /** An entry above a receiver's limit blocks all later ones of its writer. */
   'lower-limit-blocks-log': limits((_, plan) => ({
     maxKeyBytes: rangeOf(plan, 'maxKeyBytes')[0],
@@ -46,12 +73,19 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
   /** At `maxStateBytes`, the dispatcher throws from a timer. */
   'full-state-crashes-worker': when(has('calls'), roomy),
   /** Tombstones keep the room of their keys for a minute. */
-  'deleting-makes-no-room': when(does(({ op }) => op === 'delete' || op === 'untrack'), roomy),
+  'deleting-makes-no-room': when(
+    does(({ op }) => op === 'delete' || op === 'untrack'),
+    roomy,
+  ),
   /** `stop()` drops what waits to be sent, and the leave with it. */
-  'stop-drops-last-writes': when(does(isBulky), noStopInHandlers, steps((step, round) => {
-    if (!isStop(step) || !commandsIn(round).some(isBulky)) return step
-    return step.op === 'end' ? { ...step, how: 'kill' } : [settle, step]
-  })),
+  'stop-drops-last-writes': when(
+    does(isBulky),
+    noStopInHandlers,
+    steps((step, round) => {
+      if (!isStop(step) || !commandsIn(round).some(isBulky)) return step
+      return step.op === 'end' ? { ...step, how: 'kill' } : [settle, step]
+    }),
+  ),
   /** An orderly stop is reported as failed: after a burst, or if other peers stop at the same time. */
   'stop-seems-failed': 'leave',
   /** After a restart on the same address, `joined()` can take many seconds, or never resolve. */
@@ -59,15 +93,22 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
   /** Right after a second `start()`, writes throw `ERR_STOPPED`. */
   'write-after-restart-refused': steps((step) => (step.op === 'cycle' ? [step, wait(1)] : step)),
   /** What a peer writes right after `start()` is reported with an empty `by` or `peer`. */
-  'own-name-empty-at-start': when(has('presence', 'maps'), steps((step, round) => {
-    const isStarting = round.findLast(({ op }) => op === 'start' || op === 'wait')?.op === 'start'
-    return step.op === 'run' && isStarting ? [wait(1), step] : step
-  })),
+  'own-name-empty-at-start': when(
+    has('presence', 'maps'),
+    steps((step, round) => {
+      const isStarting = round.findLast(({ op }) => op === 'start' || op === 'wait')?.op === 'start'
+      return step.op === 'run' && isStarting ? [wait(1), step] : step
+    }),
+  ),
   /** Peers that crash together are noticed late. */
   'neighbours-noticed-late': steps((step, round) =>
-    isCrash(step) && round.some(isEnd) && !round.some(isAbsence) ? [wait(5_000), step] : step),
+    isCrash(step) && round.some(isEnd) && !round.some(isAbsence) ? [wait(5_000), step] : step,
+  ),
   /** A peer that slept for over a minute lists one that crashed meanwhile for as long again. */
-  'sleeper-keeps-dead-peer': when((plan) => plan.steps.some(isCrash), shortStalls(() => 30_000)),
+  'sleeper-keeps-dead-peer': when(
+    (plan) => plan.steps.some(isCrash),
+    shortStalls(() => 30_000),
+  ),
   /** A peer that slept passes on the keys and events of one that the others have forgotten. */
   'sleeper-passes-on-old-keys': when(
     (plan) => has('keys', 'beliefs', 'events')(plan) && plan.steps.some(isEnd),
@@ -79,12 +120,17 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
     return command.op === 'say' ? { ...command, durationMS: Math.min(command.durationMS, forgetMs) } : command
   }),
   /** So does one that stops and starts. */
-  'event-twice-after-restart': when(has('events'), steps((step) => (step.op === 'cycle' ? [] : step))),
+  'event-twice-after-restart': when(
+    has('events'),
+    steps((step) => (step.op === 'cycle' ? [] : step)),
+  ),
   /** The deletion of a believed key holds for a day only. */
   'believed-key-returns': when(has('beliefs'), settleBeforeSleep),
   /** Calls to a peer fail for good if its incarnation has risen by 25 to 49 days. */
-  'calls-after-25-days': when(has('calls'), steps((step) =>
-    step.op === 'suspend' || step.op === 'skew' ? { ...step, ms: step.ms % dayMs } : step)),
+  'calls-after-25-days': when(
+    has('calls'),
+    steps((step) => (step.op === 'suspend' || step.op === 'skew' ? { ...step, ms: step.ms % dayMs } : step)),
+  ),
   /** Five failures in a row move the keys of a worker. */
   'key-moves-after-errors': when(does(mayFail), noCallKeys),
   /** A call overtakes an earlier one of its key. */
@@ -95,7 +141,8 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
   'takeover-fills-survivor': when(hasShared, roomy),
   /** Each peer adds the shares in another order. */
   'counter-peers-disagree': commands((command) =>
-    command.op === 'add' ? { ...command, amount: Math.ceil(command.amount) } : command),
+    command.op === 'add' ? { ...command, amount: Math.ceil(command.amount) } : command,
+  ),
   /** After `stop()`, maps and counters have the own writes alone. */
   'shared-shrinks-at-stop': 'afterStop',
   /** `change` does not report what went while the peer was stopped. */
@@ -120,12 +167,16 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
   /** If a deletion ends while it is on its way, the peers disagree for good. */
   'maps-disagree-after-sleep': when(has('maps'), settleBeforeSleep),
   /** Entries are lost if peers are replaced faster than they take them over. */
-  'restart-loses-entries': when(hasShared, unsharedIfManyEnds, when(
+  'restart-loses-entries': when(
     hasShared,
-    noStopInHandlers,
-    when(does(isBulky), withRealTakeover),
-    steps((step, round) => (isEnd(step) ? [...(round.some(isChange) ? [settle] : []), step, settle] : step)),
-  )),
+    unsharedIfManyEnds,
+    when(
+      hasShared,
+      noStopInHandlers,
+      when(does(isBulky), withRealTakeover),
+      steps((step, round) => (isEnd(step) ? [...(round.some(isChange) ? [settle] : []), step, settle] : step)),
+    ),
+  ),
   /** The entries of a killed writer wait for a quarter of `forgetAfterMS`, and that begins anew in each newcomer. */
   'replacements-lose-killed-writer': when(
     (plan) => hasShared(plan) && plan.steps.some(isCrash) && plan.world.pace !== 'slow',
@@ -133,7 +184,8 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
   ),
   /** `joined()` resolves with a part if the seed is still joining. This follows all that add a `settle`. */
   'joined-through-newcomer': steps((step, round) =>
-    step.op === 'start' && round[0]?.op === 'settle' && round.some(isStart) ? [{ op: 'ready' }, step] : step),
+    step.op === 'start' && round[0]?.op === 'settle' && round.some(isStart) ? [{ op: 'ready' }, step] : step,
+  ),
 }
 
 /** Settling takes CPU time, so a plan with many ends runs without shared data instead. */

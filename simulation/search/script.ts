@@ -208,13 +208,15 @@ export class Script {
     const [from, to] = [this.#any(), this.#any()]
     const weather = { loss: this.#oneOf(0.01, 0.1, 0.4), duplication: 0.05, reordering: this.#oneOf(0, 0.3) }
     const blocked = this.#oneOf({ datagrams: false }, { streams: false }, { datagrams: false, streams: false })
-    this.#add(this.#oneOf<Step>(
-      { op: 'partition', machines: this.#up.filter(() => happens(this.#random, 0.5)) },
-      { op: 'link', from, to, changes: blocked },
-      { op: 'clog', from, to, ms: this.#oneOf(100, 3_000, 15_000) },
-      { op: 'weather', changes: weather },
-      { op: 'weather', changes: { latencyMs: [1, this.#oneOf(50, 800)] } },
-    ))
+    this.#add(
+      this.#oneOf<Step>(
+        { op: 'partition', machines: this.#up.filter(() => happens(this.#random, 0.5)) },
+        { op: 'link', from, to, changes: blocked },
+        { op: 'clog', from, to, ms: this.#oneOf(100, 3_000, 15_000) },
+        { op: 'weather', changes: weather },
+        { op: 'weather', changes: { latencyMs: [1, this.#oneOf(50, 800)] } },
+      ),
+    )
     this.#use(this.#oneOf(0, 4))
     this.#wait(this.#oneOf(0, 500, 4_000, 15_000))
     if (happens(this.#random, 0.5)) this.#add({ op: 'heal' })

@@ -29,7 +29,8 @@ export async function shrink(failing: Plan, fails: (plan: Plan) => Promise<boole
 
 /** Leaves out runs of steps, ever shorter ones, for as long as the plan still fails. */
 export async function withFewerSteps<P extends { readonly steps: readonly unknown[] }>(
-  failing: P, fails: (plan: P) => Promise<boolean>,
+  failing: P,
+  fails: (plan: P) => Promise<boolean>,
 ): Promise<P> {
   let best = failing
   for (let length = best.steps.length >> 1; length >= 1; length >>= 1) {
@@ -42,10 +43,15 @@ export async function withFewerSteps<P extends { readonly steps: readonly unknow
 }
 
 function simplifications({ features, thresholds }: World): ((world: World) => World)[] {
-  const withLimit = (name: string, value: number) => (world: World): World =>
-    ({ ...world, profiles: world.profiles.map((limits) => ({ ...limits, [name]: value })) })
-  const without = (name: string) => (world: World): World =>
-    ({ ...world, thresholds: Object.fromEntries(Object.entries(world.thresholds).filter(([key]) => key !== name)) })
+  const withLimit =
+    (name: string, value: number) =>
+    (world: World): World => ({ ...world, profiles: world.profiles.map((limits) => ({ ...limits, [name]: value })) })
+  const without =
+    (name: string) =>
+    (world: World): World => ({
+      ...world,
+      thresholds: Object.fromEntries(Object.entries(world.thresholds).filter(([key]) => key !== name)),
+    })
   return [
     (world) => ({ ...world, thresholds: {} }),
     (world) => ({ ...world, profiles: world.profiles.slice(0, 1) }),

@@ -59,7 +59,10 @@ export class SimulatedStage implements Stage {
   }
 
   publish(machines: readonly number[]): readonly string[] {
-    this.#network.setName(host, machines.map((index) => this.#machine(index).index))
+    this.#network.setName(
+      host,
+      machines.map((index) => this.#machine(index).index),
+    )
     return [`${host}:${this.#machine(0).port}`]
   }
 
@@ -68,17 +71,20 @@ export class SimulatedStage implements Stage {
     const clock = machine.boot()
     const { epoch, host: address, port } = machine
     const transport = new VirtualTransport(machine, this.#network)
-    this.#programs.set(index, new Program(setup, {
-      release: this.#releases[release ?? -1] ?? present,
-      port,
-      options: { address, clock, transport, random: this.#random.fork(`process ${setup.number}`) },
-      wall: () => clock.wall(),
-      after: (ms, run) => void clock.after(ms, run),
-      report: (happening) => {
-        // promises of a killed process still settle
-        if (machine.epoch === epoch) this.#record({ at: this.now(), by: setup.number, ...happening })
-      },
-    }))
+    this.#programs.set(
+      index,
+      new Program(setup, {
+        release: this.#releases[release ?? -1] ?? present,
+        port,
+        options: { address, clock, transport, random: this.#random.fork(`process ${setup.number}`) },
+        wall: () => clock.wall(),
+        after: (ms, run) => void clock.after(ms, run),
+        report: (happening) => {
+          // promises of a killed process still settle
+          if (machine.epoch === epoch) this.#record({ at: this.now(), by: setup.number, ...happening })
+        },
+      }),
+    )
   }
 
   send(machine: number, order: Order): void {

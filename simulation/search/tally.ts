@@ -38,10 +38,13 @@ export class Tally {
 
   /** One line for each group. */
   toString(): string {
-    return groups.filter((group) => Object.keys(this.#counts[group]).length > 0).map((group) => {
-      const counts = Object.entries(this.#counts[group]).sort(([a], [b]) => (a < b ? -1 : 1))
-      return `${group}: ${counts.map(([name, count]) => `${name} ${count}`).join(', ')}`
-    }).join('\n')
+    return groups
+      .filter((group) => Object.keys(this.#counts[group]).length > 0)
+      .map((group) => {
+        const counts = Object.entries(this.#counts[group]).sort(([a], [b]) => (a < b ? -1 : 1))
+        return `${group}: ${counts.map(([name, count]) => `${name} ${count}`).join(', ')}`
+      })
+      .join('\n')
   }
 
   #add(group: Group, name: string, count = 1): void {

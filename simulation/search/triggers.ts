@@ -7,7 +7,8 @@ export const wait = (ms: number): Step => ({ op: 'wait', ms })
 export const roomy = limits(() => ({ maxStateBytes: defaultLimits.maxStateBytes }))
 export const noStopInHandlers = commands((command) => (command.op === 'stop' ? undefined : command))
 export const settleBeforeSleep = steps((step, round) =>
-  step.op === 'suspend' && round.length > 1 ? [settle, step] : step)
+  step.op === 'suspend' && round.length > 1 ? [settle, step] : step,
+)
 
 export function shortStalls(msMax: (plan: Plan) => number): Rewrite {
   return steps((step, _, plan) => (step.op === 'stall' ? { ...step, ms: Math.min(step.ms, msMax(plan)) } : step))

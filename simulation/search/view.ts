@@ -9,7 +9,9 @@ export const believed = 'believed:'
 
 /** Reads all that a peer holds. `kept` has values from handlers, with the numbers that they had then. */
 export function readView(
-  peer: Telepathine, sharedMaps: readonly SharedMap[], features: readonly Feature[],
+  peer: Telepathine,
+  sharedMaps: readonly SharedMap[],
+  features: readonly Feature[],
   kept: readonly (readonly [value: unknown, id: number])[],
 ): View {
   const keys = new Map<string, Map<string, number>>()

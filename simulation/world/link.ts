@@ -176,7 +176,11 @@ export class Link {
       if (this.#stalledAtUs !== stalledAtUs || this.#state !== 'up') return
       const other = this.#other
       this.#fail('closed')
-      if (other !== undefined) this.#network.time.after(0, this.#inputOf(other.owner, () => other.#fail('closed')))
+      if (other !== undefined)
+        this.#network.time.after(
+          0,
+          this.#inputOf(other.owner, () => other.#fail('closed')),
+        )
     }
     this.#network.time.after(stallTimeoutMs * 1_000, this.#inputOf(this.owner, broken))
   }
@@ -209,7 +213,10 @@ export class Link {
     this.#bytes -= bytes
     if (!this.#wasHigh || this.backlogBytes >= lowWaterBytes() || this.#state === 'down') return
     this.#wasHigh = false
-    this.#network.time.after(0, this.#inputOf(this.owner, () => this.owner.drained(this)))
+    this.#network.time.after(
+      0,
+      this.#inputOf(this.owner, () => this.owner.drained(this)),
+    )
   }
 
   /** Draws the delay by retransmissions of lost segments. */

@@ -93,7 +93,10 @@ export class Network {
    * @internal
    */
   setName(host: string, machines: readonly number[]): void {
-    this.#hostNames.set(host, machines.map((index) => this.#at(index)))
+    this.#hostNames.set(
+      host,
+      machines.map((index) => this.#at(index)),
+    )
   }
 
   /**

@@ -1,5 +1,10 @@
 import {
-  noTraffic, type LinkDown, type OpenOptions, type Traffic, type Transport, type TransportHandlers,
+  noTraffic,
+  type LinkDown,
+  type OpenOptions,
+  type Traffic,
+  type Transport,
+  type TransportHandlers,
 } from '../../lib/net/transport.js'
 import { Link } from './link.js'
 import type { Machine } from './machine.js'
@@ -196,8 +201,9 @@ export class VirtualTransport implements Transport {
     const machines = network.behind(address)
     if (machines.length === 0) return this.#dial(address)
     const from = this.machine
-    const answering = machines.filter((to) =>
-      !to.isSilent && network.passes(from, to, 'stream') && network.passes(to, from, 'stream'))
+    const answering = machines.filter(
+      (to) => !to.isSilent && network.passes(from, to, 'stream') && network.passes(to, from, 'stream'),
+    )
     const accepting = answering.filter(({ socket }) => socket !== undefined)
     const to = accepting[Math.floor(network.unit() * accepting.length)]
     // The link has no machine, so it times out.

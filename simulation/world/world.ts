@@ -128,7 +128,10 @@ export class World implements TrafficListener {
     const sweep: ScheduledEvent = {
       run: () => {
         const up = this.up()
-        this.checker.sweep(up, up.filter(({ index }) => index % this.#watchEvery === 0))
+        this.checker.sweep(
+          up,
+          up.filter(({ index }) => index % this.#watchEvery === 0),
+        )
         this.#sweepLater()
       },
     }

@@ -20,11 +20,13 @@ const deployKeys_ = [keys.publicKey]
 const echo = (tag: string) =>
   `process.on('message', task => process.send({ tag: ${JSON.stringify(tag)}, task, pid: process.pid }))`
 
-const failed = (error: RegExp) => (standing: Standing): boolean => {
-  return standing.state === 'failed' && error.test(standing.error ?? '')
-}
+const failed =
+  (error: RegExp) =>
+  (standing: Standing): boolean => {
+    return standing.state === 'failed' && error.test(standing.error ?? '')
+  }
 
-t.test('starts and stops an app in the own folders of all peers', { timeout: 60_000 }, async t => {
+t.test('starts and stops an app in the own folders of all peers', { timeout: 60_000 }, async (t) => {
   const a = await hosted(t)
   const b = await hosted(t, {}, [a.peer.name])
   const c = await hosted(t, {}, [a.peer.name])
@@ -48,7 +50,7 @@ t.test('starts and stops an app in the own folders of all peers', { timeout: 60_
   t.match(await ask(a.peer, '/apps/zoo/echo', { method: 'POST', json: 'hi' }), { status: 404 })
 })
 
-t.test('signed code reaches all peers, including later ones', { timeout: 60_000 }, async t => {
+t.test('signed code reaches all peers, including later ones', { timeout: 60_000 }, async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1'), 'node_modules/x/index.js': '' })
   const a = await hosted(t, { deployKeys: deployKeys_ })
@@ -69,7 +71,7 @@ t.test('signed code reaches all peers, including later ones', { timeout: 60_000 
   t.match(await ask(b.peer, '/apps/zoo/echo', { method: 'POST', json: 0 }), { json: { tag: '2' } })
 })
 
-t.test('refuses and reports unsigned, changed and old code', { timeout: 60_000 }, async t => {
+t.test('refuses and reports unsigned, changed and old code', { timeout: 60_000 }, async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1') })
   const a = await hosted(t, { deployKeys: deployKeys_ })
@@ -89,23 +91,32 @@ t.test('refuses and reports unsigned, changed and old code', { timeout: 60_000 }
     const { readFile } = await import('node:fs/promises')
     yield change(await readFile(packed.archive))
   }
-  const flipped = other(bytes => (bytes.writeUInt8(bytes.readUInt8(60) ^ 1, 60), bytes))
+  const flipped = other((bytes) => (bytes.writeUInt8(bytes.readUInt8(60) ^ 1, 60), bytes))
   await t.rejects(a.host.deploy(signed, flipped), { code: 'ERR_DENIED', message: /must match its signed manifest/ })
-  await t.rejects(a.host.deploy(signed, other(bytes => bytes.subarray(1))), { code: 'ERR_DENIED', message: /cut off/ })
-  const longer = other(bytes => Buffer.concat([bytes, bytes]))
+  await t.rejects(
+    a.host.deploy(
+      signed,
+      other((bytes) => bytes.subarray(1)),
+    ),
+    { code: 'ERR_DENIED', message: /cut off/ },
+  )
+  const longer = other((bytes) => Buffer.concat([bytes, bytes]))
   await t.rejects(a.host.deploy(signed, longer), { code: 'ERR_DENIED', message: /larger than its manifest says/ })
   t.equal(told.length, 5)
   t.equal(a.host.versions('zoo').length, 1)
-  await a.host.deploy(signed, other(bytes => bytes))
+  await a.host.deploy(
+    signed,
+    other((bytes) => bytes),
+  )
   t.equal(a.host.versions('zoo').length, 2)
 })
 
-t.test('all peers hear of a refused archive with links or outside paths', async t => {
+t.test('all peers hear of a refused archive with links or outside paths', async (t) => {
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const b = await hosted(t, {}, [a.peer.name])
   await new Dispatcher(b.peer).waitFor('telepathine.apps', { count: 2 })
   const heard: unknown[] = []
-  b.peer.hear('apps:refused', data => heard.push(data))
+  b.peer.hear('apps:refused', (data) => heard.push(data))
   const cases: readonly (readonly [Entry, RegExp])[] = [
     [{ path: 'w.js', type: 'SymbolicLink', linkpath: '/etc/passwd' }, /must be a file or a folder, got a SymbolicLink/],
     [{ path: 'w.js', type: 'Link', linkpath: '../../secret' }, /"w.js" must be a file or a folder, got a Link/],
@@ -118,12 +129,15 @@ t.test('all peers hear of a refused archive with links or outside paths', async 
     await t.rejects(a.host.deploy(signed, contentsOf(archive)), { code: 'ERR_DENIED', message })
   }
   await until(() => heard.length === cases.length)
-  t.match(heard, cases.map(([, reason]) => ({ app: 'zoo', reason })))
+  t.match(
+    heard,
+    cases.map(([, reason]) => ({ app: 'zoo', reason })),
+  )
   t.strictSame(await readdir(join(a.folder, 'data/incoming')), [])
   t.equal(a.host.versions('zoo').length, 0)
 })
 
-t.test('an order cannot go back a version or name code of another app', { timeout: 60_000 }, async t => {
+t.test('an order cannot go back a version or name code of another app', { timeout: 60_000 }, async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   await writeFiles(source, { 'echo.js': echo('1') })
@@ -136,7 +150,7 @@ t.test('an order cannot go back a version or name code of another app', { timeou
   await settled([a], 'zoo/echo', a.host.run('zoo/echo', { hash }), ({ state }) => state === 'running')
 })
 
-t.test('ignores invalid orders of other peers', { timeout: 60_000 }, async t => {
+t.test('ignores invalid orders of other peers', { timeout: 60_000 }, async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/echo.js': echo('own'), 'secret.js': echo('secret') })
   const at = Date.now()
@@ -145,18 +159,23 @@ t.test('ignores invalid orders of other peers', { timeout: 60_000 }, async t => 
     ['apps:want:zoo/../../secret', { run: true, order: '0'.repeat(16), at }],
     ['apps:want:zoo/echo', { run: 'yes', order: '0'.repeat(16), at }],
     ['apps:want:zoo/echo', { run: true, order: 'x', at }],
-    ['apps:want:zoo/echo', { run: true, order: '0'.repeat(16), at, peers: -1 }], ['apps:want:zoo/echo', null],
+    ['apps:want:zoo/echo', { run: true, order: '0'.repeat(16), at, peers: -1 }],
+    ['apps:want:zoo/echo', null],
     ['apps:want:zoo/echo', { run: true, order: '0'.repeat(16), at, hash: '../../secret' }],
   ]
   for (const [key, value] of nonsense) {
     a.peer.set(key, value)
     a.host.run('zoo/other') // has it look
-    t.strictSame(a.host.apps().map(({ name }) => name), ['zoo/other'], `${key} ${JSON.stringify(value)}`)
+    t.strictSame(
+      a.host.apps().map(({ name }) => name),
+      ['zoo/other'],
+      `${key} ${JSON.stringify(value)}`,
+    )
   }
   t.equal((await ask(a.peer, '/')).text.includes('echo'), false)
 })
 
-t.test('an app runs on the chosen number of peers, and moves when one leaves', { timeout: 60_000 }, async t => {
+t.test('an app runs on the chosen number of peers, and moves when one leaves', { timeout: 60_000 }, async (t) => {
   const a = await hosted(t)
   const all = [a, await hosted(t, {}, [a.peer.name]), await hosted(t, {}, [a.peer.name])]
   for (const { folder } of all) await writeFiles(folder, { 'apps/zoo/echo.js': echo('own') })
@@ -165,16 +184,19 @@ t.test('an app runs on the chosen number of peers, and moves when one leaves', {
   const work = new Dispatcher(a.peer)
   await work.waitFor('apps/zoo/echo')
   const [first] = a.host.app('zoo/echo')?.chosen ?? []
-  t.strictSame(work.workers('apps/zoo/echo').map(({ peer }) => peer), [first])
+  t.strictSame(
+    work.workers('apps/zoo/echo').map(({ peer }) => peer),
+    [first],
+  )
   const one = all.find(({ peer }) => peer.name === first)
   await one?.host.stop()
   await one?.peer.stop()
-  const rest = all.filter(each => each !== one)
+  const rest = all.filter((each) => each !== one)
   await Promise.race(rest.map(({ peer }) => new Dispatcher(peer).waitFor('apps/zoo/echo')))
   t.pass()
 })
 
-t.test('the old version continues if the new one fails to start', { timeout: 60_000 }, async t => {
+t.test('the old version continues if the new one fails to start', { timeout: 60_000 }, async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1') })
   const a = await hosted(t, { deployKeys: deployKeys_ })
@@ -186,7 +208,7 @@ t.test('the old version continues if the new one fails to start', { timeout: 60_
   t.match(await ask(a.peer, '/apps/zoo/echo', { method: 'POST', json: 0 }), { status: 200, json: { tag: '1' } })
 })
 
-t.test('a deployed app survives a restart, and two versions are kept', { timeout: 60_000 }, async t => {
+t.test('a deployed app survives a restart, and two versions are kept', { timeout: 60_000 }, async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const hashes: string[] = []
@@ -207,11 +229,11 @@ t.test('a deployed app survives a restart, and two versions are kept', { timeout
   t.ok(existsSync(join(data, 'manifests/zoo/3.json')))
 })
 
-t.test('messages without a task become events', { timeout: 60_000 }, async t => {
+t.test('messages without a task become events', { timeout: 60_000 }, async (t) => {
   const a = await hosted(t)
   const b = await hosted(t, {}, [a.peer.name])
   await writeFiles(a.folder, { 'apps/zoo/clock.js': 'setInterval(() => process.send({ tick: 1 }), 5)' })
-  const heard = new Promise(resolve => b.peer.hear('apps:news:zoo/clock', (data, from) => resolve([data, from])))
+  const heard = new Promise((resolve) => b.peer.hear('apps:news:zoo/clock', (data, from) => resolve([data, from])))
   a.host.run('zoo/clock')
   t.strictSame(await heard, [{ tick: 1 }, a.peer.name])
 })
@@ -219,7 +241,7 @@ t.test('messages without a task become events', { timeout: 60_000 }, async t => 
 const answers = async (peer: Telepathine, app: string) => ask(peer, `/apps/${app}`, { method: 'POST', json: 0 })
 const version = (number: number) => (standing: Standing) => standing.state === 'running' && standing.version === number
 
-t.test('a version that fails on the first peer starts on no other', { timeout: 60_000 }, async t => {
+t.test('a version that fails on the first peer starts on no other', { timeout: 60_000 }, async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const all = [a]
@@ -236,9 +258,18 @@ t.test('a version that fails on the first peer starts on no other', { timeout: 6
   const bad = await deploy(2, `${echo('2')}; setTimeout(() => process.exit(7), 200)`)
   const { chosen = [] } = a.host.app('zoo/echo') ?? {}
   const [first] = rankedPeers('zoo/echo', chosen)
-  await settled(all.filter(({ peer }) => peer.name === first), 'zoo/echo', bad, failed(/did not stay up.*exit code 7/))
-  await settled(all.filter(({ peer }) => peer.name !== first), 'zoo/echo', bad,
-    failed(new RegExp(`not started, because it failed on ${first}`)))
+  await settled(
+    all.filter(({ peer }) => peer.name === first),
+    'zoo/echo',
+    bad,
+    failed(/did not stay up.*exit code 7/),
+  )
+  await settled(
+    all.filter(({ peer }) => peer.name !== first),
+    'zoo/echo',
+    bad,
+    failed(new RegExp(`not started, because it failed on ${first}`)),
+  )
   t.notOk(running.includes(bad), 'nobody said of the bad one that it runs')
   for (const { peer } of all) t.match(await answers(peer, 'zoo/echo'), { status: 200, json: { tag: '1' } })
   await settled(all, 'zoo/echo', await deploy(3, echo('3')), version(3))
@@ -252,11 +283,12 @@ const patient = `process.on('message', (name) => {
 })`
 
 /** Resolves when the app has begun a task. */
-const begins = ({ host }: Hosted, name: string): Promise<void> => new Promise((resolve) => {
-  host.on('output', (_, line) => line === `begins ${name}` && resolve())
-})
+const begins = ({ host }: Hosted, name: string): Promise<void> =>
+  new Promise((resolve) => {
+    host.on('output', (_, line) => line === `begins ${name}` && resolve())
+  })
 
-t.test('a stopping host accepts no new tasks and ends after the running ones', { timeout: 60_000 }, async t => {
+t.test('a stopping host accepts no new tasks and ends after the running ones', { timeout: 60_000 }, async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/patient.js': patient })
   await settled([a], 'zoo/patient', a.host.run('zoo/patient'), ({ state }) => state === 'running')
@@ -275,8 +307,12 @@ t.test('a stopping host accepts no new tasks and ends after the running ones', {
   t.notOk(isAlive(json as number))
 })
 
-t.test('tasks end after the grace time, also if a later call shortens it', { timeout: 60_000 }, async t => {
-  for (const [options, ...graces] of [[{ grace: 1 }, undefined], [{}, 1], [{}, undefined, 0]] as const) {
+t.test('tasks end after the grace time, also if a later call shortens it', { timeout: 60_000 }, async (t) => {
+  for (const [options, ...graces] of [
+    [{ grace: 1 }, undefined],
+    [{}, 1],
+    [{}, undefined, 0],
+  ] as const) {
     const a = await hosted(t, options)
     await writeFiles(a.folder, { 'apps/zoo/patient.js': patient })
     await settled([a], 'zoo/patient', a.host.run('zoo/patient'), ({ state }) => state === 'running')
@@ -291,7 +327,7 @@ t.test('tasks end after the grace time, also if a later call shortens it', { tim
   t.throws(() => new AppHost(peer, { grace: -1 }), { code: 'ERR_OPTION' })
 })
 
-t.test('a stopped app finishes its tasks, even if it is started again', { timeout: 60_000 }, async t => {
+t.test('a stopped app finishes its tasks, even if it is started again', { timeout: 60_000 }, async (t) => {
   const a = await hosted(t)
   await writeFiles(a.folder, { 'apps/zoo/patient.js': patient })
   const run = (): Promise<void> =>
@@ -314,7 +350,7 @@ t.test('a stopped app finishes its tasks, even if it is started again', { timeou
   await until(() => !isAlive(json as number))
 })
 
-t.test('orders survive a restart of all peers', { timeout: 60_000 }, async t => {
+t.test('orders survive a restart of all peers', { timeout: 60_000 }, async (t) => {
   const source = await tempFolder(t)
   await writeFiles(source, { 'echo.js': echo('1') })
   const folders = [await tempFolder(t), await tempFolder(t)] as const
@@ -334,14 +370,14 @@ t.test('orders survive a restart of all peers', { timeout: 60_000 }, async t => 
   const halt = c.host.halt('zoo/echo')
   await settled([c], 'zoo/echo', halt, ({ state }) => state === 'stopped')
   const states: string[] = []
-  const d = await hosted(t, at(0), [c.peer.name], host => host.on('state', (_, { state }) => states.push(state)))
+  const d = await hosted(t, at(0), [c.peer.name], (host) => host.on('state', (_, { state }) => states.push(state)))
   await d.peer.ready()
   await until(() => d.host.app('zoo/echo')?.want.order === halt)
   t.strictSame(states, [], 'who was away when it was stopped does not start it again')
   t.equal(c.host.app('zoo/echo')?.want.run, false)
 })
 
-t.test('a later order wins, even if an older one arrives last', { timeout: 60_000 }, async t => {
+t.test('a later order wins, even if an older one arrives last', { timeout: 60_000 }, async (t) => {
   const a = await hosted(t)
   const b = await hosted(t, {}, [a.peer.name])
   await writeFiles(a.folder, { 'apps/zoo/echo.js': echo('own') })
@@ -350,14 +386,14 @@ t.test('a later order wins, even if an older one arrives last', { timeout: 60_00
   await settled([a], 'zoo/echo', order, ({ state }) => state === 'running')
   const { at = 0 } = a.host.app('zoo/echo')?.want ?? {}
   b.peer.set('apps:want:zoo/echo', { run: false, order: 'f'.repeat(16), at: at - 1 })
-  const heard = new Promise(resolve => a.peer.know('apps:want:zoo/echo', (_, value) => resolve(value)))
+  const heard = new Promise((resolve) => a.peer.know('apps:want:zoo/echo', (_, value) => resolve(value)))
   await heard
   await until(() => (b.peer.get('apps:want:zoo/echo') as { order: string }).order === order)
   await until(() => (a.peer.get('apps:want:zoo/echo') as { order: string }).order === order)
   t.match(a.host.app('zoo/echo'), { want: { order, run: true }, peers: { [a.peer.name]: { state: 'running' } } })
 })
 
-t.test('reports an app beyond maxApps, and starts it after another has stopped', { timeout: 60_000 }, async t => {
+t.test('reports an app beyond maxApps, and starts it after another has stopped', { timeout: 60_000 }, async (t) => {
   const a = await hosted(t, { maxApps: 1 })
   await writeFiles(a.folder, { 'apps/zoo/echo.js': echo('own'), 'apps/zoo/other.js': echo('other') })
   await settled([a], 'zoo/echo', a.host.run('zoo/echo'), ({ state }) => state === 'running')
@@ -369,7 +405,7 @@ t.test('reports an app beyond maxApps, and starts it after another has stopped',
   await settled([a], 'zoo/other', a.host.run('zoo/other'), ({ state }) => state === 'running')
 })
 
-t.test('removes files that no version needs', { timeout: 60_000 }, async t => {
+t.test('removes files that no version needs', { timeout: 60_000 }, async (t) => {
   const source = await tempFolder(t)
   const a = await hosted(t, { deployKeys: deployKeys_ })
   const trees = async () => (await readdir(join(a.folder, 'data/trees'))).length - 1
@@ -392,18 +428,20 @@ t.test('removes files that no version needs', { timeout: 60_000 }, async t => {
   t.equal((await readdir(join(a.folder, 'data/archives'))).length, 2)
 })
 
-t.test('publishes each change of state, and counts failures', { timeout: 60_000 }, async t => {
+t.test('publishes each change of state, and counts failures', { timeout: 60_000 }, async (t) => {
   const a = await hosted(t)
   const told: string[] = []
-  t.teardown(subscribe('telepathine:app:state', ({ self, app, state }) => {
-    if (self === a.peer.name && app === 'zoo/mortal') told.push(state)
-  }))
+  t.teardown(
+    subscribe('telepathine:app:state', ({ self, app, state }) => {
+      if (self === a.peer.name && app === 'zoo/mortal') told.push(state)
+    }),
+  )
   const mortal = `process.on('message', task => task === 'die' ? process.exit(3) : process.send(task))`
   await writeFiles(a.folder, { 'apps/zoo/mortal.js': mortal })
   const order = a.host.run('zoo/mortal')
   await settled([a], 'zoo/mortal', order, ({ state }) => state === 'running')
   await ask(a.peer, '/apps/zoo/mortal', { method: 'POST', json: 'die' })
-  await until(() => told.filter(state => state === 'running').length === 2)
+  await until(() => told.filter((state) => state === 'running').length === 2)
   t.strictSame(told.slice(told.indexOf('starting')), ['starting', 'running', 'waiting', 'starting', 'running'])
   const { text } = await ask(a.peer, '/metrics')
   t.match(text, /^telepathine_apps\{state="running"\} 1$/m)

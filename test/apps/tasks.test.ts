@@ -10,12 +10,12 @@ function tasksOf(idleMs = 0) {
   const given: number[] = []
   const add = (options: Partial<TaskOptions> = {}) => {
     const all = { streams: false, signal: new AbortController().signal, emit: async () => undefined, ...options }
-    return tasks.add(all, id => given.push(id))
+    return tasks.add(all, (id) => given.push(id))
   }
   return { tasks, cancelled, given, add }
 }
 
-t.test('the first answer completes its task', async t => {
+t.test('the first answer completes its task', async (t) => {
   const { tasks, given, add } = tasksOf()
   const [a, b] = [add(), add()]
   t.strictSame(given, [1, 2])
@@ -28,10 +28,10 @@ t.test('the first answer completes its task', async t => {
   t.strictSame(tasks.ids, [])
 })
 
-t.test('a stream receives all answers and the value of the end', async t => {
+t.test('a stream receives all answers and the value of the end', async (t) => {
   const { tasks, add } = tasksOf()
   const chunks: unknown[] = []
-  const task = add({ streams: true, emit: async chunk => void chunks.push(chunk) })
+  const task = add({ streams: true, emit: async (chunk) => void chunks.push(chunk) })
   for (let n = 0; n < 3; n++) tasks.answer(1, n)
   tasks.end(1, 'done')
   tasks.answer(1, 3)
@@ -39,7 +39,7 @@ t.test('a stream receives all answers and the value of the end', async t => {
   t.strictSame(chunks, [0, 1, 2])
 })
 
-t.test('a pause ends a stream, but not a task without an answer', async t => {
+t.test('a pause ends a stream, but not a task without an answer', async (t) => {
   const { tasks, cancelled, add } = tasksOf(1)
   const [spoke, silent] = [add({ streams: true }), add({ streams: true })]
   tasks.answer(1, 'x')
@@ -50,7 +50,7 @@ t.test('a pause ends a stream, but not a task without an answer', async t => {
   await t.rejects(silent, { message: 'lost' })
 })
 
-t.test('a caller that aborts or reads too slowly cancels its task', async t => {
+t.test('a caller that aborts or reads too slowly cancels its task', async (t) => {
   const { tasks, cancelled, given, add } = tasksOf()
   const gone = new AbortController()
   const task = add({ signal: gone.signal })
@@ -59,13 +59,16 @@ t.test('a caller that aborts or reads too slowly cancels its task', async t => {
   const slow = add({ streams: true, emit: () => Promise.reject(new Error('too slow')) })
   tasks.answer(2, 'x')
   await t.rejects(slow, { message: 'too slow' })
-  t.strictSame(cancelled, [[1, false], [2, false]])
+  t.strictSame(cancelled, [
+    [1, false],
+    [2, false],
+  ])
   await t.rejects(add({ signal: gone.signal }), { code: 'ERR_ABORTED' })
   t.strictSame(given, [1, 2], 'who had given up before is not given out at all')
   t.equal(cancelled.length, 2)
 })
 
-t.test('waits until no task is left, up to the time limit', async t => {
+t.test('waits until no task is left, up to the time limit', async (t) => {
   const durationOf = virtualTime(t)
   const { tasks, add } = tasksOf()
   t.equal(await durationOf(() => tasks.done(100)), 0, 'there is none')
@@ -78,14 +81,14 @@ t.test('waits until no task is left, up to the time limit', async t => {
   t.strictSame(await Promise.all(added), ['a', 'b'])
 })
 
-t.test('a time limit beyond 25 days is kept', async t => {
+t.test('a time limit beyond 25 days is kept', async (t) => {
   const durationOf = virtualTime(t)
   const { tasks, add } = tasksOf()
   void add()
   t.equal(await durationOf(() => tasks.done(2 ** 33)), 2 ** 33)
 })
 
-t.test('a stream fails at a refused answer, also if its end is read in the same turn', async t => {
+t.test('a stream fails at a refused answer, also if its end is read in the same turn', async (t) => {
   const { tasks, add } = tasksOf()
   const chunks: unknown[] = []
   const emit = async (chunk: unknown): Promise<void> => {
@@ -99,7 +102,7 @@ t.test('a stream fails at a refused answer, also if its end is read in the same 
   t.strictSame(chunks, [1])
 })
 
-t.test('an answer that waited while the peer was held up keeps its stream open', async t => {
+t.test('an answer that waited while the peer was held up keeps its stream open', async (t) => {
   const { tasks, cancelled, add } = tasksOf(1)
   const task = add({ streams: true })
   // the second timer stands for the input, which is read after the first has fired

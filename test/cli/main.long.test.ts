@@ -8,7 +8,7 @@ async function telepathine(t: Test, ...args: string[]) {
   return { code: await script.ended, stdout: script.stdout, stderr: script.stderr }
 }
 
-t.test('without a command it prints usage that names every command', async t => {
+t.test('without a command it prints usage that names every command', async (t) => {
   const { code, stdout, stderr } = await telepathine(t)
   t.match(stdout, /Usage: telepathine/)
   t.match(stdout, /^ {2}demo /m)
@@ -16,7 +16,7 @@ t.test('without a command it prints usage that names every command', async t => 
   t.equal(code, 0)
 })
 
-t.test('help and version exit without an error', async t => {
+t.test('help and version exit without an error', async (t) => {
   for (const args of [['--help'], ['demo', '--help']]) {
     const { code, stdout } = await telepathine(t, ...args)
     t.match(stdout, /Usage: telepathine/)
@@ -26,10 +26,14 @@ t.test('help and version exit without an error', async t => {
   t.match(await telepathine(t, '--version'), { code: 0, stdout: `${manifest.version}\n` })
 })
 
-const inArguments = [['send', ':1', 'resize'], ['stop', ':1', 'apps\\x\\y'], ['start', ':1', 'apps/my app/run']]
+const inArguments = [
+  ['send', ':1', 'resize'],
+  ['stop', ':1', 'apps\\x\\y'],
+  ['start', ':1', 'apps/my app/run'],
+]
 
 for (const args of [['dmeo'], ['demo', '--stya'], ['demo', 'more'], ['--nonsense'], [''], ...inArguments]) {
-  t.test(`wrong arguments print one line on stderr and exit with code 2: ${JSON.stringify(args)}`, async t => {
+  t.test(`wrong arguments print one line on stderr and exit with code 2: ${JSON.stringify(args)}`, async (t) => {
     const { code, stdout, stderr } = await telepathine(t, ...args)
     t.equal(stdout, '')
     t.match(stderr, /^telepathine: [^\n]+\n$/)

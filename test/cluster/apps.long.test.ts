@@ -32,8 +32,8 @@ class Command {
     const command = ['--import', loader, join(top, 'lib/cli/main.ts'), ...args]
     const options = { cwd: folder, env: { ...process.env, ...env } }
     this.child = spawn(process.execPath, command, { ...options, stdio: ['ignore', 'pipe', 'pipe'] })
-    this.child.stdout.setEncoding('utf8').on('data', (text: string) => this.#take(this.stdout += text))
-    this.child.stderr.setEncoding('utf8').on('data', (text: string) => this.#take(this.stderr += text))
+    this.child.stdout.setEncoding('utf8').on('data', (text: string) => this.#take((this.stdout += text)))
+    this.child.stderr.setEncoding('utf8').on('data', (text: string) => this.#take((this.stderr += text)))
     this.ended = once(this.child, 'close').then(([code]) => code as number | null)
     t.teardown(async () => {
       this.child.kill('SIGKILL')
@@ -62,12 +62,12 @@ async function run(t: Test, folder: string, ...args: string[]): Promise<Command 
 
 async function peerIn(t: Test, folder: string, port: number, ...seeds: number[]): Promise<Command> {
   await mkdir(folder, { recursive: true })
-  const addresses = seeds.map(seed => `:${seed}`)
+  const addresses = seeds.map((seed) => `:${seed}`)
   const options = ['--deploy-key', '../public.pem', '--preset', 'local']
   return new Command(t, folder, ['peer', `:${port}`, ...addresses, ...options])
 }
 
-t.test('three peers, an app from a fourth folder, and all that may happen to it', { timeout: 240_000 }, async t => {
+t.test('three peers, an app from a fourth folder, and all that may happen to it', { timeout: 240_000 }, async (t) => {
   const top_ = await tempFolder(t)
   const at = (folder: string) => join(top_, folder)
   const keys = deployKeys()
@@ -78,7 +78,7 @@ t.test('three peers, an app from a fourth folder, and all that may happen to it'
   const port = await freePorts(4)
   const [one, two, three, late] = [port, port + 1, port + 2, port + 3]
 
-  await t.test('a peer that is pointed at one that is not there heals by itself', async t => {
+  await t.test('a peer that is pointed at one that is not there heals by itself', async (t) => {
     const first = await peerIn(t, at('one'), one, two)
     await first.prints(/is up/)
     const page = await ask({ port: one }, '/')
@@ -91,13 +91,18 @@ t.test('three peers, an app from a fourth folder, and all that may happen to it'
     t.strictSame(await Promise.all([first.ended, second.ended]), [0, 0])
   })
 
-  const peers = [await peerIn(t, at('one'), one, two), await peerIn(t, at('two'), two, three),
-    await peerIn(t, at('three'), three, one)] as const
-  await Promise.all(peers.map(async (peer, n) => {
-    for (const other of [one, two, three]) {
-      if (other !== port + n) await peer.prints(new RegExp(`\\+ 127\\.0\\.0\\.1:${other} is there`))
-    }
-  }))
+  const peers = [
+    await peerIn(t, at('one'), one, two),
+    await peerIn(t, at('two'), two, three),
+    await peerIn(t, at('three'), three, one),
+  ] as const
+  await Promise.all(
+    peers.map(async (peer, n) => {
+      for (const other of [one, two, three]) {
+        if (other !== port + n) await peer.prints(new RegExp(`\\+ 127\\.0\\.0\\.1:${other} is there`))
+      }
+    }),
+  )
 
   const start = await run(t, at('four'), 'start', `:${one}`, counter, '--sign', '../private.pem')
   t.equal(start.code, 0, start.stderr)
@@ -114,12 +119,18 @@ t.test('three peers, an app from a fourth folder, and all that may happen to it'
   await newcomer.prints(/\* wordcount\/counter runs/)
   t.match(await ask({ port: late }, `/${counter}`, { method: 'POST', json: sentence }), { json: { unique: 9 } })
 
-  const many = await Promise.all(Array.from({ length: 100 }, async (_, n) => {
-    const words = `${'word '.repeat(n)}last`
-    const { json } = await ask({ port: port + (n % 4) }, `/${counter}`, { method: 'POST', json: words })
-    return (json as { total: number }).total
-  }))
-  t.strictSame(many, Array.from({ length: 100 }, (_, n) => n + 1), 'each its own')
+  const many = await Promise.all(
+    Array.from({ length: 100 }, async (_, n) => {
+      const words = `${'word '.repeat(n)}last`
+      const { json } = await ask({ port: port + (n % 4) }, `/${counter}`, { method: 'POST', json: words })
+      return (json as { total: number }).total
+    }),
+  )
+  t.strictSame(
+    many,
+    Array.from({ length: 100 }, (_, n) => n + 1),
+    'each its own',
+  )
 
   const unserved = await run(t, at('four'), 'send', `:${one}`, 'apps/wordcount/nothing', 'x')
   t.match(unserved, { code: 1, stderr: /^telepathine: no live peer serves "apps\/wordcount\/nothing"[^\n]*\n$/ })
@@ -131,50 +142,63 @@ t.test('three peers, an app from a fourth folder, and all that may happen to it'
   const refused = await run(t, at('four'), 'start', `:${one}`, counter, '--sign', '../other.pem')
   t.match(refused, { code: 1, stderr: /^telepathine: the manifest is not signed by a deploy key of this peer\n$/ })
   for (const peer of [...peers, newcomer]) peer.child.kill('SIGTERM')
-  t.strictSame(await Promise.all([...peers, newcomer].map(peer => peer.ended)), [0, 0, 0, 0])
+  t.strictSame(await Promise.all([...peers, newcomer].map((peer) => peer.ended)), [0, 0, 0, 0])
 })
 
-t.test('a killed worker loses its tasks, or others do them; none outlives its peer', { timeout: 120_000 }, async t => {
-  const top_ = await tempFolder(t)
-  await writeFiles(top_, {
-    'public.pem': deployKeys().publicKey,
-    'one/apps/zoo/slow.js': await readFile(join(top, 'test/apps/fixtures/apps/zoo/echo.js')),
-    'two/apps/zoo/slow.js': await readFile(join(top, 'test/apps/fixtures/apps/zoo/echo.js')),
-  })
-  const port = await freePorts(2)
-  const [one, two] = [await peerIn(t, join(top_, 'one'), port), await peerIn(t, join(top_, 'two'), port + 1, port)]
-  await two.prints(/is there/)
-  const start = await run(t, top_, 'start', `:${port}`, 'apps/zoo/slow')
-  t.match(start, { code: 0, stdout: /runs on 2 of 2 peers/ })
-  const slow = (headers: Readonly<Record<string, string>>, json: object) =>
-    ask({ port }, '/apps/zoo/slow', { method: 'POST', json, headers })
-  const here = { 'x-telepathine-target': `127.0.0.1:${port}` }
-  const { pid } = (await slow(here, {})).json as { pid: number }
-  const lost = slow(here, { never: true })
-  await slow(here, {})
-  process.kill(pid, 'SIGKILL')
-  t.match(await lost, { status: 502, json: { error: { code: 'ERR_PEER_LOST', maybeExecuted: true } } })
+t.test(
+  'a killed worker loses its tasks, or others do them; none outlives its peer',
+  { timeout: 120_000 },
+  async (t) => {
+    const top_ = await tempFolder(t)
+    await writeFiles(top_, {
+      'public.pem': deployKeys().publicKey,
+      'one/apps/zoo/slow.js': await readFile(join(top, 'test/apps/fixtures/apps/zoo/echo.js')),
+      'two/apps/zoo/slow.js': await readFile(join(top, 'test/apps/fixtures/apps/zoo/echo.js')),
+    })
+    const port = await freePorts(2)
+    const [one, two] = [await peerIn(t, join(top_, 'one'), port), await peerIn(t, join(top_, 'two'), port + 1, port)]
+    await two.prints(/is there/)
+    const start = await run(t, top_, 'start', `:${port}`, 'apps/zoo/slow')
+    t.match(start, { code: 0, stdout: /runs on 2 of 2 peers/ })
+    const slow = (headers: Readonly<Record<string, string>>, json: object) =>
+      ask({ port }, '/apps/zoo/slow', { method: 'POST', json, headers })
+    const here = { 'x-telepathine-target': `127.0.0.1:${port}` }
+    const { pid } = (await slow(here, {})).json as { pid: number }
+    const lost = slow(here, { never: true })
+    await slow(here, {})
+    process.kill(pid, 'SIGKILL')
+    t.match(await lost, { status: 502, json: { error: { code: 'ERR_PEER_LOST', maybeExecuted: true } } })
 
-  const tasks = Array.from({ length: 20 }, async (_, n) => slow({ 'x-telepathine-idempotent': 'true' }, { n, ms: 300 }))
-  const again = (await slow(here, {})).json as { pid: number }
-  process.kill(again.pid, 'SIGKILL')
-  const answers = await Promise.all(tasks)
-  t.strictSame(answers.map(({ status, json }) => [status, (json as { n: number }).n]), tasks.map((_, n) => [200, n]))
+    const tasks = Array.from({ length: 20 }, async (_, n) =>
+      slow({ 'x-telepathine-idempotent': 'true' }, { n, ms: 300 }),
+    )
+    const again = (await slow(here, {})).json as { pid: number }
+    process.kill(again.pid, 'SIGKILL')
+    const answers = await Promise.all(tasks)
+    t.strictSame(
+      answers.map(({ status, json }) => [status, (json as { n: number }).n]),
+      tasks.map((_, n) => [200, n]),
+    )
 
-  const last = (await slow(here, {})).json as { pid: number }
-  one.child.kill('SIGKILL')
-  await one.ended
-  await gone(last.pid)
-  t.pass('its worker ends when the peer is killed')
-})
+    const last = (await slow(here, {})).json as { pid: number }
+    one.child.kill('SIGKILL')
+    await one.ended
+    await gone(last.pid)
+    t.pass('its worker ends when the peer is killed')
+  },
+)
 
-t.test('a large app: refusals come through, what is there is not sent again, and back', async t => {
+t.test('a large app: refusals come through, what is there is not sent again, and back', async (t) => {
   const top_ = await tempFolder(t)
   const keys = deployKeys()
   const program = (tag: string) => `process.on('message', () => process.send('${tag}'))`
   await writeFiles(top_, {
-    'public.pem': keys.publicKey, 'private.pem': keys.privateKey, 'other.pem': deployKeys().privateKey,
-    'apps/big/w.js': program('1'), 'apps/big/data.bin': randomBytes(8 << 20), 'apps/big/.env': 'SECRET=1',
+    'public.pem': keys.publicKey,
+    'private.pem': keys.privateKey,
+    'other.pem': deployKeys().privateKey,
+    'apps/big/w.js': program('1'),
+    'apps/big/data.bin': randomBytes(8 << 20),
+    'apps/big/.env': 'SECRET=1',
   })
   const port = await freePorts(1)
   await (await peerIn(t, join(top_, 'one'), port)).prints(/is up/)
@@ -192,7 +216,7 @@ t.test('a large app: refusals come through, what is there is not sent again, and
   t.equal(await ask_(), '1')
   const again = ['start', `:${port}`, 'apps/big/w', '--sign', 'private.pem']
   const interrupted = new Command(t, top_, again, { TMPDIR: top_ })
-  const copies = async () => (await readdir(top_)).filter(name => name.startsWith('telepathine-app-'))
+  const copies = async () => (await readdir(top_)).filter((name) => name.startsWith('telepathine-app-'))
   await until(async () => (await copies()).length > 0, 60_000)
   interrupted.child.kill('SIGINT')
   t.equal(await interrupted.ended, 1)
@@ -202,7 +226,7 @@ t.test('a large app: refusals come through, what is there is not sent again, and
   t.match({ code: await sent.ended, stdout: sent.stdout }, { code: 0, stdout: '1\n' }, 'more than is sent unasked')
 })
 
-t.test('a log can be followed through any peer', { timeout: 120_000 }, async t => {
+t.test('a log can be followed through any peer', { timeout: 120_000 }, async (t) => {
   const top_ = await tempFolder(t)
   await writeFiles(top_, { 'public.pem': deployKeys().publicKey })
   await cp(join(top, 'simulation/apps/tail'), join(top_, 'one/apps/tail'), { recursive: true })

@@ -58,15 +58,33 @@ process.on('message', ({ id, way, ms }) => {
   }, way === 'stream' ? ms / ${chunkCount} : ms)
 })`
 
-interface Entry { what: 'start' | 'begin', id?: number, tag: string, pid: number, peer: number }
-interface Answer { id: number, tag: string, left?: number }
-interface Task { id: number, kind: 'call' | 'stream' | 'job', answers: Answer[], error?: CallError }
-
-const entries = (): Entry[] => {
-  return readFileSync(logFile, 'utf8').split('\n').slice(0, -1).map(line => JSON.parse(line) as Entry)
+interface Entry {
+  what: 'start' | 'begin'
+  id?: number
+  tag: string
+  pid: number
+  peer: number
+}
+interface Answer {
+  id: number
+  tag: string
+  left?: number
+}
+interface Task {
+  id: number
+  kind: 'call' | 'stream' | 'job'
+  answers: Answer[]
+  error?: CallError
 }
 
-t.test(`every task is answered rightly or its loss is reported, with seed ${seed}`, async t => {
+const entries = (): Entry[] => {
+  return readFileSync(logFile, 'utf8')
+    .split('\n')
+    .slice(0, -1)
+    .map((line) => JSON.parse(line) as Entry)
+}
+
+t.test(`every task is answered rightly or its loss is reported, with seed ${seed}`, async (t) => {
   const random = seededRandom(seed)
   const main = join(await presentPackage(t), 'dist/lib/cli/main.js')
   const keys = deployKeys()
@@ -82,17 +100,28 @@ t.test(`every task is answered rightly or its loss is reported, with seed ${seed
   })
 
   const serves = (port: number): boolean => work.workers(service).some(({ peer }) => peer === `127.0.0.1:${port}`)
-  async function startPeer(port: number): Promise<{ port: number, script: Script }> {
-    const options = ['--preset', 'local', '--data', join(folder, 'data'), '--apps', join(folder, 'none'),
-      '--deploy-key', join(folder, 'public.pem'), '--queue', queueURL]
+  async function startPeer(port: number): Promise<{ port: number; script: Script }> {
+    const options = [
+      '--preset',
+      'local',
+      '--data',
+      join(folder, 'data'),
+      '--apps',
+      join(folder, 'none'),
+      '--deploy-key',
+      join(folder, 'public.pem'),
+      '--queue',
+      queueURL,
+    ]
     const script = new Script(t, main, ['peer', `:${port}`, caller.name, ...options], {}, [], [])
-    if (!(await script.prints(lines => lines.length > 0, waitMs))) throw new Error(script.stderr)
+    if (!(await script.prints((lines) => lines.length > 0, waitMs))) throw new Error(script.stderr)
     return { port, script }
   }
   const peers = await Promise.all([0, 1, 2].map(async () => startPeer(await freePorts(1))))
   const anyPeer = () => peers[random.below(peers.length)] as (typeof peers)[number]
   const appsOf = ({ script }: (typeof peers)[number]): number[] => {
-    return entries().filter(({ what, peer, pid }) => what === 'start' && peer === script.child.pid && isAlive(pid))
+    return entries()
+      .filter(({ what, peer, pid }) => what === 'start' && peer === script.child.pid && isAlive(pid))
       .map(({ pid }) => pid)
   }
 
@@ -100,11 +129,13 @@ t.test(`every task is answered rightly or its loss is reported, with seed ${seed
   const good: string[] = []
   /** The tag that a rollback brings. */
   let previous: string | undefined
-  function command(name: string, ...more: string[]): Promise<{ isDone: boolean, text: string }> {
+  function command(name: string, ...more: string[]): Promise<{ isDone: boolean; text: string }> {
     const args = [main, name, `:${anyPeer().port}`, service, ...more]
-    return new Promise(done => execFile(process.execPath, args, { cwd: folder, env: childEnv() }, (error, out, err) => {
-      done({ isDone: error === null, text: out + err })
-    }))
+    return new Promise((done) =>
+      execFile(process.execPath, args, { cwd: folder, env: childEnv() }, (error, out, err) => {
+        done({ isDone: error === null, text: out + err })
+      }),
+    )
   }
   async function deploy(tag: string, ...more: string[]): Promise<void> {
     await writeFiles(folder, { 'apps/zoo/w.js': program(tag) })
@@ -142,12 +173,12 @@ t.test(`every task is answered rightly or its loss is reported, with seed ${seed
       for (const pid of appsOf(anyPeer())) if (killed.add(pid) && isAlive(pid)) process.kill(pid, 'SIGKILL')
     },
     'crash an app': () => work.request(service, { id: -2, way: 'throws' }).catch(() => undefined),
-    deploy: step => deploy(`good ${step}`),
-    'deploy a broken version': step => deploy(`broken ${step}`),
-    'deploy two broken versions': async step => {
+    deploy: (step) => deploy(`good ${step}`),
+    'deploy a broken version': (step) => deploy(`broken ${step}`),
+    'deploy two broken versions': async (step) => {
       for (const n of [1, 2]) await deploy(`broken ${step}.${n}`)
     },
-    'roll back': async () => previous === undefined ? undefined : deploy(previous, '--rollback'),
+    'roll back': async () => (previous === undefined ? undefined : deploy(previous, '--rollback')),
     'stop and start': async () => {
       t.match(await command('stop'), { isDone: true })
       await command('start')
@@ -199,25 +230,28 @@ t.test(`every task is answered rightly or its loss is reported, with seed ${seed
   const log = entries()
   const crashed = new Set(log.filter(({ id }) => id === -2).map(({ pid }) => pid))
   const runsOf = new Map<number | undefined, Entry[]>()
-  for (const entry of log) runsOf.set(entry.id, [...runsOf.get(entry.id) ?? [], entry])
+  for (const entry of log) runsOf.set(entry.id, [...(runsOf.get(entry.id) ?? []), entry])
   const isHit = ({ pid, peer }: Entry): boolean => killed.has(pid) || killed.has(peer) || crashed.has(pid)
   const faultOf = ({ id, kind, answers, error }: Task): string | undefined => {
     const runs = runsOf.get(id) ?? []
-    if (answers.some(answer => answer.id !== id)) return 'has the answer of another task'
-    if (answers.some(({ tag }) => !runs.some(run => run.tag === tag))) return 'has an answer without a run'
-    if (runs.filter(run => !isHit(run)).length > 1 || (kind !== 'job' && runs.length > 1)) return 'ran twice'
+    if (answers.some((answer) => answer.id !== id)) return 'has the answer of another task'
+    if (answers.some(({ tag }) => !runs.some((run) => run.tag === tag))) return 'has an answer without a run'
+    if (runs.filter((run) => !isHit(run)).length > 1 || (kind !== 'job' && runs.length > 1)) return 'ran twice'
     if (kind === 'stream' && answers.some(({ left }, n) => left !== chunkCount - n)) return 'has a gap'
     if (!error) return answers.length === (kind === 'stream' ? chunkCount : 1) ? undefined : 'is incomplete'
     if (kind === 'job' || error.code === 'ERR_TIMEOUT') return 'was lost'
     if (runs.length > 0 && !error.maybeExecuted) return 'ran, against its error'
     return runs.every(isHit) ? undefined : 'was lost without a kill'
   }
-  const found = tasks.flatMap(task => {
+  const found = tasks.flatMap((task) => {
     const fault = faultOf(task)
     return fault === undefined ? [] : [`${task.kind} ${task.id} ${fault}: ${task.error?.message}`]
   })
   t.strictSame(found, [])
   const failed = tasks.filter(({ error }) => error)
   t.ok(tasks.length - failed.length > steps, `${tasks.length} tasks, ${failed.length} with an error`)
-  await t.resolves(until(() => !log.some(({ pid }) => isAlive(pid))), 'no app outlives its peer')
+  await t.resolves(
+    until(() => !log.some(({ pid }) => isAlive(pid))),
+    'no app outlives its peer',
+  )
 })

@@ -37,13 +37,16 @@ async function openChats(t: Test, code: string): Promise<[Page, Page]> {
     // the browser must not poll: after a refused navigation, each new one is interrupted by the one before
     await until(() => {
       if (script.child.exitCode !== null) throw new Error(script.stderr)
-      return fetch(url, { method: 'HEAD' }).then(({ ok }) => ok, () => false)
+      return fetch(url, { method: 'HEAD' }).then(
+        ({ ok }) => ok,
+        () => false,
+      )
     })
     await page.goto(url)
     await page.waitForFunction("document.title === 'connected'")
     return page
   })
-  return await Promise.all(pages) as [Page, Page]
+  return (await Promise.all(pages)) as [Page, Page]
 }
 
 async function write(page: Page, text: string): Promise<void> {
@@ -66,12 +69,15 @@ t.test('after five changed lines, browsers see the messages of both processes', 
     return after === '' ? [before] : after.split('\n').filter((line) => line !== before)
   })
   t.equal(lines.length, 5)
-  const cluster = chat.split('\n').map((line) => moved[line] ?? line).join('\n')
+  const cluster = chat
+    .split('\n')
+    .map((line) => moved[line] ?? line)
+    .join('\n')
   const [one, other] = await openChats(t, cluster)
   // the processes find each other within moments; until then, a message stays on its server
   await until(async () => {
     await write(one, 'try')
-    return await other.locator('li').count() > 0
+    return (await other.locator('li').count()) > 0
   }, 60_000)
   const texts = ['hello', 'is anyone here?', 'yes']
   for (const [i, text] of texts.entries()) {

@@ -22,13 +22,21 @@ async function survives(t: Test, engine: EngineName, seeds: number): Promise<voi
 
 t.test('embedded: each job has one outcome, though workers die and the disk is full', (t) => survives(t, 'file', 3))
 
-t.test('JetStream: each job has one outcome, though workers die and the server restarts', {
-  skip: missing('nats-server') ?? false,
-}, (t) => survives(t, 'nats', 2))
+t.test(
+  'JetStream: each job has one outcome, though workers die and the server restarts',
+  {
+    skip: missing('nats-server') ?? false,
+  },
+  (t) => survives(t, 'nats', 2),
+)
 
-t.test('RabbitMQ: each job has one outcome, though workers die and the server restarts', {
-  skip: missing('rabbitmq-server') ?? false,
-}, (t) => survives(t, 'amqp', 2))
+t.test(
+  'RabbitMQ: each job has one outcome, though workers die and the server restarts',
+  {
+    skip: missing('rabbitmq-server') ?? false,
+  },
+  (t) => survives(t, 'amqp', 2),
+)
 
 const task = { id: 'a', ms: 0, throws: 0, isDeadly: false }
 const order = { task, options: { key: 'a' } }
@@ -36,7 +44,10 @@ const dead = { token: 'A', input: task, error: new CallError('ERR_PEER_LOST', 'i
 
 /** What the checks find when a queue answers so, and the log has these lines. */
 async function found(
-  t: Test, answers: Partial<Work>, lines: readonly string[], check: (audit: Audit) => Promise<void>,
+  t: Test,
+  answers: Partial<Work>,
+  lines: readonly string[],
+  check: (audit: Audit) => Promise<void>,
 ): Promise<string[]> {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-history-'))
   const history = new History(join(folder, 'log'), 1_000)
@@ -91,7 +102,11 @@ t.test('the checks of a run find each kind of fault', async (t) => {
   ]
   for (const [fault, answers, lines, act] of faults) {
     const violations = await found(t, answers, lines, act)
-    t.strictSame(violations.map((each) => each.slice(0, fault.length)), [fault], violations.join())
+    t.strictSame(
+      violations.map((each) => each.slice(0, fault.length)),
+      [fault],
+      violations.join(),
+    )
   }
 })
 

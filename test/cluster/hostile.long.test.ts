@@ -67,9 +67,15 @@ async function attack(t: Test, port: number, relay: Relay, name: string): Promis
 
   const idle = Array.from({ length: 1_000 }, () => open(t, port))
   flood(t, port, [
-    huge, Buffer.concat([preamble, huge]), Buffer.concat([whole, huge]), Buffer.concat([whole, Buffer.alloc(4, 0x7f)]),
-    Buffer.from('GET /../../etc/passwd HTTP/1.1\r\nHost: x\r\n\r\n'), Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'),
-    Buffer.alloc(1 << 20, 0x41), Buffer.alloc(1 << 20), Buffer.from(encodeHello({ ...hello, name })),
+    huge,
+    Buffer.concat([preamble, huge]),
+    Buffer.concat([whole, huge]),
+    Buffer.concat([whole, Buffer.alloc(4, 0x7f)]),
+    Buffer.from('GET /../../etc/passwd HTTP/1.1\r\nHost: x\r\n\r\n'),
+    Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'),
+    Buffer.alloc(1 << 20, 0x41),
+    Buffer.alloc(1 << 20),
+    Buffer.from(encodeHello({ ...hello, name })),
     Buffer.from(encodeHello({ ...hello, cluster: 'x'.repeat(60_000) })),
   ])
   for (let i = 0; i < 150; i++) {
@@ -103,7 +109,10 @@ async function attack(t: Test, port: number, relay: Relay, name: string): Promis
   await new Promise<void>((resolve) => udp.close(resolve))
 }
 
-for (const [title, key] of [['with a network key', network], ['without one', '']] as const) {
+for (const [title, key] of [
+  ['with a network key', network],
+  ['without one', ''],
+] as const) {
   t.test(`a peer ${title} stands what strangers throw at it, and serves its own`, { timeout: 120_000 }, async (t) => {
     const options = key === '' ? {} : { network: key }
     const { script, health, port } = await victimOf(t, key)
@@ -128,8 +137,15 @@ for (const [title, key] of [['with a network key', network], ['without one', '']
     await neighbour.start().ready()
     const talked = script.lines.length
     t.ok(await script.prints((lines) => lines.slice(talked).some((line) => line.includes(neighbour.name)), 20_000))
-    t.strictSame(neighbour.livePeers().filter((peer) => peer === before.name), [before.name])
-    if (key !== '') t.strictSame(neighbour.allPeers().filter((peer) => peer.endsWith(':1')), [])
+    t.strictSame(
+      neighbour.livePeers().filter((peer) => peer === before.name),
+      [before.name],
+    )
+    if (key !== '')
+      t.strictSame(
+        neighbour.allPeers().filter((peer) => peer.endsWith(':1')),
+        [],
+      )
     script.child.stdin?.end()
     await script.ended
     t.equal(script.stderr, '')

@@ -39,13 +39,21 @@ async function deployment(t: Test, count: number, family: 4 | 6) {
     order({ url: `http://${nameOf(host)}${path}`, init: { headers, ...init } })
   const peersOf = async (host: number, state: string): Promise<string[]> => {
     const { status, body } = await ask(host, '/peers')
-    const peers = status === 200 ? JSON.parse(body) as { name: string; state: string }[] : []
-    return peers.filter((peer) => peer.state === state).map(({ name }) => name).sort()
+    const peers = status === 200 ? (JSON.parse(body) as { name: string; state: string }[]) : []
+    return peers
+      .filter((peer) => peer.state === state)
+      .map(({ name }) => name)
+      .sort()
   }
   const list = (numbers: readonly number[]) => order({ list: numbers.map((host) => hosts.addressOf(host)) })
   await list([])
   return {
-    hosts, platform, nameOf, ask, peersOf, list,
+    hosts,
+    platform,
+    nameOf,
+    ask,
+    peersOf,
+    list,
     start: (host: number): Script => hosts.runWith(env, host, server),
     answers: (host: number, path: string, status: number): Promise<void> =>
       until(async () => (await ask(host, path)).status === status, patienceMs),

@@ -44,7 +44,7 @@ async function machine(t: Test, name: string, config: object): Promise<Map<strin
   await writeFile(path, JSON.stringify({ socketdir, dumpnet: false, channels, ...config }))
   const node = [process.execPath, '--import', 'tsx', 'lib/cli/main.ts', 'ncserver', path]
   const server = spawn('ip', ['netns', 'exec', name, ...node], { cwd: top, stdio: ['ignore', 'pipe', 'inherit'] })
-  const ended = new Promise(resolve => server.once('close', resolve))
+  const ended = new Promise((resolve) => server.once('close', resolve))
   t.teardown(async () => {
     server.kill('SIGTERM')
     await ended
@@ -62,8 +62,10 @@ async function machine(t: Test, name: string, config: object): Promise<Map<strin
   return ears
 }
 
-t.test('servers of two machines find each other by multicast, and forward messages by their rules', { timeout: 50_000 },
-  async t => {
+t.test(
+  'servers of two machines find each other by multicast, and forward messages by their rules',
+  { timeout: 50_000 },
+  async (t) => {
     const refusal = wire(t)
     if (refusal !== undefined) {
       t.comment(`no network namespaces here: ${refusal}`)
@@ -71,7 +73,7 @@ t.test('servers of two machines find each other by multicast, and forward messag
       return
     }
     for (const name of names) await until(() => ip('-n', name, 'link', 'show', name).includes('state UP'))
-    const [one, two] = await Promise.all(names.map(name => machine(t, name, {})))
+    const [one, two] = await Promise.all(names.map((name) => machine(t, name, {})))
     const [from, to] = [one!.get('A')!, two!.get('A')!]
     await until(() => {
       from.agent.emit('ping')
@@ -82,10 +84,15 @@ t.test('servers of two machines find each other by multicast, and forward messag
     from.agent.emit('end')
     await to.before('end')
     const heard = to.packets.filter(({ event }) => event === 'n').map(({ data }) => data)
-    t.strictSame(heard, Array.from({ length: 1_000 }, (_, i) => i), 'each once, in order')
+    t.strictSame(
+      heard,
+      Array.from({ length: 1_000 }, (_, i) => i),
+      'each once, in order',
+    )
     to.agent.emit('back')
     await from.before('back')
     t.strictSame(two!.get('B')!.packets, [])
     t.strictSame(two!.get('control')!.packets, [])
     t.equal(from.packets.filter(({ event }) => event === 'end').length, 1, 'its own, in memory; nothing came back')
-  })
+  },
+)

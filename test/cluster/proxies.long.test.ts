@@ -23,7 +23,15 @@ async function configured(language: string, peers: readonly Telepathine[]) {
 async function peersFor(t: Test, count: number): Promise<Telepathine[]> {
   const peers: Telepathine[] = []
   for (let i = 0; i < count; i++) {
-    peers.push(await new Telepathine(0, peers.map(({ name }) => name), options).start().ready())
+    peers.push(
+      await new Telepathine(
+        0,
+        peers.map(({ name }) => name),
+        options,
+      )
+        .start()
+        .ready(),
+    )
   }
   t.teardown(() => Promise.all(peers.map((peer) => peer.stop())))
   return peers
@@ -41,7 +49,10 @@ function statusOf(port: number, way: string, method = 'GET', headers = {}, agent
   })
 }
 
-const programs = [['nginx', '/cluster/'], ['haproxy', '/']] as const
+const programs = [
+  ['nginx', '/cluster/'],
+  ['haproxy', '/'],
+] as const
 
 t.test('through the proxies of the guide', async (t) => {
   await buildPage()
@@ -78,7 +89,7 @@ t.test('through the proxies of the guide', async (t) => {
   })
 
   t.test('the page says why it has no data', without('nginx'), async (t) => {
-    const [peer] = await peersFor(t, 1) as [Telepathine]
+    const [peer] = (await peersFor(t, 1)) as [Telepathine]
     const [plain, foreign] = [await freePorts(1), await freePorts(1)]
     const location = `location / { proxy_pass http://127.0.0.1:${peer.port}; }`
     const headers = ['Upgrade $http_upgrade', 'Connection upgrade'].map((header) => `proxy_set_header ${header};`)

@@ -35,8 +35,9 @@ t.test('a relay between two peers with a key cannot read their messages', async 
     b.set('large', 'secret almonds'.repeat(10_000))
     await until(() => b.getRemote(a.name, 'marzipan') !== undefined && a.getRemote(b.name, 'large') !== undefined)
     await until(() => toA.streams.length + toB.streams.length > 0 && toA.datagrams.length > 0)
-    return ['marzipan', 'almonds', 'guests', 'party', 'telepathine', a.name, network].some((word) =>
-      toA.saw(word) || toB.saw(word))
+    return ['marzipan', 'almonds', 'guests', 'party', 'telepathine', a.name, network].some(
+      (word) => toA.saw(word) || toB.saw(word),
+    )
   }
   t.equal(await talk({}), true, 'without a key it can')
   t.equal(await talk({ network }), false)
@@ -127,7 +128,11 @@ t.test('replacing the key of a busy cluster loses no event', async (t) => {
   await a.stop()
   await until(() => stopped.length >= 2)
   t.strictSame(stopped, [a.name, a.name], 'no peer was declared dead, and no event was missed')
-  for (const numbers of heard.slice(1)) t.strictSame(numbers, Array.from({ length: said }, (_, n) => n))
+  for (const numbers of heard.slice(1))
+    t.strictSame(
+      numbers,
+      Array.from({ length: said }, (_, n) => n),
+    )
 
   const left = await peerOn(t, [peers[1]!.name], { network })
   const late = await peerOn(t, [peers[1]!.name], { network: young })
@@ -160,5 +165,8 @@ t.test('only peers with certificates of the same authority find each other', asy
   await peerOn(t, [a.name], {})
   await until(() => new Set(reasons).size >= 2)
   t.strictSame(a.livePeers(), [b.name])
-  t.ok(reasons.every((reason) => /broke off the TLS handshake|speaks openly/.test(reason)), reasons.join(', '))
+  t.ok(
+    reasons.every((reason) => /broke off the TLS handshake|speaks openly/.test(reason)),
+    reasons.join(', '),
+  )
 })

@@ -24,7 +24,7 @@ function servent(t: Test, options?: ServentOptions): Servent {
   return made
 }
 
-t.test('the examples of the original README run unchanged, in three processes', { timeout: 50_000 }, async t => {
+t.test('the examples of the original README run unchanged, in three processes', { timeout: 50_000 }, async (t) => {
   const port = await freePorts(1)
   const worker = original('worker', port)
   const distribute = worker.slice(worker.indexOf('worker.distribute'))
@@ -35,17 +35,19 @@ t.test('the examples of the original README run unchanged, in three processes', 
     })`
   const path = await scriptFile(t, code, 'cjs')
   const scripts = [1, 2, 3].map(() => new Script(t, path))
-  await Promise.all(scripts.map(async script => {
-    t.ok(await script.prints(lines => lines.length === 2, 45_000), script.stdout + script.stderr)
-    const [atFirst, all] = script.lines.toSorted() as [string, string]
-    // The first jobs run at the nodes that have started by then, at least at their own.
-    t.match(atFirst, /^\[ \d{1,3}(, \d{1,3}){0,2} \]$/)
-    t.match(all, /^all \[ \d{1,3}, \d{1,3}, \d{1,3} \]$/, 'not a star: each has the two others as peers')
-    t.equal(script.stderr, '')
-  }))
+  await Promise.all(
+    scripts.map(async (script) => {
+      t.ok(await script.prints((lines) => lines.length === 2, 45_000), script.stdout + script.stderr)
+      const [atFirst, all] = script.lines.toSorted() as [string, string]
+      // The first jobs run at the nodes that have started by then, at least at their own.
+      t.match(atFirst, /^\[ \d{1,3}(, \d{1,3}){0,2} \]$/)
+      t.match(all, /^all \[ \d{1,3}, \d{1,3}, \d{1,3} \]$/, 'not a star: each has the two others as peers')
+      t.equal(script.stderr, '')
+    }),
+  )
 })
 
-t.test('a job ends although a process is killed while it runs', { timeout: 50_000 }, async t => {
+t.test('a job ends although a process is killed while it runs', { timeout: 50_000 }, async (t) => {
   const own = await listening(servent(t))
   const worker = own.createWorker('slow', (callback: WorkerCallback<string>) => callback(null, 'own'))
   const code = `import { Servent } from '${sourceOf('telepathine/servent')}'
@@ -53,14 +55,14 @@ t.test('a job ends although a process is killed while it runs', { timeout: 50_00
     servent.createWorker('slow', () => console.log('at work'))
     servent.connect(${own.address()!.port})`
   const victim = new Script(t, await scriptFile(t, code))
-  const [peer] = await once(own, 'peer') as [Peer]
+  const [peer] = (await once(own, 'peer')) as [Peer]
   const job = worker.distribute()
   const events: unknown[] = []
-  job.on('data', data => events.push(data))
-  job.on('error', error => events.push(error))
+  job.on('data', (data) => events.push(data))
+  job.on('error', (error) => events.push(error))
   const ended = once(job, 'end')
   job.run()
-  t.ok(await victim.prints(lines => lines.includes('at work'), 30_000), victim.stderr)
+  t.ok(await victim.prints((lines) => lines.includes('at work'), 30_000), victim.stderr)
   const gone = once(peer, 'end')
   t.equal(victim.child.kill('SIGKILL'), true)
   await Promise.all([ended, gone])
@@ -69,7 +71,7 @@ t.test('a job ends although a process is killed while it runs', { timeout: 50_00
   t.strictSame(own.peers, {})
 })
 
-t.test('a port in use is an error, and listen can be called again', async t => {
+t.test('a port in use is an error, and listen can be called again', async (t) => {
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
   const { port } = taken.address() as AddressInfo
@@ -81,11 +83,11 @@ t.test('a port in use is an error, and listen can be called again', async t => {
   t.equal(await listening, 'EADDRINUSE')
   t.equal(own.address(), null)
   t.equal(own.listening, false)
-  await new Promise<void>(resolve => own.listen(0, resolve))
+  await new Promise<void>((resolve) => own.listen(0, resolve))
   t.match(own.address(), { address: '127.0.0.1', family: 'IPv4', port: Number })
   t.throws(() => own.listen(0), { code: 'ERR_BUSY' })
   await own.close()
-  await new Promise(resolve => taken.close(resolve))
+  await new Promise((resolve) => taken.close(resolve))
   await listening
   own.listen(port)
   await once(own, 'listening')
@@ -93,7 +95,7 @@ t.test('a port in use is an error, and listen can be called again', async t => {
   t.strictSame(told, ['listening', 'listening'])
 })
 
-t.test('a given peer can be started again after an error, and is not stopped by close', async t => {
+t.test('a given peer can be started again after an error, and is not stopped by close', async (t) => {
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
   const { port } = taken.address() as AddressInfo
@@ -103,22 +105,22 @@ t.test('a given peer can be started again after an error, and is not stopped by 
   const failed = once(own, 'error')
   own.listen(port)
   t.match(await failed, [{ code: 'EADDRINUSE' }])
-  await new Promise(resolve => taken.close(resolve))
-  await new Promise<void>(resolve => own.listen(port, resolve))
+  await new Promise((resolve) => taken.close(resolve))
+  await new Promise<void>((resolve) => own.listen(port, resolve))
   t.equal(own.address()?.port, port)
   await own.close()
   t.strictSame(peer.keys(), [])
   t.equal(peer.set('still', 'running'), true)
 })
 
-t.test('a port in use is a process warning if error has no listener', async t => {
+t.test('a port in use is a process warning if error has no listener', async (t) => {
   const first = await listening(servent(t))
   const warned = once(process, 'warning')
   servent(t).listen(first.address()!.port)
   t.match(await warned, [{ code: 'EADDRINUSE' }])
 })
 
-t.test('connect also listens, and accepts any host, including IPv6', async t => {
+t.test('connect also listens, and accepts any host, including IPv6', async (t) => {
   for (const host of ['127.0.0.1', 'localhost', '::1']) {
     const cluster = { cluster: `by ${host}` }
     const first = servent(t, cluster).listen(0, host)
@@ -127,32 +129,32 @@ t.test('connect also listens, and accepts any host, including IPv6', async t => 
     t.equal(family, host === '::1' ? 'IPv6' : 'IPv4')
     const second = servent(t, host === '::1' ? { ...cluster, address: '::1' } : cluster)
     t.equal(second.connect(port, host), second)
-    const [[peer], [other]] = await Promise.all([once(second, 'peer'), once(first, 'peer')]) as [[Peer], [Peer]]
+    const [[peer], [other]] = (await Promise.all([once(second, 'peer'), once(first, 'peer')])) as [[Peer], [Peer]]
     t.match(peer, { id: first.id, host, port })
     t.equal(other.id, second.id)
     t.equal(second.listening, true)
   }
 })
 
-t.test('a servent can connect before it listens, and its jobs wait until it has joined', async t => {
+t.test('a servent can connect before it listens, and its jobs wait until it has joined', async (t) => {
   const first = await listening(servent(t))
   first.createWorker('echo', (text: string, callback: WorkerCallback<string>) => callback(null, text))
   const second = servent(t).connect(first.address()!.port).listen(0)
   const worker = second.createWorker('echo', (text: string, callback: WorkerCallback<string>) => callback(null, text))
   const job = worker.distribute()
   const data: string[] = []
-  job.on('data', text => data.push(text))
+  job.on('data', (text) => data.push(text))
   const ended = once(job, 'end')
   job.run('hello')
   await ended
   t.strictSame(data, ['hello', 'hello'])
 })
 
-t.test('close can be called at any time, and resolves when everything is closed', async t => {
+t.test('close can be called at any time, and resolves when everything is closed', async (t) => {
   const own = servent(t)
   const told: string[] = []
   own.on('close', () => told.push('close'))
-  own.on('error', error => told.push(error.message))
+  own.on('error', (error) => told.push(error.message))
   own.on('listening', () => told.push('listening'))
   await own.close(() => told.push('called back'))
   own.listen(0)

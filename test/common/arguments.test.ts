@@ -3,8 +3,16 @@ import { describe } from '../../lib/common/arguments.js'
 
 t.test('every described value is recognisable and short', async (t) => {
   const described: [unknown, string][] = [
-    ['', '""'], ['a"b', String.raw`"a\"b"`], [null, 'null'], [undefined, 'undefined'], [NaN, 'NaN'], [10n, '10'],
-    [[1, 2], 'an array'], [Object.create(null), 'an object'], [() => 1, 'a function'], [Symbol('s'), 'Symbol(s)'],
+    ['', '""'],
+    ['a"b', String.raw`"a\"b"`],
+    [null, 'null'],
+    [undefined, 'undefined'],
+    [NaN, 'NaN'],
+    [10n, '10'],
+    [[1, 2], 'an array'],
+    [Object.create(null), 'an object'],
+    [() => 1, 'a function'],
+    [Symbol('s'), 'Symbol(s)'],
   ]
   for (const [value, text] of described) t.equal(describe(value), text)
   t.ok(describe('x'.repeat(1e6)).length < 110)

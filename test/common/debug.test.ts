@@ -10,7 +10,7 @@ function written(env: NodeJS.ProcessEnv, isTTY = false): string {
   return text
 }
 
-t.test('DEBUG selects logs by name', async t => {
+t.test('DEBUG selects logs by name', async (t) => {
   const line = /^\d{4}-\S+Z telepathine:peer a has 2: \{ b: \[ \{ c: \[Object\] \} \] \}\n$/
   for (const DEBUG of ['*', 'telepathine:*', 'express, telepathine:peer', 'a telepathine:p*r', '*,-*:host']) {
     t.match(written({ DEBUG }), line, DEBUG)
@@ -22,7 +22,7 @@ t.test('DEBUG selects logs by name', async t => {
   }
 })
 
-t.test('further variables and the terminal decide about the form', async t => {
+t.test('further variables and the terminal decide about the form', async (t) => {
   const DEBUG = '*'
   const deep = /^telepathine:peer a has 2: [^O]* d: 1 [^O]*\n$/
   t.match(written({ DEBUG, DEBUG_HIDE_DATE: 'yes', DEBUG_DEPTH: '9' }), deep)
@@ -31,7 +31,7 @@ t.test('further variables and the terminal decide about the form', async t => {
   t.match(written({ DEBUG, DEBUG_COLORS: 'no' }, true), /^\d{4}-/)
 })
 
-t.test('enable() and disable() of the package debug switch a log that exists', async t => {
+t.test('enable() and disable() of the package debug switch a log that exists', async (t) => {
   const { enable, disable } = createRequire(import.meta.url)('debug') as { enable(to: string): void; disable(): string }
   const lines: string[] = []
   const log = createDebug('sample:log', process.env, { write: (line) => lines.push(line) })
@@ -42,5 +42,8 @@ t.test('enable() and disable() of the package debug switch a log that exists', a
   disable()
   log('late')
   enable(before)
-  t.strictSame(lines.map((line) => line.trim().split(' ').at(-1)), ['on'])
+  t.strictSame(
+    lines.map((line) => line.trim().split(' ').at(-1)),
+    ['on'],
+  )
 })

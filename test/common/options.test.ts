@@ -25,7 +25,8 @@ t.test('the reader takes Ms and MS alike, and leaves the given object as it is',
   t.strictSame(strict.read({ drainMs: undefined, drainMS: 1 }), { drainMS: 1 })
   t.strictSame(strict.read({ drainMs: 1, drainMS: undefined }), { drainMS: 1 })
   t.throws(() => strict.read({ drainMs: 1, drainMS: 2 }), {
-    code: 'ERR_OPTION', message: 'option drainMS is given twice, got 2 and 1 as drainMs',
+    code: 'ERR_OPTION',
+    message: 'option drainMS is given twice, got 2 and 1 as drainMs',
   })
 })
 
@@ -36,7 +37,8 @@ t.test('the reader keeps inherited options, and ignores other inherited names', 
 
 t.test('the reader refuses an unknown name, and suggests the nearest', async (t) => {
   t.throws(() => strict.read({ drain: 1 }), {
-    code: 'ERR_OPTION', message: 'unknown option drain: the nearest known is drainMS',
+    code: 'ERR_OPTION',
+    message: 'unknown option drain: the nearest known is drainMS',
   })
   t.throws(() => strict.read({ ['x'.repeat(1 << 20)]: 1 }), { message: /^unknown option x{100}…: / })
   t.throws(() => strict.read(5), { code: 'ERR_OPTION', message: 'options must be an object, got 5' })
@@ -49,10 +51,13 @@ t.test('a tolerant reader warns once for each name and place', async (t) => {
       t.strictSame(reader.read({ drain: 1, signl: 2, drainMS: 3 }), { drainMS: 3 })
     }
   })
-  t.strictSame(warnings, ['a()', 'b()'].flatMap((call) => [
-    `${call} ignores the unknown option drain: the nearest known is drainMS`,
-    `${call} ignores the unknown option signl: the nearest known is signal`,
-  ]))
+  t.strictSame(
+    warnings,
+    ['a()', 'b()'].flatMap((call) => [
+      `${call} ignores the unknown option drain: the nearest known is drainMS`,
+      `${call} ignores the unknown option signl: the nearest known is signal`,
+    ]),
+  )
 })
 
 t.test('a peer takes Ms and MS alike in all its options', async (t) => {
@@ -87,7 +92,10 @@ t.test('calls that ignored unknown options warn of them', async (t) => {
   }
   for (const [name, call] of Object.entries(calls)) {
     const warnings = await warningsOf(() => call({ odd: 1 }))
-    t.strictSame(warnings.map((text) => text.split(':')[0]), [`${name} ignores the unknown option odd`])
+    t.strictSame(
+      warnings.map((text) => text.split(':')[0]),
+      [`${name} ignores the unknown option odd`],
+    )
   }
 })
 

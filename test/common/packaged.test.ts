@@ -1,7 +1,7 @@
 import t from 'tap'
 import { packagedProgram } from '../../lib/common/packaged.js'
 
-t.test('a program of the package is found, and its absence from a bundle is explained', t => {
+t.test('a program of the package is found, and its absence from a bundle is explained', (t) => {
   const sources = new URL('../../lib/', import.meta.url)
   t.equal(packagedProgram('queue/thread/main.js').href, new URL('queue/thread/main.ts', sources).href)
   t.equal(packagedProgram('apps/shim.cjs').href, new URL('apps/shim.cjs', sources).href)

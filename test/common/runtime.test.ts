@@ -3,7 +3,10 @@ import { Telepathine } from '../../lib/telepathine.js'
 import { certificatesOf } from '../fixtures/tls.js'
 import { pretendRuntime } from '../fixtures/runtime.js'
 
-for (const [runtime, name] of [['bun', 'Bun'], ['deno', 'Deno']] as const) {
+for (const [runtime, name] of [
+  ['bun', 'Bun'],
+  ['deno', 'Deno'],
+] as const) {
   t.test(`${name} refuses the option network at once, and names tls`, async (t) => {
     pretendRuntime(t, runtime)
     const message = new RegExp(`^option network needs Node.js, because ${name} .*: use the option tls$`)

@@ -22,7 +22,13 @@ t.test('an error without a listener becomes a warning with its stack, once for e
     for (let i = 0; i < 3; i++) warnUnheard(fail())
     warnUnheard(new Error('elsewhere'))
   })
-  t.strictSame(seen.map(({ name, message }) => [name, message]), [['TypeError', 'no customer'], ['Error', 'elsewhere']])
+  t.strictSame(
+    seen.map(({ name, message }) => [name, message]),
+    [
+      ['TypeError', 'no customer'],
+      ['Error', 'elsewhere'],
+    ],
+  )
   t.match((seen[0] as { detail?: string }).detail, /at fail .*warnings\.test/)
 })
 

@@ -36,7 +36,10 @@ export async function transportContract(make: () => Transport, variant = plain, 
     for (const text of sent) a.transport.sendFrame(b.name, [Buffer.from(text.slice(0, 3)), Buffer.from(text.slice(3))])
     t.ok(a.transport.backlog(b.name) > 0, 'frames wait for the connection')
     await b.until('frame', (event) => event.text.startsWith('frame 499 '))
-    t.strictSame(b.all('frame').map(({ bytes }) => Buffer.from(bytes).toString()), sent)
+    t.strictSame(
+      b.all('frame').map(({ bytes }) => Buffer.from(bytes).toString()),
+      sent,
+    )
     t.ok(b.all('frame').every(({ from }) => from === a.name))
     t.equal(a.transport.backlog(b.name), 0)
     t.match(a.transport.traffic, { framesOut: 500, dropped: 0 })
@@ -49,7 +52,10 @@ export async function transportContract(make: () => Transport, variant = plain, 
     await b.until('frame')
     b.transport.sendFrame(a.name, message('answer'))
     t.match(await a.until('frame'), { text: 'answer', from: b.name })
-    t.strictSame([a, b].map((each) => each.all('linkUp').map(({ peer }) => peer)), [[b.name], [a.name]])
+    t.strictSame(
+      [a, b].map((each) => each.all('linkUp').map(({ peer }) => peer)),
+      [[b.name], [a.name]],
+    )
   })
 
   await t.test('frames of every size around the chunk size arrive unchanged', async (t) => {
@@ -122,7 +128,10 @@ export async function transportContract(make: () => Transport, variant = plain, 
     await a.until('linkUp', ({ peer }) => peer === c.name)
     await b.transport.close(0)
     await a.until('linkDown', ({ peer, how }) => peer === b.name && how === 'refused')
-    t.strictSame(a.all('linkDown').filter(({ peer }) => peer === c.name), [])
+    t.strictSame(
+      a.all('linkDown').filter(({ peer }) => peer === c.name),
+      [],
+    )
   })
 
   await t.test('a dropped peer is not reported, and can be reached again', async (t) => {

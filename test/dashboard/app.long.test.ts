@@ -45,7 +45,7 @@ async function openFolder(t: Test): Promise<NonNullable<DispatcherOptions['queue
 
 /** Resolves with the next event of this name. */
 function next(peer: Telepathine, event: string): Promise<void> {
-  return new Promise(resolve => void peer.once(event, () => resolve()))
+  return new Promise((resolve) => void peer.once(event, () => resolve()))
 }
 
 /** Waits until an element shows the text. */
@@ -59,14 +59,14 @@ async function flaws(page: Page): Promise<string[]> {
   const found = await page.evaluate(async () => {
     const { axe } = globalThis as unknown as { axe: { run(): Promise<{ violations: object[] }> } }
     const { violations } = await axe.run()
-    return violations as { id: string, nodes: { html: string, failureSummary: string }[] }[]
+    return violations as { id: string; nodes: { html: string; failureSummary: string }[] }[]
   })
   return found.flatMap(({ id, nodes }) => nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary}`))
 }
 
-t.test('the page takes less than 100 kB, compressed', async t => {
+t.test('the page takes less than 100 kB, compressed', async (t) => {
   const folder = join(top, 'dist/dashboard')
-  const files = readdirSync(folder).map(name => readFileSync(join(folder, name)))
+  const files = readdirSync(folder).map((name) => readFileSync(join(folder, name)))
   const sum = files.reduce((bytes, file) => bytes + gzipSync(file, { level: 9 }).length, 0)
   t.ok(files.length >= 4)
   t.ok(sum < 100_000, `${sum} bytes`)
@@ -74,7 +74,7 @@ t.test('the page takes less than 100 kB, compressed', async t => {
   t.notMatch(html, /<script(?![^>]* src=)|<style| style=| on\w+=/, 'nothing in it is inline')
 })
 
-t.test('the page works in a browser whose language Intl rejects', async t => {
+t.test('the page works in a browser whose language Intl rejects', async (t) => {
   const a = await served(t)
   const context = await browser.newContext()
   t.teardown(() => context.close())
@@ -86,10 +86,13 @@ t.test('the page works in a browser whose language Intl rejects', async t => {
   t.strictSame(found, [])
 })
 
-t.test('the page follows the theme of the system until the user selects one', async t => {
+t.test('the page follows the theme of the system until the user selects one', async (t) => {
   const a = await served(t)
   const [dark, light] = ['rgb(13, 17, 23)', 'rgb(243, 245, 247)']
-  for (const [colorScheme, themes] of [['dark', [dark, light, dark]], ['light', [light, light, dark]]] as const) {
+  for (const [colorScheme, themes] of [
+    ['dark', [dark, light, dark]],
+    ['light', [light, light, dark]],
+  ] as const) {
     const { page, found } = await open(t, a, { colorScheme })
     await shows(page, '.health', 'This peer is alone')
     for (const theme of themes) {
@@ -103,7 +106,7 @@ t.test('the page follows the theme of the system until the user selects one', as
   }
 })
 
-t.test('browsers get the dashboard, other clients the plain page', async t => {
+t.test('browsers get the dashboard, other clients the plain page', async (t) => {
   const a = await served(t, { http: { token: 'long-secret', private: true } })
   const accept = 'text/html,application/xhtml+xml,*/*;q=0.8'
   const page = await ask(a, '/', { headers: { accept } })
@@ -124,12 +127,12 @@ t.test('browsers get the dashboard, other clients the plain page', async t => {
   }
 })
 
-t.test('the page shows changes of three peers', async t => {
+t.test('the page shows changes of three peers', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const file = join(import.meta.dirname, 'fixtures/peer.ts')
   const c = new Script(t, file, ['0', a.name])
-  await c.prints(lines => lines.length > 0, 60_000)
+  await c.prints((lines) => lines.length > 0, 60_000)
   const [name = ''] = c.lines
   const { page, found } = await open(t, a)
   await shows(page, '.peers .row', name)
@@ -158,7 +161,7 @@ t.test('the page shows changes of three peers', async t => {
 
   await page.keyboard.press('Escape')
   await page.keyboard.press('3')
-  const heard = new Promise<void>(resolve => a.hearOnce('order:new', () => resolve()))
+  const heard = new Promise<void>((resolve) => a.hearOnce('order:new', () => resolve()))
   b.say('order:new', { id: 42 })
   await heard
   await shows(page, '.events .row', '{"id":42}')
@@ -183,17 +186,20 @@ t.test('the page shows changes of three peers', async t => {
   await work.stop()
   await a.stop()
   await shows(page, '.lost', 'Connection to this peer lost. The data is ')
-  t.strictSame(found.filter(line => !/ERR_CONNECTION_REFUSED|WebSocket is closed/.test(line)), [])
+  t.strictSame(
+    found.filter((line) => !/ERR_CONNECTION_REFUSED|WebSocket is closed/.test(line)),
+    [],
+  )
 })
 
-t.test('a page of a private peer reads and writes with the token', async t => {
+t.test('a page of a private peer reads and writes with the token', async (t) => {
   const a = await served(t, { http: { token: 'long-secret', private: true } })
   const { page, found } = await open(t, a)
   await shows(page, '.unlock', 'This page needs the token.')
   await page.getByLabel('Token').fill('wrong-secret')
   await page.keyboard.press('Enter')
   await shows(page, '.unlock', 'Wrong token.')
-  t.equal(await page.locator('.peers .row').count() > 1, false, 'nothing to see')
+  t.equal((await page.locator('.peers .row').count()) > 1, false, 'nothing to see')
   await page.getByLabel('Token').fill('long-secret')
   await page.keyboard.press('Enter')
   await shows(page, '.health', 'This peer is alone')
@@ -215,7 +221,7 @@ t.test('a page of a private peer reads and writes with the token', async t => {
   t.strictSame(found, [])
 })
 
-t.test('the state view shows maps, presence lists and counters, and sets keys of a map', async t => {
+t.test('the state view shows maps, presence lists and counters, and sets keys of a map', async (t) => {
   const a = await served(t)
   for (let i = 0; i < 1_000; i++) a.map('crowd').set(`user ${i}`, i)
   a.map('settings').set('mode', 'night')
@@ -243,7 +249,7 @@ t.test('the state view shows maps, presence lists and counters, and sets keys of
   t.strictSame(found, [])
 })
 
-t.test('the queues view shows schedules, and runs and pauses them', async t => {
+t.test('the queues view shows schedules, and runs and pauses them', async (t) => {
   const a = await served(t, { http: true })
   const work = new Dispatcher(a, { queue: await openFolder(t) })
   t.teardown(() => work.stop({ grace: 0 }))
@@ -261,7 +267,7 @@ t.test('the queues view shows schedules, and runs and pauses them', async t => {
   t.strictSame(found, [])
 })
 
-t.test('the queues view shows the progress of running jobs, and cancels and pauses jobs', async t => {
+t.test('the queues view shows the progress of running jobs, and cancels and pauses jobs', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a, { queue: await openFolder(t) })
   t.teardown(() => work.stop({ grace: 0 }))
@@ -276,11 +282,16 @@ t.test('the queues view shows the progress of running jobs, and cancels and paus
   await shows(page, '.queues .row', 'reportpaused')
   t.match(await work.queues(), [{ isPaused: true }])
   let report = (_: unknown): unknown => undefined
-  work.serve('report', (_, call) => new Promise(resolve => {
-    report = value => call.emit(value)
-    report({ percent: 40 })
-    call.signal.addEventListener('abort', resolve)
-  }), { durable: true })
+  work.serve(
+    'report',
+    (_, call) =>
+      new Promise((resolve) => {
+        report = (value) => call.emit(value)
+        report({ percent: 40 })
+        call.signal.addEventListener('abort', resolve)
+      }),
+    { durable: true },
+  )
   await button('Resume jobs of report')
   await page.getByRole('button', { name: /^running/ }).click()
   await shows(page, '.letters li', `1progress {"percent":40}${token} from ${a.name}`)
@@ -294,7 +305,7 @@ t.test('the queues view shows the progress of running jobs, and cancels and paus
   t.strictSame(found, [])
 })
 
-t.test('the queues view lists jobs in pages, shows stacks and throughput, and retries all', async t => {
+t.test('the queues view lists jobs in pages, shows stacks and throughput, and retries all', async (t) => {
   const a = await served(t)
   a.map('sessions').set('one', 1)
   const work = new Dispatcher(a, { queue: await openFolder(t), stacks: true })
@@ -315,9 +326,13 @@ t.test('the queues view lists jobs in pages, shows stacks and throughput, and re
   await shows(page, '.letters', '{"n":24}')
   t.equal(await page.locator('.letters li').count(), 5)
   let isWell = false
-  work.serve('mail', function sendMail() {
-    if (!isWell) throw new RangeError('no such address')
-  }, { durable: true })
+  work.serve(
+    'mail',
+    function sendMail() {
+      if (!isWell) throw new RangeError('no such address')
+    },
+    { durable: true },
+  )
   await shows(page, '.queues .c-dead', '25')
   // the chart samples a rate, and could miss one burst
   const calls = setInterval(() => void work.request('mail').catch(() => undefined), 100).unref()
@@ -331,11 +346,11 @@ t.test('the queues view lists jobs in pages, shows stacks and throughput, and re
   isWell = true
   await page.getByRole('form', { name: 'Retry all of mail' }).getByRole('button').click()
   await shows(page, '.value', 'No dead letters.')
-  await t.resolves(Promise.all(tokens.map(token => work.outcome(token))))
+  await t.resolves(Promise.all(tokens.map((token) => work.outcome(token))))
   t.strictSame(found, [])
 })
 
-t.test('the queues view warns of a peer that serves the same name from another queue', async t => {
+t.test('the queues view warns of a peer that serves the same name from another queue', async (t) => {
   const a = await served(t)
   const b = await served(t)
   b.addPeer(a.name)
@@ -349,7 +364,7 @@ t.test('the queues view warns of a peer that serves the same name from another q
   await t.resolves(shows(page, '.lost', `Another queue serves mail on ${b.name}.`))
 })
 
-t.test('without lists in the engine, the queues view shows the first dead letters', async t => {
+t.test('without lists in the engine, the queues view shows the first dead letters', async (t) => {
   const a = await served(t)
   const queue = await openFolder(t)
   Object.defineProperty(queue.engine, 'lists', { value: undefined })
@@ -365,7 +380,7 @@ t.test('without lists in the engine, the queues view shows the first dead letter
   await shows(page, '.value', 'This queue engine cannot list waiting jobs.')
 })
 
-t.test('the queues view shows jobs and dead letters, and retries and discards dead letters', async t => {
+t.test('the queues view shows jobs and dead letters, and retries and discards dead letters', async (t) => {
   const a = await served(t, { http: { token: 'long-secret' } })
   const { page, found } = await open(t, a)
   await shows(page, '.health', 'This peer is alone')
@@ -385,14 +400,22 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   const cells = (name: string) => row(name).locator('.cell').allTextContents()
   // the last job: an earlier count may have only some of them
   await shows(page, '.queues .row', 'report')
-  t.strictSame([await cells('mail/send'), await cells('report')], [
-    ['mail/send', '2', '0', '0', '0', '0', ''], ['report', '0', '1', '0', '0', '0', ''],
-  ])
+  t.strictSame(
+    [await cells('mail/send'), await cells('report')],
+    [
+      ['mail/send', '2', '0', '0', '0', '0', ''],
+      ['report', '0', '1', '0', '0', '0', ''],
+    ],
+  )
   let isWell = false
-  work.serve('mail/send', () => {
-    if (!isWell) throw new RangeError('no such \u202e address')
-    return 'sent'
-  }, { durable: true })
+  work.serve(
+    'mail/send',
+    () => {
+      if (!isWell) throw new RangeError('no such \u202e address')
+      return 'sent'
+    },
+    { durable: true },
+  )
   await shows(page, '.queues .c-dead', '2')
   await page.getByRole('button', { name: 'mail/send' }).click()
   await shows(page, '.value', 'Read-only without the token')
@@ -406,12 +429,18 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   t.match(await letter.textContent(), `ERR_HANDLER no such \\u{202e} address{"to":"<b>x</b>","text":"xxx`)
   t.match(await letter.textContent(), `from ${a.name},`)
   t.match(await letter.textContent(), /1 attempt/)
-  t.ok((await letter.textContent() ?? '').length < 2_000, 'cut short')
+  t.ok(((await letter.textContent()) ?? '').length < 2_000, 'cut short')
   t.strictSame(await flaws(page), [])
-  await page.getByRole('form', { name: `Discard ${two}` }).getByRole('button').click()
+  await page
+    .getByRole('form', { name: `Discard ${two}` })
+    .getByRole('button')
+    .click()
   await page.locator('.letters li').filter({ hasText: two }).waitFor({ state: 'detached' })
   isWell = true
-  await page.getByRole('form', { name: `Retry ${one}` }).getByRole('button').click()
+  await page
+    .getByRole('form', { name: `Retry ${one}` })
+    .getByRole('button')
+    .click()
   // until the peer has answered, the job still has its old outcome
   await shows(page, '.value', 'No dead letters.')
   t.equal(await work.outcome(one), 'sent')
@@ -426,13 +455,13 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   t.strictSame(found, [])
 })
 
-t.test('the page has no forms until the user enters the token', async t => {
+t.test('the page has no forms until the user enters the token', async (t) => {
   const a = await served(t, { http: { token: 'long-secret' } })
   const { page } = await open(t, a)
   await shows(page, '.health', 'This peer is alone')
   await page.setViewportSize({ width: 1_000, height: 600 })
   for (const part of ['.figures', '.ring', '.peers', '.disputes', '.chart']) {
-    const { height = 0 } = await page.locator(part).first().boundingBox() ?? {}
+    const { height = 0 } = (await page.locator(part).first().boundingBox()) ?? {}
     t.ok(height > 40, `${part} is ${height} high in a small window`)
   }
   for (const view of ['2', '3', '4']) {
@@ -451,7 +480,7 @@ t.test('the page has no forms until the user enters the token', async t => {
   await page.locator('form.act').first().waitFor()
 })
 
-t.test('markup in names and values from other peers appears as text in every view', async t => {
+t.test('markup in names and values from other peers appears as text in every view', async (t) => {
   const evil = '<img src=x onerror=alert(1)><script>pwned=1</script>"\'`javascript:pwned\u202e\u0000${{'
   const key = `${evil}:1`
   const other = `${evil} other:2`
@@ -465,18 +494,35 @@ t.test('markup in names and values from other peers appears as text in every vie
     version: 1,
     at: Date.now(),
     self: {
-      name: key, cluster: evil, incarnation: 1, writes: 'open', mayWrite: true,
-      phiThreshold: 8, heartbeatIntervalMs: 500,
+      name: key,
+      cluster: evil,
+      incarnation: 1,
+      writes: 'open',
+      mayWrite: true,
+      phiThreshold: 8,
+      heartbeatIntervalMs: 500,
     },
     tables: {
-      peers: [{ ...row, key, state: 'suspect' }, { ...row, key: other, state: 'dead' }],
+      peers: [
+        { ...row, key, state: 'suspect' },
+        { ...row, key: other, state: 'dead' },
+      ],
       rumours: [{ key: evil, by: key, about: other, verdict: 'dead', at: 0, stands: true }],
       workers: [{ key: evil, service: evil, peer: key, version: evil, tags: evil, load: evil, ...figures }],
       problems: [{ key: evil, peer: key, kind: evil, cause: `${evil} fails`, remedy: evil, since: 0 }],
       apps: [apps, { ...apps, key: 'failed', state: 'failed' }],
-      queues: [{
-        key: evil, waiting: 1, delayed: null, running: null, dead: 1, unreadable: 0, isPaused: true, perSecond: 5,
-      }],
+      queues: [
+        {
+          key: evil,
+          waiting: 1,
+          delayed: null,
+          running: null,
+          dead: 1,
+          unreadable: 0,
+          isPaused: true,
+          perSecond: 5,
+        },
+      ],
     },
     queue: { silentSince: 0, more: 3 },
     history: [sampleFields.map(() => 1)],
@@ -492,11 +538,11 @@ t.test('markup in names and values from other peers appears as text in every vie
   const letter = { token: evil, input: evil, key: evil, from: evil, enqueuedAt: 0, attempts: 1 }
   const error = { code: evil, message: evil, stack: evil }
   const jobs = [{ ...letter, worker: evil, progress: { [evil]: evil }, error }]
-  await page.route(/\/queues\//, route => route.fulfill({ json: { jobs } }))
-  await page.route(/\/state\//, route => route.fulfill({ json: { value: evil } }))
+  await page.route(/\/queues\//, (route) => route.fulfill({ json: { jobs } }))
+  await page.route(/\/state\//, (route) => route.fulfill({ json: { value: evil } }))
   const wrong = complaints(page, `http://127.0.0.1:${a.port}`)
   page.on('dialog', () => t.fail('a dialog came'))
-  await page.routeWebSocket(/\/live$/, socket => {
+  await page.routeWebSocket(/\/live$/, (socket) => {
     socket.onMessage(() => {
       socket.send(JSON.stringify(snapshot))
       socket.send(JSON.stringify({ type: 'delta', at: Date.now(), keys, stream } satisfies LiveMessage))
@@ -515,7 +561,11 @@ t.test('markup in names and values from other peers appears as text in every vie
     await page.keyboard.press(view)
     if (view === '4') await page.locator('.work button.plain').first().click()
     for (const place of places) {
-      await page.locator(place).filter({ hasText: literal.slice(0, 18) }).first().waitFor({ state: 'attached' })
+      await page
+        .locator(place)
+        .filter({ hasText: literal.slice(0, 18) })
+        .first()
+        .waitFor({ state: 'attached' })
       t.pass(place)
     }
     if (view === '1') await page.locator('.peers .row:not(.head)').first().click()
@@ -552,7 +602,7 @@ t.test('markup in names and values from other peers appears as text in every vie
   t.strictSame(wrong, [])
 })
 
-t.test('the page reports a partition of a hundred peers, without accessibility violations', async t => {
+t.test('the page reports a partition of a hundred peers, without accessibility violations', async (t) => {
   const stage = await new Stage(100).open(t)
   stage.peer(3).set('sensor', 1)
   const work = new Dispatcher(stage.seen, { queue: await openFolder(t) })
@@ -566,7 +616,7 @@ t.test('the page reports a partition of a hundred peers, without accessibility v
   await shows(first.page, '.health', '30 peers failed within 10 s')
   // suspicions are shown for a minute, and the loop below can take longer
   await shows(first.page, '.disputes li', 'declared dead by')
-  t.ok(await first.page.locator('.ring .chord.dead').count() > 0)
+  t.ok((await first.page.locator('.ring .chord.dead').count()) > 0)
   await first.page.setViewportSize({ width: 1280, height: 1000 })
   // the leftmost peer: three quarters around the ring
   await first.page.locator('.ring .spot').nth(75).click()
@@ -576,11 +626,15 @@ t.test('the page reports a partition of a hundred peers, without accessibility v
     const box = await name.boundingBox()
     t.ok(box && panel && box.x >= panel.x, 'names fit into the panel')
   }
-  for (const [colorScheme, width] of [['light', 1280], ['dark', 1280], ['light', 390]] as const) {
+  for (const [colorScheme, width] of [
+    ['light', 1280],
+    ['dark', 1280],
+    ['light', 390],
+  ] as const) {
     const { page, found } = await open(t, stage, { colorScheme, viewport: { width, height: 800 } })
     await shows(page, '.health', '30 of 100 peers dead')
     t.equal(await page.locator('.ring .shape.dead').count(), 30)
-    t.ok(await page.locator('.peers .row').count() < 60, 'rows out of sight are not in the document')
+    t.ok((await page.locator('.peers .row').count()) < 60, 'rows out of sight are not in the document')
     for (const view of ['1', '2', '3', '4', '5']) {
       await page.keyboard.press(view)
       await page.locator('main').waitFor()
@@ -593,7 +647,7 @@ t.test('the page reports a partition of a hundred peers, without accessibility v
   }
 })
 
-t.test('the page keeps a bounded number of events under load', async t => {
+t.test('the page keeps a bounded number of events under load', async (t) => {
   const a = await served(t)
   const { page, found } = await open(t, a)
   await shows(page, '.health', 'This peer is alone')
@@ -601,11 +655,11 @@ t.test('the page keeps a bounded number of events under load', async t => {
   const b = await served(t, {}, [a.name])
   for (let round = 0; round < 30; round++) {
     for (let i = 0; i < 200; i++) b.set(`key:${i}`, round)
-    await new Promise(resolve => setImmediate(resolve))
+    await new Promise((resolve) => setImmediate(resolve))
   }
   b.say('the:last')
   await shows(page, '.events .row', 'the:last')
-  t.ok(await page.locator('.events .row').count() < 80)
+  t.ok((await page.locator('.events .row').count()) < 80)
   const rows = await page.locator('.events [role=table]').getAttribute('aria-rowcount')
   t.ok(Number(rows) <= 2_001, `${rows} rows`)
   t.strictSame(found, [])

@@ -22,7 +22,7 @@ async function fixture(t: Test) {
   return { folder, root, outside }
 }
 
-t.test('writes and reads files with their times', async t => {
+t.test('writes and reads files with their times', async (t) => {
   const { folder, root } = await fixture(t)
   const all = Buffer.from(Array.from({ length: 256 }, (_, i) => i))
   const time = 1_700_000_000_123
@@ -34,7 +34,7 @@ t.test('writes and reads files with their times', async t => {
   t.strictSame(left.sort(), ['deep', 'deep/down', 'deep/down/ü 日本 😀.bin', 'empty'], 'and leaves no partial file')
 })
 
-t.test('keeps every millisecond of a time', async t => {
+t.test('keeps every millisecond of a time', async (t) => {
   const { folder } = await fixture(t)
   for (let time = 1_700_000_000_000; time < 1_700_000_000_050; time++) {
     await folder.write('a', bytes('a'), time)
@@ -44,7 +44,7 @@ t.test('keeps every millisecond of a time', async t => {
   }
 })
 
-t.test('replaces a file atomically: a reader of the old one reads it to the end', async t => {
+t.test('replaces a file atomically: a reader of the old one reads it to the end', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', bytes('old'), 1)
   const before = (await stat(join(root, 'a'))).ino
@@ -53,7 +53,7 @@ t.test('replaces a file atomically: a reader of the old one reads it to the end'
   t.equal(await readFile(join(root, 'a'), 'latin1'), 'new')
 })
 
-t.test('leaves a file alone that has changed since it was read', async t => {
+t.test('leaves a file alone that has changed since it was read', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', bytes('as read'), 1_000)
   const readTime = await folder.timeOf('a')
@@ -66,7 +66,7 @@ t.test('leaves a file alone that has changed since it was read', async t => {
   t.strictSame(await readdir(root), ['a'], 'and leaves no partial file')
 })
 
-t.test('keeps an edit that comes before any asynchronous step of a write or a removal', async t => {
+t.test('keeps an edit that comes before any asynchronous step of a write or a removal', async (t) => {
   const { folder, root } = await fixture(t)
   const expected = { time: 1_000 }
   const changes = [() => folder.write('a', bytes('remote'), 2_000, { expected }), () => folder.remove('a', expected)]
@@ -91,7 +91,7 @@ t.test('keeps an edit that comes before any asynchronous step of a write or a re
   }
 })
 
-t.test('writes nothing for an invalid name', async t => {
+t.test('writes nothing for an invalid name', async (t) => {
   const { folder, root } = await fixture(t)
   for (const name of ['../outside/x', '/tmp/x', 'C:/x', 'a\0', 'a/../../outside/x', 'nul', '']) {
     await t.rejects(folder.write(name, bytes('x'), 1), { code: 'ERR_KEY' }, JSON.stringify(name))
@@ -101,7 +101,7 @@ t.test('writes nothing for an invalid name', async t => {
   t.strictSame(await filesOf(join(root, '..')), {})
 })
 
-t.test('does not follow links inside the folder', async t => {
+t.test('does not follow links inside the folder', async (t) => {
   const { folder, root, outside } = await fixture(t)
   await writeFile(join(outside, 'secret'), 'secret')
   await symlink(outside, join(root, 'link'))
@@ -116,7 +116,7 @@ t.test('does not follow links inside the folder', async t => {
   t.strictSame((await readdir(root)).sort(), ['dangling', 'file', 'link'], 'nor does it replace one')
 })
 
-t.test('resolves a folder that is itself a link', async t => {
+t.test('resolves a folder that is itself a link', async (t) => {
   const { outside, root } = await fixture(t)
   await symlink(outside, join(root, 'link'))
   const folder = await Folder.open(join(root, 'link'), limits)
@@ -124,7 +124,7 @@ t.test('resolves a folder that is itself a link', async t => {
   t.strictSame(await filesOf(outside), { 'a/b': 'x' })
 })
 
-t.test('replaces a folder by a file only if it is empty, and the reverse only without loss', async t => {
+t.test('replaces a folder by a file only if it is empty, and the reverse only without loss', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', bytes('a'), 1)
   await t.rejects(folder.write('a/b', bytes('b'), 1), { code: 'ERR_DENIED', message: /file "a" is in the way/ })
@@ -139,7 +139,7 @@ t.test('replaces a folder by a file only if it is empty, and the reverse only wi
   t.strictSame(await filesOf(root), { a: 'a' }, 'an empty folder gives way')
 })
 
-t.test('removes folders that become empty, and no others', async t => {
+t.test('removes folders that become empty, and no others', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a/b/c', bytes('c'), 1)
   await folder.write('a/d', bytes('d'), 1)
@@ -150,7 +150,7 @@ t.test('removes folders that become empty, and no others', async t => {
   t.equal(await folder.remove('a/d'), false)
 })
 
-t.test('refuses a file above its limit or above the limit of the sum', async t => {
+t.test('refuses a file above its limit or above the limit of the sum', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', Buffer.alloc(1_000), 1)
   await t.rejects(folder.write('a', Buffer.alloc(1_001), 2), { code: 'ERR_TOO_LARGE' })
@@ -165,7 +165,7 @@ t.test('refuses a file above its limit or above the limit of the sum', async t =
   await t.rejects(folder.read('huge'), { code: 'ERR_TOO_LARGE' })
 })
 
-t.test('ignores a pipe without blocking on it', { skip: process.platform === 'win32' }, async t => {
+t.test('ignores a pipe without blocking on it', { skip: process.platform === 'win32' }, async (t) => {
   const { folder, root } = await fixture(t)
   execFileSync('mkfifo', [join(root, 'pipe')])
   await mkdir(join(root, 'dir'))
@@ -175,14 +175,14 @@ t.test('ignores a pipe without blocking on it', { skip: process.platform === 'wi
   await t.rejects(folder.write('pipe', bytes('x'), 1), { code: 'ERR_DENIED' })
 })
 
-t.test('reports that the folder itself is missing', async t => {
+t.test('reports that the folder itself is missing', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.mustExist()
   await rm(root, { recursive: true })
   await t.rejects(folder.mustExist(), { code: 'ENOENT' })
 })
 
-t.test('overlapping writes keep the total limit, and a failed write does not count', async t => {
+t.test('overlapping writes keep the total limit, and a failed write does not count', async (t) => {
   const { folder, root } = await fixture(t)
   await mkdir(join(root, 'taken/full'), { recursive: true })
   await t.rejects(folder.write('taken', Buffer.alloc(1_000), 1), { code: 'ERR_DENIED' })
@@ -190,7 +190,7 @@ t.test('overlapping writes keep the total limit, and a failed write does not cou
   t.equal(Object.keys(await filesOf(root)).length, 10)
 })
 
-t.test('removes the unfinished file of a process that was killed a moment ago, after a minute', async t => {
+t.test('removes the unfinished file of a process that was killed a moment ago, after a minute', async (t) => {
   const { folder, root } = await fixture(t)
   await writeFile(join(root, '.telepathine-partial-123456789012'), 'half')
   const clock = useFakeTimers({ now: Date.now(), toFake: ['setTimeout', 'Date'] })
@@ -201,12 +201,12 @@ t.test('removes the unfinished file of a process that was killed a moment ago, a
   await until(async () => (await readdir(root)).length === 0)
 })
 
-t.test('keeps an edit that comes between the last check of a file and its removal', async t => {
+t.test('keeps an edit that comes between the last check of a file and its removal', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', bytes('a'), 1_000)
   const { lstatSync } = fs
   const check = stub(fs, 'lstatSync').callThrough()
-  check.onFirstCall().callsFake(path => {
+  check.onFirstCall().callsFake((path) => {
     const stats = lstatSync(path)
     writeFileSync(path, 'edit')
     return stats

@@ -21,7 +21,9 @@ async function sharing(t: Test, path: string, options: FileInputOptions = {}) {
 /** Waits until a peer shares exactly these files. */
 function shares(peer: LocalPeer, files: Record<string, string>): Promise<void> {
   const textOf = (key: string) => Buffer.from((peer.get(key) as SharedFile).data).toString()
-  return until(() => isDeepStrictEqual(Object.fromEntries(peer.keys().map(key => [key.slice(5), textOf(key)])), files))
+  return until(() =>
+    isDeepStrictEqual(Object.fromEntries(peer.keys().map((key) => [key.slice(5), textOf(key)])), files),
+  )
 }
 
 /** Puts files into a folder as Kubernetes does with a volume. */
@@ -35,7 +37,7 @@ function mount(folder: string, round: number, text: string): void {
   for (const name of ['cert.pem', 'sub']) symlinkSync(`..data/${name}`, join(folder, name))
 }
 
-t.test('shares the files of a folder byte for byte', async t => {
+t.test('shares the files of a folder byte for byte', async (t) => {
   const folder = await emptyFolder(t)
   const all = Uint8Array.from({ length: 256 }, (_, i) => i)
   await mkdir(join(folder, 'sub/ü'), { recursive: true })
@@ -50,7 +52,7 @@ t.test('shares the files of a folder byte for byte', async t => {
   t.match(peer.get('file:empty'), { data: { length: 0 } })
 })
 
-t.test('shares a single file under its name with a chosen prefix', async t => {
+t.test('shares a single file under its name with a chosen prefix', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'one.txt'), 'one')
   await writeFile(join(folder, 'two.txt'), 'two')
@@ -58,7 +60,7 @@ t.test('shares a single file under its name with a chosen prefix', async t => {
   t.strictSame(peer.keys(), ['config/one.txt'])
 })
 
-t.test('publishes changes and deletions, but no unchanged file', async t => {
+t.test('publishes changes and deletions, but no unchanged file', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'a'), '1')
   const { peer, input } = await sharing(t, folder)
@@ -75,7 +77,7 @@ t.test('publishes changes and deletions, but no unchanged file', async t => {
   t.strictSame(peer.keys(), ['file:b'])
 })
 
-t.test('leaves out large files, and keeps the last version of those that become too large', async t => {
+t.test('leaves out large files, and keeps the last version of those that become too large', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'large'), Buffer.alloc(101))
   await writeFile(join(folder, 'fits'), Buffer.alloc(100))
@@ -88,7 +90,7 @@ t.test('leaves out large files, and keeps the last version of those that become 
   t.strictSame(errors, ['ERR_TOO_LARGE', 'ERR_TOO_LARGE'])
 })
 
-t.test('accepts at most one mebibyte by default', async t => {
+t.test('accepts at most one mebibyte by default', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'fits'), Buffer.alloc(1 << 20))
   await writeFile(join(folder, 'large'), Buffer.alloc((1 << 20) + 1))
@@ -96,29 +98,33 @@ t.test('accepts at most one mebibyte by default', async t => {
   t.strictSame(peer.keys(), ['file:fits'])
 })
 
-t.test('shares backup files of editors', async t => {
+t.test('shares backup files of editors', async (t) => {
   const folder = join(await emptyFolder(t), 'data~')
   await mkdir(join(folder, 'old~'), { recursive: true })
   const names = ['notes~', 'v1.data.swp', '.x.swx', 'x.subl-1.tmp', '.env', 'old~/x']
   for (const name of names) await writeFile(join(folder, name), 'x')
   const { peer, errors } = await sharing(t, folder)
-  t.strictSame(peer.keys().sort(), names.map(name => `file:${name}`).sort())
+  t.strictSame(peer.keys().sort(), names.map((name) => `file:${name}`).sort())
   t.strictSame(errors, [])
 })
 
-t.test('reports a name that is not UTF-8, at the start and later', { skip: process.platform !== 'linux' }, async t => {
-  const folder = await emptyFolder(t)
-  const named = (letter: number): Buffer => Buffer.concat([Buffer.from(`${folder}/b`), Buffer.from([letter])])
-  await writeFile(named(0xfc), 'x')
-  const { peer, errors } = await sharing(t, folder)
-  await until(() => errors.length === 1)
-  await writeFile(named(0xe4), 'x')
-  await until(() => errors.length === 2)
-  t.strictSame(errors, ['ERR_KEY', 'ERR_KEY'])
-  t.strictSame(peer.keys(), [])
-})
+t.test(
+  'reports a name that is not UTF-8, at the start and later',
+  { skip: process.platform !== 'linux' },
+  async (t) => {
+    const folder = await emptyFolder(t)
+    const named = (letter: number): Buffer => Buffer.concat([Buffer.from(`${folder}/b`), Buffer.from([letter])])
+    await writeFile(named(0xfc), 'x')
+    const { peer, errors } = await sharing(t, folder)
+    await until(() => errors.length === 1)
+    await writeFile(named(0xe4), 'x')
+    await until(() => errors.length === 2)
+    t.strictSame(errors, ['ERR_KEY', 'ERR_KEY'])
+    t.strictSame(peer.keys(), [])
+  },
+)
 
-t.test('reports unreadable files and folders', { skip: process.getuid?.() !== 0 }, async t => {
+t.test('reports unreadable files and folders', { skip: process.getuid?.() !== 0 }, async (t) => {
   const folder = await emptyFolder(t)
   await chmod(folder, 0o755)
   await writeFile(join(folder, 'secret'), 'x', { mode: 0o000 })
@@ -131,7 +137,7 @@ t.test('reports unreadable files and folders', { skip: process.getuid?.() !== 0 
   t.strictSame(peer.keys(), [])
 })
 
-t.test('publishes changes of the execute permission', { skip: process.platform === 'win32' }, async t => {
+t.test('publishes changes of the execute permission', { skip: process.platform === 'win32' }, async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'run'), 'x', { mode: 0o755 })
   await writeFile(join(folder, 'text'), 'x')
@@ -144,7 +150,7 @@ t.test('publishes changes of the execute permission', { skip: process.platform =
   await until(() => markOf('text') === true && markOf('run') === false)
 })
 
-t.test('leaves out names that some systems do not allow', { skip: process.platform === 'win32' }, async t => {
+t.test('leaves out names that some systems do not allow', { skip: process.platform === 'win32' }, async (t) => {
   const folder = await emptyFolder(t)
   for (const name of ['a:b', 'nul.txt', 'back\\slash', 'fine']) await writeFile(join(folder, name), 'x')
   const { peer, errors } = await sharing(t, folder)
@@ -152,7 +158,7 @@ t.test('leaves out names that some systems do not allow', { skip: process.platfo
   t.strictSame(errors, ['ERR_KEY', 'ERR_KEY', 'ERR_KEY'])
 })
 
-t.test('waits while the peer is overloaded, and shares the rest when it is closed', async t => {
+t.test('waits while the peer is overloaded, and shares the rest when it is closed', async (t) => {
   const folder = await emptyFolder(t)
   for (const name of ['a', 'b', 'c']) await writeFile(join(folder, name), name)
   const peer = new Peers().add('a')
@@ -168,7 +174,7 @@ t.test('waits while the peer is overloaded, and shares the rest when it is close
   t.equal(peer.keys().length, 3)
 })
 
-t.test('close stops to watch and leaves the files shared; a second call does nothing', async t => {
+t.test('close stops to watch and leaves the files shared; a second call does nothing', async (t) => {
   const folder = await emptyFolder(t)
   await writeFile(join(folder, 'a'), 'a')
   const { peer, input } = await sharing(t, folder)
@@ -180,7 +186,7 @@ t.test('close stops to watch and leaves the files shared; a second call does not
   t.equal(peer.eventNames().length, 0)
 })
 
-t.test('refuses a missing path and unknown options', async t => {
+t.test('refuses a missing path and unknown options', async (t) => {
   const folder = await emptyFolder(t)
   const peer = new Peers().add('a').peer
   const input = new FileInput(peer, join(folder, 'none'))
@@ -194,13 +200,13 @@ t.test('refuses a missing path and unknown options', async t => {
   }
 })
 
-t.test('refuses a path that is not a string', async t => {
+t.test('refuses a path that is not a string', async (t) => {
   for (const path of [undefined, '', 5]) {
     t.throws(() => new FileInput(new Peers().add('a').peer, path as string), { code: 'ERR_OPTION', message: /^path/ })
   }
 })
 
-t.test('follows a folder that is removed and made again, or renamed into place', async t => {
+t.test('follows a folder that is removed and made again, or renamed into place', async (t) => {
   const home = await emptyFolder(t)
   const folder = join(home, 'dist')
   const build = (path: string, text: string) => {
@@ -223,7 +229,7 @@ t.test('follows a folder that is removed and made again, or renamed into place',
   await shares(peer, { 'sub/x': '5' })
 })
 
-t.test('follows the links of a Kubernetes volume, for a file and for the folder', async t => {
+t.test('follows the links of a Kubernetes volume, for a file and for the folder', async (t) => {
   const folder = await emptyFolder(t)
   mount(folder, 0, 'old')
   const [one, all] = await Promise.all([sharing(t, join(folder, 'cert.pem')), sharing(t, folder)])
@@ -237,7 +243,7 @@ t.test('follows the links of a Kubernetes volume, for a file and for the folder'
   t.strictSame([withdrawn, one.errors, all.errors], [0, [], []])
 })
 
-t.test('shares a link under its own name, but no link that leads out of a shared folder', async t => {
+t.test('shares a link under its own name, but no link that leads out of a shared folder', async (t) => {
   const home = await emptyFolder(t)
   mkdirSync(join(home, 'live'))
   for (const n of ['1', '2']) writeFileSync(join(home, `cert${n}.pem`), n)
@@ -251,7 +257,7 @@ t.test('shares a link under its own name, but no link that leads out of a shared
   await shares(one.peer, { 'cert.pem': '2' })
 })
 
-t.test('is ready beside a busy file, and reports it', async t => {
+t.test('is ready beside a busy file, and reports it', async (t) => {
   const folder = await emptyFolder(t)
   writeFileSync(join(folder, 'quiet'), 'quiet')
   const append = () => appendFileSync(join(folder, 'log'), '.')
@@ -267,7 +273,7 @@ t.test('is ready beside a busy file, and reports it', async t => {
   await until(() => errors.includes('ERR_BUSY'))
 })
 
-t.test('close shares the changes before it, and no deletion after it', async t => {
+t.test('close shares the changes before it, and no deletion after it', async (t) => {
   const folder = await emptyFolder(t)
   for (const name of ['changed', 'deleted', 'deleted later']) writeFileSync(join(folder, name), '1')
   const { peer, input } = await sharing(t, folder)
@@ -282,7 +288,7 @@ t.test('close shares the changes before it, and no deletion after it', async t =
   t.match(peer.get('file:changed'), { data: { length: 2 } })
 })
 
-t.test('withdraws a file that was deleted between two inputs of one peer', async t => {
+t.test('withdraws a file that was deleted between two inputs of one peer', async (t) => {
   const folder = await emptyFolder(t)
   for (const name of ['a', 'b']) writeFileSync(join(folder, name), name)
   const { peer, input } = await sharing(t, folder)

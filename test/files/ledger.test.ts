@@ -9,7 +9,7 @@ import { emptyFolder } from './fixtures/disk.js'
 const open = (state: string) => Ledger.open<{ n: number }>('/some/folder', 'test', state, ({ n }) => n !== undefined)
 const fileIn = async (state: string) => join(state, (await readdir(state))[0] as string)
 
-t.test('keeps its entries in a file of bounded size, also after a cut line', async t => {
+t.test('keeps its entries in a file of bounded size, also after a cut line', async (t) => {
   const state = await emptyFolder(t)
   const ledger = await open(state)
   await ledger.set('gone', { n: 0 })
@@ -19,10 +19,16 @@ t.test('keeps its entries in a file of bounded size, also after a cut line', asy
   t.ok((await readFile(file, 'utf8')).split('\n').length < 110)
   await appendFile(file, '["cut",{"n"')
   await (await open(state)).set('c', { n: 1 })
-  t.strictSame([...(await open(state)).entries], [['a\nb', { n: 249 }], ['c', { n: 1 }]])
+  t.strictSame(
+    [...(await open(state)).entries],
+    [
+      ['a\nb', { n: 249 }],
+      ['c', { n: 1 }],
+    ],
+  )
 })
 
-t.test('reads format 1, and refuses a later one', async t => {
+t.test('reads format 1, and refuses a later one', async (t) => {
   const state = await emptyFolder(t)
   await (await open(state)).set('a', { n: 1 })
   const file = await fileIn(state)
@@ -32,7 +38,7 @@ t.test('reads format 1, and refuses a later one', async t => {
   await t.rejects(open(state), { code: 'ERR_OPTION', message: /must have format 1, got 2/ })
 })
 
-t.test('works in memory after one warning if it cannot be stored', async t => {
+t.test('works in memory after one warning if it cannot be stored', async (t) => {
   const state = join(await emptyFolder(t), 'file')
   await writeFile(state, '')
   const warnings = await warningsOf(async () => {
@@ -43,9 +49,9 @@ t.test('works in memory after one warning if it cannot be stored', async t => {
   t.match(warnings, { length: 1, 0: /stateDirectory/ })
 })
 
-t.test('removes old ledgers of missing folders, and nothing else', async t => {
+t.test('removes old ledgers of missing folders, and nothing else', async (t) => {
   const state = await emptyFolder(t)
-  const [gone, there, young] = ['a', 'b', 'c'].map(letter => ledgerPrefix + letter) as [string, string, string]
+  const [gone, there, young] = ['a', 'b', 'c'].map((letter) => ledgerPrefix + letter) as [string, string, string]
   for (const name of [gone, there, young, 'notes']) {
     await writeFile(join(state, name), JSON.stringify({ folder: name === there ? state : join(state, 'none') }))
     if (name !== young) await utimes(join(state, name), 1, 1)
@@ -54,19 +60,25 @@ t.test('removes old ledgers of missing folders, and nothing else', async t => {
   t.strictSame((await readdir(state)).sort(), [there, young, 'notes'])
 })
 
-t.test('stores overlapping changes, and all entries again after its file was removed', async t => {
+t.test('stores overlapping changes, and all entries again after its file was removed', async (t) => {
   const state = await emptyFolder(t)
   const ledger = await open(state)
   await Promise.all(['a', 'b', 'c'].map((name, n) => ledger.set(name, { n })))
   await Promise.all([ledger.set('a', undefined), ledger.set('b', { n: 5 })])
-  t.strictSame([...(await open(state)).entries], [['b', { n: 5 }], ['c', { n: 2 }]])
+  t.strictSame(
+    [...(await open(state)).entries],
+    [
+      ['b', { n: 5 }],
+      ['c', { n: 2 }],
+    ],
+  )
   await ledger.set('c', { n: 4 })
   await rm(await fileIn(state))
   await ledger.set('d', { n: 3 })
   t.strictSame([...(await open(state)).entries.keys()], ['b', 'c', 'd'])
 })
 
-t.test('stays out of the working directory if HOME is empty', { skip: process.platform === 'win32' }, async t => {
+t.test('stays out of the working directory if HOME is empty', { skip: process.platform === 'win32' }, async (t) => {
   const { HOME = '', XDG_STATE_HOME } = process.env
   t.teardown(() => void Object.assign(process.env, { HOME, XDG_STATE_HOME }))
   Object.assign(process.env, { HOME: '', XDG_STATE_HOME: '' })

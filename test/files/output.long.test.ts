@@ -22,7 +22,7 @@ interface Start {
 /** A cluster with a peer that only holds state, a folder to share, and one for copies. */
 async function scene(t: Test, files: Record<string, string>) {
   const ends: (() => Promise<void>)[] = []
-  const endAll = async () => void (await Promise.all(ends.map(end => end())))
+  const endAll = async () => void (await Promise.all(ends.map((end) => end())))
   t.teardown(endAll)
   const [from, to] = [await emptyFolder(t), await emptyFolder(t)]
   const hub = await new core.Telepathine(0).start().ready()
@@ -36,7 +36,7 @@ async function scene(t: Test, files: Record<string, string>) {
     const { port = 0, library = sources } = start
     const peer = await new library.Telepathine(port, [hub.name], start.peer).start().ready()
     const share = make(library, peer)
-    share.on('removed', name => removed.push(name))
+    share.on('removed', (name) => removed.push(name))
     share.on('error', (error: NodeJS.ErrnoException) => errors.push(error.code))
     const end = () => share.close().then(() => peer.stop())
     ends.push(end)
@@ -46,7 +46,12 @@ async function scene(t: Test, files: Record<string, string>) {
   }
 
   return {
-    from, to, put, removed, errors, endAll,
+    from,
+    to,
+    put,
+    removed,
+    errors,
+    endAll,
     sharer: (start: Start = {}, options: present.FileInputOptions = {}, folder = from) =>
       run(start, ({ FileInput }, peer) => new FileInput(peer, folder, { settleMS: 20, ...options })),
     syncer: (folder: string) => run({}, ({ FileSync }, peer) => new FileSync(peer, folder, { settleMS: 20 })),
@@ -59,7 +64,7 @@ async function scene(t: Test, files: Record<string, string>) {
 t.setTimeout(240_000)
 
 for (const isMoved of [false, true]) {
-  t.test(`a rollback${isMoved ? ' in another folder' : ''} and a deletion win over an ended peer`, async t => {
+  t.test(`a rollback${isMoved ? ' in another folder' : ''} and a deletion win over an ended peer`, async (t) => {
     const { from, put, sharer, receiver, has } = await scene(t, { conf: 'broken' })
     const first = await receiver()
     const broken = await sharer()
@@ -82,7 +87,7 @@ for (const isMoved of [false, true]) {
 }
 
 for (const where of ['the same address', 'a new address', 'a new path with the same source']) {
-  t.test(`a sharer that restarts on ${where} removes only the files that it has lost`, async t => {
+  t.test(`a sharer that restarts on ${where} removes only the files that it has lost`, async (t) => {
     const { from, put, sharer, receiver, has, removed } = await scene(t, { kept: '1', lost: '1' })
     const port = where === 'the same address' ? await freePorts(1) : 0
     const options = where.endsWith('source') ? { source: 'site' } : {}
@@ -100,7 +105,7 @@ for (const where of ['the same address', 'a new address', 'a new path with the s
   })
 }
 
-t.test('the copies of an ended peer stay beside another sharer, also when it is forgotten', async t => {
+t.test('the copies of an ended peer stay beside another sharer, also when it is forgotten', async (t) => {
   const { to, put, sharer, receiver, has } = await scene(t, { old: '1' })
   const { peer, share } = await receiver({ peer: { forgetAfterMS: 1_000 } })
   const first = await sharer()
@@ -114,7 +119,7 @@ t.test('the copies of an ended peer stay beside another sharer, also when it is 
   t.strictSame(await filesOf(to), { old: '1', other: '2' })
 })
 
-t.test('a copy stays when its file grows past the limit, also after a restart', async t => {
+t.test('a copy stays when its file grows past the limit, also after a restart', async (t) => {
   const { from, put, sharer, receiver, has, removed, errors } = await scene(t, { big: 'small' })
   const port = await freePorts(1)
   await receiver()
@@ -131,7 +136,7 @@ t.test('a copy stays when its file grows past the limit, also after a restart', 
   await has({ marker: '' })
 })
 
-t.test('a restarted receiver removes deleted copies, and no file of the user', async t => {
+t.test('a restarted receiver removes deleted copies, and no file of the user', async (t) => {
   const { from, to, put, sharer, receiver, has, errors } = await scene(t, { a: 'a', edited: 'e', kept: 'k' })
   const input = await sharer()
   const first = await receiver()
@@ -149,7 +154,7 @@ t.test('a restarted receiver removes deleted copies, and no file of the user', a
   t.strictSame(errors, ['ERR_DENIED'])
 })
 
-t.test('a deletion just before the end of a sharer reaches a receiver that starts later', async t => {
+t.test('a deletion just before the end of a sharer reaches a receiver that starts later', async (t) => {
   const { from, sharer, receiver, has } = await scene(t, { a: 'a', b: 'b' })
   const [input, first] = [await sharer(), await receiver()]
   await has({ a: 'a', b: 'b' })
@@ -160,7 +165,7 @@ t.test('a deletion just before the end of a sharer reaches a receiver that start
   await has({ b: 'b' })
 })
 
-t.test('copies stay when a peer that syncs hands over its files', async t => {
+t.test('copies stay when a peer that syncs hands over its files', async (t) => {
   const { from, put, syncer, receiver, has, removed } = await scene(t, { a: 'a' })
   const other = await emptyFolder(t)
   await receiver()
@@ -176,9 +181,9 @@ t.test('copies stay when a peer that syncs hands over its files', async t => {
 })
 
 for (const { version, commit } of releases) {
-  t.test(`shares with and receives from release ${version}`, { timeout: 90_000 }, async t => {
+  t.test(`shares with and receives from release ${version}`, { timeout: 90_000 }, async (t) => {
     const built = join(await releasedPackage(commit), 'dist/lib')
-    const library = { ...await import(`${built}/index.js`), ...await import(`${built}/files/index.js`) } as Library
+    const library = { ...(await import(`${built}/index.js`)), ...(await import(`${built}/files/index.js`)) } as Library
     const { from, to, put, sharer, receiver, has, removed, errors, endAll } = await scene(t, { a: 'a', b: 'b' })
     const [mine, theirs, port] = [await emptyFolder(t), await emptyFolder(t), await freePorts(1)]
     await receiver()

@@ -24,8 +24,8 @@ async function writing(t: Test, options: FileOutputOptions = {}, before?: (a: Lo
 
 const file = (text: string, time = 1) => ({ data: Buffer.from(text, 'latin1'), time })
 
-t.test('writes shared files, old and new, and removes deleted ones', async t => {
-  const { a, folder } = await writing(t, {}, a => a.set('file:before', file('1')))
+t.test('writes shared files, old and new, and removes deleted ones', async (t) => {
+  const { a, folder } = await writing(t, {}, (a) => a.set('file:before', file('1')))
   t.strictSame(await filesOf(folder), { before: '1' })
   a.set('file:deep/ü', file('\xff\0\x80'))
   a.set('file:empty', file(''))
@@ -37,10 +37,24 @@ t.test('writes shared files, old and new, and removes deleted ones', async t => 
   await until(async () => (await readdir(folder)).join() === 'empty')
 })
 
-t.test('writes nothing outside its folder', async t => {
-  const evil = ['../out', '../../etc/x', '/tmp/telepathine-evil', 'C:\\x', 'a/../../x', 'a\0b', 'nul',
-    'a:stream', '', '.',
-    '..', 'x/', '\\\\s\\x', 'link/x', 'link']
+t.test('writes nothing outside its folder', async (t) => {
+  const evil = [
+    '../out',
+    '../../etc/x',
+    '/tmp/telepathine-evil',
+    'C:\\x',
+    'a/../../x',
+    'a\0b',
+    'nul',
+    'a:stream',
+    '',
+    '.',
+    '..',
+    'x/',
+    '\\\\s\\x',
+    'link/x',
+    'link',
+  ]
   const { a, folder, home, errors } = await writing(t, {}, async (_, folder) => {
     await mkdir(join(folder, '../outside'))
     await symlink('../outside', join(folder, 'link'))
@@ -57,7 +71,7 @@ t.test('writes nothing outside its folder', async t => {
   t.strictSame((await readdir(home)).sort(), ['out', 'outside'])
 })
 
-t.test('ignores values that are not file records', async t => {
+t.test('ignores values that are not file records', async (t) => {
   const { a, folder, errors } = await writing(t)
   const others = [1, null, 'text', {}, { data: 5 }, { data: 'x', time: 'y' }]
   for (const [i, value] of others.entries()) a.set(`file:${i}`, value)
@@ -67,7 +81,7 @@ t.test('ignores values that are not file records', async t => {
   t.strictSame(errors, [])
 })
 
-t.test('refuses a large file and keeps the old version', async t => {
+t.test('refuses a large file and keeps the old version', async (t) => {
   const { a, folder, errors } = await writing(t, { maxFileSize: 10, maxTotalSize: 15 })
   a.set('file:a', file('0123456789'))
   await until(async () => 'a' in (await filesOf(folder)))
@@ -79,7 +93,7 @@ t.test('refuses a large file and keeps the old version', async t => {
   t.strictSame(await filesOf(folder), { a: '0123456789' })
 })
 
-t.test('the later of two files with one name stays until it is deleted', async t => {
+t.test('the later of two files with one name stays until it is deleted', async (t) => {
   const { a, b, folder } = await writing(t)
   b.set('file:x', file('newer', 20))
   await until(async () => (await filesOf(folder))['x'] === 'newer')
@@ -93,7 +107,7 @@ t.test('the later of two files with one name stays until it is deleted', async t
   await until(async () => !('x' in (await filesOf(folder))))
 })
 
-t.test('sets and removes the execute permission', { skip: process.platform === 'win32' }, async t => {
+t.test('sets and removes the execute permission', { skip: process.platform === 'win32' }, async (t) => {
   const { a, folder } = await writing(t)
   const isProgram = async (): Promise<boolean> => ((await stat(join(folder, 'x'))).mode & 0o111) !== 0
   a.set('file:x', { ...file('x'), executable: true })
@@ -106,7 +120,7 @@ t.test('sets and removes the execute permission', { skip: process.platform === '
   await until(async () => !(await isProgram()))
 })
 
-t.test('writes the files of each peer to a subfolder with `peerSubdirectory`', async t => {
+t.test('writes the files of each peer to a subfolder with `peerSubdirectory`', async (t) => {
   const { a, b, folder } = await writing(t, { peerSubdirectory: true })
   a.set('file:x', file('of a', 10))
   b.set('file:x', file('of b', 20))
@@ -116,7 +130,7 @@ t.test('writes the files of each peer to a subfolder with `peerSubdirectory`', a
   await until(async () => (await readdir(folder)).join() === '127.0.0.1_9001')
 })
 
-t.test('removes only files that it has written', async t => {
+t.test('removes only files that it has written', async (t) => {
   const { a, folder } = await writing(t, {}, (_, folder) => writeFile(join(folder, 'mine'), 'mine'))
   a.set('file:mine/x', file('x'))
   a.set('file:gone', file('gone'))
@@ -127,7 +141,7 @@ t.test('removes only files that it has written', async t => {
   t.strictSame(await filesOf(folder), { mine: 'mine' })
 })
 
-t.test('replaces a file by a folder and the reverse, in either order of the changes', async t => {
+t.test('replaces a file by a folder and the reverse, in either order of the changes', async (t) => {
   const { a, folder } = await writing(t)
   a.set('file:x', file('file'))
   await until(async () => 'x' in (await filesOf(folder)))
@@ -140,7 +154,7 @@ t.test('replaces a file by a folder and the reverse, in either order of the chan
   t.strictSame(await filesOf(folder), { x: 'file again' })
 })
 
-t.test('keeps the files of a dead peer, and does not write its own', async t => {
+t.test('keeps the files of a dead peer, and does not write its own', async (t) => {
   const { a, reader, peers, folder } = await writing(t)
   a.set('file:x', file('x'))
   reader.set('file:own', file('own'))
@@ -150,7 +164,7 @@ t.test('keeps the files of a dead peer, and does not write its own', async t => 
   t.strictSame(await filesOf(folder), { x: 'x' })
 })
 
-t.test('writes nothing after it was closed', async t => {
+t.test('writes nothing after it was closed', async (t) => {
   const { a, reader, output, folder } = await writing(t)
   await output.close()
   a.set('file:x', file('x'))
@@ -160,7 +174,7 @@ t.test('writes nothing after it was closed', async t => {
   t.strictSame(reader.eventNames(), [])
 })
 
-t.test('close writes the files that have arrived', async t => {
+t.test('close writes the files that have arrived', async (t) => {
   const { a, output, folder } = await writing(t)
   for (const name of ['x', 'y', 'z']) a.set(`file:${name}`, file(name))
   await new Promise(setImmediate)
@@ -168,7 +182,7 @@ t.test('close writes the files that have arrived', async t => {
   t.strictSame(await filesOf(folder), { x: 'x', y: 'y', z: 'z' })
 })
 
-t.test('writes a mode, and keeps that of a replaced file', { skip: process.platform === 'win32' }, async t => {
+t.test('writes a mode, and keeps that of a replaced file', { skip: process.platform === 'win32' }, async (t) => {
   const { a, folder } = await writing(t)
   const modeOf = async (name: string, text: string): Promise<number> => {
     await until(async () => (await filesOf(folder))[name] === text)
@@ -178,22 +192,22 @@ t.test('writes a mode, and keeps that of a replaced file', { skip: process.platf
   a.set('file:wide', { ...file('1'), mode: 0o6777 })
   a.set('file:local', file('1'))
   t.equal(await modeOf('key', '1'), 0o600)
-  t.equal(await modeOf('wide', '1') & ~0o755, 0, 'no other user can write a copy')
+  t.equal((await modeOf('wide', '1')) & ~0o755, 0, 'no other user can write a copy')
   await modeOf('local', '1')
   await chmod(join(folder, 'local'), 0o640)
   a.set('file:local', file('2', 2))
   t.equal(await modeOf('local', '2'), 0o640)
 })
 
-t.test('keeps and reports a deleted file that the user has changed', async t => {
-  const { a, folder, errors } = await writing(t, {}, a => a.set('file:x', file('x')))
+t.test('keeps and reports a deleted file that the user has changed', async (t) => {
+  const { a, folder, errors } = await writing(t, {}, (a) => a.set('file:x', file('x')))
   await writeFile(join(folder, 'x'), 'mine')
   a.delete('file:x')
   await until(() => errors.length > 0)
   t.strictSame([await filesOf(folder), errors], [{ x: 'mine' }, ['ERR_DENIED']])
 })
 
-t.test('makes its folder again, and repeats a failed write without a second report', async t => {
+t.test('makes its folder again, and repeats a failed write without a second report', async (t) => {
   const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   t.teardown(() => clock.restore())
   const { a, folder, errors } = await writing(t, {}, (_, folder) => symlink('none', join(folder, 'x')))
@@ -208,8 +222,8 @@ t.test('makes its folder again, and repeats a failed write without a second repo
   t.strictSame(errors, ['ERR_DENIED'])
 })
 
-t.test('after a restart, removes what a peer without a listing has not shared for half a minute', async t => {
-  const { a, reader, output, folder } = await writing(t, {}, a => ['x', 'y'].map(n => a.set(`file:${n}`, file(n))))
+t.test('after a restart, removes what a peer without a listing has not shared for half a minute', async (t) => {
+  const { a, reader, output, folder } = await writing(t, {}, (a) => ['x', 'y'].map((n) => a.set(`file:${n}`, file(n))))
   await output.close()
   a.delete('file:x')
   await new Promise(setImmediate)
@@ -223,17 +237,17 @@ t.test('after a restart, removes what a peer without a listing has not shared fo
 })
 
 const replacements: Record<string, (folder: string) => Promise<unknown>> = {
-  removed: folder => rm(folder, { recursive: true }),
-  replaced: folder => rename(folder, `${folder}-old`).then(() => mkdir(folder)),
-  'replaced by a link': async folder => {
+  removed: (folder) => rm(folder, { recursive: true }),
+  replaced: (folder) => rename(folder, `${folder}-old`).then(() => mkdir(folder)),
+  'replaced by a link': async (folder) => {
     await rename(folder, `${folder}-old`)
     await mkdir(`${folder}-new`)
     await symlink(`${folder}-new`, folder)
   },
 }
 for (const [how, replace] of Object.entries(replacements)) {
-  t.test(`writes all files again at the next change after its folder was ${how}`, async t => {
-    const { a, folder, errors } = await writing(t, {}, a => a.set('file:old', file('1')))
+  t.test(`writes all files again at the next change after its folder was ${how}`, async (t) => {
+    const { a, folder, errors } = await writing(t, {}, (a) => a.set('file:old', file('1')))
     await replace(folder)
     a.set('file:sub/new', file('2'))
     await until(async () => Object.keys(await filesOf(folder)).length === 2)

@@ -2,10 +2,10 @@ import t from 'tap'
 import { setImmediate as turn } from 'node:timers/promises'
 import { NameQueue } from '../../lib/files/queue.js'
 
-t.test('processes one name at a time, and each waiting name once', async t => {
+t.test('processes one name at a time, and each waiting name once', async (t) => {
   const done: string[] = []
   let running = 0
-  const queue = new NameQueue(async name => {
+  const queue = new NameQueue(async (name) => {
     t.equal(++running, 1)
     await turn()
     done.push(name)
@@ -16,9 +16,9 @@ t.test('processes one name at a time, and each waiting name once', async t => {
   t.strictSame(done, ['a', 'b', 'c'])
 })
 
-t.test('processes a name again if it is added during its work', async t => {
+t.test('processes a name again if it is added during its work', async (t) => {
   let looks = 0
-  const queue = new NameQueue(async name => {
+  const queue = new NameQueue(async (name) => {
     if (++looks === 1) queue.add(name)
     await turn()
   })
@@ -27,9 +27,9 @@ t.test('processes a name again if it is added during its work', async t => {
   t.equal(looks, 2)
 })
 
-t.test('continues after it was idle', async t => {
+t.test('continues after it was idle', async (t) => {
   const done: string[] = []
-  const queue = new NameQueue(async name => void done.push(name))
+  const queue = new NameQueue(async (name) => void done.push(name))
   queue.add('a')
   await queue.idle()
   queue.add('b')
@@ -37,9 +37,9 @@ t.test('continues after it was idle', async t => {
   t.strictSame(done, ['a', 'b'])
 })
 
-t.test('close finishes the waiting names and accepts no more', async t => {
+t.test('close finishes the waiting names and accepts no more', async (t) => {
   const done: string[] = []
-  const queue = new NameQueue(async name => {
+  const queue = new NameQueue(async (name) => {
     await turn()
     done.push(name)
   })
@@ -53,9 +53,9 @@ t.test('close finishes the waiting names and accepts no more', async t => {
   t.strictSame(done, ['a', 'b'])
 })
 
-t.test('passed does not wait for later names', async t => {
+t.test('passed does not wait for later names', async (t) => {
   const done: string[] = []
-  const queue = new NameQueue(async name => {
+  const queue = new NameQueue(async (name) => {
     await turn()
     done.push(name)
     queue.add('again')
@@ -66,19 +66,22 @@ t.test('passed does not wait for later names', async t => {
   await queue.close()
 })
 
-t.test('processes a backlog in batches, and the names that may not overlap alone', async t => {
+t.test('processes a backlog in batches, and the names that may not overlap alone', async (t) => {
   const running = new Set<string>()
   const done: string[] = []
   const faults: string[] = []
   let most = 0
-  const queue = new NameQueue(async name => {
-    if (running.has(name) || running.has('50') || (name === '50' && running.size > 0)) faults.push(name)
-    most = Math.max(most, running.add(name).size)
-    await turn()
-    if (name === '0' && !done.includes(name)) queue.add(name)
-    running.delete(name)
-    done.push(name)
-  }, name => name !== '50')
+  const queue = new NameQueue(
+    async (name) => {
+      if (running.has(name) || running.has('50') || (name === '50' && running.size > 0)) faults.push(name)
+      most = Math.max(most, running.add(name).size)
+      await turn()
+      if (name === '0' && !done.includes(name)) queue.add(name)
+      running.delete(name)
+      done.push(name)
+    },
+    (name) => name !== '50',
+  )
   const names = Array.from({ length: 200 }, (_, i) => String(i))
   for (const name of names) queue.add(name)
   await queue.passed()

@@ -36,7 +36,7 @@ interface History {
   deletions: number
 }
 
-t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout }, async t => {
+t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout }, async (t) => {
   const random = seededRandom(seed)
   const hub = await new Telepathine(0).start().ready()
   t.teardown(() => hub.stop())
@@ -51,7 +51,7 @@ t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout
 
   const members: Member[] = []
   for (const [i, role] of (['input', 'input', 'output', 'output', 'sync', 'sync', 'sync'] as const).entries()) {
-    const names = role === 'output' ? [] : ['a', 'b', 'c', 'sub/d', 'sub/e', 'sub/deep/f'].map(name => `${name}${i}`)
+    const names = role === 'output' ? [] : ['a', 'b', 'c', 'sub/d', 'sub/e', 'sub/deep/f'].map((name) => `${name}${i}`)
     members.push({ role, folder: join(home, `${role}${i}`), names, port: await freePorts(1) })
     mkdirSync(join(home, `${role}${i}`))
     if (role === 'output') writeFileSync(join(home, `${role}${i}`, 'mine'), 'of the user')
@@ -107,7 +107,7 @@ t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout
     }
   }
 
-  const isReady = (member: Member) => start(member).prints(lines => lines.includes('ready'), 60_000)
+  const isReady = (member: Member) => start(member).prints((lines) => lines.includes('ready'), 60_000)
   await Promise.all(members.map(isReady))
   await changeSome(30)
   for (let round = 0; round < rounds; round++) {
@@ -123,7 +123,11 @@ t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout
   }
   await Promise.all(members.map(isReady))
 
-  const entries = () => readFileSync(log, 'utf8').split('\n').slice(0, -1).map(line => JSON.parse(line) as string[])
+  const entries = () =>
+    readFileSync(log, 'utf8')
+      .split('\n')
+      .slice(0, -1)
+      .map((line) => JSON.parse(line) as string[])
 
   /** Whether the owner of a file has reported an error about it since its last write. */
   function isReported({ folder }: Member, name: string, code: string): boolean {
@@ -139,7 +143,7 @@ t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout
       const { mine, ...files } = await filesOf(folder)
       if (role === 'sync') synced.push(files)
       else if (mine !== 'of the user') found.push(`${folder} has lost the file of the user`)
-      for (const owner of members.filter(owner => owner.role === (role === 'sync' ? 'sync' : 'input'))) {
+      for (const owner of members.filter((owner) => owner.role === (role === 'sync' ? 'sync' : 'input'))) {
         for (const name of owner.names) {
           const { texts = [], state = 'deleted' } = histories.get(name) ?? {}
           const text = files[name]
@@ -150,13 +154,15 @@ t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout
         }
       }
     }
-    return synced.every(files => isDeepStrictEqual(files, synced[0])) ? found : [...found, 'the synced folders differ']
+    return synced.every((files) => isDeepStrictEqual(files, synced[0]))
+      ? found
+      : [...found, 'the synced folders differ']
   }
 
   let left: string[] = []
   await until(async () => (left = await faults()).length === 0 || sleep(100, false), 60_000).catch(() => undefined)
   t.strictSame(left, [], 'all folders are as the log says')
-  await Promise.all(members.map(member => end(member, 'SIGKILL')))
+  await Promise.all(members.map((member) => end(member, 'SIGKILL')))
   t.strictSame(crashes, [], 'no process failed')
 
   const removals = new Map<string, number>()

@@ -13,11 +13,11 @@ async function cluster(): Promise<Telepathine[]> {
   const first = await new Telepathine(0).start().ready()
   const others = await Promise.all([0, 1].map(() => new Telepathine(0, [first.name]).start().ready()))
   const peers = [first, ...others]
-  await until(() => peers.every(peer => peer.livePeers().length === 2))
+  await until(() => peers.every((peer) => peer.livePeers().length === 2))
   return peers
 }
 
-t.test('other peers write a shared folder and its changes byte for byte', async t => {
+t.test('other peers write a shared folder and its changes byte for byte', async (t) => {
   const peers = await cluster()
   const source = await emptyFolder(t)
   const all = Buffer.from(Array.from({ length: 100_000 }, (_, i) => (i * 31) % 251))
@@ -35,14 +35,19 @@ t.test('other peers write a shared folder and its changes byte for byte', async 
   await writeFile(join(source, 'empty'), 'no more')
   await rm(join(source, 'deep'), { recursive: true })
   for (const target of targets) {
-    await until(async () => Object.keys(await filesOf(target)).sort().join() === 'empty,megabyte')
+    await until(
+      async () =>
+        Object.keys(await filesOf(target))
+          .sort()
+          .join() === 'empty,megabyte',
+    )
     await until(async () => (await filesOf(target))['empty'] === 'no more')
   }
   for (const share of [input, ...outputs]) await share.close()
   for (const peer of peers) await peer.stop()
 })
 
-t.test('folders stay equal when the sharing peer leaves and returns', async t => {
+t.test('folders stay equal when the sharing peer leaves and returns', async (t) => {
   const peers = await cluster()
   const [first, second, third] = peers as [Telepathine, Telepathine, Telepathine]
   const folders = [await emptyFolder(t), await emptyFolder(t), await emptyFolder(t)] as const
@@ -53,7 +58,7 @@ t.test('folders stay equal when the sharing peer leaves and returns', async t =>
 
   await third.stop()
   await syncs[2]?.close()
-  await until(() => [first, second].some(peer => peer.keys().includes('file:x')))
+  await until(() => [first, second].some((peer) => peer.keys().includes('file:x')))
   await writeFile(join(folders[0], 'x'), 'from the first')
   await until(async () => (await filesOf(folders[1]))['x'] === 'from the first')
 
@@ -64,7 +69,7 @@ t.test('folders stay equal when the sharing peer leaves and returns', async t =>
   for (const peer of [first, second, again]) await peer.stop()
 })
 
-t.test('changes during a stop are shared after the next start, or reported by close', async t => {
+t.test('changes during a stop are shared after the next start, or reported by close', async (t) => {
   const peers = await cluster()
   const [first, second] = peers as [Telepathine, Telepathine]
   const [source, target] = [await emptyFolder(t), await emptyFolder(t)]

@@ -13,22 +13,22 @@ async function requestsPerFile(t: Test, count: number): Promise<number> {
   for (let i = 0; i < count; i++) writeFileSync(join(from, `file-${i}`), String(i))
   let [requests, written] = [0, 0]
   const hook = createHook({ init: (_, type) => void (type.startsWith('FSREQ') && requests++) }).enable()
-  const syncs = [from, to].map(folder => new FileSync(peers.add(folder).peer, folder, { settleMS: 20 }))
+  const syncs = [from, to].map((folder) => new FileSync(peers.add(folder).peer, folder, { settleMS: 20 }))
   syncs[1]?.on('written', () => written++)
   await until(() => written === count, 100_000)
-  await Promise.all(syncs.map(sync => sync.close()))
+  await Promise.all(syncs.map((sync) => sync.close()))
   hook.disable()
   return requests / count
 }
 
 t.setTimeout(240_000)
 
-t.test('the work for a file does not grow with its folder', { timeout: 120_000 }, async t => {
+t.test('the work for a file does not grow with its folder', { timeout: 120_000 }, async (t) => {
   const [few, many] = [await requestsPerFile(t, 20), await requestsPerFile(t, 200)]
   t.ok(many < 1.5 * few, `${many} requests for each of 200 files, ${few} for each of 20`)
 })
 
-t.test('a change arrives although the system has dropped its event', { timeout: 120_000 }, async t => {
+t.test('a change arrives although the system has dropped its event', { timeout: 120_000 }, async (t) => {
   const folder = await emptyFolder(t)
   const peer = new Peers().add('a')
   const input = await new FileInput(peer.peer, folder, { settleMS: 20 }).ready()

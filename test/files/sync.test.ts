@@ -21,7 +21,11 @@ interface Side {
 
 /** One peer and its folder, syncing. */
 async function side(
-  t: Test, peers: Peers, name: string, prepare?: (folder: string) => unknown, options: FileSyncOptions = {},
+  t: Test,
+  peers: Peers,
+  name: string,
+  prepare?: (folder: string) => unknown,
+  options: FileSyncOptions = {},
   Kind = FileSync,
 ): Promise<Side> {
   const folder = await emptyFolder(t)
@@ -30,13 +34,18 @@ async function side(
 }
 
 async function begin(
-  t: Test, peers: Peers, name: string, folder: string, options: FileSyncOptions = {}, Kind = FileSync,
+  t: Test,
+  peers: Peers,
+  name: string,
+  folder: string,
+  options: FileSyncOptions = {},
+  Kind = FileSync,
 ): Promise<Side> {
   const peer = peers.get(name) ?? peers.add(name)
   const sync = new Kind(peer.peer, folder, { settleMS: 30, ...options })
   const shared: string[] = []
   const errors: (string | undefined)[] = []
-  sync.on('shared', name => shared.push(name))
+  sync.on('shared', (name) => shared.push(name))
   sync.on('error', (error: NodeJS.ErrnoException) => errors.push(error.code))
   t.teardown(() => sync.close())
   await sync.ready()
@@ -55,7 +64,7 @@ async function shareCounts(sides: readonly Side[]): Promise<number[]> {
     writeFileSync(join(folder, 'marker'), name)
     for (const side of sides) await until(async () => (await filesOf(side.folder))['marker'] === name)
   }
-  return sides.map(({ shared }) => shared.filter(name => name !== 'marker').length)
+  return sides.map(({ shared }) => shared.filter((name) => name !== 'marker').length)
 }
 
 /** Shares a marker, and waits until a side has written it. By then the side has handled the records before it. */
@@ -73,7 +82,7 @@ function stoppableTime(t: Test): (act: () => Promise<void>) => Promise<void> {
     clearInterval(steps)
     clock.restore()
   })
-  return async act => {
+  return async (act) => {
     stepMs = 0
     await act()
     stepMs = 2
@@ -82,10 +91,10 @@ function stoppableTime(t: Test): (act: () => Promise<void>) => Promise<void> {
 
 /** Which peers share a file. */
 function sharers(sides: readonly Side[], name: string): string[] {
-  return sides.filter(side => side.peer.keys().includes(`file:${name}`)).map(side => side.name)
+  return sides.filter((side) => side.peer.keys().includes(`file:${name}`)).map((side) => side.name)
 }
 
-t.test('a change reaches all folders, and one peer shares it', async t => {
+t.test('a change reaches all folders, and one peer shares it', async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b'), await side(t, peers, 'c')] as const
   const [a, b, c] = sides
@@ -99,7 +108,7 @@ t.test('a change reaches all folders, and one peer shares it', async t => {
   await allHave(sides, {})
 })
 
-t.test('received files are not shared again', async t => {
+t.test('received files are not shared again', async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b'), await side(t, peers, 'c')] as const
   for (let i = 0; i < 5; i++) {
@@ -109,20 +118,20 @@ t.test('received files are not shared again', async t => {
   t.strictSame(await shareCounts(sides), [5, 0, 0])
 })
 
-t.test('one of two simultaneous changes wins on all peers', async t => {
+t.test('one of two simultaneous changes wins on all peers', async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b'), await side(t, peers, 'c')] as const
   for (let round = 0; round < 3; round++) {
     for (const side of sides) writeFileSync(join(side.folder, 'x'), `${round} from ${side.name}`)
     await until(async () => {
-      const [one, ...others] = await Promise.all(sides.map(async side => (await filesOf(side.folder))['x']))
-      return one?.startsWith(String(round)) === true && others.every(other => other === one)
+      const [one, ...others] = await Promise.all(sides.map(async (side) => (await filesOf(side.folder))['x']))
+      return one?.startsWith(String(round)) === true && others.every((other) => other === one)
     })
   }
   await until(() => sharers(sides, 'x').length === 1)
 })
 
-t.test('merges separate folders, with the newer version of each file', async t => {
+t.test('merges separate folders, with the newer version of each file', async (t) => {
   const peers = new Peers()
   const filled = (files: Record<string, [text: string, time: number]>) => (folder: string) => {
     for (const [name, [text, time]] of Object.entries(files)) {
@@ -136,10 +145,10 @@ t.test('merges separate folders, with the newer version of each file', async t =
   const b = await side(t, peers, 'b', inB)
   await allHave([a, b], { x: 'new', y: 'new', same: 'same', a: 'a', b: 'b' })
   const names = ['x', 'y', 'same', 'a', 'b']
-  await until(() => names.every(name => sharers([a, b], name).length === 1))
+  await until(() => names.every((name) => sharers([a, b], name).length === 1))
 })
 
-t.test('a returning peer merges newer files and applies deletions', async t => {
+t.test('a returning peer merges newer files and applies deletions', async (t) => {
   const peers = new Peers()
   const a = await side(t, peers, 'a')
   let b = await side(t, peers, 'b')
@@ -154,7 +163,7 @@ t.test('a returning peer merges newer files and applies deletions', async t => {
   await allHave([a, b], { kept: '1', changed: '2', 'changed here': '2' })
 })
 
-t.test('a new peer receives all files, including those of a dead peer', async t => {
+t.test('a new peer receives all files, including those of a dead peer', async (t) => {
   const peers = new Peers()
   const [a, b, c] = [await side(t, peers, 'a'), await side(t, peers, 'b'), await side(t, peers, 'c')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -167,14 +176,14 @@ t.test('a new peer receives all files, including those of a dead peer', async t 
   await until(() => sharers([b, c], 'x').join() === 'b')
   await until(() => sharers([b, c], 'gone').join() === 'b')
   a.peer.own.clear()
-  const d = await side(t, peers, 'd', folder => {
+  const d = await side(t, peers, 'd', (folder) => {
     writeFileSync(join(folder, 'gone'), 'gone')
     utimesSync(join(folder, 'gone'), 1, 1)
   })
   await allHave([b, c, d], { x: 'x' })
 })
 
-t.test('copying an old file over a newer one counts as the later change', async t => {
+t.test('copying an old file over a newer one counts as the later change', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'new')
@@ -186,7 +195,7 @@ t.test('copying an old file over a newer one counts as the later change', async 
   await allHave([a, b], { x: 'from the backup' })
 })
 
-t.test('a remote change does not damage a file that is being written', async t => {
+t.test('a remote change does not damage a file that is being written', async (t) => {
   const withoutTime = stoppableTime(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
@@ -201,10 +210,14 @@ t.test('a remote change does not damage a file that is being written', async t =
     utimesSync(join(a.folder, 'x'), new Date(), new Date(Date.now() + 1))
   })
   await allHave([a, b], { x: 'half and half', marker: '' })
-  t.strictSame(a.shared.filter(name => name === 'x'), ['x'], 'the half is not shared')
+  t.strictSame(
+    a.shared.filter((name) => name === 'x'),
+    ['x'],
+    'the half is not shared',
+  )
 })
 
-t.test('a truncated file with its old time does not count as complete', async t => {
+t.test('a truncated file with its old time does not count as complete', async (t) => {
   const withoutTime = stoppableTime(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
@@ -229,14 +242,15 @@ t.test('a truncated file with its old time does not count as complete', async t 
   t.match(await filesOf(b.folder), { x: 'whole again' })
 })
 
-t.test('syncs the execute permission on its own', { skip: process.platform === 'win32' }, async t => {
+t.test('syncs the execute permission on its own', { skip: process.platform === 'win32' }, async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b'), await side(t, peers, 'c')] as const
   const [a, b, c] = sides
-  const agree = (name: string, isProgram: boolean): Promise<void> => until(async () => {
-    const found = await Promise.all(sides.map(({ folder }) => stat(join(folder, name)).catch(() => undefined)))
-    return found.every(each => each !== undefined && ((each.mode & 0o111) !== 0) === isProgram)
-  })
+  const agree = (name: string, isProgram: boolean): Promise<void> =>
+    until(async () => {
+      const found = await Promise.all(sides.map(({ folder }) => stat(join(folder, name)).catch(() => undefined)))
+      return found.every((each) => each !== undefined && ((each.mode & 0o111) !== 0) === isProgram)
+    })
   writeFileSync(join(a.folder, 'run'), '#!/bin/sh', { mode: 0o755 })
   writeFileSync(join(a.folder, 'text'), 'text')
   await agree('run', true)
@@ -252,12 +266,14 @@ t.test('syncs the execute permission on its own', { skip: process.platform === '
 })
 
 for (const { version, commit } of releases) {
-  t.test(`syncs with release ${version}, and keeps the execute permission`, { timeout: 60_000 }, async t => {
+  t.test(`syncs with release ${version}, and keeps the execute permission`, { timeout: 60_000 }, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
-    const before = await import(file) as { FileSync: typeof FileSync }
+    const before = (await import(file)) as { FileSync: typeof FileSync }
     const peers = new Peers()
     const sides = [
-      await side(t, peers, 'a'), await side(t, peers, 'b', undefined, {}, before.FileSync), await side(t, peers, 'c'),
+      await side(t, peers, 'a'),
+      await side(t, peers, 'b', undefined, {}, before.FileSync),
+      await side(t, peers, 'c'),
     ] as const
     const [a, old, c] = sides
     writeFileSync(join(a.folder, 'run'), '1', { mode: 0o755 })
@@ -266,13 +282,16 @@ for (const { version, commit } of releases) {
     await allHave(sides, { run: '2' })
     for (const { folder } of [a, c]) t.equal((await stat(join(folder, 'run'))).mode & 0o100, 0o100, 'still a program')
     const counts = await shareCounts(sides)
-    t.ok(counts.every(count => count <= 2), `no echo: ${counts.join()}`)
+    t.ok(
+      counts.every((count) => count <= 2),
+      `no echo: ${counts.join()}`,
+    )
     await rm(join(old.folder, 'run'))
     await allHave(sides, { marker: 'c' })
   })
 }
 
-t.test('forgets a deletion after the configured time', async t => {
+t.test('forgets a deletion after the configured time', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -287,7 +306,7 @@ t.test('forgets a deletion after the configured time', async t => {
   t.equal(record?.expiresAt, time + 24 * 3_600_000)
 })
 
-t.test('a missing folder deletes nothing on other peers', async t => {
+t.test('a missing folder deletes nothing on other peers', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -299,7 +318,7 @@ t.test('a missing folder deletes nothing on other peers', async t => {
   t.strictSame(await filesOf(b.folder), { x: 'x', marker: '' })
 })
 
-t.test('refuses large files and names that lead out of the folder', async t => {
+t.test('refuses large files and names that lead out of the folder', async (t) => {
   const peers = new Peers()
   const evil = peers.add('evil')
   const a = await side(t, peers, 'a', undefined, { maxFileSize: 10 })
@@ -313,7 +332,7 @@ t.test('refuses large files and names that lead out of the folder', async t => {
   t.notOk(a.peer.keys().includes('file:large here'))
 })
 
-t.test('a change and a deletion just before close reach the others, and stay', async t => {
+t.test('a change and a deletion just before close reach the others, and stay', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -326,7 +345,7 @@ t.test('a change and a deletion just before close reach the others, and stay', a
   await allHave([await begin(t, peers, 'a', a.folder), b], { y: 'y' })
 })
 
-t.test('a deletion outlasts a restart while the other peer is away', async t => {
+t.test('a deletion outlasts a restart while the other peer is away', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -339,7 +358,7 @@ t.test('a deletion outlasts a restart while the other peer is away', async t => 
   await allHave(sides, {})
 })
 
-t.test('a replaced folder gets the files again, and its changes are shared', async t => {
+t.test('a replaced folder gets the files again, and its changes are shared', async (t) => {
   const withoutTime = stoppableTime(t)
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
@@ -354,7 +373,7 @@ t.test('a replaced folder gets the files again, and its changes are shared', asy
   t.ok(b.errors.includes('ERR_STOPPED'), 'and the restored file is reported')
 })
 
-t.test('the first peer by name gets the files that it lacks', async t => {
+t.test('the first peer by name gets the files that it lacks', async (t) => {
   const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   const steps = setInterval(() => clock.tick(100), 2)
   t.teardown(() => {
@@ -371,7 +390,7 @@ t.test('the first peer by name gets the files that it lacks', async t => {
   await allHave([await side(t, peers, 'a')], { x: 'x' })
 })
 
-t.test('syncs a restricted mode and its changes', { skip: process.platform === 'win32' }, async t => {
+t.test('syncs a restricted mode and its changes', { skip: process.platform === 'win32' }, async (t) => {
   const peers = new Peers()
   const sides = [await side(t, peers, 'a'), await side(t, peers, 'b')] as const
   const [a, b] = sides
@@ -386,7 +405,7 @@ t.test('syncs a restricted mode and its changes', { skip: process.platform === '
   await until(async () => (await modeIn(a)) === 0o644)
 })
 
-t.test('restores and reports a file that vanished while nothing synced its folder', async t => {
+t.test('restores and reports a file that vanished while nothing synced its folder', async (t) => {
   const peers = new Peers()
   const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
   writeFileSync(join(a.folder, 'x'), 'x')
@@ -398,9 +417,9 @@ t.test('restores and reports a file that vanished while nothing synced its folde
   t.strictSame(again.errors, ['ERR_STOPPED'])
 })
 
-t.test('a rollback during a restart wins over the version of the ended peer', async t => {
+t.test('a rollback during a restart wins over the version of the ended peer', async (t) => {
   const peers = new Peers()
-  const a = await side(t, peers, 'a', folder => writeFileSync(join(folder, 'x'), 'broken'))
+  const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'broken'))
   const record = a.peer.get('file:x')
   await a.sync.close()
   peers.kill('a')
@@ -412,39 +431,42 @@ t.test('a rollback during a restart wins over the version of the ended peer', as
   t.strictSame(await filesOf(again.folder), { x: 'good' })
 })
 
-t.test('a ledger inside the folder is neither shared nor overwritten', async t => {
+t.test('a ledger inside the folder is neither shared nor overwritten', async (t) => {
   const peers = new Peers()
   const folder = await emptyFolder(t)
   const a = await begin(t, peers, 'a', folder, { stateDirectory: folder })
   const other = peers.add('other')
   await pass(other, a)
-  other.set(`file:${Object.keys(await filesOf(folder)).find(name => name !== 'marker')}`, { data: '', time: 9e12 })
+  other.set(`file:${Object.keys(await filesOf(folder)).find((name) => name !== 'marker')}`, { data: '', time: 9e12 })
   await until(() => a.errors.length > 0)
   await a.sync.close()
   t.strictSame([a.errors, a.shared], [['ERR_KEY'], []])
 })
 
-t.test('close does not put the last change behind files that the others already have', async t => {
-  const a = await side(t, new Peers(), 'a', folder => writeFileSync(join(folder, 'early'), '1'))
+t.test('close does not put the last change behind files that the others already have', async (t) => {
+  const a = await side(t, new Peers(), 'a', (folder) => writeFileSync(join(folder, 'early'), '1'))
   await until(() => a.shared.length === 1)
   writeFileSync(join(a.folder, 'last'), '2')
   const sets = t.capture(a.peer, 'set', a.peer.set.bind(a.peer))
   await a.sync.close()
-  t.strictSame(sets.args().map(([key]) => key), ['file:last', 'file:last', 'file:early'])
+  t.strictSame(
+    sets.args().map(([key]) => key),
+    ['file:last', 'file:last', 'file:early'],
+  )
 })
 
-t.test('a deletion that waits in a backlog does not remove a later edit', async t => {
+t.test('a deletion that waits in a backlog does not remove a later edit', async (t) => {
   const peers = new Peers()
-  const a = await side(t, peers, 'a', folder => writeFileSync(join(folder, 'x'), 'old'))
+  const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'old'))
   const other = peers.add('other')
   a.peer.isFull = true
   writeFileSync(join(a.folder, 'blocker'), '')
   await until(() => a.peer.keys().includes('file:blocker'))
   rmSync(join(a.folder, 'x'))
   // a second watch shows when the system has reported the deletion
-  const witness = await side(t, new Peers(), 'witness', folder => writeFileSync(join(folder, 'y'), ''))
+  const witness = await side(t, new Peers(), 'witness', (folder) => writeFileSync(join(folder, 'y'), ''))
   rmSync(join(witness.folder, 'y'))
-  await new Promise(resolve => witness.sync.once('withdrawn', resolve))
+  await new Promise((resolve) => witness.sync.once('withdrawn', resolve))
   const time = Date.now()
   other.set('file:x', { data: 'later', time })
   await until(() => Date.now() > time)
@@ -455,12 +477,22 @@ t.test('a deletion that waits in a backlog does not remove a later edit', async 
   t.equal((await filesOf(a.folder))['x'], 'later')
 })
 
-for (const [kind, unseen] of [['edit', { data: 'earlier' }], ['deletion', { deleted: true }]] as const) {
-  for (const [target, targetTime] of [['a newer file', 3_000], ['an older file', 1_000], ['a new name', 0]] as const) {
-    t.test(`a rename onto ${target} wins over an earlier ${kind} that arrives later`, async t => {
+for (const [kind, unseen] of [
+  ['edit', { data: 'earlier' }],
+  ['deletion', { deleted: true }],
+] as const) {
+  for (const [target, targetTime] of [
+    ['a newer file', 3_000],
+    ['an older file', 1_000],
+    ['a new name', 0],
+  ] as const) {
+    t.test(`a rename onto ${target} wins over an earlier ${kind} that arrives later`, async (t) => {
       const peers = new Peers()
-      const a = await side(t, peers, 'a', folder => {
-        for (const [name, time] of [['draft', 2_000], ['final', targetTime]] as const) {
+      const a = await side(t, peers, 'a', (folder) => {
+        for (const [name, time] of [
+          ['draft', 2_000],
+          ['final', targetTime],
+        ] as const) {
           if (time === 0) continue
           writeFileSync(join(folder, name), name)
           utimesSync(join(folder, name), time, time)
@@ -468,7 +500,7 @@ for (const [kind, unseen] of [['edit', { data: 'earlier' }], ['deletion', { dele
       })
       const time = Date.now() - 1_000
       renameSync(join(a.folder, 'draft'), join(a.folder, 'final'))
-      await until(() => a.shared.filter(name => name === 'final').length === (targetTime === 0 ? 1 : 2))
+      await until(() => a.shared.filter((name) => name === 'final').length === (targetTime === 0 ? 1 : 2))
       // the new time of a file that replaces a newer one also outlasts a restart
       if (targetTime === 3_000) await a.sync.close()
       else t.equal((await stat(join(a.folder, 'final'))).mtimeMs, 2_000_000, 'keeps its time without a conflict')

@@ -12,14 +12,14 @@ import { emptyFolder } from './fixtures/disk.js'
 async function watching(t: Test, path: string, settleMs = 30) {
   const told: string[] = []
   const watch = await Watch.open(path, settleMs, {
-    settled: name => told.push(`settled ${name}`),
-    failed: error => told.push(`failed ${error.message}`),
+    settled: (name) => told.push(`settled ${name}`),
+    failed: (error) => told.push(`failed ${error.message}`),
   })
   t.teardown(() => watch.close())
   return { watch, told }
 }
 
-t.test('reports existing files before it resolves', async t => {
+t.test('reports existing files before it resolves', async (t) => {
   const folder = await emptyFolder(t)
   await mkdir(join(folder, 'a/b'), { recursive: true })
   writeFileSync(join(folder, 'a/b/c.txt'), 'c')
@@ -29,7 +29,7 @@ t.test('reports existing files before it resolves', async t => {
   t.strictSame(told.sort(), ['settled a/b/c.txt', 'settled d'])
 })
 
-t.test('reports new, changed and deleted files by their names', async t => {
+t.test('reports new, changed and deleted files by their names', async (t) => {
   const folder = await emptyFolder(t)
   const { told } = await watching(t, folder)
   await mkdir(join(folder, 'ü'))
@@ -43,7 +43,7 @@ t.test('reports new, changed and deleted files by their names', async t => {
   await until(() => told.includes('settled ü/x'))
 })
 
-t.test('waits until a file is complete', async t => {
+t.test('waits until a file is complete', async (t) => {
   const folder = await emptyFolder(t)
   const { told } = await watching(t, folder, 250)
   for (let i = 0; i < 12; i++) {
@@ -58,13 +58,13 @@ t.test('waits until a file is complete', async t => {
   t.strictSame(told, ['settled slow', 'settled marker'], 'and once')
 })
 
-t.test('reports the last of many quick changes, and a deletion after them', async t => {
+t.test('reports the last of many quick changes, and a deletion after them', async (t) => {
   const folder = await emptyFolder(t)
   const path = join(folder, 'x')
   let last = ''
   const watch = await Watch.open(folder, 1, {
     settled: () => void (last = existsSync(path) ? readFileSync(path, 'utf8') : 'gone'),
-    failed: error => t.fail(error.message),
+    failed: (error) => t.fail(error.message),
   })
   t.teardown(() => watch.close())
   for (let round = 0; round < 10; round++) {
@@ -78,13 +78,13 @@ t.test('reports the last of many quick changes, and a deletion after them', asyn
   }
 })
 
-t.test('a replaced file counts as changed, not as deleted', async t => {
+t.test('a replaced file counts as changed, not as deleted', async (t) => {
   const folder = await emptyFolder(t)
   writeFileSync(join(folder, 'x'), 'old')
   const found: boolean[] = []
   const watch = await Watch.open(folder, 30, {
-    settled: name => void (name === 'x' && found.push(existsSync(join(folder, 'x')))),
-    failed: error => t.fail(error.message),
+    settled: (name) => void (name === 'x' && found.push(existsSync(join(folder, 'x')))),
+    failed: (error) => t.fail(error.message),
   })
   t.teardown(() => watch.close())
   found.length = 0
@@ -96,7 +96,7 @@ t.test('a replaced file counts as changed, not as deleted', async t => {
   t.notOk(found.includes(false))
 })
 
-t.test('watches a single file under its name', async t => {
+t.test('watches a single file under its name', async (t) => {
   const folder = await emptyFolder(t)
   writeFileSync(join(folder, 'one.txt'), '1')
   writeFileSync(join(folder, 'other.txt'), '1')
@@ -108,7 +108,7 @@ t.test('watches a single file under its name', async t => {
   t.strictSame(told, ['settled one.txt', 'settled one.txt'])
 })
 
-t.test('ignores links and unfinished files', async t => {
+t.test('ignores links and unfinished files', async (t) => {
   const home = await emptyFolder(t)
   await mkdir(join(home, 'outside'))
   await mkdir(join(home, 'in'))
@@ -118,15 +118,18 @@ t.test('ignores links and unfinished files', async t => {
   writeFileSync(join(home, 'in/.telepathine-partial-x'), 'half')
   renameSync(join(home, 'in/.telepathine-partial-x'), join(home, 'in/whole'))
   await until(() => told.includes('settled whole'))
-  t.notOk(told.some(line => line.includes('secret') || line.includes('partial')), told.join())
+  t.notOk(
+    told.some((line) => line.includes('secret') || line.includes('partial')),
+    told.join(),
+  )
 })
 
-t.test('rejects for a missing path', async t => {
+t.test('rejects for a missing path', async (t) => {
   const folder = await emptyFolder(t)
   await t.rejects(watching(t, join(folder, 'none')), { code: 'ENOENT' })
 })
 
-t.test('reports the changes before it was closed, and none after', async t => {
+t.test('reports the changes before it was closed, and none after', async (t) => {
   const folder = await emptyFolder(t)
   const { told, watch } = await watching(t, folder)
   const slower = await watching(t, folder, 150)
@@ -137,7 +140,7 @@ t.test('reports the changes before it was closed, and none after', async t => {
   t.strictSame(told, ['settled a'])
 })
 
-t.test('waits for a settling time beyond the range of one timer', async t => {
+t.test('waits for a settling time beyond the range of one timer', async (t) => {
   const folder = await emptyFolder(t)
   const dayMs = 24 * 3_600_000
   const { told } = await watching(t, folder, 30 * dayMs)

@@ -23,7 +23,11 @@ export class Ran {
 
   constructor(coverage: Coverage, part: string) {
     for (const { url, functions } of coverage.result) {
-      if (url.includes(part)) this.#ranges.set(url, functions.flatMap(({ ranges }) => ranges))
+      if (url.includes(part))
+        this.#ranges.set(
+          url,
+          functions.flatMap(({ ranges }) => ranges),
+        )
     }
   }
 

@@ -117,11 +117,13 @@ function withSum(bytes: Uint8Array): Uint8Array {
 
 const host = 'Host: 127.0.0.1\r\n'
 const json = `${host}Content-Type: application/json\r\n`
-const webSocket = `GET /live HTTP/1.1\r\n${host}Connection: Upgrade\r\nUpgrade: websocket\r\n`
-  + 'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n'
+const webSocket =
+  `GET /live HTTP/1.1\r\n${host}Connection: Upgrade\r\nUpgrade: websocket\r\n` +
+  'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n'
 const requests = [
-  ...['/healthz', '/peers', '/metrics', '/events', '/openapi.json', '/state/127.0.0.1:9000/a%20b']
-    .map((path) => `GET ${path} HTTP/1.1\r\n${host}\r\n`),
+  ...['/healthz', '/peers', '/metrics', '/events', '/openapi.json', '/state/127.0.0.1:9000/a%20b'].map(
+    (path) => `GET ${path} HTTP/1.1\r\n${host}\r\n`,
+  ),
   `PUT /state/k HTTP/1.1\r\n${json}Content-Length: 3\r\n\r\n{}\n`,
   `POST /events/e HTTP/1.1\r\n${json}Transfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n`,
   `POST /jobs/echo HTTP/1.1\r\n${json}Content-Length: 3\r\nExpect: 100-continue\r\n\r\n"a"`,
@@ -143,13 +145,17 @@ t.test('HTTP takes any request, and any number of them in a row', async (t) => {
   const changed = Array.from({ length: 400 * times }, () => mutate(pick(), pick(), random))
   const all = [...requests, ...changed]
   while (all.length > 0) {
-    await Promise.all(all.splice(0, 20).map(async (bytes) => {
-      const socket = connect(port, '127.0.0.1').on('error', () => undefined).resume()
-      const closed = new Promise((resolve) => socket.on('close', resolve))
-      // An answer that waits for virtual time is not waited for.
-      socket.write(bytes, () => setTimeout(() => socket.destroy(), 10))
-      await closed
-    }))
+    await Promise.all(
+      all.splice(0, 20).map(async (bytes) => {
+        const socket = connect(port, '127.0.0.1')
+          .on('error', () => undefined)
+          .resume()
+        const closed = new Promise((resolve) => socket.on('close', resolve))
+        // An answer that waits for virtual time is not waited for.
+        socket.write(bytes, () => setTimeout(() => socket.destroy(), 10))
+        await closed
+      }),
+    )
     await world.run(5)
   }
   const answer = await fetch(`http://127.0.0.1:${port}/healthz`)

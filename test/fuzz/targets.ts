@@ -90,7 +90,10 @@ function gossip(): (bytes: Uint8Array) => void {
     assert.ok(sent <= 1 << 20, `${sent} bytes in answer to ${bytes.length}`)
     assert.ok(machine.peers('all').length <= limits.maxPeers + 1)
     for (const notice of notices) assert.ok(!('peer' in notice) || notice.peer !== name, `${notice.kind} in our name`)
-    assert.deepEqual(machine.keys(name, now).filter((key) => !isShared(key)), ['mine'])
+    assert.deepEqual(
+      machine.keys(name, now).filter((key) => !isShared(key)),
+      ['mine'],
+    )
     assert.equal(Buffer.from(machine.get(name, 'mine', now)?.value ?? []).toString(), 'still')
   }
 }
@@ -106,9 +109,27 @@ function values(): Uint8Array[] {
   const deep: unknown[] = []
   for (let i = 0, at = deep; i < 90; i++) at.push((at = [] as unknown[]))
   return [
-    null, 'text', 'ä€𝄞', 1.5, -70_000, 2n ** 90n, true, undefined, new Date(1e12), /a+/gi, new TypeError('no'), deep,
-    Buffer.from('bytes'), new Float64Array([1, 2]), new BigInt64Array(1), new DataView(new ArrayBuffer(3)),
-    { a: 1, __proto__x: [1, 2, { b: null }] }, new Map<unknown, unknown>([['k', 1], [{ x: 1 }, new Set([1, 'a'])]]),
+    null,
+    'text',
+    'ä€𝄞',
+    1.5,
+    -70_000,
+    2n ** 90n,
+    true,
+    undefined,
+    new Date(1e12),
+    /a+/gi,
+    new TypeError('no'),
+    deep,
+    Buffer.from('bytes'),
+    new Float64Array([1, 2]),
+    new BigInt64Array(1),
+    new DataView(new ArrayBuffer(3)),
+    { a: 1, __proto__x: [1, 2, { b: null }] },
+    new Map<unknown, unknown>([
+      ['k', 1],
+      [{ x: 1 }, new Set([1, 'a'])],
+    ]),
   ].map((value) => Uint8Array.from(encodeValue(value, 10_000)))
 }
 

@@ -52,7 +52,11 @@ t.test('peers know who understands an addition, with and without keys in their l
     t.ok(peer.gossip.allUnderstand('new'))
   }
   t.same(b.keys(a), ['key'], 'the announcement is not among the keys')
-  t.same(b.reported('set').map(({ key }) => key), ['key'], 'nor among the notices')
+  t.same(
+    b.reported('set').map(({ key }) => key),
+    ['key'],
+    'nor among the notices',
+  )
 })
 
 t.test('allUnderstand is false while one live peer does not understand the addition', async (t) => {
@@ -83,15 +87,22 @@ t.test('peers that announce nothing relay the announcements of others', async (t
 })
 
 const listener = {
-  changed: () => undefined, removed: () => undefined, expired: () => undefined,
-  event: () => undefined, eventsMissed: () => undefined, aboutPeer: () => undefined,
+  changed: () => undefined,
+  removed: () => undefined,
+  expired: () => undefined,
+  event: () => undefined,
+  eventsMissed: () => undefined,
+  aboutPeer: () => undefined,
 }
 const spaceOf = (): KeySpace => new KeySpace('a:1', defaultConfig, new Expiry(), listener)
 
 /** Two records, the first of a kind that only a later release knows. */
 function laterRecords(): Uint8Array {
   const writer = new Writer()
-  for (const [kind, key, value] of [[9, 'k', 'later'], [Kind.set, 'known', 'now']] as const) {
+  for (const [kind, key, value] of [
+    [9, 'k', 'later'],
+    [Kind.set, 'known', 'now'],
+  ] as const) {
     writer.u8(kind)
     writer.varint(1)
     writer.text(key)
@@ -134,12 +145,20 @@ t.test('messages and sections of later kinds are counted, not rejected', async (
     body(writer)
     return writer.take()
   }
-  b.receive(message(77, (writer) => writer.text('whatever')), 'stream', a.name)
-  b.receive(message(5, (writer) => {
-    for (const byte of [0, 0, 0, 0, 0, 2]) writer.u8(byte)
-    writer.text('a section of another kind')
-    writer.u8(0)
-  }), 'stream', a.name)
+  b.receive(
+    message(77, (writer) => writer.text('whatever')),
+    'stream',
+    a.name,
+  )
+  b.receive(
+    message(5, (writer) => {
+      for (const byte of [0, 0, 0, 0, 0, 2]) writer.u8(byte)
+      writer.text('a section of another kind')
+      writer.u8(0)
+    }),
+    'stream',
+    a.name,
+  )
   t.equal(b.gossip.stats.unknown, 2)
   t.same(b.reported('rejected'), [])
 })

@@ -489,7 +489,11 @@ t.test('failure and return', async (t) => {
   })
 
   t.test('a forgotten peer is added again if it returns with a lower incarnation', async (t) => {
-    for (const [count, identified] of [[2, false], [30, false], [4, true]] as const) {
+    for (const [count, identified] of [
+      [2, false],
+      [30, false],
+      [4, true],
+    ] as const) {
       const cluster = new Cluster({ forgetAfterMs: 4_000, identified, udp: !identified })
       const add = (i: number): Peer =>
         cluster.add({}, nameOf(i), identified ? new VirtualSignatureProvider(nameOf(i)) : undefined)
@@ -522,7 +526,10 @@ t.test('failure and return', async (t) => {
       other.receive(bytes, via, lower.name)
       cluster.run(50)
     }
-    t.strictSame(other.reported('peer:new').map(({ incarnation }) => incarnation), [40, 5_000])
+    t.strictSame(
+      other.reported('peer:new').map(({ incarnation }) => incarnation),
+      [40, 5_000],
+    )
   })
 
   t.test('dead peers are forgotten in time, and do not reappear when peers forget at different times', async (t) => {

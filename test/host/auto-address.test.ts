@@ -23,7 +23,12 @@ function search(given: string[] | SeedFunction, { own = bridged, bind = 'auto', 
     return listed
   }
   const found = findOwnAddress({
-    seeds, transport: { addressesOf }, clock: world.clock, bind, port: 9_000, signal: stop.signal,
+    seeds,
+    transport: { addressesOf },
+    clock: world.clock,
+    bind,
+    port: 9_000,
+    signal: stop.signal,
     local: {
       all: () => own,
       sourceOf: async ({ host }) => own.findLast((each) => familyOf(each) === familyOf(host) && each !== '127.0.0.1'),
@@ -61,8 +66,11 @@ t.test('a machine with several addresses waits until the name lists a peer', asy
 })
 
 t.test('a search without a result names the cause and the candidates', async (t) => {
-  t.equal(await search(['peers:9000']).result(), 'ERR_ADDRESS: option address auto found no address: the look-up of '
-    + 'peers failed (ENOTFOUND); check the seeds, or set address to one of 172.17.0.1, 10.0.0.5, fd00::5')
+  t.equal(
+    await search(['peers:9000']).result(),
+    'ERR_ADDRESS: option address auto found no address: the look-up of ' +
+      'peers failed (ENOTFOUND); check the seeds, or set address to one of 172.17.0.1, 10.0.0.5, fd00::5',
+  )
   t.match(await search([]).result(), 'no seed gives an address')
   t.match(await search(['silent:9000']).result(), 'no seed gives an address')
   t.match(await search(() => Promise.reject(new Error('denied'))).result(), 'the seed function failed: denied')

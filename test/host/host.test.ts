@@ -13,7 +13,10 @@ function scripted(snapshot?: string) {
   const log: string[] = []
   const effects: Effects = { sends: [], notices: [], drops: [], links: undefined }
   const machine = {
-    wake: Infinity, isIdle: false, onTick: () => undefined as void, received: undefined as Uint8Array | undefined,
+    wake: Infinity,
+    isIdle: false,
+    onTick: () => undefined as void,
+    received: undefined as Uint8Array | undefined,
   }
   const network: { handlers?: TransportHandlers; fails?: Error; opening?: Promise<void> } = {}
   const gossip = {
@@ -76,7 +79,8 @@ function scripted(snapshot?: string) {
     },
     address: '127.0.0.1',
     bind: '127.0.0.1',
-    addressMap: {}, security: undefined,
+    addressMap: {},
+    security: undefined,
     snapshot,
   })
   const taken = (): string[] => log.splice(0)
@@ -101,7 +105,11 @@ t.test('effects are performed in order: links, messages, notices', async (t) => 
   effects.links = ['a:1', 'b:1']
   await host.start(9000, never)
   t.strictSame(taken().slice(1), [
-    'keep a:1,b:1', 'drop d:1', 'frame a:1', 'backlog a:1 5', 'datagram b:1',
+    'keep a:1,b:1',
+    'drop d:1',
+    'frame a:1',
+    'backlog a:1 5',
+    'datagram b:1',
     'notices drain,peer:start',
   ])
 })
@@ -122,8 +130,16 @@ t.test('input from the network reaches the machine, and its effects are performe
   handlers?.rejected('b:1', 'garbage')
   handlers?.error(new Error('socket'))
   t.strictSame(taken(), [
-    'receive 2 stream a:1', 'other frame 2 a:1', 'linkUp a:1', 'up a:1', 'linkDown a:1 refused', 'down a:1 refused',
-    'backlog a:1 3', 'drained a:1', 'rejected b:1 garbage', 'failed socket',
+    'receive 2 stream a:1',
+    'other frame 2 a:1',
+    'linkUp a:1',
+    'up a:1',
+    'linkDown a:1 refused',
+    'down a:1 refused',
+    'backlog a:1 3',
+    'drained a:1',
+    'rejected b:1 garbage',
+    'failed socket',
   ])
 })
 
@@ -224,7 +240,13 @@ t.test('incarnations rise over stops and restarts, even if the clock is set back
     world.wallOffset = offset
     for (let starts = 0; starts < 2; starts++) {
       await host.start(9000, never)
-      incarnations.push(Number(taken().find((line) => line.startsWith('start'))?.split(' ')[2]))
+      incarnations.push(
+        Number(
+          taken()
+            .find((line) => line.startsWith('start'))
+            ?.split(' ')[2],
+        ),
+      )
       await host.stop()
     }
   }

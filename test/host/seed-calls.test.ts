@@ -28,12 +28,15 @@ t.test('a peer has joined when it holds the keys of the peers that a slow functi
   const names = others.map(({ name }) => name)
   const { peer } = watched(world, slow(world, names))
   await world.settle(peer.joined())
-  t.strictSame(names.map((name) => peer.getRemote(name, 'key')), names)
+  t.strictSame(
+    names.map((name) => peer.getRemote(name, 'key')),
+    names,
+  )
 })
 
 t.test('a peer that stops before its function has answered hands over its writes', async (t) => {
   const world = new World()
-  const [other] = await world.cluster(1) as [Telepathine]
+  const [other] = (await world.cluster(1)) as [Telepathine]
   const { peer } = watched(world, slow(world, [other.name]))
   await world.settle(peer.ready())
   peer.map('settings').set('mode', 'night')
@@ -43,7 +46,7 @@ t.test('a peer that stops before its function has answered hands over its writes
 
 t.test('addresses that are no longer listed are no longer dialled, and their peers stay members', async (t) => {
   const world = new World()
-  const [other] = await world.cluster(1) as [Telepathine]
+  const [other] = (await world.cluster(1)) as [Telepathine]
   let listed = [other.name, ':9000', ...departed]
   const { peer, dials } = watched(world, () => listed)
   await world.run(9_000)
@@ -52,13 +55,21 @@ t.test('addresses that are no longer listed are no longer dialled, and their pee
   await world.run(2_000)
   dials.length = 0
   await world.run(11_000)
-  t.strictSame(dials.filter((to) => to !== other.name), [])
+  t.strictSame(
+    dials.filter((to) => to !== other.name),
+    [],
+  )
   t.strictSame(peer.livePeers(), [other.name])
 })
 
 t.test('a failed call changes nothing, and the first of a row is reported', async (t) => {
   const failures: [() => unknown, RegExp][] = [
-    [() => { throw new Error('no registry') }, /^the seed function failed: no registry$/],
+    [
+      () => {
+        throw new Error('no registry')
+      },
+      /^the seed function failed: no registry$/,
+    ],
     [() => Promise.reject(new Error('no registry')), /no registry/],
     [() => undefined, /its result must be an array of addresses, got undefined/],
     [() => ['10.0.0.1'], /host:port.* got "10\.0\.0\.1"/],
@@ -89,7 +100,10 @@ t.test('the function is called every five seconds while the peer runs', async (t
   await world.run(11_000)
   await world.settle(peer.stop())
   await world.run(11_000)
-  t.strictSame(calls.map((at) => at - calls[0]!), [0, 5_000, 10_000])
+  t.strictSame(
+    calls.map((at) => at - calls[0]!),
+    [0, 5_000, 10_000],
+  )
 })
 
 t.test('blocked TCP is reported for an address that a function lists', async (t) => {

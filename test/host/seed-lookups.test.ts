@@ -93,17 +93,18 @@ t.test('blocked TCP is reported for a seed name that lists the peer itself too',
 })
 
 t.test('a peer with a host name counts as listed by a name with several addresses', async (t) => {
-  const listed = (hosts: string[]) => new Promise((resolve) => {
-    new SeedLookups({
-      name: 'pod-1:9000',
-      seeds: new SeedAddresses({}),
-      transport: { addressesOf: async () => hosts },
-      clock: new World({ seed: 1 }).addMachine().boot(),
-      isLive: () => false,
-      busy: () => {},
-      found: (_, addresses) => resolve(addresses),
-    }).follow('peers:9000')
-  })
+  const listed = (hosts: string[]) =>
+    new Promise((resolve) => {
+      new SeedLookups({
+        name: 'pod-1:9000',
+        seeds: new SeedAddresses({}),
+        transport: { addressesOf: async () => hosts },
+        clock: new World({ seed: 1 }).addMachine().boot(),
+        isLive: () => false,
+        busy: () => {},
+        found: (_, addresses) => resolve(addresses),
+      }).follow('peers:9000')
+    })
   t.strictSame(await listed(['10.0.0.1']), ['10.0.0.1:9000'])
   t.strictSame(await listed(['10.0.0.1', '10.0.0.2']), ['10.0.0.1:9000', '10.0.0.2:9000', 'pod-1:9000'])
 })

@@ -48,7 +48,13 @@ t.test('a missing, truncated or invalid file is treated as empty', async (t) => 
   t.strictSame(await snapshot.load(), nothing)
   const whole = JSON.stringify({ incarnation: 5, peers: ['127.0.0.1:9000'] })
   const garbage = [
-    '', '\0\0\0', 'null', '[]', '{}', '{"incarnation":1e300,"peers":[]}', '{"incarnation":"5","peers":[]}',
+    '',
+    '\0\0\0',
+    'null',
+    '[]',
+    '{}',
+    '{"incarnation":1e300,"peers":[]}',
+    '{"incarnation":"5","peers":[]}',
   ]
   for (const text of [whole.slice(0, -3), ...garbage]) {
     writeFileSync(file, text)

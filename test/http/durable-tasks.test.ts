@@ -4,10 +4,12 @@ import { ask, served } from './fixtures/ask.js'
 import { queued } from './fixtures/queued.js'
 
 const post = (json: unknown, headers: Readonly<Record<string, string>> = {}) => ({
-  method: 'POST', json, headers: { prefer: 'respond-async', ...headers },
+  method: 'POST',
+  json,
+  headers: { prefer: 'respond-async', ...headers },
 })
 
-t.test('a task with respond-async is stored if its service is durable', async t => {
+t.test('a task with respond-async is stored if its service is durable', async (t) => {
   const { peer, work } = await queued(t)
   work.serve('double', (n: number) => 2 * n, { durable: true })
   work.serve('plain', (n: number) => n)
@@ -21,12 +23,16 @@ t.test('a task with respond-async is stored if its service is durable', async t 
   t.strictSame(Object.keys(plain.json as object), ['token', 'done'], 'not stored')
 })
 
-t.test('a stored task shows its progress, and can be cancelled', async t => {
+t.test('a stored task shows its progress, and can be cancelled', async (t) => {
   const { peer, work } = await queued(t)
-  work.serve('long', async (_, call) => {
-    await call.emit({ percent: 40 })
-    await new Promise(resolve => call.signal.addEventListener('abort', resolve))
-  }, { durable: true })
+  work.serve(
+    'long',
+    async (_, call) => {
+      await call.emit({ percent: 40 })
+      await new Promise((resolve) => call.signal.addEventListener('abort', resolve))
+    },
+    { durable: true },
+  )
   const token = await work.enqueue('long')
   for (let text = ''; !text.includes('40');) text = (await ask(peer, `/jobs/${token}?progress=true`)).text
   t.strictSame((await ask(peer, `/jobs/${token}`)).json, { token, done: false, durable: true })
@@ -35,7 +41,7 @@ t.test('a stored task shows its progress, and can be cancelled', async t => {
   t.match(await ask(peer, `/jobs/${token}`, { method: 'DELETE' }), { status: 404 })
 })
 
-t.test('a durable task without a worker is stored, once for each idempotency key', async t => {
+t.test('a durable task without a worker is stored, once for each idempotency key', async (t) => {
   const { peer, work } = await queued(t)
   const headers = { 'x-telepathine-durable': 'true', 'idempotency-key': 'k' }
   const one = await ask(peer, '/jobs/later', post(1, headers))
@@ -47,24 +53,38 @@ t.test('a durable task without a worker is stored, once for each idempotency key
   t.equal(await work.outcome((one.json as { token: string }).token), 2)
 })
 
-t.test('dead letters can be listed and retried', async t => {
+t.test('dead letters can be listed and retried', async (t) => {
   const { peer, work } = await queued(t)
   let isWell = false
-  work.serve('ill', () => {
-    if (!isWell) throw new RangeError('ill')
-    return 'well'
-  }, { durable: true })
+  work.serve(
+    'ill',
+    () => {
+      if (!isWell) throw new RangeError('ill')
+      return 'well'
+    },
+    { durable: true },
+  )
   const { json } = await ask(peer, '/jobs/ill', post('input', { 'x-telepathine-attempts': '1' }))
   const { token } = json as { token: string }
   await t.rejects(work.outcome(token))
   t.match(await ask(peer, `/jobs/${token}`), { status: 500, json: { error: { code: 'ERR_HANDLER', message: 'ill' } } })
   t.match((await ask(peer, '/queues/ill')).json, [{ token, input: 'input', attempts: 1, error: { message: 'ill' } }])
   const letters = (await ask(peer, '/queues/ill?preview=5')).json as object[]
-  t.strictSame(letters.map(letter => ({ ...letter, error: 0, enqueuedAt: 0 })), [
-    {
-      token, name: 'ill', isLarge: false, from: peer.name, enqueuedAt: 0, attempts: 1, input: '"inp…', error: 0,
-    },
-  ])
+  t.strictSame(
+    letters.map((letter) => ({ ...letter, error: 0, enqueuedAt: 0 })),
+    [
+      {
+        token,
+        name: 'ill',
+        isLarge: false,
+        from: peer.name,
+        enqueuedAt: 0,
+        attempts: 1,
+        input: '"inp…',
+        error: 0,
+      },
+    ],
+  )
   t.match(await ask(peer, '/queues/ill?preview=x'), { status: 400, json: { error: { message: /preview/ } } })
   isWell = true
   t.match(await ask(peer, `/retries/${token}`, { method: 'POST' }), { status: 204 })
@@ -73,7 +93,7 @@ t.test('dead letters can be listed and retried', async t => {
   t.match(await ask(peer, `/jobs/${token}`, { method: 'DELETE' }), { status: 404 })
 })
 
-t.test('headers that need the queue store the task, even if the client waits', async t => {
+t.test('headers that need the queue store the task, even if the client waits', async (t) => {
   const { peer, work } = await queued(t)
   work.serve('job', (n: number) => n + 1, { durable: true })
   const delay = { 'x-telepathine-delay-ms': '3600000' }
@@ -92,7 +112,7 @@ t.test('headers that need the queue store the task, even if the client waits', a
   t.strictSame(Object.keys(chosen.json as object), ['token', 'done'], 'not stored, because it names a worker')
 })
 
-t.test('headers that have no effect cause a warning, and the task runs', async t => {
+t.test('headers that have no effect cause a warning, and the task runs', async (t) => {
   const { peer, work } = await queued(t)
   work.serve('job', (n: number) => n, { tags: ['gpu'] })
   const durable = { 'x-telepathine-durable': 'true' }
@@ -121,7 +141,7 @@ t.test('headers that have no effect cause a warning, and the task runs', async t
   })
 })
 
-t.test('a token that the queue does not know is answered with 404', async t => {
+t.test('a token that the queue does not know is answered with 404', async (t) => {
   const { peer, work } = await queued(t, {}, { keep: 1_000 })
   const token = await work.enqueue('job', 1)
   t.match(await ask(peer, `/jobs/${token}`), { status: 202 })
@@ -139,16 +159,20 @@ t.test('a token that the queue does not know is answered with 404', async t => {
   }
 })
 
-t.test('invalid headers are refused, and durable tasks without a queue', async t => {
+t.test('invalid headers are refused, and durable tasks without a queue', async (t) => {
   const { peer } = await queued(t)
-  for (const [header, value] of [['x-telepathine-delay-ms', '-1'], ['x-telepathine-attempts', '0']] as const) {
+  for (const [header, value] of [
+    ['x-telepathine-delay-ms', '-1'],
+    ['x-telepathine-attempts', '0'],
+  ] as const) {
     const headers = { 'x-telepathine-durable': 'true', [header]: value }
     const answer = await ask(peer, '/jobs/x', post(1, headers))
     t.match(answer, { status: 400, json: { error: { code: 'ERR_OPTION' } } }, header)
   }
   const bare = await served(t)
   t.match(await ask(bare, '/jobs/x', post(1, { 'x-telepathine-durable': 'true' })), {
-    status: 400, json: { error: { code: 'ERR_OPTION', message: /openQueue/ } },
+    status: 400,
+    json: { error: { code: 'ERR_OPTION', message: /openQueue/ } },
   })
   t.strictSame((await ask(bare, '/queues')).json, [])
 })

@@ -9,14 +9,27 @@ const remote = (code?: string) => {
 }
 
 const statuses: readonly (readonly [ErrorCode, number])[] = [
-  ['ERR_PORT', 400], ['ERR_ADDRESS', 400], ['ERR_KEY', 400], ['ERR_VALUE', 400], ['ERR_OPTION', 400],
-  ['ERR_DENIED', 403], ['ERR_NO_WORKER', 404], ['ERR_KEY_REUSED', 409], ['ERR_TOO_LARGE', 413], ['ERR_BUSY', 429],
-  ['ERR_ABORTED', 499], ['ERR_HANDLER', 500], ['ERR_PEER_LOST', 502], ['ERR_OVERLOAD', 503], ['ERR_STOPPED', 503],
-  ['ERR_DRAINING', 503], ['ERR_TIMEOUT', 504],
+  ['ERR_PORT', 400],
+  ['ERR_ADDRESS', 400],
+  ['ERR_KEY', 400],
+  ['ERR_VALUE', 400],
+  ['ERR_OPTION', 400],
+  ['ERR_DENIED', 403],
+  ['ERR_NO_WORKER', 404],
+  ['ERR_KEY_REUSED', 409],
+  ['ERR_TOO_LARGE', 413],
+  ['ERR_BUSY', 429],
+  ['ERR_ABORTED', 499],
+  ['ERR_HANDLER', 500],
+  ['ERR_PEER_LOST', 502],
+  ['ERR_OVERLOAD', 503],
+  ['ERR_STOPPED', 503],
+  ['ERR_DRAINING', 503],
+  ['ERR_TIMEOUT', 504],
 ]
 
 for (const [code, status] of statuses) {
-  t.test(`${code} is ${status}`, async t => {
+  t.test(`${code} is ${status}`, async (t) => {
     const refusal = refusalOf(new TelepathineError(code, 'so it is'))
     t.match(refusal, { status, code, message: 'so it is' })
     t.equal('retry-after' in refusal.headers, [429, 503].includes(status), 'only temporary errors have Retry-After')
@@ -24,26 +37,32 @@ for (const [code, status] of statuses) {
   })
 }
 
-t.test('the answer contains the error that a handler threw', async t => {
+t.test('the answer contains the error that a handler threw', async (t) => {
   const cause = remote('E_A')
   const refusal = refusalOf(new CallError('ERR_HANDLER', 'x', { peer: 'b:1', maybeExecuted: true, cause }))
   t.equal(refusal.status, 500)
-  t.strictSame(refusal.body,
-    { code: 'ERR_HANDLER', message: 'no', peer: 'b:1', name: 'RangeError', cause: 'E_A', data: { a: 1 } })
+  t.strictSame(refusal.body, {
+    code: 'ERR_HANDLER',
+    message: 'no',
+    peer: 'b:1',
+    name: 'RangeError',
+    cause: 'E_A',
+    data: { a: 1 },
+  })
 })
 
-t.test('ERR_VALUE from a handler is 422', async t => {
+t.test('ERR_VALUE from a handler is 422', async (t) => {
   const refusal = refusalOf(new CallError('ERR_HANDLER', 'x', { peer: 'b:1', cause: remote('ERR_VALUE') }))
   t.match(refusal, { status: 422, code: 'ERR_HANDLER', message: 'no' })
 })
 
-t.test('the answer names a lost worker, and a busy one sets Retry-After', async t => {
+t.test('the answer names a lost worker, and a busy one sets Retry-After', async (t) => {
   const lost = refusalOf(new CallError('ERR_PEER_LOST', 'gone', { peer: 'b:1', maybeExecuted: true }))
   t.match(lost, { status: 502, body: { peer: 'b:1', maybeExecuted: true } })
   t.strictSame(refusalOf(new CallError('ERR_BUSY', 'x', { retryAfterMs: 2_500 })).headers, { 'retry-after': '3' })
 })
 
-t.test('errors without a code are 500 without details; refusals are unchanged', async t => {
+t.test('errors without a code are 500 without details; refusals are unchanged', async (t) => {
   t.match(refusalOf(new Error('secret')), { status: 500, code: 'ERR_INTERNAL', message: /^internal error/ })
   t.match(refusalOf('nothing'), { status: 500 })
   const refusal = new Refusal(418, 'X', 'y')

@@ -9,16 +9,23 @@ import { ask } from './fixtures/ask.js'
 
 /** Starts a gateway with one route. */
 async function gatewayFor(
-  t: Test, route: Partial<Route>, limits: { headersMs?: number, idleMs?: number, path?: string } = {},
+  t: Test,
+  route: Partial<Route>,
+  limits: { headersMs?: number; idleMs?: number; path?: string } = {},
 ) {
   const routes = new Routes()
-  routes.add([{ method: 'POST', path: '/x', writes: false, summary: '', answer: e => e.empty(204), ...route }])
+  routes.add([{ method: 'POST', path: '/x', writes: false, summary: '', answer: (e) => e.empty(204), ...route }])
   const gateway = new Gateway({
-    routes, maxBodyBytes: 1_000, token: undefined, private: false, hosts: [], isLocal: true,
+    routes,
+    maxBodyBytes: 1_000,
+    token: undefined,
+    private: false,
+    hosts: [],
+    isLocal: true,
     ...limits,
   })
   // as the peer's port does it, so that no time limit of the gateway can end before the first bytes are read
-  const server = createServer(socket => socket.once('data', head => gateway.accept(socket.pause(), head)))
+  const server = createServer((socket) => socket.once('data', (head) => gateway.accept(socket.pause(), head)))
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.teardown(async () => {
@@ -28,8 +35,8 @@ async function gatewayFor(
   return { gateway, server, port: (server.address() as AddressInfo).port }
 }
 
-t.test('a JSON body is read in every encoding of HTTP, up to its maximum size', async t => {
-  const echo = await gatewayFor(t, { answer: async e => e.json(200, await e.body()) })
+t.test('a JSON body is read in every encoding of HTTP, up to its maximum size', async (t) => {
+  const echo = await gatewayFor(t, { answer: async (e) => e.json(200, await e.body()) })
   t.match(await ask(echo, '/x', { method: 'POST', json: { a: [1] } }), { status: 200, json: { a: [1] } })
   const json = { 'content-type': 'application/json; charset=utf-8' }
   const post = { method: 'POST', headers: json }
@@ -49,7 +56,7 @@ t.test('a JSON body is read in every encoding of HTTP, up to its maximum size', 
   t.match(await ask(echo, '/x', { method: 'POST', headers: gzip, body: '1' }), { status: 415 })
 })
 
-t.test('unknown routes, methods, hosts and targets have their own status', async t => {
+t.test('unknown routes, methods, hosts and targets have their own status', async (t) => {
   const gateway = await gatewayFor(t, {})
   const error = { code: 'ERR_KEY', message: 'there is no route /y' }
   t.match(await ask(gateway, '/y'), { status: 404, json: { error } })
@@ -59,7 +66,7 @@ t.test('unknown routes, methods, hosts and targets have their own status', async
   t.match(await ask(gateway, '*', { method: 'OPTIONS' }), { status: 400 })
 })
 
-t.test('an internal error reveals no details', async t => {
+t.test('an internal error reveals no details', async (t) => {
   const gateway = await gatewayFor(t, {
     answer: () => {
       throw new Error('secret of /home/user')
@@ -70,13 +77,13 @@ t.test('an internal error reveals no details', async t => {
   t.notMatch(text, /secret/)
 })
 
-t.test('a lost connection aborts the signal of the exchange', async t => {
+t.test('a lost connection aborts the signal of the exchange', async (t) => {
   let aborted: (() => void) | undefined
-  const gone = new Promise<void>(resolve => (aborted = resolve))
+  const gone = new Promise<void>((resolve) => (aborted = resolve))
   let begun: (() => void) | undefined
-  const asked = new Promise<void>(resolve => (begun = resolve))
+  const asked = new Promise<void>((resolve) => (begun = resolve))
   const gateway = await gatewayFor(t, {
-    answer: exchange => {
+    answer: (exchange) => {
       exchange.signal.addEventListener('abort', () => aborted?.())
       begun?.()
     },
@@ -89,10 +96,10 @@ t.test('a lost connection aborts the signal of the exchange', async t => {
   t.pass()
 })
 
-t.test('a complete answer does not abort the signal of the exchange', async t => {
+t.test('a complete answer does not abort the signal of the exchange', async (t) => {
   const closed = new EventEmitter()
   const gateway = await gatewayFor(t, {
-    answer: exchange => {
+    answer: (exchange) => {
       exchange.response.on('close', () => closed.emit('close', exchange.signal.aborted))
       exchange.empty(204)
     },
@@ -102,17 +109,17 @@ t.test('a complete answer does not abort the signal of the exchange', async t =>
   t.strictSame(await aborted, [false])
 })
 
-t.test('beyond 512 connections, idle ones make room, and new ones are refused if there are none', async t => {
+t.test('beyond 512 connections, idle ones make room, and new ones are refused if there are none', async (t) => {
   const { server, port } = await gatewayFor(t, { method: 'GET' })
   const accepted: Socket[] = []
   const open = async (request: string): Promise<Socket> => {
     const socket = connect(port, '127.0.0.1').on('error', () => undefined)
     t.teardown(() => socket.destroy())
     socket.write(request)
-    accepted.push(...await once(server, 'connection') as [Socket])
+    accepted.push(...((await once(server, 'connection')) as [Socket]))
     return socket
   }
-  const allRead = (): Promise<void> => until(() => accepted.every(socket => socket.destroyed || socket.bytesRead > 0))
+  const allRead = (): Promise<void> => until(() => accepted.every((socket) => socket.destroyed || socket.bytesRead > 0))
   const request = 'GET /x HTTP/1.1\r\nHost: localhost\r\n\r\n'
   const idle = await open(request)
   await once(idle, 'data')
@@ -126,10 +133,10 @@ t.test('beyond 512 connections, idle ones make room, and new ones are refused if
   await allRead()
   const refused = await open('GET /x')
   await until(() => refused.closed)
-  t.equal(accepted.filter(socket => !socket.destroyed).length, 512, 'busy connections stay open')
+  t.equal(accepted.filter((socket) => !socket.destroyed).length, 512, 'busy connections stay open')
 })
 
-t.test('incomplete headers are answered with 408', async t => {
+t.test('incomplete headers are answered with 408', async (t) => {
   const gateway = await gatewayFor(t, {}, { headersMs: 100 })
   const socket = connect(gateway.port, '127.0.0.1')
   t.teardown(() => socket.destroy())
@@ -138,8 +145,8 @@ t.test('incomplete headers are answered with 408', async t => {
   t.match(String(answer), /^HTTP\/1\.1 408 /)
 })
 
-t.test('a client that is refused while it sends receives the answer', async t => {
-  const gateway = await gatewayFor(t, { answer: async e => e.json(200, await e.body()) })
+t.test('a client that is refused while it sends receives the answer', async (t) => {
+  const gateway = await gatewayFor(t, { answer: async (e) => e.json(200, await e.body()) })
   for (const length of ['Content-Length: 33554432', 'Transfer-Encoding: chunked']) {
     const socket = connect(gateway.port, '127.0.0.1')
     const head = `POST /x HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n${length}\r\n\r\n`
@@ -148,14 +155,14 @@ t.test('a client that is refused while it sends receives the answer', async t =>
     const chunk = Buffer.concat([Buffer.from('100000\r\n'), Buffer.alloc(1 << 20, 'x'), Buffer.from('\r\n')])
     for (let n = 0; n < 32; n++) if (!socket.write(chunk)) await once(socket, 'drain')
     socket.end(length.startsWith('T') ? '0\r\n\r\n' : '')
-    const [answer] = await once(socket.resume(), 'data') as [Buffer]
+    const [answer] = (await once(socket.resume(), 'data')) as [Buffer]
     t.match(String(answer), /^HTTP\/1\.1 413 /, length)
     await once(socket, 'close')
   }
 })
 
-t.test('a client that does not read its answer is closed', async t => {
-  const answer: Route['answer'] = exchange => exchange.send(200, 'text/plain', 'x'.repeat(64 << 20))
+t.test('a client that does not read its answer is closed', async (t) => {
+  const answer: Route['answer'] = (exchange) => exchange.send(200, 'text/plain', 'x'.repeat(64 << 20))
   const { server, port } = await gatewayFor(t, { answer }, { idleMs: 50 })
   const closed = once(server, 'connection').then(([accepted]) => once(accepted as Socket, 'close'))
   const socket = connect(port, '127.0.0.1').pause()
@@ -165,17 +172,21 @@ t.test('a client that does not read its answer is closed', async t => {
   t.pass()
 })
 
-t.test('a client that waits for a slow answer stays connected', async t => {
-  const gateway = await gatewayFor(t, {
-    answer: async exchange => {
-      await new Promise(resolve => setTimeout(resolve, 200))
-      exchange.empty(204)
+t.test('a client that waits for a slow answer stays connected', async (t) => {
+  const gateway = await gatewayFor(
+    t,
+    {
+      answer: async (exchange) => {
+        await new Promise((resolve) => setTimeout(resolve, 200))
+        exchange.empty(204)
+      },
     },
-  }, { idleMs: 50 })
+    { idleMs: 50 },
+  )
   t.match(await ask(gateway, '/x', { method: 'POST' }), { status: 204 })
 })
 
-t.test('an invalid request is answered with 400 and closes the connection', async t => {
+t.test('an invalid request is answered with 400 and closes the connection', async (t) => {
   const gateway = await gatewayFor(t, {})
   const socket = connect(gateway.port, '127.0.0.1')
   socket.write('GET \0\r\n\r\n')
@@ -184,11 +195,11 @@ t.test('an invalid request is answered with 400 and closes the connection', asyn
   await once(socket, 'close')
 })
 
-t.test('a pipelined upgrade closes the connection after the pending answer', async t => {
+t.test('a pipelined upgrade closes the connection after the pending answer', async (t) => {
   const asked = new EventEmitter()
-  const { port } = await gatewayFor(t, { method: 'GET', answer: exchange => void asked.emit('asked', exchange) })
+  const { port } = await gatewayFor(t, { method: 'GET', answer: (exchange) => void asked.emit('asked', exchange) })
   const said: string[] = []
-  const socket = connect(port, '127.0.0.1').on('data', data => said.push(String(data)))
+  const socket = connect(port, '127.0.0.1').on('data', (data) => said.push(String(data)))
   const host = 'Host: 127.0.0.1\r\n'
   const upgrade = 'Connection: upgrade\r\nUpgrade: websocket\r\n'
   socket.write(`GET /x HTTP/1.1\r\n${host}\r\nGET /x HTTP/1.1\r\n${host}${upgrade}\r\n`)
@@ -198,12 +209,12 @@ t.test('a pipelined upgrade closes the connection after the pending answer', asy
   t.match(said.join(''), /^HTTP\/1\.1 200 [^]*\r\n\r\n1\n$/)
 })
 
-t.test('close() lets a pending request finish and answers 503 to later ones', async t => {
+t.test('close() lets a pending request finish and answers 503 to later ones', async (t) => {
   let finish: (() => void) | undefined
   let begun: (() => void) | undefined
-  const asked = new Promise<void>(resolve => (begun = resolve))
+  const asked = new Promise<void>((resolve) => (begun = resolve))
   const { gateway, port } = await gatewayFor(t, {
-    answer: exchange => {
+    answer: (exchange) => {
       finish = () => exchange.empty(204)
       begun?.()
     },
@@ -228,7 +239,7 @@ async function raw(port: number, text: string): Promise<string> {
   return answer
 }
 
-t.test('only health checks are answered with a foreign host or without one', async t => {
+t.test('only health checks are answered with a foreign host or without one', async (t) => {
   const { port } = await gatewayFor(t, { method: 'GET', anyHost: true })
   t.match(await raw(port, 'GET /x HTTP/1.0\r\n\r\n'), /^HTTP\/1\.1 204/)
   t.match(await raw(port, 'GET /x HTTP/1.1\r\nHost: balancer.example\r\nConnection: close\r\n\r\n'), /^HTTP\/1\.1 204/)
@@ -236,15 +247,15 @@ t.test('only health checks are answered with a foreign host or without one', asy
   t.match(await raw(strict.port, 'GET /x HTTP/1.0\r\n\r\n'), /^HTTP\/1\.1 403/)
 })
 
-t.test('an upgrade to another protocol than WebSocket is ignored, and the body read', async t => {
-  const { port } = await gatewayFor(t, { answer: async e => e.json(200, await e.body()) })
+t.test('an upgrade to another protocol than WebSocket is ignored, and the body read', async (t) => {
+  const { port } = await gatewayFor(t, { answer: async (e) => e.json(200, await e.body()) })
   const head = 'Host: localhost\r\nContent-Type: application/json\r\nContent-Length: 8\r\n'
   const upgrade = 'Connection: Upgrade, HTTP2-Settings, close\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEAAEAA\r\n'
   const answer = await raw(port, `POST /x HTTP/1.1\r\n${head}${upgrade}\r\n"a task"`)
   t.match(answer, /^HTTP\/1\.1 200[^]*"a task"/)
 })
 
-t.test('a WebSocket request with a body is refused, however much of the body has arrived', async t => {
+t.test('a WebSocket request with a body is refused, however much of the body has arrived', async (t) => {
   const { server, port } = await gatewayFor(t, { method: 'GET' })
   const upgrade = 'Connection: Upgrade\r\nUpgrade: websocket\r\n'
   const head = `GET /x HTTP/1.1\r\nHost: localhost\r\n${upgrade}Content-Length: 4\r\n\r\n`
@@ -252,7 +263,7 @@ t.test('a WebSocket request with a body is refused, however much of the body has
     t.match(await raw(port, head + body), /^HTTP\/1\.1 400 [^]*must not have a body/, `${body.length} bytes`)
   }
   const socket = connect(port, '127.0.0.1')
-  const [accepted] = await once(server, 'connection') as [Socket]
+  const [accepted] = (await once(server, 'connection')) as [Socket]
   socket.write(head)
   await once(socket, 'data')
   socket.resetAndDestroy()
@@ -260,24 +271,24 @@ t.test('a WebSocket request with a body is refused, however much of the body has
   t.match(await ask({ port }, '/x'), { status: 204 }, 'after a client broke off')
 })
 
-t.test('the host in an absolute target replaces the header', async t => {
-  const { port } = await gatewayFor(t, { method: 'GET', answer: e => e.json(200, e.query('q')) })
+t.test('the host in an absolute target replaces the header', async (t) => {
+  const { port } = await gatewayFor(t, { method: 'GET', answer: (e) => e.json(200, e.query('q')) })
   const rest = 'HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n'
   t.match(await raw(port, `GET http://localhost:${port}/x?q=1 ${rest}`), /^HTTP\/1\.1 200[^]*"1"/)
   t.match(await raw(port, `GET http://evil.example/x ${rest}`), /^HTTP\/1\.1 403/)
 })
 
-t.test('an idle connection stays open longer than in load balancers', async t => {
+t.test('an idle connection stays open longer than in load balancers', async (t) => {
   const gateway = await gatewayFor(t, { method: 'GET' })
   const socket = connect(gateway.port, '127.0.0.1').setEncoding('utf8')
   t.teardown(() => socket.destroy())
   socket.write('GET /x HTTP/1.1\r\nHost: localhost\r\n\r\n')
-  const [answer] = await once(socket, 'data') as [string]
+  const [answer] = (await once(socket, 'data')) as [string]
   t.ok(Number(/keep-alive: timeout=(\d+)/i.exec(answer)?.[1]) > 60, answer)
 })
 
-t.test('routes can begin below a path', async t => {
-  const port = await gatewayFor(t, { answer: e => e.send(200, 'text/plain', e.root) }, { path: '/my/cluster' })
+t.test('routes can begin below a path', async (t) => {
+  const port = await gatewayFor(t, { answer: (e) => e.send(200, 'text/plain', e.root) }, { path: '/my/cluster' })
   t.match(await ask(port, '/my/cluster/x', { method: 'POST' }), { status: 200, text: '/my/cluster' })
   t.match(await ask(port, '/my/cluster'), { status: 308, headers: { location: './cluster/' } })
   for (const path of ['/x', '/my/clusters/x', '/']) t.match(await ask(port, path, { method: 'POST' }), { status: 404 })

@@ -21,86 +21,134 @@ function refusalOf(check: () => void): Refusal | undefined {
   }
 }
 
-t.test('a request must be addressed to this peer', async t => {
+t.test('a request must be addressed to this peer', async (t) => {
   const guard = new Guard(local)
   const own = [
-    'localhost:80', 'LOCALHOST', '127.0.0.1:9000', '127.1.2.3', '[::1]:9000', 'peer.example:1', 'Peer.Example',
+    'localhost:80',
+    'LOCALHOST',
+    '127.0.0.1:9000',
+    '127.1.2.3',
+    '[::1]:9000',
+    'peer.example:1',
+    'Peer.Example',
     '10.0.0.5',
   ]
   for (const host of own) t.doesNotThrow(() => guard.checkSource(asking({ host }, '10.0.0.5')), host)
   const foreign = [
-    'evil.example', 'evil.example:9000', '10.0.0.6', 'localhost.evil.example', 'peer.example.evil', '', 'a b', '[::1',
+    'evil.example',
+    'evil.example:9000',
+    '10.0.0.6',
+    'localhost.evil.example',
+    'peer.example.evil',
+    '',
+    'a b',
+    '[::1',
     '127.0.0.1@evil.example',
   ]
   for (const host of foreign) {
-    t.match(refusalOf(() => guard.checkSource(asking({ host }, '10.0.0.5'))), { status: 403, code: 'ERR_DENIED' }, host)
+    t.match(
+      refusalOf(() => guard.checkSource(asking({ host }, '10.0.0.5'))),
+      { status: 403, code: 'ERR_DENIED' },
+      host,
+    )
   }
-  t.match(refusalOf(() => guard.checkSource(asking({}))), { status: 403 }, 'no host at all')
+  t.match(
+    refusalOf(() => guard.checkSource(asking({}))),
+    { status: 403 },
+    'no host at all',
+  )
   t.doesNotThrow(() => guard.checkSource(asking({ host: '10.0.0.5' }, '::ffff:10.0.0.5')))
 })
 
-t.test('a request must not come from a foreign page', async t => {
+t.test('a request must not come from a foreign page', async (t) => {
   const guard = new Guard(local)
   const host = 'localhost:9000'
   for (const origin of ['http://localhost:9000', 'https://localhost:9000']) {
     t.doesNotThrow(() => guard.checkSource(asking({ host, origin })), origin)
   }
   for (const origin of ['http://evil.example', 'http://localhost', 'http://localhost:9001', 'null', '']) {
-    t.match(refusalOf(() => guard.checkSource(asking({ host, origin }))), { status: 403 }, origin)
+    t.match(
+      refusalOf(() => guard.checkSource(asking({ host, origin }))),
+      { status: 403 },
+      origin,
+    )
   }
 })
 
-t.test('a page of a proxy in the option pages may send requests, from any port', async t => {
+t.test('a page of a proxy in the option pages may send requests, from any port', async (t) => {
   const guard = new Guard({ ...local, pages: ['proxy.example', 'localhost'] })
   const host = 'peer.example'
   for (const origin of ['https://proxy.example', 'http://Proxy.example:8080']) {
     t.doesNotThrow(() => guard.checkSource(asking({ host, origin })), origin)
   }
   for (const origin of ['http://localhost:8080', 'http://proxy.example.evil', 'ftp://proxy.example', 'proxy.example']) {
-    t.match(refusalOf(() => guard.checkSource(asking({ host, origin }))), { status: 403 }, origin)
+    t.match(
+      refusalOf(() => guard.checkSource(asking({ host, origin }))),
+      { status: 403 },
+      origin,
+    )
   }
 })
 
-t.test('a peer on loopback without a token is writable', async t => {
+t.test('a peer on loopback without a token is writable', async (t) => {
   const guard = new Guard(local)
   for (const route of [reading, writing]) t.doesNotThrow(() => guard.checkAccess(asking({}), route))
 })
 
-t.test('a peer on another address without a token is read-only', async t => {
+t.test('a peer on another address without a token is read-only', async (t) => {
   const guard = new Guard({ ...local, isLocal: false })
   t.doesNotThrow(() => guard.checkAccess(asking({}), reading))
   const refused = { status: 401, headers: { 'www-authenticate': 'Bearer' } }
   for (const authorization of ['', 'Bearer undefined', 'Bearer x']) {
-    t.match(refusalOf(() => guard.checkAccess(asking({ authorization }), writing)), refused)
+    t.match(
+      refusalOf(() => guard.checkAccess(asking({ authorization }), writing)),
+      refused,
+    )
   }
 })
 
-t.test('writing needs the token, and so does reading if the peer is private', async t => {
+t.test('writing needs the token, and so does reading if the peer is private', async (t) => {
   for (const isLocal of [true, false]) {
     const guard = new Guard({ ...local, token: 'a long secret'.replaceAll(' ', '-'), isLocal })
     const authorization = 'Bearer a-long-secret'
     t.doesNotThrow(() => guard.checkAccess(asking({}), reading))
     t.doesNotThrow(() => guard.checkAccess(asking({ authorization }), writing))
     for (const wrong of ['Bearer a-long-secre', 'Bearer a-long-secrett', 'Basic a-long-secret', 'a-long-secret', '']) {
-      t.match(refusalOf(() => guard.checkAccess(asking({ authorization: wrong }), writing)), { status: 401 }, wrong)
+      t.match(
+        refusalOf(() => guard.checkAccess(asking({ authorization: wrong }), writing)),
+        { status: 401 },
+        wrong,
+      )
     }
   }
   const guard = new Guard({ ...local, token: 'long-secret', private: true })
-  t.match(refusalOf(() => guard.checkAccess(asking({}), reading)), { status: 401 })
+  t.match(
+    refusalOf(() => guard.checkAccess(asking({}), reading)),
+    { status: 401 },
+  )
   t.doesNotThrow(() => guard.checkAccess(asking({}), { writes: false, open: true }))
   t.doesNotThrow(() => guard.checkAccess(asking({ authorization: 'bearer long-secret' }), reading))
 })
 
-t.test('quotes around a token are ignored', async t => {
-  for (const [own, given] of [['"long-secret"', 'long-secret'], ['long-secret', "'long-secret'"]] as const) {
+t.test('quotes around a token are ignored', async (t) => {
+  for (const [own, given] of [
+    ['"long-secret"', 'long-secret'],
+    ['long-secret', "'long-secret'"],
+  ] as const) {
     const guard = new Guard({ ...local, token: own })
     t.doesNotThrow(() => guard.checkAccess(asking({ authorization: `Bearer ${given}` }), writing))
-    t.match(refusalOf(() => guard.checkAccess(asking({ authorization: `Bearer "${given}` }), writing)), { status: 401 })
+    t.match(
+      refusalOf(() => guard.checkAccess(asking({ authorization: `Bearer "${given}` }), writing)),
+      { status: 401 },
+    )
   }
 })
 
-t.test('quotes count if the token would be too short without them', async t => {
+t.test('quotes count if the token would be too short without them', async (t) => {
   const guard = new Guard({ ...local, token: '"secret"' })
   t.doesNotThrow(() => guard.checkAccess(asking({ authorization: 'Bearer "secret"' }), writing))
-  t.match(refusalOf(() => guard.checkAccess(asking({ authorization: 'Bearer secret' }), writing)), { status: 401 })
+  t.match(
+    refusalOf(() => guard.checkAccess(asking({ authorization: 'Bearer secret' }), writing)),
+    { status: 401 },
+  )
 })

@@ -14,7 +14,7 @@ function viewOf(seeds: readonly string[]) {
     owned: () => undefined,
     state: {
       metadata: { me: true },
-      allPeers: () => [...standings.keys()].filter(peer => peer !== '127.0.0.1:1'),
+      allPeers: () => [...standings.keys()].filter((peer) => peer !== '127.0.0.1:1'),
       standing: (peer: string) => standings.get(peer),
       seeds: () => seeds,
     },
@@ -22,7 +22,7 @@ function viewOf(seeds: readonly string[]) {
   return { clock, standings, members: new MemberList(port as unknown as PeerPort) }
 }
 
-t.test('a member list tracks when peers came up and went down', async t => {
+t.test('a member list tracks when peers came up and went down', async (t) => {
   const { clock, standings, members } = viewOf(['127.0.0.1:2', '127.0.0.1:9'])
   t.strictSame(members.unknownSeeds(), ['127.0.0.1:2', '127.0.0.1:9'])
   clock.now = 2_000
@@ -56,7 +56,7 @@ t.test('a member list tracks when peers came up and went down', async t => {
   t.equal(members.firstSeen('127.0.0.1:2'), 1_000, 'forgotten')
 })
 
-t.test('members are sorted by host and port', async t => {
+t.test('members are sorted by host and port', async (t) => {
   const { standings, members } = viewOf([])
   const others = ['127.0.0.1:10', '10.0.0.1:5', '127.0.0.1:2']
   for (const peer of others) standings.set(peer, { state: 'alive', incarnation: 1 })

@@ -7,7 +7,7 @@ import { Exchange } from '../../lib/http/exchange.js'
 import { MessageStream } from '../../lib/http/message-stream.js'
 
 /** Opens a stream to a client that has not read anything yet. */
-async function streamTo(t: Test, accept: string): Promise<{ stream: MessageStream, answer: IncomingMessage }> {
+async function streamTo(t: Test, accept: string): Promise<{ stream: MessageStream; answer: IncomingMessage }> {
   const server = createServer().listen(0, '127.0.0.1')
   t.teardown(() => server.close())
   await once(server, 'listening')
@@ -30,7 +30,7 @@ async function textOf(answer: IncomingMessage): Promise<string> {
   return text
 }
 
-t.test('the format is NDJSON or server-sent events, as accepted', async t => {
+t.test('the format is NDJSON or server-sent events, as accepted', async (t) => {
   const ndjson = await streamTo(t, 'application/x-ndjson')
   ndjson.stream.write('chunk', { value: 'a\nb' })
   ndjson.stream.end({ ok: true })
@@ -43,7 +43,7 @@ t.test('the format is NDJSON or server-sent events, as accepted', async t => {
   t.equal(await textOf(events.answer), 'event: chunk\ndata: {"value":"a\\nb"}\n\n')
 })
 
-t.test('messages to a slow client are dropped beyond the maximum backlog, and counted', async t => {
+t.test('messages to a slow client are dropped beyond the maximum backlog, and counted', async (t) => {
   const { stream, answer } = await streamTo(t, 'application/x-ndjson')
   const value = 'x'.repeat(1 << 20)
   const written = Array.from({ length: 40 }, () => stream.write('chunk', { value }))
@@ -53,17 +53,23 @@ t.test('messages to a slow client are dropped beyond the maximum backlog, and co
   await drained
   stream.write('chunk', { value: 'last' })
   stream.end()
-  const types = (await text).trim().split('\n').map(line => JSON.parse(line) as { type: string, count?: number })
+  const types = (await text)
+    .trim()
+    .split('\n')
+    .map((line) => JSON.parse(line) as { type: string; count?: number })
   const missed = types.find(({ type }) => type === 'missed')?.count ?? 0
   t.ok(missed > 0)
   t.equal(types.filter(({ type }) => type === 'chunk').length, 41 - missed)
   t.match(types.at(-1), { type: 'chunk', value: 'last' })
 })
 
-t.test('an idle stream sends keep-alive data every 15 s', async t => {
+t.test('an idle stream sends keep-alive data every 15 s', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   t.teardown(() => clock.restore())
-  for (const [accept, ping] of [['application/x-ndjson', '\n'], ['text/event-stream', ': ping\n\n']] as const) {
+  for (const [accept, ping] of [
+    ['application/x-ndjson', '\n'],
+    ['text/event-stream', ': ping\n\n'],
+  ] as const) {
     const { stream, answer } = await streamTo(t, accept)
     clock.tick(30_000)
     stream.end()
@@ -72,7 +78,7 @@ t.test('an idle stream sends keep-alive data every 15 s', async t => {
   }
 })
 
-t.test('drained() resolves when the client disconnects', async t => {
+t.test('drained() resolves when the client disconnects', async (t) => {
   const { stream, answer } = await streamTo(t, 'application/x-ndjson')
   for (let n = 0; n < 10; n++) stream.write('chunk', { value: 'x'.repeat(1 << 20) })
   const drained = stream.drained()

@@ -5,8 +5,11 @@ import { fakePort } from './live/fixtures/port.js'
 
 /** A poller with a fake engine and clock. The test settles each answer. */
 function fakeEngine() {
-  const { port: { clock }, pass } = fakePort()
-  const answers: { resolve: (found: QueueInfo[]) => void, reject: (error: Error) => void }[] = []
+  const {
+    port: { clock },
+    pass,
+  } = fakePort()
+  const answers: { resolve: (found: QueueInfo[]) => void; reject: (error: Error) => void }[] = []
   const work = {
     hasQueue: true,
     queues: () => new Promise<QueueInfo[]>((resolve, reject) => answers.push({ resolve, reject })),
@@ -14,11 +17,9 @@ function fakeEngine() {
   return { poller: new QueuePoller(clock, work), answers, work, pass }
 }
 
-const info = (waiting: number): QueueInfo[] => [
-  { name: 'a', waiting, delayed: undefined, running: 1, dead: 0 },
-]
+const info = (waiting: number): QueueInfo[] => [{ name: 'a', waiting, delayed: undefined, running: 1, dead: 0 }]
 
-t.test('the engine is queried once a second for all readers', async t => {
+t.test('the engine is queried once a second for all readers', async (t) => {
   const { poller, answers, pass } = fakeEngine()
   const query = async () => poller.query()
   const queries = [query(), query(), query()]
@@ -35,7 +36,7 @@ t.test('the engine is queried once a second for all readers', async t => {
   t.strictSame(await later, info(2))
 })
 
-t.test('readers wait a second for an answer, and a pending query is not repeated', async t => {
+t.test('readers wait a second for an answer, and a pending query is not repeated', async (t) => {
   const { poller, answers, pass } = fakeEngine()
   const first = poller.query()
   pass(1_000)
@@ -44,7 +45,7 @@ t.test('readers wait a second for an answer, and a pending query is not repeated
   t.equal(await poller.query(), undefined)
   t.equal(answers.length, 1)
   answers[0]?.resolve(info(1))
-  await new Promise(resolve => setImmediate(resolve))
+  await new Promise((resolve) => setImmediate(resolve))
   t.strictSame(await poller.query(), info(1), 'the late answer')
   t.equal(await first, undefined)
   pass(10_000)
@@ -52,7 +53,7 @@ t.test('readers wait a second for an answer, and a pending query is not repeated
   t.equal(answers.length, 2)
 })
 
-t.test('a slow engine is queried for a tenth of the time', async t => {
+t.test('a slow engine is queried for a tenth of the time', async (t) => {
   const { poller, answers, pass } = fakeEngine()
   const first = poller.query()
   pass(500)
@@ -66,7 +67,7 @@ t.test('a slow engine is queried for a tenth of the time', async t => {
   t.equal(answers.length, 2)
 })
 
-t.test('a failed query resolves with undefined, and is repeated after a second', async t => {
+t.test('a failed query resolves with undefined, and is repeated after a second', async (t) => {
   const { poller, answers, pass } = fakeEngine()
   const first = poller.query()
   answers[0]?.reject(new Error('the server is gone'))
@@ -79,7 +80,7 @@ t.test('a failed query resolves with undefined, and is repeated after a second',
   t.strictSame(await again, info(1))
 })
 
-t.test('query() returns undefined without a queue, and works when one is added', async t => {
+t.test('query() returns undefined without a queue, and works when one is added', async (t) => {
   const { poller, answers, work } = fakeEngine()
   work.hasQueue = false
   t.equal(poller.query(), undefined)

@@ -4,7 +4,7 @@ import { Results } from '../../lib/http/results.js'
 
 const gone = { code: 'ERR_KEY' }
 
-t.test('a result is kept under a random token until it is removed', async t => {
+t.test('a result is kept under a random token until it is removed', async (t) => {
   const results = new Results()
   const [a, b] = [results.add(() => undefined), results.add(() => undefined)]
   t.match(a.token, /^[\w-]{24}$/)
@@ -20,7 +20,7 @@ t.test('a result is kept under a random token until it is removed', async t => {
   results.close()
 })
 
-t.test('beyond 1,000 results, the oldest finished one is dropped, and pending tasks stay', async t => {
+t.test('beyond 1,000 results, the oldest finished one is dropped, and pending tasks stay', async (t) => {
   const results = new Results()
   const all = Array.from({ length: 1_000 }, () => results.add(() => undefined))
   t.throws(() => results.add(() => undefined), { code: 'ERR_OVERLOAD' })
@@ -35,7 +35,7 @@ t.test('beyond 1,000 results, the oldest finished one is dropped, and pending ta
   results.close()
 })
 
-t.test('beyond 64 MiB, the oldest results are dropped', async t => {
+t.test('beyond 64 MiB, the oldest results are dropped', async (t) => {
   const results = new Results()
   const text = 'x'.repeat(30 << 20)
   const all = Array.from({ length: 3 }, () => results.add(() => undefined))
@@ -51,7 +51,7 @@ t.test('beyond 64 MiB, the oldest results are dropped', async t => {
   results.close()
 })
 
-t.test('a result expires 10 minutes after its task has finished', async t => {
+t.test('a result expires 10 minutes after its task has finished', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   t.teardown(() => clock.restore())
   const results = new Results()
@@ -66,7 +66,7 @@ t.test('a result expires 10 minutes after its task has finished', async t => {
   results.close()
 })
 
-t.test('close() cancels pending tasks', async t => {
+t.test('close() cancels pending tasks', async (t) => {
   const results = new Results()
   const cancelled: string[] = []
   const [done, running] = [results.add(() => cancelled.push('done')), results.add(() => cancelled.push('running'))]

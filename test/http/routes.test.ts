@@ -4,26 +4,38 @@ import { Telepathine } from '../../lib/index.js'
 import { portOf } from '../../lib/peer/port.js'
 
 const route = (method: Route['method'], path: string): Route => ({
-  method, path, writes: false, summary: '', answer: () => undefined,
+  method,
+  path,
+  writes: false,
+  summary: '',
+  answer: () => undefined,
 })
 
-t.test('a path is matched to its route and parameters', async t => {
+t.test('a path is matched to its route and parameters', async (t) => {
   const routes = new Routes()
   const [get, put, app, dotted] = [
-    route('GET', '/state/:key*'), route('PUT', '/state/:key*'),
-    route('POST', '/apps/:dir/:worker'), route('GET', '/a.b'),
+    route('GET', '/state/:key*'),
+    route('PUT', '/state/:key*'),
+    route('POST', '/apps/:dir/:worker'),
+    route('GET', '/a.b'),
   ] as const
   routes.add([get, put, app, dotted])
   t.match(routes.find('GET', '/state/a/b%20c'), { route: get, parameters: new Map([['key', 'a/b%20c']]) })
   t.match(routes.find('HEAD', '/state/a'), { route: get })
-  t.match(routes.find('POST', '/apps/x/y'), { route: app, parameters: new Map([['dir', 'x'], ['worker', 'y']]) })
+  t.match(routes.find('POST', '/apps/x/y'), {
+    route: app,
+    parameters: new Map([
+      ['dir', 'x'],
+      ['worker', 'y'],
+    ]),
+  })
   t.strictSame(routes.find('POST', '/apps/x/y/z'), { allowed: [] })
   t.strictSame(routes.find('GET', '/state/'), { allowed: [] })
   t.strictSame(routes.find('GET', '/aXb'), { allowed: [] }, 'a dot matches only itself')
   t.strictSame(routes.find('DELETE', '/state/x'), { allowed: ['GET', 'HEAD', 'PUT'] })
 })
 
-t.test('routes can be removed, and belong to one peer', async t => {
+t.test('routes can be removed, and belong to one peer', async (t) => {
   const [one, other] = [portOf(new Telepathine(1)), portOf(new Telepathine(2))]
   const off = routesOf(one).add([route('GET', '/x')])
   t.equal(routesOf(one).all.length, 1)

@@ -5,14 +5,15 @@ import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
 import { ask, follow, served } from './fixtures/ask.js'
 
-t.test('keys of all peers can be read, and those of the answering peer written', async t => {
+t.test('keys of all peers can be read, and those of the answering peer written', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   t.match(await ask(a, '/state/a%2Fb', { method: 'PUT', json: { n: 1 } }), { status: 204 })
   t.strictSame(a.get('a/b'), { n: 1 })
   await known(b, a.name, 'a/b')
   t.match(await ask(b, `/state/a/b?peer=${a.name}`), {
-    status: 200, json: { key: 'a/b', peer: a.name, value: { n: 1 }, version: Number, expiresAt: null },
+    status: 200,
+    json: { key: 'a/b', peer: a.name, value: { n: 1 }, version: Number, expiresAt: null },
   })
   t.match(await ask(b, '/state/a/b'), { status: 404, json: { error: { code: 'ERR_KEY' } } })
   t.match(await ask(b, '/state/a/b?peer=127.0.0.1:1'), { status: 404, json: { error: { code: 'ERR_ADDRESS' } } })
@@ -27,7 +28,7 @@ t.test('keys of all peers can be read, and those of the answering peer written',
   t.match(await ask(a, '/state/a/b', { method: 'DELETE' }), { status: 404 })
 })
 
-t.test('events can be sent, and followed with those of the answering peer', async t => {
+t.test('events can be sent, and followed with those of the answering peer', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const events = follow(t, b, '/events?hear=order:*&know=**', 'application/x-ndjson')
@@ -35,16 +36,26 @@ t.test('events can be sent, and followed with those of the answering peer', asyn
   await ask(b, '/healthz') // the stream is open when this is answered
   t.match(await ask(b, '/events/order:new', { method: 'POST', json: { id: 1 } }), { status: 202 })
   t.strictSame(JSON.parse((await first).value as string), {
-    type: 'say', event: 'order:new', data: { id: 1 }, from: b.name,
+    type: 'say',
+    event: 'order:new',
+    data: { id: 1 },
+    from: b.name,
   })
   await ask(a, '/events/other', { method: 'POST', json: 0 })
   await ask(a, '/events/order:old', { method: 'POST', json: null })
   t.strictSame(JSON.parse((await events.next()).value as string), {
-    type: 'say', event: 'order:old', data: null, from: a.name,
+    type: 'say',
+    event: 'order:old',
+    data: null,
+    from: a.name,
   })
   a.set('key', 'value')
   t.strictSame(JSON.parse((await events.next()).value as string), {
-    type: 'set', peer: a.name, key: 'key', value: 'value', expiresAt: null,
+    type: 'set',
+    peer: a.name,
+    key: 'key',
+    value: 'value',
+    expiresAt: null,
   })
   for (const query of ['newcomers=no', 'durationMS=-1', 'durationMS=soon']) {
     t.match(await ask(a, `/events/x?${query}`, { method: 'POST', json: 0 }), { status: 400 }, query)
@@ -53,19 +64,19 @@ t.test('events can be sent, and followed with those of the answering peer', asyn
   t.strictSame(JSON.parse((await events.next()).value as string), { type: 'end' }, 'the peer has stopped')
 })
 
-t.test('an event can be for present peers only, or last longer', async t => {
+t.test('an event can be for present peers only, or last longer', async (t) => {
   const a = await served(t)
   await ask(a, '/events/order:new?newcomers=false', { method: 'POST', json: 1 })
   await ask(a, '/events/order:short?durationMS=0', { method: 'POST', json: 2 })
   await ask(a, '/events/order:long?durationMS=60000&newcomers=true', { method: 'POST', json: 3 })
   const late = new Telepathine(0, [a.name])
   t.teardown(() => late.stop())
-  const heard = new Promise(resolve => late.hear('order:*', resolve))
+  const heard = new Promise((resolve) => late.hear('order:*', resolve))
   await late.start().ready()
   t.equal(await heard, 3)
 })
 
-t.test('the default format of events is server-sent events', async t => {
+t.test('the default format of events is server-sent events', async (t) => {
   const a = await served(t)
   const events = follow(t, a, '/events', 'text/event-stream')
   const first = events.next()
@@ -75,7 +86,7 @@ t.test('the default format of events is server-sent events', async t => {
   t.equal((await events.next()).value, `data: {"event":"x","data":"line\\nbreak","from":"${a.name}"}`)
 })
 
-t.test('at most 128 event streams can be open, and none of them causes a warning', async t => {
+t.test('at most 128 event streams can be open, and none of them causes a warning', async (t) => {
   const warnings: Error[] = []
   const warned = (warning: Error): void => void warnings.push(warning)
   process.on('warning', warned)
@@ -88,14 +99,14 @@ t.test('at most 128 event streams can be open, and none of them causes a warning
   t.strictSame(warnings, [])
 })
 
-t.test('patterns that are expensive to match are refused', async t => {
+t.test('patterns that are expensive to match are refused', async (t) => {
   const a = await served(t)
   for (const query of ['hear=', 'hear=**:a:**:b:**', `know=${'x'.repeat(2_000)}`, 'hear=a&'.repeat(17)]) {
     t.match(await ask(a, `/events?${query}`), { status: 400 }, query.slice(0, 20))
   }
 })
 
-t.test('the list of peers, the plain page and /readyz show who is up', async t => {
+t.test('the list of peers, the plain page and /readyz show who is up', async (t) => {
   let wall = Date.now()
   const a = await served(t, { clock: { ...systemClock, wall: () => wall } }, ['127.0.0.1:1'])
   t.match(await ask(a, '/readyz'), { status: 503 }, 'has found no other peer')
@@ -104,18 +115,24 @@ t.test('the list of peers, the plain page and /readyz show who is up', async t =
   const b = new Telepathine(0, [a.name], { metadata: { role: 'db' } })
   t.teardown(() => b.stop())
   await b.start().ready()
-  await new Promise(resolve => a.once('peer:start', resolve))
+  await new Promise((resolve) => a.once('peer:start', resolve))
   await a.joined()
   t.match(await ask(a, '/readyz'), { status: 200 })
   const members = (await ask(a, '/peers')).json as { name: string }[]
-  t.match(members.find(member => member.name === b.name), { state: 'alive', self: false, metadata: { role: 'db' } })
-  t.match(members.find(member => member.name === a.name), { state: 'alive', self: true })
+  t.match(
+    members.find((member) => member.name === b.name),
+    { state: 'alive', self: false, metadata: { role: 'db' } },
+  )
+  t.match(
+    members.find((member) => member.name === a.name),
+    { state: 'alive', self: true },
+  )
   wall += 62_000
   const page = await ask(a, '/')
   t.match(page.headers['content-type'], /^text\/html/)
   t.match(page.text, new RegExp(`\\+ <a href="http://${b.name}">${b.name}</a> up 1 minutes, 2 seconds`))
   t.match(page.text, /1 active connections/)
-  const stopped = new Promise(resolve => a.once('peer:stop', resolve))
+  const stopped = new Promise((resolve) => a.once('peer:stop', resolve))
   await b.stop()
   await stopped
   wall += 3_000
@@ -123,7 +140,7 @@ t.test('the list of peers, the plain page and /readyz show who is up', async t =
   t.match((await ask(a, '/')).text, /0 active connections/)
 })
 
-t.test('writing needs the token, and a peer without HTTP does not answer', async t => {
+t.test('writing needs the token, and a peer without HTTP does not answer', async (t) => {
   const guarded = await served(t, { http: { token: 'long-secret' } })
   t.match(await ask(guarded, '/state/x', { method: 'PUT', json: 1 }), { status: 401 })
   const authorization = 'Bearer long-secret'
@@ -132,7 +149,7 @@ t.test('writing needs the token, and a peer without HTTP does not answer', async
   await t.rejects(ask(silent, '/peers'))
 })
 
-t.test('the hello of the original needs the option legacy', async t => {
+t.test('the hello of the original needs the option legacy', async (t) => {
   const a = await served(t)
   t.match(await ask(a, '/hello/10.0.0.9/99', { method: 'POST', json: {} }), { status: 404 })
   const old = await served(t, { http: { legacy: true } })
@@ -143,13 +160,13 @@ t.test('the hello of the original needs the option legacy', async t => {
   t.match((await ask(old, '/')).text, /- <a href="http:\/\/10\.0\.0\.9:99">/)
 })
 
-t.test('/openapi.json describes the routes', async t => {
+t.test('/openapi.json describes the routes', async (t) => {
   const a = await served(t)
   const { json } = await ask(a, '/openapi.json')
   t.match(json, { openapi: /^3\.1/, paths: { '/state/{key}': { get: Object, put: { security: [{ token: [] }] } } } })
 })
 
-t.test('a peer that stops closes its connections, and serves again after a start', async t => {
+t.test('a peer that stops closes its connections, and serves again after a start', async (t) => {
   const a = await served(t)
   const idle = connect(a.port, '127.0.0.1')
   idle.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n')
@@ -163,22 +180,24 @@ async function known(peer: Telepathine, owner: string, key: string): Promise<voi
   for await (const each of peer.watch(key, { signal: AbortSignal.timeout(10_000) })) if (each.peer === owner) return
 }
 
-t.test('HEAD of a stream ends, and the connection serves the next request', async t => {
+t.test('HEAD of a stream ends, and the connection serves the next request', async (t) => {
   const { port } = await served(t)
   const socket = connect(port, '127.0.0.1').setEncoding('utf8')
   t.teardown(() => socket.destroy())
   let text = ''
-  const both = new Promise<void>(resolve => socket.on('data', (chunk: string) => {
-    text += chunk
-    if (text.includes('"ok"')) resolve()
-  }))
+  const both = new Promise<void>((resolve) =>
+    socket.on('data', (chunk: string) => {
+      text += chunk
+      if (text.includes('"ok"')) resolve()
+    }),
+  )
   const host = 'HTTP/1.1\r\nHost: localhost\r\n\r\n'
   socket.write(`HEAD /events ${host}GET /healthz ${host}`)
   await both
   t.match(text, /^HTTP\/1\.1 200[^]*text\/event-stream[^]*HTTP\/1\.1 200/)
 })
 
-t.test('health checks answer OPTIONS without a host, as HAProxy sends it', async t => {
+t.test('health checks answer OPTIONS without a host, as HAProxy sends it', async (t) => {
   const peer = await served(t)
   const statusOf = async (path: string): Promise<string | undefined> => {
     const socket = connect(peer.port, '127.0.0.1').setEncoding('utf8')
@@ -190,7 +209,7 @@ t.test('health checks answer OPTIONS without a host, as HAProxy sends it', async
   t.strictSame(await Promise.all(['/healthz', '/readyz'].map(statusOf)), ['200', '503'])
 })
 
-t.test('a draining peer is not ready, but answers until it stops', async t => {
+t.test('a draining peer is not ready, but answers until it stops', async (t) => {
   const peer = await served(t)
   peer.set('key', 1)
   t.match(await ask(peer, '/readyz'), { status: 200 })
@@ -204,7 +223,7 @@ t.test('a draining peer is not ready, but answers until it stops', async t => {
   t.throws(() => peer.stop({ drainMS: -1 }), { code: 'ERR_OPTION' })
 })
 
-t.test('versions of keys begin at 2, regardless of internal entries in the log', async t => {
+t.test('versions of keys begin at 2, regardless of internal entries in the log', async (t) => {
   const peer = await served(t)
   peer.set('first', 1)
   peer.set('second', 2)

@@ -13,7 +13,10 @@ t.test('a counter adds up what all peers added, those that are gone included', a
   for (let i = 0; i < 10; i++) for (const peer of [a, b, c]) peer.counter('served').add()
   a.counter('served').add(-2.5)
   await world.run(50)
-  t.strictSame([a, b, c].map((peer) => peer.counter('served').value), [27.5, 27.5, 27.5])
+  t.strictSame(
+    [a, b, c].map((peer) => peer.counter('served').value),
+    [27.5, 27.5, 27.5],
+  )
   await world.settle(a.stop())
   await world.run(10_000)
   const late = world.peer(0, [c.name]).start()
@@ -26,7 +29,11 @@ t.test('a counter adds up what all peers added, those that are gone included', a
   a.addPeer(late.name)
   a.counter('served').add(1)
   await world.run(5_000)
-  t.strictSame([a, late].map((peer) => peer.counter('served').value), [28.5, 28.5], 'its share goes on')
+  t.strictSame(
+    [a, late].map((peer) => peer.counter('served').value),
+    [28.5, 28.5],
+    'its share goes on',
+  )
   t.throws(() => a.counter('served').add(NaN), { code: 'ERR_VALUE' })
   await world.stop()
 })
@@ -57,7 +64,10 @@ t.test('all peers read the same sum, bit for bit, and hear of each change', asyn
     peers[i]?.counter('sum').add(amount)
     await world.run(50)
   }
-  t.strictSame(peers.map((peer) => peer.counter('sum').value), Array(4).fill(0.6))
+  t.strictSame(
+    peers.map((peer) => peer.counter('sum').value),
+    Array(4).fill(0.6),
+  )
   t.strictSame(heard, [0.1, 0.30000000000000004, 0.6], 'the last amount changes nothing')
   await world.stop()
 })

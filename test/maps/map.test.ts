@@ -8,7 +8,11 @@ t.test('every peer reads and changes the same map', async (t) => {
   const world = new World(1)
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   const maps = [a, b, c].map((peer) => peer.map<string>('settings'))
-  const [first, second, third] = maps as [typeof maps[0] & object, typeof maps[0] & object, typeof maps[0] & object]
+  const [first, second, third] = maps as [
+    (typeof maps)[0] & object,
+    (typeof maps)[0] & object,
+    (typeof maps)[0] & object,
+  ]
   const changes: unknown[][] = []
   third.on('change', (...change) => changes.push(change))
   t.equal(a.map('settings'), first, 'the same object for the same name')
@@ -18,20 +22,32 @@ t.test('every peer reads and changes the same map', async (t) => {
   second.set('mode', 'night')
   await world.run(50)
   for (const map of maps) {
-    t.strictSame([...map].toSorted(), [['colour', 'red'], ['mode', 'night']])
+    t.strictSame([...map].toSorted(), [
+      ['colour', 'red'],
+      ['mode', 'night'],
+    ])
     t.strictSame([map.size, map.has('mode'), map.has('x'), map.get('x')], [2, true, false, undefined])
   }
   t.equal(first.delete('mode'), true)
   await world.run(50)
   t.equal(second.delete('mode'), false)
-  t.strictSame(maps.map((map) => [...map.keys()]), [['colour'], ['colour'], ['colour']])
-  t.strictSame(changes.toSorted(), [
-    ['colour', 'red', b.name, undefined],
-    ['mode', 'day', a.name, undefined],
-    ['mode', 'night', b.name, undefined],
-    ['mode', undefined, a.name, undefined],
-  ].toSorted())
-  t.strictSame([a, b, c].flatMap((peer) => [peer.keys(), peer.getRemoteKeys(a.name)]), [[], [], [], [], [], []])
+  t.strictSame(
+    maps.map((map) => [...map.keys()]),
+    [['colour'], ['colour'], ['colour']],
+  )
+  t.strictSame(
+    changes.toSorted(),
+    [
+      ['colour', 'red', b.name, undefined],
+      ['mode', 'day', a.name, undefined],
+      ['mode', 'night', b.name, undefined],
+      ['mode', undefined, a.name, undefined],
+    ].toSorted(),
+  )
+  t.strictSame(
+    [a, b, c].flatMap((peer) => [peer.keys(), peer.getRemoteKeys(a.name)]),
+    [[], [], [], [], [], []],
+  )
   await world.stop()
 })
 
@@ -62,7 +78,10 @@ t.test('a process that crashed and starts again finds its entries', async (t) =>
   sim.crash(1)
   const again = sim.restart(1)
   await sim.run(500)
-  t.strictSame([again, ...sim.peers].map((peer) => peer.map('m').size), [50, 50, 50, 50])
+  t.strictSame(
+    [again, ...sim.peers].map((peer) => peer.map('m').size),
+    [50, 50, 50, 50],
+  )
   t.strictSame(sim.violations, [])
 })
 
@@ -76,10 +95,16 @@ t.test('a write that replaces a known one wins, however wrong the clocks are', a
   await world.run(50)
   a.map('m').set('x', 'now')
   await world.run(50)
-  t.strictSame([a, early].map((peer) => peer.map('m').get('x')), ['now', 'now'])
+  t.strictSame(
+    [a, early].map((peer) => peer.map('m').get('x')),
+    ['now', 'now'],
+  )
   a.map('m').delete('x')
   await world.run(50)
-  t.strictSame([a, early].map((peer) => peer.map('m').get('x')), [undefined, undefined])
+  t.strictSame(
+    [a, early].map((peer) => peer.map('m').get('x')),
+    [undefined, undefined],
+  )
   await world.stop()
 })
 
@@ -92,12 +117,24 @@ t.test('keys expire everywhere, and no earlier value returns', async (t) => {
   a.map('m').on('change', (key, value, by) => seen.push([key, value, by]))
   b.map('m').set('x', 'lease', world.clock.wall() + 1_000)
   await world.run(500)
-  t.strictSame([a, b].map((peer) => peer.map('m').get('x')), ['lease', 'lease'])
+  t.strictSame(
+    [a, b].map((peer) => peer.map('m').get('x')),
+    ['lease', 'lease'],
+  )
   await world.run(600)
-  t.strictSame([a, b].map((peer) => peer.map('m').size), [0, 0])
+  t.strictSame(
+    [a, b].map((peer) => peer.map('m').size),
+    [0, 0],
+  )
   await world.run(120_000)
-  t.strictSame([a, b].map((peer) => peer.map('m').has('x')), [false, false])
-  t.strictSame(seen, [['x', 'lease', b.name], ['x', undefined, b.name]])
+  t.strictSame(
+    [a, b].map((peer) => peer.map('m').has('x')),
+    [false, false],
+  )
+  t.strictSame(seen, [
+    ['x', 'lease', b.name],
+    ['x', undefined, b.name],
+  ])
   t.equal(b.map('m').set('x', 1, world.clock.wall() - 1), true, 'a time that has passed deletes the key')
   t.equal(b.map('m').has('x'), false)
   await world.stop()
@@ -117,9 +154,13 @@ t.test('watch yields the changes that match, until the peer stops', async (t) =>
   await world.run(50)
   await world.stop()
   await done
-  t.strictSame(found.map(({ key, value, by }) => [key, value, by]), [
-    ['rate:eur', 1.1, b.name], ['rate:eur', undefined, b.name],
-  ])
+  t.strictSame(
+    found.map(({ key, value, by }) => [key, value, by]),
+    [
+      ['rate:eur', 1.1, b.name],
+      ['rate:eur', undefined, b.name],
+    ],
+  )
 })
 
 t.test('a map works before the start and keeps the own entries over a restart', async (t) => {
@@ -177,7 +218,11 @@ t.test('the writer hears each of its changes with the value that it wrote', asyn
   const changes: unknown[][] = []
   roles.on('change', (key, value) => changes.push([key, value]))
   const written: [string, unknown][] = [
-    ['dora', 'guest'], ['emil', 'admin'], ['carl', { quota: 1 }], ['anna', 'a'.repeat(100)], ['bert', 'b'.repeat(100)],
+    ['dora', 'guest'],
+    ['emil', 'admin'],
+    ['carl', { quota: 1 }],
+    ['anna', 'a'.repeat(100)],
+    ['bert', 'b'.repeat(100)],
   ]
   for (const [key, value] of written) roles.set(key, value)
   await world.run(50)
@@ -195,14 +240,27 @@ t.test('a map has values, forEach and clear, and reports each deletion once', as
   second.forEach(function (this: unknown, ...given) {
     calls.push([this, ...given])
   }, 'self')
-  t.strictSame(calls, [['self', 1, 'a', second], ['self', 2, 'b', second]])
+  t.strictSame(calls, [
+    ['self', 1, 'a', second],
+    ['self', 2, 'b', second],
+  ])
   t.strictSame([...second.values()], [1, 2])
   const changes: unknown[] = []
   first.on('change', (key, value) => changes.push([key, value]))
   for (const map of [first, second, first]) map.clear()
   second.delete('never set')
   await world.run(5_000)
-  t.strictSame([first.size, second.size, changes], [0, 0, [['a', undefined], ['b', undefined]]])
+  t.strictSame(
+    [first.size, second.size, changes],
+    [
+      0,
+      0,
+      [
+        ['a', undefined],
+        ['b', undefined],
+      ],
+    ],
+  )
   await world.stop()
 })
 
@@ -215,7 +273,10 @@ t.test('a deletion wins over an earlier value that had not arrived', async (t) =
   t.equal(sim.peers[1]?.map('m').delete('key'), false)
   sim.heal()
   await sim.run(3_000)
-  t.strictSame(sim.peers.map((peer) => peer.map('m').get('key')), [undefined, undefined])
+  t.strictSame(
+    sim.peers.map((peer) => peer.map('m').get('key')),
+    [undefined, undefined],
+  )
 })
 
 t.test('no old value returns after a lifetime, however often that was renewed', async (t) => {
@@ -239,7 +300,10 @@ t.test('a value that expires on its way still replaces the one before it', async
   sim.peers[0]?.map('m').set('key', 'closing', sim.now() + 20)
   sim.pause(0, 50)
   await sim.run(100)
-  t.strictSame(sim.peers.map((peer) => peer.map('m').get('key')), Array(5).fill(undefined))
+  t.strictSame(
+    sim.peers.map((peer) => peer.map('m').get('key')),
+    Array(5).fill(undefined),
+  )
 })
 
 t.test('after stop() a map reads as it last was, and the next start reports what changed meanwhile', async (t) => {

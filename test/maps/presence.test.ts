@@ -20,8 +20,14 @@ t.test('entries appear on every peer until they end', async (t) => {
   b.presence('users').track('ben')
   await world.run(50)
   for (const peer of [a, b]) {
-    const anna = peer.presence('users').get('anna').map(({ meta, peer: where }) => [where, meta])
-    t.strictSame(anna, [[a.name, 1], [a.name, 2]])
+    const anna = peer
+      .presence('users')
+      .get('anna')
+      .map(({ meta, peer: where }) => [where, meta])
+    t.strictSame(anna, [
+      [a.name, 1],
+      [a.name, 2],
+    ])
     t.strictSame([...peer.presence('users').list().keys()].toSorted(), ['anna', 'ben'])
   }
   first()
@@ -32,9 +38,10 @@ t.test('entries appear on every peer until they end', async (t) => {
   await world.run(50)
   t.strictSame(b.presence('users').get('anna'), [])
   for (const one of seen) {
-    t.strictSame(one.filter((line) => line.includes('anna')), [
-      `+anna ${a.name} 1`, `+anna ${a.name} 2`, `-anna ${a.name} 1`, `-anna ${a.name} 2`,
-    ])
+    t.strictSame(
+      one.filter((line) => line.includes('anna')),
+      [`+anna ${a.name} 1`, `+anna ${a.name} 2`, `-anna ${a.name} 1`, `-anna ${a.name} 2`],
+    )
   }
   t.strictSame([a.keys(), b.getRemoteKeys(a.name)], [[], []])
   t.throws(() => a.presence('users').track(''), { code: 'ERR_KEY' })

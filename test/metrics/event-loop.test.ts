@@ -15,10 +15,11 @@ function stall(ms: number): void {
   for (const end = performance.now() + ms; performance.now() < end;);
 }
 
-const rounds = (n: number): Promise<void> => new Promise((resolve) => {
-  const immediate = (left: number): unknown => (left === 0 ? resolve() : setImmediate(() => immediate(left - 1)))
-  immediate(n)
-})
+const rounds = (n: number): Promise<void> =>
+  new Promise((resolve) => {
+    const immediate = (left: number): unknown => (left === 0 ? resolve() : setImmediate(() => immediate(left - 1)))
+    immediate(n)
+  })
 
 t.test('a blocked event loop shows in the highest quantile, and stays in the totals', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
@@ -48,7 +49,10 @@ t.test('a blocked event loop shows in the highest quantile, and stays in the tot
 t.test('a stall shows if the window ends right after it, or began right before it', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   t.teardown(() => clock.restore())
-  for (const steps of [[() => stall(120), () => clock.tick(30_000)], [() => clock.tick(30_000), () => stall(120)]]) {
+  for (const steps of [
+    [() => stall(120), () => clock.tick(30_000)],
+    [() => clock.tick(30_000), () => stall(120)],
+  ]) {
     const loop = new EventLoopMonitor()
     t.teardown(() => loop.stop())
     loop.start()

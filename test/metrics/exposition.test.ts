@@ -38,8 +38,13 @@ async function exposed(families: readonly Family[], withProcess = false): Promis
 }
 
 function valueOf(found: readonly Exposed[], name: string, labels: Readonly<Record<string, string>> = {}): number {
-  const sample = found.flatMap(({ samples }) => samples).find((sample) => sample.name === `telepathine_${name}` &&
-    Object.entries(labels).every(([label, value]) => sample.labels.get(label) === value))
+  const sample = found
+    .flatMap(({ samples }) => samples)
+    .find(
+      (sample) =>
+        sample.name === `telepathine_${name}` &&
+        Object.entries(labels).every(([label, value]) => sample.labels.get(label) === value),
+    )
   if (sample === undefined) throw new Error(`${name} ${JSON.stringify(labels)} is not exposed`)
   return sample.value
 }
@@ -52,8 +57,10 @@ t.test('the exposition is valid, follows the conventions, and leaves the global 
   await crew.value(crew.work(0).request('a'))
   const found = await exposed(families, true)
   t.strictSame(found.filter(({ name }) => name.startsWith('telepathine_')).flatMap(lint), [])
-  t.strictSame(found.map(({ name }) => name).filter((name) => name.startsWith('telepathine_')),
-    families.map(({ name }) => name))
+  t.strictSame(
+    found.map(({ name }) => name).filter((name) => name.startsWith('telepathine_')),
+    families.map(({ name }) => name),
+  )
   t.ok(found.some(({ name }) => name === 'process_resident_memory_bytes'))
   t.notOk((await exposed(families)).some(({ name }) => name.startsWith('process_')))
   t.strictSame(globalRegistry.getMetricsAsArray(), [])
@@ -148,17 +155,21 @@ t.test('metrics count running and waiting calls, refusals of busy workers, and r
 
 t.test('at most 64 services and apps have their own label, with any characters in their names', async (t) => {
   const crew = await Crew.of(2)
-  const families = [...everything(crew.peer(0)), ...appFamilies(new Map(), new Map(
-    Array.from({ length: 200 }, (_, i) => [`app/${i}`, 1] as const),
-  ))].filter(({ name }, i, all) => all.findLastIndex((each) => each.name === name) === i)
+  const families = [
+    ...everything(crew.peer(0)),
+    ...appFamilies(new Map(), new Map(Array.from({ length: 200 }, (_, i) => [`app/${i}`, 1] as const))),
+  ].filter(({ name }, i, all) => all.findLastIndex((each) => each.name === name) === i)
   const hostile = ['"', '\\', '\n', '{}', 'a="b",c="d"', '# HELP x', 'Ω', 'x\u0000', '} 1\nevil 1']
   for (const name of hostile) await crew.error(crew.work(0).request(name))
   for (let i = 0; i < 200; i++) await crew.error(crew.work(0).request(`service ${i}`))
   for (let i = 0; i < 100; i++) crew.work(0).serve(`mine ${i}`, () => i)
   const found = await exposed(families)
   const services = (name: string): Set<string> =>
-    new Set(found.find((each) => each.name === `telepathine_${name}`)?.samples
-      .map(({ labels }) => labels.get('service') ?? ''))
+    new Set(
+      found
+        .find((each) => each.name === `telepathine_${name}`)
+        ?.samples.map(({ labels }) => labels.get('service') ?? ''),
+    )
   t.equal(services('calls_total').size, 65)
   for (const name of hostile) t.ok(services('calls_total').has(name), JSON.stringify(name))
   t.ok(valueOf(found, 'calls_total', { service: '_other', outcome: 'ERR_NO_WORKER' }) > 100)
@@ -174,8 +185,12 @@ t.test('the parser and the checks of these tests find faults', async (t) => {
   const falling = Object.assign(new Distribution([1, 2]), { counts: [3, -1, 0] })
   t.match(await bad(histogram('x_seconds', 'x', [], () => [[{}, falling]])), [/falls/])
   const lines = [
-    'a 1', '# HELP a x\n# TYPE a gauge\na 1\na 1', '# HELP a x\n# TYPE a gauge\nb 1', '# HELP a x\na{x=1} 1',
-    '# HELP a x\n# TYPE a gauge\na{b="1"} nothing', '# HELP a x\n# TYPE a gouge',
+    'a 1',
+    '# HELP a x\n# TYPE a gauge\na 1\na 1',
+    '# HELP a x\n# TYPE a gauge\nb 1',
+    '# HELP a x\na{x=1} 1',
+    '# HELP a x\n# TYPE a gauge\na{b="1"} nothing',
+    '# HELP a x\n# TYPE a gouge',
   ]
   for (const text of lines) t.throws(() => parse(`${text}\n`), text)
   t.throws(() => parse('# HELP a x'), 'the last line')
@@ -186,9 +201,12 @@ t.test('docs/metrics.md lists all metrics with their types and labels, and no ot
   const text = readFileSync(join(docs, 'metrics.md'), 'utf8')
   const rows = [...text.matchAll(/^\| `(telepathine_\w+)` \| (\w+) \|([^|]*)\|/gm)]
   const documented = rows.map(([, name, type, labels]) => [name, type, labels?.replaceAll('`', '').trim()])
-  t.strictSame(documented, everything(crew.peer(0)).map(({ name, type, labels }) => {
-    return [name, type, type === 'summary' ? 'quantile' : labels.join(', ')]
-  }))
+  t.strictSame(
+    documented,
+    everything(crew.peer(0)).map(({ name, type, labels }) => {
+      return [name, type, type === 'summary' ? 'quantile' : labels.join(', ')]
+    }),
+  )
 })
 
 t.test('the Grafana dashboard uses all metrics, and no others', async (t) => {
@@ -208,7 +226,7 @@ t.test('the Grafana dashboard uses all metrics, and no others', async (t) => {
       const family = families.get(name) ?? families.get(name.replace(/_(bucket|sum|count)$/, ''))
       t.ok(family, `${name} in ${expr}`)
       seen.add(family?.name ?? '')
-      const known = ['job', 'instance', 'le', 'quantile', ...family?.labels ?? []]
+      const known = ['job', 'instance', 'le', 'quantile', ...(family?.labels ?? [])]
       const used = [...matchers.matchAll(/(\w+)\s*(?:=~|!~|!=|=)\s*"/g)].map(([, label = '']) => label)
       const grouped = [...expr.matchAll(/\bby \(([^)]*)\)/g)].flatMap(([, labels = '']) => labels.split(/,\s*/))
       for (const label of [...used, ...grouped]) t.ok(known.includes(label), `${label} of ${name} in ${expr}`)
@@ -216,7 +234,10 @@ t.test('the Grafana dashboard uses all metrics, and no others', async (t) => {
     t.equal(count(expr, '('), count(expr, ')'), expr)
     t.equal(count(expr, '{'), count(expr, '}'), expr)
   }
-  t.strictSame([...families.keys()].filter((name) => !seen.has(name)), [])
+  t.strictSame(
+    [...families.keys()].filter((name) => !seen.has(name)),
+    [],
+  )
 })
 
 function count(text: string, character: string): number {

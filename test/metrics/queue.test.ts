@@ -11,37 +11,50 @@ async function exposed(found: Promise<readonly QueueInfo[] | undefined> | undefi
   families.add(queueFamilies(() => found))
   const read = parse((await expose(families, false)).text)
   t.strictSame(read.flatMap(lint), [])
-  return new Map(read.flatMap(({ samples }) => samples).map(({ name, labels, value }) => {
-    return [[name.replace('telepathine_', ''), ...labels.values()].join(' '), value]
-  }))
+  return new Map(
+    read
+      .flatMap(({ samples }) => samples)
+      .map(({ name, labels, value }) => {
+        return [[name.replace('telepathine_', ''), ...labels.values()].join(' '), value]
+      }),
+  )
 }
 
-t.test('jobs are counted by service and state, as far as the engine reports them', async t => {
-  t.strictSame(await exposed(Promise.resolve([
-    { name: 'invoice', waiting: 3, delayed: 0, running: 2, dead: 1 },
-    { name: 'mail', waiting: 5, delayed: undefined, running: undefined, dead: undefined },
-  ])), new Map([
-    ['queue_up', 1],
-    ['queue_jobs invoice waiting', 3],
-    ['queue_jobs invoice delayed', 0],
-    ['queue_jobs invoice running', 2],
-    ['queue_jobs invoice dead', 1],
-    ['queue_jobs mail waiting', 5],
-  ]))
+t.test('jobs are counted by service and state, as far as the engine reports them', async (t) => {
+  t.strictSame(
+    await exposed(
+      Promise.resolve([
+        { name: 'invoice', waiting: 3, delayed: 0, running: 2, dead: 1 },
+        { name: 'mail', waiting: 5, delayed: undefined, running: undefined, dead: undefined },
+      ]),
+    ),
+    new Map([
+      ['queue_up', 1],
+      ['queue_jobs invoice waiting', 3],
+      ['queue_jobs invoice delayed', 0],
+      ['queue_jobs invoice running', 2],
+      ['queue_jobs invoice dead', 1],
+      ['queue_jobs mail waiting', 5],
+    ]),
+  )
 })
 
-t.test('queue_up is 0 and queue_jobs absent if the engine does not answer', async t => {
+t.test('queue_up is 0 and queue_jobs absent if the engine does not answer', async (t) => {
   t.strictSame(await exposed(Promise.resolve(undefined)), new Map([['queue_up', 0]]))
 })
 
-t.test('both metrics are absent without a queue', async t => {
+t.test('both metrics are absent without a queue', async (t) => {
   t.strictSame(await exposed(undefined), new Map())
 })
 
-t.test('at most 64 services have their own label, and the others share one', async t => {
-  const found = await exposed(Promise.resolve(Array.from({ length: 100 }, (_, i) => {
-    return { name: `job ${i}`, waiting: 1, delayed: undefined, running: 2, dead: undefined }
-  })))
+t.test('at most 64 services have their own label, and the others share one', async (t) => {
+  const found = await exposed(
+    Promise.resolve(
+      Array.from({ length: 100 }, (_, i) => {
+        return { name: `job ${i}`, waiting: 1, delayed: undefined, running: 2, dead: undefined }
+      }),
+    ),
+  )
   t.equal(found.size, 1 + 2 * 65)
   t.equal(found.get('queue_jobs _other waiting'), 36)
   t.equal(found.get('queue_jobs _other running'), 72)

@@ -18,7 +18,12 @@ async function folder(t: Test): Promise<string> {
 async function peers(t: Test, count: number): Promise<Telepathine[]> {
   const all: Telepathine[] = []
   for (let i = 0; i < count; i++) {
-    const peer = await new Telepathine(0, all.slice(0, 1).map(({ name }) => name)).start().ready()
+    const peer = await new Telepathine(
+      0,
+      all.slice(0, 1).map(({ name }) => name),
+    )
+      .start()
+      .ready()
     t.teardown(() => peer.stop())
     all.push(peer)
   }
@@ -32,7 +37,7 @@ async function subscribed(peer: Telepathine, domain: string, count: number): Pro
 }
 
 t.test('a file reaches all subscribers of its domain unchanged', async (t) => {
-  const [a, b, c] = await peers(t, 3) as [Telepathine, Telepathine, Telepathine]
+  const [a, b, c] = (await peers(t, 3)) as [Telepathine, Telepathine, Telepathine]
   const [from, to] = [await folder(t), await folder(t)]
   const bytes = Buffer.from(Array.from({ length: 300_000 }, (_, i) => i % 251))
   await writeFile(join(from, 'large.bin'), bytes)
@@ -54,12 +59,15 @@ t.test('a file reaches all subscribers of its domain unchanged', async (t) => {
   t.strictSame(sent.missing, [])
   t.ok(bytes.equals(await readFile(join(to, 'a', 'b.bin'))))
   t.strictSame(await sender.broadcastFile(join(from, 'empty')), { bytes: 0, delivered: [c.name], missing: [] })
-  t.strictSame(read, [[true, 'a/b.bin', { n: 1 }], [0, 'empty']])
+  t.strictSame(read, [
+    [true, 'a/b.bin', { n: 1 }],
+    [0, 'empty'],
+  ])
   t.strictSame(await sender.broadcast_file('empty', { domain: 'nobody' }), { bytes: 0, delivered: [], missing: [] })
 })
 
 t.test('no destination leads outside the folder', async (t) => {
-  const [a, b] = await peers(t, 2) as [Telepathine, Telepathine]
+  const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const [to, outside] = [await folder(t), await folder(t)]
   await symlink(outside, join(to, 'link'))
   const writer = new Agent(b, { file_root: to })
@@ -74,7 +82,17 @@ t.test('no destination leads outside the folder', async (t) => {
   const offer = (destination: unknown, bytes: unknown = 4): Promise<unknown> =>
     work.request('nanite files global', { id: 'x', bytes, destination })
   for (const destination of [
-    '../evil', 'a/../../evil', '/tmp/evil', `${outside}/evil`, 'link/evil', 'C:\\evil', '..\\evil', '', '.', 'a\0b', 5,
+    '../evil',
+    'a/../../evil',
+    '/tmp/evil',
+    `${outside}/evil`,
+    'link/evil',
+    'C:\\evil',
+    '..\\evil',
+    '',
+    '.',
+    'a\0b',
+    5,
   ]) {
     await t.rejects(offer(destination), JSON.stringify(destination))
   }
@@ -89,7 +107,7 @@ t.test('no destination leads outside the folder', async (t) => {
 })
 
 t.test('invalid files, domains and subscriptions are refused', async (t) => {
-  const [a, b] = await peers(t, 2) as [Telepathine, Telepathine]
+  const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const from = await folder(t)
   await writeFile(join(from, 'file'), '12345')
   const sender = new Agent(a, { file_root: from })
@@ -111,7 +129,7 @@ t.test('invalid files, domains and subscriptions are refused', async (t) => {
 
 /** A sender with the files `small` and `large`, and a subscriber that passes each file to `reader`. */
 async function pair(t: Test, reader: FileReader) {
-  const [a, b] = await peers(t, 2) as [Telepathine, Telepathine]
+  const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const from = await folder(t)
   await writeFile(join(from, 'small'), 'small')
   await writeFile(join(from, 'large'), Buffer.alloc(1 << 20))
@@ -154,7 +172,10 @@ t.test('a file that is rewritten while it waits is reported, and one that grows 
   writeFileSync(join(from, 'log'), ', second', { flag: 'a' })
   for (const release of held) release()
   await Promise.all(blockers)
-  t.strictSame((await sent).map(({ missing }) => missing), [[{ agent: receiver, reason: 'ERR_BUSY' }], []])
+  t.strictSame(
+    (await sent).map(({ missing }) => missing),
+    [[{ agent: receiver, reason: 'ERR_BUSY' }], []],
+  )
   t.strictSame([read.get('small'), read.get('log')], [undefined, 'first'])
 })
 
@@ -166,7 +187,7 @@ t.test('a file that is sent right after the start reaches the subscribers', asyn
 })
 
 t.test('the copy of a private file is private', { skip: process.platform === 'win32' }, async (t) => {
-  const [a, b] = await peers(t, 2) as [Telepathine, Telepathine]
+  const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const [from, to] = [await folder(t), await folder(t)]
   await writeFile(join(from, 'key'), 'secret', { mode: 0o600 })
   new Agent(b, { file_root: to }).subscribe_to_files('global', true)

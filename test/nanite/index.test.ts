@@ -100,9 +100,17 @@ t.test('a selector function receives candidates with status, services and tags',
     return candidates.filter(({ status }) => (status as { free: number }).free === 9)
   })
   t.strictSame(Object.keys(results), [cluster.name(1)])
-  t.match(seen, [0, 1, 2].map((i) => ({
-    identity: cluster.name(i), status: { free: 10 - i }, services, tags: [`tag${i}`], timestamp: Number, outstanding: 0,
-  })))
+  t.match(
+    seen,
+    [0, 1, 2].map((i) => ({
+      identity: cluster.name(i),
+      status: { free: 10 - i },
+      services,
+      tags: [`tag${i}`],
+      timestamp: Number,
+      outstanding: 0,
+    })),
+  )
   const seconds = (cluster.sim.now() - (seen[0]?.timestamp ?? 0)) / 1_000
   t.ok(seconds >= 0 && seconds < 15)
 
@@ -114,9 +122,13 @@ t.test('a selector function receives candidates with status, services and tags',
     await cluster.sim.run(100)
     t.strictSame(outcomes, [])
   }
-  t.throws(() => cluster.ask('/mock/list', '', () => {
-    throw new Error('in the selector')
-  }), { message: 'in the selector' })
+  t.throws(
+    () =>
+      cluster.ask('/mock/list', '', () => {
+        throw new Error('in the selector')
+      }),
+    { message: 'in the selector' },
+  )
 })
 
 t.test('target and tags restrict the agents, and an unknown target fails at once', async (t) => {
@@ -189,7 +201,10 @@ t.test('an agent without an answer in time is reported as missing, and a later a
   t.equal(outcomes.length, 1)
   t.strictSame(outcomes[0]?.results, {})
   t.strictSame(outcomes[0]?.job.missing.map(({ agent }) => agent).sort(), [cluster.name(0), cluster.name(1)])
-  t.strictSame(outcomes[0]?.job.missing.map(({ reason }) => reason), ['ERR_TIMEOUT', 'ERR_TIMEOUT'])
+  t.strictSame(
+    outcomes[0]?.job.missing.map(({ reason }) => reason),
+    ['ERR_TIMEOUT', 'ERR_TIMEOUT'],
+  )
   const tookMs = (outcomes[0]?.atMs ?? 0) - began
   t.ok(tookMs >= 300 && tookMs < 310, `${tookMs} ms`)
 
@@ -203,7 +218,10 @@ t.test('a push runs at one agent, without a result', async (t) => {
   t.equal(cluster.mapper.push('/mock/echo', 'pushed'), true)
   t.equal(cluster.mapper.push('/mock/boom', 'who cares'), true)
   await cluster.sim.run(1_000)
-  t.strictSame(cluster.mocks.flatMap(({ seen }) => seen).map(({ payload }) => payload), ['pushed'])
+  t.strictSame(
+    cluster.mocks.flatMap(({ seen }) => seen).map(({ payload }) => payload),
+    ['pushed'],
+  )
   t.equal(cluster.mapper.push('/mock/echo', 'to all', 'all'), true)
   await cluster.sim.run(1_000)
   t.equal(cluster.mocks.filter(({ seen }) => seen.some(({ payload }) => payload === 'to all')).length, 3)
@@ -232,7 +250,10 @@ t.test('an exception in an action is reported in the result and to on_exception'
   t.strictSame(results, { [name]: 'Dispatch Error: no such thing' })
   t.match(job.errors[name], { name: 'RangeError', message: 'no such thing' })
   t.strictSame((await cluster.answer('/named/boom', 'more')).results, { [name]: 'Dispatch Error: more' })
-  t.strictSame(told, [['boom', 'no such thing', 'no such thing'], [true, 'boom', '/named/boom', 'more']])
+  t.strictSame(told, [
+    ['boom', 'no such thing', 'no such thing'],
+    [true, 'boom', '/named/boom', 'more'],
+  ])
   t.strictSame((await cluster.answer('/careful/list')).results, { [name]: [1, 2, 3] })
 })
 
@@ -246,9 +267,14 @@ t.test('intermediate results arrive by key, before the result', async (t) => {
     },
   })
   const [name] = [cluster.name(0)]
-  t.strictSame(told, [0, 1, 2].flatMap((i) => [
-    ['random', name, i], ['testkey', i, '/mock/yields'], ['defaultkey', name, i],
-  ]))
+  t.strictSame(
+    told,
+    [0, 1, 2].flatMap((i) => [
+      ['random', name, i],
+      ['testkey', i, '/mock/yields'],
+      ['defaultkey', name, i],
+    ]),
+  )
   t.strictSame(results, { [name]: 'done' })
   t.strictSame(job.intermediate_state[name], { random: [0, 1, 2], testkey: [0, 1, 2], defaultkey: [0, 1, 2] })
   t.equal(job.intermediateState, job.intermediate_state)
@@ -271,7 +297,10 @@ t.test('offline_failsafe keeps a request until an agent can serve it', async (t)
   t.equal(cluster.mapper.pending, 2)
   cluster.agent(0).register(new Later())
   await cluster.sim.run(10_100)
-  t.strictSame(outcomes.map(({ results }) => results), [{ [cluster.name(0)]: 'kept' }])
+  t.strictSame(
+    outcomes.map(({ results }) => results),
+    [{ [cluster.name(0)]: 'kept' }],
+  )
   t.equal(cluster.mapper.pending, 0)
 
   const timed = cluster.ask('/never/run', '', { offline_failsafe: true, timeout: 5_000, target: 'x' })
@@ -287,7 +316,10 @@ t.test('a waiting request is sent as soon as an agent joins', async (t) => {
   const peer = cluster.sim.add()
   new Agent(peer, { tags: ['new'] }).register(new Mock())
   await cluster.sim.run(3_000)
-  t.strictSame(outcomes.map(({ results }) => results), [{ [peer.name]: [1, 2, 3] }])
+  t.strictSame(
+    outcomes.map(({ results }) => results),
+    [{ [peer.name]: [1, 2, 3] }],
+  )
 })
 
 t.test('several mappers on one peer or more receive their own results', async (t) => {
@@ -317,13 +349,19 @@ t.test('a request that is not authorized is denied without running the action', 
       return payload !== 'forbidden'
     },
   })
-  cluster.agent(1).registerSecurity(async () => {
-    throw new Error('cannot tell')
-  }, { no: true })
+  cluster.agent(1).registerSecurity(
+    async () => {
+      throw new Error('cannot tell')
+    },
+    { no: true },
+  )
   const [first, second] = [cluster.name(0), cluster.name(1)]
   const denied = await cluster.answer('/mock/echo', 'forbidden', 'all')
   t.strictSame(denied.results, { [first]: 'Denied', [second]: { no: true } })
-  t.strictSame(cluster.mocks.flatMap(({ seen }) => seen), [])
+  t.strictSame(
+    cluster.mocks.flatMap(({ seen }) => seen),
+    [],
+  )
   t.strictSame(seen, [{ type: '/mock/echo', payload: 'forbidden', from: cluster.name(2), token: denied.job.token }])
   t.strictSame((await cluster.answer('/mock/echo', 'fine', { target: first })).results, { [first]: 'fine' })
 })
@@ -336,7 +374,10 @@ t.test('an agent that stops finishes its running requests, and accepts no others
   const running = cluster.ask('/mock/late', 2_000, { target: first })
   await cluster.sim.run(100)
   let isStopped = false
-  void cluster.agent(0).stop().then(() => (isStopped = true))
+  void cluster
+    .agent(0)
+    .stop()
+    .then(() => (isStopped = true))
   // Sent before the mapper can know that the agent stops.
   const surprised = cluster.ask('/mock/echo', 'new', { selector: () => first })
   await cluster.sim.run(1_000)
@@ -373,7 +414,10 @@ t.test('request returns before it calls back', async (t) => {
       jobs.set(token as string, 'pending')
     }
     await cluster.sim.run(100)
-    t.strictSame([...jobs.values()], Array.from({ length: 50 }, (_, i) => i))
+    t.strictSame(
+      [...jobs.values()],
+      Array.from({ length: 50 }, (_, i) => i),
+    )
   }
 })
 

@@ -2,8 +2,16 @@ import t from 'tap'
 import { checkPrefix, checkRoute, prefixOf, routeOf } from '../../lib/nanite/names.js'
 
 const prefixes = {
-  FooBar: 'foo_bar', fooBARBaz: 'foo_bar_baz', HeadlineCNNNews: 'headline_cnn_news', CNN: 'cnn', Foo1234: 'foo1234',
-  '1234Foo': '1234_foo', 'FooBar::Baz': 'foo_bar/baz', MyHTTP: 'my_http', RackWorker: 'rack_worker', Mock: 'mock',
+  FooBar: 'foo_bar',
+  fooBARBaz: 'foo_bar_baz',
+  HeadlineCNNNews: 'headline_cnn_news',
+  CNN: 'cnn',
+  Foo1234: 'foo1234',
+  '1234Foo': '1234_foo',
+  'FooBar::Baz': 'foo_bar/baz',
+  MyHTTP: 'my_http',
+  RackWorker: 'rack_worker',
+  Mock: 'mock',
 }
 
 for (const [name, prefix] of Object.entries(prefixes)) {

@@ -6,12 +6,17 @@ import { Mock, SimulatedAgents } from './fixtures/simulated-agents.js'
 
 t.test('options have names in snake_case and camelCase', async (t) => {
   t.match(agentSettings({ ping_time: 2, file_root: 'x', max_file_bytes: 5 }), {
-    pingMs: 2_000, fileRoot: 'x', maxFileBytes: 5,
+    pingMs: 2_000,
+    fileRoot: 'x',
+    maxFileBytes: 5,
   })
   t.strictSame(agentSettings({ pingTime: 2, fileRoot: 'x' }), agentSettings({ ping_time: 2, file_root: 'x' }))
   t.match(agentSettings({}), { pingMs: 15_000, tags: [], prefetch: 256, maxFileBytes: 64 * 1024 * 1024 })
   t.match(mapperSettings({}), {
-    agentTimeoutMs: 15_000, offlineFailsafe: false, redeliveryMs: 10_000, timeoutMs: undefined,
+    agentTimeoutMs: 15_000,
+    offlineFailsafe: false,
+    redeliveryMs: 10_000,
+    timeoutMs: undefined,
   })
   t.match(mapperSettings({ timeout: 0 }), { timeoutMs: Infinity })
   t.throws(() => agentSettings({ ping_time: 1, pingTime: 2 }), { code: 'ERR_OPTION', message: /given twice/ })
@@ -27,15 +32,26 @@ t.test('the payload, the options and the callback of a request are optional', as
   t.strictSame(requestArguments([1, selector, callback]), { payload: 1, how: selector, callback })
   t.strictSame(requestArguments([1, undefined, callback]), { payload: 1, how: undefined, callback })
   t.strictSame(requestArguments([1, { target: 'x' }, undefined]), {
-    payload: 1, how: { target: 'x' }, callback: undefined,
+    payload: 1,
+    how: { target: 'x' },
+    callback: undefined,
   })
 })
 
 const [peer] = new Simulation({ peers: 1 }).peers
 
 const wrong: readonly object[] = [
-  { ping_time: 0 }, { ping_time: '1' }, { ping_time: NaN }, { pingTime: 1e9 }, { status_proc: 5 }, { tags: 'a' },
-  { tags: [5] }, { prefetch: 0 }, { file_root: 5 }, { max_file_bytes: -1 }, { nonsense: 1 },
+  { ping_time: 0 },
+  { ping_time: '1' },
+  { ping_time: NaN },
+  { pingTime: 1e9 },
+  { status_proc: 5 },
+  { tags: 'a' },
+  { tags: [5] },
+  { prefetch: 0 },
+  { file_root: 5 },
+  { max_file_bytes: -1 },
+  { nonsense: 1 },
 ]
 for (const options of wrong) {
   t.test(`an agent refuses ${JSON.stringify(options)}`, async (t) => {
@@ -44,8 +60,14 @@ for (const options of wrong) {
 }
 
 for (const options of [
-  { agent_timeout: 0 }, { offline_failsafe: 1 }, { offline_redelivery_frequency: -1 }, { timeout: -1 },
-  { callbacks: { register: 5 } }, { callbacks: { other: () => undefined } }, { callbacks: 5 }, { persistent: 1 },
+  { agent_timeout: 0 },
+  { offline_failsafe: 1 },
+  { offline_redelivery_frequency: -1 },
+  { timeout: -1 },
+  { callbacks: { register: 5 } },
+  { callbacks: { other: () => undefined } },
+  { callbacks: 5 },
+  { persistent: 1 },
 ]) {
   t.test(`a mapper refuses ${JSON.stringify(options)}`, async (t) => {
     t.throws(() => new Mapper(peer as never, options as object), { code: 'ERR_OPTION' })
@@ -53,8 +75,17 @@ for (const options of [
 }
 
 for (const how of [
-  'best', 5, { selector: 'best' }, { selector: 'constructor' }, { target: 5 }, { tags: 'a' }, { tags: { some: [] } },
-  { timeout: NaN }, { intermediate_handler: 5 }, { intermediate_handler: { a: 5 } }, { nonsense: 1 },
+  'best',
+  5,
+  { selector: 'best' },
+  { selector: 'constructor' },
+  { target: 5 },
+  { tags: 'a' },
+  { tags: { some: [] } },
+  { timeout: NaN },
+  { intermediate_handler: 5 },
+  { intermediate_handler: { a: 5 } },
+  { nonsense: 1 },
 ]) {
   t.test(`a request refuses ${JSON.stringify(how)}`, async (t) => {
     const mapper = new Mapper(peer as never)
@@ -78,11 +109,16 @@ t.test('an invalid peer and a second agent for a peer are refused', async (t) =>
 })
 
 t.test('an invalid status, tag or security is refused', async (t) => {
-  const { agents: [agent] } = await SimulatedAgents.of(1)
+  const {
+    agents: [agent],
+  } = await SimulatedAgents.of(1)
   t.throws(() => agent?.tag(5 as never), { code: 'ERR_OPTION' })
-  t.throws(() => {
-    if (agent) agent.status_proc = 5 as never
-  }, { code: 'ERR_OPTION' })
+  t.throws(
+    () => {
+      if (agent) agent.status_proc = 5 as never
+    },
+    { code: 'ERR_OPTION' },
+  )
   for (const none of [undefined, null, {}, 5]) {
     t.throws(() => agent?.register_security(none as never), { code: 'ERR_OPTION' })
   }

@@ -15,7 +15,8 @@ for (const { version, commit } of releases) {
 
   // A released mapper drops the pushes that an agent has no room for.
   for (const [role, ofAgent, ofMapper, count] of [
-    ['an agent', released, present, 2_000], ['a mapper', present, released, 1_000],
+    ['an agent', released, present, 2_000],
+    ['a mapper', present, released, 1_000],
   ] as const) {
     t.test(`pushes, requests and files pass with ${role} of release ${version}`, async (t) => {
       const a = await new ofAgent.Telepathine(0).start().ready()

@@ -63,7 +63,12 @@ const hi = Buffer.from([0, 0, 0, 2, 104, 105])
 
 const nothing = (): void => undefined
 const ignoring: TransportHandlers = {
-  datagram: nothing, frame: nothing, linkUp: nothing, linkDown: nothing, drained: nothing, rejected: nothing,
+  datagram: nothing,
+  frame: nothing,
+  linkUp: nothing,
+  linkDown: nothing,
+  drained: nothing,
+  rejected: nothing,
   error: nothing,
 }
 
@@ -88,7 +93,9 @@ t.test('accepts peers with any address that the system reports', async (t) => {
   t.teardown(() => socket.close())
   socket.send('a datagram', a.port, '::1')
   t.match(await a.until('datagram'), { text: 'a datagram', from: `[${host}]:${socket.address().port}` })
-  connect(a.port, '::1').on('error', () => undefined).end('not a peer')
+  connect(a.port, '::1')
+    .on('error', () => undefined)
+    .end('not a peer')
   t.match(await a.until('rejected'), { reason: 'not a peer', from: `[${host}]:` })
 })
 
@@ -131,7 +138,10 @@ t.test('connections are replaced when their key is removed, without losing a fra
     if (i % 10 === 0) await new Promise((resolve) => setImmediate(resolve))
   }
   await b.until('frame', ({ text }) => text === '199')
-  t.strictSame(b.texts(), Array.from({ length: 200 }, (_, i) => `${i}`))
+  t.strictSame(
+    b.texts(),
+    Array.from({ length: 200 }, (_, i) => `${i}`),
+  )
   t.strictSame(a.all('linkDown'), [], 'a kept link stays up')
   const c = await openTransport(t, { security: rings[1] })
   c.transport.sendFrame(b.name, message('from c'))
@@ -192,8 +202,9 @@ t.test('a dial that becomes superfluous during its TLS handshake is not reported
     a.transport.sendFrame(b.name, message('ping'))
     const [near] = (await once(proxy, 'connection')) as [Socket]
     const far = connect(b.port, '127.0.0.1')
-    const closed = Promise.all([near, far].map((socket) =>
-      new Promise((resolve) => socket.on('error', () => {}).on('close', resolve))))
+    const closed = Promise.all(
+      [near, far].map((socket) => new Promise((resolve) => socket.on('error', () => {}).on('close', resolve))),
+    )
     near.pipe(far)
     // The answer of b is held back until its own dial has succeeded.
     await once(far, 'readable')
@@ -255,7 +266,10 @@ t.test('random dials under several addresses leave one connection, and each fram
       while (each.transport.connections > 1) await new Promise((resolve) => setImmediate(resolve))
       t.strictSame(each.texts().sort(), sent[i]!.sort(), `round ${round}`)
     }
-    t.strictSame(pair.flatMap((each) => each.all('linkDown')), [])
+    t.strictSame(
+      pair.flatMap((each) => each.all('linkDown')),
+      [],
+    )
     t.equal(pair.flatMap((each) => each.all('linkUp')).length, 2)
     await Promise.all(pair.map((each) => each.transport.close(0)))
   }
@@ -497,10 +511,12 @@ t.test('the list of all connections of the system is read only after a request f
     syncBuiltinESMExports()
   })
   a.transport.sendFrame(b.name, message('news'))
-  const requests = await new Promise((resolve) => read.withArgs('/proc/self/net/tcp').callsFake(async () => {
-    resolve(a.all('unanswered').map(({ ms }) => ms))
-    return ''
-  }))
+  const requests = await new Promise((resolve) =>
+    read.withArgs('/proc/self/net/tcp').callsFake(async () => {
+      resolve(a.all('unanswered').map(({ ms }) => ms))
+      return ''
+    }),
+  )
   t.strictSame(requests, [20, 30])
 })
 
@@ -672,7 +688,10 @@ t.test('IPv6 works for datagrams and frames', async (t) => {
 t.test('a socket bound to :: also communicates over IPv4', async (t) => {
   const a = await openTransport(t, { bind: '::' })
   const b = await openTransport(t)
-  for (const [from, to] of [[a, b], [b, a]] as const) {
+  for (const [from, to] of [
+    [a, b],
+    [b, a],
+  ] as const) {
     from.transport.sendDatagram(to.name, message('datagram'))
     from.transport.sendFrame(to.name, message('frame'))
     t.match(await to.until('datagram'), { from: from.name })

@@ -4,17 +4,25 @@ import t from 'tap'
 import { checkConfig, defaultConfig, readConfig } from '../../lib/netcluster/config.js'
 import { socketFolder } from './fixtures/channels.js'
 
-t.test('missing keys get the defaults of the original', async t => {
+t.test('missing keys get the defaults of the original', async (t) => {
   const { channels, ...rest } = checkConfig({ channels: { control: {} } })
   t.strictSame(rest, {
-    connecttonet: true, addr: '224.0.0.0', port: 4454, seeds: [], listen: undefined, cluster: 'netcluster',
-    network: undefined, dumpnet: true, startcontrol: true, socketdir: undefined,
+    connecttonet: true,
+    addr: '224.0.0.0',
+    port: 4454,
+    seeds: [],
+    listen: undefined,
+    cluster: 'netcluster',
+    network: undefined,
+    dumpnet: true,
+    startcontrol: true,
+    socketdir: undefined,
   })
   const rules = { propagatetochannels: false, propagatetonet: false, dumptoconsole: false }
   t.strictSame([...channels], [['control', rules]])
 })
 
-t.test('the default configuration is valid', async t => {
+t.test('the default configuration is valid', async (t) => {
   t.strictSame([...checkConfig(defaultConfig).channels.keys()], ['control', 'A', 'B'])
 })
 
@@ -45,29 +53,32 @@ const wrong: [config: unknown, message: RegExp][] = [
 ]
 
 for (const [config, message] of wrong) {
-  t.test(`names the key, the rule and the value: ${JSON.stringify(config)?.slice(0, 80)}`, async t => {
+  t.test(`names the key, the rule and the value: ${JSON.stringify(config)?.slice(0, 80)}`, async (t) => {
     t.throws(() => checkConfig(config), { code: 'ERR_OPTION', message })
   })
 }
 
-t.test('the error for an invalid key does not reveal it', async t => {
+t.test('the error for an invalid key does not reveal it', async (t) => {
   for (const network of [['secret', 7], 'secret', ['secret of 17 chars', 'secret']]) {
     const message = /^configuration: network (?!.*secret)must be a string of 16 characters or more.*, got /
     t.throws(() => checkConfig({ channels: { control: {} }, network }), { code: 'ERR_OPTION', message })
   }
 })
 
-t.test('a file may have comments and trailing commas', async t => {
+t.test('a file may have comments and trailing commas', async (t) => {
   const path = join(await socketFolder(t), 'config.json')
-  await writeFile(path, `{
+  await writeFile(
+    path,
+    `{
     // UDP Multicast addr
     "addr": "224.0.0.1", /* and so on */
     "channels": { "control": {}, },
-  }`)
+  }`,
+  )
   t.strictSame(await readConfig(path), { addr: '224.0.0.1', channels: { control: {} } })
 })
 
-t.test('a malformed file is reported with line and column', async t => {
+t.test('a malformed file is reported with line and column', async (t) => {
   const path = join(await socketFolder(t), 'config.json')
   await writeFile(path, '{\n  "addr": nothing\n}')
   await t.rejects(readConfig(path), { code: 'ERR_OPTION', message: /config\.json: .*2:\d+/ })

@@ -12,54 +12,64 @@ function server(t: Test): Server {
   return made
 }
 
-t.test('the folder is created for this user alone', async t => {
+t.test('the folder is created for this user alone', async (t) => {
   const path = join(await socketFolder(t), 'a', 'b')
   await new SocketFolder(path).exclusively(async () => undefined)
   t.equal((await stat(path)).mode & 0o777, 0o700)
   t.strictSame(await readdir(path), [], 'the lock is removed')
 })
 
-t.test('a folder that others can write to is refused', async t => {
+t.test('a folder that others can write to is refused', async (t) => {
   const path = await socketFolder(t)
   await chmod(path, 0o777)
-  await t.rejects(new SocketFolder(path).exclusively(async () => undefined), {
-    code: 'ERR_DENIED', message: /must be writable by its owner alone, got mode 777/,
-  })
+  await t.rejects(
+    new SocketFolder(path).exclusively(async () => undefined),
+    {
+      code: 'ERR_DENIED',
+      message: /must be writable by its owner alone, got mode 777/,
+    },
+  )
 })
 
-t.test('a default folder of another user is refused', { skip: process.getuid?.() !== 0 && 'needs root' },
-  async t => {
-    const { chown } = await import('node:fs/promises')
-    const runtime = await socketFolder(t)
-    const before = process.env['XDG_RUNTIME_DIR']
-    process.env['XDG_RUNTIME_DIR'] = runtime
-    t.teardown(() => {
-      if (before === undefined) delete process.env['XDG_RUNTIME_DIR']
-      else process.env['XDG_RUNTIME_DIR'] = before
-    })
-    await new SocketFolder(undefined).verify()
-    await mkdir(join(runtime, 'netcluster'), { mode: 0o700 })
-    await new SocketFolder(undefined).verify()
-    await chown(join(runtime, 'netcluster'), 12_345, 12_345)
-    const message = /must belong to user 0, got user 12345/
-    await t.rejects(new SocketFolder(undefined).verify(), { code: 'ERR_DENIED', message })
-    await t.rejects(new SocketFolder(undefined).exclusively(async () => undefined), { code: 'ERR_DENIED' })
-    process.env['XDG_RUNTIME_DIR'] = await socketFolder(t)
-    await symlink(runtime, join(process.env['XDG_RUNTIME_DIR'], 'netcluster'))
-    await t.rejects(new SocketFolder(undefined).verify(), { code: 'ERR_DENIED', message: /must be a folder/ })
+t.test('a default folder of another user is refused', { skip: process.getuid?.() !== 0 && 'needs root' }, async (t) => {
+  const { chown } = await import('node:fs/promises')
+  const runtime = await socketFolder(t)
+  const before = process.env['XDG_RUNTIME_DIR']
+  process.env['XDG_RUNTIME_DIR'] = runtime
+  t.teardown(() => {
+    if (before === undefined) delete process.env['XDG_RUNTIME_DIR']
+    else process.env['XDG_RUNTIME_DIR'] = before
   })
+  await new SocketFolder(undefined).verify()
+  await mkdir(join(runtime, 'netcluster'), { mode: 0o700 })
+  await new SocketFolder(undefined).verify()
+  await chown(join(runtime, 'netcluster'), 12_345, 12_345)
+  const message = /must belong to user 0, got user 12345/
+  await t.rejects(new SocketFolder(undefined).verify(), { code: 'ERR_DENIED', message })
+  await t.rejects(
+    new SocketFolder(undefined).exclusively(async () => undefined),
+    { code: 'ERR_DENIED' },
+  )
+  process.env['XDG_RUNTIME_DIR'] = await socketFolder(t)
+  await symlink(runtime, join(process.env['XDG_RUNTIME_DIR'], 'netcluster'))
+  await t.rejects(new SocketFolder(undefined).verify(), { code: 'ERR_DENIED', message: /must be a folder/ })
+})
 
-t.test('only one process at a time opens sockets', async t => {
+t.test('only one process at a time opens sockets', async (t) => {
   const path = await socketFolder(t)
   let inside = 0
-  await Promise.all(Array.from({ length: 5 }, () => new SocketFolder(path).exclusively(async () => {
-    t.equal(++inside, 1)
-    await new Promise(resolve => setImmediate(resolve))
-    inside--
-  })))
+  await Promise.all(
+    Array.from({ length: 5 }, () =>
+      new SocketFolder(path).exclusively(async () => {
+        t.equal(++inside, 1)
+        await new Promise((resolve) => setImmediate(resolve))
+        inside--
+      }),
+    ),
+  )
 })
 
-t.test('the lock of a dead process is removed', async t => {
+t.test('the lock of a dead process is removed', async (t) => {
   const path = await socketFolder(t)
   await mkdir(join(path, '.opening'))
   const longAgo = Date.now() / 1_000 - 60
@@ -68,7 +78,7 @@ t.test('the lock of a dead process is removed', async t => {
   t.strictSame(await readdir(path), [])
 })
 
-t.test('a socket is accessible to this user alone, regardless of the umask', async t => {
+t.test('a socket is accessible to this user alone, regardless of the umask', async (t) => {
   const path = join(await socketFolder(t), 'A.sock')
   const before = process.umask(0)
   t.teardown(() => process.umask(before))
@@ -77,11 +87,11 @@ t.test('a socket is accessible to this user alone, regardless of the umask', asy
   t.equal(process.umask(), 0, 'the umask is restored')
 })
 
-t.test('a socket in use is kept, that of a killed process is replaced', { timeout: 30_000 }, async t => {
+t.test('a socket in use is kept, that of a killed process is replaced', { timeout: 30_000 }, async (t) => {
   const folder = await socketFolder(t)
   const path = join(folder, 'A.sock')
   const script = new Script(t, 'test/netcluster/fixtures/server.ts', [folder])
-  t.ok(await script.prints(lines => lines.includes('ready'), 20_000))
+  t.ok(await script.prints((lines) => lines.includes('ready'), 20_000))
   await t.rejects(listenAt(server(t), path), { code: 'EADDRINUSE' })
   script.child.kill('SIGSTOP')
   await t.rejects(listenAt(server(t), path), { code: 'EADDRINUSE' }, 'a stopped process still has its socket')
@@ -91,7 +101,7 @@ t.test('a socket in use is kept, that of a killed process is replaced', { timeou
   await listenAt(server(t), path)
 })
 
-t.test('a file that is no socket is not removed', async t => {
+t.test('a file that is no socket is not removed', async (t) => {
   const path = join(await socketFolder(t), 'A.sock')
   await writeFile(path, 'precious')
   await t.rejects(listenAt(server(t), path), { code: 'ERR_DENIED', message: /A\.sock must be a socket/ })

@@ -21,7 +21,7 @@ async function original(t: Test, name: string, args: readonly string[], runtime:
   return new Script(t, await scriptFile(t, code), args, { XDG_RUNTIME_DIR: runtime })
 }
 
-t.test('the snippets of the original README run unchanged', { timeout: 50_000 }, async t => {
+t.test('the snippets of the original README run unchanged', { timeout: 50_000 }, async (t) => {
   const runtime = await socketFolder(t)
   const config = join(runtime, 'config.json')
   // The script parses plain JSON. Without `connecttonet: false` it would join the network of this machine.
@@ -37,7 +37,7 @@ t.test('the snippets of the original README run unchanged', { timeout: 50_000 },
   t.equal(sender.child.exitCode, null, 'the sender keeps running')
 })
 
-t.test('the configuration of the original README is valid, with its comments', async t => {
+t.test('the configuration of the original README is valid, with its comments', async (t) => {
   const config = await readConfig(join(seed, 'config.json'))
   t.match(config, { addr: '224.0.0.0', port: 4454, channels: { control: {}, A: { propagatetochannels: '.*' } } })
 })

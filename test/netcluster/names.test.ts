@@ -5,7 +5,7 @@ import { channelNameFault, defaultSocketDir, isText, socketPath } from '../../li
 
 const posix = process.platform === 'win32' ? 'named pipes here' : false
 
-t.test('the default folder needs no privileges', { skip: posix }, async t => {
+t.test('the default folder needs no privileges', { skip: posix }, async (t) => {
   const before = process.env['XDG_RUNTIME_DIR']
   t.teardown(() => {
     if (before === undefined) delete process.env['XDG_RUNTIME_DIR']
@@ -17,20 +17,20 @@ t.test('the default folder needs no privileges', { skip: posix }, async t => {
   t.equal(defaultSocketDir(), join(tmpdir(), `netcluster-${process.getuid?.()}`))
 })
 
-t.test('the socket of any channel name is inside the folder', { skip: posix }, async t => {
+t.test('the socket of any channel name is inside the folder', { skip: posix }, async (t) => {
   t.equal(socketPath('/d', 'A'), '/d/A.sock')
   const names = ['..', '.', '../x', 'a/b', 'a b', 'A%2FB', '\0', '*', '.hidden', 'ü', '%', '__proto__']
-  const paths = names.map(name => socketPath('/d', name))
+  const paths = names.map((name) => socketPath('/d', name))
   for (const path of paths) t.match(path, /^\/d\/[^./*\0][^/*\0 ]*\.sock$/)
   t.equal(new Set(paths).size, names.length, 'a path of its own for each')
 })
 
-t.test('a path too long for a socket is refused', { skip: posix }, async t => {
+t.test('a path too long for a socket is refused', { skip: posix }, async (t) => {
   const long = `/${'x'.repeat(100)}`
   t.throws(() => socketPath(long, 'A'), { code: 'ERR_OPTION', message: /at most 103 bytes; .* got 108/ })
 })
 
-t.test('channel names have 1 to 64 characters', async t => {
+t.test('channel names have 1 to 64 characters', async (t) => {
   t.equal(channelNameFault('x'.repeat(64)), undefined)
   for (const name of ['', 'x'.repeat(65), '\ud800', 7, undefined]) t.type(channelNameFault(name), 'string')
   t.ok(isText('ü😀'))

@@ -1,7 +1,14 @@
 import fc from 'fast-check'
 import t from 'tap'
 import {
-  decodeCount, decodeNote, decodePacket, encodeCount, encodeHead, encodeNote, kinds, messageParts,
+  decodeCount,
+  decodeNote,
+  decodePacket,
+  encodeCount,
+  encodeHead,
+  encodeNote,
+  kinds,
+  messageParts,
 } from '../../lib/netcluster/packet.js'
 import { encodeValue } from '../../lib/common/codec/values.js'
 import { holds } from '../fixtures/holds.js'
@@ -11,7 +18,7 @@ function message(channel: string, event: string, data: unknown, broadcast = fals
   return Buffer.concat([head, Buffer.from(encodeValue(data, 1 << 20))])
 }
 
-t.test('a message is decoded as it was encoded', async t => {
+t.test('a message is decoded as it was encoded', async (t) => {
   for (const data of [undefined, null, 0, 'text', { a: [1, { b: true }] }, new Date(5), Buffer.from('bytes'), 7n]) {
     t.same(decodePacket(message('A', 'log', data)), { channel: 'A', broadcast: false, event: 'log', data })
   }
@@ -19,12 +26,12 @@ t.test('a message is decoded as it was encoded', async t => {
   t.equal(message('A', 'log', 'TESTE').length, 5 + 1 + 3 + 6)
 })
 
-t.test('a packet has the same JSON as in the original', async t => {
+t.test('a packet has the same JSON as in the original', async (t) => {
   const printed = '{"channel":"A","broadcast":false,"event":"log","data":"TESTE"}'
   t.equal(JSON.stringify(decodePacket(message('A', 'log', 'TESTE'))), printed)
 })
 
-t.test('malformed messages are refused', async t => {
+t.test('malformed messages are refused', async (t) => {
   const whole = message('A', 'log', 'TESTE')
   for (let length = 0; length < whole.length; length++) {
     t.throws(() => decodePacket(whole.subarray(0, length)), { code: 'ERR_VALUE' }, `cut to ${length}`)
@@ -32,18 +39,20 @@ t.test('malformed messages are refused', async t => {
   t.equal(messageParts(Buffer.of(kinds.message, 0, 0, 0, 1, 65, 0xc0)), undefined, 'no channel')
   t.equal(messageParts(Buffer.of(kinds.message, 0, 1, 65, 0, 0, 0xc0)), undefined, 'no event')
   t.equal(messageParts(Buffer.of(kinds.message, 2, 1, 65, 0, 1, 65, 0xc0)), undefined, 'unknown flags')
-  holds(fc.property(fc.uint8Array({ maxLength: 40 }), bytes => {
-    bytes[0] = kinds.message
-    try {
-      decodePacket(bytes)
-      return true
-    } catch (error) {
-      return (error as { code?: string }).code === 'ERR_VALUE'
-    }
-  }))
+  holds(
+    fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
+      bytes[0] = kinds.message
+      try {
+        decodePacket(bytes)
+        return true
+      } catch (error) {
+        return (error as { code?: string }).code === 'ERR_VALUE'
+      }
+    }),
+  )
 })
 
-t.test('notes and counts are decoded, malformed ones ignored', async t => {
+t.test('notes and counts are decoded, malformed ones ignored', async (t) => {
   t.strictSame(decodeNote(kinds.hello, encodeNote(kinds.hello, { a: 1 })), { a: 1 })
   t.equal(decodeNote(kinds.welcome, encodeNote(kinds.hello, { a: 1 })), undefined)
   t.equal(decodeNote(kinds.hello, Buffer.from([kinds.hello, 0x7b])), undefined)

@@ -1,22 +1,36 @@
 import t from 'tap'
 import { partOfName, wholeName } from '../../lib/netcluster/pattern.js'
 
-t.test('wholeName matches the whole name', async t => {
+t.test('wholeName matches the whole name', async (t) => {
   for (const [pattern, name, matches] of [
-    ['log', 'log', true], ['lo', 'log', false], ['og', 'log', false], ['lo.*', 'log', true], ['.*', 'anything', true],
-    ['a|b', 'b', true], ['a|b', 'ab', false], ['a+', 'aaa', true], ['^log$', 'log', true], ['l[ou]g', 'lug', true],
-    ['order:new', 'order:new', true], ['A', 'a', false], ['\\d+', '42', true], ['a.c', 'abc', true],
-    ['__proto__', '__proto__', true], ['ü.', 'üü', true], ['.*', 'two\nlines', true],
-  ] as const) t.equal(wholeName(pattern)(name), matches, `${pattern} and ${name}`)
+    ['log', 'log', true],
+    ['lo', 'log', false],
+    ['og', 'log', false],
+    ['lo.*', 'log', true],
+    ['.*', 'anything', true],
+    ['a|b', 'b', true],
+    ['a|b', 'ab', false],
+    ['a+', 'aaa', true],
+    ['^log$', 'log', true],
+    ['l[ou]g', 'lug', true],
+    ['order:new', 'order:new', true],
+    ['A', 'a', false],
+    ['\\d+', '42', true],
+    ['a.c', 'abc', true],
+    ['__proto__', '__proto__', true],
+    ['ü.', 'üü', true],
+    ['.*', 'two\nlines', true],
+  ] as const)
+    t.equal(wholeName(pattern)(name), matches, `${pattern} and ${name}`)
 })
 
-t.test('partOfName matches any part of the name', async t => {
+t.test('partOfName matches any part of the name', async (t) => {
   t.ok(partOfName('B')('ABC'))
   t.notOk(partOfName('^B')('ABC'))
   t.notOk(partOfName('^B$')('BB'))
 })
 
-t.test('an invalid pattern is refused with the rule it violates', async t => {
+t.test('an invalid pattern is refused with the rule it violates', async (t) => {
   for (const pattern of ['(', '[', '*', '', '(?=a)b', '(a)\\1', 'x.'.repeat(129), 'a{1000}b{1000}', 7, /a/, null]) {
     const message = /pattern must be a regular expression .*, got /
     t.throws(() => wholeName(pattern), { code: 'ERR_KEY', message }, String(pattern))
@@ -24,7 +38,7 @@ t.test('an invalid pattern is refused with the rule it violates', async t => {
   t.throws(() => wholeName('(?=a)b'), { message: /got "\(\?=a\)b"/ })
 })
 
-t.test('nested repetitions match in linear time', async t => {
+t.test('nested repetitions match in linear time', async (t) => {
   // With backtracking, the first pattern would take 2^40 steps.
   for (const pattern of ['(a+)+', '(a|aa)+', '(.*)*b', '(x+x+)+y']) t.notOk(wholeName(pattern)(`${'a'.repeat(1_000)}!`))
 })

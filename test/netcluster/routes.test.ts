@@ -2,21 +2,23 @@ import t from 'tap'
 import { routesOf } from '../../lib/netcluster/routes.js'
 
 function routes(patterns: Record<string, false | string>): Record<string, readonly string[]> {
-  const channels = Object.entries(patterns).map(([name, propagatetochannels]) =>
-    [name, { propagatetochannels, propagatetonet: false, dumptoconsole: false }] as const)
+  const channels = Object.entries(patterns).map(
+    ([name, propagatetochannels]) =>
+      [name, { propagatetochannels, propagatetonet: false, dumptoconsole: false }] as const,
+  )
   return Object.fromEntries(routesOf(new Map(channels)))
 }
 
-t.test('each channel receives its own messages, once', async t => {
+t.test('each channel receives its own messages, once', async (t) => {
   t.strictSame(routes({ control: false, A: '.*', B: false }), { control: ['control'], A: ['A', 'B'], B: ['B'] })
 })
 
-t.test('a pattern may match a part of the name', async t => {
+t.test('a pattern may match a part of the name', async (t) => {
   t.strictSame(routes({ control: false, A: 'B', BB: '^B$', B: false })['A'], ['A', 'BB', 'B'])
   t.strictSame(routes({ control: false, A: '^B$', BB: false, B: false })['A'], ['A', 'B'])
 })
 
-t.test('only a pattern with the word control reaches that channel', async t => {
+t.test('only a pattern with the word control reaches that channel', async (t) => {
   for (const pattern of ['.*', 'c', 'contro', '^c.*l$', '^.{7}$']) {
     t.strictSame(routes({ control: false, A: pattern })['A'], ['A'], pattern)
   }

@@ -78,7 +78,15 @@ const calls: readonly Row[] = [
   ['a delay of ten years', long, () => enqueueSettings({ delay: tenYears }, 0, Date.now())],
   ['a job that expires at 0', passed, () => enqueueSettings({ expiresAt: 0 }, 0, Date.now())],
   ['a mapper that waits ten years', long, ({ a, world }) => world.settle(new Mapper(a, { timeout: tenYears }).stop())],
-  ['a servent job for ten years', long, () => new Servent().createWorker('job', () => 1).distribute().setTTL(tenYears)],
+  [
+    'a servent job for ten years',
+    long,
+    () =>
+      new Servent()
+        .createWorker('job', () => 1)
+        .distribute()
+        .setTTL(tenYears),
+  ],
   ['an unknown option of NCAgent without a value', undefined, () => new NCAgent({ odd: undefined } as object)],
 ]
 
@@ -96,16 +104,19 @@ const unknownOptions: readonly Row[] = [
   ['new AppHost', ({ a }: Scene) => new AppHost(a, odd)] as const,
   ['AppHost.stop', ({ a, world }: Scene) => world.settle(new AppHost(a).stop(odd))] as const,
   ['AppHost.run', ({ t, a }: Scene) => t.throws(() => new AppHost(a).run('a/b', { ...odd, peers: 0 }))] as const,
-  ['deployApp', () => {
-    const privateKey = String(generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }))
-    deployApp(packed, { app: 'a', version: 1, cluster: 'c', privateKey, ...odd })
-  }] as const,
+  [
+    'deployApp',
+    () => {
+      const privateKey = String(generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }))
+      deployApp(packed, { app: 'a', version: 1, cluster: 'c', privateKey, ...odd })
+    },
+  ] as const,
 ].map(([name, call]) => [`an unknown option of ${name}`, unknown(name), call])
 
 for (const [name, warning, call] of [...calls, ...unknownOptions]) {
   t.test(`${name} works as in earlier releases`, async (t) => {
     const world = new World()
-    const [a, b] = await world.cluster(2) as [Telepathine, Telepathine]
+    const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
     const warnings = await warningsOf(() => call({ t, world, a, b }))
     t.equal(warnings.length, warning === undefined ? 0 : 1)
     if (warning !== undefined) t.match(warnings[0], warning)

@@ -46,10 +46,16 @@ t.test('the last write wins, also within one millisecond and with a slow clock',
   a.set('x', 9)
   a.set('x', 1)
   await world.run(100)
-  t.strictSame([a, b, slow].map((peer) => peer.get('x')), [1, 1, 1])
+  t.strictSame(
+    [a, b, slow].map((peer) => peer.get('x')),
+    [1, 1, 1],
+  )
   slow.set('x', 'slow')
   await world.run(100)
-  t.strictSame([a, b, slow].map((peer) => peer.get('x')), ['slow', 'slow', 'slow'])
+  t.strictSame(
+    [a, b, slow].map((peer) => peer.get('x')),
+    ['slow', 'slow', 'slow'],
+  )
   await world.stop()
 })
 
@@ -106,7 +112,10 @@ t.test('a returning peer does not renew an old value', async (t) => {
   const late = world.peer(0, [a.name]).start()
   late.believe('x')
   await world.run(2_000)
-  t.strictSame([a, b, late].map((peer) => peer.get('x')), ['new', 'new', 'new'])
+  t.strictSame(
+    [a, b, late].map((peer) => peer.get('x')),
+    ['new', 'new', 'new'],
+  )
   t.equal(c.get('x'), 'old')
   await world.stop()
 })
@@ -126,7 +135,11 @@ t.test('a deletion by a believer holds for all believers, and for newcomers', as
   t.strictSame([a, b, c, late].flatMap((peer) => [peer.get('x') ?? [], peer.keys()]).flat(), [])
   late.set('x', 2)
   await world.run(50)
-  t.strictSame([a, b, c, late].map((peer) => peer.get('x')), [2, 2, 2, 2], 'it can be set again')
+  t.strictSame(
+    [a, b, c, late].map((peer) => peer.get('x')),
+    [2, 2, 2, 2],
+    'it can be set again',
+  )
   await world.stop()
 })
 
@@ -142,7 +155,10 @@ t.test('a clock that is days ahead pins no key', async (t) => {
   await world.run(50)
   a.set('x', 'now')
   await world.run(50)
-  t.strictSame([a, ahead].map((peer) => peer.get('x')), ['now', 'now'])
+  t.strictSame(
+    [a, ahead].map((peer) => peer.get('x')),
+    ['now', 'now'],
+  )
   await world.stop()
 })
 
@@ -185,7 +201,10 @@ t.test('a value without room is adopted when there is room', async (t) => {
 })
 
 t.test('a deletion holds for a day; after a longer separation the sides merge, and both warn', async (t) => {
-  for (const [hours, value, count] of [[23, undefined, 0], [25, 'day', 2]] as const) {
+  for (const [hours, value, count] of [
+    [23, undefined, 0],
+    [25, 'day', 2],
+  ] as const) {
     for (const isAsleep of [false, true]) {
       const sim = new Simulation({ peers: 2, options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 } })
       const [a, b] = sim.peers as [Telepathine, Telepathine]
@@ -227,7 +246,7 @@ t.test('a believer that starts again after a day warns, and skips the events tha
 
 t.test('a believer gives up its value for a later one that exceeds its limit', async (t) => {
   const world = new World(1)
-  const [a] = await world.cluster(1) as [Telepathine]
+  const [a] = (await world.cluster(1)) as [Telepathine]
   const b = world.peer(0, [a.name], { maxValueBytes: 1_000 }).start()
   b.believe('mode')
   a.set('mode', 'old')

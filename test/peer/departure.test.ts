@@ -55,14 +55,14 @@ t.test('a peer can write right after it is started again, also while it still le
 })
 
 t.test('a test with a clock of its own can await stop() without advancing it', async (t) => {
-  const [peer] = await new World().cluster(2) as [Telepathine]
+  const [peer] = (await new World().cluster(2)) as [Telepathine]
   peer.set('key', 'value')
   await t.resolves(peer.stop())
 })
 
 t.test('a writer that stops still learns that a peer leaves out its last write', async (t) => {
   const world = new World()
-  const [writer] = await world.cluster(1) as [Telepathine]
+  const [writer] = (await world.cluster(1)) as [Telepathine]
   await world.settle(world.peer(0, [writer.name], { maxValueBytes: 1_000 }).start().joined())
   await world.run(100)
   const reasons: string[] = []
@@ -94,7 +94,7 @@ t.test('events that arrive while a peer stops are heard after its next start, on
 
 t.test('addPeer finds a peer that has left and runs again', async (t) => {
   const world = new World()
-  const [first, second] = await world.cluster(2) as [Telepathine, Telepathine]
+  const [first, second] = (await world.cluster(2)) as [Telepathine, Telepathine]
   await world.settle(second.stop())
   await world.settle(world.peer(second.port).start().joined())
   t.equal(first.addPeer(second.name), false)
@@ -113,8 +113,9 @@ async function withLayer(ms: number | undefined): Promise<{ sim: Simulation; pee
     beforeStop: () => {
       seen.push('before')
       if (ms === undefined) return undefined
-      return new Promise<void>((resolve) => port.clock.after(ms, resolve))
-        .then(() => seen.push(port.isRunning ? 'done' : 'too late'))
+      return new Promise<void>((resolve) => port.clock.after(ms, resolve)).then(() =>
+        seen.push(port.isRunning ? 'done' : 'too late'),
+      )
     },
     stopping: () => seen.push('stopping'),
   })

@@ -27,23 +27,46 @@ t.test('without options the protocol uses its defaults on loopback', async (t) =
 
 t.test('options reach the protocol', async (t) => {
   const { gossip } = checkOptions({
-    cluster: 'blue', udp: false, gossipIntervalMS: 100, heartbeatIntervalMS: 200, phi: 5, forgetAfterMS: 5_000,
-    metadata: { role: 'x' }, maxKeyBytes: 64, maxValueBytes: 1_000,
-    maxPeers: 7, maxStateBytes: 1 << 20, maxEventBytes: 1 << 21,
+    cluster: 'blue',
+    udp: false,
+    gossipIntervalMS: 100,
+    heartbeatIntervalMS: 200,
+    phi: 5,
+    forgetAfterMS: 5_000,
+    metadata: { role: 'x' },
+    maxKeyBytes: 64,
+    maxValueBytes: 1_000,
+    maxPeers: 7,
+    maxStateBytes: 1 << 20,
+    maxEventBytes: 1 << 21,
   })
   t.match(gossip, {
-    cluster: 'blue', udp: false, gossipIntervalMs: 100, heartbeatIntervalMs: 200, phiThreshold: 5, forgetAfterMs: 5_000,
-    maxKeyBytes: 64, maxValueBytes: 1_000 + stampBytes, maxPeers: 7, maxStateBytes: 1 << 20, maxEventBytes: 1 << 21,
+    cluster: 'blue',
+    udp: false,
+    gossipIntervalMs: 100,
+    heartbeatIntervalMs: 200,
+    phiThreshold: 5,
+    forgetAfterMs: 5_000,
+    maxKeyBytes: 64,
+    maxValueBytes: 1_000 + stampBytes,
+    maxPeers: 7,
+    maxStateBytes: 1 << 20,
+    maxEventBytes: 1 << 21,
   })
   t.strictSame(decodeValue(gossip.metadata), { role: 'x' })
 })
 
-t.test('the detector\'s defaults follow the heartbeat interval', async (t) => {
+t.test("the detector's defaults follow the heartbeat interval", async (t) => {
   t.match(checkOptions({ heartbeatIntervalMS: 1_000 }).gossip, {
-    acceptablePauseMs: 1_500, minDeviationMs: 250, suspicionMinMs: 800, suspicionMaxMs: 5_000,
+    acceptablePauseMs: 1_500,
+    minDeviationMs: 250,
+    suspicionMinMs: 800,
+    suspicionMaxMs: 5_000,
   })
   t.match(checkOptions({ phi: { threshold: 9, acceptablePauseMS: 10, minDeviationMS: 20 } }).gossip, {
-    phiThreshold: 9, acceptablePauseMs: 10, minDeviationMs: 20,
+    phiThreshold: 9,
+    acceptablePauseMs: 10,
+    minDeviationMs: 20,
   })
 })
 
@@ -60,7 +83,8 @@ t.test('a frame always has room for a key and a value', async (t) => {
   const small = checkOptions({ maxFrameBytes: 1 << 20 }).gossip
   t.ok(small.maxFrameBytes > small.maxValueBytes + small.maxKeyBytes)
   t.throws(() => checkOptions({ maxFrameBytes: 1 << 20, maxValueBytes: 1 << 20 }), {
-    code: 'ERR_OPTION', message: /maxValueBytes must be an integer from 16 to .*, got 1048576/,
+    code: 'ERR_OPTION',
+    message: /maxValueBytes must be an integer from 16 to .*, got 1048576/,
   })
 })
 
@@ -73,7 +97,7 @@ t.test('an unknown option is refused, and the nearest known one named', async (t
   for (const [options, message] of wrong) t.throws(() => checkOptions(options), { code: 'ERR_OPTION', message })
 })
 
-t.test('an invalid value is refused with the option\'s name and rule', async (t) => {
+t.test("an invalid value is refused with the option's name and rule", async (t) => {
   const wrong: [unknown, RegExp][] = [
     [{ gossipIntervalMS: 0 }, /gossipIntervalMS must be a number from 20 to 600000.*, got 0/],
     [{ heartbeatIntervalMS: '500' }, /heartbeatIntervalMS must be .*, got "500"/],

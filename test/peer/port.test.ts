@@ -4,7 +4,7 @@ import { Telepathine } from '../../lib/telepathine.js'
 
 t.test('a peer of another copy of the package is refused with the remedy', async (t) => {
   const copy = '../../lib/peer/port.js?copy'
-  const other = await import(copy) as { portOf: typeof portOf }
+  const other = (await import(copy)) as { portOf: typeof portOf }
   const peer = new Telepathine(0)
   t.ok(portOf(peer))
   t.throws(() => other.portOf(peer), { code: 'ERR_OPTION', message: /another copy.*serverExternalPackages/ })

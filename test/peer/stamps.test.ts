@@ -38,7 +38,10 @@ t.test('an invalid stamp, or one from the far future, does not advance the clock
   stamps.see(Uint8Array.from([255, 255]))
   t.ok(isLater(absurd, stamped(stamps)))
   const expected = wall * 1_024
-  t.equal(stamped(stamps).reduce((sum, byte) => sum * 256 + byte, 0), expected + 1)
+  t.equal(
+    stamped(stamps).reduce((sum, byte) => sum * 256 + byte, 0),
+    expected + 1,
+  )
 })
 
 t.test('values with equal stamps are ordered alike on all peers', async (t) => {

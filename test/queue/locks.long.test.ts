@@ -5,7 +5,8 @@ import { missing } from './fixtures/servers.js'
 t.setTimeout(600_000)
 
 const faults: Readonly<Record<RoundsOptions['engine'], RoundsOptions['faults']>> = {
-  file: ['kill', 'stop'], nats: ['kill', 'stop', 'restart', 'cut'],
+  file: ['kill', 'stop'],
+  nats: ['kill', 'stop', 'restart', 'cut'],
 }
 
 for (const engine of ['file', 'nats'] as const) {

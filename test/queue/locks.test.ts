@@ -34,7 +34,10 @@ t.test('a wait of more than 25 days ends', async (t) => {
   const locks = { lock: ({ signal }: LockRequest) => once(signal, 'abort').then(() => undefined) }
   const queue = new Queue('manual', Object.assign(new ManualEngine(), { locks }), clock)
   const [waitMs, beganAt] = [30 * 86_400_000, clock.ms]
-  const refused = t.rejects(queue.lock('x', () => t.fail('called'), { wait: waitMs }), { code: 'ERR_BUSY' })
+  const refused = t.rejects(
+    queue.lock('x', () => t.fail('called'), { wait: waitMs }),
+    { code: 'ERR_BUSY' },
+  )
   let endedAt = beganAt
   while (clock.advance(beganAt + 2 * waitMs)) endedAt = clock.ms
   t.equal(endedAt - beganAt, waitMs)
@@ -44,7 +47,10 @@ t.test('a wait of more than 25 days ends', async (t) => {
 t.test('an engine without locks says which engines have them', async (t) => {
   const queue = new Queue('manual', new ManualEngine())
   const refused = { code: 'ERR_OPTION', message: /a queue in a folder \(file:\) or on NATS JetStream \(nats:\)/ }
-  await t.rejects(queue.lock('x', () => 1), refused)
+  await t.rejects(
+    queue.lock('x', () => 1),
+    refused,
+  )
   const { work } = await peerWith(t, queue)
   t.throws(() => work.lead('x', () => 1), refused)
 })

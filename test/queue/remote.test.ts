@@ -2,9 +2,9 @@ import t from 'tap'
 import { decodeDeadLetter, encodeDeadLetter, settled, startWatch, within } from '../../lib/queue/remote.js'
 import { virtualTime } from '../fixtures/virtual-time.js'
 
-t.test('waits for a value or an error, up to the time limit', async t => {
+t.test('waits for a value or an error, up to the time limit', async (t) => {
   const durationOf = virtualTime(t)
-  const value = (ms: number): Promise<unknown> => new Promise(resolve => setTimeout(resolve, ms))
+  const value = (ms: number): Promise<unknown> => new Promise((resolve) => setTimeout(resolve, ms))
   const error = (ms: number): Promise<unknown> => value(ms).then(() => Promise.reject(new Error('no')))
   for (const promise of [value, error]) {
     t.equal(await durationOf(() => settled(promise(50), 100)), 50)
@@ -29,7 +29,10 @@ t.test('a new watch reports an outcome that exists already', async (t) => {
 t.test('a watch ends if the outcome cannot be looked up', async (t) => {
   let isEnded = false
   const end = (): void => void (isEnded = true)
-  await t.rejects(startWatch(end, Promise.reject(new Error('away')), () => t.fail('no outcome')), { message: 'away' })
+  await t.rejects(
+    startWatch(end, Promise.reject(new Error('away')), () => t.fail('no outcome')),
+    { message: 'away' },
+  )
   t.equal(isEnded, true)
 })
 
@@ -37,7 +40,10 @@ t.test('dead letters survive a round trip, and truncated ones are recognised', (
   const bytes = encodeDeadLetter(Uint8Array.of(1, 2), Uint8Array.of(3))
   t.strictSame([...bytes], [0, 0, 0, 2, 1, 2, 3])
   const { outcome, job } = decodeDeadLetter(bytes) ?? {}
-  t.strictSame([outcome, job].map((part) => [...part ?? []]), [[1, 2], [3]])
+  t.strictSame(
+    [outcome, job].map((part) => [...(part ?? [])]),
+    [[1, 2], [3]],
+  )
   for (const length of [0, 3, 5]) t.equal(decodeDeadLetter(bytes.subarray(0, length)), undefined, `${length} bytes`)
   t.end()
 })

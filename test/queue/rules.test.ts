@@ -9,8 +9,14 @@ t.test('pauses and limits are stored as 1.1.0 reads them, and those of a later r
   const stored = async (name: string): Promise<unknown> => decodeValue((await records.get(name))?.bytes as Uint8Array)
   for (const name of ['a', 'ü']) await control.setRule(name, { isPaused: true })
   await control.setRule('b', { perSecond: 0.5 })
-  t.strictSame([await stored('\0pauses'), await stored('\0limits')], [[1, 'a', 'ü'], [1, ['b', 0.5]]])
-  const { revision = 0 } = await records.get('\0pauses') ?? {}
+  t.strictSame(
+    [await stored('\0pauses'), await stored('\0limits')],
+    [
+      [1, 'a', 'ü'],
+      [1, ['b', 0.5]],
+    ],
+  )
+  const { revision = 0 } = (await records.get('\0pauses')) ?? {}
   await records.replace({ name: '\0pauses', revision, bytes: ownBytes(encodeValue([2], 100)) }, [])
   await t.rejects(control.rules(), { code: 'ERR_QUEUE', message: /a later release .* stored the pauses/ })
 })

@@ -40,26 +40,32 @@ ok 4 - sound # time=1ms
 1..4
 `
 
-t.test('a failure is reported once, with its file, its tests and its diagnostics', async t => {
+t.test('a failure is reported once, with its file, its tests and its diagnostics', async (t) => {
   t.strictSame(reportOf(output, 1).failures, [
     { name: 'test/a.test.ts > outer > inner > should be equal', details: ['diff: |', '  not ok 7 - quoted'] },
   ])
 })
 
-t.test('assertions and skips are counted, and files are timed', async t => {
+t.test('assertions and skips are counted, and files are timed', async (t) => {
   const { passed, skipped, leftOut, times } = reportOf(output, 1)
   t.strictSame([passed, skipped], [2, 2])
   t.strictSame(leftOut, ['test/b.test.ts > on NATS # SKIP LEFT OUT: there is no server'])
-  t.strictSame([...times], [['test/a.test.ts', 16], ['test/b.test.ts', 8]])
+  t.strictSame(
+    [...times],
+    [
+      ['test/a.test.ts', 16],
+      ['test/b.test.ts', 8],
+    ],
+  )
 })
 
-t.test('a test that fails without a failed assertion is reported', async t => {
+t.test('a test that fails without a failed assertion is reported', async (t) => {
   t.strictSame(namesOf(reportOf('# Subtest: short\n    1..2\n    ok 1\nnot ok 1 - short\n1..1', 1)), [
     'test/folder > short',
   ])
 })
 
-t.test('a process fails if it ends early or badly, although no assertion failed', async t => {
+t.test('a process fails if it ends early or badly, although no assertion failed', async (t) => {
   t.strictSame(namesOf(reportOf('ok 1\n1..1', 0)), [])
   t.strictSame(namesOf(reportOf('ok 1\n1..1', 1)), ['test/folder > the process ended with 1 after its tests'])
   t.match(namesOf(reportOf('1..0 # no tests found', 0)), [/ended with 0 before/])

@@ -24,8 +24,8 @@ export class Report {
   #file: string
   #sinceMs: number
   /** The open subtests from the outside in, each with the number of failures at its start. */
-  readonly #open: { readonly name: string, readonly failures: number }[] = []
-  #diagnostics: { readonly end: string, readonly lines: string[] } | undefined
+  readonly #open: { readonly name: string; readonly failures: number }[] = []
+  #diagnostics: { readonly end: string; readonly lines: string[] } | undefined
   #lastFailure: Failure | undefined
   #hasPlan = false
 

@@ -44,20 +44,24 @@ process.chdir(top)
 mkdirSync(logs, { recursive: true })
 const waiting = (positionals.length > 0 ? positionals : ['quick']).flatMap(jobsOf)
 const reports: Report[] = []
-await Promise.all(Array.from({ length: slots }, async (_, slot) => {
-  for (let job = waiting.shift(); job !== undefined; job = waiting.shift()) reports.push(await run(job, slot))
-}))
+await Promise.all(
+  Array.from({ length: slots }, async (_, slot) => {
+    for (let job = waiting.shift(); job !== undefined; job = waiting.shift()) reports.push(await run(job, slot))
+  }),
+)
 process.exitCode = summarize() ? 0 : 1
 
 function jobsOf(name: string): Job[] {
   if (name === 'quick') {
     const folders = new Set(quickFiles().map(folderOf))
-    return [...new Set([...slowFolders.filter(folder => folders.has(folder)), ...folders])]
-      .map(folder => ({ name: `test/${folder}`, args: ['test/quick.ts', folder] }))
+    return [...new Set([...slowFolders.filter((folder) => folders.has(folder)), ...folders])].map((folder) => ({
+      name: `test/${folder}`,
+      args: ['test/quick.ts', folder],
+    }))
   }
   const files = name.endsWith('.ts') && existsSync(name) ? [name] : filesOf(name)
   if (files.length === 0) throw new Error(`an argument must be a suite or a test file, got ${name}`)
-  return files.map(file => ({ name: file, args: [file] }))
+  return files.map((file) => ({ name: file, args: [file] }))
 }
 
 async function run({ name, args }: Job, slot: number): Promise<Report> {
@@ -79,7 +83,7 @@ async function run({ name, args }: Job, slot: number): Promise<Report> {
     child.stdout.destroy()
     child.stderr.destroy()
   }, silenceMs)
-  createInterface({ input: child.stdout }).on('line', line => {
+  createInterface({ input: child.stdout }).on('line', (line) => {
     silence.refresh()
     log.write(`${line}\n`)
     report.read(line, performance.now())
@@ -88,7 +92,7 @@ async function run({ name, args }: Job, slot: number): Promise<Report> {
     log.write(text)
     stderr = (stderr + text).slice(-4_000)
   })
-  const [code, signal] = await once(child, 'close') as [number | null, string]
+  const [code, signal] = (await once(child, 'close')) as [number | null, string]
   clearTimeout(silence)
   log.end()
   report.end(hang ?? code ?? signal, performance.now())
@@ -97,7 +101,7 @@ async function run({ name, args }: Job, slot: number): Promise<Report> {
   const outcome = failures.length === 0 ? 'ok    ' : 'FAILED'
   console.log(`${outcome} ${seconds(performance.now() - beganMs)}  ${name}: ${passed} passed`)
   for (const { name, details } of failures.slice(0, detailedFailures)) {
-    console.log(`\n${[name, ...details.slice(0, 80)].map(line => line.slice(0, 400)).join('\n    ')}`)
+    console.log(`\n${[name, ...details.slice(0, 80)].map((line) => line.slice(0, 400)).join('\n    ')}`)
   }
   if (failures.length > 0) console.log(`${stderr}\nAll output is in ${path}\n`)
   return report
@@ -105,11 +109,14 @@ async function run({ name, args }: Job, slot: number): Promise<Report> {
 
 /** Returns whether all is well. */
 function summarize(): boolean {
-  const slowest = reports.flatMap(({ times }) => [...times]).sort(([, a], [, b]) => b - a).slice(0, 10)
+  const slowest = reports
+    .flatMap(({ times }) => [...times])
+    .sort(([, a], [, b]) => b - a)
+    .slice(0, 10)
   console.log('\nThe slowest files:')
   for (const [file, ms] of slowest) console.log(`${seconds(ms)}  ${file}`)
   console.log()
-  const leftOut = reports.flatMap(report => report.leftOut)
+  const leftOut = reports.flatMap((report) => report.leftOut)
   const failed = reports.flatMap(({ failures }) => failures.map(({ name }) => name))
   if (options.complete) failed.push(...leftOut)
   else for (const name of leftOut) console.log(`skipped: ${name}`)

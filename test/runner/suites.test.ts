@@ -7,25 +7,29 @@ import { deepSuites, filesOf, testEnv, testFiles, top } from './suites.js'
 const read = (path: string): string => readFileSync(join(top, path), 'utf8')
 const captures = (text: string, pattern: RegExp): string[] => Array.from(text.matchAll(pattern), ([, x = '']) => x)
 
-t.test('each test file is in exactly one suite that .ci/run or .ci/deep runs', async t => {
+t.test('each test file is in exactly one suite that .ci/run or .ci/deep runs', async (t) => {
   const inGate = captures(read('.ci/run'), /^step .* suites (\w+)$/gm)
   const inDeep = captures(read('.ci/deep'), /^ +later (\w+)$/gm)
   t.strictSame(['quick', ...inGate, ...inDeep].flatMap(filesOf).sort(), testFiles())
   t.match(read('.ci/run'), /^step .* 'npm install && npm test'$/m)
 })
 
-t.test('each entry of a deep suite selects a file', async t => {
+t.test('each entry of a deep suite selects a file', async (t) => {
   for (const [suite, starts] of Object.entries(deepSuites)) {
-    t.strictSame(starts.filter(start => !filesOf(suite).some(file => file.startsWith(start))), [], suite)
+    t.strictSame(
+      starts.filter((start) => !filesOf(suite).some((file) => file.startsWith(start))),
+      [],
+      suite,
+    )
   }
 })
 
-t.test('.ci/deep declares each part that it defines', { skip: process.platform !== 'linux' }, async t => {
+t.test('.ci/deep declares each part that it defines', { skip: process.platform !== 'linux' }, async (t) => {
   const help = execFileSync(join(top, '.ci/deep'), ['--help'], { encoding: 'utf8' })
   t.strictSame(captures(help, /^ {2}(\w+) /gm), captures(read('.ci/deep'), /^part_(\w+)\(\)/gm))
 })
 
-t.test('.taprc has the environment of the runner', async t => {
+t.test('.taprc has the environment of the runner', async (t) => {
   const settings = Object.entries(testEnv).map(([name, value]) => `${name}=${value}`)
   t.match(read('.taprc'), `test-env: [${settings.join(', ')}]`)
 })

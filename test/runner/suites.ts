@@ -13,7 +13,10 @@ export const testEnv = { TELEPATHINE_CHECKS: '1', TAP_TYPE_STRIP_ONLY: '1' } as 
  */
 export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   brokers: [
-    'test/queue/amqp/', 'test/queue/locks.', 'test/cluster/durable.', 'test/queue/jetstream/',
+    'test/queue/amqp/',
+    'test/queue/locks.',
+    'test/cluster/durable.',
+    'test/queue/jetstream/',
     'test/work/schedules/scheduler.',
   ],
   simulation: ['test/simulation/scenarios/cluster.'],
@@ -29,8 +32,8 @@ const slowInGate = ['test/queue/', 'test/simulation/', 'test/work/', 'test/clust
 /** The paths of all test files, from the top of the project. */
 export function testFiles(): string[] {
   return readdirSync(join(top, 'test'), { recursive: true, encoding: 'utf8' })
-    .filter(file => file.endsWith('.test.ts'))
-    .map(file => `test/${file.replaceAll(sep, '/')}`)
+    .filter((file) => file.endsWith('.test.ts'))
+    .map((file) => `test/${file.replaceAll(sep, '/')}`)
     .sort()
 }
 
@@ -39,7 +42,7 @@ function isLong(file: string): boolean {
 }
 
 export function quickFiles(): string[] {
-  return testFiles().filter(file => !isLong(file))
+  return testFiles().filter((file) => !isLong(file))
 }
 
 /** The folder below `test` that contains a file, however deep; `.` for the files of `test` itself. */
@@ -53,13 +56,13 @@ export function filesOf(suite: string): string[] {
   if (suite === 'quick') return quickFiles()
   const long = testFiles().filter(isLong)
   if (suite === 'long') return long
-  const files = long.filter(file => suiteOf(file) === suite)
-  const first = (deepSuites[suite] ?? slowInGate).flatMap(start => files.filter(file => file.startsWith(start)))
+  const files = long.filter((file) => suiteOf(file) === suite)
+  const first = (deepSuites[suite] ?? slowInGate).flatMap((start) => files.filter((file) => file.startsWith(start)))
   return [...new Set([...first, ...files])]
 }
 
 function suiteOf(file: string): string | undefined {
-  const [part] = Object.entries(deepSuites).find(([, starts]) => starts.some(start => file.startsWith(start))) ?? []
+  const [part] = Object.entries(deepSuites).find(([, starts]) => starts.some((start) => file.startsWith(start))) ?? []
   // A file with this name is too slow for the gate, and must be listed.
   return part ?? (file.endsWith('.deep.test.ts') ? undefined : 'gate')
 }

@@ -39,7 +39,10 @@ t.test('events of one turn form a batch, later ones wait until it is confirmed',
   await settled()
   t.strictSame(batches, [[1, 2, 3]])
   await confirm()
-  t.strictSame(batches, [[1, 2, 3], [4, 5]])
+  t.strictSame(batches, [
+    [1, 2, 3],
+    [4, 5],
+  ])
   await confirm()
   add(6)
   await settled()

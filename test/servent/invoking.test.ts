@@ -203,8 +203,22 @@ t.test('malformed calls are answered with an error', async (t) => {
   nodes.servent(1).createWorker('echo', (callback) => callback(null, 1))
   const id = nodes.servent(0).id
   const messages = [
-    undefined, null, 7, 'work', [], {}, ['none'], ['work'], ['work', 7, []], ['work', 'echo', 'no list'], ['invoke'],
-    ['invoke', 1, 2, 3], ['events'], ['events', id, 7], ['events', id, ['text']], ['events', id, [Buffer.from([0xc1])]],
+    undefined,
+    null,
+    7,
+    'work',
+    [],
+    {},
+    ['none'],
+    ['work'],
+    ['work', 7, []],
+    ['work', 'echo', 'no list'],
+    ['invoke'],
+    ['invoke', 1, 2, 3],
+    ['events'],
+    ['events', id, 7],
+    ['events', id, ['text']],
+    ['events', id, [Buffer.from([0xc1])]],
     ['events', id, [Buffer.from([0x92, 0xa5, ...Buffer.from('error'), 0x90])]],
   ]
   const outcomes: string[] = []

@@ -80,10 +80,26 @@ t.test('a function without a callback answers with its result', async (t) => {
   const servent = new Servent()
   const double = servent.createWorker('async', async (n: number) => 2 * n)
   t.strictSame(await toEnd(double.distribute().run(4)), [8, 'end'])
-  t.strictSame(await toEnd(servent.createWorker('sync', (n: number) => 2 * n).distribute().run(4)), [8, 'end'])
+  t.strictSame(
+    await toEnd(
+      servent
+        .createWorker('sync', (n: number) => 2 * n)
+        .distribute()
+        .run(4),
+    ),
+    [8, 'end'],
+  )
   const withDefault = async (n = 1): Promise<number> => n
   t.strictSame(await toEnd(servent.createWorker('default', withDefault).distribute().run(4)), [4, 'end'])
-  t.strictSame(await toEnd(servent.createWorker('nothing', async () => {}).distribute().run()), [undefined, 'end'])
+  t.strictSame(
+    await toEnd(
+      servent
+        .createWorker('nothing', async () => {})
+        .distribute()
+        .run(),
+    ),
+    [undefined, 'end'],
+  )
 })
 
 t.test('a function that can call back is waited for, whatever it returns', async (t) => {
@@ -109,11 +125,17 @@ t.test('a local job copies its parameters and data, but leaves instances as they
   })
   const order = { id: 0 }
   const jobs = [1, 2, 3].map((id) => toEnd(worker.distribute().run(Object.assign(order, { id }), new URL('a:b'))))
-  t.strictSame(await Promise.all(jobs), [1, 2, 3].map((id) => [{ id, isURL: true }, 'end']))
+  t.strictSame(
+    await Promise.all(jobs),
+    [1, 2, 3].map((id) => [{ id, isURL: true }, 'end']),
+  )
 })
 
 t.test('a local job ends at a time limit beyond that of a timer', async (t) => {
-  const job = new Servent().createWorker('never', (_: WorkerCallback) => undefined).distribute().setTTL(2 ** 32)
+  const job = new Servent()
+    .createWorker('never', (_: WorkerCallback) => undefined)
+    .distribute()
+    .setTTL(2 ** 32)
   const timers: { run: () => void; ms: number }[] = []
   const { setTimeout } = globalThis
   Object.assign(globalThis, { setTimeout: (run: () => void, ms: number) => void timers.push({ run, ms }) })
@@ -124,7 +146,10 @@ t.test('a local job ends at a time limit beyond that of a timer', async (t) => {
   } finally {
     Object.assign(globalThis, { setTimeout })
   }
-  t.equal(timers.reduce((sum, { ms }) => sum + ms, 0), 2 ** 32)
+  t.equal(
+    timers.reduce((sum, { ms }) => sum + ms, 0),
+    2 ** 32,
+  )
   await toEnd(job)
   t.match(job.missing, [{ reason: 'ERR_TIMEOUT' }])
 })

@@ -30,13 +30,22 @@ for (const isListening of [false, true]) {
     if (isListening) await once(newcomer.listen(), 'listening')
     newcomer.connect(port)
     const order = { id: 0 }
-    const results = await Promise.all([1, 2, 3].map(async (id) => {
-      const data: unknown[] = []
-      const job = worker.distribute().on('data', (each) => data.push(each)).run(Object.assign(order, { id }))
-      await once(job, 'end')
-      return [...data, ...job.missing]
-    }))
-    t.strictSame(results, [[1, 1, 1], [2, 2, 2], [3, 3, 3]])
+    const results = await Promise.all(
+      [1, 2, 3].map(async (id) => {
+        const data: unknown[] = []
+        const job = worker
+          .distribute()
+          .on('data', (each) => data.push(each))
+          .run(Object.assign(order, { id }))
+        await once(job, 'end')
+        return [...data, ...job.missing]
+      }),
+    )
+    t.strictSame(results, [
+      [1, 1, 1],
+      [2, 2, 2],
+      [3, 3, 3],
+    ])
   })
 }
 

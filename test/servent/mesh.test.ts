@@ -53,9 +53,12 @@ t.test('an event whose listener closes the receiver is not reported as lost', as
 for (const [when, end] of Object.entries<(nodes: Nodes) => unknown>({
   'the receiver dies': (nodes) => nodes.sim.crash(1),
   'the receiver stands still during close': (nodes) => [nodes.sim.pause(1, 60_000), nodes.servent(0).close()],
-  'the time of the own peer\'s stop runs out': (nodes) => {
+  "the time of the own peer's stop runs out": (nodes) => {
     nodes.sim.pause(1, 60_000)
-    return nodes.telepathine(0).stop({ timeoutMS: 200 }).catch(() => undefined)
+    return nodes
+      .telepathine(0)
+      .stop({ timeoutMS: 200 })
+      .catch(() => undefined)
   },
 })) {
   t.test(`unconfirmed events are reported with their arguments when ${when}`, async (t) => {
@@ -131,5 +134,8 @@ t.test('a servent that stood still holds its events, jobs and invocations back, 
   await nodes.sim.run(4_050)
   t.strictSame(seen, [], 'while it reconnects')
   await nodes.sim.run(1_000)
-  t.strictSame(seen.sort(([a], [b]) => a.localeCompare(b)), ['event', 'job', 'method'].map((what) => [what, { n: 1 }]))
+  t.strictSame(
+    seen.sort(([a], [b]) => a.localeCompare(b)),
+    ['event', 'job', 'method'].map((what) => [what, { n: 1 }]),
+  )
 })

@@ -199,14 +199,21 @@ t.test('a job without any worker ends', async (t) => {
 t.test('a worker receives the parameters and a callback, with itself as this, at every node', async (t) => {
   const nodes = await Nodes.of(2)
   const got: unknown[] = []
-  const worker = nodes.workers<unknown[]>('args', (index) => function (...params) {
-    const callback = params.pop() as WorkerCallback
-    got.push([index, String(this), ...params])
-    callback()
-  })
+  const worker = nodes.workers<unknown[]>(
+    'args',
+    (index) =>
+      function (...params) {
+        const callback = params.pop() as WorkerCallback
+        got.push([index, String(this), ...params])
+        callback()
+      },
+  )
   await nodes.run(worker, 100, 1, 'b', { c: [true] }, null, undefined)
   const params = ['[Worker: args]', 1, 'b', { c: [true] }, null, undefined]
-  t.strictSame(got.sort(), [[0, ...params], [1, ...params]])
+  t.strictSame(got.sort(), [
+    [0, ...params],
+    [1, ...params],
+  ])
 })
 
 t.test('concurrent jobs of a worker have their own ids and results', async (t) => {
@@ -365,7 +372,10 @@ t.test('a broadcast returns the number of peers, and each receives it once, with
   t.equal(nodes.servent(0).broadcast('e', 1, { two: 2 }), 3)
   await nodes.sim.run(100)
   const from = nodes.servent(0).id
-  t.strictSame(heard.sort(), [1, 2, 3].map((index) => [index, from, 1, { two: 2 }]))
+  t.strictSame(
+    heard.sort(),
+    [1, 2, 3].map((index) => [index, from, 1, { two: 2 }]),
+  )
   t.equal(new Servent().broadcast('e'), 0)
 })
 
@@ -392,7 +402,10 @@ t.test('events of any size arrive in order', async (t) => {
     if (n % 10 === 0) await nodes.sim.run(1)
   }
   await nodes.sim.run(5_000)
-  t.strictSame(heard, Array.from({ length: 40 }, (_, n) => n))
+  t.strictSame(
+    heard,
+    Array.from({ length: 40 }, (_, n) => n),
+  )
 })
 
 t.test('changes to an argument after emit are not sent', async (t) => {
@@ -511,7 +524,10 @@ t.test('a removed peer is ignored until it is connected again', async (t) => {
   nodes.servent(0).broadcast('e')
   nodes.servent(1).broadcast('e')
   t.strictSame((await nodes.run(worker, 1_000)).data.sort(), [0, 2])
-  t.strictSame(heard.sort(), [[2, nodes.name(0)], [2, nodes.name(1)]])
+  t.strictSame(heard.sort(), [
+    [2, nodes.name(0)],
+    [2, nodes.name(1)],
+  ])
   const job = nodes.servent(1).createWorker('echo').distribute().run()
   await nodes.sim.run(100)
   t.strictSame(job.missing, [{ peer: nodes.name(0), reason: 'ERR_DENIED' }])
@@ -559,4 +575,3 @@ function hostAndPort(name: string): { host: string; port: number } {
   const at = name.lastIndexOf(':')
   return { host: name.slice(0, at), port: Number(name.slice(at + 1)) }
 }
-

@@ -20,7 +20,7 @@ const runs: readonly (readonly [Scenario, readonly number[]])[] = [
 for (const { version, commit } of releases) {
   for (const [scenario, seeds] of runs) {
     for (const seed of seeds) {
-      t.test(`${scenario.name} with seed ${seed} succeeds beside peers of ${version}`, async t => {
+      t.test(`${scenario.name} with seed ${seed} succeeds beside peers of ${version}`, async (t) => {
         const settings = { ...defaultSettings, seed, beside: await releasedPackage(commit) }
         const outcome = await scenario.run(settings, () => {})
         t.strictSame(outcome.violations.slice(0, 3), [], replay(scenario, settings, 'npm run simulate --'))
@@ -30,11 +30,11 @@ for (const { version, commit } of releases) {
   }
 }
 
-t.test('each start of a peer selects one of two releases at random', t => {
+t.test('each start of a peer selects one of two releases at random', (t) => {
   const other: Release = { ...present }
   const releaseOf = mixedReleases(1, other)
   const drawn = Array.from({ length: 100 }, (_, i) => releaseOf(i % 10, Math.floor(i / 10)))
-  const others = drawn.filter(release => release === other).length
+  const others = drawn.filter((release) => release === other).length
   t.ok(others > 30 && others < 70, `${others} of 100`)
   const drawnByOne = new Set(Array.from({ length: 10 }, (_, epoch) => releaseOf(0, epoch)))
   t.equal(drawnByOne.size, 2, 'the same peer runs both')
@@ -42,7 +42,7 @@ t.test('each start of a peer selects one of two releases at random', t => {
   t.end()
 })
 
-t.test('incompatible releases do not form a cluster', t => {
+t.test('incompatible releases do not form a cluster', (t) => {
   const foreign: Release = { ...present, defaultConfig: { ...defaultConfig, cluster: 'another' } }
   t.ok(new Cluster({ peers: 6, seed: 1, beside: present }).assemble(() => {}))
   t.notOk(new Cluster({ peers: 6, seed: 1, beside: foreign }).assemble(() => {}))

@@ -12,7 +12,9 @@ interface Printed {
 }
 
 async function simulate(
-  scenario: string, settings: Partial<Settings>, request: Partial<Request> = {},
+  scenario: string,
+  settings: Partial<Settings>,
+  request: Partial<Request> = {},
 ): Promise<Printed> {
   const stdout: string[] = []
   const stderr: string[] = []
@@ -64,7 +66,10 @@ t.test('every scenario succeeds and reports its figures', async (t) => {
     maps: [{ peers: 4, steps: 50 }, ['convergedMs']],
     dispatch: [{ peers: 4, steps: 100 }, ['calls', 'begun', 'maxMs']],
   }
-  t.strictSame(choices.map(({ name }) => name), Object.keys(runs))
+  t.strictSame(
+    choices.map(({ name }) => name),
+    Object.keys(runs),
+  )
   for (const [scenario, [settings, figures]] of Object.entries(runs)) {
     const printed = await simulate(scenario, settings)
     t.ok(printed.isWell, printed.stderr)

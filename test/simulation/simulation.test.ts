@@ -22,8 +22,14 @@ t.test('the first run starts real peers, which exchange keys and events', async 
   a.set('colour', 'green')
   a.say('hello', { all: true })
   await sim.run(50)
-  t.strictSame(known, Array.from({ length: 4 }, () => [a.name, 'green']))
-  t.strictSame(heard, Array.from({ length: 4 }, () => [a.name, { all: true }]))
+  t.strictSame(
+    known,
+    Array.from({ length: 4 }, () => [a.name, 'green']),
+  )
+  t.strictSame(
+    heard,
+    Array.from({ length: 4 }, () => [a.name, { all: true }]),
+  )
   t.equal(b.getRemote(a.name, 'colour'), 'green')
   t.equal(sim.stats().convergence, 1)
   t.strictSame(sim.violations, [])
@@ -137,8 +143,14 @@ t.test('traffic is counted by class and by peer', async (t) => {
   const { messages, bytes, classes, peers } = sim.stats()
   t.ok(messages > 0 && bytes > messages)
   t.equal(classes.news.messages + classes.repair.messages + classes.liveness.messages, messages)
-  t.equal(peers.reduce((sum, peer) => sum + peer.bytes, 0), bytes)
-  t.strictSame(peers.map(({ name }) => name), sim.peers.map(({ name }) => name))
+  t.equal(
+    peers.reduce((sum, peer) => sum + peer.bytes, 0),
+    bytes,
+  )
+  t.strictSame(
+    peers.map(({ name }) => name),
+    sim.peers.map(({ name }) => name),
+  )
 })
 
 t.test('a value that was never set is a violation', async (t) => {
@@ -201,7 +213,11 @@ t.test('a peer that leaves is never reported as failed', async (t) => {
     await sim.run(3_000)
     void leaver.stop()
     await sim.run(3_000)
-    t.strictSame(reasons, others.map(() => 'left'), `seed ${seed}`)
+    t.strictSame(
+      reasons,
+      others.map(() => 'left'),
+      `seed ${seed}`,
+    )
   }
 })
 

@@ -28,7 +28,7 @@ class Listener implements LocalServer {
   }
 
   receive(from: string, content: unknown): void {
-    this.received.set(from, [...this.received.get(from) ?? [], content])
+    this.received.set(from, [...(this.received.get(from) ?? []), content])
   }
 
   receiveResponse(from: string, content: unknown): void {
@@ -65,10 +65,16 @@ t.test('messages arrive once and in order, although connections end and event lo
     await sim.run(20_000)
     for (const server of servers) {
       const others = servers.filter((other) => other !== server)
-      t.strictSame(server.hub.others(server).sort(), others.map(({ uid }) => uid))
+      t.strictSame(
+        server.hub.others(server).sort(),
+        others.map(({ uid }) => uid),
+      )
       for (const { uid } of others) t.strictSame(server.received.get(uid), upTo(rounds), `${uid} to ${server.uid}`)
     }
-    t.strictSame(sim.peers.map(({ rejections }) => rejections), [0, 0, 0, 0])
+    t.strictSame(
+      sim.peers.map(({ rejections }) => rejections),
+      [0, 0, 0, 0],
+    )
   }
 })
 
@@ -128,7 +134,13 @@ t.test('responses go to one server, and closed servers get nothing', async (t) =
   b!.publish()
   b!.hub.respond(b!, 's3', 'yes')
   await sim.run(100)
-  t.strictSame([...again.received], [['s1', [0]], ['response of s1', ['yes']]])
+  t.strictSame(
+    [...again.received],
+    [
+      ['s1', [0]],
+      ['response of s1', ['yes']],
+    ],
+  )
 })
 
 t.test('peers without servers get no frames, and calls go on beside', async (t) => {
@@ -148,7 +160,10 @@ t.test('peers without servers get no frames, and calls go on beside', async (t) 
   for (const work of works) void work.request('double', 4).then((answer) => answers.push(answer))
   await sim.run(1_000)
   t.strictSame(answers, [8, 8, 8])
-  t.strictSame(sim.peers.map(({ rejections }) => rejections), [0, 0, 0])
+  t.strictSame(
+    sim.peers.map(({ rejections }) => rejections),
+    [0, 0, 0],
+  )
 })
 
 t.test('a peer that restarts without servers gets no frames', async (t) => {
@@ -228,7 +243,10 @@ t.test('a message reaches a namespace that has just opened, but no peer of anoth
   sender!.publish(1_000)
   await sim.run(1_000)
   t.strictSame(receiver!.received.get('new0'), upTo(1_000))
-  t.strictSame([a, b, stranger].map((server) => server!.received.size), [0, 0, 0])
+  t.strictSame(
+    [a, b, stranger].map((server) => server!.received.size),
+    [0, 0, 0],
+  )
   t.ok(received.bytes - before < 1_000)
 })
 
@@ -251,11 +269,13 @@ t.test('a stop waits for a peer that stands still, and warns if its time runs ou
   sim.pause(2, 1_500)
   patient!.publish(10)
   hasty!.publish(10)
-  const warnings = await warningsOf(() => Promise.all([
-    sim.peers[0]!.stop().then(() => t.strictSame(receiver!.received.get('s0'), upTo(10))),
-    sim.peers[1]!.stop({ timeoutMS: 200 }).catch(() => undefined),
-    sim.run(5_000),
-  ]))
+  const warnings = await warningsOf(() =>
+    Promise.all([
+      sim.peers[0]!.stop().then(() => t.strictSame(receiver!.received.get('s0'), upTo(10))),
+      sim.peers[1]!.stop({ timeoutMS: 200 }).catch(() => undefined),
+      sim.run(5_000),
+    ]),
+  )
   t.match(warnings, [/may lack the last packets .* raise the option timeoutMS/])
   t.equal(warnings.length, 1)
 })

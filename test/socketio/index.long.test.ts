@@ -29,8 +29,14 @@ t.test('a server that stood still misses nothing, and one that was killed is not
   }
   script.child.kill('SIGCONT')
   await until(() => calls!.length === 400)
-  t.strictSame(calls!.flat(), Array.from({ length: 400 }, (_, i) => i))
-  await know(members.map(({ server }) => server), 3)
+  t.strictSame(
+    calls!.flat(),
+    Array.from({ length: 400 }, (_, i) => i),
+  )
+  await know(
+    members.map(({ server }) => server),
+    3,
+  )
 
   script.child.kill('SIGKILL')
   // this rejects if it waits for the killed server
@@ -41,15 +47,18 @@ for (const { version, commit } of releases) {
   t.test(`a peer of ${version} takes part beside servers and gets none of their frames`, async (t) => {
     const members = await cluster(t, 2)
     const folder = await releasedPackage(commit)
-    const { Telepathine } = await import(join(folder, 'dist/lib/index.js')) as typeof library
-    const { Dispatcher } = await import(join(folder, 'dist/lib/work/index.js')) as typeof work
+    const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
+    const { Dispatcher } = (await import(join(folder, 'dist/lib/work/index.js'))) as typeof work
     const old = await new Telepathine(0, [members[0]!.peer.name]).start().ready()
     t.teardown(() => old.stop())
     new Dispatcher(old).serve('double', (value: number) => 2 * value)
     const caller = new work.Dispatcher(members[1]!.peer)
     await caller.waitFor('double')
 
-    const calls = heard(members.map(({ client }) => client), 'news')
+    const calls = heard(
+      members.map(({ client }) => client),
+      'news',
+    )
     for (let i = 0; i < 100; i++) members[0]!.server.emit('news', i)
     await until(() => calls.every(({ length }) => length === 100))
     t.equal(await caller.request('double', 4), 8)
@@ -59,10 +68,10 @@ for (const { version, commit } of releases) {
 }
 
 t.test('a server of 1.1.0 exchanges packets with one of the sources, and gets its last ones', async (t) => {
-  const [own] = await cluster(t, 1) as [Member]
+  const [own] = (await cluster(t, 1)) as [Member]
   const folder = await releasedPackage(releases.find(({ version }) => version === '1.1.0')!.commit)
-  const { Telepathine } = await import(join(folder, 'dist/lib/index.js')) as typeof library
-  const { createAdapter } = await import(join(folder, 'dist/lib/socketio/index.js')) as typeof socketio
+  const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
+  const { createAdapter } = (await import(join(folder, 'dist/lib/socketio/index.js'))) as typeof socketio
   const peer = await new Telepathine(0, [own.peer.name]).start().ready()
   t.teardown(() => peer.stop())
   const old = new Server({ adapter: createAdapter(peer) })
@@ -79,10 +88,10 @@ t.test('a server of 1.1.0 exchanges packets with one of the sources, and gets it
 })
 
 t.test('servers of 1.1.0 and of the sources answer the requests of each other', async (t) => {
-  const [own] = await cluster(t, 1) as [Member]
+  const [own] = (await cluster(t, 1)) as [Member]
   const folder = await releasedPackage(releases.find(({ version }) => version === '1.1.0')!.commit)
-  const { Telepathine } = await import(join(folder, 'dist/lib/index.js')) as typeof library
-  const { createAdapter } = await import(join(folder, 'dist/lib/socketio/index.js')) as typeof socketio
+  const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
+  const { createAdapter } = (await import(join(folder, 'dist/lib/socketio/index.js'))) as typeof socketio
   const http = createServer()
   const peer = await new Telepathine(0, [own.peer.name], { server: http }).start().ready()
   const old = new Server(http, { adapter: createAdapter(peer) })

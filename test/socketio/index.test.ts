@@ -9,7 +9,10 @@ import { cluster, connect, heard, know, type Member, member, serve } from './fix
 
 t.test('a broadcast reaches the clients of all servers, with binary data', async (t) => {
   const members = await cluster(t)
-  const calls = heard(members.map(({ client }) => client), 'news')
+  const calls = heard(
+    members.map(({ client }) => client),
+    'news',
+  )
   members[0]!.server.emit('news', 1, { two: '2' }, Buffer.from([3, 4]))
   await until(() => calls.every(({ length }) => length === 1))
   for (const call of calls) t.strictSame(call, [[1, { two: '2' }, Buffer.from([3, 4])]])
@@ -18,7 +21,10 @@ t.test('a broadcast reaches the clients of all servers, with binary data', async
 t.test('rooms, exceptions and the flag local choose the clients', async (t) => {
   const members = await cluster(t)
   const [a, b, c] = members.map(({ server }) => server)
-  const calls = heard(members.map(({ client }) => client), 'news')
+  const calls = heard(
+    members.map(({ client }) => client),
+    'news',
+  )
   await members[1]!.socket.join(['red', 'blue'])
   await members[2]!.socket.join('blue')
   a!.to('red').emit('news', 'red')
@@ -42,7 +48,7 @@ t.test('acknowledgements of all clients are collected', async (t) => {
   const members = await cluster(t)
   const [a] = members.map(({ server }) => server)
   members.forEach(({ client }, i) => client.on('ask', (answer) => answer(Buffer.from([i]))))
-  const answers = await a!.timeout(5_000).emitWithAck('ask') as Buffer[]
+  const answers = (await a!.timeout(5_000).emitWithAck('ask')) as Buffer[]
   t.strictSame(answers.map(([first]) => first).sort(), [0, 1, 2])
   t.strictSame(await a!.to('nobody').timeout(5_000).emitWithAck('ask'), [])
   const [remote] = await a!.in(members[2]!.socket.id).fetchSockets()
@@ -64,21 +70,38 @@ t.test('sockets of other servers join, leave and are disconnected', async (t) =>
   await until(() => !rooms('all')[1])
   t.strictSame(rooms('all'), [true, false, true])
 
-  const calls = heard(members.map(({ client }) => client), 'news')
+  const calls = heard(
+    members.map(({ client }) => client),
+    'news',
+  )
   a!.except('one').socketsJoin('new')
   a!.to('new').emit('news', 1)
   a!.socketsLeave('new')
   a!.to('new').emit('news', 2)
   a!.emit('news', 3)
   await until(() => calls.flat().length === 5)
-  t.strictSame(calls.map((each) => each.flat()), [[1, 3], [3], [1, 3]], 'in the order of the calls')
+  t.strictSame(
+    calls.map((each) => each.flat()),
+    [[1, 3], [3], [1, 3]],
+    'in the order of the calls',
+  )
 
-  const last = heard(members.map(({ client }) => client), 'bye')
-  const ends = heard(members.map(({ client }) => client), 'disconnect')
+  const last = heard(
+    members.map(({ client }) => client),
+    'bye',
+  )
+  const ends = heard(
+    members.map(({ client }) => client),
+    'disconnect',
+  )
   a!.emit('bye')
   a!.disconnectSockets(true)
   await until(() => ends.every(({ length }) => length === 1))
-  t.strictSame(last.map(({ length }) => length), [1, 1, 1], 'they get what was sent before')
+  t.strictSame(
+    last.map(({ length }) => length),
+    [1, 1, 1],
+    'they get what was sent before',
+  )
 })
 
 t.test('fetchSockets returns the sockets of all servers', async (t) => {
@@ -92,7 +115,7 @@ t.test('fetchSockets returns the sockets of all servers', async (t) => {
   t.strictSame(found!.handshake, socket.handshake)
   t.strictSame(found!.data, { name: 'b', bytes: Buffer.from('x') })
   t.strictSame([...found!.rooms], [socket.id])
-  t.strictSame([...await a!.of('/').allSockets()].sort(), members.map(({ socket }) => socket.id).sort())
+  t.strictSame([...(await a!.of('/').allSockets())].sort(), members.map(({ socket }) => socket.id).sort())
 })
 
 t.test('serverSideEmit reaches the other servers and collects their answers', async (t) => {
@@ -104,7 +127,7 @@ t.test('serverSideEmit reaches the other servers and collects their answers', as
   t.strictSame(calls, [[], [['world', 1, new Date(5)]], [['world', 1, new Date(5)]]])
   b!.on('sum', (value: number, answer: (value: number) => void) => answer(value + 1))
   c!.on('sum', (value: number, answer: (value: number) => void) => answer(value + 2))
-  t.strictSame((await a!.serverSideEmitWithAck('sum', 1) as number[]).sort(), [2, 3])
+  t.strictSame(((await a!.serverSideEmitWithAck('sum', 1)) as number[]).sort(), [2, 3])
 })
 
 t.test('a server that closes or stops is not waited for', async (t) => {
@@ -133,7 +156,10 @@ t.test('namespaces are apart, also those that are made on demand', async (t) => 
   const servers = members.map(({ server }) => server)
   for (const server of servers) server.of(/^\/room-\d+$/)
   const clients = members.map(({ url }) => connect(t, url, '/room-1'))
-  const others = heard(members.map(({ client }) => client), 'news')
+  const others = heard(
+    members.map(({ client }) => client),
+    'news',
+  )
   const calls = heard(clients, 'news')
   await until(() => clients.every(({ connected }) => connected))
   await know(servers, 3, '/room-1')
@@ -167,8 +193,10 @@ t.test('large packets arrive in order with small ones', async (t) => {
   const { server } = members[0]!
   for (const what of [1, large, 2, 'x'.repeat(70_000), 3]) server.emit('news', what)
   await until(() => calls[0]!.length === 5)
-  t.strictSame(calls[0]!.flat().map((what) => typeof what === 'number' ? what : (what as Buffer | string).length),
-    [1, large.length, 2, 70_000, 3])
+  t.strictSame(
+    calls[0]!.flat().map((what) => (typeof what === 'number' ? what : (what as Buffer | string).length)),
+    [1, large.length, 2, 70_000, 3],
+  )
   t.ok(large.equals((calls[0]![1] as [Buffer])[0]))
 })
 
@@ -230,12 +258,19 @@ t.test('a client recovers at any server, with the packets that it missed', async
   client.io.reconnection(true)
   client.connect()
   const [again] = await moved
-  t.strictSame([again.recovered, again.id, again.data, [...again.rooms].sort()],
-    [true, before, { name: 'a' }, [before, 'red'].sort()])
+  t.strictSame(
+    [again.recovered, again.id, again.data, [...again.rooms].sort()],
+    [true, before, { name: 'a' }, [before, 'red'].sort()],
+  )
   b!.emit('news', 'after')
   await until(() => calls[0]!.length === 7)
-  t.strictSame(calls[0]!.slice(3).map((args) => (args as unknown[]).slice(0, -1)).sort(),
-    [['after'], ['to all'], ['to one', Buffer.from('x')], ['to red']])
+  t.strictSame(
+    calls[0]!
+      .slice(3)
+      .map((args) => (args as unknown[]).slice(0, -1))
+      .sort(),
+    [['after'], ['to all'], ['to one', Buffer.from('x')], ['to red']],
+  )
   t.ok(client.recovered)
 
   const back = once(b!, 'connection') as Promise<[Socket]>

@@ -38,11 +38,19 @@ const values: Record<string, unknown> = {
   'built-ins with fields': [Object.assign(new Set(), { a: 1 }), Object.assign(/x/, { b: 2 })],
   'an array with toJSON': Object.assign([1, 2], { toJSON: () => 'list' }),
   'toJSON with its key': { first: { toJSON: (key: string) => key }, list: [{ toJSON: (key: string) => key }] },
-  'toJSON that returns a Date or itself': [{ toJSON: () => new Date(5) }, { a: 1, toJSON() { return this } }],
-  'dates': [new Date(5), new Date(NaN), new Date(-1e15), new Day(0)],
+  'toJSON that returns a Date or itself': [
+    { toJSON: () => new Date(5) },
+    {
+      a: 1,
+      toJSON() {
+        return this
+      },
+    },
+  ],
+  dates: [new Date(5), new Date(NaN), new Date(-1e15), new Day(0)],
   'boxed primitives': [Object(1), Object('a'), Object(false)],
   'functions and symbols': [() => 1, Symbol('a'), { f: () => 1, s: Symbol('b'), u: undefined }],
-  'numbers': [NaN, -Infinity, -0, 2 ** 53, 0.1],
+  numbers: [NaN, -Infinity, -0, 2 ** 53, 0.1],
   'half of an emoji': ['🫖'.slice(0, 1), { ['🫖'.slice(1)]: 1 }],
   'special keys': JSON.parse('[{"__proto__":{"a":1}},{"constructor":1,"toJSON":2},{"hasOwnProperty":3,"toJSON":4}]'),
   'deep nesting': JSON.parse(`${'[{"a":'.repeat(200)}1${'}]'.repeat(200)}`),

@@ -5,7 +5,7 @@ import { encodeMessage, Kind, messageBytesMax } from '../../lib/socketio/message
 import { RemotePeer } from '../../lib/socketio/remote-peer.js'
 
 /** A peer with a connection that takes `roomBytes` at a time, and the numbers of the parts that were sent. */
-function setup(roomBytes = Infinity): { peer: RemotePeer, sent: number[] } {
+function setup(roomBytes = Infinity): { peer: RemotePeer; sent: number[] } {
   const sent: number[] = []
   const port = {
     incarnation: 1,

@@ -35,7 +35,10 @@ t.test('a new peer can be called from its peer:start event on', async (t) => {
   const outcomes: unknown[] = []
   newcomer.on('peer:start', (peer: string) => {
     if (peer !== crew.name(1)) return
-    work.request('a').then((value) => outcomes.push(value), (error) => outcomes.push(error))
+    work.request('a').then(
+      (value) => outcomes.push(value),
+      (error) => outcomes.push(error),
+    )
   })
   await crew.sim.run(1_000)
   t.strictSame(outcomes, ['a'])
@@ -76,7 +79,10 @@ t.test('users can set keys that begin like those of adverts', async (t) => {
   t.equal(crew.work(0).workers('a').length, 1)
   crew.peer(0).believe('**')
   await crew.sim.run(100)
-  t.strictSame(crew.peer(0).keys(), keys.filter((key) => key !== '\0wsa'))
+  t.strictSame(
+    crew.peer(0).keys(),
+    keys.filter((key) => key !== '\0wsa'),
+  )
 })
 
 t.test('a call that no peer serves fails at once', async (t) => {
@@ -108,8 +114,13 @@ t.test('a call that no peer serves fails at once', async (t) => {
 t.test('an error arrives with name, message, code and data, and with its stack if allowed', async (t) => {
   const crew = await Crew.of(3, { stacks: false })
   const thrown = Object.assign(new RangeError('no such day'), { code: 'E_DAY', data: { day: 32 } })
-  for (const index of [1, 2]) crew.work(index).serve(`fails ${index}`, () => { throw thrown })
-  crew.work(1).serve('rejects', async () => { throw 'just a text' })
+  for (const index of [1, 2])
+    crew.work(index).serve(`fails ${index}`, () => {
+      throw thrown
+    })
+  crew.work(1).serve('rejects', async () => {
+    throw 'just a text'
+  })
   crew.work(1).serve('unfit', () => () => 1)
   await crew.sim.run(100)
   const error = await crew.error(crew.work(0).request('fails 1'))
@@ -121,7 +132,9 @@ t.test('an error arrives with name, message, code and data, and with its stack i
   t.notMatch((error.cause as Error).stack, 'dispatcher.test')
   t.match((await crew.error(crew.work(0).request('rejects'))).cause, { name: 'Error', message: 'just a text' })
   const inner = new TypeError('inner')
-  crew.work(1).serve('caused', () => { throw new AggregateError([inner], 'outer', { cause: inner }) })
+  crew.work(1).serve('caused', () => {
+    throw new AggregateError([inner], 'outer', { cause: inner })
+  })
   await crew.sim.run(100)
   const caused = { message: 'outer', cause: { name: 'TypeError' }, errors: [{ message: 'inner' }] }
   t.match((await crew.error(crew.work(0).request('caused'))).cause, caused)
@@ -130,7 +143,9 @@ t.test('an error arrives with name, message, code and data, and with its stack i
   t.strictSame([plain.message, plain.cause, plain.errors], ['outer', undefined, undefined], 'without causes')
   t.match((await crew.error(crew.work(0).request('unfit'))).cause, { code: 'ERR_VALUE' })
   const chatty = await Crew.of(2, { stacks: true })
-  chatty.work(1).serve('fails', () => { throw thrown })
+  chatty.work(1).serve('fails', () => {
+    throw thrown
+  })
   await chatty.sim.run(100)
   t.match(((await chatty.error(chatty.work(0).request('fails'))).cause as Error).stack, 'dispatcher.test')
 })
@@ -163,11 +178,16 @@ t.test('a deadline fails the call, aborts the handler and limits the calls that 
 
 t.test('a call times out after 30 seconds, and never with timeout 0 or Infinity', async (t) => {
   const crew = await Crew.of(2)
-  crew.work(1).serve('slow', async () => { await crew.sleep(1, 40_000) })
+  crew.work(1).serve('slow', async () => {
+    await crew.sleep(1, 40_000)
+  })
   await crew.sim.run(100)
   const settled: string[] = []
   const record = (name: string, call: Promise<unknown>): void => {
-    call.then(() => settled.push(`${name} done`), (error: CallError) => settled.push(`${name} ${error.code}`))
+    call.then(
+      () => settled.push(`${name} done`),
+      (error: CallError) => settled.push(`${name} ${error.code}`),
+    )
   }
   record('0', crew.work(0).request('slow', 0, { timeout: 0 }))
   record('Infinity', crew.work(0).request('slow', 0, { timeout: Infinity }))
@@ -206,10 +226,14 @@ t.test('an aborted signal fails the call at once and aborts the handler', async 
 t.test('a queued call that is cancelled never runs', async (t) => {
   const crew = await Crew.of(2)
   const ran: number[] = []
-  crew.work(1).serve('one', async (n: number) => {
-    ran.push(n)
-    await crew.sleep(1, 50)
-  }, { concurrency: 1 })
+  crew.work(1).serve(
+    'one',
+    async (n: number) => {
+      ran.push(n)
+      await crew.sleep(1, 50)
+    },
+    { concurrency: 1 },
+  )
   await crew.sim.run(100)
   const controller = new AbortController()
   const first = crew.work(0).request('one', 1)
@@ -226,7 +250,13 @@ t.test('a queued call that is cancelled never runs', async (t) => {
 
 t.test('a call fails with ERR_BUSY and a retry time after other workers refused it too', async (t) => {
   const crew = await Crew.of(3)
-  crew.work(1).serve('one', async () => { await crew.sleep(1, 100) }, { concurrency: 1, queue: 0 })
+  crew.work(1).serve(
+    'one',
+    async () => {
+      await crew.sleep(1, 100)
+    },
+    { concurrency: 1, queue: 0 },
+  )
   await crew.sim.run(100)
   const running = crew.work(0).request('one')
   await crew.sim.run(5)
@@ -245,7 +275,9 @@ t.test('a call fails with ERR_BUSY and a retry time after other workers refused 
 
 t.test('a caller has at most maxPending calls under way', async (t) => {
   const crew = await Crew.of(2, { maxPending: 10 })
-  crew.work(1).serve('wait', async () => { await crew.sleep(1, 100) })
+  crew.work(1).serve('wait', async () => {
+    await crew.sleep(1, 100)
+  })
   await crew.sim.run(100)
   const calls = Array.from({ length: 11 }, () => crew.work(0).request('wait'))
   t.match(await crew.error(calls[10] as Promise<unknown>), { code: 'ERR_OVERLOAD' })
@@ -272,7 +304,11 @@ t.test('calls to a crashed worker fail at once, and idempotent ones go to anothe
   const { error } = await crew.settles(plain)
   t.match(error, { code: 'ERR_PEER_LOST', peer: crew.name(1), maybeExecuted: true })
   t.equal(await crew.value(idempotent), 2)
-  t.strictSame(attempts, [[1, 1], [1, 1], [2, 2]])
+  t.strictSame(attempts, [
+    [1, 1],
+    [1, 1],
+    [2, 2],
+  ])
 })
 
 t.test('calls to a silent host fail once the peer counts as dead, before their timeout', async (t) => {
@@ -347,18 +383,28 @@ t.test('the calls of a lost caller are cancelled, and its pushes finish', async 
   const crew = await Crew.of(2)
   const seen: string[] = []
   const serve = (name: string, onCallerLost?: 'finish'): void => {
-    crew.work(1).serve(name, async (_: unknown, call: Call) => {
-      call.signal.addEventListener('abort', () => seen.push(`${name} ${(call.signal.reason as CallError).code}`))
-      await crew.sleep(1, 5_000)
-      seen.push(`${name} done`)
-    }, onCallerLost ? { onCallerLost } : {})
+    crew.work(1).serve(
+      name,
+      async (_: unknown, call: Call) => {
+        call.signal.addEventListener('abort', () => seen.push(`${name} ${(call.signal.reason as CallError).code}`))
+        await crew.sleep(1, 5_000)
+        seen.push(`${name} done`)
+      },
+      onCallerLost ? { onCallerLost } : {},
+    )
   }
   serve('cancels')
   serve('finishes', 'finish')
   serve('pushed')
   await crew.sim.run(100)
-  crew.work(0).request('cancels').catch(() => undefined)
-  crew.work(0).request('finishes').catch(() => undefined)
+  crew
+    .work(0)
+    .request('cancels')
+    .catch(() => undefined)
+  crew
+    .work(0)
+    .request('finishes')
+    .catch(() => undefined)
   await crew.value(crew.work(0).push('pushed'))
   crew.sim.crash(0)
   await crew.sim.run(1_000)
@@ -374,7 +420,10 @@ t.test('a restarted peer takes no messages for its previous incarnation', async 
     return 'from the first incarnation'
   })
   await crew.sim.run(100)
-  crew.work(0).request('slow').catch(() => undefined)
+  crew
+    .work(0)
+    .request('slow')
+    .catch(() => undefined)
   await crew.sim.run(10)
   const again = crew.sim.restart(0)
   const work = new Dispatcher(again)
@@ -386,11 +435,16 @@ t.test('a restarted peer takes no messages for its previous incarnation', async 
 t.test('a withdrawn service finishes admitted calls and sends new ones to other workers', async (t) => {
   const crew = await Crew.of(3)
   const done: number[] = []
-  const serve = (index: number) => crew.work(index).serve('job', async (n: number) => {
-    await crew.sleep(index, 20)
-    done.push(n)
-    return index
-  }, { concurrency: 2 })
+  const serve = (index: number) =>
+    crew.work(index).serve(
+      'job',
+      async (n: number) => {
+        await crew.sleep(index, 20)
+        done.push(n)
+        return index
+      },
+      { concurrency: 2 },
+    )
   const withdraw = serve(1)
   serve(2)
   await crew.sim.run(100)
@@ -414,7 +468,8 @@ t.test('a withdrawn service aborts calls that take longer than the grace', async
   const withdraw = crew.work(1).serve('stuck', () => new Promise(() => undefined), { concurrency: 1 })
   await crew.sim.run(100)
   const [running, waiting] = [crew.work(0).request('stuck'), crew.work(0).request('stuck')].map((call) =>
-    crew.watch(call))
+    crew.watch(call),
+  )
   await crew.sim.run(10)
   const { tookMs } = await crew.settles(withdraw({ grace: 500 }))
   t.ok(tookMs >= 499 && tookMs < 510, String(tookMs))
@@ -426,7 +481,7 @@ t.test('callers learn what became of their calls although the news of the stop i
   const codes: unknown[] = []
   for (let seed = 1; seed <= 10; seed++) {
     const world = new World(seed, 6)
-    const [worker, ...callers] = await world.cluster(4) as [Telepathine, ...Telepathine[]]
+    const [worker, ...callers] = (await world.cluster(4)) as [Telepathine, ...Telepathine[]]
     new Dispatcher(worker).serve('slow', () => new Promise(() => undefined), { concurrency: 1 })
     await world.run(100)
     const works = callers.map((peer) => new Dispatcher(peer))
@@ -515,7 +570,14 @@ t.test('code that outlives its handler makes calls with a timeout of their own',
   const late: unknown[] = []
   two.serve('b', () => 'b')
   one.serve('a', () => {
-    crew.peer(0).after(500, () => void two.request('b').then((value) => late.push(value), (error) => late.push(error)))
+    crew.peer(0).after(
+      500,
+      () =>
+        void two.request('b').then(
+          (value) => late.push(value),
+          (error) => late.push(error),
+        ),
+    )
     return 'a'
   })
   await crew.sim.run(100)
@@ -629,7 +691,10 @@ t.test('a stream yields all values in order, and the returned value last', async
   crew.work(1).serve('emit', async (n: number, call: Call) => {
     for (let i = 0; i < n; i++) await call.emit({ i })
   })
-  crew.work(1).serve('sync', function* () { yield 1; yield 2 })
+  crew.work(1).serve('sync', function* () {
+    yield 1
+    yield 2
+  })
   crew.work(1).serve('large', async function* () {
     yield Buffer.alloc(200_000, 1)
     yield 'small'
@@ -644,7 +709,7 @@ t.test('a stream yields all values in order, and the returned value last', async
   t.strictSame(await crew.value(all('count', 2_000)), [...Array.from({ length: 2_000 }, (_, i) => i), 'the end'])
   t.strictSame(await crew.value(all('emit', 3)), [{ i: 0 }, { i: 1 }, { i: 2 }])
   t.strictSame(await crew.value(all('sync', 0)), [1, 2])
-  const [large, small, text] = await crew.value(all('large', 0)) as [Buffer, string, string]
+  const [large, small, text] = (await crew.value(all('large', 0))) as [Buffer, string, string]
   t.strictSame([large.length, large[199_999], small, text.length], [200_000, 1, 'small', 90_000])
   t.equal(await crew.value(crew.work(0).request('count', 5)), 'the end', 'a request gets the last value')
   t.strictSame(await crew.value(crew.work(0).request('sync')), 2)
@@ -713,8 +778,13 @@ t.test('a broken stream throws after the values that have arrived', async (t) =>
 t.test('gather yields each outcome as it arrives; errors are answers, and lost peers are missing', async (t) => {
   const crew = await Crew.of(5)
   crew.work(1).serve('ask', () => 'one')
-  crew.work(2).serve('ask', async () => { await crew.sleep(2, 50); return 'two' })
-  crew.work(3).serve('ask', () => { throw new Error('three') })
+  crew.work(2).serve('ask', async () => {
+    await crew.sleep(2, 50)
+    return 'two'
+  })
+  crew.work(3).serve('ask', () => {
+    throw new Error('three')
+  })
   crew.work(4).serve('ask', () => new Promise(() => undefined))
   await crew.sim.run(100)
   const gathering = crew.work(0).gather('ask', 'x', { ttl: 500 })
@@ -723,10 +793,19 @@ t.test('gather yields each outcome as it arrives; errors are answers, and lost p
     for await (const { peer, value, error } of gathering) outcomes.push([peer, value ?? error?.message])
   }
   await crew.value(read())
-  t.strictSame(outcomes.slice(0, 2).sort(), [[crew.name(1), 'one'], [crew.name(3), 'three']])
+  t.strictSame(outcomes.slice(0, 2).sort(), [
+    [crew.name(1), 'one'],
+    [crew.name(3), 'three'],
+  ])
   t.strictSame(outcomes.slice(2), [[crew.name(2), 'two']])
   const { results, errors, missing, complete } = await crew.value(gathering.result())
-  t.strictSame([...results], [[crew.name(1), 'one'], [crew.name(2), 'two']])
+  t.strictSame(
+    [...results],
+    [
+      [crew.name(1), 'one'],
+      [crew.name(2), 'two'],
+    ],
+  )
   t.strictSame([...errors.keys()], [crew.name(3)])
   t.match(errors.get(crew.name(3)), { code: 'ERR_HANDLER' })
   t.strictSame(missing, [{ peer: crew.name(4), reason: 'ERR_TIMEOUT' }])
@@ -802,14 +881,23 @@ t.test('workers are selected by tags, key, turns, least load or a function', asy
   crew.work(1).status = () => 0
   await crew.sim.run(2_000)
   t.strictSame(new Set(await ask({ select: 'least-loaded' })), new Set([1]), 'follows the reported loads')
-  const thrown = await crew.error(crew.work(0).request('who', 0, { select: () => { throw new Error('oh') } }))
+  const thrown = await crew.error(
+    crew.work(0).request('who', 0, {
+      select: () => {
+        throw new Error('oh')
+      },
+    }),
+  )
   t.match(thrown, { code: 'ERR_OPTION', cause: { message: 'oh' } })
 })
 
 t.test('a worker that keeps failing is avoided for a while if there are others', async (t) => {
   const crew = await Crew.of(3)
   let failures = 0
-  crew.work(1).serve('job', () => { failures++; throw new Error('always') })
+  crew.work(1).serve('job', () => {
+    failures++
+    throw new Error('always')
+  })
   crew.work(2).serve('job', () => 'fine')
   await crew.sim.run(100)
   for (let i = 0; i < 40; i++) await crew.settles(crew.work(0).request('job', 0, { select: 'round-robin' }))
@@ -821,7 +909,9 @@ t.test('a worker that keeps failing is avoided for a while if there are others',
 
 t.test('a handler can deny a call', async (t) => {
   const crew = await Crew.of(2)
-  crew.work(1).serve('secret', () => { throw new TelepathineError('ERR_DENIED', 'not for you') })
+  crew.work(1).serve('secret', () => {
+    throw new TelepathineError('ERR_DENIED', 'not for you')
+  })
   await crew.sim.run(100)
   t.match(await crew.error(crew.work(0).request('secret')), { code: 'ERR_DENIED', peer: crew.name(1) })
 })
@@ -830,9 +920,21 @@ t.test('values of every kind arrive unchanged, and too large ones are never sent
   const crew = await Crew.of(2, { maxPayloadBytes: 4_000_000 })
   crew.work(1).serve('echo', (value: unknown) => value)
   await crew.sim.run(100)
-  const values = [undefined, null, 0, 'ü', { a: [1, new Map([[1, new Set([2])]])] }, new Date(5), Buffer.from('x'),
-    Buffer.alloc(3_000_000, 3), new Uint8Array(100_000).fill(7), 'long '.repeat(100_000),
-    { nested: Buffer.alloc(500_000, 1) }, Buffer.alloc(48 * 1024, 1), Buffer.alloc(48 * 1024 + 1, 1)]
+  const values = [
+    undefined,
+    null,
+    0,
+    'ü',
+    { a: [1, new Map([[1, new Set([2])]])] },
+    new Date(5),
+    Buffer.from('x'),
+    Buffer.alloc(3_000_000, 3),
+    new Uint8Array(100_000).fill(7),
+    'long '.repeat(100_000),
+    { nested: Buffer.alloc(500_000, 1) },
+    Buffer.alloc(48 * 1024, 1),
+    Buffer.alloc(48 * 1024 + 1, 1),
+  ]
   for (const value of values) {
     const back = await crew.value(crew.work(0).request('echo', value))
     t.strictSame(back, value)
@@ -861,11 +963,28 @@ t.test('invalid arguments are refused by name', async (t) => {
   for (const options of [{ concurrency: 0 }, { queue: -1 }, { tags: 'a' }, { onCallerLost: 'x' }, { version: 5 }]) {
     t.throws(() => work.serve('a', () => 1, options as object), { code: 'ERR_OPTION' })
   }
-  t.throws(() => { work.status = 5 as unknown as () => number }, { code: 'ERR_OPTION' })
+  t.throws(
+    () => {
+      work.status = 5 as unknown as () => number
+    },
+    { code: 'ERR_OPTION' },
+  )
   for (const options of [
-    { select: 'best' }, { select: 'all' }, { target: 5 }, { tags: [5] }, { timeout: -1 }, { timeout: NaN },
-    { signal: {} }, { idempotent: 1 }, { key: '' }, { nothing: 1 }, { probe: 1 }, { probe: 9 }, { probe: 2, key: 'a' },
-    { probe: 2, select: 'random' }, { wait: 1 },
+    { select: 'best' },
+    { select: 'all' },
+    { target: 5 },
+    { tags: [5] },
+    { timeout: -1 },
+    { timeout: NaN },
+    { signal: {} },
+    { idempotent: 1 },
+    { key: '' },
+    { nothing: 1 },
+    { probe: 1 },
+    { probe: 9 },
+    { probe: 2, key: 'a' },
+    { probe: 2, select: 'random' },
+    { wait: 1 },
   ]) {
     t.equal((await crew.error(work.request('a', 0, options as object))).code, 'ERR_OPTION', JSON.stringify(options))
   }
@@ -882,7 +1001,9 @@ t.test('two peers call each other over sockets', async (t) => {
   t.teardown(() => Promise.all([a.stop(), b.stop()]))
   const [caller, worker] = [new Dispatcher(a), new Dispatcher(b)]
   worker.serve('echo', async (value: unknown) => value)
-  worker.serve('count', async function* (n: number) { for (let i = 0; i < n; i++) yield i })
+  worker.serve('count', async function* (n: number) {
+    for (let i = 0; i < n; i++) yield i
+  })
   await caller.waitFor('echo')
   t.strictSame(await Promise.all([1, 2, 3].map((n) => caller.request('echo', n))), [1, 2, 3])
   const large = Buffer.alloc(20_000_000, 9)

@@ -4,7 +4,10 @@ import { EventEmitter, once } from 'node:events'
 import { context, createTraceState, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
 import {
-  BasicTracerProvider, InMemorySpanExporter, type ReadableSpan, SimpleSpanProcessor,
+  BasicTracerProvider,
+  InMemorySpanExporter,
+  type ReadableSpan,
+  SimpleSpanProcessor,
 } from '@opentelemetry/sdk-trace-base'
 import t, { type Test } from 'tap'
 import { subscribe, type CallMessage, type DiagnosticMessages, type ServeMessage } from '../../lib/diagnostics.js'
@@ -36,9 +39,15 @@ function collected(t: Test): () => Promise<ReadableSpan[]> {
 /** The messages on a tracing channel, until the end of the test. */
 function heard<M>(t: Test, name: string): [event: string, message: M][] {
   const seen: [string, M][] = []
-  const tell = (event: string) => (message: unknown): void => void seen.push([event, message as M])
+  const tell =
+    (event: string) =>
+    (message: unknown): void =>
+      void seen.push([event, message as M])
   const listeners = {
-    start: tell('start'), end: tell('end'), asyncStart: tell('asyncStart'), asyncEnd: tell('asyncEnd'),
+    start: tell('start'),
+    end: tell('end'),
+    asyncStart: tell('asyncStart'),
+    asyncEnd: tell('asyncEnd'),
     error: tell('error'),
   }
   tracingChannel(name).subscribe(listeners)
@@ -63,19 +72,38 @@ t.test('a call and its handler are published on the tracing channels, each with 
   const calls = heard<CallMessage>(t, 'telepathine:call')
   const servings = heard<ServeMessage>(t, 'telepathine:serve')
   t.equal(await crew.value(crew.work(0).request('double', 4)), 8)
-  t.strictSame(calls.map(([event]) => event), ['start', 'end', 'asyncStart', 'asyncEnd'])
-  t.strictSame(servings.map(([event]) => event), ['start', 'end', 'asyncStart', 'asyncEnd'])
+  t.strictSame(
+    calls.map(([event]) => event),
+    ['start', 'end', 'asyncStart', 'asyncEnd'],
+  )
+  t.strictSame(
+    servings.map(([event]) => event),
+    ['start', 'end', 'asyncStart', 'asyncEnd'],
+  )
   t.equal(new Set(calls.map(([, message]) => message)).size, 1)
   t.strictSame(calls[0]?.[1], {
-    self: crew.name(0), service: 'double', kind: 'request', trace: undefined, worker: crew.name(1), attempts: 1,
+    self: crew.name(0),
+    service: 'double',
+    kind: 'request',
+    trace: undefined,
+    worker: crew.name(1),
+    attempts: 1,
     result: 8,
   })
   t.strictSame(servings[0]?.[1], {
-    self: crew.name(1), service: 'double', from: crew.name(0), kind: 'request', attempt: 1, trace: undefined,
+    self: crew.name(1),
+    service: 'double',
+    from: crew.name(0),
+    kind: 'request',
+    attempt: 1,
+    trace: undefined,
   })
   calls.length = servings.length = 0
   await crew.error(crew.work(0).request('double', -1))
-  t.strictSame(calls.map(([event]) => event), ['start', 'end', 'error', 'asyncStart', 'asyncEnd'])
+  t.strictSame(
+    calls.map(([event]) => event),
+    ['start', 'end', 'error', 'asyncStart', 'asyncEnd'],
+  )
   t.match(calls[0]?.[1].error, { code: 'ERR_HANDLER' })
   t.match(servings.find(([event]) => event === 'error')?.[1].error, { name: 'RangeError' })
 })
@@ -100,11 +128,15 @@ t.test('a store that is bound to the start of a handler lasts to its end, in gen
     await crew.sleep(1, 5)
     return storage.getStore()
   })
-  crew.work(1).serve('several', async function* () {
-    yield storage.getStore()
-    await crew.sleep(1, 5)
-    yield storage.getStore()
-  }, { concurrency: 1 })
+  crew.work(1).serve(
+    'several',
+    async function* () {
+      yield storage.getStore()
+      await crew.sleep(1, 5)
+      yield storage.getStore()
+    },
+    { concurrency: 1 },
+  )
   await crew.sim.run(100)
   t.equal(await crew.value(crew.work(0).request('later')), 'serving later')
   const values = crew.work(0).stream('several')
@@ -152,7 +184,7 @@ t.test('a valid trace context from a subscriber is sent with the call', async (t
   t.strictSame(traces, [{ traceparent, tracestate: 'a=1' }, { traceparent, tracestate: 'a=1' }, undefined])
 })
 
-t.test('the span of a handler is a child of the caller\'s span', async (t) => {
+t.test("the span of a handler is a child of the caller's span", async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('inner', (n: number) => n + 1)
   crew.work(1).serve('outer', async (n: number) => {
@@ -173,7 +205,10 @@ t.test('the span of a handler is a child of the caller\'s span', async (t) => {
   const find = (name: string, kind: SpanKind): ReadableSpan | undefined =>
     all.find((span) => span.name === name && span.kind === kind)
   const chain = [
-    root, find('outer', SpanKind.CLIENT), find('outer', SpanKind.SERVER), find('inner', SpanKind.CLIENT),
+    root,
+    find('outer', SpanKind.CLIENT),
+    find('outer', SpanKind.SERVER),
+    find('inner', SpanKind.CLIENT),
     find('inner', SpanKind.SERVER),
   ]
   t.equal(all.length, chain.length)
@@ -184,8 +219,13 @@ t.test('the span of a handler is a child of the caller\'s span', async (t) => {
   }
   const [host, port] = crew.name(1).split(':')
   t.strictSame(chain[1]?.attributes, {
-    'rpc.system.name': 'telepathine', 'rpc.method': 'outer', 'telepathine.call.kind': 'request',
-    'server.address': host, 'server.port': Number(port), 'rpc.status_code': 'OK', 'rpc.response.status_code': 'OK',
+    'rpc.system.name': 'telepathine',
+    'rpc.method': 'outer',
+    'telepathine.call.kind': 'request',
+    'server.address': host,
+    'server.port': Number(port),
+    'rpc.status_code': 'OK',
+    'rpc.response.status_code': 'OK',
   })
   t.match(chain[2]?.attributes, { 'rpc.method': 'outer', 'client.address': crew.name(0).split(':')[0], mine: 'outer' })
   t.equal(chain[2]?.parentSpanContext?.isRemote, true)
@@ -215,12 +255,18 @@ t.test('pushes, streams and failed calls have spans, and the trace state is sent
   const error = await crew.error(crew.work(0).request('fail'))
   t.ok(error instanceof CallError)
   const failed = (await spans()).filter(({ name }) => name === 'fail')
-  t.strictSame(failed.map(({ kind, status }) => [kind, status.code]), [
-    [SpanKind.SERVER, SpanStatusCode.ERROR], [SpanKind.CLIENT, SpanStatusCode.ERROR],
-  ])
+  t.strictSame(
+    failed.map(({ kind, status }) => [kind, status.code]),
+    [
+      [SpanKind.SERVER, SpanStatusCode.ERROR],
+      [SpanKind.CLIENT, SpanStatusCode.ERROR],
+    ],
+  )
   t.match(failed[0]?.attributes, { 'error.type': 'E_MINE' })
   t.match(failed[1]?.attributes, {
-    'error.type': 'ERR_HANDLER', 'rpc.status_code': 'ERR_HANDLER', 'rpc.response.status_code': 'ERR_HANDLER',
+    'error.type': 'ERR_HANDLER',
+    'rpc.status_code': 'ERR_HANDLER',
+    'rpc.response.status_code': 'ERR_HANDLER',
   })
   t.match(failed[0]?.events, [{ name: 'exception', attributes: { 'exception.message': 'no such thing' } }])
 
@@ -259,7 +305,10 @@ t.test('leaving a stream early is no error of any span, unless the handler then 
   const all = await spans()
   t.equal(all.length, 10)
   const failed = all.filter(({ status }) => status.code === SpanStatusCode.ERROR)
-  t.strictSame(failed.map(({ name, kind }) => [name, kind]), [['broken', SpanKind.SERVER]])
+  t.strictSame(
+    failed.map(({ name, kind }) => [name, kind]),
+    [['broken', SpanKind.SERVER]],
+  )
   for (const { attributes, events } of all.filter((span) => !failed.includes(span))) {
     t.has(attributes, { 'telepathine.call.cancelled': true, 'rpc.status_code': 'OK' })
     t.strictSame([attributes['error.type'], events], [undefined, []])
@@ -277,7 +326,10 @@ t.test('a question that gather no longer needs is no error, but a call that its 
   controller.abort()
   await aborted
   const clients = (await spans()).filter(({ kind }) => kind === SpanKind.CLIENT)
-  t.strictSame(clients.map(({ attributes }) => attributes['error.type']), [undefined, undefined, 'ERR_ABORTED'])
+  t.strictSame(
+    clients.map(({ attributes }) => attributes['error.type']),
+    [undefined, undefined, 'ERR_ABORTED'],
+  )
 })
 
 t.test('retries are events of the span of their call', async (t) => {
@@ -296,7 +348,7 @@ t.test('retries are events of the span of their call', async (t) => {
   t.equal(clients.filter(({ attributes }) => attributes['error.type'] === 'ERR_BUSY').length, 1)
 })
 
-t.test('the parent of a handler\'s span is the caller\'s span, not the active span of the worker', async (t) => {
+t.test("the parent of a handler's span is the caller's span, not the active span of the worker", async (t) => {
   const crew = await Crew.of(2)
   crew.work(1).serve('one', () => crew.sleep(1, 5), { concurrency: 1 })
   await crew.sim.run(100)
@@ -327,37 +379,59 @@ t.test('a job carries its trace context through the queue, and each attempt has 
     await queue.close()
     await peer.stop()
   })
-  work.serve('invoice', (n: number, call) => {
-    trace.getActiveSpan()?.addEvent('at it')
-    if (call.attempt === 1) throw new RangeError('not yet')
-    return n * 2
-  }, { durable: true })
+  work.serve(
+    'invoice',
+    (n: number, call) => {
+      trace.getActiveSpan()?.addEvent('at it')
+      if (call.attempt === 1) throw new RangeError('not yet')
+      return n * 2
+    },
+    { durable: true },
+  )
   const spans = collected(t)
   const calls = heard<CallMessage>(t, 'telepathine:call')
   const servings = heard<ServeMessage>(t, 'telepathine:serve')
   const token = await work.enqueue('invoice', 4, { attempts: 2, backoff: 1 })
   t.equal(await work.outcome(token), 8)
   t.match(calls[0]?.[1], { kind: 'enqueue', service: 'invoice', result: token })
-  t.strictSame(servings.filter(([event]) => event === 'start').map(([, { attempt, kind }]) => [attempt, kind]), [
-    [1, 'enqueue'], [2, 'enqueue'],
-  ])
+  t.strictSame(
+    servings.filter(([event]) => event === 'start').map(([, { attempt, kind }]) => [attempt, kind]),
+    [
+      [1, 'enqueue'],
+      [2, 'enqueue'],
+    ],
+  )
   const [producer, ...consumers] = (await spans()).filter(({ name }) => name === 'invoice')
   t.equal(producer?.kind, SpanKind.PRODUCER)
-  t.strictSame(consumers.map(({ kind, status }) => [kind, status.code]), [
-    [SpanKind.CONSUMER, SpanStatusCode.ERROR], [SpanKind.CONSUMER, SpanStatusCode.UNSET],
-  ])
+  t.strictSame(
+    consumers.map(({ kind, status }) => [kind, status.code]),
+    [
+      [SpanKind.CONSUMER, SpanStatusCode.ERROR],
+      [SpanKind.CONSUMER, SpanStatusCode.UNSET],
+    ],
+  )
   const job = {
-    'messaging.system.name': 'telepathine', 'messaging.system': 'telepathine', 'messaging.destination.name': 'invoice',
-    'messaging.message.id': token, 'messaging.client.id': peer.name, 'rpc.method': 'invoice',
+    'messaging.system.name': 'telepathine',
+    'messaging.system': 'telepathine',
+    'messaging.destination.name': 'invoice',
+    'messaging.message.id': token,
+    'messaging.client.id': peer.name,
+    'rpc.method': 'invoice',
   }
   t.has(producer?.attributes, { ...job, 'messaging.operation.type': 'send', 'messaging.operation.name': 'enqueue' })
   for (const consumer of consumers) {
     t.has(consumer.attributes, { ...job, 'messaging.operation.type': 'process', 'messaging.operation.name': 'process' })
-    t.strictSame(consumer.links.map((link) => link.context.spanId), [producer?.spanContext().spanId])
+    t.strictSame(
+      consumer.links.map((link) => link.context.spanId),
+      [producer?.spanContext().spanId],
+    )
     t.equal(consumer.parentSpanContext?.spanId, producer?.spanContext().spanId)
     t.ok(consumer.events.some(({ name }) => name === 'at it'))
   }
-  t.notOk((await spans()).some(({ name }) => name.startsWith('\0')), 'internal calls have no spans')
+  t.notOk(
+    (await spans()).some(({ name }) => name.startsWith('\0')),
+    'internal calls have no spans',
+  )
 })
 
 t.test('a trace context reads as it was written', async (t) => {
@@ -370,9 +444,15 @@ t.test('a trace context reads as it was written', async (t) => {
 
 t.test('an invalid trace parent is not sent', async (t) => {
   for (const bad of [
-    '', 'nonsense', traceparent.toUpperCase(), `${traceparent}-00`, traceparent.replace('00-', 'ff-'),
-    traceparent.replace(/0af[\da-f]+/, '0'.repeat(32)), traceparent.replace('b7ad6b7169203331', '0'.repeat(16)),
-  ]) t.equal(encodeTrace({ traceparent: bad, tracestate: '' }), undefined, bad)
+    '',
+    'nonsense',
+    traceparent.toUpperCase(),
+    `${traceparent}-00`,
+    traceparent.replace('00-', 'ff-'),
+    traceparent.replace(/0af[\da-f]+/, '0'.repeat(32)),
+    traceparent.replace('b7ad6b7169203331', '0'.repeat(16)),
+  ])
+    t.equal(encodeTrace({ traceparent: bad, tracestate: '' }), undefined, bad)
 })
 
 t.test('a trace state that is too long or not printable is left out, and the parent is sent', async (t) => {

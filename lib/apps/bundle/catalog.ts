@@ -169,11 +169,13 @@ export class Catalog {
     const hashes = new Set(names.flatMap(({ hash }) => (hash === undefined || this.has(hash) ? [] : [hash])))
     const late = new AbortController()
     const cancel = clock.after(surveyMs, () => late.abort())
-    const asked = await Promise.all([...hashes].slice(0, 64).map((hash) => {
-      const holders = this.#holders(folder, hash)
-      const peers = holders.length > 0 ? holders : distribution.hosts()
-      return distribution.manifest(hash, peers, 0, late.signal).catch(() => undefined)
-    }))
+    const asked = await Promise.all(
+      [...hashes].slice(0, 64).map((hash) => {
+        const holders = this.#holders(folder, hash)
+        const peers = holders.length > 0 ? holders : distribution.hosts()
+        return distribution.manifest(hash, peers, 0, late.signal).catch(() => undefined)
+      }),
+    )
     cancel()
     const all = [...store.versions(folder), ...asked.filter((each) => each?.manifest.app === folder)]
     return (all as StoredVersion[]).sort((a, b) => b.manifest.version - a.manifest.version)

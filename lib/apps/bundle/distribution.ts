@@ -86,7 +86,10 @@ export class Distribution {
    * @throws TelepathineError (by rejection) `ERR_DENIED` if the version is refused; the signal's reason
    */
   async get(
-    hash: string, holders: () => readonly string[], signal: AbortSignal, lowest?: number,
+    hash: string,
+    holders: () => readonly string[],
+    signal: AbortSignal,
+    lowest?: number,
   ): Promise<StoredVersion> {
     let stored = this.#store.find(hash)
     while (!stored) {
@@ -111,7 +114,10 @@ export class Distribution {
 
   /** Asks each peer once for a manifest; undefined if none sends it. Rejects as {@link Distribution.get} does. */
   async manifest(
-    hash: string, peers: readonly string[], lowest: number | undefined, signal: AbortSignal,
+    hash: string,
+    peers: readonly string[],
+    lowest: number | undefined,
+    signal: AbortSignal,
   ): Promise<StoredVersion | undefined> {
     for (const peer of shuffled(peers)) {
       const signed = await this.#ask<SignedManifest>(peer, { what: 'manifest', hash }, signal)
@@ -149,7 +155,10 @@ export class Distribution {
    * sender is unknown. This way it is found and skipped.
    */
   async #getFromOne(
-    manifest: Manifest, holders: () => readonly string[], reason: TelepathineError, signal: AbortSignal,
+    manifest: Manifest,
+    holders: () => readonly string[],
+    reason: TelepathineError,
+    signal: AbortSignal,
   ): Promise<void> {
     const wrong = new Set<string>()
     for (let last = reason; ;) {
@@ -232,7 +241,7 @@ export class Distribution {
       const file = await open(this.#store.archivePath(sha256), 'r')
       // the handles of Yarn's Plug'n'Play are not disposable
       await using _ = { [Symbol.asyncDispose]: () => file.close() }
-      for (let at = from; at < bytes; ) {
+      for (let at = from; at < bytes;) {
         const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(chunkBytes), 0, chunkBytes, at)
         if (bytesRead === 0) return
         at += bytesRead
@@ -255,7 +264,10 @@ function isSigned(value: unknown): value is SignedManifest {
 }
 
 function shuffled<T>(items: readonly T[]): T[] {
-  return items.map((item) => ({ item, at: Math.random() })).sort((a, b) => a.at - b.at).map(({ item }) => item)
+  return items
+    .map((item) => ({ item, at: Math.random() }))
+    .sort((a, b) => a.at - b.at)
+    .map(({ item }) => item)
 }
 
 function isDenied(error: unknown): error is TelepathineError {

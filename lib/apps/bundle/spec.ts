@@ -107,5 +107,6 @@ function checkConfig(given: object): AppConfig {
 
 const serializations = ['json', 'advanced'] as const
 const configKeys = new OptionReader<Partial<AppConfig>>(
-  ['concurrency', 'queue', 'memoryMB', 'idleMS', 'serialization'], { source: 'package.json', path: 'telepathine' },
+  ['concurrency', 'queue', 'memoryMB', 'idleMS', 'serialization'],
+  { source: 'package.json', path: 'telepathine' },
 )

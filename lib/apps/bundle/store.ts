@@ -6,7 +6,12 @@ import { createDebug } from '../../common/debug.js'
 import { createDurable, type DurableFile } from '../../common/disk/durable-file.js'
 import { checkFormat, formatOf, writeWhole } from '../../common/disk/stored.js'
 import {
-  denied, type Manifest, manifestHash, manifestLengthMax, type ManifestVerifier, type SignedManifest,
+  denied,
+  type Manifest,
+  manifestHash,
+  manifestLengthMax,
+  type ManifestVerifier,
+  type SignedManifest,
 } from './manifest.js'
 import { unpack } from './unpack.js'
 
@@ -147,7 +152,10 @@ export class Store {
     this.#add(added)
     const older = this.versions(app).slice(versionsKept)
     const removed = older.filter((each) => each !== added && !this.#owner.needs(each.hash))
-    this.#versions.set(app, this.versions(app).filter((each) => !removed.includes(each)))
+    this.#versions.set(
+      app,
+      this.versions(app).filter((each) => !removed.includes(each)),
+    )
     for (const { manifest } of removed) {
       await rm(join(folder, `${manifest.version}.json`), { force: true })
       this.#outdated.add(manifest.sha256)

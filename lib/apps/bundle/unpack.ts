@@ -80,11 +80,13 @@ class Unpacking extends Writable {
     const name = JSON.stringify(entry.path.slice(0, 200))
     if (fault !== undefined) this.#failure = new Error(`${name} ${fault}`)
     if (this.#failure || entry.type === 'Directory') return entry.resume()
-    this.#written = this.#written.then(() => this.#write(entry)).catch((error: NodeJS.ErrnoException) => {
-      const isTaken = error.code === 'EEXIST'
-      this.#failure ??= isTaken ? new Error(`${name} exists twice on this file system`) : error
-      entry.resume()
-    })
+    this.#written = this.#written
+      .then(() => this.#write(entry))
+      .catch((error: NodeJS.ErrnoException) => {
+        const isTaken = error.code === 'EEXIST'
+        this.#failure ??= isTaken ? new Error(`${name} exists twice on this file system`) : error
+        entry.resume()
+      })
   }
 
   #faultOf(entry: ReadEntry): string | undefined {

@@ -16,7 +16,17 @@ export function findShim(): string {
 
 /** Environment variables that every app receives. None of them could be a secret. */
 const environment = [
-  'PATH', 'HOME', 'LANG', 'LC_ALL', 'LC_CTYPE', 'TZ', 'TMPDIR', 'TEMP', 'TMP', 'NODE_ENV', 'SystemRoot',
+  'PATH',
+  'HOME',
+  'LANG',
+  'LC_ALL',
+  'LC_CTYPE',
+  'TZ',
+  'TMPDIR',
+  'TEMP',
+  'TMP',
+  'NODE_ENV',
+  'SystemRoot',
 ]
 
 /** A message from an app's process. */
@@ -91,9 +101,10 @@ export class AppChild {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
     }
     // the fork() of Deno passes arguments that only Deno takes
-    const child = node === process.execPath
-      ? fork(spec.file, [], { ...options, execArgv })
-      : spawn(node, [...execArgv, spec.file], options)
+    const child =
+      node === process.execPath
+        ? fork(spec.file, [], { ...options, execArgv })
+        : spawn(node, [...execArgv, spec.file], options)
     this.#process = child
     child.on('message', (message) => this.#receive(message))
     child.on('error', (error) => {
@@ -103,7 +114,10 @@ export class AppChild {
     })
     child.on('exit', (code, signal) => this.#exited(signal === null ? `exit code ${code}` : `signal ${signal}`))
     child.on('disconnect', () => this.#report())
-    const output = new OutputLines((line) => owner.printed(line), () => clock.now())
+    const output = new OutputLines(
+      (line) => owner.printed(line),
+      () => clock.now(),
+    )
     for (const stream of [child.stdout, child.stderr]) if (stream) output.follow(stream)
     const exceeded = (why: string): void => this.kill(why)
     if (child.pid !== undefined) this.#memory = new MemoryWatch(clock, child.pid, spec.config.memoryMB, exceeded)

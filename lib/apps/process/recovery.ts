@@ -102,7 +102,10 @@ export class Recovery {
   async #runIn(own: AppRunner, input: unknown, options: TaskOptions): Promise<unknown> {
     this.#own = own
     try {
-      const isUp = await own.start().then(() => true, () => false)
+      const isUp = await own.start().then(
+        () => true,
+        () => false,
+      )
       // an app that listens on a port or locks a file can run only once on a machine
       return await (isUp ? own : this.#owner.shared()).run(input, options)
     } finally {
@@ -135,7 +138,9 @@ export class Recovery {
     }
     this.#histories.delete(token)
     this.#histories.set(token, {
-      crashes: (before?.crashes ?? 0) + 1, crash, isCause: isCause || before?.isCause === true,
+      crashes: (before?.crashes ?? 0) + 1,
+      crash,
+      isCause: isCause || before?.isCause === true,
     })
     if (this.#histories.size <= historiesMax) return
     const [oldest = ''] = this.#histories.keys()

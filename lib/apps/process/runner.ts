@@ -269,8 +269,9 @@ export class AppRunner {
 
   #failUncertain(id: number): void {
     const fault = `${this.spec.name} sent a message whose task is uncertain`
-    const remedy = 'call process.send.forTask() in the listener and answer with its result, or set concurrency to 1; '
-      + 'call process.send.end() for a task that has no answer'
+    const remedy =
+      'call process.send.forTask() in the listener and answer with its result, or set concurrency to 1; ' +
+      'call process.send.end() for a task that has no answer'
     if (!this.#hasReportedUncertain) this.#owner.printed(`… ${fault}: ${remedy}`)
     this.#hasReportedUncertain = true
     this.#tasks.fail(id, new TelepathineError('ERR_VALUE', `${fault}: ${remedy}`))

@@ -71,7 +71,12 @@ export class Slot {
   /** Whether the runner belongs to the latest order. Until then its state must not be published for that order. */
   #isCurrent = false
   #standing: Standing = {
-    state: 'stopped', order: '', version: undefined, holds: undefined, error: undefined, tried: false,
+    state: 'stopped',
+    order: '',
+    version: undefined,
+    holds: undefined,
+    error: undefined,
+    tried: false,
   }
   #steps: Promise<void> = Promise.resolve()
   #step: AbortController | undefined
@@ -84,7 +89,12 @@ export class Slot {
     this.#want = want
     this.#recovery = new Recovery({
       shared: () => this.#current,
-      another: () => new AppRunner(this.#current.spec, owner, this.#listener(() => undefined)),
+      another: () =>
+        new AppRunner(
+          this.#current.spec,
+          owner,
+          this.#listener(() => undefined),
+        ),
     })
   }
 
@@ -189,7 +199,10 @@ export class Slot {
 
   async #fallBack(signal: AbortSignal): Promise<void> {
     const { catalog } = this.#owner
-    for (const name of catalog.ran(this.app).filter(({ hash }) => hash !== this.#want.hash).slice(0, fallbacksMax)) {
+    for (const name of catalog
+      .ran(this.app)
+      .filter(({ hash }) => hash !== this.#want.hash)
+      .slice(0, fallbacksMax)) {
       try {
         const code = await catalog.earlier(this.app, name, signal)
         signal.throwIfAborted()
@@ -229,9 +242,13 @@ export class Slot {
   }
 
   async #launch({ spec }: AppCode, isOnProbation: boolean, signal: AbortSignal): Promise<AppRunner> {
-    const runner: AppRunner = new AppRunner(spec, this.#owner, this.#listener((state, why) => {
-      if (this.#runner === runner) this.#changed(state, why)
-    }))
+    const runner: AppRunner = new AppRunner(
+      spec,
+      this.#owner,
+      this.#listener((state, why) => {
+        if (this.#runner === runner) this.#changed(state, why)
+      }),
+    )
     try {
       await runner.start()
       if (isOnProbation) await runner.staysUp(probationMs)

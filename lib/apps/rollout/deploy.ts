@@ -36,9 +36,9 @@ export interface Deployment {
 /** Time that an app must stay up locally before it is sent to a peer. */
 const trialMs = 500
 
-const deployOptions = new OptionReader<DeployOptions>(
-  ['app', 'version', 'cluster', 'privateKey', 'expires'], { warnsIn: 'deployApp()' },
-)
+const deployOptions = new OptionReader<DeployOptions>(['app', 'version', 'cluster', 'privateKey', 'expires'], {
+  warnsIn: 'deployApp()',
+})
 
 /**
  * Signs a packed app. For a rollback, `packed` comes from an earlier manifest and has no archive: peers still have it.
@@ -52,7 +52,14 @@ export function deployApp(
   const { app, version, cluster, privateKey, expires } = deployOptions.read(options)
   const { sha256, bytes, unpackedBytes, files, archive } = packed
   const manifest: Manifest = {
-    app, version, cluster, sha256, bytes, unpackedBytes, files, ...(expires !== undefined && { expires }),
+    app,
+    version,
+    cluster,
+    sha256,
+    bytes,
+    unpackedBytes,
+    files,
+    ...(expires !== undefined && { expires }),
   }
   const signed = signManifest(manifest, privateKey)
   const head = Buffer.from(`${JSON.stringify(signed)}\n`)
@@ -72,11 +79,15 @@ export function deployApp(
  */
 export async function tryApp(name: string, folder: string): Promise<void> {
   const spec = await findApp(name, folder)
-  const runner: AppRunner = new AppRunner(spec, { variables: [], clock: systemClock }, {
-    changed: () => undefined,
-    news: () => undefined,
-    printed: () => undefined,
-  })
+  const runner: AppRunner = new AppRunner(
+    spec,
+    { variables: [], clock: systemClock },
+    {
+      changed: () => undefined,
+      news: () => undefined,
+      printed: () => undefined,
+    },
+  )
   try {
     await runner.start()
     await runner.staysUp(trialMs)

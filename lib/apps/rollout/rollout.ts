@@ -24,7 +24,10 @@ export type RolloutStep =
  * @param standingOf the published status of a peer
  */
 export function rolloutStep(
-  me: string, order: string, chosen: readonly string[], standingOf: (peer: string) => Standing | undefined,
+  me: string,
+  order: string,
+  chosen: readonly string[],
+  standingOf: (peer: string) => Standing | undefined,
 ): RolloutStep {
   const at = (peer: string): Standing | undefined => {
     const standing = standingOf(peer)

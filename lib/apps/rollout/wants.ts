@@ -55,7 +55,13 @@ export const standingKey = 'apps:at:'
 
 /** All states. */
 export const standingStates: readonly Standing['state'][] = [
-  'fetching', 'ready', 'starting', 'running', 'waiting', 'failed', 'stopped',
+  'fetching',
+  'ready',
+  'starting',
+  'running',
+  'waiting',
+  'failed',
+  'stopped',
 ]
 const peersMax = 100_000
 const versionsMax = 256

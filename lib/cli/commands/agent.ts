@@ -33,7 +33,10 @@ export function agent(program: Command): void {
 
 async function run(dir: string, options: Options): Promise<void> {
   const { requested, forced } = listenForSignals()
-  const [{ Agent }, { loadActors }] = await Promise.all([import('../../nanite/index.js'), import('../nanite/folder.js')])
+  const [{ Agent }, { loadActors }] = await Promise.all([
+    import('../../nanite/index.js'),
+    import('../nanite/folder.js'),
+  ])
   const peer = await join(options)
   try {
     const { tag: tags, pingTime, prefetch } = options

@@ -44,7 +44,11 @@ function wordsOf(program: Command): Words[] {
 
 /** Options of the program itself. */
 function optionsOf(program: Command): string {
-  return program.createHelp().visibleOptions(program).map((option) => option.long ?? option.short ?? '').join(' ')
+  return program
+    .createHelp()
+    .visibleOptions(program)
+    .map((option) => option.long ?? option.short ?? '')
+    .join(' ')
 }
 
 function bash(program: Command): string {

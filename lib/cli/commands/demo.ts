@@ -11,11 +11,13 @@ export function demo(program: Command): void {
 
 async function run(stay: boolean): Promise<void> {
   const [{ Cluster }, { Screen }, { show }] = await Promise.all([
-    import('../demo/cluster.js'), import('../demo/screen.js'), import('../demo/story.js'),
+    import('../demo/cluster.js'),
+    import('../demo/screen.js'),
+    import('../demo/story.js'),
   ])
   const cluster = new Cluster()
   const screen = new Screen(process.stdout)
-  const interrupted = new Promise<'interrupted'>(resolve => {
+  const interrupted = new Promise<'interrupted'>((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve('interrupted'))
   })
   try {

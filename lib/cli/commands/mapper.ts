@@ -18,22 +18,26 @@ const answersMs = 60_000
 
 /** Adds the command `mapper`: a shell for requests to nanite agents. */
 export function mapper(program: Command): void {
-  const command = program
-    .command('mapper')
-    .description('open a shell for requests to nanite agents')
+  const command = program.command('mapper').description('open a shell for requests to nanite agents')
   addJoinOptions(command)
     .option('-i, --interactive', 'open a shell, as by default')
     .option('--history <file>', 'file for the history of the shell', path(homedir(), '.telepathine_history'))
-    .addHelpText('after', `
+    .addHelpText(
+      'after',
+      `
 Type JavaScript, or examples from the documentation of the original nanite:
   Nanite.request('/mock/list', (res) => p(res))
   Nanite.request('/foo/bar', 'hi', :all) {|res| p res }
-The shell also reads from a pipe, and then waits for the answers.`)
+The shell also reads from a pipe, and then waits for the answers.`,
+    )
     .action(run)
 }
 
 async function run(options: Options): Promise<void> {
-  const [nanite, { runShell, tableOf }] = await Promise.all([import('../../nanite/index.js'), import('../nanite/shell.js')])
+  const [nanite, { runShell, tableOf }] = await Promise.all([
+    import('../../nanite/index.js'),
+    import('../nanite/shell.js'),
+  ])
   const peer = await join(options)
   const self = new nanite.Mapper(peer)
   const { stdin: input, stdout: output } = process

@@ -28,7 +28,8 @@ export function members(program: Command): void {
       })
       printTable(['PEER', 'STATE', 'FOR', ''], rows)
       const lines = found.flatMap(({ name, problems = [] }) =>
-        problems.map(({ cause, remedy }) => plain(`${name}: ${cause}; ${remedy}`)))
+        problems.map(({ cause, remedy }) => plain(`${name}: ${cause}; ${remedy}`)),
+      )
       return lines.length === 0 ? undefined : print(['', 'PROBLEMS', ...lines].join('\n'))
     })
 }

@@ -16,7 +16,9 @@ export function ncclient(program: Command): void {
 
 async function run(path: string | undefined, options: { history: string }): Promise<void> {
   const [{ NCAgent, readConfig }, { Requests }, { Shell }] = await Promise.all([
-    import('../../netcluster/index.js'), import('../ncclient/requests.js'), import('../ncclient/shell.js'),
+    import('../../netcluster/index.js'),
+    import('../ncclient/requests.js'),
+    import('../ncclient/shell.js'),
   ])
   const { socketdir } = path === undefined ? {} : await readConfig(path)
   const agent = new NCAgent(socketdir === undefined ? {} : { socketdir })

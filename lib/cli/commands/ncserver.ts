@@ -17,7 +17,7 @@ async function run(path: string | undefined): Promise<void> {
   const server = new Server()
   server.on('error', ({ message }) => warn(message))
   if (path !== undefined) server.config = await readConfig(path)
-  const asked = new Promise<void>(resolve => {
+  const asked = new Promise<void>((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve())
   })
   if (path !== undefined) process.on('SIGHUP', () => void reload(server, path))

@@ -100,7 +100,11 @@ async function run(address: PeerAddress, seeds: readonly string[], options: Peer
 
 /** Starts a peer with all its parts. Keys and queue are checked before other peers can see it. */
 async function start(
-  address: PeerAddress, seeds: readonly string[], options: PeerOptions, leaving: Shutdown, ends: (() => unknown)[],
+  address: PeerAddress,
+  seeds: readonly string[],
+  options: PeerOptions,
+  leaving: Shutdown,
+  ends: (() => unknown)[],
 ): Promise<void> {
   const { Telepathine: Peer } = await import('../../index.js')
   const { Dispatcher: Work, openQueue } = await import('../../work/index.js')
@@ -128,7 +132,10 @@ async function start(
   // `ready()` rejects if the peer cannot bind, so only later errors are printed
   self.on('error', (error) => warn(error.message))
   const work = new Work(self, queue && { queue })
-  ends.push(() => work.stop({ grace: 0 }), () => finish(self, work, host, options, leaving))
+  ends.push(
+    () => work.stop({ grace: 0 }),
+    () => finish(self, work, host, options, leaving),
+  )
   await host?.start()
   introduce(self, seeds, options)
   introduced()
@@ -141,7 +148,11 @@ function leaveMs({ drain, grace }: PeerOptions): number {
 
 /** Waits for tasks that run on this peer or were sent through it. */
 async function finish(
-  self: Telepathine, work: Dispatcher, host: AppHost | undefined, options: PeerOptions, { forced }: Shutdown,
+  self: Telepathine,
+  work: Dispatcher,
+  host: AppHost | undefined,
+  options: PeerOptions,
+  { forced }: Shutdown,
 ): Promise<void> {
   const { drain, grace, json } = options
   // reports itself as not ready until it is finally stopped
@@ -157,12 +168,18 @@ async function finish(
 
 async function hostFor(self: Telepathine, folder: string, apps: string, options: PeerOptions): Promise<AppHost> {
   const [{ AppHost: Host }, { readPEM }] = await Promise.all([
-    import('../../apps/index.js'), import('../../common/disk/text-files.js'),
+    import('../../apps/index.js'),
+    import('../../common/disk/text-files.js'),
   ])
   const { deployKey = [], appEnv = [], json, legacy, grace } = options
   const deployKeys = await Promise.all(deployKey.map((file) => readPEM(file)))
   const host = new Host(self, {
-    apps, data: join(folder, 'apps'), deployKeys, env: appEnv, legacy: legacy ?? false, grace: grace * 1_000,
+    apps,
+    data: join(folder, 'apps'),
+    deployKeys,
+    env: appEnv,
+    legacy: legacy ?? false,
+    grace: grace * 1_000,
   })
   host.on('output', (app, line) => {
     if (json) printJSON({ type: 'output', app, line })

@@ -45,10 +45,16 @@ export function queue(program: Command): void {
     .addOption(new Option('--resume', 'end the pause of the name').conflicts('pause'))
     .option('--per-second <number>', 'limit how many jobs of the name begin in a second; Infinity: no limit', rate)
     .option('--json', 'print JSON')
-    .addHelpText('after', examples(
-      'queue :1111', 'queue :1111 invoice', 'queue :1111 invoice --state running', 'queue :1111 invoice --pause',
-      'queue :1111 --retry TOKEN',
-    ))
+    .addHelpText(
+      'after',
+      examples(
+        'queue :1111',
+        'queue :1111 invoice',
+        'queue :1111 invoice --state running',
+        'queue :1111 invoice --pause',
+        'queue :1111 --retry TOKEN',
+      ),
+    )
     .action(async (address: PeerAddress, name: string | undefined, options: QueueOptions) => {
       const client = clientFor(address, options)
       const { retry, discard, outcome, json } = options
@@ -96,7 +102,11 @@ function printQueues(queues: readonly Queued[]): void {
   const isAnyUnreadable = queues.some(({ unreadable }) => unreadable !== undefined)
   const isAnyLimited = queues.some(({ isPaused, perSecond }) => isPaused ?? perSecond !== undefined)
   const rows = queues.map(({ name, waiting, delayed, running, dead, unreadable = 0, isPaused, perSecond }) => [
-    name, cell(waiting), cell(delayed), cell(running), cell(dead),
+    name,
+    cell(waiting),
+    cell(delayed),
+    cell(running),
+    cell(dead),
     ...(isAnyUnreadable ? [cell(unreadable)] : []),
     ...(isAnyLimited ? [[isPaused && 'paused', perSecond && `${perSecond}/s`].filter(Boolean).join(', ') || '-'] : []),
   ])
@@ -107,7 +117,7 @@ function printQueues(queues: readonly Queued[]): void {
 function printPage({ jobs, next }: JobPage): void {
   const now = Date.now()
   const rows = jobs.map(({ token, enqueuedAt, from, key = '-', dueAt, progress }) => {
-    const detail = dueAt === undefined ? JSON.stringify(progress) ?? '-' : `due in ${shortAge(dueAt - now)}`
+    const detail = dueAt === undefined ? (JSON.stringify(progress) ?? '-') : `due in ${shortAge(dueAt - now)}`
     return [token, ageOf(enqueuedAt, now), from, key, detail]
   })
   printTable(['TOKEN', 'AGE', 'FROM', 'KEY', 'PROGRESS'], rows)

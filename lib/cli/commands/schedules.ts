@@ -35,7 +35,10 @@ export function schedules(program: Command): void {
       if (json) return printJSON(found)
       const head = ['JOB', 'WHEN', 'NEXT', 'LAST', 'OUTCOME']
       if (found.every(({ name, id = name }) => id === name)) return printTable(head, found.map(rowOf))
-      printTable(['ID', ...head], found.map((row) => [row.id ?? row.name, ...rowOf(row)]))
+      printTable(
+        ['ID', ...head],
+        found.map((row) => [row.id ?? row.name, ...rowOf(row)]),
+      )
     })
 }
 

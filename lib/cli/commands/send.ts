@@ -36,24 +36,25 @@ export function send(program: Command): void {
     .addOption(new Option('--key <key>', 'tasks with the same key are done once'))
     .option('--idempotent', 'the task can run twice: retry on another peer when one is lost')
     .addOption(
-      new Option('--durable', 'store the task in the queue of the peer, and print its token')
-        .conflicts('stream'),
+      new Option('--durable', 'store the task in the queue of the peer, and print its token').conflicts('stream'),
     )
     .option('--wait', 'with --durable: wait for the result and print it')
     .addOption(
       new Option('--delay <seconds>', 'as --durable, and start the task after this time')
-        .argParser(integer(0, 31_536_000)).implies({ durable: true }),
+        .argParser(integer(0, 31_536_000))
+        .implies({ durable: true }),
     )
     .addOption(
       new Option('--attempts <number>', 'as --durable, with this number of attempts (default: 5)')
-        .argParser(integer(1, 1_000)).implies({ durable: true }),
+        .argParser(integer(1, 1_000))
+        .implies({ durable: true }),
     )
     .option('--json', 'print the result as JSON, even if it is text')
     .addHelpText(
       'after',
       examples(
         "send :1111 apps/wordcount/counter 'to be or not to be'",
-        "send :1111 apps/wordcount/counter - < book.txt",
+        'send :1111 apps/wordcount/counter - < book.txt',
         'send :1111 resize \'{"width":100}\' --job --timeout 5',
         'send :1111 invoice \'{"for":"me"}\' --job --durable',
       ),
@@ -93,7 +94,10 @@ interface Stored {
 const pollMs = 500
 
 async function sendDurable(
-  client: PeerClient, path: string, question: PeerRequest, options: SendOptions,
+  client: PeerClient,
+  path: string,
+  question: PeerRequest,
+  options: SendOptions,
 ): Promise<void> {
   const { delay, attempts, wait, json } = options
   const headers = {

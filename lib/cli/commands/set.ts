@@ -11,10 +11,15 @@ export function set(program: Command): void {
     .option('--ttl <seconds>', 'lifetime of the key', integer(1, 2 ** 31))
     .option('--map <name>', 'change a shared map instead of the keys of the peer')
     .addOption(new Option('--delete', 'delete the key instead').conflicts('ttl'))
-    .addHelpText('after', examples(
-      'set :1111 load 0.25', 'set :1111 lease me --ttl 60', 'set :1111 load --delete',
-      'set :1111 mode night --map settings',
-    ))
+    .addHelpText(
+      'after',
+      examples(
+        'set :1111 load 0.25',
+        'set :1111 lease me --ttl 60',
+        'set :1111 load --delete',
+        'set :1111 mode night --map settings',
+      ),
+    )
     .action(async (address: PeerAddress, key: string, value: unknown, options: SetOptions, command: Command) => {
       const client = clientFor(address, options)
       const path = `${statePath(options.map)}/${encodeURIComponent(key)}`

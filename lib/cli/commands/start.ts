@@ -68,7 +68,12 @@ export function start(program: Command): void {
 
 /** Deploys the app to the peer. Resolves to the hash of the manifest. */
 async function deploy(
-  client: PeerClient, app: string, path: string, privateKey: string, options: StartOptions, progress: Progress,
+  client: PeerClient,
+  app: string,
+  path: string,
+  privateKey: string,
+  options: StartOptions,
+  progress: Progress,
   signal: AbortSignal,
 ): Promise<string> {
   const { deployApp, findApp, packApp, tryApp } = await import('../../apps/index.js')
@@ -113,7 +118,10 @@ function manifestOf({ text }: SignedManifest): Manifest {
 }
 
 async function send(
-  client: PeerClient, deployment: Deployment, progress: Progress, signal: AbortSignal,
+  client: PeerClient,
+  deployment: Deployment,
+  progress: Progress,
+  signal: AbortSignal,
 ): Promise<string> {
   const { bytes, body, hash } = deployment
   async function* counted(): AsyncGenerator<Uint8Array> {

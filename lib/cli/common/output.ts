@@ -5,7 +5,13 @@ import { escaped, escapedLines } from '../../common/escapes.js'
 export function printTable(head: readonly string[], rows: readonly (readonly string[])[]): void {
   const lines = [head, ...rows.map((row) => row.map((cell) => plain(cell)))]
   const widths = head.map((_, i) => Math.max(...lines.map((line) => line[i]?.length ?? 0)))
-  for (const line of lines) print(line.map((cell, i) => cell.padEnd(widths[i] ?? 0)).join('  ').trimEnd())
+  for (const line of lines)
+    print(
+      line
+        .map((cell, i) => cell.padEnd(widths[i] ?? 0))
+        .join('  ')
+        .trimEnd(),
+    )
 }
 
 /** Prints a string unchanged, and any other value as JSON. */

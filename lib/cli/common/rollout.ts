@@ -29,7 +29,12 @@ export interface Rollout {
  * @throws Error after `timeoutMs`, with the names of the unfinished peers
  */
 export async function follow(
-  client: PeerClient, app: string, order: string, wanted: 'running' | 'stopped', timeoutMs: number, progress: Progress,
+  client: PeerClient,
+  app: string,
+  order: string,
+  wanted: 'running' | 'stopped',
+  timeoutMs: number,
+  progress: Progress,
   interrupted: AbortSignal,
 ): Promise<Rollout> {
   const begunAt = Date.now()
@@ -40,7 +45,11 @@ export async function follow(
     const followers = wanted === 'running' ? info.chosen : Object.keys(info.peers)
     const ends = followers.map((peer) => [peer, info.peers[peer]] as const)
     const settled = ends.filter(([, standing]) => standing?.order === order && isSettled(standing.state, wanted))
-    const rest = restOf(ends.map(([, at]) => at), order, wanted)
+    const rest = restOf(
+      ends.map(([, at]) => at),
+      order,
+      wanted,
+    )
     progress.show(`${app}: ${settled.length} of ${followers.length} peers${rest}`)
     const isOld = Date.now() - begunAt > settleMs
     const isDone = settled.length === followers.length && (isOld || settled.every(([, at]) => at?.state === wanted))

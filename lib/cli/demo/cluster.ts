@@ -62,10 +62,10 @@ export class PeerProcess {
   async report(test: (report: Report) => boolean, since: number, ms: number): Promise<Report | undefined> {
     const deadline = now() + ms
     for (;;) {
-      const found = this.#reports.find(report => report.at >= since && test(report))
+      const found = this.#reports.find((report) => report.at >= since && test(report))
       const leftMs = deadline - now()
       if (found || leftMs <= 0 || !this.isRunning) return found
-      await new Promise<void>(resolve => {
+      await new Promise<void>((resolve) => {
         const timer = setTimeout(resolve, leftMs)
         this.#waiting.add(() => {
           clearTimeout(timer)
@@ -118,6 +118,6 @@ export class Cluster {
   /** Stops all peers. Resolves when every process has ended. */
   async stop(): Promise<void> {
     this.#stopped = true
-    await Promise.all(this.peers.map(peer => peer.stop()))
+    await Promise.all(this.peers.map((peer) => peer.stop()))
   }
 }

@@ -18,8 +18,11 @@ export type Report = { readonly at: number } & (
 )
 
 /** A report without its time. */
-export type TimelessReport =
-  Report extends infer Kind ? (Kind extends { at: number } ? Omit<Kind, 'at'> : never) : never
+export type TimelessReport = Report extends infer Kind
+  ? Kind extends { at: number }
+    ? Omit<Kind, 'at'>
+    : never
+  : never
 
 /** Returns unix time in ms, with fractions. All processes of a machine share this scale. */
 export function now(): number {

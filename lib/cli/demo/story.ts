@@ -30,9 +30,9 @@ async function start(cluster: Cluster, screen: Screen): Promise<void> {
   for (let i = 0; i < peerCount; i++) cluster.launch()
   const [first, ...others] = cluster.peers as [PeerProcess, ...PeerProcess[]]
   first.order({ do: 'start', port: 0, seeds: [] })
-  await everyone([first], 'has started', report => report.what === 'started', begun, startMs)
+  await everyone([first], 'has started', (report) => report.what === 'started', begun, startMs)
   for (const peer of others) peer.order({ do: 'start', port: 0, seeds: [first.name] })
-  const started = await everyone(cluster.peers, 'has started', report => report.what === 'started', begun, startMs)
+  const started = await everyone(cluster.peers, 'has started', (report) => report.what === 'started', begun, startMs)
   const up = last(started)
   screen.step(up - begun, 'start', `${peerCount} peers, each with the address of peer 1 only`)
   for (const peer of cluster.peers) screen.more(`peer ${peer.number} is ${peer.name}, process ${peer.pid}`)
@@ -88,7 +88,7 @@ async function killAndComeBack(cluster: Cluster, screen: Screen): Promise<void> 
   const begun = now()
   const again = cluster.launch(victim)
   again.order({ do: 'start', port: victim.port, seeds: [first.name] })
-  const [started] = await everyone([again], 'has started again', report => report.what === 'started', begun, startMs)
+  const [started] = await everyone([again], 'has started again', (report) => report.what === 'started', begun, startMs)
   const up = started?.at ?? begun
   const readme = about('set', cluster.peers[1] as PeerProcess, 'readme')
   const caughtUp = await everyone([again], 'readme is known again', readme, begun, stepMs)
@@ -111,8 +111,8 @@ function invite(cluster: Cluster, screen: Screen): void {
   const program = `import { Telepathine } from '${door}'; ${join}.on('set', console.log).start()`
   screen.line(`  ${node} --input-type=module -e "${program}"\n`)
   screen.line(`From your own program: ${join}.start()`)
-  const known = new Set(cluster.peers.map(peer => peer.name))
-  first.follow(report => {
+  const known = new Set(cluster.peers.map((peer) => peer.name))
+  first.follow((report) => {
     if (report.what === 'lost' && known.delete(report.peer)) screen.line(`${report.peer} is gone (${report.reason})`)
     if (report.what !== 'live') return
     for (const peer of report.peers) if (!known.has(peer)) screen.line(`${peer} has joined`)
@@ -126,12 +126,14 @@ async function spread(cluster: Cluster, screen: Screen, peer: PeerProcess, order
   const others = othersThan(cluster, peer)
   const asked = now()
   peer.order(order)
-  const [did] = await everyone([peer], text, report => report.what === 'did', asked, stepMs)
+  const [did] = await everyone([peer], text, (report) => report.what === 'did', asked, stepMs)
   const verb = order.do === 'say' ? 'heard' : order.do === 'delete' ? 'seen' : 'known'
   const seen = (report: Report) =>
-    order.do === 'say' ? report.what === 'heard' && report.event === order.event
-    : order.do === 'set' ? about('set', peer, order.key)(report)
-    : order.do === 'delete' && about('deleted', peer, order.key)(report)
+    order.do === 'say'
+      ? report.what === 'heard' && report.event === order.event
+      : order.do === 'set'
+        ? about('set', peer, order.key)(report)
+        : order.do === 'delete' && about('deleted', peer, order.key)(report)
   const reports = await everyone(others, `peer ${peer.number} ${text}, ${verb}`, seen, asked, stepMs)
   const ms = last(reports) - (did?.at ?? asked)
   screen.step(ms, order.do, `peer ${peer.number} ${text}; ${verb} by ${numbers(others)}`)
@@ -139,12 +141,16 @@ async function spread(cluster: Cluster, screen: Screen, peer: PeerProcess, order
 
 /** Waits for a matching report of every peer since the time `since`. Rejects after `ms` with the missing peers. */
 async function everyone(
-  peers: readonly PeerProcess[], did: string, test: (report: Report) => boolean, since: number, ms: number,
+  peers: readonly PeerProcess[],
+  did: string,
+  test: (report: Report) => boolean,
+  since: number,
+  ms: number,
 ): Promise<Report[]> {
-  const reports = await Promise.all(peers.map(peer => peer.report(test, since, ms)))
+  const reports = await Promise.all(peers.map((peer) => peer.report(test, since, ms)))
   const missing = peers.filter((_, i) => !reports[i])
   if (missing.length > 0) throw new Error(`did not happen within ${ms} ms: "${did}" by ${numbers(missing)}`)
-  return reports.filter(report => report !== undefined)
+  return reports.filter((report) => report !== undefined)
 }
 
 function knowsAll(report: Report): boolean {
@@ -152,22 +158,22 @@ function knowsAll(report: Report): boolean {
 }
 
 function about(what: 'set' | 'deleted' | 'expired', peer: PeerProcess, key: string): (report: Report) => boolean {
-  return report => report.what === what && report.peer === peer.name && report.key === key
+  return (report) => report.what === what && report.peer === peer.name && report.key === key
 }
 
 function losing(peer: PeerProcess): (report: Report) => boolean {
-  return report => report.what === 'lost' && report.peer === peer.name
+  return (report) => report.what === 'lost' && report.peer === peer.name
 }
 
 function othersThan(cluster: Cluster, peer: PeerProcess): PeerProcess[] {
-  return cluster.peers.filter(other => other !== peer)
+  return cluster.peers.filter((other) => other !== peer)
 }
 
 function numbers(peers: readonly PeerProcess[]): string {
-  const all = peers.map(peer => peer.number)
+  const all = peers.map((peer) => peer.number)
   return `${all.length === 1 ? 'peer' : 'peers'} ${all.join(' ')}`
 }
 
 function last(reports: readonly Report[]): number {
-  return Math.max(...reports.map(report => report.at))
+  return Math.max(...reports.map((report) => report.at))
 }

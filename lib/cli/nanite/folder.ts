@@ -44,7 +44,10 @@ async function scripts(folder: string, what = 'actors'): Promise<string[]> {
     if (error.code === 'ENOENT' && what === 'actors') return []
     throw error
   })
-  return found.filter((name) => script.test(name)).sort().map((name) => join(folder, name))
+  return found
+    .filter((name) => script.test(name))
+    .sort()
+    .map((name) => join(folder, name))
 }
 
 async function load(path: string): Promise<Record<string, unknown>> {

@@ -14,6 +14,8 @@ export function fromRuby(line: string): string {
 
 /** Replaces `, :all` by `, 'all'` outside of strings. */
 function withoutSymbols(line: string): string {
-  return line.replaceAll(/'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|`(?:\\.|[^`\\])*`|(,\s*):([a-z]\w*)/gs,
-    (found: string, comma?: string, name?: string) => (name === undefined ? found : `${comma}'${name}'`))
+  return line.replaceAll(
+    /'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|`(?:\\.|[^`\\])*`|(,\s*):([a-z]\w*)/gs,
+    (found: string, comma?: string, name?: string) => (name === undefined ? found : `${comma}'${name}'`),
+  )
 }

@@ -28,7 +28,12 @@ interface Changeable {
  */
 export async function runShell(mapper: Mapper, { input, output, isTerminal, history }: ShellStreams): Promise<void> {
   const repl = start({
-    input, output, terminal: isTerminal, prompt: isTerminal ? '>> ' : '', ignoreUndefined: true, useGlobal: false,
+    input,
+    output,
+    terminal: isTerminal,
+    prompt: isTerminal ? '>> ' : '',
+    ignoreUndefined: true,
+    useGlobal: false,
     writer: (value) => shown(value, { ...writer.options, colors: isTerminal }),
   })
   const p = (...values: unknown[]): void => {
@@ -36,7 +41,10 @@ export async function runShell(mapper: Mapper, { input, output, isTerminal, hist
     if (isTerminal) repl.displayPrompt(true)
   }
   const nanite = {
-    request: mapper.request.bind(mapper), push: mapper.push.bind(mapper), agents: mapper.agents.bind(mapper), mapper,
+    request: mapper.request.bind(mapper),
+    push: mapper.push.bind(mapper),
+    agents: mapper.agents.bind(mapper),
+    mapper,
   }
   Object.assign(repl.context, { Nanite: nanite, p })
   const changeable = repl as unknown as Changeable

@@ -15,12 +15,21 @@ export class History {
   /** Reads the history. A missing or unreadable file counts as empty. */
   static async open(file: string): Promise<History> {
     const text = await readFile(file, 'utf8').catch(() => '')
-    return new History(file, text.split('\n').filter(line => line !== '').slice(0, linesMax))
+    return new History(
+      file,
+      text
+        .split('\n')
+        .filter((line) => line !== '')
+        .slice(0, linesMax),
+    )
   }
 
   /** Writes the history. Ignores errors. */
   async save(): Promise<void> {
-    const text = this.lines.slice(0, linesMax).map(line => `${line}\n`).join('')
+    const text = this.lines
+      .slice(0, linesMax)
+      .map((line) => `${line}\n`)
+      .join('')
     await writeFile(this.#file, text, { mode: 0o600 }).catch(() => undefined)
   }
 }

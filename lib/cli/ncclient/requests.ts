@@ -10,9 +10,9 @@ export class Requests {
   readonly #agent: NCAgent
   readonly functions: Functions = {
     showconfig: { usage: 'showconfig()', run: () => this.#ask('showconfig', '') },
-    reloadconfig: { usage: `reloadconfig('/path/to/config.json')`, run: path => this.#reload(path) },
-    reloaconfig: { usage: `reloaconfig('/path/to/config.json')`, run: path => this.#reload(path) },
-    showchannel: { usage: `showchannel('A')`, run: channel => this.#ask('showchannel', channel) },
+    reloadconfig: { usage: `reloadconfig('/path/to/config.json')`, run: (path) => this.#reload(path) },
+    reloaconfig: { usage: `reloaconfig('/path/to/config.json')`, run: (path) => this.#reload(path) },
+    showchannel: { usage: `showchannel('A')`, run: (channel) => this.#ask('showchannel', channel) },
     showclient: {
       usage: `showclient('A', 'uuid')`,
       run: (channel, client) => this.#ask('showclient', { channel, client }),

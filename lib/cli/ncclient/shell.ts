@@ -40,7 +40,7 @@ export class Shell {
       ...(history === undefined ? {} : { output: this.#output, history: history.lines }),
       removeHistoryDuplicates: true,
       completer: (line: string, done: (error: null, result: [string[], string]) => void) => {
-        void this.complete(line).then(result => done(null, result))
+        void this.complete(line).then((result) => done(null, result))
       },
     })
     lines.on('history', (kept: string[]) => history && (history.lines = kept))
@@ -61,10 +61,10 @@ export class Shell {
     const [, channel] = /^(?:nc\.)?show(?:channel|client)\(['"]([^'"]*)$/.exec(line) ?? []
     if (channel !== undefined) {
       const names = await this.#requests.channels().catch(() => [])
-      return [names.filter(name => name.startsWith(channel)), channel]
+      return [names.filter((name) => name.startsWith(channel)), channel]
     }
-    const names = ['nc', ...this.#names.flatMap(name => [`${name}(`, `nc.${name}(`]), ...dotCommands]
-    return [names.filter(name => name.startsWith(line)), line]
+    const names = ['nc', ...this.#names.flatMap((name) => [`${name}(`, `nc.${name}(`]), ...dotCommands]
+    return [names.filter((name) => name.startsWith(line)), line]
   }
 
   get #names(): string[] {
@@ -85,7 +85,7 @@ export class Shell {
   }
 
   #command(line: string): string {
-    if (line === '.lc') return ['nc', ...this.#names].map(name => ` - ${name}`).join('\n')
+    if (line === '.lc') return ['nc', ...this.#names].map((name) => ` - ${name}`).join('\n')
     if (line === '.help') {
       const usages = Object.values(this.#requests.functions).map(({ usage }) => usage)
       return [...usages, '.lc    list the functions', '.exit  end the shell'].join('\n')

@@ -82,15 +82,18 @@ function headOf({ mirror, note }: Scene): Line[] {
   const rate = (field: (typeof sampleFields)[number]): string => `${bytesOf(sample(field) ?? 0)}/s`
   const lag = (field: (typeof sampleFields)[number]): string => msOf(sample(field) ?? null)
   const counted = (state: string, look: Look): Span => ({
-    text: `  ${count(state)} ${state}`, look: count(state) > 0 ? look : 'dim',
+    text: `  ${count(state)} ${state}`,
+    look: count(state) > 0 ? look : 'dim',
   })
   return [
+    [{ text: clean(self?.name ?? ''), look: 'title' }, { text: `  of cluster ${clean(self?.cluster ?? '')}  ` }, note],
     [
-      { text: clean(self?.name ?? ''), look: 'title' }, { text: `  of cluster ${clean(self?.cluster ?? '')}  ` }, note,
-    ],
-    [
-      { text: 'peers', look: 'dim' }, counted('alive', 'good'), counted('suspect', 'warn'), counted('dead', 'bad'),
-      counted('left', 'usual'), { text: `   phi at most ${phiMax.toFixed(1)}`, look: phiMax >= 4 ? 'warn' : 'usual' },
+      { text: 'peers', look: 'dim' },
+      counted('alive', 'good'),
+      counted('suspect', 'warn'),
+      counted('dead', 'bad'),
+      counted('left', 'usual'),
+      { text: `   phi at most ${phiMax.toFixed(1)}`, look: phiMax >= 4 ? 'warn' : 'usual' },
       { text: `   ${keys} keys, ${bytesOf(bytes)}` },
     ],
     [
@@ -124,7 +127,10 @@ function sparkline(values: readonly number[]): string {
 // ---- the tables
 
 const looks: Readonly<Record<Tables['peers']['state'], Look>> = {
-  alive: 'good', suspect: 'warn', dead: 'bad', left: 'dim',
+  alive: 'good',
+  suspect: 'warn',
+  dead: 'bad',
+  left: 'dim',
 }
 /** Peers with problems come first. */
 const ranks: Readonly<Record<Tables['peers']['state'], number>> = { suspect: 0, dead: 1, alive: 2, left: 3 }
@@ -143,7 +149,10 @@ function peersOf({ peers, workers, at, self }: Mirror): Line[] {
       { text: `${clean(key)}${key === self?.name ? ' *' : ''}` },
       { text: state, look: looks[state] },
       { text: shortAge(at - since) },
-      { text: phi === null ? '' : phi.toFixed(1), look: phi !== null && phi >= 4 ? 'warn' as const : 'usual' as const },
+      {
+        text: phi === null ? '' : phi.toFixed(1),
+        look: phi !== null && phi >= 4 ? ('warn' as const) : ('usual' as const),
+      },
       { text: keys === null ? '' : String(keys) },
       { text: bytesOf(bytes) },
       { text: served === undefined ? '' : clean(served.load) },
@@ -152,47 +161,70 @@ function peersOf({ peers, workers, at, self }: Mirror): Line[] {
       { text: clean(metadata), look: 'dim' as const },
     ]
   })
-  return table([
-    { title: 'PEER' }, { title: 'STATE' }, { title: 'FOR', align: 'right' }, { title: 'PHI', align: 'right' },
-    { title: 'KEYS', align: 'right' }, { title: 'BYTES', align: 'right' }, { title: 'LOAD', align: 'right' },
-    { title: 'BUSY', align: 'right' }, { title: 'CALLS/S', align: 'right' }, { title: '' },
-  ], rows)
+  return table(
+    [
+      { title: 'PEER' },
+      { title: 'STATE' },
+      { title: 'FOR', align: 'right' },
+      { title: 'PHI', align: 'right' },
+      { title: 'KEYS', align: 'right' },
+      { title: 'BYTES', align: 'right' },
+      { title: 'LOAD', align: 'right' },
+      { title: 'BUSY', align: 'right' },
+      { title: 'CALLS/S', align: 'right' },
+      { title: '' },
+    ],
+    rows,
+  )
 }
 
 /** The remedy has a line of its own, because the screen cuts long ones. */
 function problemsOf({ problems }: Mirror): Line[] {
   if (problems.size === 0) return []
-  return [[{ text: 'PROBLEMS', look: 'dim' }], ...[...problems.values()].flatMap(({ peer, cause, remedy }): Line[] => [
-    [{ text: `${clean(peer)}  ` }, { text: clean(cause), look: 'warn' }], [{ text: `  ${clean(remedy)}`, look: 'dim' }],
-  ])]
+  return [
+    [{ text: 'PROBLEMS', look: 'dim' }],
+    ...[...problems.values()].flatMap(({ peer, cause, remedy }): Line[] => [
+      [{ text: `${clean(peer)}  ` }, { text: clean(cause), look: 'warn' }],
+      [{ text: `  ${clean(remedy)}`, look: 'dim' }],
+    ]),
+  ]
 }
 
 /** Services with the sums of their workers' figures. */
 function servicesOf({ workers }: Mirror): Line[] {
   const services = byService(workers.values())
   if (services.size === 0) return []
-  const rows = [...services].sort(([a], [b]) => compare(a, b)).map(([service, of]) => {
-    const sum = (field: 'running' | 'waiting' | 'concurrency' | 'calls' | 'errors' | 'refused'): number =>
-      of.reduce((total, row) => total + (row[field] ?? 0), 0)
-    const most = (field: 'p50' | 'p99'): string => {
-      const known = of.flatMap((row) => row[field] ?? [])
-      return known.length === 0 ? '' : msOf(Math.max(...known))
-    }
-    const [errors, refused] = [sum('errors'), sum('refused')]
-    return [
-      { text: clean(service) }, { text: String(of.length) }, { text: String(sum('running')) },
-      { text: String(sum('waiting')), look: sum('waiting') > 0 ? 'warn' as const : 'usual' as const },
-      { text: String(sum('concurrency')) }, { text: rateOf(sum('calls')) },
-      { text: rateOf(errors), look: errors > 0 ? 'bad' as const : 'usual' as const },
-      { text: rateOf(refused), look: refused > 0 ? 'warn' as const : 'usual' as const },
-      { text: most('p50') }, { text: most('p99') },
-    ]
-  })
+  const rows = [...services]
+    .sort(([a], [b]) => compare(a, b))
+    .map(([service, of]) => {
+      const sum = (field: 'running' | 'waiting' | 'concurrency' | 'calls' | 'errors' | 'refused'): number =>
+        of.reduce((total, row) => total + (row[field] ?? 0), 0)
+      const most = (field: 'p50' | 'p99'): string => {
+        const known = of.flatMap((row) => row[field] ?? [])
+        return known.length === 0 ? '' : msOf(Math.max(...known))
+      }
+      const [errors, refused] = [sum('errors'), sum('refused')]
+      return [
+        { text: clean(service) },
+        { text: String(of.length) },
+        { text: String(sum('running')) },
+        { text: String(sum('waiting')), look: sum('waiting') > 0 ? ('warn' as const) : ('usual' as const) },
+        { text: String(sum('concurrency')) },
+        { text: rateOf(sum('calls')) },
+        { text: rateOf(errors), look: errors > 0 ? ('bad' as const) : ('usual' as const) },
+        { text: rateOf(refused), look: refused > 0 ? ('warn' as const) : ('usual' as const) },
+        { text: most('p50') },
+        { text: most('p99') },
+      ]
+    })
   const right = (title: string) => ({ title, align: 'right' as const })
-  return table([
-    { title: 'SERVICE' },
-    ...['WORKERS', 'RUN', 'WAIT', 'SLOTS', 'CALLS/S', 'ERRORS/S', 'REFUSED/S', 'P50', 'P99'].map(right),
-  ], rows)
+  return table(
+    [
+      { title: 'SERVICE' },
+      ...['WORKERS', 'RUN', 'WAIT', 'SLOTS', 'CALLS/S', 'ERRORS/S', 'REFUSED/S', 'P50', 'P99'].map(right),
+    ],
+    rows,
+  )
 }
 
 function byService(rows: Iterable<Tables['workers']>): Map<string, Tables['workers'][]> {
@@ -211,21 +243,29 @@ function appsOf({ apps }: Mirror): Line[] {
   if (apps.size === 0) return []
   const rank = (state: string): number => (state === 'failed' ? 0 : state === 'waiting' ? 1 : 2)
   const sorted = [...apps.values()].sort((a, b) => rank(a.state) - rank(b.state) || compare(a.key, b.key))
-  return table([{ title: 'APP' }, { title: 'PEER' }, { title: 'STATE' }, { title: '' }], sorted.map((row) => [
-    { text: clean(row.app) }, { text: clean(row.peer) },
-    { text: clean(row.state), look: appLooks[row.state] ?? 'usual' },
-    { text: clean(row.error), look: 'bad' },
-  ]))
+  return table(
+    [{ title: 'APP' }, { title: 'PEER' }, { title: 'STATE' }, { title: '' }],
+    sorted.map((row) => [
+      { text: clean(row.app) },
+      { text: clean(row.peer) },
+      { text: clean(row.state), look: appLooks[row.state] ?? 'usual' },
+      { text: clean(row.error), look: 'bad' },
+    ]),
+  )
 }
 
 function rumoursOf({ rumours, at }: Mirror): Line[] {
   const standing = [...rumours.values()].filter(({ stands, verdict }) => stands && verdict !== 'alive')
   if (standing.length === 0) return []
-  return table([{ title: 'WHO' }, { title: 'SAYS' }, { title: 'OF' }, { title: 'AGO', align: 'right' }],
+  return table(
+    [{ title: 'WHO' }, { title: 'SAYS' }, { title: 'OF' }, { title: 'AGO', align: 'right' }],
     standing.map((row) => [
-      { text: clean(row.by) }, { text: row.verdict, look: row.verdict === 'dead' ? 'bad' : 'warn' },
-      { text: clean(row.about) }, { text: shortAge(at - row.at) },
-    ]))
+      { text: clean(row.by) },
+      { text: row.verdict, look: row.verdict === 'dead' ? 'bad' : 'warn' },
+      { text: clean(row.about) },
+      { text: shortAge(at - row.at) },
+    ]),
+  )
 }
 
 const happeningLooks: Readonly<Record<string, Look>> = { peer: 'title', rumour: 'warn', rejected: 'bad', missed: 'bad' }
@@ -234,11 +274,17 @@ const happeningLooks: Readonly<Record<string, Look>> = { peer: 'title', rumour: 
 function eventsOf(happenings: readonly Happening[], rows: number): Line[] {
   if (rows < 2) return []
   const last = happenings.slice(-Math.max(0, rows - 2))
-  return [[], [{ text: 'HAPPENS', look: 'dim' }], ...last.map(({ at, kind, peer, name, text }) => [
-    { text: `${timeOf(at)}  `, look: 'dim' as const },
-    { text: `${kind.padEnd(8)}  `, look: happeningLooks[kind] ?? 'usual' },
-    { text: `${clean(peer)}  ` }, { text: clean(name), look: 'title' as const }, { text: `  ${clean(text)}` },
-  ])]
+  return [
+    [],
+    [{ text: 'HAPPENS', look: 'dim' }],
+    ...last.map(({ at, kind, peer, name, text }) => [
+      { text: `${timeOf(at)}  `, look: 'dim' as const },
+      { text: `${kind.padEnd(8)}  `, look: happeningLooks[kind] ?? 'usual' },
+      { text: `${clean(peer)}  ` },
+      { text: clean(name), look: 'title' as const },
+      { text: `  ${clean(text)}` },
+    ]),
+  ]
 }
 
 // ---- numbers

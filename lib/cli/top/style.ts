@@ -5,7 +5,12 @@ export type Look = 'title' | 'good' | 'warn' | 'bad' | 'dim' | 'usual'
 
 /** Terminal codes; see ECMA-48, SGR. */
 const codes: Readonly<Record<Look, string>> = {
-  title: '1', good: '32', warn: '33', bad: '31;1', dim: '2', usual: '',
+  title: '1',
+  good: '32',
+  warn: '33',
+  bad: '31;1',
+  dim: '2',
+  usual: '',
 }
 
 /** A text with its style. */
@@ -21,10 +26,20 @@ export type Line = readonly Span[]
 const misleading = /[\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu
 /** Characters with a width of zero and of two columns in most terminals. */
 const narrow = /\p{Mn}|\p{Me}/u
-const wide = new RegExp(`[${[
-  '\u1100-\u115f', '\u2e80-\ua4cf', '\uac00-\ud7a3', '\uf900-\ufaff', '\ufe30-\ufe6f', '\uff00-\uff60', '\uffe0-\uffe6',
-  '\u{1f300}-\u{1faff}', '\u{20000}-\u{3fffd}',
-].join('')}]`, 'u')
+const wide = new RegExp(
+  `[${[
+    '\u1100-\u115f',
+    '\u2e80-\ua4cf',
+    '\uac00-\ud7a3',
+    '\uf900-\ufaff',
+    '\ufe30-\ufe6f',
+    '\uff00-\uff60',
+    '\uffe0-\uffe6',
+    '\u{1f300}-\u{1faff}',
+    '\u{20000}-\u{3fffd}',
+  ].join('')}]`,
+  'u',
+)
 
 /** Removes control and misleading characters from a text of another peer. */
 export function clean(text: string): string {
@@ -83,8 +98,10 @@ export function table(columns: readonly Column[], rows: readonly (readonly Span[
   const titles = columns.map(({ title }) => ({ text: title, look: 'dim' as const }))
   const lines: readonly (readonly Span[])[] = [titles, ...rows]
   const widths = columns.map((_, i) => lines.reduce((max, line) => Math.max(max, widthOf(line[i]?.text ?? '')), 0))
-  return lines.map((line) => columns.map(({ align }, i) => {
-    const { text = '', look = 'usual' } = line[i] ?? {}
-    return { text: `${fit(text, widths[i] ?? 0, align)}  `, look }
-  }))
+  return lines.map((line) =>
+    columns.map(({ align }, i) => {
+      const { text = '', look = 'usual' } = line[i] ?? {}
+      return { text: `${fit(text, widths[i] ?? 0, align)}  `, look }
+    }),
+  )
 }

@@ -8,9 +8,23 @@ const leave = `${escape}?7h${escape}?25h${escape}?1049l`
 
 /** Meaning of the characters and sequences that a terminal sends for keys. */
 const keys: Readonly<Record<string, Key>> = {
-  q: 'quit', Q: 'quit', '\u0003': 'quit', '\u0004': 'quit', ' ': 'pause', p: 'pause',
-  j: 'down', k: 'up', '\u001b[B': 'down', '\u001b[A': 'up', '\u001bOB': 'down', '\u001bOA': 'up',
-  '\u001b[6~': 'pageDown', '\u001b[5~': 'pageUp', '\u001b[H': 'top', '\u001bOH': 'top', g: 'top',
+  q: 'quit',
+  Q: 'quit',
+  '\u0003': 'quit',
+  '\u0004': 'quit',
+  ' ': 'pause',
+  p: 'pause',
+  j: 'down',
+  k: 'up',
+  '\u001b[B': 'down',
+  '\u001b[A': 'up',
+  '\u001bOB': 'down',
+  '\u001bOA': 'up',
+  '\u001b[6~': 'pageDown',
+  '\u001b[5~': 'pageUp',
+  '\u001b[H': 'top',
+  '\u001bOH': 'top',
+  g: 'top',
 }
 
 /** A character, or the escape sequence of a key. */
@@ -40,7 +54,9 @@ export class Terminal {
   readonly #restore = (): void => this.close()
 
   constructor(
-    input: ReadStream, output: WriteStream, hasColours: boolean,
+    input: ReadStream,
+    output: WriteStream,
+    hasColours: boolean,
     { key, resized }: { key: (key: Key) => void; resized: () => void },
   ) {
     this.#input = input

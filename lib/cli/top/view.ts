@@ -58,7 +58,10 @@ export class LiveView {
   #end: (error?: Error) => void = () => undefined
 
   constructor(
-    address: PeerAddress, options: AskOptions, hasColours: boolean, input: NodeJS.ReadStream,
+    address: PeerAddress,
+    options: AskOptions,
+    hasColours: boolean,
+    input: NodeJS.ReadStream,
     output: NodeJS.WriteStream,
   ) {
     this.#address = address

@@ -107,8 +107,13 @@ class Preparation {
   #compound(value: object, depth: number): unknown {
     if (Array.isArray(value)) return this.#array(value, depth)
     if (value instanceof Map) return new Pairs(this.#array([...value], depth + 1))
-    const isBuiltIn = value instanceof Set || value instanceof Error || value instanceof Date ||
-      value instanceof RegExp || value instanceof ArrayBuffer || ArrayBuffer.isView(value)
+    const isBuiltIn =
+      value instanceof Set ||
+      value instanceof Error ||
+      value instanceof Date ||
+      value instanceof RegExp ||
+      value instanceof ArrayBuffer ||
+      ArrayBuffer.isView(value)
     if (isBuiltIn) return hasOwnForm(value) ? this.#leniently(value, depth) : this.#builtIn(value, depth)
     if ('toJSON' in value && typeof value.toJSON === 'function') return this.#json(value.toJSON(), value, depth)
     return this.#object(value, depth)
@@ -224,8 +229,17 @@ class Preparation {
 
 /** The typed arrays that readers know. */
 const typedArrays = [
-  Uint8Array, Int8Array, Uint8ClampedArray, Int16Array, Uint16Array, Int32Array, Uint32Array, Float32Array,
-  Float64Array, BigInt64Array, BigUint64Array,
+  Uint8Array,
+  Int8Array,
+  Uint8ClampedArray,
+  Int16Array,
+  Uint16Array,
+  Int32Array,
+  Uint32Array,
+  Float32Array,
+  Float64Array,
+  BigInt64Array,
+  BigUint64Array,
 ]
 
 /** Whether the encoder would call the `toJSON` of a value with a built-in type: it does so for subclasses. */

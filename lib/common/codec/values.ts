@@ -199,27 +199,59 @@ function skip(bytes: Uint8Array, at: number, depth: number): number {
   if (token < 0xa0) return skipItems(bytes, at + 1, token & 0x0f, depth)
   if (token < 0xc0) return within(bytes, at + 1 + (token & 0x1f))
   switch (token) {
-    case 0xc0: case 0xc2: case 0xc3: return at + 1
-    case 0xc4: case 0xd9: return within(bytes, at + 2 + length(bytes, at + 1, 1))
-    case 0xc5: case 0xda: return within(bytes, at + 3 + length(bytes, at + 1, 2))
-    case 0xc6: case 0xdb: return within(bytes, at + 5 + length(bytes, at + 1, 4))
-    case 0xc7: return skipExtension(bytes, at + 2, length(bytes, at + 1, 1))
-    case 0xc8: return skipExtension(bytes, at + 3, length(bytes, at + 1, 2))
-    case 0xc9: return skipExtension(bytes, at + 5, length(bytes, at + 1, 4))
-    case 0xcc: case 0xd0: return within(bytes, at + 2)
-    case 0xcd: case 0xd1: return within(bytes, at + 3)
-    case 0xca: case 0xce: case 0xd2: return within(bytes, at + 5)
-    case 0xcb: case 0xcf: case 0xd3: return within(bytes, at + 9)
-    case 0xd4: return skipTag(bytes, at + 1, depth)
-    case 0xd5: return skipExtension(bytes, at + 1, 2)
-    case 0xd6: return skipExtension(bytes, at + 1, 4)
-    case 0xd7: return skipExtension(bytes, at + 1, 8)
-    case 0xd8: return skipExtension(bytes, at + 1, 16)
-    case 0xdc: return skipItems(bytes, at + 3, length(bytes, at + 1, 2), depth)
-    case 0xdd: return skipItems(bytes, at + 5, length(bytes, at + 1, 4), depth)
-    case 0xde: return skipItems(bytes, at + 3, length(bytes, at + 1, 2) * 2, depth)
-    case 0xdf: return skipItems(bytes, at + 5, length(bytes, at + 1, 4) * 2, depth)
-    default: return malformed
+    case 0xc0:
+    case 0xc2:
+    case 0xc3:
+      return at + 1
+    case 0xc4:
+    case 0xd9:
+      return within(bytes, at + 2 + length(bytes, at + 1, 1))
+    case 0xc5:
+    case 0xda:
+      return within(bytes, at + 3 + length(bytes, at + 1, 2))
+    case 0xc6:
+    case 0xdb:
+      return within(bytes, at + 5 + length(bytes, at + 1, 4))
+    case 0xc7:
+      return skipExtension(bytes, at + 2, length(bytes, at + 1, 1))
+    case 0xc8:
+      return skipExtension(bytes, at + 3, length(bytes, at + 1, 2))
+    case 0xc9:
+      return skipExtension(bytes, at + 5, length(bytes, at + 1, 4))
+    case 0xcc:
+    case 0xd0:
+      return within(bytes, at + 2)
+    case 0xcd:
+    case 0xd1:
+      return within(bytes, at + 3)
+    case 0xca:
+    case 0xce:
+    case 0xd2:
+      return within(bytes, at + 5)
+    case 0xcb:
+    case 0xcf:
+    case 0xd3:
+      return within(bytes, at + 9)
+    case 0xd4:
+      return skipTag(bytes, at + 1, depth)
+    case 0xd5:
+      return skipExtension(bytes, at + 1, 2)
+    case 0xd6:
+      return skipExtension(bytes, at + 1, 4)
+    case 0xd7:
+      return skipExtension(bytes, at + 1, 8)
+    case 0xd8:
+      return skipExtension(bytes, at + 1, 16)
+    case 0xdc:
+      return skipItems(bytes, at + 3, length(bytes, at + 1, 2), depth)
+    case 0xdd:
+      return skipItems(bytes, at + 5, length(bytes, at + 1, 4), depth)
+    case 0xde:
+      return skipItems(bytes, at + 3, length(bytes, at + 1, 2) * 2, depth)
+    case 0xdf:
+      return skipItems(bytes, at + 5, length(bytes, at + 1, 4) * 2, depth)
+    default:
+      return malformed
   }
 }
 
@@ -239,9 +271,17 @@ function skipExtension(bytes: Uint8Array, at: number, size: number): number {
 /** An extension of one byte. Some stand alone; others turn the following value into a Set, Map, Error or RegExp. */
 function skipTag(bytes: Uint8Array, at: number, depth: number): number {
   switch (bytes[at]) {
-    case ext.undefined: case ext.date: case ext.bigint: return within(bytes, at + 2)
-    case ext.set: case ext.map: case ext.error: case ext.regexp: return skip(bytes, at + 2, depth + 1)
-    default: return malformed
+    case ext.undefined:
+    case ext.date:
+    case ext.bigint:
+      return within(bytes, at + 2)
+    case ext.set:
+    case ext.map:
+    case ext.error:
+    case ext.regexp:
+      return skip(bytes, at + 2, depth + 1)
+    default:
+      return malformed
   }
 }
 

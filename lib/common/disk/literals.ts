@@ -1,9 +1,12 @@
 /** A comment, a string, a colon, or a word such as a number. The ends are optional, so that no text is read twice. */
-const token = new RegExp([
-  String.raw`//.*|/\*[^]*?(?:\*/|$)`,
-  ...['"', "'"].map((quote) => String.raw`${quote}[^${quote}\\\r\n]*(?:\\(?:\r\n|[^])[^${quote}\\\r\n]*)*${quote}?`),
-  String.raw`:|[\w$.+-]+`,
-].join('|'), 'g')
+const token = new RegExp(
+  [
+    String.raw`//.*|/\*[^]*?(?:\*/|$)`,
+    ...['"', "'"].map((quote) => String.raw`${quote}[^${quote}\\\r\n]*(?:\\(?:\r\n|[^])[^${quote}\\\r\n]*)*${quote}?`),
+    String.raw`:|[\w$.+-]+`,
+  ].join('|'),
+  'g',
+)
 
 const escape = /\\(?:u[\da-fA-F]{4}|x[\da-fA-F]{2}|\r\n|[^])/g
 /** Escapes that mean the same to a person who writes a path or a pattern. */

@@ -23,13 +23,15 @@ export function plainPEM<T extends string | Uint8Array>(given: T): T | string {
   const text = decoded ?? (typeof given === 'string' ? given : Buffer.from(given).toString('latin1'))
   if (/^-----BEGIN [^-\r\n]+-----[ \t]*\r?\n[^-]*\n-----END /m.test(text)) return decoded ?? given
   const lines = text.split(/(?:\\[rn]|[\r\n])+/).map((line) => line.trim().replace(/^["']/, ''))
-  const blocks = lines.filter((line) => /^[\w+/=-]/.test(line)).join('\n')
+  const blocks = lines
+    .filter((line) => /^[\w+/=-]/.test(line))
+    .join('\n')
     .matchAll(/(?:^|(?<=----- ))-----BEGIN ([A-Z ]+)-----([^-]+)-----END \1-----/gm)
   const plain = Array.from(blocks, ([, label = '', body = '']) => {
     const rows = body.replaceAll(/\s/g, '').match(/.{1,64}/g) ?? []
     return [`-----BEGIN ${label}-----`, ...rows, `-----END ${label}-----`, ''].join('\n')
   })
-  return plain.length === 0 ? decoded ?? given : plain.join('')
+  return plain.length === 0 ? (decoded ?? given) : plain.join('')
 }
 
 /** Minimum length of a secret. */

@@ -23,7 +23,7 @@ class TimeSpan implements Timed {
 
   /** The items; the current one may be removed meanwhile. */
   *items(): IterableIterator<Timed> {
-    for (let item = this.nextTimed; item !== this; ) {
+    for (let item = this.nextTimed; item !== this;) {
       const next = item.nextTimed as Timed
       yield item
       item = next

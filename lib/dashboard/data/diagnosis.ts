@@ -24,7 +24,10 @@ export function diagnosisOf({ self, peers, rumours, refusals, problems }: Mirror
 
 /** Diagnoses a cluster from the tables of one peer, named `self`. */
 export function diagnose(
-  self: string, peers: readonly PeerRow[], rumours: readonly RumourRow[], refusals: readonly RefusalRow[] = [],
+  self: string,
+  peers: readonly PeerRow[],
+  rumours: readonly RumourRow[],
+  refusals: readonly RefusalRow[] = [],
   problems: readonly ProblemRow[] = [],
 ): Diagnosis {
   const dead = peers.filter(({ state }) => state === 'dead')
@@ -38,11 +41,13 @@ export function diagnose(
     ...problemLines(self, problems),
     ...suspects.slice(0, sentencesMax).map(({ key }) => suspectLine(key, self, rumours)),
     ...(suspects.length > sentencesMax ? [`${suspects.length - sentencesMax} more peers are suspected.`] : []),
-    ...peers.flatMap(({ key, state, muteSince }) => {
-      // peers of earlier releases do not send `muteSince`
-      if (state !== 'alive' || !muteSince) return []
-      return `${visible(key)} has not answered on its connection since ${clock(muteSince)}.`
-    }).slice(0, sentencesMax),
+    ...peers
+      .flatMap(({ key, state, muteSince }) => {
+        // peers of earlier releases do not send `muteSince`
+        if (state !== 'alive' || !muteSince) return []
+        return `${visible(key)} has not answered on its connection since ${clock(muteSince)}.`
+      })
+      .slice(0, sentencesMax),
     ...selfLines(self, rumours),
   ]
   if (dead.length > 0 || (refusals.length > 0 && known.length < 2)) return { level: 'bad', lines }
@@ -105,7 +110,12 @@ function suspectLine(peer: string, self: string, rumours: readonly RumourRow[]):
 
 /** What other peers report about this one. */
 function selfLines(self: string, rumours: readonly RumourRow[]): string[] {
-  return ([['dead', 'was declared dead'], ['suspect', 'is suspected']] as const).flatMap(([reported, predicate]) => {
+  return (
+    [
+      ['dead', 'was declared dead'],
+      ['suspect', 'is suspected'],
+    ] as const
+  ).flatMap(([reported, predicate]) => {
     const by = rumours.filter(({ about, verdict, stands }) => about === self && verdict === reported && stands)
     return by.length === 0 ? [] : `This peer ${predicate} by ${some(by.map((rumour) => visible(rumour.by)))}.`
   })

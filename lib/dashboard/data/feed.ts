@@ -1,7 +1,13 @@
 import { Mirror } from '../../http/live/mirror.js'
 import { LiveClose, liveProtocol, liveVersion } from '../../http/live/protocol.js'
 import type {
-  Happening, KeyRow, KeyWant, LiveMessage, LiveWant, StreamWant, TableName,
+  Happening,
+  KeyRow,
+  KeyWant,
+  LiveMessage,
+  LiveWant,
+  StreamWant,
+  TableName,
 } from '../../http/live/protocol.js'
 import { addressOf, findProblem } from './address.js'
 

@@ -15,8 +15,12 @@ export function Cluster() {
     <main class="cluster">
       <Health />
       <Figures />
-      <Panel title="Ring" className="ring-panel" note="each peer observes the ones before it"><Ring /></Panel>
-      <Panel title="Peers" className="peers-panel"><Peers /></Panel>
+      <Panel title="Ring" className="ring-panel" note="each peer observes the ones before it">
+        <Ring />
+      </Panel>
+      <Panel title="Peers" className="peers-panel">
+        <Peers />
+      </Panel>
       <Disputes />
       <Traffic />
       <Lag />
@@ -31,7 +35,9 @@ function Health() {
   const { level, lines } = diagnosis
   return (
     <section class={`health ${level}`} aria-label="Cluster health" aria-live="polite">
-      {lines.map((line) => <p key={line}>{line}</p>)}
+      {lines.map((line) => (
+        <p key={line}>{line}</p>
+      ))}
     </section>
   )
 }
@@ -66,5 +72,12 @@ function Figures() {
 }
 
 function Figure({ name, value, note = '' }: { readonly name: string; readonly value: string; readonly note?: string }) {
-  return <div><dt>{name}</dt><dd>{value} <span class="note">{note}</span></dd></div>
+  return (
+    <div>
+      <dt>{name}</dt>
+      <dd>
+        {value} <span class="note">{note}</span>
+      </dd>
+    </div>
+  )
 }

@@ -33,11 +33,17 @@ export function FirstDeadLetters({ row: { key: name, dead } }: { readonly row: Q
     <>
       <p class="faint">
         {isText || letters.length >= (dead ?? 0) ? '' : `the first ${letters.length} of ${count(dead ?? 0)} `}
-        <button type="button" class="link" onClick={reload} disabled={isBusy}>refresh</button>
+        <button type="button" class="link" onClick={reload} disabled={isBusy}>
+          refresh
+        </button>
       </p>
-      {isText
-        ? <p class="bad" role="alert"><Text of={letters} /></p>
-        : <JobList jobs={letters} state="dead" reload={reload} />}
+      {isText ? (
+        <p class="bad" role="alert">
+          <Text of={letters} />
+        </p>
+      ) : (
+        <JobList jobs={letters} state="dead" reload={reload} />
+      )}
     </>
   )
 }

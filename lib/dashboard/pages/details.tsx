@@ -19,30 +19,84 @@ export function Details() {
   return (
     <aside class="details" aria-label="Selected peer">
       <header>
-        <h2><Text of={peer.key} /></h2>
-        <button type="button" onClick={() => choose(undefined)} aria-label="Close">✕</button>
+        <h2>
+          <Text of={peer.key} />
+        </h2>
+        <button type="button" onClick={() => choose(undefined)} aria-label="Close">
+          ✕
+        </button>
       </header>
       <dl>
-        <dt>State</dt><dd><State of={peer.state} /> for {span(now - peer.since)}</dd>
-        {problems.length > 0 && <><dt>Problems</dt><dd><ul>
-          {problems.map(({ key, cause, remedy }) => (
-            <li key={key}><Text of={`${cause}; ${remedy}`} className="wrap" /></li>
-          ))}
-        </ul></dd></>}
+        <dt>State</dt>
+        <dd>
+          <State of={peer.state} /> for {span(now - peer.since)}
+        </dd>
+        {problems.length > 0 && (
+          <>
+            <dt>Problems</dt>
+            <dd>
+              <ul>
+                {problems.map(({ key, cause, remedy }) => (
+                  <li key={key}>
+                    <Text of={`${cause}; ${remedy}`} className="wrap" />
+                  </li>
+                ))}
+              </ul>
+            </dd>
+          </>
+        )}
         <dt>Suspicion (φ)</dt>
-        <dd>{isSelf ? 'this peer' : <Phi phi={peer.phi} max={mirror.self?.phiThreshold} />}
-          {peer.phi !== null && ` of ${mirror.self?.phiThreshold ?? 8}`}</dd>
-        <dt>Incarnation</dt><dd>{peer.incarnation}<br /><span class="faint">{date(peer.incarnation)}</span></dd>
-        <dt>Log</dt><dd>known up to version {count(peer.version)}</dd>
+        <dd>
+          {isSelf ? 'this peer' : <Phi phi={peer.phi} max={mirror.self?.phiThreshold} />}
+          {peer.phi !== null && ` of ${mirror.self?.phiThreshold ?? 8}`}
+        </dd>
+        <dt>Incarnation</dt>
+        <dd>
+          {peer.incarnation}
+          <br />
+          <span class="faint">{date(peer.incarnation)}</span>
+        </dd>
+        <dt>Log</dt>
+        <dd>known up to version {count(peer.version)}</dd>
         <dt>Keys</dt>
-        <dd>{peer.keys === null ? '…' : count(peer.keys)}, {bytes(peer.bytes)}{' '}
-          <button type="button" class="link" onClick={() => showKeys(peer.key)}>show</button></dd>
-        {services.length > 0 && <><dt>Serves</dt><dd><ul>
-          {services.map(({ key, service }) => <li key={key}><Text of={service} className="mono" /></li>)}
-        </ul></dd></>}
-        {peer.metadata !== '' && <><dt>Metadata</dt><dd><Text of={peer.metadata} className="mono wrap" /></dd></>}
-        {!isSelf && addressPattern.test(peer.key) && <><dt>Its own view</dt>
-          <dd><a href={`http://${peer.key}/`} rel="noreferrer" target="_blank">dashboard, if it has one</a></dd></>}
+        <dd>
+          {peer.keys === null ? '…' : count(peer.keys)}, {bytes(peer.bytes)}{' '}
+          <button type="button" class="link" onClick={() => showKeys(peer.key)}>
+            show
+          </button>
+        </dd>
+        {services.length > 0 && (
+          <>
+            <dt>Serves</dt>
+            <dd>
+              <ul>
+                {services.map(({ key, service }) => (
+                  <li key={key}>
+                    <Text of={service} className="mono" />
+                  </li>
+                ))}
+              </ul>
+            </dd>
+          </>
+        )}
+        {peer.metadata !== '' && (
+          <>
+            <dt>Metadata</dt>
+            <dd>
+              <Text of={peer.metadata} className="mono wrap" />
+            </dd>
+          </>
+        )}
+        {!isSelf && addressPattern.test(peer.key) && (
+          <>
+            <dt>Its own view</dt>
+            <dd>
+              <a href={`http://${peer.key}/`} rel="noreferrer" target="_blank">
+                dashboard, if it has one
+              </a>
+            </dd>
+          </>
+        )}
       </dl>
     </aside>
   )

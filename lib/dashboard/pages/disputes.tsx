@@ -26,14 +26,21 @@ export function Disputes() {
   const disputes = disputesOf([...mirror.rumours.values()], mirror.peers)
   const open = disputes.filter(({ isOpen }) => isOpen).length
   return (
-    <Panel title="Suspicions" className="disputes"
-      note={disputes.length === 0 ? undefined : open === 0 ? 'all agree' : `${plural(open, 'peer')} in dispute`}>
+    <Panel
+      title="Suspicions"
+      className="disputes"
+      note={disputes.length === 0 ? undefined : open === 0 ? 'all agree' : `${plural(open, 'peer')} in dispute`}
+    >
       <div class="scroll" tabIndex={0} role="region" aria-label="List of suspicions">
         {disputes.length === 0 && <p class="empty">No suspicions in the last minute.</p>}
-        {disputes.length > 0 && <ul class="cases">
-          {disputes.slice(0, disputesMax).map((each) => <DisputeItem key={each.about} {...each} now={now} />)}
-          {disputes.length > disputesMax && <li class="faint">and {disputes.length - disputesMax} more</li>}
-        </ul>}
+        {disputes.length > 0 && (
+          <ul class="cases">
+            {disputes.slice(0, disputesMax).map((each) => (
+              <DisputeItem key={each.about} {...each} now={now} />
+            ))}
+            {disputes.length > disputesMax && <li class="faint">and {disputes.length - disputesMax} more</li>}
+          </ul>
+        )}
       </div>
     </Panel>
   )
@@ -44,8 +51,17 @@ function DisputeItem({ about, peer, rumours, isOpen, now }: Dispute & { readonly
   return (
     <li>
       <div>
-        <button type="button" class="plain" onClick={() => choose(about)}><Text of={about} /></button>
-        {peer ? <> here <State of={peer.state} /></> : <span class="faint"> unknown here</span>}
+        <button type="button" class="plain" onClick={() => choose(about)}>
+          <Text of={about} />
+        </button>
+        {peer ? (
+          <>
+            {' '}
+            here <State of={peer.state} />
+          </>
+        ) : (
+          <span class="faint"> unknown here</span>
+        )}
         {!isOpen && rumours.some(({ verdict }) => verdict !== 'alive') && <span class="faint"> · agreed</span>}
       </div>
       <ul>
@@ -60,7 +76,11 @@ function DisputeItem({ about, peer, rumours, isOpen, now }: Dispute & { readonly
 const words = { dead: 'declared dead by', suspect: 'suspected by', alive: 'refuted the suspicion' } as const
 
 /** The peers that hold the same opinion, and when the last one reported it. */
-function Opinion({ verdict, among, now }: {
+function Opinion({
+  verdict,
+  among,
+  now,
+}: {
   readonly verdict: RumourRow['verdict']
   readonly among: readonly RumourRow[]
   readonly now: number
@@ -68,12 +88,18 @@ function Opinion({ verdict, among, now }: {
   const same = among.filter((rumour) => rumour.verdict === verdict)
   const [latest] = same
   if (!latest) return null
-  const names = some(same.map(({ by }) => visible(by)), namedMax)
+  const names = some(
+    same.map(({ by }) => visible(by)),
+    namedMax,
+  )
   const isRefuted = verdict !== 'alive' && same.every(({ stands }) => !stands)
   return (
     <li>
       <span class={`word ${verdict}`}>{words[verdict]}</span> {verdict !== 'alive' && <bdi>{names}</bdi>}
-      <span class="faint"> {span(now - latest.at)} ago{isRefuted && ', refuted'}</span>
+      <span class="faint">
+        {' '}
+        {span(now - latest.at)} ago{isRefuted && ', refuted'}
+      </span>
     </li>
   )
 }

@@ -25,14 +25,24 @@ const columns: readonly Column<Happening>[] = [
   { id: 'peer', title: 'Peer', cell: ({ peer }) => <Text of={peer} /> },
   { id: 'name', title: 'Name', cell: ({ name }) => <Text of={name} className="mono" /> },
   {
-    id: 'text', title: 'Value', cell: ({ kind, text }) => (kind === 'rumour'
-      ? <span class="faint">reported by <Text of={text} /></span>
-      : <Text of={text} className="mono" />),
+    id: 'text',
+    title: 'Value',
+    cell: ({ kind, text }) =>
+      kind === 'rumour' ? (
+        <span class="faint">
+          reported by <Text of={text} />
+        </span>
+      ) : (
+        <Text of={text} className="mono" />
+      ),
   },
 ]
 
 /** The view `events`: a live list of all that this peer learns, the latest first. */
-export function Events({ query, change }: {
+export function Events({
+  query,
+  change,
+}: {
   readonly query: EventsQuery
   readonly change: (query: EventsQuery) => void
 }) {
@@ -59,20 +69,38 @@ export function Events({ query, change }: {
     <main class="single">
       <Panel title="Events" note={feed.missed > 0 ? `${count(feed.missed)} more not shown` : undefined}>
         <div class="bar">
-          <input type="search" class="search" placeholder="Search name or peer" aria-label="Search events"
-            value={text} onInput={({ currentTarget }) => change({ kinds, text: currentTarget.value })} />
+          <input
+            type="search"
+            class="search"
+            placeholder="Search name or peer"
+            aria-label="Search events"
+            value={text}
+            onInput={({ currentTarget }) => change({ kinds, text: currentTarget.value })}
+          />
           <button type="button" class="pause" aria-pressed={paused !== undefined} onClick={togglePause}>
             {paused ? `Resume${waiting > 0 ? ` (${count(waiting)} new)` : ''}` : 'Pause'}
           </button>
           <span class="kinds" role="group" aria-label="Kinds">
             {happeningKinds.map((kind) => (
-              <button key={kind} type="button" class="chip" aria-pressed={kinds.includes(kind)}
-                onClick={() => toggle(kind)}>{titleOf(kind)}</button>
+              <button
+                key={kind}
+                type="button"
+                class="chip"
+                aria-pressed={kinds.includes(kind)}
+                onClick={() => toggle(kind)}
+              >
+                {titleOf(kind)}
+              </button>
             ))}
           </span>
         </div>
-        <List label="Events, the latest first" className="events" {...{ columns, rows }} keyOf={({ id }) => String(id)}
-          empty={kinds.length === 0 ? 'No kind selected.' : 'No events since this page was opened.'} />
+        <List
+          label="Events, the latest first"
+          className="events"
+          {...{ columns, rows }}
+          keyOf={({ id }) => String(id)}
+          empty={kinds.length === 0 ? 'No kind selected.' : 'No events since this page was opened.'}
+        />
         <SayForm />
       </Panel>
     </main>

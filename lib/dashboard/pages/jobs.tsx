@@ -21,23 +21,44 @@ export function Jobs({ row, close }: { readonly row: QueueRow; readonly close: (
   return (
     <aside class="value jobs" aria-label="Jobs of one name">
       <header>
-        <h2><Text of={name} className="mono" /></h2>
-        <Form label={isPaused ? 'Resume' : 'Pause'} about={`jobs of ${name}`}
-          act={act('PUT', pathOf('queues', name), { isPaused: !isPaused })}>{null}</Form>
-        <button type="button" onClick={close} aria-label="Close">✕</button>
+        <h2>
+          <Text of={name} className="mono" />
+        </h2>
+        <Form
+          label={isPaused ? 'Resume' : 'Pause'}
+          about={`jobs of ${name}`}
+          act={act('PUT', pathOf('queues', name), { isPaused: !isPaused })}
+        >
+          {null}
+        </Form>
+        <button type="button" onClick={close} aria-label="Close">
+          ✕
+        </button>
       </header>
       {perSecond !== null && <p>At most {count(perSecond)} of these jobs begin in a second.</p>}
       <Throughput name={name} />
-      {!mayWrite ? <p class="faint">Jobs contain private data. {why}</p> : (
+      {!mayWrite ? (
+        <p class="faint">Jobs contain private data. {why}</p>
+      ) : (
         <>
           <div class="kinds" role="group" aria-label="State of the jobs">
             {jobStates.map((each) => (
-              <button key={each} type="button" class="chip" aria-pressed={each === state}
-                onClick={() => setState(each)}>{each}{row[each] !== null && ` ${count(row[each])}`}</button>
+              <button
+                key={each}
+                type="button"
+                class="chip"
+                aria-pressed={each === state}
+                onClick={() => setState(each)}
+              >
+                {each}
+                {row[each] !== null && ` ${count(row[each])}`}
+              </button>
             ))}
           </div>
           {state === 'dead' && row.dead !== 0 && (
-            <Form label="Retry all" about={`of ${name}`} act={act('POST', '/retries', { name })}>{null}</Form>
+            <Form label="Retry all" about={`of ${name}`} act={act('POST', '/retries', { name })}>
+              {null}
+            </Form>
           )}
           <Pages key={state} row={row} state={state} />
         </>
@@ -59,14 +80,24 @@ function Pages({ row, state }: { readonly row: QueueRow; readonly state: JobStat
   const next = page?.next
   return (
     <>
-      {problem !== undefined && <p class="bad" role="alert"><Text of={problem} /></p>}
+      {problem !== undefined && (
+        <p class="bad" role="alert">
+          <Text of={problem} />
+        </p>
+      )}
       {(starts.length > 0 || next !== undefined) && (
         <nav class="pages" aria-label="Pages">
-          <button type="button" disabled={starts.length === 0}
-            onClick={() => setStarts(starts.slice(0, -1))}>Previous</button>
+          <button type="button" disabled={starts.length === 0} onClick={() => setStarts(starts.slice(0, -1))}>
+            Previous
+          </button>
           <span>page {starts.length + 1}</span>
-          <button type="button" disabled={next === undefined}
-            onClick={() => next !== undefined && setStarts([...starts, next])}>Next</button>
+          <button
+            type="button"
+            disabled={next === undefined}
+            onClick={() => next !== undefined && setStarts([...starts, next])}
+          >
+            Next
+          </button>
         </nav>
       )}
       {page === undefined ? <p class="faint">…</p> : <JobList jobs={page.jobs} state={state} reload={reload} />}

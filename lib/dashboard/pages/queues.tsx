@@ -22,9 +22,12 @@ export function Queues() {
   const columns = columnsFor(jobSamples)
   const rows = sorted(queues.values(), columns, sorting, ({ key }) => key)
   const row = chosen === undefined ? undefined : queues.get(chosen)
-  const empty = queue === null
-    ? 'This peer has no queue.'
-    : queue.silentSince === null ? 'No jobs yet.' : 'No data from the queue yet.'
+  const empty =
+    queue === null
+      ? 'This peer has no queue.'
+      : queue.silentSince === null
+        ? 'No jobs yet.'
+        : 'No data from the queue yet.'
   const all = plural(rows.length + (queue?.more ?? 0), 'name')
   return (
     <main class="single">
@@ -32,9 +35,15 @@ export function Queues() {
         <QueueAlert />
         <OtherQueues rows={rows} />
         <div class="split">
-          <List label="Jobs in the queue, by name" className="queues" rows={rows} keyOf={({ key }) => key}
-            chosen={chosen} onChoose={({ key }) => setChosen(key)}
-            {...{ empty, columns, sorting, onSort: setSorting }} />
+          <List
+            label="Jobs in the queue, by name"
+            className="queues"
+            rows={rows}
+            keyOf={({ key }) => key}
+            chosen={chosen}
+            onChoose={({ key }) => setChosen(key)}
+            {...{ empty, columns, sorting, onSort: setSorting }}
+          />
           {row && <Jobs key={row.key} row={row} close={() => setChosen(undefined)} />}
         </div>
         <Schedules />
@@ -50,7 +59,11 @@ function QueueAlert() {
   const now = useNow()
   if (silentSince === null) return null
   const age = span(now - silentSince)
-  return <p class="lost"><span role="alert">The queue does not answer.</span> The figures are {age} old.</p>
+  return (
+    <p class="lost">
+      <span role="alert">The queue does not answer.</span> The figures are {age} old.
+    </p>
+  )
 }
 
 /** Warns of peers that serve the same names from another queue. */
@@ -68,9 +81,14 @@ function OtherQueues({ rows }: { readonly rows: readonly QueueRow[] }) {
 
 function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>): Column<QueueRow>[] {
   const figure = (
-    id: 'waiting' | 'delayed' | 'running' | 'dead' | 'unreadable', title: string, level = '',
+    id: 'waiting' | 'delayed' | 'running' | 'dead' | 'unreadable',
+    title: string,
+    level = '',
   ): Column<QueueRow> => ({
-    id, title, by: (row) => row[id] ?? -1, cell: (row) => {
+    id,
+    title,
+    by: (row) => row[id] ?? -1,
+    cell: (row) => {
       const value = row[id]
       if (value === null) return <span class="faint">–</span>
       return <span class={value > 0 ? level : ''}>{count(value)}</span>
@@ -78,10 +96,13 @@ function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>): Column<
   })
   return [
     {
-      id: 'queue', title: 'Job', by: ({ key }) => sortable(key),
+      id: 'queue',
+      title: 'Job',
+      by: ({ key }) => sortable(key),
       cell: ({ key, isPaused }) => (
         <button type="button" class="plain">
-          <Text of={key} className="mono" />{isPaused && <span class="tag">paused</span>}
+          <Text of={key} className="mono" />
+          {isPaused && <span class="tag">paused</span>}
         </button>
       ),
     },
@@ -91,7 +112,8 @@ function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>): Column<
     figure('dead', 'Dead', 'bad'),
     figure('unreadable', 'Unreadable', 'bad'),
     {
-      id: 'trail', title: 'Waiting, recent',
+      id: 'trail',
+      title: 'Waiting, recent',
       cell: ({ key }) => <Sparkline values={history.get(key)?.map(([, waiting]) => waiting) ?? []} />,
     },
   ]
@@ -106,7 +128,14 @@ function Sparkline({ values }: { readonly values: readonly number[] }) {
     return `${x.toFixed(1)},${(height - 1 - ((height - 2) * value) / Math.max(most, 1)).toFixed(1)}`
   })
   return (
-    <svg class="trail" viewBox={`0 0 ${width} ${height}`} preserveAspectRatio="none" role="img"
-      aria-label={`at most ${count(most)}`}><polyline points={points.join(' ')} /></svg>
+    <svg
+      class="trail"
+      viewBox={`0 0 ${width} ${height}`}
+      preserveAspectRatio="none"
+      role="img"
+      aria-label={`at most ${count(most)}`}
+    >
+      <polyline points={points.join(' ')} />
+    </svg>
   )
 }

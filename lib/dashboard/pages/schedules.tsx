@@ -11,7 +11,9 @@ export function Schedules() {
   if (schedules.length === 0) return null
   return (
     <ul class="schedules" aria-label="Schedules">
-      {schedules.map((row) => <ScheduleItem key={row.id ?? row.name} schedule={row} reload={reload} />)}
+      {schedules.map((row) => (
+        <ScheduleItem key={row.id ?? row.name} schedule={row} reload={reload} />
+      ))}
     </ul>
   )
 }
@@ -26,19 +28,39 @@ function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; re
     <li>
       <p>
         <Text of={name} className="mono" />{' '}
-        {id !== name && <><Text of={`(${id})`} className="mono" />{' '}</>}
+        {id !== name && (
+          <>
+            <Text of={`(${id})`} className="mono" />{' '}
+          </>
+        )}
         <span class="faint">
           {typeof when === 'number' ? `every ${span(when)}` : <Text of={`${when} ${timeZone ?? ''}`} />}
         </span>
       </p>
       <p>
         {next}
-        {lastAt !== undefined && <>; last {span(now - lastAt)} ago: {lastOutcome ?? 'no outcome yet'}</>}
-        {lastError && <> <Text of={`${lastError.code}: ${lastError.message}`} className="bad" /></>}
+        {lastAt !== undefined && (
+          <>
+            ; last {span(now - lastAt)} ago: {lastOutcome ?? 'no outcome yet'}
+          </>
+        )}
+        {lastError && (
+          <>
+            {' '}
+            <Text of={`${lastError.code}: ${lastError.message}`} className="bad" />
+          </>
+        )}
       </p>
-      <Form label="Run now" about={id} act={act('POST', pathOf('schedules', id))}>{null}</Form>
-      <Form label={isPaused ? 'Resume' : 'Pause'} about={id}
-        act={act(isPaused ? 'DELETE' : 'POST', pathOf('pauses', id))}>{null}</Form>
+      <Form label="Run now" about={id} act={act('POST', pathOf('schedules', id))}>
+        {null}
+      </Form>
+      <Form
+        label={isPaused ? 'Resume' : 'Pause'}
+        about={id}
+        act={act(isPaused ? 'DELETE' : 'POST', pathOf('pauses', id))}
+      >
+        {null}
+      </Form>
     </li>
   )
 }

@@ -19,7 +19,10 @@ export interface StateQuery {
 const typingMs = 150
 
 /** The view `state`: the keys of all peers, and what they share. */
-export function StateView({ query, change }: {
+export function StateView({
+  query,
+  change,
+}: {
   readonly query: StateQuery
   readonly change: (query: StateQuery) => void
 }) {
@@ -33,24 +36,37 @@ export function StateView({ query, change }: {
     return () => clearTimeout(timer)
   }, [feed, text, peer])
   useEffect(() => () => feed.search(null), [feed])
-  const columns = useMemo((): Column<KeyRow>[] => [
-    {
-      id: 'key', title: 'Key', by: ({ key }) => sortable(key),
-      cell: ({ key }) => <button type="button" class="plain"><Text of={key} className="mono" /></button>,
-    },
-    { id: 'value', title: 'Value', cell: (row) => <Text of={row.text} className="mono" /> },
-    { id: 'peer', title: 'Owner', cell: (row) => <Text of={row.peer} />, by: (row) => sortable(row.peer) },
-    {
-      id: 'version', title: 'Version', by: ({ version }) => version,
-      cell: (row) => (isShared(row.peer) ? '' : count(row.version)),
-    },
-    { id: 'bytes', title: 'Size', cell: (row) => (row.bytes === 0 ? '' : bytes(row.bytes)), by: (row) => row.bytes },
-    {
-      id: 'ends', title: 'Ends in', by: ({ expiresAt }) => expiresAt ?? Infinity,
-      cell: ({ expiresAt, bytes: size }) =>
-        expiresAt !== null ? span(expiresAt - now) : size > 0 && <span class="faint">never</span>,
-    },
-  ], [now])
+  const columns = useMemo(
+    (): Column<KeyRow>[] => [
+      {
+        id: 'key',
+        title: 'Key',
+        by: ({ key }) => sortable(key),
+        cell: ({ key }) => (
+          <button type="button" class="plain">
+            <Text of={key} className="mono" />
+          </button>
+        ),
+      },
+      { id: 'value', title: 'Value', cell: (row) => <Text of={row.text} className="mono" /> },
+      { id: 'peer', title: 'Owner', cell: (row) => <Text of={row.peer} />, by: (row) => sortable(row.peer) },
+      {
+        id: 'version',
+        title: 'Version',
+        by: ({ version }) => version,
+        cell: (row) => (isShared(row.peer) ? '' : count(row.version)),
+      },
+      { id: 'bytes', title: 'Size', cell: (row) => (row.bytes === 0 ? '' : bytes(row.bytes)), by: (row) => row.bytes },
+      {
+        id: 'ends',
+        title: 'Ends in',
+        by: ({ expiresAt }) => expiresAt ?? Infinity,
+        cell: ({ expiresAt, bytes: size }) =>
+          expiresAt !== null ? span(expiresAt - now) : size > 0 && <span class="faint">never</span>,
+      },
+    ],
+    [now],
+  )
   const rows = sorted(feed.keys.values(), columns, sorting, keyId)
   const row = chosen === undefined ? undefined : feed.keys.get(chosen)
   const peers = [...feed.mirror.peers.keys()].sort(byName)
@@ -61,10 +77,19 @@ export function StateView({ query, change }: {
     <main class="single">
       <Panel title="State" note={found === undefined ? 'searching …' : shownOf(rows.length, found)}>
         <div class="bar">
-          <input type="search" class="search" placeholder="Search keys" aria-label="Search keys" value={text}
-            onInput={({ currentTarget }) => change({ ...query, text: currentTarget.value })} />
-          <select aria-label="Owner" value={peer}
-            onChange={({ currentTarget }) => change({ ...query, peer: currentTarget.value })}>
+          <input
+            type="search"
+            class="search"
+            placeholder="Search keys"
+            aria-label="Search keys"
+            value={text}
+            onInput={({ currentTarget }) => change({ ...query, text: currentTarget.value })}
+          />
+          <select
+            aria-label="Owner"
+            value={peer}
+            onChange={({ currentTarget }) => change({ ...query, peer: currentTarget.value })}
+          >
             <option value="">all keys</option>
             {!isKnown && <option value={peer}>{visible(peer)}</option>}
             {shared.length > 0 && (
@@ -75,14 +100,25 @@ export function StateView({ query, change }: {
               </optgroup>
             )}
             <optgroup label="peers">
-              {peers.map((name) => <option key={name} value={name}>{visible(name)}</option>)}
+              {peers.map((name) => (
+                <option key={name} value={name}>
+                  {visible(name)}
+                </option>
+              ))}
             </optgroup>
           </select>
         </div>
         <div class="split">
-          <List label="Matching keys" className="keys" rows={rows} keyOf={keyId} chosen={chosen}
-            onChoose={(each) => setChosen(keyId(each))} empty="No matching keys."
-            {...{ columns, sorting, onSort: setSorting }} />
+          <List
+            label="Matching keys"
+            className="keys"
+            rows={rows}
+            keyOf={keyId}
+            chosen={chosen}
+            onChoose={(each) => setChosen(keyId(each))}
+            empty="No matching keys."
+            {...{ columns, sorting, onSort: setSorting }}
+          />
           {row && <KeyDetails key={chosen} row={row} close={() => setChosen(undefined)} />}
         </div>
         <SetForm key={mapOf(peer)} map={mapOf(peer)} />
@@ -118,17 +154,39 @@ function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () =
   return (
     <aside class="value" aria-label="Selected key">
       <header>
-        <h2><Text of={key} className="mono" /></h2>
-        <button type="button" onClick={close} aria-label="Close">✕</button>
+        <h2>
+          <Text of={key} className="mono" />
+        </h2>
+        <button type="button" onClick={close} aria-label="Close">
+          ✕
+        </button>
       </header>
       <p class="faint">
-        {!isShared(peer) && <>set by <Text of={peer} />, version {count(version)}, {bytes(row.bytes)}</>}
+        {!isShared(peer) && (
+          <>
+            set by <Text of={peer} />, version {count(version)}, {bytes(row.bytes)}
+          </>
+        )}
         {isShared(peer) && <Text of={peer} />}
-        {by !== undefined && <>, set by <Text of={by} />, {bytes(row.bytes)}</>}
+        {by !== undefined && (
+          <>
+            , set by <Text of={by} />, {bytes(row.bytes)}
+          </>
+        )}
       </p>
-      <pre tabIndex={0} aria-label="Value">{visibleLines(value)}</pre>
-      {isOwn && <Form label="Delete" act={() => request(feed, 'DELETE', path)}>{null}</Form>}
-      {!isOwn && !isShared(peer) && mayWrite && <p class="faint">Only <Text of={peer} /> can change this key.</p>}
+      <pre tabIndex={0} aria-label="Value">
+        {visibleLines(value)}
+      </pre>
+      {isOwn && (
+        <Form label="Delete" act={() => request(feed, 'DELETE', path)}>
+          {null}
+        </Form>
+      )}
+      {!isOwn && !isShared(peer) && mayWrite && (
+        <p class="faint">
+          Only <Text of={peer} /> can change this key.
+        </p>
+      )}
     </aside>
   )
 }
@@ -155,12 +213,15 @@ function pathTo({ peer, key }: KeyRow): string {
 function SetForm({ map }: { readonly map: string | undefined }) {
   const { feed } = useShared()
   return (
-    <Form label="Set" act={(field) => {
-      const seconds = Number(field('ttl'))
-      const expires = seconds > 0 ? `?expiresAt=${Math.round(feed.now() + seconds * 1_000)}` : ''
-      const path = map === undefined ? pathOf('state', field('key')) : pathOf('maps', map, field('key'))
-      return request(feed, 'PUT', `${path}${expires}`, valueOf(field('value')))
-    }}>
+    <Form
+      label="Set"
+      act={(field) => {
+        const seconds = Number(field('ttl'))
+        const expires = seconds > 0 ? `?expiresAt=${Math.round(feed.now() + seconds * 1_000)}` : ''
+        const path = map === undefined ? pathOf('state', field('key')) : pathOf('maps', map, field('key'))
+        return request(feed, 'PUT', `${path}${expires}`, valueOf(field('value')))
+      }}
+    >
       <Field name="key" label={map === undefined ? 'key of this peer' : `key of map ${visible(map)}`} />
       <Field name="value" label="value: JSON or text" wide />
       <Field name="ttl" label="lifetime in s (optional)" />

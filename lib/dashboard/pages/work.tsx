@@ -38,8 +38,16 @@ export function Work() {
   return (
     <main class="single">
       <Panel title="Work" note={plural(services.length, 'service')}>
-        <List label="List of services" className="work" rows={lines} keyOf={({ id }) => id} columns={columns}
-          empty="No services." chosen={chosen} onChoose={({ id }) => setChosen(id)} />
+        <List
+          label="List of services"
+          className="work"
+          rows={lines}
+          keyOf={({ id }) => id}
+          columns={columns}
+          empty="No services."
+          chosen={chosen}
+          onChoose={({ id }) => setChosen(id)}
+        />
         <Actions key={app} service={app} />
         <p class="hint faint">
           Workers report at least every five seconds while they receive calls. A dash means that there is no report.
@@ -50,18 +58,28 @@ export function Work() {
 }
 
 function columnsFor(isOpen: (service: string) => boolean, toggle: (service: string) => void): Column<Line>[] {
-  const total = (of: (worker: WorkerRow) => number | null) => ({ workers }: Line): number | null => {
-    const reported = workers.map(of).filter((value) => value !== null)
-    return reported.length === 0 ? null : reported.reduce((sum, value) => sum + value, 0)
-  }
-  const most = (of: (worker: WorkerRow) => number | null) => ({ workers }: Line): number | null => {
-    const reported = workers.map(of).filter((value) => value !== null)
-    return reported.length === 0 ? null : Math.max(...reported)
-  }
+  const total =
+    (of: (worker: WorkerRow) => number | null) =>
+    ({ workers }: Line): number | null => {
+      const reported = workers.map(of).filter((value) => value !== null)
+      return reported.length === 0 ? null : reported.reduce((sum, value) => sum + value, 0)
+    }
+  const most =
+    (of: (worker: WorkerRow) => number | null) =>
+    ({ workers }: Line): number | null => {
+      const reported = workers.map(of).filter((value) => value !== null)
+      return reported.length === 0 ? null : Math.max(...reported)
+    }
   const figure = (
-    id: string, title: string, value: (line: Line) => number | null, format: (value: number) => string, level = '',
+    id: string,
+    title: string,
+    value: (line: Line) => number | null,
+    format: (value: number) => string,
+    level = '',
   ): Column<Line> => ({
-    id, title, cell: (line) => {
+    id,
+    title,
+    cell: (line) => {
       const found = value(line)
       if (found === null) return <span class="faint">–</span>
       return <span class={found > 0 ? level : ''}>{format(found)}</span>
@@ -69,31 +87,85 @@ function columnsFor(isOpen: (service: string) => boolean, toggle: (service: stri
   })
   return [
     {
-      id: 'service', title: 'Service', cell: ({ service, peer, workers, apps }) => (peer !== undefined
-        ? <span class="inset"><Text of={peer} /></span>
-        : <>
-          <button type="button" class="plain" aria-expanded={isOpen(service)} onClick={() => toggle(service)}>
-            <span aria-hidden="true" class="twist">{isOpen(service) ? '▾' : '▸'}</span>{' '}
-            <Text of={service} className="mono" />
-          </button>
-          <span class="faint"> {workers.length > 0 || apps.length === 0 ? `×${workers.length}` : ''}</span>
-        </>),
+      id: 'service',
+      title: 'Service',
+      cell: ({ service, peer, workers, apps }) =>
+        peer !== undefined ? (
+          <span class="inset">
+            <Text of={peer} />
+          </span>
+        ) : (
+          <>
+            <button type="button" class="plain" aria-expanded={isOpen(service)} onClick={() => toggle(service)}>
+              <span aria-hidden="true" class="twist">
+                {isOpen(service) ? '▾' : '▸'}
+              </span>{' '}
+              <Text of={service} className="mono" />
+            </button>
+            <span class="faint"> {workers.length > 0 || apps.length === 0 ? `×${workers.length}` : ''}</span>
+          </>
+        ),
     },
     { id: 'app', title: 'App', cell: (line) => <AppState {...line} /> },
-    figure('calls', 'Calls/s', total(({ calls }) => calls), rate),
-    figure('errors', 'Errors/s', total(({ errors }) => errors), rate, 'bad'),
-    figure('refused', 'Refused/s', total(({ refused }) => refused), rate, 'warn'),
-    figure('running', 'Running', total(({ running }) => running), count),
-    figure('waiting', 'Queued', total(({ waiting }) => waiting), count, 'warn'),
-    figure('p50', 'p50', most(({ p50 }) => p50), took),
-    figure('p99', 'p99', most(({ p99 }) => p99), took),
+    figure(
+      'calls',
+      'Calls/s',
+      total(({ calls }) => calls),
+      rate,
+    ),
+    figure(
+      'errors',
+      'Errors/s',
+      total(({ errors }) => errors),
+      rate,
+      'bad',
+    ),
+    figure(
+      'refused',
+      'Refused/s',
+      total(({ refused }) => refused),
+      rate,
+      'warn',
+    ),
+    figure(
+      'running',
+      'Running',
+      total(({ running }) => running),
+      count,
+    ),
+    figure(
+      'waiting',
+      'Queued',
+      total(({ waiting }) => waiting),
+      count,
+      'warn',
+    ),
+    figure(
+      'p50',
+      'p50',
+      most(({ p50 }) => p50),
+      took,
+    ),
+    figure(
+      'p99',
+      'p99',
+      most(({ p99 }) => p99),
+      took,
+    ),
     {
-      id: 'load', title: 'Load',
+      id: 'load',
+      title: 'Load',
       cell: ({ peer, workers: [worker] }) => peer !== undefined && worker && <Text of={worker.load} />,
     },
     {
-      id: 'tags', title: 'Version, tags', cell: ({ workers }) => {
-        const distinct = (values: string[]): string => some([...new Set(values)].filter((value) => value !== ''), 2)
+      id: 'tags',
+      title: 'Version, tags',
+      cell: ({ workers }) => {
+        const distinct = (values: string[]): string =>
+          some(
+            [...new Set(values)].filter((value) => value !== ''),
+            2,
+          )
         const parts = [distinct(workers.map(({ version }) => version)), distinct(workers.map(({ tags }) => tags))]
         return <Text of={parts.filter((part) => part !== '').join(' · ')} />
       },
@@ -105,18 +177,36 @@ function columnsFor(isOpen: (service: string) => boolean, toggle: (service: stri
 function AppState({ peer, apps }: Line) {
   const [first] = apps
   if (!first) return null
-  if (peer !== undefined) return <><AppWord {...first} /> <Text of={first.error} className="bad" /></>
+  if (peer !== undefined)
+    return (
+      <>
+        <AppWord {...first} /> <Text of={first.error} className="bad" />
+      </>
+    )
   const failed = apps.find(({ state }) => state === 'failed')
   const running = apps.filter(({ state }) => state === 'running').length
   const known = apps.filter((app) => app.peer !== '').length
-  if (failed) return <><AppWord {...failed} /> <Text of={failed.error} className="bad" /></>
+  if (failed)
+    return (
+      <>
+        <AppWord {...failed} /> <Text of={failed.error} className="bad" />
+      </>
+    )
   if (!first.isWanted) return <span class="faint">stopped</span>
-  return <span class={`word ${running === known ? 'alive' : 'suspect'}`}>running on {running} of {known}</span>
+  return (
+    <span class={`word ${running === known ? 'alive' : 'suspect'}`}>
+      running on {running} of {known}
+    </span>
+  )
 }
 
 function AppWord({ state }: AppRow) {
   const level = state === 'running' ? 'alive' : state === 'failed' ? 'dead' : state === 'stopped' ? 'left' : 'suspect'
-  return <span class={`word ${level}`}><Text of={state} /></span>
+  return (
+    <span class={`word ${level}`}>
+      <Text of={state} />
+    </span>
+  )
 }
 
 function servicesOf(workers: readonly WorkerRow[], apps: readonly AppRow[]): Line[] {
@@ -148,9 +238,12 @@ function Actions({ service }: { readonly service: string }) {
   const appPath = (field: (name: string) => string): string => pathOf('apps', ...field('app').split('/'))
   return (
     <div class="acts">
-      <Form label="Send" act={(field) => {
-        return request(feed, 'POST', pathOf('jobs', field('service')), valueOf(field('input')))
-      }}>
+      <Form
+        label="Send"
+        act={(field) => {
+          return request(feed, 'POST', pathOf('jobs', field('service')), valueOf(field('input')))
+        }}
+      >
         <Field name="service" label="service" value={service} />
         <Field name="input" label="task: JSON or text" wide />
       </Form>

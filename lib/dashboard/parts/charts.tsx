@@ -84,7 +84,10 @@ function Chart({ title, unit, lines, format, history }: ChartProps) {
     <Panel title={title} className="chart" note={pointed === null || !sample ? unit : clock(sample[0] ?? 0)}>
       <div class="legend">
         {values.map(({ name, colour, text }) => (
-          <span key={name}><i class={`swatch ${colour.slice(2)}`} />{name} <b>{text}</b></span>
+          <span key={name}>
+            <i class={`swatch ${colour.slice(2)}`} />
+            {name} <b>{text}</b>
+          </span>
         ))}
       </div>
       <div class="plot" ref={place} role="img" aria-label={`${title}, ${unit}, over the last minutes: ${spoken}`} />
@@ -110,7 +113,10 @@ function useTheme(): number {
 }
 
 function optionsFor(
-  place: HTMLElement, lines: readonly Line[], format: ChartProps['format'], point: (index: number | null) => void,
+  place: HTMLElement,
+  lines: readonly Line[],
+  format: ChartProps['format'],
+  point: (index: number | null) => void,
 ): UPlot.Options {
   const style = getComputedStyle(document.documentElement)
   // a canvas needs the colour itself, and only an element's computed style resolves a variable with light-dark()
@@ -134,7 +140,10 @@ function optionsFor(
     series: [
       {},
       ...lines.map(({ colour: name }) => ({
-        stroke: colour(name), width: 1.5, spanGaps: false, points: { show: false },
+        stroke: colour(name),
+        width: 1.5,
+        spanGaps: false,
+        points: { show: false },
       })),
     ],
     hooks: { setCursor: [({ cursor: { idx } }) => point(idx ?? null)] },

@@ -8,14 +8,20 @@ import { type Answer, request } from '../data/request.js'
 export function useWriteAccess(): { readonly mayWrite: boolean; readonly why: string } {
   const { mirror } = useFeed('status')
   const { writes, mayWrite = false } = mirror.self ?? {}
-  const why = writes === 'never'
-    ? 'Read-only: this peer can be reached from other machines and has no token.'
-    : 'Read-only without the token. Unlock at the top of the page.'
+  const why =
+    writes === 'never'
+      ? 'Read-only: this peer can be reached from other machines and has no token.'
+      : 'Read-only without the token. Unlock at the top of the page.'
   return { mayWrite, why }
 }
 
 /** A form with one button, and the answer to its last request. Absent while the page is read-only. */
-export function Form({ label, about, act, children }: {
+export function Form({
+  label,
+  about,
+  act,
+  children,
+}: {
   readonly label: string
   /** Distinguishes forms with the same label, for screen readers. */
   readonly about?: string
@@ -38,7 +44,9 @@ export function Form({ label, about, act, children }: {
   return (
     <form class="act" aria-label={about === undefined ? label : `${label} ${about}`} onSubmit={submit}>
       {children}
-      <button type="submit" disabled={isBusy}>{label}</button>
+      <button type="submit" disabled={isBusy}>
+        {label}
+      </button>
       {answer && <output class={answer.isOk ? 'good' : 'bad'}>{visible(answer.text.slice(0, 2_000))}</output>}
     </form>
   )
@@ -56,7 +64,12 @@ export function useActions(done?: () => void) {
 }
 
 /** A text input of a {@link Form}. */
-export function Field({ name, label, value = '', wide = false }: {
+export function Field({
+  name,
+  label,
+  value = '',
+  wide = false,
+}: {
   readonly name: string
   readonly label: string
   readonly value?: string
@@ -85,11 +98,19 @@ export function Lock() {
     return <span class="tag">{self?.writes === 'open' ? 'writable' : 'read-only'}</span>
   }
   if (self?.mayWrite && status !== 'denied') {
-    return <button type="button" onClick={() => feed.authorize(undefined)}>Lock</button>
+    return (
+      <button type="button" onClick={() => feed.authorize(undefined)}>
+        Lock
+      </button>
+    )
   }
   const why = wasWrong ? 'Wrong token.' : status === 'denied' ? 'This page needs the token.' : ''
   if (!isOpen && status !== 'denied' && !wasWrong) {
-    return <button type="button" onClick={() => setOpen(true)}>Unlock</button>
+    return (
+      <button type="button" onClick={() => setOpen(true)}>
+        Unlock
+      </button>
+    )
   }
   const submit = (event: SubmitEvent): void => {
     event.preventDefault()
@@ -99,10 +120,21 @@ export function Lock() {
   }
   return (
     <form class="unlock" aria-label="Unlock" onSubmit={submit}>
-      <input name="token" type="password" placeholder="token" aria-label="Token" autocomplete="current-password"
-        ref={(input) => input?.focus()} onKeyDown={({ key }) => key === 'Escape' && setOpen(false)} />
+      <input
+        name="token"
+        type="password"
+        placeholder="token"
+        aria-label="Token"
+        autocomplete="current-password"
+        ref={(input) => input?.focus()}
+        onKeyDown={({ key }) => key === 'Escape' && setOpen(false)}
+      />
       <button type="submit">Unlock</button>
-      {why !== '' && <span class="bad" role="alert">{why}</span>}
+      {why !== '' && (
+        <span class="bad" role="alert">
+          {why}
+        </span>
+      )}
     </form>
   )
 }

@@ -14,7 +14,11 @@ export type JobState = (typeof jobStates)[number]
 export const lengthMax = 1_000
 
 /** Jobs in one state, with buttons that change them. Calls `reload` after such a change. */
-export function JobList({ jobs, state, reload }: {
+export function JobList({
+  jobs,
+  state,
+  reload,
+}: {
   readonly jobs: readonly JobRow[]
   readonly state: JobState
   readonly reload: () => void
@@ -27,10 +31,17 @@ export function JobList({ jobs, state, reload }: {
         <li key={job.token}>
           <Job job={job} state={state} />
           {state === 'dead' && (
-            <Form label="Retry" about={job.token} act={act('POST', pathOf('retries', job.token))}>{null}</Form>
+            <Form label="Retry" about={job.token} act={act('POST', pathOf('retries', job.token))}>
+              {null}
+            </Form>
           )}
-          <Form label={state === 'dead' ? 'Discard' : 'Cancel'} about={job.token}
-            act={act('DELETE', pathOf('jobs', job.token))}>{null}</Form>
+          <Form
+            label={state === 'dead' ? 'Discard' : 'Cancel'}
+            about={job.token}
+            act={act('DELETE', pathOf('jobs', job.token))}
+          >
+            {null}
+          </Form>
         </li>
       ))}
     </ul>
@@ -43,21 +54,38 @@ function Job({ job, state }: { readonly job: JobRow; readonly state: JobState })
   const worker = job.worker ?? error?.peer
   return (
     <>
-      {error && <p><b>{error.code}</b> <Text of={error.message.slice(0, lengthMax)} className="bad" /></p>}
+      {error && (
+        <p>
+          <b>{error.code}</b> <Text of={error.message.slice(0, lengthMax)} className="bad" />
+        </p>
+      )}
       <p>
-        {input === undefined
-          ? <i>{isLarge ? 'input too large to show' : 'input not known'}</i>
-          : <Text of={input} className="mono" />}
+        {input === undefined ? (
+          <i>{isLarge ? 'input too large to show' : 'input not known'}</i>
+        ) : (
+          <Text of={input} className="mono" />
+        )}
       </p>
       {progress !== undefined && (
-        <p>progress <Text of={JSON.stringify(progress).slice(0, lengthMax)} className="mono" /></p>
+        <p>
+          progress <Text of={JSON.stringify(progress).slice(0, lengthMax)} className="mono" />
+        </p>
       )}
       <p class="faint">
         <span class="mono">{token}</span> from <Text of={from} />, {span(now - enqueuedAt)} ago
-        {key !== undefined && <>, key <Text of={key} /></>}
+        {key !== undefined && (
+          <>
+            , key <Text of={key} />
+          </>
+        )}
         {dueAt !== undefined && `, due in ${span(Math.max(0, dueAt - now))}`}
         {attemptsOf(job, state)}
-        {worker !== undefined && <> on <Text of={worker} /></>}
+        {worker !== undefined && (
+          <>
+            {' '}
+            on <Text of={worker} />
+          </>
+        )}
       </p>
       {error?.stack !== undefined && (
         <details>

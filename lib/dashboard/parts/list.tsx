@@ -71,23 +71,37 @@ export function List<Row>(props: ListProps<Row>) {
 
   return (
     <div
-      class={`list ${className}`} ref={scroller} tabIndex={0} role="region" aria-label={label} onKeyDown={step}
+      class={`list ${className}`}
+      ref={scroller}
+      tabIndex={0}
+      role="region"
+      aria-label={label}
+      onKeyDown={step}
       onScroll={({ currentTarget }) => setTop(currentTarget.scrollTop)}
     >
       <div role="table" aria-label={label} aria-rowcount={rows.length + 1}>
         <div class="row head" role="row" aria-rowindex={1}>
-          {columns.map((column) => <Head key={column.id} {...{ column, sorting, onSort }} />)}
+          {columns.map((column) => (
+            <Head key={column.id} {...{ column, sorting, onSort }} />
+          ))}
         </div>
         <div class="body" role="rowgroup" style={{ height: `${rows.length * rowHeight}px` }}>
           {shown.map((row, i) => {
             const key = keyOf(row)
             return (
               <div
-                key={key} class={`row${key === chosen ? ' chosen' : ''}`} role="row" aria-rowindex={first + i + 2}
+                key={key}
+                class={`row${key === chosen ? ' chosen' : ''}`}
+                role="row"
+                aria-rowindex={first + i + 2}
                 style={{ transform: `translateY(${(first + i) * rowHeight}px)` }}
                 onClick={onChoose && (() => onChoose(row))}
               >
-                {columns.map(({ id, cell }) => <div key={id} role="cell" class={`cell c-${id}`}>{cell(row)}</div>)}
+                {columns.map(({ id, cell }) => (
+                  <div key={id} role="cell" class={`cell c-${id}`}>
+                    {cell(row)}
+                  </div>
+                ))}
               </div>
             )
           })}
@@ -98,7 +112,11 @@ export function List<Row>(props: ListProps<Row>) {
   )
 }
 
-function Head<Row>({ column, sorting, onSort }: {
+function Head<Row>({
+  column,
+  sorting,
+  onSort,
+}: {
   readonly column: Column<Row>
   readonly sorting: Sorting | undefined
   readonly onSort: ((sorting: Sorting) => void) | undefined
@@ -106,11 +124,17 @@ function Head<Row>({ column, sorting, onSort }: {
   const { id, title, by } = column
   const isSorted = sorting?.id === id
   const direction = sorting?.isDown ? 'descending' : 'ascending'
-  if (!by || !onSort) return <div role="columnheader" class={`cell c-${id}`}>{title}</div>
+  if (!by || !onSort)
+    return (
+      <div role="columnheader" class={`cell c-${id}`}>
+        {title}
+      </div>
+    )
   return (
     <div role="columnheader" class={`cell c-${id}`} aria-sort={isSorted ? direction : 'none'}>
       <button type="button" onClick={() => onSort({ id, isDown: isSorted && !sorting.isDown })}>
-        {title}{isSorted && <span aria-hidden="true">{sorting.isDown ? ' ↓' : ' ↑'}</span>}
+        {title}
+        {isSorted && <span aria-hidden="true">{sorting.isDown ? ' ↓' : ' ↑'}</span>}
       </button>
     </div>
   )
@@ -118,7 +142,10 @@ function Head<Row>({ column, sorting, onSort }: {
 
 /** Sorts rows by the column in `sorting`, then by their keys. */
 export function sorted<Row>(
-  rows: Iterable<Row>, columns: readonly Column<Row>[], { id, isDown }: Sorting, keyOf: (row: Row) => string,
+  rows: Iterable<Row>,
+  columns: readonly Column<Row>[],
+  { id, isDown }: Sorting,
+  keyOf: (row: Row) => string,
 ): Row[] {
   const by = columns.find((column) => column.id === id)?.by ?? keyOf
   const sign = isDown ? -1 : 1

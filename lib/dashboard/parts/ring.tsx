@@ -46,23 +46,32 @@ export function Ring() {
   const problems = peers.filter(({ state }) => state === 'dead' || state === 'suspect').map(({ key }) => short(key))
   const summary = `${live} of ${all} peers alive${problems.length > 0 ? `; dead or suspect: ${some(problems, 5)}` : ''}`
   const labels = labelsOf(named, dot).map((label) => ({ ...label, text: cut(short(label.peer.key)) }))
-  const margin = Math.max(0, ...labels.map(({ text, anchor, x }) => {
-    const room = anchor === 'end' ? x : size - x
-    return anchor === 'middle' ? 0 : text.length * characterWidth - room
-  }))
+  const margin = Math.max(
+    0,
+    ...labels.map(({ text, anchor, x }) => {
+      const room = anchor === 'end' ? x : size - x
+      return anchor === 'middle' ? 0 : text.length * characterWidth - room
+    }),
+  )
   return (
     <svg class="ring" viewBox={`${-margin} 0 ${size + 2 * margin} ${size}`} role="img" aria-label={summary}>
       <circle class="track" cx={size / 2} cy={size / 2} r={radius} />
       <g class={mirror.rumours.size > strongChordsMax ? 'many' : ''}>
-        {[...mirror.rumours.values()].map((rumour) => <Chord key={rumour.key} rumour={rumour} spots={spots} />)}
+        {[...mirror.rumours.values()].map((rumour) => (
+          <Chord key={rumour.key} rumour={rumour} spots={spots} />
+        ))}
       </g>
       {[...spots.values()].map((spot) => {
         const { peer, x, y } = spot
         const { key, state, phi } = peer
         const heat = Math.min(1, (phi ?? 0) / (self?.phiThreshold ?? 8))
         return (
-          <g key={key} class={`spot${key === chosen ? ' chosen' : ''}`} transform={`translate(${x} ${y})`}
-            onClick={() => choose(key === chosen ? undefined : key)}>
+          <g
+            key={key}
+            class={`spot${key === chosen ? ' chosen' : ''}`}
+            transform={`translate(${x} ${y})`}
+            onClick={() => choose(key === chosen ? undefined : key)}
+          >
             <title>{`${key}: ${state}${phi === null ? '' : `, phi ${phi}`}`}</title>
             <circle class="target" r={Math.max(dot + 3, 8)} />
             {heat > 0.02 && <circle class="halo" r={dot + 2 + heat * 12} />}
@@ -73,14 +82,26 @@ export function Ring() {
         )
       })}
       {labels.map(({ peer, x, y, anchor, text }) => (
-        <text key={peer.key} class={`name ${peer.state}${peer.key === self?.name ? ' self' : ''}`} text-anchor={anchor}
-          x={x} y={y}>{text}</text>
+        <text
+          key={peer.key}
+          class={`name ${peer.state}${peer.key === self?.name ? ' self' : ''}`}
+          text-anchor={anchor}
+          x={x}
+          y={y}
+        >
+          {text}
+        </text>
       ))}
-      <text class="figure" x={size / 2} y={size / 2 + 8}>{count(live)}<tspan class="of"> / {count(all)}</tspan></text>
-      <text class="caption" x={size / 2} y={size / 2 + 28}>alive</text>
-      <text class={`caption ${by('dead') > 0 ? 'bad' : 'warn'}`} x={size / 2} y={size / 2 + 46}>{
-        bad.map((state) => `${by(state)} ${state}`).join(' · ')
-      }</text>
+      <text class="figure" x={size / 2} y={size / 2 + 8}>
+        {count(live)}
+        <tspan class="of"> / {count(all)}</tspan>
+      </text>
+      <text class="caption" x={size / 2} y={size / 2 + 28}>
+        alive
+      </text>
+      <text class={`caption ${by('dead') > 0 ? 'bad' : 'warn'}`} x={size / 2} y={size / 2 + 46}>
+        {bad.map((state) => `${by(state)} ${state}`).join(' · ')}
+      </text>
     </svg>
   )
 }
@@ -110,7 +131,7 @@ function labelsOf(spots: readonly Spot[], dot: number) {
   for (const side of ['start', 'end']) {
     // names move towards the middle of each side, where there is room
     for (const way of [1, -1]) {
-      const half = labels.filter(({ anchor, y }) => anchor === side && (y < size / 2) === (way === 1))
+      const half = labels.filter(({ anchor, y }) => anchor === side && y < size / 2 === (way === 1))
       half.sort((a, b) => (a.y - b.y) * way)
       for (const [i, label] of half.entries()) {
         const before = half[i - 1]

@@ -4,17 +4,29 @@ import { visible } from '../data/format.js'
 
 /** Shows a text from the network. It isolates the text direction and escapes invisible characters. */
 export function Text({ of, className = '' }: { readonly of: string; readonly className?: string }) {
-  return <bdi class={className} title={of.length > 24 ? visible(of) : undefined}>{visible(of)}</bdi>
+  return (
+    <bdi class={className} title={of.length > 24 ? visible(of) : undefined}>
+      {visible(of)}
+    </bdi>
+  )
 }
 
 /** The state of a peer as a shape, a word and a colour. */
 export function State({ of: state }: { readonly of: PeerRow['state'] }) {
-  return <span class={`state ${state}`}><Glyph state={state} /> {state}</span>
+  return (
+    <span class={`state ${state}`}>
+      <Glyph state={state} /> {state}
+    </span>
+  )
 }
 
 /** The shape of a state, for readers who cannot distinguish the colours. */
 export function Glyph({ state }: { readonly state: PeerRow['state'] }) {
-  return <svg class="glyph" viewBox="-6 -6 12 12" aria-hidden="true"><Shape state={state} size={4.5} /></svg>
+  return (
+    <svg class="glyph" viewBox="-6 -6 12 12" aria-hidden="true">
+      <Shape state={state} size={4.5} />
+    </svg>
+  )
 }
 
 /** The shape of a state inside an SVG drawing, centred on the origin. */
@@ -38,7 +50,10 @@ export function Panel(props: {
   const { title, note, className = '', children } = props
   return (
     <section class={`panel ${className}`} aria-label={title}>
-      <header><h2>{title}</h2>{note !== undefined && <span class="note">{note}</span>}</header>
+      <header>
+        <h2>{title}</h2>
+        {note !== undefined && <span class="note">{note}</span>}
+      </header>
       {children}
     </section>
   )

@@ -139,9 +139,13 @@ export class Joining {
   /** Addresses that have yet to answer, and that a newcomer could not find if this peer went. */
   #leads(): string[] {
     const isOnLoopback = loopback.test(this.#mesh.self.name)
-    return [...new Set([...this.#ownAddresses(), ...this.#sources.keys()])].filter((address) =>
-      this.#isOpen(address) && this.#mesh.named(address) === undefined && isName(address) &&
-      (isOnLoopback || !loopback.test(address)))
+    return [...new Set([...this.#ownAddresses(), ...this.#sources.keys()])].filter(
+      (address) =>
+        this.#isOpen(address) &&
+        this.#mesh.named(address) === undefined &&
+        isName(address) &&
+        (isOnLoopback || !loopback.test(address)),
+    )
   }
 
   /** A source has answered. `list` is undefined from the first release. */
@@ -325,8 +329,12 @@ export class Joining {
    */
   #otherHolders(): string[] {
     const answers = [...this.#sources.values()].filter(({ peer }) => peer !== undefined).length
-    const others = this.#mesh.members().filter(({ name, isLive, capabilities }) =>
-      isLive && capabilities?.additions.has('tables') === true && this.#isOpen(name))
+    const others = this.#mesh
+      .members()
+      .filter(
+        ({ name, isLive, capabilities }) =>
+          isLive && capabilities?.additions.has('tables') === true && this.#isOpen(name),
+      )
     return others.slice(0, Math.max(0, sourcesMax - answers)).map(({ name }) => name)
   }
 
@@ -364,7 +372,10 @@ export class Joining {
 
   #liveNames(): string[] {
     const { self } = this.#mesh
-    return this.#mesh.members().filter((member) => member.isLive && member !== self).map(({ name }) => name)
+    return this.#mesh
+      .members()
+      .filter((member) => member.isLive && member !== self)
+      .map(({ name }) => name)
   }
 
   #ownAddresses(): string[] {
@@ -399,8 +410,14 @@ export class Joining {
     let source = this.#sources.get(address)
     if (source !== undefined) return source
     source = {
-      state: undefined, peer: undefined, missing: new Map(), hasTables: false, isPromising: false,
-      askedAt: -Infinity, answeredAt: -Infinity, pauseMs: askAgainMs,
+      state: undefined,
+      peer: undefined,
+      missing: new Map(),
+      hasTables: false,
+      isPromising: false,
+      askedAt: -Infinity,
+      answeredAt: -Infinity,
+      pauseMs: askAgainMs,
     }
     this.#sources.set(address, source)
     return source

@@ -118,8 +118,14 @@ export class Leaving {
 
   #add(member: Member, now: number): void {
     if (this.#isSettled(member)) return
-    const question = this.#questions.get(member) ??
-      { firstAt: Infinity, dueAt: now, pauseMs: askAgainMs, hasAnswered: false, hasOffered: false, wasLive: false }
+    const question = this.#questions.get(member) ?? {
+      firstAt: Infinity,
+      dueAt: now,
+      pauseMs: askAgainMs,
+      hasAnswered: false,
+      hasOffered: false,
+      wasLive: false,
+    }
     question.wasLive ||= member.isLive
     this.#questions.set(member, question)
   }

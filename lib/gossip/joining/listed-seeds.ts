@@ -43,7 +43,10 @@ export class ListedSeeds {
     const listed = new Map([...this.#lists].flatMap(([each, list]) => list.map((address) => [address, each] as const)))
     const former = this.#addresses
     // New addresses come first. Their order is random, so that the peers do not all dial the same one.
-    const added = shuffle(this.#random, [...listed.keys()].filter((address) => !former.has(address)))
+    const added = shuffle(
+      this.#random,
+      [...listed.keys()].filter((address) => !former.has(address)),
+    )
     this.#addresses = new Map()
     for (const address of [...added, ...former.keys()]) {
       const by = listed.get(address)

@@ -33,7 +33,11 @@ export interface LogList extends JoinProgress {
 
 /** Writes a list at the end of a message. */
 export function writeLogList(
-  writer: Writer, members: readonly Member[], progress: JoinProgress, tableSum: number, now: number,
+  writer: Writer,
+  members: readonly Member[],
+  progress: JoinProgress,
+  tableSum: number,
+  now: number,
 ): void {
   writeEntries(writer, members, now)
   if (progress.state === 'complete' && tableSum === 0) return

@@ -47,7 +47,12 @@ export class Seeds {
       return false
     }
     this.#seeds.set(address, {
-      address, peer: undefined, nextAt: -Infinity, pauseMs: retryMsMin, isAdded, silentSince: Infinity,
+      address,
+      peer: undefined,
+      nextAt: -Infinity,
+      pauseMs: retryMsMin,
+      isAdded,
+      silentSince: Infinity,
     })
     this.#nextDue = -Infinity
     this.#isJoined = false

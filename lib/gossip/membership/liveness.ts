@@ -191,7 +191,8 @@ export class Liveness {
 
   /** Names of the live observers that heartbeats reach only over a connection. */
   get observersWithoutUDP(): string[] {
-    return this.#observers.filter((member) => member.state === 'alive' && !this.#post.datagramsReach(member))
+    return this.#observers
+      .filter((member) => member.state === 'alive' && !this.#post.datagramsReach(member))
       .map(({ name }) => name)
   }
 
@@ -319,7 +320,10 @@ export class Liveness {
     this.#followUpDue = Infinity
     this.#followedUpAt = now
     const parts = [this.#writeHeartbeat(false, now)]
-    const { rings: [ring], self } = this.#mesh
+    const {
+      rings: [ring],
+      self,
+    } = this.#mesh
     for (const member of ring.preceding(self, followUps)) this.#post.send('liveness', member, parts)
   }
 
@@ -418,7 +422,9 @@ export class Liveness {
     for (const { contact } of new Set([...this.#watched, ...this.#watchedForNow])) {
       contact.detector?.forgive(stalledMs, now)
     }
-    for (const { contact: { suspicion } } of this.#suspects) {
+    for (const {
+      contact: { suspicion },
+    } of this.#suspects) {
       if (suspicion === undefined) continue
       suspicion.since = Math.min(now, suspicion.since + stalledMs)
       suspicion.unansweredSince = undefined
@@ -502,7 +508,9 @@ export class Liveness {
    */
   #looksPartitioned(): boolean {
     let count = 0
-    for (const { contact: { suspicion } } of this.#suspects) {
+    for (const {
+      contact: { suspicion },
+    } of this.#suspects) {
       const counts = suspicion && (suspicion.observers.size > 1 || suspicion.observers.has(this.#mesh.self.name))
       if (counts === true && ++count === suspectsInPartition) return true
     }
@@ -512,7 +520,10 @@ export class Liveness {
   /** Watches some random peers. In a partition, all observers of a peer can be on its own side. */
   #survey(now: number): void {
     this.#nextSurvey = now + partitionMs
-    const others = shuffle(this.#random, this.#mesh.members().filter((member) => member.contact.detector === undefined))
+    const others = shuffle(
+      this.#random,
+      this.#mesh.members().filter((member) => member.contact.detector === undefined),
+    )
     for (const member of others.slice(0, watchedInPartition)) this.watchForNow(member, now)
   }
 
@@ -563,7 +574,10 @@ export class Liveness {
     this.#revived(member, now)
     // A partition may have healed. Then other dead members are back too.
     if (this.#deadToProbe.length > 0) return
-    this.#deadToProbe = shuffle(this.#random, [...this.#mesh.stopped].filter((other) => other.state === 'dead'))
+    this.#deadToProbe = shuffle(
+      this.#random,
+      [...this.#mesh.stopped].filter((other) => other.state === 'dead'),
+    )
     this.#nextCheck = Math.min(this.#nextCheck, now + lateCheckMs)
   }
 

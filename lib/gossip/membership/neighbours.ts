@@ -54,7 +54,10 @@ export class Neighbours {
   /** Replaces the neighbours that have stopped, and returns the new ones. */
   replace(): Member[] {
     this.#due = Infinity
-    const { rings: [ring], self } = this.#mesh
+    const {
+      rings: [ring],
+      self,
+    } = this.#mesh
     const count = Math.min(connectedMax, connectedUsual * Math.max(1, this.#deaths))
     const nearest = new Set([...ring.following(self, count), ...ring.preceding(self, count)])
     const added = [...nearest].filter((member) => !this.#members.has(member))

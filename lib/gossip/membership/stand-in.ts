@@ -42,8 +42,15 @@ export class StandIn {
 
   /** Whether this peer is one of the first `count` after a suspect that are no suspects themselves. */
   isNeededFor(suspect: Member, count: number): boolean {
-    const { rings: [ring], self } = this.#mesh
-    return ring.following(suspect, reach).filter(({ state }) => state === 'alive').slice(0, count).includes(self)
+    const {
+      rings: [ring],
+      self,
+    } = this.#mesh
+    return ring
+      .following(suspect, reach)
+      .filter(({ state }) => state === 'alive')
+      .slice(0, count)
+      .includes(self)
   }
 
   /**

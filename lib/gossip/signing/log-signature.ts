@@ -291,12 +291,14 @@ export function credentialOf({ certificate, incarnation }: LogSignature): Uint8A
 
 /** Size of the credential at the beginning of a proof; 0 if there is none. */
 export function credentialLength(proof: Uint8Array): number {
-  return unlessMalformed(() => {
-    const reader = new Reader(proof)
-    reader.counter()
-    reader.bytes(certificateBytesMax)
-    return reader.at
-  }) ?? 0
+  return (
+    unlessMalformed(() => {
+      const reader = new Reader(proof)
+      reader.counter()
+      reader.bytes(certificateBytesMax)
+      return reader.at
+    }) ?? 0
+  )
 }
 
 /** The rest of a proof: what was signed beside key and value, and the path to the signature. */

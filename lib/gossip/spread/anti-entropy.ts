@@ -262,7 +262,10 @@ export class AntiEntropy {
     }
     const { stopped } = this.#mesh
     if (stopped.size > 0 && happens(this.#random, stopped.size / ring.size)) {
-      const dead = pick(this.#random, [...stopped].filter((member) => member.state === 'dead'))
+      const dead = pick(
+        this.#random,
+        [...stopped].filter((member) => member.state === 'dead'),
+      )
       if (dead !== undefined) this.#sendDigest(dead, false, now)
     }
   }

@@ -210,7 +210,10 @@ export class Broadcast {
 
   /** Sends the same datagram to all live peers. */
   #sendDirectly(message: Uint8Array): void {
-    const { rings: [ring], self } = this.#mesh
+    const {
+      rings: [ring],
+      self,
+    } = this.#mesh
     message[this.#headBytes] = directMark
     const names: string[] = []
     for (let i = 0; i < ring.size; i++) {
@@ -224,7 +227,10 @@ export class Broadcast {
 
   /** Sends each live peer an arc that ends at that peer. Every release understands it, and relays it to no other. */
   #sendToEach(message: Uint8Array): void {
-    const { rings: [ring], self } = this.#mesh
+    const {
+      rings: [ring],
+      self,
+    } = this.#mesh
     const arcs = ring.following(self, Infinity).map((head) => ({ head, until: head.identity.places[0] }))
     this.#sendToArcs(message, 0, arcs, undefined)
   }

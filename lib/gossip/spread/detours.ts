@@ -34,6 +34,7 @@ export class Detours {
   /** The broadcasts that a member had to relay lately, each with the end of its arc. */
   through(relay: Member): { body: Uint8Array; ring: 0 | 1; until: number }[] {
     return this.#kept.flatMap(({ sent: { body, ring, arcs } }) =>
-      arcs.filter(({ head }) => head === relay).map(({ until }) => ({ body, ring, until })))
+      arcs.filter(({ head }) => head === relay).map(({ until }) => ({ body, ring, until })),
+    )
   }
 }

@@ -31,7 +31,8 @@ export class HeardEvents {
     if (sequence === 0) return
     const before = this.#lasting.get(id)
     this.#lasting.set(id, {
-      sequence: Math.max(sequence, this.#sequenceOf(id)), until: Math.max(until, before?.until ?? until),
+      sequence: Math.max(sequence, this.#sequenceOf(id)),
+      until: Math.max(until, before?.until ?? until),
     })
     this.#ended.delete(id)
     // Checking all of them each time would be quadratic when many logs go at once.

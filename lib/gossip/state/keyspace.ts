@@ -4,7 +4,16 @@ import { copyBytes, counterMax, Malformed } from '../wire/bytes.js'
 import { capabilitiesKey } from '../capabilities.js'
 import { entryOverheadBytes, keyBytesMax, libraryBytes } from '../config.js'
 import {
-  Entry, isForNewcomers, isLibrarys, isShared, Kind, kindMax, kindOfHead, reservedKey, reservedLength, timedFlag,
+  Entry,
+  isForNewcomers,
+  isLibrarys,
+  isShared,
+  Kind,
+  kindMax,
+  kindOfHead,
+  reservedKey,
+  reservedLength,
+  timedFlag,
 } from './entry.js'
 import { EventLog } from './event-log.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
@@ -15,7 +24,14 @@ import type { EntryProofs, LogSignature } from '../signing/log-signature.js'
 import { exceededLimit, Omissions, omittedHeadBytes } from './omissions.js'
 import type { EntryLimits, Omission, OmissionCause, Receiver } from './omissions.js'
 import { RawRecord } from '../wire/raw-record.js'
-import { endOfRecords, essentialBytesMax, isOpening, lifetimeMsMax, writeOmission, writeRecord } from '../wire/records.js'
+import {
+  endOfRecords,
+  essentialBytesMax,
+  isOpening,
+  lifetimeMsMax,
+  writeOmission,
+  writeRecord,
+} from '../wire/records.js'
 import type { LogOpening } from '../wire/records.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { copyOfValue, valueOf } from './value-heap.js'
@@ -150,13 +166,7 @@ export class KeySpace implements LogPosition, TimerOwner {
   #unsigned: Entry[] = []
 
   /** With `isSigned`, `signature` must be set before the log is sent or received. */
-  constructor(
-    name: string,
-    limits: KeySpaceLimits,
-    expiry: Expiry,
-    listener: KeySpaceListener,
-    isSigned = false,
-  ) {
+  constructor(name: string, limits: KeySpaceLimits, expiry: Expiry, listener: KeySpaceListener, isSigned = false) {
     this.#isSigned = isSigned
     this.name = name
     this.#limits = limits
@@ -485,9 +495,7 @@ export class KeySpace implements LogPosition, TimerOwner {
   }
 
   /** Reads one record and returns its version, or `previous` at the end of the records. */
-  #readRecord(
-    reader: Reader, previous: number, now: number, proofs: EntryProofs | undefined, leaves: Leaves,
-  ): number {
+  #readRecord(reader: Reader, previous: number, now: number, proofs: EntryProofs | undefined, leaves: Leaves): number {
     const head = reader.u8()
     if (head === endOfRecords) return previous
     const wireKind = kindOfHead(head)
@@ -640,7 +648,12 @@ export class KeySpace implements LogPosition, TimerOwner {
 
   /** The value is a range of the message. In a signed log it is `proven` instead, which ends with its proof. */
   #applyEvent(
-    entry: Entry, message: Uint8Array, start: number, end: number, proven: BorrowedBytes | undefined, now: number,
+    entry: Entry,
+    message: Uint8Array,
+    start: number,
+    end: number,
+    proven: BorrowedBytes | undefined,
+    now: number,
   ): void {
     const isEvent = entry.kind === Kind.event
     const isNew = !isEvent || (entry.sequence > this.eventSequence && entry.sequence > this.heardSequence)

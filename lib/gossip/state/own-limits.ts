@@ -25,7 +25,11 @@ export function checkSizes({ maxKeyBytes, maxValueBytes }: GossipConfig, key: st
 
 /** Checks a key against `maxStateBytes`. `countsTombstones` is asked only close to that limit. */
 export function checkRoom(
-  { maxStateBytes }: GossipConfig, own: KeySpace, key: string, value: BorrowedBytes, countsTombstones: () => boolean,
+  { maxStateBytes }: GossipConfig,
+  own: KeySpace,
+  key: string,
+  value: BorrowedBytes,
+  countsTombstones: () => boolean,
 ): void {
   const added = sizeOfKeyValue(key, value)
   if (own.stateBytes + added <= maxStateBytes) return
@@ -39,7 +43,11 @@ export function checkRoom(
 
 /** Checks that a peer of release 1.1.0 can hold the log with this entry. */
 export function checkRoomOfRelease(
-  { maxStateBytes }: GossipConfig, own: KeySpace, key: string, value: BorrowedBytes, now: number,
+  { maxStateBytes }: GossipConfig,
+  own: KeySpace,
+  key: string,
+  value: BorrowedBytes,
+  now: number,
 ): void {
   const growth = value.length - (own.get(key, now)?.length ?? -entryOverheadBytes - key.length)
   const size = own.stateBytes + growth

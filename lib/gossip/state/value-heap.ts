@@ -121,7 +121,10 @@ export class ValueHeap {
       assert(chunk.live === liveBytes[number] && chunk.used <= chunk.bytes.length, 'a chunk counts its values')
       assert(number === this.#current || chunk.live * 2 >= chunk.bytes.length, 'each full chunk is half in use')
     }
-    assert(this.#freeNumbers.every((number) => this.#chunks[number] === undefined), 'no chunk has a free number')
+    assert(
+      this.#freeNumbers.every((number) => this.#chunks[number] === undefined),
+      'no chunk has a free number',
+    )
     assert(this.#live === liveBytes.reduce((sum, bytes) => sum + bytes), 'a heap counts its values')
     return this.#chunks.length
   }

@@ -136,7 +136,10 @@ export class LogCopies {
   }
 
   #live(): Member[] {
-    return this.#mesh.members().filter(({ isLive }) => isLive).sort((a, b) => (a.name < b.name ? -1 : 1))
+    return this.#mesh
+      .members()
+      .filter(({ isLive }) => isLive)
+      .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
   /** Applies both rules to a row. Returns false if it still needs a copy. */

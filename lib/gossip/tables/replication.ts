@@ -69,16 +69,19 @@ export class Replication {
     this.#store = store
     this.#serving = new Serving(store, post)
     this.#copies = new LogCopies(store, mesh, own)
-    this.#pulling = new Pulling({
-      store,
-      post,
-      isSigned,
-      progressed: (count, now) => {
-        this.#hasLearned ||= count > 0
-        parts.progressed(now)
+    this.#pulling = new Pulling(
+      {
+        store,
+        post,
+        isSigned,
+        progressed: (count, now) => {
+          this.#hasLearned ||= count > 0
+          parts.progressed(now)
+        },
+        finished: (source, wish, sums, now) => this.#finished(source, wish, sums, now),
       },
-      finished: (source, wish, sums, now) => this.#finished(source, wish, sums, now),
-    }, incarnation % 2 ** 20)
+      incarnation % 2 ** 20,
+    )
     store.merged = (table, row) => this.#copies.merged(table, row, this.#now)
   }
 

@@ -14,7 +14,10 @@ export type TableKind = 'M' | 'C' | 'B'
 /** Least default of `maxSharedBytes`. */
 const sharedBytesDefault = 256 << 20
 /** The budgets for deletions, as shares of that limit. */
-const budgetShares = [[State.ended, 1 / 32], [State.deleted, 1 / 4]] as const
+const budgetShares = [
+  [State.ended, 1 / 32],
+  [State.deleted, 1 / 4],
+] as const
 /** Share of the deletions that goes when they exceed their budget. */
 const evictedShare = 1 / 8
 /** Least time between two searches for deletions that have ended. */

@@ -122,8 +122,16 @@ export class EntryReader {
     let table: Table | undefined
     const { source } = reader
     const write: Write = {
-      key: source, keyStart: 0, keyEnd: 0, source, start: 0, end: 0,
-      author: this.#store.self, proof: undefined, deadline: Infinity, isEnd: false,
+      key: source,
+      keyStart: 0,
+      keyEnd: 0,
+      source,
+      start: 0,
+      end: 0,
+      author: this.#store.self,
+      proof: undefined,
+      deadline: Infinity,
+      isEnd: false,
     }
     while (reader.left > 0) {
       const item = reader.u8()

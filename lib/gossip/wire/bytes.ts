@@ -385,7 +385,7 @@ export function decodeText(source: Uint8Array, start: number, end: number): stri
 function decodeAnyText(source: Uint8Array, start: number, end: number): string {
   let text = ''
   let count = 0
-  for (let at = start; at < end; ) {
+  for (let at = start; at < end;) {
     const lead = source[at++] as number
     if (lead < 0x80) {
       codes[count++] = lead

@@ -1,7 +1,16 @@
 import { counterMax, Malformed, type Reader, type Writer } from './bytes.js'
 import { type Capabilities, capabilitiesBytesMax, capabilitiesKey } from '../capabilities.js'
 import { keyBytesMax, protocolValueBytesMax } from '../config.js'
-import { Kind, kindMax, kindOfHead, omittedEvent, omittedSet, reservedLength, timedFlag, type Entry } from '../state/entry.js'
+import {
+  Kind,
+  kindMax,
+  kindOfHead,
+  omittedEvent,
+  omittedSet,
+  reservedLength,
+  timedFlag,
+  type Entry,
+} from '../state/entry.js'
 import type { KeySpaceLimits } from '../state/keyspace.js'
 import type { EntryProofs } from '../signing/log-signature.js'
 import { omittedHeadBytes, type Omission } from '../state/omissions.js'
@@ -75,7 +84,7 @@ export function writeOpening(
     writeFirst(writer, '', metadata)
     to = 1
   }
-  if (to === 1 && capabilities !== undefined && (from === 1 && atLeastOne || fits(writer, capabilities.bytes, end))) {
+  if (to === 1 && capabilities !== undefined && ((from === 1 && atLeastOne) || fits(writer, capabilities.bytes, end))) {
     writeFirst(writer, capabilitiesKey, capabilities.bytes)
     to = 2
   }

@@ -83,7 +83,13 @@ export class Sections {
    * @returns the version reached; if it equals `from`, nothing was written
    */
   write(
-    writer: Writer, member: Member, from: number, end: number, atLeastOne: boolean, now: number, receiver?: Member,
+    writer: Writer,
+    member: Member,
+    from: number,
+    end: number,
+    atLeastOne: boolean,
+    now: number,
+    receiver?: Member,
   ): number {
     const { space, identity, metadata, capabilities } = member
     space?.sign()

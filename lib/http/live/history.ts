@@ -66,8 +66,14 @@ export class History {
     const count = (state: string): number => states.filter((each) => each === state).length
     const delays = this.#delays.sort((a, b) => a - b)
     const sample = [
-      port.clock.wall(), ...rates, count('alive'), count('suspect'), count('dead'),
-      Math.round(this.#arrivals / seconds), quantile(delays, 0.5), quantile(delays, 0.99),
+      port.clock.wall(),
+      ...rates,
+      count('alive'),
+      count('suspect'),
+      count('dead'),
+      Math.round(this.#arrivals / seconds),
+      quantile(delays, 0.5),
+      quantile(delays, 0.99),
     ]
     this.#previous = sent
     this.#at = now

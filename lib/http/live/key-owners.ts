@@ -26,8 +26,14 @@ export class KeyOwners {
     return [
       // first, as the dashboard cuts the list
       ...(count > 0 ? [{ key: counters, size: count }] : []),
-      ...shared.mapSizes().map(({ name, size }) => ({ key: `map ${name}`, size })).sort(byKey),
-      ...shared.presenceSizes().map(({ name, size }) => ({ key: `presence ${name}`, size })).sort(byKey),
+      ...shared
+        .mapSizes()
+        .map(({ name, size }) => ({ key: `map ${name}`, size }))
+        .sort(byKey),
+      ...shared
+        .presenceSizes()
+        .map(({ name, size }) => ({ key: `presence ${name}`, size }))
+        .sort(byKey),
     ]
   }
 

@@ -42,7 +42,14 @@ export class Mirror {
 }
 
 export const tableNames = [
-  'peers', 'rumours', 'workers', 'apps', 'queues', 'refusals', 'shared', 'problems',
+  'peers',
+  'rumours',
+  'workers',
+  'apps',
+  'queues',
+  'refusals',
+  'shared',
+  'problems',
 ] as const satisfies TableName[]
 
 function patch<Row extends { readonly key: string }>(rows: Map<string, Row>, { set = [], gone = [] }: TablePatch<Row>) {

@@ -380,15 +380,21 @@ export const sampleFields = [
   /** The time of the sample. */
   'at',
   /** Bytes sent: broadcasts, anti-entropy, heartbeats, calls. */
-  'news', 'repair', 'liveness', 'work',
+  'news',
+  'repair',
+  'liveness',
+  'work',
   /** Messages sent, of all classes. */
   'messages',
   /** Number of peers in each state, this one included. */
-  'alive', 'suspect', 'dead',
+  'alive',
+  'suspect',
+  'dead',
   /** Keys that arrived from other peers. */
   'arrivals',
   /** Median and 99th percentile of the time from `set` until arrival, in ms. Null without arrivals. */
-  'lag50', 'lag99',
+  'lag50',
+  'lag99',
 ] as const
 
 /** Figures of the peer at one time; see {@link sampleFields}. */

@@ -6,7 +6,16 @@ import { KeyCounts } from './key-counts.js'
 import { KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
 import type {
-  AppRow, LiveDelta, LiveSnapshot, PeerRow, ProblemRow, QueueRow, RefusalRow, RumourRow, SharedRow, WorkerRow,
+  AppRow,
+  LiveDelta,
+  LiveSnapshot,
+  PeerRow,
+  ProblemRow,
+  QueueRow,
+  RefusalRow,
+  RumourRow,
+  SharedRow,
+  WorkerRow,
 } from './protocol.js'
 import type { QueueStatus } from './queue-status.js'
 import { Table } from './table.js'
@@ -157,9 +166,15 @@ export class LiveTables {
       if (standings.length === 0) {
         return [{ key: app, app, peer: '', isWanted, state: 'unknown', version: null, error: '' }]
       }
-      return standings.map(([peer, { state, version = null, error = '' }]) => (
-        { key: `${peer} ${app}`, app, peer, isWanted, state, version, error: error.slice(0, textLengthMax) }
-      ))
+      return standings.map(([peer, { state, version = null, error = '' }]) => ({
+        key: `${peer} ${app}`,
+        app,
+        peer,
+        isWanted,
+        state,
+        version,
+        error: error.slice(0, textLengthMax),
+      }))
     })
   }
 }
@@ -167,7 +182,10 @@ export class LiveTables {
 /** The problems of the peer that sends the feed come first. */
 function problemRows(members: readonly Member[]): ProblemRow[] {
   const troubled = members.filter(({ problems }) => problems !== undefined)
-  return troubled.sort((a, b) => Number(b.self) - Number(a.self)).flatMap(({ name: peer, problems = [] }) =>
-    problems.map(({ subject, ...problem }) => ({ key: `${peer} ${problem.kind} ${subject}`, peer, ...problem })),
-  ).slice(0, problemsMax)
+  return troubled
+    .sort((a, b) => Number(b.self) - Number(a.self))
+    .flatMap(({ name: peer, problems = [] }) =>
+      problems.map(({ subject, ...problem }) => ({ key: `${peer} ${problem.kind} ${subject}`, peer, ...problem })),
+    )
+    .slice(0, problemsMax)
 }

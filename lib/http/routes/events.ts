@@ -23,7 +23,8 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
       method: 'POST',
       path: '/events/:name*',
       writes: true,
-      summary: 'Sends an event, with the JSON value in the body, to all other peers, and to those that join within ' +
+      summary:
+        'Sends an event, with the JSON value in the body, to all other peers, and to those that join within ' +
         '?durationMS= (20,000). With ?newcomers=false only peers that have joined already hear it.',
       query: ['durationMS', 'newcomers'],
       takes: {},

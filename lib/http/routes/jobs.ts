@@ -15,8 +15,9 @@ import type { Route } from '../routes.js'
 const timeoutMsMax = 86_400_000
 const selections = ['p2c', 'least-loaded', 'random', 'round-robin', 'all'] as const
 /** The headers of this API. Others with their prefix cause a warning, because they may be mistyped. */
-const ownHeaders = ['Timeout-Ms', 'Target', 'Tags', 'Select', 'Idempotent', 'Durable', 'Delay-Ms', 'Attempts']
-  .map((name) => `X-Telepathine-${name}`)
+const ownHeaders = ['Timeout-Ms', 'Target', 'Tags', 'Select', 'Idempotent', 'Durable', 'Delay-Ms', 'Attempts'].map(
+  (name) => `X-Telepathine-${name}`,
+)
 const ownNames = ownHeaders.map((header) => header.toLowerCase())
 /** Time after which a stream starts without a value. Proxies close a connection that stays silent. */
 const firstValueMs = 15_000

@@ -7,7 +7,8 @@ import type { Route } from '../routes.js'
 
 const previewMax = 100_000
 const changeSchema = {
-  type: 'object', properties: { isPaused: { type: 'boolean' }, perSecond: { type: ['number', 'null'] } },
+  type: 'object',
+  properties: { isPaused: { type: 'boolean' }, perSecond: { type: ['number', 'null'] } },
 }
 
 /** Routes for the jobs and the dead letters of this peer's queue. */
@@ -34,7 +35,10 @@ export function queueRoutes(work: Dispatcher): Route[] {
         const cut = exchange.query('preview')
         const lengthMax = cut === undefined ? undefined : integer('preview', cut, 1, previewMax)
         if (exchange.query('state') !== undefined) return exchange.json(200, await jobsIn(work, exchange, lengthMax))
-        exchange.json(200, (await dead(work, exchange)).map((job) => letterOf(job, lengthMax)))
+        exchange.json(
+          200,
+          (await dead(work, exchange)).map((job) => letterOf(job, lengthMax)),
+        )
       },
     },
     {

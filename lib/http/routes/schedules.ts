@@ -13,7 +13,10 @@ import type { Route } from '../routes.js'
 export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingMessage) => boolean): Route[] {
   /** A route that changes one schedule. */
   const change = (
-    method: 'POST' | 'DELETE', path: string, summary: string, act: (name: string) => Promise<boolean>,
+    method: 'POST' | 'DELETE',
+    path: string,
+    summary: string,
+    act: (name: string) => Promise<boolean>,
   ): Route => ({
     method,
     path,
@@ -33,7 +36,10 @@ export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingM
       summary: 'All schedules: next time, last job and its outcome. An empty list without a queue that has schedules.',
       answer: async (exchange) => {
         const showsErrors = maySeeJobs(exchange.request)
-        exchange.json(200, (await schedulesOf(work)).map((info) => infoOf(info, showsErrors)))
+        exchange.json(
+          200,
+          (await schedulesOf(work)).map((info) => infoOf(info, showsErrors)),
+        )
       },
     },
     {

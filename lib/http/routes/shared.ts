@@ -84,7 +84,9 @@ export function sharedRoutes(port: PeerPort): Route[] {
       writes: false,
       summary: 'All shared counters with their values.',
       answer: (exchange) => {
-        const counters = shared().counterNames().map((name) => ({ name, value: shared().counter(name).value }))
+        const counters = shared()
+          .counterNames()
+          .map((name) => ({ name, value: shared().counter(name).value }))
         exchange.json(200, { counters })
       },
     },

@@ -42,7 +42,8 @@ export function stateRoutes(port: PeerPort): Route[] {
       method: 'PUT',
       path: '/state/:key*',
       writes: true,
-      summary: 'Sets a key of this peer to the JSON value in the body. ?expiresAt= is unix time in milliseconds. ' +
+      summary:
+        'Sets a key of this peer to the JSON value in the body. ?expiresAt= is unix time in milliseconds. ' +
         'If-None-Match: * sets only a new key, If-Match only an unchanged one.',
       query: ['expiresAt'],
       headers: ['If-Match', 'If-None-Match'],

@@ -52,7 +52,10 @@ export class Actor {
   request<T = unknown>(type: string, payload: unknown, callback?: ActorCallback<T>): string | false
   /** As above. */
   request<T = unknown>(
-    type: string, payload: unknown, how: How<RequestOptions> | undefined, callback?: ActorCallback<T>,
+    type: string,
+    payload: unknown,
+    how: How<RequestOptions> | undefined,
+    callback?: ActorCallback<T>,
   ): string | false
   request(type: string, ...given: readonly unknown[]): string | false {
     const { payload, how, callback } = requestArguments<ActorCallback>(given)
@@ -70,7 +73,8 @@ export class Actor {
 /** Names of methods that can be actions: those with a payload and a {@link Deliverable} at most. */
 export type ActionName<A extends Actor> = {
   [K in keyof A]: A[K] extends (payload: never, deliverable: Deliverable) => unknown ? K : never
-}[Exclude<keyof A, keyof Actor>] & string
+}[Exclude<keyof A, keyof Actor>] &
+  string
 
 /** The type of `static expose`: `static expose: Exposed<Mock> = ['list']`. */
 export type Exposed<A extends Actor> = readonly ActionName<A>[]

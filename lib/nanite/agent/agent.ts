@@ -220,7 +220,10 @@ export class Agent {
     // The mapper may know the routes of an earlier incarnation. This refusal sends it to another agent.
     if (action === undefined) throw new TelepathineError('ERR_DRAINING', `${request.type} is not served here`)
     const deliverable: Deliverable = Object.freeze({
-      ...request, from: call.from, deadline: call.deadline, signal: call.signal,
+      ...request,
+      from: call.from,
+      deadline: call.deadline,
+      signal: call.signal,
     })
     if (!(await this.#isAllowed(deliverable))) return sealResult(this.#security?.deny)
     try {

@@ -70,9 +70,11 @@ export class Announcements {
       this.#peer.on(event, listener)
       this.#offs.push(() => this.#peer.off(event, listener))
     }
-    this.#offs.push(this.#peer.know('nanite:*', (agent, value, key) => {
-      this.#each((subscriber) => subscriber.published(agent, key, value))
-    }))
+    this.#offs.push(
+      this.#peer.know('nanite:*', (agent, value, key) => {
+        this.#each((subscriber) => subscriber.published(agent, key, value))
+      }),
+    )
     on('delete', (subscriber, agent, key) => subscriber.retracted(agent, key))
     on('peer:start', (subscriber, name) => subscriber.alive(name))
     on('peer:stop', (subscriber, name, reason) => subscriber.dead(name, reason))

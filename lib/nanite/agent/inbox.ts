@@ -11,7 +11,12 @@ import { Switchboard } from '../../work/wire/switchboard.js'
 import { LostPushError, type Reporter } from '../losses.js'
 import type { Deliverable } from '../types.js'
 import {
-  decodeRequest, pushFailures, pushServiceName, serviceName, type PushFailure, type WireRequest,
+  decodeRequest,
+  pushFailures,
+  pushServiceName,
+  serviceName,
+  type PushFailure,
+  type WireRequest,
 } from '../wire.js'
 
 /** Most bytes of waiting pushes, as for the waiting calls of a dispatcher. */
@@ -125,7 +130,10 @@ export class PushInbox {
   }
 
   async #run(push: AcceptedPush): Promise<void> {
-    const { call: { from, deadline }, controller: { signal } } = push
+    const {
+      call: { from, deadline },
+      controller: { signal },
+    } = push
     push.isRunning = true
     this.#waitingBytes -= push.request.bytes.length
     const request = push.decode()

@@ -23,7 +23,8 @@ export class Routes {
   /** All routes, in the order of registration. */
   get services(): readonly string[] {
     return [...this.#actors].flatMap(([prefix, actions]) =>
-      Array.from(actions.keys(), (method) => routeOf(prefix, method)))
+      Array.from(actions.keys(), (method) => routeOf(prefix, method)),
+    )
   }
 
   /**

@@ -21,9 +21,7 @@ export class StatusPublisher {
   #isAdvertised = false
 
   /** @param status returns the function for the status; undefined for the load average of the machine */
-  constructor(
-    peer: Telepathine, port: PeerPort, advert: () => Advert, status: () => (() => unknown) | undefined,
-  ) {
+  constructor(peer: Telepathine, port: PeerPort, advert: () => Advert, status: () => (() => unknown) | undefined) {
     this.#peer = peer
     this.#port = port
     this.#announcements = Announcements.of(peer)

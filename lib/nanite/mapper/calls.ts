@@ -49,6 +49,10 @@ export async function pushOnly({ work, request, to }: Attempt, accepted: () => v
 
 /** Whether an agent did not begin a request, and another one may. */
 export function isNotStarted({ code, maybeExecuted }: CallError): boolean {
-  return code === 'ERR_BUSY' || code === 'ERR_DRAINING' || code === 'ERR_NO_WORKER' ||
+  return (
+    code === 'ERR_BUSY' ||
+    code === 'ERR_DRAINING' ||
+    code === 'ERR_NO_WORKER' ||
     (code === 'ERR_PEER_LOST' && !maybeExecuted)
+  )
 }

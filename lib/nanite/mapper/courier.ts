@@ -128,9 +128,10 @@ export class Courier {
       if (delivery.order.waitsForRoom && !this.#hasRoom(agent)) return false
     }
     delivery.cancelTimer?.()
-    const attempt = agent === undefined
-      ? Promise.resolve().then(() => this.#giveUp(delivery, failure ?? outOfReach))
-      : this.#attempt(delivery, agent)
+    const attempt =
+      agent === undefined
+        ? Promise.resolve().then(() => this.#giveUp(delivery, failure ?? outOfReach))
+        : this.#attempt(delivery, agent)
     this.#attempts.add(attempt)
     void attempt.then(() => this.#attempts.delete(attempt))
     return true
@@ -138,7 +139,15 @@ export class Courier {
 
   /** The chosen agent, or a replacement if it is gone or full; undefined if there is none. */
   #agentFor(delivery: Delivery): KnownAgent | undefined {
-    const { order: { job: { type }, settings, waitsForRoom }, tried, isSole } = delivery
+    const {
+      order: {
+        job: { type },
+        settings,
+        waitsForRoom,
+      },
+      tried,
+      isSole,
+    } = delivery
     const known = this.#parts.registry.agents.get(delivery.agent)
     const chosen = known?.isAvailable === true && !tried.has(known.identity) ? known : undefined
     if (!isSole) return chosen
@@ -215,7 +224,12 @@ export class Courier {
 }
 
 /** Whether another agent may replace a full one. A target, `all` and a selector function insist on their choice. */
-function takesAnyAgent({ isSole, order: { settings: { selector, target } } }: Delivery): boolean {
+function takesAnyAgent({
+  isSole,
+  order: {
+    settings: { selector, target },
+  },
+}: Delivery): boolean {
   return isSole && target === undefined && typeof selector === 'string' && selector !== 'all'
 }
 

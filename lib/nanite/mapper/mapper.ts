@@ -16,7 +16,12 @@ import { Reporter } from '../losses.js'
 import { checkRoute } from '../names.js'
 import { OfflineQueue } from './offline.js'
 import {
-  graceMsDefault, mapperSettings, requestArguments, requestSettings, stopSettings, type MapperSettings,
+  graceMsDefault,
+  mapperSettings,
+  requestArguments,
+  requestSettings,
+  stopSettings,
+  type MapperSettings,
   type RequestSettings,
 } from '../options.js'
 import { lossOf, type Failure, type Order } from './order.js'
@@ -91,7 +96,7 @@ export class Mapper {
     })
     this.#unobserve = this.#port.observe({
       started: () => this.#stalls.start(),
-      beforeStop: () => this.#pending.are('handed over') ? undefined : this.#pending.until('handed over', Infinity),
+      beforeStop: () => (this.#pending.are('handed over') ? undefined : this.#pending.until('handed over', Infinity)),
       stopping: () => {
         this.#stalls.stop()
         queueMicrotask(() => this.#peerStopped())
@@ -132,7 +137,10 @@ export class Mapper {
   request<T = unknown>(type: string, payload: unknown, callback?: Callback<T>): string | false
   /** As above. */
   request<T = unknown>(
-    type: string, payload: unknown, how: How<RequestOptions> | undefined, callback?: Callback<T>,
+    type: string,
+    payload: unknown,
+    how: How<RequestOptions> | undefined,
+    callback?: Callback<T>,
   ): string | false
   request(type: string, ...given: readonly unknown[]): string | false {
     const { payload, how, callback } = requestArguments<Callback>(given)
@@ -186,7 +194,11 @@ export class Mapper {
   }
 
   #order(
-    type: string, payload: unknown, settings: RequestSettings, isPush: boolean, callback: Callback | undefined,
+    type: string,
+    payload: unknown,
+    settings: RequestSettings,
+    isPush: boolean,
+    callback: Callback | undefined,
   ): Order {
     checkRoute(type)
     if (this.#stopped !== undefined) throw new TelepathineError('ERR_STOPPED', 'this mapper is stopped; create another')
@@ -320,6 +332,11 @@ export class Mapper {
   /** Creates a token that cannot be guessed. In a simulation it comes from the seed, so that runs are reproducible. */
   #token(): string {
     if (this.#port.isReal) return randomBytes(16).toString('hex')
-    return Array.from({ length: 4 }, () => this.#random.below(2 ** 32).toString(16).padStart(8, '0')).join('')
+    return Array.from({ length: 4 }, () =>
+      this.#random
+        .below(2 ** 32)
+        .toString(16)
+        .padStart(8, '0'),
+    ).join('')
   }
 }

@@ -36,10 +36,13 @@ export class OfflineQueue<T> {
 
   /** Adds an item. After `ms` without a delivery, removes it and calls `expired`. */
   add(item: T, ms: number, expired: () => void): void {
-    this.#waiting.set(item, afterLong(this.#clock, ms, () => {
-      this.#waiting.delete(item)
-      expired()
-    }))
+    this.#waiting.set(
+      item,
+      afterLong(this.#clock, ms, () => {
+        this.#waiting.delete(item)
+        expired()
+      }),
+    )
     this.#cancelTimer ??= this.#schedule()
   }
 

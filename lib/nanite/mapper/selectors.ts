@@ -7,7 +7,9 @@ import type { Candidate, Selector } from '../types.js'
 export type SelectorName = 'least_loaded' | 'all' | 'random' | 'rr'
 
 const policies: Readonly<Record<Exclude<SelectorName, 'all'>, Policy>> = {
-  least_loaded: 'least-loaded', random: 'random', rr: 'round-robin',
+  least_loaded: 'least-loaded',
+  random: 'random',
+  rr: 'round-robin',
 }
 
 /** Most routes with a remembered position for `rr`. */

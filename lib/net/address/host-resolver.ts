@@ -90,7 +90,12 @@ export class HostResolver {
       if (this.#names.size >= namesMax) return undefined
     }
     const name: HostEntry = {
-      error: null, addresses: [], endedAt: -Infinity, tookMs: 0, failures: 0, waiting: undefined,
+      error: null,
+      addresses: [],
+      endedAt: -Infinity,
+      tookMs: 0,
+      failures: 0,
+      waiting: undefined,
     }
     this.#names.set(host, name)
     return name

@@ -1,7 +1,11 @@
 import { createHash, hash, randomBytes, sign, verify, X509Certificate, type KeyObject } from 'node:crypto'
 import { type BorrowedBytes, forOneCall } from '../../common/pure/borrowed.js'
 import {
-  hashBytes, saltBytes, type SignatureProvider, type Signer, type Verifier,
+  hashBytes,
+  saltBytes,
+  type SignatureProvider,
+  type Signer,
+  type Verifier,
 } from '../../gossip/signing/signature-provider.js'
 import { parseAddress } from '../address/address.js'
 import { type Certificates, covers } from './certificates.js'
@@ -79,7 +83,7 @@ export class CertificateSignatures implements SignatureProvider {
 function unpack(bytes: Uint8Array): X509Certificate[] {
   const chain: X509Certificate[] = []
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
-  for (let at = 0; at < buffer.length && chain.length <= intermediatesMax; ) {
+  for (let at = 0; at < buffer.length && chain.length <= intermediatesMax;) {
     const end = at + 2 + buffer.readUInt16BE(at)
     chain.push(new X509Certificate(buffer.subarray(at + 2, end)))
     at = end

@@ -14,7 +14,12 @@ export interface NetworkKey {
 }
 
 /** Characters that files, shells and editors add around a key. */
-const quotes = [['', ''], ['"', '"'], ["'", "'"], ['\uFEFF', '']] as const
+const quotes = [
+  ['', ''],
+  ['"', '"'],
+  ["'", "'"],
+  ['\uFEFF', ''],
+] as const
 const endings = ['', '\n', '\r\n', '\r', ' ']
 
 /**

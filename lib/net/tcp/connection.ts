@@ -79,7 +79,11 @@ export class Connection {
     this.#frameBytesMax = frameBytesMax
     this.outbound = dialled !== undefined
     this.remote = dialled ?? remoteName(socket)
-    this.#decoder = new FrameDecoder(helloBytesMax, (bytes) => this.#frame(bytes), () => this.#ended())
+    this.#decoder = new FrameDecoder(
+      helloBytesMax,
+      (bytes) => this.#frame(bytes),
+      () => this.#ended(),
+    )
     socket.on('data', (bytes: Buffer) => this.#data(bytes))
     socket.on('end', () => this.#ended())
     socket.on('error', (error) => (this.#error = error))

@@ -110,7 +110,7 @@ export class FrameQueue {
     const cursor = this.#cursor
     const length = Math.min(chunkBytesMax, frame.bytes - cursor.sent)
     const parts: Uint8Array[] = []
-    for (let missing = length; missing > 0; ) {
+    for (let missing = length; missing > 0;) {
       const part = frame.parts[cursor.part]!
       const piece = part.subarray(cursor.at, cursor.at + missing)
       parts.push(piece)

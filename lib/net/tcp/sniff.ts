@@ -30,7 +30,8 @@ export function sniff(bytes: Uint8Array): SniffedProtocol | undefined {
  * @param isPeer whether a TLS ClientHello may come from a peer; undefined if more bytes are needed
  */
 export function sniffShared(
-  bytes: Uint8Array, isPeer: (hello: Uint8Array) => boolean | undefined,
+  bytes: Uint8Array,
+  isPeer: (hello: Uint8Array) => boolean | undefined,
 ): SniffedProtocol | 'client' | undefined {
   const protocol = sniff(bytes)
   if (protocol === undefined || protocol === 'peer') return protocol

@@ -3,9 +3,7 @@ import type { Socket } from 'node:net'
 import { createDebug } from '../../common/debug.js'
 import { FrameDecoder } from '../../net/tcp/frame.js'
 import { type BatchTarget, encodeFrames, type MessageBatch } from '../server/message-batch.js'
-import {
-  channelOf, decodeNote, encodeCount, encodeNote, frameBytesMax, kinds, messageParts,
-} from '../packet.js'
+import { channelOf, decodeNote, encodeCount, encodeNote, frameBytesMax, kinds, messageParts } from '../packet.js'
 import { Tally } from '../server/tally.js'
 
 const log = createDebug('telepathine:netcluster')
@@ -75,7 +73,7 @@ export class AgentConnection implements BatchTarget {
   readonly closed: Promise<void>
   readonly #socket: Socket
   readonly #handlers: AgentConnectionHandlers
-  readonly #decoder = new FrameDecoder(frameBytesMax, frame => this.#receive(frame))
+  readonly #decoder = new FrameDecoder(frameBytesMax, (frame) => this.#receive(frame))
   readonly #since = new Date()
   readonly #socketdir: string | undefined
   /** Undefined for an agent of a release that does not read it. */
@@ -117,8 +115,8 @@ export class AgentConnection implements BatchTarget {
     this.#handlers = handlers
     this.#timer = setTimeout(() => this.destroy(), helloMs)
     socket.on('data', (bytes: Buffer) => this.#read(bytes))
-    socket.on('error', error => log('%s of %s: %s', this.uuid, channel, error.message))
-    this.closed = new Promise(resolve => socket.on('close', () => resolve(this.#closed())))
+    socket.on('error', (error) => log('%s of %s: %s', this.uuid, channel, error.message))
+    this.closed = new Promise((resolve) => socket.on('close', () => resolve(this.#closed())))
   }
 
   get info(): ClientInfo {

@@ -7,7 +7,15 @@ import { encodeValue } from '../../common/codec/values.js'
 import { warnOnce, warnUnheard } from '../../common/warnings.js'
 import { Listeners, type NCListener } from './listeners.js'
 import { channelNameFault, eventBytesMax, isText } from '../names.js'
-import { dataBytesMax, decodePacket, encodeHead, eventOf, formatPacket, messageParts, type NCPacket } from '../packet.js'
+import {
+  dataBytesMax,
+  decodePacket,
+  encodeHead,
+  eventOf,
+  formatPacket,
+  messageParts,
+  type NCPacket,
+} from '../packet.js'
 import { PersistentConnection } from './persistent-connection.js'
 
 /** Most encoded message heads in the cache. */
@@ -189,14 +197,14 @@ export class NCAgent {
     }
     const { socketdir, maxBufferBytes = 64 * 1024 * 1024 } = this.#options
     const connection = new PersistentConnection(channel, socketdir, maxBufferBytes, {
-      connected: uuid => this.#notify('connect', uuid),
-      message: frame => this.#receive(frame),
+      connected: (uuid) => this.#notify('connect', uuid),
+      message: (frame) => this.#receive(frame),
       disconnected: () => this.#notify('disconnect'),
-      undelivered: frames => {
+      undelivered: (frames) => {
         this.#warnIfUnheard('undelivered', `${frames.length} messages on channel ${channel} may not have arrived`)
         this.#notify('undelivered', frames.map(decodePacket))
       },
-      missed: messages => {
+      missed: (messages) => {
         this.#warnIfUnheard('missed', `an agent on channel ${channel} was too slow, and missed ${messages} messages`)
         this.#notify('missed', messages)
       },
@@ -226,7 +234,7 @@ export class NCAgent {
   }
 
   #call(packet: NCPacket): void {
-    this.#listeners.call(packet, error => this.#report(error))
+    this.#listeners.call(packet, (error) => this.#report(error))
   }
 
   #head(channel: string, event: string, broadcast: boolean): Buffer {

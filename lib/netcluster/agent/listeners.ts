@@ -32,7 +32,7 @@ export class Listeners {
 
   /** Removes the last listener that was added with this pattern. */
   remove(pattern: string | RegExp, listener: NCListener): void {
-    const found = this.#entries.findLast(entry => entry.listener === listener && isSame(entry.pattern, pattern))
+    const found = this.#entries.findLast((entry) => entry.listener === listener && isSame(entry.pattern, pattern))
     if (found !== undefined) this.#drop(found)
   }
 
@@ -60,7 +60,7 @@ export class Listeners {
   #of(event: string): readonly Entry[] {
     let entries = this.#byEvent.get(event)
     if (entries === undefined) {
-      entries = this.#entries.filter(entry => entry.matches(event))
+      entries = this.#entries.filter((entry) => entry.matches(event))
       this.#byEvent.set(event, entries)
       dropOldest(this.#byEvent, cachedMax)
     }
@@ -68,7 +68,7 @@ export class Listeners {
   }
 
   #drop(entry: Entry): void {
-    this.#change(this.#entries.filter(other => other !== entry))
+    this.#change(this.#entries.filter((other) => other !== entry))
   }
 
   #change(entries: readonly Entry[]): void {

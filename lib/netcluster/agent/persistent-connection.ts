@@ -92,16 +92,21 @@ export class PersistentConnection {
     const path = socketPath(this.#socketdir, this.channel)
     this.#counted = 0
     this.#isServerClosing = false
-    this.#connection = await ServerConnection.open(path, this.channel, {
-      message: frame => {
-        this.#counted++
-        if (!this.#isClosing) this.#handlers.message(frame)
+    this.#connection = await ServerConnection.open(
+      path,
+      this.channel,
+      {
+        message: (frame) => {
+          this.#counted++
+          if (!this.#isClosing) this.#handlers.message(frame)
+        },
+        acknowledged: (messages) => this.#acknowledged(messages),
+        missed: (messages) => this.#missed(messages),
+        closing: () => (this.#isServerClosing = true),
+        closed: () => this.#closed(),
       },
-      acknowledged: messages => this.#acknowledged(messages),
-      missed: messages => this.#missed(messages),
-      closing: () => (this.#isServerClosing = true),
-      closed: () => this.#closed(),
-    }, this.#ending.signal)
+      this.#ending.signal,
+    )
     if (this.#ending.signal.aborted) return this.#connection.destroy()
     this.#hasConnected = true
     this.#isAnnounced = !this.#isClosing

@@ -33,7 +33,7 @@ export class BeaconCodec {
   constructor(network: string | readonly string[] | undefined) {
     const secrets = network === undefined ? [] : typeof network === 'string' ? [network] : network
     const label = 'telepathine netcluster beacon'
-    this.#keys = secrets.map(secret => Buffer.from(hkdfSync('sha256', secret, '', label, 32)))
+    this.#keys = secrets.map((secret) => Buffer.from(hkdfSync('sha256', secret, '', label, 32)))
   }
 
   encode(beacon: Beacon): Buffer {

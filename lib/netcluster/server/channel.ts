@@ -34,19 +34,19 @@ export class Channel {
     this.name = name
     this.#failed = failed
     const handlers: AgentConnectionHandlers = {
-      joined: agent => this.agents.set(agent.uuid, agent),
+      joined: (agent) => this.agents.set(agent.uuid, agent),
       received,
-      left: agent => {
+      left: (agent) => {
         this.agents.delete(agent.uuid)
         this.#connections.delete(agent)
       },
     }
-    this.#server = createServer({ pauseOnConnect: true }, socket => {
+    this.#server = createServer({ pauseOnConnect: true }, (socket) => {
       const connection = new AgentConnection(socket, name, socketdir, handlers)
       this.#connections.add(connection)
       if (this.#isActive) connection.resume()
     })
-    this.#server.on('error', error => log('%s: %s', name, error.message))
+    this.#server.on('error', (error) => log('%s: %s', name, error.message))
     this.#server.maxConnections = agentsMax
   }
 
@@ -73,16 +73,19 @@ export class Channel {
 
   /** Writes the pending messages, then closes the connections and the socket. Node.js removes the socket's file. */
   async close(): Promise<void> {
-    const closed = new Promise<void>(done => this.#server.close(() => done()))
+    const closed = new Promise<void>((done) => this.#server.close(() => done()))
     for (const connection of this.#connections) connection.end()
     const overdue = setTimeout(() => this.#giveUp(), closeMs)
-    await Promise.all([closed, ...[...this.#connections].map(connection => connection.closed)])
+    await Promise.all([closed, ...[...this.#connections].map((connection) => connection.closed)])
     clearTimeout(overdue)
   }
 
   #giveUp(): void {
     for (const connection of this.#connections) {
-      const { owed, info: { pid } } = connection
+      const {
+        owed,
+        info: { pid },
+      } = connection
       connection.destroy()
       if (owed === 0) continue
       const agent = `the agent of process ${pid} on channel ${this.name}`

@@ -54,9 +54,12 @@ export class Control {
 
   async #serve(event: string, data: unknown): Promise<unknown> {
     switch (event) {
-      case 'nc-control-showconfig': return this.#server.showConfig()
-      case 'nc-control-showchannel': return [...this.#agents(data).keys()]
-      case 'nc-control-showclient': return this.#agent(data)
+      case 'nc-control-showconfig':
+        return this.#server.showConfig()
+      case 'nc-control-showchannel':
+        return [...this.#agents(data).keys()]
+      case 'nc-control-showclient':
+        return this.#agent(data)
       case 'nc-control-reloadconfig':
         await this.#server.reload(data as NCConfig)
         return 'done'
@@ -91,7 +94,7 @@ export class Control {
   }
 }
 
-const requests = ['showconfig', 'showchannel', 'showclient', 'reloadconfig'].map(name => `nc-control-${name}`)
+const requests = ['showconfig', 'showchannel', 'showclient', 'reloadconfig'].map((name) => `nc-control-${name}`)
 
 /** Returns the event name of a request; undefined for other messages. */
 function eventIfRequest(frame: Uint8Array): string | undefined {

@@ -79,7 +79,7 @@ export class Discovery {
       socket.close()
       throw error
     }
-    socket.on('error', error => log('multicast: %s', error.message))
+    socket.on('error', (error) => log('multicast: %s', error.message))
     discovery.#announce()
     return discovery
   }
@@ -91,7 +91,7 @@ export class Discovery {
 
   #announce(): void {
     const { port, group, beacon } = this.#options
-    this.#socket.send(this.#codec.encode(beacon), port, group, error => error && log('multicast: %s', error.message))
+    this.#socket.send(this.#codec.encode(beacon), port, group, (error) => error && log('multicast: %s', error.message))
     this.#announceIn(this.#pauseMs)
     this.#pauseMs = Math.min(beaconMsMax, 2 * this.#pauseMs)
   }

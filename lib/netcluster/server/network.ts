@@ -89,8 +89,8 @@ export class ServerNetwork implements BatchTarget {
       maxValueBytes: batchBytesMax,
       ...(settings.network === undefined ? {} : { network: settings.network }),
     })
-    this.#peer.on('drain', () => this.#retained.splice(0).forEach(batch => batch.release()))
-    this.#peer.on('peer:forgotten', name => this.#forget(name))
+    this.#peer.on('drain', () => this.#retained.splice(0).forEach((batch) => batch.release()))
+    this.#peer.on('peer:forgotten', (name) => this.#forget(name))
     this.#peer.on('events:missed', (name, count) => {
       if (this.#servers.get(name)?.session.counts === true) return
       const message = `${count} batches of one or more messages of the server ${name} were missed`
@@ -151,7 +151,7 @@ export class ServerNetwork implements BatchTarget {
   async #open(): Promise<void> {
     const { seeds, addr, port, cluster, network } = this.#settings
     await this.#peer.start().ready()
-    this.#peer.on('error', error => this.#handlers.failed(error))
+    this.#peer.on('error', (error) => this.#handlers.failed(error))
     this.#peer.set(sessionKey, this.#session)
     const own = parseAddress(this.#peer.name)
     const beacon = { cluster, port: own.port, session: this.#session.id }
@@ -169,9 +169,9 @@ export class ServerNetwork implements BatchTarget {
 
   /** Resolves when another server has welcomed this one, after 2 s at most. Without seeds it resolves at once. */
   async welcomed(): Promise<void> {
-    const isAlone = this.#settings.seeds.every(seed => canonical(seed) === this.#peer.name)
-    if (isAlone || [...this.#servers.values()].some(server => server.isWelcoming)) return
-    await new Promise<void>(done => {
+    const isAlone = this.#settings.seeds.every((seed) => canonical(seed) === this.#peer.name)
+    if (isAlone || [...this.#servers.values()].some((server) => server.isWelcoming)) return
+    await new Promise<void>((done) => {
       const timer = setTimeout(done, welcomeMs)
       this.#onWelcome = () => {
         clearTimeout(timer)
@@ -262,7 +262,7 @@ export class ServerNetwork implements BatchTarget {
       return log('ignored messages of %s from before its welcome', name)
     }
     const messages: Uint8Array[] = []
-    const decoder = new FrameDecoder(frameBytesMax, frame => messages.push(frame))
+    const decoder = new FrameDecoder(frameBytesMax, (frame) => messages.push(frame))
     const fault = decoder.push(batch)
     if (fault !== undefined || decoder.pending || !messages.every(messageParts)) {
       return log('ignored invalid messages of %s', name)
@@ -283,7 +283,7 @@ function keyPart(name: string): string {
 
 /** The first IPv4 address of this machine in a network, or else loopback. */
 function firstAddress(): string {
-  const all = Object.values(networkInterfaces()).flatMap(entries => entries ?? [])
+  const all = Object.values(networkInterfaces()).flatMap((entries) => entries ?? [])
   return all.find(({ family, internal }) => family === 'IPv4' && !internal)?.address ?? '127.0.0.1'
 }
 

@@ -30,11 +30,11 @@ type WriteCallback = (error?: Error | null) => void
  */
 class ReadToEndSocket extends Socket {
   override _write(chunk: unknown, encoding: BufferEncoding, done: WriteCallback): void {
-    super._write(chunk, encoding, error => done(unlessClosed(error)))
+    super._write(chunk, encoding, (error) => done(unlessClosed(error)))
   }
 
   override _writev(chunks: { chunk: unknown; encoding: BufferEncoding }[], done: WriteCallback): void {
-    super._writev?.(chunks, error => done(unlessClosed(error)))
+    super._writev?.(chunks, (error) => done(unlessClosed(error)))
   }
 }
 
@@ -91,7 +91,7 @@ export class ServerConnection {
         connection = new ServerConnection(socket, String(note['uuid']))
         opened(connection)
       }
-      const decoder = new FrameDecoder(frameBytesMax, frame => {
+      const decoder = new FrameDecoder(frameBytesMax, (frame) => {
         if (socket.destroyed) return
         if (connection === undefined) return welcome(frame)
         if (frame[0] === kinds.message) handlers.message(frame)
@@ -100,8 +100,8 @@ export class ServerConnection {
         else if (frame[0] === kinds.closing) handlers.closing()
       })
       const hello = encodeNote(kinds.hello, { protocol, channel, pid: process.pid, readsTally: true })
-      socket.on('connect', () => encodeFrames([hello]).forEach(buffer => socket.write(buffer)))
-      socket.on('data', bytes => {
+      socket.on('connect', () => encodeFrames([hello]).forEach((buffer) => socket.write(buffer)))
+      socket.on('data', (bytes) => {
         const fault = decoder.push(bytes)
         if (fault !== undefined) fail(refused(channel, fault))
       })
@@ -124,7 +124,7 @@ export class ServerConnection {
     this.#writing = true
     this.#socket.cork()
     for (const buffer of buffers.slice(0, -1)) this.#socket.write(buffer)
-    this.#socket.write(buffers.at(-1) ?? '', error => {
+    this.#socket.write(buffers.at(-1) ?? '', (error) => {
       this.#writing = false
       if (!error) written()
     })

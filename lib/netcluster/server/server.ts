@@ -40,8 +40,8 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   config: NCConfig = defaultConfig
   readonly #control = new Control({
     showConfig: () => withoutSecret(this.config),
-    agentsOf: channel => this.#channels.get(channel)?.agents,
-    reload: config => this.reload(config),
+    agentsOf: (channel) => this.#channels.get(channel)?.agents,
+    reload: (config) => this.reload(config),
   })
   readonly #channels = new Map<string, Channel>()
   #settings: ServerSettings | undefined
@@ -67,7 +67,10 @@ export class NCServer extends EventEmitter<NCServerEvents> {
       await this.#network?.welcomed()
     })
     if (callback === undefined) return started
-    return started.then(() => void callback(), (error: unknown) => void callback(error as Error))
+    return started.then(
+      () => void callback(),
+      (error: unknown) => void callback(error as Error),
+    )
   }
 
   /**
@@ -92,7 +95,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
       this.#routes.clear()
       const channels = [...this.#channels.values()]
       this.#channels.clear()
-      await Promise.all([...channels.map(channel => channel.close()), this.#network?.close()])
+      await Promise.all([...channels.map((channel) => channel.close()), this.#network?.close()])
       this.#network = undefined
     })
   }
@@ -124,12 +127,12 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     if (before !== undefined && before.socketdir !== settings.socketdir) {
       throw new TelepathineError('ERR_OPTION', 'configuration: socketdir must not change while the server runs')
     }
-    const added = [...settings.channels.keys()].filter(name => !this.#channels.has(name))
+    const added = [...settings.channels.keys()].filter((name) => !this.#channels.has(name))
     const opened = await this.#open(added, settings.socketdir)
     try {
       await this.#changeNetwork(before, settings)
     } catch (error) {
-      await Promise.all(opened.map(channel => channel.close()))
+      await Promise.all(opened.map((channel) => channel.close()))
       throw error
     }
     for (const channel of opened) this.#channels.set(channel.name, channel)
@@ -139,7 +142,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     this.#settings = settings
     this.#updateRoutes(settings)
     for (const channel of opened) channel.activate()
-    await Promise.all(removed.map(channel => channel.close()))
+    await Promise.all(removed.map((channel) => channel.close()))
     log('serves %s', [...this.#channels.keys()].join(', '))
   }
 
@@ -149,14 +152,16 @@ export class NCServer extends EventEmitter<NCServerEvents> {
       const opened: Channel[] = []
       try {
         for (const name of names) {
-          opened.push(await Channel.open(name, socketdir, {
-            received: (agent, messages) => this.#fromAgent(agent, messages),
-            failed: error => this.#report(error),
-          }))
+          opened.push(
+            await Channel.open(name, socketdir, {
+              received: (agent, messages) => this.#fromAgent(agent, messages),
+              failed: (error) => this.#report(error),
+            }),
+          )
         }
         return opened
       } catch (error) {
-        await Promise.all(opened.map(channel => channel.close()))
+        await Promise.all(opened.map((channel) => channel.close()))
         throw error
       }
     })
@@ -179,16 +184,18 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   async #join(settings: ServerSettings): Promise<ServerNetwork | undefined> {
     if (!settings.connecttonet) return undefined
     return ServerNetwork.open(settings, {
-      received: messages => this.#fromNetwork(messages),
-      failed: error => this.#report(error),
+      received: (messages) => this.#fromNetwork(messages),
+      failed: (error) => this.#report(error),
     })
   }
 
   #updateRoutes(settings: ServerSettings): void {
-    this.#routes = new Map([...routesOf(settings.channels)].map(([name, targets]) => {
-      const channels = targets.map(target => this.#channels.get(target)).filter(channel => channel !== undefined)
-      return [name, { channels, network: settings.channels.get(name)?.propagatetonet ? this.#network : undefined }]
-    }))
+    this.#routes = new Map(
+      [...routesOf(settings.channels)].map(([name, targets]) => {
+        const channels = targets.map((target) => this.#channels.get(target)).filter((channel) => channel !== undefined)
+        return [name, { channels, network: settings.channels.get(name)?.propagatetonet ? this.#network : undefined }]
+      }),
+    )
   }
 
   #fromAgent(agent: AgentConnection, messages: readonly Uint8Array[]): void {

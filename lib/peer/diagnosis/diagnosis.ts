@@ -139,6 +139,7 @@ export class Diagnosis {
   #complainants(): string[] {
     const { name } = this.#parts.gossip
     return [...this.#reports.byPeer.keys()].filter((peer) =>
-      this.of(peer).some(({ kind, subject }) => kind === 'address' && subject === name))
+      this.of(peer).some(({ kind, subject }) => kind === 'address' && subject === name),
+    )
   }
 }

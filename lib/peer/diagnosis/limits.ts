@@ -33,7 +33,11 @@ export class LimitCheck {
     if (now < this.#dueAt) return
     this.#dueAt = now + everyMs
     const { gossip, problems } = this.#parts
-    const { config, stats: { refused }, tables: { stats: shared } } = gossip
+    const {
+      config,
+      stats: { refused },
+      tables: { stats: shared },
+    } = gossip
     const { own, members } = gossip.census(now)
     this.#compare('maxStateBytes', own.stateBytes, config.maxStateBytes, 'delete keys, or raise it on all peers')
     this.#compare('maxEventBytes', own.eventBytes, config.maxEventBytes, 'shorten durationMS of events, or raise it')

@@ -68,12 +68,15 @@ export class PathCheck {
     const { gossip, transport, clock, problems } = this.#parts
     if (!this.#isAlive(peer)) return void this.#doubts.delete(peer)
     if (doubt.failures >= failuresMin) {
-      problems.report({
-        kind: 'address',
-        subject: peer,
-        cause: `the peer ${peer} is alive, but this peer cannot connect to that address`,
-        remedy: 'correct its option address, open its port for TCP and UDP, or set addressMap here',
-      }, conditionLastsMs)
+      problems.report(
+        {
+          kind: 'address',
+          subject: peer,
+          cause: `the peer ${peer} is alive, but this peer cannot connect to that address`,
+          remedy: 'correct its option address, open its port for TCP and UDP, or set addressMap here',
+        },
+        conditionLastsMs,
+      )
     }
     if (clock.now() < doubt.dueAt) return
     doubt.dueAt = Infinity
@@ -90,17 +93,23 @@ export class PathCheck {
 
   /** Returns whether the own address is wrong. */
   #checkOwnAddress(): boolean {
-    const { gossip: { name }, problems } = this.#parts
+    const {
+      gossip: { name },
+      problems,
+    } = this.#parts
     const peers = this.#complainants()
     if (peers.length === 0) return false
-    problems.report({
-      kind: 'address',
-      subject: '',
-      cause: `${firstFew(peers)} cannot reach this peer at its address ${name}`,
-      remedy: isLocal(name)
-        ? 'set the option address to one that other machines can dial'
-        : 'set the option address to one that the others can dial, check bind, and open the port for TCP and UDP',
-    }, conditionLastsMs)
+    problems.report(
+      {
+        kind: 'address',
+        subject: '',
+        cause: `${firstFew(peers)} cannot reach this peer at its address ${name}`,
+        remedy: isLocal(name)
+          ? 'set the option address to one that other machines can dial'
+          : 'set the option address to one that the others can dial, check bind, and open the port for TCP and UDP',
+      },
+      conditionLastsMs,
+    )
     return true
   }
 
@@ -114,12 +123,15 @@ export class PathCheck {
     const mute = [...this.#unprovenMs].filter(([peer, ms]) => ms >= msMin && !this.#doubts.has(peer))
     // a wrong clock makes peers refuse datagrams that do arrive
     if (mute.length === 0 || problems.counts.clock > 0) return
-    problems.report({
-      kind: 'udp',
-      subject: '',
-      cause: `UDP is blocked: datagrams to ${firstFew(mute.map(([peer]) => peer))} get no answer, while TCP works`,
-      remedy: 'open the ports of the peers for UDP in both directions, or set udp: false on all peers',
-    }, conditionLastsMs)
+    problems.report(
+      {
+        kind: 'udp',
+        subject: '',
+        cause: `UDP is blocked: datagrams to ${firstFew(mute.map(([peer]) => peer))} get no answer, while TCP works`,
+        remedy: 'open the ports of the peers for UDP in both directions, or set udp: false on all peers',
+      },
+      conditionLastsMs,
+    )
   }
 
   #isAlive(peer: string): boolean {

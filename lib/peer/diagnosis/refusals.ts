@@ -37,10 +37,18 @@ export class RefusalCheck {
   }
 
   #explain(host: string, reason: string): Finding | undefined {
-    const found = (kind: ProblemKind, what: string, remedy: string): Finding =>
-      ({ kind, subject: host, cause: `a peer at ${host} ${what} (${reason})`, remedy })
-    const limit = (remedy: string): Finding =>
-      ({ kind: 'limit', subject: reason.replaceAll(/\S*\d\S*/g, ''), cause: `a limit is reached: ${reason}`, remedy })
+    const found = (kind: ProblemKind, what: string, remedy: string): Finding => ({
+      kind,
+      subject: host,
+      cause: `a peer at ${host} ${what} (${reason})`,
+      remedy,
+    })
+    const limit = (remedy: string): Finding => ({
+      kind: 'limit',
+      subject: reason.replaceAll(/\S*\d\S*/g, ''),
+      cause: `a limit is reached: ${reason}`,
+      remedy,
+    })
     const kind = kindOf(reason)
     if (kind === 'cluster') {
       return found(kind, 'belongs to another cluster', 'give all peers the same option cluster, or correct the seeds')

@@ -54,7 +54,9 @@ function encode(problems: readonly Problem[]): Uint8Array | undefined {
 function decode(bytes: Uint8Array): Problem[] {
   try {
     const list: unknown = bytes.length > advertBytesMax ? [] : JSON.parse(new TextDecoder().decode(bytes))
-    return (list as Problem[]).filter(isProblem).slice(0, perKindMax * problemKinds.length)
+    return (list as Problem[])
+      .filter(isProblem)
+      .slice(0, perKindMax * problemKinds.length)
       .map(({ kind, subject, cause, remedy, since }) => ({ kind, subject, cause, remedy, since }))
   } catch {
     return []

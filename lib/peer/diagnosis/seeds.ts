@@ -44,13 +44,17 @@ export class SeedCheck {
     const { seeds, key, cluster, tcp, address } = problems.counts
     // these name the cause more exactly
     if (this.#aloneMs < patienceMs || (seeds === 0 && key + cluster + tcp + address > 0)) return
-    problems.report({
-      kind: 'seeds',
-      subject: '',
-      cause: `no seed answers, so this peer is alone: ${firstFew(silent)}`,
-      remedy: 'check the seeds, that their option address is not 127.0.0.1 on another machine, ' +
-        'and that firewalls pass TCP and UDP',
-    }, conditionLastsMs)
+    problems.report(
+      {
+        kind: 'seeds',
+        subject: '',
+        cause: `no seed answers, so this peer is alone: ${firstFew(silent)}`,
+        remedy:
+          'check the seeds, that their option address is not 127.0.0.1 on another machine, ' +
+          'and that firewalls pass TCP and UDP',
+      },
+      conditionLastsMs,
+    )
   }
 
   /** The seeds and their addresses, each with what is known of its silence. */

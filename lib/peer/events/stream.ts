@@ -12,7 +12,9 @@ const bufferDefault = 1_024
 
 /** Readers of {@link StreamOptions}, for each call that returns a stream. */
 export const streamOptions = {
-  watch: readerFor('watch()'), listen: readerFor('listen()'), map: readerFor('map.watch()'),
+  watch: readerFor('watch()'),
+  listen: readerFor('listen()'),
+  map: readerFor('map.watch()'),
 }
 
 function readerFor(call: string): OptionReader<StreamOptions> {

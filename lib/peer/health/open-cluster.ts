@@ -12,7 +12,8 @@ export function warnIfOpen({ bind, security, transport, gossip }: Settings): voi
   const isOwn = isLoopback(bind) || security !== undefined || gossip.cluster !== defaultConfig.cluster
   if (isWarned || isOwn || transport !== undefined) return
   isWarned = true
-  const message = 'cluster should be a name of your own when other machines can reach the peer, '
-    + `got the default ${JSON.stringify(gossip.cluster)} without network or tls: two such clusters merge when they meet`
+  const message =
+    'cluster should be a name of your own when other machines can reach the peer, ' +
+    `got the default ${JSON.stringify(gossip.cluster)} without network or tls: two such clusters merge when they meet`
   process.emitWarning(message, { code: 'ERR_OPTION' })
 }

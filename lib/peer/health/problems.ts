@@ -12,7 +12,17 @@ export interface Logger {
 
 /** The kinds of problems; `docs/operating.md` describes them. */
 export const problemKinds = [
-  'seeds', 'udp', 'tcp', 'address', 'key', 'cluster', 'clock', 'stall', 'limit', 'queue', 'push',
+  'seeds',
+  'udp',
+  'tcp',
+  'address',
+  'key',
+  'cluster',
+  'clock',
+  'stall',
+  'limit',
+  'queue',
+  'push',
 ] as const
 
 /** See {@link problemKinds}. */

@@ -17,7 +17,14 @@ const toldMax = 16
  * - `malformed`: from a peer, but invalid
  */
 export const rejectionKinds = [
-  'cluster', 'security', 'protocol', 'size', 'slow', 'limit', 'blocked', 'malformed',
+  'cluster',
+  'security',
+  'protocol',
+  'size',
+  'slow',
+  'limit',
+  'blocked',
+  'malformed',
 ] as const
 
 /** See {@link rejectionKinds}. */
@@ -46,7 +53,14 @@ export class Rejections {
   total = 0
   /** The total by kind. */
   readonly byKind: Record<RejectionKind, number> = {
-    cluster: 0, security: 0, protocol: 0, size: 0, slow: 0, limit: 0, blocked: 0, malformed: 0,
+    cluster: 0,
+    security: 0,
+    protocol: 0,
+    size: 0,
+    slow: 0,
+    limit: 0,
+    blocked: 0,
+    malformed: 0,
   }
   readonly #now: () => number
   readonly #tell: (rejection: Rejection) => void

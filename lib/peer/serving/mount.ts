@@ -58,9 +58,10 @@ export class Mount {
     const server = this.#server as Server & { shouldUpgradeCallback?: UpgradeCallback }
     const ofUser = server.shouldUpgradeCallback
     if (ofUser === undefined || ofUser === this.#shouldUpgrade) return
-    server.shouldUpgradeCallback = this.#shouldUpgrade = (request) => this.#isBelow(request.url ?? '')
-      ? isWebSocket(request)
-      : server.listenerCount('upgrade') > 1 && ofUser.call(server, request)
+    server.shouldUpgradeCallback = this.#shouldUpgrade = (request) =>
+      this.#isBelow(request.url ?? '')
+        ? isWebSocket(request)
+        : server.listenerCount('upgrade') > 1 && ofUser.call(server, request)
   }
 
   #takeUpgrade(service: HTTPService | undefined, ...values: Upgrade): boolean {

@@ -130,7 +130,9 @@ export class ServerClients {
 
   /** Enforces the first time limit of the server from the arrival on. Its own timers start only when it is passed. */
   #limitSilence(socket: Socket, stopWaiting: () => void): void {
-    const [first] = timeLimitsOf(this.#server, socket).filter(({ ms }) => ms > 0).toSorted((a, b) => a.ms - b.ms)
+    const [first] = timeLimitsOf(this.#server, socket)
+      .filter(({ ms }) => ms > 0)
+      .toSorted((a, b) => a.ms - b.ms)
     if (first === undefined || first.ms > delayMsMax) return
     this.#after(socket, Math.max(0, first.ms - silentMs), () => {
       stopWaiting()
@@ -140,9 +142,13 @@ export class ServerClients {
 
   #after(socket: Socket, ms: number, run: () => void): void {
     // After a stall of this process, bytes that arrived in time are still unread: read them first.
-    const timer = setTimeout(() => setImmediate(() => {
-      if (this.#timers.delete(socket) && !socket.destroyed) run()
-    }), ms)
+    const timer = setTimeout(
+      () =>
+        setImmediate(() => {
+          if (this.#timers.delete(socket) && !socket.destroyed) run()
+        }),
+      ms,
+    )
     this.#timers.set(socket, timer.unref())
   }
 

@@ -153,9 +153,8 @@ export class UserServer implements PortServer {
     }
     // The method of an HTTP/2 server does nothing without a port of its own.
     const dispose = server[Symbol.asyncDispose]
-    server[Symbol.asyncDispose] = () => this.#clients.isOpen
-      ? new Promise((resolve) => server.close(() => resolve()))
-      : dispose.call(server)
+    server[Symbol.asyncDispose] = () =>
+      this.#clients.isOpen ? new Promise((resolve) => server.close(() => resolve())) : dispose.call(server)
     Object.defineProperty(server, 'listening', {
       configurable: true,
       get: () => this.#address !== undefined || isListening(),

@@ -81,7 +81,8 @@ export class BrokerClient {
    * @throws TelepathineError `ERR_QUEUE` by rejection
    */
   async persist<T>(
-    operation: (connection: BrokerConnection, tries: number) => Promise<T>, factor = tryFactor,
+    operation: (connection: BrokerConnection, tries: number) => Promise<T>,
+    factor = tryFactor,
   ): Promise<T> {
     const { persistMs } = this.#parts
     const limits: OperationLimits = { blockedMs: persistMs, totalMs: factor * persistMs }

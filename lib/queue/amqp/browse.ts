@@ -33,7 +33,9 @@ export interface BrowseOptions {
  * the read: the reader has then seen everything, including what the previous reader published again.
  */
 export async function browse(
-  connection: BrokerConnection, queue: string, options: BrowseOptions = {},
+  connection: BrokerConnection,
+  queue: string,
+  options: BrowseOptions = {},
 ): Promise<ConsumeMessage[]> {
   const { isWanted = () => true, limit = Infinity, take = async () => false } = options
   const messages: ConsumeMessage[] = []
@@ -126,7 +128,11 @@ class Renewals {
 
   /** Publishes a message again, unless it was never returned. */
   add(channel: ConfirmChannel, message: ConsumeMessage): void {
-    const { content, fields, properties: { messageId, timestamp, headers = {} } } = message
+    const {
+      content,
+      fields,
+      properties: { messageId, timestamp, headers = {} },
+    } = message
     if (returnsOf(message) === 0 || this.#bytes + content.length > renewedBytesMax) return
     this.#bytes += content.length
     // the broker's own headers contain the count of returns

@@ -51,9 +51,7 @@ export class BrokerConnection {
    * @param turnQueue the queue whose owner may create queues; see {@link QueueDeclarations}
    * @param socketAbort destroys the socket
    */
-  static async over(
-    model: ChannelModel, turnQueue: string, socketAbort: AbortController,
-  ): Promise<BrokerConnection> {
+  static async over(model: ChannelModel, turnQueue: string, socketAbort: AbortController): Promise<BrokerConnection> {
     const publisher = await model.createConfirmChannel()
     const connection = new BrokerConnection(model, publisher, await model.createChannel(), turnQueue, socketAbort)
     model.on('blocked', (why: string) => (connection.#blockedBy = why))
@@ -69,7 +67,11 @@ export class BrokerConnection {
   }
 
   constructor(
-    model: ChannelModel, publisher: ConfirmChannel, declarer: Channel, turnQueue: string, socketAbort: AbortController,
+    model: ChannelModel,
+    publisher: ConfirmChannel,
+    declarer: Channel,
+    turnQueue: string,
+    socketAbort: AbortController,
   ) {
     this.#model = model
     this.#socketAbort = socketAbort
@@ -133,8 +135,9 @@ export class BrokerConnection {
     const prober = await (this.#prober ??= this.#openProber())
     const correlationId = String(++this.#serials)
     const options = { correlationId, expiration: '0', mandatory: true }
-    const isConfirmed = publishOver(prober, queue, Buffer.alloc(0), options)
-      .then(() => !this.#returnedProbes.delete(correlationId))
+    const isConfirmed = publishOver(prober, queue, Buffer.alloc(0), options).then(
+      () => !this.#returnedProbes.delete(correlationId),
+    )
     const isDeliverable = await within(isConfirmed, probeMs)
     if (isDeliverable !== undefined) return isDeliverable
     await this.publish('', otherQueue, new Uint8Array(0), { messageId: markPrefix })
@@ -189,7 +192,8 @@ export class BrokerConnection {
 }
 
 async function prepared<T extends Channel>(
-  open: () => Promise<T>, prepare: (channel: T) => Promise<void> = async () => undefined,
+  open: () => Promise<T>,
+  prepare: (channel: T) => Promise<void> = async () => undefined,
 ): Promise<T> {
   const channel = await open()
   channel.on('error', (error: Error) => log('%s', error.message))
@@ -204,7 +208,10 @@ async function prepared<T extends Channel>(
 
 /** Publishes over a given channel. Resolves when the message is stored. */
 export function publishOver(
-  channel: ConfirmChannel, queue: string, bytes: Buffer, options: Options.Publish,
+  channel: ConfirmChannel,
+  queue: string,
+  bytes: Buffer,
+  options: Options.Publish,
 ): Promise<void> {
   return new Promise((resolve, reject) => {
     channel.publish('', queue, bytes, { ...options, persistent: true }, (error: unknown) => {

@@ -74,9 +74,7 @@ export class BrokerDeliveries {
     this.#renewKeysLater()
   }
 
-  async consume(
-    service: string, concurrency: number, deliver: (delivery: Delivery) => void,
-  ): Promise<EngineConsumer> {
+  async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
     const consumer: BrokerConsumer = { service, concurrency, deliver, channel: undefined, tag: '', isStopped: false }
     try {
       await this.#parts.broker.persist((connection) => this.#start(connection, consumer))
@@ -89,7 +87,10 @@ export class BrokerDeliveries {
       stop: async () => {
         consumer.isStopped = true
         const cancelled = consumer.channel?.cancel(consumer.tag).catch(() => undefined)
-        await settled(Promise.resolve(cancelled).then(() => this.#closeIdle(consumer)), stopMs)
+        await settled(
+          Promise.resolve(cancelled).then(() => this.#closeIdle(consumer)),
+          stopMs,
+        )
       },
     }
   }
@@ -101,8 +102,8 @@ export class BrokerDeliveries {
     // the key must stay known as long as the outcome
     await this.#renewKey(delivery)
     // after a lost connection, two workers may run the job: the first outcome stays
-    const isShared = (delivery.isDoubtful && delivery.attempt > firstAttempt)
-      || this.#closedChannels.has(delivery.channel)
+    const isShared =
+      (delivery.isDoubtful && delivery.attempt > firstAttempt) || this.#closedChannels.has(delivery.channel)
     if (!isShared || (await this.#parts.outcomes.outcome(delivery.token)) === undefined) await store(delivery)
     await this.#acknowledge(delivery)
   }
@@ -184,10 +185,12 @@ export class BrokerDeliveries {
   #channelClosed(consumer: BrokerConsumer, channel: Channel): void {
     const { broker } = this.#parts
     if (broker.isClosed || consumer.isStopped || consumer.channel !== channel) return
-    broker.persist((connection) => this.#start(connection, consumer)).catch((error: unknown) => {
-      log('%s: %O', consumer.service, error)
-      setTimeout(() => this.#channelClosed(consumer, channel), againMs)
-    })
+    broker
+      .persist((connection) => this.#start(connection, consumer))
+      .catch((error: unknown) => {
+        log('%s: %O', consumer.service, error)
+        setTimeout(() => this.#channelClosed(consumer, channel), againMs)
+      })
   }
 
   // ---- jobs
@@ -208,7 +211,11 @@ export class BrokerDeliveries {
       attempt: nextAttempt(header.attempt, isReturned && header.dueAt - Date.now() < stepMsMin),
       isDoubtful: message.fields.redelivered || isOlder,
       mark: String(headers['mark']),
-      header, message, channel, consumer, isReturned,
+      header,
+      message,
+      channel,
+      consumer,
+      isReturned,
       hasKey: false,
       isLatest: false,
     }
@@ -228,11 +235,11 @@ export class BrokerDeliveries {
     const { header, consumer } = held
     const leftMs = header.dueAt - Date.now()
     if (leftMs >= stepMsMin) {
-      if (!held.isDoubtful || await this.#isLatest(held)) await this.requeue(held, leftMs, false)
+      if (!held.isDoubtful || (await this.#isLatest(held))) await this.requeue(held, leftMs, false)
       return
     }
     if (leftMs > 0) await new Promise((resolve) => setTimeout(resolve, leftMs))
-    if (header.isKeyed && !(await this.#hasKey(held) && this.#isHeld(held))) return
+    if (header.isKeyed && !((await this.#hasKey(held)) && this.#isHeld(held))) return
     const { id, token, service, bytes, attempt, isDoubtful } = held
     consumer.deliver({ id, token, service, bytes, attempt, isDoubtful })
   }
@@ -259,7 +266,10 @@ export class BrokerDeliveries {
    * the others, unless it is doubtful: then {@link BrokerDeliveries.isCurrent} asks again.
    */
   async #hasKey(delivery: BrokerDelivery): Promise<boolean> {
-    const { token, header: { isKeyed, jobId } } = delivery
+    const {
+      token,
+      header: { isKeyed, jobId },
+    } = delivery
     if (!isKeyed || delivery.hasKey) return true
     const isValid = await this.#parts.keys.isValid(token, jobId)
     delivery.hasKey = isValid === true
@@ -273,7 +283,7 @@ export class BrokerDeliveries {
 
   /** Renews the time after which the key of a job is forgotten. */
   async #renewKey({ token, header: { isKeyed, jobId } }: BrokerDelivery): Promise<void> {
-    const isValid = !isKeyed || await this.#parts.keys.isValid(token, jobId)
+    const isValid = !isKeyed || (await this.#parts.keys.isValid(token, jobId))
     if (isValid === false) log('%s: its key has expired, and belongs to another job now', token)
   }
 

@@ -32,7 +32,14 @@ import { OutcomeStream } from './outcome-stream.js'
 import { classic, quorum, singleConsumer } from './queues.js'
 import { firstAttempt } from '../attempts.js'
 import type {
-  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineSettings, NewJob, OutcomeListener,
+  DeadLetter,
+  Delivery,
+  Depth,
+  Engine,
+  EngineConsumer,
+  EngineSettings,
+  NewJob,
+  OutcomeListener,
 } from '../engine.js'
 import { decodeDeadLetter, encodeDeadLetter, messageOf } from '../remote.js'
 
@@ -87,11 +94,13 @@ export class AMQPEngine implements Engine {
     this.#name = name
     this.#keepMs = keepMs
     const broker = new BrokerClient({
-      connect, persistMs,
+      connect,
+      persistMs,
       turnQueue: this.#queue('turn'),
       prepare: async (connection) => {
         await Promise.all([
-          this.#outcomes.declare(connection), connection.queues.ensure(this.#queue('dead'), singleConsumer(quorum)),
+          this.#outcomes.declare(connection),
+          connection.queues.ensure(this.#queue('dead'), singleConsumer(quorum)),
         ])
       },
       reconnected: () => this.#outcomes.resume(),
@@ -112,7 +121,7 @@ export class AMQPEngine implements Engine {
   }
 
   async add({ token, service, bytes, delayMs, isKeyed }: NewJob): Promise<boolean> {
-    if (isKeyed && await this.#keys.isKnown(token)) return false
+    if (isKeyed && (await this.#keys.isKnown(token))) return false
     const header = { attempt: firstAttempt, jobId: newMark(), serial: 0, isKeyed, dueAt: Date.now() + delayMs }
     await this.#jobs.publish({ service, token, bytes }, header)
     return true
@@ -160,7 +169,10 @@ export class AMQPEngine implements Engine {
     const messages = await this.#browse('dead', { isWanted, limit })
     // by revision, as a dead letter may have been published twice
     const letters = new Map<string, DeadLetter>()
-    for (const { content, properties: { messageId, headers } } of messages) {
+    for (const {
+      content,
+      properties: { messageId, headers },
+    } of messages) {
       const letter = decodeDeadLetter(content)
       const token = String(messageId)
       if (letter === undefined) continue
@@ -176,7 +188,7 @@ export class AMQPEngine implements Engine {
       if (letter === undefined) return false
       const header = decodeHeader(headers)
       // after the key has expired, another job may have been stored with it
-      const isValid = !header.isKeyed || await this.#keys.isValid(token, header.jobId)
+      const isValid = !header.isKeyed || (await this.#keys.isValid(token, header.jobId))
       if (isValid === undefined) {
         throw new TelepathineError('ERR_QUEUE', `RabbitMQ: the node with the key of ${token} is down`)
       }
@@ -198,10 +210,13 @@ export class AMQPEngine implements Engine {
   /** AMQP counts only waiting messages, and only in queues whose names are known. */
   async depths(): Promise<Depth[]> {
     return this.#broker.persist((connection) =>
-      Promise.all(this.#jobs.known(connection).map(async ({ service, queue }) => {
-        const waiting = await connection.queues.count(queue)
-        return { service, waiting, delayed: undefined, running: undefined, dead: undefined }
-      })))
+      Promise.all(
+        this.#jobs.known(connection).map(async ({ service, queue }) => {
+          const waiting = await connection.queues.count(queue)
+          return { service, waiting, delayed: undefined, running: undefined, dead: undefined }
+        }),
+      ),
+    )
   }
 
   async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
@@ -219,7 +234,10 @@ export class AMQPEngine implements Engine {
   async blob(id: string): Promise<Uint8Array | undefined> {
     const pieces: Buffer[] = []
     let count = -1
-    for (const { content, properties: { headers } } of await this.#browse(`blob.${id}`)) {
+    for (const {
+      content,
+      properties: { headers },
+    } of await this.#browse(`blob.${id}`)) {
       pieces[Number(headers?.['at'])] = content
       count = Number(headers?.['count'])
     }
@@ -249,7 +267,7 @@ export class AMQPEngine implements Engine {
       isWanted: ({ properties }) => properties.messageId === token,
       take: async (message) => {
         const revision = revisionOf(token, decodeHeader(message.properties.headers))
-        if (!taken.has(revision) && await act(message)) taken.add(revision)
+        if (!taken.has(revision) && (await act(message))) taken.add(revision)
         return taken.has(revision)
       },
     })

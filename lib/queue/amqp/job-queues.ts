@@ -27,7 +27,8 @@ export class JobQueues {
   /** The services whose queues this connection knows, with their names. */
   known({ queues }: BrokerConnection): { service: string; queue: string }[] {
     const prefix = this.#nameOf('work.')
-    return queues.names.filter((queue) => queue.startsWith(prefix))
+    return queues.names
+      .filter((queue) => queue.startsWith(prefix))
       .map((queue) => ({ service: queue.slice(prefix.length), queue }))
   }
 
@@ -38,7 +39,8 @@ export class JobQueues {
    */
   async publish(
     { service, token, bytes }: { readonly service: string; readonly token: string; readonly bytes: Uint8Array },
-    header: JobHeader, isDoubtful = false,
+    header: JobHeader,
+    isDoubtful = false,
   ): Promise<void> {
     const { dueAt } = header
     await this.#broker.persist(async (connection, tries) => {
@@ -66,7 +68,9 @@ export class JobQueues {
         messageTtl: stepMs,
         deadLetterExchange: '',
         arguments: {
-          ...quorum.arguments, 'x-dead-letter-strategy': 'at-least-once', 'x-overflow': 'reject-publish',
+          ...quorum.arguments,
+          'x-dead-letter-strategy': 'at-least-once',
+          'x-overflow': 'reject-publish',
         },
       })
       await Promise.all([shorter, own])

@@ -72,11 +72,14 @@ export class JobKeys {
    */
   async #register(connection: BrokerConnection, queue: string, jobId: string): Promise<string | undefined> {
     const args: Record<string, string | number | undefined> = {
-      'x-expires': this.#keepMs, 'x-dead-letter-exchange': '', [jobIdArgument]: jobId,
+      'x-expires': this.#keepMs,
+      'x-dead-letter-exchange': '',
+      [jobIdArgument]: jobId,
     }
     for (const corrected = new Set<string>(); ;) {
-      const refusal = await connection.queues
-        .refusal((channel) => channel.assertQueue(queue, { durable: true, arguments: args }))
+      const refusal = await connection.queues.refusal((channel) =>
+        channel.assertQueue(queue, { durable: true, arguments: args }),
+      )
       if (refusal === undefined) return jobId
       const correction = correctionOf(refusal)
       if (correction?.name === jobIdArgument) return String(correction.value)

@@ -94,10 +94,12 @@ export class OutcomeStream {
   /** Continues to read after the connection or the channel was lost, if there are watches. */
   resume(): void {
     if (this.#broker.isClosed || !this.#cache.isWatched) return
-    this.#broker.persist((connection) => this.#catchUp(connection)).catch((error: unknown) => {
-      log('%O', error)
-      setTimeout(() => this.resume(), againMs)
-    })
+    this.#broker
+      .persist((connection) => this.#catchUp(connection))
+      .catch((error: unknown) => {
+        log('%O', error)
+        setTimeout(() => this.resume(), againMs)
+      })
   }
 
   close(): void {
@@ -116,15 +118,19 @@ export class OutcomeStream {
         await channel.prefetch(1_000)
         this.#cache.restart()
         const since = Math.floor((Date.now() - this.#keepMs) / 1_000)
-        await channel.consume(this.#queue, (message) => {
-          if (message === null) {
-            // the stream was moved to another node, or restarted
-            channel.close().catch(() => undefined)
-          } else {
-            this.#cache.add(String(message.properties.messageId), message.content)
-            channel.ack(message)
-          }
-        }, { arguments: { 'x-stream-offset': { '!': 'timestamp', value: since } } })
+        await channel.consume(
+          this.#queue,
+          (message) => {
+            if (message === null) {
+              // the stream was moved to another node, or restarted
+              channel.close().catch(() => undefined)
+            } else {
+              this.#cache.add(String(message.properties.messageId), message.content)
+              channel.ack(message)
+            }
+          },
+          { arguments: { 'x-stream-offset': { '!': 'timestamp', value: since } } },
+        )
       })
     })
     await this.#cache.catchUp((mark) => connection.publish('', this.#queue, new Uint8Array(0), { messageId: mark }))

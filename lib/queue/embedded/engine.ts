@@ -12,8 +12,20 @@ import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type {
-  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLists, EngineLocks, EngineRecord,
-  EngineRecords, NewJob, OutcomeListener, Predecessors, Readiness,
+  DeadLetter,
+  Delivery,
+  Depth,
+  Engine,
+  EngineConsumer,
+  EngineControl,
+  EngineLists,
+  EngineLocks,
+  EngineRecord,
+  EngineRecords,
+  NewJob,
+  OutcomeListener,
+  Predecessors,
+  Readiness,
 } from '../engine.js'
 import { Ledger, priorityMax, type Table } from './ledger.js'
 import { LocalConsumers } from './local-consumers.js'
@@ -110,7 +122,11 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     this.#keepMs = keepMs
     this.#records = new RecordTable(table)
     this.#consumers = new LocalConsumers({
-      ledger: this.#ledger, records: this.#records, writer: this.#writer, process, clock,
+      ledger: this.#ledger,
+      records: this.#records,
+      writer: this.#writer,
+      process,
+      clock,
       read: (read) => this.#read(read),
     })
     this.#locks = new LocalLocks({
@@ -154,9 +170,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     }
   }
 
-  async consume(
-    service: string, concurrency: number, deliver: (delivery: Delivery) => void,
-  ): Promise<EngineConsumer> {
+  async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
     this.checkOpen()
     return this.#consumers.add(service, concurrency, deliver)
   }
@@ -278,11 +292,13 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   async #close(): Promise<void> {
     this.#consumers.stopAll()
     // if this fails, the neighbours return the held jobs to the queue once this process is gone
-    await this.#writer.write((ledger, now, notices) => {
-      this.#consumers.returnParked(now, notices)
-      for (const service of ledger.leave(this.#host.process, false, now)) notices.add(`job ${service}`)
-      this.#locks.passOrphans(now, notices)
-    }).catch((error: unknown) => log('%O', error))
+    await this.#writer
+      .write((ledger, now, notices) => {
+        this.#consumers.returnParked(now, notices)
+        for (const service of ledger.leave(this.#host.process, false, now)) notices.add(`job ${service}`)
+        this.#locks.passOrphans(now, notices)
+      })
+      .catch((error: unknown) => log('%O', error))
     await this.#writer.end()
     await this.#host.close()
   }

@@ -38,7 +38,7 @@ export interface Table {
   get(key: KeyPart[]): unknown
   put(key: KeyPart[], value: unknown): unknown
   remove(key: KeyPart[]): unknown
-  getRange(range: { start: KeyPart[], end: KeyPart[], limit?: number }): Iterable<{ key: unknown, value: unknown }>
+  getRange(range: { start: KeyPart[]; end: KeyPart[]; limit?: number }): Iterable<{ key: unknown; value: unknown }>
 }
 
 /** The highest priority. */
@@ -95,7 +95,7 @@ export class Ledger {
   /** Changes of the counts, by service. These and the next three are written at the end of the transaction. */
   readonly #changes = new Map<string, Counts>()
   readonly #batches = new Map<number, HeldBatch>()
-  #expiring: { at: number, tokens: string[], blobs: string[] } | undefined
+  #expiring: { at: number; tokens: string[]; blobs: string[] } | undefined
   #seq: number | undefined
   #sweepAt = 0
 
@@ -252,9 +252,7 @@ export class Ledger {
   }
 
   /** See {@link EngineLists.page}. */
-  list(
-    service: string, state: 'waiting' | 'delayed' | 'dead', limit: number, from: string | undefined,
-  ): JobPage {
+  list(service: string, state: 'waiting' | 'delayed' | 'dead', limit: number, from: string | undefined): JobPage {
     const prefix = state === 'delayed' ? ['later'] : [state === 'dead' ? 'dead' : 'ready', service]
     const jobs: ListedJob[] = []
     let next: string | undefined
@@ -306,10 +304,15 @@ export class Ledger {
     const job = this.#job(token)
     if (job === undefined || this.#has('dead', job[0], job[2])) return undefined
     const [service, rank, seq, bytes] = job
-    const state = this.#remove('ready', service, rank, seq) ? State.ready
-      : this.#remove('later', due, seq) ? State.later
-        : this.#takeFromHolder(token) ? State.held
-          : this.#remove('later', this.#searchDue(seq), seq) ? State.later : undefined
+    const state = this.#remove('ready', service, rank, seq)
+      ? State.ready
+      : this.#remove('later', due, seq)
+        ? State.later
+        : this.#takeFromHolder(token)
+          ? State.held
+          : this.#remove('later', this.#searchDue(seq), seq)
+            ? State.later
+            : undefined
     if (state !== undefined) this.#count(service, state, -1)
     this.#settle(token, outcome, expiresAt)
     return bytes
@@ -500,10 +503,10 @@ export class Ledger {
     return true
   }
 
-  #firstExpired(now: number): { key: KeyPart[], value: unknown } | undefined {
+  #firstExpired(now: number): { key: KeyPart[]; value: unknown } | undefined {
     // the range ends here, as it takes long to decode an entry
     const [row] = this.#table.getRange({ start: ['fade'], end: ['fade', now, textMax], limit: 1 })
-    return row as { key: KeyPart[], value: unknown } | undefined
+    return row as { key: KeyPart[]; value: unknown } | undefined
   }
 
   // ---- entries
@@ -594,7 +597,7 @@ export class Ledger {
   }
 
   /** All outcomes and blobs of one transaction expire together, at the latest of their times. */
-  #expiringAt(at: number): { tokens: string[], blobs: string[] } {
+  #expiringAt(at: number): { tokens: string[]; blobs: string[] } {
     this.#expiring ??= { at, tokens: [], blobs: [] }
     this.#expiring.at = Math.max(at, this.#expiring.at)
     return this.#expiring
@@ -612,9 +615,9 @@ export class Ledger {
   }
 
   /** The entries below a key prefix, read at once, as callers change them. */
-  #rows(prefix: KeyPart[], limit: number): { key: KeyPart[], value: unknown }[] {
+  #rows(prefix: KeyPart[], limit: number): { key: KeyPart[]; value: unknown }[] {
     const range = { start: prefix, end: [...prefix, textMax], ...(limit < numberMax && { limit }) }
-    return [...this.#table.getRange(range)] as { key: KeyPart[], value: unknown }[]
+    return [...this.#table.getRange(range)] as { key: KeyPart[]; value: unknown }[]
   }
 }
 

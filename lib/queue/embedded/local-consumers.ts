@@ -70,8 +70,15 @@ export class LocalConsumers {
 
   add(service: string, concurrency: number, deliver: (delivery: Delivery) => void): EngineConsumer {
     const consumer: LocalConsumer = {
-      service, deliver, pace: new Pace(), free: concurrency, isTaking: false, isStopped: false, isTakeDue: false,
-      isTakeStale: false, onIdle: [],
+      service,
+      deliver,
+      pace: new Pace(),
+      free: concurrency,
+      isTaking: false,
+      isStopped: false,
+      isTakeDue: false,
+      isTakeStale: false,
+      onIdle: [],
     }
     this.#consumers.add(consumer)
     // what a stopped consumer still holds leaves less room for this one
@@ -160,20 +167,22 @@ export class LocalConsumers {
     consumer.isTakeDue = consumer.isTakeStale = false
     let isPaced = false
     // last, so that jobs which are settled in the same transaction make room for new ones
-    const taken = await this.#parts.writer.writeLast((ledger, now, notices) => {
-      // the jobs may belong to services of other processes
-      if (ledger.ripen(now)) notices.add('job *')
-      if (consumer.isStopped || consumer.free <= 0) return []
-      const { paused, limits } = this.rules()
-      const perSecond = limits.get(consumer.service)
-      isPaced = perSecond !== undefined
-      if (paused.has(consumer.service)) return []
-      if (perSecond !== undefined) return this.#takePaced(consumer, perSecond, now)
-      return ledger.take(consumer.service, this.#parts.process, consumer.free)
-    }).catch((error: unknown) => {
-      log('%O', error)
-      return undefined
-    })
+    const taken = await this.#parts.writer
+      .writeLast((ledger, now, notices) => {
+        // the jobs may belong to services of other processes
+        if (ledger.ripen(now)) notices.add('job *')
+        if (consumer.isStopped || consumer.free <= 0) return []
+        const { paused, limits } = this.rules()
+        const perSecond = limits.get(consumer.service)
+        isPaced = perSecond !== undefined
+        if (paused.has(consumer.service)) return []
+        if (perSecond !== undefined) return this.#takePaced(consumer, perSecond, now)
+        return ledger.take(consumer.service, this.#parts.process, consumer.free)
+      })
+      .catch((error: unknown) => {
+        log('%O', error)
+        return undefined
+      })
     for (const held of taken ?? []) {
       if (!consumer.isTakeStale || this.#isHeld(held)) this.#deliver(consumer, held, isPaced)
     }
@@ -200,7 +209,16 @@ export class LocalConsumers {
     const { token, service, bytes, attempt } = held
     const id = ++this.#ids
     const delivery: LocalDelivery = {
-      id, token, service, bytes, attempt, isDoubtful: false, isPaced, held, consumer, isFree: false,
+      id,
+      token,
+      service,
+      bytes,
+      attempt,
+      isDoubtful: false,
+      isPaced,
+      held,
+      consumer,
+      isFree: false,
     }
     this.#held.set(id, delivery)
     consumer.free--
@@ -286,16 +304,19 @@ export class LocalConsumers {
     // takes the next job in the same transaction; if a take is being committed already, in the one after it
     if (consumer.isTaking) consumer.isTakeDue = true
     else if (!consumer.isStopped) void this.#take(consumer)
-    return settled.then(() => {
-      this.#held.delete(id)
-      if ((this.#parked.size > 0 && this.#parked.delete(delivery)) || delivery.consumer !== consumer) this.look()
-    }, (error: unknown) => {
-      if (delivery.isFree && this.#held.has(id)) {
-        delivery.isFree = false
-        delivery.consumer.free--
-      }
-      throw error
-    })
+    return settled.then(
+      () => {
+        this.#held.delete(id)
+        if ((this.#parked.size > 0 && this.#parked.delete(delivery)) || delivery.consumer !== consumer) this.look()
+      },
+      (error: unknown) => {
+        if (delivery.isFree && this.#held.has(id)) {
+          delivery.isFree = false
+          delivery.consumer.free--
+        }
+        throw error
+      },
+    )
   }
 }
 

@@ -102,8 +102,8 @@ export class LockTable {
     return this.#table.get(['life', process]) !== undefined
   }
 
-  #rows(prefix: KeyPart[], limit?: number): { key: KeyPart[], value: unknown }[] {
+  #rows(prefix: KeyPart[], limit?: number): { key: KeyPart[]; value: unknown }[] {
     const range = { start: prefix, end: [...prefix, textMax], ...(limit !== undefined && { limit }) }
-    return [...this.#table.getRange(range)] as { key: KeyPart[], value: unknown }[]
+    return [...this.#table.getRange(range)] as { key: KeyPart[]; value: unknown }[]
   }
 }

@@ -138,7 +138,7 @@ export class StreamConsumer {
   }
 
   #rateOf({ paused, limits }: Rules): number {
-    return paused.has(this.#parts.service) ? 0 : limits.get(this.#parts.service) ?? Infinity
+    return paused.has(this.#parts.service) ? 0 : (limits.get(this.#parts.service) ?? Infinity)
   }
 
   #follow(rules: Rules): void {

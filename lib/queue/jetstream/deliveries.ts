@@ -86,34 +86,37 @@ export class StreamDeliveries {
     nc.subscribe(messages.subject('cancelled'), { callback: (_, notice) => this.#wasCancelled(notice.string()) })
   }
 
-  async consume(
-    service: string, concurrency: number, deliver: (delivery: Delivery) => void,
-  ): Promise<EngineConsumer> {
+  async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
     const name = await this.#parts.streams.consumer(service)
     const where = `${this.#messages.stream('jobs')}.${name}`
     const rules = await this.#parts.rules.current()
     // what a stopped consumer still holds leaves less room for this one
-    const running = [...this.#held.values()]
-      .filter((held) => held.service === service && held.stage === 'delivered' && held.consumer.isStopped)
-    const consumer: StreamConsumer = new StreamConsumer({
-      service,
-      rules: this.#parts.rules,
-      records: this.#parts.records,
-      pull: {
-        nc: this.#parts.nc,
-        subject: `$JS.API.CONSUMER.MSG.NEXT.${where}`,
-        receive: (message) => void this.#received(message, service, consumer, deliver),
-        restore: () => {
-          this.#parts.streams.forgetConsumers()
-          return this.#parts.streams.consumer(service)
+    const running = [...this.#held.values()].filter(
+      (held) => held.service === service && held.stage === 'delivered' && held.consumer.isStopped,
+    )
+    const consumer: StreamConsumer = new StreamConsumer(
+      {
+        service,
+        rules: this.#parts.rules,
+        records: this.#parts.records,
+        pull: {
+          nc: this.#parts.nc,
+          subject: `$JS.API.CONSUMER.MSG.NEXT.${where}`,
+          receive: (message) => void this.#received(message, service, consumer, deliver),
+          restore: () => {
+            this.#parts.streams.forgetConsumers()
+            return this.#parts.streams.consumer(service)
+          },
+        },
+        // An old server miscounts the deliveries of a returned job if it finds only ended requests. A request for the
+        // consumer's state makes it drop them.
+        flush: async () => {
+          if (!this.#messages.isClosed) await settled(this.#parts.nc.request(`$JS.API.CONSUMER.INFO.${where}`), tryMs)
         },
       },
-      // An old server miscounts the deliveries of a returned job if it finds only ended requests. A request for the
-      // consumer's state makes it drop them.
-      flush: async () => {
-        if (!this.#messages.isClosed) await settled(this.#parts.nc.request(`$JS.API.CONSUMER.INFO.${where}`), tryMs)
-      },
-    }, rules, concurrency - running.length)
+      rules,
+      concurrency - running.length,
+    )
     for (const delivery of running) delivery.consumer = consumer
     this.#consumers.add(consumer)
     return {
@@ -127,7 +130,7 @@ export class StreamDeliveries {
   async isCurrent({ id }: Delivery): Promise<boolean> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return false
-    if (await this.#isInStream(delivery) && !delivery.isCancelled) return true
+    if ((await this.#isInStream(delivery)) && !delivery.isCancelled) return true
     this.#settle(delivery)
     return false
   }
@@ -197,17 +200,37 @@ export class StreamDeliveries {
 
   /** Holds a job, and examines it until the server answers. Never rejects. */
   async #received(
-    message: Msg, service: string, consumer: StreamConsumer, deliver: (delivery: Delivery) => void,
+    message: Msg,
+    service: string,
+    consumer: StreamConsumer,
+    deliver: (delivery: Delivery) => void,
   ): Promise<void> {
     const { reply = '', headers, data } = message
     const { deliveries, sequence, storedAt } = deliveryInfo(reply)
     const token = message.subject.split('.').at(-1) as string
     const id = ++this.#ids
     const delivery: StreamDelivery = {
-      id, token, service, bytes: data, attempt: deliveries, isDoubtful: deliveries > 1, reply, sequence, deliveries,
-      storedAt, consumer, stage: 'examined', isPaced: false, readiness: undefined, isParked: false,
-      isCancelled: this.#cancelled.size > 0 && this.#cancelled.has(`${token} ${sequence}`), hops: 0, tried: 0,
-      hopsStored: undefined, isReturning: false, receivedAt: performance.now(),
+      id,
+      token,
+      service,
+      bytes: data,
+      attempt: deliveries,
+      isDoubtful: deliveries > 1,
+      reply,
+      sequence,
+      deliveries,
+      storedAt,
+      consumer,
+      stage: 'examined',
+      isPaced: false,
+      readiness: undefined,
+      isParked: false,
+      isCancelled: this.#cancelled.size > 0 && this.#cancelled.has(`${token} ${sequence}`),
+      hops: 0,
+      tried: 0,
+      hopsStored: undefined,
+      isReturning: false,
+      receivedAt: performance.now(),
     }
     this.#held.set(id, delivery)
     consumer.received(id)
@@ -224,10 +247,12 @@ export class StreamDeliveries {
 
   /** Passes a job to its consumer, unless it is delayed, done, or held back by a rule or by other jobs. */
   async #examine(
-    delivery: StreamDelivery, headers: MsgHdrs | undefined, deliver: (delivery: Delivery) => void,
+    delivery: StreamDelivery,
+    headers: MsgHdrs | undefined,
+    deliver: (delivery: Delivery) => void,
   ): Promise<void> {
     const { id, token, service, bytes, sequence, consumer } = delivery
-    delivery.isDoubtful ||= sequence <= await this.doubtfulJobs.upTo
+    delivery.isDoubtful ||= sequence <= (await this.doubtfulJobs.upTo)
     // not again after an error: by then the stored hops may include this delivery
     if (delivery.isDoubtful && delivery.hopsStored === undefined) await this.#readHops(delivery)
     const dueAt = Number(headers?.get('Due') || 0)
@@ -239,7 +264,7 @@ export class StreamDeliveries {
       await this.#parts.waits.passFailure(delivery)
       return this.#settle(delivery)
     }
-    if (headers?.has('Waits') && await this.#isWaiting(delivery, Number(headers.get('Waits')))) return
+    if (headers?.has('Waits') && (await this.#isWaiting(delivery, Number(headers.get('Waits'))))) return
     if (!consumer.isFree && !delivery.isCancelled && !(await this.#pass(delivery))) return
     if (delivery.isCancelled) return this.#settle(delivery)
     const attempt = attemptOf(delivery.deliveries, delivery.hops, delivery.tried)
@@ -288,7 +313,7 @@ export class StreamDeliveries {
   async begin({ id }: Delivery): Promise<boolean> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return false
-    const isAllowed = await delivery.consumer.allows(delivery.isPaced) && !delivery.isReturning
+    const isAllowed = (await delivery.consumer.allows(delivery.isPaced)) && !delivery.isReturning
     if (isAllowed) await this.#storeHops(delivery, false)
     const mayBegin = isAllowed && !delivery.isCancelled
     if (mayBegin) delivery.consumer.setParked(id, false)

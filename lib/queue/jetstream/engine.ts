@@ -46,8 +46,17 @@ import type { JetStreamManager } from '@nats-io/jetstream'
 import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { TelepathineError } from '../../common/errors.js'
 import type {
-  DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLocks, EngineRecords, EngineSettings,
-  NewJob, OutcomeListener,
+  DeadLetter,
+  Delivery,
+  Depth,
+  Engine,
+  EngineConsumer,
+  EngineControl,
+  EngineLocks,
+  EngineRecords,
+  EngineSettings,
+  NewJob,
+  OutcomeListener,
 } from '../engine.js'
 import { StreamDeliveries } from './deliveries.js'
 import { Leases } from './leases.js'
@@ -63,7 +72,10 @@ import { decodeDeadLetter, messageOf, settled, startWatch } from '../remote.js'
 
 /** Reconnects without end, even if the server refuses the login: its operator may still be configuring it. */
 const reconnectOptions = {
-  maxReconnectAttempts: -1, reconnectTimeWait: 250, ignoreAuthErrorAbort: true, timeout: persistMs,
+  maxReconnectAttempts: -1,
+  reconnectTimeWait: 250,
+  ignoreAuthErrorAbort: true,
+  timeout: persistMs,
   pingInterval: 5_000,
 }
 /** How often a keyed job is published while the job in its place keeps changing. */
@@ -78,7 +90,9 @@ const finalHeaders = { Final: '1' }
  * @param lost called when the client has given up the connection for good, so that the engine is of no use any more
  */
 export async function open(
-  url: string, settings: EngineSettings, lost: (why: Error) => void = () => undefined,
+  url: string,
+  settings: EngineSettings,
+  lost: (why: Error) => void = () => undefined,
 ): Promise<Engine> {
   const { connect, headers } = await import('@nats-io/transport-node')
   const { options, replicas } = parseUrl(url)
@@ -141,9 +155,7 @@ export class JetStreamEngine implements Engine {
   readonly #watches = new Set<OutcomeListener>()
   #isClosed = false
 
-  constructor(
-    nc: NatsConnection, jsm: JetStreamManager, newHeaders: () => MsgHdrs, { name, keepMs }: EngineSettings,
-  ) {
+  constructor(nc: NatsConnection, jsm: JetStreamManager, newHeaders: () => MsgHdrs, { name, keepMs }: EngineSettings) {
     this.#nc = nc
     this.#messages = new Messages(nc, jsm, newHeaders, name)
     this.#streams = new Streams(nc, jsm, this.#messages, keepMs)
@@ -155,8 +167,14 @@ export class JetStreamEngine implements Engine {
     const isOpen = async (token: string): Promise<boolean> => (await this.#unfinished(token)) !== undefined
     this.#waits = new StreamWaits({ messages: this.#messages, streams: this.#streams, isOpen })
     this.#deliveries = new StreamDeliveries({
-      nc, messages: this.#messages, streams: this.#streams, leases: this.#leases, rules: this.#rules,
-      records: this.records, waits: this.#waits, outcome: (token) => this.outcome(token),
+      nc,
+      messages: this.#messages,
+      streams: this.#streams,
+      leases: this.#leases,
+      rules: this.#rules,
+      records: this.records,
+      waits: this.#waits,
+      outcome: (token) => this.outcome(token),
     })
     void this.#watchConnection()
   }
@@ -180,7 +198,7 @@ export class JetStreamEngine implements Engine {
 
   async add({ token, service, bytes, delayMs, isKeyed, after }: NewJob): Promise<void> {
     await this.#streams.consumer(service)
-    if (after !== undefined && !(isKeyed && await this.#has(token))) {
+    if (after !== undefined && !(isKeyed && (await this.#has(token)))) {
       await this.#waits.link({ token, bytes }, after.tokens)
     }
     const headers = {
@@ -189,12 +207,12 @@ export class JetStreamEngine implements Engine {
       ...(delayMs > 0 && { Due: String(Date.now() + delayMs) }),
     }
     const subject = ['job', encodeName(service), token]
-    if (!isKeyed) return void await this.#messages.publish(subject, bytes, headers, { id: token })
+    if (!isKeyed) return void (await this.#messages.publish(subject, bytes, headers, { id: token }))
     let leftover: StoredMessage | undefined
     // the stream refuses a second job with the same key, but only until the first one is done
     for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
       if (tries === triesMax) throw new TelepathineError('ERR_QUEUE', `JetStream keeps refusing the job ${token}`)
-      if (await this.#messages.publish(subject, bytes, headers, { lastSubjectSequence: leftover?.seq ?? 0 }) > 0) {
+      if ((await this.#messages.publish(subject, bytes, headers, { lastSubjectSequence: leftover?.seq ?? 0 })) > 0) {
         if (leftover !== undefined) await this.#messages.remove('jobs', leftover.seq)
         return
       }
@@ -244,9 +262,12 @@ export class JetStreamEngine implements Engine {
         // a dead letter has its service there, whose encoded name is never this word
         if (subject.endsWith('.done')) return listener(data)
         // a cancellation may have come first
-        this.#finalOutcome(token).then((known) => listener(known?.data ?? decodeDeadLetter(data)?.outcome), () => {
-          listener()
-        })
+        this.#finalOutcome(token).then(
+          (known) => listener(known?.data ?? decodeDeadLetter(data)?.outcome),
+          () => {
+            listener()
+          },
+        )
       },
     })
     this.#watches.add(listener)
@@ -277,9 +298,7 @@ export class JetStreamEngine implements Engine {
     if (message === undefined || letter === undefined) return false
     const service = message.subject.split('.').at(-2) as string
     const subject = ['job', service, token]
-    const [copy, known] = await Promise.all([
-      this.#messages.last('jobs', ...subject), this.#finalOutcome(token),
-    ])
+    const [copy, known] = await Promise.all([this.#messages.last('jobs', ...subject), this.#finalOutcome(token)])
     // it was cancelled or discarded, by a process that did not get to remove it
     if (known?.headers.has('Final')) return this.#messages.remove('dead', message.seq).then(() => false)
     // the buried job itself, if its acknowledgement was lost: it has no attempts left
@@ -323,13 +342,15 @@ export class JetStreamEngine implements Engine {
     const [jobs, counters] = await Promise.all([this.#streams.consumersOf('jobs'), this.#streams.consumersOf('dead')])
     const counted = new Map(counters.map((counter) => [counter.name, counter]))
     // a server that was killed may still count jobs as running that are done and no longer in the stream
-    const heldMax = await this.#messages.count('jobs') - jobs.reduce((sum, { num_pending: count }) => sum + count, 0)
-    return Promise.all(jobs.map(async ({ name, config, num_pending: waiting, num_ack_pending: held }) => {
-      const running = Math.max(0, Math.min(held, heldMax))
-      const service = decodeName(config.description ?? '')
-      const { num_pending: dead } = counted.get(name) ?? (await this.#streams.countDead(name, service))
-      return { service, waiting, delayed: undefined, running, dead }
-    }))
+    const heldMax = (await this.#messages.count('jobs')) - jobs.reduce((sum, { num_pending: count }) => sum + count, 0)
+    return Promise.all(
+      jobs.map(async ({ name, config, num_pending: waiting, num_ack_pending: held }) => {
+        const running = Math.max(0, Math.min(held, heldMax))
+        const service = decodeName(config.description ?? '')
+        const { num_pending: dead } = counted.get(name) ?? (await this.#streams.countDead(name, service))
+        return { service, waiting, delayed: undefined, running, dead }
+      }),
+    )
   }
 
   async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
@@ -342,7 +363,10 @@ export class JetStreamEngine implements Engine {
   }
 
   async blob(id: string): Promise<Uint8Array | undefined> {
-    for (const [stream, kind] of [['blobs', 'blob'], ['outcomes', 'fading']] as const) {
+    for (const [stream, kind] of [
+      ['blobs', 'blob'],
+      ['outcomes', 'fading'],
+    ] as const) {
       const pieces: Uint8Array[] = []
       for (let at = 0, count = 1; at < count; at++) {
         const piece = await this.#messages.last(stream, kind, id, String(at))
@@ -383,7 +407,7 @@ export class JetStreamEngine implements Engine {
   /** A job that waits or runs. */
   async #unfinished(token: string): Promise<StoredMessage | undefined> {
     const job = await this.#messages.last('jobs', 'job', '*', token)
-    return job === undefined || await this.#leftovers.isAcknowledged(job) ? undefined : job
+    return job === undefined || (await this.#leftovers.isAcknowledged(job)) ? undefined : job
   }
 
   /** Finds the jobs from before the server's start. Resolves when the stream for leases exists again. */

@@ -126,7 +126,10 @@ export class Leases {
       log('%s: %O', life, error)
     }
     if (this.#isClosed) return
-    this.#suspects.set(subject, setTimeout(() => void this.#check(subject, life), againMs))
+    this.#suspects.set(
+      subject,
+      setTimeout(() => void this.#check(subject, life), againMs),
+    )
   }
 
   async #isGone(life: string): Promise<boolean> {
@@ -169,7 +172,7 @@ export class Lease {
 
   add(id: number, reply: string): void {
     let piece = this.#pieces.find(({ replies }) => replies.size < pieceSize)
-    if (piece === undefined) this.#pieces.push(piece = { replies: new Map(), isChanged: true })
+    if (piece === undefined) this.#pieces.push((piece = { replies: new Map(), isChanged: true }))
     piece.replies.set(id, reply)
     piece.isChanged = true
     this.#pieceOf.set(id, piece)

@@ -35,7 +35,7 @@ export class Leftovers {
 
   /** Whether a job is certain to be acknowledged. Finds leftovers whose outcome had expired before the sweep. */
   async isAcknowledged({ subject, seq }: StoredJob): Promise<boolean> {
-    if (seq > await this.#upTo) return false
+    if (seq > (await this.#upTo)) return false
     return seq <= acknowledgedUpTo(await this.#streams.consumerInfo(decodeName(subject.split('.').at(-2) as string)))
   }
 
@@ -47,7 +47,7 @@ export class Leftovers {
     if (started?.headers.has(sweptHeader)) return
     for (const consumer of await this.#streams.consumersOf('jobs')) {
       for await (const job of this.#delivered(consumer, upTo)) {
-        const isFinished = job.seq <= acknowledgedUpTo(consumer) || await this.#isFinished(job)
+        const isFinished = job.seq <= acknowledgedUpTo(consumer) || (await this.#isFinished(job))
         // after a reconnect, the same sequence number may belong to another job
         if (this.#upTo !== lastBeforeStart) return
         if (isFinished) await messages.remove('jobs', job.seq)

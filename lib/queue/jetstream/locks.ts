@@ -104,7 +104,7 @@ export class StreamLocks {
       let seen = await this.#see(subject)
       for (;;) {
         let waitMs = freeIn(seen, holder, seen.storedAt)
-        if (waitMs <= 0 && freeIn(seen, holder, seen.seenAt) > 0 && await this.#answers(seen)) {
+        if (waitMs <= 0 && freeIn(seen, holder, seen.seenAt) > 0 && (await this.#answers(seen))) {
           seen = { ...seen, storedAt: seen.seenAt }
           waitMs = freeIn(seen, holder, seen.seenAt)
         }
@@ -139,7 +139,7 @@ export class StreamLocks {
     if (before?.seq === seq) return { ...before, last }
     const record = data && decodeRecord(data)
     const seenAt = performance.now()
-    const storedAt = record?.holder ? Date.parse(timestamp) + 1 - await this.#serverOffsetMs() : NaN
+    const storedAt = record?.holder ? Date.parse(timestamp) + 1 - (await this.#serverOffsetMs()) : NaN
     return { seq, last, record, seenAt, storedAt: storedAt < seenAt ? storedAt : seenAt }
   }
 
@@ -163,7 +163,10 @@ export class StreamLocks {
   /** Whether the holder still takes the lock for its own. Silence proves nothing, and holders of 1.1.0 never answer. */
   #answers({ record }: SeenRecord): Promise<boolean> {
     const subject = this.#messages.subject('holder', record?.holder ?? '')
-    return this.#nc.request(subject, '', { timeout: answerMs }).then(() => true, () => false)
+    return this.#nc.request(subject, '', { timeout: answerMs }).then(
+      () => true,
+      () => false,
+    )
   }
 }
 
@@ -235,7 +238,10 @@ class HeldLock implements EngineLock {
     try {
       do {
         const seq = await this.#messages.storeAfter(
-          'locks', this.#parts.subject, encodeRecord(this.token, ''), this.#seq,
+          'locks',
+          this.#parts.subject,
+          encodeRecord(this.token, ''),
+          this.#seq,
         )
         if (seq !== undefined) return
       } while (await this.#isMine())

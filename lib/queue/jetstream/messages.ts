@@ -24,10 +24,10 @@ const expectedHeader = 'Nats-Expected-Last-Subject-Sequence'
 
 /** The streams of a queue. */
 const kinds = ['jobs', 'dead', 'outcomes', 'blobs', 'hops', 'leases', 'locks', 'schedules', 'after'] as const
-export type StreamKind = typeof kinds[number]
+export type StreamKind = (typeof kinds)[number]
 /** The streams from which single messages are removed. */
 const removalKinds = ['jobs', 'dead', 'outcomes'] as const
-type RemovalKind = typeof removalKinds[number]
+type RemovalKind = (typeof removalKinds)[number]
 
 export interface StoredMessage {
   readonly data: Uint8Array
@@ -116,22 +116,29 @@ export class Messages {
 
   /** Resolves to the sequence number of the stored message; to 0 if the last one of its subject is not as expected. */
   publish(
-    parts: readonly string[], bytes: Uint8Array, headers: Readonly<Record<string, string>> = {},
+    parts: readonly string[],
+    bytes: Uint8Array,
+    headers: Readonly<Record<string, string>> = {},
     condition: StoreCondition = {},
   ): Promise<number> {
     const subject = this.subject(...parts)
     const { lastSubjectSequence, id } = condition
     const allHeaders = { ...headers, ...(id !== undefined && { 'Nats-Msg-Id': id }) }
-    return this.persist(() => this.store(subject, bytes, allHeaders, lastSubjectSequence).catch((error: unknown) => {
-      // the message exists already; perhaps an earlier try succeeded although its answer was lost
-      if (lastSubjectSequence === undefined || codeOf(error) !== ServerCode.wrongSequence) throw error
-      return 0
-    }))
+    return this.persist(() =>
+      this.store(subject, bytes, allHeaders, lastSubjectSequence).catch((error: unknown) => {
+        // the message exists already; perhaps an earlier try succeeded although its answer was lost
+        if (lastSubjectSequence === undefined || codeOf(error) !== ServerCode.wrongSequence) throw error
+        return 0
+      }),
+    )
   }
 
   /** Tries once to store a message. Resolves to its sequence number. */
   async store(
-    subject: string, bytes: Uint8Array, headers: Readonly<Record<string, string>>, lastSubjectSequence?: number,
+    subject: string,
+    bytes: Uint8Array,
+    headers: Readonly<Record<string, string>>,
+    lastSubjectSequence?: number,
   ): Promise<number> {
     const natsHeaders = this.#headersOf(headers, lastSubjectSequence)
     const { error, seq } = (await this.#requests.request(subject, bytes, natsHeaders)).json<PublishAnswer>()
@@ -205,9 +212,7 @@ export class Messages {
    *
    * @param after sequence number of the other message; 0: this one is the first
    */
-  async storeAfter(
-    kind: StreamKind, subject: string, bytes: Uint8Array, after: number,
-  ): Promise<number | undefined> {
+  async storeAfter(kind: StreamKind, subject: string, bytes: Uint8Array, after: number): Promise<number | undefined> {
     let seq: number
     try {
       const isChecked = after > 0 || !this.isReplicated
@@ -226,8 +231,12 @@ export class Messages {
   async current(kind: StreamKind, subject: string): Promise<CurrentMessage> {
     const last = await this.lastOf(kind, subject)
     if (last === undefined) return { seq: 0, data: undefined, last: 0 }
-    const currentOf = ({ seq, data, timestamp }: StoredMessage | StoredMsg): CurrentMessage =>
-      ({ seq, data, timestamp, last: last.seq })
+    const currentOf = ({ seq, data, timestamp }: StoredMessage | StoredMsg): CurrentMessage => ({
+      seq,
+      data,
+      timestamp,
+      last: last.seq,
+    })
     if (!this.isReplicated) return currentOf(last)
     for (let end = last.seq, after = afterOf(last.headers); ;) {
       let found: StoredMsg | undefined
@@ -264,7 +273,7 @@ export class Messages {
       await inBatches(await this.subjects('outcomes', this.subject(...tombstoneOf(kind, '*'))), async (subject) => {
         const seq = Number(subject.split('.').at(-1))
         const message = await this.persist(() => this.#atLeader(this.stream(kind), { seq }))
-        const tombstone = message && await this.lastOf('outcomes', subject)
+        const tombstone = message && (await this.lastOf('outcomes', subject))
         if (message === undefined || tombstone === undefined) return
         // a stream that was created again uses the same sequence numbers for later messages
         if (Date.parse(message.timestamp) <= Date.parse(tombstone.timestamp)) await this.#delete(kind, seq)
@@ -348,7 +357,10 @@ export function afterOf(headers: MsgHdrs | undefined): number {
  * @throws TelepathineError `ERR_QUEUE` by rejection after a permanent error, or after `ms`
  */
 export async function persist<T>(
-  request: () => Promise<T>, isClosed: () => boolean = () => false, restore?: () => Promise<void>, ms = persistMs,
+  request: () => Promise<T>,
+  isClosed: () => boolean = () => false,
+  restore?: () => Promise<void>,
+  ms = persistMs,
 ): Promise<T> {
   const until = Date.now() + ms
   for (;;) {

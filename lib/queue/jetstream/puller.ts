@@ -182,7 +182,7 @@ export class Puller {
   async #restoreConsumer(): Promise<void> {
     while (!this.#isStopped) {
       try {
-        return void await this.#parts.restore()
+        return void (await this.#parts.restore())
       } catch (error) {
         log('%s: %O', this.#parts.subject, error)
       }
@@ -192,12 +192,14 @@ export class Puller {
 
   /** Unsubscribes, and receives what the server has sent until then. */
   async #close(inboxes: readonly PullInbox[]): Promise<void> {
-    await Promise.all(inboxes.map(async ({ subscription, end }) => {
-      clearTimeout(end)
-      if (this.#parts.nc.isClosed()) return
-      await settled(subscription.drain(), closeMs)
-      subscription.unsubscribe()
-    }))
+    await Promise.all(
+      inboxes.map(async ({ subscription, end }) => {
+        clearTimeout(end)
+        if (this.#parts.nc.isClosed()) return
+        await settled(subscription.drain(), closeMs)
+        subscription.unsubscribe()
+      }),
+    )
     this.#inboxes = this.#inboxes.filter((inbox) => !inboxes.includes(inbox))
   }
 }

@@ -105,7 +105,11 @@ export class StreamRecords {
   async #read(): Promise<void> {
     const info = await this.#messages.infoIfAny('schedules')
     if (info === undefined || info.state.messages === 0) return this.#begin(undefined, 0, [])
-    const { created, config, state: { last_seq: last } } = info
+    const {
+      created,
+      config,
+      state: { last_seq: last },
+    } = info
     this.#messages.isReplicated ||= config.num_replicas > 1
     // the server may have lost the stream, or its end
     if (created !== this.#created || last < this.#seq) this.#begin(created, last, await this.#readEach())
@@ -126,11 +130,13 @@ export class StreamRecords {
     const subjects = await this.#messages.subjects('schedules', this.#messages.subject('schedule', '*'))
     const records: KnownRecord[] = []
     for (let at = 0; at < subjects.length; at += readsMax) {
-      await Promise.all(subjects.slice(at, at + readsMax).map(async (subject) => {
-        const { data, last } = await this.#messages.current('schedules', subject)
-        if (data === undefined) return
-        records.push({ name: nameOf(subject), seq: last, message: decodeMessage(data), seenAt: performance.now() })
-      }))
+      await Promise.all(
+        subjects.slice(at, at + readsMax).map(async (subject) => {
+          const { data, last } = await this.#messages.current('schedules', subject)
+          if (data === undefined) return
+          records.push({ name: nameOf(subject), seq: last, message: decodeMessage(data), seenAt: performance.now() })
+        }),
+      )
     }
     return records
   }
@@ -159,7 +165,10 @@ export class StreamRecords {
 
   /** Stores a record with jobs, adds them, and stores the record without them. */
   async #store(
-    name: string, bytes: string | null, jobs: readonly StoredJob[], revision: number,
+    name: string,
+    bytes: string | null,
+    jobs: readonly StoredJob[],
+    revision: number,
   ): Promise<number | undefined> {
     const seq = await this.#publish(name, { version, id: newId(), bytes, jobs }, revision)
     if (seq === undefined || jobs.length === 0) return seq

@@ -129,30 +129,48 @@ export class Streams {
     const told = (src: string, ...dest: string[]) => ({ republish: { src, dest: messages.subject('told', ...dest) } })
     const [dead, outcome] = [messages.subject('dead', '*', '*'), messages.subject('outcome', '*')]
     const streams: NewStream[] = [
-      { ...common, name: messages.stream('jobs'), subjects: [messages.subject('job', '*', '*')],
-        retention: RetentionPolicy.Workqueue },
-      { ...last, name: messages.stream('dead'), subjects: [dead],
-        ...told(dead, '{{wildcard(2)}}', '{{wildcard(1)}}') },
-      { ...last, name: messages.stream('outcomes'), subjects: [outcome, messages.subject('fading', '*', '*')],
-        max_age: nanos(Math.max(this.#keepMs, outcomeMsMin)), duplicate_window: nanos(1_000),
-        ...told(outcome, '{{wildcard(1)}}', 'done') },
+      {
+        ...common,
+        name: messages.stream('jobs'),
+        subjects: [messages.subject('job', '*', '*')],
+        retention: RetentionPolicy.Workqueue,
+      },
+      { ...last, name: messages.stream('dead'), subjects: [dead], ...told(dead, '{{wildcard(2)}}', '{{wildcard(1)}}') },
+      {
+        ...last,
+        name: messages.stream('outcomes'),
+        subjects: [outcome, messages.subject('fading', '*', '*')],
+        max_age: nanos(Math.max(this.#keepMs, outcomeMsMin)),
+        duplicate_window: nanos(1_000),
+        ...told(outcome, '{{wildcard(1)}}', 'done'),
+      },
       { ...last, name: messages.stream('blobs'), subjects: [messages.subject('blob', '*', '*')] },
-      { ...last, name: messages.stream('hops'), subjects: [messages.subject('hops', '*')],
-        max_age: nanos(hopsKeptMs) },
+      { ...last, name: messages.stream('hops'), subjects: [messages.subject('hops', '*')], max_age: nanos(hopsKeptMs) },
     ]
     this.#leases = {
-      ...last, name: messages.stream('leases'),
+      ...last,
+      name: messages.stream('leases'),
       subjects: [messages.subject('lease', '*', '*', '*'), messages.subject('started')],
-      storage: StorageType.Memory, max_age: nanos(leasesKeptMs),
+      storage: StorageType.Memory,
+      max_age: nanos(leasesKeptMs),
     }
     const lock = messages.subject('lock', '*')
     const history = { ...last, max_msgs_per_subject: historyMax }
     this.#optional = [
-      { ...history, name: messages.stream('locks'), subjects: [lock], max_age: nanos(locksKeptMs),
-        republish: { src: lock, dest: messages.subject('locked', '{{wildcard(1)}}') } },
+      {
+        ...history,
+        name: messages.stream('locks'),
+        subjects: [lock],
+        max_age: nanos(locksKeptMs),
+        republish: { src: lock, dest: messages.subject('locked', '{{wildcard(1)}}') },
+      },
       { ...history, name: messages.stream('schedules'), subjects: [messages.subject('schedule', '*')] },
-      { ...last, name: messages.stream('after'), subjects: [messages.subject('after', '*', '*')],
-        max_age: nanos(hopsKeptMs) },
+      {
+        ...last,
+        name: messages.stream('after'),
+        subjects: [messages.subject('after', '*', '*')],
+        max_age: nanos(hopsKeptMs),
+      },
     ]
     return streams
   }
@@ -189,7 +207,10 @@ export class Streams {
     const messages = this.#messages
     if (stream.name === messages.stream('jobs')) {
       // sequence numbers start again, so what is stored under the old ones is invalid
-      for (const [kind, subject] of [['hops', 'hops.*'], ['leases', 'started']] as const) {
+      for (const [kind, subject] of [
+        ['hops', 'hops.*'],
+        ['leases', 'started'],
+      ] as const) {
         await this.#jsm.streams.purge(messages.stream(kind), { filter: messages.subject(subject) }).catch(unlessMissing)
       }
     }
@@ -217,21 +238,23 @@ export class Streams {
     const { AckPolicy, DeliverPolicy } = await import('@nats-io/jetstream')
     const name = createHash('sha256').update(service).digest('hex').slice(0, 32)
     const stream = this.#messages.stream('jobs')
-    await this.#messages.persist(() => this.#jsm.consumers.info(stream, name).catch((error: unknown) => {
-      if (codeOf(error) !== ServerCode.noConsumer) throw error
-      return this.#jsm.consumers.add(stream, {
-        durable_name: name,
-        description: encodeName(service),
-        filter_subject: this.#messages.subject('job', encodeName(service), '*'),
-        ack_policy: AckPolicy.Explicit,
-        deliver_policy: DeliverPolicy.All,
-        ack_wait: nanos(ackWaitMs),
-        max_deliver: -1,
-        // without a limit: jobs that were returned with a delay count as unacknowledged, and would block all others
-        max_ack_pending: -1,
-        max_waiting: 8_192,
-      })
-    }))
+    await this.#messages.persist(() =>
+      this.#jsm.consumers.info(stream, name).catch((error: unknown) => {
+        if (codeOf(error) !== ServerCode.noConsumer) throw error
+        return this.#jsm.consumers.add(stream, {
+          durable_name: name,
+          description: encodeName(service),
+          filter_subject: this.#messages.subject('job', encodeName(service), '*'),
+          ack_policy: AckPolicy.Explicit,
+          deliver_policy: DeliverPolicy.All,
+          ack_wait: nanos(ackWaitMs),
+          max_deliver: -1,
+          // without a limit: jobs that were returned with a delay count as unacknowledged, and would block all others
+          max_ack_pending: -1,
+          max_waiting: 8_192,
+        })
+      }),
+    )
     return name
   }
 
@@ -254,12 +277,14 @@ export class Streams {
    */
   async countDead(name: string, service: string): Promise<ConsumerInfo> {
     const { AckPolicy, DeliverPolicy } = await import('@nats-io/jetstream')
-    return this.#messages.persist(() => this.#jsm.consumers.add(this.#messages.stream('dead'), {
-      durable_name: name,
-      filter_subject: this.#messages.subject('dead', encodeName(service), '*'),
-      ack_policy: AckPolicy.None,
-      deliver_policy: DeliverPolicy.All,
-    }))
+    return this.#messages.persist(() =>
+      this.#jsm.consumers.add(this.#messages.stream('dead'), {
+        durable_name: name,
+        filter_subject: this.#messages.subject('dead', encodeName(service), '*'),
+        ack_policy: AckPolicy.None,
+        deliver_policy: DeliverPolicy.All,
+      }),
+    )
   }
 }
 

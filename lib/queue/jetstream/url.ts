@@ -28,7 +28,8 @@ export function withoutLogin(url: string): string {
 
 /** Undefined if the login has an invalid escape sequence. */
 function loginOf(
-  user: string, pass: string | undefined,
+  user: string,
+  pass: string | undefined,
 ): { token: string } | { user: string; pass: string } | undefined {
   try {
     if (pass === undefined) return { token: decodeURIComponent(user) }

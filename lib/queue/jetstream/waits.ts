@@ -41,18 +41,21 @@ export class StreamWaits {
   /** Links a job to those of its predecessors that are not done, and stores a failure that one has already. */
   async link(waiter: Waiter, tokens: readonly string[]): Promise<void> {
     const id = idOf(waiter)
-    await inBatches(tokens.filter((token) => token !== waiter.token), async (token) => {
-      let fate = await this.#fateOf(token)
-      if (fate === 'open' || fate === 'dead') {
-        await this.#store(token, id, nothing)
-        fate = (await this.#finalFateOf(token)) ?? fate
-      }
-      if (fate === 'failed') await this.#store('failed', id, Buffer.from(token))
-    })
+    await inBatches(
+      tokens.filter((token) => token !== waiter.token),
+      async (token) => {
+        let fate = await this.#fateOf(token)
+        if (fate === 'open' || fate === 'dead') {
+          await this.#store(token, id, nothing)
+          fate = (await this.#finalFateOf(token)) ?? fate
+        }
+        if (fate === 'failed') await this.#store('failed', id, Buffer.from(token))
+      },
+    )
   }
 
   /** Looks at the predecessors of a linked job. `wasWaiting`: whether it cannot have begun before. */
-  async check(waiter: Waiter): Promise<{ readonly readiness: Readiness, readonly wasWaiting: boolean }> {
+  async check(waiter: Waiter): Promise<{ readonly readiness: Readiness; readonly wasWaiting: boolean }> {
     const id = idOf(waiter)
     const links = await this.#links(id)
     return { readiness: await this.#check(id, links), wasWaiting: links.length > 0 }
@@ -63,7 +66,8 @@ export class StreamWaits {
     const { messages } = this.#parts
     const id = idOf(job)
     const [links, own] = await Promise.all([
-      messages.subjects('after', messages.subject('after', job.token, '*')), this.#links(id),
+      messages.subjects('after', messages.subject('after', job.token, '*')),
+      this.#links(id),
     ])
     if (links.length + own.length === 0 || (await this.#finalFateOf(job.token)) !== 'failed') return
     await inBatches(links, (link) => this.#store('failed', link.split('.').at(-1) as string, Buffer.from(job.token)))
@@ -72,7 +76,7 @@ export class StreamWaits {
 
   async #check(id: string, links: readonly string[]): Promise<Readiness> {
     const { messages } = this.#parts
-    const failure = links.includes('failed') && await messages.last('after', 'after', 'failed', id)
+    const failure = links.includes('failed') && (await messages.last('after', 'after', 'failed', id))
     if (failure) return { failed: new TextDecoder().decode(failure.data) }
     const tokens = links.filter((link) => link !== 'failed')
     for (let at = 0; at < tokens.length; at += requestsMax) {
@@ -100,7 +104,7 @@ export class StreamWaits {
     const { messages, isOpen } = this.#parts
     if (await isOpen(token)) return 'open'
     const letter = await messages.last('dead', 'dead', '*', token)
-    return (await this.#finalFateOf(token)) ?? (letter !== undefined ? 'dead' : await isOpen(token) ? 'open' : 'done')
+    return (await this.#finalFateOf(token)) ?? (letter !== undefined ? 'dead' : (await isOpen(token)) ? 'open' : 'done')
   }
 
   async #finalFateOf(token: string): Promise<Fate | undefined> {

@@ -44,7 +44,11 @@ export async function open(path: string, { keepMs }: EngineSettings): Promise<En
       overlappingSync: false,
       ...batchOptions,
     } as const
-    share = await openEnvironment(folder, (): Database => lmdb.open(options), (act) => opening.alone(act))
+    share = await openEnvironment(
+      folder,
+      (): Database => lmdb.open(options),
+      (act) => opening.alone(act),
+    )
     const engine = new LMDBEngine(new Folder(share, neighbours, gate), keepMs)
     neighbours.meet(await engine.enter(), engine)
     return engine

@@ -57,7 +57,7 @@ export class Environment implements Table {
     return this.#database.remove(key)
   }
 
-  getRange(range: { start: KeyPart[], end: KeyPart[], limit?: number }): Iterable<{ key: unknown, value: unknown }> {
+  getRange(range: { start: KeyPart[]; end: KeyPart[]; limit?: number }): Iterable<{ key: unknown; value: unknown }> {
     return this.#usable().getRange(range)
   }
 
@@ -197,8 +197,14 @@ export async function openEnvironment(folder: string, open: () => Database, alon
   const leave = async (): Promise<void> => {
     if (--current.users > 0) return
     shared.delete(folder)
-    const closed = current.environment.then((environment) => environment.close(), () => undefined)
-    closing.set(folder, closed.catch(() => undefined).finally(() => closing.delete(folder)))
+    const closed = current.environment.then(
+      (environment) => environment.close(),
+      () => undefined,
+    )
+    closing.set(
+      folder,
+      closed.catch(() => undefined).finally(() => closing.delete(folder)),
+    )
     await closed
   }
   try {

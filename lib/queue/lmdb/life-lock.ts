@@ -22,7 +22,8 @@ const noLocks: readonly unknown[] = ['ENOTSUP', 'EOPNOTSUPP']
 
 /** Undefined on systems where a refusal is proof enough. */
 export function lifeLocks(
-  platform: string = process.platform, open: (path: string, flags: number) => number = openSync,
+  platform: string = process.platform,
+  open: (path: string, flags: number) => number = openSync,
 ): LifeLocks | undefined {
   if (!systems.includes(platform)) return undefined
   const { O_CREAT, O_NONBLOCK, O_RDONLY } = constants

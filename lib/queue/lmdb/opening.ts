@@ -110,9 +110,12 @@ export class Opening {
     const asked = answers.flatMap((socket) => socket ?? [])
     if (!isRefused) return asked
     for (const socket of asked) socket.destroy()
-    throw new TelepathineError('ERR_QUEUE', `a process in another pid namespace, also with id ${process.pid}, has it `
-      + 'open; LMDB needs distinct ids: let containers that share a folder share a pid namespace '
-      + '(docker run --pid, shareProcessNamespace in Kubernetes)')
+    throw new TelepathineError(
+      'ERR_QUEUE',
+      `a process in another pid namespace, also with id ${process.pid}, has it ` +
+        'open; LMDB needs distinct ids: let containers that share a folder share a pid namespace ' +
+        '(docker run --pid, shareProcessNamespace in Kubernetes)',
+    )
   }
 
   /** Undefined if the other process is gone, silent or refuses. */

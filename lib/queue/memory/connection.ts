@@ -127,26 +127,32 @@ export class MemoryConnection implements EmbeddedHost {
     const { clock, random, faults } = this.#parts
     type Call<A extends unknown[], R> = (...args: A) => Promise<R>
     /** For a call that begins something which only its result can end. */
-    const begins = <A extends unknown[], R>(call: Call<A, R>): Call<A, R> => async (...args) => {
-      if (this.#isCrashed) await never()
-      this.#failWith(faults().failures)
-      return call.apply(engine, args)
-    }
+    const begins =
+      <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
+      async (...args) => {
+        if (this.#isCrashed) await never()
+        this.#failWith(faults().failures)
+        return call.apply(engine, args)
+      }
     /** Its transaction takes the time. */
-    const writes = <A extends unknown[], R>(call: Call<A, R>): Call<A, R> => async (...args) => {
-      if (this.#isCrashed) await never()
-      const half = faults().failures / 2
-      this.#failWith(half)
-      const result = await call.apply(engine, args)
-      this.#failWith(half / (1 - half))
-      return result
-    }
-    const reads = <A extends unknown[], R>(call: Call<A, R>): Call<A, R> => async (...args) => {
-      await this.#travel()
-      const result = await writes(call)(...args)
-      await this.#travel()
-      return result
-    }
+    const writes =
+      <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
+      async (...args) => {
+        if (this.#isCrashed) await never()
+        const half = faults().failures / 2
+        this.#failWith(half)
+        const result = await call.apply(engine, args)
+        this.#failWith(half / (1 - half))
+        return result
+      }
+    const reads =
+      <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
+      async (...args) => {
+        await this.#travel()
+        const result = await writes(call)(...args)
+        await this.#travel()
+        return result
+      }
     const { locks, records, control, lists } = engine
     return {
       priorityMax: engine.priorityMax,

@@ -3,11 +3,30 @@ import { createDebug } from '../../common/debug.js'
 import { TelepathineError, type ErrorCode } from '../../common/errors.js'
 import { packagedProgram } from '../../common/packaged.js'
 import type {
-  CancelListener, Capability, DeadLetter, Delivery, Depth, Engine, EngineConsumer, EngineControl, EngineLock,
-  EngineLocks, EngineRecord, EngineRecords, LockRequest, NewJob, OutcomeListener,
+  CancelListener,
+  Capability,
+  DeadLetter,
+  Delivery,
+  Depth,
+  Engine,
+  EngineConsumer,
+  EngineControl,
+  EngineLock,
+  EngineLocks,
+  EngineRecord,
+  EngineRecords,
+  LockRequest,
+  NewJob,
+  OutcomeListener,
 } from '../engine.js'
-import { detached, Mailbox, type ThreadData, type ThreadError, type ThreadReport, type ThreadRequest }
-  from './messages.js'
+import {
+  detached,
+  Mailbox,
+  type ThreadData,
+  type ThreadError,
+  type ThreadReport,
+  type ThreadRequest,
+} from './messages.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -106,9 +125,7 @@ export class ThreadEngine implements Engine {
     return this.#request('add', { ...job, bytes: detached(job.bytes) })
   }
 
-  async consume(
-    service: string, concurrency: number, deliver: (delivery: Delivery) => void,
-  ): Promise<EngineConsumer> {
+  async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
     const consumer = { args: [service, concurrency], listener: deliver, serial: 0 }
     await this.#subscribe('consume', this.#consumers, consumer)
     return {
@@ -277,7 +294,10 @@ export class ThreadEngine implements Engine {
     const worker = this.#worker
     // first `join`, which returns the failed thread's jobs to the queue; the consumers do not wait for its answer
     if (this.#peer !== undefined) void this.#persist(worker, () => this.#request('join', this.#peer))
-    for (const [method, all] of [['consume', this.#consumers], ['watch', this.#watches]] as const) {
+    for (const [method, all] of [
+      ['consume', this.#consumers],
+      ['watch', this.#watches],
+    ] as const) {
       // a copy, as each moves to a new serial
       const subscriptions = [...all.values()]
       for (const subscription of subscriptions) {
@@ -298,7 +318,7 @@ export class ThreadEngine implements Engine {
     for (let waitMs: number = againMs[0]; worker === this.#worker; waitMs = Math.min(2 * waitMs, againMs[1])) {
       if (this.#fault !== undefined) return
       try {
-        return void await act()
+        return void (await act())
       } catch (error) {
         log('%O', error)
       }
@@ -386,7 +406,9 @@ export class ThreadEngine implements Engine {
    * new subscription is removed; an older one stays, to be begun again.
    */
   async #subscribe(
-    method: string, all: Map<number, Subscription<unknown>>, subscription: Subscription<unknown>,
+    method: string,
+    all: Map<number, Subscription<unknown>>,
+    subscription: Subscription<unknown>,
   ): Promise<void> {
     const { serial: before } = subscription
     all.delete(before)

@@ -3,8 +3,14 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { TelepathineError } from '../../common/errors.js'
 import { capabilitiesOf } from '../capabilities.js'
 import type { Delivery, Engine, EngineConsumer, EngineLock } from '../engine.js'
-import { detached, Mailbox, type ThreadData, type ThreadError, type ThreadReport, type ThreadRequest }
-  from './messages.js'
+import {
+  detached,
+  Mailbox,
+  type ThreadData,
+  type ThreadError,
+  type ThreadReport,
+  type ThreadRequest,
+} from './messages.js'
 
 const port = parentPort
 if (port === null) throw new Error('must run in a worker thread')
@@ -45,7 +51,7 @@ async function settle(id: number, act: (delivery: Delivery) => Promise<void>): P
 /** Asks about a delivery. `over` is the answer that ends it, and the one for a delivery that has ended. */
 async function ask<T>(id: number, over: T, act: (delivery: Delivery) => Promise<T> | undefined): Promise<T> {
   const delivery = held.get(id)
-  const result = (delivery && await act(delivery)) ?? over
+  const result = (delivery && (await act(delivery))) ?? over
   if (result === over) held.delete(id)
   return result
 }
@@ -67,8 +73,10 @@ async function lock(engine: Engine, serial: number, name: string): Promise<numbe
 async function answer(engine: Engine, { serial, method, args }: ThreadRequest): Promise<unknown> {
   const [first, second, third] = args as [never, never, never]
   switch (method) {
-    case 'join': return engine.join(first)
-    case 'add': return engine.add(first)
+    case 'join':
+      return engine.join(first)
+    case 'add':
+      return engine.add(first)
     case 'consume': {
       const consumer = await engine.consume(first, second, (delivery) => {
         held.set(delivery.id, delivery)
@@ -79,47 +87,76 @@ async function answer(engine: Engine, { serial, method, args }: ThreadRequest): 
     case 'stopConsuming':
       await consumers.get(first)?.stop()
       return void consumers.delete(first)
-    case 'isCurrent': return ask(first, false, (delivery) => engine.isCurrent(delivery))
-    case 'finish': return settle(first, (delivery) => engine.finish(delivery, second))
-    case 'requeue': return settle(first, (delivery) => engine.requeue(delivery, second, third))
-    case 'bury': return settle(first, (delivery) => engine.bury(delivery, second))
-    case 'outcome': return detachedIfAny(await engine.outcome(first))
-    case 'rules': return engine.control?.rules()
-    case 'setRule': return engine.control?.setRule(first, second)
+    case 'isCurrent':
+      return ask(first, false, (delivery) => engine.isCurrent(delivery))
+    case 'finish':
+      return settle(first, (delivery) => engine.finish(delivery, second))
+    case 'requeue':
+      return settle(first, (delivery) => engine.requeue(delivery, second, third))
+    case 'bury':
+      return settle(first, (delivery) => engine.bury(delivery, second))
+    case 'outcome':
+      return detachedIfAny(await engine.outcome(first))
+    case 'rules':
+      return engine.control?.rules()
+    case 'setRule':
+      return engine.control?.setRule(first, second)
     case 'park':
     case 'refund': {
       const delivery = held.get(first)
       return delivery && engine.control?.[method](delivery)
     }
-    case 'begin': return ask(first, false, (delivery) => engine.control?.begin(delivery))
-    case 'readiness': return ask(first, 'waits', (delivery) => engine.control?.readiness(delivery, second))
-    case 'has': return engine.control?.has(first)
+    case 'begin':
+      return ask(first, false, (delivery) => engine.control?.begin(delivery))
+    case 'readiness':
+      return ask(first, 'waits', (delivery) => engine.control?.readiness(delivery, second))
+    case 'has':
+      return engine.control?.has(first)
     case 'watch':
-      return void watches.set(serial, await engine.watch(first, (outcome) => {
-        report({ kind: 'outcome', watch: serial, outcome: detachedIfAny(outcome) })
-      }))
+      return void watches.set(
+        serial,
+        await engine.watch(first, (outcome) => {
+          report({ kind: 'outcome', watch: serial, outcome: detachedIfAny(outcome) })
+        }),
+      )
     case 'stopWatching':
       watches.get(first)?.()
       return void watches.delete(first)
-    case 'lock': return lock(engine, serial, first)
-    case 'stopLocking': return lockWaits.get(first)?.abort()
+    case 'lock':
+      return lock(engine, serial, first)
+    case 'stopLocking':
+      return lockWaits.get(first)?.abort()
     case 'unlock':
       await locks.get(first)?.release()
       return void locks.delete(first)
-    case 'cancel': return detachedIfAny(await engine.control?.cancel(first, second))
-    case 'records': return engine.records?.all()
-    case 'record': return engine.records?.get(first)
-    case 'replace': return engine.records?.replace(first, second)
-    case 'dead': return engine.dead(first, second)
-    case 'revive': return engine.revive(first)
-    case 'discard': return engine.discard(first, second)
-    case 'depths': return engine.depths()
-    case 'putBlob': return engine.putBlob(first, second, third)
-    case 'blob': return detachedIfAny(await engine.blob(first))
-    case 'dropBlob': return engine.dropBlob(first)
-    case 'lost': return engine.lost(first)
-    case 'close': return engine.close()
-    default: throw new TelepathineError('ERR_QUEUE', `the queue's thread has no method ${method}`)
+    case 'cancel':
+      return detachedIfAny(await engine.control?.cancel(first, second))
+    case 'records':
+      return engine.records?.all()
+    case 'record':
+      return engine.records?.get(first)
+    case 'replace':
+      return engine.records?.replace(first, second)
+    case 'dead':
+      return engine.dead(first, second)
+    case 'revive':
+      return engine.revive(first)
+    case 'discard':
+      return engine.discard(first, second)
+    case 'depths':
+      return engine.depths()
+    case 'putBlob':
+      return engine.putBlob(first, second, third)
+    case 'blob':
+      return detachedIfAny(await engine.blob(first))
+    case 'dropBlob':
+      return engine.dropBlob(first)
+    case 'lost':
+      return engine.lost(first)
+    case 'close':
+      return engine.close()
+    default:
+      throw new TelepathineError('ERR_QUEUE', `the queue's thread has no method ${method}`)
   }
 }
 

@@ -43,7 +43,7 @@ export class RecoveryChannel {
   readonly #positions: Positions
   /** Servers that have sent a status. A failed one stays, since it may return. */
   readonly #answering = new Set<string>()
-  readonly #pending = new Map<number, { readonly to: string, end(answer?: Answer<unknown>): void }>()
+  readonly #pending = new Map<number, { readonly to: string; end(answer?: Answer<unknown>): void }>()
   /** The highest numbers that other servers have reported lately, by sender. */
   readonly #expected = new Map<string, number>()
   #id = 0

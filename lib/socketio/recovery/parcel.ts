@@ -10,8 +10,15 @@ export interface Parcel {
 }
 
 type PackedSession = [
-  sid: string, pid: string, ageMs: number, leftMs: number, rooms: string[], data: Uint8Array, base: string,
-  packets: number[], handled: [uid: string, number: number][],
+  sid: string,
+  pid: string,
+  ageMs: number,
+  leftMs: number,
+  rooms: string[],
+  data: Uint8Array,
+  base: string,
+  packets: number[],
+  handled: [uid: string, number: number][],
 ]
 
 /** A parcel takes no further session beyond this size. */

@@ -22,7 +22,7 @@ export class Positions {
   onGap: (gap: Gap) => void = () => undefined
   readonly #uid: string
   readonly #clock: Clock
-  readonly #senders = new Map<string, { number: number, at: number }>()
+  readonly #senders = new Map<string, { number: number; at: number }>()
   #number = 0
   /** When the latest own packet for clients of other servers was sent; undefined if the time is not taken. */
   #sentAt: number | undefined
@@ -59,7 +59,7 @@ export class Positions {
   }
 
   numberOf(uid: string): number {
-    return uid === this.#uid ? this.#number : this.#senders.get(uid)?.number ?? 0
+    return uid === this.#uid ? this.#number : (this.#senders.get(uid)?.number ?? 0)
   }
 
   arrived(uid: string, number: number): void {
@@ -83,7 +83,7 @@ export class Positions {
   #set(uid: string, number: number, at: number): void {
     this.#senders.set(uid, { number, at })
     if (this.#senders.size <= sendersMax) return
-    const [silent] = [...this.#senders].reduce((a, b) => b[1].at < a[1].at && b[0] !== uid ? b : a)
+    const [silent] = [...this.#senders].reduce((a, b) => (b[1].at < a[1].at && b[0] !== uid ? b : a))
     this.#senders.delete(silent)
   }
 }

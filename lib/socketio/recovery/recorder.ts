@@ -10,7 +10,7 @@ import type { Transfers } from './transfers.js'
 
 /** `socketsJoin`, `socketsLeave` or `disconnectSockets`, as it goes to other servers. */
 export interface SocketsChange {
-  readonly opts: { readonly rooms: readonly string[], readonly except: readonly string[] }
+  readonly opts: { readonly rooms: readonly string[]; readonly except: readonly string[] }
   readonly rooms?: readonly string[]
   readonly number?: number | undefined
 }
@@ -40,7 +40,12 @@ export class Recorder {
   #count = 0
 
   constructor(
-    adapter: Adapter, uid: string, clock: Clock, positions: Positions, sessions: SessionTable, transfers: Transfers,
+    adapter: Adapter,
+    uid: string,
+    clock: Clock,
+    positions: Positions,
+    sessions: SessionTable,
+    transfers: Transfers,
   ) {
     this.#adapter = adapter
     this.#uid = uid
@@ -57,7 +62,10 @@ export class Recorder {
    * @param number undefined for a local packet, and for one from a server of 1.1.0 without recovery
    */
   packet(
-    uid: string, number: number | undefined, data: readonly unknown[], opts: BroadcastOptions,
+    uid: string,
+    number: number | undefined,
+    data: readonly unknown[],
+    opts: BroadcastOptions,
   ): [data: readonly unknown[], opts: BroadcastOptions] {
     if (number !== undefined) this.#counted(uid, number, opts)
     else if (uid !== this.#uid) this.#transfers.noteUnnumbered()
@@ -82,7 +90,7 @@ export class Recorder {
       const audience = { rooms: new Set(opts.rooms), except: new Set(opts.except) }
       this.#transfers.note((session) => !session.hasHandled(uid, number) && session.isIn(audience) && add(session))
     }
-    const rest = served.length === 0 ? opts : { ...opts, except: new Set([...opts.except ?? [], ...served]) }
+    const rest = served.length === 0 ? opts : { ...opts, except: new Set([...(opts.except ?? []), ...served]) }
     // a client takes the last argument for the offset
     return [[...data, offset], rest]
   }

@@ -24,7 +24,7 @@ interface Socket {
   readonly pid: string
   readonly recovered: boolean
   readonly conn: { close(): void }
-  packet(packet: { type: number, data: unknown[] }): void
+  packet(packet: { type: number; data: unknown[] }): void
   _onclose(reason: string): void
 }
 
@@ -172,7 +172,7 @@ export class Recovery {
   }
 
   #away(): string[] {
-    return this.#sessions.all().flatMap(({ pid }) => this.#sessions.byPid(pid)?.state === 'away' ? [pid] : [])
+    return this.#sessions.all().flatMap(({ pid }) => (this.#sessions.byPid(pid)?.state === 'away' ? [pid] : []))
   }
 
   async #findSuccessor(): Promise<void> {
@@ -196,7 +196,11 @@ export class Recovery {
     const survey = await this.#surveyor.survey()
     if (this.#isLeaving) return undefined
     if (survey === undefined) return false
-    await this.#transfers.fetch(holder, pids.map((pid) => [pid, '']), survey)
+    await this.#transfers.fetch(
+      holder,
+      pids.map((pid) => [pid, '']),
+      survey,
+    )
     return true
   }
 

@@ -38,8 +38,8 @@ export class SessionTable {
   absent(audience: Audience): ClientSession[] {
     if (this.#absent.size === 0) return []
     const { rooms } = audience
-    const listed = [...rooms].flatMap((room) => [...this.#absentByRoom.get(room) ?? []])
-    return [...rooms.size === 0 ? this.#absent : new Set(listed)].filter((session) => session.isIn(audience))
+    const listed = [...rooms].flatMap((room) => [...(this.#absentByRoom.get(room) ?? [])])
+    return [...(rooms.size === 0 ? this.#absent : new Set(listed))].filter((session) => session.isIn(audience))
   }
 
   add(session: ClientSession): void {

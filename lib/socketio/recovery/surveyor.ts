@@ -15,7 +15,7 @@ export class Surveyor {
   readonly #uid: string
   readonly #channel: RecoveryChannel
   #latest: Promise<unknown> = Promise.resolve()
-  #next: { readonly pids: string[], readonly result: Promise<Survey | undefined> } | undefined
+  #next: { readonly pids: string[]; readonly result: Promise<Survey | undefined> } | undefined
 
   /** @param holds whether this server has a session, or is about to get it */
   constructor(uid: string, channel: RecoveryChannel, holds: (pid: string) => boolean) {

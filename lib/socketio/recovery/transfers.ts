@@ -41,7 +41,10 @@ export class Transfers {
 
   /** @param disconnect ends the socket of a session, which is away afterwards */
   constructor(
-    clock: Clock, channel: RecoveryChannel, positions: Positions, sessions: SessionTable,
+    clock: Clock,
+    channel: RecoveryChannel,
+    positions: Positions,
+    sessions: SessionTable,
     disconnect: (session: ClientSession) => void,
   ) {
     this.#clock = clock
@@ -93,9 +96,11 @@ export class Transfers {
     const start = this.#clock.now()
     for (;;) {
       const ahead = positions.filter(([uid, number]) => number > this.#positions.numberOf(uid))
-      const lacking = pids.flatMap((pid) => this.#sessions.byPid(pid) ?? []).filter((session) => {
-        return ahead.some(([uid, number, ageMs]) => session.needs(uid, number, start - ageMs))
-      })
+      const lacking = pids
+        .flatMap((pid) => this.#sessions.byPid(pid) ?? [])
+        .filter((session) => {
+          return ahead.some(([uid, number, ageMs]) => session.needs(uid, number, start - ageMs))
+        })
       if (lacking.length === 0) return
       if (this.#clock.now() - start > catchUpMs) return lacking.forEach((session) => this.#sessions.delete(session))
       await new Promise<void>((resolve) => this.#clock.after(pollMs, resolve))
@@ -119,7 +124,10 @@ export class Transfers {
   }
 
   async #grant({ claims, positions }: Claims): Promise<Parcel> {
-    await this.catchUp(claims.map(([pid]) => pid), positions)
+    await this.catchUp(
+      claims.map(([pid]) => pid),
+      positions,
+    )
     const senders = [...new Set([...this.#channel.positions, ...positions].map(([uid]) => uid))]
     const packer = new Packer()
     for (const claim of claims) {

@@ -43,7 +43,12 @@ export class Caller {
    * @param defaultMs the timeout when the settings have none
    */
   call(
-    name: string, input: unknown, flags: number, settings: CallSettings, defaultMs: number, sink: ResultSink,
+    name: string,
+    input: unknown,
+    flags: number,
+    settings: CallSettings,
+    defaultMs: number,
+    sink: ResultSink,
   ): OutgoingCall | undefined {
     try {
       return this.#begin(name, input, flags, settings, defaultMs, sink)
@@ -72,7 +77,12 @@ export class Caller {
   }
 
   #begin(
-    name: string, input: unknown, flags: number, settings: CallSettings, defaultMs: number, sink: ResultSink,
+    name: string,
+    input: unknown,
+    flags: number,
+    settings: CallSettings,
+    defaultMs: number,
+    sink: ResultSink,
   ): OutgoingCall {
     const { port } = this.#board
     const serviceBytes = this.#board.nameBytes(name)

@@ -7,8 +7,17 @@ import { EndpointChooser } from '../routing/chooser.js'
 import { Deadlines } from '../../common/time/deadlines.js'
 import { CallError, noWorker, refusalError, RemoteError } from '../errors.js'
 import {
-  countMessage, MessageKind, newMessage, pieceBytesMax, readU32, Refusal, refusalBytes, replyFormShift, replyHeadBytes,
-  replyPieces, serialsMessages,
+  countMessage,
+  MessageKind,
+  newMessage,
+  pieceBytesMax,
+  readU32,
+  Refusal,
+  refusalBytes,
+  replyFormShift,
+  replyHeadBytes,
+  replyPieces,
+  serialsMessages,
 } from '../wire/frame.js'
 import { chunkCost } from '../server/incoming.js'
 import { type KeyLane, KeyLanes } from './key-lanes.js'
@@ -159,9 +168,7 @@ export class Client {
   }
 
   /** A result, a chunk or a failure. */
-  output(
-    kind: MessageKind, session: PeerSession, frame: Buffer, serial: number, at: number, end: number,
-  ): boolean {
+  output(kind: MessageKind, session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
     const call = this.#replied(session, frame, serial, at, end)
     if (call === 'malformed') return false
     if (call === undefined) return true
@@ -276,20 +283,25 @@ export class Client {
 
   /** Probes some workers and begins the call when they have answered. Returns false when there is no choice. */
   #probe(call: OutgoingCall): boolean {
-    const { spec: { service, routing } } = call
+    const {
+      spec: { service, routing },
+    } = call
     const { chooser } = this
     const { port, sessions } = this.#parts
     const probed = sample(chooser.healthy(chooser.candidates(service, routing)), routing.probe, port.random)
     if (probed.length < 2) return false
     this.#pausing.add(call)
-    call.cancelPause = this.#probes.start(probed.map(({ peer }) => peer), () => {
-      call.cancelPause = undefined
-      this.#pausing.delete(call)
-      // a worker may have been lost meanwhile
-      const endpoint = leastBusy(chooser.candidates(service, routing).filter((each) => probed.includes(each)))
-      if (endpoint === undefined) this.#begin(call)
-      else this.#send(call, endpoint)
-    })
+    call.cancelPause = this.#probes.start(
+      probed.map(({ peer }) => peer),
+      () => {
+        call.cancelPause = undefined
+        this.#pausing.delete(call)
+        // a worker may have been lost meanwhile
+        const endpoint = leastBusy(chooser.candidates(service, routing).filter((each) => probed.includes(each)))
+        if (endpoint === undefined) this.#begin(call)
+        else this.#send(call, endpoint)
+      },
+    )
     for (const { peer } of probed) sessions.open(peer).probe()
     return true
   }
@@ -297,7 +309,11 @@ export class Client {
   /** Calls `done` when these peers have answered a message, or after `msMax`. Returns a function that cancels. */
   whenAnswered(sessions: readonly PeerSession[], msMax: number, done: () => void): () => void {
     for (const session of sessions) session.probe()
-    return this.#probes.start(sessions.map(({ name }) => name), done, sessions.length === 0 ? 0 : msMax)
+    return this.#probes.start(
+      sessions.map(({ name }) => name),
+      done,
+      sessions.length === 0 ? 0 : msMax,
+    )
   }
 
   /** Aborts the call when its signal aborts, or when the handler that made it ends. */
@@ -416,7 +432,11 @@ export class Client {
 
   /** Takes the load from a reply. Returns the call that it answers; undefined when that is settled. */
   #replied(
-    session: PeerSession, frame: Buffer, serial: number, at: number, end: number,
+    session: PeerSession,
+    frame: Buffer,
+    serial: number,
+    at: number,
+    end: number,
   ): OutgoingCall | undefined | 'malformed' {
     if (end - at < replyHeadBytes) return 'malformed'
     const call = session.outgoing.get(serial)
@@ -453,7 +473,10 @@ export class Client {
   }
 
   #timedOut(call: OutgoingCall): void {
-    const { endpoint, spec: { service } } = call
+    const {
+      endpoint,
+      spec: { service },
+    } = call
     if (endpoint !== undefined && !call.isHeld) this.chooser.failed(service, endpoint)
     const where = endpoint === undefined ? '' : ` at ${endpoint.peer}`
     this.cancel(call, 'ERR_TIMEOUT', `the call of ${JSON.stringify(service)}${where} timed out`)

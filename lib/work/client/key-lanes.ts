@@ -32,7 +32,10 @@ export class KeyLanes {
 
   /** Sends a call after the earlier ones of its key. */
   add(call: OutgoingCall, key: string): void {
-    const { service, routing: { target = '' } } = call.spec
+    const {
+      service,
+      routing: { target = '' },
+    } = call.spec
     const id = `${service}\0${target}\0${key}`
     let lane = this.#lanes.get(id)
     if (lane === undefined) {

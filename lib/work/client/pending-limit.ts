@@ -42,7 +42,9 @@ export class AdmissionQueue {
    * aborts, or the queue is full.
    */
   wait(
-    timeoutMs: number, signal: AbortSignal | undefined, start: (leftMs: number) => void,
+    timeoutMs: number,
+    signal: AbortSignal | undefined,
+    start: (leftMs: number) => void,
     fail: (error: TelepathineError) => void,
   ): void {
     if (this.pending < this.#pendingMax && this.#queue.size === 0) return start(timeoutMs)

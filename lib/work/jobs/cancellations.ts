@@ -53,7 +53,11 @@ export class Cancellations {
 
   /** Ends a job if this peer holds it, and stores its outcome unless the caller has. Resolves to whether it did. */
   async cancelHere(token: string, isStored: boolean): Promise<boolean> {
-    const { consumers, settlement, store: { engine } } = this.#parts
+    const {
+      consumers,
+      settlement,
+      store: { engine },
+    } = this.#parts
     const delivery = consumers.held(token)
     if (delivery === undefined) return false
     if (engine.control === undefined) {
@@ -84,7 +88,7 @@ export class Cancellations {
 
   async #untilFree(token: string, isOver: () => boolean): Promise<void> {
     const { claims, store } = this.#parts
-    for (let ms = askAgainMs; !isOver() && await claims.isHeldAnywhere(token); ms = Math.min(2 * ms, askAgainMsMax)) {
+    for (let ms = askAgainMs; !isOver() && (await claims.isHeldAnywhere(token)); ms = Math.min(2 * ms, askAgainMsMax)) {
       await store.pause(ms)
     }
   }

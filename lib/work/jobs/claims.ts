@@ -110,6 +110,6 @@ export class JobClaims {
     if (ask === undefined) return true
     const isHeld = await ask(token, answerMs)
     const isNew = this.#port.hasSeeds && this.#port.clock.now() - this.#beganAt < aloneMs
-    return isNew ? isHeld : isHeld ?? false
+    return isNew ? isHeld : (isHeld ?? false)
   }
 }

@@ -64,7 +64,10 @@ export class Consumers {
   serve(service: Service): void {
     const { port, store } = this.#parts
     if (this.#consumers.has(service) || store.isEnded) return
-    const { name, settings: { concurrency } } = service
+    const {
+      name,
+      settings: { concurrency },
+    } = service
     const take = async (): Promise<EngineConsumer> => {
       if (consumer.isClosed) throw new TelepathineError('ERR_STOPPED', `${name} was withdrawn`)
       await store.engine.join(port.name)
@@ -93,7 +96,11 @@ export class Consumers {
     if (consumer === undefined) return
     this.#consumers.delete(service)
     this.#draining.add(consumer)
-    const { port: { clock }, claims, settlement } = this.#parts
+    const {
+      port: { clock },
+      claims,
+      settlement,
+    } = this.#parts
     const graceEndsAt = clock.now() + graceMs
     const waiting = this.#close(consumer)
     // without grace abort at once, before calls that the handlers make fail and count against the jobs
@@ -101,7 +108,8 @@ export class Consumers {
     // the engine puts back what it still delivers
     await settledWithin(clock, settleMs, [consumer.engineConsumer.then((ended) => ended.stop())])
     const released = waiting.map((delivery) =>
-      settlement.release(delivery).finally(() => claims.release(delivery.token)))
+      settlement.release(delivery).finally(() => claims.release(delivery.token)),
+    )
     if (consumer.running.size > 0) {
       await new Promise<void>((resolve) => {
         const cancelTimer = afterLong(clock, graceEndsAt - clock.now(), resolve)
@@ -112,7 +120,7 @@ export class Consumers {
       })
     }
     const returned = [...aborted, ...abortAll(consumer, false)].map((delivery) => settlement.release(delivery))
-    const settling = [...consumer.running].flatMap(({ isAborted, settled }) => (isAborted ? [] : settled ?? []))
+    const settling = [...consumer.running].flatMap(({ isAborted, settled }) => (isAborted ? [] : (settled ?? [])))
     await settledWithin(clock, graceEndsAt + settleMs - clock.now(), [...released, ...returned, ...settling])
     this.#draining.delete(consumer)
   }
@@ -230,17 +238,17 @@ export class Consumers {
   }
 
   /** Runs the job if those that it waits for are done. */
-  async #admitAfter(
-    consumer: Consumer, delivery: Delivery, job: JobRecord, tokens: readonly string[],
-  ): Promise<void> {
+  async #admitAfter(consumer: Consumer, delivery: Delivery, job: JobRecord, tokens: readonly string[]): Promise<void> {
     const { claims, store, settlement } = this.#parts
     const control = need(store.engine, 'control', 'after')
     this.#wait(consumer, delivery, () => undefined)
     const after = { tokens, expiresAt: job.expiresAt }
-    const readiness = await store.persist(() => control.readiness(delivery, after)).catch((error: unknown) => {
-      if (consumer.waiting.delete(delivery)) claims.release(delivery.token)
-      throw error
-    })
+    const readiness = await store
+      .persist(() => control.readiness(delivery, after))
+      .catch((error: unknown) => {
+        if (consumer.waiting.delete(delivery)) claims.release(delivery.token)
+        throw error
+      })
     // it was cancelled or given back meanwhile
     if (!consumer.waiting.delete(delivery)) return
     if (readiness === 'ready') return this.#enter(consumer, delivery, job)
@@ -273,7 +281,10 @@ export class Consumers {
       consumer.cancelParking = undefined
       for (const each of consumer.waiting.keys()) {
         if (consumer.parked.has(each)) continue
-        consumer.parked.set(each, store.persist(() => control.park(each)).catch((error: unknown) => log('%O', error)))
+        consumer.parked.set(
+          each,
+          store.persist(() => control.park(each)).catch((error: unknown) => log('%O', error)),
+        )
       }
     })
   }

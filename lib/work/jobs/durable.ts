@@ -15,7 +15,13 @@ import { decodeJob, decodeOutcome, encodeJob, jobError, type JobRecord, keyedTok
 import { listJobs, listRunning, type RunningQuestion } from './job-lists.js'
 import { JobStore } from './job-store.js'
 import {
-  checkRate, checkToken, deadSettings, enqueueSettings, nameBytes, outcomeSettings, scheduleSettings,
+  checkRate,
+  checkToken,
+  deadSettings,
+  enqueueSettings,
+  nameBytes,
+  outcomeSettings,
+  scheduleSettings,
 } from '../options.js'
 import { Leader } from '../schedules/leader.js'
 import { QueueHealth } from '../queues/queue-health.js'
@@ -28,7 +34,15 @@ import { Settlement } from './settlement.js'
 import { OutcomeCounts } from '../stats.js'
 import { CallTrace } from '../tracing.js'
 import type {
-  DeadJob, DeadOptions, EnqueueOptions, JobInfo, JobsOptions, JobsPage, OutcomeOptions, QueueInfo, ScheduleOptions,
+  DeadJob,
+  DeadOptions,
+  EnqueueOptions,
+  JobInfo,
+  JobsOptions,
+  JobsPage,
+  OutcomeOptions,
+  QueueInfo,
+  ScheduleOptions,
   Settled,
 } from '../types.js'
 
@@ -89,7 +103,11 @@ export class DurableJobs {
     this.#settlement = new Settlement(port, store, stacks)
     this.#consumers = new Consumers({ port, runner, store, claims: this.#claims, settlement: this.#settlement })
     this.cancellations = new Cancellations({
-      port, store, consumers: this.#consumers, claims: this.#claims, settlement: this.#settlement,
+      port,
+      store,
+      consumers: this.#consumers,
+      claims: this.#claims,
+      settlement: this.#settlement,
     })
     this.#identity = new QueueIdentity(port, queue, roster)
     this.scheduler = new Scheduler({ port, engine: queue.engine, identity: this.#identity })
@@ -125,7 +143,10 @@ export class DurableJobs {
   }
 
   async #add(
-    service: string, value: unknown, settings: ReturnType<typeof enqueueSettings>, trace: Uint8Array | undefined,
+    service: string,
+    value: unknown,
+    settings: ReturnType<typeof enqueueSettings>,
+    trace: Uint8Array | undefined,
   ): Promise<string> {
     const { name: from, clock } = this.#port
     const { key, delayMs, priority, attempts, backoffMs, expiresAt, timeoutMs, after } = settings
@@ -137,7 +158,13 @@ export class DurableJobs {
     const token = key === undefined ? newToken(enqueuedAt, this.engine.random) : keyedToken(service, key)
     const isKeyed = key !== undefined
     const isStored = await this.engine.add({
-      token, service, bytes: encodeJob(job), delayMs, priority, isKeyed, after: after && { tokens: after, expiresAt },
+      token,
+      service,
+      bytes: encodeJob(job),
+      delayMs,
+      priority,
+      isKeyed,
+      after: after && { tokens: after, expiresAt },
     })
     // keep the blob after an error, as the job may be stored all the same
     if (isStored === false) this.#store.dropBlob(input)
@@ -164,7 +191,11 @@ export class DurableJobs {
     const found = (stored: Uint8Array): void => {
       const ended = this.cancellations.handlerEnded(token, stored, () => isOver)
       if (ended === undefined) resolve(stored)
-      else ended.then(() => resolve(stored), () => resolve(stored))
+      else
+        ended.then(
+          () => resolve(stored),
+          () => resolve(stored),
+        )
     }
     const onAbort = (): void => reject(new CallError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason }))
     if (signal?.aborted === true) onAbort()
@@ -181,7 +212,11 @@ export class DurableJobs {
     try {
       const watching = engine.watch(token, look)
       // the wait may end before the watch has begun
-      unwatch = () => void watching.then((end) => end(), () => undefined)
+      unwatch = () =>
+        void watching.then(
+          (end) => end(),
+          () => undefined,
+        )
       watching.catch(reject)
       return await this.#store.result(await promise.catch(maybeExecuted), token)
     } finally {
@@ -201,7 +236,10 @@ export class DurableJobs {
     const token = checkToken(givenToken)
     const stored = await this.engine.outcome(token)
     if (stored === undefined) return undefined
-    return this.#store.result(stored, token).then((value) => ({ value }), (error: Error) => ({ error }))
+    return this.#store.result(stored, token).then(
+      (value) => ({ value }),
+      (error: Error) => ({ error }),
+    )
   }
 
   async has(token: string): Promise<boolean> {
@@ -233,7 +271,9 @@ export class DurableJobs {
 
   /** @param ask asks all peers */
   async jobs(
-    name: string, options: JobsOptions, ask: (question: JobQuestion) => Promise<readonly JobAnswer[]>,
+    name: string,
+    options: JobsOptions,
+    ask: (question: JobQuestion) => Promise<readonly JobAnswer[]>,
   ): Promise<JobsPage> {
     nameBytes('name', name, 'ERR_KEY')
     return listJobs(this.engine, name, options, ask)
@@ -245,28 +285,31 @@ export class DurableJobs {
     nameBytes('name', name, 'ERR_KEY')
     const { limit, large } = deadSettings(options)
     const letters = await this.engine.dead(name, limit)
-    return Promise.all(letters.map(async ({ token, bytes, outcome }) => {
-      const job = decodeJob(bytes)
-      const failure = decodeOutcome(outcome)
-      const isLarge = job?.input.blob !== undefined
-      return {
-        token,
-        name,
-        input: large || !isLarge ? await this.#readInput(job) : undefined,
-        isLarge,
-        key: job?.key,
-        from: job?.from ?? '',
-        enqueuedAt: job?.enqueuedAt ?? 0,
-        attempts: failure?.attempt ?? 0,
-        error: failure?.isDone === false ? jobError(failure) : new CallError('ERR_VALUE', 'the outcome cannot be read'),
-      }
-    }))
+    return Promise.all(
+      letters.map(async ({ token, bytes, outcome }) => {
+        const job = decodeJob(bytes)
+        const failure = decodeOutcome(outcome)
+        const isLarge = job?.input.blob !== undefined
+        return {
+          token,
+          name,
+          input: large || !isLarge ? await this.#readInput(job) : undefined,
+          isLarge,
+          key: job?.key,
+          from: job?.from ?? '',
+          enqueuedAt: job?.enqueuedAt ?? 0,
+          attempts: failure?.attempt ?? 0,
+          error:
+            failure?.isDone === false ? jobError(failure) : new CallError('ERR_VALUE', 'the outcome cannot be read'),
+        }
+      }),
+    )
   }
 
   /** Undefined when the input cannot be read. */
   async #readInput(job: JobRecord | undefined): Promise<unknown> {
     try {
-      return job && await this.#store.value(job.input)
+      return job && (await this.#store.value(job.input))
     } catch (error) {
       if (error instanceof TelepathineError && error.code === 'ERR_VALUE') return undefined
       throw error

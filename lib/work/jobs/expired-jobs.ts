@@ -9,7 +9,7 @@ const sharedMs = 1_000
 /** Whether a job waits, runs, or waits for its next attempt. */
 export async function isUnfinished(engine: Engine, token: string): Promise<boolean> {
   // in this order, as a job that ends in between has an outcome
-  return await need(engine, 'control', 'a schedule').has(token) && (await engine.outcome(token)) === undefined
+  return (await need(engine, 'control', 'a schedule').has(token)) && (await engine.outcome(token)) === undefined
 }
 
 /** Removes expired jobs that no worker takes. A worker drops those that it takes. */
@@ -32,7 +32,11 @@ export class ExpiredJobs {
     if (left.length === 0 || (await this.#busyNames(expiredAt)).has(name)) return
     // the job may have had attempts, so the outcome must not say that it was never executed
     const outcome = encodeOutcome({
-      isDone: false, peer: this.#port.name, attempt: 1, code: 'ERR_TIMEOUT', record: undefined,
+      isDone: false,
+      peer: this.#port.name,
+      attempt: 1,
+      code: 'ERR_TIMEOUT',
+      record: undefined,
       message: 'the job expired while it waited',
     })
     const control = need(this.#engine, 'control', 'a schedule')
@@ -43,7 +47,8 @@ export class ExpiredJobs {
     const atMs = this.#port.clock.wall()
     const known = this.#busy
     if (known !== undefined && known.atMs >= sinceMs && Math.abs(atMs - known.atMs) < sharedMs) return known.names
-    const names = this.#engine.depths()
+    const names = this.#engine
+      .depths()
       .then((depths) => new Set(depths.filter(({ running }) => running !== 0).map(({ service }) => service)))
     this.#busy = { atMs, names }
     return names

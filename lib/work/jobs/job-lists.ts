@@ -32,7 +32,8 @@ export async function listJobs(engine: Engine, service: string, options: JobsOpt
   }
   const after = from ?? ''
   const [held, answers] = await Promise.all([
-    engine.lists?.held(service), ask({ want: 'running', service, after, limit: limit + 1, details }),
+    engine.lists?.held(service),
+    ask({ want: 'running', service, after, limit: limit + 1, details }),
   ])
   const reported = new Map(answers.flatMap(({ running = [] }) => running).map((job) => [job.token, job]))
   // the engine also knows the jobs of workers that do not answer; those that do may use another queue
@@ -45,7 +46,11 @@ export async function listJobs(engine: Engine, service: string, options: JobsOpt
 export function listRunning(calls: readonly JobCall[], worker: string, question: RunningQuestion): JobInfo[] {
   const { service, after, limit, details = false } = question
   const own = calls.filter(({ delivery }) => delivery.service === service)
-  return firstBehind(after, limit, own.map((call) => ({ token: call.delivery.token, call }))).map(({ call }) => {
+  return firstBehind(
+    after,
+    limit,
+    own.map((call) => ({ token: call.delivery.token, call })),
+  ).map(({ call }) => {
     const { token, bytes, attempt } = call.delivery
     const info = infoOf({ token, bytes, dueAt: undefined, attempts: attempt }, details)
     return { ...info, progress: shortOf(call.lastChunk), ...(details && { worker }) }
@@ -77,7 +82,10 @@ function inputOf({ input }: JobRecord): Pick<JobInfo, 'input' | 'isLarge'> {
 
 /** The first jobs behind a token, sorted by their tokens. */
 function firstBehind<T extends { readonly token: string }>(after: string, limit: number, jobs: Iterable<T>): T[] {
-  return [...jobs].filter(({ token }) => token > after).toSorted((a, b) => (a.token < b.token ? -1 : 1)).slice(0, limit)
+  return [...jobs]
+    .filter(({ token }) => token > after)
+    .toSorted((a, b) => (a.token < b.token ? -1 : 1))
+    .slice(0, limit)
 }
 
 /** Undefined for a value that is too large for a list, or cannot be sent. */

@@ -72,7 +72,16 @@ export interface JobFailure {
 }
 
 export function encodeJob(job: JobRecord): Uint8Array {
-  const { from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, input: { form, bytes, blob } } = job
+  const {
+    from,
+    key,
+    attempts,
+    backoffMs,
+    expiresAt,
+    enqueuedAt,
+    trace,
+    input: { form, bytes, blob },
+  } = job
   const { timeoutMs, after } = job
   const jobVersion = after === undefined ? version : laterVersion
   const fields = [jobVersion, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob]

@@ -27,16 +27,19 @@ export class QueueHealth {
   readonly failed = (error: unknown): void => {
     if (this.#isEnded) return
     const { url } = this.#queue
-    this.#port.problems.report({
-      kind: 'queue',
-      subject: '',
-      // further servers and the query may contain a password
-      cause: `the queue ${url.replace(/[,?].*/s, '')} fails`,
-      detail: messageOf(error),
-      remedy: url.startsWith('file:')
-        ? 'check the free space and the permissions of its folder'
-        : 'check that its server runs, has free space, and accepts this peer',
-    }, 2.5 * probeMs)
+    this.#port.problems.report(
+      {
+        kind: 'queue',
+        subject: '',
+        // further servers and the query may contain a password
+        cause: `the queue ${url.replace(/[,?].*/s, '')} fails`,
+        detail: messageOf(error),
+        remedy: url.startsWith('file:')
+          ? 'check the free space and the permissions of its folder'
+          : 'check that its server runs, has free space, and accepts this peer',
+      },
+      2.5 * probeMs,
+    )
   }
 
   end(): void {

@@ -64,7 +64,7 @@ export class QueueIdentity implements PeerObserver {
    * @param found see {@link identityIn}
    */
   async update(found: string | undefined): Promise<string | undefined> {
-    const stored = found ?? await this.#create()
+    const stored = found ?? (await this.#create())
     const identity = stored && hashOf(`${stored} ${this.#queue.place}`)
     if (this.#isEnded || (identity === this.#identity && this.#isAdvertised)) return stored
     if (identity !== this.#identity) this.#seenAt = this.#port.clock.now()
@@ -88,7 +88,7 @@ export class QueueIdentity implements PeerObserver {
     const strangers = new Map<string, string[]>()
     for (const peer of this.#differing().keys()) {
       for (const [name, { offer }] of this.#roster.offersOf(peer)) {
-        if (offer.durable) strangers.set(name, [...strangers.get(name) ?? [], peer])
+        if (offer.durable) strangers.set(name, [...(strangers.get(name) ?? []), peer])
       }
     }
     return strangers
@@ -156,8 +156,12 @@ export class QueueIdentity implements PeerObserver {
 
   #differing(): Map<string, OtherQueue> {
     const own = this.#identity
-    return new Map([...this.#others].filter(([peer, { identity }]) =>
-      own !== undefined && identity !== own && peer !== this.#port.name && this.#roster.isAlive(peer)))
+    return new Map(
+      [...this.#others].filter(
+        ([peer, { identity }]) =>
+          own !== undefined && identity !== own && peer !== this.#port.name && this.#roster.isAlive(peer),
+      ),
+    )
   }
 
   /** Compares the names again and again while a live peer has another queue. */
@@ -179,13 +183,14 @@ export class QueueIdentity implements PeerObserver {
 
   #compare(peer: string, { led }: OtherQueue): void {
     const own = this.#roster.offersOf(this.#port.name)
-    const [served] = [...this.#roster.offersOf(peer)]
-      .find(([name, { offer }]) => offer.durable && own.get(name)?.offer.durable) ?? []
+    const [served] =
+      [...this.#roster.offersOf(peer)].find(([name, { offer }]) => offer.durable && own.get(name)?.offer.durable) ?? []
     const name = served ?? this.#led.find((each) => led.includes(each))
     if (name === undefined) return
-    const message = `${peer} ${served === undefined ? 'leads' : 'serves'} ${describe(name)} from another queue than `
-      + `${this.#port.name} (${this.#queue.url}). Each queue has its own jobs, schedules, locks and leaders. `
-      + 'Open the same queue on all peers: one folder on one machine, or a server for several machines'
+    const message =
+      `${peer} ${served === undefined ? 'leads' : 'serves'} ${describe(name)} from another queue than ` +
+      `${this.#port.name} (${this.#queue.url}). Each queue has its own jobs, schedules, locks and leaders. ` +
+      'Open the same queue on all peers: one folder on one machine, or a server for several machines'
     warnOnce(`another queue ${this.#port.name} ${name}`, message, 'ERR_QUEUE')
   }
 }

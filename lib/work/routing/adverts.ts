@@ -127,7 +127,7 @@ export class Advertiser {
     const now = this.#port.clock.now()
     const busy = [...this.#server.services.values()].filter(({ stats, slots }) => !stats.isEmpty || !slots.isEmpty)
     const isBusy = busy.length > 0
-    const areStatsDue = isBusy && !this.#wasBusy || (isBusy || this.#wasBusy) && now - this.#advertisedAt >= statsMs
+    const areStatsDue = (isBusy && !this.#wasBusy) || ((isBusy || this.#wasBusy) && now - this.#advertisedAt >= statsMs)
     if (!isBusy) this.#statsSince = now
     const statusBytes = encodeLoad(0, 0, status)
     if (!areStatsDue && !this.#hasChanged(inflight, status, statusBytes)) return
@@ -183,7 +183,10 @@ function encodeOffer({ version, concurrency, tags, durable }: Offer): Uint8Array
 }
 
 function encodeLoad(
-  stamp: number, inflight: number, status: unknown, stats: ReadonlyMap<string, ServiceStats> = noStats,
+  stamp: number,
+  inflight: number,
+  status: unknown,
+  stats: ReadonlyMap<string, ServiceStats> = noStats,
 ): Uint8Array {
   return ownEncoded([stamp, inflight, status, ...(stats.size === 0 ? [] : [statsToAdvert(stats)])])
 }

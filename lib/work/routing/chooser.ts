@@ -44,7 +44,10 @@ export class EndpointChooser {
 
   /** The endpoint for the next attempt of a call; undefined when none is left. */
   choose(call: OutgoingCall): Endpoint | undefined {
-    const { spec: { service, routing }, tried } = call
+    const {
+      spec: { service, routing },
+      tried,
+    } = call
     const { policy } = routing
     let endpoints = this.candidates(service, routing)
     if (tried !== undefined) endpoints = endpoints.filter(({ peer }) => !tried.has(peer))

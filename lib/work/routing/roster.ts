@@ -56,7 +56,13 @@ export interface EndpointSummary {
 }
 
 const idleStats: ServiceStats = {
-  running: 0, waiting: 0, calls: 0, errors: 0, refused: 0, p50: undefined, p99: undefined,
+  running: 0,
+  waiting: 0,
+  calls: 0,
+  errors: 0,
+  refused: 0,
+  p50: undefined,
+  p99: undefined,
 }
 
 /**

@@ -150,7 +150,7 @@ export class ScheduleClock {
     const hasStalled = now - this.#readAt > stallMs
     const hasJumped = wall - now - this.#offsetMs > lateMs
     this.#readAt = now
-    this.#jumpedAt = hasJumped ? this.#jumpedAt ?? now : undefined
+    this.#jumpedAt = hasJumped ? (this.#jumpedAt ?? now) : undefined
     const isHeld = hasJumped && !hasStalled && !isTrusted && now - (this.#jumpedAt as number) < jumpHoldMs
     if (!isHeld) {
       if (hasJumped || hasStalled) this.#runningSince = now

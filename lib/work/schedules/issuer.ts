@@ -31,7 +31,13 @@ export class Issuer {
 
   /** Issues jobs that are due. Resolves to whether there were any; the schedule has to be read again then. */
   async issueDue(schedule: Schedule, moment: Moment): Promise<boolean> {
-    const { id, name, revision, parts: { missed, overlap, expiresAfterMs = Infinity, input }, timetable } = schedule
+    const {
+      id,
+      name,
+      revision,
+      parts: { missed, overlap, expiresAfterMs = Infinity, input },
+      timetable,
+    } = schedule
     if (schedule.isPaused) return false
     if (isAhead(schedule, moment.nowMs)) warnAhead(schedule, moment.nowMs)
     const fitting = Math.max(1, Math.min(jobsMax, Math.floor(jobsBytesMax / (input.length + 1))))
@@ -52,7 +58,7 @@ export class Issuer {
 
   /** The token of the job that waits or runs, if the schedule allows no further one beside it. */
   async overlapping({ token, parts: { overlap } }: Schedule): Promise<string | undefined> {
-    return overlap === 'skip' && token !== undefined && await isUnfinished(this.#engine, token) ? token : undefined
+    return overlap === 'skip' && token !== undefined && (await isUnfinished(this.#engine, token)) ? token : undefined
   }
 
   /** Removes the jobs that have expired since the schedule last advanced, so that they do not pile up. */
@@ -84,7 +90,8 @@ function keyOf({ id, service }: Schedule, atMs: number): string {
 }
 
 function warnAhead({ id, lastMs }: Schedule, nowMs: number): void {
-  const message = `the schedule ${describe(id)} has reached ${timeText(lastMs)}, but it is ${timeText(nowMs)} here: `
-    + 'a clock is or was wrong. No time gets a second job, unless you unschedule it and define it again'
+  const message =
+    `the schedule ${describe(id)} has reached ${timeText(lastMs)}, but it is ${timeText(nowMs)} here: ` +
+    'a clock is or was wrong. No time gets a second job, unless you unschedule it and define it again'
   warnOnce('schedule ahead', message, 'ERR_QUEUE')
 }

@@ -5,7 +5,11 @@ import { TelepathineError } from '../../common/errors.js'
 import { need } from '../../queue/capabilities.js'
 import type { Engine, EngineRecord, EngineRecords, NewJob } from '../../queue/engine.js'
 import {
-  decodeDefinition, decodeSchedule, encodeSchedule, type ScheduleDefinition, type ScheduleRecord,
+  decodeDefinition,
+  decodeSchedule,
+  encodeSchedule,
+  type ScheduleDefinition,
+  type ScheduleRecord,
 } from './schedule.js'
 
 const log = createDebug('telepathine:work')
@@ -45,7 +49,7 @@ export class ScheduleStore {
       const records = await this.#records.all()
       const found = new Map<string, Schedule>()
       for (const record of records) {
-        const schedule = this.#unchanged(record) ?? await scheduleOf(record)
+        const schedule = this.#unchanged(record) ?? (await scheduleOf(record))
         if (schedule !== undefined) found.set(record.name, schedule)
       }
       for (const id of newer) setOrDelete(found, id, this.#known.get(id))
@@ -59,7 +63,7 @@ export class ScheduleStore {
   /** @throws TelepathineError `ERR_QUEUE` by rejection if a later release stored it */
   async read(id: string): Promise<Schedule | undefined> {
     const record = await this.#records.get(id)
-    const schedule = record && (this.#unchanged(record) ?? await scheduleOf(record))
+    const schedule = record && (this.#unchanged(record) ?? (await scheduleOf(record)))
     this.#remember(id, schedule)
     if (record === undefined || schedule !== undefined) return schedule
     throw new TelepathineError('ERR_QUEUE', `a later release of telepathine stored the schedule ${describe(id)}`)

@@ -28,7 +28,7 @@ export interface ScheduleDefinition {
   readonly form: Form
   readonly input: Uint8Array
   readonly timeoutMs: number | undefined
-  readonly overlap: typeof overlapChoices[number]
+  readonly overlap: (typeof overlapChoices)[number]
   /** How long after its time a job may begin. */
   readonly expiresAfterMs: number | undefined
 }
@@ -73,7 +73,7 @@ export function decodeSchedule(stored: Uint8Array): ScheduleRecord | undefined {
 }
 
 function gapOf(fields: unknown): Gap[] {
-  const [afterMs, untilMs, isOpen] = Array.isArray(fields) ? fields as unknown[] : []
+  const [afterMs, untilMs, isOpen] = Array.isArray(fields) ? (fields as unknown[]) : []
   if (typeof afterMs !== 'number' || typeof untilMs !== 'number') return []
   return [{ afterMs, untilMs, isOpen: isOpen === true }]
 }
@@ -81,13 +81,21 @@ function gapOf(fields: unknown): Gap[] {
 /** Undefined if the bytes are malformed. */
 export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefined {
   const [when, missed, attempts, backoffMs, priority, form, input, timeoutMs, overlap, expiresAfterMs] = listOf(bytes)
-  const isKnown = isWhen(when) && missedChoices.includes(missed as Missed) && input instanceof Uint8Array
-    && [attempts, backoffMs, priority].every((count) => Number.isSafeInteger(count))
-    && Object.values(Form).includes(form as Form)
+  const isKnown =
+    isWhen(when) &&
+    missedChoices.includes(missed as Missed) &&
+    input instanceof Uint8Array &&
+    [attempts, backoffMs, priority].every((count) => Number.isSafeInteger(count)) &&
+    Object.values(Form).includes(form as Form)
   if (!isKnown) return undefined
   return {
-    when, missed: missed as Missed, attempts: attempts as number, backoffMs: backoffMs as number,
-    priority: priority as number, form: form as Form, input,
+    when,
+    missed: missed as Missed,
+    attempts: attempts as number,
+    backoffMs: backoffMs as number,
+    priority: priority as number,
+    form: form as Form,
+    input,
     timeoutMs: typeof timeoutMs === 'number' ? timeoutMs : undefined,
     overlap: overlap === 'skip' ? overlap : 'allow',
     expiresAfterMs: typeof expiresAfterMs === 'number' ? expiresAfterMs : undefined,
@@ -97,8 +105,11 @@ export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefi
 function isWhen(value: unknown): value is When {
   if (typeof value !== 'object' || value === null) return false
   const { cron, timeZone, everyMs, atMs } = value as Readonly<Record<string, unknown>>
-  return typeof everyMs === 'number' || typeof atMs === 'number'
-    || (typeof cron === 'string' && typeof timeZone === 'string')
+  return (
+    typeof everyMs === 'number' ||
+    typeof atMs === 'number' ||
+    (typeof cron === 'string' && typeof timeZone === 'string')
+  )
 }
 
 function listOf(bytes: Uint8Array): readonly unknown[] {

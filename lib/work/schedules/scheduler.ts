@@ -112,11 +112,14 @@ export class Scheduler {
 
   /** Resolves to false if there is no such schedule. */
   async pause(id: string, isPaused: boolean): Promise<boolean> {
-    return isId(id) && this.#change(id, (known, { nowMs }) => {
-      if (known === undefined || known.isPaused === isPaused) return undefined
-      // what passed during the pause was not missed
-      return { record: { ...known, ...(!isPaused && passedOver(known, nowMs)), isPaused } }
-    })
+    return (
+      isId(id) &&
+      this.#change(id, (known, { nowMs }) => {
+        if (known === undefined || known.isPaused === isPaused) return undefined
+        // what passed during the pause was not missed
+        return { record: { ...known, ...(!isPaused && passedOver(known, nowMs)), isPaused } }
+      })
+    )
   }
 
   /** Issues a job now, unless it would overlap. Resolves to the token; to undefined if there is no such schedule. */
@@ -139,8 +142,18 @@ export class Scheduler {
   }
 
   async #infoOf(schedule: Schedule): Promise<ScheduleInfo> {
-    const { port: { clock }, engine } = this.#parts
-    const { id, name, parts: { when, missed, overlap, expiresAfterMs }, timetable, isPaused, token } = schedule
+    const {
+      port: { clock },
+      engine,
+    } = this.#parts
+    const {
+      id,
+      name,
+      parts: { when, missed, overlap, expiresAfterMs },
+      timetable,
+      isPaused,
+      token,
+    } = schedule
     const stored = token === undefined ? undefined : await engine.outcome(token)
     const outcome = stored && decodeOutcome(stored)
     return {
@@ -236,7 +249,7 @@ export class Scheduler {
       const { nowMs } = moment
       if (await this.#issuer.issueDue(schedule, moment)) return nowMs
       if (this.#own.has(id)) this.#own.set(id, schedule)
-      const untilMs = schedule.isPaused ? Infinity : schedule.timetable.next(nowMs) ?? Infinity
+      const untilMs = schedule.isPaused ? Infinity : (schedule.timetable.next(nowMs) ?? Infinity)
       this.#rests.set(schedule, { fromMs: nowMs, untilMs })
       return untilMs
     } catch (error) {
@@ -266,8 +279,9 @@ export class Scheduler {
 
   /** The queue has lost its records: stores the schedules of this process again. */
   async #restore(): Promise<void> {
-    const message = `the queue has lost its data. This process defines its ${this.#own.size} schedules again; `
-      + 'jobs, pauses, limits and the schedules of processes that have ended are gone'
+    const message =
+      `the queue has lost its data. This process defines its ${this.#own.size} schedules again; ` +
+      'jobs, pauses, limits and the schedules of processes that have ended are gone'
     warnOnce(`lost queue ${this.#ownIdentity}`, message, 'ERR_QUEUE')
     const { nowMs } = this.#clock.read()
     await this.#inBatches([...this.#own.values()], (schedule) => {
@@ -282,7 +296,7 @@ export class Scheduler {
     for (let at = 0; at < items.length; at += batchMax) {
       // a folder answers reads without a turn of the event loop
       if (at > 0) await new Promise<void>((resolve) => void this.#parts.port.clock.soon(resolve))
-      results.push(...await Promise.all(items.slice(at, at + batchMax).map(act)))
+      results.push(...(await Promise.all(items.slice(at, at + batchMax).map(act))))
     }
     return results
   }
@@ -300,7 +314,7 @@ function firstProgress(known: Schedule | undefined, when: When, timetable: Timet
 
 /** The times of a schedule as its user gave them. */
 function textOf(when: When): string | number {
-  return 'cron' in when ? when.written ?? when.cron : 'everyMs' in when ? when.everyMs : timeText(when.atMs)
+  return 'cron' in when ? (when.written ?? when.cron) : 'everyMs' in when ? when.everyMs : timeText(when.atMs)
 }
 
 /** Whether a schedule can have this id. Engines limit the size of a name. */

@@ -43,7 +43,8 @@ export function iteratorOf(value: unknown): Iterator<unknown> | AsyncIterator<un
 
 /** Emits the values of an iterator; resolves to its return value. Closes the iterator when the call is over. */
 export async function emitAll(
-  call: Pick<Call, 'emit'>, iterator: Iterator<unknown> | AsyncIterator<unknown>,
+  call: Pick<Call, 'emit'>,
+  iterator: Iterator<unknown> | AsyncIterator<unknown>,
 ): Promise<unknown> {
   try {
     for (;;) {

@@ -78,7 +78,12 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   #onFlushed: (() => void) | undefined
 
   constructor(
-    service: Service, session: PeerSession, serial: number, head: CallHead, dueAt: number, parts: IncomingParts,
+    service: Service,
+    session: PeerSession,
+    serial: number,
+    head: CallHead,
+    dueAt: number,
+    parts: IncomingParts,
   ) {
     this.service = service
     this.session = session

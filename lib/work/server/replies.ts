@@ -3,8 +3,16 @@ import type { PeerPort } from '../../peer/port.js'
 import { encodeValue } from '../../common/codec/values.js'
 import type { ServerCounts } from './active-calls.js'
 import {
-  type LoadReport, messageHeadBytes, MessageKind, pieceBytesMax, type Refusal, refusalMessage, replyFormShift,
-  replyHeadBytes, replyMessage, replyPieces,
+  type LoadReport,
+  messageHeadBytes,
+  MessageKind,
+  pieceBytesMax,
+  type Refusal,
+  refusalMessage,
+  replyFormShift,
+  replyHeadBytes,
+  replyMessage,
+  replyPieces,
 } from '../wire/frame.js'
 import type { IncomingCall } from './incoming.js'
 import type { Form } from '../wire/payload.js'
@@ -64,8 +72,9 @@ export class Replies {
   encodeError(call: IncomingCall, thrown: unknown, withStack: boolean, bytesMax: number): BorrowedBytes {
     const record = recordOf(thrown, withStack)
     // peers of the first release cannot read causes, and all callers get the same bytes
-    const canReadCauses = [call, ...call.followers ?? []].every(({ session }) =>
-      this.#port.understands('causes', session.name))
+    const canReadCauses = [call, ...(call.followers ?? [])].every(({ session }) =>
+      this.#port.understands('causes', session.name),
+    )
     return encodeRecord(canReadCauses ? record : withoutCauses(record), (some) => encodeValue(some, bytesMax))
   }
 }

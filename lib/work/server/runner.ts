@@ -68,7 +68,11 @@ export class HandlerRunner {
 
   #run(call: IncomingCall): void {
     const { port, counts } = this.#parts
-    const { service, session: { name: caller }, flags } = call
+    const {
+      service,
+      session: { name: caller },
+      flags,
+    } = call
     call.state = 'running'
     counts.served++
     call.beganAt = port.clock.now()
@@ -86,7 +90,11 @@ export class HandlerRunner {
     try {
       const returned = trace === undefined ? this.#handle(call, input) : trace.run(() => this.#handle(call, input))
       if (!isThenable(returned)) this.#returned(call, returned)
-      else returned.then((value) => this.#returned(call, value), (error) => this.#threw(call, error))
+      else
+        returned.then(
+          (value) => this.#returned(call, value),
+          (error) => this.#threw(call, error),
+        )
     } catch (error) {
       this.#threw(call, error)
     }

@@ -49,7 +49,7 @@ export function recordOf(thrown: unknown, withStack: boolean): ErrorRecord {
       name: name === undefined ? 'Error' : textOf(name, charsMax),
       message: textOf(message, charsMax),
       code: typeof code === 'string' ? textOf(code, charsMax) : typeof code === 'number' ? code : undefined,
-      data: error instanceof Error ? data : data ?? error,
+      data: error instanceof Error ? data : (data ?? error),
       stack: withStack ? textOf(stack, charsMax) : undefined,
       ...causes,
     }
@@ -77,7 +77,9 @@ export function readRecord(decoded: unknown): ErrorRecord {
 
 /** The causes of an error, converted. Leaves out those for which `convert` returns undefined. */
 function causesOf(
-  cause: unknown, errors: unknown, convert: (cause: unknown) => ErrorRecord | undefined,
+  cause: unknown,
+  errors: unknown,
+  convert: (cause: unknown) => ErrorRecord | undefined,
 ): Pick<ErrorRecord, 'cause' | 'errors'> {
   const converted = cause === undefined ? undefined : convert(cause)
   return {
@@ -100,7 +102,11 @@ export function encodeRecord<B>(record: ErrorRecord, encode: (record: ErrorRecor
   }
   const { name, message } = record
   return encode({
-    name: name.slice(0, 100), message: message.slice(0, 100), code: undefined, data: undefined, stack: undefined,
+    name: name.slice(0, 100),
+    message: message.slice(0, 100),
+    code: undefined,
+    data: undefined,
+    stack: undefined,
   })
 }
 
@@ -131,5 +137,10 @@ function textOf(value: unknown, charsMax: number): string {
 }
 
 const inspection = {
-  depth: 2, maxArrayLength: 10, maxStringLength: 200, breakLength: Infinity, compact: true, customInspect: false,
+  depth: 2,
+  maxArrayLength: 10,
+  maxStringLength: 200,
+  breakLength: Infinity,
+  compact: true,
+  customInspect: false,
 } as const

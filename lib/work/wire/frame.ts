@@ -135,7 +135,11 @@ export function newMessage(kind: MessageKind, serial: number, bytes: number): Bu
 
 /** A reply with room for `bytes` bytes after its head. */
 export function replyMessage(
-  kind: MessageKind, serial: number, load: LoadReport, flags: number, bytes: number,
+  kind: MessageKind,
+  serial: number,
+  load: LoadReport,
+  flags: number,
+  bytes: number,
 ): Buffer {
   const message = newMessage(kind, serial, replyHeadBytes + bytes)
   message[messageHeadBytes] = flags

@@ -13,14 +13,21 @@ export interface MessageReceivers {
 
 /** Passes each message of a frame to the client or the server. Returns false when the frame is malformed. */
 export function receiveMessages(receivers: MessageReceivers, session: PeerSession, frame: Buffer): boolean {
-  return readMessages(frame, (kind, serial, at, end) => isFromWorker(kind)
-    ? takeFromWorker(receivers, session, frame, kind, serial, at, end)
-    : takeFromCaller(receivers, session, frame, kind, serial, at, end))
+  return readMessages(frame, (kind, serial, at, end) =>
+    isFromWorker(kind)
+      ? takeFromWorker(receivers, session, frame, kind, serial, at, end)
+      : takeFromCaller(receivers, session, frame, kind, serial, at, end),
+  )
 }
 
 function takeFromCaller(
-  { port, server }: MessageReceivers, session: PeerSession, frame: Buffer,
-  kind: number, serial: number, at: number, end: number,
+  { port, server }: MessageReceivers,
+  session: PeerSession,
+  frame: Buffer,
+  kind: number,
+  serial: number,
+  at: number,
+  end: number,
 ): boolean {
   switch (kind) {
     case MessageKind.call:
@@ -50,8 +57,13 @@ function takeFromCaller(
 }
 
 function takeFromWorker(
-  { port, client }: MessageReceivers, session: PeerSession, frame: Buffer,
-  kind: number, serial: number, at: number, end: number,
+  { port, client }: MessageReceivers,
+  session: PeerSession,
+  frame: Buffer,
+  kind: number,
+  serial: number,
+  at: number,
+  end: number,
 ): boolean {
   switch (kind) {
     case MessageKind.accept:

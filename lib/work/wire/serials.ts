@@ -68,7 +68,10 @@ export class SerialTable<T extends Numbered> {
     const { length } = this.#slots
     const items = this.#slots.filter((item) => item !== undefined)
     assert(length > 0 && (length & (length - 1)) === 0, 'the number of slots is a power of two')
-    assert(items.every((item) => this.get(item.serial) === item), 'each item is found by its serial')
+    assert(
+      items.every((item) => this.get(item.serial) === item),
+      'each item is found by its serial',
+    )
     assert(items.length === this.size, 'a table counts its items')
     return length
   }

@@ -119,7 +119,9 @@ export class Switchboard implements PeerObserver {
 
   /** Resolves once `count` peers serve a name. */
   waitFor(
-    user: SwitchboardUser, name: string, { count, timeoutMs, signal }: ReturnType<typeof waitSettings>,
+    user: SwitchboardUser,
+    name: string,
+    { count, timeoutMs, signal }: ReturnType<typeof waitSettings>,
   ): Promise<void> {
     const isMet = (): boolean => this.roster.endpoints(name).length >= count
     const what = `waiting for ${count} workers of ${JSON.stringify(name)}`
@@ -290,7 +292,10 @@ export class Switchboard implements PeerObserver {
     this.#endedIncarnations.set(peer, session.incarnation)
     if (!hasLeft || !session.isConnected || session.isIdle) return this.#ended(session)
     // The news that it leaves can overtake its last results.
-    this.#parting.set(session, this.port.clock.after(partingMs, () => this.#parted(session)))
+    this.#parting.set(
+      session,
+      this.port.clock.after(partingMs, () => this.#parted(session)),
+    )
   }
 
   /** The connection of a peer that has left is closed, or should be. Returns false for other peers. */

@@ -89,7 +89,9 @@ class Script {
         return { op: 'limit', name: this.#name(), perSecond: this.#oneOf(0, 1, 2, 5, 50) }
       case 'lock':
         return {
-          op: 'lock', name: this.#oneOf('one', 'two'), takesMs: this.#oneOf(0, 50, 4_000),
+          op: 'lock',
+          name: this.#oneOf('one', 'two'),
+          takesMs: this.#oneOf(0, 50, 4_000),
           wait: this.#oneOf(0, 100, 9_000),
         }
       case 'schedule':

@@ -64,8 +64,10 @@ export class History {
 
   /** Whether a machine, or any, had such a trouble between two times. */
   had(ops: readonly Fault['op'][], from: number, to: number, machine?: number): boolean {
-    return this.troubles.some((each) =>
-      ops.includes(each.op) && each.from <= to && each.to >= from && (machine ?? each.machine) === each.machine)
+    return this.troubles.some(
+      (each) =>
+        ops.includes(each.op) && each.from <= to && each.to >= from && (machine ?? each.machine) === each.machine,
+    )
   }
 
   /** All of it in the order of time, for a reader. */

@@ -32,8 +32,9 @@ export class JobModel {
       if (!this.#mayBeTwo(enqueue)) checkRepeats(runs, this.#check)
     }
     for (const name of Object.keys(this.#world.names)) {
-      const runs = this.#history.handlers.filter(({ subject }) =>
-        this.#enqueues.get(subject as number)?.command.name === name)
+      const runs = this.#history.handlers.filter(
+        ({ subject }) => this.#enqueues.get(subject as number)?.command.name === name,
+      )
       this.#checkPauses(name, runs)
       this.#checkLimits(name, runs)
     }
@@ -46,7 +47,11 @@ export class JobModel {
   }
 
   #checkOutcomes(enqueue: Call<JobStep>, runs: readonly Work[]): void {
-    const { command: { job, throws }, answer, from } = enqueue
+    const {
+      command: { job, throws },
+      answer,
+      from,
+    } = enqueue
     const history = this.#history
     if (answer === undefined || this.#mayBeTwo(enqueue)) return
     const seen = history.sightings.filter((each) => each.job === job)
@@ -55,9 +60,10 @@ export class JobModel {
     if (!mayBeMissed) this.#check('stored', seen.length > 0, history.endedAt, () => `job ${job} has no outcome`)
     const changes = this.#callsAbout(job, 'retry', 'discard', 'cancel')
     seen.forEach(({ at, code, value }, i) => {
-      const isTrue = code === undefined
-        ? value === job && runs.some((run) => run.end === 'returned' && run.to <= at)
-        : code !== 'ERR_HANDLER' || (throws > 0 && runs.some((run) => run.end === 'threw'))
+      const isTrue =
+        code === undefined
+          ? value === job && runs.some((run) => run.end === 'returned' && run.to <= at)
+          : code !== 'ERR_HANDLER' || (throws > 0 && runs.some((run) => run.end === 'threw'))
       this.#check('outcome', isTrue, at, () => `job ${job} has the outcome ${code ?? 'done'} without a cause`)
       const before = seen[i - 1]
       if (before === undefined) return
@@ -71,8 +77,10 @@ export class JobModel {
   /** Whether a wrong clock may have set the delay of a job or of one that it waits for, or the end of its outcome. */
   #mayHaveWrongTimes({ command: { after }, from }: Call<JobStep>): boolean {
     const isUnfinished = (job: number): boolean => !this.#history.sightings.some((each) => each.job === job)
-    return this.#history.had(['jump'], from, Infinity)
-      || after.some((job) => isUnfinished(job) && this.#mayHaveWrongTimes(this.#enqueues.get(job) as Call<JobStep>))
+    return (
+      this.#history.had(['jump'], from, Infinity) ||
+      after.some((job) => isUnfinished(job) && this.#mayHaveWrongTimes(this.#enqueues.get(job) as Call<JobStep>))
+    )
   }
 
   #checkCancellations(enqueue: Call<JobStep>, runs: readonly Work[]): void {
@@ -80,8 +88,9 @@ export class JobModel {
     if (this.#mayBeTwo(enqueue)) return
     for (const { answer, to } of this.#callsAbout(job, 'cancel', 'discard')) {
       if (answer?.value !== true) continue
-      const wrong = this.#history.sightings.find((each) =>
-        each.job === job && (each.code === undefined || (each.at > to && each.code !== 'ERR_ABORTED')))
+      const wrong = this.#history.sightings.find(
+        (each) => each.job === job && (each.code === undefined || (each.at > to && each.code !== 'ERR_ABORTED')),
+      )
       this.#check('cancel', wrong === undefined, to, () => `job ${job} has the outcome ${wrong?.code ?? 'done'}`)
       const late = runs.find((run) => this.#decidedAfter(run, to))
       this.#check('cancel', late === undefined, late?.from ?? to, () => `job ${job} was begun after it was cancelled`)
@@ -89,7 +98,10 @@ export class JobModel {
   }
 
   #checkAttempts(enqueue: Call<JobStep>, runs: readonly Work[]): void {
-    const { command: { job, attempts }, from } = enqueue
+    const {
+      command: { job, attempts },
+      from,
+    } = enqueue
     const history = this.#history
     if (this.#mayBeTwo(enqueue)) return
     const retries = this.#callsAbout(job, 'retry').filter(({ answer }) => answer?.value !== false).length
@@ -122,8 +134,9 @@ export class JobModel {
       const storedAt = Math.min(to, run.from)
       if (storedAt >= endedAt + this.#world.keepMs - this.#slackMs) continue
       if (history.had(['jump'], enqueue.from, storedAt)) continue
-      const isDone = history.handlers.some((each) =>
-        each.subject === first && each.end === 'returned' && each.to <= run.from)
+      const isDone = history.handlers.some(
+        (each) => each.subject === first && each.end === 'returned' && each.to <= run.from,
+      )
       const holds = isDone && (seen.length === 0 || seen.some(({ code }) => code === undefined))
       this.#check('after', holds, run.from, () => `job ${job} began although job ${first} had not succeeded`)
     }
@@ -141,7 +154,13 @@ export class JobModel {
   #checkLimits(name: string, runs: readonly Work[]): void {
     const history = this.#history
     const calls = history.callsOf('limit').filter(({ command }) => command.name === name)
-    for (const { call: { command: { perSecond }, to }, until } of inForce(calls, (command) => command.perSecond)) {
+    for (const {
+      call: {
+        command: { perSecond },
+        to,
+      },
+      until,
+    } of inForce(calls, (command) => command.perSecond)) {
       if (perSecond === 0) continue
       const begun = runs.filter((run) => run.from < until && this.#decidedAfter(run, to))
       for (const [i, first] of begun.entries()) {
@@ -179,10 +198,13 @@ export function checkRepeats(runs: readonly Work[], check: Check): void {
 
 /** The settings that certainly held from their answer on, and until when. */
 function inForce<C extends Call>(calls: readonly C[], settingOf: (command: C['command']) => unknown) {
-  return calls.filter(({ answer }) => answer !== undefined).map((call) => {
-    // a call of a killed process can have its effect until that is killed
-    const others = calls.filter((other) =>
-      settingOf(other.command) !== settingOf(call.command) && Math.min(other.to, other.by.to) >= call.from)
-    return { call, until: Math.min(...others.map(({ from }) => from)) }
-  })
+  return calls
+    .filter(({ answer }) => answer !== undefined)
+    .map((call) => {
+      // a call of a killed process can have its effect until that is killed
+      const others = calls.filter(
+        (other) => settingOf(other.command) !== settingOf(call.command) && Math.min(other.to, other.by.to) >= call.from,
+      )
+      return { call, until: Math.min(...others.map(({ from }) => from)) }
+    })
 }

@@ -38,7 +38,10 @@ class Operator {
     const stored = (job: number, token: string): void => {
       tokens.set(job, token)
       // a clock that is ahead can remove an outcome between two looks
-      this.#observer.outcome(token).then(() => this.#look(job, token), () => this.#look(job, token))
+      this.#observer.outcome(token).then(
+        () => this.#look(job, token),
+        () => this.#look(job, token),
+      )
     }
     this.#setting = { world, queue, history: new History(), tokens, now: () => sim.now(), stored }
     queue.setFaults({ latencyMs: world.latencyMs })

@@ -44,9 +44,13 @@ export class Program {
       this.#work.serve(name, (step: JobStep, call) => this.#handle(step, call), { durable: true, concurrency })
     }
     for (const id of scheduleIds) {
-      this.#work.serve(`${id} job`, async ({ takesMs }: ScheduleStep, call) => {
-        await this.#spend(history.handlers, call.key as string, call.attempt, call.signal, takesMs, true)
-      }, { durable: true })
+      this.#work.serve(
+        `${id} job`,
+        async ({ takesMs }: ScheduleStep, call) => {
+          await this.#spend(history.handlers, call.key as string, call.attempt, call.signal, takesMs, true)
+        },
+        { durable: true },
+      )
     }
     if (world.leads) this.#work.lead('leader', (hold) => this.#hold('leader', hold, 20_000))
   }
@@ -62,15 +66,18 @@ export class Program {
     const given = command.op === 'enqueue' ? { ...command, after: command.after.filter((n) => tokens.has(n)) } : command
     const call: Call = { command: given, by: this.life, from: this.#setting.now(), to: Infinity }
     history.calls.push(call)
-    this.#perform(given).then((value) => {
-      if (!this.#isAlive) return
-      call.to = this.#setting.now()
-      call.answer = { value }
-      if (given.op === 'enqueue') this.#setting.stored(given.job, value as string)
-    }, (error: unknown) => {
-      if (this.#isAlive) call.to = this.#setting.now()
-      if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#unexpected(error)
-    })
+    this.#perform(given).then(
+      (value) => {
+        if (!this.#isAlive) return
+        call.to = this.#setting.now()
+        call.answer = { value }
+        if (given.op === 'enqueue') this.#setting.stored(given.job, value as string)
+      },
+      (error: unknown) => {
+        if (this.#isAlive) call.to = this.#setting.now()
+        if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#unexpected(error)
+      },
+    )
   }
 
   async #perform(command: Command): Promise<unknown> {
@@ -101,7 +108,10 @@ export class Program {
   async #enqueue(step: JobStep): Promise<string> {
     const { job, name, delay, attempts, priority, isKeyed, expiresInMs } = step
     const options = {
-      delay, attempts, priority, backoff: 100,
+      delay,
+      attempts,
+      priority,
+      backoff: 100,
       ...(isKeyed && { key: `job ${job}` }),
       ...(step.after.length > 0 && { after: step.after.map((each) => this.#setting.tokens.get(each) as string) }),
       ...(expiresInMs !== undefined && { expiresAt: this.#clock.wall() + expiresInMs }),
@@ -124,7 +134,12 @@ export class Program {
 
   /** Takes some time, and records that. `heeds`: it ends early when the signal aborts. */
   #spend(
-    list: Work[], subject: Work['subject'], count: number, signal: AbortSignal, ms: number, heeds: boolean,
+    list: Work[],
+    subject: Work['subject'],
+    count: number,
+    signal: AbortSignal,
+    ms: number,
+    heeds: boolean,
   ): Promise<Work> {
     const work: Work = { by: this.life, subject, count, from: this.#setting.now(), to: Infinity }
     if (this.#isAlive) list.push(work)

@@ -35,7 +35,10 @@ export function checkSchedules(history: History, check: Check): void {
 }
 
 function checkTimes(
-  history: History, { command, to }: Call<ScheduleStep>, byTime: ReadonlyMap<number, readonly Work[]>, check: Check,
+  history: History,
+  { command, to }: Call<ScheduleStep>,
+  byTime: ReadonlyMap<number, readonly Work[]>,
+  check: Check,
 ): void {
   const { id, everyMs, missed, overlap } = command
   const { endedAt } = history
@@ -71,14 +74,17 @@ function hasRun({ lives }: History, from: number, to: number): boolean {
 
 /** The latest moment by which a process without troubles has issued a time, or has passed over it. */
 function decisionBy({ lives, troubles }: History, definedAt: number, time: number): number {
-  return Math.min(...lives.map(({ machine, from, leavesAt }) => {
-    let at = Math.max(time, from, definedAt + lookMs) + roundMs
-    for (const trouble of troubles) {
-      const isInTheWay = trouble.machine === machine && trouble.op !== 'cut' && trouble.from <= at && trouble.to >= from
-      if (isInTheWay) at = Math.max(at, trouble.to + lookMs + roundMs)
-    }
-    return at <= leavesAt ? at : Infinity
-  }))
+  return Math.min(
+    ...lives.map(({ machine, from, leavesAt }) => {
+      let at = Math.max(time, from, definedAt + lookMs) + roundMs
+      for (const trouble of troubles) {
+        const isInTheWay =
+          trouble.machine === machine && trouble.op !== 'cut' && trouble.from <= at && trouble.to >= from
+        if (isInTheWay) at = Math.max(at, trouble.to + lookMs + roundMs)
+      }
+      return at <= leavesAt ? at : Infinity
+    }),
+  )
 }
 
 function checkOverlap(runs: readonly Work[], check: Check): void {

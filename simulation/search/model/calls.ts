@@ -5,8 +5,17 @@ import type { Part, Process, Truth } from './truth.js'
 /** Deadlines are kept in spans of time, and can be late by one. */
 const lateMs = 300
 const codes = new Set([
-  'ERR_OVERLOAD', 'ERR_NO_WORKER', 'ERR_BUSY', 'ERR_DRAINING', 'ERR_HANDLER', 'ERR_TIMEOUT', 'ERR_PEER_LOST',
-  'ERR_STOPPED', 'ERR_VALUE', 'ERR_TOO_LARGE', 'ERR_ABORTED',
+  'ERR_OVERLOAD',
+  'ERR_NO_WORKER',
+  'ERR_BUSY',
+  'ERR_DRAINING',
+  'ERR_HANDLER',
+  'ERR_TIMEOUT',
+  'ERR_PEER_LOST',
+  'ERR_STOPPED',
+  'ERR_VALUE',
+  'ERR_TOO_LARGE',
+  'ERR_ABORTED',
 ])
 
 interface Call extends FactOf<'called'> {
@@ -41,13 +50,19 @@ export class Calls implements Part {
     if (fact.is !== 'executed' && fact.is !== 'answered' && fact.is !== 'failed') return
     const call = this.#calls.get(fact.id)
     const value = fact.is === 'executed' ? fact.input : fact.is === 'answered' ? fact.result : fact.id
-    this.#check('intact', call !== undefined && value === fact.id, () =>
-      `${process.label} gets ${value} in call ${fact.id}`)
+    this.#check(
+      'intact',
+      call !== undefined && value === fact.id,
+      () => `${process.label} gets ${value} in call ${fact.id}`,
+    )
     if (call === undefined) return
     if (fact.is === 'executed') this.#executed(call, process)
     else this.#ended(call, fact.is === 'failed' ? fact : undefined)
-    this.#check('callOnce', call.executions === 0 || call.notExecuted === undefined, () =>
-      `call ${call.id} was executed, but failed with ${call.notExecuted} and without maybeExecuted`)
+    this.#check(
+      'callOnce',
+      call.executions === 0 || call.notExecuted === undefined,
+      () => `call ${call.id} was executed, but failed with ${call.notExecuted} and without maybeExecuted`,
+    )
   }
 
   #executed(call: Call, worker: Process): void {
@@ -57,8 +72,11 @@ export class Calls implements Part {
     if (key === undefined || !this.#truth.isSteady || call.at < this.#truth.settledAt) return
     const former = this.#workers.get(key) ?? worker
     this.#workers.set(key, worker)
-    this.#check('callKey', former === worker, () =>
-      `key ${key} moves from ${former.label} to ${worker.label} with call ${id}`)
+    this.#check(
+      'callKey',
+      former === worker,
+      () => `key ${key} moves from ${former.label} to ${worker.label} with call ${id}`,
+    )
     const lane = `${call.caller.number} ${key}`
     const last = this.#lastBegun.get(lane) ?? id
     this.#lastBegun.set(lane, id)

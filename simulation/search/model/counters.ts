@@ -50,8 +50,11 @@ export class Counters implements Part {
     for (const [process, view] of views) {
       const [first = process, { counter } = view] = views[0] ?? []
       this.#compare('sharedSurvives', process, view)
-      this.#check('sharedAgrees', view.counter === counter, () =>
-        `${process.label} counts ${view.counter}, ${first.label} ${counter}`)
+      this.#check(
+        'sharedAgrees',
+        view.counter === counter,
+        () => `${process.label} counts ${view.counter}, ${first.label} ${counter}`,
+      )
     }
   }
 

@@ -70,15 +70,21 @@ export class Events implements Part {
     for (const receiver of views.keys()) {
       const unheard = new Map<string, number[]>()
       for (const said of this.#open) {
-        const { id, sender: { name } } = said
+        const {
+          id,
+          sender: { name },
+        } = said
         if (!this.#isDue(said, receiver)) continue
         const ids = entryOf(unheard, name, () => [])
         if (!this.#heardBy(receiver, name).ids.has(id)) ids.push(id)
       }
       for (const [name, ids] of unheard) {
         const { missed } = this.#heardBy(receiver, name)
-        this.#check('eventArrives', ids.length <= missed, () =>
-          `${receiver.label} lacks ${ids.length} events of ${name}, first ${ids[0]}; ${missed} were reported`)
+        this.#check(
+          'eventArrives',
+          ids.length <= missed,
+          () => `${receiver.label} lacks ${ids.length} events of ${name}, first ${ids[0]}; ${missed} were reported`,
+        )
       }
     }
     this.#open = this.#open.filter((said) => isInForce(this.#truth, said))

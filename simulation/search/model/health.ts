@@ -34,12 +34,19 @@ export class Health implements Part {
 
   take(fact: Fact, process: Process): void {
     const account = entryOf(this.#accounts, process, () => ({
-      entries: new Map(), bytes: 0, eventBytes: 0, isHeld: false, unreported: 0,
+      entries: new Map(),
+      bytes: 0,
+      eventBytes: 0,
+      isHeld: false,
+      unreported: 0,
     }))
     if ('view' in fact) {
       const { altered } = fact.view
-      this.#check('intact', altered.length === 0, () =>
-        `${process.label} kept value ${altered[0]}, and that has changed`)
+      this.#check(
+        'intact',
+        altered.length === 0,
+        () => `${process.label} kept value ${altered[0]}, and that has changed`,
+      )
     }
     // Earlier releases count shared entries towards the limit of their writer.
     const isMixed = this.#truth.processes.some(({ isReleased }) => isReleased)
@@ -56,8 +63,13 @@ export class Health implements Part {
       case 'untracked':
         return count(account, String(fact.id), fact.is === 'tracked' ? 2 * entryBytes : 0)
       case 'refused':
-        return this.#check('refusal', isAtLimit(fact, process, account, isMixed ? undefined : this.#sharedBytes), () =>
-          `${process.label} holds about ${account.bytes} bytes, and ${fact.op} of ${fact.bytes} threw ${fact.message}`)
+        return this.#check(
+          'refusal',
+          isAtLimit(fact, process, account, isMixed ? undefined : this.#sharedBytes),
+          () =>
+            `${process.label} holds about ${account.bytes} bytes, and ` +
+            `${fact.op} of ${fact.bytes} threw ${fact.message}`,
+        )
       case 'held':
       case 'drained':
       case 'stopping':
@@ -71,11 +83,17 @@ export class Health implements Part {
       case 'peer:rejected':
         // the report of a blocked link is right if the network has had a fault
         if (!this.#truth.isCalm && fact.reason.includes('does not get through')) return
-        return this.#check('rejection', fact.reason.includes('leaves out') && this.#hasOtherLimits(process), () =>
-          `${process.label} rejected: ${fact.reason}`)
+        return this.#check(
+          'rejection',
+          fact.reason.includes('leaves out') && this.#hasOtherLimits(process),
+          () => `${process.label} rejected: ${fact.reason}`,
+        )
       case 'unconfirmed':
-        return this.#check('lastKeys', !this.#truth.isCalm || this.#isTooMuch(account), () =>
-          `stop() of ${process.label} threw ${fact.message}`)
+        return this.#check(
+          'lastKeys',
+          !this.#truth.isCalm || this.#isTooMuch(account),
+          () => `stop() of ${process.label} threw ${fact.message}`,
+        )
       default:
     }
   }
@@ -90,7 +108,10 @@ export class Health implements Part {
 
   /** Whether a lowered threshold leaves so small a window that sending takes a good part of the time of `stop()`. */
   #isTooMuch({ bytes, eventBytes }: Account): boolean {
-    const { world: { thresholds, latencyMs }, slowness } = this.#truth
+    const {
+      world: { thresholds, latencyMs },
+      slowness,
+    } = this.#truth
     const roundTrips = (bytes + eventBytes + this.#sharedBytes) / ((thresholds.queuedBytesHigh ?? Infinity) / 2)
     return roundTrips * 2 * latencyMs[1] > (stopMs * slowness) / 3
   }

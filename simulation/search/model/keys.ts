@@ -153,8 +153,11 @@ export class Keys implements Part {
         const [reported, read] = [copy.get(key), ids?.get(key)]
         const write = this.#writes.get(reported ?? 0)
         const isEnding = write !== undefined && !isInForce(this.#truth, write) && !isOver(this.#truth, write)
-        this.#check('handlers', reported === read || isEnding, () =>
-          `${observer.label} reads ${key} of ${peer} as ${read}, but its handlers reported ${reported}`)
+        this.#check(
+          'handlers',
+          reported === read || isEnding,
+          () => `${observer.label} reads ${key} of ${peer} as ${read}, but its handlers reported ${reported}`,
+        )
       }
     }
   }

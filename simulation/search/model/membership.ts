@@ -23,15 +23,21 @@ export class Membership implements Part {
     const truth = this.#truth
     if (fact.is === 'stopped') {
       const { live } = fact.view
-      this.#check('members', live.length === 0, () =>
-        `${process.label} has stopped, and lists ${live.join(', ')} as alive`)
+      this.#check(
+        'members',
+        live.length === 0,
+        () => `${process.label} has stopped, and lists ${live.join(', ')} as alive`,
+      )
     }
     if (!truth.isCalm || !truth.isExact) return
     if (fact.is === 'peer:stop') this.#stopReported(process, fact.peer, fact.reason)
     if (fact.is === 'joined') {
       const ms = fact.at - process.startedAt
-      this.#check('joinTime', ms <= joinMs + truth.delaySince(process.startedAt), () =>
-        `${process.label} took ${ms} ms`)
+      this.#check(
+        'joinTime',
+        ms <= joinMs + truth.delaySince(process.startedAt),
+        () => `${process.label} took ${ms} ms`,
+      )
     }
   }
 
@@ -55,7 +61,11 @@ export class Membership implements Part {
     const running = this.#truth.running()
     for (const [process, { live }] of views) {
       this.#check('joinTime', process.joinedAt !== Infinity, () => `joined() of ${process.label} has not resolved`)
-      const expected = running.filter((other) => other !== process).map(({ name }) => name).sort().join(' ')
+      const expected = running
+        .filter((other) => other !== process)
+        .map(({ name }) => name)
+        .sort()
+        .join(' ')
       const listed = [...live].sort().join(' ')
       this.#check('members', listed === expected, () => `${process.label} lists [${listed}] instead of [${expected}]`)
     }

@@ -51,12 +51,18 @@ export class Presence implements Part {
       if (!process.features.includes('presence')) continue
       const listed = view.presence.map(([id]) => id)
       const reported = [...(this.#copies.get(process) ?? [])]
-      for (const [rule, ids] of [['presence', listed], ['handlers', reported]] as const) {
+      for (const [rule, ids] of [
+        ['presence', listed],
+        ['handlers', reported],
+      ] as const) {
         const present = new Set(ids)
         const isWhole = [...expected].every((id) => present.has(id) || this.#mayLack(process, id))
         const isRight = isWhole && present.size === ids.length && ids.every((id) => expected.has(id))
-        this.#check(rule, isRight, () =>
-          `${process.label} has ${ids.length} presence entries instead of ${expected.size}`)
+        this.#check(
+          rule,
+          isRight,
+          () => `${process.label} has ${ids.length} presence entries instead of ${expected.size}`,
+        )
       }
     }
   }

@@ -117,8 +117,11 @@ export class Registers implements Part {
         continue
       }
       views.forEach(([process], i) => {
-        this.#check('sharedAgrees', ids[i] === id, () =>
-          `${this.#reads(process, key, ids[i])}, ${first[0].label} as ${id}`)
+        this.#check(
+          'sharedAgrees',
+          ids[i] === id,
+          () => `${this.#reads(process, key, ids[i])}, ${first[0].label} as ${id}`,
+        )
       })
       this.#judge(register, id, () => this.#reads(first[0], key, id))
     }
@@ -130,13 +133,19 @@ export class Registers implements Part {
       this.#check('intact', this.#values.get(id)?.key === key, () => `${this.#reads(process, key, id)}, never written`)
     }
     if (this.#space !== 'maps' || [...this.#registers.values()].some((each) => this.#isEnding(each))) return
-    this.#check('handlers', view.mapSize === ids.size, () =>
-      `${process.label} has ${ids.size} keys, size is ${view.mapSize}`)
+    this.#check(
+      'handlers',
+      view.mapSize === ids.size,
+      () => `${process.label} has ${ids.size} keys, size is ${view.mapSize}`,
+    )
     if (!process.listens) return
     const copy = entryOf(this.#copies, process, () => new Map())
     for (const key of new Set([...ids.keys(), ...copy.keys()])) {
-      this.#check('handlers', ids.get(key) === copy.get(key), () =>
-        `${this.#reads(process, key, ids.get(key))}, but change reported ${copy.get(key)}`)
+      this.#check(
+        'handlers',
+        ids.get(key) === copy.get(key),
+        () => `${this.#reads(process, key, ids.get(key))}, but change reported ${copy.get(key)}`,
+      )
     }
   }
 

@@ -31,7 +31,7 @@ async function deploy(t: Test, { peer }: Hosted, program: string, ...more: strin
   await writeFiles(cwd, { key: keys.privateKey, 'apps/zoo/w.js': program })
   const args = [main, 'start', peer.name, `apps/${app}`, '--sign', 'key', '--no-trial', '--timeout', '20', ...more]
   const options = { cwd, env: childEnv() }
-  return new Promise(done => execFile(process.execPath, args, options, (_, out, err) => done(out + err)))
+  return new Promise((done) => execFile(process.execPath, args, options, (_, out, err) => done(out + err)))
 }
 
 /** Deploys through the library; resolves to the order. */
@@ -44,7 +44,7 @@ async function order(t: Test, { host }: Hosted, version: number, program: string
 /** The answer of the app on this very peer, once it is offered. */
 async function answerOf({ peer }: Hosted, name = app): Promise<unknown> {
   await using work = new Dispatcher(peer)
-  await until(() => work.workers(`apps/${name}`).some(worker => worker.peer === peer.name))
+  await until(() => work.workers(`apps/${name}`).some((worker) => worker.peer === peer.name))
   return await work.request(`apps/${name}`, 0, { target: peer.name })
 }
 
@@ -65,7 +65,7 @@ async function joining(t: Test, seed: Hosted, options: AppHostOptions = trusting
   return made
 }
 
-t.test('after failed deploys, the last version that ran runs on newcomers and after a restart of all', async t => {
+t.test('after failed deploys, the last version that ran runs on newcomers and after a restart of all', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   for (const version of [2, 3, 4]) await settled([a], app, await order(t, a, version, broken('no')), isFailed)
@@ -76,7 +76,7 @@ t.test('after failed deploys, the last version that ran runs on newcomers and af
   t.equal(await answerOf(await successor(t, b)), '1')
 })
 
-t.test('an app of the own folder runs again after a failed deploy and a restart', async t => {
+t.test('an app of the own folder runs again after a failed deploy and a restart', async (t) => {
   const a = await hosted(t, trusting)
   await writeFiles(a.folder, { 'apps/zoo/w.js': good('own') })
   await settled([a], app, a.host.run(app), isRunning)
@@ -85,7 +85,7 @@ t.test('an app of the own folder runs again after a failed deploy and a restart'
   t.equal(await answerOf(await successor(t, a)), 'own')
 })
 
-t.test('a worker keeps its version when a later one is deployed for another worker of its folder', async t => {
+t.test('a worker keeps its version when a later one is deployed for another worker of its folder', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   await settled([a], 'zoo/other', await order(t, a, 2, good('2'), 'zoo/other'), isRunning)
@@ -95,7 +95,7 @@ t.test('a worker keeps its version when a later one is deployed for another work
   t.match(again.host.app(app)?.peers[again.peer.name], { state: 'running' })
 })
 
-t.test('a rollback skips the versions that failed, also through a newcomer', async t => {
+t.test('a rollback skips the versions that failed, also through a newcomer', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   await settled([a], app, await order(t, a, 2, broken('2')), isFailed)
@@ -106,7 +106,7 @@ t.test('a rollback skips the versions that failed, also through a newcomer', asy
   t.strictSame([await answerOf(a), await answerOf(b)], ['1', '1'])
 })
 
-t.test('a deploy through a newcomer gets the next number, also after one that was never started', async t => {
+t.test('a deploy through a newcomer gets the next number, also after one that was never started', async (t) => {
   const a = await hosted(t, trusting)
   const source = await tempFolder(t)
   await writeFiles(source, { 'w.js': good('old') })
@@ -117,11 +117,14 @@ t.test('a deploy through a newcomer gets the next number, also after one that wa
   t.match(await deploy(t, b, good('new')), /as version 20260102\n[^]*runs on 2 of 2 peers/)
 })
 
-t.test('a deploy for one peer runs if another receives it, and outlives both', async t => {
+t.test('a deploy for one peer runs if another receives it, and outlives both', async (t) => {
   const a = await hosted(t, trusting)
   const all = [a, await joining(t, a), await joining(t, a)]
-  const ranked = rankedPeers(app, all.map(({ peer }) => peer.name))
-  const [chosen = a, receiver = a, spare = a] = ranked.map(name => all.find(({ peer }) => peer.name === name))
+  const ranked = rankedPeers(
+    app,
+    all.map(({ peer }) => peer.name),
+  )
+  const [chosen = a, receiver = a, spare = a] = ranked.map((name) => all.find(({ peer }) => peer.name === name))
   await Promise.all(all.map(({ peer }) => new Dispatcher(peer).waitFor('telepathine.apps', { count: 3 })))
   t.match(await deploy(t, receiver, good('1'), '--peers', '1'), `${chosen.peer.name}  running version 1`)
   await until(() => spare.host.versions('zoo').length === 1)
@@ -129,7 +132,7 @@ t.test('a deploy for one peer runs if another receives it, and outlives both', a
   t.equal(await answerOf(spare), '1')
 })
 
-t.test('an order whose version ended with its peer fails, and the version before runs', async t => {
+t.test('an order whose version ended with its peer fails, and the version before runs', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   const b = await hosted(t, trusting, [a.peer.name])
@@ -142,7 +145,7 @@ t.test('an order whose version ended with its peer fails, and the version before
   t.match(c.host.app(app)?.peers[c.peer.name], { state: 'failed', error: /no live peer has this version/ })
 })
 
-t.test('an order before the peer has joined keeps the deployed version', async t => {
+t.test('an order before the peer has joined keeps the deployed version', async (t) => {
   const a = await hosted(t, trusting)
   await settled([a], app, await order(t, a, 1, good('1')), isRunning)
   const folder = await tempFolder(t)
@@ -157,7 +160,7 @@ t.test('an order before the peer has joined keeps the deployed version', async t
   t.equal(await answerOf(b), '1')
 })
 
-t.test('starting an app again runs its changed files', async t => {
+t.test('starting an app again runs its changed files', async (t) => {
   const a = await hosted(t)
   const program = `const tag = require('./lib/tag.js'); process.on('message', () => process.send(tag))`
   await writeFiles(a.folder, { 'apps/zoo/w.js': program })
@@ -171,7 +174,7 @@ t.test('starting an app again runs its changed files', async t => {
   t.equal(await answerOf(a), 'new')
 })
 
-t.test('the status of a stopped host does not count while its peer lives on', async t => {
+t.test('the status of a stopped host does not count while its peer lives on', async (t) => {
   const a = await hosted(t)
   const b = await joining(t, a, {})
   for (const { folder } of [a, b]) await writeFiles(folder, { 'apps/zoo/w.js': good('own') })
@@ -181,7 +184,7 @@ t.test('the status of a stopped host does not count while its peer lives on', as
   await t.resolves(until(() => a.host.app(app)?.peers[b.peer.name] === undefined))
 })
 
-t.test('an order and a status that the peer refuses are published later', async t => {
+t.test('an order and a status that the peer refuses are published later', async (t) => {
   const a = await hosted(t)
   const b = await joining(t, a, {})
   await writeFiles(a.folder, { 'apps/zoo/w.js': good('own') })
@@ -196,11 +199,11 @@ t.test('an order and a status that the peer refuses are published later', async 
 })
 
 for (const { version, commit } of releases) {
-  t.test(`hosts of release ${version} exchange versions with present ones, whichever is chosen`, async t => {
+  t.test(`hosts of release ${version} exchange versions with present ones, whichever is chosen`, async (t) => {
     const lib = join(await releasedPackage(commit), 'dist/lib')
     const old = {
-      ...await import(join(lib, 'index.js')) as { Telepathine: typeof Telepathine },
-      ...await import(join(lib, 'apps/index.js')) as { AppHost: typeof AppHost },
+      ...((await import(join(lib, 'index.js'))) as { Telepathine: typeof Telepathine }),
+      ...((await import(join(lib, 'apps/index.js'))) as { AppHost: typeof AppHost }),
     }
     const a = await hosted(t, trusting)
     const folder = await tempFolder(t)
@@ -216,9 +219,12 @@ for (const { version, commit } of releases) {
     await until(() => [a, b].every(({ host }) => host.app(app)?.chosen.length === 2))
     const source = await tempFolder(t)
     await writeFiles(source, Object.fromEntries(Array.from({ length: 40 }, (_, n) => [`w${n}.js`, good('3')])))
-    for (const [number, receiver, chosen] of [[3, a, b], [4, b, a]] as const) {
+    for (const [number, receiver, chosen] of [
+      [3, a, b],
+      [4, b, a],
+    ] as const) {
       const names = Array.from({ length: 40 }, (_, n) => `zoo/w${n}`)
-      const name = names.find(each => rankedPeers(each, [a.peer.name, peer.name])[0] === chosen.peer.name) ?? ''
+      const name = names.find((each) => rankedPeers(each, [a.peer.name, peer.name])[0] === chosen.peer.name) ?? ''
       const hash = await deployed(receiver.host, source, 'zoo', number, keys.privateKey)
       await t.resolves(settled([chosen], name, receiver.host.run(name, { hash, peers: 1 }), isRunning))
     }

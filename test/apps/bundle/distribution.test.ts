@@ -32,8 +32,10 @@ async function depot(t: Test, seeds: readonly string[] = [], restMs = 200): Prom
 
 /** The first of them has an app, version 1. */
 async function stocked(
-  t: Test, bytes: number, restMs?: number,
-): Promise<{ first: Depot, kept: StoredVersion, archive: Buffer }> {
+  t: Test,
+  bytes: number,
+  restMs?: number,
+): Promise<{ first: Depot; kept: StoredVersion; archive: Buffer }> {
   const first = await depot(t, [], restMs)
   const files = { 'w.js': '', 'data.bin': randomBytes(bytes) }
   const { signed, archive } = await signedApp(t, files, 'zoo', 1, keys.privateKey)
@@ -47,7 +49,7 @@ async function stocked(
 
 const never = new AbortController().signal
 
-t.test('eight peers receive an archive, and the first one sends only two copies', async t => {
+t.test('eight peers receive an archive, and the first one sends only two copies', async (t) => {
   // nobody gives again while this lasts, however busy the machine is
   const restMs = 600_000
   const { first, kept, archive } = await stocked(t, 2 << 20, restMs)
@@ -56,20 +58,22 @@ t.test('eight peers receive an archive, and the first one sends only two copies'
   for (let n = 0; n < 7; n++) others.push(await depot(t, [first.name], restMs))
   const holders = [first]
   const names = () => holders.map(({ name }) => name)
-  await Promise.all(others.map(async each => {
-    each.supply.open()
-    await each.work.waitFor(distributionService, { count: 8 })
-    const got = await each.supply.get(kept.hash, names, never)
-    await each.store.keep(got)
-    holders.push(each)
-    t.ok((await readFile(each.store.archivePath(kept.manifest.sha256))).equals(archive), 'byte for byte')
-  }))
+  await Promise.all(
+    others.map(async (each) => {
+      each.supply.open()
+      await each.work.waitFor(distributionService, { count: 8 })
+      const got = await each.supply.get(kept.hash, names, never)
+      await each.store.keep(got)
+      holders.push(each)
+      t.ok((await readFile(each.store.archivePath(kept.manifest.sha256))).equals(archive), 'byte for byte')
+    }),
+  )
   t.equal(holders.length, 8)
   t.equal(first.supply.sentBytes, 2 * archive.length)
   for (const each of others) t.ok(each.supply.sentBytes <= 2 * archive.length)
 })
 
-t.test('a peer that joins late receives an archive after the pause of the others', async t => {
+t.test('a peer that joins late receives an archive after the pause of the others', async (t) => {
   const { first, kept } = await stocked(t, 1_000)
   first.supply.open()
   for (let n = 0; n < 5; n++) {
@@ -79,7 +83,7 @@ t.test('a peer that joins late receives an archive after the pause of the others
   }
 })
 
-t.test('an interrupted copy does not count', async t => {
+t.test('an interrupted copy does not count', async (t) => {
   const { first, kept } = await stocked(t, 5 << 20, 1e9)
   first.supply.open()
   const other = await depot(t, [first.name])
@@ -92,11 +96,11 @@ t.test('an interrupted copy does not count', async t => {
   t.equal((await other.supply.get(kept.hash, () => [first.name], never)).hash, kept.hash)
 })
 
-t.test('a peer that sends wrong or incomplete data is skipped', async t => {
+t.test('a peer that sends wrong or incomplete data is skipped', async (t) => {
   const { first, kept, archive } = await stocked(t, 1 << 20)
   first.supply.open()
   const liars = [await depot(t, [first.name]), await depot(t, [first.name]), await depot(t, [first.name])] as const
-  const lie = (liar: Depot, give: (ask: { what: string, from: number }) => unknown) => {
+  const lie = (liar: Depot, give: (ask: { what: string; from: number }) => unknown) => {
     liar.work.serve(distributionService, give)
   }
   lie(liars[0], ({ what }) => (what === 'manifest' ? { text: 'x', signature: '' } : Buffer.alloc(archive.length)))
@@ -112,7 +116,7 @@ t.test('a peer that sends wrong or incomplete data is skipped', async t => {
   t.ok((await readFile(last.store.archivePath(kept.manifest.sha256))).equals(archive))
 })
 
-t.test('refuses the archive if every peer sends wrong data', async t => {
+t.test('refuses the archive if every peer sends wrong data', async (t) => {
   const { first, kept, archive } = await stocked(t, 1_000)
   const wrong = Buffer.from(archive)
   wrong.writeUInt8(wrong.readUInt8(20) ^ 1, 20)
@@ -124,7 +128,7 @@ t.test('refuses the archive if every peer sends wrong data', async t => {
   t.notOk(await other.store.has(kept.manifest.sha256))
 })
 
-t.test('refuses a manifest without a trusted signature', async t => {
+t.test('refuses a manifest without a trusted signature', async (t) => {
   const { first, kept } = await stocked(t, 1_000)
   first.supply.open()
   const other = await depot(t, [first.name])
@@ -136,7 +140,7 @@ t.test('refuses a manifest without a trusted signature', async t => {
   await t.rejects(get, { code: 'ERR_DENIED', message: /not signed/ })
 })
 
-t.test('an aborted order ends the wait for a peer with the archive', async t => {
+t.test('an aborted order ends the wait for a peer with the archive', async (t) => {
   const { work, store } = await depot(t)
   const other = new AbortController()
   const get = new Distribution(work, store, clock).get('0'.repeat(64), () => [], other.signal)

@@ -6,18 +6,24 @@ import { type Manifest, manifestHash, signManifest, ManifestVerifier } from '../
 const mine = deployKeys()
 const other = deployKeys()
 const manifest: Manifest = {
-  app: 'zoo', version: 3, cluster: 'blue', sha256: 'ab'.repeat(32), bytes: 10, unpackedBytes: 20, files: 1,
+  app: 'zoo',
+  version: 3,
+  cluster: 'blue',
+  sha256: 'ab'.repeat(32),
+  bytes: 10,
+  unpackedBytes: 20,
+  files: 1,
   expires: 1_000,
 }
 
-t.test('accepts a manifest that a deploy key has signed', async t => {
+t.test('accepts a manifest that a deploy key has signed', async (t) => {
   const trust = new ManifestVerifier([other.publicKey, mine.publicKey], 'blue')
   const signed = signManifest(manifest, mine.privateKey)
   t.strictSame(trust.check(signed, 1_000), manifest)
   t.match(manifestHash(signed), /^[0-9a-f]{64}$/)
 })
 
-t.test('refuses every other manifest', async t => {
+t.test('refuses every other manifest', async (t) => {
   const trust = new ManifestVerifier([mine.publicKey], 'blue')
   const signed = signManifest(manifest, mine.privateKey)
   const refused = (value: unknown, message: RegExp, by = trust) => {
@@ -35,17 +41,28 @@ t.test('refuses every other manifest', async t => {
   const none = [undefined, null, 1, {}, { text: 1, signature: 'x' }, { text: 'x'.repeat(5_000), signature: 'x' }]
   for (const value of none) refused(value, /must be an object with the texts text and signature/)
   const wrong: [keyof Manifest, unknown][] = [
-    ['app', '../x'], ['app', '.x'], ['app', 1], ['version', 0], ['version', 1.5], ['version', '3'], ['cluster', ''],
-    ['sha256', 'AB'.repeat(32)], ['bytes', 2 ** 40], ['unpackedBytes', -1], ['files', 1e9], ['expires', 'never'],
+    ['app', '../x'],
+    ['app', '.x'],
+    ['app', 1],
+    ['version', 0],
+    ['version', 1.5],
+    ['version', '3'],
+    ['cluster', ''],
+    ['sha256', 'AB'.repeat(32)],
+    ['bytes', 2 ** 40],
+    ['unpackedBytes', -1],
+    ['files', 1e9],
+    ['expires', 'never'],
   ]
   for (const [name, value] of wrong) {
     refused(signManifest({ ...manifest, [name]: value }, mine.privateKey), new RegExp(`${name} of the manifest must`))
   }
 })
 
-t.test('accepts only Ed25519 keys, and does not quote a wrong one', async t => {
+t.test('accepts only Ed25519 keys, and does not quote a wrong one', async (t) => {
   const { publicKey, privateKey } = generateKeyPairSync('rsa', {
-    modulusLength: 1_024, publicKeyEncoding: { type: 'spki', format: 'pem' },
+    modulusLength: 1_024,
+    publicKeyEncoding: { type: 'spki', format: 'pem' },
     privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
   })
   t.throws(() => new ManifestVerifier([publicKey], 'x'), { code: 'ERR_OPTION' })

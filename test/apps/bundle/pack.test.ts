@@ -23,12 +23,22 @@ async function roundTrip(t: Test, folder: string, unpackIt = unpack) {
   return { packed, to, read: (path: string) => readFile(join(to, path), 'utf8') }
 }
 
-t.test('packs an app with its packages and without secrets', async t => {
+t.test('packs an app with its packages and without secrets', async (t) => {
   const folder = await tempFolder(t)
   await write(folder, {
-    'counter.js': 'code', 'data/table.json': '{}', 'node_modules/dep/index.js': 'dep', 'node_modules/@a/b/x.js': 'b',
-    'node_modules/.bin/tool': 'no', '.env': 'SECRET', '.env.local': 'SECRET', '.npmrc': 'SECRET', '.git/config': 'no',
-    'data/.env': 'SECRET', 'id_rsa': 'SECRET', '.hidden': 'kept', 'run.sh': '#!/bin/sh',
+    'counter.js': 'code',
+    'data/table.json': '{}',
+    'node_modules/dep/index.js': 'dep',
+    'node_modules/@a/b/x.js': 'b',
+    'node_modules/.bin/tool': 'no',
+    '.env': 'SECRET',
+    '.env.local': 'SECRET',
+    '.npmrc': 'SECRET',
+    '.git/config': 'no',
+    'data/.env': 'SECRET',
+    id_rsa: 'SECRET',
+    '.hidden': 'kept',
+    'run.sh': '#!/bin/sh',
   })
   await chmod(join(folder, 'run.sh'), 0o755)
   const { packed, to, read } = await roundTrip(t, folder)
@@ -41,19 +51,21 @@ t.test('packs an app with its packages and without secrets', async t => {
   t.notOk(existsSync(packed.archive))
 })
 
-t.test('equal contents make equal archives', async t => {
-  const hashes = await Promise.all([1, 2].map(async n => {
-    const folder = await tempFolder(t)
-    await write(folder, n === 1 ? { b: '1', a: '2' } : { a: '2', b: '1' })
-    await utimes(join(folder, 'a'), n, n)
-    const packed = await packApp(folder)
-    await packed[Symbol.asyncDispose]()
-    return packed.sha256
-  }))
+t.test('equal contents make equal archives', async (t) => {
+  const hashes = await Promise.all(
+    [1, 2].map(async (n) => {
+      const folder = await tempFolder(t)
+      await write(folder, n === 1 ? { b: '1', a: '2' } : { a: '2', b: '1' })
+      await utimes(join(folder, 'a'), n, n)
+      const packed = await packApp(folder)
+      await packed[Symbol.asyncDispose]()
+      return packed.sha256
+    }),
+  )
   t.equal(hashes[0], hashes[1])
 })
 
-t.test('replaces links by their targets', async t => {
+t.test('replaces links by their targets', async (t) => {
   const folder = await tempFolder(t)
   const elsewhere = await tempFolder(t)
   await write(elsewhere, { 'index.js': 'linked', 'node_modules/own/index.js': 'own' })
@@ -70,11 +82,13 @@ t.test('replaces links by their targets', async t => {
   t.equal(packed.files, 6)
 })
 
-t.test('packages of a pnpm store find each other in the copy, even in a cycle', async t => {
+t.test('packages of a pnpm store find each other in the copy, even in a cycle', async (t) => {
   const folder = await tempFolder(t)
   const store = 'node_modules/.pnpm'
   await write(folder, {
-    'app.js': '', [`${store}/a@1/node_modules/a/index.js`]: 'a', [`${store}/b@1/node_modules/b/index.js`]: 'b1',
+    'app.js': '',
+    [`${store}/a@1/node_modules/a/index.js`]: 'a',
+    [`${store}/b@1/node_modules/b/index.js`]: 'b1',
     [`${store}/b@2/node_modules/b/index.js`]: 'b2',
   })
   const link = (to: string, from: string) => symlink(join(folder, store, to), join(folder, from))
@@ -91,33 +105,43 @@ t.test('packages of a pnpm store find each other in the copy, even in a cycle', 
 /** Names of frameworks, of editors, and those that Windows does not allow. */
 const portable = ['@lib/helper.js', '@x.js', '[id].js', '+page.js', '$schema.js', '(group)/page.js', '#x.js', ' x', 'ü']
 const local = [
-  'a:b', 'what?', 'C:/x', String.raw`back\slash`, 'nul.txt', 'dot.', 'blank ', 'two\nlines', `${'deep/'.repeat(70)}x`,
-  'README', 'readme', `${'ü'.repeat(120)}/${'あ'.repeat(80)}`,
+  'a:b',
+  'what?',
+  'C:/x',
+  String.raw`back\slash`,
+  'nul.txt',
+  'dot.',
+  'blank ',
+  'two\nlines',
+  `${'deep/'.repeat(70)}x`,
+  'README',
+  'readme',
+  `${'ü'.repeat(120)}/${'あ'.repeat(80)}`,
 ]
 
-t.test('packs and unpacks files of any name', { skip: process.platform !== 'linux' }, async t => {
+t.test('packs and unpacks files of any name', { skip: process.platform !== 'linux' }, async (t) => {
   for (const name of [...portable, ...local]) {
     const folder = await tempFolder(t)
     await write(folder, { 'worker.js': '', [name]: name })
     t.equal(await (await roundTrip(t, folder)).read(name), name, JSON.stringify(name))
   }
   const folder = await tempFolder(t)
-  await write(folder, Object.fromEntries([...portable, ...local, 'worker.js'].map(name => [name, name])))
+  await write(folder, Object.fromEntries([...portable, ...local, 'worker.js'].map((name) => [name, name])))
   t.equal((await roundTrip(t, folder)).packed.files, portable.length + local.length + 1)
 })
 
 for (const { version, commit } of releases) {
-  t.test(`release ${version} unpacks every portable file name`, { timeout: 60_000 }, async t => {
+  t.test(`release ${version} unpacks every portable file name`, { timeout: 60_000 }, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/apps/unpack.js')
-    const before = await import(file) as { unpack: typeof unpack }
+    const before = (await import(file)) as { unpack: typeof unpack }
     const folder = await tempFolder(t)
-    await write(folder, Object.fromEntries([...portable, 'worker.js'].map(name => [name, name])))
+    await write(folder, Object.fromEntries([...portable, 'worker.js'].map((name) => [name, name])))
     const { to, read } = await roundTrip(t, folder, before.unpack)
     for (const name of portable) t.equal(await read(name), name, to)
   })
 }
 
-t.test('an error names the file that cannot be packed', async t => {
+t.test('an error names the file that cannot be packed', async (t) => {
   const folder = await tempFolder(t)
   await write(folder, { 'a.js': 'a' })
   await symlink('..', join(folder, 'up'))

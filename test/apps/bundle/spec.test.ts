@@ -5,16 +5,16 @@ import { checkAppName, findApp } from '../../../lib/apps/bundle/spec.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { writeFiles } from '../fixtures/hosts.js'
 
-t.test('finds a worker in an app folder', async t => {
+t.test('finds a worker in an app folder', async (t) => {
   for (const name of ['wordcount/counter', 'a-b/c_d.e', 'A1/2']) t.equal(checkAppName(name), name)
   for (const name of ['', 'a', 'a/b/c', '../b', 'a/..', '.a/b', 'a/.b', 'a/b c', '/a', 'a/', 'a\\\\b/c', 7]) {
     t.throws(() => checkAppName(name), { code: 'ERR_KEY' }, String(name))
   }
 })
 
-t.test('finds a worker without its file extension', async t => {
+t.test('finds a worker without its file extension', async (t) => {
   const folder = await tempFolder(t)
-  await writeFiles(folder, { 'a.js': '', 'b.mjs': '', 'c.cjs': '', 'd/index.js': '', 'a': '' })
+  await writeFiles(folder, { 'a.js': '', 'b.mjs': '', 'c.cjs': '', 'd/index.js': '', a: '' })
   const file = async (name: string) => (await findApp(`x/${name}`, folder)).file.slice(folder.length + 1)
   t.equal(await file('a'), 'a')
   t.equal(await file('a.js'), 'a.js')
@@ -25,7 +25,7 @@ t.test('finds a worker without its file extension', async t => {
   await t.rejects(findApp('x/a', join(folder, 'nothing')), { code: 'ERR_KEY' })
 })
 
-t.test('ignores a link that leads out of the folder', async t => {
+t.test('ignores a link that leads out of the folder', async (t) => {
   const folder = await tempFolder(t)
   await writeFiles(folder, { 'secret.js': '', 'app/a.js': '' })
   await symlink(join(folder, 'secret.js'), join(folder, 'app/b.js'))
@@ -34,7 +34,7 @@ t.test('ignores a link that leads out of the folder', async t => {
   t.match(await findApp('app/c', join(folder, 'app')), { file: /a\.js$/ })
 })
 
-t.test('reads the settings from package.json', async t => {
+t.test('reads the settings from package.json', async (t) => {
   const folder = await tempFolder(t)
   const config = async (text: string) => {
     await writeFiles(folder, { 'a.js': '', 'package.json': text })
@@ -43,8 +43,13 @@ t.test('reads the settings from package.json', async t => {
   const usual = { concurrency: 32, queue: 1_024, memoryMB: 512, idleMS: 2_000, serialization: 'json' }
   t.strictSame(await config('{}'), usual)
   t.match(await config('{"telepathine":{"concurrency":1,"idleMS":0}}'), { concurrency: 1, idleMS: 0 })
-  for (const wrong of ['{', '{"telepathine":{"concurency":1}}', '{"telepathine":{"memoryMB":1}}',
-    '{"telepathine":{"serialization":"xml"}}', '{"telepathine":{"queue":"1"}}']) {
+  for (const wrong of [
+    '{',
+    '{"telepathine":{"concurency":1}}',
+    '{"telepathine":{"memoryMB":1}}',
+    '{"telepathine":{"serialization":"xml"}}',
+    '{"telepathine":{"queue":"1"}}',
+  ]) {
     await t.rejects(config(wrong), { code: 'ERR_OPTION', message: /package\.json/ }, wrong)
   }
 })

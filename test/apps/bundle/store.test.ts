@@ -19,7 +19,7 @@ async function storeIn(folder: string, runs: (sha256: string) => boolean = () =>
 const app = (t: Test, version: number, text = `// ${version}`) =>
   signedApp(t, { 'w.js': text }, 'zoo', version, keys.privateKey)
 
-async function received(store: Store, app: { signed: SignedManifest, archive: Buffer }): Promise<StoredVersion> {
+async function received(store: Store, app: { signed: SignedManifest; archive: Buffer }): Promise<StoredVersion> {
   const { signed, archive } = app
   const kept = store.verify(signed)
   await using receiver = await store.receive(kept.manifest)
@@ -29,7 +29,7 @@ async function received(store: Store, app: { signed: SignedManifest, archive: Bu
   return kept
 }
 
-t.test('a stored version is found after a restart', async t => {
+t.test('a stored version is found after a restart', async (t) => {
   const folder = await tempFolder(t)
   const store = await storeIn(folder)
   const kept = await received(store, await app(t, 1))
@@ -42,23 +42,26 @@ t.test('a stored version is found after a restart', async t => {
   t.equal(await later.unpacked(kept.manifest), tree)
 })
 
-t.test('keeps only the first of two versions with the same number', async t => {
+t.test('keeps only the first of two versions with the same number', async (t) => {
   const store = await storeIn(await tempFolder(t))
   const [a, b] = [await received(store, await app(t, 1, 'a')), await received(store, await app(t, 1, 'b'))]
   const [first, second] = await Promise.allSettled([store.keep(a), store.keep(b)])
   t.equal(first?.status, 'fulfilled')
   t.match(second, { status: 'rejected', reason: { code: 'ERR_DENIED', message: /version 1 of zoo already exists/ } })
-  t.strictSame(store.versions('zoo').map(({ hash }) => hash), [a.hash])
+  t.strictSame(
+    store.versions('zoo').map(({ hash }) => hash),
+    [a.hash],
+  )
   const [old, late] = [await received(store, await app(t, 2)), await received(store, await app(t, 3))]
   await store.keep(late)
   const older = /version of zoo must be at least 3, got 2/
   await t.rejects(store.keep(old), { code: 'ERR_DENIED', message: older })
 })
 
-t.test('keeps the last two versions, and older ones while they run', async t => {
+t.test('keeps the last two versions, and older ones while they run', async (t) => {
   const folder = await tempFolder(t)
   const running = new Set<string>()
-  const store = await storeIn(folder, sha256 => running.has(sha256))
+  const store = await storeIn(folder, (sha256) => running.has(sha256))
   const all: StoredVersion[] = []
   const keep = async (version: number): Promise<void> => {
     const kept = await received(store, await app(t, version))
@@ -70,7 +73,9 @@ t.test('keeps the last two versions, and older ones while they run', async t => 
     const archives = await readdir(join(folder, 'archives'))
     const trees = await readdir(join(folder, 'trees'))
     t.equal(trees.length, archives.length + 1)
-    return all.filter(({ manifest }) => archives.includes(`${manifest.sha256}.tgz`)).map(each => each.manifest.version)
+    return all
+      .filter(({ manifest }) => archives.includes(`${manifest.sha256}.tgz`))
+      .map((each) => each.manifest.version)
   }
   for (const version of [1, 2]) await keep(version)
   running.add(all[0]?.manifest.sha256 ?? '')
@@ -81,7 +86,7 @@ t.test('keeps the last two versions, and older ones while they run', async t => 
   t.strictSame(await there(), [3, 4])
 })
 
-t.test('opening removes leftovers of a crash, and keeps archives that a manifest names', async t => {
+t.test('opening removes leftovers of a crash, and keeps archives that a manifest names', async (t) => {
   const folder = await tempFolder(t)
   const store = await storeIn(folder)
   const kept = await received(store, await app(t, 1))
@@ -96,12 +101,15 @@ t.test('opening removes leftovers of a crash, and keeps archives that a manifest
   const strict = await storeIn(folder, () => false, new ManifestVerifier([], 'telepathine'))
   t.strictSame(strict.all, [])
   const again = await storeIn(folder)
-  t.strictSame(again.all.map(({ hash }) => hash), [kept.hash])
+  t.strictSame(
+    again.all.map(({ hash }) => hash),
+    [kept.hash],
+  )
   t.strictSame(await readdir(join(folder, 'archives')), [`${kept.manifest.sha256}.tgz`])
   t.strictSame(await readdir(join(folder, 'incoming')), [])
 })
 
-t.test('an archive that does not match its manifest leaves no files', async t => {
+t.test('an archive that does not match its manifest leaves no files', async (t) => {
   const folder = await tempFolder(t)
   const store = await storeIn(folder)
   const { signed, archive } = await app(t, 1)

@@ -8,7 +8,7 @@ import { archiveOf, type Entry, tarOf } from '../fixtures/archive.js'
 
 const good: Entry = { path: 'counter.js', body: 'process.on("message", () => {})' }
 
-t.test('unpacks files and folders unchanged', async t => {
+t.test('unpacks files and folders unchanged', async (t) => {
   const entries: Entry[] = [
     { path: 'lib/', type: 'Directory', mode: 0o755 },
     { path: 'lib/run.sh', body: '#!/bin/sh\n', mode: 0o4755 },
@@ -27,7 +27,8 @@ const hostile: Readonly<Record<string, readonly Entry[]>> = {
   'a link inside': [good, { path: 'evil', type: 'SymbolicLink', linkpath: 'counter.js' }],
   'a hard link': [good, { path: 'evil', type: 'Link', linkpath: '/etc/passwd' }],
   'a link with a file through it': [
-    { path: 'evil', type: 'SymbolicLink', linkpath: '/tmp' }, { path: 'evil/x', body: 'x' },
+    { path: 'evil', type: 'SymbolicLink', linkpath: '/tmp' },
+    { path: 'evil/x', body: 'x' },
   ],
   'a device': [good, { path: 'evil', type: 'CharacterDevice' }],
   'a pipe': [good, { path: 'evil', type: 'FIFO' }],
@@ -43,7 +44,7 @@ const hostile: Readonly<Record<string, readonly Entry[]>> = {
 }
 
 for (const [what, entries] of Object.entries(hostile)) {
-  t.test(`an archive with ${what} is refused and leaves no files`, async t => {
+  t.test(`an archive with ${what} is refused and leaves no files`, async (t) => {
     const { archive, manifest, to, folder } = await archiveOf(t, tarOf(entries), 2)
     await t.rejects(unpack(archive, to, manifest), { code: 'ERR_DENIED', message: /^the archive is refused: / })
     t.notOk(existsSync(to))
@@ -52,11 +53,12 @@ for (const [what, entries] of Object.entries(hostile)) {
   })
 }
 
-t.test('refuses an archive whose size or number of files differs from the manifest', async t => {
+t.test('refuses an archive whose size or number of files differs from the manifest', async (t) => {
   const tar = tarOf([good, { path: 'zeros', body: Buffer.alloc(1 << 20) }])
   const { archive, manifest, to } = await archiveOf(t, tar, 2)
   const wrong = [
-    [{ files: 1 }, /exceeds the 1 files of the manifest/], [{ files: 3 }, /must contain 3 files, got 2/],
+    [{ files: 1 }, /exceeds the 1 files of the manifest/],
+    [{ files: 3 }, /must contain 3 files, got 2/],
     [{ unpackedBytes: tar.length - 1 }, /larger than the manifest says/],
     [{ unpackedBytes: tar.length + 1 }, /must have \d+ bytes, got/],
   ] as const
@@ -66,7 +68,7 @@ t.test('refuses an archive whose size or number of files differs from the manife
   }
 })
 
-t.test('refuses an archive that is compressed twice, cut off or no archive', async t => {
+t.test('refuses an archive that is compressed twice, cut off or no archive', async (t) => {
   const tar = tarOf([good])
   const twice = await archiveOf(t, tar, 1, gzipSync(gzipSync(tar)))
   await t.rejects(unpack(twice.archive, twice.to, { ...twice.manifest, unpackedBytes: 1e6 }), /must be a plain tar/)

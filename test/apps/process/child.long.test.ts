@@ -73,7 +73,7 @@ const named = `const replies = new Map()
   process.on('message', (task) => { replies.set(task.id, process.send.forTask()); submit(task) })`
 
 for (const [name, carrier] of Object.entries(carriers)) {
-  t.test(`tasks that share ${name} fail instead of receiving each other's answers`, async t => {
+  t.test(`tasks that share ${name} fail instead of receiving each other's answers`, async (t) => {
     const { ask, printed } = await running(t, `${carrier}\n${plain}`)
     const gone = new AbortController()
     const [a, b] = [ask({ id: 'a', size: 2 }), ask({ id: 'b', size: 2 }, { signal: gone.signal })]
@@ -81,49 +81,61 @@ for (const [name, carrier] of Object.entries(carriers)) {
     // a task with a timer of its own may still answer
     if (name.includes('for each task')) gone.abort()
     t.match(await b, gone.signal.aborted ? /gave up/ : uncertain)
-    t.equal(printed.filter(line => uncertain.test(line)).length, 1)
+    t.equal(printed.filter((line) => uncertain.test(line)).length, 1)
   })
 
-  t.test(`tasks that share ${name} are answered one at a time, or by name`, async t => {
+  t.test(`tasks that share ${name} are answered one at a time, or by name`, async (t) => {
     const serial = await running(t, `${carrier}\n${plain}`, { concurrency: 1 })
     for (const id of ['a', 'b', 'c']) t.equal(await serial.ask({ id, size: 1 }), id)
     const { ask, news } = await running(t, `${carrier}\n${named}`)
-    t.strictSame(await Promise.all(['a', 'b', 'c'].map(id => ask({ id, size: 3 }))), ['a', 'b', 'c'])
+    t.strictSame(await Promise.all(['a', 'b', 'c'].map((id) => ask({ id, size: 3 }))), ['a', 'b', 'c'])
     t.strictSame([...news, ...serial.news], [])
   })
 }
 
-t.test('a batch that the last task completes fails', async t => {
-  const { ask } = await running(t, `const batch = []
-    process.on('message', (id) => batch.push(id) === 2 && batch.forEach((each) => process.send(each)))`)
+t.test('a batch that the last task completes fails', async (t) => {
+  const { ask } = await running(
+    t,
+    `const batch = []
+    process.on('message', (id) => batch.push(id) === 2 && batch.forEach((each) => process.send(each)))`,
+  )
   t.match(await Promise.all([ask('a'), ask('b')]), [uncertain, uncertain])
 })
 
-t.test('a batch whose timer each task sets anew fails', async t => {
-  const { ask } = await running(t, `const batch = []
+t.test('a batch whose timer each task sets anew fails', async (t) => {
+  const { ask } = await running(
+    t,
+    `const batch = []
     let timer
     process.on('message', (id) => {
       clearTimeout(timer)
       timer = setTimeout(() => batch.forEach((each) => process.send(each)), batch.push(id) === 2 ? 1 : 60_000)
-    })`)
+    })`,
+  )
   t.match(await Promise.all([ask('a'), ask('b')]), [uncertain, uncertain])
 })
 
-t.test('a stream never receives the answers of a task that waits in a queue', async t => {
-  const { ask } = await running(t, `const queue = []
+t.test('a stream never receives the answers of a task that waits in a queue', async (t) => {
+  const { ask } = await running(
+    t,
+    `const queue = []
     const next = () => queue.length < 2 ? setTimeout(next, 1) : queue.forEach((id) => process.send(id))
-    process.on('message', (id) => queue.push(id) === 1 && next())`)
-  t.match(await Promise.all(['a', 'b'].map(id => ask(id, { streams: true }))), [uncertain, uncertain])
+    process.on('message', (id) => queue.push(id) === 1 && next())`,
+  )
+  t.match(await Promise.all(['a', 'b'].map((id) => ask(id, { streams: true }))), [uncertain, uncertain])
 })
 
-t.test('the answer to a cancelled task in a queue reaches no other caller', async t => {
-  const { ask, printed } = await running(t, `const stack = []
+t.test('the answer to a cancelled task in a queue reaches no other caller', async (t) => {
+  const { ask, printed } = await running(
+    t,
+    `const stack = []
     let isGone = false
     process.on('message', (id) => {
       process.send.signal.onabort = () => isGone = true
       console.log(id)
       if (stack.push(id) === 1) setInterval(() => isGone && stack.length > 0 && process.send(stack.pop()), 1)
-    })`)
+    })`,
+  )
   const gone = new AbortController()
   const a = ask('a')
   void ask('b', { signal: gone.signal })
@@ -132,15 +144,19 @@ t.test('the answer to a cancelled task in a queue reaches no other caller', asyn
   t.match(await a, uncertain)
 })
 
-t.test('with one task at a time, the late answer of a thread is not given to the next task', async t => {
+t.test('with one task at a time, the late answer of a thread is not given to the next task', async (t) => {
   const code = `const port = require('worker_threads').parentPort
     port.on('message', ({ id, ms }) => setTimeout(() => port.postMessage(id), ms))`
-  const { ask } = await running(t, `let thread
+  const { ask } = await running(
+    t,
+    `let thread
     process.on('message', (task) => {
       thread ??= new (require('worker_threads').Worker)(${JSON.stringify(code)}, { eval: true })
         .on('message', (id) => process.send(id))
       thread.postMessage(task)
-    })`, { concurrency: 1 })
+    })`,
+    { concurrency: 1 },
+  )
   t.equal(await ask({ id: 'a', ms: 0 }), 'a')
   const gone = new AbortController()
   void ask({ id: 'b', ms: 50 }, { signal: gone.signal })
@@ -148,8 +164,10 @@ t.test('with one task at a time, the late answer of a thread is not given to the
   t.equal(await ask({ id: 'c', ms: 100 }), 'c')
 })
 
-t.test('tasks with operations of their own are answered beside news and an ignored task', async t => {
-  const { ask, news } = await running(t, `const { Worker } = require('worker_threads')
+t.test('tasks with operations of their own are answered beside news and an ignored task', async (t) => {
+  const { ask, news } = await running(
+    t,
+    `const { Worker } = require('worker_threads')
     const http = require('http')
     const echo = "const port = require('worker_threads').parentPort; port.on('message', (id) => port.postMessage(id))"
     const waiting = new Map()
@@ -178,11 +196,12 @@ t.test('tasks with operations of their own are answered beside news and an ignor
       }),
       news: (id) => (process.send(id), setInterval(() => process.send('tick'), 1)),
     }
-    server.listen(0, '127.0.0.1', () => process.on('message', (id) => ways[id.split('-')[0]](id)))`)
+    server.listen(0, '127.0.0.1', () => process.on('message', (id) => ways[id.split('-')[0]](id)))`,
+  )
   const round = async (n: number): Promise<void> => {
     const ways = ['timer', 'file', 'zip', 'http', 'fetch', 'thread', 'promised']
-    const ids = [...ways.map(way => `${way}-${n}`), ...ways.map(way => `${way}-${n}b`)]
-    t.strictSame(await Promise.all(ids.map(id => ask(id))), ids)
+    const ids = [...ways.map((way) => `${way}-${n}`), ...ways.map((way) => `${way}-${n}b`)]
+    t.strictSame(await Promise.all(ids.map((id) => ask(id))), ids)
   }
   await round(1)
   void ask('ignored')
@@ -193,8 +212,10 @@ t.test('tasks with operations of their own are answered beside news and an ignor
   await round(3)
 })
 
-t.test('answers beside an ignored task arrive although timers and connections are left', async t => {
-  const { ask } = await running(t, `const net = require('net')
+t.test('answers beside an ignored task arrive although timers and connections are left', async (t) => {
+  const { ask } = await running(
+    t,
+    `const net = require('net')
     const server = net.createServer((socket) => socket.pipe(socket))
     const sleep = (ms, value) => new Promise((resolve) => setTimeout(resolve, ms, value))
     const query = (id) => new Promise((resolve) => {
@@ -206,14 +227,17 @@ t.test('answers beside an ignored task arrive although timers and connections ar
       pool: async (id) => process.send(await query(id)),
       then: (id) => query(id).then((answer) => process.send(answer)),
     }
-    server.listen(0, '127.0.0.1', () => process.on('message', (id) => ways[id](id)))`)
+    server.listen(0, '127.0.0.1', () => process.on('message', (id) => ways[id](id)))`,
+  )
   void ask('ignored')
   const ids = ['limit', 'pool', 'then']
-  t.strictSame(await Promise.all(ids.map(id => ask(id))), ids)
+  t.strictSame(await Promise.all(ids.map((id) => ask(id))), ids)
 })
 
-t.test('streams beside an ignored task arrive whole, also when they are held for longer than idleMS', async t => {
-  const { ask } = await running(t, `process.on('message', (id) => {
+t.test('streams beside an ignored task arrive whole, also when they are held for longer than idleMS', async (t) => {
+  const { ask } = await running(
+    t,
+    `process.on('message', (id) => {
       if (id === 'ignored') return
       let n = 0
       process.send(id)
@@ -221,10 +245,12 @@ t.test('streams beside an ignored task arrive whole, also when they are held for
         process.send(id + n)
         if (++n === 30) clearInterval(timer), process.send.end()
       }, 25)
-    })`, { idleMS: 500 })
+    })`,
+    { idleMS: 500 },
+  )
   void ask('ignored')
   const whole = (id: string): string[] => [id, ...Array.from({ length: 30 }, (_, n) => id + n)]
-  t.strictSame(await Promise.all(['a', 'b'].map(id => ask(id, { streams: true }))), [whole('a'), whole('b')])
+  t.strictSame(await Promise.all(['a', 'b'].map((id) => ask(id, { streams: true }))), [whole('a'), whole('b')])
 })
 
 const loops = {
@@ -233,66 +259,92 @@ const loops = {
   'a loop that ends each stream': `async () => { for (;;) process.send(await next()), process.send.end() }`,
 }
 for (const [name, loop] of Object.entries(loops)) {
-  t.test(`tasks fail when ${name} answers the last one first`, async t => {
-    const { ask } = await running(t, `const stack = []
+  t.test(`tasks fail when ${name} answers the last one first`, async (t) => {
+    const { ask } = await running(
+      t,
+      `const stack = []
       let isFull = false
       const next = () => new Promise(function poll(resolve) {
         setTimeout(() => isFull && stack.length > 0 ? resolve(stack.pop()) : poll(resolve), 20)
       })
       const loop = ${loop}
-      process.on('message', (id) => stack.push(id) === 1 ? loop() : isFull = true)`)
+      process.on('message', (id) => stack.push(id) === 1 ? loop() : isFull = true)`,
+    )
     const streams = name.includes('stream')
-    t.match(await Promise.all(['a', 'b'].map(id => ask(id, { streams }))), [uncertain, uncertain])
+    t.match(await Promise.all(['a', 'b'].map((id) => ask(id, { streams }))), [uncertain, uncertain])
   })
 }
 
 for (const concurrency of [1, 32]) {
-  t.test(`timers send news after their task, and never as an answer, with concurrency ${concurrency}`, async t => {
-    const { ask, news } = await running(t, `const tick = { n: 0 }
+  t.test(`timers send news after their task, and never as an answer, with concurrency ${concurrency}`, async (t) => {
+    const { ask, news } = await running(
+      t,
+      `const tick = { n: 0 }
       setInterval(() => process.send('top'), 1)
       process.on('message', (id) => setTimeout(() => {
         process.send(id)
         if (id === 'a') setInterval(() => (tick.n++, process.send(tick)), 1)
-      }, 30))`, { concurrency })
+      }, 30))`,
+      { concurrency },
+    )
     for (const id of ['a', 'b', 'c']) t.equal(await ask(id), id)
-    const ticks = (): unknown[] => news.filter(value => value !== 'top')
+    const ticks = (): unknown[] => news.filter((value) => value !== 'top')
     await until(() => ticks().length >= 50)
-    t.strictSame(ticks(), ticks().map((_, n) => ({ n: n + 1 })))
+    t.strictSame(
+      ticks(),
+      ticks().map((_, n) => ({ n: n + 1 })),
+    )
   })
 }
 
-t.test('a named stream ends by name, and explicit news answers no task', async t => {
-  const { ask, news } = await running(t, `const replies = []
+t.test('a named stream ends by name, and explicit news answers no task', async (t) => {
+  const { ask, news } = await running(
+    t,
+    `const replies = []
     setInterval(() => replies.splice(0).forEach((reply) => (reply(1), reply(2), reply.end())), 1)
-    process.on('message', () => (process.send.news('begun'), replies.push(process.send.forTask())))`)
-  t.strictSame(await Promise.all([ask(0, { streams: true }), ask(0, { streams: true })]), [[1, 2], [1, 2]])
+    process.on('message', () => (process.send.news('begun'), replies.push(process.send.forTask())))`,
+  )
+  t.strictSame(await Promise.all([ask(0, { streams: true }), ask(0, { streams: true })]), [
+    [1, 2],
+    [1, 2],
+  ])
   t.strictSame(news, ['begun', 'begun'])
 })
 
-t.test('news that is under way arrives before the app stops', async t => {
-  const { runner, news } = await running(t, `
+t.test('news that is under way arrives before the app stops', async (t) => {
+  const { runner, news } = await running(
+    t,
+    `
     setTimeout(() => { for (let n = 0; n < 5000; n++) process.send('x'.repeat(1000)) }, 1100)
-    setInterval(() => {}, 1000)`)
+    setInterval(() => {}, 1000)`,
+  )
   await until(() => news.length > 0)
   await runner.stop()
   t.equal(news.length, 5_000)
 })
 
-t.test('an app that computes ends with its killed peer, and so do its children', async t => {
+t.test('an app that computes ends with its killed peer, and so do its children', async (t) => {
   const folder = await tempFolder(t)
   await writeFiles(folder, {
     'zoo/w.cjs': `const child = require('child_process').spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)'])
       console.log(JSON.stringify([process.pid, child.pid]))
       for (const end = Date.now() + 60_000; Date.now() < end;);`,
   })
-  const peer = new Script(t, await scriptFile(t, `import { Telepathine } from '${sourceOf('telepathine')}'
+  const peer = new Script(
+    t,
+    await scriptFile(
+      t,
+      `import { Telepathine } from '${sourceOf('telepathine')}'
     import { AppHost } from '${sourceOf('telepathine/apps')}'
     const [, , apps] = process.argv
     const host = await new AppHost(await new Telepathine(0).start().ready(), { apps, data: apps + '/data' }).start()
-    host.on('output', (_, line) => console.log(line)).run('zoo/w')`), [folder])
-  t.ok(await peer.prints(lines => lines.length > 0, 30_000), peer.stderr)
+    host.on('output', (_, line) => console.log(line)).run('zoo/w')`,
+    ),
+    [folder],
+  )
+  t.ok(await peer.prints((lines) => lines.length > 0, 30_000), peer.stderr)
   const pids = JSON.parse(peer.lines[0] ?? '') as number[]
-  t.teardown(() => pids.filter(isAlive).forEach(pid => process.kill(pid, 'SIGKILL')))
+  t.teardown(() => pids.filter(isAlive).forEach((pid) => process.kill(pid, 'SIGKILL')))
   peer.child.kill('SIGKILL')
   await t.resolves(until(() => !pids.some(isAlive)))
 })

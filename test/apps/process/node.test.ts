@@ -14,7 +14,9 @@ t.test('a peer on Node.js runs apps with its own program', async (t) => {
 t.test('a peer on Bun takes the Node.js on the PATH, or names what is missing', async (t) => {
   pretendRuntime(t, 'bun')
   const home = t.testdir({
-    itself: { node: t.fixture('symlink', process.execPath) }, folder: { node: {} }, real: { node: '' },
+    itself: { node: t.fixture('symlink', process.execPath) },
+    folder: { node: {} },
+    real: { node: '' },
   })
   chmodSync(join(home, 'real/node'), 0o755)
   const before = process.env['PATH']

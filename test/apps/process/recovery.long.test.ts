@@ -47,15 +47,18 @@ async function atWork(t: Test, program: string) {
 
 const good = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
 
-t.test('a job that throws fails alone, and others repeat without losing an attempt', async t => {
-  const { work, host, folder, beginnings } = await atWork(t, `
+t.test('a job that throws fails alone, and others repeat without losing an attempt', async (t) => {
+  const { work, host, folder, beginnings } = await atWork(
+    t,
+    `
     process.on('message', async (n) => {
       begin(n)
       if (n !== 'bad') return when(() => existsSync('finish'), () => process.send(n))
       // all are at work by then
       await new Promise((done) => when(() => existsSync('begun/10-1'), done))
       throw new Error('bad row')
-    })`)
+    })`,
+  )
   const tokens = await Promise.all(good.map((n) => work.enqueue(jobs, n, { attempts: 1 })))
   const bad = await work.enqueue(jobs, 'bad', { attempts: 4, backoff: 1 })
   await host.start()
@@ -67,16 +70,19 @@ t.test('a job that throws fails alone, and others repeat without losing an attem
   for (const n of good) t.equal(await beginnings(n), 2, String(n))
 })
 
-t.test('after an unexplained crash the jobs run one by one until one repeats it', async t => {
-  const { work, host, beginnings, processOf } = await atWork(t, `
+t.test('after an unexplained crash the jobs run one by one until one repeats it', async (t) => {
+  const { work, host, beginnings, processOf } = await atWork(
+    t,
+    `
     process.on('message', (n) => {
       const time = begin(n)
       if (n === 'bad') when(() => existsSync('begun/10-1'), () => process.kill(process.pid, 'SIGKILL'))
       else if (time > 1) process.send(n)
-    })`)
+    })`,
+  )
   const tokens = await Promise.all(good.slice(0, 5).map((n) => work.enqueue(jobs, n, { attempts: 1 })))
   const bad = await work.enqueue(jobs, 'bad', { attempts: 2, backoff: 1 })
-  tokens.push(...await Promise.all(good.slice(5).map((n) => work.enqueue(jobs, n, { attempts: 1 }))))
+  tokens.push(...(await Promise.all(good.slice(5).map((n) => work.enqueue(jobs, n, { attempts: 1 })))))
   await host.start()
   host.run('zoo/job')
   t.strictSame(await Promise.all(tokens.map((token) => work.outcome(token))), good)
@@ -87,12 +93,15 @@ t.test('after an unexplained crash the jobs run one by one until one repeats it'
   t.equal(await processOf(9, 2), await processOf(10, 2), 'those that are cleared do')
 })
 
-t.test('a job returns to the queue without losing an attempt when its host stops', async t => {
-  const { work, host, newHost, folder } = await atWork(t, `
+t.test('a job returns to the queue without losing an attempt when its host stops', async (t) => {
+  const { work, host, newHost, folder } = await atWork(
+    t,
+    `
     process.on('message', (n) => {
       begin(n)
       when(() => existsSync('finish'), () => process.send(n))
-    })`)
+    })`,
+  )
   const token = await work.enqueue(jobs, 'long', { attempts: 1 })
   await host.start()
   host.run('zoo/job')
@@ -106,14 +115,17 @@ t.test('a job returns to the queue without losing an attempt when its host stops
   t.equal(await work.outcome(token), 'long')
 })
 
-t.test('suspects run beside other jobs if an app can run only once', async t => {
-  const { work, host, beginnings } = await atWork(t, `
+t.test('suspects run beside other jobs if an app can run only once', async (t) => {
+  const { work, host, beginnings } = await atWork(
+    t,
+    `
     require('node:net').createServer().listen('only-one', () => process.on('message', (n) => {
       const time = begin(n)
       if (time > 1) process.send(n)
       else when(() => existsSync('begun/a-1') && existsSync('begun/b-1'), () => process.exit(3))
     }))
-    process.on('exit', () => require('node:fs').rmSync('only-one', { force: true }))`)
+    process.on('exit', () => require('node:fs').rmSync('only-one', { force: true }))`,
+  )
   const tokens = await Promise.all(['a', 'b'].map((n) => work.enqueue(jobs, n, { attempts: 1 })))
   await host.start()
   host.run('zoo/job')

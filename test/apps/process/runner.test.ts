@@ -24,35 +24,43 @@ async function zoo(t: Test, worker: string, config: object = {}, variables: stri
   const options = { variables, clock: realClock }
   const runner = new AppRunner({ ...spec, config: { ...spec.config, ...config } }, options, {
     changed: (state, why) => void states.push([state, why]),
-    news: value => void news.push(value),
-    printed: line => void printed.push(line),
+    news: (value) => void news.push(value),
+    printed: (line) => void printed.push(line),
   })
   t.teardown(() => runner.stop())
   return { runner, states, news, printed }
 }
 
 const task = (more: object = {}) => ({
-  streams: false, signal: new AbortController().signal, emit: async () => undefined, ...more,
+  streams: false,
+  signal: new AbortController().signal,
+  emit: async () => undefined,
+  ...more,
 })
 
-t.test('assigns a hundred answers to their tasks', async t => {
+t.test('assigns a hundred answers to their tasks', async (t) => {
   const { runner } = await zoo(t, 'echo')
   await runner.start()
-  const answers = await Promise.all(Array.from({ length: 100 }, async (_, n) => {
-    return runner.run({ n, ms: Math.floor(Math.random() * 50) }, task())
-  }))
-  t.strictSame(answers.map(answer => (answer as { n: number }).n), Array.from({ length: 100 }, (_, n) => n))
+  const answers = await Promise.all(
+    Array.from({ length: 100 }, async (_, n) => {
+      return runner.run({ n, ms: Math.floor(Math.random() * 50) }, task())
+    }),
+  )
+  t.strictSame(
+    answers.map((answer) => (answer as { n: number }).n),
+    Array.from({ length: 100 }, (_, n) => n),
+  )
 })
 
-t.test('sends and receives large messages', async t => {
+t.test('sends and receives large messages', async (t) => {
   const { runner } = await zoo(t, 'echo')
   await runner.start()
   const text = 'x'.repeat(8 << 20)
-  const answer = await runner.run({ text }, task()) as { text: string }
+  const answer = (await runner.run({ text }, task())) as { text: string }
   t.equal(answer.text.length, text.length)
 })
 
-t.test('a stream is in order, and ends by a call, a pause or an abort', async t => {
+t.test('a stream is in order, and ends by a call, a pause or an abort', async (t) => {
   const { runner, news } = await zoo(t, 'stream', { idleMS: 100 })
   await runner.start()
   // on a busy machine, the app can pause for longer than idleMS by itself
@@ -78,7 +86,7 @@ t.test('a stream is in order, and ends by a call, a pause or an abort', async t 
   t.strictSame(news, [{ hello: 'of my own accord' }])
 })
 
-t.test('the app sees that a task was cancelled', async t => {
+t.test('the app sees that a task was cancelled', async (t) => {
   const { runner, printed } = await zoo(t, 'echo')
   await runner.start()
   const gone = new AbortController()
@@ -93,7 +101,7 @@ t.test('the app sees that a task was cancelled', async t => {
 })
 
 for (const how of ['crash', 'reject'] as const) {
-  t.test(`a task that makes the app ${how} fails with its error, others are lost, and the app restarts`, async t => {
+  t.test(`a task that makes the app ${how} fails with its error, others are lost, and the app restarts`, async (t) => {
     const { runner, states } = await zoo(t, 'echo')
     await runner.start()
     const other = runner.run({ never: true }, task())
@@ -101,12 +109,15 @@ for (const how of ['crash', 'reject'] as const) {
     await t.rejects(bad, { name: how === 'crash' ? 'RangeError' : 'TypeError', message: 'cannot do this' })
     await t.rejects(other, { code: 'ERR_PEER_LOST', message: /of zoo\/echo ended.*exit code 1.*cannot do this/s })
     t.match(await runner.run({ n: 1 }, task()), { n: 1 }, 'a task that comes meanwhile waits')
-    t.strictSame(states.map(([state]) => state), ['starting', 'running', 'waiting', 'starting', 'running'])
+    t.strictSame(
+      states.map(([state]) => state),
+      ['starting', 'running', 'waiting', 'starting', 'running'],
+    )
     await until(() => true)
   })
 }
 
-t.test('an app that exits or is killed loses its tasks', async t => {
+t.test('an app that exits or is killed loses its tasks', async (t) => {
   const { runner } = await zoo(t, 'echo')
   await runner.start()
   await t.rejects(runner.run({ exit: 3 }, task()), { code: 'ERR_PEER_LOST', message: /exit code 3/ })
@@ -117,14 +128,14 @@ t.test('an app that exits or is killed loses its tasks', async t => {
   await t.rejects(never, { code: 'ERR_PEER_LOST', message: /signal SIGKILL/ })
 })
 
-t.test('a failed start rejects with the error of the app', async t => {
+t.test('a failed start rejects with the error of the app', async (t) => {
   const { runner, states } = await zoo(t, 'broken')
   await t.rejects(runner.start(), { code: 'ERR_DRAINING', message: /exit code 1: SyntaxError: does not even start/ })
   t.match(states.at(-1), ['failed', /does not even start/])
   await t.rejects(runner.run({}, task()), { code: 'ERR_DRAINING' })
 })
 
-t.test('a slow failure is not taken for a start', async t => {
+t.test('a slow failure is not taken for a start', async (t) => {
   const { runner } = await zoo(t, 'broken')
   const clock = useFakeTimers({ toFake: ['setTimeout'] })
   const started = t.rejects(runner.start(), { code: 'ERR_DRAINING', message: /does not even start/ })
@@ -134,36 +145,42 @@ t.test('a slow failure is not taken for a start', async t => {
   await started
 })
 
-t.test('an ES module that fails late in loading has not started', async t => {
+t.test('an ES module that fails late in loading has not started', async (t) => {
   const { runner, states } = await zoo(t, 'late')
   await t.rejects(runner.start(), { code: 'ERR_DRAINING', message: /fails late/ })
-  t.strictSame(states.map(([state]) => state), ['starting', 'failed'])
+  t.strictSame(
+    states.map(([state]) => state),
+    ['starting', 'failed'],
+  )
 })
 
-t.test('an app that neither listens nor sends starts', async t => {
+t.test('an app that neither listens nor sends starts', async (t) => {
   const { runner } = await zoo(t, 'quiet')
   await runner.start()
   t.equal(runner.state, 'running')
 })
 
-t.test('stopping an app ends its child processes', async t => {
+t.test('stopping an app ends its child processes', async (t) => {
   const { runner, states } = await zoo(t, 'parent')
   await runner.start()
-  const { pid, child } = await runner.run({}, task()) as { pid: number, child: number }
+  const { pid, child } = (await runner.run({}, task())) as { pid: number; child: number }
   t.ok(isAlive(pid) && isAlive(child))
   const never = t.rejects(runner.run({}, task({ streams: true })), { code: 'ERR_PEER_LOST' })
   await Promise.all([runner.stop(), runner.stop()])
   t.notOk(isAlive(pid))
-  await t.resolves(until(() => !isAlive(child)), 'the grandchild is gone')
+  await t.resolves(
+    until(() => !isAlive(child)),
+    'the grandchild is gone',
+  )
   await never
   t.match(states.at(-1), ['stopped'])
 })
 
-t.test('SIGTERM and SIGINT to the app do not end its tasks', { skip: process.platform === 'win32' }, async t => {
+t.test('SIGTERM and SIGINT to the app do not end its tasks', { skip: process.platform === 'win32' }, async (t) => {
   for (const signal of ['SIGTERM', 'SIGINT'] as const) {
     const { runner } = await zoo(t, 'echo')
     await runner.start()
-    const { pid } = await runner.run({}, task()) as { pid: number }
+    const { pid } = (await runner.run({}, task())) as { pid: number }
     const answer = runner.run({ ms: 100 }, task())
     process.kill(pid, signal)
     t.match(await answer, { pid }, signal)
@@ -172,26 +189,26 @@ t.test('SIGTERM and SIGINT to the app do not end its tasks', { skip: process.pla
   }
 })
 
-t.test('a task that cannot be serialized fails without harm to the app', async t => {
+t.test('a task that cannot be serialized fails without harm to the app', async (t) => {
   const { runner } = await zoo(t, 'echo')
   await runner.start()
-  const { pid } = await runner.run({}, task()) as { pid: number }
+  const { pid } = (await runner.run({}, task())) as { pid: number }
   await t.rejects(runner.run({ n: 1n }, task()), { code: 'ERR_VALUE', message: /must fit into a json message/ })
   t.match(await runner.run({}, task()), { pid })
 })
 
-t.test('an app receives only allowed environment variables', async t => {
+t.test('an app receives only allowed environment variables', async (t) => {
   process.env['SECRET_OF_TEST'] = 'a'
   process.env['SHOWN_OF_TEST'] = 'b'
   const { runner } = await zoo(t, 'echo', {}, ['SHOWN_OF_TEST'])
   await runner.start()
-  const env = await runner.run({ env: true }, task()) as NodeJS.ProcessEnv
+  const env = (await runner.run({ env: true }, task())) as NodeJS.ProcessEnv
   t.equal(env['SECRET_OF_TEST'], undefined)
   t.equal(env['SHOWN_OF_TEST'], 'b')
   t.equal(env['PATH'], process.env['PATH'])
 })
 
-t.test('an app that loses its context answers correctly with one task at a time', async t => {
+t.test('an app that loses its context answers correctly with one task at a time', async (t) => {
   const { runner, news } = await zoo(t, 'lost', { concurrency: 1 })
   await runner.start()
   t.strictSame(await runner.run('a', task()), { task: 'a' })
@@ -204,16 +221,16 @@ t.test('an app that loses its context answers correctly with one task at a time'
   t.strictSame(news, [], 'an answer is no news')
 })
 
-t.test('processes that an app forks exchange messages with the app alone', async t => {
+t.test('processes that an app forks exchange messages with the app alone', async (t) => {
   const { runner } = await zoo(t, 'forks', { concurrency: 1 })
   await runner.start()
   t.match(await runner.run(7, task()), { n: 7, square: 49, args: [/^--max-old-space-size/] })
 })
 
-t.test('an app that is stuck after a cancelled task is replaced, which is no crash', async t => {
+t.test('an app that is stuck after a cancelled task is replaced, which is no crash', async (t) => {
   const { runner, states } = await zoo(t, 'odd')
   await runner.start()
-  const { pid } = await runner.run({}, task()) as { pid: number }
+  const { pid } = (await runner.run({}, task())) as { pid: number }
   const gone = new AbortController()
   const stuck = runner.run({ blocks: true }, task({ signal: gone.signal }))
   gone.abort()
@@ -222,13 +239,16 @@ t.test('an app that is stuck after a cancelled task is replaced, which is no cra
   const waits = runner.run({}, task({ signal: impatient.signal }))
   impatient.abort()
   await t.rejects(waits, { code: 'ERR_ABORTED' }, 'a task that waits for it can be cancelled, too')
-  const next = await runner.run({}, task()) as { pid: number }
+  const next = (await runner.run({}, task())) as { pid: number }
   t.not(next.pid, pid)
   t.notOk(isAlive(pid))
-  t.strictSame(states.map(([state]) => state), ['starting', 'running', 'starting', 'running'])
+  t.strictSame(
+    states.map(([state]) => state),
+    ['starting', 'running', 'starting', 'running'],
+  )
 })
 
-t.test('with one task at a time, a late answer to a cancelled task is dropped', async t => {
+t.test('with one task at a time, a late answer to a cancelled task is dropped', async (t) => {
   const { runner, news } = await zoo(t, 'slow', { concurrency: 1 })
   await runner.start()
   for (const ms of [50, 600_000]) {
@@ -241,15 +261,19 @@ t.test('with one task at a time, a late answer to a cancelled task is dropped', 
   t.strictSame(news, [])
 })
 
-t.test('an app that exceeds its memory outside the heap is ended', { skip: process.platform !== 'linux' }, async t => {
-  const { runner, states } = await zoo(t, 'odd', { memoryMB: 16 })
-  await runner.start()
-  await t.rejects(runner.run({ hoards: true }, task()), { code: 'ERR_PEER_LOST', message: /at most 96 MiB.*got/ })
-  await until(() => states.at(-1)?.[0] === 'running')
-  t.match(await runner.run({}, task()), { pid: /\d+/ }, 'and comes back')
-})
+t.test(
+  'an app that exceeds its memory outside the heap is ended',
+  { skip: process.platform !== 'linux' },
+  async (t) => {
+    const { runner, states } = await zoo(t, 'odd', { memoryMB: 16 })
+    await runner.start()
+    await t.rejects(runner.run({ hoards: true }, task()), { code: 'ERR_PEER_LOST', message: /at most 96 MiB.*got/ })
+    await until(() => states.at(-1)?.[0] === 'running')
+    t.match(await runner.run({}, task()), { pid: /\d+/ }, 'and comes back')
+  },
+)
 
-t.test('limits the length of a line, and passes on a burst of news', async t => {
+t.test('limits the length of a line, and passes on a burst of news', async (t) => {
   const { runner, printed, news } = await zoo(t, 'odd')
   await runner.start()
   await runner.run({ prints: 64 }, task())

@@ -60,40 +60,47 @@ async function slotFor(t: Test, programs: Readonly<Record<string, string>>, more
   }
   const slot = new Slot('zoo/w', order(), owner)
   t.teardown(() => slot.close(0))
-  const stands = (test: (standing: Standing) => boolean): Promise<void> => new Promise(resolve => {
-    const look = (): void => {
-      if (!test(slot.standing)) return
-      looks.delete(look)
-      resolve()
-    }
-    looks.add(look)
-    look()
-  })
+  const stands = (test: (standing: Standing) => boolean): Promise<void> =>
+    new Promise((resolve) => {
+      const look = (): void => {
+        if (!test(slot.standing)) return
+        looks.delete(look)
+        resolve()
+      }
+      looks.add(look)
+      look()
+    })
   const call = { streams: false, signal: new AbortController().signal, emit: async () => undefined }
   const ask = async (task: unknown = 0) =>
-    await handler?.(task as never, call as never) as { tag: string, pid: number } | undefined
+    (await handler?.(task as never, call as never)) as { tag: string; pid: number } | undefined
   return { slot, standings, stands, ask, folder }
 }
 
-const running = (want: Want) => (at: Standing): boolean => at.order === want.order && at.state === 'running'
+const running =
+  (want: Want) =>
+  (at: Standing): boolean =>
+    at.order === want.order && at.state === 'running'
 
-t.test('follows the last of several orders', async t => {
+t.test('follows the last of several orders', async (t) => {
   const { slot, standings, stands, ask } = await slotFor(t, { 1: echo('1'), 2: echo('2'), 3: echo('3') })
-  const wants = ['1', '2', '3'].map(hash => order({ hash, version: Number(hash) }))
+  const wants = ['1', '2', '3'].map((hash) => order({ hash, version: Number(hash) }))
   for (const want of wants) slot.follow(want, true)
   const [, , last = order()] = wants
   await stands(running(last))
   t.match(await ask(), { tag: '3' })
-  t.strictSame(standings.filter(({ state }) => state === 'running').map(({ order: of }) => of), [last.order])
+  t.strictSame(
+    standings.filter(({ state }) => state === 'running').map(({ order: of }) => of),
+    [last.order],
+  )
   const halt = order({ run: false })
   slot.follow(halt, false)
   t.equal(slot.standing.order, last.order, 'the order is not followed yet')
-  await stands(at => at.order === halt.order)
+  await stands((at) => at.order === halt.order)
   t.match(slot.standing, { state: 'stopped' })
   t.equal(await ask(), undefined)
 })
 
-t.test('the state of an old version is never published for a new order', async t => {
+t.test('the state of an old version is never published for a new order', async (t) => {
   const { slot, standings, stands, ask } = await slotFor(t, { 1: echo('1'), 2: 'throw new Error("bad")' })
   const good = order({ hash: '1' })
   slot.follow(good, true)
@@ -114,17 +121,23 @@ t.test('the state of an old version is never published for a new order', async t
   t.notOk(standings.some(running(bad)))
 })
 
-t.test('another order ends the wait for a turn', async t => {
+t.test('another order ends the wait for a turn', async (t) => {
   const aborted: string[] = []
-  const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: echo('2') }, {
-    waitForTurn: (_, want, signal) => {
-      if (want.hash === '2') return Promise.resolve(false)
-      return new Promise((_resolve, reject) => signal.addEventListener('abort', () => {
-        aborted.push(want.order)
-        reject(signal.reason as Error)
-      }))
+  const { slot, stands, ask } = await slotFor(
+    t,
+    { 1: echo('1'), 2: echo('2') },
+    {
+      waitForTurn: (_, want, signal) => {
+        if (want.hash === '2') return Promise.resolve(false)
+        return new Promise((_resolve, reject) =>
+          signal.addEventListener('abort', () => {
+            aborted.push(want.order)
+            reject(signal.reason as Error)
+          }),
+        )
+      },
     },
-  })
+  )
   const [waits, goes] = [order({ hash: '1' }), order({ hash: '2' })]
   slot.follow(waits, true)
   await stands(({ state }) => state === 'ready')
@@ -134,7 +147,7 @@ t.test('another order ends the wait for a turn', async t => {
   t.match(await ask(), { tag: '2' })
 })
 
-t.test('repeats a failed start of an app that ran before', async t => {
+t.test('repeats a failed start of an app that ran before', async (t) => {
   const program = `if (!require('node:fs').existsSync('ready')) throw new Error('not ready'); ${echo('1')}`
   const { slot, stands, ask, folder } = await slotFor(t, { 1: program }, { isProven: () => true })
   const want = order({ hash: '1' })
@@ -145,7 +158,7 @@ t.test('repeats a failed start of an app that ran before', async t => {
   t.match(await ask(), { tag: '1' })
 })
 
-t.test('repeating an order changes nothing, and a peer that is no longer chosen stops', async t => {
+t.test('repeating an order changes nothing, and a peer that is no longer chosen stops', async (t) => {
   const { slot, standings, stands, ask } = await slotFor(t, { 1: echo('1') })
   const want = order({ hash: '1' })
   slot.follow(want, true)

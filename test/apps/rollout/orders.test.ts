@@ -10,7 +10,7 @@ const want = (before?: Want): Want => {
   return { run: true, ...newOrder(before, now), peers: undefined, hash: undefined, version: undefined }
 }
 
-t.test('stores the latest order of each app across restarts', async t => {
+t.test('stores the latest order of each app across restarts', async (t) => {
   const folder = await tempFolder(t)
   const orders = new Orders(join(folder, 'orders.json'))
   await orders.load(now)
@@ -28,10 +28,16 @@ t.test('stores the latest order of each app across restarts', async t => {
   t.strictSame(await readdir(folder), ['orders.json'])
   const again = new Orders(join(folder, 'orders.json'))
   await again.load(now)
-  t.match([...again.all], [['zoo/echo', { want: second, isProven: true }], ['zoo/other', { isProven: false }]])
+  t.match(
+    [...again.all],
+    [
+      ['zoo/echo', { want: second, isProven: true }],
+      ['zoo/other', { isProven: false }],
+    ],
+  )
 })
 
-t.test('ignores a damaged file and invalid entries', async t => {
+t.test('ignores a damaged file and invalid entries', async (t) => {
   const file = join(await tempFolder(t), 'orders.json')
   for (const text of ['', '{', 'null', '7', '{"a":1}', '[null,7,{}]', '[{"app":"../x","want":{}}]']) {
     await writeFile(file, text)
@@ -47,17 +53,17 @@ t.test('ignores a damaged file and invalid entries', async t => {
   t.equal(orders.all.get('zoo/echo')?.isProven, false)
 })
 
-t.test('continues without a writable disk', async t => {
+t.test('continues without a writable disk', async (t) => {
   const orders = new Orders(join(await tempFolder(t), 'nowhere', 'orders.json'))
   await orders.load(now)
-  const warned = new Promise(resolve => process.once('warning', resolve))
+  const warned = new Promise((resolve) => process.once('warning', resolve))
   t.ok(orders.take('zoo/echo', want()))
   t.match(await warned, { message: /^orders .*nowhere.orders\.json cannot be written: ENOENT/ })
   await orders.close()
   t.equal(orders.all.size, 1)
 })
 
-t.test('limits the number of apps', async t => {
+t.test('limits the number of apps', async (t) => {
   const file = join(await tempFolder(t), 'orders.json')
   const orders = new Orders(file)
   await orders.load(now)

@@ -8,9 +8,9 @@ const at = (state: Standing['state'], more: Partial<Standing> = {}): Standing =>
 }
 const chosen = ['a', 'b', 'c']
 const turn = (me: string, standings: Record<string, Standing> = {}) =>
-  rolloutStep(me, order, chosen, peer => standings[peer])
+  rolloutStep(me, order, chosen, (peer) => standings[peer])
 
-t.test('one peer tries a version first, and the others wait until it runs there', async t => {
+t.test('one peer tries a version first, and the others wait until it runs there', async (t) => {
   t.strictSame(turn('a'), { kind: 'first' })
   t.strictSame(turn('b'), { kind: 'wait' })
   for (const state of ['fetching', 'ready', 'starting', 'waiting', 'stopped'] as const) {
@@ -20,21 +20,24 @@ t.test('one peer tries a version first, and the others wait until it runs there'
   t.strictSame(turn('c', { a: at('running', { order: 'another' }) }), { kind: 'wait' }, 'of another order')
 })
 
-t.test('no other peer starts a version that failed on the first one', async t => {
+t.test('no other peer starts a version that failed on the first one', async (t) => {
   const failed = at('failed', { tried: true, error: 'SyntaxError' })
   t.strictSame(turn('b', { a: failed }), { kind: 'never', peer: 'a', error: 'SyntaxError' })
   t.strictSame(turn('b', { a: failed, c: at('running') }), { kind: 'next' }, 'unless it runs elsewhere all the same')
   t.strictSame(turn('a', { a: failed }), { kind: 'first' }, 'it may try again itself')
 })
 
-t.test('the next peer tries first if one cannot start the version at all', async t => {
+t.test('the next peer tries first if one cannot start the version at all', async (t) => {
   const unable = at('failed', { error: 'takes no code' })
   t.strictSame(turn('b', { a: unable }), { kind: 'first' })
   t.strictSame(turn('c', { a: unable }), { kind: 'wait' })
-  t.strictSame(turn('c', { a: unable, b: at('failed', { tried: true }) }),
-    { kind: 'never', peer: 'b', error: 'unknown error' })
+  t.strictSame(turn('c', { a: unable, b: at('failed', { tried: true }) }), {
+    kind: 'never',
+    peer: 'b',
+    error: 'unknown error',
+  })
 })
 
-t.test('a peer that joins late starts a version that runs elsewhere', async t => {
+t.test('a peer that joins late starts a version that runs elsewhere', async (t) => {
   t.strictSame(turn('a', { b: at('running') }), { kind: 'next' })
 })

@@ -2,8 +2,13 @@ import t from 'tap'
 import { compareWithRivals, notesOf, type Figure } from '../../../bench/lib/figure.js'
 import { sample } from '../../../bench/lib/sample.js'
 
-const figure = (ours: number[], redis: number[]): Figure =>
-  ({ name: 'latency', unit: 'ms', ours: sample(ours), rivals: { redis: sample(redis) }, reason: 'it stores more' })
+const figure = (ours: number[], redis: number[]): Figure => ({
+  name: 'latency',
+  unit: 'ms',
+  ours: sample(ours),
+  rivals: { redis: sample(redis) },
+  reason: 'it stores more',
+})
 
 t.test('one outlier does not make a benchmark level', async (t) => {
   t.equal(compareWithRivals(figure([3, 4, 5], [1, 2, 9]))?.result, 'behind')

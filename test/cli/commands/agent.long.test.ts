@@ -17,18 +17,21 @@ async function folder(t: Test, files: Readonly<Record<string, string>>): Promise
   return path
 }
 
-interface Up { readonly name: string, readonly services: readonly string[] }
+interface Up {
+  readonly name: string
+  readonly services: readonly string[]
+}
 
 async function agent(t: Test, path: string, ...args: string[]): Promise<Script & { up: Up }> {
   const script = new Script(t, 'lib/cli/main.ts', ['agent', path, '--json', ...args])
-  if (!(await script.prints(lines => lines.length > 0, patienceMs))) t.fail(script.stderr)
+  if (!(await script.prints((lines) => lines.length > 0, patienceMs))) t.fail(script.stderr)
   return Object.assign(script, { up: JSON.parse(script.lines[0] ?? '{}') as Up })
 }
 
 /** What a mapper prints when these lines are typed. */
 async function shell(t: Test, seed: string, ...typed: string[]): Promise<Script> {
   const script = new Script(t, 'lib/cli/main.ts', ['mapper', '--seed', seed])
-  script.child.stdin?.end(typed.map(line => `${line}\n`).join(''))
+  script.child.stdin?.end(typed.map((line) => `${line}\n`).join(''))
   t.equal(await script.ended, 0)
   t.equal(script.stderr, '')
   return script
@@ -37,7 +40,7 @@ async function shell(t: Test, seed: string, ...typed: string[]): Promise<Script>
 t.jobs = 2
 t.setTimeout(120_000)
 
-t.test('the example of the original runs with its files in JavaScript, and its requests as they stand', async t => {
+t.test('the example of the original runs with its files in JavaScript, and its requests as they stand', async (t) => {
   // Ruby's `class Mock < Nanite::Actor … end` and `Nanite::Dispatcher.register(Mock.new)`
   const path = await folder(t, {
     'actors/mock.js': `
@@ -72,7 +75,7 @@ export class Whataver extends Nanite.Actor {
   t.match(stdout, `{ '${up.name}': 43 }`)
 })
 
-t.test('the shell takes JavaScript, shows the agents, and survives what makes no sense', async t => {
+t.test('the shell takes JavaScript, shows the agents, and survives what makes no sense', async (t) => {
   const path = await folder(t, {
     'package.json': '{ "type": "module" }',
     'actors/rack_worker.js': `
@@ -86,7 +89,9 @@ export default class extends Nanite.Actor {
   })
   const { up } = await agent(t, path, '--tag', 'web', '--tag', 'fast', '--ping-time', '1', '--prefetch', '3')
   t.strictSame(up.services, ['/rack_worker/call', '/rack_worker/steps'])
-  const { stdout } = await shell(t, up.name,
+  const { stdout } = await shell(
+    t,
+    up.name,
     '.agents',
     `Nanite.request('/rack_worker/call', { path: '/' }, { tags: ['web'] }, (res, job) => p(res, job.missing))`,
     `Nanite.request('/rack_worker/steps', '', { intermediate_handler: (key, agent, state) => p([key, state]) }, p)`,
@@ -103,7 +108,7 @@ export default class extends Nanite.Actor {
   t.match(stdout, `[ [ 'web', 'fast' ] ]`)
 })
 
-t.test('an agent joins by a seed, and leaves on SIGTERM with what runs done', async t => {
+t.test('an agent joins by a seed, and leaves on SIGTERM with what runs done', async (t) => {
   const files = {
     'actors/slow.js': `
 exports.Slow = class Slow extends Nanite.Actor {
@@ -121,32 +126,36 @@ exports.Slow = class Slow extends Nanite.Actor {
   const second = await agent(t, await folder(t, files), '--seed', first.up.name)
   const mapper = new Script(t, 'lib/cli/main.ts', ['mapper', '--seed', first.up.name])
   mapper.child.stdin?.write(`Nanite.agents().length\n`)
-  t.ok(await mapper.prints(lines => lines.includes('2'), patienceMs), mapper.stdout)
+  t.ok(await mapper.prints((lines) => lines.includes('2'), patienceMs), mapper.stdout)
   const how = `{ target: '${second.up.name}', intermediate_handler: (state, job) => p(state) }`
   mapper.child.stdin?.write(`Nanite.request('/slow/run', '', ${how}, (res) => p(res))\n`)
-  t.ok(await mapper.prints(lines => lines.includes(`'begun'`), patienceMs), mapper.stdout)
+  t.ok(await mapper.prints((lines) => lines.includes(`'begun'`), patienceMs), mapper.stdout)
   second.child.kill('SIGTERM')
-  t.ok(await mapper.prints(lines => lines.includes(`{ '${second.up.name}': 'done' }`), patienceMs), mapper.stdout)
+  t.ok(await mapper.prints((lines) => lines.includes(`{ '${second.up.name}': 'done' }`), patienceMs), mapper.stdout)
   t.equal(await second.ended, 0)
   mapper.child.stdin?.end(`Nanite.request('/slow/others', '', (res) => p(res))\n`)
   t.equal(await mapper.ended, 0)
   t.match(mapper.stdout, `{ '${first.up.name}': { '${first.up.name}': 'done' } }`)
 })
 
-t.test('what cannot be run says so in one line', async t => {
+t.test('what cannot be run says so in one line', async (t) => {
   const empty = await folder(t, { 'actors/none.js': 'export const a = 1\n' })
-  await Promise.all(([
-    [['agent', '/no/such/folder'], 1, /no such file or directory/],
-    [['agent', empty], 1, /has no actors/],
-    [['agent'], 2, /missing required argument/],
-    [['agent', empty, '--port', 'x'], 2, /--port/],
-    [['mapper', '--seed', 'nonsense'], 1, /nonsense/],
-    [['mapper', 'more'], 2, /too many arguments/],
-  ] as const).map(async ([args, code, what]) => {
-    const script = new Script(t, 'lib/cli/main.ts', args)
-    t.equal(await script.ended, code, args.join(' '))
-    t.match(script.stderr, /^telepathine: [^\n]+\n$/)
-    t.match(script.stderr, what)
-    t.equal(script.stdout, '')
-  }))
+  await Promise.all(
+    (
+      [
+        [['agent', '/no/such/folder'], 1, /no such file or directory/],
+        [['agent', empty], 1, /has no actors/],
+        [['agent'], 2, /missing required argument/],
+        [['agent', empty, '--port', 'x'], 2, /--port/],
+        [['mapper', '--seed', 'nonsense'], 1, /nonsense/],
+        [['mapper', 'more'], 2, /too many arguments/],
+      ] as const
+    ).map(async ([args, code, what]) => {
+      const script = new Script(t, 'lib/cli/main.ts', args)
+      t.equal(await script.ended, code, args.join(' '))
+      t.match(script.stderr, /^telepathine: [^\n]+\n$/)
+      t.match(script.stderr, what)
+      t.equal(script.stdout, '')
+    }),
+  )
 })

@@ -47,7 +47,11 @@ t.test('copies a queue while jobs are stored and done; the copy has all that was
     there.serve('done', (input) => input, { durable: true })
     there.serve('held', (input) => input, { durable: true })
     const outcomes = await Promise.all(before.map((token) => there.outcome(token, { timeout: 60_000 })))
-    t.strictSame(outcomes, before.map((_, at) => at - (at % 2)), `${before.length} jobs`)
+    t.strictSame(
+      outcomes,
+      before.map((_, at) => at - (at % 2)),
+      `${before.length} jobs`,
+    )
     t.equal(await there.outcome(held, { timeout: 10_000 }), 'again', 'what was running is begun again')
   }
   enough.abort()

@@ -2,7 +2,7 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import t from 'tap'
 import { telepathine } from '../fixtures/run.js'
 
-t.test('bash completes commands and options', { timeout: 60_000 }, async t => {
+t.test('bash completes commands and options', { timeout: 60_000 }, async (t) => {
   const { code, stdout } = await telepathine(t, ['completion', 'bash'])
   t.equal(code, 0)
   const complete = (...words: string[]): string[] => {
@@ -18,17 +18,17 @@ t.test('bash completes commands and options', { timeout: 60_000 }, async t => {
   t.strictSame(complete('help', 'sta'), ['start'])
 })
 
-t.test('zsh gets a script with every command', { timeout: 60_000 }, async t => {
+t.test('zsh gets a script with every command', { timeout: 60_000 }, async (t) => {
   const { code, stdout } = await telepathine(t, ['completion', 'zsh'])
   t.equal(code, 0)
   t.match(stdout, /^#compdef telepathine/)
   for (const command of ['peer', 'members', 'hear']) t.match(stdout, `'${command}':`)
   const complete = (...line: string[]): string => {
     const words = ['telepathine', ...line]
-    const list = words.map(word => `'${word}'`).join(' ')
+    const list = words.map((word) => `'${word}'`).join(' ')
     const state = `words=(${list}); CURRENT=${words.length}; PREFIX='${line.at(-1)}'`
-    const stubs = 'compdef() { : }; _files() { print files }; _describe() { print names }\n' +
-      'compadd() { print -r -- "$@" }'
+    const stubs =
+      'compdef() { : }; _files() { print files }; _describe() { print names }\ncompadd() { print -r -- "$@" }'
     return execFileSync('zsh', ['-fc', `${stubs}\n${stdout}\n${state}\n_telepathine`], { encoding: 'utf8' }).trim()
   }
   if (spawnSync('zsh', ['--version']).error) return

@@ -12,7 +12,7 @@ function stepsOf(lines: readonly string[]): Map<string, number[]> {
   return steps
 }
 
-t.test('the demo shows every step and leaves no process behind', async t => {
+t.test('the demo shows every step and leaves no process behind', async (t) => {
   const script = new Script(t, 'lib/cli/main.ts', ['demo'])
   t.equal(await script.ended, 0, script.stdout + script.stderr)
   t.equal(script.stderr, '')
@@ -25,7 +25,7 @@ t.test('the demo shows every step and leaves no process behind', async t => {
   t.strictSame(pids.filter(isAlive), [])
 })
 
-t.test('a step that does not happen is named in one line, and the exit code is 1', async t => {
+t.test('a step that does not happen is named in one line, and the exit code is 1', async (t) => {
   const script = new Script(t, 'lib/cli/main.ts', ['demo'])
   t.ok(await script.prints(() => pidsOf(script.stdout).length === 5, demoMs), script.stdout + script.stderr)
   const pids = pidsOf(script.stdout)

@@ -19,11 +19,11 @@ async function configured(t: Test) {
   return { path, socketdir, write }
 }
 
-t.test('it serves until it is asked to stop, and says what', { timeout: 50_000 }, async t => {
+t.test('it serves until it is asked to stop, and says what', { timeout: 50_000 }, async (t) => {
   const { path, socketdir } = await configured(t)
   const script = command(t, path)
   const line = `channels control, A in ${socketdir}; no network`
-  t.ok(await script.prints(lines => lines.includes(line), 20_000), script.stderr)
+  t.ok(await script.prints((lines) => lines.includes(line), 20_000), script.stderr)
   const agent = new NCAgent({ socketdir })
   await agent.connect('A')
   await agent.disconnect()
@@ -35,23 +35,23 @@ t.test('it serves until it is asked to stop, and says what', { timeout: 50_000 }
   t.equal(script.stderr, '')
 })
 
-t.test('SIGHUP reads the configuration again; a bad one changes nothing', { timeout: 50_000 }, async t => {
+t.test('SIGHUP reads the configuration again; a bad one changes nothing', { timeout: 50_000 }, async (t) => {
   const { path, write } = await configured(t)
   const script = command(t, path)
-  t.ok(await script.prints(lines => lines.length === 1, 20_000))
+  t.ok(await script.prints((lines) => lines.length === 1, 20_000))
   await write({ A: {} })
   script.child.kill('SIGHUP')
   await until(() => script.stderr.includes('\n'))
   t.match(script.stderr, /^telepathine: configuration: channels must be an object that includes control, got "A"\n$/)
   await write({ control: {}, B: {} })
   script.child.kill('SIGHUP')
-  t.ok(await script.prints(lines => lines.length === 2, 20_000))
+  t.ok(await script.prints((lines) => lines.length === 2, 20_000))
   t.match(script.lines[1], /^channels control, B in /)
   script.child.kill('SIGINT')
   t.equal(await script.ended, 0)
 })
 
-t.test('a configuration that is none is one line and exit code 1', async t => {
+t.test('a configuration that is none is one line and exit code 1', async (t) => {
   const { path } = await configured(t)
   await writeFile(path, '{ "channels": { "control": {}, } "addr" }')
   const script = command(t, path)

@@ -23,18 +23,18 @@ async function folder(t: Test): Promise<string> {
   return path
 }
 
-t.test('a peer says how to reach it, joins, and leaves in order', { timeout: 400_000 }, async t => {
+t.test('a peer says how to reach it, joins, and leaves in order', { timeout: 400_000 }, async (t) => {
   const other = await served(t)
   const port = await freePorts(1)
   const name = `127.0.0.1:${port}`
   const data = await folder(t)
   const script = new Script(t, 'lib/cli/main.ts', ['peer', `:${port}`, other.name, '--data', data])
-  t.ok(await script.prints(lines => lines.includes(`+ ${other.name} is there`), patienceMs), script.stderr)
+  t.ok(await script.prints((lines) => lines.includes(`+ ${other.name} is there`), patienceMs), script.stderr)
   t.equal(script.lines[0], `${name} is up`)
   t.match(script.stdout, `http://${name}/`)
   t.match(script.stdout, `telepathine peer <host:port> ${name}`)
   t.match(await ask({ port }, '/'), { status: 200 })
-  const left = new Promise<unknown[]>(resolve => other.once('peer:stop', (...event) => resolve(event)))
+  const left = new Promise<unknown[]>((resolve) => other.once('peer:stop', (...event) => resolve(event)))
   script.child.kill('SIGTERM')
   t.strictSame(await left, [name, 'left'])
   t.equal(await script.ended, 0)
@@ -42,7 +42,7 @@ t.test('a peer says how to reach it, joins, and leaves in order', { timeout: 400
   t.ok(existsSync(join(data, `127.0.0.1-${port}`, 'snapshot.json')))
 })
 
-t.test('a peer whose port is taken says so in one line', { timeout: 400_000 }, async t => {
+t.test('a peer whose port is taken says so in one line', { timeout: 400_000 }, async (t) => {
   const other = await served(t)
   const { code, stdout, stderr } = await telepathine(t, ['peer', other.name, '--data', await folder(t)])
   t.match(stderr, /^telepathine: [^\n]*EADDRINUSE[^\n]*\n$/)
@@ -50,14 +50,17 @@ t.test('a peer whose port is taken says so in one line', { timeout: 400_000 }, a
   t.equal(code, 1)
 })
 
-t.test('a peer that cannot have its queue or its keys ends before others see it', { timeout: 400_000 }, async t => {
+t.test('a peer that cannot have its queue or its keys ends before others see it', { timeout: 400_000 }, async (t) => {
   const data = await folder(t)
   await writeFile(join(data, 'file'), 'no key')
   const queue = `file:${data}/file`
   const other = await served(t)
   const seen: string[] = []
   other.on('peer:new', ({ name }) => seen.push(name))
-  for (const wrong of [['--queue', queue], ['--deploy-key', join(data, 'file')]]) {
+  for (const wrong of [
+    ['--queue', queue],
+    ['--deploy-key', join(data, 'file')],
+  ]) {
     const port = await freePorts(1)
     const result = await telepathine(t, ['peer', `:${port}`, other.name, '--data', data, ...wrong])
     t.match(result, { code: 1, stdout: '', stderr: /^telepathine: [^\n]+\n$/ }, wrong.join(' '))
@@ -65,7 +68,7 @@ t.test('a peer that cannot have its queue or its keys ends before others see it'
   t.strictSame(seen, [])
 })
 
-t.test('a peer that is still starting ends at the first signal', { timeout: 400_000 }, async t => {
+t.test('a peer that is still starting ends at the first signal', { timeout: 400_000 }, async (t) => {
   // takes the connection and says nothing
   const broker = createServer().listen(0, '127.0.0.1')
   await once(broker, 'listening')
@@ -79,13 +82,15 @@ t.test('a peer that is still starting ends at the first signal', { timeout: 400_
   t.equal(await script.ended, 0)
 })
 
-t.test('SIGTERM lets tasks finish that run here or were given through the peer', { timeout: 400_000 }, async t => {
+t.test('SIGTERM lets tasks finish that run here or were given through the peer', { timeout: 400_000 }, async (t) => {
   const data = await folder(t)
-  await writeFiles(data, { 'apps/zoo/slow.js': `process.on('message', (name) => {
+  await writeFiles(data, {
+    'apps/zoo/slow.js': `process.on('message', (name) => {
     console.log('begins ' + name)
     const look = () => require('node:fs').existsSync(name) ? process.send(name) : setTimeout(look, 5)
     look()
-  })` })
+  })`,
+  })
   const port = await freePorts(1)
   const other = await served(t)
   let release: (() => void) | undefined
@@ -109,17 +114,19 @@ t.test('SIGTERM lets tasks finish that run here or were given through the peer',
   t.equal(await script.ended, 0)
 })
 
-t.test('rejects a peer with another key, and both peers report it', { timeout: 400_000 }, async t => {
+t.test('rejects a peer with another key, and both peers report it', { timeout: 400_000 }, async (t) => {
   const port = await freePorts(2)
-  const peer = async (at: number, key: string, ...seeds: string[]): Promise<Script> => new Script(t, 'lib/cli/main.ts',
-    ['peer', `:${at}`, ...seeds, '--no-apps', '--data', await folder(t)], { TELEPATHINE_NETWORK: key })
+  const peer = async (at: number, key: string, ...seeds: string[]): Promise<Script> =>
+    new Script(t, 'lib/cli/main.ts', ['peer', `:${at}`, ...seeds, '--no-apps', '--data', await folder(t)], {
+      TELEPATHINE_NETWORK: key,
+    })
   const [a, b] = [await peer(port, 'a'.repeat(43)), await peer(port + 1, `b${'a'.repeat(42)}`, `:${port}`)]
   await until(() => /no network key in common/.test(a.stderr) && /no network key in common/.test(b.stderr), patienceMs)
   // The datagram that the other key sealed may be reported before the connection.
   t.match(a.stderr, /^telepathine: rejected 127\.0\.0\.1:\d+: no network key in common$/m)
 })
 
-t.test('commands read and write what a peer knows', { timeout: 400_000 }, async t => {
+t.test('commands read and write what a peer knows', { timeout: 400_000 }, async (t) => {
   const peer = await served(t, { http: { token: 'long-secret' } })
   const { name } = peer
   const run = async (...args: string[]) => telepathine(t, args, { TELEPATHINE_TOKEN: 'long-secret' })
@@ -153,33 +160,37 @@ t.test('commands read and write what a peer knows', { timeout: 400_000 }, async 
   t.equal(peer.get('load'), undefined)
 })
 
-t.test('with --map, commands change a shared map at one peer and read it at another', { timeout: 400_000 }, async t => {
-  const [one, other] = [await served(t), await served(t)]
-  other.addPeer(one.name)
-  const name = 'größe/1'
-  const map = other.map(name)
-  const run = async (...args: string[]) => telepathine(t, [...args, '--map', name])
-  const written = await Promise.all([run('set', one.name, 'a/b?', '{"n":1}'), run('set', one.name, 'mode', 'night')])
-  for (const result of written) t.strictSame(result, { code: 0, stdout: '', stderr: '' })
-  await until(() => map.size === 2, patienceMs)
-  t.strictSame(map.get('a/b?'), { n: 1 })
-  t.equal(one.get('mode'), undefined, 'the keys of the peer are not touched')
-  const [mode, keys, nothing, both] = await Promise.all([
-    run('get', other.name, 'mode'),
-    run('keys', other.name),
-    run('get', other.name, 'nothing'),
-    run('get', other.name, 'mode', '--peer', one.name),
-  ])
-  t.strictSame(mode, { code: 0, stdout: 'night\n', stderr: '' })
-  t.equal(keys.stdout, 'a/b?\nmode\n')
-  t.match(nothing, { code: 1, stdout: '', stderr: /has no key "nothing"/ })
-  t.match(both, { code: 2, stdout: '', stderr: /--peer.*cannot be used with.*--map/ })
-  t.equal((await run('set', other.name, 'mode', '--delete')).code, 0)
-  await until(() => !one.map(name).has('mode'), patienceMs)
-  t.strictSame([...one.map(name).keys()], ['a/b?'])
-})
+t.test(
+  'with --map, commands change a shared map at one peer and read it at another',
+  { timeout: 400_000 },
+  async (t) => {
+    const [one, other] = [await served(t), await served(t)]
+    other.addPeer(one.name)
+    const name = 'größe/1'
+    const map = other.map(name)
+    const run = async (...args: string[]) => telepathine(t, [...args, '--map', name])
+    const written = await Promise.all([run('set', one.name, 'a/b?', '{"n":1}'), run('set', one.name, 'mode', 'night')])
+    for (const result of written) t.strictSame(result, { code: 0, stdout: '', stderr: '' })
+    await until(() => map.size === 2, patienceMs)
+    t.strictSame(map.get('a/b?'), { n: 1 })
+    t.equal(one.get('mode'), undefined, 'the keys of the peer are not touched')
+    const [mode, keys, nothing, both] = await Promise.all([
+      run('get', other.name, 'mode'),
+      run('keys', other.name),
+      run('get', other.name, 'nothing'),
+      run('get', other.name, 'mode', '--peer', one.name),
+    ])
+    t.strictSame(mode, { code: 0, stdout: 'night\n', stderr: '' })
+    t.equal(keys.stdout, 'a/b?\nmode\n')
+    t.match(nothing, { code: 1, stdout: '', stderr: /has no key "nothing"/ })
+    t.match(both, { code: 2, stdout: '', stderr: /--peer.*cannot be used with.*--map/ })
+    t.equal((await run('set', other.name, 'mode', '--delete')).code, 0)
+    await until(() => !one.map(name).has('mode'), patienceMs)
+    t.strictSame([...one.map(name).keys()], ['a/b?'])
+  },
+)
 
-t.test('what is said and set can be followed', { timeout: 400_000 }, async t => {
+t.test('what is said and set can be followed', { timeout: 400_000 }, async (t) => {
   const peer = await served(t)
   const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name, 'order:*', '--count', '2'])
   const know = new Script(t, 'lib/cli/main.ts', ['know', peer.name, '--json'])
@@ -190,14 +201,17 @@ t.test('what is said and set can be followed', { timeout: 400_000 }, async t => 
   }, 50)
   t.teardown(() => clearInterval(telling))
   t.equal(await hear.ended, 0)
-  t.strictSame(hear.lines, Array.from({ length: 2 }, () => `${peer.name} order:new {"id":1}`))
-  t.ok(await know.prints(lines => lines.length > 0, patienceMs), know.stderr)
+  t.strictSame(
+    hear.lines,
+    Array.from({ length: 2 }, () => `${peer.name} order:new {"id":1}`),
+  )
+  t.ok(await know.prints((lines) => lines.length > 0, patienceMs), know.stderr)
   t.strictSame(JSON.parse(know.lines[0] ?? ''), { peer: peer.name, key: 'key', value: { n: 1 }, expiresAt: null })
   know.child.kill('SIGINT')
   t.equal(await know.ended, 0, 'Ctrl-C is how it ends')
 })
 
-t.test('a command whose peer is not there says so, and one that follows it too', { timeout: 400_000 }, async t => {
+t.test('a command whose peer is not there says so, and one that follows it too', { timeout: 400_000 }, async (t) => {
   const port = await freePorts(1)
   const { code, stderr } = await telepathine(t, ['members', `:${port}`])
   t.equal(code, 1)
@@ -205,14 +219,14 @@ t.test('a command whose peer is not there says so, and one that follows it too',
   const peer = await served(t)
   const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name])
   const telling = setInterval(() => peer.say('x'), 50)
-  t.ok(await hear.prints(lines => lines.length > 0, patienceMs))
+  t.ok(await hear.prints((lines) => lines.length > 0, patienceMs))
   clearInterval(telling)
   await peer.stop()
   t.equal(await hear.ended, 1)
   t.match(hear.stderr, `telepathine: ${peer.name} has stopped\n`)
 })
 
-t.test('a peer that cannot create its data folder names the folder and the option', async t => {
+t.test('a peer that cannot create its data folder names the folder and the option', async (t) => {
   const data = join(t.testdir({ file: '' }), 'file', 'data')
   const { code, stderr } = await telepathine(t, ['peer', ':0', '--data', data])
   t.equal(code, 1)

@@ -16,7 +16,7 @@ async function asked(t: Test) {
   return { peer, work, run }
 }
 
-t.test('what is in the queue is a table, or JSON', async t => {
+t.test('what is in the queue is a table, or JSON', async (t) => {
   const { peer, work, run } = await asked(t)
   await work.enqueue('invoice', 1)
   await work.enqueue('invoice', 2, { delay: 3_600_000 })
@@ -36,30 +36,42 @@ t.test('what is in the queue is a table, or JSON', async t => {
   t.equal(open.stdout, table.stdout, 'figures take no token')
 })
 
-t.test('dead letters are shown, tried again and dropped, by those who have the token', async t => {
+t.test('dead letters are shown, tried again and dropped, by those who have the token', async (t) => {
   const { peer, work, run } = await asked(t)
   let isWell = false
-  work.serve('a/b', (input: string) => {
-    if (!isWell) throw new RangeError(`${input} is\u001b[31m ill`)
-    return { well: input }
-  }, { durable: true })
-  const [one, two] = await Promise.all(['one', 'two'].map(input => work.enqueue('a/b', input, { attempts: 1 })))
+  work.serve(
+    'a/b',
+    (input: string) => {
+      if (!isWell) throw new RangeError(`${input} is\u001b[31m ill`)
+      return { well: input }
+    },
+    { durable: true },
+  )
+  const [one, two] = await Promise.all(['one', 'two'].map((input) => work.enqueue('a/b', input, { attempts: 1 })))
   if (one === undefined || two === undefined) throw new Error('not stored')
-  await Promise.all([one, two].map(each => t.rejects(work.outcome(each))))
+  await Promise.all([one, two].map((each) => t.rejects(work.outcome(each))))
   const waits = await work.enqueue('nobody', 1)
 
   const [table, json, failed, none, wrong, locked] = await Promise.all([
-    run('a/b'), run('a/b', '--json'), run('--outcome', one), run('--outcome', waits), run('--retry', 'A'.repeat(24)),
+    run('a/b'),
+    run('a/b', '--json'),
+    run('--outcome', one),
+    run('--outcome', waits),
+    run('--retry', 'A'.repeat(24)),
     telepathine(t, ['queue', peer.name, 'a/b']),
   ])
   t.equal(table.code, 0)
   t.match(table.stdout, /^TOKEN +AGE +ATTEMPTS +ERROR\n/)
   t.match(table.stdout, new RegExp(`^${one} +\\d+s +1 +ERR_HANDLER: one is ill$`, 'm'))
   t.match(table.stdout, new RegExp(`^${two} +\\d+s +1 +ERR_HANDLER: two is ill$`, 'm'))
-  const letters = JSON.parse(json.stdout) as { token: string, input: string, from: string }[]
-  t.strictSame(new Map(letters.map(({ token, input, from }) => [token, `${input} ${from}`])), new Map([
-    [one, `one ${peer.name}`], [two, `two ${peer.name}`],
-  ]))
+  const letters = JSON.parse(json.stdout) as { token: string; input: string; from: string }[]
+  t.strictSame(
+    new Map(letters.map(({ token, input, from }) => [token, `${input} ${from}`])),
+    new Map([
+      [one, `one ${peer.name}`],
+      [two, `two ${peer.name}`],
+    ]),
+  )
   t.match(failed, { code: 1, stdout: '', stderr: /^telepathine: [^\n]*ill\n$/ })
   t.strictSame(none, { code: 1, stdout: '', stderr: `telepathine: ${waits} has no outcome yet\n` })
   t.strictSame(wrong, { code: 1, stdout: '', stderr: 'telepathine: no dead letter has this token\n' })
@@ -75,18 +87,25 @@ t.test('dead letters are shown, tried again and dropped, by those who have the t
   t.equal(left.stdout, '[]\n')
 })
 
-t.test('the jobs of a name are listed by state, and cancelled', async t => {
+t.test('the jobs of a name are listed by state, and cancelled', async (t) => {
   const { peer, work, run } = await asked(t)
-  work.serve('a/b', async (_, call) => {
-    await call.emit({ percent: 40 })
-    await new Promise(resolve => call.signal.addEventListener('abort', resolve))
-  }, { durable: true, concurrency: 1 })
+  work.serve(
+    'a/b',
+    async (_, call) => {
+      await call.emit({ percent: 40 })
+      await new Promise((resolve) => call.signal.addEventListener('abort', resolve))
+    },
+    { durable: true, concurrency: 1 },
+  )
   const token = await work.enqueue('a/b', 1, { key: 'k' })
-  await until(async () => await work.progress(token) !== undefined)
+  await until(async () => (await work.progress(token)) !== undefined)
   await Promise.all(Array.from({ length: 101 }, () => work.enqueue('later', 1, { delay: 3_600_000 })))
   const [running, first, json, nameless, stateless] = await Promise.all([
-    run('a/b', '--state', 'running'), run('later', '--state', 'delayed'), run('later', '--state', 'delayed', '--json'),
-    run('--state', 'running'), run('later', '--from', '1-2'),
+    run('a/b', '--state', 'running'),
+    run('later', '--state', 'delayed'),
+    run('later', '--state', 'delayed', '--json'),
+    run('--state', 'running'),
+    run('later', '--from', '1-2'),
   ])
   t.match(running.stdout, /^TOKEN +AGE +FROM +KEY +PROGRESS\n/)
   t.match(running.stdout, new RegExp(`^${token} +\\d+s +${peer.name} +k +{"percent":40}$`, 'm'))
@@ -100,7 +119,7 @@ t.test('the jobs of a name are listed by state, and cancelled', async t => {
   await t.rejects(work.outcome(token), { code: 'ERR_ABORTED' })
 })
 
-t.test('a name is paused, resumed and limited', async t => {
+t.test('a name is paused, resumed and limited', async (t) => {
   const { work, run } = await asked(t)
   await work.enqueue('a/b')
   t.strictSame(await run('a/b', '--per-second', '0.5'), { code: 0, stdout: '', stderr: '' })
@@ -115,7 +134,7 @@ t.test('a name is paused, resumed and limited', async t => {
   t.match(await run('a/b', '--per-second', 'x'), { code: 2, stderr: /number above 0/ })
 })
 
-t.test('a peer without a queue has nothing in it', async t => {
+t.test('a peer without a queue has nothing in it', async (t) => {
   const { name } = await served(t)
   const [all, dead] = await Promise.all([telepathine(t, ['queue', name]), telepathine(t, ['queue', name, 'x'])])
   t.match(all, { code: 0, stdout: /^JOB.*\n$/ })

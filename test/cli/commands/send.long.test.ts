@@ -21,17 +21,18 @@ async function folder(t: Test): Promise<string> {
 async function queued(t: Test, path: string, port: number, ...args: string[]) {
   const folders = ['--data', join(path, 'data'), '--queue', `file:${join(path, 'queue')}`]
   const script = new Script(t, 'lib/cli/main.ts', ['peer', `:${port}`, ...folders, ...args])
-  if (!(await script.prints(lines => lines.includes(`127.0.0.1:${port} is up`), patienceMs))) t.fail(script.stderr)
+  if (!(await script.prints((lines) => lines.includes(`127.0.0.1:${port} is up`), patienceMs))) t.fail(script.stderr)
   return script
 }
 
-t.test('a durable task outlives its peer, and is stored once for a key', async t => {
+t.test('a durable task outlives its peer, and is stored once for a key', async (t) => {
   const path = await folder(t)
   const port = await freePorts(1)
   const first = await queued(t, path, port, '--no-apps')
   const send = (...more: string[]) => telepathine(t, ['send', `:${port}`, 'mill', '21', '--job', '--durable', ...more])
   const [one, two, later] = await Promise.all([
-    send('--key', 'k'), send('--key', 'k', '--json'),
+    send('--key', 'k'),
+    send('--key', 'k', '--json'),
     telepathine(t, ['send', `:${port}`, 'mill', '21', '--job', '--delay', '3600', '--attempts', '1']),
   ])
   t.match(one, { code: 0, stdout: /^[\w-]{24}\n$/, stderr: '' })
@@ -51,16 +52,19 @@ t.test('a durable task outlives its peer, and is stored once for a key', async t
   t.equal(second.stderr, '')
 })
 
-t.test('worker apps do it: the result is waited for, or what went wrong is said', async t => {
+t.test('worker apps do it: the result is waited for, or what went wrong is said', async (t) => {
   const path = await folder(t)
   const port = await freePorts(1)
   await mkdir(join(path, 'apps/mill'), { recursive: true })
-  await writeFile(join(path, 'apps/mill/double.js'), `
+  await writeFile(
+    join(path, 'apps/mill/double.js'),
+    `
 process.on('message', (n) => {
   if (typeof n !== 'number') throw new TypeError('no number')
   process.send(2 * n)
 })
-`)
+`,
+  )
   await queued(t, path, port, '--apps', join(path, 'apps'))
   const send = (task: string, ...more: string[]) =>
     telepathine(t, ['send', `:${port}`, 'apps/mill/double', task, '--durable', '--wait', ...more])
@@ -74,7 +78,7 @@ process.on('message', (n) => {
   t.match(json, [{ name: 'apps/mill/double', waiting: 0, running: 0, dead: 1 }])
 })
 
-t.test('a peer without a queue stores nothing, and says what it lacks', async t => {
+t.test('a peer without a queue stores nothing, and says what it lacks', async (t) => {
   const peer = await served(t)
   const answer = await telepathine(t, ['send', peer.name, 'mill', '1', '--job', '--durable'])
   t.match(answer, { code: 1, stdout: '', stderr: /^telepathine: [^\n]*has no queue[^\n]*\n$/ })

@@ -11,14 +11,14 @@ t.jobs = 2
 // each starts a process, on a machine that may be busy
 t.setTimeout(120_000)
 
-t.test('it runs what is asked for and prints one object', async t => {
+t.test('it runs what is asked for and prints one object', async (t) => {
   const { code, stdout } = await simulate(t, 'chaos', '--peers', '3', '--seed', '9', '--steps', '20', '--json')
   t.equal(code, 0)
   t.equal(stdout.trimEnd().split('\n').length, 1)
   t.match(JSON.parse(stdout), { scenario: 'chaos', peers: 3, seed: 9, steps: 20, violations: [] })
 })
 
-t.test('a cluster that does not converge is exit code 1, and the command that repeats it', async t => {
+t.test('a cluster that does not converge is exit code 1, and the command that repeats it', async (t) => {
   const args = ['converge', '--peers', '3', '--loss', '1', '--latency', '60000,60000', '--updates', '1']
   const { code, stdout, stderr } = await simulate(t, ...args)
   t.equal(code, 1)
@@ -26,7 +26,7 @@ t.test('a cluster that does not converge is exit code 1, and the command that re
   t.match(stderr, 'converge --seed 1 --peers 3 --loss 1 --latency 60000,60000 --updates 1')
 })
 
-t.test('without a scenario it names them all', async t => {
+t.test('without a scenario it names them all', async (t) => {
   const { code, stdout } = await simulate(t)
   t.equal(code, 0)
   for (const name of ['converge', 'idle', 'crash', 'join', 'churn', 'partition', 'overload', 'chaos', 'signed']) {
@@ -42,7 +42,7 @@ for (const [args, said] of [
   [['idle', 'crash'], 'too many arguments'],
   [['chaos', '--beside', 'nowhere'], 'folder of a built package'],
 ] as const) {
-  t.test(`wrong arguments are one line and exit code 2: ${args.join(' ')}`, async t => {
+  t.test(`wrong arguments are one line and exit code 2: ${args.join(' ')}`, async (t) => {
     const { code, stdout, stderr } = await simulate(t, ...args)
     t.equal(stdout, '')
     t.match(stderr, /^telepathine: [^\n]+\n$/)
@@ -51,7 +51,7 @@ for (const [args, said] of [
   })
 }
 
-t.test('a process that never reports a large heap starts itself only once', async t => {
+t.test('a process that never reports a large heap starts itself only once', async (t) => {
   // the third process ends the chain
   const preload = `require('node:v8').getHeapStatistics = () => ({ heap_size_limit: 1 })
     require('node:module').syncBuiltinESMExports()

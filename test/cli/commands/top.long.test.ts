@@ -16,7 +16,8 @@ t.test('once: all that there is, as text and as JSON, and so without a terminal'
   await until(() => peer.livePeers().length === 1)
   await new Dispatcher(peer).waitFor('wordcount')
   const [text, piped, json] = await Promise.all([
-    telepathine(t, ['top', peer.name, '--once']), telepathine(t, ['top', peer.name]),
+    telepathine(t, ['top', peer.name, '--once']),
+    telepathine(t, ['top', peer.name]),
     telepathine(t, ['top', peer.name, '--json']),
   ])
   for (const { code, stdout, stderr } of [text, piped]) {
@@ -27,7 +28,7 @@ t.test('once: all that there is, as text and as JSON, and so without a terminal'
     t.match(stdout, /^wordcount +1 /m)
     t.notMatch(stdout, '\u001b')
   }
-  const told = JSON.parse(json.stdout) as { self: { name: string }, peers: { key: string }[], workers: object[] }
+  const told = JSON.parse(json.stdout) as { self: { name: string }; peers: { key: string }[]; workers: object[] }
   t.equal(told.self.name, peer.name)
   t.strictSame(told.peers.map(({ key }) => key).sort(), [peer.name, other.name].sort())
   t.match(told.workers, [{ service: 'wordcount', peer: other.name }])
@@ -36,7 +37,8 @@ t.test('once: all that there is, as text and as JSON, and so without a terminal'
 t.test('what goes wrong is said in one line', { timeout: 60_000 }, async (t) => {
   const peer = await served(t, { http: { token: 'long-secret', private: true } })
   const [absent, stranger, friend] = await Promise.all([
-    telepathine(t, ['top', ':1']), telepathine(t, ['top', peer.name]),
+    telepathine(t, ['top', ':1']),
+    telepathine(t, ['top', peer.name]),
     telepathine(t, ['top', peer.name], { TELEPATHINE_TOKEN: 'long-secret' }),
   ])
   t.match(absent, { code: 1, stdout: '', stderr: /^telepathine: no peer listens at 127\.0\.0\.1:1: [^\n]+\n$/ })
@@ -50,9 +52,12 @@ t.test('in a terminal: live, through the loss of its peer, until q', { timeout: 
   const peer = await served(t)
   // `script` of util-linux gives a terminal to what it runs
   const command = `stty rows 20 cols 90; ${process.execPath} --import tsx lib/cli/main.ts top ${peer.name}`
-  const inTerminal = await scriptFile(t, `import { spawn } from 'node:child_process'
+  const inTerminal = await scriptFile(
+    t,
+    `import { spawn } from 'node:child_process'
     const args = ['--quiet', '--return', '--command', ${JSON.stringify(command)}, '/dev/null']
-    spawn('script', args, { stdio: 'inherit' }).on('exit', (code) => (process.exitCode = code ?? 1))`)
+    spawn('script', args, { stdio: 'inherit' }).on('exit', (code) => (process.exitCode = code ?? 1))`,
+  )
   const script = new Script(t, inTerminal, [], { TERM: 'xterm' })
   t.ok(await script.prints(() => script.stdout.includes('live'), 30_000), script.stderr)
   const other = await served(t, {}, [peer.name])

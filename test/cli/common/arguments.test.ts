@@ -1,7 +1,7 @@
 import t from 'tap'
 import { appName, integer, jsonOrText, peerAddress, routesAddress } from '../../../lib/cli/common/arguments.js'
 
-t.test('parses the address of a peer', async t => {
+t.test('parses the address of a peer', async (t) => {
   t.strictSame(peerAddress(':1111'), { name: '127.0.0.1:1111', host: '127.0.0.1', port: 1_111 })
   t.strictSame(peerAddress('[::1]:80'), { name: '[::1]:80', host: '::1', port: 80 })
   t.strictSame(peerAddress('db.example:80'), { name: 'db.example:80', host: 'db.example', port: 80 })
@@ -10,7 +10,7 @@ t.test('parses the address of a peer', async t => {
   }
 })
 
-t.test('parses the path of a peer\'s routes', async t => {
+t.test("parses the path of a peer's routes", async (t) => {
   const address = { name: '127.0.0.1:1111', host: '127.0.0.1', port: 1_111 }
   t.strictSame(routesAddress(':1111'), address)
   t.strictSame(routesAddress(':1111/'), address)
@@ -18,7 +18,7 @@ t.test('parses the path of a peer\'s routes', async t => {
   t.throws(() => routesAddress('http://a:1'), { code: 'commander.invalidArgument' })
 })
 
-t.test('names an app by its folder and its worker', async t => {
+t.test('names an app by its folder and its worker', async (t) => {
   const names = ['apps/wordcount/counter', 'wordcount/counter', './apps/wordcount/counter.js', '/a/wordcount/counter']
   for (const text of names) t.equal(appName(text), 'wordcount/counter', text)
   for (const text of ['counter', '', '/', 'apps/../counter', 'a/b c', 'a/.hidden']) {
@@ -26,13 +26,13 @@ t.test('names an app by its folder and its worker', async t => {
   }
 })
 
-t.test('returns text that is not JSON unchanged', async t => {
+t.test('returns text that is not JSON unchanged', async (t) => {
   t.strictSame(jsonOrText('{"a":[1]}'), { a: [1] })
   t.equal(jsonOrText("{'the quick brown fox...'}"), "{'the quick brown fox...'}")
   t.equal(jsonOrText('12'), 12)
 })
 
-t.test('checks the bounds of an integer', async t => {
+t.test('checks the bounds of an integer', async (t) => {
   t.equal(integer(1, 10)('10'), 10)
   for (const text of ['0', '11', '-1', '1.5', '', 'x', '1e1']) t.throws(() => integer(1, 10)(text), text)
 })

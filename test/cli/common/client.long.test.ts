@@ -23,9 +23,13 @@ t.test('a request fails if the peer does not begin or finish its answer', async 
 })
 
 t.test('a stream that has begun may be silent for longer', async (t) => {
-  const client = await clientOf(t, (_, response) => {
-    response.flushHeaders()
-    void sleep(400).then(() => response.end('{"type":"late"}\n'))
-  }, 300)
+  const client = await clientOf(
+    t,
+    (_, response) => {
+      response.flushHeaders()
+      void sleep(400).then(() => response.end('{"type":"late"}\n'))
+    },
+    300,
+  )
   t.match(await client.follow('/events').next(), { value: { type: 'late' } })
 })

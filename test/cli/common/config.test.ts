@@ -5,17 +5,30 @@ import { configurable } from '../../../lib/cli/common/config.js'
 import { scriptFile } from '../../fixtures/script.js'
 
 async function options(
-  t: Test, args: readonly string[], env: NodeJS.ProcessEnv, file?: unknown, hasMore = false,
+  t: Test,
+  args: readonly string[],
+  env: NodeJS.ProcessEnv,
+  file?: unknown,
+  hasMore = false,
 ): Promise<object> {
   let found: object = {}
-  const command = new Command().exitOverride().configureOutput({ writeErr: () => undefined })
-    .option('--name <text>').option('--size <number>', '', integer(1, 9)).option('--host <name>', '', repeatable)
-    .option('--private').option('--more <json>', '', jsonOrText).option('--no-udp').option('--data <dir>', '', 'here')
-    .action(given => {
+  const command = new Command()
+    .exitOverride()
+    .configureOutput({ writeErr: () => undefined })
+    .option('--name <text>')
+    .option('--size <number>', '', integer(1, 9))
+    .option('--host <name>', '', repeatable)
+    .option('--private')
+    .option('--more <json>', '', jsonOrText)
+    .option('--no-udp')
+    .option('--data <dir>', '', 'here')
+    .action((given) => {
       found = given as object
     })
   if (hasMore) {
-    command.option('--apps <dir>', '', 'apps').option('--no-apps')
+    command
+      .option('--apps <dir>', '', 'apps')
+      .option('--no-apps')
       .addOption(new Option('--preset <name>').choices(['lan', 'wan']))
   }
   const path = file === undefined ? undefined : await scriptFile(t, JSON.stringify(file), 'json')
@@ -25,7 +38,7 @@ async function options(
   return rest
 }
 
-t.test('the command line wins over the environment, and that over the file', async t => {
+t.test('the command line wins over the environment, and that over the file', async (t) => {
   const file = { name: 'file', size: 3, data: 'file', host: ['a', 'b'], private: true, udp: false }
   t.strictSame(await options(t, [], {}), { udp: true, data: 'here' })
   t.strictSame(await options(t, [], {}, file), file)
@@ -34,22 +47,25 @@ t.test('the command line wins over the environment, and that over the file', asy
   t.match(await options(t, ['--name', 'line', '--no-udp'], env, file), { name: 'line', udp: false })
 })
 
-t.test('accepts values from environment files of other systems', async t => {
+t.test('accepts values from environment files of other systems', async (t) => {
   const env = { '\uFEFFTELEPATHINE_NAME': 'first', TELEPATHINE_PRIVATE: '"true"', TELEPATHINE_SIZE: '3\r' }
   t.match(await options(t, [], env), { name: 'first', private: true, size: 3 })
   const texts = { TELEPATHINE_DATA: 'folder ', TELEPATHINE_MORE: '"5"' }
   t.match(await options(t, [], texts), { data: 'folder ', more: '5' }, 'where any text will do, it is as given')
 })
 
-t.test('accepts any JSON for an option with a JSON value', async t => {
-  for (const more of [{ a: [1] }, [1, 2], 7, true, null]) t.strictSame(await options(t, [], {}, { more }), {
-    more, udp: true, data: 'here',
-  })
+t.test('accepts any JSON for an option with a JSON value', async (t) => {
+  for (const more of [{ a: [1] }, [1, 2], 7, true, null])
+    t.strictSame(await options(t, [], {}, { more }), {
+      more,
+      udp: true,
+      data: 'here',
+    })
   t.match(await options(t, [], { TELEPATHINE_MORE: '{"a":1}' }), { more: { a: 1 } })
   t.match(await options(t, [], {}, { more: '{"a":1}' }), { more: { a: 1 } })
 })
 
-t.test('refuses invalid values and names their source', async t => {
+t.test('refuses invalid values and names their source', async (t) => {
   await t.rejects(options(t, [], {}, { nmae: 'x' }), /\.json: option must be one of name, size, host.*, got "nmae"/)
   await t.rejects(options(t, [], {}, { size: 10 }), /option size must be an integer from 1 to 9, got 10/)
   await t.rejects(options(t, [], {}, { name: { a: 1 } }), /option name must be .*, got \{"a":1\}/)
@@ -59,7 +75,7 @@ t.test('refuses invalid values and names their source', async t => {
   await t.rejects(options(t, ['--config', '/nothing/here'], {}), /cannot read the options in \/nothing\/here/)
 })
 
-t.test('an option with a negation takes false, true or a text from the file and the environment', async t => {
+t.test('an option with a negation takes false, true or a text from the file and the environment', async (t) => {
   const apps = async (env: NodeJS.ProcessEnv, file?: unknown) =>
     ((await options(t, [], env, file, true)) as { apps: unknown }).apps
   for (const off of ['false', '"FALSE"', '0\r', 'off']) t.equal(await apps({ TELEPATHINE_APPS: off }), false, off)
@@ -69,6 +85,6 @@ t.test('an option with a negation takes false, true or a text from the file and 
   t.equal(await apps({ TELEPATHINE_APPS: './false' }), './false')
 })
 
-t.test('an option with choices lists them', async t => {
+t.test('an option with choices lists them', async (t) => {
   await t.rejects(options(t, [], {}, { preset: 'x' }, true), /option preset must be one of lan, wan, got "x"$/)
 })

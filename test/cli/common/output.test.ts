@@ -24,5 +24,8 @@ t.test('JSON keeps its meaning, without characters that steer a terminal', async
 
 t.test('texts and tables show a change of direction as an escape, and keep emoji', async (t) => {
   t.equal(plain(text), 'a \\u202e\\u2066\\u2028ü👩‍💻')
-  t.equal(printed(() => printTable(['A'], [['\u202eb']])), 'A\n\\u202eb\n')
+  t.equal(
+    printed(() => printTable(['A'], [['\u202eb']])),
+    'A\n\\u202eb\n',
+  )
 })

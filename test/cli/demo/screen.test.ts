@@ -10,16 +10,14 @@ function written(isTTY: boolean, env: NodeJS.ProcessEnv): string {
   return text
 }
 
-t.test('prints a line for each step in columns', async t => {
-  t.equal(written(false, {}), [
-    '  1,235 ms  kill      noticed',
-    '    2.3 ms  set       known',
-    '                      details',
-    '',
-  ].join('\n'))
+t.test('prints a line for each step in columns', async (t) => {
+  t.equal(
+    written(false, {}),
+    ['  1,235 ms  kill      noticed', '    2.3 ms  set       known', '                      details', ''].join('\n'),
+  )
 })
 
-t.test('uses colours only on a terminal without NO_COLOR', async t => {
+t.test('uses colours only on a terminal without NO_COLOR', async (t) => {
   t.match(written(true, {}), '\u001b[')
   t.match(written(true, { NO_COLOR: '' }), '\u001b[')
   t.notMatch(written(true, { NO_COLOR: '1' }), '\u001b[')

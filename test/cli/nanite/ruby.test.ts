@@ -17,8 +17,13 @@ const lines = [
 for (const [ruby, js] of lines) t.test(`${ruby} is understood`, async (t) => t.equal(fromRuby(ruby), js))
 
 for (const js of [
-  "Nanite.request('/a', ', :all {|x| p x }', (res) => { p(res) })\n", 'const a = { b: 1, c: x ? y :z }\n', '#x in y\n',
-  "if (a) { b || c }\n", 'a("\\", :b", `, :c`)\n', '[1, 2].map((x) => { return x | 1 })\n', 'f(a) || { b: 1 }\n',
+  "Nanite.request('/a', ', :all {|x| p x }', (res) => { p(res) })\n",
+  'const a = { b: 1, c: x ? y :z }\n',
+  '#x in y\n',
+  'if (a) { b || c }\n',
+  'a("\\", :b", `, :c`)\n',
+  '[1, 2].map((x) => { return x | 1 })\n',
+  'f(a) || { b: 1 }\n',
 ]) {
   t.test(`JavaScript passes unchanged: ${js.trim()}`, async (t) => t.equal(fromRuby(js), js))
 }

@@ -9,7 +9,7 @@ import { on, serve } from '../../netcluster/fixtures/channels.js'
 import { join } from 'node:path'
 import { stat } from 'node:fs/promises'
 
-t.test('completes names, dot commands and channels', async t => {
+t.test('completes names, dot commands and channels', async (t) => {
   const server = await serve(t, { Apple: {}, Avocado: {}, Banana: {} })
   const { agent } = await on(t, server, 'control')
   const shell = new Shell(new Requests(agent), new PassThrough(), new PassThrough(), new PassThrough(), undefined)
@@ -20,7 +20,7 @@ t.test('completes names, dot commands and channels', async t => {
   t.strictSame(await shell.complete('zzz'), [[], 'zzz'])
 })
 
-t.test('prompts on a terminal, answers in order, and stores the history', async t => {
+t.test('prompts on a terminal, answers in order, and stores the history', async (t) => {
   const server = await serve(t, {})
   const { agent } = await on(t, server, 'control')
   const file = join(server.socketdir, 'history')
@@ -37,7 +37,7 @@ t.test('prompts on a terminal, answers in order, and stores the history', async 
   t.equal((await stat(file)).mode & 0o777, 0o600)
 })
 
-t.test('rejects at once while the server is away', async t => {
+t.test('rejects at once while the server is away', async (t) => {
   const server = await serve(t, {})
   const { agent } = await on(t, server, 'control')
   const requests = new Requests(agent)

@@ -24,7 +24,10 @@ t.test('removes control and misleading characters', async (t) => {
 })
 
 t.test('a line fits the columns, with and without colours', async (t) => {
-  const line = [{ text: 'alive', look: 'good' as const }, { text: ' and well', look: 'usual' as const }]
+  const line = [
+    { text: 'alive', look: 'good' as const },
+    { text: ' and well', look: 'usual' as const },
+  ]
   t.equal(draw(line, 80, false), 'alive and well')
   t.equal(draw(line, 80, true), '\u001b[32malive\u001b[0m and well')
   t.equal(draw(line, 8, false), 'alive a…')
@@ -32,8 +35,12 @@ t.test('a line fits the columns, with and without colours', async (t) => {
 })
 
 t.test('columns of a table are as wide as their cells', async (t) => {
-  const lines = table([{ title: 'NAME' }, { title: 'N', align: 'right' }], [
-    [{ text: '漢字漢字' }, { text: '1' }], [{ text: 'a' }, { text: '100' }], [],
-  ])
-  t.strictSame(lines.map((line) => draw(line, 80, false)), ['NAME        N', '漢字漢字    1', 'a         100', ''])
+  const lines = table(
+    [{ title: 'NAME' }, { title: 'N', align: 'right' }],
+    [[{ text: '漢字漢字' }, { text: '1' }], [{ text: 'a' }, { text: '100' }], []],
+  )
+  t.strictSame(
+    lines.map((line) => draw(line, 80, false)),
+    ['NAME        N', '漢字漢字    1', 'a         100', ''],
+  )
 })

@@ -7,13 +7,17 @@ import { Terminal, type Key } from '../../../lib/cli/top/terminal.js'
 function streams() {
   const modes: boolean[] = []
   const input = Object.assign(new EventEmitter(), {
-    isTTY: true, isPaused: true,
+    isTTY: true,
+    isPaused: true,
     setRawMode: (isRaw: boolean) => void modes.push(isRaw),
     resume: () => void (input.isPaused = false),
     pause: () => void (input.isPaused = true),
   })
   const output = Object.assign(new EventEmitter(), {
-    columns: 20, rows: 5, takes: true, written: '',
+    columns: 20,
+    rows: 5,
+    takes: true,
+    written: '',
     write: (text: string) => {
       output.written += text
       return output.takes
@@ -25,7 +29,8 @@ function streams() {
 function terminal(keys: Key[] = [], resized: () => void = () => undefined) {
   const { input, output, modes } = streams()
   const as = new Terminal(input as unknown as ReadStream, output as unknown as WriteStream, false, {
-    key: (key) => void keys.push(key), resized,
+    key: (key) => void keys.push(key),
+    resized,
   })
   return { input, output, modes, as }
 }
@@ -38,7 +43,11 @@ t.test('restores the terminal', async (t) => {
   as.close()
   as.close()
   t.strictSame(modes, [true, false])
-  const pairs = [['\u001b[?1049h', '\u001b[?1049l'], ['\u001b[?25l', '\u001b[?25h'], ['\u001b[?7l', '\u001b[?7h']]
+  const pairs = [
+    ['\u001b[?1049h', '\u001b[?1049l'],
+    ['\u001b[?25l', '\u001b[?25h'],
+    ['\u001b[?7l', '\u001b[?7h'],
+  ]
   for (const [on = '', off = ''] of pairs) {
     t.ok(output.written.indexOf(on) < output.written.indexOf('hello'))
     t.ok(output.written.indexOf('hello') < output.written.indexOf(off))

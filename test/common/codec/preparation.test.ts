@@ -43,8 +43,16 @@ const wrappers = {
 
 /** Innermost values, with the levels that they take themselves. */
 const leaves: readonly (readonly [value: unknown, levels: number])[] = [
-  [1, 0], ['text', 0], [2n ** 70n, 0], [new Date(5), 0], [Buffer.from('a'), 0], [[], 0], [{}, 0], [new Set(), 1],
-  [new Map(), 1], [/a/, 2],
+  [1, 0],
+  ['text', 0],
+  [2n ** 70n, 0],
+  [new Date(5), 0],
+  [Buffer.from('a'), 0],
+  [[], 0],
+  [{}, 0],
+  [new Set(), 1],
+  [new Map(), 1],
+  [/a/, 2],
 ]
 
 function nest(count: number, { wrap }: Wrapper, inner: unknown = 1): unknown {
@@ -55,13 +63,20 @@ t.test('the writer accepts a nested value exactly if the reader reads it', async
   const anyWrapper = fc.constantFrom<Wrapper>(...Object.values(wrappers))
   const anyWrappers = fc.array(anyWrapper, { minLength: 100, maxLength: 100 })
   const nearLimit = fc.integer({ min: 94, max: 103 })
-  holds(fc.property(anyWrappers, nearLimit, fc.constantFrom(...leaves), (given, goal, [leaf, leafLevels]) => {
-    let levels = leafLevels
-    const used = given.filter((wrapper) => levels < goal && (levels += wrapper.levels) >= 0)
-    const value = used.reduce((inner, { wrap }) => wrap(inner), leaf)
-    if (levels > 100) throws(() => encodeValue(value, bytesMax), { code: 'ERR_VALUE', message: /nested deeper/ })
-    else deepStrictEqual(used.reduceRight((outer, { unwrap }) => unwrap(outer as never), roundTrip(value)), leaf)
-  }), 300)
+  holds(
+    fc.property(anyWrappers, nearLimit, fc.constantFrom(...leaves), (given, goal, [leaf, leafLevels]) => {
+      let levels = leafLevels
+      const used = given.filter((wrapper) => levels < goal && (levels += wrapper.levels) >= 0)
+      const value = used.reduce((inner, { wrap }) => wrap(inner), leaf)
+      if (levels > 100) throws(() => encodeValue(value, bytesMax), { code: 'ERR_VALUE', message: /nested deeper/ })
+      else
+        deepStrictEqual(
+          used.reduceRight((outer, { unwrap }) => unwrap(outer as never), roundTrip(value)),
+          leaf,
+        )
+    }),
+    300,
+  )
 })
 
 t.test('the reader reads any value that the writer accepts', async () => {
@@ -69,10 +84,12 @@ t.test('the reader reads any value that the writer accepts', async () => {
   const anything = fc.anything({ ...all, withNullPrototype: true, withSparseArray: true, maxDepth: 3 })
   const name = fc.oneof(fc.constantFrom('__proto__', '__defineGetter__', 'AggregateError', 'TypeError'), anything)
   const error = fc.record({ name, message: anything, cause: anything }).map((some) => Object.assign(new Error(), some))
-  holds(fc.property(fc.oneof(anything, error), (value) => {
-    const read = roundTrip(value)
-    return read instanceof Error === value instanceof Error
-  }))
+  holds(
+    fc.property(fc.oneof(anything, error), (value) => {
+      const read = roundTrip(value)
+      return read instanceof Error === value instanceof Error
+    }),
+  )
 })
 
 t.test('a part that occurs twice is checked at its deepest place', async (t) => {
@@ -105,19 +122,40 @@ t.test('a lone surrogate becomes one replacement character, in a text of any len
 t.test('many references to one large part are refused before they are encoded', async (t) => {
   const large = 'x'.repeat(1 << 20)
   const parts = [
-    large, Buffer.from(large), new Float64Array(1 << 17), new ArrayBuffer(1 << 20), { [large]: 1 }, new Error(large),
-    1n << BigInt(8 << 20), new RegExp(large), Object.assign(new Reported(), { json: large }),
+    large,
+    Buffer.from(large),
+    new Float64Array(1 << 17),
+    new ArrayBuffer(1 << 20),
+    { [large]: 1 },
+    new Error(large),
+    1n << BigInt(8 << 20),
+    new RegExp(large),
+    Object.assign(new Reported(), { json: large }),
   ]
   // the exact size is known only after encoding
   const early = { code: 'ERR_TOO_LARGE', message: /^value takes more than/ }
-  for (const part of parts) t.throws(() => encodeValue(Array.from({ length: 20 }, () => part), 8 << 20), early)
+  for (const part of parts)
+    t.throws(
+      () =>
+        encodeValue(
+          Array.from({ length: 20 }, () => part),
+          8 << 20,
+        ),
+      early,
+    )
   t.throws(() => encodeValue(large.repeat(2), 1 << 20), early)
   t.throws(() => encodeValue(Object.assign([], { length: 2 ** 32 - 1 }), 2 ** 30), early)
 })
 
 t.test('a value that doubles at each level is refused after few steps', async (t) => {
   const doubles: readonly ((inner: unknown) => unknown)[] = [
-    (inner) => [inner, inner], (inner) => ({ a: inner, b: inner }), (inner) => new Map([[1, inner], [2, inner]]),
+    (inner) => [inner, inner],
+    (inner) => ({ a: inner, b: inner }),
+    (inner) =>
+      new Map([
+        [1, inner],
+        [2, inner],
+      ]),
   ]
   for (const double of doubles) {
     let visits = 0
@@ -135,15 +173,18 @@ t.test('a value that doubles at each level is refused after few steps', async (t
 t.test('each way to send a value delivers the deepest one, and refuses one level more', async (t) => {
   const world = new World()
   const [deepest, tooDeep] = [nest(33, wrappers.map), nest(34, wrappers.map)]
-  const [a, b] = await world.cluster(2, { metadata: deepest }) as [Telepathine, Telepathine]
+  const [a, b] = (await world.cluster(2, { metadata: deepest })) as [Telepathine, Telepathine]
   const [caller, worker] = [new Dispatcher(a), new Dispatcher(b)]
   const arrived: unknown[] = []
   worker.serve('echo', (value) => value)
   worker.serve('deepen', (value) => new Set([value]))
   b.hear('e', (data) => arrived.push(data))
   const writes: readonly ((value: unknown) => unknown)[] = [
-    (value) => a.set('k', value), (value) => a.say('e', value), (value) => a.map('m').set('k', value),
-    (value) => a.presence('p').track('n', value), (metadata) => world.peer(0, [], { metadata }),
+    (value) => a.set('k', value),
+    (value) => a.say('e', value),
+    (value) => a.map('m').set('k', value),
+    (value) => a.presence('p').track('n', value),
+    (metadata) => world.peer(0, [], { metadata }),
   ]
   for (const write of writes) {
     write(deepest)
@@ -155,7 +196,10 @@ t.test('each way to send a value delivers the deepest one, and refuses one level
   await t.rejects(world.settle(caller.request('deepen', deepest)), { message: /nested deeper/ })
   await world.until(() => b.presence('p').get('n').length > 0)
   arrived.push(b.getRemote(a.name, 'k'), b.map('m').get('k'), b.presence('p').get('n')[0]?.meta)
-  t.strictSame(arrived.map((value) => isDeepStrictEqual(value, deepest)), [true, true, true, true, true])
+  t.strictSame(
+    arrived.map((value) => isDeepStrictEqual(value, deepest)),
+    [true, true, true, true, true],
+  )
   t.equal(a.rejections + b.rejections, 0)
   await world.stop()
 })

@@ -15,12 +15,46 @@ function roundTrip(value: unknown): unknown {
 
 t.test('values keep their types', async (t) => {
   const values: unknown[] = [
-    undefined, null, true, false, 0, 127, 128, -1, -33, 65_536, 2 ** 40, 1.5, NaN, Infinity, Number.MIN_SAFE_INTEGER,
-    10n, -(2n ** 63n), 2n ** 100n, '', 'é', '💬', 'x'.repeat(40), 'é'.repeat(300), 'y'.repeat(70_000),
-    Buffer.from([0, 255, 128]), new Uint8Array([1, 2]), new Float64Array([1.5, NaN]), new ArrayBuffer(3),
-    new Date(5), new Date('2300-01-01'), /a+/gi,
-    [], [1, [2, [undefined]]], {}, { a: { b: [null] } },
-    new Set([1, 'a', new Set()]), new Map<unknown, unknown>([['a', 1], [{ b: 1 }, new Map([[1, new Set([2n])]])]]),
+    undefined,
+    null,
+    true,
+    false,
+    0,
+    127,
+    128,
+    -1,
+    -33,
+    65_536,
+    2 ** 40,
+    1.5,
+    NaN,
+    Infinity,
+    Number.MIN_SAFE_INTEGER,
+    10n,
+    -(2n ** 63n),
+    2n ** 100n,
+    '',
+    'é',
+    '💬',
+    'x'.repeat(40),
+    'é'.repeat(300),
+    'y'.repeat(70_000),
+    Buffer.from([0, 255, 128]),
+    new Uint8Array([1, 2]),
+    new Float64Array([1.5, NaN]),
+    new ArrayBuffer(3),
+    new Date(5),
+    new Date('2300-01-01'),
+    /a+/gi,
+    [],
+    [1, [2, [undefined]]],
+    {},
+    { a: { b: [null] } },
+    new Set([1, 'a', new Set()]),
+    new Map<unknown, unknown>([
+      ['a', 1],
+      [{ b: 1 }, new Map([[1, new Set([2n])]])],
+    ]),
     { list: [new Map([['deep', [new Map()]]])], same: [NaN] },
   ]
   for (const value of values) t.strictSame(roundTrip(value), value)
@@ -52,10 +86,12 @@ t.test('a value arrives whole behind a head of any length', async (t) => {
 })
 
 t.test('any JSON value arrives unchanged', async () => {
-  holds(fc.property(fc.jsonValue(), (value) => {
-    const expected: unknown = JSON.parse(JSON.stringify(value))
-    return JSON.stringify(roundTrip(expected)) === JSON.stringify(expected).replaceAll('"__proto__":', '"__proto_":')
-  }))
+  holds(
+    fc.property(fc.jsonValue(), (value) => {
+      const expected: unknown = JSON.parse(JSON.stringify(value))
+      return JSON.stringify(roundTrip(expected)) === JSON.stringify(expected).replaceAll('"__proto__":', '"__proto_":')
+    }),
+  )
 })
 
 t.test('encoding a Map leaves the original unchanged', async (t) => {
@@ -92,7 +128,8 @@ t.test('a value that cannot be encoded is refused with its position', async (t) 
 t.test('a value over the limit is refused', async (t) => {
   t.equal(encodeValue('x'.repeat(98), 100).length, 100)
   t.throws(() => encodeValue('x'.repeat(99), 100), {
-    code: 'ERR_TOO_LARGE', message: /takes 101 bytes, allowed are 100/,
+    code: 'ERR_TOO_LARGE',
+    message: /takes 101 bytes, allowed are 100/,
   })
   let many: unknown = 'x'
   for (let i = 0; i < 40; i++) many = [many, many]
@@ -126,15 +163,30 @@ t.test('a key named __proto__ pollutes no prototype', async (t) => {
 
 t.test('invalid bytes are refused: wrong counts, deep nesting, unknown extensions, trailing bytes', async (t) => {
   const hostile = [
-    [], [0xc1], [0xdd, 0xff, 0xff, 0xff, 0xff], [0xdf, 0xff, 0xff, 0xff, 0xff, 0x01], [0xdc, 0xff],
+    [],
+    [0xc1],
+    [0xdd, 0xff, 0xff, 0xff, 0xff],
+    [0xdf, 0xff, 0xff, 0xff, 0xff, 0x01],
+    [0xdc, 0xff],
     [0xc6, 0xff, 0xff, 0xff, 0xff],
-    [0xdb, 0x7f, 0xff, 0xff, 0xff, 0x61], [0xd9], [0xcb, 0], [0x01, 0x02], [0xa5, 0x61],
+    [0xdb, 0x7f, 0xff, 0xff, 0xff, 0x61],
+    [0xd9],
+    [0xcb, 0],
+    [0x01, 0x02],
+    [0xa5, 0x61],
     Array.from({ length: 200 }, () => 0x91),
     // records, references and bundles of strings, which the decoder knows and we do not use
-    [0xd4, 0x72, 0x40, 0x91, 0xa1, 0x61, 0x01], [0xd6, 0x69, 0, 0, 0, 1, 0x90], [0xd6, 0x70, 0, 0, 0, 1],
-    [0xd6, 0x62, 0, 0, 0, 9], [0xc7, 1, 0x73, 0, 0x90], [0xd4, 0x55, 0],
+    [0xd4, 0x72, 0x40, 0x91, 0xa1, 0x61, 0x01],
+    [0xd6, 0x69, 0, 0, 0, 1, 0x90],
+    [0xd6, 0x70, 0, 0, 0, 1],
+    [0xd6, 0x62, 0, 0, 0, 9],
+    [0xc7, 1, 0x73, 0, 0x90],
+    [0xd4, 0x55, 0],
     // extensions of ours that hold nonsense
-    [0xd4, 0x6d, 0, 0x01], [0xd4, 0x78, 0, 0x92, 0xa1, 0x28, 0xa0], [0xd5, 0x74, 0x63, 0], [0xd4, 0x65, 0, 0xc0],
+    [0xd4, 0x6d, 0, 0x01],
+    [0xd4, 0x78, 0, 0x92, 0xa1, 0x28, 0xa0],
+    [0xd5, 0x74, 0x63, 0],
+    [0xd4, 0x65, 0, 0xc0],
   ]
   for (const bytes of hostile) {
     const name = Buffer.from(bytes.slice(0, 8)).toString('hex')
@@ -143,12 +195,15 @@ t.test('invalid bytes are refused: wrong counts, deep nesting, unknown extension
 })
 
 t.test('any bytes are decoded or refused with a coded error', async () => {
-  holds(fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
-    try {
-      decodeValue(bytes)
-    } catch (error) {
-      return error instanceof TelepathineError && error.code === 'ERR_VALUE'
-    }
-    return true
-  }), 2_000)
+  holds(
+    fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
+      try {
+        decodeValue(bytes)
+      } catch (error) {
+        return error instanceof TelepathineError && error.code === 'ERR_VALUE'
+      }
+      return true
+    }),
+    2_000,
+  )
 })

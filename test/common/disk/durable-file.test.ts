@@ -23,7 +23,10 @@ function openWithout(t: Test, ...methods: (keyof FileHandle)[]) {
 
 async function writesAll(t: Test): Promise<void> {
   const path = join(t.testdir(), 'file')
-  for (const [flags, text] of [['wx', 'the longer text'], ['w', 'text']] as const) {
+  for (const [flags, text] of [
+    ['wx', 'the longer text'],
+    ['w', 'text'],
+  ] as const) {
     const file = await createDurable(path, flags, 0o600)
     await file.chmod(0o664)
     await file.writeFile(text)
@@ -36,7 +39,7 @@ async function writesAll(t: Test): Promise<void> {
   await t.rejects(createDurable(path, 'wx', 0o600), { code: 'EEXIST' })
 }
 
-t.test('a file gets content, mode and time with the handles of Plug\'n\'Play', async (t) => {
+t.test("a file gets content, mode and time with the handles of Plug'n'Play", async (t) => {
   openWithout(t, 'sync', 'utimes')
   await writesAll(t)
 })

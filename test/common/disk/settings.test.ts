@@ -11,10 +11,10 @@ const json = JSON.stringify(settings, null, 2)
 const utf16 = (text: string): Buffer => Buffer.from(text, 'utf16le')
 const latin1 = (text: string): Buffer => Buffer.from(text, 'latin1')
 
-t.test('reads the same settings from every encoding and syntax that editors save', async t => {
+t.test('reads the same settings from every encoding and syntax that editors save', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const forms: Record<string, string | Buffer> = {
-    'clean': json,
+    clean: json,
     'a byte-order mark': `\uFEFF${json}`,
     'line ends of Windows': json.replaceAll('\n', '\r\n'),
     'line ends of old Macs': json.replaceAll('\n', '\r'),
@@ -22,7 +22,7 @@ t.test('reads the same settings from every encoding and syntax that editors save
     'UTF-16 without its mark': utf16(json),
     'UTF-16, the other way round': utf16(`\uFEFF${json}`).swap16(),
     'UTF-16, the other way round, without its mark': utf16(json).swap16(),
-    'comments': `// ours\n${json.replace(',', ', /* and */')}`,
+    comments: `// ours\n${json.replace(',', ', /* and */')}`,
     'trailing commas': json.replace('\n  ]\n', ',\n  ],\n'),
     'single quotes': json.replaceAll('"', "'"),
     'a comment in another encoding': latin1(`// für alle\n${json.replace('ü', '\\u00fc')}`),
@@ -33,7 +33,7 @@ t.test('reads the same settings from every encoding and syntax that editors save
   }
 })
 
-t.test('a value in another encoding is read, with a warning that names file and line', async t => {
+t.test('a value in another encoding is read, with a warning that names file and line', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   for (const text of [json, json.replaceAll('\n', '\r\n')]) {
     await writeFile(file, latin1(text))
@@ -43,7 +43,7 @@ t.test('a value in another encoding is read, with a warning that names file and 
   }
 })
 
-t.test('names file, line and remedy for what it cannot read', async t => {
+t.test('names file, line and remedy for what it cannot read', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const faults: readonly [content: string | Buffer, message: RegExp][] = [
     [latin1(json.replace(',', '')), /settings\.json must be UTF-8, got byte 0xFC in line 2: save it as UTF-8$/],
@@ -58,18 +58,24 @@ t.test('names file, line and remedy for what it cannot read', async t => {
   await t.rejects(readSettings(`${file}.not`), { code: 'ENOENT' })
 })
 
-t.test('ignores damage outside the requested part', async t => {
+t.test('ignores damage outside the requested part', async (t) => {
   const file = join(t.testdir(), 'package.json')
   await writeFile(file, latin1('{ "author": "Jürgen", "wanted": 7 }'))
-  t.equal(await readSettings(file, content => (content as { wanted: number }).wanted), 7)
+  t.equal(await readSettings(file, (content) => (content as { wanted: number }).wanted), 7)
 })
 
-t.test('reads a single backslash in a pattern or a path as itself, with a warning that names the line', async t => {
+t.test('reads a single backslash in a pattern or a path as itself, with a warning that names the line', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const { raw } = String
   for (const meant of [
-    raw`^log\d+$`, raw`\bword\b`, raw`^a\.b\n$`, raw`D:\data\telepathine`, raw`C:\temp\new`, raw`C:\users\x41`,
-    raw`.\temp`, raw`\\server\share\tmp`,
+    raw`^log\d+$`,
+    raw`\bword\b`,
+    raw`^a\.b\n$`,
+    raw`D:\data\telepathine`,
+    raw`C:\temp\new`,
+    raw`C:\users\x41`,
+    raw`.\temp`,
+    raw`\\server\share\tmp`,
   ]) {
     await writeFile(file, `{ // it's "ours"\r\n  "value": "${meant}" }`)
     const warnings = await warningsOf(async () => t.strictSame(await readSettings(file), { value: meant }))
@@ -81,14 +87,14 @@ t.test('reads a single backslash in a pattern or a path as itself, with a warnin
   await warningsOf(() => t.rejects(readSettings(file), /at 1:\d+; write a backslash before a closing quote as \\\\$/))
 })
 
-t.test('reads correct escapes and numbers as JSON does, without a warning', async t => {
+t.test('reads correct escapes and numbers as JSON does, without a warning', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const content = { data: 'D:\\data\\new', text: 'a\n\t"b"\u0001 // 12345678901234567890', size: 2 ** 53 }
   await writeFile(file, JSON.stringify(content))
   t.strictSame(await warningsOf(async () => t.strictSame(await readSettings(file), content)), [])
 })
 
-t.test('keeps all digits of a long integer, with a warning that does not show them', async t => {
+t.test('keeps all digits of a long integer, with a warning that does not show them', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const token = '12345678901234567890'
   await writeFile(file, `{ "token": ${token} }`)
@@ -97,11 +103,13 @@ t.test('keeps all digits of a long integer, with a warning that does not show th
   ])
 })
 
-t.test('reads network and cluster as earlier releases do, so that an upgraded peer still joins', async t => {
+t.test('reads network and cluster as earlier releases do, so that an upgraded peer still joins', async (t) => {
   const file = join(t.testdir(), 'settings.json')
   const { raw } = String
   for (const [written, read] of [
-    [raw`"C:\temp\new"`, 'C:\temp\new'], [raw`'a\b\q'`, 'a\bq'], ['12345678901234567890', 12345678901234567000],
+    [raw`"C:\temp\new"`, 'C:\temp\new'],
+    [raw`'a\b\q'`, 'a\bq'],
+    ['12345678901234567890', 12345678901234567000],
   ] as const) {
     await writeFile(file, raw`{ "network": ["a", ${written}], cluster: ${written}, "data": "D:\\data" }`)
     const expected = { network: ['a', read], cluster: read, data: raw`D:\data` }

@@ -25,7 +25,10 @@ type Additions = 'absent' | 'used' | 'ignored'
 
 /** Opens a queue that `fixtures/queue-writer.ts` left, finds its outcomes, and does its jobs. */
 async function finishJobs(
-  t: Test, folder: string, { Telepathine }: typeof telepathine, { Dispatcher, openQueue }: typeof telepathineWork,
+  t: Test,
+  folder: string,
+  { Telepathine }: typeof telepathine,
+  { Dispatcher, openQueue }: typeof telepathineWork,
   additions: Additions,
 ): Promise<void> {
   const tokens = JSON.parse(await readFile(join(folder, 'tokens.json'), 'utf8')) as Record<string, string>
@@ -62,19 +65,22 @@ async function finishJobs(
 
 /** Finds the locks, schedules, pauses, rate limits and jobs of version 2 in a queue, and removes them. */
 async function useAdditions(
-  t: Test, work: telepathineWork.Dispatcher, queue: telepathineWork.Queue, token: (name: string) => string,
+  t: Test,
+  work: telepathineWork.Dispatcher,
+  queue: telepathineWork.Queue,
+  token: (name: string) => string,
 ): Promise<void> {
   const outcomeOf = (name: string): Promise<unknown> => work.outcome(token(name), { timeout: 20_000 })
-  const infoOf = async (name: string): Promise<unknown> => (await work.queues()).find(info => info.name === name)
+  const infoOf = async (name: string): Promise<unknown> => (await work.queues()).find((info) => info.name === name)
   // the writer's clock was ahead, so only the stored tokens make these higher
   for (const name of ['released', 'held']) {
-    t.ok(await queue.lock(name, hold => hold.token > Number(token(`${name}Lock`))), `token of the ${name} lock`)
+    t.ok(await queue.lock(name, (hold) => hold.token > Number(token(`${name}Lock`))), `token of the ${name} lock`)
   }
 
   t.match(await infoOf('paused'), { waiting: 1, isPaused: true })
   t.match(await infoOf('limited'), { waiting: 1, perSecond: 5 })
   await work.resume('paused')
-  for (const name of ['paused', 'limited', 'before']) work.serve(name, input => input, { durable: true })
+  for (const name of ['paused', 'limited', 'before']) work.serve(name, (input) => input, { durable: true })
   t.equal(await outcomeOf('paused'), 'paused')
   t.equal(await outcomeOf('limited'), 'limited')
   await work.limit('limited', Infinity)
@@ -84,12 +90,12 @@ async function useAdditions(
   t.match(await work.dead('timed'), [{ token: token('timed') }])
   t.equal(await outcomeOf('before'), 'before')
   // only now: an old job that comes too early is put back for long
-  work.serve('after', input => input, { durable: true })
+  work.serve('after', (input) => input, { durable: true })
   t.equal(await outcomeOf('after'), 'after')
   await t.rejects(outcomeOf('afterFailure'), { message: new RegExp(token('timed')) })
   for (const name of ['timed', 'afterFailure']) t.equal(await work.discard(token(name)), true)
 
-  const scheduleOf = async (name: string) => (await work.schedules()).find(info => info.name === name)
+  const scheduleOf = async (name: string) => (await work.schedules()).find((info) => info.name === name)
   t.match(await scheduleOf('nightly'), { when: '0 3 * * *', timeZone: 'Europe/Berlin', isPaused: true })
   work.serve('once', (input, { key }) => [input, key], { durable: true })
   await until(async () => (await scheduleOf('once'))?.lastToken !== undefined)
@@ -98,7 +104,7 @@ async function useAdditions(
 }
 
 for (const { version, commit } of releases) {
-  t.test(`the files that ${version} wrote can be read completely`, async t => {
+  t.test(`the files that ${version} wrote can be read completely`, async (t) => {
     const folder = await copyOf(t, commit.slice(0, 7))
     const snapshot = new Snapshot(join(folder, 'snapshot.json'), new World().clock, unwritten, t.error)
     t.match(await snapshot.load(), { incarnation: /^17\d{11}$/, peers: ['127.0.0.1:21901'] })
@@ -106,7 +112,10 @@ for (const { version, commit } of releases) {
     const verifier = new ManifestVerifier([await readFile(join(folder, 'deploy.key.pub'), 'utf8')], 'telepathine')
     const store = new Store(join(folder, 'apps'), verifier, () => false)
     await store.open()
-    t.strictSame(store.versions('wordcount').map(({ manifest }) => manifest.version), [2, 1])
+    t.strictSame(
+      store.versions('wordcount').map(({ manifest }) => manifest.version),
+      [2, 1],
+    )
     const [last] = store.all
     t.match(await readFile(join(await store.unpacked(last!.manifest), 'counter.js'), 'utf8'), 'version: 2')
 
@@ -117,7 +126,7 @@ for (const { version, commit } of releases) {
 }
 
 for (const { version, commit } of releases) {
-  t.test(`jobs that ${version} stored in a folder run, and their outcomes are found`, async t => {
+  t.test(`jobs that ${version} stored in a folder run, and their outcomes are found`, async (t) => {
     const folder = t.testdir()
     await extract({ file: join(written, commit.slice(0, 7), 'queue.tar.gz'), cwd: folder })
     await finishJobs(t, folder, telepathine, telepathineWork, commit === firstRelease.commit ? 'absent' : 'used')
@@ -125,27 +134,27 @@ for (const { version, commit } of releases) {
 }
 
 for (const { version, commit } of releases) {
-  t.test(`release ${version} runs jobs that the sources stored in a folder`, { timeout: 60_000 }, async t => {
+  t.test(`release ${version} runs jobs that the sources stored in a folder`, { timeout: 60_000 }, async (t) => {
     const folder = t.testdir()
     const writer = join(import.meta.dirname, '../../fixtures/queue-writer.ts')
     const sources = join(import.meta.dirname, '../../../lib')
     const child = spawn(process.execPath, [...tsx, writer, sources, folder], { env: childEnv(), stdio: 'inherit' })
     await once(child, 'exit')
     const before = join(await releasedPackage(commit), 'dist/lib')
-    const old = await import(join(before, 'index.js')) as typeof telepathine
-    const oldWork = await import(join(before, 'work/index.js')) as typeof telepathineWork
+    const old = (await import(join(before, 'index.js'))) as typeof telepathine
+    const oldWork = (await import(join(before, 'work/index.js'))) as typeof telepathineWork
     await finishJobs(t, folder, old, oldWork, commit === firstRelease.commit ? 'ignored' : 'used')
   })
 }
 
 for (const { version, commit } of releases) {
-  t.test(`release ${version} reads the files that the sources write`, { timeout: 60_000 }, async t => {
+  t.test(`release ${version} reads the files that the sources write`, { timeout: 60_000 }, async (t) => {
     const before = join(await releasedPackage(commit), 'dist/lib')
     const old = {
-      ...(await import(join(before, 'host/snapshot.js')) as { Snapshot: typeof Snapshot }),
-      ...(await import(join(before, 'apps/manifest.js')) as Record<'Trust' | 'ManifestVerifier', Verifier>),
-      ...(await import(join(before, 'apps/store.js')) as { Store: typeof Store }),
-      ...(await import(join(before, 'apps/orders.js')) as { Orders: typeof Orders }),
+      ...((await import(join(before, 'host/snapshot.js'))) as { Snapshot: typeof Snapshot }),
+      ...((await import(join(before, 'apps/manifest.js'))) as Record<'Trust' | 'ManifestVerifier', Verifier>),
+      ...((await import(join(before, 'apps/store.js'))) as { Store: typeof Store }),
+      ...((await import(join(before, 'apps/orders.js'))) as { Orders: typeof Orders }),
     }
     const folder = t.testdir()
     const memory = { incarnation: 1_800_000_000_000, peers: ['127.0.0.1:9000', '[::1]:9001'] }

@@ -11,7 +11,7 @@ import { until } from '../../fixtures/until.js'
 import { World } from '../../fixtures/world.js'
 import { copyOf, unwritten } from '../fixtures/written.js'
 
-t.test('a file of a later release is refused and stays unchanged', async t => {
+t.test('a file of a later release is refused and stays unchanged', async (t) => {
   const text = JSON.stringify({ format: 2, release: '1.4.0', incarnation: 'of another kind' })
   const path = join(t.testdir({ file: text }), 'file')
   const message = (kind: string): string => `${kind} ${path} must have format 1, got 2: use telepathine 1.4.0 or later`
@@ -27,7 +27,7 @@ t.test('a file of a later release is refused and stays unchanged', async t => {
   t.equal(await readFile(path, 'utf8'), `[${text}]`)
 })
 
-t.test('an app store of a later release is refused, and nothing in it is removed', async t => {
+t.test('an app store of a later release is refused, and nothing in it is removed', async (t) => {
   const verifier = new ManifestVerifier([], 'telepathine')
   const files = {
     'format.json': JSON.stringify({ format: 2, release: '1.4.0' }),
@@ -43,17 +43,20 @@ t.test('an app store of a later release is refused, and nothing in it is removed
     const message = `${kind} ${join(folder, 'apps', name)} must have format 1, got 2: use telepathine 1.4.0 or later`
     await t.rejects(new Store(join(folder, 'apps'), verifier, () => false).open(), { code: 'ERR_OPTION', message })
     const after = await readdir(join(folder, 'apps'), { recursive: true })
-    t.strictSame(before.filter(path => !after.includes(path) && !path.startsWith('incoming')), [])
+    t.strictSame(
+      before.filter((path) => !after.includes(path) && !path.startsWith('incoming')),
+      [],
+    )
   }
 })
 
-t.test('an invalid format is refused without repeating its text', async t => {
+t.test('an invalid format is refused without repeating its text', async (t) => {
   const remedy = /got "x": use the release of telepathine that wrote it$/
   t.throws(() => checkFormat('orders', 'a', { format: 'x', release: '\u001b[31m' }), { message: remedy })
   for (const content of [undefined, null, 7, {}, [], formatOf('orders')]) checkFormat('orders', 'a', content)
 })
 
-t.test('a failed write is reported once, with the file, and repeated until it succeeds', async t => {
+t.test('a failed write is reported once, with the file, and repeated until it succeeds', async (t) => {
   const folder = join(t.testdir(), 'missing')
   const path = join(folder, 'file')
   const world = new World()

@@ -12,14 +12,14 @@ const fingerprint = (pem: string | Uint8Array): string => {
   return createPrivateKey(text).export({ type: 'pkcs8', format: 'der' }).toString('hex')
 }
 
-t.test('a key is the same in every form that editors and shells save', async t => {
+t.test('a key is the same in every form that editors and shells save', async (t) => {
   const forms: Record<string, string> = {
     'a byte-order mark': `\uFEFF${key}`,
     'line ends of Windows': key.replaceAll('\n', '\r\n'),
     'line ends of old Macs': key.replaceAll('\n', '\r'),
     'one line with \\n in it': `"${key.replaceAll('\n', String.raw`\n`)}"`,
     'one line with blanks in it': key.replaceAll('\n', ' '),
-    'indented': key.replaceAll(/^/gm, '    '),
+    indented: key.replaceAll(/^/gm, '    '),
     'notes beside it': `Name: one\n${key}\n`,
   }
   for (const [form, text] of Object.entries(forms)) t.equal(fingerprint(plainPEM(text)), fingerprint(key), form)
@@ -34,13 +34,13 @@ t.test('a key is the same in every form that editors and shells save', async t =
   t.equal(fingerprint(plainPEM(await readPEM(file))), fingerprint(key), 'notes in another encoding')
 })
 
-t.test('certificates in one text stay apart', async t => {
-  const both = ['one.pem', 'authority.pem'].map(name => readFileSync(join(tls, name), 'utf8')).join('')
+t.test('certificates in one text stay apart', async (t) => {
+  const both = ['one.pem', 'authority.pem'].map((name) => readFileSync(join(tls, name), 'utf8')).join('')
   t.equal(plainPEM(both.replaceAll('\n', '\r')), both)
   t.equal(plainPEM(both.replaceAll('\n', ' ')), both)
 })
 
-t.test('an authority that OpenSSL would not have read is not trusted beside others', async t => {
+t.test('an authority that OpenSSL would not have read is not trusted beside others', async (t) => {
   const read = (name: string): string => readFileSync(join(tls, name), 'utf8')
   const [one, other] = [read('one.pem'), read('authority.pem')]
   for (const mark of ['# ', '#', '  ', '// ']) {
@@ -50,12 +50,12 @@ t.test('an authority that OpenSSL would not have read is not trusted beside othe
   }
 })
 
-t.test('a clean PEM and other text stay unchanged', async t => {
+t.test('a clean PEM and other text stay unchanged', async (t) => {
   const der = createPrivateKey(key).export({ type: 'pkcs8', format: 'der' })
   for (const given of [key, Buffer.from(key), der, '', 'no key']) t.equal(plainPEM(given), given)
 })
 
-t.test('only matching quotes are removed, and only once', async t => {
+t.test('only matching quotes are removed, and only once', async (t) => {
   for (const text of ['"a b"', ' a b\r\n', '\uFEFFa b', "'a b'\n"]) {
     t.equal(unwrapped(text), 'a b', JSON.stringify(text))
   }

@@ -37,7 +37,10 @@ for (const isOn of [false, true]) {
       const all = [...values, 'y'.repeat(3_000), 'z'.repeat(20_000), 'w'.repeat(20_000), 1]
       const owned = all.map((value) => ownBytes(encodeValue(value, 30_000)))
       await Promise.resolve()
-      t.strictSame(owned.map((bytes) => decodeValue(bytes)), all)
+      t.strictSame(
+        owned.map((bytes) => decodeValue(bytes)),
+        all,
+      )
     })
   }
 }

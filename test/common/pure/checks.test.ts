@@ -94,9 +94,12 @@ for (const [invariant, damage] of Object.entries(damages)) {
   t.test(`a damaged table reports that this no longer holds: ${invariant}`, async (t) => {
     tune(t, true)
     const change = damage()
-    t.throws(() => {
-      for (let i = 1; i <= 200; i++) change(i)
-    }, { message: new RegExp(`broken invariant: ${invariant}`) })
+    t.throws(
+      () => {
+        for (let i = 1; i <= 200; i++) change(i)
+      },
+      { message: new RegExp(`broken invariant: ${invariant}`) },
+    )
   })
 }
 

@@ -12,7 +12,9 @@ function machine() {
     at.monotonic -= ms
   }
   const time = new SuspendAwareTime({
-    monotonic: () => at.monotonic, wall: () => at.wall, sinceBoot: () => at.sinceBoot,
+    monotonic: () => at.monotonic,
+    wall: () => at.wall,
+    sinceBoot: () => at.sinceBoot,
   })
   return { at, pass, suspend, time }
 }

@@ -51,32 +51,34 @@ t.test('each item is reported once, when it is due, the earliest first; removed 
     fc.record({ remove: fc.nat(50) }),
     fc.record({ wait: fc.nat(1_000) }),
   )
-  holds(fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
-    const reported: Item[] = []
-    const { clock, deadlines } = newDeadlines((item) => reported.push(item))
-    let model: Item[] = []
-    for (const one of steps) {
-      if ('add' in one) {
-        const item = new Item(clock.ms + one.add)
-        deadlines.add(item)
-        deadlines.add(item)
-        model.push(item)
-      } else if ('remove' in one) {
-        const item = model[one.remove % Math.max(1, model.length)]
-        if (item === undefined) continue
-        deadlines.remove(item)
-        model = model.filter((other) => other !== item)
-      } else {
-        clock.jump(one.wait)
-        const due = model.filter(({ dueAt }) => dueAt <= clock.ms).sort((a, b) => a.dueAt - b.dueAt)
-        const got = reported.splice(0)
-        if (got.length !== due.length || got.some((item, i) => item.dueAt !== due[i]?.dueAt)) return false
-        model = model.filter((item) => !due.includes(item))
+  holds(
+    fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
+      const reported: Item[] = []
+      const { clock, deadlines } = newDeadlines((item) => reported.push(item))
+      let model: Item[] = []
+      for (const one of steps) {
+        if ('add' in one) {
+          const item = new Item(clock.ms + one.add)
+          deadlines.add(item)
+          deadlines.add(item)
+          model.push(item)
+        } else if ('remove' in one) {
+          const item = model[one.remove % Math.max(1, model.length)]
+          if (item === undefined) continue
+          deadlines.remove(item)
+          model = model.filter((other) => other !== item)
+        } else {
+          clock.jump(one.wait)
+          const due = model.filter(({ dueAt }) => dueAt <= clock.ms).sort((a, b) => a.dueAt - b.dueAt)
+          const got = reported.splice(0)
+          if (got.length !== due.length || got.some((item, i) => item.dueAt !== due[i]?.dueAt)) return false
+          model = model.filter((item) => !due.includes(item))
+        }
+        if (clock.timers.size > 1) return false
       }
-      if (clock.timers.size > 1) return false
-    }
-    return true
-  }))
+      return true
+    }),
+  )
 })
 
 t.test('an item without a deadline starts no timer', async (t) => {

@@ -8,7 +8,7 @@ t.test('a time must be unix milliseconds, not a duration, seconds or another typ
   for (const value of [60_000, now / 1_000, 0, -1, NaN, String(now), new Date(now), null]) {
     t.throws(() => checkMoment('at', value, now, 'ERR_VALUE'), { code: 'ERR_VALUE', message: /^at must be unix time/ })
   }
-  t.equal(checkMoment('at', 60_000, 1_000, 'ERR_VALUE'), 60_000, 'a clock of one\'s own may begin at 0')
+  t.equal(checkMoment('at', 60_000, 1_000, 'ERR_VALUE'), 60_000, "a clock of one's own may begin at 0")
 })
 
 t.test('a duration must be milliseconds from 0, not a time or another type', async (t) => {

@@ -12,50 +12,54 @@ function rumour(by: string, about: string, verdict: RumourRow['verdict'] = 'susp
   return { key: `${by} ${about}`, by, about, verdict, at: 0, stands }
 }
 
-const three = ['a:1', 'b:1', 'c:1'].map(name => peer(name))
+const three = ['a:1', 'b:1', 'c:1'].map((name) => peer(name))
 
-t.test('a cluster without problems is good, a lone peer is a warning, a refusing seed is an error', async t => {
+t.test('a cluster without problems is good, a lone peer is a warning, a refusing seed is an error', async (t) => {
   t.match(diagnose('a:1', three, []), { level: 'good', lines: ['3 of 3 peers alive, no suspicions.'] })
   const { level } = diagnose('a:1', [...three, peer('d:1', 'left')], [rumour('b:1', 'c:1', 'suspect', false)])
   t.equal(level, 'good', 'peers that left and refuted suspicions are no problem')
   t.match(diagnose('a:1', [peer('a:1')], []), { level: 'warn', lines: [/^This peer is alone/] })
   t.match(diagnose('a:1', [peer('a:1')], [], [{ key: 'b:1', reason: 'no network key in common' }]), {
-    level: 'bad', lines: ['Seed b:1 refuses this peer: no network key in common.'],
+    level: 'bad',
+    lines: ['Seed b:1 refuses this peer: no network key in common.'],
   })
 })
 
-t.test('each kind of problem gives cause and remedy, and names the other peers that have it', async t => {
+t.test('each kind of problem gives cause and remedy, and names the other peers that have it', async (t) => {
   const udp = { kind: 'udp', cause: 'UDP is \u202e blocked', remedy: 'open it', since: 0 }
-  const problems = ['a:1', 'b:1'].map(name => ({ key: name, peer: name, ...udp }))
+  const problems = ['a:1', 'b:1'].map((name) => ({ key: name, peer: name, ...udp }))
   t.strictSame(diagnose('a:1', three, [], [], problems), {
-    level: 'warn', lines: ['This peer: UDP is \\u{202e} blocked; open it. Also on b:1.'],
+    level: 'warn',
+    lines: ['This peer: UDP is \\u{202e} blocked; open it. Also on b:1.'],
   })
 })
 
-t.test('a refusing seed is a warning if other peers are known', async t => {
+t.test('a refusing seed is a warning if other peers are known', async (t) => {
   const { level, lines } = diagnose('a:1', three, [], [{ key: 'd:1', reason: 'x' }])
   t.strictSame([level, lines], ['warn', ['Seed d:1 refuses this peer: x.']])
 })
 
-t.test('suspicions that were refuted are not reported', async t => {
+t.test('suspicions that were refuted are not reported', async (t) => {
   const peers = [peer('a:1'), peer('b:1'), peer('c:1', 'suspect')]
   const refuted = [rumour('b:1', 'a:1', 'suspect', false), rumour('b:1', 'c:1', 'suspect', false), rumour('a:1', 'c:1')]
   t.strictSame(diagnose('a:1', peers, refuted).lines, ['c:1 is suspected by this peer.'])
 })
 
-t.test('suspicions name the suspect and the observers', async t => {
+t.test('suspicions name the suspect and the observers', async (t) => {
   const peers = [peer('a:1'), peer('b:1'), peer('c:1', 'suspect')]
   t.match(diagnose('a:1', peers, [rumour('a:1', 'c:1'), rumour('b:1', 'c:1')]), {
-    level: 'warn', lines: ['c:1 is suspected by this peer and b:1.'],
+    level: 'warn',
+    lines: ['c:1 is suspected by this peer and b:1.'],
   })
   t.strictSame(diagnose('a:1', three, [rumour('b:1', 'a:1'), rumour('c:1', 'a:1', 'dead')]).lines, [
-    'This peer was declared dead by c:1.', 'This peer is suspected by b:1.',
+    'This peer was declared dead by c:1.',
+    'This peer is suspected by b:1.',
   ])
   const many = Array.from({ length: 5 }, (_, i) => peer(`x${i}:1`, 'suspect'))
   t.equal(diagnose('a:1', [...three, ...many], []).lines.at(-1), '2 more peers are suspected.')
 })
 
-t.test('an unanswered connection is a warning with the peer and the time', async t => {
+t.test('an unanswered connection is a warning with the peer and the time', async (t) => {
   const [a, b] = [peer('a:1'), { ...peer('b:1'), muteSince: Date.UTC(2030, 0, 1, 12, 0, 7) }]
   const { level, lines } = diagnose('a:1', [a, b], [])
   t.equal(level, 'warn')
@@ -63,34 +67,38 @@ t.test('an unanswered connection is a warning with the peer and the time', async
   t.notMatch(diagnose('a:1', [a, { ...b, state: 'dead' }], []).lines.join(), 'answered')
 })
 
-t.test('dead peers are named, with the host or the time that they have in common', async t => {
+t.test('dead peers are named, with the host or the time that they have in common', async (t) => {
   const alive = Array.from({ length: 20 }, (_, i) => peer(`10.0.1.${i}:1`))
   const one = diagnose('10.0.1.0:1', [...alive, peer('10.0.2.1:1', 'dead')], [])
   t.strictSame(one, { level: 'bad', lines: ['1 of 21 peers dead: 10.0.2.1:1.'] })
-  const host = [1, 2].map(port => peer(`10.0.2.1:${port}`, 'dead', port * 60_000))
+  const host = [1, 2].map((port) => peer(`10.0.2.1:${port}`, 'dead', port * 60_000))
   t.match(diagnose('10.0.1.0:1', [...alive, ...host], []).lines, [
-    '2 of 22 peers dead: 10.0.2.1:1 and 10.0.2.1:2.', 'All 2 peers on host 10.0.2.1 are dead.',
+    '2 of 22 peers dead: 10.0.2.1:1 and 10.0.2.1:2.',
+    'All 2 peers on host 10.0.2.1 are dead.',
   ])
-  const group = [1, 2, 3, 4].map(i => peer(`10.0.2.${i}:1`, 'dead', i === 4 ? 3_600_000 : i * 1_000))
+  const group = [1, 2, 3, 4].map((i) => peer(`10.0.2.${i}:1`, 'dead', i === 4 ? 3_600_000 : i * 1_000))
   t.match(diagnose('10.0.1.0:1', [...alive, ...group], []).lines, [
-    '4 of 24 peers dead: 10.0.2.1:1, 10.0.2.2:1, 10.0.2.3:1 and 1 more.', /^3 peers failed within 10 s, at /,
+    '4 of 24 peers dead: 10.0.2.1:1, 10.0.2.2:1, 10.0.2.3:1 and 1 more.',
+    /^3 peers failed within 10 s, at /,
   ])
   const large = Array.from({ length: 40 }, (_, i) => peer(`10.0.3.${i}:1`))
   t.equal(diagnose('10.0.1.0:1', [...alive, ...large, ...group], []).lines.length, 1, '3 of 64 are no pattern')
-  const [x, y, z] = [1, 2, 3].map(port => peer(`10.0.2.1:${port}`, 'dead'))
-  const oneHost = [x, y, z].filter(each => each !== undefined)
-  t.strictSame(diagnose('10.0.1.0:1', [...alive, ...oneHost], []).lines.slice(1), [
-    'All 3 peers on host 10.0.2.1 are dead.',
-  ], 'the host explains the common time')
+  const [x, y, z] = [1, 2, 3].map((port) => peer(`10.0.2.1:${port}`, 'dead'))
+  const oneHost = [x, y, z].filter((each) => each !== undefined)
+  t.strictSame(
+    diagnose('10.0.1.0:1', [...alive, ...oneHost], []).lines.slice(1),
+    ['All 3 peers on host 10.0.2.1 are dead.'],
+    'the host explains the common time',
+  )
   const half = diagnose('a:1', [peer('a:1'), peer('b:1', 'dead')], [])
   t.match(half.lines[1], /minority of a partition/)
 })
 
-t.test('sentences escape invisible characters in names', async t => {
+t.test('sentences escape invisible characters in names', async (t) => {
   t.match(diagnose('a:1', [...three, peer('\u202e\n:1', 'dead')], []).lines[0], String.raw`\u{202e}\u{a}:1`)
 })
 
-t.test('names are shortened to the port if all peers share a host', async t => {
+t.test('names are shortened to the port if all peers share a host', async (t) => {
   t.equal(shortNames(['127.0.0.1:1', '127.0.0.1:2'])('127.0.0.1:2'), ':2')
   t.equal(shortNames(['[::1]:1', '[::1]:2'])('[::1]:2'), ':2')
   t.equal(shortNames(['10.0.0.1:1', '10.0.0.2:1'])('10.0.0.2:1'), '10.0.0.2:1')

@@ -24,7 +24,11 @@ for (const { version, commit } of releases) {
       cluster.streamBytesPerMs = streamBytesPerMs
       const late = cluster.add({}, '10.0.0.9:9000').start(cluster.now, [others[0] as Peer])
       const ms = cluster.until(() => late.reported('joined').length > 0, 60_000)
-      t.equal(others.reduce((sum, other) => sum + late.keys(other).length, 0), 1_500, `after ${ms} ms`)
+      t.equal(
+        others.reduce((sum, other) => sum + late.keys(other).length, 0),
+        1_500,
+        `after ${ms} ms`,
+      )
       t.equal(late.live().length, 5)
     }
   })

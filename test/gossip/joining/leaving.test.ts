@@ -28,9 +28,17 @@ t.test('all live peers hold the last keys, events, entries and sums when stop() 
     others.forEach((peer, i) => peer.hear('event', () => void (heard[i] = (heard[i] ?? 0) + 1)))
     burst(leaver)
     await leaver.stop({ timeoutMS: 5_000 })
-    const held = others.map((peer, i) =>
-      [peer.getRemoteKeys(leaver.name).length, heard[i], peer.map('map').size, peer.counter('visits').value])
-    t.strictSame(held, others.map(() => [250, 250, 250, 5]), `with loss ${loss}`)
+    const held = others.map((peer, i) => [
+      peer.getRemoteKeys(leaver.name).length,
+      heard[i],
+      peer.map('map').size,
+      peer.counter('visits').value,
+    ])
+    t.strictSame(
+      held,
+      others.map(() => [250, 250, 250, 5]),
+      `with loss ${loss}`,
+    )
     t.strictSame(reasons, ['left', 'left', 'left'])
     t.strictSame(sim.violations, [])
   }
@@ -50,7 +58,10 @@ t.test('a peer that stops before it has joined hands its writes to its seeds', a
   const script = await sim.add().ready()
   script.map('map').set('key', 'value')
   await script.stop()
-  t.strictSame(sim.peers.slice(0, 3).map((peer) => peer.map('map').get('key')), ['value', 'value', 'value'])
+  t.strictSame(
+    sim.peers.slice(0, 3).map((peer) => peer.map('map').get('key')),
+    ['value', 'value', 'value'],
+  )
 })
 
 t.test('stop() waits for the only other peer through a stall, even if that counts as dead', async (t) => {

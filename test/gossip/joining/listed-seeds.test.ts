@@ -27,7 +27,10 @@ t.test('an address is due every five seconds while it is not a live member', asy
   const { home, seeds, meet } = setting()
   const member = meet(1)
   seeds.set('peers:9000', [nameOf(0), nameOf(1), nameOf(2)], 0)
-  t.strictSame(dials(seeds, 6_000), [[250, nameOf(2)], [5_250, nameOf(2)]])
+  t.strictSame(dials(seeds, 6_000), [
+    [250, nameOf(2)],
+    [5_250, nameOf(2)],
+  ])
   meet(2)
   home.mesh.stop(member, 'dead', 6_000)
   t.strictSame(dials(seeds, 11_000), [[10_250, nameOf(1)]])
@@ -41,7 +44,10 @@ t.test('all addresses have their turn before one has a second, three at a time',
   seeds.set('peers:9000', addresses, 5_000)
   const all = [...early, ...dials(seeds, 7_500)]
   t.strictSame(all.map(([, address]) => address).sort(), addresses.toSorted())
-  t.strictSame(all.slice(0, 4).map(([at]) => at), [250, 250, 250, 500])
+  t.strictSame(
+    all.slice(0, 4).map(([at]) => at),
+    [250, 250, 250, 500],
+  )
 })
 
 t.test('an address is no longer due when no seed lists it', async (t) => {

@@ -73,7 +73,10 @@ t.test('a live peer that refused a connection refutes its death at once', async 
     cluster.run(5_000)
     cluster.named(name)?.refused(one.name)
     cluster.run(10)
-    t.notOk(others.some((other) => other.live().includes(one.name)), 'all hold it for dead')
+    t.notOk(
+      others.some((other) => other.live().includes(one.name)),
+      'all hold it for dead',
+    )
     t.ok(cluster.until(() => others.every((other) => other.live().includes(one.name)), 5_000) <= 50)
   }
 })
@@ -126,8 +129,14 @@ t.test('a peer survives a stall of 1.75 seconds, whenever it begins', async (t) 
     cluster.peers[i % 12]!.stalledUntil = cluster.now + 1_750
     cluster.run(5_000 + 50 * i)
   }
-  t.ok(cluster.peers.some((peer) => peer.reported('suspected').length > 0), 'the stalls are long enough to be noticed')
-  t.same(cluster.peers.flatMap((peer) => peer.reported('peer:stop')), [])
+  t.ok(
+    cluster.peers.some((peer) => peer.reported('suspected').length > 0),
+    'the stalls are long enough to be noticed',
+  )
+  t.same(
+    cluster.peers.flatMap((peer) => peer.reported('peer:stop')),
+    [],
+  )
 })
 
 t.test('a peer that slept finds within seconds that another one fell silent meanwhile', async (t) => {
@@ -158,7 +167,10 @@ t.test('a death counts at peers that know a later heartbeat than its sender', as
   victim.up = false
   caller.refused(victim.name)
   cluster.run(10)
-  t.same(ring.filter((peer) => peer.up && peer.live().includes(victim.name)).map(({ name }) => name), [])
+  t.same(
+    ring.filter((peer) => peer.up && peer.live().includes(victim.name)).map(({ name }) => name),
+    [],
+  )
 })
 
 t.test('a peer that both rings missed has the key within 200 ms', async (t) => {

@@ -108,7 +108,8 @@ t.test('a forgotten member returns only with a higher heartbeat or incarnation',
   home.notices()
   home.mesh.forget(member, 0)
   t.same(home.notices(), [
-    { kind: 'delete', peer: nameOf(1), key: 'key' }, { kind: 'peer:forgotten', peer: nameOf(1) },
+    { kind: 'delete', peer: nameOf(1), key: 'key' },
+    { kind: 'peer:forgotten', peer: nameOf(1) },
   ])
   t.equal(home.mesh.named(nameOf(1)), undefined)
   for (const beat of [0, 4, 5]) t.equal(home.mesh.getOrAdd(nameOf(1), 1, beat, dead, 3_000), undefined)

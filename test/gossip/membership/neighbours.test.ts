@@ -2,7 +2,11 @@ import t from 'tap'
 import { Cluster } from '../fixtures/cluster.js'
 import { fail, ringOf } from '../fixtures/failures.js'
 
-for (const [size, count] of [[12, 5], [12, 11], [30, 29]] as const) {
+for (const [size, count] of [
+  [12, 5],
+  [12, 11],
+  [30, 29],
+] as const) {
   t.test(`all notice within 20 ms that ${count} ring neighbours of ${size} peers have crashed`, async (t) => {
     const cluster = Cluster.formed(size)
     cluster.run(10_000)

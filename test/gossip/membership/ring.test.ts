@@ -101,7 +101,10 @@ t.test('an arc has an unreachable head only if all its members are unreachable',
         const places = members.map((member) => [member, after(member.identity.places[which])] as const)
         const arc = places.filter(([member, at]) => member !== origin && at >= start && at < after(until))
         assert.ok(arc.some(([member]) => member === head))
-        assert.equal(reachable(head), arc.some(([member]) => reachable(member)))
+        assert.equal(
+          reachable(head),
+          arc.some(([member]) => reachable(member)),
+        )
         start = after(until)
       }
     }),
@@ -110,7 +113,10 @@ t.test('an arc has an unreachable head only if all its members are unreachable',
 
 t.test('names order members with equal positions', async (t) => {
   const [a, b] = [1, 2].map((i) => new Member({ ...identify(nameOf(i), 1), places: [7, 7] })) as [Member, Member]
-  for (const members of [[a, b], [b, a]]) {
+  for (const members of [
+    [a, b],
+    [b, a],
+  ]) {
     const ring = ringOf(0, members)
     t.same([ring.at(0)?.name, ring.at(1)?.name], [a.name, b.name])
     ring.remove(b)

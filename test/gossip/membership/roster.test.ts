@@ -17,8 +17,7 @@ t.test('finds exactly the current members by name and id, despite collisions', a
   const steps = fc.array(fc.record({ who: fc.nat(60), adds: fc.boolean() }), { maxLength: 200 })
   holds(
     fc.property(steps, fc.boolean(), (steps, collide) => {
-      const members = Array.from({ length: 61 }, (_, i) =>
-        collide ? crowded(i) : new Member(identify(nameOf(i), 1)))
+      const members = Array.from({ length: 61 }, (_, i) => (collide ? crowded(i) : new Member(identify(nameOf(i), 1))))
       const roster = new Roster()
       const model = new Set<Member>()
       for (const { who, adds } of steps) {

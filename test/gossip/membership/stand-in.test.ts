@@ -2,7 +2,11 @@ import t from 'tap'
 import { Cluster } from '../fixtures/cluster.js'
 import { fail, ringOf } from '../fixtures/failures.js'
 
-for (const [size, count] of [[12, 3], [12, 5], [24, 12]] as const) {
+for (const [size, count] of [
+  [12, 3],
+  [12, 5],
+  [24, 12],
+] as const) {
   t.test(`all notice within 3 seconds that ${count} ring neighbours of ${size} peers are silent`, async (t) => {
     const cluster = Cluster.formed(size)
     cluster.run(10_000)
@@ -14,7 +18,11 @@ for (const [size, count] of [[12, 3], [12, 5], [24, 12]] as const) {
 t.test('stand-ins confirm the suspicion of a peer that has one observer left', async (t) => {
   const cluster = Cluster.formed(12)
   const ring = ringOf(cluster)
-  const ms = fail(cluster, [0, 2, 3, 4].map((i) => ring[i]!), 'silence')
+  const ms = fail(
+    cluster,
+    [0, 2, 3, 4].map((i) => ring[i]!),
+    'silence',
+  )
   t.ok(ms <= 3_000, `${ms} ms`)
 })
 
@@ -25,7 +33,10 @@ t.test('ring neighbours survive a common stall of 1.75 seconds, whenever it begi
     for (let k = 0; k < 5; k++) ring[(i + k) % 12]!.stalledUntil = cluster.now + 1_750
     cluster.run(4_000 + 50 * i)
   }
-  t.same(cluster.peers.flatMap((peer) => peer.reported('peer:stop')), [])
+  t.same(
+    cluster.peers.flatMap((peer) => peer.reported('peer:stop')),
+    [],
+  )
 })
 
 t.test('a peer that is cut off does not stand in for others', async (t) => {

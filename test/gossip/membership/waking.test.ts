@@ -5,7 +5,11 @@ import { Simulation } from '../../../simulation/simulation.js'
 const options = { forgetAfterMS: 20_000 }
 
 t.test('sleepers do not pass on the keys of an owner that the others have forgotten', async (t) => {
-  for (const [sleepers, silent] of [[[3], false], [[3], true], [[3, 4], true]] as const) {
+  for (const [sleepers, silent] of [
+    [[3], false],
+    [[3], true],
+    [[3, 4], true],
+  ] as const) {
     const sim = new Simulation({ peers: 5, options })
     const owner = sim.peers[2] as Telepathine
     await sim.run(2_000)
@@ -38,5 +42,8 @@ t.test('after all have slept, a newcomer gets the keys of all at once', async (t
   let held: unknown[] = []
   void late.joined().then(() => (held = sim.peers.slice(0, 4).map(({ name }) => late.getRemote(name, 'key'))))
   await sim.run(1_000)
-  t.strictSame(held, sim.peers.slice(0, 4).map(({ name }) => name))
+  t.strictSame(
+    held,
+    sim.peers.slice(0, 4).map(({ name }) => name),
+  )
 })

@@ -288,7 +288,9 @@ t.test('entries in any batches and pieces survive any number of relays', async (
 
 /** What a holder knows after damaged or intact bytes, once the owner has sent the rest. */
 function repaired(
-  owner: Owner, bytes: Uint8Array, holder = new Holder(3, {}, new VirtualSignatureProvider(nameOf(3))),
+  owner: Owner,
+  bytes: Uint8Array,
+  holder = new Holder(3, {}, new VirtualSignatureProvider(nameOf(3))),
 ): unknown {
   try {
     holder.take(bytes, now, nameOfHostile)
@@ -316,7 +318,10 @@ t.test('damage to any bit does not change the final state', async () => {
 
 t.test('a relay cannot change the kind or lifetime of an entry', async (t) => {
   // Offsets from the end of the stored value, and bits that turn suspect into dead, or a minute into a year.
-  for (const [what, back, change] of [['kind', 4, Kind.suspect ^ Kind.dead], ['lifetime', 8, 8]] as const) {
+  for (const [what, back, change] of [
+    ['kind', 4, Kind.suspect ^ Kind.dead],
+    ['lifetime', 8, 8],
+  ] as const) {
     const { owner, hostile, newcomer } = new Scene(true)
     owner.write(Kind.suspect, '', 'somebody', now + 60_000, now)
     let kept: Entry | undefined
@@ -370,7 +375,10 @@ t.test("a key that expired earlier by its owner's clock expires here by the loca
   t.equal(honest.position.gc, owner.position.gc, 'a resync')
   t.equal(honest.visible(now).get('mood')?.value, 'merry')
   honest.home.expire(now + 200_000)
-  t.strictSame(honest.reported.filter(({ kind }) => kind === 'expired'), [{ kind: 'expired', key: 'mood' }])
+  t.strictSame(
+    honest.reported.filter(({ kind }) => kind === 'expired'),
+    [{ kind: 'expired', key: 'mood' }],
+  )
 })
 
 t.test('one signature covers a batch, and most entries need about one hash', async (t) => {

@@ -2,7 +2,14 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
-import { areEqual, AuditPaths, depthOf, leafMark, MerkleTree, siblingsBelow } from '../../../lib/gossip/signing/merkle.js'
+import {
+  areEqual,
+  AuditPaths,
+  depthOf,
+  leafMark,
+  MerkleTree,
+  siblingsBelow,
+} from '../../../lib/gossip/signing/merkle.js'
 import { hashBytes } from '../../../lib/gossip/signing/signature-provider.js'
 import { VirtualSignatureProvider } from '../../../simulation/peers/signature-provider.js'
 import { holds } from '../../fixtures/holds.js'
@@ -17,7 +24,10 @@ const some = fc
   .map(([count, picked]) => ({ count, picked: picked.sort((a, b) => a - b) }))
 
 function written(count: number, picked: readonly number[]): { bytes: Uint8Array; tree: MerkleTree } {
-  const tree = new MerkleTree(Array.from({ length: count }, (_, i) => leafOf(i)), provider)
+  const tree = new MerkleTree(
+    Array.from({ length: count }, (_, i) => leafOf(i)),
+    provider,
+  )
   const paths = new AuditPaths(count)
   const writer = new Writer()
   for (const index of picked) paths.write(writer, index, Buffer.concat(tree.siblings(index)), 0)
@@ -77,7 +87,10 @@ t.test('inner nodes are hashed with a prefix of their own, so that none can pass
 })
 
 t.test('consecutive leaves need about one hash each', async (t) => {
-  const { bytes } = written(256, Array.from({ length: 256 }, (_, i) => i))
+  const { bytes } = written(
+    256,
+    Array.from({ length: 256 }, (_, i) => i),
+  )
   t.ok(bytes.length <= 256 * hashBytes)
   t.equal(written(1, [0]).bytes.length, 0)
   t.equal(written(256, [77]).bytes.length, 8 * hashBytes)

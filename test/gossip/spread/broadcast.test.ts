@@ -91,7 +91,10 @@ for (const size of [20, 100]) {
     for (const other of others) other.stalledUntil = cluster.now + 30
     burst(cluster, origin)
     cluster.run(1_000)
-    t.same(others.filter(({ gossip }) => gossip.stats.received.news.bytes < 5_000 * 100).map(({ name }) => name), [])
+    t.same(
+      others.filter(({ gossip }) => gossip.stats.received.news.bytes < 5_000 * 100).map(({ name }) => name),
+      [],
+    )
     t.ok(others.every((other) => other.get(origin, 'k4999') !== undefined))
   })
 }
@@ -103,7 +106,10 @@ t.test('a burst waits 100 ms for a congested connection, and then goes around it
     origin.gossip.backlog(slow.name, 1 << 20, cluster.now)
     burst(cluster, origin)
     cluster.run(130)
-    t.ok(cluster.peers.every((peer) => peer === slow || peer.get(origin, 'k4999') !== undefined), slow.name)
+    t.ok(
+      cluster.peers.every((peer) => peer === slow || peer.get(origin, 'k4999') !== undefined),
+      slow.name,
+    )
   }
 })
 

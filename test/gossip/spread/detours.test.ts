@@ -8,7 +8,10 @@ t.test('without datagrams, a key reaches the arc of a relay that has just crashe
   for (const victim of cluster.peers.slice(20)) victim.crash()
   origin.set('k', '1')
   cluster.run(12)
-  t.same(cluster.peers.filter((peer) => peer.up && peer.get(origin, 'k') !== '1').map(({ name }) => name), [])
+  t.same(
+    cluster.peers.filter((peer) => peer.up && peer.get(origin, 'k') !== '1').map(({ name }) => name),
+    [],
+  )
 })
 
 t.test('without datagrams, all notice within 20 ms that half of the peers have crashed', async (t) => {

@@ -44,20 +44,17 @@ t.test('a datagram with its checksum stays within maxDatagramBytes', async (t) =
   t.equal(office.sent()?.bytes.length, office.home.config.maxDatagramBytes)
 })
 
-t.test(
-  'after three unanswered datagrams, small messages use the connection until one is answered',
-  async (t) => {
-    const office = new Office()
-    for (const _ of [1, 2, 3]) {
-      t.equal(office.send(10), 'datagram')
-      office.post.asked(office.member)
-    }
-    t.equal(office.send(10), 'stream')
-    office.post.answered(office.member, 5_000)
+t.test('after three unanswered datagrams, small messages use the connection until one is answered', async (t) => {
+  const office = new Office()
+  for (const _ of [1, 2, 3]) {
     t.equal(office.send(10), 'datagram')
-    t.equal(office.member.contact.answeredAt, 5_000)
-  },
-)
+    office.post.asked(office.member)
+  }
+  t.equal(office.send(10), 'stream')
+  office.post.answered(office.member, 5_000)
+  t.equal(office.send(10), 'datagram')
+  t.equal(office.member.contact.answeredAt, 5_000)
+})
 
 t.test('bytes sent over a connection count as queued until the host reports otherwise', async (t) => {
   const office = new Office()

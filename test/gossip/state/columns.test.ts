@@ -8,7 +8,10 @@ t.test('a column keeps every cell that is set, wherever its memory ended', async
     const column = new Column(cells)
     const indexes = [...Array.from({ length: 200 }, (_, i) => i), 5_000]
     for (const index of indexes) column.set(index, index + 1)
-    t.strictSame(indexes.map((index) => column.at(index) - 1), indexes)
+    t.strictSame(
+      indexes.map((index) => column.at(index) - 1),
+      indexes,
+    )
     t.strictSame([column.at(200), column.at(1_000_000)], [0, 0], 'all other cells are 0')
   }
 })

@@ -26,7 +26,9 @@ async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<vo
     const stalledUntil = new Map<number, number>()
     const listen = (index: number): void => {
       const events: string[] = (heard[index] = [])
-      sim.peers[index]?.hear('**', function () { events.push(this.event) })
+      sim.peers[index]?.hear('**', function () {
+        events.push(this.event)
+      })
     }
     for (const index of sim.peers.keys()) listen(index)
     await sim.run(5_000)

@@ -186,5 +186,8 @@ t.test('signed logs keep the mark', async (t) => {
   late.start(cluster.now, [b])
   cluster.run(1_000)
   t.equal(heard(b).length, 300)
-  t.strictSame(heard(late), heard(b).filter((_, i) => i % 3 === 0))
+  t.strictSame(
+    heard(late),
+    heard(b).filter((_, i) => i % 3 === 0),
+  )
 })

@@ -71,7 +71,10 @@ class Model {
       const { version, key, deadline } = entry
       read.push({ version, key, deadline, value: copyOfValue(entry) })
     }
-    assert.deepEqual(read, this.events.filter(({ version }) => version > from))
+    assert.deepEqual(
+      read,
+      this.events.filter(({ version }) => version > from),
+    )
   }
 
   get #bytes(): number {

@@ -57,12 +57,21 @@ t.test('the events of a sender whose clock went back are heard once, whoever rem
   t.ok(sender.gossip.incarnation > 1_000_000)
   sender.say('event', 'three')
   cluster.run(1_000)
-  t.strictSame([heardBy(fresh), heardBy(remembers)], [['one', 'two', 'three'], ['one', 'two', 'three']])
+  t.strictSame(
+    [heardBy(fresh), heardBy(remembers)],
+    [
+      ['one', 'two', 'three'],
+      ['one', 'two', 'three'],
+    ],
+  )
 })
 
 t.test('senders whose events have ended are forgotten first', async (t) => {
   const heard = new HeardEvents(20_000)
   heard.remember(identify(nameOf(0), 1).id, 7, hourMs, 0)
   for (let i = 1; i <= 20_000; i++) heard.remember(identify(nameOf(i), 1).id, 3, i, i)
-  t.strictSame([0, 1, 20_000].map((i) => heard.latest(nameOf(i), [1])), [7, 0, 3])
+  t.strictSame(
+    [0, 1, 20_000].map((i) => heard.latest(nameOf(i), [1])),
+    [7, 0, 3],
+  )
 })

@@ -8,8 +8,14 @@ t.test('any string is a key of its own', async (t) => {
   const index = new KeyIndex(7)
   const rows = keys.map((key) => index.add(key))
   t.strictSame(rows, [...keys.keys()])
-  t.strictSame(keys.map((key) => index.find(key)), rows)
-  t.strictSame(rows.map((row) => index.keyAt(row)), keys)
+  t.strictSame(
+    keys.map((key) => index.find(key)),
+    rows,
+  )
+  t.strictSame(
+    rows.map((row) => index.keyAt(row)),
+    keys,
+  )
 })
 
 t.test('a key above the limit is not found, and cannot be added', async (t) => {
@@ -39,9 +45,18 @@ t.test('a key is the same from its bytes and from its string, in any script', as
   for (const key of ['a', 'a键b']) index.add(key)
   t.equal(index.find('b'), -1)
   t.strictSame(['a', 'a键b', 'b', 'b', 'ä', 'x😀', ''].map(addNew), [-1, -1, 2, -1, 3, 4, 5])
-  t.strictSame(['b', 'ä', 'x😀', ''].map((key) => index.add(key)), [2, 3, 4, 5])
-  t.strictSame(['ä', 'new'].map((key) => index.addBytes(bytesOf(key), 0, bytesOf(key).length)), [3, 6])
-  t.strictSame([...index.rows()].map((row) => index.keyAt(row)), ['a', 'a键b', 'b', 'ä', 'x😀', '', 'new'])
+  t.strictSame(
+    ['b', 'ä', 'x😀', ''].map((key) => index.add(key)),
+    [2, 3, 4, 5],
+  )
+  t.strictSame(
+    ['ä', 'new'].map((key) => index.addBytes(bytesOf(key), 0, bytesOf(key).length)),
+    [3, 6],
+  )
+  t.strictSame(
+    [...index.rows()].map((row) => index.keyAt(row)),
+    ['a', 'a键b', 'b', 'ä', 'x😀', '', 'new'],
+  )
 })
 
 t.test('an iteration continues like that of a Set while rows are deleted, added and numbered again', async (t) => {
@@ -60,8 +75,16 @@ t.test('an iteration continues like that of a Set while rows are deleted, added 
     for (const row of index.rows()) yield index.keyAt(row)
   }
   t.strictSame(
-    visit(keys(), (key) => index.add(key), (key) => index.delete(index.find(key)) && compactions++),
-    visit(set, (key) => set.add(key), (key) => set.delete(key)),
+    visit(
+      keys(),
+      (key) => index.add(key),
+      (key) => index.delete(index.find(key)) && compactions++,
+    ),
+    visit(
+      set,
+      (key) => set.add(key),
+      (key) => set.delete(key),
+    ),
   )
   t.equal(compactions, 2)
 })

@@ -47,7 +47,10 @@ class Model {
     assert.deepEqual(all.map(fieldsOf), [...this.map.values()])
     assert.ok(all.every(({ deadline }) => deadline > now - 16))
     const log = [...this.map.values()].sort((a, b) => a.version - b.version)
-    assert.deepEqual(this.table.unconfirmed().map(fieldsOf), log.filter(({ version }) => version <= this.resyncedAt))
+    assert.deepEqual(
+      this.table.unconfirmed().map(fieldsOf),
+      log.filter(({ version }) => version <= this.resyncedAt),
+    )
     const next = this.table.after(after)
     for (const each of log) {
       if (each.version > Math.max(after, this.resyncedAt)) assert.deepEqual(fieldsOf(next() as Entry), each)

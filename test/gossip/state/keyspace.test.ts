@@ -98,34 +98,28 @@ t.test('keys() leaves out the metadata', async (t) => {
   t.same(owner.space.keys(start), [])
 })
 
-t.test(
-  'a key is readable until its deadline, expires once, and leaves a tombstone for the grace period',
-  async (t) => {
-    const owner = new Held()
-    owner.set('a', '1', start + 160)
-    t.equal(owner.value('a', start + 159), '1')
-    t.equal(owner.value('a', start + 160), undefined)
-    owner.expire(start + 160)
-    t.same(owner.reported(), [{ kind: 'expired', key: 'a' }])
-    t.equal(owner.space.gcVersion, 0)
-    t.equal(owner.space.stateBytes, entryOverheadBytes + 1)
-    owner.expire(start + 160 + graceMs + 16)
-    t.equal(owner.space.gcVersion, 1)
-    t.equal(owner.space.stateBytes, 0)
-    t.same(owner.reported(), [])
-  },
-)
+t.test('a key is readable until its deadline, expires once, and leaves a tombstone for the grace period', async (t) => {
+  const owner = new Held()
+  owner.set('a', '1', start + 160)
+  t.equal(owner.value('a', start + 159), '1')
+  t.equal(owner.value('a', start + 160), undefined)
+  owner.expire(start + 160)
+  t.same(owner.reported(), [{ kind: 'expired', key: 'a' }])
+  t.equal(owner.space.gcVersion, 0)
+  t.equal(owner.space.stateBytes, entryOverheadBytes + 1)
+  owner.expire(start + 160 + graceMs + 16)
+  t.equal(owner.space.gcVersion, 1)
+  t.equal(owner.space.stateBytes, 0)
+  t.same(owner.reported(), [])
+})
 
-t.test(
-  'setting a key after its deadline reports the old value as expired first',
-  async (t) => {
-    const owner = new Held()
-    owner.set('a', '1', start - 1)
-    owner.set('a', '2')
-    t.same(owner.reported(), [{ kind: 'expired', key: 'a' }])
-    t.same(owner.state(), { a: '2' })
-  },
-)
+t.test('setting a key after its deadline reports the old value as expired first', async (t) => {
+  const owner = new Held()
+  owner.set('a', '1', start - 1)
+  owner.set('a', '2')
+  t.same(owner.reported(), [{ kind: 'expired', key: 'a' }])
+  t.same(owner.state(), { a: '2' })
+})
 
 t.test('a second copy of an entry does not extend its lifetime', async (t) => {
   const [owner, other] = [new Held(), new Held()]
@@ -670,7 +664,7 @@ t.test('valueCount equals the number of keys after any sequence of changes', asy
     what: fc.constantFrom('set', 'set', 'set', 'brief', 'delete', 'wait', 'send', 'over', 'renew'),
     key: fc.nat(5),
   })
-  const run = (steps: readonly { what: string, key: number }[]): void => {
+  const run = (steps: readonly { what: string; key: number }[]): void => {
     const [owner, other] = [new Held(), new Held()]
     let now = start
     for (const { what, key } of steps) {

@@ -41,10 +41,14 @@ for (const isSigned of [false, true]) {
     writeAround(cluster, writer)
     t.strictSame(limited.keys(writer), ['after', 'before'])
     t.match(limited.reported('delete'), [{ key: 'grows' }])
-    t.strictSame(limited.reported('event').map(({ value }) => textOf(value)), ['small'])
+    t.strictSame(
+      limited.reported('event').map(({ value }) => textOf(value)),
+      ['small'],
+    )
     t.match(limited.reported('missed'), [{ count: 1 }])
-    const reports = Object.entries(low).reverse().map(([cause, limit]) =>
-      ({ kind: 'incomplete', owner: writer.name, by: limited.name, cause, limit }))
+    const reports = Object.entries(low)
+      .reverse()
+      .map(([cause, limit]) => ({ kind: 'incomplete', owner: writer.name, by: limited.name, cause, limit }))
     t.strictSame([limited.reported('incomplete'), writer.reported('incomplete')], [reports, reports])
     writer.set('grows', 'small again')
     cluster.run(100)
@@ -67,7 +71,10 @@ t.test('if the owner is gone too, a newcomer gets the rest of its log, and repor
     writeAround(cluster, writer)
     writer.crash()
     cluster.run(100)
-    for (const [limits, cause] of [[low, 'maxValueBytes'], [{}, 'source']] as const) {
+    for (const [limits, cause] of [
+      [low, 'maxValueBytes'],
+      [{}, 'source'],
+    ] as const) {
       const late = add(limits, limited)
       cluster.run(1_000)
       t.strictSame([late.gossip.isComplete, late.keys(writer)], [true, ['after', 'before']])

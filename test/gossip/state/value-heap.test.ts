@@ -2,7 +2,13 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { Entry, Kind } from '../../../lib/gossip/state/entry.js'
-import { copyOfValue, ValueHeap, valueHeadBytes, valueOf, type ValueChunk } from '../../../lib/gossip/state/value-heap.js'
+import {
+  copyOfValue,
+  ValueHeap,
+  valueHeadBytes,
+  valueOf,
+  type ValueChunk,
+} from '../../../lib/gossip/state/value-heap.js'
 import { holds } from '../../fixtures/holds.js'
 
 const chunkBytesMax = 64 << 10
@@ -46,26 +52,23 @@ class Model {
   }
 }
 
-t.test(
-  'values survive other changes, in at most twice their memory plus one chunk',
-  async () => {
-    const step = fc.record({
-      put: fc.boolean(),
-      size: fc.oneof(fc.nat(20), fc.nat(200), fc.nat(3_000)),
-      pick: fc.nat(),
-    })
-    holds(
-      fc.property(fc.array(step, { maxLength: 150, size: 'max' }), (steps) => {
-        const model = new Model()
-        for (const { put, size, pick } of steps) {
-          if (put || model.values.size === 0) model.put(size)
-          else model.release(pick)
-        }
-        model.check()
-      }),
-    )
-  },
-)
+t.test('values survive other changes, in at most twice their memory plus one chunk', async () => {
+  const step = fc.record({
+    put: fc.boolean(),
+    size: fc.oneof(fc.nat(20), fc.nat(200), fc.nat(3_000)),
+    pick: fc.nat(),
+  })
+  holds(
+    fc.property(fc.array(step, { maxLength: 150, size: 'max' }), (steps) => {
+      const model = new Model()
+      for (const { put, size, pick } of steps) {
+        if (put || model.values.size === 0) model.put(size)
+        else model.release(pick)
+      }
+      model.check()
+    }),
+  )
+})
 
 t.test('memory is freed after most values are released', async () => {
   for (const stride of [3, 10, 400]) {

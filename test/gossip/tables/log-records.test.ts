@@ -61,10 +61,16 @@ t.test('a newcomer merges the same entries with and without a listener', async (
   })
   await world.settle(Promise.all([quiet.start().joined(), listening.start().joined()]))
 
-  for (const [ms, size] of [[5_000, 5_400], [60_000, 3_800]] as const) {
+  for (const [ms, size] of [
+    [5_000, 5_400],
+    [60_000, 3_800],
+  ] as const) {
     await world.run(ms)
     const expected = JSON.stringify(Array.from(b.map('größe')).toSorted())
-    t.strictSame([b, quiet, listening].map((peer) => peer.map('größe').size), [size, size, size])
+    t.strictSame(
+      [b, quiet, listening].map((peer) => peer.map('größe').size),
+      [size, size, size],
+    )
     t.ok(JSON.stringify(Array.from(quiet.map('größe')).toSorted()) === expected, 'the map without a listener is right')
     t.ok(JSON.stringify([...reported].toSorted()) === expected, 'the listener has heard of every entry')
   }
@@ -88,7 +94,10 @@ t.test('a newcomer keeps maps with similar names apart, in any script', async (t
   await world.settle(newcomer.start().joined())
   const contents = (peer: Telepathine) => names.map((name) => Array.from(peer.map(name)).toSorted())
   t.strictSame(contents(newcomer), contents(a))
-  t.strictSame(names.map((name) => newcomer.map(name).size), [200, 100, 100, 200, 100, 100])
+  t.strictSame(
+    names.map((name) => newcomer.map(name).size),
+    [200, 100, 100, 200, 100, 100],
+  )
   t.equal(newcomer.counter('m').value, 55)
   t.equal(ownKeys, 120, 'keys that only look like entries are reported')
   await world.stop()

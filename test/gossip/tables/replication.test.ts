@@ -39,7 +39,10 @@ t.test('restarts that wait only for joined() lose nothing, and a newcomer gets o
     costs.push(await trafficOf(sim, async () => t.strictSame(await atJoined(sim, sim.restart(i % 3)), [1_500, 6])))
   }
   t.ok(Math.max(...costs) < 1.15 * 1_500 * 125, `${Math.min(...costs)} to ${Math.max(...costs)} bytes`)
-  t.strictSame(sim.peers.map((peer) => portOf(peer).state.detail(peer.name)?.stateBytes).filter((n = 0) => n > 500), [])
+  t.strictSame(
+    sim.peers.map((peer) => portOf(peer).state.detail(peer.name)?.stateBytes).filter((n = 0) => n > 500),
+    [],
+  )
 })
 
 t.test('neither the death of a writer nor idle time costs traffic by the size of a map', async (t) => {
@@ -49,7 +52,10 @@ t.test('neither the death of a writer nor idle time costs traffic by the size of
     await trafficOf(sim, async () => sim.run(sim.crash(2) ?? 30_000)),
   ]
   const [usual, costs] = [await costsOf(small), await costsOf(large)]
-  t.ok(costs.every((bytes, i) => bytes < 1.2 * (usual[i] as number)), `${costs.join()} against ${usual.join()}`)
+  t.ok(
+    costs.every((bytes, i) => bytes < 1.2 * (usual[i] as number)),
+    `${costs.join()} against ${usual.join()}`,
+  )
 })
 
 t.test('the sides of a partition merge at once, and exchange only what differs', async (t) => {
@@ -78,7 +84,7 @@ t.test('a peer that stops hands over entries of others that only it holds', asyn
 
 t.test('peers with lower limits hold the same entries, however large', async (t) => {
   const world = new World(1)
-  const [writer] = await world.cluster(1) as [Telepathine]
+  const [writer] = (await world.cluster(1)) as [Telepathine]
   const limits = { maxKeyBytes: 16, maxValueBytes: 1_000, maxFrameBytes: 1 << 16, maxSharedBytes: 1 << 16 }
   const early = await world.settle(world.peer(0, [writer.name], limits).start().joined())
   writer.map('m').set('k'.repeat(100), 'x'.repeat(300_000))
@@ -134,7 +140,7 @@ t.test('two newcomers wait for a stalled seed although a dial to it has timed ou
 
 t.test('a peer that is alone keeps no second copy of a burst in its log', async (t) => {
   const world = new World(1)
-  const [writer] = await world.cluster(1) as [Telepathine]
+  const [writer] = (await world.cluster(1)) as [Telepathine]
   for (let i = 0; i < 3_000; i++) writer.map('m').set(`key ${i}`, 'x'.repeat(100))
   const logBytes = portOf(writer).state.detail(writer.name)?.stateBytes ?? NaN
   t.ok(logBytes < 100_000, `${logBytes} bytes`)
@@ -166,7 +172,11 @@ t.test('newcomers whose sources have all died are complete once one of them is',
     await sim.run(300)
     sim.crash(1, { silent: true })
     await sim.run(25_000)
-    t.strictSame(survivors.map((peer) => peer.isComplete), [true, true, true], `seed ${seed}`)
+    t.strictSame(
+      survivors.map((peer) => peer.isComplete),
+      [true, true, true],
+      `seed ${seed}`,
+    )
   }
 })
 

@@ -60,5 +60,8 @@ t.test('deletions end after deletionMS, so their memory is flat', async (t) => {
   }
   t.ok(Math.max(...sizes) <= 21 * 20 * 118, `${Math.max(...sizes)} bytes`)
   await sim.run(21_000)
-  t.strictSame(sim.peers.map((peer) => statsOf(peer).deletionBytes), [0, 0])
+  t.strictSame(
+    sim.peers.map((peer) => statsOf(peer).deletionBytes),
+    [0, 0],
+  )
 })

@@ -44,17 +44,20 @@ for (const isSigned of [false, true]) {
   })
 
   t.test(`damaged entries are merged or refused, and can be passed on${signed}`, async () => {
-    holds(fc.property(fc.array(fc.tuple(fc.nat(stream.length - 1), fc.nat(255)), { maxLength: 4 }), (changes) => {
-      const [bytes, receiver] = [stream.slice(), peer(isSigned)]
-      for (const [at, byte] of changes) bytes[at] = byte
-      try {
-        new EntryReader(receiver.tables, isSigned ? name : undefined).read(new Reader(bytes), 50)
-      } catch (error) {
-        if (!(error instanceof Malformed)) throw error
-      }
-      receiver.tick(2_000)
-      const passed = new Reader(streamOf(receiver))
-      new EntryReader(peer(isSigned).tables, isSigned ? name : undefined).read(passed, 0)
-    }), 400)
+    holds(
+      fc.property(fc.array(fc.tuple(fc.nat(stream.length - 1), fc.nat(255)), { maxLength: 4 }), (changes) => {
+        const [bytes, receiver] = [stream.slice(), peer(isSigned)]
+        for (const [at, byte] of changes) bytes[at] = byte
+        try {
+          new EntryReader(receiver.tables, isSigned ? name : undefined).read(new Reader(bytes), 50)
+        } catch (error) {
+          if (!(error instanceof Malformed)) throw error
+        }
+        receiver.tick(2_000)
+        const passed = new Reader(streamOf(receiver))
+        new EntryReader(peer(isSigned).tables, isSigned ? name : undefined).read(passed, 0)
+      }),
+      400,
+    )
   })
 }

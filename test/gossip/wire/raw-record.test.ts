@@ -91,9 +91,12 @@ function outcomes(deltas: readonly Delta[], witness: Witness, hasBeenComplete: b
 
 t.test('the first copy of a log reads raw records, with the same result as later copies', async (t) => {
   const [first, later] = [new Absorber(), new Absorber()]
-  holds(fc.property(fc.array(delta, { maxLength: 8 }), (deltas) => {
-    assert.deepEqual(outcomes(deltas, first, false), outcomes(deltas, later, true))
-  }), 2_000)
+  holds(
+    fc.property(fc.array(delta, { maxLength: 8 }), (deltas) => {
+      assert.deepEqual(outcomes(deltas, first, false), outcomes(deltas, later, true))
+    }),
+    2_000,
+  )
   t.ok(first.count > 250, `${first.count} records were raw`)
   t.equal(later.count, 0)
 })
@@ -101,8 +104,8 @@ t.test('the first copy of a log reads raw records, with the same result as later
 t.test('the length of a key is that of its string, and only well-formed UTF-8 has one', async (t) => {
   // the first and the last byte of each range in UTF-8
   const edges = [
-    0, 0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc0, 0xc1, 0xc2, 0xdf,
-    0xe0, 0xe1, 0xec, 0xed, 0xee, 0xef, 0xf0, 0xf1, 0xf3, 0xf4, 0xf5, 0xff,
+    0, 0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc0, 0xc1, 0xc2, 0xdf, 0xe0, 0xe1, 0xec, 0xed, 0xee, 0xef, 0xf0, 0xf1,
+    0xf3, 0xf4, 0xf5, 0xff,
   ]
   const wrong: number[][] = []
   const extend = (key: number[]): void => {

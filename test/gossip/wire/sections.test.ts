@@ -475,8 +475,13 @@ t.test('a peer is added only with the beginning of its log, and never in an olde
 })
 
 t.test('a peer is added only with its metadata, wherever the section is truncated', async (t) => {
-  for (const [isSigned, keys] of [[false, []], [false, ['a']], [false, [capabilitiesKey]], [true, ['a']]] as const) {
-    const provider = (i: number) => isSigned ? new VirtualSignatureProvider(nameOf(i)) : undefined
+  for (const [isSigned, keys] of [
+    [false, []],
+    [false, ['a']],
+    [false, [capabilitiesKey]],
+    [true, ['a']],
+  ] as const) {
+    const provider = (i: number) => (isSigned ? new VirtualSignatureProvider(nameOf(i)) : undefined)
     const owner = new Owner({}, provider(0))
     for (const key of keys) owner.write(Kind.set, key, 'some bytes', Infinity)
     const bytes = owner.delta(0, 1_000, false, 1_600) as Uint8Array
@@ -501,7 +506,11 @@ t.test('a signed peer is added only with its metadata, whichever bit a relay cha
   for (let bit = 0; bit < 8 * bytes.length; bit++) {
     const other = new Holder(1, {}, new VirtualSignatureProvider(nameOf(1)))
     try {
-      other.take(bytes.map((byte, at) => at === bit >> 3 ? byte ^ (1 << (bit & 7)) : byte), 1_600, nameOf(2))
+      other.take(
+        bytes.map((byte, at) => (at === bit >> 3 ? byte ^ (1 << (bit & 7)) : byte)),
+        1_600,
+        nameOf(2),
+      )
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
     }

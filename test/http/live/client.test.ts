@@ -57,18 +57,21 @@ function clientFor() {
 
 const hello = { type: 'hello', version: 1 }
 
-t.test('a client gets a snapshot first, then deltas', async t => {
+t.test('a client gets a snapshot first, then deltas', async (t) => {
   const { socket, update } = clientFor()
   update(1)
   t.strictSame(socket.sent, [], 'nothing before hello')
   socket.says(hello)
   update(2)
   update(3)
-  t.match(socket.sent, [{ type: 'snapshot', self: { mayWrite: true } }, { type: 'delta', at: 3, missed: 3 }])
+  t.match(socket.sent, [
+    { type: 'snapshot', self: { mayWrite: true } },
+    { type: 'delta', at: 3, missed: 3 },
+  ])
   t.equal(socket.sent.length, 2)
 })
 
-t.test('a client with a large backlog gets nothing, then a snapshot instead of the missed deltas', async t => {
+t.test('a client with a large backlog gets nothing, then a snapshot instead of the missed deltas', async (t) => {
   const { socket, update } = clientFor()
   socket.says(hello)
   update(1)
@@ -79,13 +82,16 @@ t.test('a client with a large backlog gets nothing, then a snapshot instead of t
   socket.bufferedAmount = 0
   update(4)
   update(5)
-  t.strictSame(socket.sent.map(({ type }) => type), ['snapshot', 'snapshot', 'delta'])
+  t.strictSame(
+    socket.sent.map(({ type }) => type),
+    ['snapshot', 'snapshot', 'delta'],
+  )
 })
 
-t.test('overrun() repeats the search for keys', async t => {
+t.test('overrun() repeats the search for keys', async (t) => {
   const { socket, client, update } = clientFor()
   socket.says({ ...hello, want: { keys: {} } })
-  const found = () => socket.sent.filter(message => message.type === 'delta' && message.keys?.found).length
+  const found = () => socket.sent.filter((message) => message.type === 'delta' && message.keys?.found).length
   update(1)
   update(2)
   t.equal(found(), 1)
@@ -94,7 +100,7 @@ t.test('overrun() repeats the search for keys', async t => {
   t.equal(found(), 2)
 })
 
-t.test('a client is closed after 30 s with a large backlog', async t => {
+t.test('a client is closed after 30 s with a large backlog', async (t) => {
   const { socket, fake, update, closed } = clientFor()
   socket.says(hello)
   socket.bufferedAmount = 2 << 20
@@ -108,7 +114,7 @@ t.test('a client is closed after 30 s with a large backlog', async t => {
   t.equal(closed.length, 1)
 })
 
-t.test('a client without hello is closed after 10 s', async t => {
+t.test('a client without hello is closed after 10 s', async (t) => {
   const { socket, fake } = clientFor()
   fake.pass(10_000)
   t.strictSame(socket.closed, [LiveClose.timeout])
@@ -118,7 +124,7 @@ t.test('a client without hello is closed after 10 s', async t => {
   t.strictSame(polite.socket.closed, [])
 })
 
-t.test('a client that does not answer a ping is closed', async t => {
+t.test('a client that does not answer a ping is closed', async (t) => {
   const { socket, client } = clientFor()
   t.equal(client.probe(), true)
   socket.emit('pong')
@@ -127,12 +133,21 @@ t.test('a client that does not answer a ping is closed', async t => {
   t.strictSame([socket.pings, socket.closed], [2, ['terminated']])
 })
 
-t.test('invalid messages close the connection', async t => {
+t.test('invalid messages close the connection', async (t) => {
   const keys = (value: unknown) => ({ type: 'want', want: { keys: value } })
   const stream = (value: unknown) => ({ type: 'want', want: { stream: value } })
   const nonsense = [
-    {}, { type: 'x' }, { type: 'want' }, { type: 'want', want: 1 }, hello, keys(1), keys({ text: 1 }),
-    keys({ peer: {} }), keys({ text: 'x'.repeat(2_000) }), stream('x'), stream({ kinds: 'say' }),
+    {},
+    { type: 'x' },
+    { type: 'want' },
+    { type: 'want', want: 1 },
+    hello,
+    keys(1),
+    keys({ text: 1 }),
+    keys({ peer: {} }),
+    keys({ text: 'x'.repeat(2_000) }),
+    stream('x'),
+    stream({ kinds: 'say' }),
     stream({ kinds: ['say', 'nothing'] }),
   ]
   for (const said of nonsense) {

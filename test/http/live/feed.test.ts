@@ -10,7 +10,7 @@ import { ask, served } from '../fixtures/ask.js'
 import { Stage } from '../../dashboard/fixtures/stage.js'
 import { FeedClient } from './fixtures/feed-client.js'
 
-t.test('the feed shows peers that join, change and leave', async t => {
+t.test('the feed shows peers that join, change and leave', async (t) => {
   const a = await served(t, { metadata: { role: 'db' } })
   const client = await new FeedClient(t, a).hello()
   await client.until(() => client.mirror.peers.size === 1)
@@ -26,7 +26,7 @@ t.test('the feed shows peers that join, change and leave', async t => {
   t.pass()
 })
 
-t.test('the feed searches keys by name and reports their changes', async t => {
+t.test('the feed searches keys by name and reports their changes', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   a.set('price:tea', 3)
@@ -55,7 +55,7 @@ t.test('the feed searches keys by name and reports their changes', async t => {
   t.equal(client.keys.size, 1, 'the search has ended')
 })
 
-t.test('the feed streams the happenings that match the filter', async t => {
+t.test('the feed streams the happenings that match the filter', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const client = await new FeedClient(t, a).hello({ stream: { text: 'ORDER', kinds: ['say', 'set', 'delete'] } })
@@ -67,13 +67,21 @@ t.test('the feed streams the happenings that match the filter', async t => {
   a.delete('order:key')
   await client.until(() => client.happenings.length === 4)
   const reported = client.happenings.map(({ kind, peer, name, text }) => [kind, peer, name, text])
-  t.strictSame(reported.filter(([, peer]) => peer === b.name), [['say', b.name, 'order:new', '{"id":1}']])
-  t.strictSame(reported.filter(([, peer]) => peer === a.name), [
-    ['say', a.name, 'order:own', '[1,2]'], ['set', a.name, 'order:key', '"value"'], ['delete', a.name, 'order:key', ''],
-  ])
+  t.strictSame(
+    reported.filter(([, peer]) => peer === b.name),
+    [['say', b.name, 'order:new', '{"id":1}']],
+  )
+  t.strictSame(
+    reported.filter(([, peer]) => peer === a.name),
+    [
+      ['say', a.name, 'order:own', '[1,2]'],
+      ['set', a.name, 'order:key', '"value"'],
+      ['delete', a.name, 'order:key', ''],
+    ],
+  )
 })
 
-t.test('the feed shows services of other peers with their figures', async t => {
+t.test('the feed shows services of other peers with their figures', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const work = new Dispatcher(b)
@@ -91,7 +99,7 @@ t.test('the feed shows services of other peers with their figures', async t => {
   await client.until(() => row() === undefined)
 })
 
-t.test('the feed shows the queue, queries its engine once for all clients, and never waits for it', async t => {
+t.test('the feed shows the queue, queries its engine once for all clients, and never waits for it', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-live-'))
   const queue = await openQueue(`file:${folder}`)
   t.teardown(async () => {
@@ -122,7 +130,14 @@ t.test('the feed shows the queue, queries its engine once for all clients, and n
     for (const client of clients) await client.until(() => client.mirror.queues.get('invoice')?.waiting === waiting)
   }
   const invoice = {
-    key: 'invoice', waiting: 3, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null,
+    key: 'invoice',
+    waiting: 3,
+    delayed: 0,
+    running: 0,
+    dead: 0,
+    unreadable: 0,
+    isPaused: false,
+    perSecond: null,
     otherQueues: '',
   }
   t.strictSame([...two.mirror.queues.values()], [invoice])
@@ -143,26 +158,29 @@ t.test('the feed shows the queue, queries its engine once for all clients, and n
   }
 })
 
-t.test('the feed shows suspicions and their outcome', async t => {
+t.test('the feed shows suspicions and their outcome', async (t) => {
   const stage = await new Stage(12).open(t)
   const client = await new FeedClient(t, stage).hello({ stream: { kinds: ['rumour', 'peer'] } })
   await client.until(() => client.mirror.peers.size === 12)
   const lost = stage.others[5]?.name ?? ''
   stage.others[5]?.crash(true)
   await client.until(() => client.mirror.peers.get(lost)?.state === 'suspect')
-  const about = () => [...client.mirror.rumours.values()].filter(rumour => rumour.about === lost)
+  const about = () => [...client.mirror.rumours.values()].filter((rumour) => rumour.about === lost)
   await client.until(() => about().some(({ verdict, stands }) => verdict === 'suspect' && stands))
   t.ok((client.mirror.peers.get(lost)?.phi ?? 8) >= 8, 'phi is above the threshold, if this peer is an observer')
   await client.until(() => client.mirror.peers.get(lost)?.state === 'dead')
   await client.until(() => about().some(({ verdict }) => verdict === 'dead'))
   await client.until(() => client.happenings.some(({ kind }) => kind === 'peer'))
-  const reported = (name: string) => client.happenings.filter(each => each.kind === 'rumour' && each.name === name)
+  const reported = (name: string) => client.happenings.filter((each) => each.kind === 'rumour' && each.name === name)
   await client.until(() => reported('suspect').length > 0 && reported('dead').length > 0)
   t.ok(reported('dead').every(({ peer, text }) => peer === lost && text !== lost))
-  t.match(client.happenings.find(({ kind }) => kind === 'peer'), { peer: lost, name: 'failed' })
+  t.match(
+    client.happenings.find(({ kind }) => kind === 'peer'),
+    { peer: lost, name: 'failed' },
+  )
 })
 
-t.test('an invalid hello closes the connection', async t => {
+t.test('an invalid hello closes the connection', async (t) => {
   const a = await served(t)
   const rude = new FeedClient(t, a)
   await once(rude.socket, 'open')
@@ -179,7 +197,7 @@ t.test('an invalid hello closes the connection', async t => {
   t.equal(await large.closed(), 1009)
 })
 
-t.test('the feed of a private peer needs the token', async t => {
+t.test('the feed of a private peer needs the token', async (t) => {
   const a = await served(t, { http: { token: 'long-secret', private: true } })
   t.equal(await (await new FeedClient(t, a).hello()).closed(), LiveClose.unauthorized)
   t.equal(await (await new FeedClient(t, a).hello({}, { token: 'wrong-secret' })).closed(), LiveClose.unauthorized)
@@ -190,7 +208,7 @@ t.test('the feed of a private peer needs the token', async t => {
   await header.until(() => header.mirror.self)
 })
 
-t.test('at most 64 clients can use the feed', async t => {
+t.test('at most 64 clients can use the feed', async (t) => {
   const a = await served(t)
   const clients = await Promise.all(Array.from({ length: 64 }, () => new FeedClient(t, a).hello()))
   for (const client of clients) await client.until(() => client.mirror.self)
@@ -204,7 +222,7 @@ t.test('at most 64 clients can use the feed', async t => {
   await next.until(() => next.mirror.self)
 })
 
-t.test('foreign pages cannot open the feed', async t => {
+t.test('foreign pages cannot open the feed', async (t) => {
   const a = await served(t)
   for (const headers of [{ origin: 'http://evil.example' }, { host: 'evil.example' }]) {
     const foreign = new FeedClient(t, a, headers)
@@ -215,7 +233,7 @@ t.test('foreign pages cannot open the feed', async t => {
   await own.until(() => own.mirror.self)
 })
 
-t.test('requests without a WebSocket get an ordinary answer', async t => {
+t.test('requests without a WebSocket get an ordinary answer', async (t) => {
   const a = await served(t)
   t.match(await ask(a, '/live'), { status: 426, headers: { upgrade: 'websocket' } })
   const upgrade = { connection: 'Upgrade, HTTP2-Settings', upgrade: 'h2c', 'http2-settings': 'AAMAAABk' }
@@ -229,20 +247,20 @@ t.test('requests without a WebSocket get an ordinary answer', async t => {
   await once(garbage, 'close')
 })
 
-t.test('a client that does not read takes bounded memory, and then gets the present state', async t => {
+t.test('a client that does not read takes bounded memory, and then gets the present state', async (t) => {
   const a = await served(t)
   const client = await new FeedClient(t, a).hello({ keys: {}, stream: {} })
   await client.until(() => client.mirror.self)
   const steady = await new FeedClient(t, a).hello({ keys: { text: 'last' } })
   await steady.until(() => steady.mirror.self)
-  const { socket } = client.socket as unknown as { _socket: { pause(): void, resume(): void }, socket?: never }
+  const { socket } = client.socket as unknown as { _socket: { pause(): void; resume(): void }; socket?: never }
   t.equal(socket, undefined)
   client.socket.pause()
   const filler = 'x'.repeat(200)
   const before = process.memoryUsage().arrayBuffers
   for (let round = 0; round < 40; round++) {
     for (let i = 0; i < 1_000; i++) a.set(`key:${i}`, `${round} ${filler}`)
-    await new Promise(resolve => setImmediate(resolve))
+    await new Promise((resolve) => setImmediate(resolve))
   }
   a.set('last', 1)
   await steady.until(() => steady.keys.size === 1)
@@ -252,7 +270,7 @@ t.test('a client that does not read takes bounded memory, and then gets the pres
   await client.until(() => client.keys.size === 1)
 })
 
-t.test('clients are closed with 1001 when the peer stops', async t => {
+t.test('clients are closed with 1001 when the peer stops', async (t) => {
   const a = await served(t)
   const client = await new FeedClient(t, a).hello()
   await client.until(() => client.mirror.self)

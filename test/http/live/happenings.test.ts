@@ -6,21 +6,24 @@ function happening(id: number, kind: HappeningKind = 'say', name = 'x'): Happeni
   return { id, at: 0, kind, peer: 'a:1', name, text: '' }
 }
 
-t.test('a filter returns matching happenings once, in order', async t => {
+t.test('a filter returns matching happenings once, in order', async (t) => {
   const filter = new StreamFilter({ text: 'Order', kinds: ['say', 'set'] })
   t.strictSame(filter.flush(), {})
   filter.add(happening(1, 'say', 'ORDER:new'))
   filter.add(happening(2, 'say', 'other'))
   filter.add(happening(3, 'delete', 'order:new'))
   filter.add(happening(4, 'set', 'an:order'))
-  t.strictSame(filter.flush().stream?.map(({ id }) => id), [1, 4])
+  t.strictSame(
+    filter.flush().stream?.map(({ id }) => id),
+    [1, 4],
+  )
   t.strictSame(filter.flush(), {})
   const byPeer = new StreamFilter({ text: 'a:1' })
   byPeer.add(happening(1))
   t.equal(byPeer.flush().stream?.length, 1)
 })
 
-t.test('a filter returns the latest 200 happenings and the number of omitted ones', async t => {
+t.test('a filter returns the latest 200 happenings and the number of omitted ones', async (t) => {
   const filter = new StreamFilter({})
   for (let id = 1; id <= 10_050; id++) filter.add(happening(id))
   const { stream = [], missed } = filter.flush()

@@ -18,7 +18,7 @@ function historyFor() {
   return { ...fake, sent, work, history, take }
 }
 
-t.test('rates cover the time since the previous sample', async t => {
+t.test('rates cover the time since the previous sample', async (t) => {
   const { pass, sent, work, take } = historyFor()
   Object.assign(sent.news, { messages: 10, bytes: 4_000 })
   Object.assign(work, { messages: 20, bytes: 200 })
@@ -28,7 +28,7 @@ t.test('rates cover the time since the previous sample', async t => {
   t.match(take(), { at: 3_000, news: 0, work: 0, messages: 0 })
 })
 
-t.test('update lag excludes values from before their owner was discovered', async t => {
+t.test('update lag excludes values from before their owner was discovered', async (t) => {
   const { pass, history, take } = historyFor()
   pass(2_000)
   t.match(take(), { arrivals: 0, lag50: null, lag99: null })
@@ -42,7 +42,7 @@ t.test('update lag excludes values from before their owner was discovered', asyn
   t.match(take(), { arrivals: 10_000, lag50: 10, lag99: 10 })
 })
 
-t.test('the history has a bounded number of samples', async t => {
+t.test('the history has a bounded number of samples', async (t) => {
   const { pass, history, take } = historyFor()
   for (let i = 0; i < samplesMax + 5; i++) {
     pass(2_000)

@@ -2,7 +2,7 @@ import t from 'tap'
 import { KeyCounts } from '../../../lib/http/live/key-counts.js'
 import { fakePort } from './fixtures/port.js'
 
-t.test('keys are counted again only after a change of the log', async t => {
+t.test('keys are counted again only after a change of the log', async (t) => {
   const { port, held } = fakePort({ 'a:1': { x: 1 }, 'b:1': {} })
   const counts = new KeyCounts(port)
   counts.begin()
@@ -14,11 +14,11 @@ t.test('keys are counted again only after a change of the log', async t => {
   t.equal(counts.count('b:1', 2, 1), 1, 'a new incarnation is counted')
 })
 
-t.test('large key spaces are counted over several ticks, with pauses', async t => {
+t.test('large key spaces are counted over several ticks, with pauses', async (t) => {
   const many = () => Object.fromEntries(Array.from({ length: 15_000 }, (_, i) => [`key:${i}`, i]))
   const { port, held, pass } = fakePort({ 'a:1': many(), 'b:1': many(), 'c:1': many() })
   const counts = new KeyCounts(port)
-  const all = () => ['a:1', 'b:1', 'c:1'].map(peer => counts.count(peer, 1, 1))
+  const all = () => ['a:1', 'b:1', 'c:1'].map((peer) => counts.count(peer, 1, 1))
   counts.begin()
   t.strictSame(all(), [15_000, 15_000, null])
   counts.begin()

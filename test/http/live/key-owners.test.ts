@@ -22,7 +22,10 @@ t.test('keys of shared maps are found beside those of peers', async (t) => {
   t.equal(owners.held('map other', 'y', 100), undefined)
   t.equal(owners.held('map former', 'y', 100), undefined)
   t.strictSame([...owners.keys('map former')], [])
-  t.notOk(owners.shared().some(({ key }) => key === 'map former'), 'reading creates no map')
+  t.notOk(
+    owners.shared().some(({ key }) => key === 'map former'),
+    'reading creates no map',
+  )
 })
 
 t.test('presence lists and counters are found too, and their changes are reported', async (t) => {
@@ -34,11 +37,18 @@ t.test('presence lists and counters are found too, and their changes are reporte
   const gone = peer.presence('users').track('anna', { tab: 1 })
   peer.counter('served').add(3)
   t.strictSame(changed, ['presence users anna', 'counters served'])
-  t.strictSame(owners.shared(), [{ key: 'counters', size: 1 }, { key: 'presence users', size: 1 }])
-  const found = new KeySearch(port, {}).flush()?.set ?? []
-  t.strictSame(found.map(({ peer: owner, key, text }) => [owner, key, text]), [
-    ['counters', 'served', '3'], ['presence users', 'anna', '[{"peer":"127.0.0.1:0","meta":{"tab":1}}]'],
+  t.strictSame(owners.shared(), [
+    { key: 'counters', size: 1 },
+    { key: 'presence users', size: 1 },
   ])
+  const found = new KeySearch(port, {}).flush()?.set ?? []
+  t.strictSame(
+    found.map(({ peer: owner, key, text }) => [owner, key, text]),
+    [
+      ['counters', 'served', '3'],
+      ['presence users', 'anna', '[{"peer":"127.0.0.1:0","meta":{"tab":1}}]'],
+    ],
+  )
   gone()
   t.equal(owners.held('presence users', 'anna', 100), undefined)
   t.equal(changed.length, 3)

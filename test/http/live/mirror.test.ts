@@ -3,8 +3,17 @@ import { Mirror } from '../../../lib/http/live/mirror.js'
 import { samplesMax, type LiveSnapshot, type PeerRow } from '../../../lib/http/live/protocol.js'
 
 const row: PeerRow = {
-  key: 'a:1', state: 'alive', incarnation: 1, since: 0, place: 0, phi: null, muteSince: null,
-  version: 1, keys: 0, bytes: 0, metadata: '',
+  key: 'a:1',
+  state: 'alive',
+  incarnation: 1,
+  since: 0,
+  place: 0,
+  phi: null,
+  muteSince: null,
+  version: 1,
+  keys: 0,
+  bytes: 0,
+  metadata: '',
 }
 
 const snapshot: LiveSnapshot = {
@@ -12,18 +21,30 @@ const snapshot: LiveSnapshot = {
   version: 1,
   at: 1,
   self: {
-    name: 'a:1', cluster: 'x', incarnation: 1, writes: 'open', mayWrite: true,
-    phiThreshold: 8, heartbeatIntervalMs: 500,
+    name: 'a:1',
+    cluster: 'x',
+    incarnation: 1,
+    writes: 'open',
+    mayWrite: true,
+    phiThreshold: 8,
+    heartbeatIntervalMs: 500,
   },
   tables: { peers: [row], rumours: [], workers: [], apps: [], queues: [] },
   queue: null,
   history: [[1]],
 }
 
-t.test('a mirror applies snapshots and deltas', async t => {
+t.test('a mirror applies snapshots and deltas', async (t) => {
   const mirror = new Mirror()
   t.strictSame(mirror.apply(snapshot), [
-    'peers', 'rumours', 'workers', 'apps', 'queues', 'refusals', 'shared', 'problems',
+    'peers',
+    'rumours',
+    'workers',
+    'apps',
+    'queues',
+    'refusals',
+    'shared',
+    'problems',
   ])
   const b = { ...row, key: 'b:1' }
   const peers = { set: [b, { key: 'a:1', phi: 3 }] }

@@ -1,12 +1,18 @@
 import t from 'tap'
 import { preview } from '../../../lib/http/live/preview.js'
 
-t.test('a preview looks like JSON, with short forms for other types', async t => {
+t.test('a preview looks like JSON, with short forms for other types', async (t) => {
   const cases: readonly (readonly [value: unknown, text: string])[] = [
     ['a "b"\n', '"a \\"b\\"\\n"'],
     [[1, null, undefined, true, NaN, 10n], '[1,null,undefined,true,NaN,10]'],
     [{ a: { b: [] }, __proto__: null }, '{"a":{"b":[]}}'],
-    [new Map<unknown, unknown>([['k', 1], [2, new Set(['x'])]]), '{"k":1,2:["x"]}'],
+    [
+      new Map<unknown, unknown>([
+        ['k', 1],
+        [2, new Set(['x'])],
+      ]),
+      '{"k":1,2:["x"]}',
+    ],
     [Uint8Array.of(1, 2), '<2 bytes>'],
     [new Date(0), '"1970-01-01T00:00:00.000Z"'],
     [new Date(NaN), '"Invalid Date"'],
@@ -17,7 +23,7 @@ t.test('a preview looks like JSON, with short forms for other types', async t =>
   for (const [value, text] of cases) t.equal(preview(value, 100), text)
 })
 
-t.test('a preview reads only the parts that it shows', async t => {
+t.test('a preview reads only the parts that it shows', async (t) => {
   t.equal(preview('x'.repeat(1e7), 10), '"xxxxxxxx…')
   t.equal(preview([1, 2, 3], 7), '[1,2,3]')
   t.equal(preview([1, 2, 3], 6), '[1,2,…')
@@ -27,7 +33,7 @@ t.test('a preview reads only the parts that it shows', async t => {
   t.equal(preview(endless, 20).length, 20)
 })
 
-t.test('a preview of a circular value ends', async t => {
+t.test('a preview of a circular value ends', async (t) => {
   const self: Record<string, unknown> = {}
   self['self'] = self
   t.match(preview(self, 1_000), /^\{"self":\{.*…\}+$/)

@@ -12,18 +12,25 @@ function made() {
     next.answer = answer
     status.update()
     await answer
-    await new Promise(resolve => setImmediate(resolve))
+    await new Promise((resolve) => setImmediate(resolve))
   }
   return { status, update }
 }
 
 const info: QueueInfo = { name: 'a', waiting: 2, delayed: undefined, running: 1, dead: undefined }
 const row = {
-  key: 'a', waiting: 2, delayed: null, running: 1, dead: null, unreadable: 0, isPaused: false, perSecond: null,
+  key: 'a',
+  waiting: 2,
+  delayed: null,
+  running: 1,
+  dead: null,
+  unreadable: 0,
+  isPaused: false,
+  perSecond: null,
   otherQueues: '',
 }
 
-t.test('rows contain the last counts of the engine, and null for counts that it does not report', async t => {
+t.test('rows contain the last counts of the engine, and null for counts that it does not report', async (t) => {
   const { status, update } = made()
   await update(undefined)
   t.strictSame([status.rows, status.state], [[], null])
@@ -35,7 +42,7 @@ t.test('rows contain the last counts of the engine, and null for counts that it 
   t.equal(status.state, state, 'the same object without a change')
 })
 
-t.test('while the engine does not answer, the last rows stay, with the time since when', async t => {
+t.test('while the engine does not answer, the last rows stay, with the time since when', async (t) => {
   const { status, update } = made()
   await update(Promise.resolve([info]))
   await update(Promise.resolve(undefined))
@@ -47,18 +54,18 @@ t.test('while the engine does not answer, the last rows stay, with the time sinc
   t.strictSame([status.rows, status.state], [[], { silentSince: null, more: 0 }])
 })
 
-t.test('without a queue there are no rows, even if an answer arrives late', async t => {
+t.test('without a queue there are no rows, even if an answer arrives late', async (t) => {
   const { status, update } = made()
   let answer = (_: QueueInfo[]): void => undefined
-  void update(new Promise(resolve => (answer = resolve)))
+  void update(new Promise((resolve) => (answer = resolve)))
   t.strictSame(status.state, { silentSince: null, more: 0 }, 'the engine has not answered yet')
   await update(undefined)
   answer([info])
-  await new Promise(resolve => setImmediate(resolve))
+  await new Promise((resolve) => setImmediate(resolve))
   t.strictSame([status.rows, status.state], [[], null])
 })
 
-t.test('names beyond the limit are counted, but have no rows', async t => {
+t.test('names beyond the limit are counted, but have no rows', async (t) => {
   const { status, update } = made()
   await update(Promise.resolve(Array.from({ length: 1_234 }, (_, i) => ({ ...info, name: `job ${i}` }))))
   t.equal(status.rows.length, 1_000)

@@ -9,7 +9,7 @@ import { ask, follow, served } from '../fixtures/ask.js'
 
 const post = (json: unknown, headers: Readonly<Record<string, string>> = {}) => ({ method: 'POST', json, headers })
 
-t.test('every peer accepts tasks for services of any peer', async t => {
+t.test('every peer accepts tasks for services of any peer', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const work = new Dispatcher(b)
@@ -23,11 +23,11 @@ t.test('every peer accepts tasks for services of any peer', async t => {
   t.equal(stream.text, '{"type":"chunk","value":2}\n{"type":"end","ok":true}\n')
 })
 
-t.test('each kind of failure has its status', async t => {
+t.test('each kind of failure has its status', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a)
   let release: (() => void) | undefined
-  const held = new Promise<void>(resolve => (release = resolve))
+  const held = new Promise<void>((resolve) => (release = resolve))
   work.serve('throw', () => {
     throw Object.assign(new RangeError('no such town'), { code: 'E_TOWN', data: { town: 7 } })
   })
@@ -40,10 +40,16 @@ t.test('each kind of failure has its status', async t => {
   work.serve('busy', () => held, { concurrency: 1, queue: 0 })
   t.match(await ask(a, '/jobs/throw', post(0)), {
     status: 500,
-    json: { error: {
-      code: 'ERR_HANDLER', message: 'no such town', name: 'RangeError', cause: 'E_TOWN', data: { town: 7 },
-      peer: a.name,
-    } },
+    json: {
+      error: {
+        code: 'ERR_HANDLER',
+        message: 'no such town',
+        name: 'RangeError',
+        cause: 'E_TOWN',
+        data: { town: 7 },
+        peer: a.name,
+      },
+    },
   })
   t.match(await ask(a, '/jobs/deny', post(0)), { status: 403 })
   t.match(await ask(a, '/jobs/lost', post(0)), { status: 502, json: { error: { maybeExecuted: true } } })
@@ -62,7 +68,7 @@ t.test('each kind of failure has its status', async t => {
   t.match(await ask(a, '/jobs/throw', { method: 'PUT', json: 0 }), { status: 405 })
 })
 
-t.test('a stream has a message for each value, and a late error in the last one', async t => {
+t.test('a stream has a message for each value, and a late error in the last one', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a)
   work.serve('count', async function* (to: number) {
@@ -70,25 +76,32 @@ t.test('a stream has a message for each value, and a late error in the last one'
     if (to === 2) throw new Error('only two')
   })
   const ndjson = { accept: 'application/x-ndjson' }
-  t.equal((await ask(a, '/jobs/count', post(2, ndjson))).text,
+  t.equal(
+    (await ask(a, '/jobs/count', post(2, ndjson))).text,
     '{"type":"chunk","value":1}\n{"type":"chunk","value":2}\n' +
-    `{"type":"end","ok":false,"error":{"code":"ERR_HANDLER","message":"only two","peer":"${a.name}","name":"Error"}}\n`)
+      `{"type":"end","ok":false,"error":{"code":"ERR_HANDLER","message":"only two",` +
+      `"peer":"${a.name}","name":"Error"}}\n`,
+  )
   const events = await ask(a, '/jobs/count', post(1, { accept: 'text/event-stream' }))
   t.equal(events.text, 'event: chunk\ndata: {"value":1}\n\nevent: end\ndata: {"ok":true}\n\n')
   t.match(events.headers, { 'content-type': 'text/event-stream', 'x-accel-buffering': 'no' })
   t.match(await ask(a, '/jobs/nobody', post(0, ndjson)), { status: 404 }, 'an early error sets the status')
 })
 
-t.test('a client that disconnects cancels its task', async t => {
+t.test('a client that disconnects cancels its task', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a)
   let begun: (() => void) | undefined
-  const began = new Promise<void>(resolve => (begun = resolve))
-  const aborted = new Promise<void>(resolve => {
-    work.serve('long', (_: unknown, { signal }) => new Promise(() => {
-      signal.addEventListener('abort', () => resolve())
-      begun?.()
-    }))
+  const began = new Promise<void>((resolve) => (begun = resolve))
+  const aborted = new Promise<void>((resolve) => {
+    work.serve(
+      'long',
+      (_: unknown, { signal }) =>
+        new Promise(() => {
+          signal.addEventListener('abort', () => resolve())
+          begun?.()
+        }),
+    )
   })
   const headers = { 'content-type': 'application/json' }
   const asked = request({ host: '127.0.0.1', port: a.port, path: '/jobs/long', method: 'POST', headers })
@@ -100,11 +113,11 @@ t.test('a client that disconnects cancels its task', async t => {
   t.pass()
 })
 
-t.test('a task with respond-async answers with a token for its result', async t => {
+t.test('a task with respond-async answers with a token for its result', async (t) => {
   const a = await served(t)
   const work = new Dispatcher(a)
   let release: ((value: unknown) => void) | undefined
-  work.serve('slow', () => new Promise(resolve => (release = resolve)))
+  work.serve('slow', () => new Promise((resolve) => (release = resolve)))
   const later = { prefer: 'respond-async' }
   const given = await ask(a, '/jobs/slow', post(0, later))
   t.match(given, { status: 202, json: { token: /^[\w-]{24}$/ }, headers: { location: /^\/jobs\// } })
@@ -120,7 +133,7 @@ t.test('a task with respond-async answers with a token for its result', async t 
   t.match(await ask(a, failed.headers.location ?? ''), { status: 404, json: { error: { code: 'ERR_NO_WORKER' } } })
 })
 
-t.test('a task with return=minimal answers 204 when a worker has accepted it', async t => {
+t.test('a task with return=minimal answers 204 when a worker has accepted it', async (t) => {
   const a = await served(t)
   const taken: unknown[] = []
   new Dispatcher(a).serve('log', (input: unknown) => (taken.push(input), 'unheard'))
@@ -131,7 +144,7 @@ t.test('a task with return=minimal answers 204 when a worker has accepted it', a
   t.match(await ask(a, '/jobs/nobody', post('x', minimal)), { status: 404 })
 })
 
-t.test('a task with select: all calls all workers', async t => {
+t.test('a task with select: all calls all workers', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   const c = await served(t, {}, [a.name])
@@ -145,19 +158,27 @@ t.test('a task with select: all calls all workers', async t => {
   t.match(await ask(a, '/jobs/name', post(0, all)), {
     status: 200,
     json: {
-      results: { [a.name]: 'a' }, errors: { [b.name]: { code: 'ERR_HANDLER', message: 'none' } },
-      missing: [{ peer: c.name, reason: 'ERR_TIMEOUT' }], complete: false,
+      results: { [a.name]: 'a' },
+      errors: { [b.name]: { code: 'ERR_HANDLER', message: 'none' } },
+      missing: [{ peer: c.name, reason: 'ERR_TIMEOUT' }],
+      complete: false,
     },
   })
   const { text } = await ask(a, '/jobs/name', post(0, { ...all, accept: 'application/x-ndjson' }))
-  const lines = text.trim().split('\n').map(line => JSON.parse(line) as { type: string })
-  t.strictSame(lines.map(({ type }) => type), ['chunk', 'chunk', 'end'])
+  const lines = text
+    .trim()
+    .split('\n')
+    .map((line) => JSON.parse(line) as { type: string })
+  t.strictSame(
+    lines.map(({ type }) => type),
+    ['chunk', 'chunk', 'end'],
+  )
   t.match(lines.at(-1), { ok: true, complete: false, missing: [{ peer: c.name, reason: 'ERR_TIMEOUT' }] })
   t.match(await ask(a, '/jobs/nobody', post(0, all)), { status: 404 })
   t.match(await ask(a, '/jobs/name', post(0, { ...all, 'idempotency-key': 'k' })), { status: 400 })
 })
 
-t.test('a service that is missing for the moment is 503, an unknown one 404', async t => {
+t.test('a service that is missing for the moment is 503, an unknown one 404', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
   new Dispatcher(b).serve('job', () => 1)
@@ -167,13 +188,16 @@ t.test('a service that is missing for the moment is 503, an unknown one 404', as
   t.match(await ask(a, '/jobs/job', post(0, { 'x-telepathine-target': '127.0.0.1:1' })), { status: 404 })
   await b.stop()
   await until(() => work.workers('job').length === 0)
-  const away = { status: 503, json: { error: { code: 'ERR_NO_WORKER', message: /at the moment$/ } },
-    headers: { 'retry-after': '1' } }
+  const away = {
+    status: 503,
+    json: { error: { code: 'ERR_NO_WORKER', message: /at the moment$/ } },
+    headers: { 'retry-after': '1' },
+  }
   t.match(await ask(a, '/jobs/job', post(0)), away)
   t.match(await ask(a, '/jobs/job', post(0, { 'x-telepathine-target': b.name })), away)
   t.match(await ask(a, '/jobs/job', post(0, { accept: 'application/x-ndjson' })), away)
   t.match(await ask(a, '/jobs/other', post(0)), { status: 404 })
-  routesOf(portOf(a)).expects = service => service === 'apps/zoo/echo'
+  routesOf(portOf(a)).expects = (service) => service === 'apps/zoo/echo'
   t.match(await ask(a, '/apps/zoo/echo', post(0)), away, 'an app that is to run')
   t.match(await ask(a, '/apps/zoo/other', post(0)), { status: 404 })
 })

@@ -23,7 +23,11 @@ t.test('/metrics has the metrics of the peer after each start, and of the proces
   await peer.stop()
   await peer.start().ready()
   const again = parse((await ask(peer, '/metrics')).text)
-  t.strictSame(again.map(({ name }) => name), found.map(({ name }) => name), 'once each')
+  t.strictSame(
+    again.map(({ name }) => name),
+    found.map(({ name }) => name),
+    'once each',
+  )
   await work.stop()
 })
 

@@ -11,10 +11,10 @@ t.test('the OpenAPI description is valid, and a generated client works', async (
   work.serve('double', ({ n }: { n: number }) => 2 * n)
   const { json } = await ask(peer, '/openapi.json')
   t.match(await new Validator().validate(structuredClone(json) as Record<string, unknown>), { valid: true })
-  const client = await new OpenAPIClientAxios({
+  const client = (await new OpenAPIClientAxios({
     definition: json as Document,
     withServer: { url: `http://${peer.name}` },
-  }).init() as unknown as Record<string, (...values: unknown[]) => Promise<{ status: number, data: unknown }>>
+  }).init()) as unknown as Record<string, (...values: unknown[]) => Promise<{ status: number; data: unknown }>>
   const { postJobsByName, putStateByKey, getStateByKey } = client
   t.match(await postJobsByName?.('double', { n: 21 }), { status: 200, data: 42 })
   const headers = { 'content-type': 'application/json' }

@@ -5,8 +5,10 @@ import { peerRoutes } from '../../../lib/http/routes/peers.js'
 
 /** The status of `/readyz` for a peer with these members, and the message of an error. */
 function readiness(
-  members: Partial<MemberList>, isDraining = false, mayRead = true,
-): { status: number, message?: string } {
+  members: Partial<MemberList>,
+  isDraining = false,
+  mayRead = true,
+): { status: number; message?: string } {
   const list = { hasJoined: true, isComplete: true, obstacle: undefined, ...members } as MemberList
   const parts = { members: list, isDraining: () => isDraining, mayRead: () => mayRead }
   const route = peerRoutes(parts).find(({ path }) => path === '/readyz')
@@ -14,18 +16,18 @@ function readiness(
   try {
     void route?.answer({ json: (given: number) => (status = given) } as unknown as Exchange)
   } catch (error) {
-    return error as { status: number, message: string }
+    return error as { status: number; message: string }
   }
   return { status }
 }
 
-t.test('a peer is ready when it has joined', async t => {
+t.test('a peer is ready when it has joined', async (t) => {
   t.match(readiness({}), { status: 200 })
   t.match(readiness({ hasJoined: false, isComplete: false }), { status: 503, message: 'still joining' })
   t.match(readiness({ isComplete: false }), { status: 503, message: 'holds only a part' })
 })
 
-t.test('a peer is not ready while it drains, or while its seeds refuse it', async t => {
+t.test('a peer is not ready while it drains, or while its seeds refuse it', async (t) => {
   t.match(readiness({}, true), { status: 503 })
   const obstacle = 'the seed a:1 refuses this peer'
   t.match(readiness({ obstacle }), { status: 503, message: obstacle })

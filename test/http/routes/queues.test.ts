@@ -13,9 +13,9 @@ t.test('the jobs of a name are listed by state, in pages', async (t) => {
   const list = async (query: string) => (await ask(peer, `/queues/a/b?${query}`, { headers })).json
   const tokens = [await work.enqueue('a/b', 1, { key: 'k' }), await work.enqueue('a/b'), await work.enqueue('a/b')]
   const later = await work.enqueue('a/b', 4, { delay: 3_600_000 })
-  const first = await list('state=waiting&limit=2') as { next: string }
+  const first = (await list('state=waiting&limit=2')) as { next: string }
   t.match(first, { jobs: [{ token: tokens[0], key: 'k', from: peer.name }, { token: tokens[1] }], next: /^[\d-]+$/ })
-  const last = await list(`state=waiting&limit=2&from=${first.next}`) as { jobs: object[] }
+  const last = (await list(`state=waiting&limit=2&from=${first.next}`)) as { jobs: object[] }
   t.match(last, { jobs: [{ token: tokens[2] }] })
   t.notOk('next' in last)
   t.match(await list('state=delayed'), { jobs: [{ token: later, dueAt: Number }] })
@@ -24,17 +24,22 @@ t.test('the jobs of a name are listed by state, in pages', async (t) => {
     ['state=done', /^state must be waiting, delayed, running, dead, got "done"$/],
     ['state=dead&limit=0', /^limit must be an integer from 1 to 1000, got 0$/],
     ['state=dead&from=[]', /^from must be the next of another page of dead jobs, got "\[\]"$/],
-  ] as const) t.match(await list(query), { error: { code: 'ERR_OPTION', message } })
+  ] as const)
+    t.match(await list(query), { error: { code: 'ERR_OPTION', message } })
 })
 
 t.test('a running job is listed with its progress, and cancelled', async (t) => {
   const { peer, work } = await queued(t)
   const begun = new Promise<void>((begin) => {
-    work.serve('long', async (_, call) => {
-      await call.emit({ percent: 40 })
-      begin()
-      await new Promise((resolve) => call.signal.addEventListener('abort', resolve))
-    }, { durable: true })
+    work.serve(
+      'long',
+      async (_, call) => {
+        await call.emit({ percent: 40 })
+        begin()
+        await new Promise((resolve) => call.signal.addEventListener('abort', resolve))
+      },
+      { durable: true },
+    )
   })
   const running = await work.enqueue('long')
   await begun
@@ -70,7 +75,8 @@ t.test('a name is paused, resumed and limited, also before it has jobs', async (
     [{ isPaused: true, perSecond: 0 }, /^perSecond must be a number from 0.001, or Infinity, got 0$/],
     [{ paused: true }, /^unknown option paused: the nearest known is isPaused$/],
     [5, /must be an object, got 5$/],
-  ] as const) t.match(await change(json), { status: 400, json: { error: { code: 'ERR_OPTION', message } } })
+  ] as const)
+    t.match(await change(json), { status: 400, json: { error: { code: 'ERR_OPTION', message } } })
   t.strictSame(await list(), [], 'a refused change has no effect')
 })
 
@@ -111,10 +117,14 @@ t.test('with a preview, listed jobs have their input, attempts, worker and error
 t.test('all dead letters of a name are retried once, also while they fail again', async (t) => {
   const { peer, work } = await queued(t)
   const runs = new Map<unknown, number>()
-  work.serve('a', (n) => {
-    runs.set(n, (runs.get(n) ?? 0) + 1)
-    throw new Error('broken')
-  }, { durable: true })
+  work.serve(
+    'a',
+    (n) => {
+      runs.set(n, (runs.get(n) ?? 0) + 1)
+      throw new Error('broken')
+    },
+    { durable: true },
+  )
   const tokens = await Promise.all(Array.from({ length: 230 }, (_, n) => work.enqueue('a', n, { attempts: 1 })))
   const failed = () => Promise.allSettled(tokens.map((token) => work.outcome(token)))
   await failed()

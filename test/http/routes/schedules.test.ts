@@ -12,9 +12,13 @@ t.test('schedules are listed, run, paused, resumed and removed', async (t) => {
   const list = async () => (await ask(peer, '/schedules', { headers })).json
   t.strictSame(await list(), [])
   await work.schedule('mail/send', '0 3 * * *', 'input', { attempts: 1 })
-  work.serve('mail/send', () => {
-    throw new Error('no address')
-  }, { durable: true })
+  work.serve(
+    'mail/send',
+    () => {
+      throw new Error('no address')
+    },
+    { durable: true },
+  )
   t.match(await list(), [{ name: 'mail/send', when: '0 3 * * *', timeZone: 'UTC', isPaused: false }])
 
   t.match(await ask(peer, '/schedules/mail/send', { method: 'POST' }), { status: 401 }, 'that needs the token')
@@ -31,7 +35,12 @@ t.test('schedules are listed, run, paused, resumed and removed', async (t) => {
   t.match(await list(), [{ isPaused: false }])
   t.match(await change('DELETE', '/schedules/mail/send'), { status: 204 })
   t.strictSame(await list(), [])
-  const paths = [['POST', '/schedules/x'], ['DELETE', '/schedules/x'], ['POST', '/pauses/x'], ['DELETE', '/pauses/x']]
+  const paths = [
+    ['POST', '/schedules/x'],
+    ['DELETE', '/schedules/x'],
+    ['POST', '/pauses/x'],
+    ['DELETE', '/pauses/x'],
+  ]
   for (const [method = '', path = ''] of paths) {
     t.match(await change(method, path), { status: 404, json: { error: { message: 'no schedule has this name' } } })
   }
@@ -39,9 +48,13 @@ t.test('schedules are listed, run, paused, resumed and removed', async (t) => {
 
 t.test('the text and the data of an error need the token', async (t) => {
   const { peer, work } = await queued(t, { http: { token: 'long-secret' } })
-  work.serve('bill', () => {
-    throw Object.assign(new Error('the card of Anna was declined'), { data: { customer: 'Anna' } })
-  }, { durable: true })
+  work.serve(
+    'bill',
+    () => {
+      throw Object.assign(new Error('the card of Anna was declined'), { data: { customer: 'Anna' } })
+    },
+    { durable: true },
+  )
   await work.schedule('bill', '0 3 1 1 *', undefined, { id: 'yearly', attempts: 1 })
   const run = await ask(peer, '/schedules/yearly', { method: 'POST', headers: { authorization: 'Bearer long-secret' } })
   await t.rejects(work.outcome((run.json as { token: string }).token))

@@ -15,7 +15,10 @@ t.test('the longest prefix determines the actor, the rest the method, by default
   routes.register(namespaced, 'foo/baz')
   routes.register(plain, '/rack//')
   const prefixes = ['/foo', '/foo/baz', '/rack']
-  t.strictSame(routes.services, prefixes.flatMap((prefix) => [`${prefix}/bar`, `${prefix}/index`]))
+  t.strictSame(
+    routes.services,
+    prefixes.flatMap((prefix) => [`${prefix}/bar`, `${prefix}/index`]),
+  )
   const led = (route: string): unknown => {
     const action = routes.find(route)
     return action && [action.actor, action.method]
@@ -51,9 +54,10 @@ t.test('exposed names that are no methods are ignored with a warning', async (t)
   const routes = new Routes()
   routes.register(new Wrong())
   t.strictSame(routes.services, ['/wrong/right'])
-  t.strictSame(warnings().map(({ args: [text] }) => /exposes "(.*?)"/.exec(String(text))?.[1]), [
-    'nothing', 'text', 'request', 'a/b', '__proto__',
-  ])
+  t.strictSame(
+    warnings().map(({ args: [text] }) => /exposes "(.*?)"/.exec(String(text))?.[1]),
+    ['nothing', 'text', 'request', 'a/b', '__proto__'],
+  )
 })
 
 t.test('a value that is no actor is refused', async (t) => {

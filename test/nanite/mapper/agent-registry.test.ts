@@ -20,7 +20,10 @@ t.test('an agent that stops pinging is not chosen until it pings again, even if 
   t.strictSame(told, [])
   await cluster.sim.run(3_000)
   t.strictSame(told.splice(0), [`-${first}`])
-  t.strictSame(cluster.mapper.agents().map(({ identity }) => identity), [cluster.name(1)])
+  t.strictSame(
+    cluster.mapper.agents().map(({ identity }) => identity),
+    [cluster.name(1)],
+  )
   hang = false
   await cluster.sim.run(2_000)
   t.strictSame(told, [`+${first}`])
@@ -65,14 +68,20 @@ t.test('an exception in a callback is emitted by the peer, and has no other effe
   })
   mapper.request('/mock/list', '', 'all', async () => Promise.reject(new Error('later in the callback')))
   mapper.request('/mock/yields', '', {
-    intermediate_handler: { testkey: () => {
-      throw new Error('in the handler')
-    } },
+    intermediate_handler: {
+      testkey: () => {
+        throw new Error('in the handler')
+      },
+    },
   })
   await sim.run(100)
-  t.strictSame(errors.slice(1).map((error) => (error as Error).message).sort(), [
-    'in the callback', 'in the handler', 'in the handler', 'in the handler', 'later in the callback',
-  ])
+  t.strictSame(
+    errors
+      .slice(1)
+      .map((error) => (error as Error).message)
+      .sort(),
+    ['in the callback', 'in the handler', 'in the handler', 'in the handler', 'later in the callback'],
+  )
 })
 
 t.test('malformed adverts are ignored', async (t) => {
@@ -81,8 +90,16 @@ t.test('malformed adverts are ignored', async (t) => {
   const many = Array.from({ length: 20_000 }, (_, i) => `/s/${i}`)
   const good = { services: ['/mock/list'], tags: [], pingMs: 1_000 }
   for (const advert of [
-    5, null, 'text', [], {}, { ...good, services: 'all' }, { ...good, tags: 5 }, { ...good, pingMs: NaN },
-    { ...good, services: many }, { ...good, tags: many },
+    5,
+    null,
+    'text',
+    [],
+    {},
+    { ...good, services: 'all' },
+    { ...good, tags: 5 },
+    { ...good, pingMs: NaN },
+    { ...good, services: many },
+    { ...good, tags: many },
   ]) {
     stranger.set('nanite:agent', good)
     await cluster.sim.run(3_000)
@@ -120,14 +137,20 @@ t.test('malformed replies are reported as missing answers', async (t) => {
   answers.push(keys())
   const { job } = await cluster.answer('/mock/list')
   const state = job.intermediate_state[stranger.name] ?? {}
-  t.strictSame(Object.entries(state), ['__proto__', 'constructor', '*', ''].map((key) => [key, [key]]))
+  t.strictSame(
+    Object.entries(state),
+    ['__proto__', 'constructor', '*', ''].map((key) => [key, [key]]),
+  )
   t.equal(({} as Record<string, unknown>)['0'], undefined)
 })
 
 t.test('a restarted peer offers the same routes again', async (t) => {
   const cluster = await SimulatedAgents.of(2)
   let isStopped = false
-  void cluster.peer(0).stop().then(() => (isStopped = true))
+  void cluster
+    .peer(0)
+    .stop()
+    .then(() => (isStopped = true))
   await cluster.sim.run(2_000)
   t.ok(isStopped)
   t.equal(cluster.mapper.agents().length, 1)
@@ -163,7 +186,7 @@ t.test('choosing one of 1,000 agents takes one pass over them at most', async (t
     const name = `10.1.${i >> 8}.${i & 255}:9000`
     registry.alive(name)
     registry.published(name, 'nanite:agent', { services: ['/mock/list', '/mock/other'], tags: [], pingMs: 1_000 })
-    registry.published(name, 'nanite:status', 1 + (i * 7_919) % 1_000)
+    registry.published(name, 'nanite:status', 1 + ((i * 7_919) % 1_000))
   }
   const candidates = registry.candidates('/mock/list')
   t.equal(candidates.length, 1_000)
@@ -176,7 +199,11 @@ t.test('choosing one of 1,000 agents takes one pass over them at most', async (t
     },
   })
   const agentSelector = new AgentSelector(port.random)
-  for (const [selector, wanted] of [['least_loaded', 1_000], ['random', 1], ['rr', 1]] as const) {
+  for (const [selector, wanted] of [
+    ['least_loaded', 1_000],
+    ['random', 1],
+    ['rr', 1],
+  ] as const) {
     reads = 0
     t.equal(agentSelector.choose(selector, '/mock/list', counted).length, 1)
     t.equal(reads, wanted, selector)
@@ -202,7 +229,10 @@ t.test('a register callback can send a request to its agent', async (t) => {
   // A mapper that is created later finds the existing agents.
   mappers.push(new Mapper(peer as never, { callbacks }))
   await sim.run(1_000)
-  t.strictSame(mappers.map((mapper) => mapper.agents().length), [5, 5])
+  t.strictSame(
+    mappers.map((mapper) => mapper.agents().length),
+    [5, 5],
+  )
   const all = agents.map(({ identity }) => ({ [identity]: [1, 2, 3] }))
   const byName = (a: unknown, b: unknown): number => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1)
   t.strictSame(outcomes.sort(byName), [...all, ...all].sort(byName))

@@ -13,7 +13,10 @@ t.test('a push outlasts the timeout of its mapper; its own timeout ends it with 
   mapper.push('/no/agent', 'offline', { timeout: 400, offline_failsafe: true })
   await sim.run(2_000)
   t.strictSame(sent(), numbers(5))
-  t.match(facts(lost), [['urgent', 'ERR_TIMEOUT'], ['offline', 'ERR_TIMEOUT', false]])
+  t.match(facts(lost), [
+    ['urgent', 'ERR_TIMEOUT'],
+    ['offline', 'ERR_TIMEOUT', false],
+  ])
   t.match(lost[0], { type: '/mail/send', token: /^[0-9a-f]{32}$/, message: /^a push of "\/mail\/send" / })
 })
 
@@ -35,7 +38,10 @@ t.test('the pushes of a killed agent are reported, and without a listener counte
   sim.crash(0)
   await sim.run(2_000)
   t.strictSame(sent(), [0])
-  t.strictSame(facts(lost).sort(), [[1, 'ERR_PEER_LOST', true], [2, 'ERR_PEER_LOST', true]])
+  t.strictSame(facts(lost).sort(), [
+    [1, 'ERR_PEER_LOST', true],
+    [2, 'ERR_PEER_LOST', true],
+  ])
   cluster.peer(2).removeAllListeners('error')
   const warnings = await warningsOf(async () => {
     for (const i of numbers(12)) mapper.push('/mail/send', i)
@@ -52,7 +58,10 @@ t.test('an agent that stops returns its waiting pushes, and another agent runs t
   await sim.run(50)
   void cluster.agent(0).stop({ grace: 250 })
   await sim.run(2_000)
-  t.strictSame(mails.map(({ sent }) => sorted(sent)), ['0', '2,3,4'])
+  t.strictSame(
+    mails.map(({ sent }) => sorted(sent)),
+    ['0', '2,3,4'],
+  )
   t.strictSame(facts(lost), [[1, 'ERR_PEER_LOST', true]])
 })
 
@@ -65,7 +74,10 @@ for (const part of ['agent', 'peer'] as const) {
     void (part === 'agent' ? cluster.agent(0).stop({ grace: 0 }) : cluster.peer(0).stop())
     await sim.run(1_000)
     t.strictSame([sent(), lost], [[0, 1], []])
-    t.match(facts(errors[0]), [[2, 'ERR_PEER_LOST'], [3, 'ERR_DRAINING']])
+    t.match(facts(errors[0]), [
+      [2, 'ERR_PEER_LOST'],
+      [3, 'ERR_DRAINING'],
+    ])
   })
 }
 
@@ -104,7 +116,10 @@ t.test('pushes and requests to one agent begin in the order in which they were m
     else cluster.ask('/mock/echo', i)
   }
   await sim.run(100)
-  t.strictSame(cluster.mocks[0]?.seen.map(({ payload }) => payload), numbers(6))
+  t.strictSame(
+    cluster.mocks[0]?.seen.map(({ payload }) => payload),
+    numbers(6),
+  )
 })
 
 t.test('a payload that is changed later arrives as it was, offline or at a second agent', async (t) => {
@@ -129,9 +144,10 @@ t.test('an action may return the same object for each request', async (t) => {
   Object.assign(cluster.mocks[0] as object, { echo: (id: number) => Object.assign(result, { id }) })
   const asked = [1, 2, 3].map((id) => cluster.ask('/mock/echo', id))
   await cluster.sim.run(100)
-  t.strictSame(asked.flatMap(({ outcomes }) => Object.values(outcomes[0]?.results ?? {})), [
-    { id: 1 }, { id: 2 }, { id: 3 },
-  ])
+  t.strictSame(
+    asked.flatMap(({ outcomes }) => Object.values(outcomes[0]?.results ?? {})),
+    [{ id: 1 }, { id: 2 }, { id: 3 }],
+  )
 })
 
 t.test('a request and a push for a route that their agent has lost go to another agent', async (t) => {
@@ -151,7 +167,10 @@ t.test('an agent that restarts is not chosen by the routes or the status of its 
   await sim.run(3_000)
   new Agent(sim.restart(0), { status_proc: () => new Promise(() => undefined) }).register(new Mail(cluster.peer(0), 1))
   await sim.run(3_000)
-  t.strictSame(mapper.agents().map(({ identity, status }) => [identity, status]), [[cluster.name(0), undefined]])
+  t.strictSame(
+    mapper.agents().map(({ identity, status }) => [identity, status]),
+    [[cluster.name(0), undefined]],
+  )
 })
 
 t.test('a push is reported if its frame is lost although the mapper sees no lost connection', async (t) => {
@@ -178,7 +197,10 @@ t.test('a mapper that stood still sends nothing to an agent that was killed mean
   await sim.run(10_000)
   t.strictSame(facts(lost), [])
   t.equal(sorted(sent()), numbers(20).join())
-  t.strictSame(asked.map(({ outcomes }) => outcomes[0]?.results), numbers(2).map((i) => ({ [cluster.name(1)]: i })))
+  t.strictSame(
+    asked.map(({ outcomes }) => outcomes[0]?.results),
+    numbers(2).map((i) => ({ [cluster.name(1)]: i })),
+  )
 })
 
 t.test('a mapper that stood still for longer than agent_timeout keeps its agents', async (t) => {

@@ -26,9 +26,7 @@ t.test('a killed process is reported as missing, and chosen again when it is bac
   const running = ask({ selector: 'all' }, 1_000)
   await ask({ target: first.name }, 0)
   first.child.kill('SIGKILL')
-  t.strictSame(await running, [
-    { [second.name]: second.child.pid }, [{ agent: first.name, reason: 'ERR_PEER_LOST' }],
-  ])
+  t.strictSame(await running, [{ [second.name]: second.child.pid }, [{ agent: first.name, reason: 'ERR_PEER_LOST' }]])
   for (const each of [mapper, other]) {
     await reaches(each, 1)
     t.strictSame(Object.keys((await ask({ selector: 'all' }, 0, each))[0]), [second.name])

@@ -36,7 +36,10 @@ async function stage(t: Test) {
   const peer = async (seeds: readonly string[] = []) => {
     const queue = await openQueue(`file://${folder}`)
     const peer = await new Telepathine(0, [...seeds]).start().ready()
-    ends.push(() => peer.stop(), () => queue.close())
+    ends.push(
+      () => peer.stop(),
+      () => queue.close(),
+    )
     return { peer, queue }
   }
   return {
@@ -106,16 +109,22 @@ t.test('a queued offline_failsafe request survives its mapper', async (t) => {
   t.teardown(() => echo.restore())
   const first = await newMapper()
   const stopped = new Promise<Job>((resolve) => {
-    t.equal(first.request('/mock/echo', 'kept', { offline_failsafe: true }, (_, job) => resolve(job)), 'offline')
+    t.equal(
+      first.request('/mock/echo', 'kept', { offline_failsafe: true }, (_, job) => resolve(job)),
+      'offline',
+    )
   })
-  await until(async () => await stored() === 1)
+  await until(async () => (await stored()) === 1)
   await first.stop()
   t.strictSame((await stopped).missing, [{ agent: '', reason: 'ERR_STOPPED' }])
   const second = await newMapper()
   const agent = await newAgent(second.identity)
   // The queue delivers both in order.
   t.strictSame((await outcome(second, '/mock/echo', 'later', { persistent: true }))[0], { [agent.identity]: 'later' })
-  t.strictSame(echo.args.map(([payload]) => payload), ['kept', 'later'])
+  t.strictSame(
+    echo.args.map(([payload]) => payload),
+    ['kept', 'later'],
+  )
 })
 
 t.test('a queued request expires, and excludes a target, tags and mappers without a queue', async (t) => {
@@ -145,6 +154,6 @@ t.test('a queued offline request calls back at the timeout of its mapper, and st
   const mapper = await newMapper({ offline_failsafe: true, timeout: 20 })
   const jobs: Job[] = []
   mapper.request('/mock/echo', 1, (_, job) => void jobs.push(job))
-  await until(async () => jobs.length > 0 && await stored() === 1)
+  await until(async () => jobs.length > 0 && (await stored()) === 1)
   t.strictSame(jobs[0]?.missing, [{ agent: '', reason: 'ERR_TIMEOUT' }])
 })

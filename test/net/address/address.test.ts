@@ -2,7 +2,13 @@ import fc from 'fast-check'
 import t from 'tap'
 import { isName } from '../../../lib/gossip/identity.js'
 import {
-  addressLookup, familyOf, formatAddress, isLoopback, parseAddress, parseHost, remoteHost,
+  addressLookup,
+  familyOf,
+  formatAddress,
+  isLoopback,
+  parseAddress,
+  parseHost,
+  remoteHost,
 } from '../../../lib/net/address/address.js'
 import { holds } from '../../fixtures/holds.js'
 
@@ -33,13 +39,56 @@ t.test('addresses are parsed, and formatted canonically', async (t) => {
 
 t.test('malformed addresses are refused with the rule and the value', async (t) => {
   const malformed = [
-    '', ':', '127.0.0.1:', '127.0.0.1', 'localhost', '9000',
-    ':65536', ':99999', ':-1', ':+1', ':1.5', ':1e3', ':0x10', ': 1', ':1 ', ':01', 'a:1:2', 'a:1\n', '\na:1',
-    '1.2.3:5', '1.2.3.4.5:6', '256.1.1.1:5', '01.2.3.4:5', '1:5', '0x7f:5', '0x7f.0.0.0x1:5',
-    '::1:9000', '::1', '[::1]', '[::1]:', '[::1:9000', '::1]:9000', '[]:9000', '[::g]:9000',
-    '[127.0.0.1]:9000', '[localhost]:9000', '[fe80::1%]:9000', '[fe80::1%a%b]:9000', '[fe80::1%a b]:9000',
-    'a..b:1', '.a:1', '-a:1', 'a-:1', 'a b:1', 'ä:1', 'a/b:1', 'http://a:1', 'user@a:1',
-    `${'a'.repeat(64)}:1`, `${'a.'.repeat(127)}a:1`,
+    '',
+    ':',
+    '127.0.0.1:',
+    '127.0.0.1',
+    'localhost',
+    '9000',
+    ':65536',
+    ':99999',
+    ':-1',
+    ':+1',
+    ':1.5',
+    ':1e3',
+    ':0x10',
+    ': 1',
+    ':1 ',
+    ':01',
+    'a:1:2',
+    'a:1\n',
+    '\na:1',
+    '1.2.3:5',
+    '1.2.3.4.5:6',
+    '256.1.1.1:5',
+    '01.2.3.4:5',
+    '1:5',
+    '0x7f:5',
+    '0x7f.0.0.0x1:5',
+    '::1:9000',
+    '::1',
+    '[::1]',
+    '[::1]:',
+    '[::1:9000',
+    '::1]:9000',
+    '[]:9000',
+    '[::g]:9000',
+    '[127.0.0.1]:9000',
+    '[localhost]:9000',
+    '[fe80::1%]:9000',
+    '[fe80::1%a%b]:9000',
+    '[fe80::1%a b]:9000',
+    'a..b:1',
+    '.a:1',
+    '-a:1',
+    'a-:1',
+    'a b:1',
+    'ä:1',
+    'a/b:1',
+    'http://a:1',
+    'user@a:1',
+    `${'a'.repeat(64)}:1`,
+    `${'a.'.repeat(127)}a:1`,
   ]
   for (const text of malformed) {
     t.throws(() => parseAddress(text), { code: 'ERR_ADDRESS', message: JSON.stringify(text) }, JSON.stringify(text))
@@ -92,7 +141,10 @@ t.test('every peer name that the protocol accepts is an address', async (t) => {
     fc.tuple(text, fc.nat(70_000)).map(([host, port]) => `${host}:${port}`),
     fc.tuple(text, text).map(([host, port]) => `[${host}]:${port}`),
   )
-  holds(fc.property(name, (each) => !isName(each) || parseAddress(each).port >= 0), 20_000)
+  holds(
+    fc.property(name, (each) => !isName(each) || parseAddress(each).port >= 0),
+    20_000,
+  )
   const hosts = fc.oneof(fc.ipV4(), fc.ipV6(), fc.domain())
   holds(fc.property(hosts, fc.nat(65_535), (host, port) => isName(formatAddress(parseHost(host), port))))
   t.pass()
@@ -118,7 +170,15 @@ t.test('the address map prefers entries with a port, and applies once', async (t
 })
 
 t.test('a malformed entry in an address map is refused', async (t) => {
-  const odd = [['a', 'b:1'], ['a:1', 'b'], ['a b', 'c'], ['a', ''], ['', 'a'], ['a:0', 'b:1'], ['a:1', 'b:0']] as const
+  const odd = [
+    ['a', 'b:1'],
+    ['a:1', 'b'],
+    ['a b', 'c'],
+    ['a', ''],
+    ['', 'a'],
+    ['a:0', 'b:1'],
+    ['a:1', 'b:0'],
+  ] as const
   for (const [from, to] of odd) {
     t.throws(() => addressLookup({ [from]: to }), { code: 'ERR_ADDRESS' }, `${from} to ${to}`)
   }

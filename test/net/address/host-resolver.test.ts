@@ -60,10 +60,13 @@ function slowSystem() {
   let now = 0
   const asked: string[] = []
   const open: Parameters<LookupAll>[2][] = []
-  const names = new HostResolver((host, _options, found) => {
-    asked.push(host)
-    open.push(found)
-  }, () => now)
+  const names = new HostResolver(
+    (host, _options, found) => {
+      asked.push(host)
+      open.push(found)
+    },
+    () => now,
+  )
   const failure = Object.assign(new Error('timeout'), { code: 'EAI_AGAIN' })
   const answer = (found?: LookupAddress[]): void => open.shift()?.(found ? null : failure, found ?? [])
   return { names, asked, answer, at: (ms: number) => void (now = ms) }

@@ -13,7 +13,7 @@ const withCertificate = (...args: Parameters<typeof certificates>): CertificateA
   new CertificateAuthenticator(certificates(...args), 5_000)
 const withKey = (): KeyAuthenticator => new KeyAuthenticator(new Keyring(['some key of the cluster'], 'test'), 1_000)
 
-t.test('both sides present a certificate, which must be valid for the peer\'s name', async (t) => {
+t.test("both sides present a certificate, which must be valid for the peer's name", async (t) => {
   const [one, two] = [withCertificate('one'), withCertificate('two')]
   const { port, next } = await listen(t, one)
   const client = (await dial(t, two, port)) as TLSSocket

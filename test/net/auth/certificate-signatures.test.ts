@@ -7,7 +7,8 @@ import { Certificates } from '../../../lib/net/auth/certificates.js'
 import { CertificateSignatures } from '../../../lib/net/auth/certificate-signatures.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 
-const pem = (file: string): string => readFileSync(join(import.meta.dirname, '../../fixtures/tls/signers', file), 'utf8')
+const pem = (file: string): string =>
+  readFileSync(join(import.meta.dirname, '../../fixtures/tls/signers', file), 'utf8')
 const of = (name: string): Certificates =>
   new Certificates({ cert: pem(`${name}.pem`), key: pem(`${name}.key`), ca: pem('root.pem') }, '127.0.0.1')
 const verifier = new CertificateSignatures(of('ec'))
@@ -55,7 +56,13 @@ t.test('certificates of another issuer or for another purpose are refused', asyn
   t.type(verifier.trust(chain, name, now), 'function')
   for (let at = 0; at < 40; at++) {
     t.equal(verifier.trust(chain.subarray(0, at), name, now), undefined)
-    t.doesNotThrow(() => verifier.trust(chain.map((byte, i) => (i === at ? byte ^ 0x55 : byte)), name, now))
+    t.doesNotThrow(() =>
+      verifier.trust(
+        chain.map((byte, i) => (i === at ? byte ^ 0x55 : byte)),
+        name,
+        now,
+      ),
+    )
   }
 })
 

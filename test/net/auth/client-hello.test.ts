@@ -13,8 +13,8 @@ async function firstBytes(t: Test, dial: (port: number) => TLSSocket): Promise<B
   t.teardown(() => server.close())
   await once(server, 'listening')
   const client = dial((server.address() as AddressInfo).port).on('error', () => undefined)
-  const [socket] = await once(server, 'connection') as [Socket]
-  const [bytes] = await once(socket, 'data') as [Buffer]
+  const [socket] = (await once(server, 'connection')) as [Socket]
+  const [bytes] = (await once(socket, 'data')) as [Buffer]
   socket.destroy()
   client.destroy()
   return bytes
@@ -26,7 +26,7 @@ async function sessionOf(t: Test): Promise<Buffer> {
   t.teardown(() => server.close())
   await once(server, 'listening')
   const client = connect({ port: (server.address() as AddressInfo).port, rejectUnauthorized: false })
-  const [session] = await once(client, 'session') as [Buffer]
+  const [session] = (await once(client, 'session')) as [Buffer]
   client.destroy()
   return session
 }

@@ -16,8 +16,10 @@ t.test('the first key encrypts, and all keys are found by id', async (t) => {
 
 t.test('derived keys depend on key, cluster and purpose, and never change', async (t) => {
   const rings = [new Keyring([secret], 'test'), new Keyring([secret], 'other'), new Keyring([`${secret} `], 'test')]
-  const derived = rings.flatMap(({ first: { id, datagrams, connections } }) =>
-    [id, ...[datagrams, connections].map((key) => key.export().toString('hex'))])
+  const derived = rings.flatMap(({ first: { id, datagrams, connections } }) => [
+    id,
+    ...[datagrams, connections].map((key) => key.export().toString('hex')),
+  ])
   t.equal(new Set(derived).size, 9)
   t.equal(derived[1]?.toString().length, 64)
   // Pinned: peers of different versions have to understand each other.

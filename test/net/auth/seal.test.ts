@@ -86,9 +86,10 @@ t.test('a receiver that has just started refuses datagrams older than 30 s', asy
   const then = 1_800_000_000_000
   const datagrams = [0, 10_000, 20_000].map((ms) => sealOf([old], () => then + ms).seal(parts))
   const fresh = sealOf([old], () => then + 45_000)
-  t.strictSame(datagrams.map((each) => text(fresh.open(each))), [
-    '! replayed, or clocks differ: 45 s', '! replayed, or clocks differ: 35 s', 'one two',
-  ])
+  t.strictSame(
+    datagrams.map((each) => text(fresh.open(each))),
+    ['! replayed, or clocks differ: 45 s', '! replayed, or clocks differ: 35 s', 'one two'],
+  )
 })
 
 t.test('datagrams from a clock 30 s ahead are refused, too', async (t) => {

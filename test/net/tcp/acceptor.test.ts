@@ -30,12 +30,13 @@ async function serve(t: Test, limits: Partial<SocketLimits>, use?: 'http' | 'ser
       identified()
       finish('peer')(socket)
     },
-    http: use === 'http'
-      ? (socket, head) => {
-          log.push(`http ${Buffer.from(head).toString('latin1')}`)
-          finish('body')(socket)
-        }
-      : undefined,
+    http:
+      use === 'http'
+        ? (socket, head) => {
+            log.push(`http ${Buffer.from(head).toString('latin1')}`)
+            finish('body')(socket)
+          }
+        : undefined,
     ...(use === 'server' && {
       server: { opened: ignore, arrived: ignore, forget: ignore, accept: finish('client'), closed: ignore },
     }),
@@ -140,7 +141,10 @@ t.test('clients of a server neither count against the limits for peers, nor are 
     client.write('GET ')
     await closed(client)
   }
-  t.strictSame(log.slice(1), silent.map(() => 'client GET '))
+  t.strictSame(
+    log.slice(1),
+    silent.map(() => 'client GET '),
+  )
 })
 
 t.test('a server gets a silent connection after a while, and when the acceptor closes', async (t) => {

@@ -27,7 +27,10 @@ for (const host of ['127.0.0.1', '::1']) {
     near.write(Buffer.alloc(20 << 20))
     const unacknowledged = (await readUnacknowledged())(near)
     t.ok(unacknowledged !== undefined && unacknowledged.bytes > 0, 'the remote end does not read')
-    const connections = [{ socket: near, unansweredMs: 1e6 }, { socket: far, unansweredMs: 1e6 }]
+    const connections = [
+      { socket: near, unansweredMs: 1e6 },
+      { socket: far, unansweredMs: 1e6 },
+    ]
     t.strictSame(await findDeadConnections(connections, 1e6), [connections[1]], 'a slow connection is not dead')
     t.strictSame(await findDeadConnections(connections, 1e7), [])
   })

@@ -39,9 +39,19 @@ t.test('the size is exactly what will be written', async (t) => {
     const queue = of(...lengths)
     const { bytes, frames } = queue
     const batches = takeAll(queue)
-    t.equal(batches.reduce((sum, batch) => sum + batch.bytes, 0), bytes, lengths.join())
-    t.equal(batches.flatMap(({ buffers }) => buffers).reduce((sum, buffer) => sum + buffer.length, 0), bytes)
-    t.equal(batches.reduce((sum, batch) => sum + batch.frames, 0), frames)
+    t.equal(
+      batches.reduce((sum, batch) => sum + batch.bytes, 0),
+      bytes,
+      lengths.join(),
+    )
+    t.equal(
+      batches.flatMap(({ buffers }) => buffers).reduce((sum, buffer) => sum + buffer.length, 0),
+      bytes,
+    )
+    t.equal(
+      batches.reduce((sum, batch) => sum + batch.frames, 0),
+      frames,
+    )
     t.strictSame([queue.bytes, queue.frames], [0, 0])
   }
 })

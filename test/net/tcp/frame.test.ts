@@ -1,7 +1,14 @@
 import { hash } from 'node:crypto'
 import fc from 'fast-check'
 import t from 'tap'
-import { bulkBit, type FrameChunk, chunkBytesMax, encodeChunks, FrameDecoder, moreBit } from '../../../lib/net/tcp/frame.js'
+import {
+  bulkBit,
+  type FrameChunk,
+  chunkBytesMax,
+  encodeChunks,
+  FrameDecoder,
+  moreBit,
+} from '../../../lib/net/tcp/frame.js'
 import { FrameQueue } from '../../../lib/net/tcp/frame-queue.js'
 import { holds } from '../../fixtures/holds.js'
 
@@ -14,8 +21,10 @@ const decoderOf = (limit = limitBytes) => {
 }
 
 const wire = (chunks: readonly FrameChunk[]): Buffer => Buffer.concat(encodeChunks(chunks))
-const small = (...parts: Uint8Array[]): FrameChunk =>
-  ({ header: parts.reduce((sum, part) => sum + part.length, 0), parts })
+const small = (...parts: Uint8Array[]): FrameChunk => ({
+  header: parts.reduce((sum, part) => sum + part.length, 0),
+  parts,
+})
 const header = (value: number): Buffer => {
   const bytes = Buffer.alloc(4)
   bytes.writeUInt32BE(value)
@@ -72,8 +81,11 @@ t.test('a truncated stream yields its complete frames and is pending', async () 
       const { frames, decoder } = decoderOf()
       const refusal = decoder.push(bytes.subarray(0, length))
       const ends = [0, 9, 19]
-      return refusal === undefined && frames.length === ends.filter((end) => end > 0 && end <= length).length &&
+      return (
+        refusal === undefined &&
+        frames.length === ends.filter((end) => end > 0 && end <= length).length &&
         decoder.pending === !ends.includes(length)
+      )
     }),
   )
 })
@@ -157,7 +169,10 @@ t.test('a frame within one read is a view of it, a frame across two reads a copy
   decoder.push(bytes.subarray(16))
   t.equal(views[0]?.buffer, bytes.buffer)
   t.not(views[1]?.buffer, bytes.buffer)
-  t.strictSame(views.map((view) => Buffer.from(view).toString()), ['inside', 'across'])
+  t.strictSame(
+    views.map((view) => Buffer.from(view).toString()),
+    ['inside', 'across'],
+  )
 })
 
 t.test('large parts are not copied, small ones are joined in one buffer', async (t) => {

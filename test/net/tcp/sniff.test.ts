@@ -35,5 +35,8 @@ t.test('gives a server that shares the port all that is not from a peer', async 
     }
   }
   const hello = Uint8Array.of(0x16, 3, 1)
-  t.strictSame(verdicts.map((verdict) => sniffShared(hello, () => verdict)), ['tls', 'client', undefined])
+  t.strictSame(
+    verdicts.map((verdict) => sniffShared(hello, () => verdict)),
+    ['tls', 'client', undefined],
+  )
 })

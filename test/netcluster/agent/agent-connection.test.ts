@@ -9,22 +9,25 @@ function message(channel: string, event: string): Uint8Array {
   return Buffer.concat([encodeHead(channel, event, false), empty])
 }
 
-t.test('a client that violates the protocol is disconnected, without affecting others', async t => {
+t.test('a client that violates the protocol is disconnected, without affecting others', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const garbage: [string, (raw: RawConnection) => unknown][] = [
-    ['no frames', raw => raw.socket.write('GET / HTTP/1.1\r\n\r\n')],
-    ['no hello', raw => raw.send(message('A', 'log'))],
-    ['another protocol', raw => raw.send(encodeNote(kinds.hello, { protocol: 2, channel: 'A' }))],
-    ['another channel', raw => raw.send(encodeNote(kinds.hello, { protocol: 1, channel: 'B' }))],
-    ['a frame too large', raw => raw.socket.write(Buffer.from('bfffffff', 'hex'))],
-    ['a message of another channel', async raw => (await raw.hello('A')).send(message('B', 'log'))],
-    ['no message', async raw => (await raw.hello('A')).send(Buffer.of(kinds.message, 9, 9, 9))],
-    ['a process id that is no number', raw => {
-      const pid = { valueOf: 1, toString: 1 }
-      raw.send(encodeNote(kinds.hello, { protocol: 1, channel: 'A', pid }), Buffer.of(kinds.message, 9, 9, 9))
-    }],
-    ['a frame of a server', async raw => (await raw.hello('A')).send(encodeNote(kinds.welcome, {}))],
+    ['no frames', (raw) => raw.socket.write('GET / HTTP/1.1\r\n\r\n')],
+    ['no hello', (raw) => raw.send(message('A', 'log'))],
+    ['another protocol', (raw) => raw.send(encodeNote(kinds.hello, { protocol: 2, channel: 'A' }))],
+    ['another channel', (raw) => raw.send(encodeNote(kinds.hello, { protocol: 1, channel: 'B' }))],
+    ['a frame too large', (raw) => raw.socket.write(Buffer.from('bfffffff', 'hex'))],
+    ['a message of another channel', async (raw) => (await raw.hello('A')).send(message('B', 'log'))],
+    ['no message', async (raw) => (await raw.hello('A')).send(Buffer.of(kinds.message, 9, 9, 9))],
+    [
+      'a process id that is no number',
+      (raw) => {
+        const pid = { valueOf: 1, toString: 1 }
+        raw.send(encodeNote(kinds.hello, { protocol: 1, channel: 'A', pid }), Buffer.of(kinds.message, 9, 9, 9))
+      },
+    ],
+    ['a frame of a server', async (raw) => (await raw.hello('A')).send(encodeNote(kinds.welcome, {}))],
   ]
   for (const [what, act] of garbage) {
     const raw = new RawConnection(t, server, 'A')
@@ -36,27 +39,29 @@ t.test('a client that violates the protocol is disconnected, without affecting o
   t.strictSame(await two.before('end'), [])
 })
 
-t.test('messages are received from single bytes and from joined writes', async t => {
+t.test('messages are received from single bytes and from joined writes', async (t) => {
   const server = await serve(t, { A: {} })
   const two = await on(t, server, 'A')
   const raw = await new RawConnection(t, server, 'A').hello('A')
-  const bytes = Buffer.concat([message('A', 'one'), message('A', 'two')].flatMap(frame => {
-    const header = Buffer.alloc(4)
-    header.writeUInt32BE(frame.length)
-    return [header, frame]
-  }))
+  const bytes = Buffer.concat(
+    [message('A', 'one'), message('A', 'two')].flatMap((frame) => {
+      const header = Buffer.alloc(4)
+      header.writeUInt32BE(frame.length)
+      return [header, frame]
+    }),
+  )
   for (const byte of bytes) {
     raw.socket.write(Buffer.of(byte))
-    await new Promise(resolve => setImmediate(resolve))
+    await new Promise((resolve) => setImmediate(resolve))
   }
   t.strictSame(await two.before('two'), ['A:one'])
   raw.send(message('A', 'three'), message('A', 'four'))
   t.strictSame(await two.before('four'), ['A:one', 'A:two', 'A:three'])
-  const acknowledged = () => raw.frames.filter(frame => frame[0] === kinds.acknowledged).map(frame => frame[4]!)
+  const acknowledged = () => raw.frames.filter((frame) => frame[0] === kinds.acknowledged).map((frame) => frame[4]!)
   await until(() => acknowledged().reduce((sum, count) => sum + count, 0) === 4)
 })
 
-t.test('a stalled agent delays others only briefly, and learns how much it missed', { timeout: 50_000 }, async t => {
+t.test('a stalled agent delays others only briefly, and learns how much it missed', { timeout: 50_000 }, async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const stalled = await new RawConnection(t, server, 'A').hello('A')
@@ -64,17 +69,17 @@ t.test('a stalled agent delays others only briefly, and learns how much it misse
   const count = 300
   for (let i = 0; i < count; i++) {
     if (one.agent.emit('n', Buffer.alloc(100_000))) continue
-    await new Promise<void>(resolve => one.agent.events.once('drain', resolve))
+    await new Promise<void>((resolve) => one.agent.events.once('drain', resolve))
   }
   one.agent.emit('end')
   t.equal((await two.before('end')).length, count, '30 MB reached the other agent')
   stalled.socket.resume()
-  const missed = () => stalled.frames.filter(frame => frame[0] === kinds.missed)
+  const missed = () => stalled.frames.filter((frame) => frame[0] === kinds.missed)
   await until(() => missed().length > 0)
   one.agent.emit('after')
   const isAfter = (frame: Uint8Array) => messageParts(frame) !== undefined && frame.length < 100
   await until(() => stalled.frames.some(isAfter))
-  const heard = stalled.frames.filter(frame => frame[0] === kinds.message).length
+  const heard = stalled.frames.filter((frame) => frame[0] === kinds.message).length
   const left = missed().reduce((sum, frame) => sum + Buffer.from(frame).readUInt32BE(1), 0)
   t.equal(heard + left, count + 2, `heard ${heard}, missed ${left}`)
   t.ok(left > 0)

@@ -8,7 +8,7 @@ import { encodeNote, kinds } from '../../../lib/netcluster/packet.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { TestAgent, on, serve, socketFolder } from '../fixtures/channels.js'
 
-t.test('agents of a channel receive the messages of each other once, and their own in memory', async t => {
+t.test('agents of a channel receive the messages of each other once, and their own in memory', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   one.agent.emit('log', { text: 'TESTE' })
@@ -20,7 +20,7 @@ t.test('agents of a channel receive the messages of each other once, and their o
   t.strictSame(await one.before('back'), ['A:log', 'A:end'], 'its own message does not return from the server')
 })
 
-t.test('patterns match the whole name of an event', async t => {
+t.test('patterns match the whole name of an event', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const heard: string[] = []
@@ -32,7 +32,7 @@ t.test('patterns match the whole name of an event', async t => {
   t.strictSame(heard, ['lo.*', 'log', '.*', '.*'])
 })
 
-t.test('once listeners are called once, and removeListener removes a single listener', async t => {
+t.test('once listeners are called once, and removeListener removes a single listener', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const heard: string[] = []
@@ -47,7 +47,7 @@ t.test('once listeners are called once, and removeListener removes a single list
   t.strictSame(heard, ['once', 'first', 'third', 'first', 'third'])
 })
 
-t.test('a thousand small messages and large ones arrive whole and in order', async t => {
+t.test('a thousand small messages and large ones arrive whole and in order', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const large = 'x'.repeat(1_000_000)
@@ -56,27 +56,33 @@ t.test('a thousand small messages and large ones arrive whole and in order', asy
   one.agent.emit('bytes', Buffer.alloc(3_000_000, 7))
   one.agent.emit('end')
   await two.before('end')
-  t.strictSame(two.packets.slice(0, 1_000).map(({ data }) => data), Array.from({ length: 1_000 }, (_, i) => i))
+  t.strictSame(
+    two.packets.slice(0, 1_000).map(({ data }) => data),
+    Array.from({ length: 1_000 }, (_, i) => i),
+  )
   t.equal(two.packets[1_000]?.data === large, true)
   t.ok(Buffer.alloc(3_000_000, 7).equals(two.packets[1_001]?.data as Buffer))
 })
 
-t.test('the data of an event with a long name arrives', async t => {
+t.test('the data of an event with a long name arrives', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const values = [{ a: 1 }, 'short', 'x'.repeat(100), '語'.repeat(4_096)]
   for (const length of [250, 251, 252, 600, 1_024]) for (const data of values) one.agent.emit('e'.repeat(length), data)
   one.agent.emit('end')
   await two.before('end')
-  t.strictSame(two.packets.slice(0, -1).map(({ data }) => data), [250, 251, 252, 600, 1_024].flatMap(() => values))
+  t.strictSame(
+    two.packets.slice(0, -1).map(({ data }) => data),
+    [250, 251, 252, 600, 1_024].flatMap(() => values),
+  )
 })
 
-t.test('connect calls back once connected, or with the error', async t => {
+t.test('connect calls back once connected, or with the error', async (t) => {
   const server = await serve(t, { A: {} })
   const agent = new NCAgent({ socketdir: server.socketdir })
   t.teardown(() => agent.disconnect())
-  await new Promise<void>(resolve => {
-    void agent.connect('A', error => {
+  await new Promise<void>((resolve) => {
+    void agent.connect('A', (error) => {
       t.equal(error, undefined)
       t.type(agent.uuid, 'string')
       resolve()
@@ -87,7 +93,9 @@ t.test('connect calls back once connected, or with the error', async t => {
   const message = 'already connected to channel "A"; call disconnect() first'
   await t.rejects(agent.connect('A'), { code: 'ERR_OPTION', message })
   const other = new NCAgent({ socketdir: server.socketdir })
-  const error = await new Promise<NodeJS.ErrnoException | undefined>(resolve => void other.connect('missing', resolve))
+  const error = await new Promise<NodeJS.ErrnoException | undefined>(
+    (resolve) => void other.connect('missing', resolve),
+  )
   t.match(error, { code: 'ENOENT', message: /channel missing: no server listens at .*missing\.sock/ })
   await t.rejects(other.connect(''), { code: 'ERR_OPTION' })
   await other.connect('A')
@@ -95,7 +103,7 @@ t.test('connect calls back once connected, or with the error', async t => {
   await other.disconnect()
 })
 
-t.test('messages wait for the connection, and are refused after disconnect', async t => {
+t.test('messages wait for the connection, and are refused after disconnect', async (t) => {
   const server = await serve(t, { A: {} })
   const two = await on(t, server, 'A')
   const agent = new NCAgent({ socketdir: server.socketdir })
@@ -106,7 +114,7 @@ t.test('messages wait for the connection, and are refused after disconnect', asy
   agent.emit('last')
   await agent.disconnect()
   t.throws(() => agent.emit('late'), { code: 'ERR_STOPPED' })
-  t.equal(await two.before('last').then(before => before.join()), 'A:first')
+  t.equal(await two.before('last').then((before) => before.join()), 'A:first')
   two.agent.emit('still')
   t.equal(two.packets.at(-1)?.event, 'still', 'other agents stay connected')
   await agent.disconnect()
@@ -116,18 +124,18 @@ t.test('messages wait for the connection, and are refused after disconnect', asy
   await agent.disconnect()
 })
 
-t.test('disconnect cancels a pending connect', async t => {
+t.test('disconnect cancels a pending connect', async (t) => {
   const server = await serve(t, { A: {} })
   const agent = new NCAgent({ socketdir: server.socketdir })
   const connected = agent.connect('A')
   const undelivered: NCPacket[] = []
-  agent.events.on('undelivered', packets => undelivered.push(...packets))
+  agent.events.on('undelivered', (packets) => undelivered.push(...packets))
   agent.emit('never', 1)
   await Promise.all([t.rejects(connected, { code: 'ERR_STOPPED' }), agent.disconnect()])
   t.match(undelivered, [{ event: 'never', data: 1 }])
 })
 
-t.test('an invalid message is refused and reaches no listener', async t => {
+t.test('an invalid message is refused and reaches no listener', async (t) => {
   const server = await serve(t, { A: {} })
   const one = await on(t, server, 'A', { maxBufferBytes: 100_000 })
   t.throws(() => one.agent.emit(''), { code: 'ERR_KEY' })
@@ -141,33 +149,35 @@ t.test('an invalid message is refused and reaches no listener', async t => {
   t.throws(() => new NCAgent({ sokcetdir: '/tmp' } as never), { code: 'ERR_OPTION', message: /option sokcetdir/ })
 })
 
-t.test('emit returns false for a large backlog, and drain follows', async t => {
+t.test('emit returns false for a large backlog, and drain follows', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   let waited = 0
   for (let i = 0; i < 5_000; i++) {
     if (one.agent.emit('n', 'x'.repeat(1_000))) continue
     waited++
-    await new Promise<void>(resolve => one.agent.events.once('drain', resolve))
+    await new Promise<void>((resolve) => one.agent.events.once('drain', resolve))
   }
   one.agent.emit('end')
   t.equal((await two.before('end')).length, 5_000)
   t.ok(waited > 0, `waited ${waited} times`)
 })
 
-t.test('an exception in a listener is reported, and others are called', async t => {
+t.test('an exception in a listener is reported, and others are called', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const errors: string[] = []
-  two.agent.events.on('error', error => errors.push(error.message))
-  two.agent.on('log', () => { throw new Error('of a listener') })
+  two.agent.events.on('error', (error) => errors.push(error.message))
+  two.agent.on('log', () => {
+    throw new Error('of a listener')
+  })
   one.agent.emit('log')
   one.agent.emit('end')
   await two.before('end')
   t.strictSame(errors, ['of a listener'])
 })
 
-t.test('after a restart, waiting messages are sent once the other agents can reconnect', async t => {
+t.test('after a restart, waiting messages are sent once the other agents can reconnect', async (t) => {
   const server = await serve(t, { A: { propagatetochannels: 'B' }, B: {} })
   const { config } = server
   const [{ agent }, listener] = [await on(t, server, 'A'), await on(t, server, 'B')]
@@ -184,11 +194,11 @@ t.test('after a restart, waiting messages are sent once the other agents can rec
   t.strictSame(await listener.before('end'), ['A:meanwhile'])
 })
 
-t.test('an orderly restart loses no message, also of an agent that disconnects meanwhile', async t => {
+t.test('an orderly restart loses no message, also of an agent that disconnects meanwhile', async (t) => {
   const server = await serve(t, { A: {} })
   const [{ agent }, listener] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const undelivered: NCPacket[] = []
-  agent.events.on('undelivered', packets => undelivered.push(...packets))
+  agent.events.on('undelivered', (packets) => undelivered.push(...packets))
   agent.emit('taken')
   await listener.before('taken')
   agent.emit('in the socket')
@@ -199,12 +209,14 @@ t.test('an orderly restart loses no message, also of an agent that disconnects m
   t.strictSame(await listener.before('end'), ['A:taken', 'A:in the socket'])
 })
 
-t.test('a connection that is lost with a full buffer causes drain, and a warning without a listener', async t => {
+t.test('a connection that is lost with a full buffer causes drain, and a warning without a listener', async (t) => {
   const socketdir = await socketFolder(t)
-  const dying = createServer(socket => socket.once('data', () => {
-    for (const buffer of encodeFrames([encodeNote(kinds.welcome, { protocol: 1, uuid: 'a' })])) socket.write(buffer)
-    socket.once('data', () => socket.destroy())
-  })).listen(socketPath(socketdir, 'A'))
+  const dying = createServer((socket) =>
+    socket.once('data', () => {
+      for (const buffer of encodeFrames([encodeNote(kinds.welcome, { protocol: 1, uuid: 'a' })])) socket.write(buffer)
+      socket.once('data', () => socket.destroy())
+    }),
+  ).listen(socketPath(socketdir, 'A'))
   const agent = new NCAgent({ socketdir, maxBufferBytes: 1_000 })
   t.teardown(() => agent.disconnect().then(() => void dying.close()))
   await agent.connect('A')

@@ -10,7 +10,7 @@ function fail(error: unknown): void {
   throw error
 }
 
-t.test('listeners are called in the order of their registration', async t => {
+t.test('listeners are called in the order of their registration', async (t) => {
   const listeners = new Listeners()
   const calls: string[] = []
   listeners.add('.*', ({ event }) => calls.push(`all ${event}`), false)
@@ -21,22 +21,26 @@ t.test('listeners are called in the order of their registration', async t => {
   t.strictSame(calls, ['all log', 'log log', 'all other'])
 })
 
-t.test('a once listener is called once, even if it causes the same event', async t => {
+t.test('a once listener is called once, even if it causes the same event', async (t) => {
   const listeners = new Listeners()
   let calls = 0
-  listeners.add('log', () => {
-    calls++
-    listeners.call(packet('log'), fail)
-  }, true)
+  listeners.add(
+    'log',
+    () => {
+      calls++
+      listeners.call(packet('log'), fail)
+    },
+    true,
+  )
   listeners.call(packet('log'), fail)
   t.equal(calls, 1)
   t.notOk(listeners.has('log'))
 })
 
-t.test('remove affects only that listener, and ignores unknown ones', async t => {
+t.test('remove affects only that listener, and ignores unknown ones', async (t) => {
   const listeners = new Listeners()
   const calls: number[] = []
-  const [first, second, third] = [1, 2, 3].map(n => () => calls.push(n))
+  const [first, second, third] = [1, 2, 3].map((n) => () => calls.push(n))
   for (const listener of [first, second, third]) listeners.add('log', listener!, false)
   listeners.remove('log', second!)
   listeners.remove('log', second!)
@@ -46,26 +50,38 @@ t.test('remove affects only that listener, and ignores unknown ones', async t =>
   t.strictSame(calls, [1, 3])
 })
 
-t.test('an exception in a listener does not affect others', async t => {
+t.test('an exception in a listener does not affect others', async (t) => {
   const listeners = new Listeners()
   const failed: unknown[] = []
-  listeners.add('log', () => { throw new Error('thrown') }, false)
-  listeners.add('log', async () => { throw new Error('rejected') }, false)
+  listeners.add(
+    'log',
+    () => {
+      throw new Error('thrown')
+    },
+    false,
+  )
+  listeners.add(
+    'log',
+    async () => {
+      throw new Error('rejected')
+    },
+    false,
+  )
   let called = false
   listeners.add('log', () => (called = true), false)
-  listeners.call(packet('log'), error => failed.push(error))
-  await new Promise(resolve => setImmediate(resolve))
+  listeners.call(packet('log'), (error) => failed.push(error))
+  await new Promise((resolve) => setImmediate(resolve))
   t.ok(called)
   t.match(failed, [{ message: 'thrown' }, { message: 'rejected' }])
 })
 
-t.test('invalid patterns and listeners are refused', async t => {
+t.test('invalid patterns and listeners are refused', async (t) => {
   t.throws(() => new Listeners().add('(', () => 1, false), { code: 'ERR_KEY' })
   const message = 'listener must be a function, got 7'
   t.throws(() => new Listeners().add('log', 7 as never, false), { code: 'ERR_OPTION', message })
 })
 
-t.test('more event names than the cache holds are still matched', async t => {
+t.test('more event names than the cache holds are still matched', async (t) => {
   const listeners = new Listeners()
   let calls = 0
   listeners.add('e[0-9]+', () => calls++, false)
@@ -73,7 +89,7 @@ t.test('more event names than the cache holds are still matched', async t => {
   t.equal(calls, 5_000)
 })
 
-t.test('a RegExp matches as its test does, every time, and an equal one removes it', async t => {
+t.test('a RegExp matches as its test does, every time, and an equal one removes it', async (t) => {
   const listeners = new Listeners()
   const heard: string[] = []
   const listener = ({ event }: { event: string }): unknown => heard.push(event)

@@ -5,13 +5,13 @@ import { type TestAgent, on, serve } from '../fixtures/channels.js'
 
 /** Emits a request and waits for the response. */
 function ask({ agent }: TestAgent, request: string, data?: unknown): Promise<unknown> {
-  return new Promise(resolve => {
+  return new Promise((resolve) => {
     agent.once(`nc-control-${request}-response`, (packet: NCPacket) => resolve(packet.data))
     agent.emit(`nc-control-${request}`, data)
   })
 }
 
-t.test('showconfig returns the active configuration without its key', async t => {
+t.test('showconfig returns the active configuration without its key', async (t) => {
   const server = await serve(t, { A: { propagatetochannels: '.*' } })
   const control = await on(t, server, 'control')
   t.strictSame(await ask(control, 'showconfig', ''), server.config)
@@ -19,7 +19,7 @@ t.test('showconfig returns the active configuration without its key', async t =>
   t.match(await ask(control, 'showconfig'), { network: '(secret)' })
 })
 
-t.test('showchannel and showclient return the connected agents and their state', async t => {
+t.test('showchannel and showclient return the connected agents and their state', async (t) => {
   const server = await serve(t, { A: {} })
   const control = await on(t, server, 'control')
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
@@ -27,7 +27,13 @@ t.test('showchannel and showclient return the connected agents and their state',
   one.agent.emit('log')
   await two.before('log')
   t.match(await ask(control, 'showclient', { channel: 'A', client: one.agent.uuid }), {
-    uuid: one.agent.uuid, channel: 'A', pid: process.pid, received: 1, sent: 0, missed: 0, stalled: false,
+    uuid: one.agent.uuid,
+    channel: 'A',
+    pid: process.pid,
+    received: 1,
+    sent: 0,
+    missed: 0,
+    stalled: false,
   })
   await two.agent.disconnect()
   const left = async () => (await ask(control, 'showchannel', 'A')) as string[]
@@ -35,7 +41,7 @@ t.test('showchannel and showclient return the connected agents and their state',
   t.strictSame(await left(), [one.agent.uuid])
 })
 
-t.test('invalid requests are answered with an error', async t => {
+t.test('invalid requests are answered with an error', async (t) => {
   const server = await serve(t, { A: {} })
   const control = await on(t, server, 'control')
   const none = { code: 'ERR_OPTION', error: /does not exist/ }
@@ -51,7 +57,7 @@ t.test('invalid requests are answered with an error', async t => {
   t.match(await ask(control, 'showconfig'), { channels: { A: {} } }, 'later requests are served')
 })
 
-t.test('reloadconfig applies another configuration', async t => {
+t.test('reloadconfig applies another configuration', async (t) => {
   const server = await serve(t, { A: {} })
   const control = await on(t, server, 'control')
   const config = { ...server.config, channels: { control: {}, B: {} } }
@@ -60,7 +66,7 @@ t.test('reloadconfig applies another configuration', async t => {
   t.strictSame(await ask(control, 'showchannel', 'B'), [])
 })
 
-t.test('the response goes to the requesting agent alone', async t => {
+t.test('the response goes to the requesting agent alone', async (t) => {
   const server = await serve(t, {})
   const [one, two] = [await on(t, server, 'control'), await on(t, server, 'control')]
   await ask(one, 'showchannel', 'control')
@@ -68,11 +74,11 @@ t.test('the response goes to the requesting agent alone', async t => {
   t.strictSame(await two.before('end'), ['control:nc-control-showchannel'])
 })
 
-t.test('requests are not answered without startcontrol', async t => {
+t.test('requests are not answered without startcontrol', async (t) => {
   const server = await serve(t, {}, { startcontrol: false })
   const [one, two] = [await on(t, server, 'control'), await on(t, server, 'control')]
   one.agent.emit('nc-control-showconfig')
   await two.before('nc-control-showconfig')
   two.agent.emit('end')
-  t.notOk((await one.before('end')).some(packet => packet.includes('response')))
+  t.notOk((await one.before('end')).some((packet) => packet.includes('response')))
 })

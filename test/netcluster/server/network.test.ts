@@ -6,13 +6,19 @@ import { until } from '../../fixtures/until.js'
 import { type TestAgent, on, serve } from '../fixtures/channels.js'
 
 const channels = {
-  A: { propagatetonet: true, propagatetochannels: '.*' }, B: { propagatetochannels: '.*' }, C: { propagatetonet: true },
+  A: { propagatetonet: true, propagatetochannels: '.*' },
+  B: { propagatetochannels: '.*' },
+  C: { propagatetonet: true },
 }
 
 /** A server with a network on loopback, by default with a multicast port of its own. */
 async function inNetwork(t: Test, more: Partial<NCConfig> = {}): Promise<NCServer> {
   return serve(t, channels, {
-    connecttonet: true, listen: '127.0.0.1:0', port: await freePorts(1), addr: '239.255.44.54', ...more,
+    connecttonet: true,
+    listen: '127.0.0.1:0',
+    port: await freePorts(1),
+    addr: '239.255.44.54',
+    ...more,
   })
 }
 
@@ -28,7 +34,7 @@ async function connected(from: TestAgent, to: TestAgent): Promise<void> {
   to.packets.length = 0
 }
 
-t.test('messages reach other servers once, by the rules of their channel, and never return', async t => {
+t.test('messages reach other servers once, by the rules of their channel, and never return', async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const three = await inNetwork(t, { seeds: [one.address ?? '', two.address ?? ''] })
@@ -54,9 +60,14 @@ t.test('messages reach other servers once, by the rules of their channel, and ne
   const heard = new Map([...agents].map(([name, listener]) => [name, events(listener)]))
   const sent = Array.from({ length: 20 }, (_, i) => `a${i}`).concat('end')
   for (const name of ['two A', 'two B', 'three A', 'three B']) t.strictSame(heard.get(name), sent, name)
-  for (const name of ['one A', 'one C']) t.strictSame(heard.get(name)?.filter(event => /^[ae]/.test(event)), sent, name)
+  for (const name of ['one A', 'one C'])
+    t.strictSame(
+      heard.get(name)?.filter((event) => /^[ae]/.test(event)),
+      sent,
+      name,
+    )
   for (const name of ['two C', 'three C']) t.strictSame(heard.get(name)?.toSorted(), [...sent, 'c'].sort(), name)
-  for (const name of ['one A', 'one C']) t.equal(heard.get(name)?.filter(event => event === 'b').length, 1, name)
+  for (const name of ['one A', 'one C']) t.equal(heard.get(name)?.filter((event) => event === 'b').length, 1, name)
   for (const name of ['one', 'two', 'three']) t.strictSame(heard.get(`${name} control`), [], `${name} control`)
 })
 
@@ -64,10 +75,10 @@ function isOurs(event: string): boolean {
   return !/^(ping|ready|fence)/.test(event)
 }
 
-t.test('servers find each other by multicast', async t => {
+t.test('servers find each other by multicast', async (t) => {
   const port = await freePorts(1)
   const one = await inNetwork(t, { port })
-  const warned = new Promise<Error>(resolve => one.once('error', resolve))
+  const warned = new Promise<Error>((resolve) => one.once('error', resolve))
   const two = await inNetwork(t, { port })
   const other = await inNetwork(t, { port, cluster: 'another' })
   const [A, B, C] = [await on(t, one, 'A'), await on(t, two, 'A'), await on(t, other, 'A')]
@@ -79,10 +90,14 @@ t.test('servers find each other by multicast', async t => {
     return
   }
   C.agent.emit('mine')
-  t.strictSame(C.packets.map(({ event }) => event), ['mine'], 'clusters do not mix')
+  t.strictSame(
+    C.packets.map(({ event }) => event),
+    ['mine'],
+    'clusters do not mix',
+  )
 })
 
-t.test('agents do not receive messages from before their server started', async t => {
+t.test('agents do not receive messages from before their server started', async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const [A, first] = [await on(t, one, 'A'), await on(t, two, 'A')]
@@ -96,7 +111,7 @@ t.test('agents do not receive messages from before their server started', async 
   t.strictSame(await second.before('new'), [])
 })
 
-t.test('start waits for the server of a seed, so that no later message is missed', async t => {
+t.test('start waits for the server of a seed, so that no later message is missed', async (t) => {
   const one = await inNetwork(t)
   const A = await on(t, one, 'A')
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
@@ -107,18 +122,18 @@ t.test('start waits for the server of a seed, so that no later message is missed
   t.ok(await A.before('back'))
 })
 
-t.test('messages of up to 8 MiB reach other servers', async t => {
+t.test('messages of up to 8 MiB reach other servers', async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const [A, B] = [await on(t, one, 'A'), await on(t, two, 'A')]
   A.agent.emit('large', 'x'.repeat(1_000_000))
-  A.agent.emit('largest', Buffer.alloc(8 << 20 - 1))
+  A.agent.emit('largest', Buffer.alloc(8 << (20 - 1)))
   A.agent.emit('end')
   t.strictSame(await B.before('end'), ['A:large', 'A:largest'])
   t.equal(String(B.packets[0]?.data).length, 1_000_000)
 })
 
-t.test('invalid messages from a peer are ignored, and cannot reach control', async t => {
+t.test('invalid messages from a peer are ignored, and cannot reach control', async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const [A, B, control] = [await on(t, one, 'A'), await on(t, two, 'A'), await on(t, two, 'control')]
@@ -132,12 +147,17 @@ t.test('invalid messages from a peer are ignored, and cannot reach control', asy
   const request = Buffer.concat([encodeHead('control', 'nc-control-showconfig', false), Buffer.of(0xc0)])
   const nowhere = Buffer.concat([encodeHead('nowhere', 'log', false), Buffer.of(0xc0)])
   const undecodable = Buffer.concat([encodeHead('A', 'undecodable', false), Buffer.of(0xc1)])
-  for (const batch of [null, 'text', Buffer.from('garbage'), ...[request, nowhere, undecodable].map(frame =>
-    Buffer.concat(encodeFrames([frame])))]) peer.say('netcluster:batch', batch)
+  for (const batch of [
+    null,
+    'text',
+    Buffer.from('garbage'),
+    ...[request, nowhere, undecodable].map((frame) => Buffer.concat(encodeFrames([frame]))),
+  ])
+    peer.say('netcluster:batch', batch)
   peer.say('netcluster:welcome', { id: 7 })
   const last = Buffer.concat([encodeHead('A', 'last', false), Buffer.of(0xc0)])
   const warnings: Error[] = []
-  B.agent.events.on('error', error => warnings.push(error))
+  B.agent.events.on('error', (error) => warnings.push(error))
   A.agent.events.on('error', () => undefined)
   peer.say('netcluster:batch', Buffer.concat(encodeFrames([last])))
   t.strictSame(await B.before('last'), [])
@@ -147,7 +167,7 @@ t.test('invalid messages from a peer are ignored, and cannot reach control', asy
   await B.before('end')
 })
 
-t.test('only servers with a common key connect', async t => {
+t.test('only servers with a common key connect', async (t) => {
   const port = await freePorts(1)
   const [key, other] = ['a key of sixteen characters', 'another of sixteen characters']
   const one = await inNetwork(t, { port, network: key })
@@ -159,14 +179,17 @@ t.test('only servers with a common key connect', async t => {
   for (const { agent } of outside) agent.emit('intruder')
   A.agent.emit('end')
   t.strictSame(await B.before('end'), [])
-  t.strictSame(outside.flatMap(({ packets }) => packets.map(({ event }) => event)), ['intruder', 'intruder'])
+  t.strictSame(
+    outside.flatMap(({ packets }) => packets.map(({ event }) => event)),
+    ['intruder', 'intruder'],
+  )
 })
 
-t.test('an invalid key is refused', async t => {
+t.test('an invalid key is refused', async (t) => {
   await t.rejects(inNetwork(t, { network: 'short' }), { code: 'ERR_OPTION', message: /network/ })
 })
 
-t.test('reload changes the network, and keeps the old one if that fails', async t => {
+t.test('reload changes the network, and keeps the old one if that fails', async (t) => {
   const one = await inNetwork(t)
   const two = await inNetwork(t, { seeds: [one.address ?? ''] })
   const [A, B] = [await on(t, one, 'A'), await on(t, two, 'A')]
@@ -192,7 +215,7 @@ function interceptSay(t: Test, name: string, intercept: () => boolean): void {
   }
 }
 
-t.test('a server reports the number of messages that it missed, not of their batches', async t => {
+t.test('a server reports the number of messages that it missed, not of their batches', async (t) => {
   const one = await inNetwork(t)
   const A = await on(t, one, 'A')
   A.agent.emit('before the other server')
@@ -211,7 +234,7 @@ t.test('a server reports the number of messages that it missed, not of their bat
   t.strictSame(reports, [`1000 messages of the server ${one.address} were missed`])
 })
 
-t.test('an overloaded server repeats its welcome, and reports the messages that it could not send', async t => {
+t.test('an overloaded server repeats its welcome, and reports the messages that it could not send', async (t) => {
   const one = await inNetwork(t)
   const reports: string[] = []
   one.on('error', ({ message }) => reports.push(message))
@@ -226,7 +249,7 @@ t.test('an overloaded server repeats its welcome, and reports the messages that 
   const old = await new Telepathine(0, [one.address ?? ''], { cluster: 'netcluster' }).start().ready()
   t.teardown(() => old.stop())
   const welcomed: unknown[] = []
-  old.hear('netcluster:welcome', id => welcomed.push(id))
+  old.hear('netcluster:welcome', (id) => welcomed.push(id))
   old.set('netcluster:session', { id: 'old', since: Date.now() })
   await until(() => welcomes > 0)
   isOverloaded = false
@@ -239,5 +262,8 @@ t.test('an overloaded server repeats its welcome, and reports the messages that 
   for (let i = 0; i < 3; i++) agent.emit('n')
   await agent.disconnect()
   await one.stop()
-  t.strictSame(reports.filter(report => /messages/.test(report)), ['3 messages were not sent to the network'])
+  t.strictSame(
+    reports.filter((report) => /messages/.test(report)),
+    ['3 messages were not sent to the network'],
+  )
 })

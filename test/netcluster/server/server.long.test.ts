@@ -18,11 +18,14 @@ t.setTimeout(600_000)
 
 async function starter(t: Test): Promise<[(role: string) => Promise<Program>, socketdir: string]> {
   const socketdir = await socketFolder(t)
-  return [async role => {
-    const program = run(present, socketdir, role)
-    await program.logs('up\n')
-    return program
-  }, socketdir]
+  return [
+    async (role) => {
+      const program = run(present, socketdir, role)
+      await program.logs('up\n')
+      return program
+    },
+    socketdir,
+  ]
 }
 
 const numbers = (program: Program, word: string): number[] => program.logged(word).map(([n]) => Number(n))
@@ -34,7 +37,13 @@ async function fence(sender: Program, receivers: readonly Program[], first: numb
   for (let n = first; n < first + 30; n++) {
     sender.order('emit', n, 1, 0)
     const isHeard = (): boolean => receivers.every(({ stdout }) => stdout.includes(`heard ${n}\n`))
-    if (await until(isHeard, 3_000).then(() => true, () => false)) return n + 1 - first
+    if (
+      await until(isHeard, 3_000).then(
+        () => true,
+        () => false,
+      )
+    )
+      return n + 1 - first
   }
   throw new Error('no message reaches all receivers')
 }
@@ -42,77 +51,84 @@ async function fence(sender: Program, receivers: readonly Program[], first: numb
 const onLoopback = { listen: '127.0.0.1:0', addr: '239.255.44.54', dumpnet: false }
 
 const seed = Number(process.env['SEED'] ?? 1)
-void t.test(`each message arrives or is reported, while parts stop, die and stand still (seed ${seed})`, {
-  timeout: 600_000,
-}, async t => {
-  const [start] = await starter(t)
-  const random = seededRandom(seed)
-  const faults = ['server SIGTERM', 'server SIGKILL', 'sender SIGTERM', 'sender SIGKILL']
-  let server = await start('server')
-  let [sender, ...receivers] = await Promise.all([start('A'), start('B'), start('C')]) as [Program, ...Program[]]
-  let plan: string[] = []
-  for (let round = 0, first = 0; round < Number(process.env['ROUNDS'] ?? faults.length); round++) {
-    if (plan.length === 0) plan = shuffle(random, [...faults])
-    const [victim, signal] = plan.pop()!.split(' ') as [string, NodeJS.Signals]
-    const [count, bytes] = [1_000 + random.below(2_000), 1_000 + random.below(10_000)]
-    const missedBefore = receivers.map(missedBy)
-    const connections = receivers.map(receiver => receiver.stdout.split('up\n').length - 1)
-    const emitter = sender
-    const index = random.below(2)
-    const [busy, other] = [receivers[index]!, receivers[1 - index]!]
-    busy.child.kill('SIGSTOP')
-    sender.order('emit', first, count, bytes)
-    await sender.logs(`emitted ${first} `)
-    // Before or after the server has stopped waiting for the busy receiver.
-    const awaited = `heard ${first + (victim === 'server' ? random.below(count) : 0)}\n`
-    await until(() => other.stdout.includes(awaited) || missedBy(other) > missedBefore[1 - index]!)
-    const ending = victim === 'server' ? server : sender
-    ending.child.kill(signal)
-    await sleep(random.below(200))
-    busy.child.kill('SIGCONT')
-    await ending.ended
-    if (victim === 'server') {
-      // A receiver that is away is promised nothing, so the sender waits for both.
-      sender.child.kill('SIGSTOP')
-      server = await start('server')
-      await Promise.all(receivers.map((receiver, i) => receiver.logs('up\n', connections[i]! + 1)))
-      sender.child.kill('SIGCONT')
-    } else sender = await start('A')
+void t.test(
+  `each message arrives or is reported, while parts stop, die and stand still (seed ${seed})`,
+  {
+    timeout: 600_000,
+  },
+  async (t) => {
+    const [start] = await starter(t)
+    const random = seededRandom(seed)
+    const faults = ['server SIGTERM', 'server SIGKILL', 'sender SIGTERM', 'sender SIGKILL']
+    let server = await start('server')
+    let [sender, ...receivers] = (await Promise.all([start('A'), start('B'), start('C')])) as [Program, ...Program[]]
+    let plan: string[] = []
+    for (let round = 0, first = 0; round < Number(process.env['ROUNDS'] ?? faults.length); round++) {
+      if (plan.length === 0) plan = shuffle(random, [...faults])
+      const [victim, signal] = plan.pop()!.split(' ') as [string, NodeJS.Signals]
+      const [count, bytes] = [1_000 + random.below(2_000), 1_000 + random.below(10_000)]
+      const missedBefore = receivers.map(missedBy)
+      const connections = receivers.map((receiver) => receiver.stdout.split('up\n').length - 1)
+      const emitter = sender
+      const index = random.below(2)
+      const [busy, other] = [receivers[index]!, receivers[1 - index]!]
+      busy.child.kill('SIGSTOP')
+      sender.order('emit', first, count, bytes)
+      await sender.logs(`emitted ${first} `)
+      // Before or after the server has stopped waiting for the busy receiver.
+      const awaited = `heard ${first + (victim === 'server' ? random.below(count) : 0)}\n`
+      await until(() => other.stdout.includes(awaited) || missedBy(other) > missedBefore[1 - index]!)
+      const ending = victim === 'server' ? server : sender
+      ending.child.kill(signal)
+      await sleep(random.below(200))
+      busy.child.kill('SIGCONT')
+      await ending.ended
+      if (victim === 'server') {
+        // A receiver that is away is promised nothing, so the sender waits for both.
+        sender.child.kill('SIGSTOP')
+        server = await start('server')
+        await Promise.all(receivers.map((receiver, i) => receiver.logs('up\n', connections[i]! + 1)))
+        sender.child.kill('SIGCONT')
+      } else sender = await start('A')
 
-    const fences = await fence(sender, receivers, first + count)
-    const undelivered = new Set(numbers(emitter, 'undelivered'))
-    const heard = receivers.map(receiver => numbers(receiver, 'heard').filter(n => n >= first))
-    // A killed sender cannot report the messages that it had not passed on.
-    const isKilled = victim === 'sender' && signal === 'SIGKILL'
-    const last = isKilled ? Math.max(...heard.flat().filter(n => n < first + count)) : Infinity
-    heard.forEach((got, i) => {
-      const arrived = new Set(got)
-      const absent = range(first, count + fences).filter(n => !arrived.has(n))
-      const unreported = absent.filter(n => !undelivered.has(n) && n <= last)
-      const missed = missedBy(receivers[i]!) - missedBefore[i]!
-      const what = `round ${round}, ${signal} to the ${victim}, receiver ${i}`
-      t.ok(got.every((n, at) => at === 0 || n > got[at - 1]!), `${what}: once, and in order`)
-      const counts = `${got.length} heard, ${absent.length} absent, ${unreported.length} not undelivered`
-      t.ok(unreported.length <= missed && missed <= absent.length, `${what}: ${counts}, ${missed} missed`)
-    })
-    first += count + fences
-    if (random.unit() < 0.5) {
-      busy.child.kill(random.unit() < 0.5 ? 'SIGTERM' : 'SIGKILL')
-      await busy.ended
-      receivers = receivers.with(index, await start(index === 0 ? 'B' : 'C'))
+      const fences = await fence(sender, receivers, first + count)
+      const undelivered = new Set(numbers(emitter, 'undelivered'))
+      const heard = receivers.map((receiver) => numbers(receiver, 'heard').filter((n) => n >= first))
+      // A killed sender cannot report the messages that it had not passed on.
+      const isKilled = victim === 'sender' && signal === 'SIGKILL'
+      const last = isKilled ? Math.max(...heard.flat().filter((n) => n < first + count)) : Infinity
+      heard.forEach((got, i) => {
+        const arrived = new Set(got)
+        const absent = range(first, count + fences).filter((n) => !arrived.has(n))
+        const unreported = absent.filter((n) => !undelivered.has(n) && n <= last)
+        const missed = missedBy(receivers[i]!) - missedBefore[i]!
+        const what = `round ${round}, ${signal} to the ${victim}, receiver ${i}`
+        t.ok(
+          got.every((n, at) => at === 0 || n > got[at - 1]!),
+          `${what}: once, and in order`,
+        )
+        const counts = `${got.length} heard, ${absent.length} absent, ${unreported.length} not undelivered`
+        t.ok(unreported.length <= missed && missed <= absent.length, `${what}: ${counts}, ${missed} missed`)
+      })
+      first += count + fences
+      if (random.unit() < 0.5) {
+        busy.child.kill(random.unit() < 0.5 ? 'SIGTERM' : 'SIGKILL')
+        await busy.ended
+        receivers = receivers.with(index, await start(index === 0 ? 'B' : 'C'))
+      }
     }
-  }
-})
+  },
+)
 
 for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
-  void t.test(`a receiver that stands still beyond a ${signal} of the server learns how much it missed`, async t => {
+  void t.test(`a receiver that stands still beyond a ${signal} of the server learns how much it missed`, async (t) => {
     const [start, socketdir] = await starter(t)
     const server = await start('server')
     const [sender, witness, busy] = await Promise.all([start('A'), start('B'), start('C')])
     busy.child.kill('SIGSTOP')
     sender.order('emit', 0, 2_000, 10_000)
     await sender.logs('emitted')
-    const count = 2_000 + await fence(sender, [witness], 2_000)
+    const count = 2_000 + (await fence(sender, [witness], 2_000))
     server.child.kill(signal)
     await server.ended
     busy.child.kill('SIGCONT')
@@ -127,24 +143,31 @@ for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
 }
 
 for (const { version, commit } of releases) {
-  void t.test(`messages pass between agents and servers of ${version} and of the sources`, async t => {
+  void t.test(`messages pass between agents and servers of ${version} and of the sources`, async (t) => {
     const folders = [await releasedPackage(commit), present]
-    const [old, own] = await Promise.all(folders.map(folder => import(join(folder, 'dist/lib/netcluster/index.js'))))
+    const [old, own] = await Promise.all(folders.map((folder) => import(join(folder, 'dist/lib/netcluster/index.js'))))
     const errors: unknown[] = []
     const seeds: string[] = []
     const agents: TestAgent[] = []
     const servers: netcluster.NCServer[] = []
     const port = await freePorts(1)
     // The third server is welcomed by one of the release, the second by one of the sources.
-    for (const [ofServer, ofAgent] of [[own, old], [old, own], [own, own]] as (typeof netcluster)[][]) {
-      const server = new ofServer!.NCServer().on('error', error => /messages/.test(error.message) && errors.push(error))
+    for (const [ofServer, ofAgent] of [
+      [own, old],
+      [old, own],
+      [own, own],
+    ] as (typeof netcluster)[][]) {
+      const server = new ofServer!.NCServer().on(
+        'error',
+        (error) => /messages/.test(error.message) && errors.push(error),
+      )
       const [socketdir, channels] = [await socketFolder(t), { control: {}, A: { propagatetonet: true } }]
       server.config = { socketdir, channels, seeds: [...seeds], port, ...onLoopback }
       t.teardown(() => server.stop())
       await server.start()
       const agent = new ofAgent!.NCAgent({ socketdir })
       t.teardown(() => agent.disconnect())
-      agent.events.on('undelivered', packets => errors.push(packets))
+      agent.events.on('undelivered', (packets) => errors.push(packets))
       await agent.connect('A')
       seeds.push(server.address!)
       servers.push(server)
@@ -153,11 +176,11 @@ for (const { version, commit } of releases) {
     const count = ({ packets }: TestAgent, name: string): number => packets.filter(({ event }) => event === name).length
     await until(() => {
       agents.forEach(({ agent }, i) => agent.emit(`ping ${i}`))
-      return agents.every(each => agents.every((_, i) => count(each, `ping ${i}`) > 0))
+      return agents.every((each) => agents.every((_, i) => count(each, `ping ${i}`) > 0))
     })
     for (const { agent } of agents) for (let i = 0; i < 100; i++) agent.emit('n', i)
-    await until(() => agents.every(each => count(each, 'n') >= 300))
+    await until(() => agents.every((each) => count(each, 'n') >= 300))
     for (const server of servers) await server.stop()
-    t.strictSame([agents.map(each => count(each, 'n')), errors], [[300, 300, 300], []])
+    t.strictSame([agents.map((each) => count(each, 'n')), errors], [[300, 300, 300], []])
   })
 }

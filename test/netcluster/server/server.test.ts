@@ -8,7 +8,10 @@ import { type TestAgent, on, serve, socketFolder } from '../fixtures/channels.js
 
 /** The messages that an agent received from `others` so far: a later message marks their end. */
 async function heardBy(
-  t: Parameters<typeof on>[0], server: NCServer, listener: TestAgent, ...others: TestAgent[]
+  t: Parameters<typeof on>[0],
+  server: NCServer,
+  listener: TestAgent,
+  ...others: TestAgent[]
 ): Promise<string[]> {
   await Promise.all(others.map(({ agent }) => agent.disconnect()))
   const fence = await on(t, server, listener.agent.channel ?? '')
@@ -19,14 +22,17 @@ async function heardBy(
   return heard
 }
 
-t.test('messages are routed by the rules of their own channel', async t => {
+t.test('messages are routed by the rules of their own channel', async (t) => {
   const server = await serve(t, {
-    A: { propagatetochannels: '.*' }, B: { propagatetochannels: '^A$' }, C: {}, D: { propagatetochannels: '^control$' },
+    A: { propagatetochannels: '.*' },
+    B: { propagatetochannels: '^A$' },
+    C: {},
+    D: { propagatetochannels: '^control$' },
   })
   const agents = { A: await on(t, server, 'A'), B: await on(t, server, 'B'), C: await on(t, server, 'C') }
   const D = await on(t, server, 'D')
   const control = await on(t, server, 'control')
-  const speakers = await Promise.all(['A', 'B', 'C', 'D'].map(channel => on(t, server, channel)))
+  const speakers = await Promise.all(['A', 'B', 'C', 'D'].map((channel) => on(t, server, channel)))
   for (const { agent } of speakers) agent.emit('log')
   t.strictSame((await heardBy(t, server, agents.A, ...speakers)).sort(), ['A:log', 'B:log'])
   t.strictSame((await heardBy(t, server, agents.B)).sort(), ['A:log', 'B:log'])
@@ -35,7 +41,7 @@ t.test('messages are routed by the rules of their own channel', async t => {
   t.strictSame(await heardBy(t, server, control), ['D:log'], 'only a pattern with the word control reaches it')
 })
 
-t.test('a message from another channel is never a request', async t => {
+t.test('a message from another channel is never a request', async (t) => {
   const server = await serve(t, { D: { propagatetochannels: 'control' } })
   const [D, control] = [await on(t, server, 'D'), await on(t, server, 'control')]
   const config = server.config
@@ -44,7 +50,7 @@ t.test('a message from another channel is never a request', async t => {
   t.equal(server.config, config)
 })
 
-t.test('sockets are accessible to this user alone, and removed by stop', async t => {
+t.test('sockets are accessible to this user alone, and removed by stop', async (t) => {
   const server = await serve(t, { A: {} })
   const path = socketPath(server.socketdir, 'A')
   t.equal((await stat(path)).mode & 0o777, 0o600)
@@ -55,20 +61,20 @@ t.test('sockets are accessible to this user alone, and removed by stop', async t
   t.ok((await stat(path)).isSocket())
 })
 
-t.test('a second server in the same folder is refused, without affecting the first', async t => {
+t.test('a second server in the same folder is refused, without affecting the first', async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   const second = new NCServer()
   second.config = { ...server.config, channels: { Z: {}, ...server.config.channels } }
   await t.rejects(second.start(), { code: 'EADDRINUSE', message: /control\.sock: another server listens there/ })
   await t.rejects(stat(socketPath(server.socketdir, 'Z')), { code: 'ENOENT' }, 'its other channels are closed')
-  const error = await new Promise(resolve => void second.start(resolve))
+  const error = await new Promise((resolve) => void second.start(resolve))
   t.match(error, { code: 'EADDRINUSE' })
   one.agent.emit('log')
   await two.before('log')
 })
 
-t.test('of several servers that start together, one gets the folder', async t => {
+t.test('of several servers that start together, one gets the folder', async (t) => {
   const socketdir = await socketFolder(t)
   const servers = Array.from({ length: 5 }, () => {
     const server = new NCServer()
@@ -76,11 +82,11 @@ t.test('of several servers that start together, one gets the folder', async t =>
     t.teardown(() => server.stop())
     return server
   })
-  const started = await Promise.allSettled(servers.map(server => server.start()))
+  const started = await Promise.allSettled(servers.map((server) => server.start()))
   t.strictSame(started.map(({ status }) => status).sort(), ['fulfilled', ...Array<string>(4).fill('rejected')])
 })
 
-t.test('start refuses an invalid configuration', async t => {
+t.test('start refuses an invalid configuration', async (t) => {
   const server = new NCServer()
   server.config = { channels: { A: {} } }
   await t.rejects(server.start(), { code: 'ERR_OPTION', message: /includes control/ })
@@ -88,7 +94,7 @@ t.test('start refuses an invalid configuration', async t => {
   await server.stop()
 })
 
-t.test('reload opens new channels, closes removed ones, and changes the rules of others', async t => {
+t.test('reload opens new channels, closes removed ones, and changes the rules of others', async (t) => {
   const server = await serve(t, { A: { propagatetochannels: '.*' }, B: {}, gone: {} })
   const [A, B, gone] = [await on(t, server, 'A'), await on(t, server, 'B'), await on(t, server, 'gone')]
   const closed = once(gone.agent.events, 'disconnect')
@@ -104,7 +110,7 @@ t.test('reload opens new channels, closes removed ones, and changes the rules of
   t.strictSame(await heardBy(t, server, A), ['A:log'], 'its agents are still connected')
 })
 
-t.test('a failed reload changes nothing', async t => {
+t.test('a failed reload changes nothing', async (t) => {
   const server = await serve(t, { A: { propagatetochannels: '.*' }, B: {} })
   const B = await on(t, server, 'B')
   const { config, socketdir } = server
@@ -112,8 +118,10 @@ t.test('a failed reload changes nothing', async t => {
   await t.rejects(server.reload({ channels: { A: {} } }), { code: 'ERR_OPTION' })
   const message = /socketdir must not change/
   await t.rejects(server.reload({ channels, connecttonet: false }), { code: 'ERR_OPTION', message })
-  await t.rejects(server.reload({ socketdir, channels: { ...channels, ['ü'.repeat(60)]: {} }, connecttonet: false }),
-    { code: 'ERR_OPTION', message: /shorter socketdir/ })
+  await t.rejects(server.reload({ socketdir, channels: { ...channels, ['ü'.repeat(60)]: {} }, connecttonet: false }), {
+    code: 'ERR_OPTION',
+    message: /shorter socketdir/,
+  })
   const taken = createServer().listen(0, '127.0.0.1')
   t.teardown(() => taken.close())
   await once(taken, 'listening')
@@ -126,12 +134,12 @@ t.test('a failed reload changes nothing', async t => {
   t.strictSame(await heardBy(t, server, B, speaker), ['A:log'])
 })
 
-t.test('channels may have any name', async t => {
+t.test('channels may have any name', async (t) => {
   const names = ['..', '.', 'a/b', '__proto__', 'ü ö', '*', 'constructor']
-  const server = await serve(t, Object.fromEntries(names.map(name => [name, {}])))
+  const server = await serve(t, Object.fromEntries(names.map((name) => [name, {}])))
   const channels: Record<string, object> = JSON.parse('{"control":{},"__proto__":{}}') as Record<string, object>
   await server.reload({ ...server.config, channels: { ...server.config.channels, ...channels } })
-  for (const name of names.filter(name => name !== '__proto__')) {
+  for (const name of names.filter((name) => name !== '__proto__')) {
     const [one, two] = [await on(t, server, name), await on(t, server, name)]
     one.agent.emit('log')
     await two.before('log')

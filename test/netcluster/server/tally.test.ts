@@ -6,7 +6,7 @@ import { on, serve, socketFolder } from '../fixtures/channels.js'
 
 const options = { skip: process.platform === 'win32' && 'Windows has no tally' }
 
-t.test('the last count can be taken once, without a close', options, async t => {
+t.test('the last count can be taken once, without a close', options, async (t) => {
   const folder = await socketFolder(t)
   const written = new Tally(folder, 'a')
   t.teardown(() => written.close(true))
@@ -14,18 +14,18 @@ t.test('the last count can be taken once, without a close', options, async t => 
   t.strictSame([new Tally(folder, 'a').take(), new Tally(folder, 'a').take()], [2 ** 40, 0])
 })
 
-t.test('a folder that cannot be written causes one warning', options, async t => {
+t.test('a folder that cannot be written causes one warning', options, async (t) => {
   const tally = new Tally(`${await socketFolder(t)}/missing`, 'a')
-  const warnings = await warningsOf(() => [1, 2].forEach(count => tally.write(count)))
+  const warnings = await warningsOf(() => [1, 2].forEach((count) => tally.write(count)))
   t.match(warnings, { length: 1, 0: /cannot write to socketdir/ })
 })
 
-t.test('a stop leaves no tally of an agent that has all its messages', options, async t => {
+t.test('a stop leaves no tally of an agent that has all its messages', options, async (t) => {
   const server = await serve(t, { A: {} })
   const [one, two] = [await on(t, server, 'A'), await on(t, server, 'A')]
   one.agent.emit('large', Buffer.alloc(4 << 20))
   await two.before('large')
-  t.ok(readdirSync(server.socketdir).some(name => name.endsWith('.tally')))
+  t.ok(readdirSync(server.socketdir).some((name) => name.endsWith('.tally')))
   await Promise.all([one.agent.disconnect(), two.agent.disconnect()])
   await server.stop()
   t.strictSame(readdirSync(server.socketdir), [])

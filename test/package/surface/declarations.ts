@@ -19,11 +19,13 @@ interface PublicName {
 export function declarations(root: string, doors: ReadonlyMap<string, string>): string {
   const { sources, program, outputOf } = compile(root, [...doors.values()])
   const checker = program.getTypeChecker()
-  const exported = new Map([...doors].map(([door, source]) => {
-    const file = program.getSourceFile(outputOf(source))
-    const module = file && checker.getSymbolAtLocation(file)
-    return [door, module === undefined ? [] : checker.getExportsOfModule(module)] as const
-  }))
+  const exported = new Map(
+    [...doors].map(([door, source]) => {
+      const file = program.getSourceFile(outputOf(source))
+      const module = file && checker.getSymbolAtLocation(file)
+      return [door, module === undefined ? [] : checker.getExportsOfModule(module)] as const
+    }),
+  )
   const publicNames = new Map<ts.Symbol, PublicName[]>()
   for (const [door, symbols] of exported) {
     for (const symbol of symbols.filter(({ name }) => name !== 'default')) {
@@ -33,11 +35,13 @@ export function declarations(root: string, doors: ReadonlyMap<string, string>): 
     }
   }
   const defaults = new Defaults(sources, (path) => path.replace(outputOf(''), root).replace(/\.d\.ts$/, '.ts'))
-  return [...exported].map(([door, symbols]) => {
-    const writer = new DoorWriter(checker, door, publicNames, defaults)
-    const lines = symbols.flatMap((symbol) => writer.write(symbol))
-    return moduleText(door, [...writer.imports(), ...lines])
-  }).join('\n')
+  return [...exported]
+    .map(([door, symbols]) => {
+      const writer = new DoorWriter(checker, door, publicNames, defaults)
+      const lines = symbols.flatMap((symbol) => writer.write(symbol))
+      return moduleText(door, [...writer.imports(), ...lines])
+    })
+    .join('\n')
 }
 
 /** A part of the surface, as a module of its own. */
@@ -52,10 +56,18 @@ function compile(root: string, paths: readonly string[]) {
   const { options } = ts.parseJsonConfigFileContent(config, ts.sys, root)
   const outDir = join(root, 'declarations')
   const outputOf = (path: string): string => join(outDir, path.replace(/\.ts$/, '.d.ts'))
-  const sources = ts.createProgram(paths.map((path) => join(root, path)), {
-    ...options, outDir, declarationDir: outDir, rootDir: root,
-    emitDeclarationOnly: true, declarationMap: false, removeComments: true,
-  })
+  const sources = ts.createProgram(
+    paths.map((path) => join(root, path)),
+    {
+      ...options,
+      outDir,
+      declarationDir: outDir,
+      rootDir: root,
+      emitDeclarationOnly: true,
+      declarationMap: false,
+      removeComments: true,
+    },
+  )
   const emitted = new Map<string, string>()
   sources.emit(undefined, (path, text) => emitted.set(path, text))
   const host = ts.createCompilerHost(options)
@@ -75,8 +87,11 @@ function resolve(checker: ts.TypeChecker, symbol: ts.Symbol): ts.Symbol {
 }
 
 function isTypeOnly(exported: ts.Symbol): boolean {
-  return exported.declarations?.some((node) =>
-    ts.isExportSpecifier(node) && (node.isTypeOnly || node.parent.parent.isTypeOnly)) ?? false
+  return (
+    exported.declarations?.some(
+      (node) => ts.isExportSpecifier(node) && (node.isTypeOnly || node.parent.parent.isTypeOnly),
+    ) ?? false
+  )
 }
 
 /** Writes what one door exports. */
@@ -89,7 +104,9 @@ class DoorWriter {
   readonly #imports = new Map<string, Set<string>>()
 
   constructor(
-    checker: ts.TypeChecker, door: string, publicNames: ReadonlyMap<ts.Symbol, readonly PublicName[]>,
+    checker: ts.TypeChecker,
+    door: string,
+    publicNames: ReadonlyMap<ts.Symbol, readonly PublicName[]>,
     defaults: Defaults,
   ) {
     this.#checker = checker
@@ -112,8 +129,10 @@ class DoorWriter {
       if (ts.isFunctionDeclaration(node)) {
         return this.#member(node).replace(/^.*?function \w+/, `export function ${name}`)
       }
-      const parameters = ts.isClassLike(node) || ts.isInterfaceDeclaration(node) || ts.isTypeAliasDeclaration(node)
-        ? node.typeParameters?.map((each) => this.#text(each)).join(', ') : undefined
+      const parameters =
+        ts.isClassLike(node) || ts.isInterfaceDeclaration(node) || ts.isTypeAliasDeclaration(node)
+          ? node.typeParameters?.map((each) => this.#text(each)).join(', ')
+          : undefined
       const head = parameters === undefined ? name : `${name}<${parameters}>`
       if (ts.isTypeAliasDeclaration(node)) return `export type ${head} = ${this.#text(node.type)}`
       if (!ts.isClassDeclaration(node) && !ts.isInterfaceDeclaration(node)) {
@@ -122,22 +141,30 @@ class DoorWriter {
       const { heritage, members } = this.#body(node)
       const isClass = ts.isClassDeclaration(node) && !isTypeOnly(exported)
       // a class that is exported as a type can be neither constructed nor extended
-      const shown = isClass ? members : members.filter((member) => !ts.isConstructorDeclaration(member) &&
-        !(ts.getCombinedModifierFlags(member as ts.Declaration) & ts.ModifierFlags.Static))
+      const shown = isClass
+        ? members
+        : members.filter(
+            (member) =>
+              !ts.isConstructorDeclaration(member) &&
+              !(ts.getCombinedModifierFlags(member as ts.Declaration) & ts.ModifierFlags.Static),
+          )
       const bases = heritage.length === 0 ? '' : ` extends ${heritage.join(', ')}`
       const isAbstract = (ts.getCombinedModifierFlags(node) & ts.ModifierFlags.Abstract) !== 0
-      const kind = isClass ? isAbstract ? 'abstract class' : 'class' : 'interface'
+      const kind = isClass ? (isAbstract ? 'abstract class' : 'class') : 'interface'
       return [`export ${kind} ${head}${bases} {`, ...shown.map((member) => `  ${this.#member(member)}`), '}']
     })
   }
 
   /** The members of a class or interface. Those of a base that users cannot name, or not extend, are among them. */
   #body(node: ts.ClassDeclaration | ts.InterfaceDeclaration): {
-    heritage: string[], members: (ts.ClassElement | ts.TypeElement)[]
+    heritage: string[]
+    members: (ts.ClassElement | ts.TypeElement)[]
   } {
     const hidden = ts.ModifierFlags.Private | ts.ModifierFlags.Protected
-    const members = [...node.members].filter((member) =>
-      !(member.name && ts.isPrivateIdentifier(member.name)) && !(ts.getCombinedModifierFlags(member) & hidden))
+    const members = [...node.members].filter(
+      (member) =>
+        !(member.name && ts.isPrivateIdentifier(member.name)) && !(ts.getCombinedModifierFlags(member) & hidden),
+    )
     const heritage: string[] = []
     for (const base of node.heritageClauses?.flatMap(({ types }) => [...types]) ?? []) {
       const symbol = this.#checker.getSymbolAtLocation(base.expression)
@@ -147,8 +174,9 @@ class DoorWriter {
         heritage.push(this.#text(constant.type.exprName))
         continue
       }
-      const declared = target?.declarations?.find((each) =>
-        ts.isClassDeclaration(each) || ts.isInterfaceDeclaration(each))
+      const declared = target?.declarations?.find(
+        (each) => ts.isClassDeclaration(each) || ts.isInterfaceDeclaration(each),
+      )
       const names = target && this.#publicNames.get(target)
       const isHidden = names?.every(({ isType }) => isType && ts.isClassDeclaration(node)) ?? true
       if (declared && isHidden && this.#defaults.knows(declared)) {
@@ -171,7 +199,7 @@ class DoorWriter {
   /** A node's text in one line, with each name as users know it. */
   #text(node: ts.Node | undefined): string {
     if (node === undefined) return 'any'
-    const edits: { readonly from: number, readonly to: number, readonly text: string }[] = []
+    const edits: { readonly from: number; readonly to: number; readonly text: string }[] = []
     const visit = (each: ts.Node): void => {
       if (ts.isIdentifier(each) && isReference(each)) {
         edits.push({ from: each.getStart(), to: each.end, text: this.#nameOf(each) })
@@ -196,8 +224,9 @@ class DoorWriter {
     if (here) return here.name
     const there = names?.[0]
     if (there) {
-      const isTaken = [...this.#publicNames.values()].flat().some(({ door, name }) =>
-        door === this.#door && name === there.name)
+      const isTaken = [...this.#publicNames.values()]
+        .flat()
+        .some(({ door, name }) => door === this.#door && name === there.name)
       return isTaken ? `import('${there.door}').${there.name}` : this.#import(there.door, there.name, there.name)
     }
     const declaration = symbol?.declarations?.[0]
@@ -211,8 +240,9 @@ class DoorWriter {
       const from = declaration.parent.moduleSpecifier as ts.StringLiteral
       return this.#import(from.text, `default as ${text}`, text)
     }
-    const isHidden = target?.declarations?.some((each) => !ts.isTypeParameterDeclaration(each) &&
-      !ts.isParameter(each) && this.#defaults.knows(each))
+    const isHidden = target?.declarations?.some(
+      (each) => !ts.isTypeParameterDeclaration(each) && !ts.isParameter(each) && this.#defaults.knows(each),
+    )
     if (isHidden) throw new Error(`${this.#door} refers to ${text}, which no door exports`)
     return text
   }
@@ -229,6 +259,10 @@ function isReference(node: ts.Identifier): boolean {
   const { parent } = node
   if (ts.isPropertyAccessExpression(parent)) return parent.expression === node
   if (ts.isQualifiedName(parent)) return parent.left === node
-  return ts.isTypeReferenceNode(parent) || ts.isTypeQueryNode(parent) || ts.isExpressionWithTypeArguments(parent) ||
+  return (
+    ts.isTypeReferenceNode(parent) ||
+    ts.isTypeQueryNode(parent) ||
+    ts.isExpressionWithTypeArguments(parent) ||
     ts.isComputedPropertyName(parent)
+  )
 }

@@ -48,7 +48,10 @@ export class Defaults {
 
 /** The default that an option's description states. */
 function documented(node: ts.PropertySignature): string[] {
-  const text = ts.getJSDocCommentsAndTags(node).map(({ comment }) => ts.getTextOfJSDocComment(comment) ?? '').join(' ')
+  const text = ts
+    .getJSDocCommentsAndTags(node)
+    .map(({ comment }) => ts.getTextOfJSDocComment(comment) ?? '')
+    .join(' ')
   const stated = /\bdefault:? (?:is )?(`[^`]+`|\d[\d,.]*\b(?! `)(?: [KMG]iB)?|true|false|none|never)/i
   const [, value] = stated.exec(text.replaceAll(/\s+/g, ' ')) ?? []
   return value === undefined ? [] : [value.replaceAll('`', '')]

@@ -98,9 +98,7 @@ function demands(before: Declaration, now: Declaration, isTaken: boolean): strin
   })
 }
 
-function compareFlags(
-  before: Member, now: Member, kind: Declaration['kind'], uses: ReadonlySet<Use>,
-): string[] {
+function compareFlags(before: Member, now: Member, kind: Declaration['kind'], uses: ReadonlySet<Use>): string[] {
   const found: string[] = []
   if (uses.has('taken') && before.isOptional && !now.isOptional) found.push('must now be given')
   if (uses.has('given') && !before.isOptional && now.isOptional) found.push('may now be missing')
@@ -113,7 +111,10 @@ function compareFlags(
 
 /** Default values without the names of parameters, which no caller depends on. */
 function valuesOf(defaults = ''): string {
-  return defaults.split(', ').map((each) => each.replace(/^[a-z]\w* (?=\S)/i, '')).join(', ')
+  return defaults
+    .split(', ')
+    .map((each) => each.replace(/^[a-z]\w* (?=\S)/i, ''))
+    .join(', ')
 }
 
 function typeShape(type: string): Shape {
@@ -124,14 +125,19 @@ function typeShape(type: string): Shape {
 function wholeType({ kind, members }: Declaration): Shape {
   const [only] = members.get('')?.shapes ?? []
   if (kind === 'type' && only) return only
-  const lines = [...members].flatMap(([key, { shapes, isOptional }]) =>
-    `${key}${isOptional ? '?' : ''}: ${shapes.map(({ type }) => `(${type})`).join(' & ')}`)
+  const lines = [...members].flatMap(
+    ([key, { shapes, isOptional }]) =>
+      `${key}${isOptional ? '?' : ''}: ${shapes.map(({ type }) => `(${type})`).join(' & ')}`,
+  )
   return typeShape(`{ ${lines.join('; ')} }`)
 }
 
 /** Has the compiler compare types. Names in both stand for what they are now: each is compared by itself. */
 function answers(
-  questions: readonly Question[], old: ReadonlyMap<string, Module>, present: ReadonlyMap<string, Module>, now: string,
+  questions: readonly Question[],
+  old: ReadonlyMap<string, Module>,
+  present: ReadonlyMap<string, Module>,
+  now: string,
 ): string[] {
   if (questions.length === 0) return []
   const folder = import.meta.dirname
@@ -140,10 +146,14 @@ function answers(
     const declared = [...(present.get(module)?.declarations.keys() ?? [])]
     const imports = new Map([...(old.get(module)?.imports ?? []), ...(present.get(module)?.imports ?? [])])
     for (const name of declared) imports.delete(name)
-    const types = questions.flatMap((question, i) => question.module !== module ? [] :
-      // as functions, so that the compiler takes the type parameters of both for the same
-      [question.before, ...question.now].map(({ type }, j) =>
-        `export type q${i}_${j} = ${question.parameters}() => ${type}`))
+    const types = questions.flatMap((question, i) =>
+      question.module !== module
+        ? []
+        : // as functions, so that the compiler takes the type parameters of both for the same
+          [question.before, ...question.now].map(
+            ({ type }, j) => `export type q${i}_${j} = ${question.parameters}() => ${type}`,
+          ),
+    )
     const text = [...imports.values(), `import { ${declared.join(', ')} } from '${module}'`, ...types].join('\n')
     files.set(join(folder, `${module.replaceAll('/', '-')}.ts`), text)
   }
@@ -168,9 +178,13 @@ const parsed = new Map<string, ts.SourceFile | undefined>()
 /** Compiles some files in memory; finds the types that they export. */
 function compile(files: ReadonlyMap<string, string>) {
   const options: ts.CompilerOptions = {
-    strict: true, exactOptionalPropertyTypes: true, noEmit: true, types: ['node'],
+    strict: true,
+    exactOptionalPropertyTypes: true,
+    noEmit: true,
+    types: ['node'],
     target: ts.ScriptTarget.ES2023,
-    module: ts.ModuleKind.NodeNext, lib: ['lib.es2023.d.ts', 'lib.esnext.disposable.d.ts'],
+    module: ts.ModuleKind.NodeNext,
+    lib: ['lib.es2023.d.ts', 'lib.esnext.disposable.d.ts'],
   }
   const host = ts.createCompilerHost(options)
   const { fileExists, readFile, getSourceFile } = host
@@ -184,8 +198,10 @@ function compile(files: ReadonlyMap<string, string>) {
   }
   const program = ts.createProgram([...files.keys()], options, host)
   const checker = program.getTypeChecker()
-  const messages = (path: string): string[] => program.getSemanticDiagnostics(program.getSourceFile(path))
-    .map(({ messageText }) => ts.flattenDiagnosticMessageText(messageText, ' '))
+  const messages = (path: string): string[] =>
+    program
+      .getSemanticDiagnostics(program.getSourceFile(path))
+      .map(({ messageText }) => ts.flattenDiagnosticMessageText(messageText, ' '))
   const aliases = new Map<string, ts.Type>()
   for (const path of files.keys()) {
     for (const node of program.getSourceFile(path)?.statements ?? []) {
@@ -210,6 +226,10 @@ function isLongerList(checker: ts.TypeChecker, before: ts.Type, now: ts.Type): b
     const listed = checker.isTupleType(returned) ? checker.getTypeArguments(returned as ts.TypeReference) : [returned]
     return listed.flatMap((each) => (each.isUnion() ? each.types : [each]))
   })
-  return old !== undefined && present !== undefined && [...old, ...present].every((type) => type.isLiteral()) &&
+  return (
+    old !== undefined &&
+    present !== undefined &&
+    [...old, ...present].every((type) => type.isLiteral()) &&
     old.every((type) => present.includes(type))
+  )
 }

@@ -47,15 +47,19 @@ export function parseSurface(text: string): Surface {
 }
 
 function parseModule({ statements }: ts.ModuleBlock): Module {
-  const imports = new Map(statements.filter(ts.isImportDeclaration).flatMap(({ importClause, moduleSpecifier }) => {
-    const names = importClause?.namedBindings
-    if (!names || !ts.isNamedImports(names)) return []
-    const from = moduleSpecifier.getText()
-    return names.elements.map((each) => [each.name.text, `import { ${each.getText()} } from ${from}`])
-  }))
+  const imports = new Map(
+    statements.filter(ts.isImportDeclaration).flatMap(({ importClause, moduleSpecifier }) => {
+      const names = importClause?.namedBindings
+      if (!names || !ts.isNamedImports(names)) return []
+      const from = moduleSpecifier.getText()
+      return names.elements.map((each) => [each.name.text, `import { ${each.getText()} } from ${from}`])
+    }),
+  )
   const nodes = new Map<string, ts.Statement[]>()
   for (const node of statements) {
-    const named = ts.isVariableStatement(node) ? node.declarationList.declarations[0] : node as ts.DeclarationStatement
+    const named = ts.isVariableStatement(node)
+      ? node.declarationList.declarations[0]
+      : (node as ts.DeclarationStatement)
     const name = named?.name?.getText()
     if (name !== undefined) nodes.set(name, [...(nodes.get(name) ?? []), node])
   }
@@ -71,7 +75,9 @@ function parseModule({ statements }: ts.ModuleBlock): Module {
 }
 
 function parseDeclaration(
-  name: string, nodes: readonly ts.Statement[], baseOf: (name: string) => Declaration | undefined,
+  name: string,
+  nodes: readonly ts.Statement[],
+  baseOf: (name: string) => Declaration | undefined,
 ): Declaration {
   const [node] = nodes
   const only = (shapes: readonly Shape[], defaults?: string): ReadonlyMap<string, Member> =>
@@ -113,7 +119,8 @@ function membersOf(owner: ts.ClassDeclaration | ts.InterfaceDeclaration, self: s
     members.set(key, {
       shapes: [...(before?.shapes ?? []), ...(isOverload ? [{ ...shape, type }] : [])],
       isOptional: (node as ts.PropertySignature).questionToken !== undefined,
-      isReadonly: (flags & ts.ModifierFlags.Readonly) !== 0 ||
+      isReadonly:
+        (flags & ts.ModifierFlags.Readonly) !== 0 ||
         !(ts.isPropertySignature(node) || ts.isPropertyDeclaration(node) || ts.isSetAccessor(node)),
       defaults: before?.defaults ?? defaultsOf(node),
     })
@@ -121,7 +128,7 @@ function membersOf(owner: ts.ClassDeclaration | ts.InterfaceDeclaration, self: s
   return members
 }
 
-function parseMember(node: ts.ClassElement | ts.TypeElement): { flags: ts.ModifierFlags, key: string, shape: Shape } {
+function parseMember(node: ts.ClassElement | ts.TypeElement): { flags: ts.ModifierFlags; key: string; shape: Shape } {
   const flags = ts.getCombinedModifierFlags(node)
   if (ts.isConstructorDeclaration(node)) return { flags, key: 'constructor', shape: callShape(node) }
   if (ts.isIndexSignatureDeclaration(node)) {
@@ -146,11 +153,13 @@ function callShape(node: ts.SignatureDeclaration): Shape {
   const parameters = node.typeParameters ? `<${list(node.typeParameters)}>` : ''
   // a pattern may not be optional in the type of a function
   const values = node.parameters.map((each, i) =>
-    ts.isIdentifier(each.name) ? each.getText() : `given${i}${each.questionToken ? '?' : ''}: ${each.type?.getText()}`)
+    ts.isIdentifier(each.name) ? each.getText() : `given${i}${each.questionToken ? '?' : ''}: ${each.type?.getText()}`,
+  )
   return {
     type: `${parameters}(${values.join(', ')}) => ${node.type?.getText() ?? 'void'}`,
-    arity: node.parameters.filter((each) =>
-      !each.questionToken && !each.dotDotDotToken && each.name.getText() !== 'this').length,
+    arity: node.parameters.filter(
+      (each) => !each.questionToken && !each.dotDotDotToken && each.name.getText() !== 'this',
+    ).length,
     node,
   }
 }

@@ -22,7 +22,9 @@ export async function running(): Promise<string> {
   try {
     const exposition = await (await get('/metrics')).text()
     const parts = [
-      ['HTTP', routes(routesOf(portOf(peer)))], ['metrics', metrics(peer, exposition)], ['commands', commands()],
+      ['HTTP', routes(routesOf(portOf(peer)))],
+      ['metrics', metrics(peer, exposition)],
+      ['commands', commands()],
     ] as const
     return parts.map(([name, lines]) => moduleText(name, lines)).join('\n')
   } finally {

@@ -9,7 +9,9 @@ export type Use = 'given' | 'taken'
 
 /** Parts of the surface that have no values, and what becomes of their types. */
 const withoutValues: ReadonlyMap<string, Use> = new Map([
-  ['HTTP', 'taken'], ['commands', 'taken'], ['metrics', 'given'],
+  ['HTTP', 'taken'],
+  ['commands', 'taken'],
+  ['metrics', 'given'],
 ])
 
 /** Finds the uses of each declared type, starting from the classes, functions and constants that users can import. */
@@ -42,7 +44,9 @@ export function usesOf(surface: Surface): ReadonlyMap<Declaration, ReadonlySet<U
     if (ts.isImportTypeNode(node) && node.qualifier) {
       mark(node.argument.getText().slice(1, -1).replaceAll("'", ''), node.qualifier.getText(), use)
     }
-    const isTurned = ts.isParameter(node) || ts.isTypeParameterDeclaration(node) ||
+    const isTurned =
+      ts.isParameter(node) ||
+      ts.isTypeParameterDeclaration(node) ||
       (ts.isTypeOperatorNode(node) && node.operator === ts.SyntaxKind.KeyOfKeyword)
     ts.forEachChild(node, (child) => visit(module, child, isTurned ? opposite(use) : use))
   }

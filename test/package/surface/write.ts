@@ -13,9 +13,11 @@ export async function surface(): Promise<string> {
   const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     readonly exports: Readonly<Record<string, string | { readonly default: string }>>
   }
-  const doors = Object.entries(exports).flatMap(([door, target]) => typeof target === 'string' ? [] : [
-    [door.replace('.', 'telepathine'), target.default.replace(/^\.\/dist\/(.*)\.js$/, '$1.ts')] as const,
-  ])
+  const doors = Object.entries(exports).flatMap(([door, target]) =>
+    typeof target === 'string'
+      ? []
+      : [[door.replace('.', 'telepathine'), target.default.replace(/^\.\/dist\/(.*)\.js$/, '$1.ts')] as const],
+  )
   return `${declarations(root, new Map(doors))}\n${await running()}`
 }
 

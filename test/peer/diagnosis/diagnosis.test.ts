@@ -16,7 +16,10 @@ async function simulated(peers: number, options: TelepathineOptions = {}, loss =
   const peer = (index: number) => sim.peers[index] as (typeof sim.peers)[number]
   /** The kinds of problems that one peer knows of another. */
   const kinds = (from: number, of: number) =>
-    portOf(peer(from)).owned(Diagnosis)?.of(peer(of).name).map(({ kind }) => kind)
+    portOf(peer(from))
+      .owned(Diagnosis)
+      ?.of(peer(of).name)
+      .map(({ kind }) => kind)
   return { log, sim, peer, kinds }
 }
 
@@ -188,7 +191,8 @@ t.test('a limit is reported when it is near, again when it is reached, and when 
   peer.map('m').set('a', new Uint8Array(99_000))
   await world.run(12_000)
   t.match(log.warnings, [
-    /the limit maxStateBytes is near: 85\d+ of 100000; delete keys/, /maxStateBytes is reached/,
+    /the limit maxStateBytes is near: 85\d+ of 100000; delete keys/,
+    /maxStateBytes is reached/,
     /maxSharedBytes is reached/,
   ])
   t.strictSame([log.warnings.length, log.infos], [3, []])
@@ -208,9 +212,16 @@ t.test('the handler of a push that throws is reported once, and so are calls bey
   t.strictSame(log.warnings, [], 'the caller of a request gets the error')
   for (let i = 0; i < 3; i++) void caller.push('mail').catch(() => undefined)
   await sim.run(2_000)
-  t.match([log.warnings.length, log.warnings], [2, [
-    /the limit maxPending is reached/, /the handler of "mail" threw for a push from .*: no such address; a push is not/,
-  ]])
+  t.match(
+    [log.warnings.length, log.warnings],
+    [
+      2,
+      [
+        /the limit maxPending is reached/,
+        /the handler of "mail" threw for a push from .*: no such address; a push is not/,
+      ],
+    ],
+  )
   t.strictSame(kinds(1, 0), ['push'])
   for (const reader of [0, 1]) {
     const published = portOf(peer(reader)).owned(Diagnosis)?.of(peer(0).name)

@@ -9,7 +9,10 @@ t.test('events wait for the start until they expire', async (t) => {
   const events = new EarlyEvents(1_000)
   events.add(...event('short', Uint8Array.of(1), 10))
   events.add(...event('long', Uint8Array.of(2), 30))
-  t.strictSame(events.take(20).map(({ name }) => name), ['long'])
+  t.strictSame(
+    events.take(20).map(({ name }) => name),
+    ['long'],
+  )
   t.strictSame(events.take(20), [], 'each is sent once')
 })
 

@@ -17,7 +17,18 @@ class Speaker extends Emitter {
 }
 
 const hostile = [
-  '*', '**', '__proto__', 'constructor', 'toString', '_listeners', 'a::b', ':', '::', '\0', '*:**', 'a:*',
+  '*',
+  '**',
+  '__proto__',
+  'constructor',
+  'toString',
+  '_listeners',
+  'a::b',
+  ':',
+  '::',
+  '\0',
+  '*:**',
+  'a:*',
 ]
 
 t.test('each hostile name reaches each matching pattern once, and nothing else', async (t) => {
@@ -134,7 +145,10 @@ t.test('listeners of onAny receive the name first', async (t) => {
   emitter.onAny((...values: unknown[]) => heard.push(values))
   emitter.say('set', 1)
   emitter.sayIn('set', '*', 2)
-  t.strictSame(heard, [['set', 1], ['set:*', 2]])
+  t.strictSame(heard, [
+    ['set', 1],
+    ['set:*', 2],
+  ])
 })
 
 t.test('a listener added during an announcement hears the next one', async (t) => {

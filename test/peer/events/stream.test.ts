@@ -15,11 +15,20 @@ t.test('items arrive in order, whether the reader or the item waits', async (t) 
   const { stream, push } = streamOf()
   push(1)
   push(2)
-  t.strictSame([await stream.next(), await stream.next()], [{ done: false, value: 1 }, { done: false, value: 2 }])
+  t.strictSame(
+    [await stream.next(), await stream.next()],
+    [
+      { done: false, value: 1 },
+      { done: false, value: 2 },
+    ],
+  )
   const waiting = [stream.next(), stream.next()]
   push(3)
   push(4)
-  t.strictSame((await Promise.all(waiting)).map(({ value }) => value as number), [3, 4])
+  t.strictSame(
+    (await Promise.all(waiting)).map(({ value }) => value as number),
+    [3, 4],
+  )
 })
 
 t.test('a slow reader loses the oldest items, which are counted', async (t) => {

@@ -31,9 +31,11 @@ t.test('* matches one segment, ** any number including none', async (t) => {
 t.test('a pattern matches if its segments match', async () => {
   const segment = fc.constantFrom('a', 'b', '', '*', '**')
   const names = fc.array(segment, { minLength: 1, maxLength: 5 })
-  holds(fc.property(names, names, (pattern, name) => {
-    return fits(pattern.join(':'), name.join(':')) === model(pattern, name)
-  }))
+  holds(
+    fc.property(names, names, (pattern, name) => {
+      return fits(pattern.join(':'), name.join(':')) === model(pattern, name)
+    }),
+  )
 })
 
 /** The definition, word by word. */
@@ -49,8 +51,14 @@ t.test('exact names come before patterns, each in the order of registration', as
   topics.add('a', 2)
   topics.add('*', 3)
   topics.add('a', 4)
-  t.strictSame(topics.find('a').map(({ handler }) => handler), [2, 4, 1, 3])
-  t.strictSame(topics.find('b').map(({ handler }) => handler), [1, 3])
+  t.strictSame(
+    topics.find('a').map(({ handler }) => handler),
+    [2, 4, 1, 3],
+  )
+  t.strictSame(
+    topics.find('b').map(({ handler }) => handler),
+    [1, 3],
+  )
 })
 
 t.test('a removed handler is inactive at once, also during a call', async (t) => {
@@ -59,8 +67,14 @@ t.test('a removed handler is inactive at once, also during a call', async (t) =>
   const walk = topics.find('a')
   off[1]?.()
   off[1]?.()
-  t.strictSame(walk.map(({ active }) => active), [true, false, true])
-  t.strictSame(topics.find('a').map(({ handler }) => handler), ['first', 'third'])
+  t.strictSame(
+    walk.map(({ active }) => active),
+    [true, false, true],
+  )
+  t.strictSame(
+    topics.find('a').map(({ handler }) => handler),
+    ['first', 'third'],
+  )
   t.notOk(topics.isEmpty)
   off[0]?.()
   off[2]?.()
@@ -73,6 +87,9 @@ t.test('names of object members are ordinary names', async (t) => {
   for (const name of ['__proto__', 'constructor', 'toString']) {
     t.strictSame(topics.find(name), [])
     topics.add(name, name)
-    t.strictSame(topics.find(name).map(({ handler }) => handler), [name])
+    t.strictSame(
+      topics.find(name).map(({ handler }) => handler),
+      [name],
+    )
   }
 })

@@ -10,7 +10,10 @@ t.test('a peer that other machines reach warns, once, if its cluster has neither
   process.on('warning', keep)
   t.teardown(() => process.off('warning', keep))
   const harmless: TelepathineOptions[] = [
-    {}, { address: 'localhost' }, { bind: '0.0.0.0', cluster: 'mine' }, { bind: '::', network: 'a key of its own' },
+    {},
+    { address: 'localhost' },
+    { bind: '0.0.0.0', cluster: 'mine' },
+    { bind: '::', network: 'a key of its own' },
   ]
   for (const options of harmless) warnIfOpen(checkOptions(options))
   const warned = once(process, 'warning')

@@ -19,7 +19,7 @@ function start(t: Test, server: SharedServer, options: TelepathineOptions = {}):
 
 async function ask({ port }: Telepathine, path = '/', headers = {}): Promise<IncomingMessage> {
   const request = get({ host: '127.0.0.1', port, path, headers, agent: false })
-  const [answer] = await once(request, 'response') as [IncomingMessage]
+  const [answer] = (await once(request, 'response')) as [IncomingMessage]
   return answer.on('error', () => undefined).resume()
 }
 

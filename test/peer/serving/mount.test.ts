@@ -38,11 +38,11 @@ async function send(t: Test, { port }: Telepathine, bytes: string, until: RegExp
   t.teardown(() => socket.destroy())
   socket.write(bytes)
   let answer = ''
-  for await (const chunk of socket) if (until.test(answer += String(chunk))) break
+  for await (const chunk of socket) if (until.test((answer += String(chunk)))) break
   return answer
 }
 
-t.test('the peer answers below its path, and the server everywhere else', async t => {
+t.test('the peer answers below its path, and the server everywhere else', async (t) => {
   const peer = await mounted(t, createServer(echo))
   const headers = { authorization }
   t.match(await ask(peer, '/cluster/state/key', { method: 'PUT', json: 1, headers }), { status: 204 })
@@ -56,7 +56,7 @@ t.test('the peer answers below its path, and the server everywhere else', async 
   t.match(await ask(peer, '/cluster/openapi.json', { headers }), { json: { servers: [{ url: '/cluster' }] } })
 })
 
-t.test('visitors see only whether the peer is ready', async t => {
+t.test('visitors see only whether the peer is ready', async (t) => {
   const peer = await mounted(t, createServer(echo), {})
   t.match(await ask(peer, '/cluster/readyz'), { status: 200 })
   for (const path of ['peers', 'state', 'metrics', 'plain', 'events']) {
@@ -68,14 +68,14 @@ t.test('visitors see only whether the peer is ready', async t => {
   t.match(await ask(open, '/cluster/state/key', { method: 'PUT', json: 1 }), { status: 401 })
 })
 
-t.test('a connection can carry requests for both, and outlasts the peer', async t => {
+t.test('a connection can carry requests for both, and outlasts the peer', async (t) => {
   const peer = await mounted(t, createServer(echo))
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   t.teardown(() => agent.destroy())
   const ports = new Set<number | undefined>()
   const statusOf = async (path: string) => {
     const asked = request({ port: peer.port, host: '127.0.0.1', path, agent }).end()
-    const [answer] = await once(asked, 'response') as [IncomingMessage]
+    const [answer] = (await once(asked, 'response')) as [IncomingMessage]
     ports.add(asked.socket?.localPort)
     await once(answer.resume(), 'end')
     return answer.statusCode
@@ -92,7 +92,7 @@ t.test('a connection can carry requests for both, and outlasts the peer', async 
   t.equal(await statusOf('/cluster/readyz'), 200)
 })
 
-t.test('a second peer on the same server is refused, and changes nothing', async t => {
+t.test('a second peer on the same server is refused, and changes nothing', async (t) => {
   const server = createServer(echo)
   const http = { path: '/cluster' }
   const [first, second] = [new Telepathine(0, [], { server, http }), new Telepathine(0, [], { server, http })]
@@ -105,10 +105,10 @@ t.test('a second peer on the same server is refused, and changes nothing', async
   t.match(await ask(first, '/'), { status: 200 })
 })
 
-t.test('WebSockets reach the peer below its path, and the server elsewhere', async t => {
+t.test('WebSockets reach the peer below its path, and the server elsewhere', async (t) => {
   const server = createServer(echo)
   const sockets = new WebSocketServer({ server, path: '/socket' })
-  sockets.on('connection', socket => socket.send('from the server'))
+  sockets.on('connection', (socket) => socket.send('from the server'))
   t.teardown(() => sockets.close())
   const { port } = await mounted(t, server)
   const open = (path: string, protocol?: string): WebSocket => {
@@ -125,7 +125,7 @@ t.test('WebSockets reach the peer below its path, and the server elsewhere', asy
   t.match(await once(open('/nothing'), 'error'), [{ message: /400/ }], 'as the server answers')
 })
 
-t.test('requests that offer another protocol are served with their body', async t => {
+t.test('requests that offer another protocol are served with their body', async (t) => {
   const peer = await mounted(t, createServer(echo))
   const h2c = 'Host: localhost\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEA\r\n'
   const post = `${h2c}Content-Type: application/json\r\nContent-Length: 4\r\n`
@@ -135,7 +135,7 @@ t.test('requests that offer another protocol are served with their body', async 
   t.equal(peer.get('key'), true)
 })
 
-t.test('a body that follows the offer of another protocol later is served', async t => {
+t.test('a body that follows the offer of another protocol later is served', async (t) => {
   const server = createServer(echo)
   const peer = await mounted(t, server)
   const head = 'POST /x HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\n'
@@ -147,7 +147,7 @@ t.test('a body that follows the offer of another protocol later is served', asyn
   t.match(await text(socket), /^HTTP\/1\.1 200 [^]*POST \/x true/)
 })
 
-t.test('the shouldUpgradeCallback of a server decides only outside the path of the peer', async t => {
+t.test('the shouldUpgradeCallback of a server decides only outside the path of the peer', async (t) => {
   const server = createServer(echo).on('upgrade', (_, socket) => socket.end('upgraded'))
   const isAsked = 'shouldUpgradeCallback' in server
   const peer = await mounted(t, server)
@@ -162,14 +162,14 @@ t.test('the shouldUpgradeCallback of a server decides only outside the path of t
   await t.resolves(once(live, 'open'))
 })
 
-t.test('a client that waits for 100 Continue gets it once', async t => {
+t.test('a client that waits for 100 Continue gets it once', async (t) => {
   const peer = await mounted(t, createServer(echo))
   const head = 'Host: localhost\r\nContent-Type: application/json\r\nContent-Length: 4\r\nExpect: 100-continue\r\n'
   const put = `PUT /cluster/state/key HTTP/1.1\r\n${head}Authorization: ${authorization}\r\n\r\ntrue`
   t.match(await send(t, peer, put, / 204 /), /^HTTP\/1\.1 100 Continue\r\n\r\nHTTP\/1\.1 204 /)
 })
 
-t.test('HTTP/2 reaches the peer as well', async t => {
+t.test('HTTP/2 reaches the peer as well', async (t) => {
   const certificates = certificatesOf('one')
   const server = createSecureServer(certificates, (_, response) => response.end('from the server'))
   const { port } = await mounted(t, server)
@@ -180,23 +180,29 @@ t.test('HTTP/2 reaches the peer as well', async t => {
   t.match(JSON.parse(await textOf('/cluster/peers')), [{ self: true }])
 })
 
-t.test('clients that break off at any point do no harm', async t => {
+t.test('clients that break off at any point do no harm', async (t) => {
   const certificates = certificatesOf('one')
   const servers = [createServer(echo), createSecure(certificates, echo)]
   const peers = [await mounted(t, servers[0]!), await mounted(t, servers[1]!)]
-  const webSocket = 'Host: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n'
-    + 'Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n'
+  const webSocket =
+    'Host: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n' +
+    'Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n'
   const openings = [
-    '', 'G', 'GET / HT', 'GET / HTTP/1.1\r\nHost: localhost\r\n\r\n', '\x16\x03', '\x16\x03\x01\x01\x00\x01',
-    ...['/cluster/live', '/cluster/nothing', '/nothing'].map(path => `GET ${path} HTTP/1.1\r\n${webSocket}`),
+    '',
+    'G',
+    'GET / HT',
+    'GET / HTTP/1.1\r\nHost: localhost\r\n\r\n',
+    '\x16\x03',
+    '\x16\x03\x01\x01\x00\x01',
+    ...['/cluster/live', '/cluster/nothing', '/nothing'].map((path) => `GET ${path} HTTP/1.1\r\n${webSocket}`),
   ]
   for (const { port } of peers) {
     for (const opening of openings) {
       for (const hasAnswer of [false, true]) {
         const socket = connect(port, '127.0.0.1').on('error', () => undefined)
         await once(socket, 'connect')
-        await new Promise(resolve => socket.write(opening, 'latin1', resolve))
-        if (hasAnswer) await new Promise(resolve => setImmediate(resolve))
+        await new Promise((resolve) => socket.write(opening, 'latin1', resolve))
+        if (hasAnswer) await new Promise((resolve) => setImmediate(resolve))
         socket.resetAndDestroy()
       }
     }

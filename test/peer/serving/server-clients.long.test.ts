@@ -27,7 +27,13 @@ async function share(t: Test, server: Server) {
   const shared = UserServer.of(server)
   const accepted = t.capture(shared, 'accept', shared.accept)
   const { port } = await transport.open(localOptions, {
-    datagram: ignore, frame: ignore, linkUp: ignore, linkDown: ignore, drained: ignore, rejected: ignore, error: ignore,
+    datagram: ignore,
+    frame: ignore,
+    linkUp: ignore,
+    linkDown: ignore,
+    drained: ignore,
+    rejected: ignore,
+    error: ignore,
     server: shared,
   })
   t.teardown(async () => {
@@ -112,7 +118,7 @@ for (const method of ['closeAllConnections', 'close'] as const) {
     openOf(clients)[0]?.socket.write('GE')
     server.maxConnections = 10
     const [silent, speaking] = [await dial(), await dial()]
-    await until(async () => await count() === 4)
+    await until(async () => (await count()) === 4)
     server[method]()
     speaking.socket.write(request)
     await until(() => openOf([...clients, silent, speaking]).length === 0)
@@ -163,7 +169,10 @@ t.test('handshakeTimeout ends a silent connection', async (t) => {
 t.test('blockList refuses clients, silent or not, and no peers', async (t) => {
   const blockList = new BlockList()
   blockList.addAddress('127.0.0.1')
-  const server = Object.assign(createServer((_, response) => response.end('hello')), { blockList })
+  const server = Object.assign(
+    createServer((_, response) => response.end('hello')),
+    { blockList },
+  )
   const { dial, greets } = await share(t, server)
   const [silent, speaking] = [await dial(), await dial()]
   speaking.socket.write(request)

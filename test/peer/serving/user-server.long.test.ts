@@ -55,7 +55,7 @@ async function run(t: Test, name: keyof typeof changes, seed?: number) {
   const env = { ...process.env, PORT: '0', SEEDS: `127.0.0.1:${seed}` }
   const child = spawn(process.execPath, args, { cwd: root, env, stdio: ['ignore', 'pipe', 'inherit'] })
   t.teardown(() => child.kill('SIGKILL'))
-  const [line] = await once(createInterface(child.stdout), 'line') as [string]
+  const [line] = (await once(createInterface(child.stdout), 'line')) as [string]
   const stop = async (): Promise<unknown> => {
     child.kill('SIGTERM')
     return (await once(child, 'exit'))[0] as unknown
@@ -106,7 +106,7 @@ t.test('workers of node:cluster with the same port are refused', async (t) => {
     const file = join(import.meta.dirname, '../fixtures/workers.js')
     const args = ['--import', 'tsx', file, String(await freePorts(1)), mode]
     const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
-    const [line] = await once(createInterface(child.stdout), 'line') as [string]
+    const [line] = (await once(createInterface(child.stdout), 'line')) as [string]
     await once(child, 'exit')
     return (JSON.parse(line) as string[]).sort()
   }
@@ -130,7 +130,7 @@ async function cluster(t: Test, servers: readonly Server[], options: Telepathine
 }
 
 async function textOf(port: number, path = '/', agent: Agent | false = false): Promise<string> {
-  const [answer] = await once(get({ host: '127.0.0.1', port, path, agent }), 'response') as [NodeJS.ReadableStream]
+  const [answer] = (await once(get({ host: '127.0.0.1', port, path, agent }), 'response')) as [NodeJS.ReadableStream]
   let text = ''
   for await (const chunk of answer) text += String(chunk)
   return text
@@ -142,7 +142,11 @@ t.test('Fastify shares the port of a peer', async (t) => {
     app.get('/', () => ({ hello: 'fastify' }))
     await app.ready()
   }
-  const peers = await cluster(t, apps.map(({ server }) => server), { http: { path: '/cluster' } })
+  const peers = await cluster(
+    t,
+    apps.map(({ server }) => server),
+    { http: { path: '/cluster' } },
+  )
   for (const { port } of peers) {
     t.equal(await textOf(port), '{"hello":"fastify"}')
     t.match(await textOf(port, '/cluster/readyz'), /ok/)
@@ -172,7 +176,7 @@ t.test('Nest shares the port of a peer', async (t) => {
 
 t.test('thousands of silent visitors neither disturb the cluster nor lose their connections', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
-  const [peer] = await cluster(t, [server]) as [Telepathine]
+  const [peer] = (await cluster(t, [server])) as [Telepathine]
   const visitors: Socket[] = []
   for (let i = 0; i < 3_000; i++) visitors.push(connect(peer.port, '127.0.0.1'))
   await Promise.all(visitors.map((visitor) => once(visitor, 'connect')))
@@ -196,7 +200,12 @@ t.test('behind nginx, peers restart one after the other without a lost request',
   const port = await freePorts(1)
   const ports = new Map([['8080', port], ...peers.map((peer, i) => [`900${i}`, peer.port] as const)])
   const config = readPage('docs/server.md').blocks.find(({ language }) => language === 'nginx')?.code ?? ''
-  await runProxy(t, 'nginx', config.replaceAll(/\b(8080|900\d)\b/g, (shown) => String(ports.get(shown))), port)
+  await runProxy(
+    t,
+    'nginx',
+    config.replaceAll(/\b(8080|900\d)\b/g, (shown) => String(ports.get(shown))),
+    port,
+  )
   t.equal(await textOf(port), 'hello')
   t.match(await textOf(port, '/cluster/state'), /404 Not Found/)
   const client = connectIO(`http://127.0.0.1:${port}`, { transports: ['websocket'] })

@@ -1,8 +1,6 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import {
-  Agent, createServer, get, type RequestListener, type Server, type ServerResponse,
-} from 'node:http'
+import { Agent, createServer, get, type RequestListener, type Server, type ServerResponse } from 'node:http'
 import { connect as connectHTTP2, createSecureServer } from 'node:http2'
 import { createServer as createSecure, get as getSecure } from 'node:https'
 import { connect, type AddressInfo, Socket } from 'node:net'
@@ -27,7 +25,7 @@ async function pair(t: Test, server: SharedServer, options: TelepathineOptions =
     server.close()
   })
   await Promise.all([peer.start().ready(), other.start().ready()])
-  const joined = new Promise(resolve => other.once('peer:start', resolve))
+  const joined = new Promise((resolve) => other.once('peer:start', resolve))
   other.addPeer(peer.name)
   await joined
   other.set('key', 'from the other')
@@ -39,9 +37,9 @@ async function pair(t: Test, server: SharedServer, options: TelepathineOptions =
 }
 
 /** Requests a path of a server, and returns the status and the text. */
-async function ask({ port }: { port: number }, options: { agent?: Agent, secure?: boolean } = {}): Promise<string> {
+async function ask({ port }: { port: number }, options: { agent?: Agent; secure?: boolean } = {}): Promise<string> {
   const where = { host: '127.0.0.1', port, path: '/', ca, agent: options.agent ?? false }
-  const [answer] = await once((options.secure ? getSecure : get)(where), 'response') as [NodeJS.ReadableStream]
+  const [answer] = (await once((options.secure ? getSecure : get)(where), 'response')) as [NodeJS.ReadableStream]
   let text = ''
   for await (const chunk of answer) text += String(chunk)
   return text
@@ -58,20 +56,30 @@ async function echo(t: Test, url: string): Promise<string> {
 
 function withEcho<S extends SharedServer>(t: Test, server: S): S {
   const sockets = new WebSocketServer({ server: server as Server })
-  sockets.on('connection', socket => socket.on('message', data => socket.send(data)))
+  sockets.on('connection', (socket) => socket.on('message', (data) => socket.send(data)))
   t.teardown(() => sockets.close())
   return server
 }
 
-for (const [name, options] of [['open', {}], ['closed by a key', { network }]] as const) {
-  t.test(`HTTP, WebSockets and a cluster that is ${name} share a port`, async t => {
-    const peer = await pair(t, withEcho(t, createServer((_, response) => response.end('hello'))), options)
+for (const [name, options] of [
+  ['open', {}],
+  ['closed by a key', { network }],
+] as const) {
+  t.test(`HTTP, WebSockets and a cluster that is ${name} share a port`, async (t) => {
+    const peer = await pair(
+      t,
+      withEcho(
+        t,
+        createServer((_, response) => response.end('hello')),
+      ),
+      options,
+    )
     t.equal(await ask(peer), 'hello')
     t.equal(await echo(t, `ws://127.0.0.1:${peer.port}`), 'a message')
     t.equal(peer.rejections, 0)
   })
 
-  t.test(`HTTPS, WebSockets and a cluster that is ${name} share a port`, async t => {
+  t.test(`HTTPS, WebSockets and a cluster that is ${name} share a port`, async (t) => {
     const server = createSecure(certificatesOf('one'), (_, response) => response.end('hello'))
     const peer = await pair(t, withEcho(t, server), options)
     t.equal(await ask(peer, { secure: true }), 'hello')
@@ -80,28 +88,28 @@ for (const [name, options] of [['open', {}], ['closed by a key', { network }]] a
   })
 }
 
-t.test('HTTP shares the port of a cluster with certificates', async t => {
+t.test('HTTP shares the port of a cluster with certificates', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   t.equal(await ask(await pair(t, server, { tls: certificatesOf('one') })), 'hello')
 })
 
-t.test('the server sees the address of its client, also with IPv6', async t => {
+t.test('the server sees the address of its client, also with IPv6', async (t) => {
   const server = createServer(({ socket }, response) => response.end(socket.remoteAddress))
   const { port } = await pair(t, server, { address: '::1' })
-  const [answer] = await once(get({ host: '::1', port, agent: false }), 'response') as [NodeJS.ReadableStream]
+  const [answer] = (await once(get({ host: '::1', port, agent: false }), 'response')) as [NodeJS.ReadableStream]
   t.equal(String((await once(answer, 'data'))[0]), '::1')
 })
 
-t.test('HTTP/2 shares the port', async t => {
+t.test('HTTP/2 shares the port', async (t) => {
   const server = createSecureServer(certificatesOf('one'), (_, response) => response.end('hello'))
   const peer = await pair(t, server, { network })
   const session = connectHTTP2(`https://127.0.0.1:${peer.port}`, { ca })
-  const [bytes] = await once(session.request({ ':path': '/' }), 'data') as [Buffer]
+  const [bytes] = (await once(session.request({ ':path': '/' }), 'data')) as [Buffer]
   t.equal(bytes.toString(), 'hello')
   session.close()
 })
 
-t.test('the server reports the port as its own, until the peer stops', async t => {
+t.test('the server reports the port as its own, until the peer stops', async (t) => {
   const server = createServer()
   const peer = new Telepathine(0, [], { server })
   t.teardown(() => peer.stop())
@@ -119,12 +127,12 @@ t.test('the server reports the port as its own, until the peer stops', async t =
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.not((server.address() as AddressInfo).port, peer.port)
   await t.rejects(peer.start().ready(), { code: 'ERR_OPTION' }, 'it listens by itself now')
-  await new Promise(resolve => server.close(resolve))
+  await new Promise((resolve) => server.close(resolve))
   await peer.start().ready()
   t.ok(server.listening)
 })
 
-t.test('a server is free again when its peer finds the port taken', async t => {
+t.test('a server is free again when its peer finds the port taken', async (t) => {
   const taken = createServer().listen(0, '127.0.0.1')
   t.teardown(() => taken.close())
   await once(taken, 'listening')
@@ -136,7 +144,7 @@ t.test('a server is free again when its peer finds the port taken', async t => {
   server.close()
 })
 
-t.test('connections outlast the peer, and serve its next incarnation', async t => {
+t.test('connections outlast the peer, and serve its next incarnation', async (t) => {
   const sockets = new Set<Socket>()
   const server = createServer((request, response) => {
     sockets.add(request.socket)
@@ -155,7 +163,7 @@ t.test('connections outlast the peer, and serve its next incarnation', async t =
   t.equal(await ask(peer), 'hello')
 })
 
-t.test('close waits for requests under way, closes idle connections, and leaves the peer running', async t => {
+t.test('close waits for requests under way, closes idle connections, and leaves the peer running', async (t) => {
   const answers: ServerResponse[] = []
   const server = createServer((_, response) => void answers.push(response))
   const peer = await pair(t, server)
@@ -164,7 +172,7 @@ t.test('close waits for requests under way, closes idle connections, and leaves 
   const requested = once(server, 'request')
   const answer = ask(peer)
   await requested
-  await until(async () => await promisify(server.getConnections.bind(server))() === 2)
+  await until(async () => (await promisify(server.getConnections.bind(server))()) === 2)
   let isClosed = false
   const closed = promisify(server.close.bind(server))().then(() => (isClosed = true))
   const again = promisify(server.close.bind(server))()
@@ -177,7 +185,7 @@ t.test('close waits for requests under way, closes idle connections, and leaves 
   t.equal(peer.livePeers().length, 1)
 })
 
-t.test('requests of any size arrive whole, in one piece or many', async t => {
+t.test('requests of any size arrive whole, in one piece or many', async (t) => {
   const digest = (bytes: Iterable<Uint8Array>) => {
     const hash = createHash('sha256')
     for (const each of bytes) hash.update(each)
@@ -208,7 +216,7 @@ t.test('requests of any size arrive whole, in one piece or many', async t => {
   }
 })
 
-t.test('a client can close its side before the answer, as with any server', async t => {
+t.test('a client can close its side before the answer, as with any server', async (t) => {
   const server = createServer(({ socket }, response) => {
     socket.on('end', () => setImmediate(() => response.end('complete')))
   })
@@ -221,7 +229,7 @@ t.test('a client can close its side before the answer, as with any server', asyn
   t.match(text, /complete/)
 })
 
-t.test('bad requests and failed handshakes are events of the server, not rejections of the peer', async t => {
+t.test('bad requests and failed handshakes are events of the server, not rejections of the peer', async (t) => {
   const plain = createServer()
   const peer = await pair(t, plain)
   const bad = connect(peer.port, '127.0.0.1').end('PROPFIND nothing')
@@ -235,7 +243,7 @@ t.test('bad requests and failed handshakes are events of the server, not rejecti
   t.equal(peer.rejections + other.rejections, 0)
 })
 
-t.test('the time limits of the server hold for slow requests', async t => {
+t.test('the time limits of the server hold for slow requests', async (t) => {
   const server = createServer({ headersTimeout: 50, requestTimeout: 50, connectionsCheckingInterval: 10 })
   const { port } = await pair(t, server)
   const client = connect(port, '127.0.0.1')
@@ -244,7 +252,7 @@ t.test('the time limits of the server hold for slow requests', async t => {
   client.destroy()
 })
 
-t.test('maxConnections of the server holds for its clients, not for peers', async t => {
+t.test('maxConnections of the server holds for its clients, not for peers', async (t) => {
   const server = createServer((_, response) => response.end('hello'))
   server.maxConnections = 1
   const peer = await pair(t, server)
@@ -257,7 +265,7 @@ t.test('maxConnections of the server holds for its clients, not for peers', asyn
   t.equal(peer.livePeers().length, 1)
 })
 
-t.test('sockets of clients get the settings of the server', async t => {
+t.test('sockets of clients get the settings of the server', async (t) => {
   const settings = { keepAlive: true, keepAliveInitialDelay: 7_000, noDelay: false, highWaterMark: 1_234 }
   const server = createServer(settings, (request, response) => {
     const marks = [request.socket.readableHighWaterMark, request.readableHighWaterMark, response.writableHighWaterMark]
@@ -271,14 +279,14 @@ t.test('sockets of clients get the settings of the server', async t => {
   t.ok(noDelay().some(({ args }) => args[0] === false))
 })
 
-t.test('the TCP socket of an HTTPS client refers to the server of the user', async t => {
+t.test('the TCP socket of an HTTPS client refers to the server of the user', async (t) => {
   const server = createSecure(certificatesOf('one'), (_, response) => response.end())
   const connected = once(server, 'connection')
   await ask(await pair(t, server), { secure: true })
   t.equal(((await connected)[0] as { server: unknown }).server, server)
 })
 
-t.test('disposing an HTTP/2 server closes it and its idle sessions', async t => {
+t.test('disposing an HTTP/2 server closes it and its idle sessions', async (t) => {
   const server = createSecureServer(certificatesOf('one'), (_, response) => response.end('hello'))
   const peer = await pair(t, server)
   const session = connectHTTP2(`https://127.0.0.1:${peer.port}`, { ca })

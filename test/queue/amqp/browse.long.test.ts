@@ -18,7 +18,11 @@ t.test('queues with a policy that limits deliveries', { skip }, async (t) => {
     await reader.add(job('dead', 's'))
     await reader.bury(await receiveOne(reader, 's'), Uint8Array.of(1))
     for (let read = 1; read <= 5; read++) {
-      t.strictSame((await reader.dead('s', 10)).map(({ token }) => token), ['dead'], `read ${read}`)
+      t.strictSame(
+        (await reader.dead('s', 10)).map(({ token }) => token),
+        ['dead'],
+        `read ${read}`,
+      )
     }
     t.equal(await reader.revive('dead'), true)
   })

@@ -21,5 +21,5 @@ t.test('a worker that has lost its channel does not replace the outcome of its s
   for (const [channel, queue] of broker.open) if (queue.startsWith('twice.work.')) await channel.close()
   await second.finish(await receiveOne(second, 's'), Uint8Array.of(2))
   await first.finish(lost, Uint8Array.of(1))
-  t.strictSame([...await second.outcome('a') ?? []], [2])
+  t.strictSame([...((await second.outcome('a')) ?? [])], [2])
 })

@@ -24,13 +24,20 @@ async function silentServer(t: Test): Promise<{ url: string; next: () => Promise
   const { port } = server.address() as AddressInfo
   return {
     url: `amqp://127.0.0.1:${port}`,
-    next: async () => (await once(server, 'connection') as [Socket])[0],
+    next: async () => ((await once(server, 'connection')) as [Socket])[0],
   }
 }
 
 /** Repeats an operation until it succeeds. */
 async function succeeds(operation: () => Promise<unknown>): Promise<void> {
-  await until(() => operation().then(() => true, () => false), 120_000)
+  await until(
+    () =>
+      operation().then(
+        () => true,
+        () => false,
+      ),
+    120_000,
+  )
 }
 
 t.test('opening fails if the broker does not answer', async (t) => {
@@ -45,10 +52,14 @@ t.test('opening fails if the broker does not answer', async (t) => {
 t.test('opening fails if the broker stops answering after the handshake', async (t) => {
   const model = Object.assign(new EventEmitter(), { createConfirmChannel: () => new Promise(() => undefined) })
   const signals: AbortSignal[] = []
-  const engine = new AMQPEngine(async (signal) => {
-    signals.push(signal)
-    return model as unknown as ChannelModel
-  }, { name: 'mute', keepMs: 60_000 }, 20)
+  const engine = new AMQPEngine(
+    async (signal) => {
+      signals.push(signal)
+      return model as unknown as ChannelModel
+    },
+    { name: 'mute', keepMs: 60_000 },
+    20,
+  )
   await t.rejects(engine.connected, { message: /does not answer/ })
   t.equal(signals[0]?.aborted, true)
   await engine.close()
@@ -164,7 +175,9 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     const seen: string[] = []
     for (const token of ['one', 'two', 'three']) await consuming.watch(token, (bytes) => seen.push(String(bytes)))
     for (const [at, end] of [
-      () => broker.consuming(`${name}.work.s`), () => broker.consuming(`${name}.outcomes`), () => broker.publisher,
+      () => broker.consuming(`${name}.work.s`),
+      () => broker.consuming(`${name}.outcomes`),
+      () => broker.publisher,
     ].entries()) {
       const token = ['one', 'two', 'three'][at] as string
       const channel = end()
@@ -181,10 +194,14 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     const [{ engine: one }, { engine: two }] = [await engine(t), await engine(t)]
     const received: string[] = []
     const finished: Promise<void>[] = []
-    const consumers = await Promise.all([one, two].map((each) => each.consume('s', 20, (delivery) => {
-      received.push(delivery.token)
-      finished.push(each.finish(delivery, new Uint8Array(1)))
-    })))
+    const consumers = await Promise.all(
+      [one, two].map((each) =>
+        each.consume('s', 20, (delivery) => {
+          received.push(delivery.token)
+          finished.push(each.finish(delivery, new Uint8Array(1)))
+        }),
+      ),
+    )
     await Promise.all(Array.from({ length: 40 }, (_, i) => (i % 2 === 0 ? one : two).add(job('keyed', 's', true))))
     await one.add(job('last', 's'))
     await until(() => received.includes('last') && received.includes('keyed'))
@@ -217,7 +234,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await until(() => held.length > 0)
     broker.pass = (_, deliver) => deliver()
     for (const deliver of held) deliver()
-    t.strictSame([...known ?? [], ...await asked ?? []], [1, 2])
+    t.strictSame([...(known ?? []), ...((await asked) ?? [])], [1, 2])
   })
 
   await t.test('a reader keeps only the dead letters in memory that it was asked for', async (t) => {
@@ -283,15 +300,19 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     const { engine: one } = await engine(t, 500)
     const received: string[] = []
     const finished: Promise<void>[] = []
-    const consume = (): ReturnType<Engine['consume']> => one.consume('s', 5, (delivery) => {
-      received.push(delivery.token)
-      finished.push(succeeds(() => one.finish(delivery, new Uint8Array(1))))
-    })
+    const consume = (): ReturnType<Engine['consume']> =>
+      one.consume('s', 5, (delivery) => {
+        received.push(delivery.token)
+        finished.push(succeeds(() => one.finish(delivery, new Uint8Array(1))))
+      })
     const consumer = await consume()
     await server.ctl('set_disk_free_limit', '1000000GB')
     let error: unknown
     await until(async () => {
-      error = await one.add(job('full', 's')).then(() => undefined, (why: unknown) => why)
+      error = await one.add(job('full', 's')).then(
+        () => undefined,
+        (why: unknown) => why,
+      )
       return error !== undefined
     }, persistMs)
     t.match(error, { code: 'ERR_QUEUE', message: /accepts no messages: .*disk/ })

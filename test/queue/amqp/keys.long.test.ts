@@ -46,7 +46,7 @@ t.test('keys of jobs', { skip }, async (t) => {
       await server.kill()
       await server.start()
       const other = await engine(t, url, 'typed')
-      t.ok(large.equals(await other.blob('large') ?? new Uint8Array(0)), 'a large value survives the crash')
+      t.ok(large.equals((await other.blob('large')) ?? new Uint8Array(0)), 'a large value survives the crash')
       await other.add(job('keyed', 's', true))
       await other.add(job('other', 's'))
       t.equal((await receiveOne(other, 's')).token, 'other', 'the key is still known')
@@ -70,7 +70,10 @@ t.test('keys of jobs', { skip }, async (t) => {
       const [delivery] = received.slice(-1)
       if (delivery !== undefined) await staying.finish(delivery, Uint8Array.of(1))
     }
-    t.strictSame(received.map(({ token }) => token), ['one', 'two', 'three'])
+    t.strictSame(
+      received.map(({ token }) => token),
+      ['one', 'two', 'three'],
+    )
     await third.start()
     await until(() => received.length > 3, persistMs)
     t.match(received[3], { token: 'waiting', attempt: 1 })

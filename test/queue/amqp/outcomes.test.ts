@@ -56,7 +56,10 @@ t.test('no outcome is known if the mark could not be written', async (t) => {
   const outcomes = new OutcomeCache(60_000)
   outcomes.restart()
   outcomes.add('x', bytes('one'))
-  await t.rejects(outcomes.catchUp(async () => Promise.reject(new Error('away'))), { message: 'away' })
+  await t.rejects(
+    outcomes.catchUp(async () => Promise.reject(new Error('away'))),
+    { message: 'away' },
+  )
   t.equal(outcomes.get('x'), undefined)
   await catchUp(outcomes)
   t.strictSame(outcomes.get('x'), bytes('one'))

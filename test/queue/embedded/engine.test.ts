@@ -9,19 +9,22 @@ const tokens = ['a', 'b', 'c']
 async function watching() {
   const table = new MemoryTable()
   const reads = { refreshes: 0, isFailing: false }
-  const engine = new EmbeddedEngine({
-    table,
-    process: 'p',
-    clock: systemClock,
-    soon: queueMicrotask,
-    transaction: async (act) => act(),
-    refresh: () => {
-      reads.refreshes++
-      if (reads.isFailing) throw new Error('as planned')
+  const engine = new EmbeddedEngine(
+    {
+      table,
+      process: 'p',
+      clock: systemClock,
+      soon: queueMicrotask,
+      transaction: async (act) => act(),
+      refresh: () => {
+        reads.refreshes++
+        if (reads.isFailing) throw new Error('as planned')
+      },
+      notify: () => undefined,
+      close: async () => undefined,
     },
-    notify: () => undefined,
-    close: async () => undefined,
-  }, 1_000)
+    1_000,
+  )
   const heard: (string | undefined)[] = []
   const listener = (outcome?: Uint8Array): number => heard.push(outcome && Buffer.from(outcome).toString())
   for (const token of tokens) await engine.watch(token, listener)

@@ -47,8 +47,14 @@ t.test('a failed transaction leaves nothing for the next one to write', (t) => {
   t.end()
 })
 
-const job = (token: string): NewJob =>
-  ({ token, service: 's', bytes: new Uint8Array(1), delayMs: 0, priority: 0, isKeyed: true })
+const job = (token: string): NewJob => ({
+  token,
+  service: 's',
+  bytes: new Uint8Array(1),
+  delayMs: 0,
+  priority: 0,
+  isKeyed: true,
+})
 
 /** Runs a step in a transaction of its own. */
 function inOne<T>(ledger: Ledger, step: () => T, now = 0): T {
@@ -63,7 +69,10 @@ t.test('jobs of one batch are settled independently', (t) => {
   const tokens = Array.from({ length: 200 }, (_, i) => `t${String(i).padStart(3, '0')}`)
   inOne(ledger, () => tokens.forEach((token) => ledger.add(job(token), 0)))
   const taken = inOne(ledger, () => ledger.take('s', 'me', 200))
-  t.strictSame(taken.map(({ token }) => token), tokens)
+  t.strictSame(
+    taken.map(({ token }) => token),
+    tokens,
+  )
   const [done, back, dead, ...kept] = taken as [HeldJob, HeldJob, HeldJob, ...HeldJob[]]
   inOne(ledger, () => {
     t.ok(ledger.finish(done, new Uint8Array(1), 1_000))
@@ -74,13 +83,25 @@ t.test('jobs of one batch are settled independently', (t) => {
     t.ok(ledger.bury(dead, new Uint8Array(2)))
   })
   t.strictSame(ledger.depths(), [{ service: 's', waiting: 1, delayed: 0, running: 197, dead: 1 }])
-  t.strictSame(inOne(ledger, () => ledger.leave('me', true, 0)), new Set(['s']))
-  t.notOk(inOne(ledger, () => ledger.finish(kept[0] as HeldJob, new Uint8Array(1), 1_000)), 'the process has left')
+  t.strictSame(
+    inOne(ledger, () => ledger.leave('me', true, 0)),
+    new Set(['s']),
+  )
+  t.notOk(
+    inOne(ledger, () => ledger.finish(kept[0] as HeldJob, new Uint8Array(1), 1_000)),
+    'the process has left',
+  )
   t.strictSame(ledger.depths(), [{ service: 's', waiting: 198, delayed: 0, running: 0, dead: 1 }])
   const again = inOne(ledger, () => ledger.take('s', 'you', 300))
-  t.strictSame(again.map(({ token }) => token).toSorted(), [back, ...kept].map(({ token }) => token))
+  t.strictSame(
+    again.map(({ token }) => token).toSorted(),
+    [back, ...kept].map(({ token }) => token),
+  )
   t.ok(again.every(({ attempt }) => attempt === 2))
-  t.strictSame([done, dead, back].map(({ token }) => ledger.outcome(token)?.length), [1, 2, undefined])
+  t.strictSame(
+    [done, dead, back].map(({ token }) => ledger.outcome(token)?.length),
+    [1, 2, undefined],
+  )
   t.end()
 })
 
@@ -95,7 +116,13 @@ t.test('a job is requeued once, even if its process leaves in the same transacti
   })
   t.strictSame(ledger.depths(), [{ service: 's', waiting: 2, delayed: 0, running: 0, dead: 0 }])
   const again = inOne(ledger, () => ledger.take('s', 'you', 3))
-  t.strictSame(again.map(({ token, attempt }) => [token, attempt]), [['b', 1], ['c', 2]])
+  t.strictSame(
+    again.map(({ token, attempt }) => [token, attempt]),
+    [
+      ['b', 1],
+      ['c', 2],
+    ],
+  )
   t.end()
 })
 
@@ -104,7 +131,10 @@ t.test('a process that leaves in order costs its jobs no attempt', (t) => {
   inOne(ledger, () => ledger.add(job('a'), 0))
   inOne(ledger, () => ledger.take('s', 'me', 1))
   inOne(ledger, () => ledger.leave('me', false, 0))
-  t.strictSame(inOne(ledger, () => ledger.take('s', 'you', 1)).map(({ attempt }) => attempt), [1])
+  t.strictSame(
+    inOne(ledger, () => ledger.take('s', 'you', 1)).map(({ attempt }) => attempt),
+    [1],
+  )
   t.end()
 })
 

@@ -8,7 +8,11 @@ function tableWith(...processes: readonly string[]) {
   return { memory, locks: new LockTable(memory) }
 }
 
-const [a, b, c]: LockUser[] = [{ process: 'p', id: 1 }, { process: 'q', id: 1 }, { process: 'p', id: 2 }]
+const [a, b, c]: LockUser[] = [
+  { process: 'p', id: 1 },
+  { process: 'q', id: 1 },
+  { process: 'p', id: 2 },
+]
 
 t.test('requests get a lock in their order, with rising tokens', async (t) => {
   const { locks } = tableWith('p', 'q')
@@ -29,7 +33,11 @@ t.test('a request that gave up does not get the lock', async (t) => {
   locks.pass('x', 1)
   t.equal(locks.leave('x', b as LockUser, second, 1), undefined)
   t.equal(locks.leave('x', a as LockUser, first, 1), undefined)
-  t.strictSame(memory.copy().map(({ key }) => key[0]), ['life', 'life', 'token', 'turns'], 'nothing is left of it')
+  t.strictSame(
+    memory.copy().map(({ key }) => key[0]),
+    ['life', 'life', 'token', 'turns'],
+    'nothing is left of it',
+  )
 })
 
 t.test('the lock of a process that is gone passes on to one that lives', async (t) => {

@@ -38,7 +38,10 @@ t.test('steps of one turn share a transaction, and so do steps that are requeste
   await Promise.all([add('e'), writer.write(() => void late.push(add('f'), add('g')))])
   await Promise.all(late)
   t.equal(store.committed, 4)
-  t.strictSame(store.ledger.depths().map(({ waiting }) => waiting), [7])
+  t.strictSame(
+    store.ledger.depths().map(({ waiting }) => waiting),
+    [7],
+  )
 })
 
 t.test('last steps run after all others of their transaction', async (t) => {
@@ -46,7 +49,8 @@ t.test('last steps run after all others of their transaction', async (t) => {
   const writer = new Writer(store, store.ledger, () => undefined)
   const order: string[] = []
   await Promise.all([
-    writer.writeLast(() => order.push('last')), writer.write(() => order.push('first')),
+    writer.writeLast(() => order.push('last')),
+    writer.write(() => order.push('first')),
     writer.write(() => order.push('second')),
   ])
   t.strictSame(order, ['first', 'second', 'last'])
@@ -66,7 +70,11 @@ t.test('a transaction that LMDB could not commit is repeated once', async (t) =>
   t.equal(isNew, true)
   t.equal(runs, 2)
   t.strictSame(heard, [['run 2']])
-  t.strictSame(store.ledger.depths().map(({ waiting }) => waiting), [1], 'counted once')
+  t.strictSame(
+    store.ledger.depths().map(({ waiting }) => waiting),
+    [1],
+    'counted once',
+  )
   t.equal(store.ledger.take('s', 'me', 5).length, 1, 'stored once')
 })
 
@@ -75,16 +83,20 @@ t.test('steps are rejected if the second commit fails as well, and later ones su
   const heard: string[][] = []
   const writer = new Writer(store, store.ledger, (notices) => heard.push([...notices]))
   store.failing = 2
-  const add = () => writer.write((ledger, now, notices) => {
-    notices.add('job s')
-    return ledger.add(job('a'), now)
-  })
+  const add = () =>
+    writer.write((ledger, now, notices) => {
+      notices.add('job s')
+      return ledger.add(job('a'), now)
+    })
   await t.rejects(add(), { code: 'ERR_QUEUE', message: /cannot be written: Error: MDB_NOTFOUND/ })
   t.strictSame(heard, [])
   t.strictSame(store.ledger.depths(), [])
   t.equal(await add(), true)
   t.strictSame(heard, [['job s']])
-  t.strictSame(store.ledger.depths().map(({ waiting }) => waiting), [1])
+  t.strictSame(
+    store.ledger.depths().map(({ waiting }) => waiting),
+    [1],
+  )
 })
 
 t.test('a step that throws does not affect the others', async (t) => {

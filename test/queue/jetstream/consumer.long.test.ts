@@ -63,7 +63,10 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     await server.start()
     await engine.control.setRule('s', { perSecond: Infinity })
     await until(() => taken.some(({ id }) => id === 2))
-    t.match(taken.find(({ id }) => id === 2), { token: 'second', isDoubtful: true })
+    t.match(
+      taken.find(({ id }) => id === 2),
+      { token: 'second', isDoubtful: true },
+    )
   })
 
   t.test('jobs that wait for others leave time for a job that is ready', async (t) => {
@@ -78,7 +81,11 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     nc.subscribe('$JS.ACK.busy_jobs.>', { callback })
     await engine.consume('s', 1, (delivery) => taken.push(delivery))
     await until(() => taken.length === 1 || looks > waiters * 3, 100_000)
-    t.strictSame(taken.map(({ token }) => token), ['ready'], `after ${looks} looks`)
+    t.strictSame(
+      taken.map(({ token }) => token),
+      ['ready'],
+      `after ${looks} looks`,
+    )
     t.ok(looks >= waiters, `${looks} looks`)
     t.equal(await count('after'), waiters)
   })

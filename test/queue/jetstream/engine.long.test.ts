@@ -48,8 +48,11 @@ t.test('schedules on JetStream', { skip }, async (t) => {
       t.match(await engine.records?.all(), [{ name: 'r', bytes: Uint8Array.of(1) }])
       return taken.length > 0
     }, patienceMs)
-    t.strictSame(taken.map(({ token, bytes }) => [token, [...bytes]]), [['j', [2]]])
-    const [record] = await engine.records?.all() ?? []
+    t.strictSame(
+      taken.map(({ token, bytes }) => [token, [...bytes]]),
+      [['j', [2]]],
+    )
+    const [record] = (await engine.records?.all()) ?? []
     t.ok((record?.revision ?? 0) > (revision ?? 0))
     const removed = { name: 'r', revision: record?.revision ?? 0, bytes: undefined }
     t.equal(await engine.records?.replace({ ...removed, revision: 1 }, []), undefined, 'the revision is old')
@@ -62,8 +65,14 @@ t.test('schedules on JetStream', { skip }, async (t) => {
 t.test('an engine on JetStream', { skip }, async (t) => {
   const server = await nats()
   t.teardown(() => server.remove())
-  const job = (token: string) =>
-    ({ token, service: 's', bytes: new Uint8Array(10), delayMs: 0, priority: 0, isKeyed: false })
+  const job = (token: string) => ({
+    token,
+    service: 's',
+    bytes: new Uint8Array(10),
+    delayMs: 0,
+    priority: 0,
+    isKeyed: false,
+  })
   const engine = async (t: Test, name: string): Promise<Engine> => {
     const opened = await open(server.url, { name, keepMs: 60_000 })
     t.teardown(() => opened.close())
@@ -111,7 +120,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     const arrivals = new EventEmitter()
     await other.consume('s', 1, (delivery) => arrivals.emit(delivery.isDoubtful ? 'copy' : 'revived', delivery))
     send('-NAK')
-    const [copy] = await once(arrivals, 'copy') as [Delivery]
+    const [copy] = (await once(arrivals, 'copy')) as [Delivery]
     t.strictSame(await other.outcome('dying'), Buffer.from(dead))
     await other.finish(copy, dead)
     const revived = once(arrivals, 'revived') as Promise<[Delivery]>
@@ -120,7 +129,10 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.equal((await revived)[0].attempt, 1)
   })
 
-  for (const [how, name] of [['-NAK', 'is delivered again'], ['+ACK', 'is acknowledged after all']] as const) {
+  for (const [how, name] of [
+    ['-NAK', 'is delivered again'],
+    ['+ACK', 'is acknowledged after all'],
+  ] as const) {
     await t.test(`a dead letter can be revived before its old job ${name}`, async (t) => {
       const send = await halfBuried(t, `early${how.slice(1)}`)
       const other = await engine(t, `early${how.slice(1)}`)
@@ -180,7 +192,10 @@ t.test('an engine on JetStream', { skip }, async (t) => {
       for (let i = 0; i < round; i++) await returning.outcome('back')
     }
     const counts = taken.slice(1).map(({ attempt, isDoubtful }) => [attempt, isDoubtful])
-    t.strictSame(counts, Array.from({ length: 19 }, () => [1, true]))
+    t.strictSame(
+      counts,
+      Array.from({ length: 19 }, () => [1, true]),
+    )
   })
 
   await t.test('a revived job loses its old outcome', async (t) => {
@@ -201,7 +216,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     const arrivals = new EventEmitter()
     await second.consume('s', 1, (delivery) => arrivals.emit('copy', delivery))
     void first.close()
-    const [copy] = await once(arrivals, 'copy') as [Delivery]
+    const [copy] = (await once(arrivals, 'copy')) as [Delivery]
     t.strictSame([copy.isDoubtful, await second.isCurrent(copy)], [true, true])
     await (await jetstreamManager(nc)).streams.purge('copies_jobs')
     t.equal(await second.isCurrent(copy), false)
@@ -325,13 +340,15 @@ t.test('an engine on JetStream', { skip }, async (t) => {
 
   await t.test('the end of the connection is reported unless the engine was closed', async (t) => {
     const lost: string[] = []
-    const [first, second] = await Promise.all(['first', 'second'].map(async (name) => {
-      const nc = await plain(t)
-      const engine = new JetStreamEngine(nc, await jetstreamManager(nc), headers, { name, keepMs: 60_000 })
-      t.teardown(() => engine.close())
-      engine.onLost(({ message }) => lost.push(`${name}: ${message}`))
-      return { nc, engine }
-    }))
+    const [first, second] = await Promise.all(
+      ['first', 'second'].map(async (name) => {
+        const nc = await plain(t)
+        const engine = new JetStreamEngine(nc, await jetstreamManager(nc), headers, { name, keepMs: 60_000 })
+        t.teardown(() => engine.close())
+        engine.onLost(({ message }) => lost.push(`${name}: ${message}`))
+        return { nc, engine }
+      }),
+    )
     await first?.engine.close()
     await second?.nc.close()
     t.strictSame(lost, ['second: the connection to JetStream was given up'])
@@ -343,7 +360,8 @@ t.test('an engine on JetStream', { skip }, async (t) => {
       await t.rejects(open(`nats://${what}`, { name: 'x', keepMs: 60_000 }), { code: 'ERR_OPTION' }, what)
     }
     await t.rejects(open('nats://u:se@cret@127.0.0.1:1', { name: 'x', keepMs: 60_000 }), {
-      code: 'ERR_QUEUE', message: /JetStream at nats:\/\/127\.0\.0\.1:1 cannot/,
+      code: 'ERR_QUEUE',
+      message: /JetStream at nats:\/\/127\.0\.0\.1:1 cannot/,
     })
   })
 
@@ -362,25 +380,46 @@ t.test('an engine on JetStream', { skip }, async (t) => {
 
   await t.test('dead letters are counted after they are discarded, revived and buried again', async (t) => {
     const counting = await engine(t, 'counted')
-    const bury = (): Promise<void> => new Promise((resolve) => {
-      let buried = 0
-      void counting.consume('s', 5, (delivery) => {
-        void counting.bury(delivery, new Uint8Array(1)).then(() => ++buried % 5 === 0 && resolve())
+    const bury = (): Promise<void> =>
+      new Promise((resolve) => {
+        let buried = 0
+        void counting.consume('s', 5, (delivery) => {
+          void counting.bury(delivery, new Uint8Array(1)).then(() => ++buried % 5 === 0 && resolve())
+        })
       })
-    })
     const burying = bury()
     const count = async (): Promise<unknown> => (await counting.depths()).map(({ service, dead }) => [service, dead])
     for (let i = 0; i < 5; i++) await counting.add(job(`dead-${i}`))
     await counting.add({ ...job('other'), service: 'other' })
     await burying
-    t.strictSame(await count(), [['s', 5], ['other', 0]])
+    t.strictSame(await count(), [
+      ['s', 5],
+      ['other', 0],
+    ])
     await counting.discard('dead-0', new Uint8Array(1))
-    t.strictSame(await count(), [['s', 4], ['other', 0]])
+    t.strictSame(await count(), [
+      ['s', 4],
+      ['other', 0],
+    ])
     t.equal(await counting.revive('dead-1'), true)
     await until(async () => (await counting.dead('s', 9)).at(-1)?.token === 'dead-1', patienceMs)
-    t.strictSame(await count(), [['s', 4], ['other', 0]], 'a job that is buried again counts once')
+    t.strictSame(
+      await count(),
+      [
+        ['s', 4],
+        ['other', 0],
+      ],
+      'a job that is buried again counts once',
+    )
     await server.kill()
     await server.start()
-    t.strictSame(await count(), [['s', 4], ['other', 0]], 'discarded ones do not return after a crash')
+    t.strictSame(
+      await count(),
+      [
+        ['s', 4],
+        ['other', 0],
+      ],
+      'discarded ones do not return after a crash',
+    )
   })
 })

@@ -22,10 +22,24 @@ t.test('the pieces of a large lease fit into messages, and only changed ones are
   const count = 2_500
   for (let id = 0; id < count; id++) lease.add(id, `${'x'.repeat(196)}${String(id).padStart(4, '0')}`)
   const pieces = [...lease.changes()]
-  t.strictSame(pieces.map(([at, text]) => [at, text.split('\n').length]), [[0, 1_000], [1, 1_000], [2, 500]])
+  t.strictSame(
+    pieces.map(([at, text]) => [at, text.split('\n').length]),
+    [
+      [0, 1_000],
+      [1, 1_000],
+      [2, 500],
+    ],
+  )
   t.ok(pieces.every(([, text]) => text.length < 256 << 10))
   lease.delete(1_500)
-  t.strictSame([...lease.changes()].map(([at]) => at), [1])
+  t.strictSame(
+    [...lease.changes()].map(([at]) => at),
+    [1],
+  )
   lease.add(count, 'new')
-  t.strictSame([...lease.changes()].map(([at, text]) => [at, text.endsWith('new')]), [[1, true]], 'the gap is filled')
+  t.strictSame(
+    [...lease.changes()].map(([at, text]) => [at, text.endsWith('new')]),
+    [[1, true]],
+    'the gap is filled',
+  )
 })

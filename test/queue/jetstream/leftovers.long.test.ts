@@ -9,8 +9,14 @@ import { missing, nats } from '../fixtures/servers.js'
 t.setTimeout(120_000)
 
 const outcome = Uint8Array.of(1)
-const job = (token: string) =>
-  ({ token, service: 's', bytes: new Uint8Array(10), delayMs: 0, priority: 0, isKeyed: true })
+const job = (token: string) => ({
+  token,
+  service: 's',
+  bytes: new Uint8Array(10),
+  delayMs: 0,
+  priority: 0,
+  isKeyed: true,
+})
 
 t.test('finished jobs that a killed server has kept', { skip: missing('nats-server') ?? false }, async (t) => {
   const server = await nats()
@@ -80,7 +86,7 @@ t.test('finished jobs that a killed server has kept', { skip: missing('nats-serv
     await streams.purge('busy_outcomes')
     const later = await afterStart(1)
     await engine.finish(held('running'), outcome)
-    await until(async () => await later.control?.has('nightly') === false)
+    await until(async () => (await later.control?.has('nightly')) === false)
     t.equal(await later.control?.cancel('nightly', outcome), undefined)
     await Promise.all(['running', 'nightly', 'nightly'].map((token) => later.add(job(token))))
     t.strictSame(await stored(), { nightly: 1, running: 1 })

@@ -19,7 +19,7 @@ t.test('messages that are removed just before the server is killed', { skip }, a
   const opened = async (t: Test, name: string) => {
     const engine = await open(server.url, { name, keepMs: 60_000 })
     const nc = await connect({ servers: server.url })
-    const close = async (): Promise<void> => void await Promise.all([engine.close(), nc.close()])
+    const close = async (): Promise<void> => void (await Promise.all([engine.close(), nc.close()]))
     t.teardown(close)
     const { streams } = await jetstreamManager(nc)
     const add = async (...tokens: readonly string[]): Promise<void> => {
@@ -37,7 +37,10 @@ t.test('messages that are removed just before the server is killed', { skip }, a
       return deliveries
     }
     return {
-      engine, streams, add, hold,
+      engine,
+      streams,
+      add,
+      hold,
       bury: async (...tokens: readonly string[]) => {
         for (const delivery of await hold(...tokens)) await engine.bury(delivery, outcome)
         await until(async () => (await streams.info(`${name}_jobs`)).state.messages === 0)
@@ -49,8 +52,9 @@ t.test('messages that are removed just before the server is killed', { skip }, a
         await streams.purge(`${name}_${kind}`, { filter })
       },
       known: async (...tokens: readonly string[]) => {
-        const stored = await Promise.all(tokens.map((token) =>
-          streams.getMessage(`${name}_jobs`, { last_by_subj: `${name}.job.*.${token}` })))
+        const stored = await Promise.all(
+          tokens.map((token) => streams.getMessage(`${name}_jobs`, { last_by_subj: `${name}.job.*.${token}` })),
+        )
         return tokens.filter((_, at) => stored[at] !== null)
       },
       restart: async () => {

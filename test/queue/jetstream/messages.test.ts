@@ -39,11 +39,12 @@ t.test('a request outlasts two elections if there are replicas, and fails sooner
   const clock = sinon.useFakeTimers({ toFake: ['Date'] })
   t.teardown(() => clock.restore())
   const { messages } = answering(t)
-  const afterElections = (left: number): Promise<string> => messages.persist(async () => {
-    if (left-- === 0) return 'answered'
-    clock.tick(9_000)
-    throw new Error('no leader')
-  })
+  const afterElections = (left: number): Promise<string> =>
+    messages.persist(async () => {
+      if (left-- === 0) return 'answered'
+      clock.tick(9_000)
+      throw new Error('no leader')
+    })
   await t.rejects(afterElections(2), { code: 'ERR_QUEUE' })
   messages.isReplicated = true
   t.equal(await afterElections(2), 'answered')

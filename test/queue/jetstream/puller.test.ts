@@ -4,7 +4,10 @@ import t, { type Test } from 'tap'
 import { Puller } from '../../../lib/queue/jetstream/puller.js'
 import { until } from '../../fixtures/until.js'
 
-interface PullRequest { readonly inbox: string; left: number }
+interface PullRequest {
+  readonly inbox: string
+  left: number
+}
 
 /** The server's side of a consumer: it serves open requests in turn, and reports what is left when one ends. */
 class ServerConsumer {

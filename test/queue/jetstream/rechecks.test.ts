@@ -3,7 +3,10 @@ import { Rechecks } from '../../../lib/queue/jetstream/rechecks.js'
 
 t.test('the next looks are spread over four times the time that the last ones took', async (t) => {
   const rechecks = new Rechecks()
-  t.strictSame([0, 10, 20].map((since) => since + 10 + rechecks.book(since, since + 10)), [50, 90, 130])
+  t.strictSame(
+    [0, 10, 20].map((since) => since + 10 + rechecks.book(since, since + 10)),
+    [50, 90, 130],
+  )
   t.equal(rechecks.book(1_000, 1_010), 40, 'a pause leaves no backlog')
 })
 

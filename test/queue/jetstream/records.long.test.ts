@@ -9,8 +9,14 @@ import { missing, nats } from '../fixtures/servers.js'
 
 t.setTimeout(120_000)
 
-const job = (token: string): NewJob =>
-  ({ token, service: 's', bytes: Uint8Array.of(1), delayMs: 0, priority: 0, isKeyed: true })
+const job = (token: string): NewJob => ({
+  token,
+  service: 's',
+  bytes: Uint8Array.of(1),
+  delayMs: 0,
+  priority: 0,
+  isKeyed: true,
+})
 
 async function put(records: StreamRecords, name: string, byte: number | undefined): Promise<void> {
   const revision = (await records.all()).find((record) => record.name === name)?.revision ?? 0

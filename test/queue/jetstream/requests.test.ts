@@ -11,7 +11,10 @@ t.test('each request gets its own answer, in any order', async (t) => {
   t.teardown(() => requests.close())
   const answers = Promise.all(['a', 'b', 'c'].map((subject) => requests.request(subject, none)))
   for (const at of [2, 0, 1, 1]) nats.answer(at, { data: Uint8Array.of(at) })
-  t.strictSame((await answers).map(({ data }) => data[0]), [0, 1, 2])
+  t.strictSame(
+    (await answers).map(({ data }) => data[0]),
+    [0, 1, 2],
+  )
 })
 
 t.test('a request without responders is rejected, but not one with an empty answer', async (t) => {

@@ -26,8 +26,14 @@ async function opened(t: Test, url: string, name: string, keepMs = hourMs): Prom
   return engine
 }
 
-const job = (token: string) =>
-  ({ token, service: 's', bytes: Buffer.from(token), delayMs: 0, priority: 0, isKeyed: false })
+const job = (token: string) => ({
+  token,
+  service: 's',
+  bytes: Buffer.from(token),
+  delayMs: 0,
+  priority: 0,
+  isKeyed: false,
+})
 
 /** Adds a job. Resolves to its outcome. */
 async function doOne(engine: Engine, token: string): Promise<string> {
@@ -71,7 +77,8 @@ t.test('streams of one server', { skip }, async (t) => {
   await t.test('replicas are refused on a single server, even if the streams exist already', async (t) => {
     await opened(t, server.url, 'single')
     await t.rejects(open(`${server.url}?replicas=3`, { name: 'single', keepMs: hourMs }), {
-      code: 'ERR_QUEUE', message: /replicas/,
+      code: 'ERR_QUEUE',
+      message: /replicas/,
     })
   })
 
@@ -93,10 +100,13 @@ t.test('streams of one server', { skip }, async (t) => {
     await jsm.streams.delete('anew_jobs')
     await engine.add(job('first'))
     const attempts: number[] = []
-    const second = new Promise<void>((resolve) => void engine.consume('s', 1, (delivery) => {
-      if (attempts.push(delivery.attempt) === 2) resolve()
-      else void engine.requeue(delivery, 0, true)
-    }))
+    const second = new Promise<void>(
+      (resolve) =>
+        void engine.consume('s', 1, (delivery) => {
+          if (attempts.push(delivery.attempt) === 2) resolve()
+          else void engine.requeue(delivery, 0, true)
+        }),
+    )
     await second
     t.strictSame(attempts, [1, 2])
   })
@@ -114,9 +124,11 @@ t.test('streams of one server', { skip }, async (t) => {
 async function cluster(t: Test): Promise<{ readonly servers: readonly NatsServer[]; readonly url: string }> {
   const ports = [await freePorts(1), await freePorts(1), await freePorts(1)]
   const routes = ports.map((port) => `nats://127.0.0.1:${port}`)
-  const servers: NatsServer[] = await Promise.all(routes.map((route, at) => nats([
-    '-n', `s${at}`, '--cluster_name', 'c', '--cluster', route, '--routes', routes.join(','),
-  ])))
+  const servers: NatsServer[] = await Promise.all(
+    routes.map((route, at) =>
+      nats(['-n', `s${at}`, '--cluster_name', 'c', '--cluster', route, '--routes', routes.join(',')]),
+    ),
+  )
   t.teardown(() => Promise.all(servers.map((server) => server.remove())))
   return { servers, url: `nats://${servers.map((server) => server.url.replace('nats://', '')).join(',')}` }
 }
@@ -157,7 +169,10 @@ t.test('one process at a time holds a lock of a cluster while each server fails 
   }
   end.abort()
   await Promise.all(taking)
-  t.strictSame(tokens, [...new Set(tokens)].toSorted((a, b) => a - b))
+  t.strictSame(
+    tokens,
+    [...new Set(tokens)].toSorted((a, b) => a - b),
+  )
 })
 
 t.test('each second of a schedule has one job on a cluster that loses a server', { skip }, async (t) => {
@@ -187,7 +202,7 @@ t.test('streams of a cluster get replicas when a process asks for them', { skip 
 
   // the servers add replicas in the background, and a group without them cannot elect another leader
   await until(async () => {
-    const groups = [...await jsm.streams.list().next(), ...await jsm.consumers.list('grown_jobs').next()]
+    const groups = [...(await jsm.streams.list().next()), ...(await jsm.consumers.list('grown_jobs').next())]
     return groups.every((group) => group.cluster?.replicas?.filter(({ current }) => current).length === 2)
   }, 60_000)
   await servers[0]?.kill()

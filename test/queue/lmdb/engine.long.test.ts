@@ -27,7 +27,8 @@ async function newQueue(keep = 3_600_000): Promise<TestQueue> {
 }
 
 t.test('durable work in a folder', (t) =>
-  contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }))
+  contract(t, newQueue, { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }),
+)
 
 t.test('control of jobs in a folder', (t) => controlContract(t, () => newQueue(1_000)))
 
@@ -67,7 +68,10 @@ t.test('a consumer holds no more jobs than its concurrency, however they are set
   await Promise.all(Array.from({ length: count }, (_, i) => engine.add(job(`job-${i}`))))
   await until(() => done.size === count)
   t.equal(most, concurrency)
-  t.strictSame((await engine.depths()).map(({ waiting, running }) => [waiting, running]), [])
+  t.strictSame(
+    (await engine.depths()).map(({ waiting, running }) => [waiting, running]),
+    [],
+  )
   await consumer.stop()
   await engine.close()
 })
@@ -116,7 +120,7 @@ t.test('an outcome is found although its process was killed before it could noti
   const worker = run('unheard', folder)
   await once(worker, 'exit')
   await until(() => outcomes.length > 0)
-  t.strictSame([...outcomes[0] as Uint8Array], [7])
+  t.strictSame([...(outcomes[0] as Uint8Array)], [7])
 })
 
 t.test('the queue does not write while another process opens the folder', async (t) => {
@@ -147,7 +151,10 @@ t.test('a process can open a queue several times, and a folder with any path', a
   await two.engine.add(job('c'))
   await two.close()
   await using again = await openQueue(url)
-  t.strictSame((await again.engine.depths()).map(({ waiting }) => waiting), [3])
+  t.strictSame(
+    (await again.engine.depths()).map(({ waiting }) => waiting),
+    [3],
+  )
   const sockets = (await readdir(folder)).filter((name) => name.endsWith('.sock'))
   t.equal(sockets.length, 1, 'closed queues remove their sockets')
 })
@@ -171,26 +178,25 @@ t.test('one job per key is stored, and discarding it returns its bytes', async (
   })
   await until(() => isBuried)
   t.equal(await engine.add(keyed), false)
-  t.strictSame(Buffer.from(await engine.discard('a', Uint8Array.of(2)) as Uint8Array), Buffer.from(keyed.bytes))
+  t.strictSame(Buffer.from((await engine.discard('a', Uint8Array.of(2))) as Uint8Array), Buffer.from(keyed.bytes))
   t.equal(await engine.discard('a', Uint8Array.of(2)), false)
   t.equal(await engine.add(keyed), false, 'its outcome is stored')
   await engine.close()
 })
 
-t.test('a key can be used again each time its outcome expires, without other writes in between',
-  async (t) => {
-    const engine = await open(await folderOf(t), { name: 'q', keepMs: 1 })
-    const keyed = { ...job('nightly'), isKeyed: true }
-    let done = 0
-    await engine.consume('s', 1, (delivery) => void engine.finish(delivery, Uint8Array.of(1)).then(() => done++))
-    for (let night = 1; night <= 6; night++) {
-      t.equal(await engine.add(keyed), true, `night ${night}`)
-      await until(() => done === night)
-      const doneAt = Date.now()
-      await until(() => Date.now() > doneAt + 1)
-    }
-    await engine.close()
-  })
+t.test('a key can be used again each time its outcome expires, without other writes in between', async (t) => {
+  const engine = await open(await folderOf(t), { name: 'q', keepMs: 1 })
+  const keyed = { ...job('nightly'), isKeyed: true }
+  let done = 0
+  await engine.consume('s', 1, (delivery) => void engine.finish(delivery, Uint8Array.of(1)).then(() => done++))
+  for (let night = 1; night <= 6; night++) {
+    t.equal(await engine.add(keyed), true, `night ${night}`)
+    await until(() => done === night)
+    const doneAt = Date.now()
+    await until(() => Date.now() > doneAt + 1)
+  }
+  await engine.close()
+})
 
 t.test('a queue in the format of a later release is refused and stays unchanged', async (t) => {
   const folder = await folderOf(t)
@@ -221,45 +227,53 @@ t.test('more processes read a queue at a time than the 126 that LMDB allows by d
   t.equal(await text(child.stdout), '150\n')
 })
 
-t.test('on a full disk new jobs are rejected, and stored ones survive', {
-  skip: spawnSync('prlimit', ['--version']).status !== 0 && 'LEFT OUT: there is no prlimit on this machine',
-}, async (t) => {
-  const folder = await folderOf(t)
-  const child = run('filler', `file://${folder}`)
-  const [said, [code]] = await Promise.all([text(child.stdout), once(child, 'exit')])
-  t.equal(code, 0)
-  const lines = said.trim().split('\n')
-  t.equal(lines.pop(), 'closed')
-  t.match(lines.pop(), /^ERR_QUEUE the queue cannot be written/)
-  t.ok(lines.length > 1, `${lines.length} were stored`)
-  const { engine } = await openQueue(`file://${folder}`)
-  const taken = new Set<string>()
-  await engine.consume('s', 10_000, ({ token }) => void taken.add(token))
-  await engine.add(job('one-more'))
-  await until(() => taken.has('one-more'))
-  for (const token of lines) t.ok(taken.has(token), token)
-  await engine.close()
-})
+t.test(
+  'on a full disk new jobs are rejected, and stored ones survive',
+  {
+    skip: spawnSync('prlimit', ['--version']).status !== 0 && 'LEFT OUT: there is no prlimit on this machine',
+  },
+  async (t) => {
+    const folder = await folderOf(t)
+    const child = run('filler', `file://${folder}`)
+    const [said, [code]] = await Promise.all([text(child.stdout), once(child, 'exit')])
+    t.equal(code, 0)
+    const lines = said.trim().split('\n')
+    t.equal(lines.pop(), 'closed')
+    t.match(lines.pop(), /^ERR_QUEUE the queue cannot be written/)
+    t.ok(lines.length > 1, `${lines.length} were stored`)
+    const { engine } = await openQueue(`file://${folder}`)
+    const taken = new Set<string>()
+    await engine.consume('s', 10_000, ({ token }) => void taken.add(token))
+    await engine.add(job('one-more'))
+    await until(() => taken.has('one-more'))
+    for (const token of lines) t.ok(taken.has(token), token)
+    await engine.close()
+  },
+)
 
-t.test('a queue continues after LMDB has failed, for all of its users in the process', {
-  skip: process.platform !== 'linux' && 'LEFT OUT: only Linux has /dev/full',
-}, async (t) => {
-  const folder = await folderOf(t)
-  const [one, two] = [await openQueue(`file://${folder}`), await openQueue(`file://${folder}`)]
-  const done: string[] = []
-  await two.engine.consume('s', 10, (delivery) => {
-    void two.engine.finish(delivery, Uint8Array.of(1)).then(() => done.push(delivery.token))
-  })
-  await one.engine.add(job('before'))
-  await until(() => done.length === 1)
-  fillMeta(folder)
-  await t.rejects(one.engine.add(job('lost')), { code: 'ERR_QUEUE', message: /No space left on device/ })
-  await one.engine.add(job('after'))
-  await until(() => done.length === 2)
-  t.strictSame(done, ['before', 'after'])
-  t.strictSame([await two.engine.control?.has('lost'), await two.engine.control?.has('after')], [false, true])
-  await Promise.all([one.close(), two.close()])
-})
+t.test(
+  'a queue continues after LMDB has failed, for all of its users in the process',
+  {
+    skip: process.platform !== 'linux' && 'LEFT OUT: only Linux has /dev/full',
+  },
+  async (t) => {
+    const folder = await folderOf(t)
+    const [one, two] = [await openQueue(`file://${folder}`), await openQueue(`file://${folder}`)]
+    const done: string[] = []
+    await two.engine.consume('s', 10, (delivery) => {
+      void two.engine.finish(delivery, Uint8Array.of(1)).then(() => done.push(delivery.token))
+    })
+    await one.engine.add(job('before'))
+    await until(() => done.length === 1)
+    fillMeta(folder)
+    await t.rejects(one.engine.add(job('lost')), { code: 'ERR_QUEUE', message: /No space left on device/ })
+    await one.engine.add(job('after'))
+    await until(() => done.length === 2)
+    t.strictSame(done, ['before', 'after'])
+    t.strictSame([await two.engine.control?.has('lost'), await two.engine.control?.has('after')], [false, true])
+    await Promise.all([one.close(), two.close()])
+  },
+)
 
 t.test('a process that exits during a write ends, and does not block the writes of others', async (t) => {
   const folder = await folderOf(t)

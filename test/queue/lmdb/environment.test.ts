@@ -22,25 +22,32 @@ t.test('a backup that has not begun to copy is refused when its folder is closed
   t.strictSame(await readdir(folder), ['queue'])
 })
 
-t.test('reads and writes are rejected after LMDB has failed, until the folder is opened again', {
-  skip: process.platform !== 'linux' && 'LEFT OUT: only Linux has /dev/full',
-}, async (t) => {
-  const folder = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))
-  t.teardown(() => rm(folder, { recursive: true, force: true }))
-  const open = (): Database => lmdb.open({ path: folder, noSubdir: false, overlappingSync: false, ...batchOptions })
-  const { environment, close } = await openEnvironment(folder, open, async (act) => act())
-  const write = (value: number) => environment.transaction(() => void environment.put(['a'], value))
-  await write(1)
-  fillMeta(folder)
-  await t.rejects(write(2), { code: 28 })
-  await t.rejects(write(3), { code: 'ERR_QUEUE', message: /opened again: .*No space left on device/ })
-  t.throws(() => environment.get(['a']), { code: 'ERR_QUEUE' })
-  await t.rejects(environment.reopen(() => Promise.reject(new Error('busy'))), { message: 'busy' })
-  await t.rejects(write(4), { code: 'ERR_QUEUE' })
-  await environment.reopen(async (act) => act())
-  t.equal(environment.get(['a']), 1)
-  await write(5)
-  environment.refresh()
-  t.equal(environment.get(['a']), 5)
-  await close()
-})
+t.test(
+  'reads and writes are rejected after LMDB has failed, until the folder is opened again',
+  {
+    skip: process.platform !== 'linux' && 'LEFT OUT: only Linux has /dev/full',
+  },
+  async (t) => {
+    const folder = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))
+    t.teardown(() => rm(folder, { recursive: true, force: true }))
+    const open = (): Database => lmdb.open({ path: folder, noSubdir: false, overlappingSync: false, ...batchOptions })
+    const { environment, close } = await openEnvironment(folder, open, async (act) => act())
+    const write = (value: number) => environment.transaction(() => void environment.put(['a'], value))
+    await write(1)
+    fillMeta(folder)
+    await t.rejects(write(2), { code: 28 })
+    await t.rejects(write(3), { code: 'ERR_QUEUE', message: /opened again: .*No space left on device/ })
+    t.throws(() => environment.get(['a']), { code: 'ERR_QUEUE' })
+    await t.rejects(
+      environment.reopen(() => Promise.reject(new Error('busy'))),
+      { message: 'busy' },
+    )
+    await t.rejects(write(4), { code: 'ERR_QUEUE' })
+    await environment.reopen(async (act) => act())
+    t.equal(environment.get(['a']), 1)
+    await write(5)
+    environment.refresh()
+    t.equal(environment.get(['a']), 5)
+    await close()
+  },
+)

@@ -47,15 +47,22 @@ t.test('on macOS a neighbour that refuses connections is dead only when its lock
   t.strictSame(dead, [id])
   t.ok(fstatSync(system.held.get(`${neighbours.sockets.addressOf(neighbours.id)}.lock`) as number), 'its own lock')
   neighbours.close()
-  t.strictSame(readdirSync(path).filter((name) => name.endsWith('.lock')), [])
+  t.strictSame(
+    readdirSync(path).filter((name) => name.endsWith('.lock')),
+    [],
+  )
 })
 
 t.test('a refusal counts alone without a lock file or without locks, but not after another error', async (t) => {
   const socket = `${await folder(t)}/socket`
-  const failing = (code: string) => lifeLocks('darwin', () => {
-    throw failure(code)
-  })
-  t.strictSame(['ENOENT', 'ENOTSUP', 'EMFILE'].map((code) => failing(code)?.isHeld(socket)), [false, false, true])
+  const failing = (code: string) =>
+    lifeLocks('darwin', () => {
+      throw failure(code)
+    })
+  t.strictSame(
+    ['ENOENT', 'ENOTSUP', 'EMFILE'].map((code) => failing(code)?.isHeld(socket)),
+    [false, false, true],
+  )
   t.doesNotThrow(() => failing('ENOTSUP')?.hold(socket)())
   t.equal(lifeLocks('linux'), undefined)
 })

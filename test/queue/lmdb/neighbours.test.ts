@@ -3,7 +3,7 @@ import { lookLine } from '../../../lib/queue/lmdb/neighbours.js'
 import { until } from '../../fixtures/until.js'
 import { connectTo, folder, neighbourIn } from '../fixtures/neighbour.js'
 
-t.test('new neighbours both look at the queue, as they missed each other\'s notices until then', async (t) => {
+t.test("new neighbours both look at the queue, as they missed each other's notices until then", async (t) => {
   const neighbour = await neighbourIn(t, await folder(t))
   const { neighbours, heard } = neighbour
   const { lines, greet } = await connectTo(t, neighbour)
@@ -25,7 +25,13 @@ t.test('neighbours receive notices from each other, and the death of one is repo
   one.neighbours.notify('job a\n')
   other.neighbours.notify('job b\n')
   await until(() => one.heard.length > 1 && other.heard.length > 1)
-  t.strictSame([one.heard, other.heard], [[lookLine, 'job b'], [lookLine, 'job a']])
+  t.strictSame(
+    [one.heard, other.heard],
+    [
+      [lookLine, 'job b'],
+      [lookLine, 'job a'],
+    ],
+  )
   other.neighbours.close()
   await until(() => one.dead.length > 0)
   t.strictSame(one.dead, [other.neighbours.id])

@@ -38,18 +38,25 @@ t.test('eight processes that open at once take turns', async (t) => {
     })
   }
   const seen: number[] = []
-  await Promise.all(all.map(async ({ neighbours, gate }) => {
-    await neighbours.opening.alone(() => seen.push(committing))
-    for (let i = 0; i < 20; i++) await commit(gate)
-  }))
-  t.strictSame(seen, all.map(() => 0))
+  await Promise.all(
+    all.map(async ({ neighbours, gate }) => {
+      await neighbours.opening.alone(() => seen.push(committing))
+      for (let i = 0; i < 20; i++) await commit(gate)
+    }),
+  )
+  t.strictSame(
+    seen,
+    all.map(() => 0),
+  )
 })
 
 t.test('a process with a lower id goes first, even if it comes after the others were asked', async (t) => {
   const path = await folder(t)
   const two = [await neighbourIn(t, path), await neighbourIn(t, path)]
-  const [first, second] = two.toSorted((a, b) => (a.neighbours.id < b.neighbours.id ? -1 : 1)) as
-    [TestNeighbour, TestNeighbour]
+  const [first, second] = two.toSorted((a, b) => (a.neighbours.id < b.neighbours.id ? -1 : 1)) as [
+    TestNeighbour,
+    TestNeighbour,
+  ]
   // a third process is still committing, so both have to wait for it
   const slow = await neighbourIn(t, path)
   let end = (): void => undefined
@@ -89,23 +96,30 @@ t.test('commits resume when an opening process disconnects', async (t) => {
   t.equal(await neighbour.gate.pass(async () => 'passed'), 'passed')
 })
 
-t.test('a process with the same id in another pid namespace is refused', {
-  skip: process.platform !== 'linux' && 'LEFT OUT: only Linux has namespaces',
-}, async (t) => {
-  const path = await folder(t)
-  const neighbour = await neighbourIn(t, path)
-  const { neighbours, gate } = neighbour
-  const { socket, lines } = await connectTo(t, neighbour)
-  socket.write(`open anybody_here ${process.pid} pid:[1]\n`)
-  await once(socket, 'end')
-  t.strictSame(lines(), ['twin'])
-  t.notOk(gate.isHeld)
-  const other = await neighbourIn(t, path)
-  t.equal(await other.neighbours.opening.alone(() => 'opened'), 'opened', 'the same process may open it twice')
-  const twin = createServer((asker) => asker.end('wait\ntwin\n')).listen(join(path, 'twin.sock'))
-  await once(twin, 'listening')
-  t.teardown(() => twin.close())
-  const refused = { code: 'ERR_QUEUE', message: new RegExp(`also with id ${process.pid}.*--pid`) }
-  await t.rejects(neighbours.opening.alone(() => t.fail('opened')), refused)
-  await until(() => !other.gate.isHeld)
-})
+t.test(
+  'a process with the same id in another pid namespace is refused',
+  {
+    skip: process.platform !== 'linux' && 'LEFT OUT: only Linux has namespaces',
+  },
+  async (t) => {
+    const path = await folder(t)
+    const neighbour = await neighbourIn(t, path)
+    const { neighbours, gate } = neighbour
+    const { socket, lines } = await connectTo(t, neighbour)
+    socket.write(`open anybody_here ${process.pid} pid:[1]\n`)
+    await once(socket, 'end')
+    t.strictSame(lines(), ['twin'])
+    t.notOk(gate.isHeld)
+    const other = await neighbourIn(t, path)
+    t.equal(await other.neighbours.opening.alone(() => 'opened'), 'opened', 'the same process may open it twice')
+    const twin = createServer((asker) => asker.end('wait\ntwin\n')).listen(join(path, 'twin.sock'))
+    await once(twin, 'listening')
+    t.teardown(() => twin.close())
+    const refused = { code: 'ERR_QUEUE', message: new RegExp(`also with id ${process.pid}.*--pid`) }
+    await t.rejects(
+      neighbours.opening.alone(() => t.fail('opened')),
+      refused,
+    )
+    await until(() => !other.gate.isHeld)
+  },
+)

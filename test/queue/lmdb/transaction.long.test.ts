@@ -73,11 +73,17 @@ t.test('a thread commits the changes, unless all threads stay busy', async (t) =
   t.ok(calls().some(({ args }) => args.length === 2))
   t.capture(database, 'getWriteTxnId', () => 0)
   await transact(database, add)
-  t.strictSame(calls().map(({ args }) => args.length), [1])
+  t.strictSame(
+    calls().map(({ args }) => args.length),
+    [1],
+  )
   t.equal(database.get(['n']), 6)
-  await t.rejects(transact(database, () => {
-    throw new Error('no')
-  }), { message: 'no' })
+  await t.rejects(
+    transact(database, () => {
+      throw new Error('no')
+    }),
+    { message: 'no' },
+  )
 })
 
 t.test('closing a queue waits for its backup', async (t) => {

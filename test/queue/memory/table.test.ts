@@ -26,7 +26,10 @@ t.test('a range has every text, and no bytes are shared with callers', async (t)
   const table = new MemoryTable()
   const bytes = Uint8Array.of(1)
   for (const name of ['\ufffd', '\u{1f600}', 'a']) table.put(['n', name], [bytes])
-  t.strictSame(Array.from(table.getRange(all), ({ key }) => key[1]), ['a', '\ufffd', '\u{1f600}'])
+  t.strictSame(
+    Array.from(table.getRange(all), ({ key }) => key[1]),
+    ['a', '\ufffd', '\u{1f600}'],
+  )
   bytes[0] = 2
   ;(table.get(['n', 'a']) as Uint8Array[])[0]?.fill(3)
   t.strictSame(table.get(['n', 'a']), [Buffer.of(1)])

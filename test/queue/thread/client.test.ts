@@ -28,7 +28,7 @@ class FakeThread extends EventEmitter {
     })
     first.report({ kind: 'open', priorityMax: 0, capabilities: [] })
     await engine.opened
-    return { engine, first, next: async () => (await once(starts, 'start') as [FakeThread])[0] }
+    return { engine, first, next: async () => ((await once(starts, 'start')) as [FakeThread])[0] }
   }
 
   static engine(): { thread: FakeThread; engine: ThreadEngine } {
@@ -83,8 +83,14 @@ class FakeThread extends EventEmitter {
   }
 }
 
-const delivery = (id: number): Delivery =>
-  ({ id, token: 'x', service: 's', bytes: new Uint8Array(1), attempt: 1, isDoubtful: false })
+const delivery = (id: number): Delivery => ({
+  id,
+  token: 'x',
+  service: 's',
+  bytes: new Uint8Array(1),
+  attempt: 1,
+  isDoubtful: false,
+})
 
 t.test('a job that arrives after its consumer has stopped is requeued, without counting as an attempt', async (t) => {
   const { thread, engine } = FakeThread.engine()
@@ -141,7 +147,7 @@ t.test('the thread keeps the process alive only while requests are pending', asy
   t.equal(thread.isReferenced, false)
   const [first, second] = [engine.outcome('a'), engine.revive('b')]
   t.equal(thread.isReferenced, true)
-  const [one, two] = await thread.take() as [ThreadRequest, ThreadRequest]
+  const [one, two] = (await thread.take()) as [ThreadRequest, ThreadRequest]
   thread.done(two, true)
   t.equal(thread.isReferenced, true)
   thread.done(one, Uint8Array.of(1))
@@ -163,8 +169,10 @@ t.test('a new thread continues the consumers and watches of a failed one', async
   const { engine, first, next } = await FakeThread.replaced(t)
   const [received, seen]: [Delivery[], unknown[]] = [[], []]
   const all = [
-    engine.join('peer'), engine.consume('s', 5, (delivery) => received.push(delivery)),
-    engine.watch('x', (outcome) => seen.push(outcome)), engine.consume('stopped', 1, () => t.fail('it was stopped')),
+    engine.join('peer'),
+    engine.consume('s', 5, (delivery) => received.push(delivery)),
+    engine.watch('x', (outcome) => seen.push(outcome)),
+    engine.consume('stopped', 1, () => t.fail('it was stopped')),
   ] as const
   const requests = await first.take()
   for (const request of requests) first.done(request)
@@ -185,7 +193,7 @@ t.test('a new thread continues the consumers and watches of a failed one', async
   const second = await again
   await t.rejects(engine.depths(), down)
   second.report({ kind: 'open', priorityMax: 0, capabilities: [] })
-  const [join, consume, watch, ...others] = await second.take() as [ThreadRequest, ThreadRequest, ThreadRequest]
+  const [join, consume, watch, ...others] = (await second.take()) as [ThreadRequest, ThreadRequest, ThreadRequest]
   t.strictSame([join.method, join.args], ['join', ['peer']])
   second.done(join)
   t.strictSame([consume.method, consume.args], ['consume', ['s', 5]])
@@ -237,7 +245,7 @@ t.test('a closed queue rejects all requests, and its thread is not replaced', as
   thread.report({ kind: 'open', priorityMax: 0, capabilities: [] })
   const pending = engine.depths()
   const closing = engine.close()
-  const [, close] = await thread.take() as [ThreadRequest, ThreadRequest]
+  const [, close] = (await thread.take()) as [ThreadRequest, ThreadRequest]
   thread.done(close)
   await closing
   const why = { code: 'ERR_QUEUE', message: /was closed/ }

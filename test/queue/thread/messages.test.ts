@@ -7,7 +7,7 @@ t.test('items of one turn of the event loop arrive as one message, in order', as
   const { port1, port2 } = new MessageChannel()
   t.teardown(() => port1.close())
   const mailbox = new Mailbox<number>(port1)
-  const received = async (): Promise<unknown> => (await once(port2, 'message') as unknown[])[0]
+  const received = async (): Promise<unknown> => ((await once(port2, 'message')) as unknown[])[0]
   mailbox.send(1)
   mailbox.send(2)
   await Promise.resolve()

@@ -6,13 +6,17 @@ import { CheckHarness } from '../fixtures/harness.js'
 class Pair {
   readonly known = { observer: 0, owner: 0 }
   isCut = false
-  readonly harness = new CheckHarness((context) => new Agreement(context, 'numbers agree', {
-    knowledgeOf: ({ index }) => {
-      const known = this.#at(index)
-      return (observer) => (this.#at(observer.index) < known ? { expected: String(known), found: 'less' } : undefined)
-    },
-    reach: () => !this.isCut,
-  }))
+  readonly harness = new CheckHarness(
+    (context) =>
+      new Agreement(context, 'numbers agree', {
+        knowledgeOf: ({ index }) => {
+          const known = this.#at(index)
+          return (observer) =>
+            this.#at(observer.index) < known ? { expected: String(known), found: 'less' } : undefined
+        },
+        reach: () => !this.isCut,
+      }),
+  )
 
   #at(index: number): number {
     return index === 0 ? this.known.observer : this.known.owner
@@ -31,12 +35,18 @@ class Pair {
 
 t.test('a peer that is always a little behind passes', async (t) => {
   const pair = new Pair()
-  t.strictSame(pair.waits(agreeMaxMs * 3, () => (pair.known.observer = pair.known.owner++)), [])
+  t.strictSame(
+    pair.waits(agreeMaxMs * 3, () => (pair.known.observer = pair.known.owner++)),
+    [],
+  )
 })
 
 t.test('catches a peer that learns nothing while the other one goes on', async (t) => {
   const pair = new Pair()
-  t.strictSame(pair.waits(agreeMaxMs + 2_000, () => pair.known.owner++), ['numbers agree'])
+  t.strictSame(
+    pair.waits(agreeMaxMs + 2_000, () => pair.known.owner++),
+    ['numbers agree'],
+  )
 })
 
 t.test('time counts only while the peers can reach each other', async (t) => {

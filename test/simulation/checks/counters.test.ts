@@ -44,8 +44,10 @@ t.test('shares that rise to what was added pass', async (t) => {
 
 t.test('catches shares that fall, vanish, exceed what was added or never were', async (t) => {
   for (const [shares, invariant] of [
-    [{ a: 1 }, 'a counter never falls'], [{}, 'a counter never falls'],
-    [{ a: 3 }, 'nothing made up'], [{ a: 2, b: 0 }, 'nothing made up'],
+    [{ a: 1 }, 'a counter never falls'],
+    [{}, 'a counter never falls'],
+    [{ a: 3 }, 'nothing made up'],
+    [{ a: 2, b: 0 }, 'nothing made up'],
   ] as const) {
     const c = harness()
     c.add(2)

@@ -123,11 +123,42 @@ t.test('a value that was written several times may be read for the longest of it
     c.sweeps()
     return c.found.length > 0
   }
-  t.notOk(isViolated([['1', 1_000], ['1', Infinity]]), 'lifetime removed')
-  t.notOk(isViolated([['1', 1_000], ['1', 90_000]]), 'lifetime extended')
-  t.notOk(isViolated([['1', 1_000], ['2', 1_000], ['1', Infinity]]), 'another value in between')
-  t.ok(isViolated([['1', 1_000], ['1', 5_000]]), 'all lifetimes have ended')
-  t.ok(isViolated([['1', 1_000], ['2', Infinity]]), 'another value lasts')
+  t.notOk(
+    isViolated([
+      ['1', 1_000],
+      ['1', Infinity],
+    ]),
+    'lifetime removed',
+  )
+  t.notOk(
+    isViolated([
+      ['1', 1_000],
+      ['1', 90_000],
+    ]),
+    'lifetime extended',
+  )
+  t.notOk(
+    isViolated([
+      ['1', 1_000],
+      ['2', 1_000],
+      ['1', Infinity],
+    ]),
+    'another value in between',
+  )
+  t.ok(
+    isViolated([
+      ['1', 1_000],
+      ['1', 5_000],
+    ]),
+    'all lifetimes have ended',
+  )
+  t.ok(
+    isViolated([
+      ['1', 1_000],
+      ['2', Infinity],
+    ]),
+    'another value lasts',
+  )
 })
 
 t.test('a write does not prolong a copy that arrived before it', async (t) => {

@@ -4,7 +4,10 @@ import { Memory } from '../../../simulation/checks/memory.js'
 t.test('memory that is not released is a violation', async (t) => {
   const found: string[] = []
   let bytes = 100_000_000
-  const memory = new Memory((invariant) => void found.push(invariant), () => bytes)
+  const memory = new Memory(
+    (invariant) => void found.push(invariant),
+    () => bytes,
+  )
   memory.begin()
   bytes = 120_000_000
   memory.end()

@@ -14,7 +14,5 @@ t.test('joins and leaves in turn pass, others are violations', async (t) => {
   check.reported(second, 'join', 'anna')
   check.reported(first, 'leave', 'ben')
   check.reported(first, 'join', 'ben')
-  t.strictSame(found, [
-    'join and leave alternate peer1', 'join and leave alternate peer0', 'nothing made up peer0',
-  ])
+  t.strictSame(found, ['join and leave alternate peer1', 'join and leave alternate peer0', 'nothing made up peer0'])
 })

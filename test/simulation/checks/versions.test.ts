@@ -10,7 +10,13 @@ function harness(): CheckHarness {
 
 t.test('rising versions pass, also after a reset and in a new incarnation', async (t) => {
   const c = harness()
-  for (const [incarnation, gcVersion, maxVersion] of [[1, 0, 1], [1, 0, 5], [1, 4, 2], [1, 4, 9], [2, 0, 1]] as const) {
+  for (const [incarnation, gcVersion, maxVersion] of [
+    [1, 0, 1],
+    [1, 0, 5],
+    [1, 4, 2],
+    [1, 4, 9],
+    [2, 0, 1],
+  ] as const) {
     c.observer.sees('peer1', { incarnation, gcVersion, maxVersion })
     c.hears(c.set('k', 'v'))
   }

@@ -5,24 +5,33 @@ import { nameOf } from '../../../simulation/world/machine.js'
 import { World } from '../../../simulation/world/world.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 
-t.test('peers that receive the message form a working cluster', async t => {
+t.test('peers that receive the message form a working cluster', async (t) => {
   const world = new World({ seed: 1 })
   const peers = Array.from({ length: 30 }, () => new BarePeer(world, []))
   for (const peer of peers) peer.start()
   world.run(100)
-  t.ok(peers.every(peer => peer.live().length === 0), 'no peer knows another')
+  t.ok(
+    peers.every((peer) => peer.live().length === 0),
+    'no peer knows another',
+  )
   const newPeers = peers.map(({ name, gossip }) => ({ name, incarnation: gossip.incarnation }))
   const message = bootstrapMessage(newPeers, defaultConfig)
   for (const peer of peers.slice(1)) peer.transport?.frameArrives(message, nameOf(0))
   peers[0]?.transport?.frameArrives(bootstrapMessage(newPeers.toReversed(), defaultConfig), nameOf(29))
-  t.ok(peers.every(peer => peer.live().length === peers.length - 1), 'each peer knows all others')
-  t.ok(peers.every(peer => peer.gossip.allUnderstand('newcomers')), 'each peer knows the capabilities of all others')
+  t.ok(
+    peers.every((peer) => peer.live().length === peers.length - 1),
+    'each peer knows all others',
+  )
+  t.ok(
+    peers.every((peer) => peer.gossip.allUnderstand('newcomers')),
+    'each peer knows the capabilities of all others',
+  )
   world.run(3_000)
   peers[3]?.set('key', Uint8Array.of(7))
   world.run(1_000)
-  for (const peer of peers) t.strictSame([...peer.read(nameOf(3), 'key')?.value ?? []], [7])
+  for (const peer of peers) t.strictSame([...(peer.read(nameOf(3), 'key')?.value ?? [])], [7])
 })
 
-t.test('an empty cluster is refused', async t => {
+t.test('an empty cluster is refused', async (t) => {
   t.throws(() => bootstrapMessage([], defaultConfig), RangeError)
 })

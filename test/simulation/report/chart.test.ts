@@ -1,7 +1,11 @@
 import t from 'tap'
 import { plot, svg } from '../../../simulation/report/chart.js'
 
-const curve = [[0, 0], [10, 0.5], [20, 1]] as const
+const curve = [
+  [0, 0],
+  [10, 0.5],
+  [20, 1],
+] as const
 
 t.test('a text chart shows the curve', async (t) => {
   t.strictSame(plot(curve, 8, 2).split('\n'), [
@@ -10,7 +14,17 @@ t.test('a text chart shows the curve', async (t) => {
     '  0 % └────────',
     '       0  20 ms',
   ])
-  t.equal(plot([[0, 0], [10, 0.25]], 10, 1).split('\n')[0], '100 % │         ▂')
+  t.equal(
+    plot(
+      [
+        [0, 0],
+        [10, 0.25],
+      ],
+      10,
+      1,
+    ).split('\n')[0],
+    '100 % │         ▂',
+  )
   t.equal(plot([]), '')
 })
 

@@ -18,7 +18,11 @@ for (const seed of seeds) {
 
 /** Runs with all kinds of step, and the number of peers unless the seed chooses it. Add each seed that fails. */
 const runs: readonly (readonly [Scenario, number, number?])[] = [
-  [signed, 9], [signed, 23], [chaos, 201167], [chaos, 1798248996], [chaos, 500283, 3],
+  [signed, 9],
+  [signed, 23],
+  [chaos, 201167],
+  [chaos, 1798248996],
+  [chaos, 500283, 3],
   // These have never failed.
   ...Array.from({ length: 20 }, (_, i) => [chaos, 101 + i] as const),
 ]

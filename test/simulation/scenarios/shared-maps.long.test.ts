@@ -47,7 +47,10 @@ t.test('entries and shares that no peer repairs are found', async (t) => {
 t.test('presence lists that miss the end of an entry are found', async (t) => {
   const { notices } = Tracked.prototype
   plant(t, Tracked.prototype, 'notices', function (this: Tracked, batch: readonly Notice[]) {
-    notices.call(this, batch.filter(({ kind }) => kind !== 'delete'))
+    notices.call(
+      this,
+      batch.filter(({ kind }) => kind !== 'delete'),
+    )
   })
   t.ok(await isViolated('presence lists agree'))
 })

@@ -17,20 +17,47 @@ t.test('the switches leave plans with every feature, step, command and threshold
   t.strictSame(sorted(plans.flatMap(({ world }) => world.features)), sorted(features))
   t.strictSame(sorted(plans.flatMap(({ world }) => Object.keys(world.thresholds))), sorted(Object.keys(thresholds)))
   t.strictSame(sorted(steps.map((step) => (step.op === 'end' ? step.how : step.op))), [
-    'clog', 'cycle', 'drain', 'heal', 'kill', 'link', 'partition', 'ready', 'run', 'settle', 'skew', 'stall', 'start',
-    'stop', 'suspend', 'vanish', 'wait', 'weather',
+    'clog',
+    'cycle',
+    'drain',
+    'heal',
+    'kill',
+    'link',
+    'partition',
+    'ready',
+    'run',
+    'settle',
+    'skew',
+    'stall',
+    'start',
+    'stop',
+    'suspend',
+    'vanish',
+    'wait',
+    'weather',
   ])
   t.strictSame(sorted(commandsIn(steps).map(({ op }) => op)), [
-    'add', 'call', 'delete', 'say', 'set', 'stop', 'throw', 'track', 'untrack',
+    'add',
+    'call',
+    'delete',
+    'say',
+    'set',
+    'stop',
+    'throw',
+    'track',
+    'untrack',
   ])
 })
 
 t.test('plans range from one peer to over sixty, to millions of writes and to 60 days', async (t) => {
-  const sizes = plans.map(({ steps }) =>
-    new Set(steps.flatMap((step) => (step.op === 'start' ? step.machine : []))).size)
+  const sizes = plans.map(
+    ({ steps }) => new Set(steps.flatMap((step) => (step.op === 'start' ? step.machine : []))).size,
+  )
   t.ok(sizes.includes(1) && sizes.some((size) => size > 60))
-  const writes = commandsIn(plans[250]!.steps)
-    .reduce((sum, command) => sum + ('count' in command ? command.count : 0), 0)
+  const writes = commandsIn(plans[250]!.steps).reduce(
+    (sum, command) => sum + ('count' in command ? command.count : 0),
+    0,
+  )
   t.ok(writes > 1_600_000, `${writes} writes`)
   t.strictSame(plans[250]!.world.thresholds, {})
   t.ok(plans[125]!.steps.some((step) => step.op === 'wait' && step.ms === 60 * 86_400_000))

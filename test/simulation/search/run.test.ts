@@ -42,10 +42,21 @@ t.test('a plan gives the same facts each time, and leaves the thresholds as they
 })
 
 t.test('finds a write that the library drops', async (t) => {
-  const { findings } = await run(plan, withSet((_, key, write) => key === 'a77' || write()))
+  const { findings } = await run(
+    plan,
+    withSet((_, key, write) => key === 'a77' || write()),
+  )
   t.match(findings, [{ rule: 'ownKeys', message: /reads a77 of process 1 .* as undefined/ }])
 })
 
 t.test('finds a drain that never comes', async (t) => {
-  t.match((await run(plan, withSet((_, __, write) => write() && false))).findings, [{ rule: 'hang' }])
+  t.match(
+    (
+      await run(
+        plan,
+        withSet((_, __, write) => write() && false),
+      )
+    ).findings,
+    [{ rule: 'hang' }],
+  )
 })

@@ -7,7 +7,9 @@ t.test('keeps only the steps, sizes and settings that a fault needs', async (t) 
   const drawn = draw(7)
   const burst = { op: 'set', space: 'keys', key: 'z', shape: 'bytes', size: 99, count: 800, heedsDrain: false } as const
   const steps = [{ op: 'heal' }, ...drawn.steps, { op: 'run', machine: 99, command: burst }] as const
-  const fails = async ({ world, steps }: Plan) => world.thresholds.parkedMax === 1 && steps[0]?.op === 'heal' &&
+  const fails = async ({ world, steps }: Plan) =>
+    world.thresholds.parkedMax === 1 &&
+    steps[0]?.op === 'heal' &&
     steps.some((step) => step.op === 'run' && step.machine === 99 && 'count' in step.command && step.command.count > 60)
   const small = await shrink({ world: { ...drawn.world, thresholds: { parkedMax: 1, replacedMin: 0 } }, steps }, fails)
   t.strictSame(small.steps, [

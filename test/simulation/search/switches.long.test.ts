@@ -15,7 +15,10 @@ async function broken(name: string, switches: readonly string[]): Promise<string
 }
 
 t.test('each open fault has a kept plan', async (t) => {
-  t.strictSame(Object.keys(openFaults).filter((name) => !kept.includes(name)), [])
+  t.strictSame(
+    Object.keys(openFaults).filter((name) => !kept.includes(name)),
+    [],
+  )
 })
 
 for (const name of kept) {

@@ -1,7 +1,13 @@
 import t from 'tap'
 import { decodeValue, encodeValue } from '../../../lib/common/codec/values.js'
 import {
-  bytesOf, damaged, flatShapes, idOf, makeValue, nestedShapes, spoil,
+  bytesOf,
+  damaged,
+  flatShapes,
+  idOf,
+  makeValue,
+  nestedShapes,
+  spoil,
 } from '../../../simulation/search/values.js'
 
 const id = 7_000_000_042

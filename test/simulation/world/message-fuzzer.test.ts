@@ -28,7 +28,10 @@ t.test('peers reject noise, damaged messages and other clusters, and ignore repe
   for (const reason of ['another cluster', 'damaged on the way', 'not a message']) {
     t.ok((reasons.get(reason) ?? 0) > 50, `${reason}: ${reasons.get(reason)} times`)
   }
-  t.ok(peers.every((peer) => peer.live().length === 3), 'the peers know only each other')
+  t.ok(
+    peers.every((peer) => peer.live().length === 3),
+    'the peers know only each other',
+  )
   t.strictSame(world.checker.violations, [])
 })
 

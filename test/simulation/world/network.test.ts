@@ -77,7 +77,10 @@ t.test('a partition separates the groups, and unlisted peers form one more', asy
     for (const to of five) if (from !== to) from.transport.sendDatagram(to.machine.name, [bytes('x')])
   }
   world.run(10)
-  t.strictSame(five.map(({ events }) => events.length), [1, 1, 0, 1, 1])
+  t.strictSame(
+    five.map(({ events }) => events.length),
+    [1, 1, 0, 1, 1],
+  )
   world.network.heal()
   five[0]?.transport.sendDatagram(five[2]?.machine.name ?? '', [bytes('x')])
   world.run(10)

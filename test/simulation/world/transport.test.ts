@@ -13,7 +13,10 @@ t.test('a dial of a host name stays with one machine that accepts, and any of th
       world.run(100)
     }
     const frames = all.map(({ events }) => events.filter((event) => event.startsWith('frame')).length)
-    t.strictSame(frames.toSorted((x, y) => x - y), [0, 0, 0, 3])
+    t.strictSame(
+      frames.toSorted((x, y) => x - y),
+      [0, 0, 0, 3],
+    )
     t.strictSame(a.events, [`up ${all[frames.indexOf(3)]?.machine.name}`])
     reached.add(frames.indexOf(3))
   }

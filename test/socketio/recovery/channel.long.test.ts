@@ -13,10 +13,10 @@ import { cluster, heard, know, type Member } from '../fixtures/cluster.js'
 
 t.test('beside a server of 1.1.0, clients recover between new servers only', async (t) => {
   const connectionStateRecovery = { maxDisconnectionDuration: 60_000 }
-  const [a, b] = await cluster(t, 2, { server: { connectionStateRecovery } }) as [Member, Member]
+  const [a, b] = (await cluster(t, 2, { server: { connectionStateRecovery } })) as [Member, Member]
   const folder = await releasedPackage(releases.find(({ version }) => version === '1.1.0')!.commit)
-  const { Telepathine } = await import(join(folder, 'dist/lib/index.js')) as typeof library
-  const { createAdapter } = await import(join(folder, 'dist/lib/socketio/index.js')) as typeof socketio
+  const { Telepathine } = (await import(join(folder, 'dist/lib/index.js'))) as typeof library
+  const { createAdapter } = (await import(join(folder, 'dist/lib/socketio/index.js'))) as typeof socketio
   const peer = await new Telepathine(0, [a.peer.name]).start().ready()
   t.teardown(() => peer.stop())
   const http = createServer().listen(0, '127.0.0.1')

@@ -62,7 +62,7 @@ class Site {
     const sender = this.all.length
     const seeds = [...this.live].map(({ name }) => name)
     const script = new Script(this.#t, join(import.meta.dirname, 'fixtures/tick-server.ts'), [String(sender), ...seeds])
-    if (!await script.prints((lines) => lines.length === 1, 60_000)) throw new Error(script.stderr)
+    if (!(await script.prints((lines) => lines.length === 1, 60_000))) throw new Error(script.stderr)
     const [name = '', url = ''] = script.lines[0]!.split(' ')
     const server = { sender, script, name, url }
     this.all.push(server)

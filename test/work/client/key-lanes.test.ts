@@ -8,13 +8,19 @@ const upTo = (count: number): number[] => Array.from({ length: count }, (_, n) =
 /** Peers 0 and 1 call. Peers 2 to 4 serve `apply`, which takes `takesMs` and throws for a negative number. */
 async function workshop(options: ServeOptions = {}, takesMs = 20, seed = 1) {
   const crew = await Crew.of(5, { seed })
-  const begun: { n: number, worker: number }[] = []
-  const withdraws = [2, 3, 4].map((worker) => crew.work(worker).serve('apply', async ([n]: [number]) => {
-    begun.push({ n, worker })
-    await crew.sleep(worker, takesMs)
-    if (n < 0) throw new Error('declined')
-    return worker
-  }, options))
+  const begun: { n: number; worker: number }[] = []
+  const withdraws = [2, 3, 4].map((worker) =>
+    crew.work(worker).serve(
+      'apply',
+      async ([n]: [number]) => {
+        begun.push({ n, worker })
+        await crew.sleep(worker, takesMs)
+        if (n < 0) throw new Error('declined')
+        return worker
+      },
+      options,
+    ),
+  )
   await crew.sim.run(100)
   const apply = (n: number, how: CallOptions = byKey, caller = 0, padding?: Uint8Array): Promise<number> =>
     crew.work(caller).request<number>('apply', [n, padding], how)
@@ -30,7 +36,10 @@ t.test('errors and timeouts move no key', async (t) => {
   const owners = () => crew.value(Promise.all(upTo(30).map((n) => apply(n, { select: { key: `room ${n}` } }))))
   const charges = () => crew.value(Promise.all(upTo(30).map((n) => apply(100 + n, { key: `invoice ${n}` }))))
   const before = [await owners(), await charges()]
-  for (const [n, timeout] of [[-1, 1_000], [1, 5]] as const) {
+  for (const [n, timeout] of [
+    [-1, 1_000],
+    [1, 5],
+  ] as const) {
     for (let i = 0; i < 5; i++) await crew.error(apply(n, { ...byKey, timeout }))
     t.strictSame([await owners(), await charges()], before)
   }
@@ -70,7 +79,10 @@ t.test('callers that compete for a full worker each keep their order', async (t)
     t.strictSame(workers(), [owner])
     for (const caller of [0, 1]) {
       const succeeded = upTo(200).filter((n) => n % 2 === caller && calls[n]!.error === undefined)
-      t.strictSame(order().filter((n) => n % 2 === caller), succeeded)
+      t.strictSame(
+        order().filter((n) => n % 2 === caller),
+        succeeded,
+      )
     }
     const errors = calls.flatMap(({ error }) => error ?? [])
     t.ok(errors.length <= 4 && errors.every(({ code }) => code === 'ERR_BUSY'), `${errors.length} were refused`)
@@ -81,11 +93,15 @@ t.test('a refused call fails with ERR_BUSY if the worker has admitted a later on
   const crew = await Crew.of(3, { latencyMs: [10, 10] })
   const begun: string[] = []
   for (const worker of [1, 2]) {
-    crew.work(worker).serve('apply', async (name: string) => {
-      begun.push(name)
-      await crew.sleep(worker, 15)
-      return worker
-    }, { concurrency: 2, queue: 0 })
+    crew.work(worker).serve(
+      'apply',
+      async (name: string) => {
+        begun.push(name)
+        await crew.sleep(worker, 15)
+        return worker
+      },
+      { concurrency: 2, queue: 0 },
+    )
   }
   await crew.sim.run(200)
   const owner = await crew.value(crew.work(0).request<number>('apply', 'first', byKey))
@@ -114,7 +130,8 @@ t.test('a waiting call ends at its deadline, by its signal and by a stop, and is
   const { crew, apply, order } = await workshop({ concurrency: 1, queue: 0 }, 5_000)
   const controller = new AbortController()
   const [, late, aborted, stopped] = [{}, { timeout: 700 }, { signal: controller.signal }, {}].map((more, n) =>
-    crew.watch(apply(n, { ...byKey, ...more })))
+    crew.watch(apply(n, { ...byKey, ...more })),
+  )
   t.match(await crew.error(late!), { code: 'ERR_TIMEOUT', maybeExecuted: false })
   controller.abort()
   t.match(await crew.error(aborted!), { code: 'ERR_ABORTED', maybeExecuted: false })

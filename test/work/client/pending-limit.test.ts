@@ -10,7 +10,14 @@ function manualClock() {
     timers.push({ ms, run })
     return () => undefined
   }
-  const clock = { now: () => 0, after: later, soon: (run: () => void) => { soon.push(run); return () => undefined } }
+  const clock = {
+    now: () => 0,
+    after: later,
+    soon: (run: () => void) => {
+      soon.push(run)
+      return () => undefined
+    },
+  }
   return { timers, soon, clock: clock as unknown as Clock }
 }
 
@@ -19,10 +26,15 @@ t.test('queued calls start in order once there is room, in a later turn', async 
   const queue = new AdmissionQueue(clock, 2)
   const started: string[] = []
   const wait = (name: string): void => {
-    queue.wait(1_000, undefined, () => {
-      started.push(name)
-      queue.pending++
-    }, (error) => started.push(`${name}: ${error.code}`))
+    queue.wait(
+      1_000,
+      undefined,
+      () => {
+        started.push(name)
+        queue.pending++
+      },
+      (error) => started.push(`${name}: ${error.code}`),
+    )
   }
   for (const name of ['a', 'b', 'c', 'd', 'e']) wait(name)
   t.strictSame(started, ['a', 'b', 'e: ERR_OVERLOAD'], 'as many calls wait as may be under way')
@@ -41,7 +53,12 @@ t.test('a timeout of more than 24 days neither overflows the system timer nor en
   const { clock, timers } = manualClock()
   const queue = new AdmissionQueue(clock, 1)
   queue.pending = 1
-  queue.wait(3e9, undefined, () => t.fail('started'), (error) => t.equal(error.code, 'ERR_TIMEOUT'))
+  queue.wait(
+    3e9,
+    undefined,
+    () => t.fail('started'),
+    (error) => t.equal(error.code, 'ERR_TIMEOUT'),
+  )
   t.equal(timers[0]?.ms, 2 ** 31 - 1)
   timers[0]?.run()
   t.equal(queue.waiting, 1)

@@ -1,10 +1,21 @@
 import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { Refusal } from '../../../lib/work/wire/frame.js'
-import { type AttemptFailure, type AttemptHistory, backoffMs, nextStep, RetryBudget } from '../../../lib/work/client/retry.js'
+import {
+  type AttemptFailure,
+  type AttemptHistory,
+  backoffMs,
+  nextStep,
+  RetryBudget,
+} from '../../../lib/work/client/retry.js'
 
-const newHistory = (idempotent = false): AttemptHistory =>
-  ({ idempotent, hasOutput: false, bounces: 0, moves: 0, losses: 0 })
+const newHistory = (idempotent = false): AttemptHistory => ({
+  idempotent,
+  hasOutput: false,
+  bounces: 0,
+  moves: 0,
+  losses: 0,
+})
 const refused = (why: Refusal): AttemptFailure => ({ kind: 'refused', why, retryAfterMs: 1 })
 
 t.test('a call refused as busy is retried twice, within the budget', async (t) => {
@@ -27,7 +38,10 @@ t.test('a lost call is retried if it is idempotent and has no output, up to thre
   const lost = { kind: 'lost' } as const
   t.equal(nextStep(lost, newHistory(), budget), 'settle')
   const history = newHistory(true)
-  t.strictSame([1, 2, 3].map(() => nextStep(lost, history, budget)), ['later', 'later', 'settle'])
+  t.strictSame(
+    [1, 2, 3].map(() => nextStep(lost, history, budget)),
+    ['later', 'later', 'settle'],
+  )
   t.equal(nextStep(lost, { ...newHistory(true), hasOutput: true }, budget), 'settle')
 })
 
@@ -57,7 +71,10 @@ t.test('the budget allows retries for a fifth of the calls, and none while most 
 
 t.test('the pause is random from 0 to 50 ms, doubled with each further loss', async (t) => {
   const random = seededRandom(1)
-  for (const [losses, mostMs] of [[1, 50], [2, 100]] as const) {
+  for (const [losses, mostMs] of [
+    [1, 50],
+    [2, 100],
+  ] as const) {
     const pauses = Array.from({ length: 500 }, () => backoffMs(losses, random))
     t.ok(Math.min(...pauses) < mostMs / 10 && Math.max(...pauses) > mostMs * 0.9 && Math.max(...pauses) <= mostMs)
   }

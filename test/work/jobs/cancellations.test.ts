@@ -16,17 +16,25 @@ t.test('a cancelled job stays cancelled when its worker dies', async (t) => {
 t.test('the outcome of a cancelled job is reported when its handler has ended', async (t) => {
   const { crew, sim } = await queuedCrew(2)
   const events: string[] = []
-  const withdraw = crew.work(1).serve('tidy', async (_, { signal }) => {
-    await new Promise((resolve) => signal.addEventListener('abort', resolve))
-    await crew.sleep(1, 3_000)
-    events.push('tidied')
-    return 'too late'
-  }, { durable: true })
+  const withdraw = crew.work(1).serve(
+    'tidy',
+    async (_, { signal }) => {
+      await new Promise((resolve) => signal.addEventListener('abort', resolve))
+      await crew.sleep(1, 3_000)
+      events.push('tidied')
+      return 'too late'
+    },
+    { durable: true },
+  )
   const token = await crew.work(0).enqueue('tidy')
   await sim.run(100)
   // also while its service is being withdrawn
   void withdraw({ grace: 60_000 })
-  for (const at of [0, 1]) crew.work(at).outcome(token).catch(({ message }: Error) => events.push(message))
+  for (const at of [0, 1])
+    crew
+      .work(at)
+      .outcome(token)
+      .catch(({ message }: Error) => events.push(message))
   t.equal(await crew.value(crew.work(0).cancel(token)), true)
   t.equal(await crew.value(crew.work(0).cancel(token)), false)
   await sim.run(5_000)
@@ -36,20 +44,29 @@ t.test('the outcome of a cancelled job is reported when its handler has ended', 
 t.test('cancel() and the outcome agree at every moment of a slow queue, with crashes', async (t) => {
   const { crew, sim, queue, restart } = await queuedCrew(2)
   const work = crew.work(0)
-  const serve = (): unknown => crew.work(1).serve('raced', async (n: number, { attempt }) => {
-    await crew.sleep(1, 10)
-    if (n % 3 === 0 && attempt === 1) throw new Error('again')
-    return 'done'
-  }, { durable: true, concurrency: 3 })
+  const serve = (): unknown =>
+    crew.work(1).serve(
+      'raced',
+      async (n: number, { attempt }) => {
+        await crew.sleep(1, 10)
+        if (n % 3 === 0 && attempt === 1) throw new Error('again')
+        return 'done'
+      },
+      { durable: true, concurrency: 3 },
+    )
   serve()
   queue.setFaults({ latencyMs: [1, 8] })
-  const raced = crew.watch(Promise.all(Array.from({ length: 90 }, async (_, n) => {
-    await crew.sleep(0, 10 * n)
-    const token = await work.enqueue('raced', n, { backoff: 20 })
-    await crew.sleep(0, n)
-    const expected = await work.cancel(token) ? 'ERR_ABORTED' : 'done'
-    return { expected, got: await work.outcome(token).catch(({ code }: NodeJS.ErrnoException) => code) }
-  })))
+  const raced = crew.watch(
+    Promise.all(
+      Array.from({ length: 90 }, async (_, n) => {
+        await crew.sleep(0, 10 * n)
+        const token = await work.enqueue('raced', n, { backoff: 20 })
+        await crew.sleep(0, n)
+        const expected = (await work.cancel(token)) ? 'ERR_ABORTED' : 'done'
+        return { expected, got: await work.outcome(token).catch(({ code }: NodeJS.ErrnoException) => code) }
+      }),
+    ),
+  )
   for (let crashes = 0; crashes < 3; crashes++) {
     await sim.run(230)
     restart(1)
@@ -57,7 +74,10 @@ t.test('cancel() and the outcome agree at every moment of a slow queue, with cra
   }
   await sim.run(10_000)
   const pairs = await crew.value(raced)
-  t.strictSame(pairs.filter(({ expected, got }) => expected !== got), [])
+  t.strictSame(
+    pairs.filter(({ expected, got }) => expected !== got),
+    [],
+  )
   t.equal(new Set(pairs.map(({ got }) => got)).size, 2, 'both happen')
   t.strictSame(await crew.value(work.queues()), [], 'no job is left or miscounted')
 })

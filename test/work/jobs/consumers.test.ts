@@ -55,10 +55,14 @@ for (const callMs of [10, 150]) {
     let [jobs, calls] = [0, 0]
     await work.limit('mixed', 10)
     await enqueueAll(100, () => work.enqueue('mixed', 'job'))
-    work.serve('mixed', (what: string) => {
-      if (what === 'job') jobs++
-      return crew.sleep(0, callMs * (0.5 + ((7 * calls) % 10) / 10))
-    }, { durable: true, concurrency: 4 })
+    work.serve(
+      'mixed',
+      (what: string) => {
+        if (what === 'job') jobs++
+        return crew.sleep(0, callMs * (0.5 + ((7 * calls) % 10) / 10))
+      },
+      { durable: true, concurrency: 4 },
+    )
     const call = (): void => void work.request('mixed', 'call').then(() => (calls++, call()))
     for (let caller = 0; caller < 20; caller++) call()
     await sim.run(2_990)
@@ -72,7 +76,8 @@ t.test('limited jobs do not begin in a burst when their slots become free', asyn
   const work = crew.work(0)
   const begun: number[] = []
   work.serve('jammed', (what: string) => (what === 'call' ? crew.sleep(0, 3_000) : begun.push(sim.now())), {
-    durable: true, concurrency: 50,
+    durable: true,
+    concurrency: 50,
   })
   await work.limit('jammed', 10)
   for (let n = 0; n < 50; n++) void work.request('jammed', 'call')

@@ -61,7 +61,11 @@ t.test('another worker runs the job of a killed worker at once; a blocked worker
   holder.signal('SIGSTOP')
   await until(() => peer.deadPeers().length === 1)
   t.equal(await work.peek(waits), undefined)
-  t.equal(other.reports.some(({ what }) => what === 'began'), false, 'no other worker begins it')
+  t.equal(
+    other.reports.some(({ what }) => what === 'began'),
+    false,
+    'no other worker begins it',
+  )
   t.match((await work.jobs('wait', { state: 'running' })).jobs, [{ token: waits }], 'it is listed without an answer')
   holder.signal('SIGCONT')
   await until(() => peer.livePeers().length === 2)
@@ -81,7 +85,11 @@ t.test('a synchronous handler keeps its job while it blocks the event loop', asy
   const token = await work.enqueue('block', 4_500)
   const pid = await work.outcome(token)
   const begun = [...first.reports, ...second.reports].filter(({ what }) => what === 'began')
-  t.strictSame(begun.map((each) => each.pid), [pid], 'begun once')
+  t.strictSame(
+    begun.map((each) => each.pid),
+    [pid],
+    'begun once',
+  )
 })
 
 t.test('a job that kills its worker in each attempt becomes a dead letter', async (t) => {

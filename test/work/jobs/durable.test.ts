@@ -32,18 +32,26 @@ t.test('a doubtful delivery does not begin while a live peer holds the job', asy
   const begun: string[] = []
   let release = (): void => undefined
   const held = new Promise<void>((resolve) => (release = resolve))
-  a.work.serve('held', async () => {
-    begun.push('a')
-    await held
-    return 'by a'
-  }, { durable: true })
+  a.work.serve(
+    'held',
+    async () => {
+      begun.push('a')
+      await held
+      return 'by a'
+    },
+    { durable: true },
+  )
   const token = await a.work.enqueue('held', '')
   await until(() => begun.length === 1)
   await b.work.waitFor('held')
-  b.work.serve('held', () => {
-    begun.push('b')
-    return 'by b'
-  }, { durable: true })
+  b.work.serve(
+    'held',
+    () => {
+      begun.push('b')
+      return 'by b'
+    },
+    { durable: true },
+  )
   await faults.deliver({ token, service: 'held', attempt: 2 })
   release()
   t.equal(await b.work.outcome(token), 'by a')
@@ -57,10 +65,14 @@ t.test('one of two peers begins a job that both get as doubtful deliveries at th
   for (const at of [0, 1]) {
     const work = new Dispatcher(crew.peer(at), { queue: doubtful() })
     t.teardown(() => crew.settles(work.stop({ grace: 0 })))
-    work.serve('contested', async () => {
-      begun.push(at)
-      await crew.sleep(at, 60_000)
-    }, { durable: true })
+    work.serve(
+      'contested',
+      async () => {
+        begun.push(at)
+        await crew.sleep(at, 60_000)
+      },
+      { durable: true },
+    )
     await crew.value(work.enqueue('contested', '', { key: 'k' }))
   }
   await crew.sim.run(20_000)
@@ -110,10 +122,14 @@ t.test('a job survives the loss of the engine', async (t) => {
   const { open } = memoryQueue()
   const faults = new Faults(3)
   const { work } = await peerWith(t, new Queue('faulty', faulty(await open(), faults, { isQuiet: true })))
-  work.serve('steady', (n: number) => {
-    faults.isAway = n === 1
-    return n
-  }, { durable: true })
+  work.serve(
+    'steady',
+    (n: number) => {
+      faults.isAway = n === 1
+      return n
+    },
+    { durable: true },
+  )
   const token = await work.enqueue('steady', 1)
   await until(() => faults.refused > 2)
   await t.rejects(work.enqueue('steady', 2), { code: 'ERR_QUEUE' })
@@ -129,10 +145,27 @@ t.test('a job is settled for every value that its handler throws', async (t) => 
     ['a symbol', Object.defineProperty(denied(''), 'message', { value: Symbol('s') }), 'ERR_DENIED'],
     ['much', denied('x'.repeat(2_000_000)), 'ERR_DENIED'],
     ['a code', Object.assign(new Error('a'), { code: 'x'.repeat(2_000_000) }), 'ERR_HANDLER'],
-    ['a proxy', new Proxy({}, { getPrototypeOf: () => { throw new Error('no') } }), 'ERR_HANDLER'],
+    [
+      'a proxy',
+      new Proxy(
+        {},
+        {
+          getPrototypeOf: () => {
+            throw new Error('no')
+          },
+        },
+      ),
+      'ERR_HANDLER',
+    ],
   ]
   for (const [what, error, code] of thrown) {
-    work.serve(what, () => { throw error }, { durable: true })
+    work.serve(
+      what,
+      () => {
+        throw error
+      },
+      { durable: true },
+    )
     const token = await work.enqueue(what, '', { attempts: 1 })
     await t.rejects(work.outcome(token), { code }, what)
     await t.rejects(work.request(what, ''), { code }, `${what}, called`)
@@ -142,7 +175,9 @@ t.test('a job is settled for every value that its handler throws', async (t) => 
 
 t.test('a job whose outcome the engine refuses ends with an error', async (t) => {
   const queue = await openQueue('memory:')
-  const finish = async (): Promise<void> => { throw new RangeError('not that') }
+  const finish = async (): Promise<void> => {
+    throw new RangeError('not that')
+  }
   const { work } = await peerWith(t, new Queue('picky', { ...faulty(queue, new Faults(1), { isQuiet: true }), finish }))
   work.serve('odd', () => 1, { durable: true })
   await t.rejects(work.outcome(await work.enqueue('odd')), { code: 'ERR_HANDLER', message: /cannot be stored/ })
@@ -168,7 +203,7 @@ t.test('a wait for an outcome fails when its dispatcher stops or the queue is cl
 })
 
 /** A peer on virtual time, with an engine that the test controls. */
-async function crewWith(): Promise<{ crew: Crew, engine: ManualEngine, queue: Queue, work: Dispatcher }> {
+async function crewWith(): Promise<{ crew: Crew; engine: ManualEngine; queue: Queue; work: Dispatcher }> {
   const engine = new ManualEngine()
   const queue = new Queue('manual', engine)
   const crew = await Crew.of(2)
@@ -179,12 +214,17 @@ async function crewWith(): Promise<{ crew: Crew, engine: ManualEngine, queue: Qu
 t.test('a closed queue ends all claims, so that others may begin the jobs', async (t) => {
   const { crew, queue, work } = await crewWith()
   const reasons: unknown[] = []
-  work.serve('held', (_: unknown, call) => new Promise((resolve) => {
-    call.signal.addEventListener('abort', () => {
-      reasons.push((call.signal.reason as Error).message)
-      resolve(1)
-    })
-  }), { durable: true, concurrency: 1 })
+  work.serve(
+    'held',
+    (_: unknown, call) =>
+      new Promise((resolve) => {
+        call.signal.addEventListener('abort', () => {
+          reasons.push((call.signal.reason as Error).message)
+          resolve(1)
+        })
+      }),
+    { durable: true, concurrency: 1 },
+  )
   const [token, next] = [await work.enqueue('held'), await work.enqueue('held')]
   const waits = crew.watch(work.outcome(token))
   await crew.sim.run(2_000)
@@ -247,10 +287,14 @@ t.test('a service that waits for an absent engine is withdrawn at once', async (
 t.test('a job that expires while it waits for a slot is not begun', async (t) => {
   const { crew, work } = await crewWith()
   const begun: unknown[] = []
-  work.serve('slot', async (what: unknown) => {
-    begun.push(what)
-    if (what === 'first') await crew.sleep(0, 1_000)
-  }, { durable: true, concurrency: 1 })
+  work.serve(
+    'slot',
+    async (what: unknown) => {
+      begun.push(what)
+      if (what === 'first') await crew.sleep(0, 1_000)
+    },
+    { durable: true, concurrency: 1 },
+  )
   await work.enqueue('slot', 'first')
   const token = await work.enqueue('slot', 'late', { expiresAt: crew.sim.now() + 300 })
   const next = await work.enqueue('slot', 'next')
@@ -276,7 +320,13 @@ t.test('a blob is deleted when no job refers to it, and kept when one may', asyn
   engine.add = add
   await crew.sim.run(1)
   t.equal(engine.blobs.size, 2, 'the job may be stored')
-  const withdraw = work.serve('none', () => { throw new Error('no') }, { durable: true })
+  const withdraw = work.serve(
+    'none',
+    () => {
+      throw new Error('no')
+    },
+    { durable: true },
+  )
   const dead = await work.enqueue('none', large, { attempts: 1 })
   await crew.error(work.outcome(dead))
   t.equal(engine.blobs.size, 3, 'the blob of a dead letter is kept')
@@ -308,15 +358,21 @@ t.test('invalid options are refused with the name, the rule and the value', asyn
   const { peer, work } = await peerWith(t, await openQueue('memory:'))
   const bad: [object, RegExp][] = [
     [{ attempts: 0 }, /^attempts must be an integer from 1 to 1000, got 0$/],
-    [{ delay: -1 }, /delay/], [{ backoff: 'x' }, /backoff/],
+    [{ delay: -1 }, /delay/],
+    [{ backoff: 'x' }, /backoff/],
     [{ priority: 11 }, /^priority must be an integer from 0 to 10, got 11$/],
-    [{ expiresAt: NaN }, /expiresAt/], [{ key: '' }, /key/], [{ ttl: 1 }, /unknown option ttl/],
+    [{ expiresAt: NaN }, /expiresAt/],
+    [{ key: '' }, /key/],
+    [{ ttl: 1 }, /unknown option ttl/],
   ]
   for (const [options, message] of bad) {
     await t.rejects(work.enqueue('x', 1, options), { code: 'ERR_OPTION', message }, JSON.stringify(options))
   }
   await t.rejects(work.enqueue('', 1), { code: 'ERR_KEY' })
-  await t.rejects(work.enqueue('x', () => 1), { code: 'ERR_VALUE' })
+  await t.rejects(
+    work.enqueue('x', () => 1),
+    { code: 'ERR_VALUE' },
+  )
   await t.rejects(work.outcome('short'), { code: 'ERR_OPTION', message: /token/ })
   await t.rejects(work.outcome('x'.repeat(24), { signal: AbortSignal.abort() }), { code: 'ERR_ABORTED' })
   await t.rejects(work.dead('x', { limit: 0 }), { code: 'ERR_OPTION' })
@@ -375,17 +431,24 @@ t.test('running jobs of another queue are not listed, though they have the same 
   await until(() => first.peer.livePeers().length === 1)
   let begun = 0
   for (const { peer, work } of [first, second]) {
-    work.serve('mail', async (_, call) => {
-      await call.emit(peer.name)
-      begun++
-      await new Promise((resolve) => call.signal.addEventListener('abort', resolve))
-    }, { durable: true })
+    work.serve(
+      'mail',
+      async (_, call) => {
+        await call.emit(peer.name)
+        begun++
+        await new Promise((resolve) => call.signal.addEventListener('abort', resolve))
+      },
+      { durable: true },
+    )
     await work.enqueue('mail', 1)
   }
   await until(() => begun === 2)
   for (const { peer, work } of [first, second]) {
     const { jobs } = await work.jobs('mail', { state: 'running' })
-    t.strictSame(jobs.map(({ progress }) => progress), [peer.name])
+    t.strictSame(
+      jobs.map(({ progress }) => progress),
+      [peer.name],
+    )
   }
 })
 
@@ -394,10 +457,15 @@ t.test('a worker whose jobs run on through a pause leaves new ones to others', a
   const first = await peerWith(t, await open())
   const second = await peerWith(t, await open(), [first.peer.name])
   const begun: string[] = []
-  const serve = ({ peer, work }: typeof first): unknown => work.serve('long', async (_, call) => {
-    begun.push(peer.name)
-    await new Promise((resolve) => call.signal.addEventListener('abort', resolve))
-  }, { durable: true, concurrency: 2 })
+  const serve = ({ peer, work }: typeof first): unknown =>
+    work.serve(
+      'long',
+      async (_, call) => {
+        begun.push(peer.name)
+        await new Promise((resolve) => call.signal.addEventListener('abort', resolve))
+      },
+      { durable: true, concurrency: 2 },
+    )
   const enqueue = (): Promise<string[]> => Promise.all([1, 2].map((n) => first.work.enqueue('long', n)))
   serve(first)
   await enqueue()
@@ -414,11 +482,15 @@ t.test('a restarted peer consumes jobs again', async (t) => {
   const queue = await openQueue('memory:')
   const { peer, work } = await peerWith(t, queue)
   const attempts: number[] = []
-  work.serve('life', (_: unknown, call) => {
-    attempts.push(call.attempt)
-    if (attempts.length > 1) return 'second life'
-    return new Promise((resolve) => call.signal.addEventListener('abort', resolve))
-  }, { durable: true })
+  work.serve(
+    'life',
+    (_: unknown, call) => {
+      attempts.push(call.attempt)
+      if (attempts.length > 1) return 'second life'
+      return new Promise((resolve) => call.signal.addEventListener('abort', resolve))
+    },
+    { durable: true },
+  )
   const token = await work.enqueue('life', '')
   await until(() => attempts.length === 1)
   await peer.stop()

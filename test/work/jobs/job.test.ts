@@ -1,5 +1,12 @@
 import t from 'tap'
-import { decodeJob, decodeStoredValue, encodeJob, type JobRecord, keyedToken, newToken } from '../../../lib/work/jobs/job.js'
+import {
+  decodeJob,
+  decodeStoredValue,
+  encodeJob,
+  type JobRecord,
+  keyedToken,
+  newToken,
+} from '../../../lib/work/jobs/job.js'
 import { Form } from '../../../lib/work/wire/payload.js'
 
 t.test('each token is unique and has 24 letters, digits, - and _', (t) => {
@@ -21,7 +28,10 @@ t.test('a token is random after its time', (t) => {
 t.test('tokens sort by their time', (t) => {
   const times = [0, 1, 63, 64, 4_095, 4_096, 1_800_000_000_000, 1_800_000_000_001, 2_000_000_000_000]
   const tokens = times.map((time) => newToken(time))
-  t.strictSame(tokens.toSorted((a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b))), tokens)
+  t.strictSame(
+    tokens.toSorted((a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b))),
+    tokens,
+  )
   t.end()
 })
 

@@ -13,7 +13,13 @@ t.test('an unreadable job is counted until another worker has taken it', (t) => 
   for (const token of ['a', 'b']) jobs.add(token, 's', 0)
   jobs.add('c', 'other', 0)
   jobs.add('a', 's', 1_000)
-  t.strictSame(jobs.counts(11_000), new Map([['s', 2], ['other', 1]]))
+  t.strictSame(
+    jobs.counts(11_000),
+    new Map([
+      ['s', 2],
+      ['other', 1],
+    ]),
+  )
   t.strictSame(jobs.counts(11_001), new Map([['s', 1]]))
   t.strictSame(jobs.counts(13_001), new Map())
   t.end()

@@ -12,7 +12,10 @@ t.test('delays, schedules and the expiry of outcomes follow virtual time', async
   const token = await crew.work(0).enqueue('late', '', { delay: 10_000 })
   await crew.work(0).schedule('tick', 1_000)
   await sim.run(10_500)
-  t.strictSame(begun.map((at) => at >= dueAt && at < dueAt + 5), [true])
+  t.strictSame(
+    begun.map((at) => at >= dueAt && at < dueAt + 5),
+    [true],
+  )
   t.equal(ticks, 10)
   t.strictSame(await crew.work(0).peek(token), { value: 1 })
   await sim.run(6_000)
@@ -77,7 +80,14 @@ t.test('the same seed gives the same tokens and the same order of jobs, under fa
       crew.work(at).serve('x', (n: number) => events.push(`${at} ${n} ${sim.now()}`), { durable: true, concurrency: 2 })
     }
     queue.setFaults({ failures: 0.2, latencyMs: [1, 20] })
-    for (let n = 0; n < 20; n++) crew.work(0).enqueue('x', n).then((token) => events.push(token), () => undefined)
+    for (let n = 0; n < 20; n++)
+      crew
+        .work(0)
+        .enqueue('x', n)
+        .then(
+          (token) => events.push(token),
+          () => undefined,
+        )
     await sim.run(3_000)
     return events
   }

@@ -2,8 +2,13 @@ import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { type Choosable, choose, compareStatus, matches } from '../../../lib/work/routing/selection.js'
 
-const place = (peer: string, more: Partial<Choosable> = {}): Choosable =>
-  ({ peer, pressure: 0, outstanding: 0, status: undefined, ...more })
+const place = (peer: string, more: Partial<Choosable> = {}): Choosable => ({
+  peer,
+  pressure: 0,
+  outstanding: 0,
+  status: undefined,
+  ...more,
+})
 const no = (): number => 0
 
 function counts(draw: () => Choosable | undefined, times = 3_000): Record<string, number> {
@@ -43,9 +48,15 @@ t.test('random chooses all candidates equally often', async (t) => {
 t.test('least-loaded breaks ties by outstanding calls, then at random', async (t) => {
   const random = seededRandom(3)
   const places = [place('a', { status: 2 }), place('b', { status: 0.1, outstanding: 9 }), place('c', { status: 0.5 })]
-  t.strictSame(counts(() => choose('least-loaded', places, random, no), 20), { b: 20 })
+  t.strictSame(
+    counts(() => choose('least-loaded', places, random, no), 20),
+    { b: 20 },
+  )
   const tied = [
-    place('a', { status: 1, outstanding: 1 }), place('b', { status: 1 }), place('c', { status: 1 }), place('d'),
+    place('a', { status: 1, outstanding: 1 }),
+    place('b', { status: 1 }),
+    place('c', { status: 1 }),
+    place('d'),
   ]
   const { b = 0, c = 0, ...others } = counts(() => choose('least-loaded', tied, random, no))
   t.ok(Math.abs(b - c) < 200)
@@ -54,7 +65,13 @@ t.test('least-loaded breaks ties by outstanding calls, then at random', async (t
 
 t.test('statuses sort as numbers, then strings, then the rest', async (t) => {
   const sorted = [-1, 0.5, 3n, new Date(4), 'a', 'b', undefined]
-  t.strictSame(sorted.toReversed().sort((x, y) => compareStatus(x, y)).slice(0, 6), sorted.slice(0, 6))
+  t.strictSame(
+    sorted
+      .toReversed()
+      .sort((x, y) => compareStatus(x, y))
+      .slice(0, 6),
+    sorted.slice(0, 6),
+  )
   for (const nothing of [undefined, null, NaN, {}, true, { toString: 1 }]) {
     t.ok(compareStatus(nothing, 'zzz') > 0)
     t.ok(compareStatus(1e9, nothing) < 0)
@@ -80,9 +97,17 @@ t.test('a key keeps its worker, keys are spread evenly, and few move when a work
   const owner = (key: string, among: readonly Choosable[]) => choose({ key }, among, seededRandom(1), no)?.peer
   const keys = Array.from({ length: 2_000 }, (_, i) => `key ${i}`)
   const before = keys.map((key) => owner(key, places))
-  t.strictSame(keys.map((key) => owner(key, places.toReversed())), before)
+  t.strictSame(
+    keys.map((key) => owner(key, places.toReversed())),
+    before,
+  )
   const gone = places[2]?.peer
-  const after = keys.map((key) => owner(key, places.filter(({ peer }) => peer !== gone)))
+  const after = keys.map((key) =>
+    owner(
+      key,
+      places.filter(({ peer }) => peer !== gone),
+    ),
+  )
   t.ok(before.every((peer, i) => peer === after[i] || peer === gone))
   for (const { peer } of places) t.ok(Math.abs(before.filter((name) => name === peer).length - 400) < 120)
 })

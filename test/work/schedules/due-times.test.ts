@@ -1,7 +1,14 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { timetableOf } from '../../../lib/common/time/timetable.js'
-import { type DueRules, dueTimes, type Missed, nextTime, passedOver, type Progress } from '../../../lib/work/schedules/due-times.js'
+import {
+  type DueRules,
+  dueTimes,
+  type Missed,
+  nextTime,
+  passedOver,
+  type Progress,
+} from '../../../lib/work/schedules/due-times.js'
 import { holds } from '../../fixtures/holds.js'
 
 const hourMs = 3_600_000
@@ -57,20 +64,23 @@ t.test('no time is due twice or early, whatever the clocks do', async (t) => {
     isPassedOver: fc.integer({ min: 0, max: 5 }).map((n) => n === 0),
   })
   let count = 0
-  holds(fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
-    let progress = passedOver(undefined, start + 100_000)
-    const issued = new Set<number>()
-    for (const { nowMs, missed, limit, isPassedOver } of steps) {
-      if (isPassedOver) progress = passedOver(progress, nowMs)
-      const due = dueTimes(seconds, progress, at(nowMs), rulesOf(missed, { limit }))
-      if (due === undefined) continue
-      const isWrong = due.times.some((time) => time > nowMs || issued.has(time))
-      if (isWrong || due.progress.lastMs < progress.lastMs) return false
-      for (const time of due.times) issued.add(time)
-      progress = due.progress
-    }
-    count += issued.size
-    return true
-  }), 500)
+  holds(
+    fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
+      let progress = passedOver(undefined, start + 100_000)
+      const issued = new Set<number>()
+      for (const { nowMs, missed, limit, isPassedOver } of steps) {
+        if (isPassedOver) progress = passedOver(progress, nowMs)
+        const due = dueTimes(seconds, progress, at(nowMs), rulesOf(missed, { limit }))
+        if (due === undefined) continue
+        const isWrong = due.times.some((time) => time > nowMs || issued.has(time))
+        if (isWrong || due.progress.lastMs < progress.lastMs) return false
+        for (const time of due.times) issued.add(time)
+        progress = due.progress
+      }
+      count += issued.size
+      return true
+    }),
+    500,
+  )
   t.ok(count > 10_000)
 })

@@ -57,5 +57,9 @@ t.test('a peer of 1.1.0 issues schedules with new options, and leaves those with
     { id: 'own', name: 'tick' },
     { id: 'tick', when: '0/1 * * * * *', overlap: 'skip', expiresAfter: 60_000 },
   ])
-  t.strictSame((await work.queues()).filter(({ name }) => name !== 'tick'), [], 'no job has an id as its name')
+  t.strictSame(
+    (await work.queues()).filter(({ name }) => name !== 'tick'),
+    [],
+    'no job has an id as its name',
+  )
 })

@@ -39,18 +39,22 @@ t.test('a schedule runs, is listed, paused and removed by any peer', async (t) =
   const a = await peerWith(t, await openQueue(url))
   const b = await peerWith(t, await openQueue(url), [a.peer.name])
   const done: unknown[] = []
-  b.work.serve('report', (input: unknown, { key }) => {
-    done.push([input, key])
-    if (done.length === 1) throw new Error('no paper')
-    return 'printed'
-  }, { durable: true })
+  b.work.serve(
+    'report',
+    (input: unknown, { key }) => {
+      done.push([input, key])
+      if (done.length === 1) throw new Error('no paper')
+      return 'printed'
+    },
+    { durable: true },
+  )
   const before = Date.now()
   await a.work.schedule('report', '0 3 * * *', { to: 'all' }, { timeZone: 'Europe/Berlin', attempts: 1 })
   const [info] = await b.work.schedules()
   t.match(info, { name: 'report', when: '0 3 * * *', timeZone: 'Europe/Berlin', missed: 'last', isPaused: false })
   t.ok((info?.nextAt ?? 0) > before)
   t.equal(info?.lastAt, undefined)
-  const token = await b.work.runSchedule('report') as string
+  const token = (await b.work.runSchedule('report')) as string
   await t.rejects(a.work.outcome(token), { code: 'ERR_HANDLER' })
   t.strictSame(done, [[{ to: 'all' }, undefined]])
   t.match(await a.work.schedules(), [{ lastToken: token, lastOutcome: 'failed', lastError: { message: 'no paper' } }])
@@ -99,7 +103,10 @@ for (const missed of ['last', 'all', 'none'] as const) {
     sim.skewClock(0, -30 * dayMs)
     await sim.run(4_000)
     t.ok(times.length >= 7)
-    t.strictSame(times, times.map((_, at) => (times[0] as number) + at * 1_000))
+    t.strictSame(
+      times,
+      times.map((_, at) => (times[0] as number) + at * 1_000),
+    )
     t.ok((times.at(-1) as number) <= sim.now())
   })
 }
@@ -168,12 +175,16 @@ t.test('with overlap skip, one job runs at a time in the cluster, despite failur
   const { crew, sim, queue } = await queuedCrew(3)
   let [running, most, count] = [0, 0, 0]
   for (const [at, work] of crew.works.entries()) {
-    work.serve('slow', async () => {
-      most = Math.max(most, ++running)
-      count++
-      await new Promise((resolve) => crew.peer(at).after(2_500, () => resolve(undefined)))
-      running--
-    }, { durable: true, concurrency: 4 })
+    work.serve(
+      'slow',
+      async () => {
+        most = Math.max(most, ++running)
+        count++
+        await new Promise((resolve) => crew.peer(at).after(2_500, () => resolve(undefined)))
+        running--
+      },
+      { durable: true, concurrency: 4 },
+    )
     await work.schedule('slow', 1_000, undefined, { overlap: 'skip', missed: 'all' })
   }
   queue.setFaults({ failures: 0.1, latencyMs: [1, 20] })
@@ -207,6 +218,9 @@ t.test('running processes define their schedules again when the queue has lost t
   t.match(warnings, [/^the queue has lost its data. This process defines its \d schedules again/])
   t.ok(warnings.every((warning) => warning.startsWith('the queue has lost')))
   const listed = (await crew.work(1).schedules()).map(({ id, isPaused }) => [id, isPaused])
-  t.strictSame(listed, [['paused', true], ['tick', false]])
+  t.strictSame(listed, [
+    ['paused', true],
+    ['tick', false],
+  ])
   t.ok((times.at(-1) as number) > sim.now() - 1_100)
 })

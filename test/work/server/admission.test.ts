@@ -5,11 +5,17 @@ import { holds } from '../../fixtures/holds.js'
 
 t.test('items beyond the concurrency wait in order, and beyond the queue they are refused', async (t) => {
   const slots = new Slots<number>(2, 2)
-  t.strictSame([1, 2, 3, 4, 5].map((item) => slots.admit(item)), ['run', 'run', 'wait', 'wait', 'full'])
+  t.strictSame(
+    [1, 2, 3, 4, 5].map((item) => slots.admit(item)),
+    ['run', 'run', 'wait', 'wait', 'full'],
+  )
   t.ok(slots.leave(3))
   t.notOk(slots.leave(3))
   t.equal(slots.admit(6), 'wait')
-  t.strictSame([1, 2, 3, 4].map(() => slots.release(10)), [4, 6, undefined, undefined])
+  t.strictSame(
+    [1, 2, 3, 4].map(() => slots.release(10)),
+    [4, 6, undefined, undefined],
+  )
   t.strictSame([slots.running, slots.waiting], [0, 0])
 })
 
@@ -21,28 +27,30 @@ t.test('without a queue, an item is refused when all slots are taken', async (t)
 t.test('the bounds hold in any order of steps, and no item is lost', async () => {
   const sizes = fc.tuple(fc.integer({ min: 1, max: 5 }), fc.integer({ min: 0, max: 5 }))
   const steps = fc.array(fc.constantFrom('take', 'release', 'leave'), { maxLength: 200 })
-  holds(fc.property(sizes, steps, ([concurrency, queue], todo) => {
-    const slots = new Slots<number>(concurrency, queue)
-    const running: number[] = []
-    const waiting: number[] = []
-    let last = 0
-    for (const what of todo) {
-      if (what === 'take') {
-        const item = ++last
-        const admission = slots.admit(item)
-        if (admission === 'run') running.push(item)
-        else if (admission === 'wait') waiting.push(item)
-        else if (running.length < concurrency || waiting.length < queue) return false
-      } else if (what === 'release' && running.length > 0) {
-        running.shift()
-        const next = slots.release(1)
-        if (next !== waiting.shift()) return false
-        if (next !== undefined) running.push(next)
-      } else if (what === 'leave' && waiting.length > 0 && !slots.leave(waiting.pop() as number)) return false
-      if (slots.running !== running.length || slots.waiting !== waiting.length) return false
-    }
-    return slots.running <= concurrency && slots.waiting <= queue
-  }))
+  holds(
+    fc.property(sizes, steps, ([concurrency, queue], todo) => {
+      const slots = new Slots<number>(concurrency, queue)
+      const running: number[] = []
+      const waiting: number[] = []
+      let last = 0
+      for (const what of todo) {
+        if (what === 'take') {
+          const item = ++last
+          const admission = slots.admit(item)
+          if (admission === 'run') running.push(item)
+          else if (admission === 'wait') waiting.push(item)
+          else if (running.length < concurrency || waiting.length < queue) return false
+        } else if (what === 'release' && running.length > 0) {
+          running.shift()
+          const next = slots.release(1)
+          if (next !== waiting.shift()) return false
+          if (next !== undefined) running.push(next)
+        } else if (what === 'leave' && waiting.length > 0 && !slots.leave(waiting.pop() as number)) return false
+        if (slots.running !== running.length || slots.waiting !== waiting.length) return false
+      }
+      return slots.running <= concurrency && slots.waiting <= queue
+    }),
+  )
 })
 
 t.test('the retry time grows with the duration of items and the length of the queue', async (t) => {

@@ -1,38 +1,50 @@
 import fc from 'fast-check'
 import t from 'tap'
 import {
-  addressAttempt, CallFlag, type CallHead, callMessage, readCall, traceBytesMax,
+  addressAttempt,
+  CallFlag,
+  type CallHead,
+  callMessage,
+  readCall,
+  traceBytesMax,
 } from '../../../lib/work/wire/call-message.js'
 import { frameHead, messageHeadBytes, MessageKind, newMessage, readMessages } from '../../../lib/work/wire/frame.js'
 import { holds } from '../../fixtures/holds.js'
 
 t.test('a call reads as it was written, at each of its attempts', async (t) => {
   const text = fc.string({ minLength: 1, maxLength: 40, unit: 'grapheme' })
-  holds(fc.property(
-    text, fc.option(text, { nil: undefined }), fc.uint8Array({ maxLength: 300 }), fc.nat(2 ** 32 - 1),
-    fc.integer({ min: 1, max: 255 }), fc.option(fc.nat(1e6), { nil: Infinity }),
-    fc.option(fc.uint8Array({ maxLength: traceBytesMax }), { nil: undefined }),
-    (service, key, input, serial, attempt, budgetMs, trace) => {
-      const { stream, keyed, traced } = CallFlag
-      const flags = stream | (key === undefined ? 0 : keyed) | (trace === undefined ? 0 : traced)
-      const keyBytes = key === undefined ? key : Buffer.from(key)
-      const message = callMessage(flags, Buffer.from(service), keyBytes, input, trace)
-      addressAttempt(message, serial, attempt, budgetMs)
-      const bytes = Buffer.concat([frameHead(7, 9), message, newMessage(MessageKind.cancel, 3, 0)])
-      const seen: unknown[] = []
-      const isWell = readMessages(bytes, (kind, of, at, end) => {
-        const head = kind === MessageKind.call ? readCall(bytes, at, end) : undefined
-        seen.push([kind, of, head && { ...head, inputAt: 0 }, head && [...bytes.subarray(head.inputAt, end)]])
-        return true
-      })
-      const sentMs = budgetMs === Infinity ? 0 : Math.max(1, budgetMs)
-      t.strictSame(seen, [
-        [MessageKind.call, serial, { flags, attempt, budgetMs: sentMs, service, key, trace, inputAt: 0 }, [...input]],
-        [MessageKind.cancel, 3, undefined, undefined],
-      ])
-      return isWell
-    },
-  ), 50)
+  holds(
+    fc.property(
+      text,
+      fc.option(text, { nil: undefined }),
+      fc.uint8Array({ maxLength: 300 }),
+      fc.nat(2 ** 32 - 1),
+      fc.integer({ min: 1, max: 255 }),
+      fc.option(fc.nat(1e6), { nil: Infinity }),
+      fc.option(fc.uint8Array({ maxLength: traceBytesMax }), { nil: undefined }),
+      (service, key, input, serial, attempt, budgetMs, trace) => {
+        const { stream, keyed, traced } = CallFlag
+        const flags = stream | (key === undefined ? 0 : keyed) | (trace === undefined ? 0 : traced)
+        const keyBytes = key === undefined ? key : Buffer.from(key)
+        const message = callMessage(flags, Buffer.from(service), keyBytes, input, trace)
+        addressAttempt(message, serial, attempt, budgetMs)
+        const bytes = Buffer.concat([frameHead(7, 9), message, newMessage(MessageKind.cancel, 3, 0)])
+        const seen: unknown[] = []
+        const isWell = readMessages(bytes, (kind, of, at, end) => {
+          const head = kind === MessageKind.call ? readCall(bytes, at, end) : undefined
+          seen.push([kind, of, head && { ...head, inputAt: 0 }, head && [...bytes.subarray(head.inputAt, end)]])
+          return true
+        })
+        const sentMs = budgetMs === Infinity ? 0 : Math.max(1, budgetMs)
+        t.strictSame(seen, [
+          [MessageKind.call, serial, { flags, attempt, budgetMs: sentMs, service, key, trace, inputAt: 0 }, [...input]],
+          [MessageKind.cancel, 3, undefined, undefined],
+        ])
+        return isWell
+      },
+    ),
+    50,
+  )
 })
 
 t.test('a trace context that is too long makes a call malformed', async (t) => {
@@ -45,10 +57,13 @@ t.test('a trace context that is too long makes a call malformed', async (t) => {
 })
 
 t.test('hostile bytes never throw, and the input begins within the message', async () => {
-  holds(fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
-    const head = readCall(Buffer.from(bytes), 0, bytes.length)
-    return head === undefined || head.inputAt <= bytes.length
-  }), 2_000)
+  holds(
+    fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
+      const head = readCall(Buffer.from(bytes), 0, bytes.length)
+      return head === undefined || head.inputAt <= bytes.length
+    }),
+    2_000,
+  )
 })
 
 t.test('a time limit beyond 32 bits is sent as none, so that the worker does not end the call early', async (t) => {

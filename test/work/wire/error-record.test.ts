@@ -11,7 +11,9 @@ function sent(thrown: unknown, bytesMax = 1 << 20): RemoteError {
 
 t.test('a thrown object that is no error is described by its content', (t) => {
   t.match(sent({ status: 404, detail: 'nope' }), {
-    name: 'Error', message: "{ status: 404, detail: 'nope' }", data: { status: 404, detail: 'nope' },
+    name: 'Error',
+    message: "{ status: 404, detail: 'nope' }",
+    data: { status: 404, detail: 'nope' },
   })
   t.match(sent({ name: 'Odd', message: 'as an error', code: 7 }), { name: 'Odd', message: 'as an error', code: 7 })
   t.match(sent({ toString: () => 'its own words' }), { message: 'its own words' })
@@ -27,7 +29,12 @@ t.test('an error that causes itself is recorded once, and the number of causes i
   const { cause } = sent(one)
   t.match(cause, { message: 'two' })
   t.equal((cause as Error).cause, undefined)
-  const many = sent(new AggregateError(Array.from({ length: 1_000 }, (_, i) => new Error(`${i}`)), 'many'))
+  const many = sent(
+    new AggregateError(
+      Array.from({ length: 1_000 }, (_, i) => new Error(`${i}`)),
+      'many',
+    ),
+  )
   t.equal(many.errors?.length, 15)
   const forged = { message: 'many', errors: Array.from({ length: 1_000 }, () => ({ errors: [{}, {}] })) }
   t.equal(readRecord(forged).errors?.length, 5, 'nor are more read than are written')

@@ -1,15 +1,31 @@
 import fc from 'fast-check'
 import t from 'tap'
 import {
-  countMessage, frameHead, incarnation32, messageHeadBytes, MessageKind, readFrameHead, readMessages, readSerials,
-  readU32, Refusal, refusalBytes, refusalMessage, serialsMessages,
+  countMessage,
+  frameHead,
+  incarnation32,
+  messageHeadBytes,
+  MessageKind,
+  readFrameHead,
+  readMessages,
+  readSerials,
+  readU32,
+  Refusal,
+  refusalBytes,
+  refusalMessage,
+  serialsMessages,
 } from '../../../lib/work/wire/frame.js'
 import { holds } from '../../fixtures/holds.js'
 
 t.test('a frame head names two incarnations; other bytes have no head', async (t) => {
   t.strictSame(readFrameHead(frameHead(5, 0)), { sender: 5, receiver: 0 })
-  for (const bad of [[], [0x77], [0x74, 1, 0, 0, 0, 1, 0, 0, 0, 0], [0x77, 2, 0, 0, 0, 1, 0, 0, 0, 0],
-    [0x77, 1, 0, 0, 0, 0, 0, 0, 0, 0]]) {
+  for (const bad of [
+    [],
+    [0x77],
+    [0x74, 1, 0, 0, 0, 1, 0, 0, 0, 0],
+    [0x77, 2, 0, 0, 0, 1, 0, 0, 0, 0],
+    [0x77, 1, 0, 0, 0, 0, 0, 0, 0, 0],
+  ]) {
     t.equal(readFrameHead(Uint8Array.from(bad)), undefined)
   }
 })
@@ -28,17 +44,23 @@ t.test('numbers and serials read as they were written', async (t) => {
   const messages = serialsMessages(MessageKind.verifyRunning, calls)
   t.equal(messages.length, 2)
   const serials = messages.flatMap((message) => readSerials(message, messageHeadBytes, message.length))
-  t.strictSame(serials, calls.map(({ serial }) => serial))
+  t.strictSame(
+    serials,
+    calls.map(({ serial }) => serial),
+  )
   t.strictSame(serialsMessages(MessageKind.verifyRunning, []), [])
 })
 
 t.test('hostile bytes never throw, and each message ends within its frame', async () => {
-  holds(fc.property(fc.uint8Array({ maxLength: 100 }), (tail) => {
-    const bytes = Buffer.concat([frameHead(1, 1), tail])
-    readMessages(bytes, (_kind, _serial, at, end) => {
-      if (at > end || end > bytes.length) throw new Error('beyond the end')
+  holds(
+    fc.property(fc.uint8Array({ maxLength: 100 }), (tail) => {
+      const bytes = Buffer.concat([frameHead(1, 1), tail])
+      readMessages(bytes, (_kind, _serial, at, end) => {
+        if (at > end || end > bytes.length) throw new Error('beyond the end')
+        return true
+      })
       return true
-    })
-    return true
-  }), 2_000)
+    }),
+    2_000,
+  )
 })

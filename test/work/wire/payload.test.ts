@@ -5,7 +5,13 @@ import { PieceReceiver, PieceSender } from '../../../lib/work/wire/payload.js'
 
 const { inputPiece, outputPiece } = MessageKind
 
-interface Sent { kind: number; serial: number; offset: number; isLast: boolean; bytes: Uint8Array }
+interface Sent {
+  kind: number
+  serial: number
+  offset: number
+  isLast: boolean
+  bytes: Uint8Array
+}
 
 function recordingSender(now = () => 0) {
   const sent: Sent[] = []
@@ -17,7 +23,12 @@ function recordingSender(now = () => 0) {
 
 const value = (bytes: number): Uint8Array => Uint8Array.from({ length: bytes }, (_, i) => i)
 /** Runs at once what is to run soon. */
-const clock = { soon: (run: () => void) => { run(); return () => undefined } } as unknown as Clock
+const clock = {
+  soon: (run: () => void) => {
+    run()
+    return () => undefined
+  },
+} as unknown as Clock
 
 t.test('a large value is sent in pieces and assembled again', async (t) => {
   const { sender, sent } = recordingSender()
@@ -89,7 +100,10 @@ t.test('the window grows with the round trip, not with what waits in buffers', a
   t.ok(slow < 500_000, `over a slow connection, ${slow} bytes are on their way`)
 })
 
-for (const [release, ackBytes] of [['this release', 96 << 10], ['earlier releases', 192 << 10]] as const) {
+for (const [release, ackBytes] of [
+  ['this release', 96 << 10],
+  ['earlier releases', 192 << 10],
+] as const) {
   t.test(`many values at once all arrive at a receiver of ${release}`, async (t) => {
     const { sender, sent } = recordingSender()
     const large = new Uint8Array(300_000)

@@ -14,12 +14,27 @@ const schedule = { op: 'schedule', machine: 0, everyMs: 3_000, missed: 'all', ta
 const plan: Plan = {
   world: { seed: 1, machines: 1, keepMs: 3_600_000, latencyMs: [0, 0], names: { a: 4 }, leads: true },
   steps: [
-    { ...schedule, id: 'tick', overlap: 'allow' }, { ...schedule, id: 'tock', overlap: 'skip' },
-    job(0), job(1, { delay: 5_000 }), job(2, { delay: 500 }), wait(10),
-    job(3, { after: [0] }), { op: 'cancel', machine: 0, job: 1 }, wait(1_000),
-    { op: 'pause', machine: 0, name: 'a' }, { op: 'limit', machine: 0, name: 'a', perSecond: 1 }, wait(10),
-    job(4), job(5), job(6), wait(1_000), { op: 'resume', machine: 0, name: 'a' }, wait(5_000),
-    { op: 'crash', machine: 0 }, wait(20_000), { op: 'start', machine: 0 },
+    { ...schedule, id: 'tick', overlap: 'allow' },
+    { ...schedule, id: 'tock', overlap: 'skip' },
+    job(0),
+    job(1, { delay: 5_000 }),
+    job(2, { delay: 500 }),
+    wait(10),
+    job(3, { after: [0] }),
+    { op: 'cancel', machine: 0, job: 1 },
+    wait(1_000),
+    { op: 'pause', machine: 0, name: 'a' },
+    { op: 'limit', machine: 0, name: 'a', perSecond: 1 },
+    wait(10),
+    job(4),
+    job(5),
+    job(6),
+    wait(1_000),
+    { op: 'resume', machine: 0, name: 'a' },
+    wait(5_000),
+    { op: 'crash', machine: 0 },
+    wait(20_000),
+    { op: 'start', machine: 0 },
   ],
 }
 
@@ -30,7 +45,11 @@ const moved = (work: Work, by: number) => Object.assign(work, { from: work.from 
 /** Each changes a right history as a faulty library would. */
 const planted: Record<Rule, (history: History) => unknown> = {
   errors: (history) => history.errors.push({ at: 0, message: 'TypeError' }),
-  stored: (history) => history.sightings.splice(history.sightings.findIndex((each) => each.job === 6), 1),
+  stored: (history) =>
+    history.sightings.splice(
+      history.sightings.findIndex((each) => each.job === 6),
+      1,
+    ),
   outcome: (history) => history.sightings.push({ at: history.endedAt, job: 2, code: 'ERR_ABORTED', value: undefined }),
   cancel: (history) => history.handlers.push(moved({ ...runOf(history, 0), subject: 1 }, 6_000)),
   repeat: (history) => history.handlers.push(moved({ ...runOf(history, 2) }, 200)),
@@ -50,13 +69,24 @@ t.test('a job for a missed time is a finding, unless the option allows it', asyn
   const history = await operate({
     world: plan.world,
     steps: [
-      { ...schedule, id: 'tick', overlap: 'allow' }, wait(1_000), { op: 'crash', machine: 0 }, wait(20_000),
+      { ...schedule, id: 'tick', overlap: 'allow' },
+      wait(1_000),
+      { op: 'crash', machine: 0 },
+      wait(20_000),
       { op: 'start', machine: 0 },
     ],
   })
-  for (const [missed, rules] of [['all', []], ['last', ['missed']], ['none', ['missed']]] as const) {
+  for (const [missed, rules] of [
+    ['all', []],
+    ['last', ['missed']],
+    ['none', ['missed']],
+  ] as const) {
     Object.assign(history.callsOf('schedule')[0]!.command, { missed })
-    t.strictSame(judge(plan.world, history).findings.map(({ rule }) => rule), rules, missed)
+    t.strictSame(
+      judge(plan.world, history).findings.map(({ rule }) => rule),
+      rules,
+      missed,
+    )
   }
 })
 
@@ -66,6 +96,9 @@ t.test('a right history has no finding, and each planted fault breaks its rule',
   for (const [rule, plant] of Object.entries(planted)) {
     const history = Object.setPrototypeOf(structuredClone(right), Object.getPrototypeOf(right)) as History
     plant(history)
-    t.strictSame(judge(plan.world, history).findings.map((finding) => finding.rule), [rule])
+    t.strictSame(
+      judge(plan.world, history).findings.map((finding) => finding.rule),
+      [rule],
+    )
   }
 })

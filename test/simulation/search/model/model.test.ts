@@ -23,20 +23,32 @@ const say = { op: 'say', ...one, durationMS: 20_000, newcomers: true, buffer: fa
 const settle = { op: 'settle' } as const
 const start = (machine: number): Step => ({ op: 'start', machine, seeds: [0], profile: 0, listens: true })
 const on = (machine: number, ...commands: Command[]): Step[] =>
-  commands.flatMap((command) => [{ op: 'run', machine, command }, { op: 'wait', ms: 50 }])
+  commands.flatMap((command) => [
+    { op: 'run', machine, command },
+    { op: 'wait', ms: 50 },
+  ])
 const set = (space: 'keys' | 'maps', key: string): Command => ({ op: 'set', space, key, ...one })
 
 /** Processes 1 to 4 run on machines 0 to 3. Then process 5 joins, 3 stops and 4 is killed. */
 const steps: Step[] = [
-  start(0), start(1), start(2), start(3), settle,
+  start(0),
+  start(1),
+  start(2),
+  start(3),
+  settle,
   ...on(1, { op: 'react', on: 'hear', command: { op: 'throw' } }),
   ...on(0, set('keys', 'a'), set('keys', 'b'), set('keys', 'c'), { op: 'delete', space: 'keys', key: 'c', count: 1 }),
   ...on(0, set('maps', 'a'), set('maps', 'b'), set('maps', 'b'), set('maps', 'c'), say, say, call, call),
   ...on(0, { op: 'track', name: 'anna', count: 1 }, { op: 'add', amount: 3 }),
   settle,
   ...on(1, { op: 'delete', space: 'maps', key: 'c', count: 1 }),
-  start(4), { op: 'ready' }, ...on(2, set('keys', 'last')), { op: 'end', machine: 2, how: 'stop' }, settle,
-  { op: 'end', machine: 3, how: 'kill' }, settle,
+  start(4),
+  { op: 'ready' },
+  ...on(2, set('keys', 'last')),
+  { op: 'end', machine: 2, how: 'stop' },
+  settle,
+  { op: 'end', machine: 3, how: 'kill' },
+  settle,
 ]
 
 const right: Fact[] = []
@@ -52,7 +64,9 @@ function first<Kind extends Fact['is']>(facts: Fact[], is: Kind, fits = (_: Fact
 
 /** Replaces the first fact that fits. */
 function edit<Kind extends Fact['is']>(
-  is: Kind, replace: (fact: FactOf<Kind>) => object[], fits?: (fact: FactOf<Kind>) => boolean,
+  is: Kind,
+  replace: (fact: FactOf<Kind>) => object[],
+  fits?: (fact: FactOf<Kind>) => boolean,
 ): Plant {
   return (facts) => {
     const fact = first(facts, is, fits)
@@ -64,22 +78,30 @@ function edit<Kind extends Fact['is']>(
 function views(is: Fact['is'], by: number | undefined, change: (view: View) => Partial<View>, round = 0): Plant {
   const from = right.filter((fact) => fact.is === 'settled')[round - 1]?.at ?? 0
   const fits = (fact: Fact) => fact.is === is && (by ?? fact.by) === fact.by && fact.at >= from
-  return (facts) => facts.map((fact) =>
-    fits(fact) && 'view' in fact ? { ...fact, view: { ...fact.view, ...change(fact.view) } } : fact)
+  return (facts) =>
+    facts.map((fact) =>
+      fits(fact) && 'view' in fact ? { ...fact, view: { ...fact.view, ...change(fact.view) } } : fact,
+    )
 }
 
-const noKeysOf = (machine: number) => ({ keys }: View) =>
-  ({ keys: new Map(keys).set(`10.0.0.${machine}:9000`, new Map()) })
+const noKeysOf =
+  (machine: number) =>
+  ({ keys }: View) => ({ keys: new Map(keys).set(`10.0.0.${machine}:9000`, new Map()) })
 const written = (space: string, key: string) =>
   first(right, 'set', (fact) => fact.space === space && fact.key === key).id
-const entry = (key: string, id: number) => ({ maps }: View) => ({ maps: new Map(maps).set(key, id) })
+const entry =
+  (key: string, id: number) =>
+  ({ maps }: View) => ({ maps: new Map(maps).set(key, id) })
 const later = (ms: number) => (fact: Fact) => [{ ...fact, at: fact.at + ms }]
 const twice = (fact: Fact) => [fact, fact]
 const beside = (other: object) => (fact: Fact) => [fact, { at: fact.at, by: fact.by, ...other }]
 const sawKey = (key: string) => (fact: FactOf<'saw'>) => fact.space === 'keys' && fact.key === key
 const isOwn = (fact: FactOf<'executed' | 'answered'>) => !first(right, 'called', ({ id }) => id === fact.id).isProbe
-const lowerLimit = edit('launched', (fact) =>
-  [{ ...fact, limits: { ...fact.limits, maxValueBytes: 16 } }], ({ by }) => by === 2)
+const lowerLimit = edit(
+  'launched',
+  (fact) => [{ ...fact, limits: { ...fact.limits, maxValueBytes: 16 } }],
+  ({ by }) => by === 2,
+)
 
 const planted: Record<Rule, Plant[]> = {
   crash: [edit('said', beside({ is: 'error', message: 'no', isOwn: false }))],
@@ -88,7 +110,11 @@ const planted: Record<Rule, Plant[]> = {
   intact: [
     views('viewed', 2, () => ({ altered: [1] })),
     edit('saw', (fact) => [{ ...fact, id: written('keys', 'b') }], sawKey('a')),
-    edit('saw', (fact) => [{ ...fact, id: written('maps', 'b') }], ({ space }) => space === 'maps'),
+    edit(
+      'saw',
+      (fact) => [{ ...fact, id: written('maps', 'b') }],
+      ({ space }) => space === 'maps',
+    ),
     edit('answered', (fact) => [{ ...fact, result: fact.id + 1 }]),
   ],
   rejection: [edit('said', beside({ is: 'peer:rejected', reason: 'malformed' }))],
@@ -98,7 +124,13 @@ const planted: Record<Rule, Plant[]> = {
   falseDeath: [edit('said', beside({ is: 'peer:stop', peer: '10.0.0.1:9000', reason: 'failed' }))],
   leave: [edit('peer:stop', (fact) => [{ ...fact, reason: 'failed' }])],
   detection: [edit('peer:stop', later(1_000), ({ reason }) => reason === 'failed')],
-  joinTime: [edit('joined', () => [], ({ by }) => by === 5)],
+  joinTime: [
+    edit(
+      'joined',
+      () => [],
+      ({ by }) => by === 5,
+    ),
+  ],
   joinedKeys: [views('joined', 5, noKeysOf(0))],
   joinedShared: [{ maps: new Map() }, { presence: [] }, { counter: 0 }].map((part) => views('joined', 5, () => part)),
   ownKeys: [views('stopped', 3, noKeysOf(2))],
@@ -106,7 +138,14 @@ const planted: Record<Rule, Plant[]> = {
   keyReturns: [edit('saw', (fact) => [fact, ...later(500)(fact)], sawKey('c'))],
   keysAgree: [views('viewed', 2, noKeysOf(0))],
   lastKeys: [views('viewed', 2, noKeysOf(2)), edit('said', beside({ is: 'unconfirmed', message: 'no' }))],
-  handlers: [edit('saw', () => [], sawKey('a')), edit('saw', () => [], ({ space }) => space === 'maps')],
+  handlers: [
+    edit('saw', () => [], sawKey('a')),
+    edit(
+      'saw',
+      () => [],
+      ({ space }) => space === 'maps',
+    ),
+  ],
   eventOnce: [edit('heard', twice)],
   eventOrder: [edit('heard', later(75))],
   eventArrives: [edit('heard', () => [])],
