@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { join, resolve } from 'node:path'
+import { every } from '../common/async/timers.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../common/errors.js'
 import { refuse } from '../common/arguments.js'
@@ -24,7 +25,6 @@ import { checkAppName } from './bundle/spec.js'
 import { Store } from './bundle/store.js'
 import { Distribution } from './bundle/distribution.js'
 import { rolloutStep } from './rollout/rollout.js'
-import { every } from './timers.js'
 import {
   chosenPeers,
   isLater,

@@ -1,16 +1,5 @@
 import type { Clock } from '../common/time/clock.js'
 
-/** Calls `run` every `ms`; returns a function that ends it. */
-export function every(clock: Clock, ms: number, run: () => void): () => void {
-  const next = (): (() => void) =>
-    clock.after(ms, () => {
-      cancel = next()
-      run()
-    })
-  let cancel = next()
-  return () => cancel()
-}
-
 /** Resolves after `ms`. Rejects with the signal's reason. */
 export async function pause(clock: Clock, ms: number, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted()

@@ -1,9 +1,10 @@
 import { EventEmitter } from 'node:events'
+import { toError } from '../common/thrown.js'
 import { TelepathineError } from '../common/errors.js'
 import { tolerateDuration } from '../common/time/times.js'
 import { CallError, type GatherOutcome, type Missing } from '../work/index.js'
 import { warnUnheard } from '../common/warnings.js'
-import { emitSafely, toError } from './safely.js'
+import { emitSafely } from './safely.js'
 import { uid } from './uid.js'
 import type { Worker } from './worker.js'
 

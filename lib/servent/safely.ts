@@ -25,8 +25,3 @@ export function attempt(run: () => unknown, failed: (error: unknown) => void): v
     failed(error)
   }
 }
-
-/** Wraps a thrown value that is no Error. */
-export function toError(thrown: unknown): Error {
-  return thrown instanceof Error ? thrown : new Error(String(thrown), { cause: thrown })
-}

@@ -1,9 +1,10 @@
+import { toError } from '../common/thrown.js'
 import { describe, isThenable, refuse } from '../common/arguments.js'
 import { afterLong } from '../common/time/clock.js'
 import { warnOnce } from '../common/warnings.js'
 import type { Missing } from '../work/index.js'
 import { type Ask, Job, type Outcome } from './job.js'
-import { attempt, toError } from './safely.js'
+import { attempt } from './safely.js'
 import { localSnapshot } from './snapshot.js'
 
 /** Receives the outcome of a worker's function, once: an error, or none and the data. */

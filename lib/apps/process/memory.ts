@@ -1,6 +1,6 @@
 import { readFile } from 'node:fs/promises'
+import { every } from '../../common/async/timers.js'
 import type { Clock } from '../../common/time/clock.js'
-import { every } from '../timers.js'
 
 const checkMs = 500
 

@@ -1,3 +1,4 @@
+import { every } from '../../common/async/timers.js'
 import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
@@ -6,7 +7,6 @@ import { findNode } from './node.js'
 import { RestartBackoff } from './restart-backoff.js'
 import type { AppSpec } from '../bundle/spec.js'
 import { Tasks, type TaskOptions } from '../tasks.js'
-import { every } from '../timers.js'
 
 const log = createDebug('telepathine:apps')
 

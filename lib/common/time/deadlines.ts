@@ -1,4 +1,4 @@
-import { afterLong, type Clock, delayMsMax } from './clock.js'
+import { type Clock, delayMsMax } from './clock.js'
 
 /** An item with a deadline. {@link Deadlines} links it into a list. */
 export interface Timed {
@@ -128,15 +128,4 @@ export class Deadlines<T extends Timed> {
     for (const { dueAt } of this.#spans.get(first)?.items() ?? []) earliest = Math.min(earliest, dueAt)
     return earliest
   }
-}
-
-/** Resolves when all steps have settled, or after `ms`. */
-export function settledWithin(clock: Clock, ms: number, steps: readonly Promise<unknown>[]): Promise<void> {
-  return new Promise((resolve) => {
-    const cancelTimer = afterLong(clock, ms, resolve)
-    void Promise.allSettled(steps).then(() => {
-      cancelTimer()
-      resolve()
-    })
-  })
 }

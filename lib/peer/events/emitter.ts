@@ -1,5 +1,6 @@
 import eventemitter2 from 'eventemitter2'
 import type { event, EventEmitter2, eventNS, ListenerFn, OnOptions } from 'eventemitter2'
+import { toError } from '../../common/thrown.js'
 import { createDebug } from '../../common/debug.js'
 import { isThenable } from '../../common/arguments.js'
 import { warnUnheard } from '../../common/warnings.js'
@@ -204,8 +205,4 @@ function safe(name: event | eventNS): event | eventNS {
   const segments = typeof name === 'string' ? name.split(':') : name
   if (!segments.some(isTreacherous)) return name
   return segments.map((segment) => (isTreacherous(segment) ? `${mark}${segment}` : segment))
-}
-
-function toError(thrown: unknown): Error {
-  return thrown instanceof Error ? thrown : new Error(String(thrown), { cause: thrown })
 }

@@ -1,4 +1,7 @@
 import type { ChannelModel } from 'amqplib'
+import { retry } from '../../common/async/retry.js'
+import { keepingAlive } from '../../common/async/timers.js'
+import { systemClock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { messageOf } from '../remote.js'
@@ -128,16 +131,15 @@ export class BrokerClient {
 
   /** Repeats the first declarations, as a broker that has just started may not have all its queues yet. */
   async #declare(connection: BrokerConnection): Promise<void> {
-    for (const until = Date.now() + this.#parts.persistMs; ;) {
-      try {
-        await this.#parts.prepare(connection)
-        return
-      } catch (error) {
+    const until = Date.now() + this.#parts.persistMs
+    await retry(() => this.#parts.prepare(connection), {
+      timers: keepingAlive(systemClock),
+      pauseMs: againMs,
+      failed: (error) => {
         if (connection.isLost || this.isClosed || Date.now() > until) throw error
         log('%s', messageOf(error))
-      }
-      await new Promise((resolve) => setTimeout(resolve, againMs))
-    }
+      },
+    })
   }
 
   async #reconnect(): Promise<void> {

@@ -1,0 +1,26 @@
+import type { Timers } from './timers.js'
+import { sleep } from './wait.js'
+
+/** How a step is repeated. */
+export interface RetryPolicy {
+  readonly timers: Timers
+  /** The first pause. Each further one is twice as long, up to `pauseMsMax`. */
+  readonly pauseMs: number
+  /** By default all pauses are equal. */
+  readonly pauseMsMax?: number
+  /** Receives each error before the pause. To give up, it throws the error for the caller. */
+  readonly failed: (error: unknown) => void
+}
+
+/** Repeats a step until it succeeds, or the policy gives up. */
+export async function retry<T>(step: () => Promise<T>, policy: RetryPolicy): Promise<T> {
+  const { timers, pauseMs, pauseMsMax = pauseMs, failed } = policy
+  for (let ms = pauseMs; ; ms = Math.min(2 * ms, pauseMsMax)) {
+    try {
+      return await step()
+    } catch (error) {
+      failed(error)
+    }
+    await sleep(timers, ms)
+  }
+}

@@ -1,0 +1,55 @@
+/** Waiting for a time or a promise. Any duration is valid, and no timer or listener stays behind. */
+import { afterLong } from '../time/clock.js'
+import type { Timers } from './timers.js'
+
+/** Resolves after `ms`, or as soon as the signal aborts. Never rejects. */
+export function sleep(timers: Timers, ms: number, signal?: AbortSignal): Promise<void> {
+  return within(timers, ms, new Promise<never>(() => undefined), signal)
+}
+
+/** Settles like the promise. Resolves to undefined if `ms` pass first, or if the signal aborts. */
+export function within<T>(
+  timers: Timers,
+  ms: number,
+  promise: Promise<T>,
+  signal?: AbortSignal,
+): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    const end = (): void => {
+      cancelTimer()
+      signal?.removeEventListener('abort', giveUp)
+    }
+    const giveUp = (): void => {
+      end()
+      resolve(undefined)
+    }
+    const cancelTimer = afterLong(timers, ms, giveUp)
+    void promise.then(resolve, reject)
+    void promise.then(end, end)
+    if (signal?.aborted === true) giveUp()
+    else signal?.addEventListener('abort', giveUp)
+  })
+}
+
+/** Resolves when all steps have settled either way, at the latest after `ms`. */
+export async function settledWithin(timers: Timers, ms: number, steps: readonly Promise<unknown>[]): Promise<void> {
+  await within(timers, ms, Promise.allSettled(steps))
+}
+
+/** A promise with the functions that settle it. */
+export interface Deferred<T> {
+  readonly promise: Promise<T>
+  readonly resolve: (value: T) => void
+  readonly reject: (error: unknown) => void
+}
+
+/** `Promise.withResolvers`, which Node.js 20 lacks. */
+export function deferred<T = void>(): Deferred<T> {
+  let resolve: Deferred<T>['resolve'] = () => undefined
+  let reject: Deferred<T>['reject'] = () => undefined
+  const promise = new Promise<T>((yes, no) => {
+    resolve = yes
+    reject = no
+  })
+  return { promise, resolve, reject }
+}

@@ -1,0 +1,20 @@
+import t from 'tap'
+import { every, keepingAlive } from '../../../lib/common/async/timers.js'
+import { systemClock } from '../../../lib/common/time/clock.js'
+import { ManualTimers } from '../fixtures/manual-timers.js'
+
+t.test('a repeated timer can be ended from within', async (t) => {
+  const timers = new ManualTimers()
+  let runs = 0
+  const end = every(timers, 10, () => ++runs === 2 && end())
+  t.strictSame([timers.fire(), timers.fire(), runs, timers.size], [10, 10, 2, 0])
+})
+
+t.test('a timer keeps the process alive only if asked to, and only until it ends', async (t) => {
+  const alive = () => process.getActiveResourcesInfo().filter((name) => name === 'Timeout').length
+  const before = alive()
+  const cancels = [systemClock, keepingAlive(systemClock)].map((timers) => timers.after(60_000, () => undefined))
+  t.equal(alive(), before + 1)
+  for (const cancel of cancels) cancel()
+  t.equal(alive(), before)
+})

@@ -1,0 +1,48 @@
+import { getEventListeners } from 'node:events'
+import { setImmediate as turn } from 'node:timers/promises'
+import t from 'tap'
+import { deferred, settledWithin, sleep, within } from '../../../lib/common/async/wait.js'
+import { ManualTimers } from '../fixtures/manual-timers.js'
+
+t.test('a sleep ends after its time, also one that no single timer holds', async (t) => {
+  const timers = new ManualTimers()
+  let hasEnded = false
+  void sleep(timers, 2 ** 31 + 4).then(() => (hasEnded = true))
+  t.equal(timers.fire(), 2 ** 31 - 1)
+  await turn()
+  t.equal(hasEnded, false)
+  t.equal(timers.fire(), 5)
+  await turn()
+  t.equal(hasEnded, true)
+})
+
+t.test('each end of a wait has its result, and leaves nothing behind', async (t) => {
+  for (const [end, expected] of [
+    ['result', 7],
+    ['error', 'no'],
+    ['time', undefined],
+    ['signal', undefined],
+  ]) {
+    const [timers, abort, step] = [new ManualTimers(), new AbortController(), deferred<number>()]
+    const waiting = within(timers, 10, step.promise, abort.signal).catch((error: unknown) => error)
+    if (end === 'result') step.resolve(7)
+    else if (end === 'time') timers.fire()
+    else if (end === 'signal') abort.abort()
+    // after another end, this must not be an unhandled rejection
+    step.reject('no')
+    t.equal(await waiting, expected, `${end}`)
+    t.strictSame([timers.size, getEventListeners(abort.signal, 'abort')], [0, []])
+  }
+})
+
+t.test('a signal that has aborted ends a sleep at once', async (t) => {
+  const timers = new ManualTimers()
+  await sleep(timers, 10, AbortSignal.abort())
+  t.equal(timers.size, 0)
+})
+
+t.test('steps that fail count as settled', async (t) => {
+  const timers = new ManualTimers()
+  await settledWithin(timers, 10, [Promise.reject(new Error('no')), Promise.resolve()])
+  t.equal(timers.size, 0)
+})
