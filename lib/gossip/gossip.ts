@@ -29,13 +29,13 @@ import { EffectQueue } from './effect-queue.js'
 import type { ClassTraffic, TrafficClass } from './effect-queue.js'
 import { OmissionReports } from './state/omission-reports.js'
 import { checkRoom, checkRoomOfRelease, checkSizes, fitsAsCopy } from './state/own-limits.js'
-import { open, Post } from './spread/outbox.js'
+import { open, Outbox } from './spread/outbox.js'
 import type { Random } from '../common/pure/random.js'
 import { RawRecord } from './wire/raw-record.js'
 import { lifetimeMsMax } from './wire/records.js'
 import { Sections } from './wire/sections.js'
 import { Seeds } from './joining/seeds.js'
-import { Sleep } from './membership/waking.js'
+import { Waking } from './membership/waking.js'
 import { LogSignature } from './signing/log-signature.js'
 import { LogRecords } from './tables/log-records.js'
 import { Flag, flagsOf } from './tables/record.js'
@@ -234,14 +234,14 @@ export class Gossip {
     const { config } = this
     const random = this.#random
     const mesh = new Mesh(config, this.#expiry, this.#listener, this.#effects, this.#signatureProvider, this.#heard)
-    const post = new Post(config, mesh, this.#effects)
+    const outbox = new Outbox(config, mesh, this.#effects)
     const sections = new Sections(mesh, config, (member, beat, claimed, at) => {
       liveness.learnHeartbeat(member, beat, at)
       if (claimed > beat) liveness.learnUnprovenHeartbeat(member, claimed, at)
     })
     const flow = new FlowControl()
-    const broadcast = new Broadcast(config, mesh, post, sections, flow)
-    const transfers = new Transfers(mesh, post, sections)
+    const broadcast = new Broadcast(config, mesh, outbox, sections, flow)
+    const transfers = new Transfers(mesh, outbox, sections)
     const announce = (kind: Kind, value: Uint8Array, lifetimeMs: number, at: number): void => {
       // A peer that leaves gets no heartbeats any more, and its leave message must remain its last entry.
       if (this.#leaving !== undefined) return
@@ -253,7 +253,7 @@ export class Gossip {
     }
     const effects = this.#effects
     const stopped = (member: Member): void => broadcast.reroute(member)
-    const liveness = new Liveness({ config, mesh, post, effects, random, announce, revived: introduce, stopped })
+    const liveness = new Liveness({ config, mesh, outbox, effects, random, announce, revived: introduce, stopped })
     const seeds = this.#seeds
     const listedSeeds = new ListedSeeds(mesh, random)
     const joining: Joining = new Joining({
@@ -274,7 +274,7 @@ export class Gossip {
         config,
         store: this.tables,
         mesh,
-        post,
+        outbox,
         isSigned: this.#signatureProvider !== undefined,
         own: {
           maxValueBytes: config.maxValueBytes,
@@ -293,18 +293,18 @@ export class Gossip {
       incarnation,
     )
     mesh.returned = (member) => tables.returned(member)
-    const sleep = new Sleep(config, mesh, (member, at) => antiEntropy.exchangeWith(member, at), now)
-    const omissions = new OmissionReports(config, mesh, post, effects)
-    const parts = { config, mesh, post, sections, transfers, liveness, flow, random, seeds, listedSeeds, joining }
+    const waking = new Waking(config, mesh, (member, at) => antiEntropy.exchangeWith(member, at), now)
+    const omissions = new OmissionReports(config, mesh, outbox, effects)
+    const parts = { config, mesh, outbox, sections, transfers, liveness, flow, random, seeds, listedSeeds, joining }
     const blocked = (address: string): void => {
       this.#reject(listedSeeds.blamedFor(address) ?? address, 'answers datagrams, but TCP does not get through')
     }
     const answered = (member: Member, askedAt: number, at: number): void => {
-      sleep.answered(member, askedAt, at)
+      waking.answered(member, askedAt, at)
       this.#leaving?.answered(member)
     }
     const antiEntropy: AntiEntropy = new AntiEntropy({ ...parts, tables, introduced: introduce, blocked, answered })
-    this.#running = { ...parts, broadcast, antiEntropy, sleep, omissions, tables }
+    this.#running = { ...parts, broadcast, antiEntropy, waking, omissions, tables }
     this.#startIncarnation(incarnation, false)
     broadcast.start()
     liveness.start(now)
@@ -451,7 +451,7 @@ export class Gossip {
     const running = this.#running
     if (running === undefined) return false
     this.#now = now
-    running.sleep.notice(now)
+    running.waking.notice(now)
     try {
       const reader = open(bytes, via)
       if (reader === undefined) throw new Malformed('damaged on the way')
@@ -619,8 +619,8 @@ export class Gossip {
     const running = this.#running
     if (running === undefined) return
     this.#now = now
-    const { mesh, broadcast, liveness, antiEntropy, flow, joining, sleep, tables } = running
-    sleep.notice(now)
+    const { mesh, broadcast, liveness, antiEntropy, flow, joining, waking, tables } = running
+    waking.notice(now)
     this.#expiry.run(now)
     if (this.#hasNewEntries) {
       this.#hasNewEntries = false
@@ -633,7 +633,7 @@ export class Gossip {
     antiEntropy.tick(now)
     joining.tick(now)
     tables.tick(now)
-    sleep.tick(now)
+    waking.tick(now)
     this.#leaving?.tick(now)
     if (now >= this.#nextForget) {
       this.#nextForget = now + forgetCheckMs
@@ -650,11 +650,11 @@ export class Gossip {
     const running = this.#running
     if (running === undefined) return Infinity
     if (this.#hasNewEntries || !this.#effects.isEmpty) return this.#now
-    const { liveness, antiEntropy, broadcast, mesh, joining, sleep, tables } = running
+    const { liveness, antiEntropy, broadcast, mesh, joining, waking, tables } = running
     const forget = mesh.stopped.size > 0 ? this.#nextForget : Infinity
     const leaving = this.#leaving?.nextWake ?? Infinity
     const wake = Math.min(liveness.nextWake, antiEntropy.nextWake, broadcast.nextWake(this.#now), tables.nextWake)
-    return Math.min(wake, this.#expiry.nextDue, forget, joining.nextWake, sleep.nextWake, leaving)
+    return Math.min(wake, this.#expiry.nextDue, forget, joining.nextWake, waking.nextWake, leaving)
   }
 
   #forget(mesh: Mesh, now: number): void {
@@ -1003,7 +1003,7 @@ function classOf(kind: number): TrafficClass {
 /** Parts of a running peer. Each start makes new ones. */
 interface Components {
   readonly mesh: Mesh
-  readonly post: Post
+  readonly outbox: Outbox
   readonly sections: Sections
   readonly flow: FlowControl
   readonly broadcast: Broadcast
@@ -1012,7 +1012,7 @@ interface Components {
   readonly antiEntropy: AntiEntropy
   readonly listedSeeds: ListedSeeds
   readonly joining: Joining
-  readonly sleep: Sleep
+  readonly waking: Waking
   readonly tables: Replication
   readonly omissions: OmissionReports
 }

@@ -12,7 +12,7 @@ import type { Header } from '../wire/message.js'
 import type { EffectQueue } from '../effect-queue.js'
 import { connectedUsual, Neighbours } from './neighbours.js'
 import { PhiAccrualDetector } from './phi.js'
-import type { Post } from '../spread/outbox.js'
+import type { Outbox } from '../spread/outbox.js'
 import { happens, shuffle } from '../../common/pure/random.js'
 import type { Random } from '../../common/pure/random.js'
 import { StandIn } from './stand-in.js'
@@ -99,7 +99,7 @@ export type Announce = (kind: Kind, value: Uint8Array, lifetimeMs: number, now: 
 export class Liveness {
   readonly #config: GossipConfig
   readonly #mesh: Mesh
-  readonly #post: Post
+  readonly #outbox: Outbox
   readonly #effects: EffectQueue
   readonly #random: Random
   readonly #announce: Announce
@@ -115,7 +115,7 @@ export class Liveness {
   #turn: 0 | 1 = 0
   /** Names of the observers that can share one datagram, by turn: usually all of them. */
   #datagramNames: [string[], string[]] = [[], []]
-  /** `#datagramNames` is valid until this time, and while `post.closures` equals `#closures`. */
+  /** `#datagramNames` is valid until this time, and while `outbox.closures` equals `#closures`. */
   #datagramNamesUntil = -Infinity
   #closures = 0
   /** Peers that precede this one on the ring. At most `observers`. */
@@ -146,7 +146,7 @@ export class Liveness {
   constructor(parts: {
     config: GossipConfig
     mesh: Mesh
-    post: Post
+    outbox: Outbox
     effects: EffectQueue
     random: Random
     announce: Announce
@@ -157,7 +157,7 @@ export class Liveness {
   }) {
     this.#config = parts.config
     this.#mesh = parts.mesh
-    this.#post = parts.post
+    this.#outbox = parts.outbox
     this.#effects = parts.effects
     this.#random = parts.random
     this.#announce = parts.announce
@@ -192,7 +192,7 @@ export class Liveness {
   /** Names of the live observers that heartbeats reach only over a connection. */
   get observersWithoutUDP(): string[] {
     return this.#observers
-      .filter((member) => member.state === 'alive' && !this.#post.datagramsReach(member))
+      .filter((member) => member.state === 'alive' && !this.#outbox.datagramsReach(member))
       .map(({ name }) => name)
   }
 
@@ -225,7 +225,7 @@ export class Liveness {
   #replaceNeighbours(now: number): void {
     // Without a message to send, the host may wait for the other side to dial.
     for (const { name } of this.#neighbours.replace()) {
-      this.#post.stream('liveness', name, [this.#writeHeartbeat(true, now)])
+      this.#outbox.stream('liveness', name, [this.#writeHeartbeat(true, now)])
     }
   }
 
@@ -268,8 +268,8 @@ export class Liveness {
   #sendHeartbeats(now: number): void {
     this.#mesh.self.beat++
     // Checking each observer for every heartbeat would take most of the time.
-    if (now > this.#datagramNamesUntil || this.#post.closures !== this.#closures) this.#groupObservers(now)
-    this.#post.datagrams('liveness', this.#datagramNames[this.#turn], [this.#writeHeartbeat(false, now)])
+    if (now > this.#datagramNamesUntil || this.#outbox.closures !== this.#closures) this.#groupObservers(now)
+    this.#outbox.datagrams('liveness', this.#datagramNames[this.#turn], [this.#writeHeartbeat(false, now)])
     if (this.#alternates) this.#turn = this.#turn === 0 ? 1 : 0
   }
 
@@ -277,11 +277,11 @@ export class Liveness {
   #groupObservers(now: number): void {
     this.#datagramNames = [[], []]
     this.#datagramNamesUntil = Infinity
-    this.#closures = this.#post.closures
+    this.#closures = this.#outbox.closures
     for (const [i, member] of this.#observers.entries()) {
       const turn = this.#alternates && i % 2 === 1 ? 1 : 0
       const answerUntil = member.contact.answeredAt + echoEveryMs
-      if (now <= answerUntil && this.#post.datagramsReach(member)) {
+      if (now <= answerUntil && this.#outbox.datagramsReach(member)) {
         this.#datagramNames[turn].push(member.name)
         this.#datagramNamesUntil = Math.min(this.#datagramNamesUntil, answerUntil)
       } else {
@@ -293,15 +293,15 @@ export class Liveness {
 
   #sendHeartbeat(member: Member, now: number, wantsEcho: boolean): void {
     const parts = [this.#writeHeartbeat(wantsEcho, now)]
-    if (this.#post.datagramsReach(member)) {
-      this.#post.datagram('liveness', member.name, parts)
-      if (wantsEcho) this.#post.asked(member)
+    if (this.#outbox.datagramsReach(member)) {
+      this.#outbox.datagram('liveness', member.name, parts)
+      if (wantsEcho) this.#outbox.asked(member)
       return
     }
-    this.#post.stream('liveness', member.name, parts)
+    this.#outbox.stream('liveness', member.name, parts)
     // Try datagrams again occasionally.
     if (!this.#config.udp || !happens(this.#random, retryDatagramChance)) return
-    this.#post.datagram('liveness', member.name, parts)
+    this.#outbox.datagram('liveness', member.name, parts)
   }
 
   /**
@@ -324,11 +324,11 @@ export class Liveness {
       rings: [ring],
       self,
     } = this.#mesh
-    for (const member of ring.preceding(self, followUps)) this.#post.send('liveness', member, parts)
+    for (const member of ring.preceding(self, followUps)) this.#outbox.send('liveness', member, parts)
   }
 
   #writeHeartbeat(wantsEcho: boolean, now: number): Uint8Array {
-    const message = this.#post.begin(Message.heartbeat)
+    const message = this.#outbox.begin(Message.heartbeat)
     message.u8(wantsEcho ? 1 : 0)
     message.u48(this.#mesh.summaryValue(now))
     const { self } = this.#mesh
@@ -346,15 +346,15 @@ export class Liveness {
   #ping(member: Member, now: number): void {
     if (now - member.contact.probedAt < this.#config.heartbeatIntervalMs / pingsPerInterval) return
     member.editContact().probedAt = now
-    this.#post.send('liveness', member, [this.#writeHeartbeat(true, now)])
+    this.#outbox.send('liveness', member, [this.#writeHeartbeat(true, now)])
   }
 
   /** Asks a member for an answer, by datagram and over the connection. */
   #probe(member: Member, now: number): void {
     member.editContact().probedAt = now
     const parts = [this.#writeHeartbeat(true, now)]
-    if (this.#config.udp) this.#post.datagram('liveness', member.name, parts)
-    this.#post.stream('liveness', member.name, parts)
+    if (this.#config.udp) this.#outbox.datagram('liveness', member.name, parts)
+    this.#outbox.stream('liveness', member.name, parts)
   }
 
   /** Checks all watched peers, and suspicions whose timeout may have passed. */
@@ -403,7 +403,7 @@ export class Liveness {
       this.#declareDead(member, mine, now)
     }
     for (const member of this.#deadToProbe.splice(0, thresholds.deadProbesMax)) {
-      if (member.state === 'dead') this.#post.send('liveness', member, [this.#writeHeartbeat(true, now)])
+      if (member.state === 'dead') this.#outbox.send('liveness', member, [this.#writeHeartbeat(true, now)])
     }
     if (this.#deadToProbe.length > 0) {
       crossings.deadProbesMax++
@@ -601,17 +601,17 @@ export class Liveness {
     const wantsEcho = (reader.u8() & 1) !== 0
     const knowledge = { summary: reader.u48(), recent: readEntries(reader) }
     if (wantsEcho) {
-      const message = this.#post.begin(Message.echo)
+      const message = this.#outbox.begin(Message.echo)
       message.varint(header.beat)
-      if (via === 'datagram') this.#post.datagram('liveness', member.name, [message.take()])
-      else this.#post.stream('liveness', member.name, [message.take()])
+      if (via === 'datagram') this.#outbox.datagram('liveness', member.name, [message.take()])
+      else this.#outbox.stream('liveness', member.name, [message.take()])
     }
     return knowledge
   }
 
   onEcho(reader: Reader, member: Member, via: Send['via'], now: number): void {
     reader.varint()
-    if (via === 'datagram') this.#post.answered(member, now)
+    if (via === 'datagram') this.#outbox.answered(member, now)
     else this.#unansweredSince.delete(member.name)
     for (const other of this.#standIn.answered(this.#watched, this.#overdueMs, now)) this.watchForNow(other, now)
   }
@@ -619,7 +619,7 @@ export class Liveness {
   /** Bytes sent over a connection have been unanswered for `ms`. Asks for an answer over the same connection. */
   streamUnanswered(peer: string, ms: number, now: number): void {
     if (ms >= unansweredMsMin && !this.#unansweredSince.has(peer)) this.#unansweredSince.set(peer, now - ms)
-    this.#post.stream('liveness', peer, [this.#writeHeartbeat(true, now)])
+    this.#outbox.stream('liveness', peer, [this.#writeHeartbeat(true, now)])
   }
 
   /** The connection to a peer was replaced or closed. */
@@ -682,7 +682,7 @@ export class Liveness {
     member.editContact().wasRefused = true
     this.#declareDead(member, true, now)
     // A firewall may have refused it. A live member finds what it lacks, and refutes its death.
-    if (this.#config.udp) this.#post.datagram('liveness', member.name, [this.#writeHeartbeat(false, now)])
+    if (this.#config.udp) this.#outbox.datagram('liveness', member.name, [this.#writeHeartbeat(false, now)])
   }
 
   /** Handles a membership message in another peer's log. */

@@ -15,7 +15,7 @@ const partMs = 100
  * The others forget a peer that has been gone for `forgetAfterMs`. A sleeper would bring it back, with keys that it had
  * deleted. So the sleep counts as time without contact: until a member has answered, its log is not passed on.
  */
-export class Sleep {
+export class Waking {
   readonly #mesh: Mesh
   readonly #ask: (member: Member, now: number) => void
   /** Shorter pauses are no sleep. */

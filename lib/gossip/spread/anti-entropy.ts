@@ -15,7 +15,7 @@ import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
 import { Message } from '../wire/message.js'
 import type { Header } from '../wire/message.js'
-import type { Post } from './outbox.js'
+import type { Outbox } from './outbox.js'
 import { happens, pick } from '../../common/pure/random.js'
 import type { Random } from '../../common/pure/random.js'
 import type { SectionOutcome, Sections } from '../wire/sections.js'
@@ -106,7 +106,7 @@ interface Difference {
 export class AntiEntropy {
   readonly #config: GossipConfig
   readonly #mesh: Mesh
-  readonly #post: Post
+  readonly #outbox: Outbox
   readonly #sections: Sections
   readonly #transfers: Transfers
   readonly #liveness: Liveness
@@ -145,7 +145,7 @@ export class AntiEntropy {
   constructor(parts: {
     config: GossipConfig
     mesh: Mesh
-    post: Post
+    outbox: Outbox
     sections: Sections
     transfers: Transfers
     liveness: Liveness
@@ -164,7 +164,7 @@ export class AntiEntropy {
   }) {
     this.#config = parts.config
     this.#mesh = parts.mesh
-    this.#post = parts.post
+    this.#outbox = parts.outbox
     this.#sections = parts.sections
     this.#transfers = parts.transfers
     this.#liveness = parts.liveness
@@ -354,8 +354,9 @@ export class AntiEntropy {
     if (everything) this.#failedRepairs = 0
     const writer = this.#writeDigest(this.#register(partner.name, now, { isRepair: pulls }), 0, everything, now)
     const bytes = writer.take()
-    if (bytes.length <= this.#post.datagramBytesMax && this.#post.datagramsReach(partner)) this.#post.asked(partner)
-    this.#post.send('repair', partner, [bytes])
+    if (bytes.length <= this.#outbox.datagramBytesMax && this.#outbox.datagramsReach(partner))
+      this.#outbox.asked(partner)
+    this.#outbox.send('repair', partner, [bytes])
   }
 
   /** Begins an exchange with this partner. */
@@ -369,14 +370,14 @@ export class AntiEntropy {
       return this.#sendFullDigest(address, 'stream', now)
     }
     const token = this.#register(address, now, { joins: true })
-    this.#post.stream('repair', address, [this.#writeQuestion(token, digestFlags.joins | digestFlags.tables, now)])
+    this.#outbox.stream('repair', address, [this.#writeQuestion(token, digestFlags.joins | digestFlags.tables, now)])
   }
 
   /** Asks a partner how much it holds of the own log. */
   askForReceipt(partner: Member, overConnection: boolean, now: number): void {
     const parts = [this.#writeQuestion(this.#register(partner.name, now), 0, now)]
-    if (overConnection) this.#post.stream('repair', partner.name, parts)
-    else this.#post.send('repair', partner, parts)
+    if (overConnection) this.#outbox.stream('repair', partner.name, parts)
+    else this.#outbox.send('repair', partner, parts)
   }
 
   /**
@@ -384,7 +385,7 @@ export class AntiEntropy {
    * ignores the flag, either requests that log or lists what it holds.
    */
   #writeQuestion(token: number, flags: number, now: number): Uint8Array {
-    const writer = this.#post.begin(Message.digest)
+    const writer = this.#outbox.begin(Message.digest)
     writer.varint(token)
     writer.u8(flags | digestFlags.receipt)
     writer.u48(0)
@@ -427,9 +428,9 @@ export class AntiEntropy {
     const joins = via === 'stream' && this.#mesh.isJoining
     const token = this.#register(address, now, { isProbe: probes, joins })
     const bytes = this.#writeDigest(token, joins ? digestFlags.joins | digestFlags.tables : 0, true, now).take()
-    const fits = bytes.length <= this.#post.datagramBytesMax && this.#config.udp
-    if (via === 'datagram' && fits) this.#post.datagram('repair', address, [bytes])
-    else this.#post.stream('repair', address, [bytes])
+    const fits = bytes.length <= this.#outbox.datagramBytesMax && this.#config.udp
+    if (via === 'datagram' && fits) this.#outbox.datagram('repair', address, [bytes])
+    else this.#outbox.stream('repair', address, [bytes])
   }
 
   #register(partner: string, now: number, { isRepair = false, isProbe = false, joins = false } = {}): number {
@@ -445,9 +446,9 @@ export class AntiEntropy {
 
   #writeDigest(token: number, flags: number, everything: boolean, now: number): Writer {
     const { self } = this.#mesh
-    const writer = this.#post.begin(Message.digest)
+    const writer = this.#outbox.begin(Message.digest)
     const summary = this.#mesh.summaryValue(now)
-    const room = Math.floor((this.#post.datagramBytesMax - writer.length - 60) / entryBytesMax)
+    const room = Math.floor((this.#outbox.datagramBytesMax - writer.length - 60) / entryBytesMax)
     const changed = this.#mesh.recentlyChanged(now)
     const recent = changed.filter((member) => member !== self && this.#mesh.isShared(member, now))
     const listed = everything ? [] : recent.reverse().slice(0, room - 1)
@@ -603,17 +604,17 @@ export class AntiEntropy {
     now: number,
   ): void {
     const needs = allNeeds.filter(({ member }) => !this.#mesh.isWithheld(member, now))
-    const writer = this.#post.begin(Message.delta)
+    const writer = this.#outbox.begin(Message.delta)
     writer.varint(token)
     writer.u8(asks ? 1 : 0)
     this.#writeRates(writer, now)
     const requested = wants.slice(0, Math.floor((this.#config.maxFrameBytes - 1_000) / entryBytesMax))
     const listBytes = requested.length * entryBytesMax + 10
     const head = writer.length
-    let fits = listBytes < this.#post.datagramBytesMax / 2
+    let fits = listBytes < this.#outbox.datagramBytesMax / 2
     if (fits) {
       for (const { member, from } of needs) {
-        const end = this.#post.datagramBytesMax - listBytes
+        const end = this.#outbox.datagramBytesMax - listBytes
         fits = this.#sections.write(writer, member, from, end, false, now, sender) === member.maxVersion
         if (!fits) break
       }
@@ -637,9 +638,9 @@ export class AntiEntropy {
   }
 
   #reply(header: Header, sender: Member | undefined, bytes: Uint8Array, via: Send['via']): void {
-    if (via === 'datagram' && bytes.length <= this.#post.datagramBytesMax && this.#post.datagramsReach(sender)) {
-      this.#post.datagram('repair', header.name, [bytes])
-    } else this.#post.stream('repair', header.name, [bytes])
+    if (via === 'datagram' && bytes.length <= this.#outbox.datagramBytesMax && this.#outbox.datagramsReach(sender)) {
+      this.#outbox.datagram('repair', header.name, [bytes])
+    } else this.#outbox.stream('repair', header.name, [bytes])
   }
 
   onDelta(reader: Reader, header: Header, sender: Member | undefined, via: Send['via'], now: number): void {
@@ -725,7 +726,7 @@ export class AntiEntropy {
     const requested = this.#pending.get(token)
     if (requested === undefined) return false
     this.#pending.delete(token)
-    if (via === 'datagram') this.#post.answered(from, now)
+    if (via === 'datagram') this.#outbox.answered(from, now)
     this.#seeds.answered(requested.partner, from.name)
     this.#listedSeeds.answered(requested.partner, from)
     this.#answeredBy(from, requested.at, now)

@@ -6,7 +6,7 @@ import type { FlowControl } from './flow.js'
 import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
 import { Message } from '../wire/message.js'
-import type { Post } from './outbox.js'
+import type { Outbox } from './outbox.js'
 import type { Arc } from '../membership/ring.js'
 import type { Sections } from '../wire/sections.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
@@ -50,7 +50,7 @@ export const repeatAfterMs = 10
 export class Broadcast {
   readonly #config: GossipConfig
   readonly #mesh: Mesh
-  readonly #post: Post
+  readonly #outbox: Outbox
   readonly #sections: Sections
   readonly #flow: FlowControl
   readonly #writer = new Writer()
@@ -76,10 +76,10 @@ export class Broadcast {
   #deathVersion = 0
   readonly #detours = new Detours()
 
-  constructor(config: GossipConfig, mesh: Mesh, post: Post, sections: Sections, flow: FlowControl) {
+  constructor(config: GossipConfig, mesh: Mesh, outbox: Outbox, sections: Sections, flow: FlowControl) {
     this.#config = config
     this.#mesh = mesh
-    this.#post = post
+    this.#outbox = outbox
     this.#sections = sections
     this.#flow = flow
   }
@@ -169,7 +169,7 @@ export class Broadcast {
     const { self } = this.#mesh
     const writer = this.#begin()
     const from = self.maxVersion - 1
-    this.#sections.write(writer, self, from, this.#post.datagramBytesMax, true, now)
+    this.#sections.write(writer, self, from, this.#outbox.datagramBytesMax, true, now)
     this.#sentVersion = self.maxVersion
     const message = this.#finish(writer)
     const arcs = this.#arcs(0, self.identity.places[0])
@@ -185,7 +185,7 @@ export class Broadcast {
     const { self } = this.#mesh
     if (!this.#config.udp || this.#flow.allowance(now) <= 0) return false
     const writer = this.#begin()
-    const to = this.#sections.write(writer, self, this.#sentVersion, this.#post.datagramBytesMax, false, now)
+    const to = this.#sections.write(writer, self, this.#sentVersion, this.#outbox.datagramBytesMax, false, now)
     if (to !== self.maxVersion) return false
     const message = this.#finish(writer)
     this.#flow.leaving(to, now)
@@ -219,10 +219,10 @@ export class Broadcast {
     for (let i = 0; i < ring.size; i++) {
       const member = ring.at(i) as Member
       if (member === self) continue
-      if (this.#post.datagramsReach(member)) names.push(member.name)
-      else this.#post.stream('news', member.name, [message])
+      if (this.#outbox.datagramsReach(member)) names.push(member.name)
+      else this.#outbox.stream('news', member.name, [message])
     }
-    this.#post.datagrams('news', names, [message])
+    this.#outbox.datagrams('news', names, [message])
   }
 
   /** Sends each live peer an arc that ends at that peer. Every release understands it, and relays it to no other. */
@@ -242,7 +242,7 @@ export class Broadcast {
     const { self } = this.#mesh
     const writer = this.#begin()
     const from = this.#repeatFrom
-    const to = this.#sections.write(writer, self, from, this.#post.datagramBytesMax, false, now)
+    const to = this.#sections.write(writer, self, from, this.#outbox.datagramBytesMax, false, now)
     if (to > from) this.#sendAround(this.#finish(writer), 1, undefined)
   }
 
@@ -303,7 +303,7 @@ export class Broadcast {
       let some = false
       while (waiting.length > 0) {
         const member = waiting[waiting.length - 1] as Member
-        if (this.#sections.write(writer, member, 0, this.#post.datagramBytesMax, !some, now) === 0) break
+        if (this.#sections.write(writer, member, 0, this.#outbox.datagramBytesMax, !some, now) === 0) break
         waiting.pop()
         some = true
       }
@@ -315,7 +315,7 @@ export class Broadcast {
 
   /** Starts a message: its header, and room for the arc. */
   #begin(): Writer {
-    const writer = this.#post.begin(Message.news, this.#writer)
+    const writer = this.#outbox.begin(Message.news, this.#writer)
     this.#headBytes = writer.length
     for (let i = 0; i < arcBytes; i++) writer.u8(0)
     return writer
@@ -340,8 +340,8 @@ export class Broadcast {
       const start = message.slice(0, this.#headBytes + arcBytes)
       start[this.#headBytes] = ring
       new DataView(start.buffer).setUint32(this.#headBytes + 1, until)
-      if (via === 'stream') this.#post.stream('news', head.name, [start, body])
-      else this.#post.send('news', head, [start, body])
+      if (via === 'stream') this.#outbox.stream('news', head.name, [start, body])
+      else this.#outbox.send('news', head, [start, body])
     }
   }
 
@@ -361,11 +361,11 @@ export class Broadcast {
   #relay(body: Uint8Array, ring: 0 | 1, first: Member, until: number): void {
     // It is the last of its arc. Splitting from there to there would mean the whole ring.
     if (until === first.identity.places[ring]) return
-    const isBatch = body.length > this.#post.datagramBytesMax
+    const isBatch = body.length > this.#outbox.datagramBytesMax
     const arcs = this.#mesh.rings[ring].arcs(first, until, this.#config.arcs, isBatch ? takesBatches : isReachable)
     if (arcs.length === 0) return
     if (isBatch || !this.#config.udp) this.#detours.keep({ body, ring, arcs })
-    const writer = this.#post.begin(Message.news, this.#writer)
+    const writer = this.#outbox.begin(Message.news, this.#writer)
     writer.u8(ring)
     const base = writer.take()
     for (const { head, until: end } of arcs) {
@@ -373,7 +373,7 @@ export class Broadcast {
       const start = new Uint8Array(base.length + 4)
       start.set(base)
       new DataView(start.buffer).setUint32(base.length, end)
-      this.#post.send('news', head, [start, body])
+      this.#outbox.send('news', head, [start, body])
     }
   }
 }

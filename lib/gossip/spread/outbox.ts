@@ -17,7 +17,7 @@ const unansweredMax = 3
  * Encodes messages and chooses their route. Small messages are sent as datagrams. Large ones use the connection, and so
  * do small ones while datagrams to the peer go unanswered.
  */
-export class Post {
+export class Outbox {
   readonly tag: readonly [number, number]
   /** Largest message that fits a datagram with its checksum. */
   readonly datagramBytesMax: number

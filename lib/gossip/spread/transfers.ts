@@ -2,7 +2,7 @@ import { Writer } from '../wire/bytes.js'
 import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
 import { Message } from '../wire/message.js'
-import type { Post } from './outbox.js'
+import type { Outbox } from './outbox.js'
 import type { Sections } from '../wire/sections.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
@@ -35,15 +35,15 @@ interface Transfer {
  */
 export class Transfers {
   readonly #mesh: Mesh
-  readonly #post: Post
+  readonly #outbox: Outbox
   readonly #sections: Sections
   readonly #writer = new Writer()
   /** By name of the partner. At most `transfersMax`. */
   readonly #transfers = new Map<string, Transfer>()
 
-  constructor(mesh: Mesh, post: Post, sections: Sections) {
+  constructor(mesh: Mesh, outbox: Outbox, sections: Sections) {
     this.#mesh = mesh
-    this.#post = post
+    this.#outbox = outbox
     this.#sections = sections
   }
 
@@ -70,7 +70,7 @@ export class Transfers {
     const receiver = named?.identity.incarnation === transfer.incarnation ? named : undefined
     const windowBytes = thresholds.queuedBytesHigh / 2
     while (transfer.needs.length > 0 && transfer.queuedBytes < windowBytes) {
-      const writer = this.#post.begin(Message.delta, this.#writer)
+      const writer = this.#outbox.begin(Message.delta, this.#writer)
       writePreamble(writer)
       let some = false
       while (transfer.needs.length > 0) {
@@ -102,7 +102,7 @@ export class Transfers {
       writer.varint(0)
       const message = writer.take()
       transfer.queuedBytes += message.length
-      this.#post.stream('repair', partner, [message])
+      this.#outbox.stream('repair', partner, [message])
     }
     if (transfer.needs.length === 0) this.stop(partner)
   }
@@ -120,12 +120,12 @@ export class Transfers {
       if (writer === undefined) return
       this.#sections.end(writer)
       writer.varint(0)
-      this.#post.stream('repair', partner, [writer.take()])
+      this.#outbox.stream('repair', partner, [writer.take()])
       writer = undefined
     }
     for (const need of unknown) {
       if (writer === undefined) {
-        writer = this.#post.begin(Message.delta, this.#writer)
+        writer = this.#outbox.begin(Message.delta, this.#writer)
         writePreamble(writer)
       }
       const end = writer.length + thresholds.introductionBytes

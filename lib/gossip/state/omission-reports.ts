@@ -5,7 +5,7 @@ import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
 import { Message } from '../wire/message.js'
 import { omissionCauses, type Omission, type OmissionCause } from './omissions.js'
-import type { Post } from '../spread/outbox.js'
+import type { Outbox } from '../spread/outbox.js'
 
 /** Least time between two reports about one log. */
 const reportEveryMs = 10_000
@@ -14,13 +14,13 @@ const reportEveryMs = 10_000
 export class OmissionReports {
   readonly #config: GossipConfig
   readonly #mesh: Mesh
-  readonly #post: Post
+  readonly #outbox: Outbox
   readonly #effects: EffectQueue
 
-  constructor(config: GossipConfig, mesh: Mesh, post: Post, effects: EffectQueue) {
+  constructor(config: GossipConfig, mesh: Mesh, outbox: Outbox, effects: EffectQueue) {
     this.#config = config
     this.#mesh = mesh
-    this.#post = post
+    this.#outbox = outbox
     this.#effects = effects
   }
 
@@ -33,10 +33,10 @@ export class OmissionReports {
     const limit = cause === 'source' ? 0 : this.#config[cause]
     this.#effects.notify({ kind: 'incomplete', owner, by: this.#mesh.self.name, cause, limit })
     if (cause === 'source' || !member.isLive || member.capabilities?.additions.has('omissions') !== true) return
-    const writer = this.#post.begin(Message.omission)
+    const writer = this.#outbox.begin(Message.omission)
     writer.u8(omissionCauses.indexOf(cause))
     writer.varint(limit)
-    this.#post.stream('repair', owner, [writer.take()])
+    this.#outbox.stream('repair', owner, [writer.take()])
   }
 
   /** Another peer has left out entries of this one. */

@@ -1,5 +1,5 @@
 import { Reader, Writer } from '../wire/bytes.js'
-import type { Post } from '../spread/outbox.js'
+import type { Outbox } from '../spread/outbox.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { beginStep, PartReceiver, PartSender, Step } from './steps.js'
 import type { TableStore } from './store.js'
@@ -39,7 +39,7 @@ interface Pull {
 /** What {@link Pulling} uses of its peer. */
 export interface PullingParts {
   readonly store: TableStore
-  readonly post: Post
+  readonly outbox: Outbox
   readonly isSigned: boolean
   /** Entries have arrived. */
   progressed(count: number, now: number): void
@@ -105,14 +105,14 @@ export class Pulling {
     const next = waiting.find(([, { isAwaited }]) => isAwaited) ?? waiting[0]
     if (next === undefined) return
     const [source, wish] = next
-    const { store, post } = this.#parts
+    const { store, outbox } = this.#parts
     this.#waiting.delete(source)
     const pull = { source, wish, activeAt: now, ...this.#round(source) }
     this.#current = pull
     if (store.isEmpty) return this.#request(pull, new Buckets(new Uint8Array(bucketCount / 8).fill(0xff)))
-    const writer = beginStep(post, Step.groups, pull.number)
+    const writer = beginStep(outbox, Step.groups, pull.number)
     store.sums.writeGroups(writer, wish.isDeep)
-    post.stream('repair', source, [writer.take()])
+    outbox.stream('repair', source, [writer.take()])
   }
 
   #round(source: string): Pick<Pull, 'number' | 'parts' | 'entries' | 'rest'> {
@@ -155,7 +155,7 @@ export class Pulling {
 
   /** Sends the fingerprints of the entries in as many of these buckets as one request can take. */
   #request(pull: Pull, wanted: Buckets): void {
-    const { store, post } = this.#parts
+    const { store, outbox } = this.#parts
     let rows = 0
     for (const table of store.all()) rows += table.rowCount
     const [buckets, rest] = wanted.split(Math.max(1, Math.floor((thresholds.fingerprintsMax / rows) * bucketCount)))
@@ -171,7 +171,7 @@ export class Pulling {
         writer.u32(table.fingerprintAt(row) >>> 0)
       }
     }
-    const parts = new PartSender(post, pull.source, Step.held, pull.number)
+    const parts = new PartSender(outbox, pull.source, Step.held, pull.number)
     for (parts.begin(writer.give()); !parts.isIdle;) parts.send()
   }
 }

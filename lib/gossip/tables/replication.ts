@@ -4,7 +4,7 @@ import type { Send } from '../effects.js'
 import type { KeySpace } from '../state/keyspace.js'
 import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
-import type { Post } from '../spread/outbox.js'
+import type { Outbox } from '../spread/outbox.js'
 import { thresholds } from '../../common/pure/thresholds.js'
 import { LogCopies, readsOnlyLogs, type OwnLog } from './log-copies.js'
 import { Pulling, type Wish } from './pulling.js'
@@ -24,7 +24,7 @@ export interface ReplicationParts {
   readonly config: GossipConfig
   readonly store: TableStore
   readonly mesh: Mesh
-  readonly post: Post
+  readonly outbox: Outbox
   readonly own: OwnLog
   readonly isSigned: boolean
   /** The own log has been broadcast up to this version. */
@@ -64,15 +64,15 @@ export class Replication {
   #now = 0
 
   constructor(parts: ReplicationParts, incarnation: number) {
-    const { store, mesh, post, own, isSigned } = parts
+    const { store, mesh, outbox, own, isSigned } = parts
     this.#parts = parts
     this.#store = store
-    this.#serving = new Serving(store, post)
+    this.#serving = new Serving(store, outbox)
     this.#copies = new LogCopies(store, mesh, own)
     this.#pulling = new Pulling(
       {
         store,
-        post,
+        outbox,
         isSigned,
         progressed: (count, now) => {
           this.#hasLearned ||= count > 0
@@ -194,10 +194,10 @@ export class Replication {
   }
 
   #finished(source: string, wish: Wish, sums: TableSums | undefined, now: number): void {
-    const { post, mesh } = this.#parts
+    const { outbox, mesh } = this.#parts
     const own = this.#store.sums
     if (wish.isDeep) this.#parts.pulled(source, now)
-    if (wish.isAwaited === true) post.stream('repair', source, [beginStep(post, Step.holds, 0).take()])
+    if (wish.isAwaited === true) outbox.stream('repair', source, [beginStep(outbox, Step.holds, 0).take()])
     const differs = sums !== undefined && (wish.isDeep ? sums.deep !== own.deep : sums.values !== own.values)
     const member = mesh.named(source)
     if (differs && wish.isOffered !== true && member) this.#offer(member, wish.isDeep ? offerFlags.deep : 0)
@@ -208,12 +208,12 @@ export class Replication {
   }
 
   #offer(member: Member, flags: number, overConnection = true): void {
-    const { post } = this.#parts
-    const writer = beginStep(post, Step.offer, 0)
+    const { outbox } = this.#parts
+    const writer = beginStep(outbox, Step.offer, 0)
     writer.u8(flags)
     writer.u32((flags & offerFlags.deep) === 0 ? this.#store.sums.values : this.#store.sums.deep)
-    if (overConnection) post.stream('repair', member.name, [writer.take()])
-    else post.send('repair', member, [writer.take()])
+    if (overConnection) outbox.stream('repair', member.name, [writer.take()])
+    else outbox.send('repair', member, [writer.take()])
   }
 
   // ---- leaving
@@ -268,11 +268,12 @@ export class Replication {
   }
 
   #onOffer(sender: Member, flags: number, sum: number): void {
-    const { post } = this.#parts
+    const { outbox } = this.#parts
     const [isDeep, isAwaited] = [(flags & offerFlags.deep) !== 0, (flags & offerFlags.leaves) !== 0]
     const wish = { isDeep, isAwaited, isOffered: true }
     const isEqual = sum === (isDeep ? this.#store.sums.deep : this.#store.sums.values)
-    if (isEqual && isAwaited && !this.#isLeaving) post.send('repair', sender, [beginStep(post, Step.holds, 0).take()])
+    if (isEqual && isAwaited && !this.#isLeaving)
+      outbox.send('repair', sender, [beginStep(outbox, Step.holds, 0).take()])
     if (!isEqual && !this.#pulling.serves(sender.name, wish)) this.#want(sender.name, wish)
   }
 

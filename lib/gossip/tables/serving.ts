@@ -1,5 +1,5 @@
 import { Writer, type Reader } from '../wire/bytes.js'
-import type { Post } from '../spread/outbox.js'
+import type { Outbox } from '../spread/outbox.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { beginStep, partBytes, PartReceiver, PartSender, Step } from './steps.js'
 import type { TableStore } from './store.js'
@@ -24,20 +24,20 @@ interface Repair {
 /** The source's side of repairs: sends other peers the entries that they lack, as fast as each connection drains. */
 export class Serving {
   readonly #store: TableStore
-  readonly #post: Post
+  readonly #outbox: Outbox
   /** By name of the receiver. At most `transfersMax`. */
   readonly #repairs = new Map<string, Repair>()
   readonly #writer = new Writer()
 
-  constructor(store: TableStore, post: Post) {
+  constructor(store: TableStore, outbox: Outbox) {
     this.#store = store
-    this.#post = post
+    this.#outbox = outbox
   }
 
   onGroups(peer: string, number: number, reader: Reader): void {
-    const writer = beginStep(this.#post, Step.buckets, number)
+    const writer = beginStep(this.#outbox, Step.buckets, number)
     this.#store.sums.answerGroups(reader, writer)
-    this.#post.stream('repair', peer, [writer.take()])
+    this.#outbox.stream('repair', peer, [writer.take()])
   }
 
   onHeld(peer: string, number: number, reader: Reader, now: number): void {
@@ -46,7 +46,7 @@ export class Serving {
     const request = repair?.request.receive(reader)
     if (repair === undefined || request === 'lost') {
       this.stop(peer)
-      return this.#post.stream('repair', peer, [beginStep(this.#post, Step.busy, number).take()])
+      return this.#outbox.stream('repair', peer, [beginStep(this.#outbox, Step.busy, number).take()])
     }
     repair.activeAt = now
     if (request === undefined) return
@@ -61,7 +61,7 @@ export class Serving {
   #begin(peer: string, number: number, now: number): Repair | undefined {
     for (const [name, { activeAt }] of this.#repairs) if (name === peer || now > activeAt + staleMs) this.stop(name)
     if (this.#repairs.size >= thresholds.transfersMax) return void crossings.transfersMax++
-    const parts = new PartSender(this.#post, peer, Step.entries, number)
+    const parts = new PartSender(this.#outbox, peer, Step.entries, number)
     const request = new PartReceiver(heldBytesMax)
     const repair = { number, request, parts, entries: undefined, queuedBytes: 0, activeAt: now }
     this.#repairs.set(peer, repair)

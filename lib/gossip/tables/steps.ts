@@ -1,6 +1,6 @@
 import { Malformed, Reader, Writer } from '../wire/bytes.js'
 import { Message } from '../wire/message.js'
-import type { Post } from '../spread/outbox.js'
+import type { Outbox } from '../spread/outbox.js'
 
 /**
  * The steps of a repair, as numbered on the wire. The receiver begins it, and each step names its number.
@@ -22,8 +22,8 @@ export type Step = (typeof Step)[keyof typeof Step]
 export const partBytes = 60 << 10
 
 /** Begins a message. Take its bytes before the next one. */
-export function beginStep(post: Post, step: Step, number: number): Writer {
-  const writer = post.begin(Message.table)
+export function beginStep(outbox: Outbox, step: Step, number: number): Writer {
+  const writer = outbox.begin(Message.table)
   writer.u8(step)
   writer.varint(number)
   return writer
@@ -31,15 +31,15 @@ export function beginStep(post: Post, step: Step, number: number): Writer {
 
 /** Sends batches of any size in numbered parts. */
 export class PartSender {
-  readonly #post: Post
+  readonly #outbox: Outbox
   readonly #to: string
   readonly #step: Step
   readonly #number: number
   #count = 0
   #batch: Uint8Array | undefined
 
-  constructor(post: Post, to: string, step: Step, number: number) {
-    this.#post = post
+  constructor(outbox: Outbox, to: string, step: Step, number: number) {
+    this.#outbox = outbox
     this.#to = to
     this.#step = step
     this.#number = number
@@ -59,10 +59,10 @@ export class PartSender {
     const batch = this.#batch as Uint8Array
     const part = batch.subarray(0, partBytes)
     this.#batch = batch.length > partBytes ? batch.subarray(partBytes) : undefined
-    const writer = beginStep(this.#post, this.#step, this.#number)
+    const writer = beginStep(this.#outbox, this.#step, this.#number)
     writer.varint(this.#count++)
     writer.u8(this.isIdle ? 0 : 1)
-    this.#post.stream('repair', this.#to, [writer.take(), part])
+    this.#outbox.stream('repair', this.#to, [writer.take(), part])
     return part.length
   }
 }

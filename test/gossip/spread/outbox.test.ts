@@ -4,43 +4,43 @@ import t from 'tap'
 import type { Send } from '../../../lib/gossip/effects.js'
 import type { Member } from '../../../lib/gossip/membership/member.js'
 import { Message, readHeader } from '../../../lib/gossip/wire/message.js'
-import { open, Post } from '../../../lib/gossip/spread/outbox.js'
+import { open, Outbox } from '../../../lib/gossip/spread/outbox.js'
 import { holds } from '../../fixtures/holds.js'
 import { Home, nameOf } from '../fixtures/members.js'
 
 class Office {
   readonly home: Home
-  readonly post: Post
+  readonly outbox: Outbox
   readonly member: Member
 
   constructor(udp = true) {
     this.home = new Home({ udp })
-    this.post = new Post(this.home.config, this.home.mesh, this.home.outbox)
+    this.outbox = new Outbox(this.home.config, this.home.mesh, this.home.effects)
     this.member = this.home.mesh.getOrAdd(nameOf(1), 1, 0, undefined, 0) as Member
   }
 
   /** Sends a message of this size and returns its route. */
   send(bytes: number): Send['via'] | undefined {
-    this.post.send('news', this.member, [new Uint8Array(bytes)])
+    this.outbox.send('news', this.member, [new Uint8Array(bytes)])
     return this.sent()?.via
   }
 
   sent(): { via: Send['via']; bytes: Uint8Array } | undefined {
-    const [send] = this.home.outbox.drain().sends
+    const [send] = this.home.effects.drain().sends
     return send && { via: send.via, bytes: new Uint8Array(Buffer.concat(send.parts)) }
   }
 }
 
 t.test('small messages are sent as datagrams, large ones over connections', async (t) => {
   const office = new Office()
-  t.equal(office.send(office.post.datagramBytesMax), 'datagram')
-  t.equal(office.send(office.post.datagramBytesMax + 1), 'stream')
+  t.equal(office.send(office.outbox.datagramBytesMax), 'datagram')
+  t.equal(office.send(office.outbox.datagramBytesMax + 1), 'stream')
   t.equal(new Office(false).send(10), 'stream')
 })
 
 t.test('a datagram with its checksum stays within maxDatagramBytes', async (t) => {
   const office = new Office()
-  office.post.send('news', office.member, [new Uint8Array(office.post.datagramBytesMax)])
+  office.outbox.send('news', office.member, [new Uint8Array(office.outbox.datagramBytesMax)])
   t.equal(office.sent()?.bytes.length, office.home.config.maxDatagramBytes)
 })
 
@@ -48,36 +48,36 @@ t.test('after three unanswered datagrams, small messages use the connection unti
   const office = new Office()
   for (const _ of [1, 2, 3]) {
     t.equal(office.send(10), 'datagram')
-    office.post.asked(office.member)
+    office.outbox.asked(office.member)
   }
   t.equal(office.send(10), 'stream')
-  office.post.answered(office.member, 5_000)
+  office.outbox.answered(office.member, 5_000)
   t.equal(office.send(10), 'datagram')
   t.equal(office.member.contact.answeredAt, 5_000)
 })
 
 t.test('bytes sent over a connection count as queued until the host reports otherwise', async (t) => {
   const office = new Office()
-  office.post.stream('repair', nameOf(1), [new Uint8Array(100), new Uint8Array(20)])
-  office.post.datagram('repair', nameOf(1), [new Uint8Array(100)])
-  office.post.stream('repair', 'stranger:1', [new Uint8Array(100)])
+  office.outbox.stream('repair', nameOf(1), [new Uint8Array(100), new Uint8Array(20)])
+  office.outbox.datagram('repair', nameOf(1), [new Uint8Array(100)])
+  office.outbox.stream('repair', 'stranger:1', [new Uint8Array(100)])
   t.equal(office.member.contact.queuedBytes, 120)
 })
 
 t.test('a message names its sender', async (t) => {
-  const { home, post } = new Office()
+  const { home, outbox } = new Office()
   home.mesh.self.beat = 7
-  const reader = open(post.begin(Message.digest).take(), 'stream')
-  t.same(reader && readHeader(reader, post.tag), { kind: Message.digest, name: nameOf(0), incarnation: 1, beat: 7 })
+  const reader = open(outbox.begin(Message.digest).take(), 'stream')
+  t.same(reader && readHeader(reader, outbox.tag), { kind: Message.digest, name: nameOf(0), incarnation: 1, beat: 7 })
 })
 
 t.test('a datagram opens unchanged, and not with any one byte changed', async () => {
-  const { home, post } = new Office()
+  const { home, outbox } = new Office()
   const body = fc.uint8Array({ minLength: 1, maxLength: 200 })
   holds(
     fc.property(body, fc.nat(10), fc.nat(), fc.integer({ min: 1, max: 255 }), (body, cut, place, change) => {
-      post.datagram('news', nameOf(1), [body.subarray(0, cut), body.subarray(cut)])
-      const bytes = new Uint8Array(Buffer.concat(home.outbox.drain().sends[0]?.parts ?? []))
+      outbox.datagram('news', nameOf(1), [body.subarray(0, cut), body.subarray(cut)])
+      const bytes = new Uint8Array(Buffer.concat(home.effects.drain().sends[0]?.parts ?? []))
       const reader = open(bytes, 'datagram')
       assert.deepEqual(reader?.source.slice(reader.at, reader.end), body)
       bytes[place % bytes.length]! ^= change
