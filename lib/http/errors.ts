@@ -92,7 +92,9 @@ function messageOf(error: TelepathineError): string {
 function detailsOf(error: TelepathineError & CallDetails): object {
   const { peer, maybeExecuted } = error
   const isThrown = error.code === 'ERR_HANDLER'
-  const cause = isThrown ? (error.cause as Partial<Record<'name' | 'code' | 'data', unknown>> | undefined) : undefined
+  // a schema that refused the input has its findings there, too
+  const hasAnswer = isThrown || (error.code === 'ERR_VALUE' && typeof peer === 'string')
+  const cause = hasAnswer ? (error.cause as Partial<Record<'name' | 'code' | 'data', unknown>> | undefined) : undefined
   const { name, code, data } = cause ?? {}
   return {
     ...(typeof peer === 'string' && { peer }),

@@ -30,7 +30,7 @@ export class CallError extends TelepathineError {
     this.retryAfterMs = details.retryAfterMs
   }
 
-  /** The `data` of the error that the handler threw; undefined for other failures. */
+  /** The `data` of the error that the handler threw, or the `issues` of an invalid input; otherwise undefined. */
   get data(): unknown {
     return this.cause instanceof RemoteError ? this.cause.data : undefined
   }

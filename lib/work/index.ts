@@ -51,3 +51,4 @@ export type {
   WorkerInfo,
   WorkStats,
 } from './types.js'
+export type { StandardIssue, StandardResult, StandardSchema } from '../common/standard-schema.js'

@@ -29,6 +29,7 @@ import type {
   WaitOptions,
   WithdrawOptions,
 } from './types.js'
+import { isStandardSchema } from '../common/standard-schema.js'
 
 /**
  * Checks the options that users pass to a dispatcher and fills in defaults. Each function throws a TelepathineError
@@ -60,6 +61,7 @@ const serveOptions = new OptionReader<ServeOptions>([
   'version',
   'onCallerLost',
   'durable',
+  'input',
 ])
 const withdrawOptions = new OptionReader<WithdrawOptions>(['grace'])
 const waitOptions = new OptionReader<WaitOptions>(['count', 'timeout', 'signal'])
@@ -128,10 +130,13 @@ export function dispatcherSettings(given: DispatcherOptions): DispatcherSettings
 
 export function serviceSettings(given: ServeOptions): ServiceSettings {
   const options = serveOptions.read(given)
-  const { version, onCallerLost = 'cancel', durable = false } = options
+  const { version, onCallerLost = 'cancel', durable = false, input } = options
   if (version !== undefined && typeof version !== 'string') throw refuse('version', version, 'a string')
   if (onCallerLost !== 'cancel' && onCallerLost !== 'finish') {
     throw refuse('onCallerLost', onCallerLost, 'cancel or finish')
+  }
+  if (input !== undefined && !isStandardSchema(input)) {
+    throw refuse('option input', input, 'a Standard Schema, such as z.object({ … }) of zod 3.24 or later')
   }
   return {
     concurrency: checkInteger('concurrency', options.concurrency ?? 256, 1, slotsMax),
@@ -140,6 +145,7 @@ export function serviceSettings(given: ServeOptions): ServiceSettings {
     version,
     onCallerLost,
     durable: checkFlag('durable', durable),
+    input,
   }
 }
 

@@ -1,5 +1,6 @@
 import type { Queue } from '../queue/queue.js'
 import type { Policy } from './routing/selection.js'
+import type { StandardSchema } from '../common/standard-schema.js'
 
 /** What a handler knows about the call or job that it serves. */
 export interface Call {
@@ -51,6 +52,11 @@ export interface ServeOptions {
   onCallerLost?: 'cancel' | 'finish'
   /** Whether to run the jobs of {@link Dispatcher.enqueue} as well; default false. */
   durable?: boolean
+  /**
+   * Checks each input, as a schema of zod or valibot does. The handler gets what the schema makes of it. An invalid
+   * input fails with `ERR_VALUE` before the handler runs, and a job becomes a dead letter at once.
+   */
+  input?: StandardSchema | undefined
 }
 
 /** Withdraws a service: refuses new calls, and resolves when the admitted ones have finished. */

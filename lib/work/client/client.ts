@@ -24,7 +24,7 @@ import { type KeyLane, KeyLanes } from './key-lanes.js'
 import { LoadProbes } from '../routing/load.js'
 import { type CallOwner, type CallSpec, OutgoingCall, type ResultSink } from './outgoing.js'
 import { decodePayload, PieceReceiver } from '../wire/payload.js'
-import { readRecord } from '../wire/error-record.js'
+import { hasInvalidInputMark, readRecord } from '../wire/error-record.js'
 import { type AttemptFailure, backoffMs, isUnavailable, nextStep, RetryBudget } from './retry.js'
 import type { Endpoint, Roster } from '../routing/roster.js'
 import { leastBusy, sample } from '../routing/selection.js'
@@ -467,8 +467,10 @@ export class Client {
       this.#succeed(call, value)
       return
     }
-    if (endpoint !== undefined) this.chooser.failed(call.spec.service, endpoint)
     const cause = new RemoteError(readRecord(value), peer)
+    // the caller's mistake says nothing about the health of the worker
+    if (hasInvalidInputMark(value)) return this.#fail(call, new CallError('ERR_VALUE', cause.message, { peer, cause }))
+    if (endpoint !== undefined) this.chooser.failed(call.spec.service, endpoint)
     this.#fail(call, new CallError('ERR_HANDLER', cause.message, { peer, maybeExecuted: true, cause }))
   }
 

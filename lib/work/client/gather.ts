@@ -1,3 +1,4 @@
+import { RemoteError } from '../errors.js'
 import type { ResultSink } from './outgoing.js'
 import type { Gathered, GatherOutcome, GatherResult, Missing } from '../types.js'
 
@@ -78,7 +79,8 @@ export class Gathering<T = unknown> implements Gathered<T> {
           if (this.#results.size >= this.#need) this.#cancel(`${this.#need} results are enough`)
         },
         failed: (error) => {
-          if (error.code === 'ERR_HANDLER') {
+          // the worker has answered: its handler threw, or its schema refused the input
+          if (error.cause instanceof RemoteError && (error.code === 'ERR_HANDLER' || error.code === 'ERR_VALUE')) {
             this.#errors.set(peer, error)
             this.#push({ peer, error })
           } else {

@@ -17,6 +17,7 @@ import type { HandlerRunner } from '../server/runner.js'
 import type { Service } from '../server/service.js'
 import type { Settlement } from './settlement.js'
 import { ServeTrace } from '../tracing.js'
+import { isInvalidInput } from '../server/validation.js'
 
 const log = createDebug('telepathine:work')
 
@@ -388,7 +389,8 @@ export class Consumers {
       return value
     } catch (thrown) {
       const refusal = refusalOf(thrown)
-      ended(refusal === undefined ? 'ERR_HANDLER' : refusalCode(refusal), thrown ?? 'nothing')
+      const code = isInvalidInput(thrown) ? 'ERR_VALUE' : 'ERR_HANDLER'
+      ended(refusal === undefined ? code : refusalCode(refusal), thrown ?? 'nothing')
       throw thrown
     }
   }

@@ -67,7 +67,7 @@ export interface JobFailure {
   readonly attempt: number
   readonly code: ErrorCode
   readonly message: string
-  /** What the handler threw; with `ERR_HANDLER` only. */
+  /** What the handler threw; with `ERR_VALUE`, what its schema found. */
   readonly record: ErrorRecord | undefined
 }
 

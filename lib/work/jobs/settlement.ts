@@ -9,6 +9,7 @@ import { encodeOutcome, type JobFailure, type JobOutcome, type JobRecord, type S
 import { cancelledMessage, type JobCall } from './job-call.js'
 import type { JobStore } from './job-store.js'
 import { recordOf } from '../wire/error-record.js'
+import { isInvalidInput } from '../server/validation.js'
 
 const log = createDebug('telepathine:work')
 
@@ -53,13 +54,17 @@ export class Settlement {
     return this.#bury(delivery, this.#failure(delivery, 'ERR_PEER_LOST', message))
   }
 
-  /** The handler threw: retries the job, or makes it a dead letter after its last attempt or when it is denied. */
+  /** The handler threw: retries the job, or makes it a dead letter after its last attempt, or if it is refused. */
   async threw(service: string, delivery: Delivery, job: JobRecord, thrown: unknown): Promise<void> {
     const refusal = refusalOf(thrown)
     if (refusal === Refusal.draining) return this.notBegun(delivery)
     if (refusal === Refusal.denied) {
       const message = `${service} denied the job: ${recordOf(thrown, false).message}`
       return this.#bury(delivery, this.#failure(delivery, 'ERR_DENIED', message))
+    }
+    if (isInvalidInput(thrown)) {
+      const record = recordOf(thrown, false)
+      return this.#bury(delivery, { ...this.#failure(delivery, 'ERR_VALUE', record.message), record })
     }
     const failure = this.#handlerFailure(delivery, thrown)
     if (!hasAttemptsLeft(delivery.attempt, true, job.attempts)) return this.#bury(delivery, failure)
@@ -133,7 +138,7 @@ export class Settlement {
 
   #failure(
     { attempt }: Delivery,
-    code: 'ERR_TIMEOUT' | 'ERR_PEER_LOST' | 'ERR_DENIED' | 'ERR_HANDLER' | 'ERR_ABORTED',
+    code: 'ERR_TIMEOUT' | 'ERR_PEER_LOST' | 'ERR_DENIED' | 'ERR_HANDLER' | 'ERR_ABORTED' | 'ERR_VALUE',
     message: string,
   ): JobFailure {
     const isBegun = code === 'ERR_HANDLER' || code === 'ERR_DENIED'

@@ -16,9 +16,10 @@ import {
 } from '../wire/frame.js'
 import type { IncomingCall } from './incoming.js'
 import type { Form } from '../wire/payload.js'
-import { encodeRecord, recordOf, withoutCauses } from '../wire/error-record.js'
+import { encodeRecord, invalidInputMark, recordOf, withoutCauses } from '../wire/error-record.js'
 import type { PeerSession } from '../wire/session.js'
 import { publishRefusal } from '../tracing.js'
+import { isInvalidInput } from './validation.js'
 
 /** Sends replies to callers. Each reply reports the load of this peer. */
 export class Replies {
@@ -75,6 +76,10 @@ export class Replies {
     const canReadCauses = [call, ...(call.followers ?? [])].every(({ session }) =>
       this.#port.understands('causes', session.name),
     )
-    return encodeRecord(canReadCauses ? record : withoutCauses(record), (some) => encodeValue(some, bytesMax))
+    // earlier releases ignore the mark, and report an error of the handler
+    const mark = isInvalidInput(thrown) ? invalidInputMark : undefined
+    return encodeRecord(canReadCauses ? record : withoutCauses(record), (some) =>
+      encodeValue({ ...some, ...mark }, bytesMax),
+    )
   }
 }

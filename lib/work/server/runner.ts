@@ -16,6 +16,7 @@ import type { Replies } from './replies.js'
 import { JobTurn, type Service } from './service.js'
 import type { OutcomeCounts } from '../stats.js'
 import { callKind, ServeTrace } from '../tracing.js'
+import { isInvalidInput } from './validation.js'
 
 const log = createDebug('telepathine:work')
 
@@ -145,7 +146,7 @@ export class HandlerRunner {
     const refusal = refusalOf(thrown)
     if (refusal !== undefined) return this.#refuse(call, refusal, thrown)
     if (call.isPush) this.#reportPush(call, thrown)
-    this.#finished(call, 'ERR_HANDLER', thrown ?? 'nothing')
+    this.#finished(call, isInvalidInput(thrown) ? 'ERR_VALUE' : 'ERR_HANDLER', thrown ?? 'nothing')
     const error = replies.encodeError(call, thrown, stacks, maxPayloadBytes)
     this.#answer(call, MessageKind.failure, error, Form.encoded)
     this.#freeSlot(call)
@@ -154,12 +155,16 @@ export class HandlerRunner {
   /** The caller of a push does not hear of an error. */
   #reportPush({ service, session }: IncomingCall, thrown: unknown): void {
     const name = JSON.stringify(service.name)
+    const isInvalid = isInvalidInput(thrown)
+    const mend = isInvalid ? 'correct the sender' : 'catch errors in the handler'
     this.#parts.port.problems.report({
       kind: 'push',
       subject: service.name,
-      cause: `the handler of ${name} threw for a push from ${session.name}`,
+      cause: isInvalid
+        ? `${name} refused the input of a push from ${session.name}`
+        : `the handler of ${name} threw for a push from ${session.name}`,
       detail: messageOf(thrown),
-      remedy: 'a push is not repeated: catch errors in the handler, or use request() or enqueue()',
+      remedy: `a push is not repeated: ${mend}, or use request() or enqueue()`,
     })
   }
 

@@ -4,6 +4,7 @@ import type { IncomingCall } from './incoming.js'
 import { Slots } from './admission.js'
 import { StatsWindow } from '../stats.js'
 import type { Handler, ServeOptions } from '../types.js'
+import { validated } from './validation.js'
 
 /** The options of a service, with defaults filled in. */
 export type ServiceSettings = Required<Omit<ServeOptions, 'version'>> & { readonly version: string | undefined }
@@ -26,7 +27,7 @@ export class Service {
 
   constructor(name: string, handler: Handler, settings: ServiceSettings) {
     this.name = name
-    this.handler = handler
+    this.handler = settings.input === undefined ? handler : validated(name, settings.input, handler)
     this.settings = settings
     this.slots = new Slots(settings.concurrency, settings.queue)
   }

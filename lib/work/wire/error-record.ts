@@ -18,6 +18,13 @@ export interface ErrorRecord {
   readonly errors?: readonly ErrorRecord[]
 }
 
+/** A further field of the record in a reply, if the schema refused the input. No thrown value can set it. */
+export const invalidInputMark = { invalidInput: true } as const
+
+export function hasInvalidInputMark(decoded: unknown): boolean {
+  return (decoded as Partial<typeof invalidInputMark> | null | undefined)?.invalidInput === true
+}
+
 /** Longest texts of an error and of its causes, in characters. */
 const textMax = 8_192
 const causeTextMax = 1_024
