@@ -49,7 +49,7 @@ export function workFamilies(board: () => Switchboard | undefined): Family[] {
       'enqueues_total',
       'Jobs that this peer enqueued, by outcome: ok or an error code.',
       ['service', 'outcome'],
-      () => outcomes(board()?.durable?.enqueued.services ?? new Map()),
+      () => outcomes(board()?.durable?.producer.enqueued.services ?? new Map()),
     ),
     gauge('serve_held_bytes', 'Input bytes of calls that wait or are being received.', [], () =>
       only(board()?.server.counts.heldBytes ?? 0),

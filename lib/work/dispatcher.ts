@@ -1,35 +1,12 @@
 import { refuse } from '../common/arguments.js'
 import type { ScheduleTimes } from '../common/time/timetable.js'
 import { warnUnheard } from '../common/warnings.js'
-import { TelepathineError } from '../common/errors.js'
 import { type PeerPort, portOf } from '../peer/port.js'
 import type { LockHold } from '../queue/locks.js'
-import type { Queue } from '../queue/queue.js'
 import type { Telepathine } from '../telepathine.js'
-import { Caller, stoppedError, stoppedMessage } from './client/caller.js'
-import { awaited } from '../common/time/clock.js'
-import { CallFlag } from './wire/call-message.js'
+import { Caller } from './client/caller.js'
 import { workerInfo } from './routing/chooser.js'
-import { ChunkStream } from './client/chunks.js'
-import { holdersName } from './jobs/claims.js'
-import { settledWithin } from '../common/async/wait.js'
-import { DurableJobs, type JobAnswer, type JobQuestion } from './jobs/durable.js'
-import { noWorker } from './errors.js'
-import { Gathering } from './client/gather.js'
-import {
-  type CallSettings,
-  callSettings,
-  checkToken,
-  type DispatcherSettings,
-  dispatcherSettings,
-  gatherSettings,
-  graceMs,
-  nameBytes,
-  serviceSettings,
-  timeoutMsDefault,
-  waitSettings,
-} from './options.js'
-import { Service } from './server/service.js'
+import { checkRate, checkToken, dispatcherSettings, nameBytes, waitSettings } from './options.js'
 import { Switchboard } from './wire/switchboard.js'
 import type {
   CallOptions,
@@ -55,9 +32,10 @@ import type {
   WorkerInfo,
   WorkStats,
 } from './types.js'
-
-/** How long peers have to answer a question about a job. */
-const askMs = 2_000
+import { Lifecycle } from './lifecycle.js'
+import { QueueBinding } from './queues/queue-binding.js'
+import { listDead, listJobs } from './jobs/job-lists.js'
+import { toError } from '../common/thrown.js'
 
 /** A dispatcher for a layer that has only the port of its peer. */
 export function dispatcherOf(port: PeerPort): Dispatcher {
@@ -84,27 +62,23 @@ export function dispatcherOf(port: PeerPort): Dispatcher {
  */
 export class Dispatcher {
   readonly #peer: Telepathine
-  readonly #settings: DispatcherSettings
   readonly #board: Switchboard
   readonly #caller: Caller
-  readonly #services = new Set<Service>()
-  /** Functions that end what {@link Dispatcher.lead} began. */
-  readonly #leading = new Set<() => Promise<void>>()
-  /** The peer's durable jobs, if this dispatcher was given the queue. */
-  #ownJobs: DurableJobs | undefined
-  #stopped: Promise<void> | undefined
+  readonly #queue: QueueBinding
+  readonly #lifecycle: Lifecycle
 
   /**
    * @throws TelepathineError `ERR_OPTION` when `peer` is not a Telepathine or an option is invalid; `ERR_BUSY` with
    * `queue` when the peer has another queue, or is closing one
    */
   constructor(peer: Telepathine, options: DispatcherOptions = {}) {
-    this.#settings = dispatcherSettings(options)
+    const settings = dispatcherSettings(options)
     this.#peer = peer
-    this.#board = Switchboard.of(portOf(peer), this.#settings)
-    this.#caller = new Caller(this.#board, this.#settings)
-    this.#board.join(this.#caller.admission)
-    if (options.queue !== undefined) this.#useQueue(options.queue.forPeer(this.#board.port))
+    this.#board = Switchboard.of(portOf(peer), settings)
+    this.#caller = new Caller(this.#board, settings)
+    this.#queue = new QueueBinding(this.#board, this.#caller)
+    this.#lifecycle = new Lifecycle(this.#board, this.#caller, this.#queue)
+    if (options.queue !== undefined) this.#queue.own(options.queue.forPeer(this.#board.port), settings)
   }
 
   /**
@@ -116,22 +90,7 @@ export class Dispatcher {
    * exceed 16 KiB
    */
   serve<I = unknown>(name: string, handler: Handler<I>, options: ServeOptions = {}): Withdraw {
-    nameBytes('name', name, 'ERR_KEY')
-    if (typeof handler !== 'function') {
-      throw refuse('handler', handler, 'a function')
-    }
-    const settings = serviceSettings(options)
-    if (this.#stopped !== undefined) throw stoppedError()
-    const known = this.#board.server.services.get(name)
-    if (known?.isDraining === false) {
-      throw new TelepathineError('ERR_BUSY', `${JSON.stringify(name)} is served here already; withdraw it first`)
-    }
-    if (settings.durable) this.#checkKeepsQueue(this.#jobs())
-    const service = new Service(name, handler, settings)
-    this.#board.offer(service)
-    this.#services.add(service)
-    let withdrawn: Promise<void> | undefined
-    return (withdrawal) => (withdrawn ??= this.#withdraw(service, graceMs(withdrawal)))
+    return this.#lifecycle.serve(name, handler, options)
   }
 
   /**
@@ -143,13 +102,7 @@ export class Dispatcher {
    * `ERR_KEY`, `ERR_OPTION`, `ERR_STOPPED`
    */
   request<T = unknown>(name: string, input?: unknown, options?: CallOptions): Promise<T> {
-    return new Promise<T>((resolve, reject) => {
-      const settings = callSettings(options)
-      if (settings.select === 'all') {
-        throw new TelepathineError('ERR_OPTION', 'select must choose one worker; gather() calls all')
-      }
-      this.#caller.callOne(name, input, 0, settings, { done: resolve, failed: reject })
-    })
+    return this.#caller.request<T>(name, input, options)
   }
 
   /**
@@ -158,17 +111,8 @@ export class Dispatcher {
    *
    * @throws TelepathineError as {@link Dispatcher.request}
    */
-  async push(name: string, input?: unknown, options?: CallOptions): Promise<void> {
-    const settings = callSettings(options)
-    const pushOne = (oneSettings: CallSettings, oneInput: unknown): Promise<void> =>
-      new Promise((resolve, reject) => {
-        this.#caller.callOne(name, oneInput, CallFlag.push, oneSettings, { done: () => resolve(), failed: reject })
-      })
-    if (settings.select !== 'all') return pushOne(settings, input)
-    const peers = this.#caller.targets(name, settings)
-    if (peers.length === 0) throw noWorker(name, settings)
-    const encoded = this.#caller.encode(input)
-    await Promise.all(peers.map((target) => pushOne({ ...settings, select: undefined, target }, encoded)))
+  push(name: string, input?: unknown, options?: CallOptions): Promise<void> {
+    return this.#caller.push(name, input, options)
   }
 
   /**
@@ -176,19 +120,7 @@ export class Dispatcher {
    * {@link Dispatcher.request} does.
    */
   stream<T = unknown>(name: string, input?: unknown, options?: CallOptions): ValueStream<T> {
-    const settings = callSettings(options)
-    if (settings.select === 'all') {
-      throw new TelepathineError('ERR_OPTION', 'select must choose one worker; gather() calls all')
-    }
-    if (settings.wait) throw new TelepathineError('ERR_OPTION', 'wait must be false for a stream, got true')
-    const chunks = new ChunkStream<T>()
-    const call = this.#caller.call(name, input, CallFlag.stream, settings, Infinity, chunks)
-    const { client } = this.#board
-    chunks.begin({
-      consumed: (cost) => call !== undefined && client.consumed(call, cost),
-      cancel: () => call !== undefined && client.abandon(call, 'the reader has left'),
-    })
-    return chunks
+    return this.#caller.stream<T>(name, input, options)
   }
 
   /**
@@ -196,21 +128,7 @@ export class Dispatcher {
    * `result()`.
    */
   gather<T = unknown>(name: string, input?: unknown, options: GatherOptions = {}): Gathered<T> {
-    const settings = gatherSettings(options)
-    const gathering = new Gathering<T>(settings.need)
-    try {
-      const peers = this.#caller.targets(name, settings)
-      if (peers.length === 0 && !settings.allowEmpty) throw noWorker(name, settings)
-      const each = { ...settings, select: undefined, tags: undefined }
-      const encoded = this.#caller.encode(input)
-      gathering.start(peers, (target, sink) => {
-        const call = this.#caller.call(name, encoded, 0, { ...each, target }, timeoutMsDefault, sink)
-        return { cancel: (why) => call !== undefined && this.#board.client.abandon(call, why) }
-      })
-    } catch (error) {
-      gathering.fail(error)
-    }
-    return gathering
+    return this.#caller.gather<T>(name, input, options)
   }
 
   /**
@@ -225,7 +143,7 @@ export class Dispatcher {
    * `ERR_TOO_LARGE`, `ERR_STOPPED`
    */
   async enqueue(name: string, input?: unknown, options: EnqueueOptions = {}): Promise<string> {
-    return this.#jobs().enqueue(name, input, options)
+    return this.#queue.jobs().producer.enqueue(name, input, options)
   }
 
   /**
@@ -242,7 +160,7 @@ export class Dispatcher {
    * - `ERR_QUEUE`, `ERR_OPTION`, `ERR_STOPPED`
    */
   async outcome<T = unknown>(token: string, options: OutcomeOptions = {}): Promise<T> {
-    return (await this.#jobs().outcome(token, options, this.#caller.admission)) as T
+    return (await this.#queue.jobs().outcomes.wait(token, options, this.#caller.limit)) as T
   }
 
   /**
@@ -251,7 +169,7 @@ export class Dispatcher {
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION`
    */
   async peek<T = unknown>(token: string): Promise<Settled<T> | undefined> {
-    return (await this.#jobs().peek(token)) as Settled<T> | undefined
+    return (await this.#queue.jobs().outcomes.peek(token)) as Settled<T> | undefined
   }
 
   /**
@@ -261,7 +179,7 @@ export class Dispatcher {
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION`
    */
   async has(token: string): Promise<boolean> {
-    return this.#jobs().has(token)
+    return (await this.#queue.jobs().engine.control?.has(checkToken(token))) !== false
   }
 
   /**
@@ -272,9 +190,7 @@ export class Dispatcher {
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION`
    */
   async cancel(token: string): Promise<boolean> {
-    return this.#jobs().cancellations.cancel(checkToken(token), async (isStored) => {
-      return (await this.#askWorker({ token, want: 'cancel', isStored })) !== undefined
-    })
+    return this.#queue.jobs().cancellations.cancel(checkToken(token), this.#queue.holders)
   }
 
   /**
@@ -283,8 +199,8 @@ export class Dispatcher {
    * @throws TelepathineError by rejection `ERR_OPTION`
    */
   async progress<T = unknown>(token: string): Promise<T | undefined> {
-    this.#jobs()
-    return (await this.#askWorker({ token: checkToken(token), want: 'progress' }))?.progress as T | undefined
+    this.#queue.jobs()
+    return (await this.#queue.holders.ask({ token: checkToken(token), want: 'progress' }))?.progress as T | undefined
   }
 
   /**
@@ -294,7 +210,7 @@ export class Dispatcher {
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`; `ERR_OPTION`, also with RabbitMQ
    */
   async pause(name: string): Promise<void> {
-    return this.#jobs().pause(name, true)
+    await this.#queue.jobs().control(name, 'pause').setRule(name, { isPaused: true })
   }
 
   /**
@@ -304,17 +220,20 @@ export class Dispatcher {
    * @throws as {@link Dispatcher.pause}
    */
   async limit(name: string, perSecond: number): Promise<void> {
-    return this.#jobs().limit(name, perSecond)
+    await this.#queue
+      .jobs()
+      .control(name, 'limit')
+      .setRule(name, { perSecond: checkRate(perSecond) })
   }
 
   /** Ends the pause of a name. @throws as {@link Dispatcher.pause} */
   async resume(name: string): Promise<void> {
-    return this.#jobs().pause(name, false)
+    await this.#queue.jobs().control(name, 'resume').setRule(name, { isPaused: false })
   }
 
   /** Counts the jobs in the queue by name. @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION` */
   async queues(): Promise<QueueInfo[]> {
-    return this.#jobs().queues()
+    return this.#queue.jobs().queues()
   }
 
   /**
@@ -323,7 +242,7 @@ export class Dispatcher {
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`, `ERR_OPTION`
    */
   async jobs(name: string, options: JobsOptions = {}): Promise<JobsPage> {
-    return this.#jobs().jobs(name, options, (question) => this.#askWorkers(question))
+    return listJobs(this.#queue.jobs().engine, name, options, this.#queue.holders)
   }
 
   /**
@@ -333,7 +252,7 @@ export class Dispatcher {
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`, `ERR_OPTION`
    */
   async dead(name: string, options: DeadOptions = {}): Promise<DeadJob[]> {
-    return this.#jobs().dead(name, options)
+    return listDead(this.#queue.jobs().store, name, options)
   }
 
   /**
@@ -342,7 +261,7 @@ export class Dispatcher {
    * @throws as {@link Dispatcher.dead}
    */
   async retry(token: string): Promise<boolean> {
-    return this.#jobs().retry(token)
+    return this.#queue.jobs().engine.revive(checkToken(token))
   }
 
   /**
@@ -352,7 +271,7 @@ export class Dispatcher {
    * @throws as {@link Dispatcher.dead}
    */
   async discard(token: string): Promise<boolean> {
-    return this.#jobs().discard(token)
+    return this.#queue.jobs().cancellations.discard(checkToken(token))
   }
 
   /**
@@ -371,17 +290,17 @@ export class Dispatcher {
    * `ERR_VALUE`, `ERR_TOO_LARGE`, `ERR_QUEUE`
    */
   async schedule(name: string, when: ScheduleTimes, input?: unknown, options: ScheduleOptions = {}): Promise<void> {
-    return this.#jobs().schedule(name, when, input, options)
+    return this.#queue.jobs().scheduler.add(name, when, input, options)
   }
 
   /** All schedules in the queue. @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION` */
   async schedules(): Promise<ScheduleInfo[]> {
-    return this.#jobs().scheduler.list()
+    return this.#queue.jobs().scheduler.list()
   }
 
   /** Removes a schedule. Returns false for an unknown name. @throws as {@link Dispatcher.schedules} */
   async unschedule(name: string): Promise<boolean> {
-    return this.#jobs().scheduler.remove(name)
+    return this.#queue.jobs().scheduler.remove(name)
   }
 
   /**
@@ -390,12 +309,12 @@ export class Dispatcher {
    * @throws as {@link Dispatcher.schedules}
    */
   async pauseSchedule(name: string): Promise<boolean> {
-    return this.#jobs().scheduler.pause(name, true)
+    return this.#queue.jobs().scheduler.set(name, { isPaused: true })
   }
 
   /** Ends the pause of a schedule. Returns false for an unknown name. @throws as {@link Dispatcher.schedules} */
   async resumeSchedule(name: string): Promise<boolean> {
-    return this.#jobs().scheduler.pause(name, false)
+    return this.#queue.jobs().scheduler.set(name, { isPaused: false })
   }
 
   /**
@@ -405,7 +324,7 @@ export class Dispatcher {
    * @throws as {@link Dispatcher.schedules}
    */
   async runSchedule(name: string): Promise<string | undefined> {
-    return this.#jobs().scheduler.trigger(name)
+    return this.#queue.jobs().scheduler.trigger(name)
   }
 
   /**
@@ -422,18 +341,7 @@ export class Dispatcher {
    * `ERR_STOPPED`; `ERR_BUSY` while the peer closes its queue
    */
   lead(name: string, act: (hold: LockHold) => unknown): () => Promise<void> {
-    nameBytes('name', name, 'ERR_KEY')
-    if (typeof act !== 'function') throw refuse('leader function', act, 'a function')
-    if (this.#stopped !== undefined) throw stoppedError()
-    const jobs = this.#jobs()
-    this.#checkKeepsQueue(jobs)
-    const leader = jobs.lead(name, act, (thrown) => this.#report(thrown))
-    const stop = (): Promise<void> => {
-      this.#leading.delete(stop)
-      return jobs.stopLeader(leader, `${JSON.stringify(name)} is not led here any more`)
-    }
-    this.#leading.add(stop)
-    return stop
+    return this.#lifecycle.lead(name, act, (thrown) => this.#report(thrown))
   }
 
   /** Whether this peer has a queue. */
@@ -467,8 +375,8 @@ export class Dispatcher {
   async waitFor(name: string, options: WaitOptions = {}): Promise<void> {
     const settings = waitSettings(options)
     nameBytes('name', name, 'ERR_KEY')
-    if (this.#stopped !== undefined) throw stoppedError()
-    return this.#board.waitFor(this.#caller.admission, name, settings)
+    this.#lifecycle.checkOpen()
+    return this.#board.waitFor(this.#caller.limit, name, settings)
   }
 
   /**
@@ -497,7 +405,7 @@ export class Dispatcher {
       ...server.counts,
       late: client.counts.late + server.counts.late,
       pending: client.pending,
-      waiting: this.#caller.admission.waiting,
+      waiting: this.#caller.limit.waiting,
     }
   }
 
@@ -506,11 +414,7 @@ export class Dispatcher {
    * finish, and fails the calls made here with `ERR_STOPPED`.
    */
   stop(options?: WithdrawOptions): Promise<void> {
-    if (this.#stopped === undefined) {
-      this.#stopped = this.#stop(graceMs(options))
-      this.#caller.isStopping = true
-    }
-    return this.#stopped
+    return this.#lifecycle.stop(options)
   }
 
   /** The same as {@link Dispatcher.stop}, for `await using`. */
@@ -518,126 +422,10 @@ export class Dispatcher {
     await this.stop()
   }
 
-  async #stop(grace: number): Promise<void> {
-    const board = this.#board
-    const { admission } = this.#caller
-    const leaders = [...this.#leading].map((stop) => stop())
-    const ledLast = leaders.length === 0 ? undefined : settledWithin(board.port.clock, grace, leaders)
-    const jobs = this.#ownJobs
-    if (jobs !== undefined) {
-      jobs.askers.delete(this.#askHolders)
-      if (jobs.askers.size === 0) await this.#releaseQueue(jobs, grace)
-    }
-    const services = [...this.#services]
-    await Promise.all([...services.map((service) => this.#withdraw(service, grace)), ledLast])
-    const { clock, isRunning } = board.port
-    if (services.length > 0 && isRunning) await awaited(clock, board.callersRedirected())
-    this.#caller.isStopped = true
-    board.durable?.stopWaits(admission, stoppedMessage)
-    admission.stop(stoppedMessage)
-    board.stopCalls(admission, stoppedMessage)
-    board.leave(admission, stoppedMessage)
-  }
-
-  async #withdraw(service: Service, grace: number): Promise<void> {
-    if (this.#services.delete(service)) this.#board.withdraw(service)
-    await Promise.all([this.#board.durable?.withdraw(service, grace), this.#board.server.drain(service, grace)])
-  }
-
   /** Reports an error of user code as an `error` event of the peer. */
   #report(thrown: unknown): void {
-    const error = thrown instanceof Error ? thrown : new Error(String(thrown), { cause: thrown })
+    const error = toError(thrown)
     if (this.#peer.listeners('error').length > 0) this.#peer.emit('error', error)
     else warnUnheard(error)
-  }
-
-  // ---- the queue, which all dispatchers of the peer share
-
-  #jobs(): DurableJobs {
-    if (this.#caller.isStopped) throw stoppedError()
-    const { durable } = this.#board
-    if (durable !== undefined) return durable
-    const how = 'new Dispatcher(peer, { queue: await openQueue(url) })'
-    throw new TelepathineError('ERR_OPTION', `${this.#peer.name} has no queue; create one with ${how}`)
-  }
-
-  #useQueue(queue: Queue): void {
-    const board = this.#board
-    try {
-      this.#checkQueue(queue)
-    } catch (error) {
-      board.leave(this.#caller.admission, stoppedMessage)
-      throw error
-    }
-    if (board.durable === undefined) {
-      const {
-        port,
-        roster,
-        server: { runner },
-      } = board
-      const { maxPayloadBytes, stacks } = this.#settings
-      const jobs = new DurableJobs({ port, runner, roster, queue, maxPayloadBytes, stacks })
-      board.durable = jobs
-      // an engine's thread may have delivered the job before the question came: read its message first
-      const isHeld = (asked: string | JobQuestion): Promise<boolean | JobAnswer> =>
-        new Promise((resolve) =>
-          port.clock.after(0, () => {
-            resolve(typeof asked === 'string' ? jobs.isHeld(asked) : jobs.answer(asked))
-          }),
-        )
-      board.offer(new Service(holdersName, isHeld, serviceSettings({})))
-    }
-    this.#ownJobs = board.durable
-    this.#ownJobs.askers.add(this.#askHolders)
-  }
-
-  #checkQueue({ engine }: Queue): void {
-    const { durable } = this.#board
-    if (durable === undefined) return
-    this.#checkKeepsQueue(durable)
-    if (durable.engine === engine) return
-    throw new TelepathineError('ERR_BUSY', `${this.#peer.name} has another queue, which all its dispatchers use`)
-  }
-
-  #checkKeepsQueue({ isStopping }: DurableJobs): void {
-    if (!isStopping) return
-    const how = 'wait for the stop() of the dispatcher that has it'
-    throw new TelepathineError('ERR_BUSY', `${this.#peer.name} is closing its queue: ${how}`)
-  }
-
-  async #releaseQueue(jobs: DurableJobs, grace: number): Promise<void> {
-    const { server } = this.#board
-    await jobs.stop(grace)
-    this.#board.durable = undefined
-    const holders = server.services.get(holdersName)
-    if (holders === undefined) return
-    this.#board.withdraw(holders)
-    await server.drain(holders, 0)
-  }
-
-  /** Asks all peers about a job. Resolves to the answer of the one that holds it. */
-  async #askWorker(question: JobQuestion): Promise<JobAnswer | undefined> {
-    return (await this.#askWorkers(question)).find(({ isHeld }) => isHeld)
-  }
-
-  async #askWorkers(question: JobQuestion): Promise<readonly JobAnswer[]> {
-    const gathered = this.gather<JobAnswer | false>(holdersName, question, { ttl: askMs, allowEmpty: true })
-    const { results } = await gathered.result()
-    return [...results.values()].filter((answer) => answer !== false)
-  }
-
-  /** See {@link AskHolders}. */
-  readonly #askHolders = async (token: string, withinMs: number): Promise<boolean | undefined> => {
-    const livePeers = (): string[] =>
-      this.workers(holdersName)
-        .map(({ peer }) => peer)
-        .filter((peer) => peer !== this.#peer.name)
-    const asked = livePeers()
-    if (asked.length === 0) return undefined
-    const gathered = this.gather<boolean>(holdersName, token, { select: () => asked, ttl: withinMs, allowEmpty: true })
-    const { results, missing } = await gathered.result()
-    if ([...results.values()].includes(true)) return true
-    const alive = new Set(livePeers())
-    return missing.some(({ peer }) => alive.has(peer))
   }
 }

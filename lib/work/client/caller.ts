@@ -1,40 +1,105 @@
 import { TelepathineError } from '../../common/errors.js'
 import { ownBytes } from '../../common/codec/values.js'
-import { AdmissionQueue } from './pending-limit.js'
+import { PendingLimit } from './pending-limit.js'
 import { CallFlag, callFormShift } from '../wire/call-message.js'
 import { type Routing, workerInfo } from '../routing/chooser.js'
-import { CallError } from '../errors.js'
+import { CallError, noWorker } from '../errors.js'
 import { currentHandler } from '../server/handler.js'
-import { type CallSettings, type DispatcherSettings, nameBytes, timeoutMsDefault } from '../options.js'
+import {
+  type CallSettings,
+  callSettings,
+  type DispatcherSettings,
+  gatherSettings,
+  nameBytes,
+  timeoutMsDefault,
+} from '../options.js'
 import type { CallSpec, OutgoingCall, ResultSink } from './outgoing.js'
 import { encodePayload, type Form, formOf } from '../wire/payload.js'
 import type { Switchboard } from '../wire/switchboard.js'
 import { callKind, CallTrace } from '../tracing.js'
-import type { WorkerInfo } from '../types.js'
+import type { CallOptions, Gathered, GatherOptions, ValueStream, WorkerInfo } from '../types.js'
+import { ChunkStream } from './chunks.js'
+import { Gathering } from './gather.js'
 
 /** Makes the calls of one dispatcher: checks them, applies its limits and encodes their inputs. */
 export class Caller {
   /** Owns the calls. */
-  readonly admission: AdmissionQueue
-  /** Whether the dispatcher is stopping, so that only running handlers may make calls. */
-  isStopping = false
-  isStopped = false
+  readonly limit: PendingLimit
+  /** While the dispatcher is `stopping`, only running handlers may make calls. */
+  state: 'open' | 'stopping' | 'stopped' = 'open'
   readonly #board: Switchboard
   readonly #maxPayloadBytes: number
 
   constructor(board: Switchboard, { maxPending, maxPayloadBytes }: DispatcherSettings) {
     this.#board = board
     this.#maxPayloadBytes = maxPayloadBytes
-    this.admission = new AdmissionQueue(board.port.clock, maxPending, board.port.problems)
+    this.limit = new PendingLimit(board.port.clock, maxPending, board.port.problems)
+  }
+
+  request<T>(name: string, input: unknown, options: CallOptions | undefined): Promise<T> {
+    return new Promise<T>((resolve, reject) => {
+      const settings = callSettings(options)
+      if (settings.select === 'all') {
+        throw new TelepathineError('ERR_OPTION', 'select must choose one worker; gather() calls all')
+      }
+      this.#callOne(name, input, 0, settings, { done: resolve, failed: reject })
+    })
+  }
+
+  async push(name: string, input: unknown, options: CallOptions | undefined): Promise<void> {
+    const settings = callSettings(options)
+    const pushOne = (oneSettings: CallSettings, oneInput: unknown): Promise<void> =>
+      new Promise((resolve, reject) => {
+        this.#callOne(name, oneInput, CallFlag.push, oneSettings, { done: () => resolve(), failed: reject })
+      })
+    if (settings.select !== 'all') return pushOne(settings, input)
+    const peers = this.#targets(name, settings)
+    if (peers.length === 0) throw noWorker(name, settings)
+    const encoded = this.#encode(input)
+    await Promise.all(peers.map((target) => pushOne({ ...settings, select: undefined, target }, encoded)))
+  }
+
+  stream<T>(name: string, input: unknown, options: CallOptions | undefined): ValueStream<T> {
+    const settings = callSettings(options)
+    if (settings.select === 'all') {
+      throw new TelepathineError('ERR_OPTION', 'select must choose one worker; gather() calls all')
+    }
+    if (settings.wait) throw new TelepathineError('ERR_OPTION', 'wait must be false for a stream, got true')
+    const chunks = new ChunkStream<T>()
+    const call = this.#call(name, input, CallFlag.stream, settings, Infinity, chunks)
+    const { client } = this.#board
+    chunks.begin({
+      consumed: (cost) => call !== undefined && client.consumed(call, cost),
+      cancel: () => call !== undefined && client.abandon(call, 'the reader has left'),
+    })
+    return chunks
+  }
+
+  gather<T>(name: string, input: unknown, options: GatherOptions): Gathered<T> {
+    const settings = gatherSettings(options)
+    const gathering = new Gathering<T>(settings.need)
+    try {
+      const peers = this.#targets(name, settings)
+      if (peers.length === 0 && !settings.allowEmpty) throw noWorker(name, settings)
+      const each = { ...settings, select: undefined, tags: undefined }
+      const encoded = this.#encode(input)
+      gathering.start(peers, (target, sink) => {
+        const call = this.#call(name, encoded, 0, { ...each, target }, timeoutMsDefault, sink)
+        return { cancel: (why) => call !== undefined && this.#board.client.abandon(call, why) }
+      })
+    } catch (error) {
+      gathering.fail(error)
+    }
+    return gathering
   }
 
   /** Calls one worker, now or, with the `wait` option, once there is room. */
-  callOne(name: string, input: unknown, flags: number, settings: CallSettings, sink: ResultSink): void {
-    if (!settings.wait) return void this.call(name, input, flags, settings, timeoutMsDefault, sink)
+  #callOne(name: string, input: unknown, flags: number, settings: CallSettings, sink: ResultSink): void {
+    if (!settings.wait) return void this.#call(name, input, flags, settings, timeoutMsDefault, sink)
     const { timeoutMs = timeoutMsDefault, signal } = settings
     const start = (leftMs: number): void =>
-      void this.call(name, input, flags, { ...settings, timeoutMs: leftMs }, timeoutMsDefault, sink)
-    this.admission.wait(timeoutMs, signal, start, sink.failed)
+      void this.#call(name, input, flags, { ...settings, timeoutMs: leftMs }, timeoutMsDefault, sink)
+    this.limit.wait(timeoutMs, signal, start, sink.failed)
   }
 
   /**
@@ -42,7 +107,7 @@ export class Caller {
    *
    * @param defaultMs the timeout when the settings have none
    */
-  call(
+  #call(
     name: string,
     input: unknown,
     flags: number,
@@ -60,7 +125,7 @@ export class Caller {
   }
 
   /** The peers that a call to several goes to. */
-  targets(name: string, { select, target, tags }: CallSettings): string[] {
+  #targets(name: string, { select, target, tags }: CallSettings): string[] {
     nameBytes('name', name, 'ERR_KEY')
     this.#checkRunning()
     const workers = this.#board.client.chooser.candidates(name, { ...defaultRouting, target, tags }).map(workerInfo)
@@ -71,7 +136,7 @@ export class Caller {
   }
 
   /** Encodes an input once for calls to several peers. */
-  encode(input: unknown): EncodedInput {
+  #encode(input: unknown): EncodedInput {
     const form = formOf(input)
     return new EncodedInput(form, ownBytes(encodePayload(input, form, this.#maxPayloadBytes)))
   }
@@ -88,8 +153,8 @@ export class Caller {
     const serviceBytes = this.#board.nameBytes(name)
     this.#checkRunning()
     const handler = currentHandler()
-    if (this.isStopping && handler === undefined) throw stoppedError()
-    this.admission.check()
+    if (this.state === 'stopping' && handler === undefined) throw stoppedError()
+    this.limit.check()
     const { signal, timeoutMs = defaultMs, key } = settings
     if (signal?.aborted === true) throw new CallError('ERR_ABORTED', 'the call was aborted', { cause: signal.reason })
     const beganAt = port.clock.now()
@@ -99,7 +164,7 @@ export class Caller {
     const form = input instanceof EncodedInput ? input.form : formOf(input)
     const trace = CallTrace.of(port.name, name, callKind(flags))
     const spec: CallSpec = {
-      owner: this.admission,
+      owner: this.limit,
       service: name,
       serviceBytes,
       keyBytes: key,
@@ -123,7 +188,7 @@ export class Caller {
   }
 
   #checkRunning(): void {
-    if (this.isStopped) throw stoppedError()
+    if (this.state === 'stopped') throw stoppedError()
     const { port } = this.#board
     if (port.isRunning) return
     throw new TelepathineError('ERR_STOPPED', `${port.name} does not run: start() it and wait for ready()`)

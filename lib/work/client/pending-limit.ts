@@ -12,8 +12,10 @@ interface QueuedCall {
  * Limits the calls that a dispatcher has under way. Calls with the `wait` option queue for room, first come, first
  * served; the queue has as many places as there may be calls under way. A queued call has no serial and no encoded
  * input yet.
+ *
+ * This limit is the caller's. The worker admits or refuses a call in `server/admission.ts`.
  */
-export class AdmissionQueue {
+export class PendingLimit {
   /** Calls under way. The client counts them up and down. */
   pending = 0
   readonly #clock: Clock

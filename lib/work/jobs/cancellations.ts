@@ -6,6 +6,7 @@ import { decodeJob, decodeOutcome, encodeOutcome } from './job.js'
 import { cancelledMessage } from './job-call.js'
 import type { JobStore } from './job-store.js'
 import type { Settlement } from './settlement.js'
+import type { Holders } from './holders.js'
 
 /** Pause before the peers are asked again whether a cancelled job's handler runs, doubled up to the second. */
 const askAgainMs = 10
@@ -19,13 +20,6 @@ export interface CancellationsParts {
   readonly settlement: Settlement
 }
 
-/**
- * Asks the peers to end a job, and resolves to whether one of them holds it.
- *
- * @param isStored whether the engine has the outcome already
- */
-export type AskWorker = (isStored: boolean) => Promise<boolean>
-
 /** Cancels and discards jobs. A cancellation is reported only when its outcome is stored, so no crash can undo it. */
 export class Cancellations {
   /** Ends the engine's reports of cancelled jobs. */
@@ -38,16 +32,18 @@ export class Cancellations {
   }
 
   /** Cancels a job that waits, runs, or is a dead letter. Resolves to false if it is finished or unknown. */
-  async cancel(token: string, askWorker: AskWorker): Promise<boolean> {
+  async cancel(token: string, holders: Holders): Promise<boolean> {
     const { store } = this.#parts
     const { control } = store.engine
     // only its worker can find the job
-    if (control === undefined) return (await askWorker(false)) || this.discard(token)
+    if (control === undefined) {
+      return (await holders.ask({ token, want: 'cancel', isStored: false })) !== undefined || this.discard(token)
+    }
     const bytes = await control.cancel(token, this.#aborted(cancelledMessage))
     if (bytes === undefined) return this.discard(token)
     this.#dropInput(bytes)
     // a worker of 1.1.0 gets no report from its engine
-    await askWorker(true).catch(() => false)
+    await holders.ask({ token, want: 'cancel', isStored: true }).catch(() => undefined)
     return true
   }
 

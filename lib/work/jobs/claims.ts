@@ -1,9 +1,7 @@
 import type { PeerPort } from '../../peer/port.js'
 import type { Delivery } from '../../queue/engine.js'
 import type { JobStore } from './job-store.js'
-
-/** The internal service by which peers ask each other whether they hold a job. */
-export const holdersName = '\0holders'
+import type { Holders } from './holders.js'
 
 /** Time that peers have to answer, and longest pause before they are asked again. */
 const answerMs = 2_000
@@ -11,12 +9,6 @@ const answerMs = 2_000
 const recheckMs = 50
 /** A peer with seeds that still knows no other peer after this time counts as alone. */
 const aloneMs = 5_000
-
-/**
- * Asks the other live peers whether any of them holds a job. A peer that does not answer may hold it. Resolves to
- * undefined when no other peer with the queue is known.
- */
-export type AskHolders = (token: string, withinMs: number) => Promise<boolean | undefined>
 
 /**
  * The jobs that this peer holds, and its claims to doubtful deliveries.
@@ -28,15 +20,15 @@ export type AskHolders = (token: string, withinMs: number) => Promise<boolean | 
 export class JobClaims {
   readonly #port: PeerPort
   readonly #store: JobStore
-  readonly #askers: ReadonlySet<AskHolders>
+  readonly #askers: ReadonlySet<Holders>
   /** Tokens of jobs that run here or wait for a slot. Bounded by the concurrency of the services. */
   readonly #held = new Set<string>()
   /** Doubtful deliveries by token. Bounded likewise. */
   readonly #claimed = new Map<string, Delivery>()
   readonly #beganAt: number
 
-  /** @param askers one function for each dispatcher that was given the queue and has not stopped */
-  constructor(port: PeerPort, store: JobStore, askers: ReadonlySet<AskHolders>) {
+  /** @param askers one for each dispatcher that was given the queue and has not stopped */
+  constructor(port: PeerPort, store: JobStore, askers: ReadonlySet<Holders>) {
     this.#port = port
     this.#store = store
     this.#askers = askers
@@ -96,8 +88,8 @@ export class JobClaims {
 
   /** Whether this or another live peer holds a job, or may hold it. */
   async isHeldAnywhere(token: string): Promise<boolean> {
-    const [ask] = this.#askers
-    return this.has(token) || (await ask?.(token, answerMs)) === true
+    const [holders] = this.#askers
+    return this.has(token) || (await holders?.isHeldElsewhere(token, answerMs)) === true
   }
 
   unclaim(delivery: Delivery): void {
@@ -106,9 +98,9 @@ export class JobClaims {
 
   /** Undefined while this peer has just started and knows no other, as every job would seem free. */
   async #isHeldElsewhere(token: string): Promise<boolean | undefined> {
-    const [ask] = this.#askers
-    if (ask === undefined) return true
-    const isHeld = await ask(token, answerMs)
+    const [holders] = this.#askers
+    if (holders === undefined) return true
+    const isHeld = await holders.isHeldElsewhere(token, answerMs)
     const isNew = this.#port.hasSeeds && this.#port.clock.now() - this.#beganAt < aloneMs
     return isNew ? isHeld : (isHeld ?? false)
   }

@@ -4,26 +4,24 @@ import { encodeValue } from '../../common/codec/values.js'
 import type { Engine, ListedJob } from '../../queue/engine.js'
 import { decodeJob, decodeOutcome, decodeStoredValue, jobError, type JobRecord } from './job.js'
 import type { JobCall } from './job-call.js'
-import { jobsSettings } from '../options.js'
-import type { JobInfo, JobsOptions, JobsPage } from '../types.js'
-
-/** Asks a worker for its first running jobs of a service behind a token. Release 1.1.0 gives no details. */
-export interface RunningQuestion {
-  readonly want: 'running'
-  readonly service: string
-  readonly after: string
-  readonly limit: number
-  readonly details?: boolean
-}
-
-/** Asks all peers. */
-type Ask = (question: RunningQuestion) => Promise<readonly { readonly running?: readonly JobInfo[] }[]>
+import { deadSettings, jobsSettings, nameBytes } from '../options.js'
+import type { DeadJob, DeadOptions, JobInfo, JobsOptions, JobsPage } from '../types.js'
+import { CallError } from '../errors.js'
+import type { Holders, RunningQuestion } from './holders.js'
+import type { JobStore } from './job-store.js'
+import { TelepathineError } from '../../common/errors.js'
 
 /** Largest input or progress in a list, encoded. */
 const valueBytesMax = 16 << 10
 
 /** A page of the jobs of a service in one state. */
-export async function listJobs(engine: Engine, service: string, options: JobsOptions, ask: Ask): Promise<JobsPage> {
+export async function listJobs(
+  engine: Engine,
+  service: string,
+  options: JobsOptions,
+  holders: Holders,
+): Promise<JobsPage> {
+  nameBytes('name', service, 'ERR_KEY')
   const { state, limit, from, details } = jobsSettings(options)
   if (state !== 'running') {
     if (engine.lists === undefined) throw refuse('state', state, 'running, unless the queue is in a folder (file:)')
@@ -33,7 +31,7 @@ export async function listJobs(engine: Engine, service: string, options: JobsOpt
   const after = from ?? ''
   const [held, answers] = await Promise.all([
     engine.lists?.held(service),
-    ask({ want: 'running', service, after, limit: limit + 1, details }),
+    holders.askAll({ want: 'running', service, after, limit: limit + 1, details }),
   ])
   const reported = new Map(answers.flatMap(({ running = [] }) => running).map((job) => [job.token, job]))
   // the engine also knows the jobs of workers that do not answer; those that do may use another queue
@@ -55,6 +53,41 @@ export function listRunning(calls: readonly JobCall[], worker: string, question:
     const info = infoOf({ token, bytes, dueAt: undefined, attempts: attempt }, details)
     return { ...info, progress: shortOf(call.lastChunk), ...(details && { worker }) }
   })
+}
+
+/** The dead letters of a service. */
+export async function listDead(store: JobStore, name: string, options: DeadOptions): Promise<DeadJob[]> {
+  nameBytes('name', name, 'ERR_KEY')
+  const { limit, large } = deadSettings(options)
+  const letters = await store.engine.dead(name, limit)
+  return Promise.all(
+    letters.map(async ({ token, bytes, outcome }) => {
+      const job = decodeJob(bytes)
+      const failure = decodeOutcome(outcome)
+      const isLarge = job?.input.blob !== undefined
+      return {
+        token,
+        name,
+        input: large || !isLarge ? await readInput(store, job) : undefined,
+        isLarge,
+        key: job?.key,
+        from: job?.from ?? '',
+        enqueuedAt: job?.enqueuedAt ?? 0,
+        attempts: failure?.attempt ?? 0,
+        error: failure?.isDone === false ? jobError(failure) : new CallError('ERR_VALUE', 'the outcome cannot be read'),
+      }
+    }),
+  )
+}
+
+/** Undefined when the input cannot be read. */
+async function readInput(store: JobStore, job: JobRecord | undefined): Promise<unknown> {
+  try {
+    return job && (await store.value(job.input))
+  } catch (error) {
+    if (error instanceof TelepathineError && error.code === 'ERR_VALUE') return undefined
+    throw error
+  }
 }
 
 function infoOf({ token, bytes, dueAt, attempts, outcome }: ListedJob, details: boolean): JobInfo {

@@ -2,13 +2,59 @@ import { createDebug } from '../../common/debug.js'
 import type { Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { LockHold, Locks } from '../../queue/locks.js'
+import type { PeerPort } from '../../peer/port.js'
+import type { Queue } from '../../queue/queue.js'
+import type { QueueIdentity } from '../queues/queue-identity.js'
+import { need } from '../../queue/capabilities.js'
+import { sleep } from '../../common/async/wait.js'
 
 const log = createDebug('telepathine:work')
 
 /** Pause after a leader's function has ended or the engine has failed, so that another peer gets its turn. */
 const againMs = 1_000
 
-export interface LeaderParts {
+/** The functions that this peer runs when it leads. It stands for leader whenever it runs. */
+export class Leaders {
+  readonly #port: PeerPort
+  readonly #queue: Queue
+  readonly #identity: QueueIdentity
+  readonly #leaders = new Set<Leader>()
+
+  constructor(port: PeerPort, queue: Queue, identity: QueueIdentity) {
+    this.#port = port
+    this.#queue = queue
+    this.#identity = identity
+  }
+
+  /**
+   * Returns a function that removes the leader, and resolves when `act` has ended.
+   *
+   * @throws TelepathineError `ERR_OPTION` if the engine has no locks
+   */
+  add(name: string, act: LeaderParts['act'], failed: LeaderParts['failed']): () => Promise<void> {
+    const { engine, locks } = this.#queue
+    need(engine, 'locks', 'lead')
+    const leader = new Leader({ name, act, locks, clock: this.#port.clock, failed })
+    const withdrawAdvert = this.#identity.lead(name)
+    this.#leaders.add(leader)
+    if (this.#port.isRunning) leader.start()
+    return () => {
+      if (this.#leaders.delete(leader)) withdrawAdvert()
+      return leader.stop(`${JSON.stringify(name)} is not led here any more`)
+    }
+  }
+
+  start(): void {
+    for (const leader of this.#leaders) leader.start()
+  }
+
+  /** Ends all campaigns until the next start. */
+  stop(why: string): void {
+    for (const leader of this.#leaders) void leader.stop(why)
+  }
+}
+
+interface LeaderParts {
   readonly name: string
   readonly act: (hold: LockHold) => unknown
   readonly locks: Locks
@@ -18,7 +64,7 @@ export interface LeaderParts {
 }
 
 /** Runs a function while this peer leads, which one peer of the cluster does at a time. */
-export class Leader {
+class Leader {
   readonly #parts: LeaderParts
   /** Ends the current campaign; undefined between two. */
   #controller: AbortController | undefined
@@ -44,14 +90,14 @@ export class Leader {
   }
 
   async #campaign(signal: AbortSignal): Promise<void> {
-    const { name, locks } = this.#parts
+    const { name, locks, clock } = this.#parts
     while (!signal.aborted) {
       try {
         await locks.hold(`lead ${name}`, (hold) => this.#lead(hold), { waitMs: Infinity, signal })
       } catch (error) {
         log('%s: %O', name, error)
       }
-      if (!signal.aborted) await this.#pause(signal)
+      if (!signal.aborted) await sleep(clock, againMs, signal)
     }
   }
 
@@ -62,17 +108,5 @@ export class Leader {
     } catch (error) {
       if (!hold.signal.aborted) failed(error)
     }
-  }
-
-  #pause(signal: AbortSignal): Promise<void> {
-    return new Promise((resolve) => {
-      const end = (): void => {
-        cancelTimer()
-        signal.removeEventListener('abort', end)
-        resolve()
-      }
-      const cancelTimer = this.#parts.clock.after(againMs, end)
-      signal.addEventListener('abort', end)
-    })
   }
 }

@@ -7,12 +7,13 @@ import type { Engine, NewJob } from '../../queue/engine.js'
 import { type Moment, nextTime, passedOver, type Progress, ScheduleClock } from './due-times.js'
 import { Issuer } from './issuer.js'
 import { decodeOutcome, jobError, newToken } from '../jobs/job.js'
-import { nameBytesMax, type scheduleSettings } from '../options.js'
+import { nameBytes, nameBytesMax, scheduleSettings } from '../options.js'
 import { encodePayload, formOf } from '../wire/payload.js'
 import { identityIn, type QueueIdentity } from '../queues/queue-identity.js'
 import { encodeDefinition, scheduledInputBytesMax, type ScheduleRecord } from './schedule.js'
 import { type Schedule, ScheduleStore } from './schedule-store.js'
-import type { ScheduleInfo } from '../types.js'
+import type { ScheduleInfo, ScheduleOptions } from '../types.js'
+import { need } from '../../queue/capabilities.js'
 
 const log = createDebug('telepathine:work')
 
@@ -83,6 +84,14 @@ export class Scheduler {
 
   // ---- definitions
 
+  /** Checks the arguments of `Dispatcher.schedule`, and defines the schedule. */
+  add(name: string, times: unknown, value: unknown, options: ScheduleOptions): Promise<void> {
+    const { engine } = this.#parts
+    nameBytes('name', name, 'ERR_KEY')
+    need(engine, 'records', 'a schedule')
+    return this.define(name, times, value, scheduleSettings(options, engine.priorityMax))
+  }
+
   /** Stores a schedule, unless there is an equal one. */
   async define(name: string, times: unknown, value: unknown, settings: Settings): Promise<void> {
     const { id = name, timeZone, ...rules } = settings
@@ -110,8 +119,8 @@ export class Scheduler {
     return isId(id) && this.#store.remove(id)
   }
 
-  /** Resolves to false if there is no such schedule. */
-  async pause(id: string, isPaused: boolean): Promise<boolean> {
+  /** Pauses or resumes a schedule. Resolves to false if there is none. */
+  async set(id: string, { isPaused }: { readonly isPaused: boolean }): Promise<boolean> {
     return (
       isId(id) &&
       this.#change(id, (known, { nowMs }) => {

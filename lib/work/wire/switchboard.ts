@@ -8,7 +8,6 @@ import { Client } from '../client/client.js'
 import type { DurableJobs } from '../jobs/durable.js'
 import { incarnation32, MessageKind, readFrameHead, serialsMessages } from './frame.js'
 import { nameBytes, type waitSettings } from '../options.js'
-import type { CallOwner } from '../client/outgoing.js'
 import { receiveMessages } from './receive.js'
 import { Roster } from '../routing/roster.js'
 import { quietMsMax, Server, type ServerLimits } from '../server/server.js'
@@ -92,11 +91,6 @@ export class Switchboard implements PeerObserver {
     this.#isOpen = this.port.isRunning
   }
 
-  /** Fails the calls of one owner, or all, with `ERR_STOPPED`. */
-  stopCalls(owner: CallOwner | undefined, why: string): void {
-    this.client.stop(owner, why)
-  }
-
   /** Starts to count the outcomes of calls, for metrics. */
   measure(): void {
     this.client.outcomes ??= new OutcomeCounts()
@@ -141,7 +135,7 @@ export class Switchboard implements PeerObserver {
     const { port } = this
     this.server.services.set(name, service)
     if (port.isRunning) this.roster.offer(port.name, name, offer)
-    if (settings.durable && port.isRunning) this.durable?.serve(service)
+    if (settings.durable && port.isRunning && this.durable?.isStopping === false) this.durable.consumers.serve(service)
   }
 
   withdraw(service: Service): void {
@@ -195,7 +189,7 @@ export class Switchboard implements PeerObserver {
     this.durable?.stopping()
     this.server.stop()
     const why = `${this.port.name} was stopped`
-    this.stopCalls(undefined, why)
+    this.client.stop(undefined, why)
     this.#waiters.stop(undefined, why)
     for (const user of this.#users) user.stop(why)
     for (const end of this.#redirections) end()
@@ -286,7 +280,8 @@ export class Switchboard implements PeerObserver {
 
   #peerDown(peer: string, hasLeft: boolean): void {
     this.roster.setAlive(peer, false)
-    this.durable?.peerLost(peer)
+    // the engine gives the peer's jobs to others, once it is certain
+    this.durable?.engine.lost(peer)
     const session = this.#sessions.find(peer)
     if (session === undefined) return
     this.#endedIncarnations.set(peer, session.incarnation)

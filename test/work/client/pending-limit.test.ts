@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Clock } from '../../../lib/common/time/clock.js'
-import { AdmissionQueue } from '../../../lib/work/client/pending-limit.js'
+import { PendingLimit } from '../../../lib/work/client/pending-limit.js'
 
 /** A clock whose timers fire when the test says so. */
 function manualClock() {
@@ -23,7 +23,7 @@ function manualClock() {
 
 t.test('queued calls start in order once there is room, in a later turn', async (t) => {
   const { clock, soon } = manualClock()
-  const queue = new AdmissionQueue(clock, 2)
+  const queue = new PendingLimit(clock, 2)
   const started: string[] = []
   const wait = (name: string): void => {
     queue.wait(
@@ -51,7 +51,7 @@ t.test('queued calls start in order once there is room, in a later turn', async 
 
 t.test('a timeout of more than 24 days neither overflows the system timer nor ends early', async (t) => {
   const { clock, timers } = manualClock()
-  const queue = new AdmissionQueue(clock, 1)
+  const queue = new PendingLimit(clock, 1)
   queue.pending = 1
   queue.wait(
     3e9,

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { type ErrorCode, Telepathine, TelepathineError } from '../../../lib/index.js'
 import { Queue } from '../../../lib/queue/queue.js'
-import { holdersName } from '../../../lib/work/jobs/claims.js'
+import { holdersName } from '../../../lib/work/jobs/holders.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 import { Faults, faulty } from '../../queue/fixtures/faulty.js'

@@ -1,0 +1,80 @@
+import type { Gathered, GatherOptions, JobInfo } from '../types.js'
+import type { PeerPort } from '../../peer/port.js'
+import type { Roster } from '../routing/roster.js'
+
+/** The internal service by which peers ask each other whether they hold a job. */
+export const holdersName = '\0holders'
+
+/** How long peers have to answer a question about a job. */
+const askMs = 2_000
+
+/** Asks a worker for its first running jobs of a service behind a token. Release 1.1.0 gives no details. */
+export interface RunningQuestion {
+  readonly want: 'running'
+  readonly service: string
+  readonly after: string
+  readonly limit: number
+  readonly details?: boolean
+}
+
+/** A question to the peers that run jobs. Peers of 1.0.0 answer false. */
+export type JobQuestion =
+  | { readonly want: 'progress'; readonly token: string }
+  /** `isStored`: whether the engine has the outcome already. */
+  | { readonly want: 'cancel'; readonly token: string; readonly isStored?: boolean }
+  | RunningQuestion
+
+export interface JobAnswer {
+  readonly isHeld: boolean
+  readonly progress?: unknown
+  readonly running?: readonly JobInfo[]
+}
+
+/** The calls of a dispatcher. */
+interface Gatherer {
+  gather<T>(name: string, input: unknown, options: GatherOptions): Gathered<T>
+}
+
+/** Asks the peers with a queue about the jobs that they hold, by the calls of one dispatcher. */
+export class Holders {
+  readonly #port: PeerPort
+  readonly #roster: Roster
+  readonly #caller: Gatherer
+
+  constructor(port: PeerPort, roster: Roster, caller: Gatherer) {
+    this.#port = port
+    this.#roster = roster
+    this.#caller = caller
+  }
+
+  /** Asks all peers, this one included. */
+  async askAll(question: JobQuestion): Promise<readonly JobAnswer[]> {
+    const gathered = this.#caller.gather<JobAnswer | false>(holdersName, question, { ttl: askMs, allowEmpty: true })
+    const { results } = await gathered.result()
+    return [...results.values()].filter((answer) => answer !== false)
+  }
+
+  /** Resolves to the answer of the peer that holds the job. */
+  async ask(question: JobQuestion): Promise<JobAnswer | undefined> {
+    return (await this.askAll(question)).find(({ isHeld }) => isHeld)
+  }
+
+  /**
+   * Whether another live peer holds a job. A peer that does not answer may hold it. Resolves to undefined when no other
+   * peer with the queue is known.
+   */
+  async isHeldElsewhere(token: string, withinMs: number): Promise<boolean | undefined> {
+    const asked = this.#otherPeers()
+    if (asked.length === 0) return undefined
+    const options = { select: () => asked, ttl: withinMs, allowEmpty: true }
+    const { results, missing } = await this.#caller.gather<boolean>(holdersName, token, options).result()
+    if ([...results.values()].includes(true)) return true
+    const alive = new Set(this.#otherPeers())
+    return missing.some(({ peer }) => alive.has(peer))
+  }
+
+  #otherPeers(): string[] {
+    const peers = this.#roster.endpoints(holdersName).map(({ peer }) => peer)
+    return peers.filter((peer) => peer !== this.#port.name)
+  }
+}

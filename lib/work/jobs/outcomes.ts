@@ -1,0 +1,91 @@
+import { CallError } from '../errors.js'
+import type { Cancellations } from './cancellations.js'
+import { afterLong, type Clock } from '../../common/time/clock.js'
+import type { JobStore } from './job-store.js'
+import type { OutcomeOptions, Settled } from '../types.js'
+import { TelepathineError } from '../../common/errors.js'
+import { checkToken, outcomeSettings } from '../options.js'
+import { deferred } from '../../common/async/wait.js'
+
+/** Reads the outcomes of jobs, and waits for them. */
+export class Outcomes {
+  readonly #clock: Clock
+  readonly #store: JobStore
+  readonly #cancellations: Cancellations
+  /** Functions that reject a wait for an outcome, and the owner of each. */
+  readonly #waits = new Map<(why: Error) => void, object>()
+
+  constructor(clock: Clock, store: JobStore, cancellations: Cancellations) {
+    this.#clock = clock
+    this.#store = store
+    this.#cancellations = cancellations
+  }
+
+  /** Waits for the outcome of a job. {@link Outcomes.stop} ends the waits of an owner. */
+  async wait(givenToken: string, options: OutcomeOptions, owner: object): Promise<unknown> {
+    const token = checkToken(givenToken)
+    const { timeoutMs, signal } = outcomeSettings(options)
+    const { engine } = this.#store
+    const { promise, resolve, reject } = deferred<Uint8Array>()
+    let isOver = false
+    const found = (stored: Uint8Array): void => {
+      const ended = this.#cancellations.handlerEnded(token, stored, () => isOver)
+      if (ended === undefined) resolve(stored)
+      else
+        ended.then(
+          () => resolve(stored),
+          () => resolve(stored),
+        )
+    }
+    const onAbort = (): void => reject(new CallError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason }))
+    if (signal?.aborted === true) onAbort()
+    signal?.addEventListener('abort', onAbort)
+    const cancelTimer = afterLong(this.#clock, timeoutMs, () => {
+      reject(new CallError('ERR_TIMEOUT', `job ${token} had no outcome within ${timeoutMs} ms; it goes on`))
+    })
+    const look = (known?: Uint8Array): void => {
+      if (known === undefined) engine.outcome(token).then((stored) => stored && found(stored), reject)
+      else found(known)
+    }
+    let unwatch = (): void => undefined
+    this.#waits.set(reject, owner)
+    try {
+      const watching = engine.watch(token, look)
+      // the wait may end before the watch has begun
+      unwatch = () =>
+        void watching.then(
+          (end) => end(),
+          () => undefined,
+        )
+      watching.catch(reject)
+      return await this.#store.result(await promise.catch(maybeExecuted), token)
+    } finally {
+      isOver = true
+      this.#waits.delete(reject)
+      unwatch()
+      cancelTimer()
+      signal?.removeEventListener('abort', onAbort)
+    }
+  }
+
+  /** Fails the waits of one owner, or all. */
+  stop(owner: object | undefined, why: TelepathineError): void {
+    for (const [reject, each] of this.#waits) if (owner === undefined || each === owner) reject(why)
+  }
+
+  async peek(givenToken: string): Promise<Settled | undefined> {
+    const token = checkToken(givenToken)
+    const stored = await this.#store.engine.outcome(token)
+    if (stored === undefined) return undefined
+    return this.#store.result(stored, token).then(
+      (value) => ({ value }),
+      (error: Error) => ({ error }),
+    )
+  }
+}
+
+/** A wait for an outcome failed. The job may have been executed all the same. */
+function maybeExecuted(error: unknown): never {
+  if (!(error instanceof TelepathineError)) throw error
+  throw new CallError(error.code, error.message, { maybeExecuted: true, cause: error.cause })
+}

@@ -1,0 +1,87 @@
+import { CallTrace } from '../tracing.js'
+import type { EnqueueOptions } from '../types.js'
+import { encodeJob, type JobRecord, keyedToken, newToken } from './job.js'
+import type { JobStore } from './job-store.js'
+import { OutcomeCounts } from '../stats.js'
+import type { PeerPort } from '../../peer/port.js'
+import type { QueueHealth } from '../queues/queue-health.js'
+import { TelepathineError } from '../../common/errors.js'
+import { describe } from '../../common/arguments.js'
+import { enqueueSettings, nameBytes } from '../options.js'
+import { need } from '../../queue/capabilities.js'
+import { warnOnce } from '../../common/warnings.js'
+
+/** Enqueues jobs: checks the options, stores the input, and adds the record to the queue. */
+export class Producer {
+  /** Outcomes of `enqueue`, for metrics. */
+  readonly enqueued = new OutcomeCounts()
+  readonly #port: PeerPort
+  readonly #store: JobStore
+  readonly #health: QueueHealth
+
+  constructor(port: PeerPort, store: JobStore, health: QueueHealth) {
+    this.#port = port
+    this.#store = store
+    this.#health = health
+  }
+
+  async enqueue(name: string, input: unknown, options: EnqueueOptions): Promise<string> {
+    const port = this.#port
+    if (!port.isRunning) {
+      throw new TelepathineError('ERR_STOPPED', `${port.name} does not run: start() it and wait for ready()`)
+    }
+    nameBytes('name', name, 'ERR_KEY')
+    const settings = enqueueSettings(options, this.#store.engine.priorityMax, port.clock.wall())
+    const trace = CallTrace.of(port.name, name, 'enqueue')
+    const add = (): Promise<string> => this.#add(name, input, settings, trace?.bytes)
+    try {
+      const token = await (trace === undefined ? add() : trace.follow(add))
+      this.enqueued.add(name, undefined)
+      return token
+    } catch (error) {
+      const code = error instanceof TelepathineError ? error.code : 'ERR_QUEUE'
+      this.enqueued.add(name, code)
+      if (code === 'ERR_QUEUE') this.#health.failed(error)
+      throw error
+    }
+  }
+
+  async #add(
+    service: string,
+    value: unknown,
+    settings: ReturnType<typeof enqueueSettings>,
+    trace: Uint8Array | undefined,
+  ): Promise<string> {
+    const { name: from, clock } = this.#port
+    const { key, delayMs, priority, attempts, backoffMs, expiresAt, timeoutMs, after } = settings
+    if (after !== undefined) await this.#warnOfUnknown(service, after)
+    const stored = this.#store.put(value, false)
+    const input = stored instanceof Promise ? await stored : stored
+    const enqueuedAt = clock.wall()
+    const job: JobRecord = { from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, input, timeoutMs, after }
+    const token = key === undefined ? newToken(enqueuedAt, this.#store.engine.random) : keyedToken(service, key)
+    const isKeyed = key !== undefined
+    const isStored = await this.#store.engine.add({
+      token,
+      service,
+      bytes: encodeJob(job),
+      delayMs,
+      priority,
+      isKeyed,
+      after: after && { tokens: after, expiresAt },
+    })
+    // keep the blob after an error, as the job may be stored all the same
+    if (isStored === false) this.#store.dropBlob(input)
+    return token
+  }
+
+  async #warnOfUnknown(service: string, tokens: readonly string[]): Promise<void> {
+    const control = need(this.#store.engine, 'control', 'after')
+    const known = await Promise.all(tokens.map((token) => control.has(token)))
+    const unknown = tokens.find((_, at) => known[at] === false)
+    if (unknown === undefined) return
+    const why = 'it is of another queue, or its outcome is older than keep'
+    const message = `after of ${describe(service)} has the unknown job ${unknown}, which counts as done: ${why}`
+    warnOnce(`after ${service}`, message)
+  }
+}

@@ -1,0 +1,91 @@
+import { type Caller, stoppedError, stoppedMessage } from '../client/caller.js'
+import { type DispatcherSettings, serviceSettings } from '../options.js'
+import { DurableJobs } from '../jobs/durable.js'
+import { Holders, holdersName, type JobAnswer, type JobQuestion } from '../jobs/holders.js'
+import type { Queue } from '../../queue/queue.js'
+import { Service } from '../server/service.js'
+import type { Switchboard } from '../wire/switchboard.js'
+import { TelepathineError } from '../../common/errors.js'
+import { sleep } from '../../common/async/wait.js'
+
+/**
+ * Binds one dispatcher to the queue of its peer. All dispatchers of the peer use that queue. Those that were given it
+ * own it: the first one starts the durable jobs, and the last one to stop ends them.
+ */
+export class QueueBinding {
+  readonly holders: Holders
+  readonly #board: Switchboard
+  readonly #caller: Caller
+
+  constructor(board: Switchboard, caller: Caller) {
+    this.#board = board
+    this.#caller = caller
+    this.holders = new Holders(board.port, board.roster, caller)
+  }
+
+  /** @throws TelepathineError `ERR_STOPPED`; `ERR_OPTION` without a queue */
+  jobs(): DurableJobs {
+    if (this.#caller.state === 'stopped') throw stoppedError()
+    const { durable, port } = this.#board
+    if (durable !== undefined) return durable
+    const how = 'new Dispatcher(peer, { queue: await openQueue(url) })'
+    throw new TelepathineError('ERR_OPTION', `${port.name} has no queue; create one with ${how}`)
+  }
+
+  /** Like {@link jobs}, for work that lasts. @throws TelepathineError also `ERR_BUSY` while the queue is closing */
+  openJobs(): DurableJobs {
+    const jobs = this.jobs()
+    if (!jobs.isStopping) return jobs
+    const how = 'wait for the stop() of the dispatcher that has it'
+    throw new TelepathineError('ERR_BUSY', `${this.#board.port.name} is closing its queue: ${how}`)
+  }
+
+  /** Makes the dispatcher an owner. @throws TelepathineError `ERR_BUSY`, and the dispatcher has left its peer then */
+  own(queue: Queue, settings: DispatcherSettings): void {
+    const jobs = this.#board.durable === undefined ? this.#start(queue, settings) : this.#share(queue)
+    jobs.askers.add(this.holders)
+  }
+
+  /** Ends the ownership. For the last owner, returns a promise that resolves when the durable jobs have ended. */
+  release(graceMs: number): Promise<void> | undefined {
+    const jobs = this.#board.durable
+    const isLast = jobs?.askers.delete(this.holders) === true && jobs.askers.size === 0
+    return isLast ? this.#end(jobs, graceMs) : undefined
+  }
+
+  #start(queue: Queue, { maxPayloadBytes, stacks }: DispatcherSettings): DurableJobs {
+    const board = this.#board
+    const { port, roster, server } = board
+    const jobs = new DurableJobs({ port, runner: server.runner, roster, queue, maxPayloadBytes, stacks })
+    board.durable = jobs
+    const answer = async (question: string | JobQuestion): Promise<boolean | JobAnswer> => {
+      // an engine's thread may have delivered the job before the question came: read its message first
+      await sleep(port.clock, 0)
+      return jobs.answer(question)
+    }
+    board.offer(new Service(holdersName, answer, serviceSettings({})))
+    return jobs
+  }
+
+  #share({ engine }: Queue): DurableJobs {
+    const board = this.#board
+    try {
+      const jobs = this.openJobs()
+      if (jobs.engine === engine) return jobs
+      throw new TelepathineError('ERR_BUSY', `${board.port.name} has another queue, which all its dispatchers use`)
+    } catch (error) {
+      board.leave(this.#caller.limit, stoppedMessage)
+      throw error
+    }
+  }
+
+  async #end(jobs: DurableJobs, graceMs: number): Promise<void> {
+    const board = this.#board
+    await jobs.stop(graceMs)
+    board.durable = undefined
+    const service = board.server.services.get(holdersName)
+    if (service === undefined) return
+    board.withdraw(service)
+    await board.server.drain(service, 0)
+  }
+}
