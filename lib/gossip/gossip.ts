@@ -3,7 +3,7 @@ import type { Reader } from './wire/bytes.js'
 import { type Capabilities, capabilitiesKey } from './capabilities.js'
 import type { GossipConfig } from './config.js'
 import type { Effects } from './effects.js'
-import { isForNewcomers, isLibrarys, isShared, Kind } from './state/entry.js'
+import { isLibrarys, isShared, Kind } from './state/entry.js'
 import type { Entry } from './state/entry.js'
 import { TelepathineError } from '../common/errors.js'
 import { AntiEntropy } from './spread/anti-entropy.js'
@@ -31,7 +31,6 @@ import { OmissionReports } from './state/omission-reports.js'
 import { checkRoom, checkRoomOfRelease, checkSizes, fitsAsCopy } from './state/own-limits.js'
 import { open, Outbox } from './spread/outbox.js'
 import type { Random } from '../common/pure/random.js'
-import { RawRecord } from './wire/raw-record.js'
 import { lifetimeMsMax } from './wire/records.js'
 import { Sections } from './wire/sections.js'
 import { Seeds } from './joining/seeds.js'
@@ -945,8 +944,7 @@ export class Gossip {
     shared: (space, record) => {
       if (this.#leaving !== undefined && space !== this.#own) return
       this.#running?.tables.logged(space, this.#now)
-      if (record instanceof RawRecord) this.#records.mergeRaw(space, record, this.#now)
-      else this.#records.mergeEntry(space, record, this.#now)
+      this.#records.mergeEntry(space, record, this.#now)
     },
     sharedMissed: (space) => {
       const owner = this.#running?.mesh.named(space.name)
@@ -961,7 +959,7 @@ export class Gossip {
       this.#effects.notify({ kind: 'expired', peer: space.name, key, value: copyOfValue(entry), deadline })
     },
     event: (space, entry) => {
-      if (entry.version <= space.pastVersion && !isForNewcomers(entry.version, entry.sequence)) {
+      if (entry.version <= space.pastVersion && !entry.isForNewcomers) {
         if (this.understands(space.name, 'newcomers')) return
       }
       const { key: event, sequence } = entry

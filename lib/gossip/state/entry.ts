@@ -1,5 +1,3 @@
-import type { ValueChunk } from './value-heap.js'
-
 /** Kinds of log entries, as numbered on the wire. */
 export const Kind = {
   /** A key has a value. The empty key holds the peer's metadata. */
@@ -77,6 +75,17 @@ export function isLibrarys(key: string): boolean {
   return key === '' || (key.charCodeAt(0) === 0 && !isShared(key) && key[1] !== '\0' && key[1] !== 'p')
 }
 
+/** Block of memory with the encoded values of many entries, end to end. */
+export interface ValueChunk {
+  readonly bytes: Uint8Array
+  /** That of `bytes`, whose getter takes as long as making a view. */
+  readonly buffer: ArrayBufferLike
+  used: number
+  live: number
+  /** Whether its values end with a proof; see `lib/gossip/signing/log-signature.ts`. */
+  readonly signed: boolean
+}
+
 /** One versioned entry of a log, as it is written or read. The owner's next entry for the same key replaces it. */
 export class Entry {
   key: string
@@ -98,5 +107,10 @@ export class Entry {
     this.key = key
     this.version = version
     this.deadline = deadline
+  }
+
+  /** Whether this event is also for peers that join later. */
+  get isForNewcomers(): boolean {
+    return isForNewcomers(this.version, this.sequence)
   }
 }

@@ -3,9 +3,9 @@ import { copyBytes } from '../wire/bytes.js'
 import { assert, changed } from '../../common/pure/checks.js'
 import { Column } from './columns.js'
 import { entryOverheadBytes } from '../config.js'
-import { Entry, Kind } from './entry.js'
+import { Entry, type Kind, type ValueChunk } from './entry.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { newChunk, type ValueChunk } from './value-heap.js'
+import { newChunk } from './value-heap.js'
 
 /** Columns of {@link EventBlock.numbers} and {@link EventBlock.places}, and how many there are of each. */
 const column = { version: 0, deadline: 1, sequence: 2, kind: 0, offset: 1, length: 2 } as const
@@ -145,17 +145,13 @@ export class EventLog {
     this.bytes += growth
   }
 
-  /**
-   * Returns a function that reads the events after `version`: the next one with each call, undefined after the last.
-   * All its results are the same object.
-   */
+  /** Returns a function that reads the events after `version`: one with each call, then undefined. */
   after(version: number): () => Entry | undefined {
     let { block, index, at } = this.#find(version)
-    const shared = new Entry(Kind.event, '', 0, 0)
     return () => {
       while (block !== undefined) {
         while (index < block.keys.length) {
-          const entry = entryAt(block, index++, shared)
+          const entry = entryAt(block, index++)
           if (entry !== undefined) return entry
         }
         block = this.#blocks[++at]
@@ -333,15 +329,13 @@ function reserve(block: EventBlock, length: number): void {
 }
 
 /** An event as an entry; undefined if it was dropped. */
-function entryAt(block: EventBlock, index: number, entry = new Entry(Kind.event, '', 0, 0)): Entry | undefined {
+function entryAt(block: EventBlock, index: number): Entry | undefined {
   const { numbers, places, keys, chunk } = block
   const at = index * columns
   const kind = places.at(at + column.kind)
   if (kind === dropped) return undefined
-  entry.kind = kind as Kind
-  entry.key = keys[index] as string
-  entry.version = numbers.at(at + column.version)
-  entry.deadline = numbers.at(at + column.deadline)
+  const version = numbers.at(at + column.version)
+  const entry = new Entry(kind as Kind, keys[index] as string, version, numbers.at(at + column.deadline))
   entry.sequence = numbers.at(at + column.sequence)
   point(entry, chunk, places.at(at + column.offset), places.at(at + column.length))
   return entry

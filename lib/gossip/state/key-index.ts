@@ -116,12 +116,7 @@ export class KeyIndex {
     return (this.#keyRow = this.#append())
   }
 
-  /** Adds a key from well-formed UTF-8, which saves making a string. Returns its row, or -1 if it was there. */
-  addNew(source: Uint8Array, start: number, end: number): number {
-    return this.#findBytes(source, start, end) < 0 ? this.#append() : -1
-  }
-
-  /** The same, but returns the row of a key that was there. */
+  /** The same for a key in the encoding of `writeText`. */
   addBytes(source: BorrowedBytes, start: number, end: number): number {
     const row = this.#findBytes(source, start, end)
     return row < 0 ? this.#append() : row

@@ -4,7 +4,6 @@ import { Column } from './columns.js'
 import { Entry, Kind } from './entry.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
 import { KeyIndex } from './key-index.js'
-import type { RawRecord } from '../wire/raw-record.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { ValueHeap } from './value-heap.js'
 
@@ -50,17 +49,17 @@ export class KeyTable {
 
   get(key: string): Entry | undefined {
     const row = this.#index.find(key)
-    return row < 0 ? undefined : this.at(row, key)
+    return row < 0 ? undefined : this.#at(row, key)
   }
 
   /** The entry that a timer belongs to. */
   of({ row }: Timer): Entry {
-    return this.at(row)
+    return this.#at(row)
   }
 
   /** Calls a function for all entries, in the order in which their keys first came. */
   forEach(each: (entry: Entry) => void): void {
-    for (const row of this.#index.rows()) each(this.at(row))
+    for (const row of this.#index.rows()) each(this.#at(row))
   }
 
   /** Returns a function that reads the confirmed entries after `version`: one with each call, then undefined. */
@@ -74,7 +73,7 @@ export class KeyTable {
     return () => {
       while (position < this.#length) {
         const row = this.#rows.at(position++)
-        if (row !== noRow) return this.at(row)
+        if (row !== noRow) return this.#at(row)
       }
       return undefined
     }
@@ -85,13 +84,13 @@ export class KeyTable {
     const entries: Entry[] = []
     for (let position = 0; position < this.#start; position++) {
       const row = this.#rows.at(position)
-      if (row !== noRow) entries.push(this.at(row))
+      if (row !== noRow) entries.push(this.#at(row))
     }
     return entries
   }
 
   /** The entry in a row. */
-  at(row: number, key = this.#index.keyAt(row)): Entry {
+  #at(row: number, key = this.#index.keyAt(row)): Entry {
     const state = this.#states.at(row)
     const version = this.#versions.at(state >>> 1)
     const entry = new Entry((state & 1) as Kind, key, version, this.#timers[row]?.deadline ?? Infinity)
@@ -110,16 +109,6 @@ export class KeyTable {
     this.#heap.put(row, source, start, end)
     this.#heap.point(entry, row)
     changed(this)
-  }
-
-  /** Stores a record if its key is new. Returns its row, or -1. */
-  putNew(raw: RawRecord, deadline: number): number {
-    const row = this.#index.addNew(raw.source, raw.keyStart, raw.keyEnd)
-    if (row < 0) return row
-    this.#log(row, Kind.set, raw.version, deadline)
-    this.#heap.put(row, raw.source, raw.valueStart, raw.valueEnd)
-    changed(this)
-    return row
   }
 
   /** Appends a row to the log, and starts its timer. */

@@ -23,7 +23,6 @@ import { withoutProof } from '../signing/log-signature.js'
 import type { EntryProofs, LogSignature } from '../signing/log-signature.js'
 import { exceededLimit, Omissions, omittedHeadBytes } from './omissions.js'
 import type { EntryLimits, Omission, OmissionCause, Receiver } from './omissions.js'
-import { RawRecord } from '../wire/raw-record.js'
 import {
   endOfRecords,
   essentialBytesMax,
@@ -46,7 +45,7 @@ export interface KeySpaceListener {
   /** A key has a new value. */
   changed(space: KeySpace, entry: Entry): void
   /** A record of a shared table has arrived, or an own one has been signed. It must not call the protocol. */
-  shared(space: KeySpace, record: Entry | RawRecord): void
+  shared(space: KeySpace, record: Entry): void
   /** Such a record has come without its value, or there is no room for it. */
   sharedMissed(space: KeySpace): void
   /** The owner deleted a key that had a value. */
@@ -235,7 +234,7 @@ export class KeySpace implements LogPosition, TimerOwner {
 
   /**
    * Appends an entry. The caller has checked the limits. `forNewcomers`: whether an event is also for peers that join
-   * later. The returned entry of an event is valid until the next one.
+   * later.
    */
   write(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number, forNewcomers = true): Entry {
     this.#hasBeenComplete = true
@@ -245,8 +244,7 @@ export class KeySpace implements LogPosition, TimerOwner {
     if (before !== undefined) this.#expireIfDue(before, now)
     const version = this.maxVersion + 1
     this.maxVersion = version
-    const isPlain = kind === Kind.event && this.signature === undefined
-    const entry = isPlain ? eventEntry(key, version, deadline) : new Entry(kind, key, version, deadline)
+    const entry = new Entry(kind, key, version, deadline)
     if (kind === Kind.event) entry.sequence = ++this.eventSequence
     // Before the first start there is no signature, but the table of keys has the signed format already.
     const hasTail = this.signature !== undefined || (this.#isSigned && kind <= Kind.tombstone)
@@ -310,7 +308,7 @@ export class KeySpace implements LogPosition, TimerOwner {
     if (former !== undefined && eventSequence > 0) this.write(Kind.set, formerKey, former, Infinity, now)
     for (const { entry, value } of kept) {
       if (entry.kind === Kind.event) this.eventSequence = entry.sequence - 1
-      this.write(entry.kind, entry.key, value, entry.deadline, now, isForNewcomers(entry.version, entry.sequence))
+      this.write(entry.kind, entry.key, value, entry.deadline, now, entry.isForNewcomers)
     }
     this.eventSequence = eventSequence
   }
@@ -453,17 +451,9 @@ export class KeySpace implements LogPosition, TimerOwner {
    * entries the sender may leave out.
    */
   readRecords(reader: Reader, from: number, now: number, proofs?: EntryProofs, leaves: Leaves = 'oversized'): void {
-    // Until a copy is complete for the first time, nearly all keys are new to it.
-    const raw = this.#hasBeenComplete || proofs !== undefined ? undefined : new RawRecord(reader, this.#limits)
     let version = from
     try {
       for (;;) {
-        const { at } = reader
-        if (raw?.read(version) === true && this.#addNew(raw, now)) {
-          version = raw.version
-          continue
-        }
-        reader.at = at
         const next = this.#readRecord(reader, version, now, proofs, leaves)
         if (next === version) return
         version = next
@@ -473,25 +463,6 @@ export class KeySpace implements LogPosition, TimerOwner {
       this.#advance(version)
       if (this.tombstoneBytes > this.#limits.maxStateBytes) this.#collectOldest(now)
     }
-  }
-
-  /** A shortcut through `#apply`, for a value of a new key. Returns false, and changes nothing, in all other cases. */
-  #addNew(raw: RawRecord, now: number): boolean {
-    const { keyLength } = raw
-    const bytes = entryOverheadBytes + keyLength + raw.valueEnd - raw.valueStart
-    const { maxStateBytes } = this.#limits
-    const hasRoom = raw.isShared ? this.#hasRoomForShared(bytes) : this.valueBytes + bytes <= 2 * maxStateBytes
-    if (keyLength === 0 || raw.leftMs === 0 || !hasRoom) return false
-    if (this.#keys === undefined || raw.version <= Math.max(this.maxVersion, this.#versionBeforeResync)) return false
-    const row = this.#keys.putNew(raw, now + raw.leftMs)
-    if (row < 0) return false
-    this.stateBytes += bytes
-    this.valueCount++
-    if (raw.isShared) {
-      this.sharedBytes += bytes
-      this.#listener.shared(this, raw)
-    } else this.#listener.changed(this, this.#keys.at(row))
-    return true
   }
 
   /** Reads one record and returns its version, or `previous` at the end of the records. */
@@ -532,7 +503,7 @@ export class KeySpace implements LogPosition, TimerOwner {
     }
     if (version <= this.maxVersion || (kind <= Kind.tombstone && this.#isOutdated(key, version))) return version
     const deadline = kind === Kind.tombstone ? now + this.#limits.tombstoneGraceMs : now + leftMs
-    const entry = kind === Kind.event ? eventEntry(key, version, deadline) : new Entry(kind, key, version, deadline)
+    const entry = new Entry(kind, key, version, deadline)
     entry.sequence = sequence
     const isRecord = kind === Kind.set && isShared(key)
     if (isRecord && (cause !== undefined || !this.#hasRoomForShared(length))) this.#listener.sharedMissed(this)
@@ -817,16 +788,6 @@ function sizeOfEntry(entry: Entry): number {
 export function sizeOfKeyValue(key: string, value: BorrowedBytes): number {
   return entryOverheadBytes + key.length + value.length
 }
-
-/** An entry for an event that is not signed here. The log copies its fields, so one object serves all events. */
-function eventEntry(key: string, version: number, deadline: number): Entry {
-  sharedEntry.key = key
-  sharedEntry.version = version
-  sharedEntry.deadline = deadline
-  return sharedEntry
-}
-
-const sharedEntry = new Entry(Kind.event, '', 0, 0)
 
 const noEntries = (): undefined => undefined
 const noValue = new Uint8Array(0)

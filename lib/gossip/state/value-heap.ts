@@ -2,24 +2,9 @@ import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { copyBytes } from '../wire/bytes.js'
 import { assert } from '../../common/pure/checks.js'
 import { Column } from './columns.js'
-import type { Entry } from './entry.js'
+import type { Entry, ValueChunk } from './entry.js'
 import type { KeyIndex } from './key-index.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-
-/**
- * Block of memory with the encoded values of many entries, end to end. An array object for each of a million small
- * values would need more memory than the values. A chunk that is less than half in use is copied to the newest one and
- * freed, so the total stays below twice the size of the values.
- */
-export interface ValueChunk {
-  readonly bytes: Uint8Array
-  /** That of `bytes`, whose getter takes as long as making a view. */
-  readonly buffer: ArrayBufferLike
-  used: number
-  live: number
-  /** Whether its values end with a proof; see `lib/gossip/signing/log-signature.ts`. */
-  readonly signed: boolean
-}
 
 export function newChunk(bytes: Uint8Array, signed: boolean): ValueChunk {
   return { bytes, buffer: bytes.buffer, used: 0, live: 0, signed }
@@ -33,7 +18,12 @@ const chunkBytesMin = 128
 /** Before each value: its row and its length. So the values of a chunk can be found without a list. */
 export const valueHeadBytes = 8
 
-/** Stores the values of one peer's keys, by row; see `key-index.ts`. A value that was read is never overwritten. */
+/**
+ * Stores the values of one peer's keys, by row; see `key-index.ts`. A value that was read is never overwritten.
+ *
+ * An array object for each of a million small values would need more memory than the values, so they lie in chunks. A
+ * chunk that is less than half in use is copied to the newest one and freed. So the total stays below twice their size.
+ */
 export class ValueHeap {
   readonly #signed: boolean
   /** By number. No chunk has the number 0. */

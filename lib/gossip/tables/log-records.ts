@@ -2,7 +2,6 @@ import { encodeText } from '../wire/bytes.js'
 import type { Entry } from '../state/entry.js'
 import type { KeySpace } from '../state/keyspace.js'
 import { credentialLength, credentialOf, proofOf, type LogSignature } from '../signing/log-signature.js'
-import type { RawRecord } from '../wire/raw-record.js'
 import { valueOf } from '../state/value-heap.js'
 import { Author } from './authors.js'
 import { Flag, flagsOf, isRecord, readCopy } from './record.js'
@@ -19,14 +18,6 @@ export class LogRecords {
   constructor(store: TableStore, isSigned: boolean) {
     this.#store = store
     this.#isSigned = isSigned
-  }
-
-  /** A record of an unsigned log, in its message. */
-  mergeRaw(space: KeySpace, raw: RawRecord, now: number): void {
-    const { source, keyStart, keyEnd, valueStart: start, valueEnd: end } = raw
-    const [author, deadline] = [this.#ownerOf(space), now + raw.leftMs]
-    const proof = undefined
-    this.#merge({ key: source, keyStart, keyEnd, source, start, end, author, proof, deadline, isEnd: false }, now)
   }
 
   /** A record that its log has stored. An own one comes again when it has been signed. */

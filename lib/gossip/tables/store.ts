@@ -1,8 +1,7 @@
-import { decodeText, encodeText, textLength } from '../wire/bytes.js'
+import { decodeText, encodeText, isAscii, textLength } from '../wire/bytes.js'
 import { entryOverheadBytes, type GossipConfig } from '../config.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Expiry } from '../state/expiry.js'
-import { stringLength } from '../wire/raw-record.js'
 import type { SignatureProvider } from '../signing/signature-provider.js'
 import { Author, Authors } from './authors.js'
 import { Sums } from './sums.js'
@@ -163,8 +162,8 @@ export class TableStore {
   /** Merges a write whose key may come from the network. Returns whether it is the latest one of its key now. */
   merge(table: Table, write: Write, now: number): boolean {
     const { key, keyStart, keyEnd } = write
-    // Only well-formed UTF-8 is sure to be the one encoding of its text.
-    if (stringLength(key, keyStart, keyEnd) >= 0) return table.merge(write, now)
+    // Other keys may be malformed, or have a second encoding: a pair of surrogates, each on its own.
+    if (isAscii(key, keyStart, keyEnd)) return table.merge(write, now)
     const bytes = encodeText(decodeText(key, keyStart, keyEnd))
     return table.merge({ ...write, key: bytes, keyStart: 0, keyEnd: bytes.length }, now)
   }

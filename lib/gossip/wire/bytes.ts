@@ -45,6 +45,11 @@ export function textLength(text: string): number {
   return length
 }
 
+export function isAscii(source: Uint8Array, start: number, end: number): boolean {
+  for (let at = start; at < end; at++) if ((source[at] as number) >= 0x80) return false
+  return true
+}
+
 function isPair(text: string, i: number, code: number): boolean {
   if (code < 0xd800 || code > 0xdbff || i + 1 >= text.length) return false
   const low = text.charCodeAt(i + 1)

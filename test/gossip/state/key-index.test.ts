@@ -41,10 +41,10 @@ t.test('a deleted key that is longer than all others together frees its memory',
 
 t.test('a key is the same from its bytes and from its string, in any script', async (t) => {
   const index = new KeyIndex(7)
-  const addNew = (key: string): number => index.addNew(bytesOf(`<${key}>`), 1, 1 + bytesOf(key).length)
+  const addBytes = (key: string): number => index.addBytes(bytesOf(`<${key}>`), 1, 1 + bytesOf(key).length)
   for (const key of ['a', 'a键b']) index.add(key)
   t.equal(index.find('b'), -1)
-  t.strictSame(['a', 'a键b', 'b', 'b', 'ä', 'x😀', ''].map(addNew), [-1, -1, 2, -1, 3, 4, 5])
+  t.strictSame(['a', 'a键b', 'b', 'b', 'ä', 'x😀', ''].map(addBytes), [0, 1, 2, 2, 3, 4, 5])
   t.strictSame(
     ['b', 'ä', 'x😀', ''].map((key) => index.add(key)),
     [2, 3, 4, 5],

@@ -1,14 +1,8 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { Entry, Kind } from '../../../lib/gossip/state/entry.js'
-import {
-  copyOfValue,
-  ValueHeap,
-  valueHeadBytes,
-  valueOf,
-  type ValueChunk,
-} from '../../../lib/gossip/state/value-heap.js'
+import { Entry, Kind, type ValueChunk } from '../../../lib/gossip/state/entry.js'
+import { copyOfValue, ValueHeap, valueHeadBytes, valueOf } from '../../../lib/gossip/state/value-heap.js'
 import { holds } from '../../fixtures/holds.js'
 
 const chunkBytesMax = 64 << 10
