@@ -62,6 +62,7 @@ const layers: readonly (readonly string[])[] = [
   ['lib/net/', 'lib/queue/'],
   ['lib/host/', 'lib/peer/'],
   ['lib/maps/'],
+  ['lib/assembly.ts'],
   ['lib/telepathine.ts'],
   ['lib/work/'],
   ['lib/metrics/'],

@@ -13,13 +13,16 @@ import { beliefDeletionMs } from '../peer/beliefs.js'
 import type { PeerObserver } from '../peer/port.js'
 import type { Stamps } from '../peer/stamps.js'
 import { type ClusterState, type Held, undecodable } from '../peer/state.js'
-import type { Stream, StreamOptions } from '../peer/events/stream.js'
+import type { Announcer } from '../peer/events/emitter.js'
+import type { Stream, StreamOptions, Streams } from '../peer/events/stream.js'
 import { Counter } from './counter.js'
 import { SharedMap, type SharedMapOptions } from './map.js'
 import { Presence, Tracked } from './presence.js'
 
 /** What {@link Shared} uses of its peer. */
 export interface SharedParts {
+  readonly announcer: Announcer
+  readonly streams: Streams
   readonly gossip: Gossip
   readonly clock: Clock
   readonly random: Random
@@ -35,11 +38,6 @@ export interface SharedParts {
   deleted(key: string): void
   /** Throws an error for an invalid name, and when the peer is stopped. */
   checkName(name: unknown, what: string): void
-  failed(error: unknown): void
-  /** Calls a handler of the user, and reports its error. */
-  call(handler: (...values: never[]) => unknown, name: string, values: readonly unknown[]): void
-  /** An async iterator that ends with the peer. */
-  stream<T>(options: StreamOptions, subscribe: (push: (item: T) => void) => () => void): Stream<T>
 }
 
 /**
@@ -225,7 +223,7 @@ export class Shared implements PeerObserver {
     try {
       this.#write(this.#disbelieved, key, deletion(), beliefDeletionMs, stamp)
     } catch (error) {
-      this.#parts.failed(error)
+      this.#parts.announcer.report(error)
     }
   }
 
@@ -303,11 +301,11 @@ export class Shared implements PeerObserver {
   }
 
   call(handler: (...values: never[]) => unknown, name: string, values: readonly unknown[]): void {
-    this.#parts.call(handler, name, values)
+    this.#parts.announcer.call(handler, name, values)
   }
 
   stream<T>(options: StreamOptions, subscribe: (push: (item: T) => void) => () => void): Stream<T> {
-    return this.#parts.stream(options, subscribe)
+    return this.#parts.streams.open(options, subscribe)
   }
 
   /** Calls handlers after the present batch: they find all layers and all maps up to date. */

@@ -80,11 +80,14 @@ export interface PortParts {
   readonly problems: Problems
   /** Calls the user's handlers: called last with each batch. */
   readonly user: PeerObserver
-  /** Own keys have changed. */
-  changed(): void
-  send(to: string, parts: readonly Uint8Array[]): number
-  backlog(to: string): number
-  isConnected(to: string): boolean
+  /** The `Host` of the peer, which this folder cannot import. */
+  readonly host: {
+    /** Own keys have changed. */
+    kick(): void
+    send(to: string, parts: readonly Uint8Array[]): number
+    backlog(to: string): number
+    isConnected(to: string): boolean
+  }
   rejected(from: string, reason: string): void
 }
 
@@ -216,17 +219,17 @@ export class PeerPort {
     const { sent } = this.counters.frames
     sent.messages++
     for (const part of parts) sent.bytes += part.length
-    return this.#parts.send(to, parts)
+    return this.#parts.host.send(to, parts)
   }
 
   /** Bytes that wait for a peer. */
   backlog(to: string): number {
-    return this.#parts.backlog(to)
+    return this.#parts.host.backlog(to)
   }
 
   /** Whether there is a connection to a peer. During `linkUp`: whether there was one before. */
   isConnected(to: string): boolean {
-    return this.#parts.isConnected(to)
+    return this.#parts.host.isConnected(to)
   }
 
   /** Whether a peer announced that it understands an addition to the protocols; without a peer, whether all did. */
@@ -255,7 +258,7 @@ export class PeerPort {
       if (error instanceof TelepathineError && error.code === 'ERR_OVERLOAD') return false
       throw error
     }
-    this.#parts.changed()
+    this.#parts.host.kick()
     return true
   }
 

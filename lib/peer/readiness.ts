@@ -1,27 +1,25 @@
+import { deferred } from '../common/async/wait.js'
+
 /** A promise that is settled from outside, and can be renewed. */
 export class Readiness<T> {
-  readonly promise: Promise<T>
+  readonly #deferred = deferred<T>()
+  readonly promise = this.#deferred.promise
   #settled = false
-  #resolve!: (value: T) => void
-  #reject!: (error: unknown) => void
-
-  constructor() {
-    this.promise = new Promise((resolve, reject) => {
-      this.#resolve = resolve
-      this.#reject = reject
-    })
-  }
 
   resolve(value: T): void {
     this.#settled = true
-    this.#resolve(value)
+    this.#deferred.resolve(value)
   }
 
-  /** With `handled`, the error was reported elsewhere, so an unobserved promise causes no warning. */
-  reject(error: unknown, handled: boolean): void {
+  reject(error: unknown): void {
     this.#settled = true
-    if (handled) this.promise.catch(() => undefined)
-    this.#reject(error)
+    this.#deferred.reject(error)
+  }
+
+  /** For an error that was reported elsewhere: an unobserved promise causes no warning. */
+  rejectQuietly(error: unknown): void {
+    this.promise.catch(() => undefined)
+    this.reject(error)
   }
 
   /** This one, or a new one if it is settled. */
@@ -34,16 +32,16 @@ interface Named {
   readonly name: string
 }
 
-/** Peers whose `ready()` was called before `start()`, and whether they still wait. */
-const unstarted = new Map<Named, () => boolean>()
+/** Peers whose `ready()` was called before `start()`. */
+const unstarted = new Set<Named>()
 
 /**
  * Warns when the process ends while `ready()` waits for a `start()` that never came. Without timers and sockets,
  * Node.js would end silently.
  */
-export function warnIfUnstarted(peer: Named, isWaiting: () => boolean): void {
+export function warnIfUnstarted(peer: Named): void {
   if (unstarted.size === 0) process.once('beforeExit', warnUnstarted)
-  unstarted.set(peer, isWaiting)
+  unstarted.add(peer)
 }
 
 /** The peer has been started. */
@@ -52,9 +50,9 @@ export function hasStarted(peer: Named): void {
 }
 
 function warnUnstarted(): void {
-  const waiting = [...unstarted].filter(([, isWaiting]) => isWaiting())
+  const waiting = [...unstarted]
   unstarted.clear()
-  for (const [{ name }] of waiting) {
+  for (const { name } of waiting) {
     process.emitWarning(`ready() of ${name} waits for start(), which was never called`, { code: 'ERR_STOPPED' })
   }
 }

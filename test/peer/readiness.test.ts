@@ -11,7 +11,7 @@ t.test('a promise is renewed only once it is settled', async (t) => {
 
 t.test('a rejection that was reported elsewhere causes no warning', async (t) => {
   const readiness = new Readiness<number>()
-  readiness.reject(new Error('seen'), true)
+  readiness.rejectQuietly(new Error('seen'))
   await new Promise((resolve) => setImmediate(resolve))
   await t.rejects(readiness.promise, { message: 'seen' })
 })

@@ -6,6 +6,7 @@ import type { Gossip } from '../../gossip/gossip.js'
 import { parseAddress } from '../../net/address/address.js'
 import { Beliefs } from '../beliefs.js'
 import type { Announcer } from './emitter.js'
+import type { LifeCycle } from '../life-cycle.js'
 import { userKey } from '../names.js'
 import { type ClusterState, undecodable } from '../state.js'
 import { stampBytes, type Stamps } from '../stamps.js'
@@ -22,15 +23,12 @@ export interface DeliveryParts {
   readonly state: ClusterState
   readonly stamps: Stamps
   /** A handler may stop the peer: the rest of a batch is not delivered then. */
-  isRunning(): boolean
+  readonly life: LifeCycle
   /** The stamp of a key's deletion by a believer; 0: none that is remembered. */
   deletionOf(key: string): number
   /** An own key has changed. */
   wrote(): void
-  /** This peer has joined its cluster. */
-  joined(): void
   rejected(from: string, reason: string): void
-  failed(error: unknown): void
 }
 
 /** Delivers what other peers did to the user's handlers, to the listeners of the emitter, and to observers. */
@@ -54,14 +52,14 @@ export class Delivery {
         const decoded = state.decode(peer, value, stampBytes)
         if (decoded !== undecodable) this.#call(handlers, key, [peer, decoded, key, state.unixTime(deadline)])
       },
-      failed: (error) => parts.failed(error),
+      failed: (error) => parts.announcer.report(error),
     })
   }
 
   /** While the peer leaves, it reports only that others leave out its last writes. */
   notices(batch: readonly Notice[]): void {
     for (const notice of batch) {
-      if (this.#parts.isRunning()) this.#deliver(notice)
+      if (this.#parts.life.isRunning) this.#deliver(notice)
       else if (notice.kind === 'incomplete') this.#deliverIncomplete(notice)
       else if (notice.kind === 'event') this.#parts.gossip.unheard(notice.peer, notice.sequence ?? Infinity)
     }
@@ -121,7 +119,7 @@ export class Delivery {
         this.beliefs.settle()
         return void announcer.announce('drain')
       case 'joined':
-        return this.#parts.joined()
+        return this.#parts.life.hasJoined()
       case 'incomplete':
         return this.#deliverIncomplete(notice)
       case 'omitted':

@@ -15,6 +15,7 @@ export interface Announcer {
   announce(name: string, ...values: readonly unknown[]): boolean
   announceIn(family: string, name: string, ...values: readonly unknown[]): boolean
   call(handler: (...values: never[]) => unknown, name: string, values: readonly unknown[]): void
+  report(cause: unknown): void
   isHeard(name: string): boolean
   isWanted(family: string, name?: string): boolean
 }
@@ -44,6 +45,7 @@ export class Emitter extends Base {
       announce: (name, ...values) => this.announce(name, ...values),
       announceIn: (family, name, ...values) => this.announceIn(family, name, ...values),
       call: (handler, name, values) => this.call(handler, name, values),
+      report: (cause) => this.report(cause),
       isHeard: (name) => this.isHeard(name),
       isWanted: (family, name) => this.isWanted(family, name),
     }

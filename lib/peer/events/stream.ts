@@ -110,3 +110,18 @@ export class Stream<T> implements AsyncIterableIterator<T> {
 }
 
 const done = { done: true, value: undefined } as const
+
+/** The open streams of a peer, which end when it stops. */
+export class Streams {
+  readonly #open = new Set<{ end(): void }>()
+
+  open<T>(options: StreamOptions, subscribe: (push: (item: T) => void) => () => void): Stream<T> {
+    const stream = new Stream<T>(options, subscribe, (ended) => this.#open.delete(ended))
+    if (!stream.hasEnded) this.#open.add(stream)
+    return stream
+  }
+
+  end(): void {
+    for (const stream of this.#open) stream.end()
+  }
+}

@@ -1,3 +1,5 @@
+import type { Clock } from '../../common/time/clock.js'
+import type { Gossip } from '../../gossip/gossip.js'
 import { kindOf, type RejectionKind } from './rejections.js'
 
 /** A refusal this soon after the start shows that this peer does not belong to the seed's cluster. */
@@ -24,50 +26,43 @@ export interface SeedRefusal {
   readonly since: number
 }
 
-/** What {@link SeedRefusals} use of their peer. */
-export interface SeedRefusalParts {
-  readonly now: () => number
-  /** Seeds, without this peer's own address. */
-  readonly seeds: () => readonly string[]
-  /** Whether the peer behind a seed is alive. */
-  readonly isJoined: (seed: string) => boolean
-  /** Number of other live peers. */
-  readonly liveCount: () => number
-}
-
 /**
  * Seeds that refuse this peer for its release, cluster name or key, or that only UDP can reach. If most of them refuse
  * it, the peer is not ready. A rolling upgrade stops then instead of splitting the cluster.
  */
 export class SeedRefusals {
-  readonly #parts: SeedRefusalParts
+  readonly #gossip: Pick<Gossip, 'isJoined' | 'peers'>
+  readonly #clock: Pick<Clock, 'now'>
+  /** Seeds, without this peer's own address. */
+  readonly #seeds: () => readonly string[]
   /** By address. Bounded by the seeds. */
   readonly #refusals = new Map<string, { readonly refusal: SeedRefusal; lastAt: number }>()
   #startedAt = 0
 
-  constructor(parts: SeedRefusalParts) {
-    this.#parts = parts
+  constructor(gossip: Pick<Gossip, 'isJoined' | 'peers'>, clock: Pick<Clock, 'now'>, seeds: () => readonly string[]) {
+    this.#gossip = gossip
+    this.#clock = clock
+    this.#seeds = seeds
   }
 
   /** Forgets all refusals at a new start. */
   start(): void {
     this.#refusals.clear()
-    this.#startedAt = this.#parts.now()
+    this.#startedAt = this.#clock.now()
   }
 
   /** Notes a refusal at either end of a connection to an address. Only seeds count. */
   add(address: string, reason: string): void {
-    if (remedies[kindOf(reason)] === undefined || !this.#parts.seeds().includes(address)) return
-    const now = this.#parts.now()
+    if (remedies[kindOf(reason)] === undefined || !this.#seeds().includes(address)) return
+    const now = this.#clock.now()
     const since = this.#refusals.get(address)?.refusal.since ?? now
     this.#refusals.set(address, { refusal: { address, reason, since }, lastAt: now })
   }
 
   /** The seeds that refuse this peer at present. */
   get standing(): readonly SeedRefusal[] {
-    const { now, isJoined } = this.#parts
     for (const [address, { lastAt }] of this.#refusals) {
-      if (lastAt < now() - standsMs || isJoined(address)) this.#refusals.delete(address)
+      if (lastAt < this.#clock.now() - standsMs || this.#gossip.isJoined(address)) this.#refusals.delete(address)
     }
     return [...this.#refusals.values()].map(({ refusal }) => refusal)
   }
@@ -80,7 +75,7 @@ export class SeedRefusals {
     const standing = this.standing
     const [first] = standing
     if (first === undefined) return undefined
-    const live = this.#parts.liveCount()
+    const live = this.#gossip.peers('live').length
     const early = standing.filter(({ since }) => since < this.#startedAt + earlyMs)
     if (live > 0 && early.length < live) return undefined
     const who = standing.length === 1 ? `the seed ${first.address} refuses` : `${standing.length} seeds refuse`

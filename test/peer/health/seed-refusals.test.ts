@@ -12,12 +12,11 @@ import { ask, served } from '../../http/fixtures/ask.js'
 /** Refusals under a clock and a cluster that the test sets. */
 function refusals(seeds: readonly string[]) {
   const world = { now: 0, joined: [] as string[], live: 0 }
-  const refusing = new SeedRefusals({
-    now: () => world.now,
-    seeds: () => seeds,
-    isJoined: (seed) => world.joined.includes(seed),
-    liveCount: () => world.live,
-  })
+  const gossip = {
+    isJoined: (seed: string) => world.joined.includes(seed),
+    peers: () => Array.from({ length: world.live }, String),
+  }
+  const refusing = new SeedRefusals(gossip, { now: () => world.now }, () => seeds)
   return { world, refusing }
 }
 

@@ -1,0 +1,282 @@
+/** Builds the parts of a peer, connects them, and opens and closes them in order. `LifeCycle` decides when. */
+import { refuse } from './common/arguments.js'
+import { createDebug } from './common/debug.js'
+import type { Random } from './common/pure/random.js'
+import { systemClock, type Clock } from './common/time/clock.js'
+import { channels } from './diagnostics.js'
+import { Gossip } from './gossip/gossip.js'
+import { systemRandom } from './host/entropy.js'
+import { Host, type HostHandlers } from './host/host.js'
+import { Shared } from './maps/shared.js'
+import { formatAddress, isLoopback, parseAddress } from './net/address/address.js'
+import { CertificateSignatures } from './net/auth/certificate-signatures.js'
+import { Certificates } from './net/auth/certificates.js'
+import { SocketTransport } from './net/sockets.js'
+import type { Transport } from './net/transport.js'
+import { Agenda } from './peer/agenda.js'
+import type { Departure } from './peer/departure.js'
+import { Diagnosis } from './peer/diagnosis/diagnosis.js'
+import { Delivery } from './peer/events/delivery.js'
+import { EarlyEvents } from './peer/events/early-events.js'
+import type { Announcer } from './peer/events/emitter.js'
+import { Streams } from './peer/events/stream.js'
+import { Counters } from './peer/health/counters.js'
+import { warnIfOpen } from './peer/health/open-cluster.js'
+import { Problems } from './peer/health/problems.js'
+import { kindOf, Rejections } from './peer/health/rejections.js'
+import { SeedRefusals } from './peer/health/seed-refusals.js'
+import { LifeCycle, type LifeSteps, type Stoppable } from './peer/life-cycle.js'
+import type { Settings } from './peer/options.js'
+import { PeerPort, type PeerActions } from './peer/port.js'
+import { serveHTTP, type HTTPService } from './peer/serving/http.js'
+import { UserServer } from './peer/serving/user-server.js'
+import { Stamps } from './peer/stamps.js'
+import { ClusterState } from './peer/state.js'
+
+const log = createDebug('telepathine:peer')
+
+/** Channels for observers; see `diagnostics.ts`. */
+const channel = {
+  rejected: channels['telepathine:rejected'],
+  linkUp: channels['telepathine:link:up'],
+  linkDown: channels['telepathine:link:down'],
+}
+
+/** The parts of one peer. */
+export class Assembly implements LifeSteps {
+  readonly settings: Settings
+  readonly clock: Clock
+  readonly life: LifeCycle
+  readonly gossip: Gossip
+  readonly host: Host
+  readonly stamps: Stamps
+  readonly state: ClusterState
+  readonly delivery: Delivery
+  readonly peerPort: PeerPort
+  readonly shared: Shared
+  readonly agenda: Agenda
+  readonly earlyEvents: EarlyEvents
+  readonly rejections: Rejections
+  readonly counters: Counters
+  readonly streams = new Streams()
+  readonly #announcer: Announcer
+  readonly #refusals: SeedRefusals
+  /** The user's server that shares the port, with the option `server`. */
+  readonly #server: UserServer | undefined
+  /** HTTP server of this incarnation, with the option `http`. */
+  #http: HTTPService | undefined
+  #name: string
+  #port: number
+
+  constructor(
+    peer: PeerActions & Stoppable,
+    announcer: Announcer,
+    port: number,
+    settings: Settings,
+    metadata: unknown,
+  ) {
+    this.settings = settings
+    this.#announcer = announcer
+    this.#port = port
+    this.#name = formatAddress(settings.address, port)
+    this.#server = settings.server && UserServer.of(settings.server)
+    const clock = (this.clock = settings.clock ?? systemClock)
+    const random = settings.random ?? systemRandom()
+    const transport = settings.transport ?? new SocketTransport()
+    const gossip = (this.gossip = createGossip(settings, random))
+    const name = (): string => this.#name
+    const seeds = (): string[] => this.host.seeds()
+    const wrote = (): void => this.host.kick()
+    const rejected = (from: string, reason: string): void => this.#rejected(from, reason)
+
+    this.life = new LifeCycle(peer, this, announcer, clock)
+    this.agenda = new Agenda(clock)
+    this.earlyEvents = new EarlyEvents(settings.gossip.maxEventBytes)
+    const stamps = (this.stamps = new Stamps(() => clock.wall()))
+    this.rejections = new Rejections(
+      () => clock.now(),
+      (rejection) => {
+        log('%s rejected %d, among them from %s: %s', this.#name, rejection.count, rejection.address, rejection.reason)
+        announcer.announceIn('peer', 'rejected', rejection)
+      },
+    )
+    this.#refusals = new SeedRefusals(gossip, clock, seeds)
+    this.counters = new Counters({ gossip, transport, clock, rejections: this.rejections })
+    this.host = this.#createHost(transport)
+    const state = (this.state = new ClusterState({
+      gossip,
+      clock,
+      metadata,
+      seeds,
+      refusals: this.#refusals,
+      rejected,
+    }))
+    this.delivery = new Delivery({
+      announcer,
+      gossip,
+      clock,
+      state,
+      stamps,
+      life: this.life,
+      deletionOf: (key) => this.shared.deletionOf(key),
+      wrote,
+      rejected,
+    })
+    this.peerPort = new PeerPort({
+      peer,
+      gossip,
+      clock,
+      random,
+      isReal: settings.clock === undefined,
+      state,
+      counters: this.counters,
+      problems: new Problems(clock, name, settings.logger),
+      user: this.delivery,
+      host: this.host,
+      rejected,
+    })
+    this.shared = new Shared({
+      announcer,
+      gossip,
+      clock,
+      random,
+      stamps,
+      state,
+      streams: this.streams,
+      maxValueBytes: settings.maxValueBytes,
+      name,
+      wrote,
+      deleted: (key) => this.delivery.beliefs.deleted(key),
+      checkName: (given, what) => this.checkName(given, what),
+    })
+    this.peerPort.observe(this.peerPort.own(Shared, () => this.shared))
+    this.#addDiagnosis(transport)
+  }
+
+  /** Name of the peer. With port 0 or `auto` it changes at the first start. */
+  get name(): string {
+    return this.#name
+  }
+
+  get port(): number {
+    return this.#port
+  }
+
+  /** Checks the key or event of a write. @throws TelepathineError `ERR_STOPPED`, `ERR_KEY` */
+  checkName(name: unknown, what: string): void {
+    this.life.checkWritable()
+    if (typeof name === 'string' && name.length > 0) return
+    throw refuse(what, name, 'a string that is not empty', 'ERR_KEY')
+  }
+
+  async open(signal: AbortSignal): Promise<void> {
+    const { http, bind } = this.settings
+    this.#refusals.start()
+    // Visitors of a server come from everywhere, and through a proxy they look local.
+    const isLocal = this.#server === undefined && isLoopback(bind)
+    if (http) this.#http = await serveHTTP(this.peerPort, { ...http, isLocal })
+    this.#server?.take(http?.path, this.#http)
+    this.#name = await this.host.start(this.#port, signal).catch((error: unknown) => {
+      throw this.#server?.failed(error) ?? error
+    })
+    const now = this.clock.now()
+    for (const { name, data, expiresAt, forNewcomers } of this.earlyEvents.take(now)) {
+      this.gossip.say(name, data, expiresAt - now, false, now, forNewcomers)
+    }
+    this.host.kick()
+    this.#port = parseAddress(this.#name).port
+  }
+
+  run(): void {
+    warnIfOpen(this.settings)
+    this.agenda.start()
+    this.peerPort.started()
+  }
+
+  drain(): void {
+    this.#http?.drain()
+  }
+
+  beforeStop(): readonly Promise<unknown>[] {
+    return this.peerPort.beforeStop()
+  }
+
+  endStreams(): void {
+    this.streams.end()
+  }
+
+  halt(): void {
+    this.peerPort.stopping()
+    this.agenda.stop()
+  }
+
+  async close(departure: Departure | undefined): Promise<void> {
+    // HTTP answers with a refusal until the port is closed
+    await this.#http?.close()
+    const unconfirmed = await this.host.stop(departure?.timeoutMs ?? 0)
+    departure?.ended(this.#name, unconfirmed)
+    this.#http = undefined
+  }
+
+  async closeHTTP(): Promise<void> {
+    await this.#http?.close()
+    this.#http = undefined
+  }
+
+  #createHost(transport: Transport): Host {
+    const { address, bind, findsAddress, addressMap, security, snapshot, http } = this.settings
+    const owner: HostHandlers = {
+      notices: (batch) => (this.peerPort.isRunning ? this.peerPort : this.delivery).notices(batch),
+      frame: (bytes, from) => this.peerPort.frame(bytes, from),
+      linkUp: (peer) => {
+        if (channel.linkUp.hasSubscribers) channel.linkUp.publish({ self: this.#name, peer })
+        this.peerPort.linkUp(peer)
+      },
+      linkDown: (peer, how) => {
+        if (channel.linkDown.hasSubscribers) channel.linkDown.publish({ self: this.#name, peer, how })
+        this.peerPort.linkDown(peer, how)
+      },
+      drained: (peer) => this.peerPort.drained(peer),
+      rejected: (from, reason) => this.#rejected(from, reason),
+      failed: (error) => this.#announcer.report(error),
+      ...(http && { http: (socket, head) => (this.#http ? this.#http.accept(socket, head) : void socket.destroy()) }),
+      server: this.#server,
+    }
+    const machine = { gossip: this.gossip, transport, clock: this.clock, owner }
+    const copiesFrames = this.settings.transport !== undefined
+    return new Host({ ...machine, copiesFrames, address, bind, findsAddress, addressMap, security, snapshot })
+  }
+
+  #addDiagnosis(transport: Transport): void {
+    const { gossip, clock, peerPort, settings } = this
+    // in virtual time it runs only for a logger or HTTP, so that other runs keep their course
+    if (!peerPort.isReal && !settings.http && !settings.logger) return
+    const diagnosis = new Diagnosis({
+      gossip,
+      transport,
+      clock,
+      problems: peerPort.problems,
+      seeds: () => this.host.seeds(),
+      advertise: (name, value) => peerPort.advertise(name, value),
+    })
+    peerPort.observe(peerPort.own(Diagnosis, () => diagnosis))
+  }
+
+  #rejected(address: string, reason: string): void {
+    const diagnosis = this.peerPort.owned(Diagnosis)
+    if (diagnosis?.explains(reason) === true) return
+    diagnosis?.rejected(address, reason)
+    if (channel.rejected.hasSubscribers) {
+      channel.rejected.publish({ self: this.#name, address, reason, kind: kindOf(reason) })
+    }
+    this.#refusals.add(address, reason)
+    this.rejections.add(address, reason)
+  }
+}
+
+function createGossip({ gossip, security }: Settings, random: Random): Gossip {
+  const signatures = security instanceof Certificates ? new CertificateSignatures(security) : undefined
+  // not from `random`: the seed changes no result, so repeatable runs do not need it
+  const hashSeed = Math.floor(Math.random() * 2 ** 31)
+  return new Gossip({ ...gossip, hashSeed }, random, signatures)
+}

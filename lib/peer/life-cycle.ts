@@ -1,0 +1,219 @@
+/** Starts and stops a peer: its one state, and the promises of `ready()`, `joined()` and `stop()`. */
+import { sleep } from '../common/async/wait.js'
+import { createDebug } from '../common/debug.js'
+import { TelepathineError } from '../common/errors.js'
+import { awaited, type Clock } from '../common/time/clock.js'
+import { Departure } from './departure.js'
+import type { Announcer } from './events/emitter.js'
+import { hasStarted, Readiness, warnIfUnstarted } from './readiness.js'
+
+const log = createDebug('telepathine:peer')
+
+/** The steps of a start and a stop, in their order. `lib/assembly.ts` performs them. */
+export interface LifeSteps {
+  readonly name: string
+  /** Binds the port and begins an incarnation. If it rejects, {@link LifeSteps.closeHTTP} follows. */
+  open(signal: AbortSignal): Promise<void>
+  /** Starts timers and layers. */
+  run(): void
+  /** Reports the peer as not ready, while it still runs. */
+  drain(): void
+  /** Returns the promises of the layers that have unconfirmed messages. */
+  beforeStop(): readonly Promise<unknown>[]
+  endStreams(): void
+  /** Stops layers and timers. Their last writes still go out. */
+  halt(): void
+  /** Leaves the cluster and closes the port. */
+  close(departure: Departure | undefined): Promise<void>
+  closeHTTP(): Promise<void>
+}
+
+/** The public object. A drain ends with its `stop()`, which a subclass may override. */
+export interface Stoppable {
+  readonly name: string
+  stop(): Promise<void>
+}
+
+type State =
+  /** Not started yet, or the start has failed. Writes wait for the next start. */
+  | { readonly kind: 'idle' }
+  | { readonly kind: 'starting'; readonly cancel: AbortController; readonly begun: Promise<void> }
+  /** Also while a {@link Departure} waits for the layers. */
+  | { readonly kind: 'running' }
+  /** The peer still runs, but `/readyz` answers 503. */
+  | { readonly kind: 'draining'; readonly cancel: AbortController; readonly stopped: Promise<void> }
+  | { readonly kind: 'stopping' }
+  /** The peer has left its cluster. Writes are refused. */
+  | { readonly kind: 'stopped' }
+
+/** The checked options of `stop()`. */
+export interface StopSettings {
+  readonly drainMS: number
+  readonly timeoutMS: number
+  readonly isTimeoutGiven: boolean
+}
+
+/** The life cycle of a peer. Its methods are those of `Telepathine`, which documents them. */
+export class LifeCycle {
+  readonly #peer: Stoppable
+  readonly #steps: LifeSteps
+  readonly #announcer: Announcer
+  readonly #clock: Clock
+  /** Callbacks of `start()` that wait until the peer runs. */
+  readonly #callbacks = new Set<(peer: never) => unknown>()
+  #state: State = { kind: 'idle' }
+  /** The latest stop of a running peer. */
+  #departure: Departure | undefined
+  /** Resolves when the latest stop has closed everything. The next start waits for it. */
+  #closed: Promise<void> = Promise.resolve()
+  #ready = new Readiness<object>()
+  #joined = new Readiness<object>()
+
+  constructor(peer: Stoppable, steps: LifeSteps, announcer: Announcer, clock: Clock) {
+    this.#peer = peer
+    this.#steps = steps
+    this.#announcer = announcer
+    this.#clock = clock
+  }
+
+  get isRunning(): boolean {
+    const { kind } = this.#state
+    return kind === 'running' || kind === 'draining'
+  }
+
+  /** @throws TelepathineError `ERR_STOPPED` from a stop until the next start */
+  checkWritable(): void {
+    const { kind } = this.#state
+    if (kind === 'stopping' || kind === 'stopped') {
+      throw new TelepathineError('ERR_STOPPED', `${this.#steps.name} is stopped; start() it again first`)
+    }
+  }
+
+  ready(): Promise<object> {
+    if (this.#state.kind === 'idle') warnIfUnstarted(this.#peer)
+    return this.#ready.promise
+  }
+
+  joined(): Promise<object> {
+    return this.#joined.promise
+  }
+
+  /** The peer holds what its cluster held. */
+  hasJoined(): void {
+    this.#joined.resolve(this.#peer)
+  }
+
+  /** The peer has a new seed, so `joined()` waits again. */
+  joinsAgain(): void {
+    this.#joined = this.#joined.renewed()
+  }
+
+  start(callback?: (peer: never) => unknown): void {
+    if (callback !== undefined) this.#callbacks.add(callback)
+    this.#departure?.endWait()
+    if (this.isRunning) return queueMicrotask(() => this.#runCallbacks())
+    if (this.#state.kind === 'starting') return
+    hasStarted(this.#peer)
+    this.#renewPromises()
+    const cancel = new AbortController()
+    this.#state = { kind: 'starting', cancel, begun: this.#begin(cancel.signal) }
+  }
+
+  /** Never rejects: errors go to `error` and `ready()`. */
+  async #begin(signal: AbortSignal): Promise<void> {
+    try {
+      await this.#closed
+      await this.#steps.open(signal)
+      if (signal.aborted) return
+      this.#state = { kind: 'running' }
+      this.#steps.run()
+      this.#runCallbacks()
+      // a callback may have stopped the peer
+      if (!this.isRunning) return
+      this.#announcer.announce('start', this.#peer)
+      this.#ready.resolve(this.#peer)
+      log('%s runs', this.#steps.name)
+    } catch (error) {
+      if (signal.aborted) return
+      await this.#steps.closeHTTP()
+      if (!signal.aborted) this.#state = { kind: 'idle' }
+      log('%s cannot start: %s', this.#steps.name, error)
+      // a listener of `error` may start the peer again, which renews the promise
+      const ready = this.#ready
+      this.#joined.rejectQuietly(error)
+      if (this.#announcer.announce('error', error)) ready.rejectQuietly(error)
+      else ready.reject(error)
+    }
+  }
+
+  #runCallbacks(): void {
+    const callbacks = [...this.#callbacks]
+    this.#callbacks.clear()
+    for (const callback of callbacks) this.#announcer.call(callback, 'start', [this.#peer])
+  }
+
+  stop({ drainMS, timeoutMS, isTimeoutGiven }: StopSettings): Promise<void> {
+    const waiting = this.#departure?.waiting
+    if (this.#state.kind === 'running' && waiting === undefined) this.#departure = new Departure(timeoutMS)
+    const departure = this.isRunning || this.#state.kind === 'stopping' ? this.#departure : undefined
+    if (isTimeoutGiven) departure?.limit(timeoutMS)
+    const stopped = waiting ?? (drainMS > 0 && this.isRunning ? this.#drain(drainMS) : this.#stopAfterLayers())
+    return isTimeoutGiven && departure !== undefined ? stopped.then(() => departure.check()) : stopped
+  }
+
+  /** Stops the peer after `ms`, unless a plain `stop()` comes first. */
+  #drain(ms: number): Promise<void> {
+    this.#steps.drain()
+    if (this.#state.kind === 'draining') return this.#state.stopped
+    const cancel = new AbortController()
+    const stopped = awaited(this.#clock, sleep(this.#clock, ms, cancel.signal)).then(() =>
+      cancel.signal.aborted ? (this.#departure?.waiting ?? this.#closed) : this.#peer.stop(),
+    )
+    this.#state = { kind: 'draining', cancel, stopped }
+    return stopped
+  }
+
+  #stopAfterLayers(): Promise<void> {
+    if (this.#state.kind === 'draining') {
+      this.#state.cancel.abort()
+      this.#state = { kind: 'running' }
+    }
+    const pending = this.isRunning ? this.#steps.beforeStop() : []
+    if (pending.length > 0) this.#steps.drain()
+    return this.#departure?.waitFor(pending, this.#clock, () => this.#stopNow()) ?? this.#stopNow()
+  }
+
+  #stopNow(): Promise<void> {
+    if (this.#state.kind === 'stopping') return this.#closed
+    this.#steps.endStreams()
+    if (this.isRunning) this.#steps.halt()
+    const error = new TelepathineError('ERR_STOPPED', `${this.#steps.name} was stopped`)
+    const state = this.#state
+    if (state.kind === 'starting') {
+      this.#state = { kind: 'stopping' }
+      state.cancel.abort(error)
+      this.#closed = state.begun.then(() => this.#close())
+    } else if (this.isRunning) {
+      this.#state = { kind: 'stopping' }
+      this.#closed = this.#close().then(() => {
+        log('%s has stopped', this.#steps.name)
+        this.#announcer.announce('stop', this.#peer)
+      })
+    }
+    this.#renewPromises()
+    this.#ready.rejectQuietly(error)
+    this.#joined.rejectQuietly(error)
+    return this.#closed
+  }
+
+  async #close(): Promise<void> {
+    await this.#steps.close(this.#departure)
+    // a peer that has never run has not left a cluster
+    if (this.#state.kind === 'stopping') this.#state = { kind: this.#departure === undefined ? 'idle' : 'stopped' }
+  }
+
+  #renewPromises(): void {
+    this.#ready = this.#ready.renewed()
+    this.#joined = this.#joined.renewed()
+  }
+}
