@@ -62,8 +62,8 @@ const bundle = await rolldown({
 /** What the threads of queues share with a peer. They would load all of the peer's chunk for one such module. */
 const forQueueThreads = new RegExp(
   String.raw`[\\/](${[
-    'common/(errors|debug|pure/bounded|time/clock)',
-    'queue/(attempts|capabilities|predecessors|remote|timers)',
+    'common/(errors|debug|thrown|async/(retry|timers|wait)|pure/bounded|time/clock)',
+    'queue/(attempts|capabilities|predecessors)',
     'msgpackr/(index|pack|unpack)',
   ]
     .join('|')

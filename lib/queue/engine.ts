@@ -24,6 +24,18 @@ export interface NewJob {
   readonly after?: Predecessors | undefined
 }
 
+/**
+ * What became of a new job.
+ *
+ * - `stored`: the queue has it.
+ * - `dropped`: its token is known. The job was not stored and never will be.
+ * - `known`: its token is known, perhaps from an earlier try of the same call. The job may be stored.
+ */
+export type AddResult = 'stored' | 'dropped' | 'known'
+
+/** `bytes`: those of the job, if the engine is certain that no copy of it is left. */
+export type DiscardResult = { readonly kind: 'missing' } | { readonly kind: 'discarded'; readonly bytes?: Uint8Array }
+
 /** The jobs that must succeed before another one begins. One that is unknown when that is stored counts as done. */
 export interface Predecessors {
   readonly tokens: readonly string[]
@@ -233,11 +245,8 @@ export interface Engine extends Capabilities {
   readonly random?: Random | undefined
   /** Publishes for which peer this engine holds jobs. Called before the first {@link Engine.consume}. */
   join(peer: string): Promise<void>
-  /**
-   * Stores a job. MUST NOT resolve before the job would survive a crash of this process and of the engine. Resolves to
-   * false only if the job was not stored and never will be, as its token is known.
-   */
-  add(job: NewJob): Promise<boolean | void>
+  /** Stores a job. MUST NOT resolve before the job would survive a crash of this process and of the engine. */
+  add(job: NewJob): Promise<AddResult>
   /**
    * Delivers jobs of a service, the oldest of the highest priority first, with at most `concurrency` unsettled ones.
    * A held job MUST NOT be delivered to another consumer while this process lives, even if its event loop is blocked.
@@ -266,11 +275,8 @@ export interface Engine extends Capabilities {
   dead(service: string, limit: number): Promise<DeadLetter[]>
   /** Returns a dead letter to the queue, with all its attempts. False if there is no such dead letter. */
   revive(token: string): Promise<boolean>
-  /**
-   * Removes a dead letter and stores this outcome. False if there is no such dead letter. Resolves to the job's bytes
-   * if the engine is certain that no copy of the job is left.
-   */
-  discard(token: string, outcome: Uint8Array): Promise<Uint8Array | boolean>
+  /** Removes a dead letter and stores this outcome. */
+  discard(token: string, outcome: Uint8Array): Promise<DiscardResult>
   /** The number of jobs by service, for the services that the engine knows. */
   depths(): Promise<Depth[]>
   /** Stores a large value; with `expires` only as long as an outcome. */

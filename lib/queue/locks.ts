@@ -1,12 +1,12 @@
 import { describe, refuse } from '../common/arguments.js'
-import type { Clock } from '../common/time/clock.js'
+import { keepAlive, keepingAlive } from '../common/async/timers.js'
+import { deferred, settledWithin } from '../common/async/wait.js'
+import { afterLong, type Clock } from '../common/time/clock.js'
 import { checkSignal, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import { TelepathineError } from '../common/errors.js'
 import { need } from './capabilities.js'
 import type { Engine, EngineLock } from './engine.js'
-import { settled } from './remote.js'
-import { afterAlive } from './timers.js'
 
 const waitMsDefault = 30_000
 const nameBytesMax = 200
@@ -68,8 +68,8 @@ export class Locks {
     }
     if (signal?.aborted === true) onAbort()
     signal?.addEventListener('abort', onAbort)
-    let isOver = (): void => undefined
-    this.#uses.set(abort, new Promise<void>((resolve) => (isOver = resolve)))
+    const ended = deferred()
+    this.#uses.set(abort, ended.promise)
     try {
       held.signal.throwIfAborted()
       const lock = await this.#acquire(name, wait, waitMs, (why) => abort(new TelepathineError('ERR_QUEUE', why)))
@@ -81,12 +81,12 @@ export class Locks {
         }
         return await act({ signal: held.signal, token: lock.token })
       } finally {
-        if (lock !== undefined) await settled(lock.release(), endMs, this.#clock)
+        if (lock !== undefined) await settledWithin(keepingAlive(this.#clock), endMs, [lock.release()])
       }
     } finally {
       signal?.removeEventListener('abort', onAbort)
       this.#uses.delete(abort)
-      isOver()
+      ended.resolve()
     }
   }
 
@@ -94,7 +94,8 @@ export class Locks {
   async end(why: string): Promise<void> {
     const uses = [...this.#uses]
     for (const [abort] of uses) abort(new TelepathineError('ERR_QUEUE', why))
-    if (uses.length > 0) await settled(Promise.all(uses.map(([, ended]) => ended)), endMs, this.#clock)
+    const ends = uses.map(([, ended]) => ended)
+    if (ends.length > 0) await settledWithin(keepingAlive(this.#clock), endMs, ends)
   }
 
   async #acquire(
@@ -106,11 +107,13 @@ export class Locks {
     const { signal } = wait
     const locks = need(this.#engine, 'locks', 'lock')
     if (waitMs === 0) wait.abort()
-    const cancelTimer = afterAlive(this.#clock, waitMs, () => wait.abort())
+    const cancelTimer = afterLong(this.#clock, waitMs, () => wait.abort())
+    const letEnd = keepAlive(this.#clock)
     try {
       return await locks.lock({ name, signal, lost })
     } finally {
       cancelTimer()
+      letEnd()
     }
   }
 }

@@ -1,4 +1,5 @@
 import { refuse } from '../common/arguments.js'
+import { codeOf, messageOf } from '../common/thrown.js'
 import { type Clock, systemClock } from '../common/time/clock.js'
 import { OptionReader } from '../common/options.js'
 import { TelepathineError } from '../common/errors.js'
@@ -113,7 +114,7 @@ export class Queue {
       await this.engine.backup.copyTo(folder)
     } catch (cause) {
       if (cause instanceof TelepathineError) throw cause
-      throw new TelepathineError('ERR_QUEUE', `no backup in ${folder}: ${(cause as Error).message}`, { cause })
+      throw new TelepathineError('ERR_QUEUE', `no backup in ${folder}: ${messageOf(cause)}`, { cause })
     }
   }
 
@@ -200,7 +201,7 @@ export function settingsOf(options: QueueOptions): EngineSettings {
 }
 
 function isMissing(error: unknown): boolean {
-  return error instanceof Error && (error as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND'
+  return codeOf(error) === 'ERR_MODULE_NOT_FOUND'
 }
 
 function missing(url: string, packages: readonly string[], cause: unknown): TelepathineError {

@@ -3,18 +3,35 @@ import { afterLong, type Clock, delayMsMax } from '../time/clock.js'
 /** The part of a clock that waiting needs. */
 export type Timers = Pick<Clock, 'after'>
 
-/** Timers of a clock that keep a real process alive. Those of the clock itself let it end. */
+/** The timers of the system, which keep the process alive. For code that never runs in a simulation. */
+export const aliveTimers: Timers = {
+  after(ms, run) {
+    const timer = setTimeout(run, ms)
+    return () => clearTimeout(timer)
+  },
+}
+
+/** Keeps a real process alive; returns a function that ends that. */
+export function keepAlive(clock: Clock): () => void {
+  const timer = clock.simulated === undefined ? setInterval(() => undefined, delayMsMax) : undefined
+  return () => clearInterval(timer)
+}
+
+/**
+ * Timers of a clock that keep a real process alive. Those of the clock itself let it end. A wait for Infinity sets no
+ * timer, and needs {@link keepAlive}.
+ */
 export function keepingAlive(clock: Clock): Timers {
   if (clock.simulated !== undefined) return clock
   return {
     after(ms, run) {
-      const alive = setInterval(() => undefined, delayMsMax)
+      const letEnd = keepAlive(clock)
       const cancel = clock.after(ms, () => {
-        clearInterval(alive)
+        letEnd()
         run()
       })
       return () => {
-        clearInterval(alive)
+        letEnd()
         cancel()
       }
     },

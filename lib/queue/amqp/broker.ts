@@ -1,10 +1,10 @@
 import type { ChannelModel } from 'amqplib'
 import { retry } from '../../common/async/retry.js'
-import { keepingAlive } from '../../common/async/timers.js'
-import { systemClock } from '../../common/time/clock.js'
+import { aliveTimers } from '../../common/async/timers.js'
+import { sleep, within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { messageOf } from '../remote.js'
+import { messageOf, toError } from '../../common/thrown.js'
 import { BrokerConnection, type OperationLimits } from './connection.js'
 
 const log = createDebug('telepathine:queue')
@@ -83,31 +83,28 @@ export class BrokerClient {
    * @param factor limits each try to this multiple of `persistMs`
    * @throws TelepathineError `ERR_QUEUE` by rejection
    */
-  async persist<T>(
-    operation: (connection: BrokerConnection, tries: number) => Promise<T>,
-    factor = tryFactor,
-  ): Promise<T> {
+  persist<T>(operation: (connection: BrokerConnection, tries: number) => Promise<T>, factor = tryFactor): Promise<T> {
     const { persistMs } = this.#parts
     const limits: OperationLimits = { blockedMs: persistMs, totalMs: factor * persistMs }
     const until = Date.now() + persistMs
     let tries = 0
-    for (let waitMs = againMs; ; waitMs = Math.min(2 * waitMs, againMsMax)) {
-      let cause: unknown
-      try {
-        const connection = this.#connection
-        if (connection !== undefined) return await connection.run(() => operation(connection, tries++), limits)
-        cause = new Error('not connected')
-      } catch (error) {
-        cause = error
-      }
-      if (this.isClosed || Date.now() > until || cause instanceof TelepathineError) {
-        throw cause instanceof TelepathineError
-          ? cause
-          : new TelepathineError('ERR_QUEUE', `RabbitMQ: ${messageOf(cause)}`, { cause })
-      }
-      log('%s', messageOf(cause))
-      await new Promise((resolve) => setTimeout(resolve, waitMs))
+    const run = (): Promise<T> => {
+      const connection = this.#connection
+      if (connection === undefined) throw new Error('not connected')
+      return connection.run(() => operation(connection, tries++), limits)
     }
+    return retry(run, {
+      timers: aliveTimers,
+      pauseMs: againMs,
+      pauseMsMax: againMsMax,
+      failed: (cause) => {
+        if (cause instanceof TelepathineError) throw cause
+        if (this.isClosed || Date.now() > until) {
+          throw new TelepathineError('ERR_QUEUE', `RabbitMQ: ${messageOf(cause)}`, { cause })
+        }
+        log('%s', messageOf(cause))
+      },
+    })
   }
 
   /** Ends the connection, which returns all held jobs to their queues. */
@@ -133,7 +130,7 @@ export class BrokerClient {
   async #declare(connection: BrokerConnection): Promise<void> {
     const until = Date.now() + this.#parts.persistMs
     await retry(() => this.#parts.prepare(connection), {
-      timers: keepingAlive(systemClock),
+      timers: aliveTimers,
       pauseMs: againMs,
       failed: (error) => {
         if (connection.isLost || this.isClosed || Date.now() > until) throw error
@@ -144,30 +141,18 @@ export class BrokerClient {
 
   async #reconnect(): Promise<void> {
     this.#connection = undefined
-    while (!this.isClosed) {
-      await new Promise((resolve) => setTimeout(resolve, againMs))
-      try {
-        await this.connect()
-        break
-      } catch (error) {
-        log('%s', messageOf(error))
-      }
+    await sleep(aliveTimers, againMs)
+    const connect = async (): Promise<void> => {
+      if (!this.isClosed) await this.connect()
     }
+    await retry(connect, { timers: aliveTimers, pauseMs: againMs, failed: (error) => log('%s', messageOf(error)) })
     this.#parts.reconnected()
   }
 }
 
 /** Rejects when the signal is aborted, as amqplib does not settle all of its promises when a connection ends. */
-async function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
-  let end = (): void => undefined
-  const aborted = new Promise<never>((_, reject) => {
-    end = () => reject(signal.reason as Error)
-    signal.addEventListener('abort', end)
-    if (signal.aborted) end()
-  })
-  try {
-    return await Promise.race([promise, aborted])
-  } finally {
-    signal.removeEventListener('abort', end)
-  }
+async function unlessAborted<T extends object>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+  const result = await within(aliveTimers, Infinity, promise, signal)
+  if (result === undefined) throw toError(signal.reason)
+  return result
 }

@@ -1,6 +1,7 @@
 import type { ConfirmChannel, ConsumeMessage, Options } from 'amqplib'
+import { deferred } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
-import { messageOf } from '../remote.js'
+import { messageOf } from '../../common/thrown.js'
 import { type BrokerConnection, publishOver } from './connection.js'
 import { newMark, returnsOf } from './header.js'
 import { markPrefix } from './outcomes.js'
@@ -172,12 +173,8 @@ export class Reading {
 
   /** @param silenceMs longest time without progress @param why the error message after that time */
   constructor(silenceMs: number, why: string) {
-    let resolve: () => void = () => undefined
-    let reject: (error: Error) => void = () => undefined
-    this.ended = new Promise<void>((resolveEnded, rejectEnded) => {
-      resolve = resolveEnded
-      reject = rejectEnded
-    })
+    const { promise, resolve, reject } = deferred()
+    this.ended = promise
     // it may fail before the caller waits for it
     this.ended.catch(() => undefined)
     this.#resolve = resolve

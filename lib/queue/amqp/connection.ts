@@ -1,7 +1,8 @@
 import type { Channel, ChannelModel, ConfirmChannel, Message, Options } from 'amqplib'
+import { aliveTimers, every } from '../../common/async/timers.js'
+import { deferred, settledWithin, within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { settled, within } from '../remote.js'
 import { markPrefix } from './outcomes.js'
 import { QueueDeclarations } from './queues.js'
 
@@ -86,23 +87,20 @@ export class BrokerConnection {
   async run<T>(operation: () => Promise<T>, { blockedMs, totalMs }: OperationLimits): Promise<T> {
     if (this.isLost) throw new Error(connectionLost)
     if (this.#blockedBy !== undefined) throw new Error(this.#silenceReason())
-    let timer: NodeJS.Timeout | undefined
-    let fail: (error: Error) => void = () => undefined
+    const { promise, resolve, reject } = deferred<T>()
+    this.#operations.add(reject)
+    let waitedMs = 0
+    const stopChecks = every(aliveTimers, blockedMs, () => {
+      waitedMs += blockedMs
+      if (this.#blockedBy === undefined && waitedMs < totalMs) return
+      reject(new TelepathineError('ERR_QUEUE', `RabbitMQ: ${this.#silenceReason()}`))
+    })
     try {
-      return await new Promise<T>((resolve, reject) => {
-        fail = reject
-        this.#operations.add(fail)
-        let waitedMs = 0
-        timer = setInterval(() => {
-          waitedMs += blockedMs
-          if (this.#blockedBy === undefined && waitedMs < totalMs) return
-          reject(new TelepathineError('ERR_QUEUE', `RabbitMQ: ${this.#silenceReason()}`))
-        }, blockedMs)
-        operation().then(resolve, reject)
-      })
+      operation().then(resolve, reject)
+      return await promise
     } finally {
-      clearInterval(timer)
-      this.#operations.delete(fail)
+      stopChecks()
+      this.#operations.delete(reject)
     }
   }
 
@@ -138,10 +136,10 @@ export class BrokerConnection {
     const isConfirmed = publishOver(prober, queue, Buffer.alloc(0), options).then(
       () => !this.#returnedProbes.delete(correlationId),
     )
-    const isDeliverable = await within(isConfirmed, probeMs)
+    const isDeliverable = await within(aliveTimers, probeMs, isConfirmed)
     if (isDeliverable !== undefined) return isDeliverable
     await this.publish('', otherQueue, new Uint8Array(0), { messageId: markPrefix })
-    const isLateDeliverable = await within(isConfirmed, 0)
+    const isLateDeliverable = await within(aliveTimers, 0, isConfirmed)
     if (isLateDeliverable === undefined) prober.close().catch(() => undefined)
     return isLateDeliverable
   }
@@ -186,7 +184,7 @@ export class BrokerConnection {
   }
 
   async close(): Promise<void> {
-    await settled(this.#model.close(), closeMs)
+    await settledWithin(aliveTimers, closeMs, [this.#model.close()])
     this.#socketAbort.abort()
   }
 }

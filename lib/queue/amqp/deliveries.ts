@@ -1,8 +1,11 @@
 import type { Channel, ConsumeMessage } from 'amqplib'
+import { retry } from '../../common/async/retry.js'
+import { aliveTimers } from '../../common/async/timers.js'
+import { settledWithin, sleep } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
+import { messageOf } from '../../common/thrown.js'
 import { firstAttempt, nextAttempt } from '../attempts.js'
 import type { Delivery, EngineConsumer } from '../engine.js'
-import { messageOf, settled } from '../remote.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
 import { decodeHeader, type JobHeader, returnsOf, revisionOf } from './header.js'
@@ -87,10 +90,7 @@ export class BrokerDeliveries {
       stop: async () => {
         consumer.isStopped = true
         const cancelled = consumer.channel?.cancel(consumer.tag).catch(() => undefined)
-        await settled(
-          Promise.resolve(cancelled).then(() => this.#closeIdle(consumer)),
-          stopMs,
-        )
+        await settledWithin(aliveTimers, stopMs, [Promise.resolve(cancelled).then(() => this.#closeIdle(consumer))])
       },
     }
   }
@@ -178,7 +178,7 @@ export class BrokerDeliveries {
     if (!consumer.isStopped || [...this.#held.values()].some((held) => held.consumer === consumer)) return
     const { channel } = consumer
     consumer.channel = undefined
-    if (channel !== undefined) await settled(channel.close(), stopMs)
+    if (channel !== undefined) await settledWithin(aliveTimers, stopMs, [channel.close()])
   }
 
   /** Starts a consumer again whose channel the broker has closed, for example because a job was held for too long. */
@@ -220,14 +220,12 @@ export class BrokerDeliveries {
       isLatest: false,
     }
     this.#held.set(delivery.id, delivery)
-    for (let waitMs = againMs; this.#isHeld(delivery); waitMs = Math.min(2 * waitMs, againMsMax)) {
-      try {
-        return await this.#examine(delivery)
-      } catch (error) {
-        log('%s: %O', consumer.service, error)
-      }
-      await new Promise((resolve) => setTimeout(resolve, waitMs))
-    }
+    await retry(() => (this.#isHeld(delivery) ? this.#examine(delivery) : Promise.resolve()), {
+      timers: aliveTimers,
+      pauseMs: againMs,
+      pauseMsMax: againMsMax,
+      failed: (error) => log('%s: %O', consumer.service, error),
+    })
   }
 
   /** Passes a job to its consumer, unless it is delayed, or another job has its key. */
@@ -238,7 +236,7 @@ export class BrokerDeliveries {
       if (!held.isDoubtful || (await this.#isLatest(held))) await this.requeue(held, leftMs, false)
       return
     }
-    if (leftMs > 0) await new Promise((resolve) => setTimeout(resolve, leftMs))
+    if (leftMs > 0) await sleep(aliveTimers, leftMs)
     if (header.isKeyed && !((await this.#hasKey(held)) && this.#isHeld(held))) return
     const { id, token, service, bytes, attempt, isDoubtful } = held
     consumer.deliver({ id, token, service, bytes, attempt, isDoubtful })
@@ -276,7 +274,7 @@ export class BrokerDeliveries {
     if (isValid === false) await this.#acknowledge(delivery)
     if (isValid !== undefined) return isValid
     if (delivery.isDoubtful && !delivery.isLatest) return true
-    await new Promise((resolve) => setTimeout(resolve, keyAgainMs))
+    await sleep(aliveTimers, keyAgainMs)
     if (this.#isHeld(delivery)) await this.requeue(delivery, 0, false)
     return false
   }

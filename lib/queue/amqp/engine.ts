@@ -22,6 +22,8 @@
  */
 import type { ConsumeMessage } from 'amqplib'
 import { TelepathineError } from '../../common/errors.js'
+import { messageOf } from '../../common/thrown.js'
+import { decodeDeadLetter, encodeDeadLetter } from '../dead-letter.js'
 import { browse, type BrowseOptions } from './browse.js'
 import { BrokerClient, type Connect, transferFactor } from './broker.js'
 import { BrokerDeliveries } from './deliveries.js'
@@ -32,16 +34,17 @@ import { OutcomeStream } from './outcome-stream.js'
 import { classic, quorum, singleConsumer } from './queues.js'
 import { firstAttempt } from '../attempts.js'
 import type {
+  AddResult,
   DeadLetter,
   Delivery,
   Depth,
+  DiscardResult,
   Engine,
   EngineConsumer,
   EngineSettings,
   NewJob,
   OutcomeListener,
 } from '../engine.js'
-import { decodeDeadLetter, encodeDeadLetter, messageOf } from '../remote.js'
 
 const heartbeatSeconds = 30
 const persistMsDefault = 15_000
@@ -120,11 +123,11 @@ export class AMQPEngine implements Engine {
     // not needed: the broker notices lost connections itself
   }
 
-  async add({ token, service, bytes, delayMs, isKeyed }: NewJob): Promise<boolean> {
-    if (isKeyed && (await this.#keys.isKnown(token))) return false
+  async add({ token, service, bytes, delayMs, isKeyed }: NewJob): Promise<AddResult> {
+    if (isKeyed && (await this.#keys.isKnown(token))) return 'dropped'
     const header = { attempt: firstAttempt, jobId: newMark(), serial: 0, isKeyed, dueAt: Date.now() + delayMs }
     await this.#jobs.publish({ service, token, bytes }, header)
-    return true
+    return 'stored'
   }
 
   consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
@@ -200,11 +203,12 @@ export class AMQPEngine implements Engine {
     })
   }
 
-  async discard(token: string, outcome: Uint8Array): Promise<boolean> {
-    return this.#takeDeadLetter(token, async () => {
+  async discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
+    const isTaken = await this.#takeDeadLetter(token, async () => {
       await this.#outcomes.store(token, outcome)
       return true
     })
+    return { kind: isTaken ? 'discarded' : 'missing' }
   }
 
   /** AMQP counts only waiting messages, and only in queues whose names are known. */

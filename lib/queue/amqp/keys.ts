@@ -1,5 +1,6 @@
+import { aliveTimers } from '../../common/async/timers.js'
+import { within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
-import { within } from '../remote.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
 import { newMark } from './header.js'
@@ -61,7 +62,7 @@ export class JobKeys {
    */
   isValid(token: string, jobId: string): Promise<boolean | undefined> {
     return this.#broker.persist(async (connection) => {
-      const valid = await within(this.#register(connection, this.#queueOf(token), jobId), declareMs)
+      const valid = await within(aliveTimers, declareMs, this.#register(connection, this.#queueOf(token), jobId))
       return valid === undefined ? undefined : valid === jobId
     })
   }

@@ -1,7 +1,7 @@
 import type { Options } from 'amqplib'
 import { createDebug } from '../../common/debug.js'
 import type { OutcomeListener } from '../engine.js'
-import { startWatch } from '../remote.js'
+import { startWatch } from '../watch.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
 import { claimPrefix, OutcomeCache } from './outcomes.js'

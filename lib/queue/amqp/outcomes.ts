@@ -1,4 +1,6 @@
 import { randomBytes } from 'node:crypto'
+import { aliveTimers } from '../../common/async/timers.js'
+import { deferred, within } from '../../common/async/wait.js'
 import type { OutcomeListener } from '../engine.js'
 
 /** Limits of the outcomes in memory. */
@@ -90,18 +92,16 @@ export class OutcomeCache {
   async #passMark(writeMark: (mark: string) => Promise<void>): Promise<void> {
     this.#markCount++
     const mark = `${markPrefix}${randomBytes(9).toString('base64url')}`
-    let timer: NodeJS.Timeout | undefined
+    const arrival = deferred<'arrived'>()
+    this.#marks.set(mark, () => arrival.resolve('arrived'))
     try {
-      await new Promise<void>((resolve, reject) => {
-        this.#marks.set(mark, resolve)
-        timer = setTimeout(() => reject(new Error(`no outcomes arrived within ${markMs} ms`)), markMs)
-        writeMark(mark).catch(reject)
-      })
+      writeMark(mark).catch(arrival.reject)
+      const hasArrived = (await within(aliveTimers, markMs, arrival.promise)) === 'arrived'
+      if (!hasArrived) throw new Error(`no outcomes arrived within ${markMs} ms`)
       if (!this.#isBehind) return
       this.#isBehind = false
       for (const token of this.#watches.keys()) this.#notify(token)
     } finally {
-      clearTimeout(timer)
       this.#marks.delete(mark)
     }
   }

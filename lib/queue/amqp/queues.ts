@@ -1,5 +1,6 @@
 import type { Channel, Options } from 'amqplib'
-import type { BrokerConnection } from './connection.js'
+import { aliveTimers } from '../../common/async/timers.js'
+import { sleep } from '../../common/async/wait.js'
 import { correctionOf, isMissing, isRefusal, type Refusal } from './refusal.js'
 
 /** Pause after new quorum queues were created, during which no others are; see {@link QueueDeclarations}. */
@@ -30,6 +31,12 @@ export function singleConsumer(options: Options.AssertQueue): Options.AssertQueu
   return { ...options, arguments: { ...options.arguments, 'x-single-active-consumer': true } }
 }
 
+/** The connection over which queues are declared. */
+interface ChannelSource {
+  openChannel(): Promise<Channel>
+  close(): Promise<void>
+}
+
 /**
  * Declares queues so that they survive a crash of the broker.
  *
@@ -42,7 +49,7 @@ export function singleConsumer(options: Options.AssertQueue): Options.AssertQueu
  * broker, which fails the connections of two clients that declare the same quorum queue at once.
  */
 export class QueueDeclarations {
-  readonly #connection: BrokerConnection
+  readonly #connection: ChannelSource
   /** An exclusive queue with this name belongs to the connection that creates queues. */
   readonly #turnQueue: string
   #declarer: Channel
@@ -53,7 +60,7 @@ export class QueueDeclarations {
   readonly #wanted = new Map<string, Options.AssertQueue>()
   #creating: Promise<void> = Promise.resolve()
 
-  constructor(connection: BrokerConnection, declarer: Channel, turnQueue: string) {
+  constructor(connection: ChannelSource, declarer: Channel, turnQueue: string) {
     this.#connection = connection
     this.#declarer = declarer
     this.#turnQueue = turnQueue
@@ -149,7 +156,7 @@ export class QueueDeclarations {
     if (this.#wanted.size === 0) return
     const turn = { exclusive: true, durable: false }
     while (!(await this.#exists((channel) => channel.assertQueue(this.#turnQueue, turn)))) {
-      await new Promise((resolve) => setTimeout(resolve, turnMs))
+      await sleep(aliveTimers, turnMs)
     }
     try {
       const created: string[] = []
@@ -161,7 +168,7 @@ export class QueueDeclarations {
         created.push(queue)
       }
       if (created.length === 0) return
-      await new Promise((resolve) => setTimeout(resolve, registeredMs))
+      await sleep(aliveTimers, registeredMs)
       for (const queue of created) {
         await this.#declare((channel) => channel.assertExchange(queue, 'fanout', { durable: true }))
       }

@@ -12,9 +12,11 @@ import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type {
+  AddResult,
   DeadLetter,
   Delivery,
   Depth,
+  DiscardResult,
   Engine,
   EngineConsumer,
   EngineControl,
@@ -150,20 +152,20 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     // not needed: the operating system reports dead processes, and more reliably than membership
   }
 
-  async add(job: NewJob): Promise<boolean> {
+  async add(job: NewJob): Promise<AddResult> {
     const { token, service } = job
     try {
       for (;;) {
-        const isNew = await this.#writer.write((ledger, now, notices) => {
-          const isAdded = ledger.add(job, now)
-          if (isAdded === true) {
+        const result = await this.#writer.write((ledger, now, notices) => {
+          const added = ledger.add(job, now)
+          if (added === 'stored') {
             notices.add(`job ${service}`)
             // others may finish the job before this process knows that it is stored
             this.#newTokens.add(token)
           }
-          return isAdded
+          return added
         })
-        if (isNew !== undefined) return isNew
+        if (result !== 'again') return result
       }
     } finally {
       this.#forget(token)
@@ -224,11 +226,12 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     })
   }
 
-  async discard(token: string, outcome: Uint8Array): Promise<Uint8Array | false> {
+  async discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
     return this.#writer.write((ledger, now, notices) => {
       const bytes = ledger.discard(token, outcome, now + this.#keepMs)
-      if (bytes !== undefined) addOutcome(notices, ledger, token)
-      return bytes ?? false
+      if (bytes === undefined) return { kind: 'missing' }
+      addOutcome(notices, ledger, token)
+      return { kind: 'discarded', bytes }
     })
   }
 
@@ -276,7 +279,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
       const revision = this.#records.replace(record)
       if (revision === undefined) return undefined
       if (record.name === pausesName || record.name === limitsName) notices.add('job *')
-      for (const job of jobs) if (ledger.add(job, now)) notices.add(`job ${job.service}`)
+      for (const job of jobs) if (ledger.add(job, now) === 'stored') notices.add(`job ${job.service}`)
       return revision
     })
   }

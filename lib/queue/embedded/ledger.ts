@@ -105,17 +105,18 @@ export class Ledger {
   }
 
   /**
-   * Adds a job. False if a job with its key is known. Undefined if only an outcome is known that may have expired: the
-   * next transaction removes more of those, so the caller tries again in it.
+   * Adds a job. `dropped` if a job with its key is known. `again` if only an outcome is known that may have expired:
+   * the next transaction removes more of those, so the caller tries again in it.
    */
-  add({ token, service, bytes, delayMs, priority, isKeyed, after }: NewJob, now: number): boolean | undefined {
+  add(added: NewJob, now: number): 'stored' | 'dropped' | 'again' {
+    const { token, service, bytes, delayMs, priority, isKeyed, after } = added
     if (isKeyed) {
       let known = this.#row(token)
       if (known !== undefined && isOutcome(known)) {
         this.#removeExpired(now)
         known = this.#row(token)
       }
-      if (known !== undefined) return isOutcome(known) && this.#firstExpired(now) !== undefined ? undefined : false
+      if (known !== undefined) return isOutcome(known) && this.#firstExpired(now) !== undefined ? 'again' : 'dropped'
     }
     const rank = priorityMax - priority
     const seq = this.#nextSeq()
@@ -124,7 +125,7 @@ export class Ledger {
     const wait = after && this.#waits.add(token, seq, after, now)
     if (wait === undefined || delayMs > 0) this.#wait(token, job, firstAttempt, delayMs, now)
     else this.#waitForOthers(token, job, firstAttempt, wait, now)
-    return true
+    return 'stored'
   }
 
   /** Takes up to `limit` jobs of a service for a process. */

@@ -1,3 +1,4 @@
+import { retry } from '../../common/async/retry.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { EngineLock, LockRequest } from '../engine.js'
 import type { LockTable, LockUser } from './lock-table.js'
@@ -85,15 +86,12 @@ export class LocalLocks {
   }
 
   /** Resolves when the request is removed, or the queue is closed, which removes it as well. */
-  async #leave(name: string, user: LockUser, turn: number): Promise<void> {
+  #leave(name: string, user: LockUser, turn: number): Promise<void> {
     const { table, clock, write, isClosed } = this.#parts
-    while (!isClosed()) {
-      try {
-        return await write((_, now, notices) => addNotice(notices, table.leave(name, user, turn, now)))
-      } catch {
-        await new Promise<void>((resolve) => clock.after(againMs, resolve))
-      }
+    const leave = async (): Promise<void> => {
+      if (!isClosed()) await write((_, now, notices) => addNotice(notices, table.leave(name, user, turn, now)))
     }
+    return retry(leave, { timers: clock, pauseMs: againMs, failed: () => undefined })
   }
 }
 

@@ -1,5 +1,6 @@
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
+import { codeOf } from '../../common/thrown.js'
 import type { Ledger } from './ledger.js'
 
 const log = createDebug('telepathine:queue')
@@ -101,7 +102,7 @@ export class Writer {
     this.#writing = undefined
   }
 
-  /** Commits all steps or none. Returns the error if it is none. */
+  /** Commits all steps together. If that fails, no step has an effect, and the error is returned. */
   async #transact(steps: readonly PendingStep[], notices: Set<string>): Promise<TelepathineError | undefined> {
     if (this.#endedBy !== undefined) return this.#endedBy
     try {
@@ -130,8 +131,4 @@ function run(pending: PendingStep, ledger: Ledger, now: number, notices: Set<str
     pending.result = error
     pending.hasThrown = true
   }
-}
-
-function codeOf(error: unknown): unknown {
-  return (error as { code?: unknown } | undefined)?.code
 }

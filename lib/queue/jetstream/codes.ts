@@ -1,4 +1,5 @@
 import { TelepathineError } from '../../common/errors.js'
+import { codeOf } from '../../common/thrown.js'
 
 /** Error codes of the server. */
 export const ServerCode = {
@@ -34,11 +35,6 @@ const passing: ReadonlySet<unknown> = new Set([
 ])
 
 const missing: ReadonlySet<unknown> = new Set([ServerCode.noStream, ServerCode.noResponders, ServerCode.noAnswer])
-
-/** The server's error code; undefined for other errors. */
-export function codeOf(error: unknown): unknown {
-  return (error as { code?: unknown } | undefined)?.code
-}
 
 /** Whether the error is permanent, so that a repeated request would fail as well. */
 export function isRefusal(error: unknown): boolean {

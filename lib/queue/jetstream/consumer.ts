@@ -1,3 +1,5 @@
+import { aliveTimers } from '../../common/async/timers.js'
+import { deferred, within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import type { EngineRecords, Rules } from '../engine.js'
 import { aheadMs, Pace, slackMs } from '../pace.js'
@@ -217,12 +219,8 @@ export class StreamConsumer {
   /** Ends early when the rule changes or the consumer stops. */
   #sleep(ms: number): Promise<void> {
     this.#parkAll()
-    return new Promise((resolve) => {
-      const timer = setTimeout(resolve, ms)
-      this.#wake = () => {
-        clearTimeout(timer)
-        resolve()
-      }
-    })
+    const { promise, resolve } = deferred()
+    this.#wake = resolve
+    return within(aliveTimers, ms, promise)
   }
 }

@@ -1,10 +1,13 @@
 import type { Msg, MsgHdrs, NatsConnection } from '@nats-io/transport-node'
+import { retry } from '../../common/async/retry.js'
+import { aliveTimers, every } from '../../common/async/timers.js'
+import { settledWithin } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import { attemptOf } from '../attempts.js'
+import { encodeDeadLetter } from '../dead-letter.js'
 import type { CancelListener, Delivery, EngineConsumer, EngineRecords, Predecessors, Readiness } from '../engine.js'
 import { isSuccess, recheckMs } from '../predecessors.js'
-import { encodeDeadLetter, settled } from '../remote.js'
 import { StreamConsumer } from './consumer.js'
 import { DoubtfulJobs } from './doubtful-jobs.js'
 import type { Leases } from './leases.js'
@@ -76,7 +79,7 @@ export class StreamDeliveries {
   /** The latest cancelled jobs, each as its token and sequence number. */
   readonly #cancelled = new Map<string, true>()
   readonly #held = new Map<number, StreamDelivery>()
-  readonly #extension = setInterval(() => this.#extend(), ackWaitMs / extensions)
+  readonly #stopExtending = every(aliveTimers, ackWaitMs / extensions, () => this.#extend())
   #ids = 0
 
   constructor(parts: StreamDeliveriesParts) {
@@ -111,7 +114,8 @@ export class StreamDeliveries {
         // An old server miscounts the deliveries of a returned job if it finds only ended requests. A request for the
         // consumer's state makes it drop them.
         flush: async () => {
-          if (!this.#messages.isClosed) await settled(this.#parts.nc.request(`$JS.API.CONSUMER.INFO.${where}`), tryMs)
+          if (!this.#messages.isClosed)
+            await settledWithin(aliveTimers, tryMs, [this.#parts.nc.request(`$JS.API.CONSUMER.INFO.${where}`)])
         },
       },
       rules,
@@ -154,7 +158,7 @@ export class StreamDeliveries {
     await this.#storeHops(delivery, !isCounted)
     this.#acknowledge(delivery, `-NAK {"delay":${nanos(delayMs)}}`)
     // if the message is lost, the server delivers the job again after `ackWaitMs`
-    await settled(this.#parts.nc.flush(), tryMs)
+    await settledWithin(aliveTimers, tryMs, [this.#parts.nc.flush()])
   }
 
   async bury({ id }: Delivery, outcome: Uint8Array): Promise<void> {
@@ -188,7 +192,7 @@ export class StreamDeliveries {
 
   /** Returns all jobs to the queue. */
   async close(): Promise<void> {
-    clearInterval(this.#extension)
+    this.#stopExtending()
     await Promise.all([...this.#consumers].map((consumer) => consumer.stop()))
     for (const { id, reply } of this.#held.values()) {
       this.#messages.send(reply, '-NAK')
@@ -235,14 +239,13 @@ export class StreamDeliveries {
     this.#held.set(id, delivery)
     consumer.received(id)
     this.#parts.leases.add(id, reply, this.#held.size)
-    while (this.#held.has(id) && !this.#messages.isClosed) {
-      try {
-        return await this.#examine(delivery, headers, deliver)
-      } catch (error) {
-        log('%s: %O', message.subject, error)
-      }
-      await new Promise((resolve) => setTimeout(resolve, againMs))
-    }
+    const examine = (): Promise<void> =>
+      this.#held.has(id) && !this.#messages.isClosed ? this.#examine(delivery, headers, deliver) : Promise.resolve()
+    await retry(examine, {
+      timers: aliveTimers,
+      pauseMs: againMs,
+      failed: (error) => log('%s: %O', message.subject, error),
+    })
   }
 
   /** Passes a job to its consumer, unless it is delayed, done, or held back by a rule or by other jobs. */

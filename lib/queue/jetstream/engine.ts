@@ -44,11 +44,17 @@
  */
 import type { JetStreamManager } from '@nats-io/jetstream'
 import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
+import { aliveTimers } from '../../common/async/timers.js'
+import { settledWithin } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
+import { messageOf } from '../../common/thrown.js'
+import { decodeDeadLetter } from '../dead-letter.js'
 import type {
+  AddResult,
   DeadLetter,
   Delivery,
   Depth,
+  DiscardResult,
   Engine,
   EngineConsumer,
   EngineControl,
@@ -58,6 +64,7 @@ import type {
   NewJob,
   OutcomeListener,
 } from '../engine.js'
+import { startWatch } from '../watch.js'
 import { StreamDeliveries } from './deliveries.js'
 import { Leases } from './leases.js'
 import { Leftovers } from './leftovers.js'
@@ -68,7 +75,6 @@ import { StreamRules } from './rules.js'
 import { decodeName, encodeName, Streams } from './streams.js'
 import { parseUrl, withoutLogin } from './url.js'
 import { StreamWaits } from './waits.js'
-import { decodeDeadLetter, messageOf, settled, startWatch } from '../remote.js'
 
 /** Reconnects without end, even if the server refuses the login: its operator may still be configuring it. */
 const reconnectOptions = {
@@ -196,7 +202,7 @@ export class JetStreamEngine implements Engine {
     return this.#leases.join(peer)
   }
 
-  async add({ token, service, bytes, delayMs, isKeyed, after }: NewJob): Promise<void> {
+  async add({ token, service, bytes, delayMs, isKeyed, after }: NewJob): Promise<AddResult> {
     await this.#streams.consumer(service)
     if (after !== undefined && !(isKeyed && (await this.#has(token)))) {
       await this.#waits.link({ token, bytes }, after.tokens)
@@ -207,18 +213,22 @@ export class JetStreamEngine implements Engine {
       ...(delayMs > 0 && { Due: String(Date.now() + delayMs) }),
     }
     const subject = ['job', encodeName(service), token]
-    if (!isKeyed) return void (await this.#messages.publish(subject, bytes, headers, { id: token }))
+    if (!isKeyed) {
+      await this.#messages.publish(subject, bytes, headers, { id: token })
+      return 'stored'
+    }
     let leftover: StoredMessage | undefined
     // the stream refuses a second job with the same key, but only until the first one is done
     for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
       if (tries === triesMax) throw new TelepathineError('ERR_QUEUE', `JetStream keeps refusing the job ${token}`)
       if ((await this.#messages.publish(subject, bytes, headers, { lastSubjectSequence: leftover?.seq ?? 0 })) > 0) {
         if (leftover !== undefined) await this.#messages.remove('jobs', leftover.seq)
-        return
+        return 'stored'
       }
       leftover = await this.#messages.last('jobs', ...subject)
-      if (leftover !== undefined && !(await this.#leftovers.isAcknowledged(leftover))) return
+      if (leftover !== undefined && !(await this.#leftovers.isAcknowledged(leftover))) break
     }
+    return 'known'
   }
 
   consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
@@ -312,12 +322,12 @@ export class JetStreamEngine implements Engine {
     return true
   }
 
-  async discard(token: string, outcome: Uint8Array): Promise<boolean> {
+  async discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
     const letter = await this.#messages.last('dead', 'dead', '*', token)
-    if (letter === undefined) return false
+    if (letter === undefined) return { kind: 'missing' }
     await this.#messages.publish(['outcome', token], outcome, finalHeaders, noneBefore)
     await this.#waits.passFailure({ token, bytes: decodeDeadLetter(letter.data)?.job ?? letter.data })
-    return this.#messages.remove('dead', letter.seq)
+    return { kind: (await this.#messages.remove('dead', letter.seq)) ? 'discarded' : 'missing' }
   }
 
   async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
@@ -393,7 +403,7 @@ export class JetStreamEngine implements Engine {
     this.#rules.close()
     await this.#deliveries.close()
     this.#leases.close()
-    await settled(this.#nc.drain(), tryMs)
+    await settledWithin(aliveTimers, tryMs, [this.#nc.drain()])
     await this.#nc.close()
     this.#messages.close()
   }

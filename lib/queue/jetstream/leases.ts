@@ -1,7 +1,8 @@
 import { randomBytes } from 'node:crypto'
 import type { NatsConnection, RequestError } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
-import { codeOf, ServerCode } from './codes.js'
+import { codeOf } from '../../common/thrown.js'
+import { ServerCode } from './codes.js'
 import { type Messages, type StoredMessage, tryMs } from './messages.js'
 import { encodeName } from './streams.js'
 

@@ -1,5 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import type { NatsConnection } from '@nats-io/transport-node'
+import { aliveTimers } from '../../common/async/timers.js'
+import { deferred, sleep, within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineLock, LockRequest } from '../engine.js'
@@ -71,8 +73,8 @@ export class StreamLocks {
   async lock(request: LockRequest): Promise<EngineLock | undefined> {
     const { name, signal } = request
     const before = this.#lines.get(name)
-    let leave = (): void => undefined
-    const line = Promise.all([before, new Promise<void>((resolve) => (leave = resolve))]).then(() => {
+    const { promise: left, resolve: leave } = deferred()
+    const line = Promise.all([before, left]).then(() => {
       if (this.#lines.get(name) === line) this.#lines.delete(name)
     })
     this.#lines.set(name, line)
@@ -117,13 +119,9 @@ export class StreamLocks {
           // the lock may have changed just before: looks again first
           changes = this.#nc.subscribe(this.#messages.subject('locked', encodeName(name)), { callback })
         } else if (!hasChanged) {
-          await new Promise<void>((resolve) => {
-            const timer = setTimeout(resolve, Math.min(waitMs, lookMs))
-            look = () => {
-              clearTimeout(timer)
-              resolve()
-            }
-          })
+          const change = deferred()
+          look = change.resolve
+          await within(aliveTimers, Math.min(waitMs, lookMs), change.promise)
         }
         hasChanged = false
         seen = await this.#see(subject, seen)
@@ -209,7 +207,7 @@ class HeldLock implements EngineLock {
       // the answer may be lost although the message is stored
       const { data, last } = await messages.current('locks', parts.subject)
       if (data !== undefined && decodeRecord(data).holder === parts.holder) seq = last
-      else await new Promise((resolve) => setTimeout(resolve, againMs))
+      else await sleep(aliveTimers, againMs)
     }
     if (seq === undefined) return undefined
     const lock = new HeldLock(messages, parts, token, seq, sentAt)
@@ -322,15 +320,6 @@ function decodeRecord(bytes: Uint8Array): LockRecord {
 
 /** Resolves to false if the signal aborts first. */
 async function endsBefore(promise: Promise<unknown>, signal: AbortSignal): Promise<boolean> {
-  if (signal.aborted) return false
-  let abort = (): void => undefined
-  const aborted = new Promise<boolean>((resolve) => {
-    abort = () => resolve(false)
-    signal.addEventListener('abort', abort)
-  })
-  try {
-    return await Promise.race([promise.then(() => true), aborted])
-  } finally {
-    signal.removeEventListener('abort', abort)
-  }
+  const ended = promise.then(() => true)
+  return (await within(aliveTimers, Infinity, ended, signal)) ?? false
 }

@@ -1,9 +1,11 @@
 import type { JetStreamManager, MsgRequest, StoredMsg, StreamInfo } from '@nats-io/jetstream'
 import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
+import { aliveTimers } from '../../common/async/timers.js'
+import { sleep } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { messageOf } from '../remote.js'
-import { codeOf, isMissing, isRefusal, ServerCode } from './codes.js'
+import { codeOf, messageOf } from '../../common/thrown.js'
+import { isMissing, isRefusal, ServerCode } from './codes.js'
 import { inBatches, NatsRequests } from './requests.js'
 
 const log = createDebug('telepathine:queue')
@@ -376,7 +378,7 @@ export async function persist<T>(
     }
     // Before a repair as well: a server up to 2.9 removes the files of a deleted stream in the background. Those of a
     // new stream with the same name would be gone too.
-    await new Promise((resolve) => setTimeout(resolve, againMs))
+    await sleep(aliveTimers, againMs)
     await repair?.()
   }
 }

@@ -1,7 +1,9 @@
 import { randomBytes } from 'node:crypto'
 import type { Msg, NatsConnection, Subscription } from '@nats-io/transport-node'
+import { retry } from '../../common/async/retry.js'
+import { aliveTimers } from '../../common/async/timers.js'
+import { settledWithin } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
-import { settled } from '../remote.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -41,6 +43,11 @@ export interface PullerParts {
 
 /**
  * Pulls messages from a JetStream consumer, as many as there are free slots.
+ *
+ * The client's own consumers do not fit. `consume()` refills a buffer of a fixed size as messages are read, so jobs
+ * would wait in this process while other workers are idle. Here a slot is free only once its job is settled, and a
+ * pause or a rate limit changes the room at any time. `fetch()` and `next()` ask for an exact number, but an open
+ * request cannot grow: each freed slot would need a subscription of its own.
  *
  * The server serves open requests in turn, and a message does not say which request it answers. So requests are not
  * distinguished: an inbox counts the messages that may still arrive. When a request ends early, the server reports how
@@ -180,14 +187,11 @@ export class Puller {
   }
 
   async #restoreConsumer(): Promise<void> {
-    while (!this.#isStopped) {
-      try {
-        return void (await this.#parts.restore())
-      } catch (error) {
-        log('%s: %O', this.#parts.subject, error)
-      }
-      await new Promise((resolve) => setTimeout(resolve, againMs))
-    }
+    await retry(async () => this.#isStopped || this.#parts.restore(), {
+      timers: aliveTimers,
+      pauseMs: againMs,
+      failed: (error) => log('%s: %O', this.#parts.subject, error),
+    })
   }
 
   /** Unsubscribes, and receives what the server has sent until then. */
@@ -196,7 +200,7 @@ export class Puller {
       inboxes.map(async ({ subscription, end }) => {
         clearTimeout(end)
         if (this.#parts.nc.isClosed()) return
-        await settled(subscription.drain(), closeMs)
+        await settledWithin(aliveTimers, closeMs, [subscription.drain()])
         subscription.unsubscribe()
       }),
     )

@@ -47,7 +47,7 @@ interface KnownRecord {
 export class StreamRecords {
   readonly #messages: Messages
   readonly #streams: Streams
-  readonly #add: (job: NewJob) => Promise<void>
+  readonly #add: (job: NewJob) => Promise<unknown>
   readonly #known = new Map<string, KnownRecord>()
   /** Names of the records that contain jobs. */
   readonly #withJobs = new Set<string>()
@@ -59,7 +59,7 @@ export class StreamRecords {
   #reading: Promise<unknown> = Promise.resolve()
   #nextReading: Promise<void> | undefined
 
-  constructor(messages: Messages, streams: Streams, add: (job: NewJob) => Promise<void>) {
+  constructor(messages: Messages, streams: Streams, add: (job: NewJob) => Promise<unknown>) {
     this.#messages = messages
     this.#streams = streams
     this.#add = add

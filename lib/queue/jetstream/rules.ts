@@ -1,7 +1,8 @@
 import type { NatsConnection } from '@nats-io/transport-node'
+import { aliveTimers, every } from '../../common/async/timers.js'
+import { settledWithin } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import type { EngineRecords, RuleChange, Rules } from '../engine.js'
-import { settled } from '../remote.js'
 import { limitsName, pausesName, RuleReader, rulesLookMs, storeRule } from '../rules.js'
 import { type Messages, tryMs } from './messages.js'
 
@@ -22,7 +23,7 @@ export class StreamRules {
   readonly #records: EngineRecords
   readonly #reader = new RuleReader()
   readonly #listeners = new Set<(rules: Rules) => void>()
-  readonly #timer: NodeJS.Timeout
+  readonly #stopLooking: () => void
   #reading: Promise<Rules> | undefined
   /** How often the rules have become outdated. */
   #notices = 0
@@ -32,7 +33,7 @@ export class StreamRules {
     this.#messages = messages
     this.#records = records
     nc.subscribe(messages.subject('rules'), { callback: () => this.outdate() })
-    this.#timer = setInterval(() => this.#look(), rulesLookMs)
+    this.#stopLooking = every(aliveTimers, rulesLookMs, () => this.#look())
   }
 
   /** The rules as they are stored now. */
@@ -50,7 +51,7 @@ export class StreamRules {
     await storeRule(this.#records, service, change)
     this.outdate()
     this.#messages.send(this.#messages.subject('rules'), '')
-    await settled(this.#nc.flush(), tryMs)
+    await settledWithin(aliveTimers, tryMs, [this.#nc.flush()])
   }
 
   /** Calls the listener whenever the rules have been read. Returns a function that ends that. */
@@ -67,7 +68,7 @@ export class StreamRules {
   }
 
   close(): void {
-    clearInterval(this.#timer)
+    this.#stopLooking()
   }
 
   #look(): void {

@@ -3,7 +3,8 @@ import type { ConsumerInfo, JetStreamManager, StreamConfig, StreamInfo } from '@
 import type { NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { codeOf, ServerCode } from './codes.js'
+import { codeOf } from '../../common/thrown.js'
+import { ServerCode } from './codes.js'
 import type { Messages, StreamKind } from './messages.js'
 import { nanos } from './puller.js'
 

@@ -3,10 +3,11 @@
  * uses the queue opens the folder itself. LMDB's writers take turns by a lock that survives their death.
  *
  * - `environment.ts` is the LMDB folder that this process has open; `opening.ts` prevents commits while one opens it
- * - `neighbours.ts` connects the processes with each other, by the sockets in `sockets.ts`
+ * - `neighbours.ts` connects the processes with each other, by the sockets in `socket-folder.ts`
  * - `transaction.ts` writes without making other processes wait for this one's event loop
  */
 import { unlink } from 'node:fs/promises'
+import { codeOf } from '../../common/thrown.js'
 import { systemClock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { whyUnwritable } from '../../common/disk/unwritable.js'
@@ -55,7 +56,7 @@ export async function open(path: string, { keepMs }: EngineSettings): Promise<En
   } catch (cause) {
     neighbours?.close()
     await share?.close().catch((error: unknown) => log('%O', error))
-    if ((cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND') throw cause
+    if (codeOf(cause) === 'ERR_MODULE_NOT_FOUND') throw cause
     const why = cause instanceof TelepathineError ? cause.message : whyUnwritable(cause)
     throw new TelepathineError('ERR_QUEUE', `the queue in ${path} cannot be opened: ${why}`, { cause })
   }

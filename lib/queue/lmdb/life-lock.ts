@@ -1,4 +1,5 @@
 import { closeSync, constants, openSync, rmSync } from 'node:fs'
+import { codeOf } from '../../common/thrown.js'
 
 /**
  * A second proof that a process is dead. macOS and the BSDs also refuse a connection if the backlog of a live socket is
@@ -36,7 +37,7 @@ export function lifeLocks(
           closeSync(file)
         }
       } catch (error) {
-        if (!noLocks.includes((error as NodeJS.ErrnoException).code)) throw error
+        if (!noLocks.includes(codeOf(error))) throw error
         return () => remove(socket)
       }
     },

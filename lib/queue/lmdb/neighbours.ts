@@ -2,8 +2,9 @@ import { randomBytes } from 'node:crypto'
 import { createConnection, createServer, type Server, type Socket } from 'node:net'
 import { createDebug } from '../../common/debug.js'
 import { type LifeLocks, lifeLocks } from './life-lock.js'
+import { readLines } from './lines.js'
 import { type Gate, Opening } from './opening.js'
-import { readLines, type SocketFolder, socketFolder } from './sockets.js'
+import { type SocketFolder, socketFolder } from './socket-folder.js'
 
 const log = createDebug('telepathine:queue')
 

@@ -1,8 +1,11 @@
 import { once } from 'node:events'
 import { readlinkSync } from 'node:fs'
 import { createConnection, type Socket } from 'node:net'
+import { aliveTimers, every } from '../../common/async/timers.js'
+import { deferred, within } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
-import { readLines, type SocketFolder } from './sockets.js'
+import { readLines } from './lines.js'
+import type { SocketFolder } from './socket-folder.js'
 
 /** A process that opens the folder stops waiting for another one that has been silent for this long. */
 const answerMs = 2_000
@@ -83,18 +86,17 @@ export class Opening {
     if (isTwin(pid, namespace)) return void socket.end(`${twinLine}\n`)
     const closed = once(socket, 'close').catch(() => undefined)
     const wait = (): void => void socket.write('wait\n')
-    const beat = setInterval(wait, waitMs)
+    const stopBeat = every(aliveTimers, waitMs, wait)
     wait()
     const go = async (): Promise<void> => {
       const release = await this.#gate.hold()
-      clearInterval(beat)
-      // keeps the process alive meanwhile: a transaction may be waiting at the gate
-      const timer = setTimeout(() => socket.destroy(), openMs)
+      stopBeat()
       if (!socket.destroyed) {
         socket.write('go\n')
-        await closed
+        // keeps the process alive meanwhile: a transaction may be waiting at the gate
+        await within(aliveTimers, openMs, closed)
+        socket.destroy()
       }
-      clearTimeout(timer)
       release()
     }
     if (this.#later !== undefined && this.#id < id) this.#later.push(() => void go())
@@ -184,16 +186,13 @@ export class Gate {
 
   /** Blocks new transactions. Resolves when the current one has ended, to a function that releases the gate. */
   async hold(): Promise<() => void> {
-    let release = (): void => undefined
-    const hold = new Promise<void>((resolve) => {
-      release = () => {
-        this.#holds.delete(hold)
-        resolve()
-      }
-    })
+    const { promise: hold, resolve } = deferred()
     this.#holds.add(hold)
     this.#count++
     await this.#passing?.catch(() => undefined)
-    return release
+    return () => {
+      this.#holds.delete(hold)
+      resolve()
+    }
   }
 }

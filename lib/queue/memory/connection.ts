@@ -1,10 +1,11 @@
+import { keepingAlive } from '../../common/async/timers.js'
+import { deferred, within } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
 import { happens, type Random } from '../../common/pure/random.js'
 import { EmbeddedEngine, type EmbeddedHost } from '../embedded/engine.js'
 import type { Engine } from '../engine.js'
 import { Ledger } from '../embedded/ledger.js'
-import { afterAlive } from '../timers.js'
 import type { Faults } from './faults.js'
 import { MemoryTable } from './table.js'
 
@@ -105,15 +106,10 @@ export class MemoryConnection implements EmbeddedHost {
     const { faults, random } = this.#parts
     const [shortest, longest] = faults().latencyMs
     if (longest > 0 && !this.#isClosing) {
-      await new Promise<void>((resolve) => {
-        const end = (): void => {
-          cancelTimer()
-          this.#delays.delete(end)
-          resolve()
-        }
-        const cancelTimer = afterAlive(this.clock, shortest + random.unit() * (longest - shortest), end)
-        this.#delays.add(end)
-      })
+      const { promise: cutShort, resolve: end } = deferred()
+      this.#delays.add(end)
+      await within(keepingAlive(this.clock), shortest + random.unit() * (longest - shortest), cutShort)
+      this.#delays.delete(end)
     }
     if (this.#isCrashed) await never()
   }

@@ -1,13 +1,18 @@
 import { Worker, type WorkerOptions } from 'node:worker_threads'
+import { retry, type RetryPolicy } from '../../common/async/retry.js'
+import { sleep } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError, type ErrorCode } from '../../common/errors.js'
 import { packagedProgram } from '../../common/packaged.js'
+import { systemClock } from '../../common/time/clock.js'
 import type {
+  AddResult,
   CancelListener,
   Capability,
   DeadLetter,
   Delivery,
   Depth,
+  DiscardResult,
   Engine,
   EngineConsumer,
   EngineControl,
@@ -46,8 +51,13 @@ interface Subscription<T> {
 /** The methods that end a subscription, by the method that begins it. */
 const endMethods = { consume: 'stopConsuming', watch: 'stopWatching' } as const
 
-/** First and longest pause before a failed thread is replaced, milliseconds. The pause doubles each time. */
-const againMs = [100, 5_000] as const
+/** How a failed thread is replaced. The pauses do not keep the process alive, as all pending requests were rejected. */
+const recovery: RetryPolicy = {
+  timers: systemClock,
+  pauseMs: 100,
+  pauseMsMax: 5_000,
+  failed: (error) => log('%O', error),
+}
 
 /** Opens an engine in a thread. Rejects with the error of the engine's own `open`. */
 export async function openThread(data: ThreadData): Promise<Engine> {
@@ -121,7 +131,7 @@ export class ThreadEngine implements Engine {
     return this.#request('join', peer)
   }
 
-  add(job: NewJob): Promise<void> {
+  add(job: NewJob): Promise<AddResult> {
     return this.#request('add', { ...job, bytes: detached(job.bytes) })
   }
 
@@ -176,7 +186,7 @@ export class ThreadEngine implements Engine {
     return this.#request('revive', token)
   }
 
-  discard(token: string, outcome: Uint8Array): Promise<boolean> {
+  discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
     return this.#request('discard', token, detached(outcome))
   }
 
@@ -275,22 +285,9 @@ export class ThreadEngine implements Engine {
   }
 
   async #replaceThread(): Promise<void> {
-    for (let waitMs: number = againMs[0]; ; waitMs = Math.min(2 * waitMs, againMs[1])) {
-      // does not keep the process alive: all pending requests were rejected
-      await new Promise((resolve) => setTimeout(resolve, waitMs).unref())
-      if (this.#isClosed) return
-      const worker = this.#start()
-      worker.unref()
-      this.#worker = worker
-      this.#mailbox = new Mailbox(worker)
-      try {
-        await this.#listen(worker)
-        break
-      } catch (error) {
-        log('%O', error)
-        await worker.terminate()
-      }
-    }
+    await sleep(recovery.timers, recovery.pauseMs)
+    await retry(() => this.#startThread(), { ...recovery, pauseMs: 2 * recovery.pauseMs })
+    if (this.#isClosed) return
     const worker = this.#worker
     // first `join`, which returns the failed thread's jobs to the queue; the consumers do not wait for its answer
     if (this.#peer !== undefined) void this.#persist(worker, () => this.#request('join', this.#peer))
@@ -313,17 +310,25 @@ export class ThreadEngine implements Engine {
     }
   }
 
-  /** Repeats a request until it succeeds, or the thread has ended. */
-  async #persist(worker: Worker, act: () => Promise<unknown>): Promise<void> {
-    for (let waitMs: number = againMs[0]; worker === this.#worker; waitMs = Math.min(2 * waitMs, againMs[1])) {
-      if (this.#fault !== undefined) return
-      try {
-        return void (await act())
-      } catch (error) {
-        log('%O', error)
-      }
-      await new Promise((resolve) => setTimeout(resolve, waitMs).unref())
+  async #startThread(): Promise<void> {
+    if (this.#isClosed) return
+    const worker = this.#start()
+    worker.unref()
+    this.#worker = worker
+    this.#mailbox = new Mailbox(worker)
+    try {
+      await this.#listen(worker)
+    } catch (error) {
+      await worker.terminate()
+      throw error
     }
+  }
+
+  /** Repeats a request until it succeeds, or the thread has ended. */
+  #persist(worker: Worker, act: () => Promise<unknown>): Promise<void> {
+    return retry(async () => {
+      if (worker === this.#worker && this.#fault === undefined) await act()
+    }, recovery)
   }
 
   #request<T>(method: string, ...args: readonly unknown[]): Promise<T> {

@@ -78,8 +78,9 @@ export class Cancellations {
 
   async discard(token: string): Promise<boolean> {
     const discarded = await this.#parts.store.engine.discard(token, this.#aborted('the job was discarded'))
-    if (discarded instanceof Uint8Array) this.#dropInput(discarded)
-    return discarded !== false
+    if (discarded.kind === 'missing') return false
+    if (discarded.bytes !== undefined) this.#dropInput(discarded.bytes)
+    return true
   }
 
   async #untilFree(token: string, isOver: () => boolean): Promise<void> {

@@ -61,7 +61,7 @@ export class Producer {
     const job: JobRecord = { from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, input, timeoutMs, after }
     const token = key === undefined ? newToken(enqueuedAt, this.#store.engine.random) : keyedToken(service, key)
     const isKeyed = key !== undefined
-    const isStored = await this.#store.engine.add({
+    const added = await this.#store.engine.add({
       token,
       service,
       bytes: encodeJob(job),
@@ -71,7 +71,7 @@ export class Producer {
       after: after && { tokens: after, expiresAt },
     })
     // keep the blob after an error, as the job may be stored all the same
-    if (isStored === false) this.#store.dropBlob(input)
+    if (added === 'dropped') this.#store.dropBlob(input)
     return token
   }
 

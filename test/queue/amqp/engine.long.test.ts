@@ -114,7 +114,10 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     const seen = await Promise.all([one, two, one, two, two].map((each) => each.dead('s', 1_000)))
     for (const letters of seen) t.strictSame(new Set(letters.map(({ token }) => token)), new Set(tokens))
     const all = await Promise.all(tokens.map((token, i) => (i % 2 === 0 ? one : two).discard(token, new Uint8Array(1))))
-    t.notOk(all.includes(false), 'each dead letter is found')
+    t.notOk(
+      all.some(({ kind }) => kind === 'missing'),
+      'each dead letter is found',
+    )
     t.strictSame(await one.dead('s', 1_000), [])
   })
 
@@ -229,7 +232,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
       if (message?.fields.routingKey === `${name}.outcomes`) held.push(deliver)
       else deliver()
     }
-    t.ok(await one.discard('replaced', Uint8Array.of(2)))
+    t.equal((await one.discard('replaced', Uint8Array.of(2))).kind, 'discarded')
     const asked = one.outcome('replaced')
     await until(() => held.length > 0)
     broker.pass = (_, deliver) => deliver()
@@ -273,7 +276,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     t.ok(came.length >= tokens.length)
     t.ok(kept >= 3 && kept <= 8, `${kept} in memory, 3 wanted`)
     broker.pass = (_, deliver) => deliver()
-    for (const token of tokens) t.ok(await one.discard(token, new Uint8Array(1)))
+    for (const token of tokens) t.equal((await one.discard(token, new Uint8Array(1))).kind, 'discarded')
   })
 
   await t.test('the engine reconnects although a broker did not answer the first time', async (t) => {
@@ -389,7 +392,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
       await one.finish(received[2 * at + 1] as Delivery, new Uint8Array(1))
     }
     t.strictSame(tokens(), ['finish', 'after finish', 'bury', 'after bury'])
-    t.equal(await one.discard('bury', new Uint8Array(1)), true)
+    t.equal((await one.discard('bury', new Uint8Array(1))).kind, 'discarded')
     await consumer.stop()
   })
 

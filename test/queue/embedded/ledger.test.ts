@@ -152,19 +152,19 @@ t.test('jobs that a failed transaction settled are still held', (t) => {
 
 t.test('a key is known from when its job is added until its outcome expires', (t) => {
   const ledger = new Ledger(new UndoableTable())
-  const add = (now = 0): boolean | undefined => inOne(ledger, () => ledger.add(job('k'), now), now)
-  t.ok(add())
-  t.notOk(add(), 'waiting')
+  const add = (now = 0): string => inOne(ledger, () => ledger.add(job('k'), now), now)
+  t.equal(add(), 'stored')
+  t.equal(add(), 'dropped', 'waiting')
   const [first] = inOne(ledger, () => ledger.take('s', 'me', 1)) as [HeldJob]
-  t.notOk(add(), 'held')
+  t.equal(add(), 'dropped', 'held')
   inOne(ledger, () => ledger.bury(first, new Uint8Array(1)))
-  t.notOk(add(), 'dead')
+  t.equal(add(), 'dropped', 'dead')
   t.ok(inOne(ledger, () => ledger.revive('k', 0)))
   t.equal(ledger.outcome('k'), undefined)
   const [second] = inOne(ledger, () => ledger.take('s', 'me', 1)) as [HeldJob]
   inOne(ledger, () => ledger.finish(second, new Uint8Array(1), 1_000))
-  t.equal(add(999), false, 'done')
-  t.equal(add(1_000), true, 'in the transaction that removes the outcome')
+  t.equal(add(999), 'dropped', 'done')
+  t.equal(add(1_000), 'stored', 'in the transaction that removes the outcome')
   t.equal(ledger.outcome('k'), undefined)
   t.equal(inOne(ledger, () => ledger.take('s', 'me', 2), 1_000).length, 1)
   t.end()
@@ -178,10 +178,10 @@ t.test('a key can be used again when its outcome expires, however many other ent
   inOne(ledger, () => ledger.add(job('k'), 0))
   const [held] = inOne(ledger, () => ledger.take('s', 'me', 1)) as [HeldJob]
   inOne(ledger, () => ledger.finish(held, new Uint8Array(1), 1_000))
-  const add = (now: number): boolean | undefined => inOne(ledger, () => ledger.add(job('k'), now), now)
-  t.equal(add(999), false)
-  t.equal(add(1_000), undefined, 'a transaction removes at most a thousand')
-  t.equal(add(1_000), true)
+  const add = (now: number): string => inOne(ledger, () => ledger.add(job('k'), now), now)
+  t.equal(add(999), 'dropped')
+  t.equal(add(1_000), 'again', 'a transaction removes at most a thousand')
+  t.equal(add(1_000), 'stored')
   t.end()
 })
 

@@ -67,7 +67,7 @@ t.test('a transaction that LMDB could not commit is repeated once', async (t) =>
     notices.add(`run ${runs}`)
     return ledger.add(job('a'), now)
   })
-  t.equal(isNew, true)
+  t.equal(isNew, 'stored')
   t.equal(runs, 2)
   t.strictSame(heard, [['run 2']])
   t.strictSame(
@@ -91,7 +91,7 @@ t.test('steps are rejected if the second commit fails as well, and later ones su
   await t.rejects(add(), { code: 'ERR_QUEUE', message: /cannot be written: Error: MDB_NOTFOUND/ })
   t.strictSame(heard, [])
   t.strictSame(store.ledger.depths(), [])
-  t.equal(await add(), true)
+  t.equal(await add(), 'stored')
   t.strictSame(heard, [['job s']])
   t.strictSame(
     store.ledger.depths().map(({ waiting }) => waiting),
@@ -107,7 +107,7 @@ t.test('a step that throws does not affect the others', async (t) => {
   })
   const other = writer.write((ledger, now) => ledger.add(job('a'), now))
   await t.rejects(failing, { message: 'mine' })
-  t.equal(await other, true)
+  t.equal(await other, 'stored')
   t.equal(store.committed, 1)
 })
 
@@ -120,7 +120,7 @@ t.test('the writer ends after the current transaction, and rejects later steps',
   const late = t.rejects(add('b'), { code: 'ERR_QUEUE', message: /was closed/ })
   await writer.end()
   await late
-  t.equal(await added, true)
+  t.equal(await added, 'stored')
   await t.rejects(add('c'), { code: 'ERR_QUEUE', message: /was closed/ })
   t.equal(store.committed, 1)
 })

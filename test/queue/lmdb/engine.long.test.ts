@@ -171,16 +171,17 @@ t.test('invalid URLs are refused, and a folder may have a % in its name', async 
 t.test('one job per key is stored, and discarding it returns its bytes', async (t) => {
   const { engine } = await openQueue(`file://${await folderOf(t)}`)
   const keyed = { ...job('a'), isKeyed: true }
-  t.strictSame([await engine.add(keyed), await engine.add(keyed)], [true, false])
+  t.strictSame([await engine.add(keyed), await engine.add(keyed)], ['stored', 'dropped'])
   let isBuried = false
   await engine.consume('s', 1, (delivery) => {
     void engine.bury(delivery, Uint8Array.of(1)).then(() => (isBuried = true))
   })
   await until(() => isBuried)
-  t.equal(await engine.add(keyed), false)
-  t.strictSame(Buffer.from((await engine.discard('a', Uint8Array.of(2))) as Uint8Array), Buffer.from(keyed.bytes))
-  t.equal(await engine.discard('a', Uint8Array.of(2)), false)
-  t.equal(await engine.add(keyed), false, 'its outcome is stored')
+  t.equal(await engine.add(keyed), 'dropped')
+  const discarded = await engine.discard('a', Uint8Array.of(2))
+  t.strictSame(discarded.kind === 'discarded' && Buffer.from(discarded.bytes ?? []), Buffer.from(keyed.bytes))
+  t.strictSame(await engine.discard('a', Uint8Array.of(2)), { kind: 'missing' })
+  t.equal(await engine.add(keyed), 'dropped', 'its outcome is stored')
   await engine.close()
 })
 
@@ -190,7 +191,7 @@ t.test('a key can be used again each time its outcome expires, without other wri
   let done = 0
   await engine.consume('s', 1, (delivery) => void engine.finish(delivery, Uint8Array.of(1)).then(() => done++))
   for (let night = 1; night <= 6; night++) {
-    t.equal(await engine.add(keyed), true, `night ${night}`)
+    t.equal(await engine.add(keyed), 'stored', `night ${night}`)
     await until(() => done === night)
     const doneAt = Date.now()
     await until(() => Date.now() > doneAt + 1)

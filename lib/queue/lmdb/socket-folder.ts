@@ -1,14 +1,13 @@
+/** Where the processes of a queue find each other's sockets. */
 import { createHash } from 'node:crypto'
 import { closeSync, constants, openSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 /** Longest socket path that all systems accept, in bytes. */
 const pathBytesMax = 100
 const suffix = '.sock'
-const lineBytesMax = 4_096
 
 /**
  * The sockets of the processes that have a queue open, one each, named by the id of the process. They are in the
@@ -49,17 +48,4 @@ function socketsIn(folder: string, prefix: string, ending: string): SocketFolder
     },
     close: () => undefined,
   }
-}
-
-/** Calls `take` with each line that arrives. Destroys the socket if a line is too long, and ignores its errors. */
-export function readLines(socket: Socket, take: (line: string) => void): void {
-  let rest = ''
-  socket.setEncoding('utf8')
-  socket.on('error', () => undefined)
-  socket.on('data', (text: string) => {
-    const lines = (rest + text).split('\n')
-    rest = lines.pop() as string
-    if (rest.length > lineBytesMax) socket.destroy()
-    for (const line of lines) take(line)
-  })
 }
