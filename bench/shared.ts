@@ -68,7 +68,7 @@ async function compareCosts(writers: number): Promise<Figure[]> {
     for (const cost of costs) ratios[cost].push(entries[cost] / keys[cost])
   }
   return costs.map((cost) => ({
-    name: `${cost} of 5,000 entries by that of keys, ${writers} of 20 processes writing`,
+    name: `${cost} of 5,000 entries relative to keys, ${writers} of 20 processes writing`,
     unit: 'times',
     target: { atMost: 1.5 },
     ours: sample(ratios[cost]),
@@ -149,7 +149,7 @@ report(
         'each peer stores and merges the entry, and can read it without a request. A client of Redis keeps nothing',
     },
     {
-      name: 'time of an entry by that of a key',
+      name: 'latency of a map entry, relative to a key',
       unit: 'times',
       ours: sample(times.map.map((ms, round) => ms / (times.set[round] ?? NaN))),
     },
@@ -163,7 +163,7 @@ report(
       { name: `CPU of a newcomer to 100,000 ${what}`, unit: 'ms', ours: sample(joined[way].map(({ cpuMs }) => cpuMs)) },
     ]),
     {
-      name: 'time of a newcomer to entries by that to keys',
+      name: 'time to join with map entries, relative to keys',
       unit: 'times',
       target: { atMost: 1 },
       ours: sample(joined.ratios),

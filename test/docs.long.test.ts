@@ -1,6 +1,8 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { readPage, type Block } from './fixtures/markdown.js'
+import { Newcomer } from './fixtures/newcomer.js'
 import { follow } from './fixtures/pages.js'
 import { top } from './fixtures/script.js'
 
@@ -12,6 +14,34 @@ t.jobs = 2
 // many processes, one after the other
 t.setTimeout(600_000)
 
-for (const path of ['README.md', ...guides, 'SECURITY.md', 'CONTRIBUTING.md']) {
+for (const path of [...guides, 'SECURITY.md', 'CONTRIBUTING.md']) {
   t.test(`the code in ${path} runs as shown`, { timeout: 180_000 }, (t) => follow(t, path))
+}
+
+t.test('the code in README.md runs as shown', { timeout: 180_000 }, async (t) => {
+  const newcomer = await Newcomer.create(t)
+  await newcomer.link('socket.io')
+  for (const block of readPage('README.md').blocks) {
+    if (block.language !== 'text') await newcomer.follow(block.info === 'sample' ? asProgram(block) : block)
+  }
+  await newcomer.leave()
+})
+
+/** Gives a sample the imports and peers that it leaves out. Its comments `// → …` are the expected output. */
+function asProgram(block: Block): Block {
+  const code = `
+    import { Server } from 'socket.io'
+    import { Telepathine } from 'telepathine'
+    import { Simulation } from 'telepathine/simulation'
+    import { createAdapter } from 'telepathine/socket.io'
+    import { Dispatcher, openQueue } from 'telepathine/work'
+    const peer = await new Telepathine(0).start().ready()
+    const other = await new Telepathine(0, [peer.name]).start().joined()
+    ${block.code.includes('new Dispatcher') ? '' : 'const work = new Dispatcher(peer)'}
+    ${block.code}
+    await peer.stop()
+    await other.stop()
+    process.exit()`
+  const prints = [...block.code.matchAll(/\/\/ → (.*)/g)].map(([, line]) => line).join('\n')
+  return { ...block, code, prints }
 }

@@ -23,12 +23,10 @@ export interface Figure {
 /** Medians that differ by more than this factor are not level. Otherwise one outlier could hide any difference. */
 export const levelTimesMax = 1.2
 
-/** The texts below the table. The reason is there only if ours misses its target, or a rival wins. */
-export function notesOf(figure: Figure): string[] {
-  const { note, reason } = figure
+/** The figure's reason, if ours misses its target or a rival wins. */
+export function reasonOf(figure: Figure): string | undefined {
   const isBehind = meetsTarget(figure) === false || compareWithRivals(figure)?.result === 'behind'
-  const why = isBehind && reason !== undefined ? `Why it is behind: ${reason}` : undefined
-  return [note, why].filter((text) => text !== undefined)
+  return isBehind ? figure.reason : undefined
 }
 
 /** Whether ours meets the target; undefined: there is no target or no value. */
@@ -54,6 +52,7 @@ export function compareWithRivals({ unit, better, ours, rivals: theirs = {} }: F
   if (ours === undefined || unit === 'count') return undefined
   const sign = better === 'more' ? -1 : 1
   const [best] = rivalNames
+    .filter((name) => name !== 'ws') // shown for scale: it does none of our jobs
     .flatMap((name) => (theirs[name] === undefined ? [] : [{ name, measured: theirs[name] }]))
     .sort((a, b) => sign * (a.measured.median - b.measured.median))
   if (best === undefined) return undefined

@@ -1,4 +1,4 @@
-import { compareWithRivals, levelTimesMax, meetsTarget, notesOf, type Figure } from './figure.js'
+import { compareWithRivals, levelTimesMax, meetsTarget, reasonOf, type Figure } from './figure.js'
 import type { Machine } from './machine.js'
 import { rivalNames, rivals, type Presence, type Rival, type RivalName } from './rivals.js'
 import { markdown, writeNumber } from './table.js'
@@ -36,9 +36,8 @@ export function writePage({ rivals: found, results }: Results): string {
     'than the best of them; where a rival is better, it says **NATS wins**. *Level* means that the median of one lies',
     `within the extremes of the other, and that the medians differ by at most ${levelTimesMax} times.`,
     '',
-    '*Floor* is what the same machine does in the same run with plain sockets or a',
-    'Map, without any library. Servers (NATS, Redis) share the cores with those who use them; on a machine of their',
-    'own they would cost a way over the network instead.',
+    '*Floor* is the same task with plain sockets or a Map, without any library. Servers (NATS, Redis) share the cores',
+    'with their clients. On a machine of their own, they would add a trip over the network instead.',
     '',
     '## In short',
     '',
@@ -51,7 +50,7 @@ export function writePage({ rivals: found, results }: Results): string {
 
 function section({ bench, about, command, date, commit, machine, figures }: Result): string[] {
   const { cores, cpu, memoryBytes, node, system } = machine
-  const notes = figures.flatMap((figure) => notesOf(figure).map((note) => `- *${figure.name}*: ${note}`))
+
   return [
     '',
     `## ${bench}: ${about}`,
@@ -60,8 +59,19 @@ function section({ bench, about, command, date, commit, machine, figures }: Resu
     `${cores} cores of ${cpu}, ${Math.round(memoryBytes / 2 ** 30)} GB, ${system}, Node ${node}`,
     '',
     ...markdown(figures),
-    ...(notes.length > 0 ? ['', ...notes] : []),
+    ...remarks('Method:', figures, ({ note }) => note),
+    ...remarks('Why ours is behind a rival or a target:', figures, reasonOf),
   ]
+}
+
+/** Lists each text once, with all figures that have it. */
+function remarks(title: string, figures: readonly Figure[], textOf: (figure: Figure) => string | undefined): string[] {
+  const texts = new Set(figures.flatMap((figure) => textOf(figure) ?? []))
+  const items = [...texts].map((text) => {
+    const names = figures.filter((figure) => textOf(figure) === text).map(({ name }) => `*${name}*`)
+    return `- ${names.join('; ')}: ${text}`
+  })
+  return items.length === 0 ? [] : ['', title, '', ...items]
 }
 
 /** Summarises all comparisons, starting with those that a rival wins. */

@@ -1,5 +1,5 @@
 import type { Arguments } from './arguments.js'
-import { notesOf, type Figure } from './figure.js'
+import { reasonOf, type Figure } from './figure.js'
 import { plain } from './table.js'
 
 export { readArguments, type Arguments, type Side } from './arguments.js'
@@ -11,7 +11,12 @@ export function report(title: string, figures: readonly Figure[], { json }: Argu
     for (const figure of figures) process.stdout.write(`${JSON.stringify({ bench: title, ...figure })}\n`)
     return
   }
-  const notes = figures.flatMap((figure) => notesOf(figure).map((note) => `  ${figure.name}: ${note}`))
+  const notes = figures.flatMap((figure) => {
+    const reason = reasonOf(figure)
+    return [figure.note, reason && `why it is behind: ${reason}`].flatMap((text) =>
+      text ? `  ${figure.name}: ${text}` : [],
+    )
+  })
   process.stdout.write(`${[`${title}   median (min–max)`, ...plain(figures), ...notes].join('\n')}\n\n`)
 }
 

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { compareWithRivals, notesOf, type Figure } from '../../../bench/lib/figure.js'
+import { compareWithRivals, reasonOf, type Figure } from '../../../bench/lib/figure.js'
 import { sample } from '../../../bench/lib/sample.js'
 
 const figure = (ours: number[], redis: number[]): Figure => ({
@@ -17,8 +17,7 @@ t.test('one outlier does not make a benchmark level', async (t) => {
 })
 
 t.test('a figure gives its reason only if a rival wins or its target is missed', async (t) => {
-  const why = ['Why it is behind: it stores more']
-  t.strictSame(notesOf(figure([1], [2])), [])
-  t.strictSame(notesOf(figure([2], [1])), why)
-  t.strictSame(notesOf({ ...figure([1], [2]), target: { atMost: 0.5 } }), why)
+  t.equal(reasonOf(figure([1], [2])), undefined)
+  t.equal(reasonOf(figure([2], [1])), 'it stores more')
+  t.equal(reasonOf({ ...figure([1], [2]), target: { atMost: 0.5 } }), 'it stores more')
 })
