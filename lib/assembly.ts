@@ -1,4 +1,4 @@
-/** Builds the parts of a peer, connects them, and opens and closes them in order. `LifeCycle` decides when. */
+/** Builds the parts of a peer, connects them, and opens and closes them in order. `PeerLifecycle` decides when. */
 import { refuse } from './common/arguments.js'
 import { createDebug } from './common/debug.js'
 import type { Random } from './common/pure/random.js'
@@ -25,8 +25,8 @@ import { warnIfOpen } from './peer/health/open-cluster.js'
 import { Problems } from './peer/health/problems.js'
 import { kindOf, Rejections } from './peer/health/rejections.js'
 import { SeedRefusals } from './peer/health/seed-refusals.js'
-import { LifeCycle, type LifeSteps, type Stoppable } from './peer/life-cycle.js'
-import type { Settings } from './peer/options.js'
+import { PeerLifecycle, type LifecycleSteps, type Stoppable } from './peer/lifecycle.js'
+import type { Settings } from './peer/option-checks.js'
 import { PeerPort, type PeerActions } from './peer/port.js'
 import { serveHTTP, type HTTPService } from './peer/serving/http.js'
 import { UserServer } from './peer/serving/user-server.js'
@@ -43,10 +43,10 @@ const channel = {
 }
 
 /** The parts of one peer. */
-export class Assembly implements LifeSteps {
+export class Assembly implements LifecycleSteps {
   readonly settings: Settings
   readonly clock: Clock
-  readonly life: LifeCycle
+  readonly lifecycle: PeerLifecycle
   readonly gossip: Gossip
   readonly host: Host
   readonly stamps: Stamps
@@ -89,7 +89,7 @@ export class Assembly implements LifeSteps {
     const wrote = (): void => this.host.kick()
     const rejected = (from: string, reason: string): void => this.#rejected(from, reason)
 
-    this.life = new LifeCycle(peer, this, announcer, clock)
+    this.lifecycle = new PeerLifecycle(peer, this, announcer, clock)
     this.agenda = new Agenda(clock)
     this.earlyEvents = new EarlyEvents(settings.gossip.maxEventBytes)
     const stamps = (this.stamps = new Stamps(() => clock.wall()))
@@ -117,7 +117,7 @@ export class Assembly implements LifeSteps {
       clock,
       state,
       stamps,
-      life: this.life,
+      lifecycle: this.lifecycle,
       deletionOf: (key) => this.shared.deletionOf(key),
       wrote,
       rejected,
@@ -164,7 +164,7 @@ export class Assembly implements LifeSteps {
 
   /** Checks the key or event of a write. @throws TelepathineError `ERR_STOPPED`, `ERR_KEY` */
   checkName(name: unknown, what: string): void {
-    this.life.checkWritable()
+    this.lifecycle.checkWritable()
     if (typeof name === 'string' && name.length > 0) return
     throw refuse(what, name, 'a string that is not empty', 'ERR_KEY')
   }

@@ -25,8 +25,8 @@ import {
   checkSayOptions,
   checkStopOptions,
   eventDurationMs,
-  type TelepathineOptions,
-} from './peer/options.js'
+} from './peer/option-checks.js'
+import type { TelepathineOptions } from './peer/options.js'
 import { stampBytes } from './peer/stamps.js'
 import type { Heard, Known, PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
 
@@ -112,7 +112,7 @@ export class Telepathine extends Emitter {
    * enough. `start` may be called again then. On a starting or running peer it has no effect.
    */
   start(callback?: (this: this, peer: this) => unknown): this {
-    this.#parts.life.start(callback === undefined ? undefined : handler(callback))
+    this.#parts.lifecycle.start(callback === undefined ? undefined : handler(callback))
     return this
   }
 
@@ -121,7 +121,7 @@ export class Telepathine extends Emitter {
    * peer was stopped. Waits for `start()`; a process that ends before that prints a warning.
    */
   ready(): Promise<this> {
-    return this.#parts.life.ready() as Promise<this>
+    return this.#parts.lifecycle.ready() as Promise<this>
   }
 
   /**
@@ -132,7 +132,7 @@ export class Telepathine extends Emitter {
    * Waits for `start()`, and rejects like {@link Telepathine.ready}.
    */
   joined(): Promise<this> {
-    return this.#parts.life.joined() as Promise<this>
+    return this.#parts.lifecycle.joined() as Promise<this>
   }
 
   /**
@@ -140,7 +140,7 @@ export class Telepathine extends Emitter {
    * {@link Telepathine.joined} has given up with a part, until the rest has arrived.
    */
   get isComplete(): boolean {
-    return this.#parts.life.isRunning && this.#parts.gossip.isComplete
+    return this.#parts.lifecycle.isRunning && this.#parts.gossip.isComplete
   }
 
   /**
@@ -157,7 +157,7 @@ export class Telepathine extends Emitter {
    * not confirmed the last writes by then. The peer has stopped all the same.
    */
   stop(options?: StopOptions): Promise<void> {
-    return this.#parts.life.stop(checkStopOptions(options))
+    return this.#parts.lifecycle.stop(checkStopOptions(options))
   }
 
   /** The same as {@link Telepathine.stop}, for `await using`. */
@@ -254,9 +254,9 @@ export class Telepathine extends Emitter {
    * @throws TelepathineError `ERR_ADDRESS`
    */
   addPeer(address: string): boolean {
-    const { host, name, life, gossip } = this.#parts
+    const { host, name, lifecycle, gossip } = this.#parts
     const isNew = host.join(address, name)
-    if (life.isRunning && !gossip.hasJoined) life.joinsAgain()
+    if (lifecycle.isRunning && !gossip.hasJoined) lifecycle.joinsAgain()
     return isNew
   }
 

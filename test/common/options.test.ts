@@ -1,6 +1,6 @@
 import t from 'tap'
 import { checkTexts, OptionReader } from '../../lib/common/options.js'
-import { checkOptions, checkSayOptions, checkStopOptions } from '../../lib/peer/options.js'
+import { checkOptions, checkSayOptions, checkStopOptions } from '../../lib/peer/option-checks.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
 

@@ -23,8 +23,11 @@ export interface AcceptorHandlers {
 interface DetectionHandlers<P> {
   detected(protocol: P, head: Buffer): void
   /** The first bytes are late, or the acceptor closes. */
-  undecided(head: Buffer, isClosing: boolean): void
+  undecided(head: Buffer, cause: Abandoned): void
 }
+
+/** Why the acceptor no longer waits for the first bytes. */
+type Abandoned = 'late' | 'closing'
 
 const refusedProtocols = { peer: 'openly, without a key', tls: 'TLS, and no key is set here', http: 'HTTP' } as const
 
@@ -59,7 +62,7 @@ export class Acceptor {
     if (permit === undefined) return
     this.#detect(socket, sniff, {
       detected: (protocol, head) => this.#sort(socket, permit, protocol, head),
-      undecided: (head, isClosing) => this.#drop(socket, head, isClosing),
+      undecided: (head, cause) => this.#drop(socket, head, cause),
     })
   }
 
@@ -81,8 +84,8 @@ export class Acceptor {
         const permit = this.#admit(socket)
         if (permit !== undefined) this.#sort(socket, permit, protocol, head)
       },
-      undecided: (head, isClosing) => {
-        if (head[0] === preamble[0]) this.#drop(socket, head, isClosing)
+      undecided: (head, cause) => {
+        if (head[0] === preamble[0]) this.#drop(socket, head, cause)
         else serve(head)
       },
     })
@@ -135,13 +138,14 @@ export class Acceptor {
     socket.on('close', () => this.#pending.delete(socket))
   }
 
-  /**
-   * Closes pending connections, and with `includingHttp` those that speak HTTP. A server that shares the port gets what
-   * may be its own.
-   */
-  close(includingHttp = false): void {
+  /** Closes pending connections. A server that shares the port gets what may be its own. */
+  close(): void {
     for (const end of this.#pending.values()) end()
-    if (includingHttp) for (const socket of this.#http) socket.destroy()
+  }
+
+  /** Closes the connections that speak HTTP. */
+  closeHTTP(): void {
+    for (const socket of this.#http) socket.destroy()
   }
 
   /** Reads until the first bytes show the protocol. Returns a function that ends the wait before its time limit. */
@@ -157,13 +161,13 @@ export class Acceptor {
       handlers.detected(protocol, head)
     }
     const end = (): void => void socket.destroy()
-    const abandon = (isClosing: boolean): void => {
+    const abandon = (cause: Abandoned): void => {
       stop()
       socket.pause()
-      handlers.undecided(head, isClosing)
+      handlers.undecided(head, cause)
     }
     const stopWaiting = (): void => {
-      if (isWaiting) abandon(false)
+      if (isWaiting) abandon('late')
     }
     // After a stall of this process, bytes that arrived in time are still unread: read them first.
     const timer = setTimeout(() => setImmediate(stopWaiting), this.#limits.helloMs).unref()
@@ -173,7 +177,7 @@ export class Acceptor {
       clearTimeout(timer)
       socket.off('data', data).off('end', end).off('close', stop)
     }
-    this.#pending.set(socket, () => abandon(true))
+    this.#pending.set(socket, () => abandon('closing'))
     socket.on('data', data).on('end', end).on('close', stop)
     // Without a listener, an error before the next handler adds its own would end the process.
     socket.on('error', ignore)
@@ -181,8 +185,8 @@ export class Acceptor {
   }
 
   /** Port scans and health checks connect and send nothing. They are not reported. */
-  #drop(socket: Socket, head: Buffer, isClosing: boolean): void {
-    if (head.length > 0 && !isClosing) this.#reject(socket, `no hello within ${this.#limits.helloMs} ms`)
+  #drop(socket: Socket, head: Buffer, cause: Abandoned): void {
+    if (head.length > 0 && cause === 'late') this.#reject(socket, `no hello within ${this.#limits.helloMs} ms`)
     else socket.destroy()
   }
 

@@ -4,26 +4,25 @@ import { formatAddress, remoteHost } from '../address/address.js'
 import { endHeader, FrameDecoder, headerBytes } from './frame.js'
 import { decodeHello, encodeHello, type Hello, helloBytesMax } from './hello.js'
 import type { SocketLimits } from '../limits.js'
-import type { PeerLink } from './link.js'
 import { preamble, sniff } from './sniff.js'
 import type { Traffic } from '../transport.js'
 
 /** Handles the events of a {@link Connection}. */
-export interface ConnectionHandlers {
+export interface ConnectionHandlers<Link = unknown> {
   /** The peer sent its hello. */
-  identified(connection: Connection, hello: Hello): void
+  identified(connection: Connection<Link>, hello: Hello): void
   /** A frame arrived, after the hello. */
-  frame(connection: Connection, bytes: Uint8Array): void
+  frame(connection: Connection<Link>, bytes: Uint8Array): void
   /** The system has taken all buffers of the last {@link Connection.write}. */
-  written(connection: Connection): void
+  written(connection: Connection<Link>): void
   /** The peer violated the protocol. The connection closes next. */
-  rejected(connection: Connection, reason: string): void
+  rejected(connection: Connection<Link>, reason: string): void
   /** The connection is closed. No further event follows. */
-  closed(connection: Connection, error: NodeJS.ErrnoException | undefined): void
+  closed(connection: Connection<Link>, error: NodeJS.ErrnoException | undefined): void
 }
 
 /** A TCP connection with the peer protocol: preamble, hello, frames. The side that dialled sends its hello first. */
-export class Connection {
+export class Connection<Link = unknown> {
   /** A TLSSocket if the cluster is closed. */
   readonly socket: Socket
   /** Whether this side dialled. */
@@ -33,7 +32,7 @@ export class Connection {
   /** The peer's hello; undefined until it arrives. */
   hello: Hello | undefined
   /** The peer's link; undefined before the hello of an incoming connection, and once the link is removed. */
-  link: PeerLink | undefined
+  link: Link | undefined
   /** The serial in our own hello; undefined until it is sent. */
   serial: number | undefined
   /** Bytes of the last `write` that the system has not taken yet. */
@@ -44,7 +43,7 @@ export class Connection {
   unansweredMs = 0
   /** Whether this side has ended its stream. Frames still arrive, but none are sent. */
   finished = false
-  readonly #handlers: ConnectionHandlers
+  readonly #handlers: ConnectionHandlers<Link>
   readonly #limits: SocketLimits
   readonly #traffic: Traffic
   readonly #decoder: FrameDecoder
@@ -70,7 +69,7 @@ export class Connection {
     frameBytesMax: number,
     limits: SocketLimits,
     traffic: Traffic,
-    handlers: ConnectionHandlers,
+    handlers: ConnectionHandlers<Link>,
   ) {
     this.socket = socket
     this.#handlers = handlers

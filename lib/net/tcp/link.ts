@@ -7,6 +7,9 @@ import type { Traffic } from '../transport.js'
 /** A link may write this much before input and other links get their turn. */
 const burstBytesMax = 1 << 20
 
+/** A connection that knows its link. */
+export type PeerConnection = Connection<PeerLink>
+
 /** Everything about one remote peer: its frame queue, its connection, and the attempts to establish one. */
 export class PeerLink {
   /** The peer's name; before its hello, the address that was dialled. */
@@ -16,9 +19,9 @@ export class PeerLink {
   /** Whether to stay connected even without frames to send. */
   kept = false
   /** The connection in use, after both hellos. */
-  connection: Connection | undefined
+  connection: PeerConnection | undefined
   /** A dialled connection whose peer has not sent its hello. */
-  dialled: Connection | undefined
+  dialled: PeerConnection | undefined
   /** The timer for the next dial. */
   retry: NodeJS.Timeout | undefined
   /** Whether `retry` delays the first dial, because the peer is expected to dial. */

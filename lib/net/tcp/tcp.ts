@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
+import { deferred } from '../../common/async/wait.js'
 import { systemClock } from '../../common/time/clock.js'
 import { StallWatch } from '../../common/time/stall-watch.js'
 import { Acceptor } from './acceptor.js'
@@ -11,7 +12,7 @@ import { findDeadConnections } from './dead-connections.js'
 import type { Hello } from './hello.js'
 import { shuffledLookup } from '../address/host-resolver.js'
 import type { SocketLimits } from '../limits.js'
-import type { PeerLink } from './link.js'
+import type { PeerConnection, PeerLink } from './link.js'
 import { LinkTable } from './links.js'
 import type { LinkDown, Traffic, TransportHandlers } from '../transport.js'
 
@@ -40,16 +41,16 @@ const lastingMs = 1_000
 const endReadTurns = 3
 
 /** One TCP connection per peer, reused for all frames in both directions, whichever side dialled it. */
-export class ConnectionPool implements ConnectionHandlers {
+export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   readonly #options: PoolOptions
   readonly #acceptor: Acceptor
   /** Callbacks for the connection limit, by incoming connection without a hello. */
-  readonly #identified = new WeakMap<Connection, () => void>()
+  readonly #identified = new WeakMap<PeerConnection, () => void>()
   /** Identifies this pool in its hellos. */
   readonly #instance = randomBytes(8).toString('hex')
   #serial = 0
   readonly #links: LinkTable
-  readonly #connections = new Set<Connection>()
+  readonly #connections = new Set<PeerConnection>()
   #kept: ReadonlySet<string> = new Set()
   /** Links to flush at the end of this turn of the event loop. */
   #scheduled: PeerLink[] = []
@@ -157,7 +158,7 @@ export class ConnectionPool implements ConnectionHandlers {
   #receive(socket: Socket, identified: () => void): void {
     if (this.#closing) return void socket.destroy()
     const { limits, maxFrameBytes, traffic } = this.#options
-    const connection = new Connection(socket, undefined, maxFrameBytes, limits, traffic, this)
+    const connection = new Connection<PeerLink>(socket, undefined, maxFrameBytes, limits, traffic, this)
     this.#identified.set(connection, identified)
     this.#connections.add(connection)
     socket.resume()
@@ -168,7 +169,8 @@ export class ConnectionPool implements ConnectionHandlers {
     clearInterval(this.#sweeper)
     this.#stalls.stop()
     this.#acceptor.close()
-    const emptied = new Promise<void>((resolve) => (this.#emptied = resolve))
+    const emptied = deferred()
+    this.#emptied = emptied.resolve
     for (const link of this.#links.all()) {
       clearTimeout(link.retry)
       if (link.backlogBytes === 0) link.dialled?.destroy()
@@ -182,13 +184,14 @@ export class ConnectionPool implements ConnectionHandlers {
       for (const connection of this.#connections) connection.destroy()
     }, lingerMs)
     if (this.#connections.size === 0) this.#emptied?.()
-    await emptied
+    await emptied.promise
     clearTimeout(timer)
-    this.#acceptor.close(true)
+    this.#acceptor.close()
+    this.#acceptor.closeHTTP()
     for (const link of this.#links.all()) this.#links.remove(link)
   }
 
-  identified(connection: Connection, hello: Hello): void {
+  identified(connection: PeerConnection, hello: Hello): void {
     const { name, cluster, authenticator, handlers } = this.#options
     const dialledLink = connection.link
     this.#identified.get(connection)?.()
@@ -241,7 +244,7 @@ export class ConnectionPool implements ConnectionHandlers {
     if (!isUninterrupted && !this.#closing) handlers.linkUp(link.name)
   }
 
-  frame(connection: Connection, bytes: Uint8Array): void {
+  frame(connection: PeerConnection, bytes: Uint8Array): void {
     const link = connection.link
     // The frame follows a rejected hello, or the link was dropped.
     if (link === undefined || this.#closing) return
@@ -249,7 +252,7 @@ export class ConnectionPool implements ConnectionHandlers {
     this.#options.handlers.frame(bytes, link.name)
   }
 
-  written(connection: Connection): void {
+  written(connection: PeerConnection): void {
     const link = connection.link
     if (link?.connection !== connection) return
     if (!link.proceed()) this.#schedule(link)
@@ -260,13 +263,13 @@ export class ConnectionPool implements ConnectionHandlers {
     }
   }
 
-  rejected(connection: Connection, reason: string): void {
+  rejected(connection: PeerConnection, reason: string): void {
     // From our hello, a peer of another release learns which version to speak.
     if (!connection.outbound && connection.isPeer && connection.serial === undefined) this.#sendHello(connection)
     this.#rejected(connection.remote, reason)
   }
 
-  closed(connection: Connection, error: NodeJS.ErrnoException | undefined): void {
+  closed(connection: PeerConnection, error: NodeJS.ErrnoException | undefined): void {
     const reason = error && this.#options.authenticator?.explain(error, connection.hello !== undefined)
     if (reason !== undefined) this.#rejected(connection.remote, reason)
     const link = connection.link
@@ -304,7 +307,7 @@ export class ConnectionPool implements ConnectionHandlers {
     const where = { host, port, lookup }
     const socket = authenticator === undefined ? connect(where) : authenticator.dial(where)
     socket.once('connect', () => socket.setNoDelay().setKeepAlive(true, limits.idleMs))
-    const connection = new Connection(socket, link.name, maxFrameBytes, limits, traffic, this)
+    const connection = new Connection<PeerLink>(socket, link.name, maxFrameBytes, limits, traffic, this)
     socket.once(authenticator === undefined ? 'connect' : 'secureConnect', () => {
       if (!connection.finished) this.#sendHello(connection)
     })
@@ -313,14 +316,14 @@ export class ConnectionPool implements ConnectionHandlers {
     connection.link = link
   }
 
-  #sendHello(connection: Connection): void {
+  #sendHello(connection: PeerConnection): void {
     const { name, cluster } = this.#options
     this.#serial = (this.#serial + 1) >>> 0
     connection.sendHello({ instance: this.#instance, serial: this.#serial, cluster, name })
   }
 
   /** Assigns a connection to the link of the peer that its hello names, and returns that link. */
-  #assign(connection: Connection, name: string): PeerLink {
+  #assign(connection: PeerConnection, name: string): PeerLink {
     const dialledLink = connection.link
     if (dialledLink?.dialled === connection) dialledLink.dialled = undefined
     const link = this.#links.named(name)
@@ -338,14 +341,14 @@ export class ConnectionPool implements ConnectionHandlers {
    * of the peer with the larger name, so both sides decide alike without a message. A later connection replaces an
    * earlier one. If both sides dial at once, the connection dialled by the smaller name stays.
    */
-  #rank(connection: Connection): number {
+  #rank(connection: PeerConnection): number {
     const { hello, serial } = connection
     if (hello === undefined) return -1
     return this.#options.name > hello.name ? (serial ?? -1) : hello.serial
   }
 
   /** Dials again in place of a connection that has not received a hello. */
-  #redialUnidentified(connection: Connection): void {
+  #redialUnidentified(connection: PeerConnection): void {
     const link = connection.link
     if (link?.dialled === connection) {
       link.dialled = undefined
@@ -423,7 +426,7 @@ export class ConnectionPool implements ConnectionHandlers {
   }
 
   #sweep(): void {
-    const unanswered: Connection[] = []
+    const unanswered: PeerConnection[] = []
     for (const connection of this.#connections) {
       const idleMs = connection.sweep()
       const link = connection.link
@@ -438,7 +441,7 @@ export class ConnectionPool implements ConnectionHandlers {
   }
 
   /** Requests an answer on each connection, and dials a replacement for those that are dead. */
-  async #replaceDead(unanswered: readonly Connection[]): Promise<void> {
+  async #replaceDead(unanswered: readonly PeerConnection[]): Promise<void> {
     const { handlers, limits, addresses } = this.#options
     for (const connection of unanswered) {
       const link = connection.link

@@ -6,7 +6,7 @@ import type { Gossip } from '../../gossip/gossip.js'
 import { parseAddress } from '../../net/address/address.js'
 import { Beliefs } from '../beliefs.js'
 import type { Announcer } from './emitter.js'
-import type { LifeCycle } from '../life-cycle.js'
+import type { PeerLifecycle } from '../lifecycle.js'
 import { userKey } from '../names.js'
 import { type ClusterState, undecodable } from '../state.js'
 import { stampBytes, type Stamps } from '../stamps.js'
@@ -23,7 +23,7 @@ export interface DeliveryParts {
   readonly state: ClusterState
   readonly stamps: Stamps
   /** A handler may stop the peer: the rest of a batch is not delivered then. */
-  readonly life: LifeCycle
+  readonly lifecycle: PeerLifecycle
   /** The stamp of a key's deletion by a believer; 0: none that is remembered. */
   deletionOf(key: string): number
   /** An own key has changed. */
@@ -59,7 +59,7 @@ export class Delivery {
   /** While the peer leaves, it reports only that others leave out its last writes. */
   notices(batch: readonly Notice[]): void {
     for (const notice of batch) {
-      if (this.#parts.life.isRunning) this.#deliver(notice)
+      if (this.#parts.lifecycle.isRunning) this.#deliver(notice)
       else if (notice.kind === 'incomplete') this.#deliverIncomplete(notice)
       else if (notice.kind === 'event') this.#parts.gossip.unheard(notice.peer, notice.sequence ?? Infinity)
     }
@@ -119,7 +119,7 @@ export class Delivery {
         this.beliefs.settle()
         return void announcer.announce('drain')
       case 'joined':
-        return this.#parts.life.hasJoined()
+        return this.#parts.lifecycle.hasJoined()
       case 'incomplete':
         return this.#deliverIncomplete(notice)
       case 'omitted':

@@ -1,6 +1,6 @@
 import { defaultConfig } from '../../gossip/config.js'
 import { isLoopback } from '../../net/address/address.js'
-import type { Settings } from '../options.js'
+import type { Settings } from '../option-checks.js'
 
 let isWarned = false
 

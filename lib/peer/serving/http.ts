@@ -1,7 +1,21 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import type { HTTPSettings } from '../options.js'
 import type { PeerPort } from '../port.js'
+
+/** The checked option `http`. */
+export interface HTTPSettings {
+  /** Without a slash at the end; empty for the root. */
+  readonly path: string
+  readonly token: string | undefined
+  readonly private: boolean
+  /** Canonical; with `address`. */
+  readonly hosts: readonly string[]
+  /** The option `hosts` alone. */
+  readonly pages: readonly string[]
+  readonly maxBodyBytes: number
+  readonly legacy: boolean
+  readonly processMetrics: boolean
+}
 
 /** The HTTP server of a peer, for one incarnation. */
 export interface HTTPService {

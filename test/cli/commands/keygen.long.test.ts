@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { checkKeys } from '../../../lib/peer/options.js'
+import { checkKeys } from '../../../lib/peer/option-checks.js'
 import { Script } from '../../fixtures/script.js'
 
 async function keygen(t: Test, ...args: string[]) {

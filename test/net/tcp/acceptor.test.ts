@@ -50,7 +50,8 @@ async function serve(t: Test, limits: Partial<SocketLimits>, use?: 'http' | 'ser
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.teardown(() => {
-    acceptor.close(true)
+    acceptor.close()
+    acceptor.closeHTTP()
     server.close()
   })
   const { port } = server.address() as { port: number }
@@ -120,7 +121,8 @@ t.test('close ends pending connections, and those that speak HTTP on request', a
   acceptor.close()
   await closed(silent)
   t.notOk(http.closed)
-  acceptor.close(true)
+  acceptor.close()
+  acceptor.closeHTTP()
   await closed(http)
 })
 

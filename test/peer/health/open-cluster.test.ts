@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import t from 'tap'
-import { checkOptions, type TelepathineOptions } from '../../../lib/peer/options.js'
+import { checkOptions } from '../../../lib/peer/option-checks.js'
+import type { TelepathineOptions } from '../../../lib/peer/options.js'
 import { Telepathine } from '../../../lib/index.js'
 import { warnIfOpen } from '../../../lib/peer/health/open-cluster.js'
 

@@ -5,14 +5,15 @@ import { TelepathineError } from '../common/errors.js'
 import { awaited, type Clock } from '../common/time/clock.js'
 import { Departure } from './departure.js'
 import type { Announcer } from './events/emitter.js'
+import type { StopSettings } from './option-checks.js'
 import { hasStarted, Readiness, warnIfUnstarted } from './readiness.js'
 
 const log = createDebug('telepathine:peer')
 
 /** The steps of a start and a stop, in their order. `lib/assembly.ts` performs them. */
-export interface LifeSteps {
+export interface LifecycleSteps {
   readonly name: string
-  /** Binds the port and begins an incarnation. If it rejects, {@link LifeSteps.closeHTTP} follows. */
+  /** Binds the port and begins an incarnation. If it rejects, {@link LifecycleSteps.closeHTTP} follows. */
   open(signal: AbortSignal): Promise<void>
   /** Starts timers and layers. */
   run(): void
@@ -46,17 +47,10 @@ type State =
   /** The peer has left its cluster. Writes are refused. */
   | { readonly kind: 'stopped' }
 
-/** The checked options of `stop()`. */
-export interface StopSettings {
-  readonly drainMS: number
-  readonly timeoutMS: number
-  readonly isTimeoutGiven: boolean
-}
-
-/** The life cycle of a peer. Its methods are those of `Telepathine`, which documents them. */
-export class LifeCycle {
+/** The lifecycle of a peer. Its methods are those of `Telepathine`, which documents them. */
+export class PeerLifecycle {
   readonly #peer: Stoppable
-  readonly #steps: LifeSteps
+  readonly #steps: LifecycleSteps
   readonly #announcer: Announcer
   readonly #clock: Clock
   /** Callbacks of `start()` that wait until the peer runs. */
@@ -69,7 +63,7 @@ export class LifeCycle {
   #ready = new Readiness<object>()
   #joined = new Readiness<object>()
 
-  constructor(peer: Stoppable, steps: LifeSteps, announcer: Announcer, clock: Clock) {
+  constructor(peer: Stoppable, steps: LifecycleSteps, announcer: Announcer, clock: Clock) {
     this.#peer = peer
     this.#steps = steps
     this.#announcer = announcer

@@ -1,0 +1,401 @@
+/**
+ * Checks the options of `new Telepathine`, `say`, `stop` and `rekey`, and fills in their defaults. `options.ts`
+ * documents them. The checks of single values and of unknown names are in `common/options.ts`.
+ */
+import { Server as TLSServer } from 'node:tls'
+import { defaultConfig, keyBytesMax, type GossipConfig } from '../gossip/config.js'
+import { refuse } from '../common/arguments.js'
+import { TelepathineError } from '../common/errors.js'
+import { plainPEM, secretLengthMin } from '../common/disk/text-files.js'
+import type { Random } from '../common/pure/random.js'
+import type { Clock } from '../common/time/clock.js'
+import {
+  checkChoice,
+  checkFlag,
+  checkInteger,
+  checkNumber,
+  checkText,
+  checkTexts,
+  OptionReader,
+} from '../common/options.js'
+import { otherRuntime } from '../common/runtime.js'
+import { messageOf } from '../common/thrown.js'
+import { checkDuration, tolerateDuration } from '../common/time/times.js'
+import { addressLookup, familyOf, isLoopback, isUnspecified, parseHost } from '../net/address/address.js'
+import { type CertificateOptions, Certificates } from '../net/auth/certificates.js'
+import { Keyring } from '../net/auth/keyring.js'
+import { localAddresses } from '../net/address/local-addresses.js'
+import { sealBytes } from '../net/auth/seal.js'
+import type { Security, Transport } from '../net/transport.js'
+import type { Logger } from './health/problems.js'
+import type { HTTPOptions, PhiOptions, TelepathineOptions } from './options.js'
+import type { HTTPSettings } from './serving/http.js'
+import { stampBytes } from './stamps.js'
+import { checkIdle, type SharedServer } from './serving/user-server.js'
+import type { SayOptions, StopOptions } from './types.js'
+import { encodeValue } from '../common/codec/values.js'
+
+/** The checked options, for the protocol and for the parts around it. */
+export interface Settings {
+  readonly gossip: GossipConfig
+  /** Without the stamp that keys carry. */
+  readonly maxValueBytes: number
+  readonly address: string
+  readonly bind: string
+  /** With `address: 'auto'`. That word then stands in `address`, and by default in `bind`. */
+  readonly findsAddress: boolean
+  readonly addressMap: Readonly<Record<string, string>>
+  readonly security: Security | undefined
+  readonly emitValueOnHeartBeat: boolean
+  readonly snapshot: string | undefined
+  /** Undefined: no HTTP. */
+  readonly http: HTTPSettings | undefined
+  readonly logger: Logger | undefined
+  readonly clock: Clock | undefined
+  readonly random: Random | undefined
+  readonly transport: Transport | undefined
+  readonly server: SharedServer | undefined
+}
+
+/** The checked options of `stop()`. */
+export interface StopSettings extends Required<StopOptions> {
+  /** Whether missing confirmations are an error for the caller. */
+  readonly isTimeoutGiven: boolean
+}
+
+const presets = {
+  local: { gossipIntervalMs: 500, heartbeatIntervalMs: 250, pauseMs: 375 },
+  lan: { gossipIntervalMs: 1_000, heartbeatIntervalMs: 500, pauseMs: undefined },
+  wan: { gossipIntervalMs: 2_000, heartbeatIntervalMs: 1_000, pauseMs: 3_000 },
+} as const
+
+/** Default duration of an event. */
+export const eventDurationMs = 20_000
+
+const stopTimeoutMs = 10_000
+const metadataBytesMax = 1_024
+/** Bytes of a message besides the key and value of one entry. */
+const frameOverheadBytes = 4_096
+
+/**
+ * Checks options and fills in the defaults.
+ *
+ * @throws TelepathineError `ERR_OPTION` names the option, the rule and the value; `ERR_ADDRESS`, `ERR_VALUE` and
+ * `ERR_TOO_LARGE` concern addresses and metadata
+ */
+export function checkOptions(given: TelepathineOptions = {}): Settings {
+  const options = peerOptions.read(given)
+  const preset = presets[checkChoice('option preset', options.preset ?? 'lan', presetNames)]
+  const {
+    heartbeatIntervalMS = preset.heartbeatIntervalMs,
+    gossipIntervalMS = preset.gossipIntervalMs,
+    forgetAfterMS = defaultConfig.forgetAfterMs,
+    maxKeyBytes = defaultConfig.maxKeyBytes,
+    maxFrameBytes,
+    maxStateBytes = defaultConfig.maxStateBytes,
+    maxEventBytes = defaultConfig.maxEventBytes,
+    maxPeers = defaultConfig.maxPeers,
+    cluster = defaultConfig.cluster,
+    bind,
+    snapshot,
+    maxSharedBytes,
+  } = options
+  const heartbeatIntervalMs = checkNumber('option heartbeatIntervalMS', heartbeatIntervalMS, 20, 60_000)
+  const address = parseHost(options.address === undefined ? '127.0.0.1' : checkText('option address', options.address))
+  if (isUnspecified(address)) throw refuse('option address', address, 'one that others can reach (see bind)')
+  const addressMap = checkAddressMap(options.addressMap ?? {})
+  const frameBytesBeside = checkInteger('option maxKeyBytes', maxKeyBytes, 1, keyBytesMax) + frameOverheadBytes
+  if (maxFrameBytes !== undefined) checkInteger('option maxFrameBytes', maxFrameBytes, 1 << 16, 2 ** 31)
+  const valueMax = Math.min(2 ** 30, (maxFrameBytes ?? Infinity) - frameBytesBeside)
+  const { maxValueBytes = Math.min(valueMax, defaultConfig.maxValueBytes) } = options
+  checkInteger('option maxValueBytes', maxValueBytes, 16, valueMax)
+  checkText('option cluster', cluster, 255)
+  const transport = withMethods('transport', options.transport, ['open', 'sendDatagram', 'sendFrame', 'close'])
+  const findsAddress = options.address === 'auto'
+  const security = checkSecurity(options, cluster, findsAddress ? undefined : address)
+  if (security !== undefined && transport !== undefined && transport.renew === undefined) {
+    throw new TelepathineError('ERR_OPTION', 'options network and tls are for sockets, not for the transport given')
+  }
+  const defaultBind = (): string => (findsAddress ? address : bindFor(address))
+  const host = bind === undefined ? defaultBind() : parseHost(checkText('option bind', bind))
+  const settings: Settings = {
+    gossip: Object.freeze({
+      ...defaultConfig,
+      cluster,
+      metadata: encodeMetadata(options.metadata),
+      // All peers would share a key for datagrams, so these could not prove their sender.
+      udp: checkFlag('option udp', options.udp ?? true) && !(security instanceof Certificates),
+      identified: security instanceof Certificates,
+      maxDatagramBytes: defaultConfig.maxDatagramBytes - (security instanceof Keyring ? sealBytes : 0),
+      gossipIntervalMs: checkNumber('option gossipIntervalMS', gossipIntervalMS, 20, 600_000),
+      heartbeatIntervalMs,
+      ...checkPhi(options.phi ?? {}, heartbeatIntervalMs, preset.pauseMs),
+      suspicionMinMs: 0.8 * heartbeatIntervalMs,
+      suspicionMaxMs: 5 * heartbeatIntervalMs,
+      forgetAfterMs: checkNumber('option forgetAfterMS', forgetAfterMS, 1_000, Number.MAX_SAFE_INTEGER),
+      maxFrameBytes: maxFrameBytes ?? Math.max(defaultConfig.maxFrameBytes, maxValueBytes + frameBytesBeside),
+      maxKeyBytes,
+      maxValueBytes: maxValueBytes + stampBytes,
+      maxStateBytes: checkInteger('option maxStateBytes', maxStateBytes, 1 << 16, Number.MAX_SAFE_INTEGER),
+      ...(maxSharedBytes !== undefined && {
+        maxSharedBytes: checkInteger('option maxSharedBytes', maxSharedBytes, 1 << 16, Number.MAX_SAFE_INTEGER),
+      }),
+      maxEventBytes: checkInteger('option maxEventBytes', maxEventBytes, 1 << 16, Number.MAX_SAFE_INTEGER),
+      maxPeers: checkInteger('option maxPeers', maxPeers, 1, 1_000_000),
+    }),
+    maxValueBytes,
+    address,
+    bind: host,
+    findsAddress,
+    http: checkHTTP(options.http ?? false, address, options.server !== undefined),
+    addressMap,
+    security,
+    emitValueOnHeartBeat: checkFlag('option emitValueOnHeartBeat', options.emitValueOnHeartBeat ?? false),
+    snapshot: snapshot === undefined ? undefined : checkText('option snapshot', snapshot),
+    logger: withMethods('logger', options.logger, ['warn', 'info']),
+    clock: withMethods('clock', options.clock, ['now', 'wall', 'after', 'soon']),
+    random: withMethods('random', options.random, ['below', 'unit', 'fork']),
+    transport,
+    server: options.server === undefined ? undefined : checkServer(options, host, security),
+  }
+  return Object.freeze(settings)
+}
+
+const presetNames = Object.keys(presets) as (keyof typeof presets)[]
+
+const peerOptions = new OptionReader<TelepathineOptions>(
+  [
+    'address',
+    'bind',
+    'addressMap',
+    'cluster',
+    'network',
+    'tls',
+    'http',
+    'udp',
+    'preset',
+    'gossipIntervalMS',
+    'heartbeatIntervalMS',
+    'phi',
+    'forgetAfterMS',
+    'emitValueOnHeartBeat',
+    'metadata',
+    'maxKeyBytes',
+    'maxValueBytes',
+    'maxFrameBytes',
+    'maxPeers',
+    'maxStateBytes',
+    'maxEventBytes',
+    'snapshot',
+    'clock',
+    'random',
+    'transport',
+    'server',
+    'maxSharedBytes',
+    'logger',
+  ],
+  { refusesArrays: true },
+)
+const phiOptions = new OptionReader<PhiOptions>(['threshold', 'acceptablePauseMS', 'minDeviationMS'], {
+  path: 'phi',
+  refusesArrays: true,
+})
+const httpOptions = new OptionReader<HTTPOptions>(
+  ['path', 'token', 'private', 'hosts', 'maxBodyBytes', 'legacy', 'processMetrics'],
+  { path: 'http', refusesArrays: true },
+)
+const certificateNames = ['cert', 'key', 'ca'] as const
+const tlsOptions = new OptionReader<CertificateOptions>(certificateNames, { path: 'tls', refusesArrays: true })
+const sayOptions = new OptionReader<SayOptions>(['durationMS', 'buffer', 'newcomers'], { refusesArrays: true })
+const stopOptions = new OptionReader<StopOptions>(['drainMS', 'timeoutMS'], { warnsIn: 'stop()' })
+
+function checkPhi(phi: number | PhiOptions, heartbeatIntervalMs: number, pauseMs: number | undefined) {
+  const {
+    threshold = defaultConfig.phiThreshold,
+    acceptablePauseMS = pauseMs ?? Math.max(300, 1.5 * heartbeatIntervalMs),
+    minDeviationMS = Math.max(20, heartbeatIntervalMs / 4),
+  } = phiOptions.read(typeof phi === 'number' ? { threshold: phi } : phi)
+  return {
+    phiThreshold: checkNumber('option phi.threshold', threshold, 1, 100),
+    acceptablePauseMs: checkNumber('option phi.acceptablePauseMS', acceptablePauseMS, 0, 600_000),
+    minDeviationMs: checkNumber('option phi.minDeviationMS', minDeviationMS, 1, 60_000),
+  }
+}
+
+function checkAddressMap(map: Readonly<Record<string, string>>): Readonly<Record<string, string>> {
+  if (typeof map !== 'object' || !Object.values(map).every((to) => typeof to === 'string')) {
+    throw refuse('option addressMap', map, 'an object that maps host to host or host:port to host:port')
+  }
+  const copy = Object.freeze({ ...map })
+  addressLookup(copy)
+  return copy
+}
+
+function withMethods<T>(name: string, value: T | undefined, methods: readonly string[]): T | undefined {
+  if (value === undefined) return undefined
+  const object = value as Record<string, unknown> | null
+  if (object && methods.every((method) => typeof object[method] === 'function')) return value
+  throw refuse(`option ${name}`, value, `an object with the methods ${methods.join(', ')}`)
+}
+
+const keyLengthMax = 4_096
+const keysMax = 8
+
+/**
+ * Checks a pre-shared key or a list of them. Errors never contain a key.
+ *
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function checkKeys(network: unknown): readonly string[] {
+  const keys: readonly unknown[] = Array.isArray(network) ? network : [network]
+  const complain = (what: string): TelepathineError => {
+    const allowed = `a string of ${secretLengthMin.network} characters or more, or a list of 1 to ${keysMax} of them`
+    return new TelepathineError('ERR_OPTION', `option network must be ${allowed}, got ${what}`)
+  }
+  if (keys.length === 0 || keys.length > keysMax) throw complain(`a list of ${keys.length}`)
+  for (const key of keys) {
+    if (typeof key !== 'string') throw complain(key === null ? 'null' : `a ${typeof key}`)
+    const { length } = key
+    if (length < secretLengthMin.network || length > keyLengthMax) throw complain(`a key of ${length} characters`)
+  }
+  return keys as readonly string[]
+}
+
+/**
+ * Checks certificates as far as possible without a connection. Errors never contain a key.
+ *
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function checkCertificates<T>(tls: unknown, use: (options: CertificateOptions) => T): T {
+  if (typeof tls !== 'object' || tls === null) {
+    const allowed = `an object with ${certificateNames.join(', ')}`
+    throw new TelepathineError('ERR_OPTION', `option tls must be ${allowed}, got a ${typeof tls}`)
+  }
+  const options = tlsOptions.read(tls)
+  for (const name of certificateNames) {
+    const value: unknown = options[name]
+    if ((typeof value === 'string' || value instanceof Uint8Array) && value.length > 0) continue
+    throw new TelepathineError('ERR_OPTION', `option tls.${name} must be a PEM text, as a string or a Buffer`)
+  }
+  try {
+    const { cert, key, ca } = options
+    return use({ cert: plainPEM(cert), key: plainPEM(key), ca: plainPEM(ca) })
+  } catch (error) {
+    throw new TelepathineError('ERR_OPTION', `option tls: ${messageOf(error)}`, { cause: error })
+  }
+}
+
+/** @param address undefined if the peer finds it at its start */
+function checkSecurity(options: TelepathineOptions, cluster: string, address?: string): Security | undefined {
+  const { network, tls } = options
+  if (address === undefined && network === undefined && tls === undefined) {
+    const reason = 'it may find an address that strangers can reach; `telepathine keygen` creates a key for network'
+    throw new TelepathineError('ERR_OPTION', `option address auto needs network or tls, got neither: ${reason}`)
+  }
+  if (network !== undefined && tls !== undefined) {
+    throw new TelepathineError('ERR_OPTION', 'options must have network or tls, got both')
+  }
+  const runtime = otherRuntime()
+  if (network !== undefined && runtime !== undefined) {
+    const reason = `${runtime} lacks TLS with pre-shared keys`
+    throw new TelepathineError('ERR_OPTION', `option network needs Node.js, because ${reason}: use the option tls`)
+  }
+  if (network !== undefined) return new Keyring(checkKeys(network), cluster)
+  return tls === undefined ? undefined : checkCertificates(tls, (checked) => new Certificates(checked, address))
+}
+
+/** Refuses a server if its clients could join the cluster, or if they look like peers. */
+function checkServer({ server, transport }: TelepathineOptions, bind: string, security: Security | undefined) {
+  // loaded already if there is a server, and otherwise slow to import
+  const { Server: HTTPServer } = process.getBuiltinModule('node:http')
+  const isServer = server instanceof HTTPServer || server instanceof TLSServer
+  if (!isServer) throw refuse('option server', server, 'an http.Server, https.Server or HTTP/2 server with TLS')
+  checkIdle(server)
+  const complain = (...parts: string[]) => new TelepathineError('ERR_OPTION', `option server ${parts.join('')}`)
+  if (transport !== undefined) throw complain('is for sockets, not for the transport given')
+  if (security === undefined && !isLoopback(bind)) {
+    const reason = 'otherwise every visitor could join the cluster'
+    const remedy = 'set network, or bind to 127.0.0.1 behind a proxy'
+    throw complain(`needs network or tls on a port for other machines, got bind ${bind}: ${reason}; `, remedy)
+  }
+  if (security instanceof Certificates && server instanceof TLSServer) {
+    const remedy = 'use network instead, or an http.Server behind a proxy that ends TLS'
+    throw complain('must be an http.Server with tls, got an https.Server: its clients look like peers; ', remedy)
+  }
+  return server
+}
+
+function checkHTTP(http: boolean | HTTPOptions, address: string, isShared: boolean): HTTPSettings | undefined {
+  if (http === false) return undefined
+  const options = httpOptions.read(http === true ? {} : http)
+  const { maxBodyBytes = 1 << 20 } = options
+  // a token from a file may end in a line break
+  const token = options.token === undefined ? undefined : checkText('option http.token', options.token).trim()
+  if (token !== undefined && (token.length < secretLengthMin.token || /[^\x21-\x7e]/.test(token))) {
+    const allowed = `${secretLengthMin.token} characters or more without spaces`
+    throw new TelepathineError('ERR_OPTION', `option http.token must have ${allowed}, got ${token.length}`)
+  }
+  const path = (options.path === undefined ? '' : checkText('option http.path', options.path)).replace(/\/$/, '')
+  if (!/^(\/[\w.~-]+)*$/.test(path) || /\/\.\.?(\/|$)/.test(path)) {
+    throw refuse('option http.path', path, 'a path of letters, digits, hyphens and dots, such as /cluster')
+  }
+  if (isShared && path === '') {
+    const rule = 'option http.path must be set with the option server, which answers all other paths'
+    throw new TelepathineError('ERR_OPTION', `${rule}: for example http: { path: '/cluster' }`)
+  }
+  const pages = checkTexts('option http.hosts', options.hosts ?? []).map(parseHost)
+  return Object.freeze({
+    path,
+    token,
+    private: checkFlag('option http.private', options.private ?? isShared),
+    hosts: [address, ...pages],
+    pages,
+    maxBodyBytes: checkInteger('option http.maxBodyBytes', maxBodyBytes, 1_024, 2 ** 30),
+    legacy: checkFlag('option http.legacy', options.legacy ?? false),
+    processMetrics: checkFlag('option http.processMetrics', options.processMetrics ?? false),
+  })
+}
+
+/**
+ * Checks the options of `say`.
+ *
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function checkSayOptions(options: SayOptions): Required<SayOptions> {
+  const { durationMS, buffer, newcomers } = sayOptions.read(options)
+  return {
+    durationMS: tolerateDuration('option durationMS', durationMS ?? eventDurationMs),
+    buffer: checkFlag('option buffer', buffer ?? false),
+    newcomers: checkFlag('option newcomers', newcomers ?? true),
+  }
+}
+
+/**
+ * Checks the options of `stop`.
+ *
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function checkStopOptions(options?: StopOptions): StopSettings {
+  const { drainMS = 0, timeoutMS: given } = stopOptions.read(options ?? {})
+  const timeoutMS = given === undefined ? stopTimeoutMs : given
+  if (timeoutMS === Infinity) throw refuse('option timeoutMS', timeoutMS, 'a finite duration in milliseconds')
+  return {
+    drainMS: checkDuration('option drainMS', drainMS, 'ERR_OPTION'),
+    timeoutMS: checkDuration('option timeoutMS', timeoutMS, 'ERR_OPTION'),
+    isTimeoutGiven: given !== undefined,
+  }
+}
+
+function encodeMetadata(metadata: unknown): Uint8Array {
+  if (metadata === undefined) return defaultConfig.metadata
+  return Uint8Array.from(encodeValue(metadata, metadataBytesMax))
+}
+
+/**
+ * The default of `bind`: the address if this machine has it, otherwise all interfaces. A host name may resolve to IPv4
+ * and IPv6, and a socket bound to `::` accepts both.
+ */
+function bindFor(address: string): string {
+  if (isLoopback(address) || localAddresses.all().includes(address)) return address
+  return familyOf(address) === 4 ? '0.0.0.0' : '::'
+}
