@@ -1,0 +1,137 @@
+/**
+ * Checks MessagePack from the network before the decoder sees it: lengths must fit, nesting is limited, and only the
+ * extensions that the encoder writes are accepted.
+ */
+import { depthMax } from './preparation.js'
+
+/** Types of MessagePack extensions. */
+export const ext = {
+  undefined: 0x00,
+  bigint: 0x42,
+  error: 0x65,
+  map: 0x6d,
+  set: 0x73,
+  typedArray: 0x74,
+  regexp: 0x78,
+  date: 0xff,
+}
+
+/** Whether the bytes are exactly one value within the limits. Allocates nothing. */
+export function isWellFormed(bytes: Uint8Array): boolean {
+  return skip(bytes, 0, 0) === bytes.length
+}
+
+/** Where the characters begin, if the bytes are exactly one text; otherwise 0. */
+export function textStart(bytes: Uint8Array): number {
+  const token = bytes[0] ?? 0
+  const head = token === 0xd9 ? 2 : token === 0xda ? 3 : token === 0xdb ? 5 : (token & 0xe0) === 0xa0 ? 1 : 0
+  return head > 0 && isWellFormed(bytes) ? head : 0
+}
+
+const malformed = -1
+
+/** The end of the value at `at`, or {@link malformed}. */
+function skip(bytes: Uint8Array, at: number, depth: number): number {
+  const token = bytes[at]
+  if (token === undefined || depth > depthMax) return malformed
+  if (token < 0x80 || token >= 0xe0) return at + 1
+  if (token < 0x90) return skipItems(bytes, at + 1, (token & 0x0f) * 2, depth)
+  if (token < 0xa0) return skipItems(bytes, at + 1, token & 0x0f, depth)
+  if (token < 0xc0) return within(bytes, at + 1 + (token & 0x1f))
+  switch (token) {
+    case 0xc0:
+    case 0xc2:
+    case 0xc3:
+      return at + 1
+    case 0xc4:
+    case 0xd9:
+      return within(bytes, at + 2 + length(bytes, at + 1, 1))
+    case 0xc5:
+    case 0xda:
+      return within(bytes, at + 3 + length(bytes, at + 1, 2))
+    case 0xc6:
+    case 0xdb:
+      return within(bytes, at + 5 + length(bytes, at + 1, 4))
+    case 0xc7:
+      return skipExtension(bytes, at + 2, length(bytes, at + 1, 1))
+    case 0xc8:
+      return skipExtension(bytes, at + 3, length(bytes, at + 1, 2))
+    case 0xc9:
+      return skipExtension(bytes, at + 5, length(bytes, at + 1, 4))
+    case 0xcc:
+    case 0xd0:
+      return within(bytes, at + 2)
+    case 0xcd:
+    case 0xd1:
+      return within(bytes, at + 3)
+    case 0xca:
+    case 0xce:
+    case 0xd2:
+      return within(bytes, at + 5)
+    case 0xcb:
+    case 0xcf:
+    case 0xd3:
+      return within(bytes, at + 9)
+    case 0xd4:
+      return skipTag(bytes, at + 1, depth)
+    case 0xd5:
+      return skipExtension(bytes, at + 1, 2)
+    case 0xd6:
+      return skipExtension(bytes, at + 1, 4)
+    case 0xd7:
+      return skipExtension(bytes, at + 1, 8)
+    case 0xd8:
+      return skipExtension(bytes, at + 1, 16)
+    case 0xdc:
+      return skipItems(bytes, at + 3, length(bytes, at + 1, 2), depth)
+    case 0xdd:
+      return skipItems(bytes, at + 5, length(bytes, at + 1, 4), depth)
+    case 0xde:
+      return skipItems(bytes, at + 3, length(bytes, at + 1, 2) * 2, depth)
+    case 0xdf:
+      return skipItems(bytes, at + 5, length(bytes, at + 1, 4) * 2, depth)
+    default:
+      return malformed
+  }
+}
+
+function skipItems(bytes: Uint8Array, at: number, count: number, depth: number): number {
+  if (count > bytes.length - at) return malformed
+  for (let i = 0; i < count && at !== malformed; i++) at = skip(bytes, at, depth + 1)
+  return at
+}
+
+/** An extension with its data. */
+function skipExtension(bytes: Uint8Array, at: number, size: number): number {
+  const type = bytes[at]
+  if (type !== ext.date && type !== ext.bigint && type !== ext.typedArray) return malformed
+  return within(bytes, at + 1 + size)
+}
+
+/** An extension of one byte. Some stand alone; others turn the following value into a Set, Map, Error or RegExp. */
+function skipTag(bytes: Uint8Array, at: number, depth: number): number {
+  switch (bytes[at]) {
+    case ext.undefined:
+    case ext.date:
+    case ext.bigint:
+      return within(bytes, at + 2)
+    case ext.set:
+    case ext.map:
+    case ext.error:
+    case ext.regexp:
+      return skip(bytes, at + 2, depth + 1)
+    default:
+      return malformed
+  }
+}
+
+function within(bytes: Uint8Array, end: number): number {
+  return end <= bytes.length ? end : malformed
+}
+
+/** Reads a big-endian number of `size` bytes; Infinity beyond the end. */
+function length(bytes: Uint8Array, at: number, size: number): number {
+  let n = 0
+  for (let i = 0; i < size; i++) n = n * 256 + (bytes[at + i] ?? Infinity)
+  return n
+}
