@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { rolldown, type OutputChunk, type Plugin } from 'rolldown'
 import { inPage, programs } from './contents.js'
-import { builtins, latin, packages, writePackages } from './plugins.js'
+import { packages, writePackages } from './plugins.js'
 
 interface Manifest {
   readonly exports: Readonly<Record<string, string | { readonly default: string }>>
@@ -56,7 +56,7 @@ const bundle = await rolldown({
   platform: 'node',
   transform: { target: 'node20.19' },
   resolve: { symlinks: false },
-  plugins: [pageFiles, packages, builtins, latin],
+  plugins: [pageFiles, packages],
   logLevel: 'warn',
 })
 /** What the threads of queues share with a peer. They would load all of the peer's chunk for one such module. */

@@ -13,8 +13,9 @@ const manifest = JSON.parse(readFileSync(join(import.meta.dirname, '../package.j
 const installed = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies })
 
 /**
- * CommonJS packages that are loaded with `require`, because `import` takes several times as long for them. Not all
- * bundlers of users find a `require` in an ES module. They take another file: see `imports` in package.json.
+ * CommonJS packages that are loaded with `require`, because with `import` the library takes twice as long to load, and
+ * 11 MB more. Not all bundlers of users find a `require` in an ES module. They take another file: see `imports` in
+ * package.json.
  */
 const required = { eventemitter2: 'eventemitter2', ipaddr: 'ipaddr.js' }
 
@@ -39,39 +40,6 @@ export const packages: Plugin = {
   },
 }
 
-/**
- * Lets the chunks that every peer loads get the modules of Node.js directly. `import` would first read all their
- * exports, which loads the root certificates, Web Crypto and more.
- */
-export const builtins: Plugin = {
-  name: 'builtins',
-  renderChunk(code, { name }) {
-    if (name !== 'peer' && name !== 'basics') return null
-    const direct = code.replace(
-      /^import (\{.*\}) from ("node:.*");$/gm,
-      (_, names: string, from: string) =>
-        `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${from});`,
-    )
-    // no line moves, so the source map stays valid
-    return { code: direct, map: null }
-  },
-}
-
-/**
- * Escapes all characters beyond Latin-1. V8 keeps the source of each module, with two bytes for every character if one
- * of them needs it.
- */
-export const latin: Plugin = {
-  name: 'latin',
-  generateBundle(_options, bundle) {
-    for (const file of Object.values(bundle)) if (file.type === 'chunk') file.code = escaped(file.code)
-  },
-}
-
-function escaped(code: string): string {
-  return code.replace(/[\u0100-\uffff]/g, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`)
-}
-
 /** Writes the files that `#packages` stands for in package.json: the first for Node.js, the other for bundlers. */
 export function writePackages(dist: string): void {
   const names = Object.entries(required)
@@ -85,7 +53,7 @@ export function writePackages(dist: string): void {
     ].join(''),
   )
   writeFileSync(
-    join(dist, 'lib/common/importedpackages.js'),
+    join(dist, 'lib/common/imported-packages.js'),
     names.map(([variable, name]) => `export { default as ${variable} } from '${name}'\n`).join(''),
   )
 }

@@ -2,7 +2,7 @@ import { readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { programs } from '../../build/contents.js'
-import { builtins, latin, packages, writePackages } from '../../build/plugins.js'
+import { packages, writePackages } from '../../build/plugins.js'
 import { benchFolder } from './folders.js'
 
 let building: Promise<void> | undefined
@@ -25,7 +25,7 @@ async function bundle(): Promise<void> {
     transform: { target: 'node20.19' },
     // CommonJS that calls `require`, which the bundle does not have
     external: /^socket\.io/,
-    plugins: [packages, builtins, latin],
+    plugins: [packages],
     logLevel: 'warn',
   })
   const dist = join(benchFolder, 'dist')
