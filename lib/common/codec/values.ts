@@ -26,6 +26,8 @@ const settings = {
   mapsAsObjects: true,
   moreTypes: true,
   useBigIntExtension: true,
+  // `prepare` has called each `toJSON`. The encoder would also call one that is no function.
+  useToJSON: false,
 }
 
 const packr = new Packr({ ...settings, copyBuffers: true })

@@ -107,6 +107,23 @@ t.test('objects with toJSON arrive as its result, instances as plain objects', a
   t.strictSame(roundTrip([new URL('http://a/b'), new Point()]), ['http://a/b', { x: 1 }])
 })
 
+t.test('a toJSON that is no function is data, in any kind of object', async (t) => {
+  class Point {}
+  class Tags extends Set<number> {}
+  class Day extends Date {}
+  for (const toJSON of [2, 'text', { a: 1 }, null, false]) {
+    const pairs: [object, unknown][] = [
+      [{ constructor: 1 }, { constructor: 1, toJSON }],
+      [Object.create(null) as object, { toJSON }],
+      [new Point(), { toJSON }],
+      [new Tags([1]), new Set([1])],
+      [new Day(5), new Date(5)],
+      [Buffer.of(1), Buffer.of(1)],
+    ]
+    for (const [value, expected] of pairs) t.strictSame(roundTrip([Object.assign(value, { toJSON })]), [expected])
+  }
+})
+
 t.test('a value that cannot be encoded is refused with its position', async (t) => {
   const loop: { self?: unknown } = {}
   loop.self = loop
