@@ -3,7 +3,8 @@
  * (`memory/`). No process owns the queue, so none has to take over when another fails. Any other process returns the
  * jobs of a dead one to the queue.
  *
- * - `ledger.ts` stores jobs and outcomes as entries of the table; `writer.ts` groups changes into transactions
+ * - `table.ts` lists the entries; `writer.ts` groups changes into transactions, whose `notices.ts` reach the others
+ * - `ledger.ts` stores jobs and outcomes, with the tables for counts, held jobs, expiries and waits
  * - `local-consumers.ts` takes jobs for this process, by the pauses and limits in `lib/queue/rules.ts`
  * - `lock-table.ts` has the locks, and `local-locks.ts` the requests of this process for them
  * - `record-table.ts` has the schedules
@@ -29,13 +30,14 @@ import type {
   Predecessors,
   Readiness,
 } from '../engine.js'
-import { Ledger, priorityMax, type Table } from './ledger.js'
+import { Ledger, priorityMax } from './ledger.js'
 import { LocalConsumers } from './local-consumers.js'
 import { LocalLocks } from './local-locks.js'
 import { LockTable } from './lock-table.js'
-import { lookLine, type NeighboursListener } from '../lmdb/neighbours.js'
+import { lookLine, type NeighboursListener } from './notices.js'
 import { RecordTable } from './record-table.js'
 import { limitsName, pausesName, storeRule } from '../rules.js'
+import type { Table } from './table.js'
 import { Writer } from './writer.js'
 
 const log = createDebug('telepathine:queue')
@@ -65,11 +67,6 @@ export interface EmbeddedHost {
 /** Pause before a failed step is tried again. */
 const againMs = 1_000
 
-/**
- * Notices to the neighbours, one a line: `job <service>` when jobs may be ready, with `*` for any service,
- * `out <token>` when a job has an outcome, `cancel <token>` when a job was cancelled, and `lock <process> <id>` when a
- * request has its lock.
- */
 export class EmbeddedEngine implements Engine, NeighboursListener {
   readonly priorityMax = priorityMax
   readonly locks: EngineLocks = { lock: (request) => this.#locks.lock(request) }

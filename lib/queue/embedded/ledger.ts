@@ -1,23 +1,6 @@
 /**
- * The embedded queue as entries of a sorted table. Every method is a part of a transaction. Callers pass the time.
- *
- * ```
- * job    token                    → service, rank, seq, bytes, due?  a job, until it is finished
- *                                 → outcome                          then its outcome, until it expires
- * ready  service, rank, seq       → token, attempt                   waits for a consumer; rank 0: highest priority
- * later  due, seq                 → token, attempt                   waits for its delay to end
- * held   process, batch           → token, attempt, token, …         jobs that a process took together
- * dead   service, seq             → token, outcome                   a dead letter
- * fade   expiry, seq              → tokens, blobs                    outcomes and blobs that expire then
- * blob   id                       → bytes
- * life   process                  → true                             a process that has the queue open
- * count  service                  → number of ready, later, held and dead jobs
- * seq                             → the last sequence number
- * format                          → version of this format
- * release                         → first release that reads this version
- * ```
- *
- * `wait-table.ts` has the entries of jobs that wait for others.
+ * The jobs of an embedded queue, and how they change their state. `table.ts` lists the entries. Every method that
+ * writes is a part of a transaction. Callers pass the time.
  *
  * Only one process can write at a time, so the time that a transaction takes limits the throughput. A job is therefore
  * written as few times as possible: its bytes once, a small entry while it waits, one entry for a batch of held jobs,
@@ -28,80 +11,35 @@ import { formatFault, formatOf } from '../../common/disk/stored.js'
 import { firstAttempt, nextAttempt, parkedAttempt } from '../attempts.js'
 import type { DeadLetter, Depth, JobPage, ListedJob, NewJob, Predecessors, Readiness } from '../engine.js'
 import { type Fate, isSuccess, recheckMs } from '../predecessors.js'
+import { CountTable, JobState } from './count-table.js'
+import { ExpiryTable } from './expiry-table.js'
+import { batchMax, type HeldJob, HeldTable } from './held-table.js'
+import { type JobRow, type OutcomeRow, type Table, TypedTable } from './table.js'
 import { type Wait, WaitTable } from './wait-table.js'
-
-/** One part of an entry's key. */
-export type KeyPart = string | number
-
-/** A table whose entries are sorted by the parts of their keys. */
-export interface Table {
-  get(key: KeyPart[]): unknown
-  put(key: KeyPart[], value: unknown): unknown
-  remove(key: KeyPart[]): unknown
-  getRange(range: { start: KeyPart[]; end: KeyPart[]; limit?: number }): Iterable<{ key: unknown; value: unknown }>
-}
 
 /** The highest priority. */
 export const priorityMax = 10
 
-/** A job that a process holds. */
-export interface HeldJob {
-  readonly token: string
-  readonly service: string
-  readonly bytes: Uint8Array
-  readonly attempt: number
-  /** The id of the process. */
-  readonly process: string
-  readonly batch: number
-}
+/** Most delayed jobs that become ready in one transaction. */
+const promotedMax = 1_000
 
-/** `due`: when its first delay ends, if it has one. */
-type JobRow = readonly [service: string, rank: number, seq: number, bytes: Uint8Array, due?: number]
-type OutcomeRow = readonly [outcome: Uint8Array]
-type WaitingRow = readonly [token: string, attempt: number]
-type DeadRow = readonly [token: string, outcome: Uint8Array]
-type BatchRow = readonly (string | number)[]
-type Counts = [ready: number, later: number, held: number, dead: number]
-type ExpiryRow = readonly [tokens: readonly string[], blobs: readonly string[]]
-
-/** Positions in {@link Counts}. */
-const State = { ready: 0, later: 1, held: 2, dead: 3 } as const
-type State = (typeof State)[keyof typeof State]
-
-/** Jobs that were taken together, without those that have been settled. */
-interface HeldBatch {
-  readonly process: string
-  /** Attempts by token. */
-  readonly attempts: Map<string, number>
-  isChanged: boolean
-}
-
-/** Most jobs in a batch, which is written again whenever some of them are settled. */
-const batchMax = 64
-/** Most delayed jobs that become ready in one transaction; and most outcomes and blobs that are removed. */
-const sweepMax = 1_000
-/** Pause before the next look for expired outcomes if there was none. */
-const sweepPauseMs = 100
-const numberMax = Number.MAX_SAFE_INTEGER
-/** Sorts after every token, service and process id. */
-const textMax = '\u{10ffff}'
-
-/** The entries above, and what a job does to them. */
 export class Ledger {
   /** Whether this transaction has ended the wait of a job for others. */
   hasWoken = false
-  readonly #table: Table
+  readonly #table: TypedTable
+  readonly #counts: CountTable
+  readonly #held: HeldTable
+  readonly #expiries: ExpiryTable
   readonly #waits: WaitTable
-  /** Changes of the counts, by service. These and the next three are written at the end of the transaction. */
-  readonly #changes = new Map<string, Counts>()
-  readonly #batches = new Map<number, HeldBatch>()
-  #expiring: { at: number; tokens: string[]; blobs: string[] } | undefined
+  /** The last sequence number, if this transaction has used one. */
   #seq: number | undefined
-  #sweepAt = 0
 
   constructor(table: Table) {
-    this.#table = table
-    this.#waits = new WaitTable(table, (token) => this.#fateOf(token))
+    this.#table = new TypedTable(table)
+    this.#counts = new CountTable(this.#table)
+    this.#held = new HeldTable(this.#table)
+    this.#expiries = new ExpiryTable(this.#table, (token) => this.#removeOutcome(token))
+    this.#waits = new WaitTable(this.#table, (token) => this.#fateOf(token))
   }
 
   /**
@@ -113,10 +51,10 @@ export class Ledger {
     if (isKeyed) {
       let known = this.#row(token)
       if (known !== undefined && isOutcome(known)) {
-        this.#removeExpired(now)
+        this.#expiries.sweep(now)
         known = this.#row(token)
       }
-      if (known !== undefined) return isOutcome(known) && this.#firstExpired(now) !== undefined ? 'again' : 'dropped'
+      if (known !== undefined) return isOutcome(known) && this.#expiries.isBehind(now) ? 'again' : 'dropped'
     }
     const rank = priorityMax - priority
     const seq = this.#nextSeq()
@@ -132,31 +70,32 @@ export class Ledger {
   take(service: string, process: string, limit: number): HeldJob[] {
     const taken: HeldJob[] = []
     let batch = 0
-    for (const { key, value } of this.#rows(['ready', service], limit)) {
-      const [token, attempt] = value as WaitingRow
+    for (const { key, value } of this.#table.all(['ready', service], limit)) {
+      const [token, attempt] = value
       this.#table.remove(key)
       const job = this.#job(token)
       if (job === undefined) continue
       if (taken.length % batchMax === 0) batch = this.#nextSeq()
-      this.#hold(process, batch, token, attempt)
-      this.#count(service, State.ready, -1)
-      this.#count(service, State.held, 1)
-      taken.push({ token, service, bytes: job[3], attempt, process, batch })
+      const held = { token, service, bytes: job[3], attempt, process, batch }
+      this.#held.put(held, attempt)
+      this.#counts.change(service, JobState.ready, -1)
+      this.#counts.change(service, JobState.held, 1)
+      taken.push(held)
     }
     return taken
   }
 
   /** Makes jobs ready whose delay has ended. Returns whether there were any. */
-  ripen(now: number): boolean {
+  promoteDue(now: number): boolean {
     let isAny = false
-    for (const { key, value } of this.#rows(['later'], sweepMax)) {
-      if ((key[1] as number) > now) break
+    for (const { key, value } of this.#table.all(['later'], promotedMax)) {
+      if (key[1] > now) break
       isAny = true
-      const [token, attempt] = value as WaitingRow
+      const [token, attempt] = value
       this.#table.remove(key)
       const job = this.#job(token)
       if (job === undefined) continue
-      this.#count(job[0], State.later, -1)
+      this.#counts.change(job[0], JobState.later, -1)
       const wait = this.#waits.isUsed ? this.#waits.get(token, job[2]) : undefined
       if (wait === undefined) this.#wait(token, job, attempt, 0, now)
       else this.#waitForOthers(token, job, attempt, wait, now)
@@ -166,14 +105,12 @@ export class Ledger {
 
   /** Whether {@link Ledger.take} would return a job of this service. */
   isReady(service: string): boolean {
-    for (const _ of this.#rows(['ready', service], 1)) return true
-    return false
+    return this.#table.all(['ready', service], 1).length > 0
   }
 
   /** When the next delay ends; Infinity if no job is delayed. */
   nextDue(): number {
-    for (const { key } of this.#rows(['later'], 1)) return key[1] as number
-    return Infinity
+    return this.#table.all(['later'], 1)[0]?.key[1] ?? Infinity
   }
 
   /** Replaces a job by its outcome. False if the job is not held any more. */
@@ -197,21 +134,26 @@ export class Ledger {
     const job = this.#job(token)
     if (job === undefined || !this.#letGo(held)) return false
     this.#table.put(['dead', service, job[2]], [token, outcome])
-    this.#count(service, State.dead, 1)
+    this.#counts.change(service, JobState.dead, 1)
     if (this.#waits.isUsed) for (const waiter of this.#waits.waitersOf(token)) this.#wake(waiter)
     return true
   }
 
-  /** Stores whether a held job has not begun. False if it is not held any more. */
-  park({ token, attempt, process, batch }: HeldJob, isParked: boolean): boolean {
-    if (!this.#batch(process, batch).attempts.has(token)) return false
-    this.#hold(process, batch, token, isParked ? parkedAttempt(attempt) : attempt)
+  /** Stores that a held job has not begun. */
+  park(held: HeldJob): void {
+    if (this.#held.has(held)) this.#held.put(held, parkedAttempt(held.attempt))
+  }
+
+  /** Stores that a parked job begins. False if it is not held any more. */
+  unpark(held: HeldJob): boolean {
+    if (!this.#held.has(held)) return false
+    this.#held.put(held, held.attempt)
     return true
   }
 
   /** Whether a job is still held, by the last commit. */
-  isHeld({ token, process, batch }: HeldJob): boolean {
-    return (this.#table.get(['held', process, batch]) as BatchRow | undefined)?.includes(token) === true
+  isHeld(held: HeldJob): boolean {
+    return this.#held.isCommitted(held)
   }
 
   /** The outcome of a finished job or a dead letter. */
@@ -219,18 +161,18 @@ export class Ledger {
     const row = this.#row(token)
     if (row === undefined || isOutcome(row)) return row?.[0]
     const [service, , seq] = row
-    return (this.#table.get(['dead', service, seq]) as DeadRow | undefined)?.[1]
+    return this.#table.get(['dead', service, seq])?.[1]
   }
 
   /** Whether the job or its outcome is stored. */
   has(token: string): boolean {
-    return this.#table.get(['job', token]) !== undefined
+    return this.#table.has(['job', token])
   }
 
   dead(service: string, limit: number): DeadLetter[] {
     const letters: DeadLetter[] = []
-    for (const { value } of this.#rows(['dead', service], limit)) {
-      const [token, outcome] = value as DeadRow
+    for (const { value } of this.#table.all(['dead', service], limit)) {
+      const [token, outcome] = value
       const bytes = this.#job(token)?.[3]
       if (bytes !== undefined) letters.push({ token, service, bytes, outcome })
     }
@@ -239,7 +181,7 @@ export class Ledger {
 
   /** Returns a dead letter to the queue, as its first attempt. False if there is none. */
   revive(token: string, now: number): boolean {
-    const job = this.#exhume(token)
+    const job = this.#removeDeadLetter(token)
     if (job === undefined) return false
     this.#wait(token, job, firstAttempt, 0, now)
     return true
@@ -247,36 +189,35 @@ export class Ledger {
 
   /** Replaces a dead letter by an outcome. Returns the job's bytes; undefined if there is no such dead letter. */
   discard(token: string, outcome: Uint8Array, expiresAt: number): Uint8Array | undefined {
-    const job = this.#exhume(token)
+    const job = this.#removeDeadLetter(token)
     if (job !== undefined) this.#settle(token, outcome, expiresAt)
     return job?.[3]
   }
 
   /** See {@link EngineLists.page}. */
   list(service: string, state: 'waiting' | 'delayed' | 'dead', limit: number, from: string | undefined): JobPage {
-    const prefix = state === 'delayed' ? ['later'] : [state === 'dead' ? 'dead' : 'ready', service]
+    const prefix: ['ready' | 'later' | 'dead', ...string[]] =
+      state === 'delayed' ? ['later'] : [state === 'dead' ? 'dead' : 'ready', service]
     const jobs: ListedJob[] = []
     let next: string | undefined
-    const start = from === undefined ? prefix : [...prefix, ...from.split('-').map(Number), 0]
-    for (const { key, value } of this.#table.getRange({ start, end: [...prefix, textMax] })) {
-      const [token, more] = value as WaitingRow | DeadRow
+    const after = from === undefined ? [] : [...from.split('-').map(Number), 0]
+    for (const { key, value } of this.#table.scan([...prefix, ...after], prefix)) {
+      const [token, more] = value
       const job = this.#job(token)
       if (job?.[0] !== service) continue
       if (jobs.length === limit) return { jobs, next }
-      const place = (key as KeyPart[]).slice(prefix.length)
-      next = place.join('-')
+      next = key.slice(prefix.length).join('-')
       const known = typeof more === 'number' ? { attempts: more - 1 } : { outcome: more }
-      jobs.push({ token, bytes: job[3], dueAt: state === 'delayed' ? (place[0] as number) : undefined, ...known })
+      jobs.push({ token, bytes: job[3], dueAt: key[0] === 'later' ? key[1] : undefined, ...known })
     }
     return { jobs, next: undefined }
   }
 
   /** See {@link EngineLists.held}. */
   held(service: string): ListedJob[] {
-    const tokens = Array.from(this.#rows(['held'], numberMax), ({ value }) => value as BatchRow).flat()
-    return tokens.flatMap((token) => {
-      const job = typeof token === 'string' ? this.#job(token) : undefined
-      return job?.[0] === service ? { token: token as string, bytes: job[3], dueAt: undefined } : []
+    return this.#held.tokens().flatMap((token) => {
+      const job = this.#job(token)
+      return job?.[0] === service ? { token, bytes: job[3], dueAt: undefined } : []
     })
   }
 
@@ -289,10 +230,10 @@ export class Ledger {
     if (job === undefined) return undefined
     const [service, rank, seq, , firstDue] = job
     for (const due of [firstDue, this.#waits.get(token, seq)?.due]) {
-      if (due !== undefined && this.#has('later', due, seq)) return due
+      if (due !== undefined && this.#table.has(['later', due, seq])) return due
     }
-    if (this.#has('ready', service, rank, seq) || this.#has('dead', service, seq)) return undefined
-    if (this.#rows(['held'], numberMax).some(({ value }) => (value as BatchRow).includes(token))) return undefined
+    if (this.#table.has(['ready', service, rank, seq]) || this.#table.has(['dead', service, seq])) return undefined
+    if (this.#held.tokens().includes(token)) return undefined
     return this.#searchDue(seq)
   }
 
@@ -303,20 +244,20 @@ export class Ledger {
    */
   cancel(token: string, due: number | undefined, outcome: Uint8Array, expiresAt: number): Uint8Array | undefined {
     const job = this.#job(token)
-    if (job === undefined || this.#has('dead', job[0], job[2])) return undefined
-    const [service, rank, seq, bytes] = job
-    const state = this.#remove('ready', service, rank, seq)
-      ? State.ready
-      : this.#remove('later', due, seq)
-        ? State.later
-        : this.#takeFromHolder(token)
-          ? State.held
-          : this.#remove('later', this.#searchDue(seq), seq)
-            ? State.later
-            : undefined
-    if (state !== undefined) this.#count(service, state, -1)
+    if (job === undefined || this.#table.has(['dead', job[0], job[2]])) return undefined
+    const state = this.#withdraw(token, job, due)
+    if (state !== undefined) this.#counts.change(job[0], state, -1)
     this.#settle(token, outcome, expiresAt)
-    return bytes
+    return job[3]
+  }
+
+  /** Removes a job from where it waits or is held, and returns that state. The quickest lookups come first. */
+  #withdraw(token: string, [service, rank, seq]: JobRow, due: number | undefined): JobState | undefined {
+    if (this.#table.take(['ready', service, rank, seq])) return JobState.ready
+    if (due !== undefined && this.#table.take(['later', due, seq])) return JobState.later
+    if (this.#held.removeToken(token)) return JobState.held
+    const foundDue = this.#searchDue(seq)
+    return foundDue !== undefined && this.#table.take(['later', foundDue, seq]) ? JobState.later : undefined
   }
 
   // ---- jobs that wait for others
@@ -328,9 +269,10 @@ export class Ledger {
   }
 
   /** Looks at the predecessors of a held job. `waits` if it is not held any more. */
-  readiness({ token, process, batch }: HeldJob, after: Predecessors, now: number): Readiness {
+  readiness(held: HeldJob, after: Predecessors, now: number): Readiness {
+    const { token } = held
     const job = this.#job(token)
-    if (job === undefined || !this.#batch(process, batch).attempts.has(token)) return 'waits'
+    if (job === undefined || !this.#held.has(held)) return 'waits'
     if (this.#waits.get(token, job[2]) === undefined) this.#waits.add(token, job[2], after, now)
     return this.#waits.check(token)
   }
@@ -356,10 +298,10 @@ export class Ledger {
   #wake(token: string): void {
     const job = this.#job(token)
     const wait = job && this.#waits.get(token, job[2])
-    const row = wait && (this.#table.get(['later', wait.due, wait.seq]) as WaitingRow | undefined)
+    const row = wait && this.#table.get(['later', wait.due, wait.seq])
     if (job === undefined || wait === undefined || row === undefined) return
     this.#table.remove(['later', wait.due, wait.seq])
-    this.#count(job[0], State.later, -1)
+    this.#counts.change(job[0], JobState.later, -1)
     this.#wait(token, job, row[1], 0, 0)
     this.hasWoken = true
   }
@@ -373,27 +315,24 @@ export class Ledger {
   #fateOf(token: string): Fate {
     const row = this.#row(token)
     if (row === undefined || isOutcome(row)) return row === undefined || isSuccess(row[0]) ? 'done' : 'failed'
-    return this.#has('dead', row[0], row[2]) ? 'dead' : 'open'
+    return this.#table.has(['dead', row[0], row[2]]) ? 'dead' : 'open'
   }
 
   // ---- counts
 
   depths(): Depth[] {
-    return Array.from(this.#rows(['count'], numberMax), ({ key, value }) => {
-      const [waiting, delayed, running, dead] = value as Counts
-      return { service: key[1] as string, waiting, delayed, running, dead }
-    })
+    return this.#counts.depths()
   }
 
   // ---- blobs
 
   putBlob(id: string, bytes: Uint8Array, expiresAt: number | undefined): void {
     this.#table.put(['blob', id], bytes)
-    if (expiresAt !== undefined) this.#expiringAt(expiresAt).blobs.push(id)
+    if (expiresAt !== undefined) this.#expiries.addBlob(id, expiresAt)
   }
 
   blob(id: string): Uint8Array | undefined {
-    return this.#table.get(['blob', id]) as Uint8Array | undefined
+    return this.#table.get(['blob', id])
   }
 
   dropBlob(id: string): void {
@@ -419,7 +358,7 @@ export class Ledger {
   }
 
   processes(): string[] {
-    return Array.from(this.#rows(['life'], numberMax), ({ key }) => key[1] as string)
+    return this.#table.all(['life']).map(({ key }) => key[1])
   }
 
   /**
@@ -430,18 +369,12 @@ export class Ledger {
    */
   leave(process: string, isCounted: boolean, now: number): Set<string> {
     const services = new Set<string>()
-    for (const { key } of this.#rows(['held', process], numberMax)) this.#batch(process, key[2] as number)
-    for (const batch of this.#batches.values()) {
-      if (batch.process !== process) continue
-      for (const [token, attempt] of batch.attempts) {
-        const job = this.#job(token)
-        if (job === undefined) continue
-        this.#count(job[0], State.held, -1)
-        this.#wait(token, job, Math.max(firstAttempt, nextAttempt(attempt, isCounted)), 0, now)
-        services.add(job[0])
-      }
-      batch.attempts.clear()
-      batch.isChanged = true
+    for (const [token, attempt] of this.#held.removeProcess(process)) {
+      const job = this.#job(token)
+      if (job === undefined) continue
+      this.#counts.change(job[0], JobState.held, -1)
+      this.#wait(token, job, Math.max(firstAttempt, nextAttempt(attempt, isCounted)), 0, now)
+      services.add(job[0])
     }
     this.#table.remove(['life', process])
     return services
@@ -449,65 +382,23 @@ export class Ledger {
 
   // ---- transactions
 
-  /**
-   * Begins a transaction: drops what a failed one has left in memory, and removes expired outcomes. Those go first, as
-   * this transaction may use their keys again.
-   */
+  /** Begins a transaction: drops what a failed one has left in memory, and removes expired outcomes. */
   begin(now: number): void {
-    this.#changes.clear()
-    this.#batches.clear()
-    this.#expiring = undefined
     this.#seq = undefined
     this.hasWoken = false
+    this.#counts.begin()
+    this.#held.begin()
     this.#waits.begin()
-    if (now < this.#sweepAt && now > this.#sweepAt - sweepPauseMs) return
-    this.#sweepAt = this.#removeExpired(now) ? now : now + sweepPauseMs
+    // last, as it changes entries
+    this.#expiries.begin(now)
   }
 
   /** Writes the entries that the whole transaction shares. */
   end(): void {
-    for (const [service, changes] of this.#changes) {
-      const counts = (this.#table.get(['count', service]) ?? [0, 0, 0, 0]) as Counts
-      const sums = counts.map((count, at) => count + (changes[at] as number))
-      if (sums.every((sum) => sum === 0)) this.#table.remove(['count', service])
-      else this.#table.put(['count', service], sums)
-    }
-    for (const [batch, { process, attempts, isChanged }] of this.#batches) {
-      if (!isChanged) continue
-      if (attempts.size === 0) this.#table.remove(['held', process, batch])
-      else this.#table.put(['held', process, batch], batchRow(attempts))
-    }
-    if (this.#expiring !== undefined) {
-      const { at, tokens, blobs } = this.#expiring
-      this.#table.put(['fade', at, this.#nextSeq()], [tokens, blobs])
-    }
+    this.#counts.end()
+    this.#held.end()
+    this.#expiries.end(() => this.#nextSeq())
     if (this.#seq !== undefined) this.#table.put(['seq'], this.#seq)
-  }
-
-  /** Removes expired outcomes and blobs. Returns whether it stopped at {@link sweepMax}. */
-  #removeExpired(now: number): boolean {
-    for (let left = sweepMax; left > 0;) {
-      // one entry at a time, as there is usually none
-      const row = this.#firstExpired(now)
-      if (row === undefined) return false
-      const [tokens, blobs] = row.value as ExpiryRow
-      for (const token of tokens) {
-        // a worker of an earlier release has not passed the outcome on
-        const known = this.#waits.isUsed ? this.#row(token) : undefined
-        if (known !== undefined && isOutcome(known)) this.#conclude(token, known[0])
-        this.#table.remove(['job', token])
-      }
-      for (const id of blobs) this.#table.remove(['blob', id])
-      this.#table.remove(row.key)
-      left -= tokens.length + blobs.length
-    }
-    return true
-  }
-
-  #firstExpired(now: number): { key: KeyPart[]; value: unknown } | undefined {
-    // the range ends here, as it takes long to decode an entry
-    const [row] = this.#table.getRange({ start: ['fade'], end: ['fade', now, textMax], limit: 1 })
-    return row as { key: KeyPart[]; value: unknown } | undefined
   }
 
   // ---- entries
@@ -519,114 +410,50 @@ export class Ledger {
   }
 
   #row(token: string): JobRow | OutcomeRow | undefined {
-    return this.#table.get(['job', token]) as JobRow | OutcomeRow | undefined
-  }
-
-  #has(...key: KeyPart[]): boolean {
-    return this.#table.get(key) !== undefined
-  }
-
-  /** Returns whether there was such an entry. */
-  #remove(...key: (KeyPart | undefined)[]): boolean {
-    if (key.includes(undefined) || !this.#has(...(key as KeyPart[]))) return false
-    this.#table.remove(key as KeyPart[])
-    return true
+    return this.#table.get(['job', token])
   }
 
   #searchDue(seq: number): number | undefined {
-    for (const { key } of this.#table.getRange({ start: ['later'], end: ['later', textMax] })) {
-      if ((key as KeyPart[])[2] === seq) return (key as KeyPart[])[1] as number
-    }
+    for (const { key } of this.#table.scan(['later'], ['later'])) if (key[2] === seq) return key[1]
     return undefined
-  }
-
-  /** Removes a job from the batch of any process. Returns whether one had it. */
-  #takeFromHolder(token: string): boolean {
-    for (const { key, value } of this.#rows(['held'], numberMax)) {
-      if ((value as BatchRow).includes(token)) this.#batch(key[1] as string, key[2] as number)
-    }
-    for (const batch of this.#batches.values()) if (batch.attempts.delete(token)) return (batch.isChanged = true)
-    return false
   }
 
   #wait(token: string, [service, rank, seq]: JobRow, attempt: number, delayMs: number, now: number): void {
     if (delayMs > 0) this.#table.put(['later', now + delayMs, seq], [token, attempt])
     else this.#table.put(['ready', service, rank, seq], [token, attempt])
-    this.#count(service, delayMs > 0 ? State.later : State.ready, 1)
+    this.#counts.change(service, delayMs > 0 ? JobState.later : JobState.ready, 1)
   }
 
-  #hold(process: string, batch: number, token: string, attempt: number): void {
-    const held = this.#batch(process, batch)
-    held.attempts.set(token, attempt)
-    held.isChanged = true
-  }
-
-  #letGo({ token, service, process, batch }: HeldJob): boolean {
-    const held = this.#batch(process, batch)
-    if (!held.attempts.delete(token)) return false
-    held.isChanged = true
-    this.#count(service, State.held, -1)
+  #letGo(held: HeldJob): boolean {
+    if (!this.#held.remove(held)) return false
+    this.#counts.change(held.service, JobState.held, -1)
     return true
   }
 
-  /** A batch as this transaction has changed it so far. */
-  #batch(process: string, batch: number): HeldBatch {
-    let known = this.#batches.get(batch)
-    if (known === undefined) {
-      const row = (this.#table.get(['held', process, batch]) ?? []) as BatchRow
-      const attempts = new Map<string, number>()
-      for (let at = 0; at < row.length; at += 2) attempts.set(row[at] as string, row[at + 1] as number)
-      this.#batches.set(batch, (known = { process, attempts, isChanged: false }))
-    }
-    return known
-  }
-
-  /** Removes a job from the dead letters. */
-  #exhume(token: string): JobRow | undefined {
+  #removeDeadLetter(token: string): JobRow | undefined {
     const job = this.#job(token)
-    if (job === undefined || this.#table.get(['dead', job[0], job[2]]) === undefined) return undefined
-    this.#table.remove(['dead', job[0], job[2]])
-    this.#count(job[0], State.dead, -1)
+    if (job === undefined || !this.#table.take(['dead', job[0], job[2]])) return undefined
+    this.#counts.change(job[0], JobState.dead, -1)
     return job
   }
 
   #settle(token: string, outcome: Uint8Array, expiresAt: number): void {
-    const row: OutcomeRow = [outcome]
-    this.#table.put(['job', token], row)
-    this.#expiringAt(expiresAt).tokens.push(token)
+    this.#table.put(['job', token], [outcome])
+    this.#expiries.addOutcome(token, expiresAt)
     if (this.#waits.isUsed) this.#conclude(token, outcome)
   }
 
-  /** All outcomes and blobs of one transaction expire together, at the latest of their times. */
-  #expiringAt(at: number): { tokens: string[]; blobs: string[] } {
-    this.#expiring ??= { at, tokens: [], blobs: [] }
-    this.#expiring.at = Math.max(at, this.#expiring.at)
-    return this.#expiring
-  }
-
-  #count(service: string, state: State, by: number): void {
-    let changes = this.#changes.get(service)
-    if (changes === undefined) this.#changes.set(service, (changes = [0, 0, 0, 0]))
-    changes[state] += by
+  #removeOutcome(token: string): void {
+    // a worker of an earlier release has not passed the outcome on
+    const known = this.#waits.isUsed ? this.#row(token) : undefined
+    if (known !== undefined && isOutcome(known)) this.#conclude(token, known[0])
+    this.#table.remove(['job', token])
   }
 
   #nextSeq(): number {
-    this.#seq ??= (this.#table.get(['seq']) ?? 0) as number
+    this.#seq ??= this.#table.get(['seq']) ?? 0
     return ++this.#seq
   }
-
-  /** The entries below a key prefix, read at once, as callers change them. */
-  #rows(prefix: KeyPart[], limit: number): { key: KeyPart[]; value: unknown }[] {
-    const range = { start: prefix, end: [...prefix, textMax], ...(limit < numberMax && { limit }) }
-    return [...this.#table.getRange(range)] as { key: KeyPart[]; value: unknown }[]
-  }
-}
-
-/** A loop, as `flat()` takes many times as long. */
-function batchRow(attempts: ReadonlyMap<string, number>): BatchRow {
-  const row: (string | number)[] = []
-  attempts.forEach((attempt, token) => row.push(token, attempt))
-  return row
 }
 
 function isOutcome(row: JobRow | OutcomeRow): row is OutcomeRow {

@@ -2,7 +2,8 @@ import { afterLong, type Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { nextAttempt } from '../attempts.js'
 import type { CancelListener, Delivery, EngineConsumer, Rules } from '../engine.js'
-import type { HeldJob, Ledger } from './ledger.js'
+import type { HeldJob } from './held-table.js'
+import type { Ledger } from './ledger.js'
 import { Pace } from '../pace.js'
 import type { RecordTable } from './record-table.js'
 import { lastStartOf, limitsName, pausesName, rateName, rateRecord, RuleReader, rulesLookMs } from '../rules.js'
@@ -170,7 +171,7 @@ export class LocalConsumers {
     const taken = await this.#parts.writer
       .writeLast((ledger, now, notices) => {
         // the jobs may belong to services of other processes
-        if (ledger.ripen(now)) notices.add('job *')
+        if (ledger.promoteDue(now)) notices.add('job *')
         if (consumer.isStopped || consumer.free <= 0) return []
         const { paused, limits } = this.rules()
         const perSecond = limits.get(consumer.service)
@@ -261,7 +262,7 @@ export class LocalConsumers {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
     this.#parked.add(delivery)
-    await this.#parts.writer.write((ledger) => ledger.park(delivery.held, true))
+    await this.#parts.writer.write((ledger) => ledger.park(delivery.held))
   }
 
   async begin(given: Delivery): Promise<boolean> {
@@ -270,7 +271,7 @@ export class LocalConsumers {
     const { service, held, isPaced } = delivery
     const mayBegin = await this.#parts.writer.write((ledger) => {
       const { paused, limits } = this.rules()
-      return !paused.has(service) && (isPaced || !limits.has(service)) && ledger.park(held, false)
+      return !paused.has(service) && (isPaced || !limits.has(service)) && ledger.unpark(held)
     })
     if (!mayBegin) await this.requeue(given, 0, false)
     this.#parked.delete(delivery)

@@ -1,22 +1,13 @@
 /**
  * The locks of the embedded queue, in the same table as its jobs. Every method is a part of a transaction.
  *
- * ```
- * lock   name          → version, token, process, id      a lock that is held
- * turn   name, turn    → process, id                      waits for it; the lowest turn is next
- * turns                → the last turn
- * token                → the highest token of all locks that were given up
- * ```
- *
  * A lock belongs to its process as long as the ledger has an entry `life` for that process. Releases without locks
  * remove that entry as well when a process has died, so they need not know of locks.
  */
 import { TelepathineError } from '../../common/errors.js'
-import type { KeyPart, Table } from './ledger.js'
+import { type Row, type Table, TypedTable } from './table.js'
 
 const version = 1
-/** Sorts after every name. */
-const textMax = '\u{10ffff}'
 
 /** One request for a lock. */
 export interface LockUser {
@@ -25,21 +16,18 @@ export interface LockUser {
   readonly id: number
 }
 
-type LockRow = readonly [version: number, token: number, process: string, id: number]
-type TurnRow = readonly [process: string, id: number]
-
 export class LockTable {
-  readonly #table: Table
+  readonly #table: TypedTable
 
   constructor(table: Table) {
-    this.#table = table
+    this.#table = new TypedTable(table)
   }
 
   /** Adds a request. Returns its turn. Callers MUST then call {@link LockTable.pass}. */
   request(name: string, { process, id }: LockUser): number {
     // a later release may have changed what the entries mean
     this.#row(name)
-    const turn = ((this.#table.get(['turns']) ?? 0) as number) + 1
+    const turn = (this.#table.get(['turns']) ?? 0) + 1
     this.#table.put(['turns'], turn)
     this.#table.put(['turn', name, turn], [process, id])
     return turn
@@ -54,8 +42,9 @@ export class LockTable {
   /** Ends a request, whether it waits or holds the lock. Returns the next holder, if there is a new one. */
   leave(name: string, user: LockUser, turn: number, now: number): LockUser | undefined {
     this.#table.remove(['turn', name, turn])
-    if (this.token(name, user) === undefined) return undefined
-    this.#free(name)
+    const token = this.token(name, user)
+    if (token === undefined) return undefined
+    this.#free(name, token)
     return this.pass(name, now)
   }
 
@@ -64,46 +53,39 @@ export class LockTable {
     const row = this.#row(name)
     if (row !== undefined) {
       if (this.#isAlive(row[2])) return undefined
-      this.#free(name)
+      this.#free(name, row[1])
     }
     for (;;) {
-      const [next] = this.#rows(['turn', name], 1)
+      const [next] = this.#table.all(['turn', name], 1)
       if (next === undefined) return undefined
-      const [process, id] = next.value as TurnRow
+      const [process, id] = next.value
       this.#table.remove(next.key)
       if (!this.#isAlive(process)) continue
-      const token = Math.max(now, ((this.#table.get(['token']) ?? 0) as number) + 1)
-      const held: LockRow = [version, token, process, id]
-      this.#table.put(['lock', name], held)
+      const token = Math.max(now, (this.#table.get(['token']) ?? 0) + 1)
+      this.#table.put(['lock', name], [version, token, process, id])
       return { process, id }
     }
   }
 
   /** The locks whose processes are gone. */
   orphans(): string[] {
-    const held = this.#rows(['lock']).filter(({ value }) => !this.#isAlive((value as LockRow)[2]))
-    return held.map(({ key }) => key[1] as string)
+    const held = this.#table.all(['lock']).filter(({ value }) => !this.#isAlive(value[2]))
+    return held.map(({ key }) => key[1])
   }
 
   /** Remembers the token, so that the next one is higher even if the clock was set back. */
-  #free(name: string): void {
-    const [, token] = this.#row(name) as LockRow
-    this.#table.put(['token'], Math.max(token, (this.#table.get(['token']) ?? 0) as number))
+  #free(name: string, token: number): void {
+    this.#table.put(['token'], Math.max(token, this.#table.get(['token']) ?? 0))
     this.#table.remove(['lock', name])
   }
 
-  #row(name: string): LockRow | undefined {
-    const row = this.#table.get(['lock', name]) as LockRow | undefined
+  #row(name: string): Row<'lock'> | undefined {
+    const row = this.#table.get(['lock', name])
     if (row === undefined || row[0] === version) return row
     throw new TelepathineError('ERR_QUEUE', `a later release of telepathine holds the lock ${JSON.stringify(name)}`)
   }
 
   #isAlive(process: string): boolean {
-    return this.#table.get(['life', process]) !== undefined
-  }
-
-  #rows(prefix: KeyPart[], limit?: number): { key: KeyPart[]; value: unknown }[] {
-    const range = { start: prefix, end: [...prefix, textMax], ...(limit !== undefined && { limit }) }
-    return [...this.#table.getRange(range)] as { key: KeyPart[]; value: unknown }[]
+    return this.#table.has(['life', process])
   }
 }

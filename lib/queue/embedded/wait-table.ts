@@ -2,12 +2,6 @@
  * Jobs that wait for others, in the same table as the jobs of the embedded queue. Every method that writes is a part of
  * a transaction.
  *
- * ```
- * wait   token                → version, seq, expiresAt, since, due, failed     a job with predecessors
- * needs  token, predecessor   → true       a predecessor without a final outcome
- * frees  predecessor, token   → true       the same, for the step that stores that outcome
- * ```
- *
  * A predecessor's final outcome removes its links. A failure stays in `wait`, so it outlasts the outcome itself. A dead
  * letter is not final, as it may be revived: its links stay.
  *
@@ -15,12 +9,10 @@
  * whenever its delay ends.
  */
 import type { Predecessors, Readiness } from '../engine.js'
-import type { KeyPart, Table } from './ledger.js'
 import type { Fate } from '../predecessors.js'
+import type { TypedTable } from './table.js'
 
 const version = 1
-/** Sorts after every token. */
-const textMax = '\u{10ffff}'
 
 /** A job with predecessors. Times are unix milliseconds. */
 export interface Wait {
@@ -34,15 +26,13 @@ export interface Wait {
   readonly failed: string
 }
 
-type WaitRow = readonly [version: number, seq: number, expiresAt: number, since: number, due: number, failed: string]
-
 export class WaitTable {
-  readonly #table: Table
+  readonly #table: TypedTable
   readonly #fateOf: (token: string) => Fate
   /** Whether any job has predecessors, as far as this transaction has looked. */
   #isUsed: boolean | undefined
 
-  constructor(table: Table, fateOf: (token: string) => Fate) {
+  constructor(table: TypedTable, fateOf: (token: string) => Fate) {
     this.#table = table
     this.#fateOf = fateOf
   }
@@ -54,7 +44,7 @@ export class WaitTable {
 
   /** False if no job has predecessors, which saves a lookup for each job of the transaction. */
   get isUsed(): boolean {
-    return (this.#isUsed ??= this.#tokens(['wait'], 1).length > 0)
+    return (this.#isUsed ??= this.#table.all(['wait'], 1).length > 0)
   }
 
   /** Undefined if the job has no predecessors, or an earlier release stored it. */
@@ -64,8 +54,7 @@ export class WaitTable {
   }
 
   put(token: string, { seq, expiresAt, since, due, failed }: Wait): void {
-    const row: WaitRow = [version, seq, expiresAt, since, due, failed]
-    this.#table.put(['wait', token], row)
+    this.#table.put(['wait', token], [version, seq, expiresAt, since, due, failed])
     this.#isUsed = true
   }
 
@@ -88,19 +77,19 @@ export class WaitTable {
   /** The job has its own outcome. */
   remove(token: string): void {
     if (this.#get(token) === undefined) return
-    for (const predecessor of this.#tokens(['needs', token])) this.#unlink(token, predecessor)
+    for (const predecessor of this.#needs(token)) this.#unlink(token, predecessor)
     this.#table.remove(['wait', token])
   }
 
   /** Whether all predecessors of a job are known to have succeeded. */
   isFree(token: string, { failed }: Wait): boolean {
-    return failed === '' && this.#tokens(['needs', token], 1).length === 0
+    return failed === '' && this.#needs(token, 1).length === 0
   }
 
   /** Looks at the predecessors of a job. Stores the outcomes that workers of earlier releases did not pass on. */
   check(token: string): Readiness {
     let readiness: Readiness = 'ready'
-    for (const predecessor of this.#tokens(['needs', token])) {
+    for (const predecessor of this.#needs(token)) {
       const fate = this.#fateOf(predecessor)
       if (fate === 'dead') readiness = { failed: predecessor }
       else if (fate !== 'open') this.#pass(token, predecessor, fate === 'done')
@@ -114,12 +103,12 @@ export class WaitTable {
   conclude(predecessor: string, isDone: boolean): string[] {
     return this.waitersOf(predecessor).filter((token) => {
       this.#pass(token, predecessor, isDone)
-      return !isDone || this.#tokens(['needs', token], 1).length === 0
+      return !isDone || this.#needs(token, 1).length === 0
     })
   }
 
   waitersOf(predecessor: string): string[] {
-    return this.#tokens(['frees', predecessor])
+    return this.#table.all(['frees', predecessor]).map(({ key }) => key[2])
   }
 
   #pass(token: string, predecessor: string, isDone: boolean): void {
@@ -134,15 +123,14 @@ export class WaitTable {
   }
 
   #get(token: string): Wait | undefined {
-    const row = this.#table.get(['wait', token]) as WaitRow | undefined
+    const row = this.#table.get(['wait', token])
     if (row?.[0] !== version) return undefined
     const [, seq, expiresAt, since, due, failed] = row
     return { seq, expiresAt, since, due, failed }
   }
 
-  /** The last parts of the keys below a prefix. */
-  #tokens(prefix: KeyPart[], limit?: number): string[] {
-    const range = { start: prefix, end: [...prefix, textMax], ...(limit !== undefined && { limit }) }
-    return Array.from(this.#table.getRange(range), ({ key }) => (key as KeyPart[]).at(-1) as string)
+  /** The predecessors of a job that have no final outcome. */
+  #needs(token: string, limit?: number): string[] {
+    return this.#table.all(['needs', token], limit).map(({ key }) => key[2])
   }
 }

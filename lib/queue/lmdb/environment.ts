@@ -2,7 +2,7 @@ import { mkdir, readdir, realpath, rename, rm } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import type { KeyPart, Table } from '../embedded/ledger.js'
+import type { KeyPart, Table } from '../embedded/table.js'
 import { type Database, transact } from './transaction.js'
 
 const log = createDebug('telepathine:queue')

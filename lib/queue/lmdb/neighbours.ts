@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { createConnection, createServer, type Server, type Socket } from 'node:net'
 import { createDebug } from '../../common/debug.js'
+import { lookLine, type NeighboursListener } from '../embedded/notices.js'
 import { type LifeLocks, lifeLocks } from './life-lock.js'
 import { readLines } from './lines.js'
 import { type Gate, Opening } from './opening.js'
@@ -10,17 +11,8 @@ const log = createDebug('telepathine:queue')
 
 /** A neighbour gets no more notices while this many bytes wait for it to read. */
 const waitingBytesMax = 1 << 20
-/** Notifies a process that it may have missed notices, and has to look at the queue itself. */
-export const lookLine = 'look'
 /** Pause before a connection is tried again that neither succeeded nor proved the neighbour dead. */
 const againMs = 1_000
-
-export interface NeighboursListener {
-  /** A notice from another process; {@link lookLine} if some may have been missed. */
-  notified(line: string): void
-  /** The operating system reports that the process is gone. */
-  died(id: string): void
-}
 
 /**
  * The other processes on this machine that have the same queue open. Each listens on a socket and is connected to all

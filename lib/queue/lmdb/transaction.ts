@@ -10,7 +10,7 @@
  * the lock does not come in time, the batch stays empty. It ends once the lock has been free, and the next one begins.
  */
 import type { RootDatabase, TransactionFlags } from 'lmdb'
-import type { KeyPart } from '../embedded/ledger.js'
+import type { KeyPart } from '../embedded/table.js'
 
 export type Database = RootDatabase<unknown, KeyPart[]>
 

@@ -1,4 +1,4 @@
-import type { KeyPart, Table } from '../embedded/ledger.js'
+import type { KeyPart, Table } from '../embedded/table.js'
 
 interface Row {
   readonly key: KeyPart[]

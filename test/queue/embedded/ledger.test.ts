@@ -1,6 +1,7 @@
 import t from 'tap'
+import type { HeldJob } from '../../../lib/queue/embedded/held-table.js'
 import type { NewJob } from '../../../lib/queue/engine.js'
-import { type HeldJob, Ledger } from '../../../lib/queue/embedded/ledger.js'
+import { Ledger } from '../../../lib/queue/embedded/ledger.js'
 import { UndoableTable } from '../fixtures/undoable.js'
 
 /** Counts reads of entries that list what expires. */

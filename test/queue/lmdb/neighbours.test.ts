@@ -1,5 +1,5 @@
 import t from 'tap'
-import { lookLine } from '../../../lib/queue/lmdb/neighbours.js'
+import { lookLine } from '../../../lib/queue/embedded/notices.js'
 import { until } from '../../fixtures/until.js'
 import { connectTo, folder, neighbourIn } from '../fixtures/neighbour.js'
 

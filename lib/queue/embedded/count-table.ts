@@ -1,0 +1,45 @@
+/** The number of jobs by service and state. A transaction sums up its changes, and writes each count once. */
+import type { Depth } from '../engine.js'
+import type { CountRow, TypedTable } from './table.js'
+
+/** The states of a job, as positions in a row of counts. */
+export const JobState = { ready: 0, later: 1, held: 2, dead: 3 } as const
+export type JobState = (typeof JobState)[keyof typeof JobState]
+
+export class CountTable {
+  readonly #table: TypedTable
+  /** The changes of this transaction, by service. */
+  readonly #changes = new Map<string, CountRow>()
+
+  constructor(table: TypedTable) {
+    this.#table = table
+  }
+
+  change(service: string, state: JobState, by: number): void {
+    let changes = this.#changes.get(service)
+    if (changes === undefined) this.#changes.set(service, (changes = [0, 0, 0, 0]))
+    changes[state] += by
+  }
+
+  /** The counts of the last commit. */
+  depths(): Depth[] {
+    return this.#table.all(['count']).map(({ key: [, service], value: [waiting, delayed, running, dead] }) => {
+      return { service, waiting, delayed, running, dead }
+    })
+  }
+
+  /** Begins a transaction. */
+  begin(): void {
+    this.#changes.clear()
+  }
+
+  /** Writes the changes of the transaction. */
+  end(): void {
+    for (const [service, changes] of this.#changes) {
+      const [ready, later, held, dead] = this.#table.get(['count', service]) ?? [0, 0, 0, 0]
+      const sums: CountRow = [ready + changes[0], later + changes[1], held + changes[2], dead + changes[3]]
+      if (sums.every((sum) => sum === 0)) this.#table.remove(['count', service])
+      else this.#table.put(['count', service], sums)
+    }
+  }
+}

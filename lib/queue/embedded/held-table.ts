@@ -1,0 +1,123 @@
+/**
+ * The jobs that processes hold. Jobs that were taken together share one entry, a batch. A transaction changes batches
+ * in memory, and writes each of them once.
+ */
+import type { Row, TypedTable } from './table.js'
+
+/** Most jobs in a batch, which is written again whenever some of them are settled. */
+export const batchMax = 64
+
+/** A job that a process holds. */
+export interface HeldJob {
+  readonly token: string
+  readonly service: string
+  readonly bytes: Uint8Array
+  readonly attempt: number
+  /** The id of the process. */
+  readonly process: string
+  readonly batch: number
+}
+
+/** Jobs that were taken together, without those that have been settled. */
+interface HeldBatch {
+  readonly process: string
+  /** Attempts by token. */
+  readonly attempts: Map<string, number>
+  isChanged: boolean
+}
+
+export class HeldTable {
+  readonly #table: TypedTable
+  /** The batches that this transaction has read. */
+  readonly #batches = new Map<number, HeldBatch>()
+
+  constructor(table: TypedTable) {
+    this.#table = table
+  }
+
+  /** Whether a job is still held, by the last commit. */
+  isCommitted({ token, process, batch }: HeldJob): boolean {
+    return this.#table.get(['held', process, batch])?.includes(token) === true
+  }
+
+  /** The tokens of all held jobs, by the last commit. */
+  tokens(): string[] {
+    return this.#table.all(['held']).flatMap(({ value }) => value.filter((item) => typeof item === 'string'))
+  }
+
+  // ---- in a transaction
+
+  has({ token, process, batch }: HeldJob): boolean {
+    return this.#batch(process, batch).attempts.has(token)
+  }
+
+  /** @param attempt the attempt that counts as made if the process dies */
+  put({ token, process, batch }: HeldJob, attempt: number): void {
+    const held = this.#batch(process, batch)
+    held.attempts.set(token, attempt)
+    held.isChanged = true
+  }
+
+  /** Returns whether the job was held. */
+  remove({ token, process, batch }: HeldJob): boolean {
+    return removeFrom(this.#batch(process, batch), token)
+  }
+
+  /** Removes a job from the batch of any process. Returns whether one had it. */
+  removeToken(token: string): boolean {
+    for (const { key, value } of this.#table.all(['held'])) if (value.includes(token)) this.#batch(key[1], key[2])
+    for (const batch of this.#batches.values()) if (removeFrom(batch, token)) return true
+    return false
+  }
+
+  /** Removes and returns all jobs of a process. */
+  removeProcess(process: string): [token: string, attempt: number][] {
+    for (const { key } of this.#table.all(['held', process])) this.#batch(process, key[2])
+    return [...this.#batches.values()].flatMap((batch) => {
+      if (batch.process !== process) return []
+      const jobs = [...batch.attempts]
+      batch.attempts.clear()
+      batch.isChanged = true
+      return jobs
+    })
+  }
+
+  /** Begins a transaction. */
+  begin(): void {
+    this.#batches.clear()
+  }
+
+  /** Writes the batches that the transaction has changed. */
+  end(): void {
+    for (const [batch, { process, attempts, isChanged }] of this.#batches) {
+      if (!isChanged) continue
+      if (attempts.size === 0) this.#table.remove(['held', process, batch])
+      else this.#table.put(['held', process, batch], batchRow(attempts))
+    }
+  }
+
+  /** A batch as this transaction has changed it so far. */
+  #batch(process: string, batch: number): HeldBatch {
+    let known = this.#batches.get(batch)
+    if (known === undefined) {
+      const row = this.#table.get(['held', process, batch]) ?? []
+      const attempts = new Map<string, number>()
+      for (let at = 0; at < row.length; at += 2) attempts.set(String(row[at]), Number(row[at + 1]))
+      this.#batches.set(batch, (known = { process, attempts, isChanged: false }))
+    }
+    return known
+  }
+}
+
+function removeFrom(batch: HeldBatch, token: string): boolean {
+  if (!batch.attempts.delete(token)) return false
+  batch.isChanged = true
+  return true
+}
+
+/** A loop, as `flat()` takes many times as long. */
+function batchRow(attempts: ReadonlyMap<string, number>): Row<'held'> {
+  const row: (string | number)[] = []
+  attempts.forEach((attempt, token) => row.push(token, attempt))
+  return row
+}

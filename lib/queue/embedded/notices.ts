@@ -1,0 +1,18 @@
+/**
+ * What the processes of an embedded queue report to each other. A notice is one line:
+ *
+ * - `job <service>`: jobs may be ready, with `*` for any service
+ * - `out <token>`: a job has an outcome
+ * - `cancel <token>`: a job was cancelled
+ * - `lock <process> <id>`: a request has its lock
+ */
+
+/** Notifies a process that it may have missed notices, and has to look at the queue itself. */
+export const lookLine = 'look'
+
+export interface NeighboursListener {
+  /** A notice from another process; {@link lookLine} if some may have been missed. */
+  notified(line: string): void
+  /** The operating system reports that the process is gone. */
+  died(id: string): void
+}

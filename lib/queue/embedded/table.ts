@@ -1,0 +1,136 @@
+/**
+ * The sorted table of an embedded queue, and the entries that it has. A key is a list whose first part is the kind of
+ * entry. The kinds and their rows are a stored format; `format` has its version.
+ */
+
+/** One part of an entry's key. */
+export type KeyPart = string | number
+
+/** A table whose entries are sorted by the parts of their keys. */
+export interface Table {
+  get(key: KeyPart[]): unknown
+  put(key: KeyPart[], value: unknown): unknown
+  remove(key: KeyPart[]): unknown
+  getRange(range: { start: KeyPart[]; end: KeyPart[]; limit?: number }): Iterable<{ key: unknown; value: unknown }>
+}
+
+/** Rank 0 is the highest priority. `due`: when its first delay ends, if it has one. */
+export type JobRow = readonly [service: string, rank: number, seq: number, bytes: Uint8Array, due?: number]
+export type OutcomeRow = readonly [outcome: Uint8Array]
+type WaitingRow = readonly [token: string, attempt: number]
+export type CountRow = [ready: number, later: number, held: number, dead: number]
+
+/** Each kind of entry: the other parts of its key, and its row. */
+interface Schema {
+  // ledger.ts
+  /** A job, until it is finished. Then its outcome, until that expires. */
+  job: [[token: string], JobRow | OutcomeRow]
+  /** A job that waits for a consumer. */
+  ready: [[service: string, rank: number, seq: number], WaitingRow]
+  /** A job that waits for its delay to end. */
+  later: [[due: number, seq: number], WaitingRow]
+  /** A dead letter. */
+  dead: [[service: string, seq: number], readonly [token: string, outcome: Uint8Array]]
+  blob: [[id: string], Uint8Array]
+  /** A process that has the queue open. */
+  life: [[process: string], true]
+  /** The last sequence number. */
+  seq: [[], number]
+  /** The version of this format, and the first release that reads it. Unknown until they are checked. */
+  format: [[], unknown]
+  release: [[], unknown]
+
+  // held-table.ts
+  /** Jobs that a process took together: token, attempt, token, attempt, … */
+  held: [[process: string, batch: number], readonly (string | number)[]]
+
+  // count-table.ts
+  count: [[service: string], Readonly<CountRow>]
+
+  // expiry-table.ts
+  /** Outcomes and blobs that expire together. */
+  fade: [[expiresAt: number, seq: number], readonly [tokens: readonly string[], blobs: readonly string[]]]
+
+  // wait-table.ts
+  /** A job with predecessors. */
+  wait: [
+    [token: string],
+    readonly [version: number, seq: number, expiresAt: number, since: number, due: number, failed: string],
+  ]
+  /** A predecessor without a final outcome. */
+  needs: [[token: string, predecessor: string], true]
+  /** The same, for the step that stores that outcome. */
+  frees: [[predecessor: string, token: string], true]
+
+  // lock-table.ts
+  /** A lock that is held. */
+  lock: [[name: string], readonly [version: number, token: number, process: string, id: number]]
+  /** A request that waits for a lock. The lowest turn is next. */
+  turn: [[name: string, turn: number], readonly [process: string, id: number]]
+  /** The last turn. */
+  turns: [[], number]
+  /** The highest token of all locks that were given up. */
+  token: [[], number]
+
+  // record-table.ts
+  record: [[name: string], readonly [version: number, revision: number, bytes: Uint8Array]]
+  /** The last revision. */
+  records: [[], number]
+}
+
+type Kind = keyof Schema
+type Key<K extends Kind = Kind> = { [Each in K]: [Each, ...Schema[Each][0]] }[K]
+export type Row<K extends Kind> = Schema[K][1]
+type Prefix<K extends Kind> = [K, ...KeyPart[]]
+
+export interface TableEntry<K extends Kind> {
+  readonly key: Key<K>
+  readonly value: Row<K>
+}
+
+/** Sorts after every number, token, name and id. */
+const textMax = '\u{10ffff}'
+
+/** A table with the types of {@link Schema}. This is the only place that asserts the type of a row. */
+export class TypedTable {
+  readonly #table: Table
+
+  constructor(table: Table) {
+    this.#table = table
+  }
+
+  get<K extends Key>(key: K): Row<K[0]> | undefined {
+    return this.#table.get(key) as Row<K[0]> | undefined
+  }
+
+  has(key: Key): boolean {
+    return this.#table.get(key) !== undefined
+  }
+
+  put<K extends Key>(key: K, row: Row<K[0]>): void {
+    this.#table.put(key, row)
+  }
+
+  remove(key: Key): void {
+    this.#table.remove(key)
+  }
+
+  /** Removes an entry. Returns whether it existed. */
+  take(key: Key): boolean {
+    if (!this.has(key)) return false
+    this.#table.remove(key)
+    return true
+  }
+
+  /** The entries below a prefix. They are read at once, so the caller may change them. */
+  all<K extends Kind>(prefix: Prefix<K>, limit?: number): TableEntry<K>[] {
+    return [...this.scan(prefix, prefix, limit)]
+  }
+
+  /** The entries from one prefix to another, both included. They are read one by one. */
+  scan<K extends Kind>(start: Prefix<K>, last: Prefix<K>, limit = Infinity): Iterable<TableEntry<K>> {
+    const end = [...last, textMax]
+    const range = limit < Number.MAX_SAFE_INTEGER ? { start, end, limit } : { start, end }
+    return this.#table.getRange(range) as Iterable<TableEntry<K>>
+  }
+}
