@@ -25,10 +25,13 @@ import type {
   OutcomeListener,
 } from '../engine.js'
 import {
+  type ArgsOf,
   detached,
   Mailbox,
+  type ResultOf,
   type ThreadData,
   type ThreadError,
+  type ThreadMethod,
   type ThreadReport,
   type ThreadRequest,
 } from './messages.js'
@@ -42,14 +45,12 @@ interface PendingRequest {
 
 /** A consumer or a watch, which a new thread has to begin again. */
 interface Subscription<T> {
-  readonly args: readonly unknown[]
+  /** Sends the request that begins it. */
+  readonly begin: () => Promise<void>
   readonly listener: T
   /** The serial of the last request that began it; 0 before the first. */
   serial: number
 }
-
-/** The methods that end a subscription, by the method that begins it. */
-const endMethods = { consume: 'stopConsuming', watch: 'stopWatching' } as const
 
 /** How a failed thread is replaced. The pauses do not keep the process alive, as all pending requests were rejected. */
 const recovery: RetryPolicy = {
@@ -136,8 +137,8 @@ export class ThreadEngine implements Engine {
   }
 
   async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
-    const consumer = { args: [service, concurrency], listener: deliver, serial: 0 }
-    await this.#subscribe('consume', this.#consumers, consumer)
+    const consumer = { begin: () => this.#request('consume', service, concurrency), listener: deliver, serial: 0 }
+    await this.#subscribe(this.#consumers, consumer)
     return {
       stop: async () => {
         await this.#request('stopConsuming', consumer.serial).catch(() => undefined)
@@ -147,21 +148,20 @@ export class ThreadEngine implements Engine {
   }
 
   async isCurrent(delivery: Delivery): Promise<boolean> {
-    return this.#deliveries.has(delivery) && this.#request('isCurrent', delivery.id)
+    return this.#holds(delivery) && this.#request('isCurrent', delivery.id)
   }
 
   async finish(delivery: Delivery, outcome: Uint8Array): Promise<void> {
-    if (!this.#deliveries.has(delivery)) throw this.#lostError(delivery)
+    if (!this.#holds(delivery)) throw this.#lostError(delivery)
     return this.#request('finish', delivery.id, detached(outcome))
   }
 
   async requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
-    // a failed thread's jobs are back in the queue already
-    if (this.#deliveries.has(delivery)) return this.#request('requeue', delivery.id, delayMs, isCounted)
+    if (this.#holds(delivery)) return this.#request('requeue', delivery.id, delayMs, isCounted)
   }
 
   async bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
-    if (!this.#deliveries.has(delivery)) throw this.#lostError(delivery)
+    if (!this.#holds(delivery)) throw this.#lostError(delivery)
     return this.#request('bury', delivery.id, detached(outcome))
   }
 
@@ -170,8 +170,8 @@ export class ThreadEngine implements Engine {
   }
 
   async watch(token: string, listener: OutcomeListener): Promise<() => void> {
-    const watch = { args: [token], listener, serial: 0 }
-    await this.#subscribe('watch', this.#watches, watch)
+    const watch = { begin: () => this.#request('watch', token), listener, serial: 0 }
+    await this.#subscribe(this.#watches, watch)
     return () => {
       this.#watches.delete(watch.serial)
       this.#request('stopWatching', watch.serial).catch(() => undefined)
@@ -212,7 +212,7 @@ export class ThreadEngine implements Engine {
     this.#locks.set(serial, lost)
     let token: number | undefined
     try {
-      const requested = this.#request<number | undefined>('lock', name)
+      const requested = this.#request('lock', name)
       if (signal.aborted) stopWaiting()
       else signal.addEventListener('abort', stopWaiting)
       token = await requested
@@ -233,7 +233,7 @@ export class ThreadEngine implements Engine {
   #replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
     const { bytes } = record
     const detachedJobs = jobs.map((job) => ({ ...job, bytes: detached(job.bytes) }))
-    return this.#request('replace', { ...record, bytes: bytes && detached(bytes) }, detachedJobs)
+    return this.#request('records.replace', { ...record, bytes: bytes && detached(bytes) }, detachedJobs)
   }
 
   lost(peer: string): void {
@@ -289,21 +289,22 @@ export class ThreadEngine implements Engine {
     await retry(() => this.#startThread(), { ...recovery, pauseMs: 2 * recovery.pauseMs })
     if (this.#isClosed) return
     const worker = this.#worker
+    const peer = this.#peer
     // first `join`, which returns the failed thread's jobs to the queue; the consumers do not wait for its answer
-    if (this.#peer !== undefined) void this.#persist(worker, () => this.#request('join', this.#peer))
-    for (const [method, all] of [
-      ['consume', this.#consumers],
-      ['watch', this.#watches],
+    if (peer !== undefined) void this.#persist(worker, () => this.#request('join', peer))
+    for (const [endMethod, all] of [
+      ['stopConsuming', this.#consumers],
+      ['stopWatching', this.#watches],
     ] as const) {
       // a copy, as each moves to a new serial
       const subscriptions = [...all.values()]
       for (const subscription of subscriptions) {
         void this.#persist(worker, async () => {
           if (all.get(subscription.serial) !== subscription) return
-          await this.#subscribe(method, all, subscription)
+          await this.#subscribe(all, subscription)
           // it was ended meanwhile
           if (all.get(subscription.serial) !== subscription) {
-            await this.#request(endMethods[method], subscription.serial)
+            await this.#request(endMethod, subscription.serial)
           }
         })
       }
@@ -331,8 +332,8 @@ export class ThreadEngine implements Engine {
     }, recovery)
   }
 
-  #request<T>(method: string, ...args: readonly unknown[]): Promise<T> {
-    return new Promise<T>((resolve, reject) => {
+  #request<Method extends ThreadMethod>(method: Method, ...args: ArgsOf<Method>): Promise<ResultOf<Method>> {
+    return new Promise((resolve, reject) => {
       if (this.#fault !== undefined) return reject(this.#fault)
       const serial = ++this.#serials
       // the thread keeps the process alive only while requests are pending
@@ -347,32 +348,33 @@ export class ThreadEngine implements Engine {
     if (capabilities.includes('locks')) this.locks = { lock: (request) => this.#lock(request) }
     if (capabilities.includes('records')) {
       this.records = {
-        all: () => this.#request('records'),
-        get: (name) => this.#request('record', name),
+        all: () => this.#request('records.all'),
+        get: (name) => this.#request('records.get', name),
         replace: (record, jobs) => this.#replace(record, jobs),
       }
     }
     if (capabilities.includes('control')) {
       this.control = {
-        has: (token) => this.#request('has', token),
-        cancel: (token, outcome) => this.#request('cancel', token, detached(outcome)),
+        has: (token) => this.#request('control.has', token),
+        cancel: (token, outcome) => this.#request('control.cancel', token, detached(outcome)),
         onCancel: (listener) => {
           this.#cancelListeners.add(listener)
           return () => void this.#cancelListeners.delete(listener)
         },
-        rules: () => this.#request('rules'),
-        setRule: (service, change) => this.#request('setRule', service, change),
-        park: (delivery) => this.#ask('park', delivery, undefined),
-        begin: (delivery) => this.#ask('begin', delivery, false),
-        refund: (delivery) => this.#ask('refund', delivery, undefined),
-        readiness: (delivery, after) => this.#ask('readiness', delivery, 'waits', after),
+        rules: () => this.#request('control.rules'),
+        setRule: (service, change) => this.#request('control.setRule', service, change),
+        park: async (delivery) => (this.#holds(delivery) ? this.#request('control.park', delivery.id) : undefined),
+        begin: async (delivery) => this.#holds(delivery) && this.#request('control.begin', delivery.id),
+        refund: async (delivery) => (this.#holds(delivery) ? this.#request('control.refund', delivery.id) : undefined),
+        readiness: async (delivery, after) =>
+          this.#holds(delivery) ? this.#request('control.readiness', delivery.id, after) : 'waits',
       }
     }
   }
 
-  /** A request about a delivery. Resolves to `over` if its thread has failed: the job is back in the queue then. */
-  async #ask<T>(method: string, delivery: Delivery, over: T, ...args: readonly unknown[]): Promise<T> {
-    return this.#deliveries.has(delivery) ? this.#request(method, delivery.id, ...args) : over
+  /** False once the thread that delivered a job has failed: the job is back in the queue then. */
+  #holds(delivery: Delivery): boolean {
+    return this.#deliveries.has(delivery)
   }
 
   #receive(report: ThreadReport): void {
@@ -410,17 +412,13 @@ export class ThreadEngine implements Engine {
    * Begins a subscription. It is registered first, as deliveries may arrive before the answer. If the request fails, a
    * new subscription is removed; an older one stays, to be begun again.
    */
-  async #subscribe(
-    method: string,
-    all: Map<number, Subscription<unknown>>,
-    subscription: Subscription<unknown>,
-  ): Promise<void> {
+  async #subscribe(all: Map<number, Subscription<unknown>>, subscription: Subscription<unknown>): Promise<void> {
     const { serial: before } = subscription
     all.delete(before)
     subscription.serial = this.#serials + 1
     all.set(subscription.serial, subscription)
     try {
-      await this.#request(method, ...subscription.args)
+      await subscription.begin()
     } catch (error) {
       if (before === 0) all.delete(subscription.serial)
       throw error

@@ -1,13 +1,17 @@
 /** The program of an engine's thread; see `client.ts`. */
 import { parentPort, workerData } from 'node:worker_threads'
 import { TelepathineError } from '../../common/errors.js'
-import { capabilitiesOf } from '../capabilities.js'
-import type { Delivery, Engine, EngineConsumer, EngineLock } from '../engine.js'
+import { codeOf, messageOf } from '../../common/thrown.js'
+import { capabilitiesOf, need } from '../capabilities.js'
+import type { Delivery, Engine, EngineConsumer, EngineControl, EngineLock, EngineRecords } from '../engine.js'
 import {
+  type ArgsOf,
   detached,
   Mailbox,
+  type ResultOf,
   type ThreadData,
   type ThreadError,
+  type ThreadMethod,
   type ThreadReport,
   type ThreadRequest,
 } from './messages.js'
@@ -40,6 +44,11 @@ async function openEngine({ kind, url, settings }: ThreadData): Promise<Engine> 
   return (await import('../amqp/engine.js')).open(url, settings)
 }
 
+async function ifHeld(id: number, act: (delivery: Delivery) => Promise<void>): Promise<void> {
+  const delivery = held.get(id)
+  if (delivery !== undefined) await act(delivery)
+}
+
 /** Settles a delivery, unless it has been settled already. */
 async function settle(id: number, act: (delivery: Delivery) => Promise<void>): Promise<void> {
   const delivery = held.get(id)
@@ -49,9 +58,9 @@ async function settle(id: number, act: (delivery: Delivery) => Promise<void>): P
 }
 
 /** Asks about a delivery. `over` is the answer that ends it, and the one for a delivery that has ended. */
-async function ask<T>(id: number, over: T, act: (delivery: Delivery) => Promise<T> | undefined): Promise<T> {
+async function ask<T>(id: number, over: T, act: (delivery: Delivery) => Promise<T>): Promise<T> {
   const delivery = held.get(id)
-  const result = (delivery && (await act(delivery))) ?? over
+  const result = delivery === undefined ? over : await act(delivery)
   if (result === over) held.delete(id)
   return result
 }
@@ -70,113 +79,96 @@ async function lock(engine: Engine, serial: number, name: string): Promise<numbe
   }
 }
 
-async function answer(engine: Engine, { serial, method, args }: ThreadRequest): Promise<unknown> {
-  const [first, second, third] = args as [never, never, never]
-  switch (method) {
-    case 'join':
-      return engine.join(first)
-    case 'add':
-      return engine.add(first)
-    case 'consume': {
-      const consumer = await engine.consume(first, second, (delivery) => {
+type Answers = {
+  readonly [Method in ThreadMethod]: (args: ArgsOf<Method>, serial: number) => Promise<ResultOf<Method>>
+}
+
+function answersOf(engine: Engine): Answers {
+  const records = (): EngineRecords => need(engine, 'records', 'the request')
+  const control = (): EngineControl => need(engine, 'control', 'the request')
+  return {
+    join: (args) => engine.join(...args),
+    add: (args) => engine.add(...args),
+    consume: async ([service, concurrency], serial) => {
+      const consumer = await engine.consume(service, concurrency, (delivery) => {
         held.set(delivery.id, delivery)
         report({ kind: 'deliver', consumer: serial, delivery: { ...delivery, bytes: detached(delivery.bytes) } })
       })
-      return void consumers.set(serial, consumer)
-    }
-    case 'stopConsuming':
-      await consumers.get(first)?.stop()
-      return void consumers.delete(first)
-    case 'isCurrent':
-      return ask(first, false, (delivery) => engine.isCurrent(delivery))
-    case 'finish':
-      return settle(first, (delivery) => engine.finish(delivery, second))
-    case 'requeue':
-      return settle(first, (delivery) => engine.requeue(delivery, second, third))
-    case 'bury':
-      return settle(first, (delivery) => engine.bury(delivery, second))
-    case 'outcome':
-      return detachedIfAny(await engine.outcome(first))
-    case 'rules':
-      return engine.control?.rules()
-    case 'setRule':
-      return engine.control?.setRule(first, second)
-    case 'park':
-    case 'refund': {
-      const delivery = held.get(first)
-      return delivery && engine.control?.[method](delivery)
-    }
-    case 'begin':
-      return ask(first, false, (delivery) => engine.control?.begin(delivery))
-    case 'readiness':
-      return ask(first, 'waits', (delivery) => engine.control?.readiness(delivery, second))
-    case 'has':
-      return engine.control?.has(first)
-    case 'watch':
-      return void watches.set(
-        serial,
-        await engine.watch(first, (outcome) => {
-          report({ kind: 'outcome', watch: serial, outcome: detachedIfAny(outcome) })
-        }),
-      )
-    case 'stopWatching':
-      watches.get(first)?.()
-      return void watches.delete(first)
-    case 'lock':
-      return lock(engine, serial, first)
-    case 'stopLocking':
-      return lockWaits.get(first)?.abort()
-    case 'unlock':
-      await locks.get(first)?.release()
-      return void locks.delete(first)
-    case 'cancel':
-      return detachedIfAny(await engine.control?.cancel(first, second))
-    case 'records':
-      return engine.records?.all()
-    case 'record':
-      return engine.records?.get(first)
-    case 'replace':
-      return engine.records?.replace(first, second)
-    case 'dead':
-      return engine.dead(first, second)
-    case 'revive':
-      return engine.revive(first)
-    case 'discard':
-      return engine.discard(first, second)
-    case 'depths':
-      return engine.depths()
-    case 'putBlob':
-      return engine.putBlob(first, second, third)
-    case 'blob':
-      return detachedIfAny(await engine.blob(first))
-    case 'dropBlob':
-      return engine.dropBlob(first)
-    case 'lost':
-      return engine.lost(first)
-    case 'close':
-      return engine.close()
-    default:
-      throw new TelepathineError('ERR_QUEUE', `the queue's thread has no method ${method}`)
+      consumers.set(serial, consumer)
+    },
+    stopConsuming: async ([serial]) => {
+      await consumers.get(serial)?.stop()
+      consumers.delete(serial)
+    },
+    isCurrent: ([id]) => ask(id, false, (delivery) => engine.isCurrent(delivery)),
+    finish: ([id, outcome]) => settle(id, (delivery) => engine.finish(delivery, outcome)),
+    requeue: ([id, ...args]) => settle(id, (delivery) => engine.requeue(delivery, ...args)),
+    bury: ([id, outcome]) => settle(id, (delivery) => engine.bury(delivery, outcome)),
+    outcome: async (args) => detachedIfAny(await engine.outcome(...args)),
+    watch: async ([token], serial) => {
+      const end = await engine.watch(token, (outcome) => {
+        report({ kind: 'outcome', watch: serial, outcome: detachedIfAny(outcome) })
+      })
+      watches.set(serial, end)
+    },
+    stopWatching: async ([serial]) => {
+      watches.get(serial)?.()
+      watches.delete(serial)
+    },
+    dead: (args) => engine.dead(...args),
+    revive: (args) => engine.revive(...args),
+    discard: (args) => engine.discard(...args),
+    depths: () => engine.depths(),
+    putBlob: (args) => engine.putBlob(...args),
+    blob: async (args) => detachedIfAny(await engine.blob(...args)),
+    dropBlob: (args) => engine.dropBlob(...args),
+    lost: async (args) => engine.lost(...args),
+    close: () => engine.close(),
+
+    lock: ([name], serial) => lock(engine, serial, name),
+    stopLocking: async ([serial]) => lockWaits.get(serial)?.abort(),
+    unlock: async ([serial]) => {
+      await locks.get(serial)?.release()
+      locks.delete(serial)
+    },
+
+    'records.all': () => records().all(),
+    'records.get': (args) => records().get(...args),
+    'records.replace': (args) => records().replace(...args),
+
+    'control.has': (args) => control().has(...args),
+    'control.cancel': async (args) => detachedIfAny(await control().cancel(...args)),
+    'control.rules': () => control().rules(),
+    'control.setRule': (args) => control().setRule(...args),
+    'control.park': ([id]) => ifHeld(id, (delivery) => control().park(delivery)),
+    'control.begin': ([id]) => ask(id, false, (delivery) => control().begin(delivery)),
+    'control.refund': ([id]) => ifHeld(id, (delivery) => control().refund(delivery)),
+    'control.readiness': ([id, after]) => ask(id, 'waits', (delivery) => control().readiness(delivery, after)),
+  }
+}
+
+/** Answers a request. Never rejects. */
+async function answer<Method extends ThreadMethod>(answers: Answers, request: ThreadRequest<Method>): Promise<void> {
+  const { serial, method, args } = request
+  try {
+    report({ kind: 'done', serial, result: await answers[method](args, serial) })
+  } catch (error) {
+    report({ kind: 'failed', serial, error: encodeError(error) })
   }
 }
 
 function encodeError(error: unknown): ThreadError {
-  const { code, message } = error as Partial<NodeJS.ErrnoException>
+  const code = codeOf(error)
   const isKnown = error instanceof TelepathineError || code === 'ERR_MODULE_NOT_FOUND'
-  return { code: isKnown ? String(code) : 'ERR_QUEUE', message: message ?? String(error) }
+  return { code: isKnown ? String(code) : 'ERR_QUEUE', message: messageOf(error) }
 }
 
 try {
   const engine = await openEngine(workerData as ThreadData)
   engine.control?.onCancel((delivery) => report({ kind: 'cancelled', delivery }))
+  const answers = answersOf(engine)
   port.on('message', (requests: readonly ThreadRequest[]) => {
-    for (const request of requests) {
-      const { serial } = request
-      answer(engine, request).then(
-        (result) => report({ kind: 'done', serial, result }),
-        (error: unknown) => report({ kind: 'failed', serial, error: encodeError(error) }),
-      )
-    }
+    for (const request of requests) void answer(answers, request)
   })
   report({ kind: 'open', priorityMax: engine.priorityMax, capabilities: capabilitiesOf(engine) })
 } catch (error) {

@@ -1,6 +1,6 @@
 /** Messages between a peer and the thread of its queue engine. */
 import type { MessagePort, Worker } from 'node:worker_threads'
-import type { Capability, Delivery, EngineSettings } from '../engine.js'
+import type { Capability, Delivery, Engine, EngineControl, EngineRecords, EngineSettings } from '../engine.js'
 
 /** The `workerData` of the thread. */
 export interface ThreadData {
@@ -9,11 +9,42 @@ export interface ThreadData {
   readonly settings: EngineSettings
 }
 
-/** A call of one of the engine's methods. */
-export interface ThreadRequest {
+/** An argument as it goes to the thread, which knows a delivery by its id. */
+type Sent<Args> = { [At in keyof Args]: Args[At] extends Delivery ? number : Args[At] }
+
+/** The methods of `T` as calls to the thread. */
+type CallsOf<T, Prefix extends string = ''> = {
+  [Name in keyof T & string as `${Prefix}${Name}`]: T[Name] extends (...args: infer Args) => infer Result
+    ? { args: Sent<Args>; result: Awaited<Result> }
+    : never
+}
+
+/** Replaces the methods with callbacks, which cannot be sent. `serial` is that of the request which began it. */
+interface CallbackMethods {
+  consume(service: string, concurrency: number): void
+  stopConsuming(serial: number): void
+  watch(token: string): void
+  stopWatching(serial: number): void
+  /** Returns the token; undefined if the wait was ended. */
+  lock(name: string): number | undefined
+  stopLocking(serial: number): void
+  unlock(serial: number): void
+}
+
+/** All calls that the thread answers. A new method of an engine does not compile until both sides have it. */
+type ThreadCalls = CallsOf<Omit<Engine, Capability | keyof CallbackMethods | 'priorityMax' | 'random'>> &
+  CallsOf<CallbackMethods> &
+  CallsOf<EngineRecords, 'records.'> &
+  CallsOf<Omit<EngineControl, 'onCancel'>, 'control.'>
+
+export type ThreadMethod = keyof ThreadCalls
+export type ArgsOf<Method extends ThreadMethod> = ThreadCalls[Method]['args']
+export type ResultOf<Method extends ThreadMethod> = ThreadCalls[Method]['result']
+
+export interface ThreadRequest<Method extends ThreadMethod = ThreadMethod> {
   readonly serial: number
-  readonly method: string
-  readonly args: readonly unknown[]
+  readonly method: Method
+  readonly args: ArgsOf<Method>
 }
 
 /** What the thread reports. `consumer`, `watch` and `lock` are the serials of the requests that began them. */
