@@ -74,6 +74,9 @@ export interface Delivery {
   readonly isPaced?: boolean
 }
 
+/** Whether a delivery that ends counts as an attempt; see `attempts.ts`. */
+export type Counting = 'counted' | 'uncounted'
+
 /** A job that was given up. */
 export interface DeadLetter {
   readonly token: string
@@ -260,8 +263,8 @@ export interface Engine extends Capabilities {
   isCurrent(delivery: Delivery): Promise<boolean>
   /** Removes a finished job and stores its outcome for a limited time. The outcome MUST NOT be stored later. */
   finish(delivery: Delivery, outcome: Uint8Array): Promise<void>
-  /** Returns a job to the queue, to be delivered again after `delayMs`. `isCounted`: whether this was an attempt. */
-  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void>
+  /** Returns a job to the queue, to be delivered again after `delayMs`. */
+  requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void>
   /** Moves a job to the dead letters, with an outcome that is kept as long as the dead letter. */
   bury(delivery: Delivery, outcome: Uint8Array): Promise<void>
   /** The outcome of a job, or undefined. */

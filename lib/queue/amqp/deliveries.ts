@@ -5,7 +5,7 @@ import { settledWithin, sleep } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { messageOf } from '../../common/thrown.js'
 import { firstAttempt, nextAttempt } from '../attempts.js'
-import type { Delivery, EngineConsumer } from '../engine.js'
+import type { Counting, Delivery, EngineConsumer } from '../engine.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
 import { decodeHeader, type JobHeader, returnsOf, revisionOf } from './header.js'
@@ -109,7 +109,7 @@ export class BrokerDeliveries {
   }
 
   /** Publishes a job again, and then acknowledges the old message. */
-  async requeue({ id }: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
+  async requeue({ id }: Delivery, delayMs: number, counting: Counting): Promise<void> {
     const { jobs, outcomes } = this.#parts
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
@@ -118,7 +118,7 @@ export class BrokerDeliveries {
     if (isDoubtful && !delivery.isLatest) {
       return this.#letGo(delivery, () => delivery.channel.nack(delivery.message))
     }
-    const attempt = nextAttempt(delivery.attempt, isCounted)
+    const attempt = nextAttempt(delivery.attempt, counting === 'counted')
     const next = { ...header, attempt, serial: header.serial + 1, dueAt: Date.now() + delayMs }
     await jobs.publish(delivery, next, isDoubtful)
     await outcomes.storeOver(revisionOf(delivery.token, header))
@@ -132,7 +132,7 @@ export class BrokerDeliveries {
     if (!delivery.isReturned) return true
     // The broker returns jobs whenever a connection ends, even if their worker continues. All returns of a message
     // count as one attempt. So the job is published again, with a count of its own.
-    await this.requeue(delivery, 0, false)
+    await this.requeue(delivery, 0, 'uncounted')
     return false
   }
 
@@ -233,7 +233,7 @@ export class BrokerDeliveries {
     const { header, consumer } = held
     const leftMs = header.dueAt - Date.now()
     if (leftMs >= stepMsMin) {
-      if (!held.isDoubtful || (await this.#isLatest(held))) await this.requeue(held, leftMs, false)
+      if (!held.isDoubtful || (await this.#isLatest(held))) await this.requeue(held, leftMs, 'uncounted')
       return
     }
     if (leftMs > 0) await sleep(aliveTimers, leftMs)
@@ -275,7 +275,7 @@ export class BrokerDeliveries {
     if (isValid !== undefined) return isValid
     if (delivery.isDoubtful && !delivery.isLatest) return true
     await sleep(aliveTimers, keyAgainMs)
-    if (this.#isHeld(delivery)) await this.requeue(delivery, 0, false)
+    if (this.#isHeld(delivery)) await this.requeue(delivery, 0, 'uncounted')
     return false
   }
 

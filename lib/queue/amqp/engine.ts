@@ -35,6 +35,7 @@ import { classic, quorum, singleConsumer } from './queues.js'
 import { firstAttempt } from '../attempts.js'
 import type {
   AddResult,
+  Counting,
   DeadLetter,
   Delivery,
   Depth,
@@ -138,8 +139,8 @@ export class AMQPEngine implements Engine {
     return this.#deliveries.settle(delivery, ({ token }) => this.#outcomes.store(token, outcome))
   }
 
-  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
-    return this.#deliveries.requeue(delivery, delayMs, isCounted)
+  requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
+    return this.#deliveries.requeue(delivery, delayMs, counting)
   }
 
   isCurrent(delivery: Delivery): Promise<boolean> {

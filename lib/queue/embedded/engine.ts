@@ -14,6 +14,7 @@ import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type {
   AddResult,
+  Counting,
   DeadLetter,
   Delivery,
   Depth,
@@ -184,8 +185,8 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     })
   }
 
-  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
-    return this.#consumers.requeue(delivery, delayMs, isCounted)
+  requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
+    return this.#consumers.requeue(delivery, delayMs, counting)
   }
 
   bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
@@ -295,7 +296,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     await this.#writer
       .write((ledger, now, notices) => {
         this.#consumers.returnParked(now, notices)
-        for (const service of ledger.leave(this.#host.process, false, now)) notices.add(`job ${service}`)
+        for (const service of ledger.leave(this.#host.process, 'uncounted', now)) notices.add(`job ${service}`)
         this.#locks.passOrphans(now, notices)
       })
       .catch((error: unknown) => log('%O', error))
@@ -385,7 +386,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
       this.#lookForAll()
       if (!this.#read(() => this.#ledger.processes()).includes(process)) return await this.#locks.checkOrphans()
       await this.#writer.write((ledger, now, notices) => {
-        for (const service of ledger.leave(process, true, now)) notices.add(`job ${service}`)
+        for (const service of ledger.leave(process, 'counted', now)) notices.add(`job ${service}`)
         this.#locks.passOrphans(now, notices)
       })
       await this.#host.forget?.(process)

@@ -9,7 +9,7 @@
 import { TelepathineError } from '../../common/errors.js'
 import { formatFault, formatOf } from '../../common/disk/stored.js'
 import { firstAttempt, nextAttempt, parkedAttempt } from '../attempts.js'
-import type { DeadLetter, Depth, JobPage, ListedJob, NewJob, Predecessors, Readiness } from '../engine.js'
+import type { Counting, DeadLetter, Depth, JobPage, ListedJob, NewJob, Predecessors, Readiness } from '../engine.js'
 import { type Fate, isSuccess, recheckMs } from '../predecessors.js'
 import { CountTable, JobState } from './count-table.js'
 import { ExpiryTable } from './expiry-table.js'
@@ -364,16 +364,15 @@ export class Ledger {
   /**
    * Removes a process, and returns the jobs it held to the queue.
    *
-   * @param isCounted whether that was an attempt
    * @returns the services of those jobs
    */
-  leave(process: string, isCounted: boolean, now: number): Set<string> {
+  leave(process: string, counting: Counting, now: number): Set<string> {
     const services = new Set<string>()
     for (const [token, attempt] of this.#held.removeProcess(process)) {
       const job = this.#job(token)
       if (job === undefined) continue
       this.#counts.change(job[0], JobState.held, -1)
-      this.#wait(token, job, Math.max(firstAttempt, nextAttempt(attempt, isCounted)), 0, now)
+      this.#wait(token, job, Math.max(firstAttempt, nextAttempt(attempt, counting === 'counted')), 0, now)
       services.add(job[0])
     }
     this.#table.remove(['life', process])

@@ -1,7 +1,7 @@
 import { afterLong, type Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { nextAttempt } from '../attempts.js'
-import type { CancelListener, Delivery, EngineConsumer, Rules } from '../engine.js'
+import type { CancelListener, Counting, Delivery, EngineConsumer, Rules } from '../engine.js'
 import type { HeldJob } from './held-table.js'
 import type { Ledger } from './ledger.js'
 import { Pace } from '../pace.js'
@@ -252,9 +252,10 @@ export class LocalConsumers {
     return this.#held.get(id)?.held
   }
 
-  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
+  requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
     return this.settle(delivery, (held, ledger, now, notices) => {
-      if (ledger.requeue(held, nextAttempt(held.attempt, isCounted), delayMs, now)) notices.add(`job ${held.service}`)
+      if (ledger.requeue(held, nextAttempt(held.attempt, counting === 'counted'), delayMs, now))
+        notices.add(`job ${held.service}`)
     })
   }
 
@@ -273,7 +274,7 @@ export class LocalConsumers {
       const { paused, limits } = this.rules()
       return !paused.has(service) && (isPaced || !limits.has(service)) && ledger.unpark(held)
     })
-    if (!mayBegin) await this.requeue(given, 0, false)
+    if (!mayBegin) await this.requeue(given, 0, 'uncounted')
     this.#parked.delete(delivery)
     if (isPaced) this.look()
     return mayBegin

@@ -6,7 +6,15 @@ import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import { attemptOf } from '../attempts.js'
 import { encodeDeadLetter } from '../dead-letter.js'
-import type { CancelListener, Delivery, EngineConsumer, EngineRecords, Predecessors, Readiness } from '../engine.js'
+import type {
+  CancelListener,
+  Counting,
+  Delivery,
+  EngineConsumer,
+  EngineRecords,
+  Predecessors,
+  Readiness,
+} from '../engine.js'
 import { isSuccess, recheckMs } from '../predecessors.js'
 import { StreamConsumer } from './consumer.js'
 import { DoubtfulJobs } from './doubtful-jobs.js'
@@ -148,14 +156,14 @@ export class StreamDeliveries {
     this.#settle(delivery)
   }
 
-  async requeue({ id }: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
+  async requeue({ id }: Delivery, delayMs: number, counting: Counting): Promise<void> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
     if (delivery.isCancelled) return this.#settle(delivery)
     delivery.isReturning = true
-    if (isCounted) delivery.tried = delivery.attempt
+    if (counting === 'counted') delivery.tried = delivery.attempt
     // the server counts every delivery as an attempt, and a killed server may forget its count
-    await this.#storeHops(delivery, !isCounted)
+    await this.#storeHops(delivery, counting === 'uncounted')
     this.#acknowledge(delivery, `-NAK {"delay":${nanos(delayMs)}}`)
     // if the message is lost, the server delivers the job again after `ackWaitMs`
     await settledWithin(aliveTimers, tryMs, [this.#parts.nc.flush()])
@@ -259,7 +267,7 @@ export class StreamDeliveries {
     // not again after an error: by then the stored hops may include this delivery
     if (delivery.isDoubtful && delivery.hopsStored === undefined) await this.#readHops(delivery)
     const dueAt = Number(headers?.get('Due') || 0)
-    if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), false)
+    if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), 'uncounted')
     if (headers?.has('Revived')) await this.#completeRevival(token, Number(headers.get('Revived')))
     // `add` may have looked for an outcome just before the first job with this key was done
     const mayBeDone = headers?.get('Keyed') === '1' || headers?.has('Revived') === true
@@ -285,7 +293,7 @@ export class StreamDeliveries {
     if (wasWaiting) delivery.hops = delivery.deliveries - 1
     const leftMs = expiresAt - Date.now()
     if (readiness === 'waits' && leftMs > 0) {
-      await this.requeue(delivery, Math.min(nextLookMs(delivery, delivery.receivedAt), leftMs), false)
+      await this.requeue(delivery, Math.min(nextLookMs(delivery, delivery.receivedAt), leftMs), 'uncounted')
       return true
     }
     delivery.readiness = readiness
@@ -302,7 +310,7 @@ export class StreamDeliveries {
     // its extensions may not have reached the server, and no peer would say that it holds the job
     delivery.isDoubtful ||= performance.now() - since > ackWaitMs / 2
     delivery.isPaced = passage === 'paced'
-    if (passage === 'back') await this.requeue(delivery, 0, false)
+    if (passage === 'back') await this.requeue(delivery, 0, 'uncounted')
     else if (delivery.isParked) await this.#storeHops(delivery, false)
     return passage !== 'back' && this.#held.has(delivery.id)
   }
@@ -320,7 +328,7 @@ export class StreamDeliveries {
     if (isAllowed) await this.#storeHops(delivery, false)
     const mayBegin = isAllowed && !delivery.isCancelled
     if (mayBegin) delivery.consumer.setParked(id, false)
-    else await this.requeue(delivery, 0, false)
+    else await this.requeue(delivery, 0, 'uncounted')
     return mayBegin
   }
 
@@ -340,7 +348,7 @@ export class StreamDeliveries {
     const readiness = delivery.readiness ?? (await this.#parts.waits.check(delivery)).readiness
     if (readiness !== 'waits' && !delivery.isCancelled) return readiness
     await this.refund(delivery)
-    await this.requeue(delivery, nextLookMs(delivery, since), false)
+    await this.requeue(delivery, nextLookMs(delivery, since), 'uncounted')
     return 'waits'
   }
 

@@ -51,6 +51,7 @@ import { messageOf } from '../../common/thrown.js'
 import { decodeDeadLetter } from '../dead-letter.js'
 import type {
   AddResult,
+  Counting,
   DeadLetter,
   Delivery,
   Depth,
@@ -243,8 +244,8 @@ export class JetStreamEngine implements Engine {
     return this.#deliveries.finish(delivery, outcome)
   }
 
-  requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
-    return this.#deliveries.requeue(delivery, delayMs, isCounted)
+  requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
+    return this.#deliveries.requeue(delivery, delayMs, counting)
   }
 
   bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {

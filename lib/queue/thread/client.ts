@@ -9,6 +9,7 @@ import type {
   AddResult,
   CancelListener,
   Capability,
+  Counting,
   DeadLetter,
   Delivery,
   Depth,
@@ -156,8 +157,8 @@ export class ThreadEngine implements Engine {
     return this.#request('finish', delivery.id, detached(outcome))
   }
 
-  async requeue(delivery: Delivery, delayMs: number, isCounted: boolean): Promise<void> {
-    if (this.#holds(delivery)) return this.#request('requeue', delivery.id, delayMs, isCounted)
+  async requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
+    if (this.#holds(delivery)) return this.#request('requeue', delivery.id, delayMs, counting)
   }
 
   async bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
@@ -393,7 +394,7 @@ export class ThreadEngine implements Engine {
         const consumer = this.#consumers.get(report.consumer)
         if (consumer !== undefined) return consumer.listener(delivery)
         // the consumer was stopped while the message was on its way
-        return void this.requeue(delivery, 0, false).catch(() => undefined)
+        return void this.requeue(delivery, 0, 'uncounted').catch(() => undefined)
       }
       case 'outcome':
         return this.#watches.get(report.watch)?.listener(report.outcome)

@@ -128,7 +128,7 @@ export class Settlement {
   }
 
   #putBack(delivery: Delivery, delayMs: number, isAttempt: boolean): Promise<void> {
-    return this.#store.persist(() => this.#store.engine.requeue(delivery, delayMs, isAttempt))
+    return this.#store.persist(() => this.#store.engine.requeue(delivery, delayMs, isAttempt ? 'counted' : 'uncounted'))
   }
 
   #handlerFailure(delivery: Delivery, thrown: unknown): JobFailure {

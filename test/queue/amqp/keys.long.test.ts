@@ -18,7 +18,7 @@ t.test('keys of jobs', { skip }, async (t) => {
     const before = await engine(t, server.url, 'keep', 60_000)
     await before.add(job('nightly', 's', true))
     const first = await receiveOne(before, 's')
-    await before.requeue(first, 0, true)
+    await before.requeue(first, 0, 'counted')
     await before.close()
     const warned = once(process, 'warning')
     const after = await engine(t, server.url, 'keep', 90_000)
@@ -60,7 +60,7 @@ t.test('keys of jobs', { skip }, async (t) => {
     t.teardown(() => Promise.all([first, second, third].map((node) => node.remove())))
     const [staying, leaving] = [await engine(t, first.url, 'three'), await engine(t, third.url, 'three')]
     await leaving.add(job('waiting', 's', true))
-    await leaving.requeue(await receiveOne(leaving, 's'), 0, false)
+    await leaving.requeue(await receiveOne(leaving, 's'), 0, 'uncounted')
     await leaving.close()
     await third.kill()
     const received = await receiving(staying, 's', 1)

@@ -85,7 +85,7 @@ t.test('jobs of one batch are settled independently', (t) => {
   })
   t.strictSame(ledger.depths(), [{ service: 's', waiting: 1, delayed: 0, running: 197, dead: 1 }])
   t.strictSame(
-    inOne(ledger, () => ledger.leave('me', true, 0)),
+    inOne(ledger, () => ledger.leave('me', 'counted', 0)),
     new Set(['s']),
   )
   t.notOk(
@@ -113,7 +113,7 @@ t.test('a job is requeued once, even if its process leaves in the same transacti
   inOne(ledger, () => {
     ledger.finish(a, new Uint8Array(1), 1_000)
     ledger.requeue(b, 1, 0, 0)
-    ledger.leave('me', true, 0)
+    ledger.leave('me', 'counted', 0)
   })
   t.strictSame(ledger.depths(), [{ service: 's', waiting: 2, delayed: 0, running: 0, dead: 0 }])
   const again = inOne(ledger, () => ledger.take('s', 'you', 3))
@@ -131,7 +131,7 @@ t.test('a process that leaves in order costs its jobs no attempt', (t) => {
   const ledger = new Ledger(new UndoableTable())
   inOne(ledger, () => ledger.add(job('a'), 0))
   inOne(ledger, () => ledger.take('s', 'me', 1))
-  inOne(ledger, () => ledger.leave('me', false, 0))
+  inOne(ledger, () => ledger.leave('me', 'uncounted', 0))
   t.strictSame(
     inOne(ledger, () => ledger.take('s', 'you', 1)).map(({ attempt }) => attempt),
     [1],

@@ -187,7 +187,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
       const consumer = await returning.consume('s', 5, (delivery) => taken.push(delivery))
       await until(() => taken.length > round)
       await consumer.stop()
-      await returning.requeue(taken[round] as Delivery, 0, false)
+      await returning.requeue(taken[round] as Delivery, 0, 'uncounted')
       // These round trips let the server handle the return while the job has no consumer.
       for (let i = 0; i < round; i++) await returning.outcome('back')
     }
@@ -371,7 +371,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     const delivery = await received(closing)
     await halt(server.pid)
     t.teardown(() => process.kill(server.pid, 'SIGCONT'))
-    const requeue = t.rejects(closing.requeue(delivery, 0, false), { code: 'ERR_QUEUE' })
+    const requeue = t.rejects(closing.requeue(delivery, 0, 'uncounted'), { code: 'ERR_QUEUE' })
     await closing.close()
     await requeue
     process.kill(server.pid, 'SIGCONT')

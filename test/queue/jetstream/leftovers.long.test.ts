@@ -64,7 +64,7 @@ t.test('finished jobs that a killed server has kept', { skip: missing('nats-serv
   await t.test('are removed, while jobs that run, wait or are delayed stay', async (t) => {
     const { engine, held, afterStart, stored } = await keeping(t, 'mixed', ['running', 'done', 'delayed', 'dead'])
     await engine.finish(held('done'), outcome)
-    await engine.requeue(held('delayed'), 3_600_000, false)
+    await engine.requeue(held('delayed'), 3_600_000, 'uncounted')
     await engine.bury(held('dead'), outcome)
     await engine.add(job('waiting'))
     await afterStart(2)

@@ -104,7 +104,7 @@ t.test('streams of one server', { skip }, async (t) => {
       (resolve) =>
         void engine.consume('s', 1, (delivery) => {
           if (attempts.push(delivery.attempt) === 2) resolve()
-          else void engine.requeue(delivery, 0, true)
+          else void engine.requeue(delivery, 0, 'counted')
         }),
     )
     await second

@@ -59,8 +59,8 @@ t.test('a consumer holds no more jobs than its concurrency, however they are set
     // some twice at a time, as when a service is withdrawn just as its handler finishes
     const again = delivery.attempt === 1 && delivery.token.endsWith('3')
     await Promise.all([
-      again ? engine.requeue(delivery, 0, true) : engine.finish(delivery, new Uint8Array(1)),
-      delivery.token.endsWith('5') && engine.requeue(delivery, 0, true),
+      again ? engine.requeue(delivery, 0, 'counted') : engine.finish(delivery, new Uint8Array(1)),
+      delivery.token.endsWith('5') && engine.requeue(delivery, 0, 'counted'),
     ])
     if (!again) done.add(delivery.token)
   }

@@ -106,7 +106,7 @@ t.test('a job that arrives after its consumer has stopped is requeued, without c
   await stopping
   t.strictSame(received, [1, 2], 'jobs are received until it has stopped')
   thread.report({ kind: 'deliver', consumer: request.serial, delivery: delivery(3) })
-  t.strictSame((await thread.one('requeue')).args, [3, 0, false])
+  t.strictSame((await thread.one('requeue')).args, [3, 0, 'uncounted'])
   t.strictSame(received, [1, 2])
 })
 
@@ -210,7 +210,7 @@ t.test('a new thread continues the consumers and watches of a failed one', async
     await t.rejects(engine[act](old, Uint8Array.of(1)), lost, 'jobs of the failed thread cannot be settled')
   }
   t.equal(await engine.isCurrent(old), false)
-  await engine.requeue(old, 0, true)
+  await engine.requeue(old, 0, 'counted')
   const finishing = engine.finish(young, Uint8Array.of(1))
   second.done(await second.one('finish'))
   await finishing
