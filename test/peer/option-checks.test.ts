@@ -208,7 +208,7 @@ t.test('a server that shares the port is refused where visitors could join, or p
   t.equal(checkOptions({ server: secure, network, bind: '0.0.0.0' }).server, secure)
   t.equal(checkOptions({ server: plain, tls: certificatesOf('one'), bind: '0.0.0.0' }).server, plain)
   const wrong: [object, RegExp][] = [
-    [{ server: {} }, /option server must be an http\.Server or https\.Server, got an object/],
+    [{ server: {} }, /option server must be an http\.Server, https\.Server or HTTP\/2 server with TLS, got an object/],
     [{ server: createTCP() }, /option server must be an http\.Server/],
     [{ server: plain, bind: '0.0.0.0' }, /needs network or tls .*, got bind 0\.0\.0\.0: .*; set network/],
     [{ server: plain, address: '203.0.113.9' }, /every visitor could join the cluster/],
