@@ -8,6 +8,7 @@ import { Gossip } from './gossip/gossip.js'
 import { systemRandom } from './host/entropy.js'
 import { Host, type HostHandlers } from './host/host.js'
 import { Shared } from './maps/shared.js'
+import type { SharingPeer } from './maps/shared-tables.js'
 import { formatAddress, isLoopback, parseAddress } from './net/address/address.js'
 import { CertificateSignatures } from './net/auth/certificate-signatures.js'
 import { Certificates } from './net/auth/certificates.js'
@@ -43,9 +44,10 @@ const channel = {
 }
 
 /** The parts of one peer. */
-export class Assembly implements LifecycleSteps {
+export class Assembly implements LifecycleSteps, SharingPeer {
   readonly settings: Settings
   readonly clock: Clock
+  readonly random: Random
   readonly lifecycle: PeerLifecycle
   readonly gossip: Gossip
   readonly host: Host
@@ -59,7 +61,7 @@ export class Assembly implements LifecycleSteps {
   readonly rejections: Rejections
   readonly counters: Counters
   readonly streams = new Streams()
-  readonly #announcer: Announcer
+  readonly announcer: Announcer
   readonly #refusals: SeedRefusals
   /** The user's server that shares the port, with the option `server`. */
   readonly #server: UserServer | undefined
@@ -76,17 +78,15 @@ export class Assembly implements LifecycleSteps {
     metadata: unknown,
   ) {
     this.settings = settings
-    this.#announcer = announcer
+    this.announcer = announcer
     this.#port = port
     this.#name = formatAddress(settings.address, port)
     this.#server = settings.server && UserServer.of(settings.server)
     const clock = (this.clock = settings.clock ?? systemClock)
-    const random = settings.random ?? systemRandom()
+    const random = (this.random = settings.random ?? systemRandom())
     const transport = settings.transport ?? new SocketTransport()
     const gossip = (this.gossip = createGossip(settings, random))
-    const name = (): string => this.#name
     const seeds = (): string[] => this.host.seeds()
-    const wrote = (): void => this.host.kick()
     const rejected = (from: string, reason: string): void => this.#rejected(from, reason)
 
     this.lifecycle = new PeerLifecycle(peer, this, announcer, clock)
@@ -119,7 +119,7 @@ export class Assembly implements LifecycleSteps {
       stamps,
       lifecycle: this.lifecycle,
       deletionOf: (key) => this.shared.deletionOf(key),
-      wrote,
+      wrote: () => this.host.kick(),
       rejected,
     })
     this.peerPort = new PeerPort({
@@ -130,25 +130,12 @@ export class Assembly implements LifecycleSteps {
       isReal: settings.clock === undefined,
       state,
       counters: this.counters,
-      problems: new Problems(clock, name, settings.logger),
+      problems: new Problems(clock, () => this.#name, settings.logger),
       user: this.delivery,
       host: this.host,
       rejected,
     })
-    this.shared = new Shared({
-      announcer,
-      gossip,
-      clock,
-      random,
-      stamps,
-      state,
-      streams: this.streams,
-      maxValueBytes: settings.maxValueBytes,
-      name,
-      wrote,
-      deleted: (key) => this.delivery.beliefs.deleted(key),
-      checkName: (given, what) => this.checkName(given, what),
-    })
+    this.shared = new Shared(this, (key) => this.delivery.beliefs.deleted(key))
     this.peerPort.observe(this.peerPort.own(Shared, () => this.shared))
     this.#addDiagnosis(transport)
   }
@@ -238,7 +225,7 @@ export class Assembly implements LifecycleSteps {
       },
       drained: (peer) => this.peerPort.drained(peer),
       rejected: (from, reason) => this.#rejected(from, reason),
-      failed: (error) => this.#announcer.report(error),
+      failed: (error) => this.announcer.report(error),
       ...(http && { http: (socket, head) => (this.#http ? this.#http.accept(socket, head) : void socket.destroy()) }),
       server: this.#server,
     }

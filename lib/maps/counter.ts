@@ -4,7 +4,7 @@ import { headBytes } from '../gossip/tables/record.js'
 import type { Table } from '../gossip/tables/table.js'
 import { encodeValue } from '../common/codec/values.js'
 import { ExactSum } from './exact-sum.js'
-import type { Shared } from './shared.js'
+import type { SharedTables } from './shared-tables.js'
 
 /**
  * Number of shares from which on no further process can add to a counter. Shares outlive their processes, so one that
@@ -25,7 +25,7 @@ export interface CounterEvents {
 export class Counter extends EventEmitter<CounterEvents> {
   /** Name of the counter. */
   readonly name: string
-  readonly #shared: Shared
+  readonly #shared: SharedTables
   readonly #table: Table
   /** The sum of the shares of all other processes; undefined after one has changed. */
   #others: ExactSum | undefined
@@ -34,7 +34,7 @@ export class Counter extends EventEmitter<CounterEvents> {
   #isReporting = false
 
   /** @internal */
-  constructor(shared: Shared, table: Table, name: string) {
+  constructor(shared: SharedTables, table: Table, name: string) {
     super()
     this.name = name
     this.#shared = shared
@@ -78,7 +78,7 @@ export class Counter extends EventEmitter<CounterEvents> {
    * changed then.
    */
   add(amount = 1): boolean {
-    this.#shared.checkName(this.name, 'name')
+    this.#shared.peer.checkName(this.name, 'name')
     if (!Number.isFinite(amount)) throw refuse('amount', amount, 'a finite number', 'ERR_VALUE')
     const table = this.#table
     const { origin } = this.#shared
@@ -101,7 +101,7 @@ export class Counter extends EventEmitter<CounterEvents> {
    * @throws TelepathineError `ERR_OVERLOAD`, `ERR_STOPPED`
    */
   delete(): boolean {
-    this.#shared.checkName(this.name, 'name')
+    this.#shared.peer.checkName(this.name, 'name')
     const origins = [...this.#shared.keys(this.#table)]
     for (const origin of origins) this.#shared.delete(this.#table, origin)
     return origins.length > 0
@@ -112,6 +112,6 @@ export class Counter extends EventEmitter<CounterEvents> {
     const { value } = this
     if (value === this.#reported) return
     this.#reported = value
-    for (const listener of this.rawListeners('change')) this.#shared.call(listener, this.name, [value])
+    for (const listener of this.rawListeners('change')) this.#shared.peer.announcer.call(listener, this.name, [value])
   }
 }

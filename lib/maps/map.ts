@@ -9,7 +9,7 @@ import { type Stream, streamOptions, type StreamOptions } from '../peer/events/s
 import { stampBytes } from '../peer/stamps.js'
 import { compile } from '../peer/events/topics.js'
 import { encodeValue } from '../common/codec/values.js'
-import type { Shared } from './shared.js'
+import type { SharedTables } from './shared-tables.js'
 
 const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
 
@@ -53,12 +53,12 @@ const takenOverBytes = headBytes - stampBytes + 2 + nameBytesMax
 export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   /** Name of the map. */
   readonly name: string
-  readonly #shared: Shared
+  readonly #shared: SharedTables
   readonly #table: Table
   readonly #watchers = new Set<(change: SharedChange<V>) => void>()
 
   /** @internal */
-  constructor(shared: Shared, table: Table, name: string) {
+  constructor(shared: SharedTables, table: Table, name: string) {
     super()
     this.name = name
     this.#shared = shared
@@ -114,13 +114,13 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    */
   set(key: string, value: V, expiresAt?: number): boolean {
     const shared = this.#shared
-    shared.checkName(key, 'key')
+    shared.peer.checkName(key, 'key')
     let ttlMs: number | undefined
     if (expiresAt !== undefined && expiresAt !== Infinity) {
-      const wall = shared.clock.wall()
+      const wall = shared.peer.clock.wall()
       ttlMs = checkMoment('expiresAt', expiresAt, wall, 'ERR_VALUE') - wall
     }
-    const record = encodeValue(value, Math.max(0, shared.maxValueBytes - takenOverBytes), headBytes)
+    const record = encodeValue(value, Math.max(0, shared.peer.settings.maxValueBytes - takenOverBytes), headBytes)
     if (ttlMs === undefined || ttlMs > 0) return shared.write(this.#table, key, record, ttlMs)
     this.delete(key)
     return true
@@ -132,7 +132,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    * @throws TelepathineError `ERR_KEY`, `ERR_TOO_LARGE` for too long a key, `ERR_OVERLOAD`, `ERR_STOPPED`
    */
   delete(key: string): boolean {
-    this.#shared.checkName(key, 'key')
+    this.#shared.peer.checkName(key, 'key')
     return this.#shared.delete(this.#table, key)
   }
 
@@ -142,7 +142,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    * @throws TelepathineError as {@link SharedMap.delete}. After `ERR_OVERLOAD`, call it again at `drain`.
    */
   clear(): void {
-    this.#shared.checkName(this.name, 'name')
+    this.#shared.peer.checkName(this.name, 'name')
     for (const key of this.keys()) this.#shared.delete(this.#table, key)
   }
 
@@ -186,7 +186,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
       throw refuse('pattern', pattern, 'a string that is not empty', 'ERR_KEY')
     }
     const matches = compile(pattern) ?? ((key: string) => key === pattern)
-    return this.#shared.stream<SharedChange<V>>(streamOptions.map.read(options), (push) => {
+    return this.#shared.peer.streams.open<SharedChange<V>>(streamOptions.map.read(options), (push) => {
       const watcher = (change: SharedChange<V>): void => {
         if (matches(change.key)) push(change)
       }
@@ -206,6 +206,6 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     const value = hasValue ? this.#decode(reading) : undefined
     const expiresAt = hasValue ? this.#shared.unixTime(reading.deadline) : undefined
     for (const watcher of this.#watchers) watcher({ key, value, by, expiresAt })
-    for (const listener of listeners) this.#shared.call(listener, this.name, [key, value, by, expiresAt])
+    for (const listener of listeners) this.#shared.peer.announcer.call(listener, this.name, [key, value, by, expiresAt])
   }
 }

@@ -4,7 +4,7 @@ import type { BorrowedBytes } from '../common/pure/borrowed.js'
 import type { Notice } from '../gossip/effects.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { encodeValue } from '../common/codec/values.js'
-import type { Shared } from './shared.js'
+import type { SharedTables } from './shared-tables.js'
 
 /** Where a user is, as {@link Presence.list} returns it. */
 export interface PresenceEntry<M = unknown> {
@@ -36,14 +36,16 @@ export class Presence<M = unknown> extends EventEmitter<PresenceEvents<M>> {
    * @internal
    */
   isAsked = false
-  readonly #shared: Shared
+  readonly #shared: SharedTables
+  readonly #tracked: Tracked
   readonly #listed = new Map<string, Set<PresenceEntry<M>>>()
 
   /** @internal */
-  constructor(shared: Shared, name: string) {
+  constructor(shared: SharedTables, tracked: Tracked, name: string) {
     super()
     this.name = name
     this.#shared = shared
+    this.#tracked = tracked
   }
 
   /**
@@ -53,9 +55,9 @@ export class Presence<M = unknown> extends EventEmitter<PresenceEvents<M>> {
    * @throws TelepathineError `ERR_KEY`, `ERR_VALUE`, `ERR_TOO_LARGE`, `ERR_OVERLOAD`, `ERR_STOPPED`
    */
   track(name: string, meta?: M): () => void {
-    this.#shared.checkName(name, 'name')
+    this.#shared.peer.checkName(name, 'name')
     if (name.includes('\0')) throw refuse('name', name, 'a string without NUL', 'ERR_KEY')
-    return this.#shared.tracked.track(this.name, name, encodeValue(meta, this.#shared.maxValueBytes))
+    return this.#tracked.track(this.name, name, encodeValue(meta, this.#shared.peer.settings.maxValueBytes))
   }
 
   /** The entries of all live peers, by name. */
@@ -102,7 +104,8 @@ export class Presence<M = unknown> extends EventEmitter<PresenceEvents<M>> {
     this.#shared.changed('presence', this.name, name)
     if (this.listenerCount(event) === 0) return
     this.#shared.later(() => {
-      for (const listener of this.rawListeners(event)) this.#shared.call(listener, this.name, [name, entry])
+      for (const listener of this.rawListeners(event))
+        this.#shared.peer.announcer.call(listener, this.name, [name, entry])
     })
   }
 }

@@ -58,7 +58,7 @@ export class KeyOwners {
 
   /** Reports changes of what is shared. Returns a function that ends it. */
   watchShared(changed: (owner: string, key: string) => void): () => void {
-    const off = this.#shared?.watch((kind, name, key) => {
+    const off = this.#shared?.tables.watch((kind, name, key) => {
       changed(kind === 'counter' ? counters : `${kind} ${name}`, key)
     })
     return off ?? (() => undefined)

@@ -1,0 +1,172 @@
+/**
+ * Reads and writes the tables behind maps and counters, and reports their changes. A write gets its stamp here.
+ * `gossip/tables/table.ts` decides which write wins.
+ */
+import type { BorrowedBytes } from '../common/pure/borrowed.js'
+import { hash32 } from '../common/pure/hash.js'
+import type { Random } from '../common/pure/random.js'
+import type { Clock } from '../common/time/clock.js'
+import { warnOnce } from '../common/warnings.js'
+import type { Gossip } from '../gossip/gossip.js'
+import { deletion, Flag, flagsOf, setFlags } from '../gossip/tables/record.js'
+import { State, type Reading, type Table } from '../gossip/tables/table.js'
+import type { Announcer } from '../peer/events/emitter.js'
+import type { Streams } from '../peer/events/stream.js'
+import type { Stamps } from '../peer/stamps.js'
+import { type ClusterState, undecodable } from '../peer/state.js'
+
+/** What maps, counters and presence use of their peer. */
+export interface SharingPeer {
+  /** Name of the peer, also before its start. */
+  readonly name: string
+  readonly gossip: Gossip
+  readonly clock: Clock
+  readonly random: Random
+  readonly stamps: Stamps
+  readonly state: ClusterState
+  readonly announcer: Announcer
+  readonly streams: Streams
+  readonly settings: { readonly maxValueBytes: number }
+  /** `kick` sends the changes of the own log. */
+  readonly host: { kick(): void }
+  /** Throws an error for an invalid name, and when the peer is stopped. */
+  checkName(name: unknown, what: string): void
+}
+
+/**
+ * Called when a key of a map, a name of a presence list or the sum of a counter has changed. For counters, `key` is the
+ * name.
+ */
+export type SharedWatcher = (kind: 'map' | 'presence' | 'counter', name: string, key: string) => void
+
+/** Receives the changes of one table. It must not call the protocol. */
+export type TableObserver = (row: number) => void
+
+/** A deletion must hold at least until all peers have it. Otherwise a repair would bring its value back. */
+const deletionMsMin = 10_000
+
+/** The shared tables of one peer. */
+export class SharedTables {
+  readonly peer: SharingPeer
+  readonly #observers = new Map<Table, TableObserver>()
+  readonly #watchers = new Set<SharedWatcher>()
+  #origin: string | undefined
+  #deliveries: (() => void)[] = []
+
+  constructor(peer: SharingPeer) {
+    this.peer = peer
+    peer.gossip.tables.listener = {
+      changed: (table, row) => this.#changed(table, row),
+      evicted: (_, budgetBytes) => warnOnce('deletions', evictionWarning(budgetBytes), 'ERR_TOO_LARGE'),
+    }
+  }
+
+  /** Names the shares of this process in counters. No other process ever has the same. */
+  get origin(): string {
+    const part = (): string => this.peer.random.below(2 ** 32).toString(36)
+    return (this.#origin ??= part() + part())
+  }
+
+  /** Calls a function for each change of anything shared. Returns a function that ends it. */
+  watch(changed: SharedWatcher): () => void {
+    this.#watchers.add(changed)
+    return () => void this.#watchers.delete(changed)
+  }
+
+  /** Sets the observer of a table. */
+  observe(table: Table, observer: TableObserver): void {
+    this.#observers.set(table, observer)
+  }
+
+  #changed(table: Table, row: number): void {
+    this.#observers.get(table)?.(row)
+    if (this.#watchers.size === 0) return
+    if (table.prefix[1] === 'M') this.changed('map', table.name, table.keyAt(row))
+    else if (table.prefix[1] === 'C') this.changed('counter', table.name, table.name)
+  }
+
+  /** Reports a change to the watchers. */
+  changed(...change: Parameters<SharedWatcher>): void {
+    for (const watcher of this.#watchers) watcher(...change)
+  }
+
+  read(table: Table, key: string): Reading | undefined {
+    return typeof key === 'string' ? table.get(key, this.peer.clock.now()) : undefined
+  }
+
+  keys(table: Table): IterableIterator<string> {
+    return table.keys(this.peer.clock.now())
+  }
+
+  /** Writes a value. The record has `headBytes` free bytes at its beginning. Returns and throws like `Gossip.share`. */
+  write(table: Table, key: string, record: BorrowedBytes, ttlMs: number | undefined): boolean {
+    const row = ttlMs === undefined ? -1 : table.find(key)
+    const before = row < 0 ? undefined : table.at(row)
+    const outlasts =
+      before !== undefined &&
+      before.state !== State.ended &&
+      (before.deadline > this.peer.clock.now() + (ttlMs ?? 0) || (flagsOf(before.record) & Flag.lasting) !== 0)
+    setFlags(record, outlasts ? Flag.lasting : 0)
+    return this.#write(table, key, record, ttlMs)
+  }
+
+  /** Writes a deletion, also if there is no value: one may be on its way. Returns whether there was one. */
+  delete(table: Table, key: string): boolean {
+    const existed = this.read(table, key) !== undefined
+    this.#write(table, key, deletion(), table.deletionMs)
+    return existed
+  }
+
+  /** Writes a deletion that holds for `ms`, with a stamp above `stamp`. */
+  deleteAbove(table: Table, key: string, ms: number, stamp: number): void {
+    this.#write(table, key, deletion(), ms, stamp)
+  }
+
+  setDeletionMs(table: Table, ms: number): void {
+    table.deletionMs = Math.max(deletionMsMin, ms)
+  }
+
+  /** A write gets a stamp above that of the one that it replaces. So it wins, even if a clock is wrong. */
+  #write(table: Table, key: string, record: BorrowedBytes, ttlMs: number | undefined, above = 0): boolean {
+    const { gossip, stamps } = this.peer
+    const row = table.find(key)
+    // The step differs by peer, so that two concurrent writes rarely get the same stamp.
+    const known = (row < 0 ? table.floor : table.stampAt(row)) + (hash32(gossip.name, 0) & 0x3ff)
+    stamps.write(record, Math.max(above, known))
+    const hasRoom = gossip.share(table, key, record, ttlMs, this.peer.clock.now())
+    this.peer.host.kick()
+    return hasRoom
+  }
+
+  /** The peer that made a write. */
+  writerOf(table: Table, key: string, reading: Reading): string {
+    // The own writes have no name before the first start.
+    return this.peer.gossip.tables.writerOf(table, key, reading) || this.peer.name
+  }
+
+  /** Decodes a value; undefined if that is impossible. */
+  decode(record: BorrowedBytes, start: number, from = this.peer.gossip.name): unknown {
+    const value = this.peer.state.decode(from, record, start)
+    return value === undecodable ? undefined : value
+  }
+
+  unixTime(deadline: number): number | undefined {
+    return deadline === Infinity ? undefined : this.peer.state.unixTime(deadline)
+  }
+
+  /** Calls handlers after the present batch: they find all layers and all maps up to date. */
+  later(deliver: () => void): void {
+    if (this.#deliveries.push(deliver) > 1) return
+    // `queueMicrotask` takes longer, most of all in a process that rarely calls it.
+    void Promise.resolve().then(() => {
+      const deliveries = this.#deliveries
+      this.#deliveries = []
+      for (const each of deliveries) each()
+    })
+  }
+}
+
+function evictionWarning(budgetBytes: number): string {
+  const cause = `deletions of shared maps exceed their budget of ${budgetBytes} bytes, so the oldest go early`
+  return `${cause}: a peer that was cut off can bring those keys back; lower deletionMS, or raise maxSharedBytes`
+}
