@@ -1,4 +1,5 @@
 import { checkInteger, checkSignal, OptionReader } from '../../common/options.js'
+import { iteratorEnd, IteratorQueue } from '../../common/async/iterator-queue.js'
 
 /** Options of a {@link Stream}. */
 export interface StreamOptions {
@@ -29,9 +30,7 @@ export class Stream<T> implements AsyncIterableIterator<T> {
   /** How many items were dropped because the reader was too slow. */
   missed = 0
   readonly #bufferMax: number
-  readonly #items: T[] = []
-  readonly #readers: ((result: IteratorResult<T>) => void)[] = []
-  #ended = false
+  readonly #queue = new IteratorQueue<T>()
   readonly #close: () => void
 
   /**
@@ -60,29 +59,26 @@ export class Stream<T> implements AsyncIterableIterator<T> {
 
   /** Whether the stream has ended; waiting items can still be read. */
   get hasEnded(): boolean {
-    return this.#ended
+    return this.#queue.isEnded
   }
 
   /** The next item; waits for one if necessary. */
   next(): Promise<IteratorResult<T>> {
-    if (this.#items.length > 0) return Promise.resolve({ done: false, value: this.#items.shift() as T })
-    if (this.#ended) return Promise.resolve(done)
-    return new Promise((resolve) => this.#readers.push(resolve))
+    return this.#queue.next()
   }
 
   /** Ends the stream and drops all waiting items. */
   return(): Promise<IteratorResult<T>> {
-    this.#items.length = 0
+    this.#queue.clear()
     this.end()
-    return Promise.resolve(done)
+    return Promise.resolve(iteratorEnd)
   }
 
   /** Ends the stream after the waiting items. */
   end(): void {
-    if (this.#ended) return
-    this.#ended = true
+    if (this.#queue.isEnded) return
+    this.#queue.end()
     this.#close()
-    for (const reader of this.#readers.splice(0)) reader(done)
   }
 
   /** Returns this stream. */
@@ -96,20 +92,14 @@ export class Stream<T> implements AsyncIterableIterator<T> {
   }
 
   #push(item: T): void {
-    const reader = this.#readers.shift()
-    if (reader) {
-      reader({ done: false, value: item })
-      return
-    }
-    if (this.#items.length === this.#bufferMax) {
-      this.#items.shift()
+    const { unread } = this.#queue
+    if (unread.length === this.#bufferMax) {
+      unread.shift()
       this.missed++
     }
-    this.#items.push(item)
+    this.#queue.push(item)
   }
 }
-
-const done = { done: true, value: undefined } as const
 
 /** The open streams of a peer, which end when it stops. */
 export class Streams {

@@ -1,17 +1,12 @@
 import { RemoteError } from '../errors.js'
 import type { ResultSink } from './outgoing.js'
 import type { Gathered, GatherOutcome, GatherResult, Missing } from '../types.js'
+import { iteratorEnd, IteratorQueue } from '../../common/async/iterator-queue.js'
+import { deferred } from '../../common/async/wait.js'
 
 interface CancellableCall {
   cancel(why: string): void
 }
-
-interface Reader<T> {
-  resolve(result: IteratorResult<GatherOutcome<T>>): void
-  reject(error: unknown): void
-}
-
-const end = { done: true, value: undefined } as const
 
 /** The answers of many peers to one call, one by one and as a whole. Bounded by the number of peers. */
 export class Gathering<T = unknown> implements Gathered<T> {
@@ -21,10 +16,8 @@ export class Gathering<T = unknown> implements Gathered<T> {
   readonly #need: number
   /** Calls under way by peer. */
   readonly #calls = new Map<string, CancellableCall>()
-  readonly #unread: GatherOutcome<T>[] = []
-  readonly #readers: Reader<T>[] = []
-  readonly #onEnd: (() => void)[] = []
-  #isEnded = false
+  readonly #queue = new IteratorQueue<GatherOutcome<T>>()
+  readonly #ended = deferred()
   #haveAllStarted = false
   #error: unknown
 
@@ -34,24 +27,20 @@ export class Gathering<T = unknown> implements Gathered<T> {
   }
 
   async result(): Promise<GatherResult<T>> {
-    if (!this.#isEnded) await new Promise<void>((resolve) => this.#onEnd.push(resolve))
+    if (!this.#queue.isEnded) await this.#ended.promise
     if (this.#error !== undefined) throw this.#error as Error
     const complete = this.#missing.length === 0
     return { results: this.#results, errors: this.#errors, missing: this.#missing, complete }
   }
 
   next(): Promise<IteratorResult<GatherOutcome<T>>> {
-    const outcome = this.#unread.shift()
-    if (outcome !== undefined) return Promise.resolve({ done: false, value: outcome })
-    if (this.#error !== undefined) return Promise.reject(this.#error)
-    if (this.#isEnded) return Promise.resolve(end)
-    return new Promise((resolve, reject) => this.#readers.push({ resolve, reject }))
+    return this.#error === undefined ? this.#queue.next() : Promise.reject(this.#error)
   }
 
   return(): Promise<IteratorResult<GatherOutcome<T>>> {
-    this.#unread.length = 0
+    this.#queue.clear()
     this.#cancel('the reader has left')
-    return Promise.resolve(end)
+    return Promise.resolve(iteratorEnd)
   }
 
   [Symbol.asyncIterator](): this {
@@ -74,7 +63,7 @@ export class Gathering<T = unknown> implements Gathered<T> {
       const started = call(peer, {
         done: (value) => {
           this.#results.set(peer, value as T)
-          this.#push({ peer, value: value as T })
+          this.#queue.push({ peer, value: value as T })
           answered(peer)
           if (this.#results.size >= this.#need) this.#cancel(`${this.#need} results are enough`)
         },
@@ -82,7 +71,7 @@ export class Gathering<T = unknown> implements Gathered<T> {
           // the worker has answered: its handler threw, or its schema refused the input
           if (error.cause instanceof RemoteError && (error.code === 'ERR_HANDLER' || error.code === 'ERR_VALUE')) {
             this.#errors.set(peer, error)
-            this.#push({ peer, error })
+            this.#queue.push({ peer, error })
           } else {
             this.#missing.push({ peer, reason: error.code })
           }
@@ -99,7 +88,6 @@ export class Gathering<T = unknown> implements Gathered<T> {
   /** Fails the whole gathering before it has started. */
   fail(error: unknown): void {
     this.#error = error
-    for (const { reject } of this.#readers.splice(0)) reject(error)
     this.#end()
   }
 
@@ -107,16 +95,8 @@ export class Gathering<T = unknown> implements Gathered<T> {
     for (const call of this.#calls.values()) call.cancel(why)
   }
 
-  #push(outcome: GatherOutcome<T>): void {
-    const reader = this.#readers.shift()
-    if (reader === undefined) this.#unread.push(outcome)
-    else reader.resolve({ done: false, value: outcome })
-  }
-
   #end(): void {
-    if (this.#isEnded) return
-    this.#isEnded = true
-    for (const { resolve } of this.#readers.splice(0)) resolve(end)
-    for (const ended of this.#onEnd.splice(0)) ended()
+    this.#queue.end()
+    this.#ended.resolve()
   }
 }
