@@ -9,7 +9,7 @@ import type { Telepathine } from '../telepathine.js'
 import { settledWithin } from '../common/async/wait.js'
 import type { Call, Dispatcher, RemoteError, Withdraw } from '../work/index.js'
 import { EncodedValue } from '../work/wire/payload.js'
-import { Slots } from '../work/server/admission.js'
+import { AdmissionQueue } from '../work/server/admission.js'
 import { OfferedFile } from './offered-file.js'
 import { checkFunction, snakeReader } from './options.js'
 import type { MissingAgent } from './types.js'
@@ -88,7 +88,7 @@ export class FileExchange {
   readonly #settings: FileSettings
   /** Files being sent, by the id of the offer. Bounded by {@link sendingMax}. */
   readonly #open = new Map<string, OfferedFile>()
-  readonly #sending = new Slots<() => void>(sendingMax, pendingMax)
+  readonly #sending = new AdmissionQueue<() => void>(sendingMax, pendingMax)
   readonly #pending = new Set<Promise<unknown>>()
   /** The last pending broadcast, by domain and destination. */
   readonly #latest = new Map<string, Promise<unknown>>()

@@ -174,7 +174,7 @@ export class Dispatcher {
 
   /**
    * Whether the queue knows a job: it waits, runs, is a dead letter, or is done and not forgotten. Always true with
-   * RabbitMQ, which cannot tell.
+   * RabbitMQ, which cannot look one up.
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION`
    */

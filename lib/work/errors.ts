@@ -47,14 +47,14 @@ export class RemoteError extends Error {
   /** The errors of an `AggregateError`; absent for others. */
   declare readonly errors?: readonly RemoteError[]
 
-  constructor(told: ErrorRecord, peer: string) {
-    super(told.message, told.cause && { cause: new RemoteError(told.cause, peer) })
-    this.name = told.name
-    this.code = told.code
-    this.data = told.data
+  constructor(record: ErrorRecord, peer: string) {
+    super(record.message, record.cause && { cause: new RemoteError(record.cause, peer) })
+    this.name = record.name
+    this.code = record.code
+    this.data = record.data
     this.peer = peer
-    this.stack = told.stack ?? `${told.name}: ${told.message}\n    at ${peer}`
-    if (told.errors !== undefined) this.errors = told.errors.map((each) => new RemoteError(each, peer))
+    this.stack = record.stack ?? `${record.name}: ${record.message}\n    at ${peer}`
+    if (record.errors !== undefined) this.errors = record.errors.map((each) => new RemoteError(each, peer))
   }
 }
 

@@ -9,13 +9,14 @@ import { awaited } from '../common/time/clock.js'
 import { graceMs, nameBytes, serviceSettings } from './options.js'
 import { refuse } from '../common/arguments.js'
 import { settledWithin } from '../common/async/wait.js'
+import type { LocalService } from './server/incoming.js'
 
 /** The services and leaders that one dispatcher has begun, and the order in which the dispatcher stops. */
 export class Lifecycle {
   readonly #board: Switchboard
   readonly #caller: Caller
   readonly #queue: QueueBinding
-  readonly #services = new Set<Service>()
+  readonly #services = new Set<LocalService>()
   /** Functions that end what {@link lead} began. */
   readonly #leading = new Set<() => Promise<void>>()
   #stopped: Promise<void> | undefined
@@ -44,7 +45,7 @@ export class Lifecycle {
       throw new TelepathineError('ERR_BUSY', `${JSON.stringify(name)} is served here already; withdraw it first`)
     }
     if (settings.durable) this.#queue.openJobs()
-    const service = new Service(name, handler, settings)
+    const service: LocalService = new Service(name, handler, settings)
     this.#board.offer(service)
     this.#services.add(service)
     let withdrawn: Promise<void> | undefined
@@ -93,7 +94,7 @@ export class Lifecycle {
     board.leave(limit, stoppedMessage)
   }
 
-  async #withdraw(service: Service, grace: number): Promise<void> {
+  async #withdraw(service: LocalService, grace: number): Promise<void> {
     const board = this.#board
     if (this.#services.delete(service)) board.withdraw(service)
     await Promise.all([board.durable?.consumers.withdraw(service, grace), board.server.drain(service, grace)])

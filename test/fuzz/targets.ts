@@ -274,7 +274,7 @@ function readWork(bytes: Uint8Array): void {
   const frame = Buffer.from(bytes)
   if (readFrameHead(frame) === undefined) return
   let read = 0
-  readMessages(frame, (_kind, _serial, at, end) => {
+  readMessages(frame, ({ at, end }) => {
     assert.ok(at <= end && end <= frame.length)
     const call = readCall(frame, at, end)
     assert.ok(call === undefined || (call.inputAt <= end && call.service.length > 0))

@@ -6,7 +6,7 @@ import { settledWithin } from '../../common/async/wait.js'
 import { type HandlerContext, runHandler } from '../../work/server/handler.js'
 import type { Call, Dispatcher, Withdraw } from '../../work/index.js'
 import { EncodedValue } from '../../work/wire/payload.js'
-import type { Service } from '../../work/server/service.js'
+import type { LocalService } from '../../work/server/incoming.js'
 import { Switchboard } from '../../work/wire/switchboard.js'
 import { LostPushError, type Reporter } from '../losses.js'
 import type { Deliverable } from '../types.js'
@@ -78,7 +78,7 @@ export interface InboxParts {
 export class PushInbox {
   readonly #parts: InboxParts
   readonly #board: Switchboard
-  readonly #requests: Service
+  readonly #requests: LocalService
   /** Bounded by the slots and their queue. */
   readonly #pushes = new Set<AcceptedPush>()
   readonly #withdraw: Withdraw
@@ -89,7 +89,7 @@ export class PushInbox {
     const { port, work } = parts
     this.#parts = parts
     this.#board = port.owned(Switchboard) as Switchboard
-    this.#requests = this.#board.server.services.get(serviceName) as Service
+    this.#requests = this.#board.server.services.get(serviceName) as LocalService
     // The slots of the requests are the limit.
     this.#withdraw = work.serve(pushServiceName, (input, call) => this.#accept(input, call), { concurrency: 1_000_000 })
     this.#unobserve = port.observe({ stopping: () => this.#abandon() })

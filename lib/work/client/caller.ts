@@ -20,6 +20,8 @@ import { callKind, CallTrace } from '../tracing.js'
 import type { CallOptions, Gathered, GatherOptions, ValueStream, WorkerInfo } from '../types.js'
 import { ChunkStream } from './chunks.js'
 import { Gathering } from './gather.js'
+import { codeOf } from '../../common/thrown.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /** Makes the calls of one dispatcher: checks them, applies its limits and encodes their inputs. */
 export class Caller {
@@ -29,6 +31,7 @@ export class Caller {
   state: 'open' | 'stopping' | 'stopped' = 'open'
   readonly #board: Switchboard
   readonly #maxPayloadBytes: number
+  readonly #names = new Map<string, Uint8Array>()
 
   constructor(board: Switchboard, { maxPending, maxPayloadBytes }: DispatcherSettings) {
     this.#board = board
@@ -118,7 +121,7 @@ export class Caller {
     try {
       return this.#begin(name, input, flags, settings, defaultMs, sink)
     } catch (error) {
-      if ((error as TelepathineError).code === 'ERR_OVERLOAD') this.#board.client.outcomes?.add(name, 'ERR_OVERLOAD')
+      if (codeOf(error) === 'ERR_OVERLOAD') this.#board.client.outcomes?.add(name, 'ERR_OVERLOAD')
       sink.failed(error as TelepathineError)
       return undefined
     }
@@ -150,7 +153,7 @@ export class Caller {
     sink: ResultSink,
   ): OutgoingCall {
     const { port } = this.#board
-    const serviceBytes = this.#board.nameBytes(name)
+    const serviceBytes = this.#nameBytes(name)
     this.#checkRunning()
     const handler = currentHandler()
     if (this.state === 'stopping' && handler === undefined) throw stoppedError()
@@ -185,6 +188,20 @@ export class Caller {
     // encode last: the bytes lie in scratch memory, which the next encoding overwrites
     const bytes = input instanceof EncodedInput ? input.bytes : encodePayload(input, form, this.#maxPayloadBytes)
     return this.#board.client.call(spec, bytes)
+  }
+
+  /** The encoded name of a service. @throws TelepathineError `ERR_KEY` */
+  #nameBytes(name: string): Uint8Array {
+    let bytes = this.#names.get(name)
+    if (bytes === undefined) {
+      bytes = nameBytes('name', name, 'ERR_KEY')
+      if (this.#names.size >= thresholds.serviceNamesMax) {
+        crossings.serviceNamesMax++
+        this.#names.clear()
+      }
+      this.#names.set(name, bytes)
+    }
+    return bytes
   }
 
   #checkRunning(): void {

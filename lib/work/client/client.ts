@@ -8,6 +8,7 @@ import { Deadlines } from '../../common/time/deadlines.js'
 import { CallError, noWorker, refusalError, RemoteError } from '../errors.js'
 import {
   countMessage,
+  type Message,
   MessageKind,
   newMessage,
   pieceBytesMax,
@@ -20,15 +21,23 @@ import {
   serialsMessages,
 } from '../wire/frame.js'
 import { chunkCost } from '../server/incoming.js'
-import { type KeyLane, KeyLanes } from './key-lanes.js'
+import { KeyLanes } from './key-lanes.js'
 import { LoadProbes } from '../routing/load.js'
-import { type CallOwner, type CallSpec, OutgoingCall, type ResultSink } from './outgoing.js'
-import { decodePayload, PieceReceiver } from '../wire/payload.js'
+import {
+  type CallOwner,
+  type CallSpec,
+  type Lane,
+  OutgoingCall,
+  type ResultSink,
+  type WorkerSession,
+} from './outgoing.js'
+import { decodePayload } from '../wire/payload.js'
+import { PieceReceiver } from '../wire/pieces.js'
 import { hasInvalidInputMark, readRecord } from '../wire/error-record.js'
 import { type AttemptFailure, backoffMs, isUnavailable, nextStep, RetryBudget } from './retry.js'
 import type { Endpoint, Roster } from '../routing/roster.js'
 import { leastBusy, sample } from '../routing/selection.js'
-import type { PeerSession, PeerSessions } from '../wire/session.js'
+import type { PeerSessions } from '../wire/session.js'
 import type { OutcomeCounts } from '../stats.js'
 import { abandonment, publishAttempt } from '../tracing.js'
 
@@ -46,11 +55,14 @@ export interface ClientCounts {
   late: number
 }
 
+/** `unreached`: no connection came about, so calls that were sent meanwhile cannot have arrived. */
+export type WorkerLoss = 'unreached' | 'gone'
+
 /** What a client needs of the switchboard. */
 export interface ClientParts {
   readonly port: PeerPort
   readonly roster: Roster
-  readonly sessions: PeerSessions
+  readonly sessions: PeerSessions<OutgoingCall>
   readonly maxPayloadBytes: number
 }
 
@@ -147,16 +159,17 @@ export class Client {
 
   // ---- messages from workers: each method returns false when the message is malformed
 
-  accepted(session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
-    const call = this.#replied(session, frame, serial, at, end)
+  accepted(session: WorkerSession, message: Message): boolean {
+    const call = this.#replied(session, message)
     if (call === 'malformed') return false
     if (call !== undefined) this.#succeed(call, undefined)
     return true
   }
 
-  refused(session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
+  refused(session: WorkerSession, message: Message): boolean {
+    const { frame, at, end } = message
     if (end - at < refusalBytes) return false
-    const call = this.#replied(session, frame, serial, at, end)
+    const call = this.#replied(session, message)
     if (call === 'malformed') return false
     if (call === undefined) return true
     const why = frame[at] as Refusal
@@ -168,8 +181,9 @@ export class Client {
   }
 
   /** A result, a chunk or a failure. */
-  output(kind: MessageKind, session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
-    const call = this.#replied(session, frame, serial, at, end)
+  output(session: WorkerSession, message: Message): boolean {
+    const { frame, kind, at, end } = message
+    const call = this.#replied(session, message)
     if (call === 'malformed') return false
     if (call === undefined) return true
     const flags = frame[at]!
@@ -183,7 +197,7 @@ export class Client {
     return true
   }
 
-  outputPiece(session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
+  outputPiece(session: WorkerSession, { frame, serial, at, end }: Message): boolean {
     if (end - at < 5) return false
     const call = session.outgoing.get(serial)
     const output = call?.output
@@ -208,14 +222,14 @@ export class Client {
     output.assemble(this.#parts.port.clock, (value) => {
       if (call.output !== output) return
       call.output = undefined
-      session.post(countMessage(MessageKind.outputAck, serial, output.ack(true)))
+      session.post(countMessage(MessageKind.outputAck, serial, output.lastAck()))
       this.#take(call, call.outputKind, call.outputForm, value, 0, value.length)
     })
     return true
   }
 
   /** A worker answers a probe. */
-  probed(session: PeerSession, frame: Buffer, at: number, end: number): boolean {
+  probed(session: WorkerSession, { frame, at, end }: Message): boolean {
     if (end - at !== replyHeadBytes) return false
     this.#parts.roster.load(session.name).report(readU32(frame, at + 1), readU32(frame, at + 5))
     this.#probes.answered(session.name)
@@ -224,7 +238,7 @@ export class Client {
   }
 
   /** After a lost connection, the worker lists the calls that it has. Cancels those that are settled here. */
-  verifyAwaited(session: PeerSession, serials: readonly number[]): void {
+  verifyAwaited(session: WorkerSession, serials: readonly number[]): void {
     for (const serial of serials) {
       if (session.outgoing.get(serial) === undefined) session.post(newMessage(MessageKind.cancel, serial, 0))
     }
@@ -233,7 +247,7 @@ export class Client {
   // ---- lost connections and workers
 
   /** Pieces of inputs may have been lost with the connection. */
-  connectionLost(session: PeerSession): void {
+  connectionLost(session: WorkerSession): void {
     for (const serial of session.pieces.cancelAll(MessageKind.inputPiece)) {
       const call = session.outgoing.get(serial)
       if (call === undefined) continue
@@ -243,11 +257,10 @@ export class Client {
     session.probesLost()
   }
 
-  /** @param isUnreached whether no connection came about, so that calls sent meanwhile cannot have arrived */
-  workerLost(session: PeerSession, isUnreached: boolean): void {
+  workerLost(session: WorkerSession, loss: WorkerLoss): void {
     session.pieces.cancelAll(MessageKind.inputPiece)
     for (const call of session.outgoing.values()) {
-      this.#attemptFailed(call, { kind: isUnreached && !call.mayHaveLeft ? 'unsent' : 'lost' })
+      this.#attemptFailed(call, { kind: loss === 'unreached' && !call.mayHaveLeft ? 'unsent' : 'lost' })
     }
     // last, as calls that this starts are not among the lost ones
     session.probesLost()
@@ -307,7 +320,7 @@ export class Client {
   }
 
   /** Calls `done` when these peers have answered a message, or after `msMax`. Returns a function that cancels. */
-  whenAnswered(sessions: readonly PeerSession[], msMax: number, done: () => void): () => void {
+  whenAnswered(sessions: readonly WorkerSession[], msMax: number, done: () => void): () => void {
     for (const session of sessions) session.probe()
     return this.#probes.start(
       sessions.map(({ name }) => name),
@@ -376,7 +389,7 @@ export class Client {
    * A call with a key goes elsewhere only if its worker has withdrawn the service. It waits for a worker that is full
    * or out of reach, where a call without a key would try another. Without another, both kinds fail at once.
    */
-  #retryInLane(call: OutgoingCall, lane: KeyLane, failure: AttemptFailure, error: () => TelepathineError): void {
+  #retryInLane(call: OutgoingCall, lane: Lane, failure: AttemptFailure, error: () => TelepathineError): void {
     if (isUnavailable(failure)) {
       const isStillChosen = this.chooser.choose(call)?.peer === call.endpoint?.peer
       if (isStillChosen && !this.chooser.hasChoice(call)) return this.#fail(call, error())
@@ -431,13 +444,7 @@ export class Client {
   // ---- outcomes
 
   /** Takes the load from a reply. Returns the call that it answers; undefined when that is settled. */
-  #replied(
-    session: PeerSession,
-    frame: Buffer,
-    serial: number,
-    at: number,
-    end: number,
-  ): OutgoingCall | undefined | 'malformed' {
+  #replied(session: WorkerSession, { frame, serial, at, end }: Message): OutgoingCall | undefined | 'malformed' {
     if (end - at < replyHeadBytes) return 'malformed'
     const call = session.outgoing.get(serial)
     if (call === undefined) this.counts.late++
@@ -446,7 +453,7 @@ export class Client {
     return call
   }
 
-  #take(call: OutgoingCall, kind: MessageKind, form: number, bytes: Uint8Array, at: number, end: number): void {
+  #take(call: OutgoingCall, kind: number, form: number, bytes: Uint8Array, at: number, end: number): void {
     const { endpoint } = call
     const peer = endpoint?.peer ?? ''
     let value: unknown

@@ -2,7 +2,7 @@ import type { Clock } from '../../common/time/clock.js'
 import type { Random } from '../../common/pure/random.js'
 import type { EndpointChooser } from '../routing/chooser.js'
 import { frameBytesMax, frameHeadBytes } from '../wire/frame.js'
-import type { OutgoingCall } from './outgoing.js'
+import type { Lane, OutgoingCall } from './outgoing.js'
 import { type AttemptFailure, backoffMs, isUnavailable } from './retry.js'
 import type { Endpoint } from '../routing/roster.js'
 import type { PeerSessions } from '../wire/session.js'
@@ -60,7 +60,7 @@ export class KeyLanes {
  *
  * The order does not depend on the probe: a refused call is never sent again if a later one may have been admitted.
  */
-export class KeyLane {
+export class KeyLane implements Lane {
   readonly #parts: LaneParts
   readonly #onEmpty: () => void
   /** Unsettled calls, in the order of their places. */
@@ -105,7 +105,6 @@ export class KeyLane {
     return [...this.#calls].filter(({ isHeld }) => isHeld)
   }
 
-  /** An attempt has failed. Holds the call, and all later ones, until the next round. */
   putBack(call: OutgoingCall, failure: AttemptFailure): void {
     call.isHeld = true
     this.#returned++
@@ -115,14 +114,12 @@ export class KeyLane {
     this.#continueSoon()
   }
 
-  /** The input of a call is no longer on its way. */
   uploaded(call: OutgoingCall): void {
     if (call !== this.#uploading) return
     this.#uploading = undefined
     this.#continueSoon()
   }
 
-  /** A call is settled. */
   remove(call: OutgoingCall): void {
     this.#calls.delete(call)
     if (!call.isHeld) this.#executedPlace = Math.max(this.#executedPlace, call.place)

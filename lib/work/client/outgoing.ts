@@ -1,11 +1,10 @@
 import type { TelepathineError } from '../../common/errors.js'
-import type { Routing } from '../routing/chooser.js'
+import type { RoutedCall, Routing } from '../routing/chooser.js'
 import type { Timed } from '../../common/time/deadlines.js'
 import { MessageKind } from '../wire/frame.js'
 import type { HandlerContext } from '../server/handler.js'
-import type { KeyLane } from './key-lanes.js'
-import type { PieceReceiver } from '../wire/payload.js'
-import type { AttemptHistory } from './retry.js'
+import type { PieceReceiver } from '../wire/pieces.js'
+import type { AttemptFailure, AttemptHistory } from './retry.js'
 import type { Endpoint } from '../routing/roster.js'
 import type { PeerSession } from '../wire/session.js'
 import type { CallTrace } from '../tracing.js'
@@ -23,6 +22,19 @@ export interface CallOwner {
   pending: number
   /** A call of the owner has ended. */
   freed(): void
+}
+
+/** A session as the caller sees it. */
+export type WorkerSession = PeerSession<OutgoingCall>
+
+/** Keeps the calls of one key in order; see `key-lanes.ts`. */
+export interface Lane {
+  /** An attempt has failed. Holds the call, and all later ones, until the next round. */
+  putBack(call: OutgoingCall, failure: AttemptFailure): void
+  /** The input of a call is no longer on its way. */
+  uploaded(call: OutgoingCall): void
+  /** A call is settled. */
+  remove(call: OutgoingCall): void
 }
 
 /** What a call is made with. */
@@ -45,7 +57,7 @@ export interface CallSpec {
 }
 
 /** A call made by this peer, from its first attempt until it is settled. */
-export class OutgoingCall implements Timed, AttemptHistory {
+export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   spec: CallSpec
   readonly dueAt: number
   previousTimed: Timed | undefined
@@ -59,7 +71,7 @@ export class OutgoingCall implements Timed, AttemptHistory {
   /** Number of the latest attempt; 0 before the first. */
   attempt = 0
   /** The session of the current attempt; undefined between attempts. */
-  session: PeerSession | undefined
+  session: WorkerSession | undefined
   endpoint: Endpoint | undefined
   serial = 0
   /** Whether the current attempt may have reached the network. */
@@ -67,15 +79,14 @@ export class OutgoingCall implements Timed, AttemptHistory {
   message: Buffer
   /** An input that is sent in pieces; undefined when the message contains it. */
   input: Uint8Array | undefined
-  /** Peers of earlier attempts. */
   tried: Set<string> | undefined
   /** Collects a large output, of this kind and form. */
   output: PieceReceiver | undefined
-  outputKind: MessageKind = MessageKind.result
+  outputKind: number = MessageKind.result
   outputForm = 0
   selectorError: TelepathineError | undefined
   /** For a call with a key: its lane, its place there, and whether the lane holds it back. */
-  lane: KeyLane | undefined
+  lane: Lane | undefined
   place = 0
   isHeld = false
   /** Creates the error of the last attempt of a held call. */

@@ -1,23 +1,15 @@
-import { afterLong } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
-import { isThenable } from '../../common/arguments.js'
-import { type ErrorCode, TelepathineError } from '../../common/errors.js'
-import type { PeerPort } from '../../peer/port.js'
+import { TelepathineError } from '../../common/errors.js'
 import { hasAttemptsLeft } from '../../queue/attempts.js'
 import { need } from '../../queue/capabilities.js'
 import type { Delivery, EngineConsumer } from '../../queue/engine.js'
 import type { JobClaims } from './claims.js'
-import { settledWithin } from '../../common/async/wait.js'
-import { CallError, refusalCode } from '../errors.js'
-import { emitAll, iteratorOf, refusalOf, runHandler } from '../server/handler.js'
-import { decodeJob, decodeStoredValue, type JobRecord, type StoredValue } from './job.js'
-import { cancelledError, JobCall } from './job-call.js'
-import { isEngineFailure, type JobStore } from './job-store.js'
-import type { HandlerRunner } from '../server/runner.js'
-import type { Service } from '../server/service.js'
-import type { Settlement } from './settlement.js'
-import { ServeTrace } from '../tracing.js'
-import { isInvalidInput } from '../server/validation.js'
+import { deferred, settledWithin, within } from '../../common/async/wait.js'
+import { decodeJob, type JobRecord } from './job.js'
+import { JobCall } from './job-call.js'
+import { isEngineFailure } from './job-store.js'
+import { isExpired, JobRunner, type JobRunnerParts } from './job-runner.js'
+import type { LocalService } from '../server/incoming.js'
 
 const log = createDebug('telepathine:work')
 
@@ -26,17 +18,13 @@ const settleMs = 5_000
 /** A job is parked after it has waited for a slot for at most this long. Most jobs get one much sooner. */
 const parkMs = 50
 
-export interface ConsumerParts {
-  readonly port: PeerPort
-  readonly runner: HandlerRunner
-  readonly store: JobStore
+export interface ConsumerParts extends JobRunnerParts {
   readonly claims: JobClaims
-  readonly settlement: Settlement
 }
 
 /** Consumes the jobs of one service. */
 interface Consumer {
-  readonly service: Service
+  readonly service: LocalService
   /** The engine's side of the consumer. */
   readonly engineConsumer: Promise<EngineConsumer>
   readonly running: Set<JobCall>
@@ -50,19 +38,25 @@ interface Consumer {
   onIdle: () => void
 }
 
-/** Consumes jobs from the queue for the services of a peer, and runs their handlers. */
+/**
+ * Consumes jobs from the queue for the services of a peer: decides whether a delivery may begin, and finds it a slot.
+ *
+ * `lib/queue/attempts.ts` has the rule by which the attempts of a job are counted.
+ */
 export class Consumers {
   readonly #parts: ConsumerParts
-  readonly #consumers = new Map<Service, Consumer>()
+  readonly #jobRunner: JobRunner
+  readonly #consumers = new Map<LocalService, Consumer>()
   /** Consumers that were withdrawn, and whose jobs have time to finish. */
   readonly #draining = new Set<Consumer>()
 
   constructor(parts: ConsumerParts) {
     this.#parts = parts
+    this.#jobRunner = new JobRunner(parts)
   }
 
   /** Starts to consume jobs for a service, as many at a time as its concurrency allows. */
-  serve(service: Service): void {
+  serve(service: LocalService): void {
     const { port, store } = this.#parts
     if (this.#consumers.has(service) || store.isEnded) return
     const {
@@ -92,7 +86,7 @@ export class Consumers {
    * Stops to consume jobs for a service. Running jobs have `graceMs` to finish; then they are aborted and given back.
    * Resolves at most five seconds later, even if the engine does not answer.
    */
-  async withdraw(service: Service, graceMs: number): Promise<void> {
+  async withdraw(service: LocalService, graceMs: number): Promise<void> {
     const consumer = this.#consumers.get(service)
     if (consumer === undefined) return
     this.#consumers.delete(service)
@@ -105,23 +99,19 @@ export class Consumers {
     const graceEndsAt = clock.now() + graceMs
     const waiting = this.#close(consumer)
     // without grace abort at once, before calls that the handlers make fail and count against the jobs
-    const aborted = abortAll(consumer, graceMs > 0)
+    const aborted = abortJobs(consumer, graceMs > 0 ? 'unparking' : 'unfinished')
     // the engine puts back what it still delivers
     await settledWithin(clock, settleMs, [consumer.engineConsumer.then((ended) => ended.stop())])
     const released = waiting.map((delivery) =>
       settlement.release(delivery).finally(() => claims.release(delivery.token)),
     )
     if (consumer.running.size > 0) {
-      await new Promise<void>((resolve) => {
-        const cancelTimer = afterLong(clock, graceEndsAt - clock.now(), resolve)
-        consumer.onIdle = () => {
-          cancelTimer()
-          resolve()
-        }
-      })
+      const idle = deferred()
+      consumer.onIdle = idle.resolve
+      await within(clock, graceEndsAt - clock.now(), idle.promise)
     }
-    const returned = [...aborted, ...abortAll(consumer, false)].map((delivery) => settlement.release(delivery))
-    const settling = [...consumer.running].flatMap(({ isAborted, settled }) => (isAborted ? [] : (settled ?? [])))
+    const returned = [...aborted, ...abortJobs(consumer, 'unfinished')].map((delivery) => settlement.release(delivery))
+    const settling = [...consumer.running].flatMap(({ isGivenBack, settled }) => (isGivenBack ? [] : (settled ?? [])))
     await settledWithin(clock, graceEndsAt + settleMs - clock.now(), [...released, ...returned, ...settling])
     this.#draining.delete(consumer)
   }
@@ -147,10 +137,7 @@ export class Consumers {
   cancel({ id, token }: Pick<Delivery, 'id' | 'token'>): void {
     const isIt = (delivery: Delivery): boolean => delivery.id === id && delivery.token === token
     const call = this.runningCalls().find(({ delivery }) => isIt(delivery))
-    if (call !== undefined) {
-      call.isCancelled = true
-      return call.end(cancelledError())
-    }
+    if (call !== undefined) return call.cancel()
     const { claims, settlement } = this.#parts
     for (const { waiting } of this.#consumers.values()) {
       for (const [delivery, leave] of waiting) {
@@ -171,7 +158,7 @@ export class Consumers {
   end(why: string): void {
     for (const consumer of this.#consumers.values()) {
       this.#close(consumer)
-      for (const call of consumer.running) call.abort(why)
+      for (const call of consumer.running) call.giveBack(why)
     }
     this.#parts.claims.clear()
   }
@@ -220,7 +207,7 @@ export class Consumers {
     const { settlement } = this.#parts
     const job = decodeJob(delivery.bytes)
     if (job === undefined) return this.#skip(delivery, () => settlement.unreadable(delivery))
-    if (this.#isExpired(job)) return this.#skip(delivery, () => settlement.expired(delivery, job))
+    if (isExpired(job, this.#parts.port.clock)) return this.#skip(delivery, () => settlement.expired(delivery, job))
     if (!hasAttemptsLeft(delivery.attempt, false, job.attempts)) {
       return this.#skip(delivery, () => settlement.workersLost(delivery, job))
     }
@@ -290,132 +277,29 @@ export class Consumers {
     })
   }
 
-  /** Resolves to whether a parked job may begin. Otherwise the engine has taken it back. */
-  async #unpark(call: JobCall, parked: Promise<void>): Promise<boolean> {
-    const { store } = this.#parts
-    call.isWaiting = true
-    await parked
-    const mayBegin = await store.persist(() => need(store.engine, 'control', 'parking').begin(call.delivery))
-    call.isWaiting = false
-    return mayBegin
-  }
-
   async #run(consumer: Consumer, call: JobCall): Promise<void> {
     const { claims, runner, settlement } = this.#parts
     const { service, token } = call.delivery
     try {
-      const settle = await this.#perform(consumer, call)
-      call.isFinished = true
-      if (!call.isAborted) await settle()
+      const settle = await this.#jobRunner.run(consumer.service, call, consumer.parked.get(call.delivery))
+      call.finish()
+      if (!call.isGivenBack) await settle()
     } catch (error) {
       log('%s %s: %O', service, token, error)
-      if (!call.isAborted && !isEngineFailure(error)) await settlement.unstorable(call, error)
+      if (!call.isGivenBack && !isEngineFailure(error)) await settlement.unstorable(call, error)
     } finally {
-      call.isFinished = true
+      call.finish()
       claims.release(token)
       consumer.running.delete(call)
       runner.leaveJob(consumer.service)
       if (consumer.running.size === 0) consumer.onIdle()
     }
   }
-
-  /** Runs the handler. Resolves to the step that settles the job, which is skipped if the job was aborted. */
-  async #perform({ service, parked }: Consumer, call: JobCall): Promise<() => Promise<void>> {
-    const { store, settlement } = this.#parts
-    const { delivery, job } = call
-    const parking = parked.get(delivery)
-    if (parking !== undefined && !(await this.#unpark(call, parking))) return async () => undefined
-    // it may have waited for a slot
-    if (this.#isExpired(job)) return () => settlement.expired(delivery, job)
-    let value: unknown
-    try {
-      const blob = job.input.blob === undefined ? undefined : await store.persist(() => store.blob(job.input))
-      if (call.isAborted) return async () => undefined
-      if (call.isCancelled) return () => settlement.cancelled(delivery, job)
-      const input = readInput(job.input, blob)
-      if (input === undefined) return () => settlement.unreadable(delivery)
-      value = await (job.timeoutMs === undefined
-        ? this.#handle(service, input.value, call)
-        : this.#handleWithin(job.timeoutMs, service, input.value, call))
-      if (call.isCancelled) return () => settlement.cancelled(delivery, job)
-    } catch (thrown) {
-      call.isFinished = true
-      if (call.isCancelled) return () => settlement.cancelled(delivery, job)
-      return () => settlement.threw(service.name, delivery, job, thrown)
-    }
-    call.isFinished = call.hasSucceeded = true
-    const stored = store.put(value === undefined ? call.lastChunk : value, true)
-    const result = stored instanceof Promise ? await stored : stored
-    return () => settlement.succeeded(delivery, job, result)
-  }
-
-  /** Runs the handler, and ends the attempt if it takes too long. */
-  #handleWithin(timeoutMs: number, service: Service, input: unknown, call: JobCall): Promise<unknown> {
-    const { clock } = this.#parts.port
-    call.dueAt = clock.now() + timeoutMs
-    call.deadline = clock.wall() + timeoutMs
-    return new Promise((resolve, reject) => {
-      const cancelTimer = afterLong(clock, timeoutMs, () => {
-        const why = new CallError('ERR_TIMEOUT', `the attempt took longer than ${timeoutMs} ms`)
-        call.end(why)
-        reject(why)
-      })
-      void this.#handle(service, input, call).then(resolve, reject).finally(cancelTimer)
-    })
-  }
-
-  /** Runs the handler with its trace and metrics. */
-  async #handle({ name, handler, stats }: Service, input: unknown, call: JobCall): Promise<unknown> {
-    const { port, runner } = this.#parts
-    const trace = ServeTrace.of(port.name, name, call.from, 'enqueue', call.attempt, call.job.trace)
-    trace?.identified(call.delivery.token)
-    const handle = (): unknown => runHandler(call, () => handler(input as never, call))
-    const beganAt = port.clock.now()
-    const ended = (code: ErrorCode | undefined, thrown: unknown): void => {
-      const tookMs = port.clock.now() - beganAt
-      stats.finished(tookMs, code !== undefined)
-      runner.outcomes?.add(name, code, tookMs)
-      trace?.ended(thrown)
-    }
-    try {
-      let value = trace === undefined ? handle() : trace.run(handle)
-      if (isThenable(value)) value = await value
-      const iterator = iteratorOf(value)
-      if (iterator !== undefined) {
-        const emit = (): Promise<unknown> => runHandler(call, () => emitAll(call, iterator))
-        value = await (trace === undefined ? emit() : trace.resume(emit))
-      }
-      ended(undefined, undefined)
-      return value
-    } catch (thrown) {
-      const refusal = refusalOf(thrown)
-      const code = isInvalidInput(thrown) ? 'ERR_VALUE' : 'ERR_HANDLER'
-      ended(refusal === undefined ? code : refusalCode(refusal), thrown ?? 'nothing')
-      throw thrown
-    }
-  }
-
-  #isExpired({ expiresAt }: { readonly expiresAt: number }): boolean {
-    return expiresAt <= this.#parts.port.clock.wall()
-  }
 }
 
-/**
- * Aborts the running handlers of a consumer. Returns their deliveries, except those whose outcome is being stored.
- *
- * @param areSpared whether only jobs are aborted whose handlers have not begun
- */
-function abortAll({ service, running }: Consumer, areSpared: boolean): Delivery[] {
-  const unfinished = [...running].filter(({ isFinished, isWaiting }) => !isFinished && (isWaiting || !areSpared))
-  for (const call of unfinished) call.abort(`${service.name} was withdrawn`)
+/** Aborts the jobs that have a slot, or only those whose handlers have not begun. Returns their deliveries. */
+function abortJobs({ service, running }: Consumer, which: 'unfinished' | 'unparking'): Delivery[] {
+  const unfinished = [...running].filter((call) => (which === 'unfinished' ? !call.isFinished : call.phase === which))
+  for (const call of unfinished) call.giveBack(`${service.name} was withdrawn`)
   return unfinished.map(({ delivery }) => delivery)
-}
-
-/** Undefined when the input cannot be decoded, as a later release encoded it. */
-function readInput(input: StoredValue, blob: Uint8Array | undefined): { readonly value: unknown } | undefined {
-  try {
-    return { value: decodeStoredValue(input, blob) }
-  } catch {
-    return undefined
-  }
 }

@@ -15,16 +15,12 @@ export class JobCall implements Call, HandlerContext {
   nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
   /** The last emitted value, which is the result when the handler returns none. */
   lastChunk: unknown
-  /** Whether the job was given back, so that its outcome here no longer counts. */
-  isAborted = false
-  isFinished = false
-  /** Whether it has its slot, and waits for the engine to let it begin. */
-  isWaiting = false
-  hasSucceeded = false
+  /** `unparking`: it has its slot, and waits for the engine to let it begin. `ended`: in any way but success. */
+  phase: 'unparking' | 'running' | 'succeeded' | 'ended' = 'running'
+  /** The outcome of a job that was `given back` no longer counts here. A `cancelled` job is not tried again. */
+  interruption: 'given back' | 'cancelled' | undefined
   /** Resolves when the handler has finished and the outcome is stored. */
   settled: Promise<void> | undefined
-  /** Whether it was cancelled, so that it is not tried again. */
-  isCancelled = false
   readonly #controller = new AbortController()
 
   constructor(delivery: Delivery, job: JobRecord) {
@@ -48,28 +44,41 @@ export class JobCall implements Call, HandlerContext {
     return this.#controller.signal
   }
 
+  get isFinished(): boolean {
+    return this.phase === 'succeeded' || this.phase === 'ended'
+  }
+
+  get isGivenBack(): boolean {
+    return this.interruption === 'given back'
+  }
+
   async emit(chunk: unknown): Promise<void> {
-    if (this.isAborted) throw this.signal.reason as Error
+    if (this.isGivenBack) throw this.signal.reason as Error
     this.lastChunk = chunk
   }
 
   /** Gives the job back: aborts the handler and the calls that it made. */
-  abort(why: string): void {
-    if (this.isAborted) return
-    this.isAborted = true
+  giveBack(why: string): void {
+    if (this.isGivenBack) return
+    this.interruption = 'given back'
     this.end(new TelepathineError('ERR_STOPPED', why))
+  }
+
+  cancel(): void {
+    this.interruption = 'cancelled'
+    this.end(new TelepathineError('ERR_ABORTED', cancelledMessage))
+  }
+
+  finish(): void {
+    if (this.phase !== 'succeeded') this.phase = 'ended'
   }
 
   /** Aborts the handler and the calls that it made. This peer keeps the job, and settles it. */
   end(reason: TelepathineError): void {
-    this.isFinished = true
+    this.finish()
     this.#controller.abort(reason)
     for (const call of this.nestedCalls ?? []) call.abort(reason)
   }
 }
 
 export const cancelledMessage = 'the job was cancelled'
-
-export function cancelledError(): TelepathineError {
-  return new TelepathineError('ERR_ABORTED', cancelledMessage)
-}

@@ -4,8 +4,12 @@ import type { PeerPort } from '../../peer/port.js'
 import type { Engine } from '../../queue/engine.js'
 import { ownBytes } from '../../common/codec/values.js'
 import { CallError } from '../errors.js'
-import { decodeOutcome, decodeStoredValue, inlineBytesMax, jobError, newToken, type StoredValue } from './job.js'
+import { decodeOutcome, decodeStoredValue, inlineBytesMax, jobError, type StoredValue } from './job.js'
+import { newToken } from './token.js'
 import { encodePayload, type Form, formOf } from '../wire/payload.js'
+import { retry, type RetryPolicy } from '../../common/async/retry.js'
+import type { Timers } from '../../common/async/timers.js'
+import { sleep } from '../../common/async/wait.js'
 
 const log = createDebug('telepathine:work')
 
@@ -18,17 +22,37 @@ export class JobStore {
   readonly engine: Engine
   readonly #port: PeerPort
   readonly #maxPayloadBytes: number
-  readonly #failed: ((error: Error) => void) | undefined
+  readonly #retryPolicy: RetryPolicy
   /** Functions that end a pause early. */
   readonly #pauses = new Set<() => void>()
+  /** Timers that {@link endPauses} ends early. */
+  readonly #timers: Timers = {
+    after: (ms, run) => {
+      const cancelTimer = this.#port.clock.after(ms, run)
+      this.#pauses.add(run)
+      return () => {
+        cancelTimer()
+        this.#pauses.delete(run)
+      }
+    },
+  }
   #isEnded = false
 
   /** @param failed hears of each failure of the engine that causes a retry */
   constructor(engine: Engine, port: PeerPort, maxPayloadBytes: number, failed?: (error: Error) => void) {
-    this.#failed = failed
     this.engine = engine
     this.#port = port
     this.#maxPayloadBytes = maxPayloadBytes
+    this.#retryPolicy = {
+      timers: this.#timers,
+      pauseMs: retryMs,
+      pauseMsMax: retryMsMax,
+      failed: (error) => {
+        if (this.#isEnded || !isEngineFailure(error)) throw error
+        log('queue: %s', error.message)
+        failed?.(error)
+      },
+    }
   }
 
   get isEnded(): boolean {
@@ -42,29 +66,12 @@ export class JobStore {
   }
 
   /** Repeats a step until the engine does not fail. */
-  async persist<T>(step: () => Promise<T>): Promise<T> {
-    for (let waitMs = retryMs; ; waitMs = Math.min(2 * waitMs, retryMsMax)) {
-      try {
-        return await step()
-      } catch (error) {
-        if (this.#isEnded || !isEngineFailure(error)) throw error
-        log('queue: %s', error.message)
-        this.#failed?.(error)
-      }
-      await this.pause(waitMs)
-    }
+  persist<T>(step: () => Promise<T>): Promise<T> {
+    return retry(step, this.#retryPolicy)
   }
 
   pause(ms: number): Promise<void> {
-    return new Promise((resolve) => {
-      const end = (): void => {
-        cancelTimer()
-        this.#pauses.delete(end)
-        resolve()
-      }
-      const cancelTimer = this.#port.clock.after(ms, end)
-      this.#pauses.add(end)
-    })
+    return sleep(this.#timers, ms)
   }
 
   /** Ends all pauses, as the conditions have changed. */
@@ -76,13 +83,15 @@ export class JobStore {
    * Prepares an input or a result for its record. Returns a promise only if the value is so large that it becomes a
    * blob.
    *
-   * @param isResult results are retried until they are stored, and their blobs expire with the outcome
+   * @param role results are retried until they are stored, and their blobs expire with the outcome
    * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`
    */
-  put(value: unknown, isResult: boolean): StoredValue | Promise<StoredValue> {
+  put(value: unknown, role: 'input' | 'result'): StoredValue | Promise<StoredValue> {
     const form = formOf(value)
     const bytes = ownBytes(encodePayload(value, form, this.#maxPayloadBytes))
-    return bytes.length > inlineBytesMax ? this.#putBlob(form, bytes, isResult) : { form, bytes, blob: undefined }
+    return bytes.length > inlineBytesMax
+      ? this.#putBlob(form, bytes, role === 'result')
+      : { form, bytes, blob: undefined }
   }
 
   async #putBlob(form: Form, bytes: Uint8Array, isResult: boolean): Promise<StoredValue> {

@@ -1,10 +1,10 @@
 /**
  * What the queue stores about a job and its outcome: an encoded list that begins with a version. Other programs can
  * write to the store, so every field is checked when it is read.
+ *
+ * The record has the most attempts. The engine counts them, by the rule in `lib/queue/attempts.ts`.
  */
-import { createHash, randomFillSync } from 'node:crypto'
-import { TelepathineError, errorCodes, type ErrorCode } from '../../common/errors.js'
-import type { Random } from '../../common/pure/random.js'
+import { type ErrorCode, errorCodes, TelepathineError } from '../../common/errors.js'
 import { decodeViews, encodeFields, encodeValue, ownBytes } from '../../common/codec/values.js'
 import { CallError, RemoteError } from '../errors.js'
 import { decodePayload, Form } from '../wire/payload.js'
@@ -174,49 +174,4 @@ function isCount(value: unknown): value is number {
 
 function isCode(value: unknown): value is ErrorCode {
   return (errorCodes as readonly unknown[]).includes(value)
-}
-
-/** In the order of their character codes, so that encoded times sort like the times. */
-const digits = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
-const timeDigits = 8
-/** 96 random bits in each token. */
-const randomBytes = 12
-/** Random bytes for many tokens, as each request to the system has its price. */
-const pool = Buffer.alloc(randomBytes * 256)
-let poolBytesLeft = 0
-let lastMs = -1
-let lastPrefix = ''
-
-/**
- * Creates the token of a job: 24 letters, digits, `-` and `_`, which cannot be guessed.
- *
- * It begins with the time, so that tokens sort by age. Jobs enqueued together are then neighbours in a sorted store,
- * which changes a few pages at its end instead of one anywhere for each job.
- *
- * @param random of a simulation, in place of the system's
- */
-export function newToken(nowMs: number, random?: Random): string {
-  if (random !== undefined) {
-    const bytes = Buffer.from(Array.from({ length: randomBytes }, () => random.below(256)))
-    return timePrefix(nowMs) + bytes.toString('base64url')
-  }
-  if (poolBytesLeft === 0) poolBytesLeft = randomFillSync(pool).length
-  poolBytesLeft -= randomBytes
-  return timePrefix(nowMs) + pool.toString('base64url', poolBytesLeft, poolBytesLeft + randomBytes)
-}
-
-/** The token of a job with a key: the same for the same service and key. */
-export function keyedToken(service: string, key: string): string {
-  return createHash('sha256').update(`${service}\0${key}`).digest('base64url').slice(0, 24)
-}
-
-function timePrefix(nowMs: number): string {
-  if (nowMs === lastMs) return lastPrefix
-  let [prefix, rest] = ['', Math.max(0, Math.floor(nowMs))]
-  for (let at = 0; at < timeDigits; at++) {
-    prefix = digits.charAt(rest % 64) + prefix
-    rest = Math.floor(rest / 64)
-  }
-  lastMs = nowMs
-  return (lastPrefix = prefix)
 }

@@ -1,6 +1,7 @@
 import { CallTrace } from '../tracing.js'
 import type { EnqueueOptions } from '../types.js'
-import { encodeJob, type JobRecord, keyedToken, newToken } from './job.js'
+import { encodeJob, type JobRecord } from './job.js'
+import { keyedToken, newToken } from './token.js'
 import type { JobStore } from './job-store.js'
 import { OutcomeCounts } from '../stats.js'
 import type { PeerPort } from '../../peer/port.js'
@@ -55,7 +56,7 @@ export class Producer {
     const { name: from, clock } = this.#port
     const { key, delayMs, priority, attempts, backoffMs, expiresAt, timeoutMs, after } = settings
     if (after !== undefined) await this.#warnOfUnknown(service, after)
-    const stored = this.#store.put(value, false)
+    const stored = this.#store.put(value, 'input')
     const input = stored instanceof Promise ? await stored : stored
     const enqueuedAt = clock.wall()
     const job: JobRecord = { from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, input, timeoutMs, after }

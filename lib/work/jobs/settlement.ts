@@ -20,7 +20,7 @@ const notBegunMs = 500
  * Settles deliveries: stores the outcome of a job, or puts the job back for another attempt.
  *
  * A job is acknowledged after its handler has finished, so it runs at least once. It runs again when its worker dies
- * before the outcome is stored.
+ * before the outcome is stored. `lib/queue/attempts.ts` has the rule by which attempts are counted.
  */
 export class Settlement {
   readonly #port: PeerPort
@@ -72,7 +72,8 @@ export class Settlement {
   }
 
   /** The outcome cannot be stored although the engine works. The job must not be held for ever. */
-  async unstorable({ delivery, job, hasSucceeded }: JobCall, cause: unknown): Promise<void> {
+  async unstorable({ delivery, job, phase }: JobCall, cause: unknown): Promise<void> {
+    const hasSucceeded = phase === 'succeeded'
     const what = hasSucceeded
       ? 'the job is done, but its result cannot be stored'
       : 'the job failed, and its error cannot be stored'

@@ -1,10 +1,11 @@
 import type { Random } from '../../common/pure/random.js'
 import type { Clock } from '../../common/time/clock.js'
 import { CallError } from '../errors.js'
-import type { OutgoingCall } from '../client/outgoing.js'
 import type { Endpoint, Roster } from './roster.js'
 import { choose, matches, type Policy, type TagFilter } from './selection.js'
 import type { Selector, WorkerInfo } from '../types.js'
+import type { TelepathineError } from '../../common/errors.js'
+import { mayEject, withoutEjected } from './health.js'
 
 /** How the endpoint of a call is chosen. */
 export interface Routing {
@@ -13,6 +14,15 @@ export interface Routing {
   readonly tags: TagFilter | undefined
   /** Number of workers whose load is probed first; 0 for none. */
   readonly probe: number
+}
+
+/** A call, as far as the choice of its endpoint goes. */
+export interface RoutedCall {
+  readonly spec: { readonly service: string; readonly routing: Routing }
+  /** Peers of earlier attempts. */
+  readonly tried: ReadonlySet<string> | undefined
+  /** Set when the user's selector throws. */
+  selectorError: TelepathineError | undefined
 }
 
 /** Services whose round-robin turns are remembered. */
@@ -43,7 +53,7 @@ export class EndpointChooser {
   }
 
   /** The endpoint for the next attempt of a call; undefined when none is left. */
-  choose(call: OutgoingCall): Endpoint | undefined {
+  choose(call: RoutedCall): Endpoint | undefined {
     const {
       spec: { service, routing },
       tried,
@@ -58,7 +68,7 @@ export class EndpointChooser {
   }
 
   /** Whether more than one endpoint could serve a call. */
-  hasChoice({ spec: { service, routing } }: OutgoingCall): boolean {
+  hasChoice({ spec: { service, routing } }: RoutedCall): boolean {
     return this.candidates(service, routing).length > 1
   }
 
@@ -88,7 +98,7 @@ export class EndpointChooser {
 }
 
 /** The endpoint that the user's function selects. When it throws, the call keeps the error. */
-function select(call: OutgoingCall, selector: Selector, endpoints: readonly Endpoint[]): Endpoint | undefined {
+function select(call: RoutedCall, selector: Selector, endpoints: readonly Endpoint[]): Endpoint | undefined {
   try {
     const selected: unknown = selector(endpoints.map(workerInfo))
     for (const each of Array.isArray(selected) ? selected : [selected]) {
@@ -105,58 +115,4 @@ function select(call: OutgoingCall, selector: Selector, endpoints: readonly Endp
 /** An endpoint as users see it. */
 export function workerInfo({ peer, status, offer }: Endpoint): WorkerInfo {
   return { peer, load: status, tags: offer.tags, version: offer.version }
-}
-
-/** Failures in a row until an endpoint is ejected. */
-const failuresMax = 5
-/** Length of the first ejection; each further one is twice as long, up to the maximum. */
-const ejectionMs = 10_000
-const ejectionMsMax = 300_000
-
-/**
- * The health of an endpoint as this caller sees it. Errors, timeouts and losses are failures. A refusal as busy is not:
- * the load accounts for it already, and ejecting busy workers would take away the capacity that is missing.
- */
-export class Health {
-  #failures = 0
-  #ejections = 0
-  #ejectedUntil = -Infinity
-
-  isEjected(now: number): boolean {
-    return now < this.#ejectedUntil
-  }
-
-  succeeded(): void {
-    this.#failures = 0
-    this.#ejections = 0
-  }
-
-  /** Returns true when the endpoint should be ejected. */
-  failed(): boolean {
-    return ++this.#failures >= failuresMax
-  }
-
-  /** Ejects the endpoint. Returns the end of the ejection. */
-  eject(now: number): number {
-    this.#ejectedUntil = now + Math.min(ejectionMs * 2 ** this.#ejections, ejectionMsMax)
-    this.#ejections++
-    this.#failures = 0
-    return this.#ejectedUntil
-  }
-}
-
-interface WithHealth {
-  readonly health: Health
-}
-
-/** The endpoints that are not ejected; or all of them when more than half are, as the cause lies elsewhere then. */
-export function withoutEjected<E extends WithHealth>(endpoints: readonly E[], now: number): readonly E[] {
-  const kept = endpoints.filter(({ health }) => !health.isEjected(now))
-  return kept.length * 2 < endpoints.length ? endpoints : kept
-}
-
-/** Whether one more endpoint may be ejected: never more than half. */
-export function mayEject(endpoints: readonly WithHealth[], now: number): boolean {
-  const ejected = endpoints.filter(({ health }) => health.isEjected(now)).length
-  return (ejected + 1) * 2 <= endpoints.length
 }

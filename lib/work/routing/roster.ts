@@ -1,6 +1,6 @@
 import { isSystems } from '../../peer/names.js'
 import { loadAdvertName, type Offer, offerPrefix, readAdvert, readOffer } from './adverts.js'
-import { Health } from './chooser.js'
+import { Health } from './health.js'
 import { LoadEstimate } from './load.js'
 import type { Choosable } from './selection.js'
 import { type ServiceStats, statsFromAdvert } from '../stats.js'

@@ -4,8 +4,9 @@ import { warnOnce } from '../../common/warnings.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
 import { dueTimes, isAhead, type Moment } from './due-times.js'
-import { ExpiredJobs, isUnfinished } from '../jobs/expired-jobs.js'
-import { encodeJob, keyedToken } from '../jobs/job.js'
+import { ExpiredJobs, isUnfinished } from './expired-jobs.js'
+import { encodeJob } from '../jobs/job.js'
+import { keyedToken } from '../jobs/token.js'
 import type { Schedule, ScheduleStore } from './schedule-store.js'
 
 /** Most jobs of a schedule that are issued in one step, and most of their bytes. */

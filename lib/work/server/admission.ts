@@ -1,14 +1,16 @@
-/** What {@link Slots.admit} decides. */
+/** What {@link AdmissionQueue.admit} decides. */
 export type Admission = 'run' | 'wait' | 'full'
 
 /** Weight of the latest duration in the moving average. */
 const newWeight = 0.1
 
 /**
- * The slots of a service. `concurrency` calls run at a time, `queueMax` more wait in the order they came, and the rest
- * are refused. The worker alone decides: what callers know of its load is a hint.
+ * Admits the calls of a service. `concurrency` calls run at a time, each in a slot. `queueMax` more wait in the order
+ * they came, and the rest are refused. The worker alone decides: what callers know of its load is a hint.
+ *
+ * `server.ts` asks for each call whose input is complete. The caller's own limit is in `client/pending-limit.ts`.
  */
-export class Slots<T> {
+export class AdmissionQueue<T> {
   readonly concurrency: number
   readonly queueMax: number
   running = 0
@@ -31,9 +33,14 @@ export class Slots<T> {
     return this.running === 0 && this.#queue.size === 0
   }
 
-  /** Takes a slot, or a place in the queue, or neither. */
-  admit(item: T): Admission {
-    return this.running >= this.concurrency && this.#queue.size >= this.queueMax ? 'full' : this.enter(item)
+  /**
+   * Takes a slot, or a place in the queue, or neither.
+   *
+   * @param mayWait false while the waiting inputs of all services exceed `maxHeldBytes`
+   */
+  admit(item: T, mayWait = true): Admission {
+    const hasRoom = this.running < this.concurrency || (mayWait && this.#queue.size < this.queueMax)
+    return hasRoom ? this.enter(item) : 'full'
   }
 
   /**

@@ -2,11 +2,13 @@ import { TelepathineError } from '../../common/errors.js'
 import { CallFlag, type CallHead } from '../wire/call-message.js'
 import type { Timed } from '../../common/time/deadlines.js'
 import type { HandlerContext } from './handler.js'
-import { type Form, formOf, PieceReceiver } from '../wire/payload.js'
+import { type Form, formOf } from '../wire/payload.js'
+import { PieceReceiver } from '../wire/pieces.js'
 import type { Indexed, Service } from './service.js'
 import type { PeerSession } from '../wire/session.js'
 import type { ServeTrace } from '../tracing.js'
 import type { Call } from '../types.js'
+import type { Numbered } from '../wire/serials.js'
 
 /** Bytes of chunks that may be on their way to a caller or unread there. Each chunk costs its overhead as well. */
 export const creditBytes = 256 * 1024
@@ -18,6 +20,12 @@ const queuedBytesMax = 16 << 20
 export function chunkCost(bytes: number): number {
   return bytes + chunkOverheadBytes
 }
+
+/** A service of this peer, with the calls that it has admitted. */
+export type LocalService = Service<IncomingCall>
+
+/** A session as the worker sees it. */
+export type CallerSession = PeerSession<Numbered, IncomingCall>
 
 /** What an incoming call needs of the server. */
 export interface IncomingParts {
@@ -38,8 +46,8 @@ interface QueuedChunk {
 
 /** A call to this peer, from its arrival until no caller waits for its outcome. */
 export class IncomingCall implements Timed, HandlerContext, Indexed {
-  readonly service: Service
-  readonly session: PeerSession
+  readonly service: LocalService
+  readonly session: CallerSession
   readonly serial: number
   readonly flags: number
   readonly attempt: number
@@ -78,8 +86,8 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   #onFlushed: (() => void) | undefined
 
   constructor(
-    service: Service,
-    session: PeerSession,
+    service: LocalService,
+    session: CallerSession,
     serial: number,
     head: CallHead,
     dueAt: number,

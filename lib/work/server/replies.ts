@@ -1,7 +1,6 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import type { PeerPort } from '../../peer/port.js'
 import { encodeValue } from '../../common/codec/values.js'
-import type { ServerCounts } from './active-calls.js'
 import {
   type LoadReport,
   messageHeadBytes,
@@ -24,10 +23,10 @@ import { isInvalidInput } from './validation.js'
 /** Sends replies to callers. Each reply reports the load of this peer. */
 export class Replies {
   readonly #port: PeerPort
-  readonly #counts: ServerCounts
+  readonly #counts: Pick<LoadReport, 'inflight'>
   #stamp = 0
 
-  constructor(port: PeerPort, counts: ServerCounts) {
+  constructor(port: PeerPort, counts: Pick<LoadReport, 'inflight'>) {
     this.#port = port
     this.#counts = counts
   }

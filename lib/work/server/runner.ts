@@ -10,10 +10,10 @@ import { callFormShift } from '../wire/call-message.js'
 import { refusalCode } from '../errors.js'
 import { MessageKind, pieceBytesMax, Refusal } from '../wire/frame.js'
 import { emitAll, iteratorOf, refusalOf, runHandler } from './handler.js'
-import { type IncomingCall, ServedCall } from './incoming.js'
+import { type IncomingCall, type LocalService, ServedCall } from './incoming.js'
 import { decodePayload, encodePayload, Form, formOf } from '../wire/payload.js'
 import type { Replies } from './replies.js'
-import { JobTurn, type Service } from './service.js'
+import { JobTurn } from './service.js'
 import type { OutcomeCounts } from '../stats.js'
 import { callKind, ServeTrace } from '../tracing.js'
 import { isInvalidInput } from './validation.js'
@@ -52,7 +52,7 @@ export class HandlerRunner {
   }
 
   /** A durable job takes a slot of its service. Calls `begin` once one is free. Returns a function that gives up. */
-  enterJob({ slots }: Service, isUrgent: boolean, begin: () => void): () => void {
+  enterJob({ slots }: LocalService, isUrgent: boolean, begin: () => void): () => void {
     const turn = new JobTurn(() => {
       this.#parts.counts.inflight++
       this.#parts.counts.served++
@@ -62,7 +62,7 @@ export class HandlerRunner {
     return () => void slots.leave(turn)
   }
 
-  leaveJob(service: Service): void {
+  leaveJob(service: LocalService): void {
     this.#parts.counts.inflight--
     this.#startNext(service, undefined)
   }
@@ -211,7 +211,7 @@ export class HandlerRunner {
     this.#parts.calls.removeFinished(call)
   }
 
-  #startNext({ slots }: Service, tookMs: number | undefined): void {
+  #startNext({ slots }: LocalService, tookMs: number | undefined): void {
     const next = slots.release(tookMs)
     if (next instanceof JobTurn) {
       next.begin()

@@ -6,13 +6,11 @@ import { ownBytes } from '../../common/codec/values.js'
 import { ActiveCalls, type ServerCounts } from './active-calls.js'
 import { readCall } from '../wire/call-message.js'
 import { refusalCode } from '../errors.js'
-import { countMessage, MessageKind, readU32, Refusal } from '../wire/frame.js'
-import { IncomingCall, type IncomingParts } from './incoming.js'
+import { countMessage, type Message, MessageKind, readU32, Refusal } from '../wire/frame.js'
+import { type CallerSession, IncomingCall, type IncomingParts, type LocalService } from './incoming.js'
 import { encodePayload } from '../wire/payload.js'
 import { Replies } from './replies.js'
 import { HandlerRunner } from './runner.js'
-import type { Service } from './service.js'
-import type { PeerSession } from '../wire/session.js'
 import { abandonment } from '../tracing.js'
 
 /** Time without calls for withdrawn services after which callers count as redirected, and longest wait for it. */
@@ -27,17 +25,17 @@ export interface ServerLimits {
 }
 
 /**
- * Serves calls: admits or refuses them, and has the handlers run. Callers choose workers by hints; only the slots here
- * decide what runs.
+ * Serves calls: admits or refuses them, and has the handlers run. Callers choose workers by hints; `admission.ts`
+ * decides what runs.
  */
 export class Server {
   readonly counts: ServerCounts = { served: 0, busy: 0, late: 0, inflight: 0, heldBytes: 0 }
-  readonly services = new Map<string, Service>()
+  readonly services = new Map<string, LocalService>()
   readonly replies: Replies
   readonly runner: HandlerRunner
   readonly #calls: ActiveCalls
   /** Services being withdrawn. A new service may already have the name of one. */
-  readonly #draining = new Set<Service>()
+  readonly #draining = new Set<LocalService>()
   readonly #port: PeerPort
   readonly #limits: ServerLimits
   readonly #incomingParts: IncomingParts
@@ -63,7 +61,7 @@ export class Server {
 
   // ---- messages from callers: `call` and `inputPiece` return false when the message is malformed
 
-  call(session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
+  call(session: CallerSession, { frame, serial, at, end }: Message): boolean {
     const head = readCall(frame, at, end)
     if (head === undefined) return false
     if (session.incoming.get(serial) !== undefined) return true
@@ -77,12 +75,12 @@ export class Server {
     const dueAt = head.budgetMs === 0 ? Infinity : this.#port.clock.now() + head.budgetMs
     const call = new IncomingCall(service, session, serial, head, dueAt, this.#incomingParts)
     if (!session.incoming.add(call)) this.#refuse(service, session, serial, Refusal.busy)
-    else if (call.pieces === undefined) this.#admit(call, frame.subarray(head.inputAt, end), false)
+    else if (call.pieces === undefined) this.#admit(call, frame.subarray(head.inputAt, end), 'frame')
     else this.#calls.watchDeadline(call)
     return true
   }
 
-  inputPiece(session: PeerSession, frame: Buffer, serial: number, at: number, end: number): boolean {
+  inputPiece(session: CallerSession, { frame, serial, at, end }: Message): boolean {
     if (end - at < 5) return false
     const call = session.incoming.get(serial)
     const pieces = call?.pieces
@@ -106,22 +104,22 @@ export class Server {
     if (!pieces.isComplete) return true
     pieces.assemble(this.#port.clock, (value) => {
       if (call.isOver) return
-      session.post(countMessage(MessageKind.inputAck, serial, pieces.ack(true)))
+      session.post(countMessage(MessageKind.inputAck, serial, pieces.lastAck()))
       this.counts.heldBytes -= pieces.bytes
       call.pieces = undefined
-      this.#admit(call, value, true)
+      this.#admit(call, value, 'pieces')
     })
     return true
   }
 
-  cancel(session: PeerSession, serial: number): void {
+  cancel(session: CallerSession, serial: number): void {
     const call = session.incoming.get(serial)
     if (call === undefined) this.counts.late++
     else this.#calls.drop(call, abandonment(`${session.name} cancelled the call`))
   }
 
   /** After a lost connection, the caller lists the calls that it waits for. Refuses those that are unknown here. */
-  verifyRunning(session: PeerSession, serials: readonly number[]): void {
+  verifyRunning(session: CallerSession, serials: readonly number[]): void {
     for (const serial of serials) {
       if (session.incoming.get(serial) === undefined) this.replies.refuse(session, serial, Refusal.lost)
     }
@@ -130,7 +128,7 @@ export class Server {
   // ---- lost connections and callers
 
   /** Pieces of outputs may have been lost with the connection. */
-  connectionLost(session: PeerSession): void {
+  connectionLost(session: CallerSession): void {
     for (const serial of session.pieces.cancelAll(MessageKind.outputPiece)) {
       const call = session.incoming.get(serial)
       if (call === undefined) continue
@@ -139,7 +137,7 @@ export class Server {
     }
   }
 
-  callerLost(session: PeerSession): void {
+  callerLost(session: CallerSession): void {
     session.pieces.cancelAll(MessageKind.outputPiece)
     for (const call of session.incoming.values()) {
       const isCancelled = call.service.settings.onCallerLost === 'cancel' || call.state !== 'running'
@@ -151,7 +149,7 @@ export class Server {
   // ---- withdrawing services
 
   /** Refuses new calls of a service. Resolves when the admitted ones have finished; aborts them after `graceMs`. */
-  async drain(service: Service, graceMs: number): Promise<void> {
+  async drain(service: LocalService, graceMs: number): Promise<void> {
     service.isDraining = true
     this.#draining.add(service)
     if (service.calls.size > 0) {
@@ -187,7 +185,7 @@ export class Server {
   }
 
   /** Aborts the calls of a service and refuses their callers. */
-  abort(service: Service): void {
+  abort(service: LocalService): void {
     for (const call of service.calls.values()) {
       const isWaiting = call.state === 'waiting'
       for (const { session, serial } of unanswered(call)) {
@@ -214,15 +212,13 @@ export class Server {
   /**
    * The input is complete: runs the call, queues it, joins it to another, or refuses it.
    *
-   * @param isOwn whether the input's bytes stay as they are after this turn
+   * @param source the bytes of a `frame` are copied if the call has to wait
    */
-  #admit(call: IncomingCall, input: Uint8Array, isOwn: boolean): void {
+  #admit(call: IncomingCall, input: Uint8Array, source: 'frame' | 'pieces'): void {
     const { service, session, serial, key } = call
     const hash = key === undefined || call.isStream ? undefined : hashOf(input)
     if (key !== undefined && hash !== undefined && this.#isRepeated(call, key, hash)) return
-    const { slots } = service
-    const hasRoom = slots.running < slots.concurrency || this.counts.heldBytes <= this.#limits.maxHeldBytes
-    const admission = hasRoom ? slots.admit(call) : 'full'
+    const admission = service.slots.admit(call, this.counts.heldBytes <= this.#limits.maxHeldBytes)
     if (admission === 'full') {
       this.counts.busy++
       service.stats.refused()
@@ -238,7 +234,7 @@ export class Server {
       call.input = input
       this.runner.start(call)
     } else {
-      call.input = isOwn ? input : Buffer.from(input)
+      call.input = source === 'pieces' ? input : Buffer.from(input)
       call.state = 'waiting'
       this.counts.heldBytes += input.length
     }
@@ -270,7 +266,7 @@ export class Server {
     this.#calls.leave(call)
   }
 
-  #refuse(service: Service, session: PeerSession, serial: number, why: Refusal): void {
+  #refuse(service: LocalService, session: CallerSession, serial: number, why: Refusal): void {
     this.runner.outcomes?.add(service.name, refusalCode(why), undefined)
     this.replies.refuse(session, serial, why, service.name, why === Refusal.busy ? service.slots.retryAfterMs : 0)
   }
@@ -291,6 +287,6 @@ function hashOf(input: Uint8Array): string {
   return createHash('sha256').update(input).digest('base64')
 }
 
-function callerLostError({ name }: PeerSession): TelepathineError {
+function callerLostError({ name }: CallerSession): TelepathineError {
   return new TelepathineError('ERR_PEER_LOST', `the caller ${name} was lost`)
 }

@@ -1,25 +1,24 @@
 import type { Offer } from '../routing/adverts.js'
 import { IdempotencyCache } from './idempotency.js'
-import type { IncomingCall } from './incoming.js'
-import { Slots } from './admission.js'
 import { StatsWindow } from '../stats.js'
 import type { Handler, ServeOptions } from '../types.js'
 import { validated } from './validation.js'
+import { AdmissionQueue } from './admission.js'
 
 /** The options of a service, with defaults filled in. */
 export type ServiceSettings = Required<Omit<ServeOptions, 'version'>> & { readonly version: string | undefined }
 
-/** A service that this peer offers. */
-export class Service {
+/** A service that this peer offers, and its calls of the type `C`. */
+export class Service<C extends Indexed = Indexed> {
   readonly name: string
   readonly handler: Handler
   readonly settings: ServiceSettings
   /** Shared by calls and durable jobs. */
-  readonly slots: Slots<IncomingCall | JobTurn>
-  readonly idempotent = new IdempotencyCache<IncomingCall>()
+  readonly slots: AdmissionQueue<C | JobTurn>
+  readonly idempotent = new IdempotencyCache<C>()
   readonly stats = new StatsWindow()
   /** Admitted calls whose handlers have not finished. Bounded by concurrency and queue. */
-  readonly calls = new UnorderedList<IncomingCall>()
+  readonly calls = new UnorderedList<C>()
   /** Whether it is being withdrawn and refuses new calls. */
   isDraining = false
   /** Called when {@link calls} becomes empty. */
@@ -29,7 +28,7 @@ export class Service {
     this.name = name
     this.handler = settings.input === undefined ? handler : validated(name, settings.input, handler)
     this.settings = settings
-    this.slots = new Slots(settings.concurrency, settings.queue)
+    this.slots = new AdmissionQueue(settings.concurrency, settings.queue)
   }
 
   /** What the peer advertises of the service. */

@@ -211,20 +211,27 @@ export function readFrameHead(frame: Uint8Array): { sender: number; receiver: nu
   return sender === 0 ? undefined : { sender, receiver: readU32(frame, 6) }
 }
 
+/** A message that has arrived. Its content lies in the frame, between `at` and `end`. */
+export interface Message {
+  readonly frame: Buffer
+  /** A {@link MessageKind}, or a kind of a later release. */
+  readonly kind: number
+  readonly serial: number
+  readonly at: number
+  readonly end: number
+}
+
 /**
- * Calls `take` for each message of a frame, whose content lies between `at` and `end`. Returns false when the rest is
- * malformed or `take` returns false; earlier messages have taken effect.
+ * Calls `take` for each message of a frame. Returns false when the rest is malformed or `take` returns false; earlier
+ * messages have taken effect.
  */
-export function readMessages(
-  frame: Uint8Array,
-  take: (kind: number, serial: number, at: number, end: number) => boolean,
-): boolean {
+export function readMessages(frame: Buffer, take: (message: Message) => boolean): boolean {
   let at = frameHeadBytes
   while (at < frame.length) {
     if (frame.length - at < messageHeadBytes) return false
     const end = at + messageHeadBytes + ((frame[at + 1]! << 16) | (frame[at + 2]! << 8) | frame[at + 3]!)
     if (end > frame.length) return false
-    if (!take(frame[at]!, readU32(frame, at + 4), at + messageHeadBytes, end)) return false
+    if (!take({ frame, kind: frame[at]!, serial: readU32(frame, at + 4), at: at + messageHeadBytes, end })) return false
     at = end
   }
   return true

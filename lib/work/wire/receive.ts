@@ -1,8 +1,8 @@
 import type { PeerPort } from '../../peer/port.js'
 import type { Client } from '../client/client.js'
-import { isFromWorker, MessageKind, readMessages, readSerials, readU32 } from './frame.js'
+import { isFromWorker, type Message, MessageKind, readMessages, readSerials, readU32 } from './frame.js'
 import type { Server } from '../server/server.js'
-import type { PeerSession } from './session.js'
+import type { Session } from './losses.js'
 
 /** The parts of a peer that take messages. */
 export interface MessageReceivers {
@@ -12,31 +12,24 @@ export interface MessageReceivers {
 }
 
 /** Passes each message of a frame to the client or the server. Returns false when the frame is malformed. */
-export function receiveMessages(receivers: MessageReceivers, session: PeerSession, frame: Buffer): boolean {
-  return readMessages(frame, (kind, serial, at, end) =>
-    isFromWorker(kind)
-      ? takeFromWorker(receivers, session, frame, kind, serial, at, end)
-      : takeFromCaller(receivers, session, frame, kind, serial, at, end),
+export function receiveMessages(receivers: MessageReceivers, session: Session, frame: Buffer): boolean {
+  return readMessages(frame, (message) =>
+    isFromWorker(message.kind)
+      ? takeFromWorker(receivers, session, message)
+      : takeFromCaller(receivers, session, message),
   )
 }
 
-function takeFromCaller(
-  { port, server }: MessageReceivers,
-  session: PeerSession,
-  frame: Buffer,
-  kind: number,
-  serial: number,
-  at: number,
-  end: number,
-): boolean {
+function takeFromCaller({ port, server }: MessageReceivers, session: Session, message: Message): boolean {
+  const { frame, kind, serial, at, end } = message
   switch (kind) {
     case MessageKind.call:
-      return server.call(session, frame, serial, at, end)
+      return server.call(session, message)
     case MessageKind.cancel:
       server.cancel(session, serial)
       return at === end
     case MessageKind.inputPiece:
-      return server.inputPiece(session, frame, serial, at, end)
+      return server.inputPiece(session, message)
     case MessageKind.credit:
       if (end - at === 4) session.incoming.get(serial)?.addCredit(readU32(frame, at))
       return end - at === 4
@@ -56,26 +49,19 @@ function takeFromCaller(
   }
 }
 
-function takeFromWorker(
-  { port, client }: MessageReceivers,
-  session: PeerSession,
-  frame: Buffer,
-  kind: number,
-  serial: number,
-  at: number,
-  end: number,
-): boolean {
+function takeFromWorker({ port, client }: MessageReceivers, session: Session, message: Message): boolean {
+  const { frame, kind, serial, at, end } = message
   switch (kind) {
     case MessageKind.accept:
-      return client.accepted(session, frame, serial, at, end)
+      return client.accepted(session, message)
     case MessageKind.refuse:
-      return client.refused(session, frame, serial, at, end)
+      return client.refused(session, message)
     case MessageKind.result:
     case MessageKind.failure:
     case MessageKind.chunk:
-      return client.output(kind, session, frame, serial, at, end)
+      return client.output(session, message)
     case MessageKind.outputPiece:
-      return client.outputPiece(session, frame, serial, at, end)
+      return client.outputPiece(session, message)
     case MessageKind.inputAck:
       if (end - at === 4) session.pieces.acked(MessageKind.inputPiece, serial, readU32(frame, at))
       return end - at === 4
@@ -83,7 +69,7 @@ function takeFromWorker(
       client.verifyAwaited(session, readSerials(frame, at, end))
       return true
     case MessageKind.load:
-      return client.probed(session, frame, at, end)
+      return client.probed(session, message)
     default:
       port.counters.unknownFrames++
       return true

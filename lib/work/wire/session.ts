@@ -1,15 +1,13 @@
 import { highWaterBytes, type PeerPort } from '../../peer/port.js'
 import { frameBytesMax, frameHead, frameHeadBytes, incarnation32, MessageKind, newMessage, pieceHead } from './frame.js'
-import type { IncomingCall } from '../server/incoming.js'
-import type { OutgoingCall } from '../client/outgoing.js'
-import { PieceSender } from './payload.js'
-import { SerialTable } from './serials.js'
+import { PieceSender } from './pieces.js'
+import { type Numbered, SerialTable } from './serials.js'
 
 /**
  * The calls between this peer and another, or itself. The messages of one turn of the event loop go out in one frame.
  * While the connection is congested, frames wait here, in order.
  */
-export class PeerSession {
+export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends Numbered = Numbered> {
   readonly name: string
   /** The other peer's latest known incarnation, in 32 bits; 0 while it is unknown. */
   incarnation = 0
@@ -18,11 +16,11 @@ export class PeerSession {
   /** Whether a connection is open, as far as the port has reported. */
   isConnected: boolean
   /** Calls from here to the other peer. Bounded by `maxPending`. */
-  readonly outgoing = new SerialTable<OutgoingCall>()
+  readonly outgoing = new SerialTable<Outgoing>()
   /** Calls from the other peer to here. Bounded by the slots and queues of the services. */
-  readonly incoming = new SerialTable<IncomingCall>()
+  readonly incoming = new SerialTable<Incoming>()
   readonly pieces: PieceSender
-  readonly #owner: PeerSessions
+  readonly #owner: PeerSessions<Outgoing, Incoming>
   readonly #isSelf: boolean
   /** The frame of this turn; its head comes first. */
   #frame: Uint8Array[] = []
@@ -33,7 +31,7 @@ export class PeerSession {
   /** A callback for each unanswered probe. The other peer answers in order. */
   readonly #probes: (() => void)[] = []
 
-  constructor(name: string, isSelf: boolean, owner: PeerSessions) {
+  constructor(name: string, isSelf: boolean, owner: PeerSessions<Outgoing, Incoming>) {
     this.name = name
     this.#isSelf = isSelf
     this.#owner = owner
@@ -131,13 +129,13 @@ function ignore(): void {}
 const headPlaceholder = new Uint8Array(0)
 
 /** The sessions of a peer. Bounded by the known peers, as idle sessions end with their peer. */
-export class PeerSessions {
+export class PeerSessions<Outgoing extends Numbered = Numbered, Incoming extends Numbered = Numbered> {
   readonly port: PeerPort
   /** Delivers a frame that this peer sends to itself. */
   readonly loopBack: (frame: Uint8Array, from: string) => void
-  readonly #sessions = new Map<string, PeerSession>()
+  readonly #sessions = new Map<string, PeerSession<Outgoing, Incoming>>()
   /** Sessions that send a frame at the end of this turn of the event loop. */
-  #scheduled: PeerSession[] = []
+  #scheduled: PeerSession<Outgoing, Incoming>[] = []
   #cancelFlush: (() => void) | undefined
 
   constructor(port: PeerPort, loopBack: (frame: Uint8Array, from: string) => void) {
@@ -151,12 +149,12 @@ export class PeerSessions {
   }
 
   /** Returns the session with a peer, or undefined. */
-  find(name: string): PeerSession | undefined {
+  find(name: string): PeerSession<Outgoing, Incoming> | undefined {
     return this.#sessions.get(name)
   }
 
   /** Returns the session with a peer. Creates it if there is none. */
-  open(name: string): PeerSession {
+  open(name: string): PeerSession<Outgoing, Incoming> {
     let session = this.#sessions.get(name)
     if (session === undefined) {
       session = new PeerSession(name, name === this.port.name, this)
@@ -165,16 +163,16 @@ export class PeerSessions {
     return session
   }
 
-  values(): Iterable<PeerSession> {
+  values(): Iterable<PeerSession<Outgoing, Incoming>> {
     return this.#sessions.values()
   }
 
-  endIdle(session: PeerSession): void {
+  endIdle(session: PeerSession<Outgoing, Incoming>): void {
     if (session.isIdle && this.#sessions.get(session.name) === session) this.#sessions.delete(session.name)
   }
 
   /** Sends the frame of a session at the end of this turn. */
-  schedule(session: PeerSession): void {
+  schedule(session: PeerSession<Outgoing, Incoming>): void {
     this.#cancelFlush ??= this.port.clock.soon(() => this.flush())
     this.#scheduled.push(session)
   }

@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { Slots } from '../../../lib/work/server/admission.js'
+import { AdmissionQueue } from '../../../lib/work/server/admission.js'
 import { holds } from '../../fixtures/holds.js'
 
 t.test('items beyond the concurrency wait in order, and beyond the queue they are refused', async (t) => {
-  const slots = new Slots<number>(2, 2)
+  const slots = new AdmissionQueue<number>(2, 2)
   t.strictSame(
     [1, 2, 3, 4, 5].map((item) => slots.admit(item)),
     ['run', 'run', 'wait', 'wait', 'full'],
@@ -20,7 +20,7 @@ t.test('items beyond the concurrency wait in order, and beyond the queue they ar
 })
 
 t.test('without a queue, an item is refused when all slots are taken', async (t) => {
-  const slots = new Slots<number>(1, 0)
+  const slots = new AdmissionQueue<number>(1, 0)
   t.strictSame([slots.admit(1), slots.admit(2)], ['run', 'full'])
 })
 
@@ -29,7 +29,7 @@ t.test('the bounds hold in any order of steps, and no item is lost', async () =>
   const steps = fc.array(fc.constantFrom('take', 'release', 'leave'), { maxLength: 200 })
   holds(
     fc.property(sizes, steps, ([concurrency, queue], todo) => {
-      const slots = new Slots<number>(concurrency, queue)
+      const slots = new AdmissionQueue<number>(concurrency, queue)
       const running: number[] = []
       const waiting: number[] = []
       let last = 0
@@ -54,7 +54,7 @@ t.test('the bounds hold in any order of steps, and no item is lost', async () =>
 })
 
 t.test('the retry time grows with the duration of items and the length of the queue', async (t) => {
-  const slots = new Slots<number>(1, 10)
+  const slots = new AdmissionQueue<number>(1, 10)
   t.equal(slots.retryAfterMs, 1)
   for (let i = 0; i < 100; i++) {
     slots.admit(i)

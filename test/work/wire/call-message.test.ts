@@ -30,7 +30,7 @@ t.test('a call reads as it was written, at each of its attempts', async (t) => {
         addressAttempt(message, serial, attempt, budgetMs)
         const bytes = Buffer.concat([frameHead(7, 9), message, newMessage(MessageKind.cancel, 3, 0)])
         const seen: unknown[] = []
-        const isWell = readMessages(bytes, (kind, of, at, end) => {
+        const isWell = readMessages(bytes, ({ kind, serial: of, at, end }) => {
           const head = kind === MessageKind.call ? readCall(bytes, at, end) : undefined
           seen.push([kind, of, head && { ...head, inputAt: 0 }, head && [...bytes.subarray(head.inputAt, end)]])
           return true

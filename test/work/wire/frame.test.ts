@@ -55,7 +55,7 @@ t.test('hostile bytes never throw, and each message ends within its frame', asyn
   holds(
     fc.property(fc.uint8Array({ maxLength: 100 }), (tail) => {
       const bytes = Buffer.concat([frameHead(1, 1), tail])
-      readMessages(bytes, (_kind, _serial, at, end) => {
+      readMessages(bytes, ({ at, end }) => {
         if (at > end || end > bytes.length) throw new Error('beyond the end')
         return true
       })

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Health, mayEject, withoutEjected } from '../../../lib/work/routing/chooser.js'
+import { Health, mayEject, withoutEjected } from '../../../lib/work/routing/health.js'
 
 const fail = (health: Health, times: number): boolean[] => Array.from({ length: times }, () => health.failed())
 

@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { Clock } from '../../../lib/common/time/clock.js'
 import { MessageKind } from '../../../lib/work/wire/frame.js'
-import { PieceReceiver, PieceSender } from '../../../lib/work/wire/payload.js'
+import { PieceReceiver, PieceSender } from '../../../lib/work/wire/pieces.js'
 
 const { inputPiece, outputPiece } = MessageKind
 
@@ -44,7 +44,7 @@ t.test('a large value is sent in pieces and assembled again', async (t) => {
   let whole: Uint8Array | undefined
   receiver.assemble(clock, (bytes) => (whole = bytes))
   t.ok(whole !== undefined && Buffer.compare(whole, large) === 0)
-  sender.acked(inputPiece, 1, receiver.ack(true))
+  sender.acked(inputPiece, 1, receiver.lastAck())
   t.ok(isSent)
 })
 

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { TelepathineError } from '../../../lib/common/errors.js'
 import type { PeerPort } from '../../../lib/peer/port.js'
-import { Advertiser } from '../../../lib/work/routing/adverts.js'
+import { Advertiser } from '../../../lib/work/server/advertiser.js'
 import { serviceSettings } from '../../../lib/work/options.js'
 import { Roster } from '../../../lib/work/routing/roster.js'
 import { Server } from '../../../lib/work/server/server.js'

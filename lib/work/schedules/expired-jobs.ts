@@ -1,7 +1,7 @@
 import type { PeerPort } from '../../peer/port.js'
 import { need } from '../../queue/capabilities.js'
 import type { Engine } from '../../queue/engine.js'
-import { encodeOutcome } from './job.js'
+import { encodeOutcome } from '../jobs/job.js'
 
 /** How long schedules share a count of running jobs. Counting takes time for each name in the queue. */
 const sharedMs = 1_000

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Clock } from '../../../lib/common/time/clock.js'
-import { Waiters } from '../../../lib/work/jobs/waiters.js'
+import { Waiters } from '../../../lib/work/routing/waiters.js'
 
 /** A clock whose timers fire when the test says so. */
 function manualClock() {

@@ -1,0 +1,132 @@
+import { CallError, refusalCode } from '../errors.js'
+import { afterLong, type Clock } from '../../common/time/clock.js'
+import type { ErrorCode } from '../../common/errors.js'
+import type { HandlerRunner } from '../server/runner.js'
+import type { JobCall } from './job-call.js'
+import { decodeStoredValue, type JobRecord, type StoredValue } from './job.js'
+import type { JobStore } from './job-store.js'
+import type { LocalService } from '../server/incoming.js'
+import type { PeerPort } from '../../peer/port.js'
+import { ServeTrace } from '../tracing.js'
+import type { Settlement } from './settlement.js'
+import { emitAll, iteratorOf, refusalOf, runHandler } from '../server/handler.js'
+import { isInvalidInput } from '../server/validation.js'
+import { isThenable } from '../../common/arguments.js'
+import { need } from '../../queue/capabilities.js'
+
+export interface JobRunnerParts {
+  readonly port: PeerPort
+  readonly runner: HandlerRunner
+  readonly store: JobStore
+  readonly settlement: Settlement
+}
+
+/** Runs one attempt of a job that has a slot. `lib/queue/attempts.ts` has the rule by which attempts are counted. */
+export class JobRunner {
+  readonly #parts: JobRunnerParts
+
+  constructor(parts: JobRunnerParts) {
+    this.#parts = parts
+  }
+
+  /**
+   * Runs the handler. Resolves to the step that settles the job, which is skipped if the job was given back.
+   *
+   * @param parking for a parked job: resolves when the engine has stored that
+   */
+  async run(service: LocalService, call: JobCall, parking: Promise<void> | undefined): Promise<() => Promise<void>> {
+    const { store, settlement } = this.#parts
+    const { delivery, job } = call
+    if (parking !== undefined && !(await this.#unpark(call, parking))) return async () => undefined
+    // it may have waited for a slot
+    if (isExpired(job, this.#parts.port.clock)) return () => settlement.expired(delivery, job)
+    let value: unknown
+    try {
+      const blob = job.input.blob === undefined ? undefined : await store.persist(() => store.blob(job.input))
+      if (call.interruption !== undefined) return () => settlement.cancelled(delivery, job)
+      const input = readInput(job.input, blob)
+      if (input === undefined) return () => settlement.unreadable(delivery)
+      value = await (job.timeoutMs === undefined
+        ? this.#handle(service, input.value, call)
+        : this.#handleWithin(job.timeoutMs, service, input.value, call))
+      if (call.interruption !== undefined) return () => settlement.cancelled(delivery, job)
+    } catch (thrown) {
+      call.finish()
+      if (call.interruption !== undefined) return () => settlement.cancelled(delivery, job)
+      return () => settlement.threw(service.name, delivery, job, thrown)
+    }
+    call.phase = 'succeeded'
+    const stored = store.put(value === undefined ? call.lastChunk : value, 'result')
+    const result = stored instanceof Promise ? await stored : stored
+    return () => settlement.succeeded(delivery, job, result)
+  }
+
+  /** Runs the handler, and ends the attempt if it takes too long. */
+  #handleWithin(timeoutMs: number, service: LocalService, input: unknown, call: JobCall): Promise<unknown> {
+    const { clock } = this.#parts.port
+    call.dueAt = clock.now() + timeoutMs
+    call.deadline = clock.wall() + timeoutMs
+    return new Promise((resolve, reject) => {
+      const cancelTimer = afterLong(clock, timeoutMs, () => {
+        const why = new CallError('ERR_TIMEOUT', `the attempt took longer than ${timeoutMs} ms`)
+        call.end(why)
+        reject(why)
+      })
+      void this.#handle(service, input, call).then(resolve, reject).finally(cancelTimer)
+    })
+  }
+
+  /** Runs the handler with its trace and metrics. */
+  async #handle({ name, handler, stats }: LocalService, input: unknown, call: JobCall): Promise<unknown> {
+    const { port, runner } = this.#parts
+    const trace = ServeTrace.of(port.name, name, call.from, 'enqueue', call.attempt, call.job.trace)
+    trace?.identified(call.delivery.token)
+    const handle = (): unknown => runHandler(call, () => handler(input as never, call))
+    const beganAt = port.clock.now()
+    const ended = (code: ErrorCode | undefined, thrown: unknown): void => {
+      const tookMs = port.clock.now() - beganAt
+      stats.finished(tookMs, code !== undefined)
+      runner.outcomes?.add(name, code, tookMs)
+      trace?.ended(thrown)
+    }
+    try {
+      let value = trace === undefined ? handle() : trace.run(handle)
+      if (isThenable(value)) value = await value
+      const iterator = iteratorOf(value)
+      if (iterator !== undefined) {
+        const emit = (): Promise<unknown> => runHandler(call, () => emitAll(call, iterator))
+        value = await (trace === undefined ? emit() : trace.resume(emit))
+      }
+      ended(undefined, undefined)
+      return value
+    } catch (thrown) {
+      const refusal = refusalOf(thrown)
+      const code = isInvalidInput(thrown) ? 'ERR_VALUE' : 'ERR_HANDLER'
+      ended(refusal === undefined ? code : refusalCode(refusal), thrown ?? 'nothing')
+      throw thrown
+    }
+  }
+
+  /** Resolves to whether a parked job may begin. Otherwise the engine has taken it back. */
+  async #unpark(call: JobCall, parked: Promise<void>): Promise<boolean> {
+    const { store } = this.#parts
+    call.phase = 'unparking'
+    await parked
+    const mayBegin = await store.persist(() => need(store.engine, 'control', 'parking').begin(call.delivery))
+    if (!call.isFinished) call.phase = 'running'
+    return mayBegin
+  }
+}
+
+export function isExpired({ expiresAt }: JobRecord, clock: Clock): boolean {
+  return expiresAt <= clock.wall()
+}
+
+/** Undefined when the input cannot be decoded, as a later release encoded it. */
+function readInput(input: StoredValue, blob: Uint8Array | undefined): { readonly value: unknown } | undefined {
+  try {
+    return { value: decodeStoredValue(input, blob) }
+  } catch {
+    return undefined
+  }
+}

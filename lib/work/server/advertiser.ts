@@ -1,0 +1,162 @@
+import type { PeerPort } from '../../peer/port.js'
+import type { Roster } from '../routing/roster.js'
+import type { Server } from './server.js'
+import type { Service } from './service.js'
+import type { ServiceStats } from '../stats.js'
+import { createDebug } from '../../common/debug.js'
+import { encodeLoad, encodeOffer, loadAdvertName, noStats, offerPrefix } from '../routing/adverts.js'
+import { loadAverage } from '../routing/load.js'
+
+const log = createDebug('telepathine:work')
+
+/** Shortest time between two adverts of the load. */
+const loadMs = 1_000
+/** A change is advertised from this share on. */
+const changeShareMin = 0.1
+/** Time between adverts of a busy service's statistics when the load does not change. */
+const statsMs = 5_000
+
+/** Advertises the services of this peer and its load, so that all peers know them. */
+export class Advertiser {
+  readonly #port: PeerPort
+  readonly #server: Server
+  readonly #roster: Roster
+  #status: (() => unknown) | undefined
+  /** The load as advertised last; undefined before the first advert. */
+  #advertised: { inflight: number; status: unknown; statusBytes: Uint8Array } | undefined
+  #advertisedAt = -Infinity
+  /** Whether the last advert had statistics, so that the end of the work is advertised too. */
+  #wasBusy = false
+  #statsSince = 0
+  #cancelTimer: (() => void) | undefined
+  /** Adverts that the peer refused; sent with the next load. */
+  readonly #unsent = new Map<string, Uint8Array | undefined>()
+
+  constructor(port: PeerPort, server: Server, roster: Roster) {
+    this.#port = port
+    this.#server = server
+    this.#roster = roster
+  }
+
+  /** The user's measure of the load; undefined for the machine's load average. */
+  get status(): (() => unknown) | undefined {
+    return this.#status
+  }
+
+  set status(status: (() => unknown) | undefined) {
+    this.#status = status
+    this.#advertised = undefined
+    this.#schedule()
+  }
+
+  /** Advertises a new service. @throws TelepathineError `ERR_TOO_LARGE`, and nothing has changed then */
+  offer(service: Service): void {
+    const name = offerPrefix + service.name
+    const value = encodeOffer(service.offer)
+    if (this.#port.advertise(name, value)) this.#unsent.delete(name)
+    else this.#unsent.set(name, value)
+    this.#startTimer()
+  }
+
+  /** Advertises a service again, after a start of the peer. */
+  renew({ name, offer }: Service): void {
+    this.#send(offerPrefix + name, encodeOffer(offer))
+  }
+
+  withdraw({ name }: Service): void {
+    this.#send(offerPrefix + name, undefined)
+  }
+
+  stop(): void {
+    this.#cancelTimer?.()
+    this.#cancelTimer = undefined
+    this.#advertised = undefined
+  }
+
+  #send(name: string, value: Uint8Array | undefined): void {
+    if (this.#advertise(name, () => value)) this.#unsent.delete(name)
+    else this.#unsent.set(name, value)
+    this.#schedule()
+  }
+
+  /** Returns false if the advert is refused. Timers and callbacks of the peer have no caller to throw to. */
+  #advertise(name: string, encode: () => Uint8Array | undefined): boolean {
+    try {
+      return this.#port.advertise(name, encode())
+    } catch (error) {
+      log('cannot advertise %s: %O', name, error)
+      return false
+    }
+  }
+
+  /** Checks the load now, and then every second as long as there are services. */
+  #schedule(delayMs?: number): void {
+    if (this.#server.services.size > 0 || this.#unsent.size > 0) this.#startTimer(delayMs)
+  }
+
+  #startTimer(delayMs = this.#advertised === undefined ? 0 : loadMs): void {
+    if (this.#cancelTimer !== undefined || !this.#port.isRunning) return
+    this.#cancelTimer = this.#port.clock.after(delayMs, () => {
+      for (const [name, value] of this.#unsent) this.#send(name, value)
+      this.#advertiseLoad()
+      this.#cancelTimer = undefined
+      // also when nothing could be sent: at once would be a busy loop
+      this.#schedule(loadMs)
+    })
+  }
+
+  /** Advertises the load if it has changed enough, or the statistics are due. */
+  #advertiseLoad(): void {
+    const { inflight } = this.#server.counts
+    const status = this.#currentStatus()
+    const now = this.#port.clock.now()
+    const busy = [...this.#server.services.values()].filter(({ stats, slots }) => !stats.isEmpty || !slots.isEmpty)
+    const isBusy = busy.length > 0
+    const areStatsDue = (isBusy && !this.#wasBusy) || ((isBusy || this.#wasBusy) && now - this.#advertisedAt >= statsMs)
+    if (!isBusy) this.#statsSince = now
+    const statusBytes = encodeLoad(0, 0, status)
+    if (!areStatsDue && !this.#hasChanged(inflight, status, statusBytes)) return
+    const stats = isBusy ? this.#takeStats(busy, now) : noStats
+    const { stamp } = this.#server.replies.load()
+    const advertise = (some: ReadonlyMap<string, ServiceStats>): boolean =>
+      this.#advertise(loadAdvertName, () => encodeLoad(stamp, inflight, status, some))
+    // callers need the load even if the statistics of many services do not fit
+    if (!advertise(stats) && !(isBusy && advertise(noStats))) return
+    this.#advertised = { inflight, status, statusBytes }
+    this.#advertisedAt = now
+    this.#wasBusy = isBusy
+    const own = this.#roster.load(this.#port.name)
+    own.stats = stats
+    own.status = status
+  }
+
+  #hasChanged(inflight: number, status: unknown, statusBytes: Uint8Array): boolean {
+    const last = this.#advertised
+    if (last === undefined || isChange(inflight, last.inflight, 1)) return true
+    if (this.#status !== undefined) return Buffer.compare(statusBytes, last.statusBytes) !== 0
+    return typeof status !== 'number' || typeof last.status !== 'number' || isChange(status, last.status, 0.1)
+  }
+
+  #takeStats(services: readonly Service[], now: number): Map<string, ServiceStats> {
+    const ms = now - this.#statsSince
+    this.#statsSince = now
+    return new Map(services.map(({ name, stats, slots }) => [name, stats.take(ms, slots)]))
+  }
+
+  /** Undefined when the user's function throws or returns what cannot be encoded. */
+  #currentStatus(): unknown {
+    if (this.#status === undefined) return this.#port.isReal ? loadAverage() : 0
+    try {
+      const status = this.#status()
+      encodeLoad(0, 0, status)
+      return status
+    } catch {
+      return undefined
+    }
+  }
+}
+
+function isChange(value: number, last: number, least: number): boolean {
+  const difference = Math.abs(value - last)
+  return difference >= least && difference > changeShareMin * Math.max(Math.abs(value), Math.abs(last))
+}

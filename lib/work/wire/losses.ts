@@ -1,0 +1,157 @@
+import type { LinkDown } from '../../net/transport.js'
+import type { Client, WorkerLoss } from '../client/client.js'
+import type { IncomingCall } from '../server/incoming.js'
+import { incarnation32, MessageKind, serialsMessages } from './frame.js'
+import type { OutgoingCall } from '../client/outgoing.js'
+import type { PeerPort } from '../../peer/port.js'
+import type { PeerSession, PeerSessions } from './session.js'
+import type { Roster } from '../routing/roster.js'
+import type { Server } from '../server/server.js'
+
+/** A peer that has left closes its connections within this time. */
+const partingMs = 1_000
+
+/** A session with the calls of both directions. */
+export type Session = PeerSession<OutgoingCall, IncomingCall>
+
+/** Notices lost connections, lost peers and restarts, and has the client and the server end the calls concerned. */
+export class Losses {
+  readonly #port: PeerPort
+  readonly #sessions: PeerSessions<OutgoingCall, IncomingCall>
+  readonly #roster: Roster
+  readonly #client: Client
+  readonly #server: Server
+  /** Sessions with peers that have left, while results may still arrive, and functions that cancel their timers. */
+  readonly #parting = new Map<Session, () => void>()
+  /** The incarnation of each member that stopped last, which outlives its session. Bounded by the members. */
+  readonly #endedIncarnations = new Map<string, number>()
+  /** The own incarnation in which the calls of the sessions were last verified. */
+  #incarnation = 0
+
+  constructor(sessions: PeerSessions<OutgoingCall, IncomingCall>, roster: Roster, client: Client, server: Server) {
+    this.#port = sessions.port
+    this.#sessions = sessions
+    this.#roster = roster
+    this.#client = client
+    this.#server = server
+  }
+
+  start(): void {
+    this.#incarnation = this.#port.incarnation
+  }
+
+  stop(): void {
+    for (const cancelTimer of this.#parting.values()) cancelTimer()
+    this.#parting.clear()
+    this.#endedIncarnations.clear()
+  }
+
+  forget(peer: string): void {
+    this.#endedIncarnations.delete(peer)
+  }
+
+  linkUp(peer: string): void {
+    const session = this.#sessions.find(peer)
+    if (session === undefined) return
+    for (const call of session.outgoing.values()) call.mayHaveLeft = true
+    if (session.isConnected) this.#connectionLost(session)
+    session.isConnected = true
+    session.drained()
+  }
+
+  linkDown(peer: string, how: LinkDown): void {
+    const session = this.#sessions.find(peer)
+    if (session === undefined) return
+    session.isConnected = false
+    if (this.#parted(session)) return
+    if (how === 'closed') this.#connectionLost(session)
+    else this.#peerLost(session, 'unreached')
+    this.#sessions.endIdle(session)
+  }
+
+  peerUp(peer: string): void {
+    const session = this.#sessions.find(peer)
+    if (session === undefined) return
+    this.#parting.get(session)?.()
+    this.#parting.delete(session)
+    const incarnation = this.#memberIncarnation(peer)
+    // a frame can bring a new incarnation before the membership does
+    if (incarnation !== undefined && incarnation !== session.formerIncarnation) this.isCurrent(session, incarnation)
+  }
+
+  peerDown(peer: string, hasLeft: boolean): void {
+    const session = this.#sessions.find(peer)
+    if (session === undefined) return
+    this.#endedIncarnations.set(peer, session.incarnation)
+    if (!hasLeft || !session.isConnected || session.isIdle) return this.#ended(session)
+    // Its leave can overtake its last results.
+    this.#parting.set(
+      session,
+      this.#port.clock.after(partingMs, () => this.#parted(session)),
+    )
+  }
+
+  /** The connection of a peer that has left is closed, or should be. Returns false for other peers. */
+  #parted(session: Session): boolean {
+    const cancelTimer = this.#parting.get(session)
+    if (cancelTimer === undefined) return false
+    cancelTimer()
+    this.#parting.delete(session)
+    this.#ended(session)
+    return true
+  }
+
+  #ended(session: Session): void {
+    this.#peerLost(session, 'gone')
+    this.#sessions.endIdle(session)
+  }
+
+  /**
+   * The connection was lost or replaced, and messages with it. Both sides list their calls, so that lost ones fail at
+   * once and running ones go on.
+   */
+  #connectionLost(session: Session): void {
+    const { outgoing, incoming } = session
+    this.#client.connectionLost(session)
+    this.#server.connectionLost(session)
+    for (const message of serialsMessages(MessageKind.verifyRunning, outgoing.values())) session.post(message)
+    for (const message of serialsMessages(MessageKind.verifyAwaited, incoming.values())) session.post(message)
+  }
+
+  #peerLost(session: Session, loss: WorkerLoss): void {
+    session.discard()
+    this.#server.callerLost(session)
+    this.#client.workerLost(session, loss)
+  }
+
+  /**
+   * Whether an incarnation of the other peer is the current one. A new one ends the calls of its predecessor.
+   *
+   * Their 32 bits cannot order incarnations. The connection does: that of a new process replaces the old one. Only the
+   * membership can be ahead of it, so the incarnation replaced last is refused unless the membership lists it.
+   */
+  isCurrent(session: Session, incarnation: number): boolean {
+    const known = session.incarnation
+    if (incarnation === known) return true
+    const former = session.formerIncarnation || this.#endedIncarnations.get(session.name)
+    if (incarnation === former && incarnation !== this.#memberIncarnation(session.name)) return false
+    session.formerIncarnation = known
+    session.incarnation = incarnation
+    if (known === 0) return true
+    this.#roster.load(session.name).reset()
+    this.#peerLost(session, 'gone')
+    return true
+  }
+
+  #memberIncarnation(peer: string): number | undefined {
+    const standing = this.#port.state.standing(peer)
+    return standing && incarnation32(standing.incarnation)
+  }
+
+  /** Other peers take a new incarnation for a restart and drop their calls with this peer, even if it went on. */
+  followOwnIncarnation(): void {
+    if (this.#incarnation === this.#port.incarnation) return
+    this.#incarnation = this.#port.incarnation
+    for (const session of this.#sessions.values()) if (session.name !== this.#port.name) this.#connectionLost(session)
+  }
+}

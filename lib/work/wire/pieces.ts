@@ -1,0 +1,154 @@
+/** Sends and collects the pieces of values that are too large for one message. */
+import type { Clock } from '../../common/time/clock.js'
+import { type MessageKind, pieceBytesMax } from './frame.js'
+import { Window } from './window.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/** Bytes of a value that a receiver acknowledges at the latest. Earlier releases wait for so many. */
+const ackBytesMax = 4 * pieceBytesMax
+/** Bytes per acknowledgement: few enough that the window never runs dry. */
+const ackBytes = 2 * pieceBytesMax
+
+/** Sends one piece of a large value. */
+export type SendPiece = (kind: MessageKind, serial: number, offset: number, isLast: boolean, bytes: Uint8Array) => void
+
+interface Transfer {
+  readonly kind: MessageKind
+  readonly serial: number
+  readonly value: Uint8Array
+  readonly onSent: () => void
+  sentBytes: number
+  ackedBytes: number
+}
+
+/**
+ * Sends large values to one peer in pieces, one piece of each value in turn. Holds no more values than there are calls
+ * between the peers.
+ */
+export class PieceSender {
+  readonly #send: SendPiece
+  readonly #window: Window
+  #transfers: Transfer[] = []
+  #turn = 0
+
+  constructor(clock: Pick<Clock, 'now'>, send: SendPiece) {
+    this.#window = new Window(clock)
+    this.#send = send
+  }
+
+  /** Begins to send a value. Calls `onSent` when all of it has arrived. */
+  add(kind: MessageKind, serial: number, value: Uint8Array, onSent: () => void): void {
+    this.#transfers.push({ kind, serial, value, onSent, sentBytes: 0, ackedBytes: 0 })
+    this.#pump()
+  }
+
+  /** The receiver has acknowledged `bytes` more bytes. */
+  acked(kind: MessageKind, serial: number, bytes: number): void {
+    const transfer = this.#find(kind, serial)
+    if (transfer === undefined) return
+    const count = Math.min(bytes, transfer.sentBytes - transfer.ackedBytes)
+    transfer.ackedBytes += count
+    const isComplete = transfer.ackedBytes === transfer.value.length
+    if (isComplete) this.#window.forget(count)
+    else this.#window.acked(count)
+    if (isComplete) {
+      this.#remove(transfer)
+      transfer.onSent()
+    }
+    this.#pump()
+  }
+
+  /** Stops sending a value. */
+  cancel(kind: MessageKind, serial: number): void {
+    const transfer = this.#find(kind, serial)
+    if (transfer === undefined) return
+    this.#remove(transfer)
+    this.#pump()
+  }
+
+  /** Stops sending all values of a kind, as pieces may be lost with their connection. Returns the calls' serials. */
+  cancelAll(kind: MessageKind): number[] {
+    const cancelled = this.#transfers.filter((transfer) => transfer.kind === kind)
+    for (const transfer of cancelled) this.#remove(transfer)
+    return cancelled.map(({ serial }) => serial)
+  }
+
+  #find(kind: MessageKind, serial: number): Transfer | undefined {
+    return this.#transfers.find((each) => each.serial === serial && each.kind === kind)
+  }
+
+  #remove(transfer: Transfer): void {
+    if (transfer.sentBytes > transfer.ackedBytes) this.#window.forget(transfer.sentBytes - transfer.ackedBytes)
+    this.#transfers = this.#transfers.filter((each) => each !== transfer)
+  }
+
+  #pump(): void {
+    for (;;) {
+      const { isOpen } = this.#window
+      // a few pieces of each of many values can fill the window, and no receiver would acknowledge any
+      if (!isOpen && this.#transfers.some(isAckDue)) return
+      const unsent = this.#transfers.filter(({ sentBytes, value }) => sentBytes < value.length)
+      const transfer = unsent[isOpen ? this.#turn++ % Math.max(1, unsent.length) : 0]
+      if (transfer === undefined) return
+      const offset = transfer.sentBytes
+      const piece = transfer.value.subarray(offset, offset + pieceBytesMax)
+      transfer.sentBytes += piece.length
+      this.#window.sent(piece.length)
+      this.#send(transfer.kind, transfer.serial, offset, transfer.sentBytes === transfer.value.length, piece)
+    }
+  }
+}
+
+/** Whether the receiver acknowledges more of a value once it has what was sent. */
+function isAckDue({ sentBytes, ackedBytes, value }: Transfer): boolean {
+  return sentBytes === value.length || sentBytes - ackedBytes >= ackBytesMax
+}
+
+/** Collects the pieces of one large value. */
+export class PieceReceiver {
+  /** Bytes that have arrived. */
+  bytes = 0
+  isComplete = false
+  readonly #pieces: Uint8Array[] = []
+  #unackedBytes = 0
+
+  /** Takes a piece. Returns false when it does not continue the value, as an earlier piece was lost. */
+  take(offset: number, isLast: boolean, piece: Uint8Array): boolean {
+    if (offset !== this.bytes || this.isComplete) return false
+    this.isComplete = isLast
+    this.#pieces.push(piece)
+    this.bytes += piece.length
+    this.#unackedBytes += piece.length
+    return true
+  }
+
+  /** The number of bytes to acknowledge now, or 0. The last bytes are acknowledged once the value is assembled. */
+  ack(): number {
+    return this.isComplete || this.#unackedBytes < ackBytes ? 0 : this.lastAck()
+  }
+
+  /** All bytes that are not acknowledged yet. */
+  lastAck(): number {
+    const count = this.#unackedBytes
+    this.#unackedBytes = 0
+    return count
+  }
+
+  /** Joins the pieces over several turns of the event loop, so that other work does not wait for long. */
+  assemble(clock: Clock, done: (value: Uint8Array) => void): void {
+    const value = Buffer.allocUnsafeSlow(this.bytes)
+    let at = 0
+    let next = 0
+    const copy = (): void => {
+      for (const end = at + thresholds.assembledBytesMax; at < end && next < this.#pieces.length; next++) {
+        const piece = this.#pieces[next] as Uint8Array
+        value.set(piece, at)
+        at += piece.length
+      }
+      if (next === this.#pieces.length) return done(value)
+      crossings.assembledBytesMax++
+      clock.soon(copy)
+    }
+    copy()
+  }
+}
