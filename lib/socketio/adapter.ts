@@ -78,7 +78,7 @@ export class TelepathineAdapter extends ClusterAdapter {
       receiveResponse: (from, content) => safely(() => this.#receiveResponse(from, content)),
       lost: (uid) => this.#lost(uid),
       met: (uid) => this.#recovery && this.#channel.greet(uid),
-      beforeStop: () => this.#recovery?.handOver(),
+      beforeStop: () => this.#recovery?.beforeStop(),
     }
     this.#requests = new Requests(hub, this.#server)
     this.#isJSON = !namespace.server.opts.parser

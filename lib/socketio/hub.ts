@@ -55,6 +55,8 @@ export class AdapterHub implements PeerObserver {
   readonly #remotes = new Map<string, RemotePeer>()
   /** Peers with new messages of this turn. */
   readonly #unflushed = new Set<RemotePeer>()
+  /** While the peer is stopped: the groups that had servers at other live peers. */
+  readonly #leftGroups = new Set<string>()
   /** Number of the first part for a new peer. It may be one that was forgotten here, and remembers the numbers. */
   #firstNumber = 1
   #isAdvertised = false
@@ -115,6 +117,11 @@ export class AdapterHub implements PeerObserver {
     return uids
   }
 
+  /** Whether the peer is stopped, and has left servers of the group behind. */
+  hasLeft({ group }: LocalServer): boolean {
+    return this.#leftGroups.has(group)
+  }
+
   /** Reports the servers that get a message of this turn, but are not among the {@link AdapterHub.others} yet. */
   search({ group }: LocalServer, searcher: Searcher): (() => void) | undefined {
     return this.#discovery.search(group, this.#remotes.values(), searcher)
@@ -158,6 +165,7 @@ export class AdapterHub implements PeerObserver {
 
   started(): void {
     this.#isAdvertised = this.#isStopWaiting = false
+    this.#leftGroups.clear()
     this.#discovery.started()
     this.#check()
   }
@@ -175,6 +183,7 @@ export class AdapterHub implements PeerObserver {
 
   stopping(): void {
     for (const peer of this.#remotes.values()) {
+      if (peer.isAlive) for (const group of peer.servers.values()) this.#leftGroups.add(group)
       if (peer.flushLast() && !(this.#isStopWaiting && peer.hasPackets)) continue
       const remedy = peer.isAlive ? 'raise the option timeoutMS of stop()' : 'that peer does not answer'
       const message = `Socket.IO servers at ${peer.name} may lack the last packets of this stopped peer: ${remedy}`

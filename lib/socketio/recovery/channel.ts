@@ -60,6 +60,11 @@ export class RecoveryChannel {
     return [...this.#answering].filter((uid) => live.has(uid))
   }
 
+  /** Whether the peer has stopped while other servers run on. Their packets no longer arrive. */
+  get hasLeft(): boolean {
+    return this.#hub.hasLeft(this.#server)
+  }
+
   /** The positions of this server, of the live ones and of recent senders. */
   get positions(): Position[] {
     const live = new Set(this.#hub.others(this.#server))

@@ -4,7 +4,7 @@ import { partHeadBytes } from '../frame.js'
 import { decodeMessage, encodeMessage } from '../message.js'
 import { dataOf, type Payload, toPayload } from '../payload.js'
 import type { Gap, Positions } from './positions.js'
-import type { Audience, ClientSession, StoredPacket } from './session.js'
+import { type Audience, type ClientSession, isFor, type StoredPacket } from './session.js'
 import type { SessionTable } from './sessions.js'
 import type { Transfers } from './transfers.js'
 
@@ -71,10 +71,11 @@ export class Recorder {
     else if (uid !== this.#uid) this.#transfers.noteUnnumbered()
     const offset = `${this.#uid.slice(0, uidLength)}-${(++this.#count).toString(36)}`
     const sessions = this.#sessions.absent(opts)
-    this.#adapter['apply'](opts, ({ id }: { id: string }) => {
-      const session = this.#sessions.bySid(id)
-      if (session?.state === 'connected') sessions.push(session)
-    })
+    for (const sid of this.#members(opts)) {
+      const session = this.#sessions.bySid(sid)
+      if (session?.state !== 'connected') continue
+      if (!opts.except?.size || isFor(opts, this.#adapter.sids.get(sid) ?? [])) sessions.push(session)
+    }
     const isAwaited = this.#transfers.isFetching && number !== undefined
     const packet = sessions.length > 0 || isAwaited ? this.#store(offset, data) : undefined
     const add = (session: ClientSession): void => {
@@ -110,6 +111,12 @@ export class Recorder {
     this.#transfers.note(apply)
   }
 
+  /** The ids of the sockets in any of the rooms, or of all. */
+  #members({ rooms }: Audience): Iterable<string> {
+    if (rooms.size === 0) return this.#adapter.sids.keys()
+    return new Set([...rooms].flatMap((room) => [...(this.#adapter.rooms.get(room) ?? [])]))
+  }
+
   #counted(uid: string, number: number, { rooms }: Audience): void {
     if (uid !== this.#uid) return this.#positions.arrived(uid, number)
     // `socket.emit` concerns no other server. A new server may greet clients before it has met the others.
@@ -131,9 +138,10 @@ export class Recorder {
     const apply = (session: ClientSession): void => {
       if (!session.needs(uid, number, at)) return
       this.#sessions.delete(session)
-      // Only a new connection shows a client that it has missed packets. A server that was alone at first is no reason.
-      if (isFirstContact && !session.handled?.has(uid)) return
-      this.#adapter.nsp.sockets.get(session.sid)?.conn.close()
+      // Only a new connection shows a client that it has missed packets. A server that was alone at first is no reason,
+      // unless it has promised a recovered client all packets.
+      const socket = this.#adapter.nsp.sockets.get(session.sid)
+      if (!isFirstContact || socket?.recovered) socket?.conn.close()
     }
     this.#sessions.all().forEach(apply)
     this.#transfers.note(apply)

@@ -23,9 +23,8 @@ interface Socket {
   readonly id: string
   readonly pid: string
   readonly recovered: boolean
-  readonly conn: { close(): void }
+  readonly conn: { close(discard?: boolean): void }
   packet(packet: { type: number; data: unknown[] }): void
-  _onclose(reason: string): void
 }
 
 /** The type of a packet with an event. */
@@ -102,16 +101,18 @@ export class Recovery {
 
   /** Returns a session with the packets that its client has missed; undefined if anything is in doubt. */
   async restore(pid: string, offset: string): Promise<Session | undefined> {
-    if (pid.length > pidLengthMax || !isOffset(offset)) return undefined
+    if (pid.length > pidLengthMax || !isOffset(offset) || this.#channel.hasLeft) return undefined
     let misses = 0
-    for (const end = this.#clock.now() + answerMs; this.#clock.now() < end; await this.#pause()) {
+    for (let end = this.#clock.now() + answerMs; this.#clock.now() < end; await this.#pause()) {
       // A server that closes is about to end the connection. The client then tries another with its session intact.
       const survey = this.#isLeaving ? undefined : await this.#surveyor.survey(pid)
       if (survey === undefined || this.#isLeaving) continue
       const holder = survey.holders.get(pid)
       if (this.#holds(pid)) await this.#transfers.catchUp([pid], survey.silent)
-      else if (holder !== undefined) await this.#transfers.fetch(holder, [[pid, offset]], survey)
-      else if (survey.isAlone && this.#clock.now() - this.#openedAt < joinMs) continue
+      else if (holder !== undefined) {
+        // a full parcel leaves sessions for the next round
+        if (await this.#transfers.fetch(holder, [[pid, offset]], survey)) end = this.#clock.now() + answerMs
+      } else if (survey.isAlone && this.#clock.now() - this.#openedAt < joinMs) continue
       // one survey can miss a session that moves from one server to another
       else if (++misses === 2) break
       if (!this.#isLeaving && this.#sessions.byPid(pid) !== undefined) return this.#resume(pid, offset)
@@ -119,18 +120,24 @@ export class Recovery {
     return undefined
   }
 
+  /** Hands over the sessions of absent clients, and those of an `io.close()` that follows in this turn. */
+  beforeStop(): Promise<void> | undefined {
+    const mayHandOver = this.#channel.servers.length > 0 && this.#adapter.sids.size > 0
+    return mayHandOver ? Promise.resolve().then(() => this.#handOver()) : this.#handOver()
+  }
+
   /** Gives the sessions of absent clients to another server. Returns undefined if there is nothing to wait for. */
-  handOver(): Promise<void> | undefined {
+  #handOver(): Promise<void> | undefined {
     if (this.#channel.servers.length === 0 || (this.#away().length === 0 && !this.#transfers.isFetching)) {
       return this.#handover
     }
     return (this.#handover ??= this.#findSuccessor().finally(() => (this.#handover = undefined)))
   }
 
-  /** Like {@link Recovery.handOver}, and ends the other sessions. */
+  /** Hands over the sessions of absent clients, and ends the others. */
   close(): Promise<void> | undefined {
     this.#isClosed = true
-    const handover = this.handOver()
+    const handover = this.#handOver()
     if (handover === undefined) this.#sessions.clear()
     return handover?.finally(() => this.#sessions.clear())
   }
@@ -166,9 +173,8 @@ export class Recovery {
 
   #disconnect(sid: string): void {
     const socket = this.#adapter.nsp.sockets.get(sid) as Socket | undefined
-    // as `io.close()` does it: closing the connection would wait for the client
-    socket?.['_onclose']('transport close')
-    socket?.conn.close()
+    // without `discard`, the connection would wait for the client
+    socket?.conn.close(true)
   }
 
   #away(): string[] {
@@ -193,6 +199,8 @@ export class Recovery {
 
   /** Returns false if the caller should try again, and undefined if it should try another server. */
   async #take(holder: string, pids: readonly string[]): Promise<boolean | undefined> {
+    // a server that only emits is often a script, which ends without a handover
+    if (this.#adapter.nsp.server.engine === undefined) return undefined
     const survey = await this.#surveyor.survey()
     if (this.#isLeaving) return undefined
     if (survey === undefined) return false

@@ -13,6 +13,16 @@ export interface Audience {
   readonly except?: ReadonlySet<string> | undefined
 }
 
+/** Whether a broadcast is for a client with these rooms. */
+export function isFor({ rooms, except }: Audience, joined: Iterable<string>): boolean {
+  let isIncluded = rooms.size === 0
+  for (const room of joined) {
+    if (except?.has(room)) return false
+    isIncluded ||= rooms.has(room)
+  }
+  return isIncluded
+}
+
 /** One client in one namespace, across its connections, with the packets that it may not have received. */
 export class ClientSession {
   readonly sid: string
@@ -42,13 +52,8 @@ export class ClientSession {
     this.since = since
   }
 
-  isIn({ rooms, except }: Audience): boolean {
-    let isIncluded = rooms.size === 0
-    for (const room of this.rooms) {
-      if (except?.has(room)) return false
-      isIncluded ||= rooms.has(room)
-    }
-    return isIncluded
+  isIn(audience: Audience): boolean {
+    return isFor(audience, this.rooms)
   }
 
   hasHandled(uid: string, number: number | undefined): boolean {

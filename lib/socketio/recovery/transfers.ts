@@ -36,6 +36,8 @@ export class Transfers {
   readonly #disconnect: (session: ClientSession) => void
   /** The private ids of the sessions that are on their way here. */
   readonly #awaited = new Set<string>()
+  /** By holder: the claims that are about to be sent. */
+  readonly #batches = new Map<string, { readonly claims: Claim[]; readonly result: Promise<boolean> }>()
   #latest: Happening = {}
   #unnumberedAt = -Infinity
 
@@ -73,8 +75,23 @@ export class Transfers {
     this.#unnumberedAt = this.#clock.now()
   }
 
-  /** Adds the sessions that their holder grants to the table. */
-  async fetch(holder: string, wanted: readonly Claim[], { silent }: Survey): Promise<void> {
+  /**
+   * Adds the sessions that their holder grants to the table. The callers of one survey share a request, so a packet
+   * travels once for all their clients. Returns whether any session has arrived.
+   */
+  fetch(holder: string, wanted: readonly Claim[], survey: Survey): Promise<boolean> {
+    let batch = this.#batches.get(holder)
+    if (batch === undefined) {
+      const claims: Claim[] = []
+      batch = { claims, result: Promise.resolve().then(() => this.#claim(holder, claims, survey)) }
+      this.#batches.set(holder, batch)
+    }
+    batch.claims.push(...wanted)
+    return batch.result
+  }
+
+  async #claim(holder: string, wanted: readonly Claim[], { silent }: Survey): Promise<boolean> {
+    this.#batches.delete(holder)
     const claims = wanted.filter(([pid]) => !this.#awaited.has(pid))
     const first = this.#latest
     const askedAt = this.#clock.now()
@@ -82,13 +99,14 @@ export class Transfers {
     const positions = [...this.#channel.positions, ...silent]
     const answer = await this.#channel.request<Parcel>(holder, 'claim', { claims, positions } satisfies Claims)
     for (const [pid] of claims) this.#awaited.delete(pid)
-    if (answer?.body === undefined || this.#isInDoubt) return
+    if (answer?.body === undefined || this.#isInDoubt) return false
     for (const session of unpack(answer.body, askedAt)) {
       this.#sessions.add(session)
       for (let each = first.next; each !== undefined; each = each.next) {
         if (this.#sessions.bySid(session.sid) === session) each.applyTo?.(session)
       }
     }
+    return answer.body.sessions.length > 0
   }
 
   /** Waits until these sessions have the packets up to the positions. Ends those that do not get them in time. */

@@ -1,6 +1,9 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import { Server } from 'socket.io'
 import t from 'tap'
+import { portOf } from '../../../lib/peer/port.js'
+import { createAdapter } from '../../../lib/socketio/index.js'
 import { type Options, VirtualClient, VirtualCluster, type VirtualServer } from './fixtures/virtual.js'
 
 type Setup = [VirtualCluster, VirtualClient, VirtualServer, VirtualServer, VirtualServer]
@@ -223,4 +226,72 @@ t.test('a session takes no memory after its time', async (t) => {
   runInNewContext('gc')()
   t.equal(data.deref(), undefined)
   t.ok(cluster)
+})
+
+t.test('a server without clients is no successor', async (t) => {
+  const [cluster, client, a, b] = await setup()
+  const script = new Server({ connectionStateRecovery: {}, adapter: createAdapter(cluster.sim.add()) })
+  await cluster.sim.run(1_000)
+  await cluster.drop(client)
+  script.emit('news', 1)
+  await cluster.finish(a.io.close())
+  cluster.sim.crash(3)
+  t.strictSame(outcome(await cluster.connect(b, client)), [0, 1])
+})
+
+t.test('sessions pass to a successor if the server closes right after the call of stop()', async (t) => {
+  const [cluster, client, a, b] = await setup()
+  await cluster.sim.run(1_000)
+  await cluster.finish(Promise.all([a.peer.stop(), a.io.close()]))
+  b.io.emit('news', 1)
+  t.strictSame(outcome(await cluster.connect(b, client)), [0, 1])
+})
+
+t.test('a server whose peer has left other servers grants no recovery', async (t) => {
+  const [cluster, client, a, b] = await setup()
+  await cluster.finish(a.peer.stop())
+  b.io.emit('news', 1)
+  await cluster.drop(client)
+  t.equal(outcome(await cluster.connect(a, client)), false)
+})
+
+t.test('the only server grants recoveries after its peer has stopped', async (t) => {
+  const cluster = new VirtualCluster(1)
+  const server = cluster.servers[0]!
+  await cluster.sim.run(3_000)
+  const client = await cluster.connect(server)
+  await cluster.finish(server.peer.stop())
+  await cluster.drop(client)
+  t.ok((await cluster.connect(server, client)).recovered)
+})
+
+t.test('a new server closes a recovered connection that lacks the first packet of a cut-off sender', async (t) => {
+  const [cluster, client, , , c] = await setup()
+  await cluster.drop(client)
+  cluster.sim.partition([0, 1], [2])
+  c.io.emit('news', 1)
+  await cluster.sim.run(10_000)
+  const fresh = cluster.add()
+  cluster.sim.partition([0, 1, 3], [2])
+  t.strictSame(outcome(await cluster.connect(fresh, client)), [0])
+  cluster.sim.heal()
+  await cluster.sim.run(15_000)
+  t.notOk(client.isOpen)
+  t.equal(outcome(await cluster.connect(fresh, client)), false)
+})
+
+t.test('clients that return together share the transfer of their packets', async (t) => {
+  const [cluster, , a, b] = await setup()
+  const clients: VirtualClient[] = []
+  for (let i = 0; i < 30; i++) clients.push(await cluster.connect(a))
+  for (const client of clients) client.drop()
+  await cluster.sim.run(20)
+  a.io.emit('news', 1, 'x'.repeat(50_000))
+  await cluster.sim.run(100)
+  const received = (): number => portOf(b.peer).counters.frames.received.bytes
+  const before = received()
+  for (const client of clients) client.open(b)
+  await cluster.sim.run(1_000)
+  t.equal(clients.filter((client) => client.read().recovered && client.got.length === 2).length, 30)
+  t.ok(received() - before < 200_000, `${received() - before} bytes`)
 })
