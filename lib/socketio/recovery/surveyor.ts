@@ -10,11 +10,14 @@ export interface Survey {
   readonly isAlone: boolean
 }
 
+/** The clients of a round get their replays in one turn. A long turn would make the server look dead. */
+const roundMax = 50
+
 /** Asks all servers for sessions. Callers share a round, so many returning clients cause few messages. */
 export class Surveyor {
   readonly #uid: string
   readonly #channel: RecoveryChannel
-  #latest: Promise<unknown> = Promise.resolve()
+  #latest: Promise<Survey | undefined> = Promise.resolve(undefined)
   #next: { readonly pids: string[]; readonly result: Promise<Survey | undefined> } | undefined
 
   /** @param holds whether this server has a session, or is about to get it */
@@ -26,9 +29,14 @@ export class Surveyor {
 
   /** Resolves with undefined if a server has not answered that this one or another takes for alive. */
   survey(pid?: string): Promise<Survey | undefined> {
-    if (this.#next === undefined) {
+    if (this.#next === undefined || this.#next.pids.length === roundMax) {
       const pids: string[] = []
-      const result = this.#latest.then(() => this.#ask(pids))
+      const isOverflow = this.#next !== undefined
+      const result = this.#latest.then((previous) => {
+        if (this.#next?.pids === pids) this.#next = undefined
+        // queued rounds fail together, so that a silent server delays them once
+        return isOverflow && previous === undefined ? undefined : this.#ask(pids)
+      })
       this.#next = { pids, result }
       this.#latest = result.catch(() => undefined)
     }
@@ -37,7 +45,6 @@ export class Surveyor {
   }
 
   async #ask(pids: readonly string[]): Promise<Survey | undefined> {
-    this.#next = undefined
     const asked = this.#channel.servers
     const answers = await Promise.all(asked.map((uid) => this.#channel.request<string[]>(uid, 'survey', pids)))
     const missing = new Set([...this.#channel.servers, ...answers.flatMap((answer) => answer?.status.servers ?? [])])
