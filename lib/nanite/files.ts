@@ -10,9 +10,9 @@ import { settledWithin } from '../common/async/wait.js'
 import type { Call, Dispatcher, RemoteError, Withdraw } from '../work/index.js'
 import { EncodedValue } from '../work/wire/payload.js'
 import { AdmissionQueue } from '../work/server/admission.js'
+import type { MissingAgent } from './mapper/job.js'
 import { OfferedFile } from './offered-file.js'
 import { checkFunction, snakeReader } from './options.js'
-import type { MissingAgent } from './types.js'
 
 /** The service from which receivers read an offered file. */
 const readService = 'nanite file'

@@ -6,27 +6,21 @@
 export { Actor, isActor, isActorClass, type ActionName, type Exposed } from './agent/actor.js'
 export { Agent } from './agent/agent.js'
 export type { BroadcastOptions, FileDelivery, FileReader } from './files.js'
-export type { Job } from './mapper/job.js'
+export type { ActorCallback, Callback, IntermediateHandler, Job, MissingAgent } from './mapper/job.js'
 export { keyed, type Keyed } from './keyed.js'
 export { LostPushError } from './losses.js'
-export { Mapper } from './mapper/mapper.js'
-export type { SelectorName } from './mapper/selectors.js'
+export { Mapper, type MapperCallbacks, type MapperOptions } from './mapper/mapper.js'
 export type {
-  ActorCallback,
   AgentOptions,
   Authorize,
-  Callback,
   Candidate,
   Deliverable,
   ExceptionHandler,
   How,
-  IntermediateHandler,
-  MapperCallbacks,
-  MapperOptions,
-  MissingAgent,
   PushOptions,
   RequestOptions,
   Selector,
+  SelectorName,
   StopOptions,
   TagsWanted,
 } from './types.js'

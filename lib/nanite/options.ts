@@ -2,16 +2,9 @@ import { refuse } from '../common/arguments.js'
 import { checkFlag, checkInteger, checkTexts, OptionReader } from '../common/options.js'
 import { tolerateDuration } from '../common/time/times.js'
 import type { Queue } from '../work/index.js'
-import { isSelectorName, type SelectorName } from './mapper/selectors.js'
-import type {
-  AgentOptions,
-  How,
-  IntermediateHandler,
-  MapperCallbacks,
-  MapperOptions,
-  RequestOptions,
-  Selector,
-} from './types.js'
+import type { IntermediateHandler } from './mapper/job.js'
+import { isSelectorName } from './mapper/selectors.js'
+import type { AgentOptions, How, RequestOptions, Selector, SelectorName } from './types.js'
 
 const secondsMax = 86_400
 const timeoutMsDefault = 30_000
@@ -29,7 +22,7 @@ const mapperOptions = snakeReader([
   'timeout',
   'callbacks',
 ])
-const callbackOptions = snakeReader<MapperCallbacks>(['register', 'unregister', 'timeout'], 'callbacks')
+const callbackOptions = snakeReader(['register', 'unregister', 'timeout'], 'callbacks')
 const pushNames = ['selector', 'target', 'tags', 'offlineFailsafe', 'persistent', 'timeout']
 const pushOptions = snakeReader(pushNames)
 const requestOptions = snakeReader([...pushNames, 'intermediateHandler'])
@@ -72,11 +65,11 @@ export interface MapperSettings {
   readonly redeliveryMs: number
   /** Undefined without the option. */
   readonly timeoutMs: number | undefined
-  readonly callbacks: MapperCallbacks
+  readonly callbacks: Readonly<Record<string, ((identity: string, mapper: object) => unknown) | undefined>>
 }
 
 /** @throws TelepathineError `ERR_OPTION` */
-export function mapperSettings(options: MapperOptions): MapperSettings {
+export function mapperSettings(options: object): MapperSettings {
   const given = mapperOptions.read(options)
   const callbacks = { ...callbackOptions.read(given['callbacks'] ?? {}) }
   for (const [name, callback] of Object.entries(callbacks)) {
@@ -90,7 +83,7 @@ export function mapperSettings(options: MapperOptions): MapperSettings {
     queue: given['queue'] as Queue | undefined,
     redeliveryMs: seconds('offline_redelivery_frequency', given['offlineRedeliveryFrequency'] ?? 10),
     timeoutMs: ms === undefined || ms === null ? undefined : timeout(ms),
-    callbacks,
+    callbacks: callbacks as MapperSettings['callbacks'],
   }
 }
 

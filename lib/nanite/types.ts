@@ -1,7 +1,5 @@
 import type { Queue } from '../work/index.js'
-import type { Job } from './mapper/job.js'
-import type { Mapper } from './mapper/mapper.js'
-import type { SelectorName } from './mapper/selectors.js'
+import type { IntermediateHandler } from './mapper/job.js'
 
 /** An agent, as a mapper sees it. */
 export interface Candidate {
@@ -18,6 +16,9 @@ export interface Candidate {
   /** Number of pending requests from this mapper. */
   readonly outstanding: number
 }
+
+/** The names of the built-in selectors. */
+export type SelectorName = 'least_loaded' | 'all' | 'random' | 'rr'
 
 /** Chooses any number of agents from those that serve a route. Returns them, or their identities. */
 export type Selector = (
@@ -71,23 +72,6 @@ export interface RequestOptions extends PushOptions {
 /** How to choose agents: a selector, or options. */
 export type How<O extends PushOptions> = SelectorName | Selector | O
 
-/**
- * Called once, when all agents have answered or are known not to answer. `results` are the return values by identity;
- * {@link Job.missing} lists the agents without an answer.
- */
-export type Callback<T = unknown> = (results: Record<string, T>, job: Job<T>) => unknown
-
-/** A {@link Callback} that receives null if no agent could serve the request. */
-export type ActorCallback<T = unknown> = (results: Record<string, T> | null, job?: Job<T>) => unknown
-
-/**
- * Receives each intermediate result. A function with one or two parameters gets `(state, job)`, others
- * `(key, agent, state, job)`.
- */
-export type IntermediateHandler =
-  | ((state: never, job: Job) => unknown)
-  | ((key: string, agent: string, state: never, job: Job) => unknown)
-
 /** A request as an action receives it. */
 export interface Deliverable {
   /** The route: `/foo/bar`. */
@@ -109,14 +93,6 @@ export type ExceptionHandler = (method: string, deliverable: Deliverable, error:
 
 /** Returns whether a request is allowed. An exception denies it. */
 export type Authorize = (deliverable: Deliverable) => boolean | Promise<boolean>
-
-/** An agent without an answer, and the reason: a code such as `ERR_TIMEOUT` or `ERR_PEER_LOST`. */
-export interface MissingAgent {
-  /** Its identity; empty if no agent was found. */
-  readonly agent: string
-  /** An error code. */
-  readonly reason: string
-}
 
 /** Options of an {@link Agent}. */
 export interface AgentOptions {
@@ -151,38 +127,4 @@ export interface AgentOptions {
 export interface StopOptions {
   /** Milliseconds after which running requests are abandoned. */
   grace?: number
-}
-
-/** Callbacks for agents that appear or disappear. */
-export interface MapperCallbacks {
-  /** An agent is available. */
-  register?: (identity: string, mapper: Mapper) => unknown
-  /** An agent has stopped. */
-  unregister?: (identity: string, mapper: Mapper) => unknown
-  /** An agent is silent or has failed, and is not chosen any more. Return false to keep it in the list. */
-  timeout?: (identity: string, mapper: Mapper) => unknown
-}
-
-/** Options of a {@link Mapper}. */
-export interface MapperOptions {
-  /** Seconds of silence after which an agent is considered gone; above 0, up to 86,400. Default 15. */
-  agent_timeout?: number
-  /** The same as `agent_timeout`. */
-  agentTimeout?: number
-  /** Whether requests without an agent wait for one, in the queue if there is one. Default false. */
-  offline_failsafe?: boolean
-  /** The same as `offline_failsafe`. */
-  offlineFailsafe?: boolean
-  /** Whether requests go through the queue; see {@link PushOptions.persistent}. Default false. */
-  persistent?: boolean
-  /** The queue from `openQueue` to store requests in. Not needed if a dispatcher of the peer has one. */
-  queue?: Queue
-  /** Longest interval between attempts to send waiting requests, in seconds; above 0, up to 86,400. Default 10. */
-  offline_redelivery_frequency?: number
-  /** The same as `offline_redelivery_frequency`. */
-  offlineRedeliveryFrequency?: number
-  /** The `timeout` of requests, not of pushes. Default 30,000, and no limit for persistent requests. */
-  timeout?: number
-  /** Called when agents come and go. */
-  callbacks?: MapperCallbacks
 }

@@ -4,10 +4,8 @@
  * @packageDocumentation
  */
 export { Job, type JobEvents } from './job.js'
-export { type Method, MethodError, type MethodTable } from './methods.js'
-export { Peer } from './peer.js'
-export type { InvokeCallback } from './invoking.js'
-export type { Reply } from './reply.js'
+export { MethodError, type MethodTable } from './methods.js'
+export { type InvokeCallback, type Method, Peer, type Reply } from './peer.js'
 export { Servent } from './servent.js'
 export type { ServentAddress, ServentEvents, ServentOptions, UndeliveredError } from './types.js'
 export { Worker, type WorkerCallback, type WorkerFunction } from './worker.js'

@@ -1,24 +1,8 @@
 import { CallError, RemoteError } from '../work/index.js'
-import { type Methods, listOf, MethodError, methodCodes } from './methods.js'
-import type { Peer } from './peer.js'
-import { Reply, type ReplyParts } from './reply.js'
+import { type Methods, MethodError, methodCodes } from './methods.js'
+import { type InvokeCallback, type Method, Reply, type ReplyParts } from './peer.js'
 import { attempt } from './safely.js'
 import { uid } from './uid.js'
-
-/** Receives the result or error of an invocation, once. `id` identifies the invocation. */
-export type InvokeCallback<R = Record<string, unknown>> = (
-  error: Error | null,
-  result: R | undefined,
-  id: string,
-) => unknown
-
-/** Invokes a method of a peer; see {@link Peer.invoke}. */
-export type Invoke = (
-  peer: Peer,
-  method: string,
-  params: readonly unknown[],
-  callback: InvokeCallback | undefined,
-) => Promise<unknown>
 
 /** Sends an invocation with `request`, and passes the result to the callback, or else to the returned promise. */
 export async function invoke(
@@ -44,7 +28,7 @@ export async function invoke(
 /** What {@link serveInvocation} needs from its servent. */
 export interface ServedParts extends Pick<ReplyParts, 'peer' | 'broadcast'> {
   /** Searched in this order. */
-  readonly methods: readonly Methods[]
+  readonly methods: readonly Methods<Method>[]
   /** Reports an error that can no longer be sent as the answer. */
   failed(error: unknown): void
 }
@@ -77,4 +61,12 @@ function errorOf(thrown: unknown, method: string, params: readonly unknown[]): E
   if (!(thrown instanceof CallError) || !(thrown.cause instanceof RemoteError)) return thrown as Error
   const { message, code = methodCodes.internal } = thrown.cause
   return new MethodError(message, code, method, params, { cause: thrown.cause })
+}
+
+/** Creates the built-in method `list`, which returns the names of all methods. */
+function listOf(names: readonly string[]): Method {
+  return function list() {
+    for (const name of names) this.set(name, 'function')
+    this.set('Array', names).send()
+  }
 }

@@ -6,7 +6,6 @@ import { CallError, type GatherOutcome, type Missing } from '../work/index.js'
 import { warnUnheard } from '../common/warnings.js'
 import { emitSafely } from './safely.js'
 import { uid } from './uid.js'
-import type { Worker } from './worker.js'
 
 /** The events of a {@link Job}. */
 export interface JobEvents<T = unknown> {
@@ -25,14 +24,6 @@ export interface JobEvents<T = unknown> {
 
 /** The result at one node: its data in an array, which is empty if the node has no such worker. */
 export type Outcome = GatherOutcome<readonly unknown[]>
-
-/** Runs a worker at all nodes. Resolves at the end with the nodes that did not answer. */
-export type Ask = (
-  worker: Worker,
-  params: readonly unknown[],
-  ttlMs: number,
-  onOutcome: (outcome: Outcome) => void,
-) => Promise<readonly Missing[]>
 
 /** What a job needs from its worker. */
 export interface JobParts {

@@ -1,8 +1,4 @@
 import { refuse } from '../common/arguments.js'
-import type { Reply } from './reply.js'
-
-/** A method that other servents can invoke. It answers through `this`: `this.set('key', value).send()`. */
-export type Method = (this: Reply, ...params: never[]) => unknown
 
 /** Methods ({@link Method}) and nested tables of methods, by name. Other values are ignored. */
 export interface MethodTable {
@@ -37,7 +33,7 @@ export class MethodError extends Error {
 }
 
 /** Exposed methods, by full name. */
-export class Methods {
+export class Methods<Method extends (...params: never[]) => unknown> {
   readonly #methods = new Map<string, Method>()
 
   /** @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION` for a value that cannot be invoked */
@@ -45,7 +41,7 @@ export class Methods {
     if (typeof name !== 'string' || name === '') {
       throw refuse('name', name, 'a string that is not empty', 'ERR_KEY')
     }
-    if (typeof what === 'function') this.#methods.set(name, what)
+    if (typeof what === 'function') this.#methods.set(name, what as Method)
     else if (typeof what === 'object' && what !== null) this.#exposeTable(name, what, [])
     else throw refuse(name, what, 'a function or an object')
   }
@@ -67,13 +63,5 @@ export class Methods {
         this.#exposeTable(`${prefix}.${name}`, what as MethodTable, [...parents, table])
       }
     }
-  }
-}
-
-/** Creates the built-in method `list`, which returns the names of all methods. */
-export function listOf(names: readonly string[]): Method {
-  return function list() {
-    for (const name of names) this.set(name, 'function')
-    this.set('Array', names).send()
   }
 }

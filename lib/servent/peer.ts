@@ -1,7 +1,25 @@
+/** Another servent, and the reply to its invocation of a method. Each of the two leads to the other. */
 import { EventEmitter } from 'node:events'
-import type { Invoke, InvokeCallback } from './invoking.js'
-import { type Method, Methods, type MethodTable } from './methods.js'
-import type { Reply } from './reply.js'
+import { methodCodes, Methods, type MethodTable } from './methods.js'
+import { snapshot } from './snapshot.js'
+
+/** A method that other servents can invoke. It answers through `this`: `this.set('key', value).send()`. */
+export type Method = (this: Reply, ...params: never[]) => unknown
+
+/** Receives the result or error of an invocation, once. `id` identifies the invocation. */
+export type InvokeCallback<R = Record<string, unknown>> = (
+  error: Error | null,
+  result: R | undefined,
+  id: string,
+) => unknown
+
+/** Invokes a method of a peer; see {@link Peer.invoke}. */
+export type Invoke = (
+  peer: Peer,
+  method: string,
+  params: readonly unknown[],
+  callback: InvokeCallback | undefined,
+) => Promise<unknown>
 
 /** What a peer needs from its servent. */
 export interface PeerParts {
@@ -27,7 +45,7 @@ export class Peer extends EventEmitter {
   /** The port on which it listens. */
   readonly port: number
   /** @internal Methods exposed to this peer alone. */
-  readonly methods = new Methods()
+  readonly methods = new Methods<Method>()
   readonly #parts: PeerParts
 
   /** @internal */
@@ -82,5 +100,104 @@ export class Peer extends EventEmitter {
   /** The same as {@link Servent.removePeer}. */
   destroy(): void {
     this.#parts.remove(this)
+  }
+}
+
+/** What a reply needs from the invocation. */
+export interface ReplyParts {
+  readonly id: string
+  readonly method: string
+  readonly params: readonly unknown[]
+  readonly peer: Peer | undefined
+  broadcast(method: string, params: readonly unknown[], callback?: InvokeCallback): number
+  resolve(result: Record<string, unknown>): void
+  reject(error: Error): void
+}
+
+/** The `this` of an invoked method, through which it answers. */
+export class Reply {
+  /** Identifies the invocation. The caller's callback receives it, too. */
+  readonly id: string
+  /** The name of the method. */
+  readonly method: string
+  /** Its parameters. */
+  readonly params: readonly unknown[]
+  /** The caller; undefined if it is not discovered yet. */
+  readonly peer: Peer | undefined
+  readonly #parts: ReplyParts
+  readonly #result = new Map<string, unknown>()
+  #isSent = false
+
+  /** @internal */
+  constructor(parts: ReplyParts) {
+    this.id = parts.id
+    this.method = parts.method
+    this.params = parts.params
+    this.peer = parts.peer
+    this.#parts = parts
+  }
+
+  /** Sets a key of the result. */
+  set(key: string, value: unknown): this {
+    this.#result.set(key, value)
+    return this
+  }
+
+  /** The same as {@link Reply.set}. */
+  add(key: string, value: unknown): this {
+    return this.set(key, value)
+  }
+
+  /** Returns a key of the result. */
+  get(key: string): unknown {
+    return this.#result.get(key)
+  }
+
+  /**
+   * Sends the result: an object with all keys that were set.
+   *
+   * @throws Error if the answer was sent already
+   */
+  send(key?: string, value?: unknown): this {
+    if (key !== undefined) this.set(key, value)
+    this.#markSent()
+    this.#parts.resolve(snapshot(Object.fromEntries(this.#result)))
+    return this
+  }
+
+  /** The same as {@link Reply.send}. */
+  end(key?: string, value?: unknown): this {
+    return this.send(key, value)
+  }
+
+  /**
+   * Sends an error instead of a result.
+   *
+   * @throws Error if the answer was sent already
+   */
+  error(message: string, code: string | number = 1_000): this {
+    this.#markSent()
+    this.#parts.reject(Object.assign(new Error(message), { code }))
+    return this
+  }
+
+  /** Invokes a method of all peers of this servent; see {@link Servent.broadcastInvoke}. */
+  broadcast(method: string, params: readonly unknown[] = [], callback?: InvokeCallback): this {
+    this.#parts.broadcast(method, params, callback)
+    return this
+  }
+
+  /** @internal Answers with an exception of the method. Returns false if the answer was sent already. */
+  fail(thrown: unknown): boolean {
+    if (this.#isSent) return false
+    const code = (thrown as { code?: unknown } | null)?.code
+    const known = typeof code === 'string' || typeof code === 'number' ? code : methodCodes.internal
+    this.error(thrown instanceof Error ? thrown.message : String(thrown), known)
+    return true
+  }
+
+  #markSent(): void {
+    if (this.#isSent) throw new Error('should not sent twice.')
+    this.#isSent = true
   }
 }

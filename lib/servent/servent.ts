@@ -13,12 +13,11 @@ import { Telepathine } from '../index.js'
 import type { Missing } from '../work/index.js'
 import { warnUnheard } from '../common/warnings.js'
 import { encodeEvent } from './event.js'
-import { invoke, type InvokeCallback, serveInvocation } from './invoking.js'
+import { invoke, serveInvocation } from './invoking.js'
 import type { Outcome } from './job.js'
 import { type MeshHandlers, ServentMesh } from './mesh.js'
-import { type Method, Methods, type MethodTable } from './methods.js'
-import type { Peer, PeerParts } from './peer.js'
-import type { Reply } from './reply.js'
+import { Methods, type MethodTable } from './methods.js'
+import type { InvokeCallback, Method, Peer, PeerParts, Reply } from './peer.js'
 import { attempt, emitSafely } from './safely.js'
 import { localSnapshot, snapshot } from './snapshot.js'
 import type { ServentAddress, ServentEvents, ServentOptions } from './types.js'
@@ -48,7 +47,7 @@ export class Servent extends EventEmitter {
   readonly #options: TelepathineOptions
   readonly #givenPeer: Telepathine | undefined
   readonly #workers = new Map<string, Worker>()
-  readonly #methods = new Methods()
+  readonly #methods = new Methods<Method>()
   /** Addresses to join through. */
   readonly #seeds = new Set<string>()
   /**

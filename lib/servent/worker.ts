@@ -1,9 +1,11 @@
+import { keepingAlive } from '../common/async/timers.js'
+import { within } from '../common/async/wait.js'
 import { toError } from '../common/thrown.js'
 import { describe, isThenable, refuse } from '../common/arguments.js'
-import { afterLong } from '../common/time/clock.js'
+import { systemClock } from '../common/time/clock.js'
 import { warnOnce } from '../common/warnings.js'
 import type { Missing } from '../work/index.js'
-import { type Ask, Job, type Outcome } from './job.js'
+import { Job, type Outcome } from './job.js'
 import { attempt } from './safely.js'
 import { localSnapshot } from './snapshot.js'
 
@@ -15,6 +17,14 @@ export type WorkerFunction<A extends readonly unknown[] = unknown[], T = unknown
   this: Worker<A, T>,
   ...params: [...A, callback: WorkerCallback<T>]
 ) => unknown
+
+/** Runs a worker at all nodes. Resolves at the end with the nodes that did not answer. */
+export type Ask = (
+  worker: Worker,
+  params: readonly unknown[],
+  ttlMs: number,
+  onOutcome: (outcome: Outcome) => void,
+) => Promise<readonly Missing[]>
 
 /** What a worker needs from its servent. */
 export interface WorkerParts {
@@ -136,21 +146,9 @@ export async function askLocally(
     (value): Outcome => ({ peer, value }),
     (thrown: unknown): Outcome => ({ peer, error: toError(thrown) }),
   )
-  const first = await Promise.race([outcome, timeout(ttlMs, outcome)])
+  // no socket keeps the process alive
+  const first = await within(keepingAlive(systemClock), ttlMs, outcome)
   if (first === undefined) return [{ peer, reason: 'ERR_TIMEOUT' }]
   onOutcome(first)
   return []
-}
-
-/** Unlike those of a peer, these timers keep the process alive: no socket does. */
-const timers = {
-  after(ms: number, run: () => void): () => void {
-    const timer = setTimeout(run, ms)
-    return () => clearTimeout(timer)
-  },
-}
-
-/** Resolves after `ms`. The timer is cleared when `outcome` resolves first. */
-function timeout(ms: number, outcome: Promise<unknown>): Promise<undefined> {
-  return new Promise((resolve) => void outcome.then(afterLong(timers, ms, () => resolve(undefined))))
 }

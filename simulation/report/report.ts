@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs'
 import { plot, svg } from './chart.js'
-import type { Output, Request } from '../run.js'
+import type { Output, Request } from '../request.js'
 import type { Outcome, Progress, Scenario, Settings } from '../scenarios/scenario.js'
 import { isWell, replay, shrink } from '../scenarios/shrink.js'
 import { Trace } from './trace.js'

@@ -1,18 +1,30 @@
 import type { Clock, SimulatedProcess } from '../../lib/common/time/clock.js'
 import type { ScheduledEvent } from './queue.js'
-import type { Machine } from './machine.js'
+import type { VirtualTime } from './time.js'
+
+/** What a clock uses of its machine, which describes these members. */
+export interface ClockOwner {
+  readonly time: VirtualTime
+  readonly epoch: number
+  readonly clockSkewMs: number
+  readonly awaited: Set<() => void>
+  readonly onCrash: (() => void)[]
+  onAwaited(): void
+  beforeRun(): void
+  defers(phase: 'timer' | 'soon', event: ScheduledEvent): boolean
+}
 
 /**
  * Clock of a machine from one boot to the next crash. After that, its timers no longer run, and it takes no new ones.
  * `wall` includes the clock error of the machine; `now` is the same on all machines.
  */
 export class VirtualClock implements Clock {
-  readonly #machine: Machine
+  readonly #machine: ClockOwner
   readonly #epoch: number
   #pending = 0
   #simulated: SimulatedProcess | undefined
 
-  constructor(machine: Machine, epoch = machine.epoch) {
+  constructor(machine: ClockOwner, epoch = machine.epoch) {
     this.#machine = machine
     this.#epoch = epoch
   }
@@ -88,7 +100,7 @@ export class VirtualClock implements Clock {
 }
 
 /** A clock on the same virtual time that does not depend on the state of the machine. */
-function outsideOf(machine: Machine): Clock {
+function outsideOf(machine: ClockOwner): Clock {
   const { time } = machine
   const set = (delayUs: number, run: () => void): (() => void) => {
     let isPending = true

@@ -1,9 +1,19 @@
 import { thresholds } from '../../lib/common/pure/thresholds.js'
 import type { LinkDown } from '../../lib/net/transport.js'
-import type { Machine } from './machine.js'
+import type { Machine, Socket } from './machine.js'
 import type { Network } from './network.js'
 import type { ScheduledEvent } from './queue.js'
-import type { VirtualTransport } from './transport.js'
+
+/** The transport at one end of a link. Each socket is one. */
+export interface LinkOwner extends Socket {
+  readonly machine: Machine
+  readonly isClosed: boolean
+  accept(dialler: Link): Link
+  opened(link: Link): void
+  frameArrives(bytes: Uint8Array, from: string): void
+  drained(link: Link): void
+  failed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void
+}
 
 /** Without an answer, a dial is repeated after this wait, which doubles each time, until the timeout. */
 const dialRetryMs = 1_000
@@ -33,7 +43,7 @@ const segmentBytes = 1_400
  * shows as delay. If nothing gets through, frames wait, and after a timeout the connection breaks.
  */
 export class Link {
-  readonly owner: VirtualTransport
+  readonly owner: LinkOwner
   readonly peer: string
   readonly #network: Network
   #state: 'dialling' | 'up' | 'down' = 'dialling'
@@ -47,7 +57,7 @@ export class Link {
   #stalledAtUs: number | undefined
   #dialledAtUs = 0
 
-  constructor(owner: VirtualTransport, peer: string, network: Network) {
+  constructor(owner: LinkOwner, peer: string, network: Network) {
     this.owner = owner
     this.peer = peer
     this.#network = network
@@ -128,7 +138,7 @@ export class Link {
         if (this.#state !== 'dialling' || this.#other !== undefined || to.isSilent || to.defers('input', syn)) return
         if (to.socket === undefined) return this.#answer(to, () => this.#fail('refused'))
         to.beforeRun()
-        this.#other = to.socket.accept(this)
+        this.#other = (to.socket as LinkOwner).accept(this)
         this.#answer(to, () => this.#open())
       },
     }
@@ -245,7 +255,7 @@ export class Link {
   }
 
   /** An event for the process of `owner`. It waits while the event loop is stalled, and is lost after a crash. */
-  #inputOf(owner: VirtualTransport, run: () => void): ScheduledEvent {
+  #inputOf(owner: LinkOwner, run: () => void): ScheduledEvent {
     const event: ScheduledEvent = {
       run: () => {
         if (owner.isClosed || owner.machine.defers('input', event)) return

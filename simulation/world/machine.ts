@@ -2,12 +2,20 @@ import { VirtualClock } from './clock.js'
 import type { ScheduledEvent } from './queue.js'
 import type { VirtualTime } from './time.js'
 import { noTraffic, type Count, type TrafficClass } from './traffic.js'
-import type { VirtualTransport } from './transport.js'
 
 /** Phases of a turn of the event loop. A stalled loop catches up in this order. */
 const phases = ['timer', 'input', 'soon'] as const
 
 export type Phase = (typeof phases)[number]
+
+/** What listens on the port of a machine. */
+export interface Socket {
+  /** A datagram arrives. */
+  arrives(bytes: Uint8Array, from: Machine): void
+  networkChanged(): void
+  /** Its process was killed. */
+  sever(): void
+}
 
 /** Port of every peer: each machine has only one. */
 const port = 9_000
@@ -47,7 +55,7 @@ export class Machine {
   /** Rises with every start and crash. Timers and sockets of an earlier epoch have no effect. */
   epoch = 0
   /** The transport that listens on its port; undefined: connections are refused. */
-  socket: VirtualTransport | undefined
+  socket: Socket | undefined
   /** Whether the host itself is down, so that it does not even refuse connections. */
   isSilent = false
   /** Bandwidth for outgoing messages. */

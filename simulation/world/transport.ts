@@ -6,7 +6,7 @@ import {
   type Transport,
   type TransportHandlers,
 } from '../../lib/net/transport.js'
-import { Link } from './link.js'
+import { Link, type LinkOwner } from './link.js'
 import type { Machine } from './machine.js'
 import type { Network } from './network.js'
 import type { ScheduledEvent } from './queue.js'
@@ -19,7 +19,7 @@ const redialMaxMs = 5_000
 const localAnswerUs = 500
 
 /** Sockets of a peer on the virtual network, valid until its machine crashes. */
-export class VirtualTransport implements Transport {
+export class VirtualTransport implements Transport, LinkOwner {
   readonly machine: Machine
   readonly #network: Network
   readonly #epoch: number

@@ -1,6 +1,7 @@
 import { TelepathineError } from '../../common/errors.js'
+import type { ActorCallback, Callback } from '../mapper/job.js'
 import { requestArguments } from '../options.js'
-import type { ActorCallback, Callback, Deliverable, How, PushOptions, RequestOptions } from '../types.js'
+import type { Deliverable, How, PushOptions, RequestOptions } from '../types.js'
 
 /** What an actor needs from its agent. */
 export interface ActorHost {

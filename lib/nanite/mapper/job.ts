@@ -1,7 +1,30 @@
-import type { Callback, IntermediateHandler, MissingAgent } from '../types.js'
-
 /** Most intermediate results that a job keeps. */
 const statesMax = 10_000
+
+/**
+ * Called once, when all agents have answered or are known not to answer. `results` are the return values by identity;
+ * {@link Job.missing} lists the agents without an answer.
+ */
+export type Callback<T = unknown> = (results: Record<string, T>, job: Job<T>) => unknown
+
+/** A {@link Callback} that receives null if no agent could serve the request. */
+export type ActorCallback<T = unknown> = (results: Record<string, T> | null, job?: Job<T>) => unknown
+
+/**
+ * Receives each intermediate result. A function with one or two parameters gets `(state, job)`, others
+ * `(key, agent, state, job)`.
+ */
+export type IntermediateHandler =
+  | ((state: never, job: Job) => unknown)
+  | ((key: string, agent: string, state: never, job: Job) => unknown)
+
+/** An agent without an answer, and the reason: a code such as `ERR_TIMEOUT` or `ERR_PEER_LOST`. */
+export interface MissingAgent {
+  /** Its identity; empty if no agent was found. */
+  readonly agent: string
+  /** An error code. */
+  readonly reason: string
+}
 
 /** What a {@link Job} needs from its mapper. */
 export interface JobParts<T> {

@@ -6,12 +6,13 @@ import { type PeerPort, portOf } from '../../peer/port.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Random } from '../../common/pure/random.js'
 import type { Telepathine } from '../../telepathine.js'
+import type { Queue } from '../../work/index.js'
 import { outsideHandler } from '../../work/server/handler.js'
 import { Dispatcher } from '../../work/index.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { AgentRegistry, type KnownAgent } from './agent-registry.js'
 import { Courier, outOfReach } from './courier.js'
-import { Job } from './job.js'
+import { Job, type Callback } from './job.js'
 import { Reporter } from '../losses.js'
 import { checkRoute } from '../names.js'
 import { OfflineQueue } from './offline.js'
@@ -28,8 +29,42 @@ import { lossOf, type Failure, type Order } from './order.js'
 import { PendingOrders, type Goal } from './pending.js'
 import { QueuedOrders } from './queued.js'
 import { AgentSelector } from './selectors.js'
-import type { Callback, Candidate, How, MapperOptions, PushOptions, RequestOptions, StopOptions } from '../types.js'
+import type { Candidate, How, PushOptions, RequestOptions, StopOptions } from '../types.js'
 import { encodeRequest } from '../wire.js'
+
+/** Callbacks for agents that appear or disappear. */
+export interface MapperCallbacks {
+  /** An agent is available. */
+  register?: (identity: string, mapper: Mapper) => unknown
+  /** An agent has stopped. */
+  unregister?: (identity: string, mapper: Mapper) => unknown
+  /** An agent is silent or has failed, and is not chosen any more. Return false to keep it in the list. */
+  timeout?: (identity: string, mapper: Mapper) => unknown
+}
+
+/** Options of a {@link Mapper}. */
+export interface MapperOptions {
+  /** Seconds of silence after which an agent is considered gone; above 0, up to 86,400. Default 15. */
+  agent_timeout?: number
+  /** The same as `agent_timeout`. */
+  agentTimeout?: number
+  /** Whether requests without an agent wait for one, in the queue if there is one. Default false. */
+  offline_failsafe?: boolean
+  /** The same as `offline_failsafe`. */
+  offlineFailsafe?: boolean
+  /** Whether requests go through the queue; see {@link PushOptions.persistent}. Default false. */
+  persistent?: boolean
+  /** The queue from `openQueue` to store requests in. Not needed if a dispatcher of the peer has one. */
+  queue?: Queue
+  /** Longest interval between attempts to send waiting requests, in seconds; above 0, up to 86,400. Default 10. */
+  offline_redelivery_frequency?: number
+  /** The same as `offline_redelivery_frequency`. */
+  offlineRedeliveryFrequency?: number
+  /** The `timeout` of requests, not of pushes. Default 30,000, and no limit for persistent requests. */
+  timeout?: number
+  /** Called when agents come and go. */
+  callbacks?: MapperCallbacks
+}
 
 /** Largest encoded request, as for the calls of a dispatcher. */
 const requestBytesMax = 64 << 20

@@ -1,10 +1,7 @@
 import type { Random } from '../../common/pure/random.js'
 import { choose, type Policy } from '../../work/routing/selection.js'
 import type { KnownAgent } from './agent-registry.js'
-import type { Candidate, Selector } from '../types.js'
-
-/** The names of the built-in selectors. */
-export type SelectorName = 'least_loaded' | 'all' | 'random' | 'rr'
+import type { Candidate, Selector, SelectorName } from '../types.js'
 
 const policies: Readonly<Record<Exclude<SelectorName, 'all'>, Policy>> = {
   least_loaded: 'least-loaded',
