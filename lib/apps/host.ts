@@ -6,6 +6,7 @@ import { TelepathineError } from '../common/errors.js'
 import { refuse } from '../common/arguments.js'
 import { checkInteger, OptionReader } from '../common/options.js'
 import { channels } from '../diagnostics.js'
+import { addHost } from '../http/hosted.js'
 import { routesOf } from '../http/routes.js'
 import { familiesOf } from '../metrics/families.js'
 import { type PeerPort, portOf } from '../peer/port.js'
@@ -242,10 +243,13 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     const routes = routesOf(port)
     const survey = (folder: string): Promise<Survey> => this.#peer.joined().then(() => this.#catalog.survey(folder))
     this.#offs.push(routes.add([...appRoutes(this, survey), ...(this.#legacy ? legacyRoutes(this) : [])]))
-    routes.processes = () => this.#runningApps()
-    routes.apps = () => this.apps()
-    routes.expects = (service) => this.#expects(service)
-    this.#offs.push(() => (routes.expects = () => false))
+    this.#offs.push(
+      addHost(port, {
+        apps: () => this.apps(),
+        processes: () => this.#runningApps(),
+        expects: (service) => this.#expects(service),
+      }),
+    )
     this.#offs.push(familiesOf(port).add(appFamilies(this.#states, this.#failures)))
     this.#offs.push(every(port.clock, checkMs, () => this.#checkOrders()))
     this.#checkOrders()

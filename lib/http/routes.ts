@@ -38,20 +38,6 @@ export interface Route {
   readonly answer: (exchange: Exchange) => void | Promise<void>
 }
 
-/** A worker app and its state on each peer. A part of `AppInfo` in `lib/apps`. */
-export interface RunningApp {
-  readonly name: string
-  readonly want: { readonly run: boolean }
-  readonly peers: Readonly<Record<string, AppStanding>>
-}
-
-/** The state of an app on a peer. */
-export interface AppStanding {
-  readonly state: string
-  readonly version: number | undefined
-  readonly error: string | undefined
-}
-
 /** The result of a lookup: a route with its path parameters, or the methods that the path supports. */
 export type Match =
   | { readonly route: Route; readonly parameters: ReadonlyMap<string, string> }
@@ -59,12 +45,6 @@ export type Match =
 
 /** The routes of one peer. Each part of the peer adds its own. The first match wins. */
 export class Routes {
-  /** The processes of worker apps on this peer, for the plain page. */
-  processes: () => readonly string[] = () => []
-  /** Whether a service belongs to an app that is to run, even if no peer serves it at the moment. */
-  expects: (service: string) => boolean = () => false
-  /** The worker apps of the cluster. */
-  apps: () => readonly RunningApp[] = () => []
   readonly #routes: { readonly route: Route; readonly pattern: RegExp; readonly names: readonly string[] }[] = []
 
   /** All routes, in the order in which they were added. */

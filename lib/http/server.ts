@@ -13,12 +13,13 @@ import type { HTTPService } from '../peer/serving/http.js'
 import type { PeerPort } from '../peer/port.js'
 import { type Dispatcher, dispatcherOf } from '../work/dispatcher.js'
 import { Switchboard } from '../work/wire/switchboard.js'
+import { hostedOn } from './hosted.js'
 import { MemberList } from './member-list.js'
 import { QueuePoller } from './queue-poller.js'
 import { Gateway, type UpgradeHandler } from './gateway.js'
 import { Guard, type GuardOptions } from './guard.js'
 import { LiveFeed } from './live/feed.js'
-import { type Routes, routesOf } from './routes.js'
+import { routesOf } from './routes.js'
 import { eventRoutes } from './routes/events.js'
 import { jobRoutes } from './routes/jobs.js'
 import { legacyRoutes } from './routes/legacy.js'
@@ -64,13 +65,13 @@ export class HTTPServer implements HTTPService {
     this.#members = new MemberList(port)
     this.#offs.push(port.observe(this.#members))
     const queue = new QueuePoller(port.clock, this.#work)
-    this.#feed = new LiveFeed({ port, members: this.#members, routes, queue })
+    this.#feed = new LiveFeed({ port, members: this.#members, queue })
     this.#offs.push(
       measure(port, queue),
       routes.add([
         ...pageRoutes({
           members: this.#members,
-          processes: () => routes.processes(),
+          processes: () => hostedOn(port).processes(),
           now: () => port.clock.wall(),
           checkRead: (request) => ownGuard.checkAccess(request, { writes: false }),
         }),
@@ -82,11 +83,7 @@ export class HTTPServer implements HTTPService {
         ...stateRoutes(port),
         ...sharedRoutes(port),
         ...eventRoutes(port, this.#closing.signal),
-        ...jobRoutes(
-          this.#work,
-          (service, target) => this.#isAway(routes, port, service, target),
-          this.#closing.signal,
-        ),
+        ...jobRoutes(this.#work, (service, target) => this.#isAway(port, service, target), this.#closing.signal),
         ...queueRoutes(this.#work),
         ...scheduleRoutes(this.#work, (request) => ownGuard.mayWrite(request)),
         ...this.#feed.routes,
@@ -112,11 +109,14 @@ export class HTTPServer implements HTTPService {
   }
 
   /** Whether a missing worker is likely to return: it served before, or its app is to run. */
-  #isAway(routes: Routes, port: PeerPort, service: string, target: string | undefined): boolean {
+  #isAway(port: PeerPort, service: string, target: string | undefined): boolean {
     if (target !== undefined) {
-      return this.#work.knows(service, target) || (routes.expects(service) && port.state.standing(target) !== undefined)
+      return (
+        this.#work.knows(service, target) ||
+        (hostedOn(port).expects(service) && port.state.standing(target) !== undefined)
+      )
     }
-    return this.#work.workers(service).length === 0 && (routes.expects(service) || this.#work.knows(service))
+    return this.#work.workers(service).length === 0 && (hostedOn(port).expects(service) || this.#work.knows(service))
   }
 
   drain(): void {

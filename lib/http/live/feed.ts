@@ -7,7 +7,7 @@ import type { MemberList } from '../member-list.js'
 import type { QueuePoller } from '../queue-poller.js'
 import { Refusal } from '../errors.js'
 import type { Guard } from '../guard.js'
-import type { Route, Routes } from '../routes.js'
+import type { Route } from '../routes.js'
 import { LiveClient } from './client.js'
 import { History } from './history.js'
 import { liveProtocol, liveVersion, sampleMs, tickMs } from './protocol.js'
@@ -32,7 +32,6 @@ const changesMax = 20_000
 export interface LiveFeedParts {
   readonly port: PeerPort
   readonly members: MemberList
-  readonly routes: Routes
   readonly queue: QueuePoller
 }
 
@@ -71,9 +70,9 @@ export class LiveFeed {
 
   constructor(parts: LiveFeedParts) {
     this.#parts = parts
-    const { port, members, routes } = parts
+    const { port, members } = parts
     this.#queue = new QueueStatus(parts.queue, () => port.clock.wall())
-    this.#tables = new LiveTables({ port, members, routes, queue: this.#queue })
+    this.#tables = new LiveTables({ port, members, queue: this.#queue })
     this.#history = new History({ port, firstSeen: (name) => members.firstSeen(name) })
     this.#happenings = new Happenings(port)
     this.#unobserve = port.observe(this.#history)

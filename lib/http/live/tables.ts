@@ -1,6 +1,6 @@
 import { Switchboard } from '../../work/wire/switchboard.js'
+import { hostedOn } from '../hosted.js'
 import type { Member, MemberList } from '../member-list.js'
-import type { Routes } from '../routes.js'
 import type { PeerPort } from '../../peer/port.js'
 import { KeyCounts } from './key-counts.js'
 import { KeyOwners } from './key-owners.js'
@@ -36,7 +36,6 @@ const problemsMax = 200
 export interface LiveTablesParts {
   readonly port: PeerPort
   readonly members: MemberList
-  readonly routes: Routes
   readonly queue: QueueStatus
 }
 
@@ -160,22 +159,24 @@ export class LiveTables {
   }
 
   #appRows(): AppRow[] {
-    return this.#parts.routes.apps().flatMap(({ name: app, want, peers }) => {
-      const isWanted = want.run
-      const standings = Object.entries(peers)
-      if (standings.length === 0) {
-        return [{ key: app, app, peer: '', isWanted, state: 'unknown', version: null, error: '' }]
-      }
-      return standings.map(([peer, { state, version = null, error = '' }]) => ({
-        key: `${peer} ${app}`,
-        app,
-        peer,
-        isWanted,
-        state,
-        version,
-        error: error.slice(0, textLengthMax),
-      }))
-    })
+    return hostedOn(this.#parts.port)
+      .apps()
+      .flatMap(({ name: app, want, peers }) => {
+        const isWanted = want.run
+        const standings = Object.entries(peers)
+        if (standings.length === 0) {
+          return [{ key: app, app, peer: '', isWanted, state: 'unknown', version: null, error: '' }]
+        }
+        return standings.map(([peer, { state, version = null, error = '' }]) => ({
+          key: `${peer} ${app}`,
+          app,
+          peer,
+          isWanted,
+          state,
+          version,
+          error: error.slice(0, textLengthMax),
+        }))
+      })
   }
 }
 
