@@ -1,4 +1,5 @@
-import { afterLong, type Clock } from '../common/time/clock.js'
+import { within } from '../common/async/wait.js'
+import { type Clock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 
 /** The caller's side of a task. */
@@ -102,13 +103,7 @@ export class Tasks {
   /** Resolves when no task runs, or after `graceMs`. */
   async done(graceMs: number): Promise<void> {
     if (this.#tasks.size === 0) return
-    await new Promise<void>((resolve) => {
-      const cancel = afterLong(this.#clock, graceMs, resolve)
-      this.#emptied = () => {
-        cancel()
-        resolve()
-      }
-    })
+    await within(this.#clock, graceMs, new Promise<void>((resolve) => (this.#emptied = resolve)))
   }
 
   /** Resolves after a refusal that comes at once has taken effect, so that no later answer hides the gap. */

@@ -1,5 +1,7 @@
 import { createServer, IncomingMessage, ServerResponse, type Server } from 'node:http'
 import type { Socket } from 'node:net'
+import { aliveTimers } from '../common/async/timers.js'
+import { deferred, within } from '../common/async/wait.js'
 import { createDebug } from '../common/debug.js'
 import { refusalOf, Refusal } from './errors.js'
 import { Exchange } from './exchange.js'
@@ -157,16 +159,9 @@ export class Gateway {
     this.#server.close(() => undefined)
     const isOver = (): boolean => this.#sockets.size + this.#guests.size === 0
     if (!isOver()) {
-      await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, lingerMs)
-        for (const each of [...this.#sockets, ...this.#guests]) {
-          each.on('close', () => {
-            if (!isOver()) return
-            clearTimeout(timer)
-            resolve()
-          })
-        }
-      })
+      const { promise, resolve } = deferred()
+      for (const each of [...this.#sockets, ...this.#guests]) each.on('close', () => isOver() && resolve())
+      await within(aliveTimers, lingerMs, promise)
     }
     for (const each of [...this.#sockets, ...this.#guests]) each.destroy()
   }

@@ -1,3 +1,4 @@
+import { within } from '../common/async/wait.js'
 import { createDebug } from '../common/debug.js'
 import type { Clock } from '../common/time/clock.js'
 import type { Dispatcher, QueueInfo } from '../work/index.js'
@@ -46,24 +47,18 @@ export class QueuePoller {
     const startedAt = this.#clock.now()
     this.#nextQueryAt = startedAt + intervalMs
     this.#isPending = true
-    return new Promise((resolve) => {
-      const cancel = this.#clock.after(timeoutMs, () => resolve(undefined))
-      const settle = (counts?: readonly QueueInfo[]): void => {
-        this.#isPending = false
-        cancel()
-        resolve(counts)
-      }
-      const answered = (counts: readonly QueueInfo[]): void => {
-        const now = this.#clock.now()
-        this.#nextQueryAt = Math.max(this.#nextQueryAt, now + Math.min(pauseFactor * (now - startedAt), pauseMsMax))
-        // later readers get an answer that came after the timeout
-        this.#answer = Promise.resolve(counts)
-        settle(counts)
-      }
-      this.#work.queues().then(answered, (error: unknown) => {
-        log('queue engine failed: %O', error)
-        settle()
-      })
-    })
+    const answered = (counts: readonly QueueInfo[]): readonly QueueInfo[] => {
+      const now = this.#clock.now()
+      this.#isPending = false
+      this.#nextQueryAt = Math.max(this.#nextQueryAt, now + Math.min(pauseFactor * (now - startedAt), pauseMsMax))
+      // later readers get an answer that came after the timeout
+      this.#answer = Promise.resolve(counts)
+      return counts
+    }
+    const failed = (error: unknown): undefined => {
+      this.#isPending = false
+      log('queue engine failed: %O', error)
+    }
+    return within(this.#clock, timeoutMs, this.#work.queues().then(answered, failed))
   }
 }

@@ -1,8 +1,7 @@
-import { keepingAlive } from '../common/async/timers.js'
+import { aliveTimers } from '../common/async/timers.js'
 import { within } from '../common/async/wait.js'
 import { toError } from '../common/thrown.js'
 import { describe, isThenable, refuse } from '../common/arguments.js'
-import { systemClock } from '../common/time/clock.js'
 import { warnOnce } from '../common/warnings.js'
 import type { Missing } from '../work/index.js'
 import { Job, type Outcome } from './job.js'
@@ -147,7 +146,7 @@ export async function askLocally(
     (thrown: unknown): Outcome => ({ peer, error: toError(thrown) }),
   )
   // no socket keeps the process alive
-  const first = await within(keepingAlive(systemClock), ttlMs, outcome)
+  const first = await within(aliveTimers, ttlMs, outcome)
   if (first === undefined) return [{ peer, reason: 'ERR_TIMEOUT' }]
   onOutcome(first)
   return []

@@ -1,11 +1,13 @@
 import { open } from 'node:fs/promises'
+import { sleep } from '../../common/async/wait.js'
+import { shuffle } from '../../common/pure/random.js'
 import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
+import { systemRandom } from '../../host/entropy.js'
 import type { Dispatcher, Withdraw } from '../../work/index.js'
 import { type Manifest, manifestHash, type SignedManifest } from './manifest.js'
 import type { StoredVersion, Receiver, Store } from './store.js'
-import { pause } from '../timers.js'
 
 const log = createDebug('telepathine:apps')
 
@@ -49,6 +51,7 @@ export class Distribution {
   readonly #work: Dispatcher
   readonly #store: Store
   readonly #clock: Clock
+  readonly #random = systemRandom()
   /** By the hash of the archive. Bounded by the number of signed versions. */
   readonly #copies = new Map<string, Copies>()
   readonly #restMs: number
@@ -94,7 +97,7 @@ export class Distribution {
     let stored = this.#store.find(hash)
     while (!stored) {
       stored = await this.manifest(hash, holders(), lowest, signal)
-      if (!stored) await pause(this.#clock, pauseMs, signal)
+      if (!stored) await this.#pause(signal)
     }
     await this.getArchive(stored.manifest, holders, signal)
     return stored
@@ -119,7 +122,7 @@ export class Distribution {
     lowest: number | undefined,
     signal: AbortSignal,
   ): Promise<StoredVersion | undefined> {
-    for (const peer of shuffled(peers)) {
+    for (const peer of shuffle(this.#random, [...peers])) {
       const signed = await this.#ask<SignedManifest>(peer, { what: 'manifest', hash }, signal)
       // a wrong manifest is skipped: its sender must not be able to refuse the right one
       if (isSigned(signed) && manifestHash(signed) === hash) return this.#store.verify(signed, lowest)
@@ -142,10 +145,10 @@ export class Distribution {
     await using receiver = await this.#store.receive(manifest)
     while (receiver.bytes < manifest.bytes) {
       const before = receiver.bytes
-      for (const peer of shuffled(holders())) {
+      for (const peer of shuffle(this.#random, [...holders()])) {
         if (receiver.bytes < manifest.bytes) await this.#pull(peer, manifest.sha256, receiver, signal)
       }
-      if (receiver.bytes === before) await pause(this.#clock, pauseMs, signal)
+      if (receiver.bytes === before) await this.#pause(signal)
     }
     await receiver.finish()
   }
@@ -162,7 +165,7 @@ export class Distribution {
   ): Promise<void> {
     const wrong = new Set<string>()
     for (let last = reason; ;) {
-      const left = shuffled(holders()).filter((peer) => !wrong.has(peer))
+      const left = shuffle(this.#random, [...holders()]).filter((peer) => !wrong.has(peer))
       if (left.length === 0) throw last
       for (const peer of left) {
         try {
@@ -174,7 +177,7 @@ export class Distribution {
           last = error
         }
       }
-      await pause(this.#clock, pauseMs, signal)
+      await this.#pause(signal)
     }
   }
 
@@ -257,17 +260,15 @@ export class Distribution {
       copies.restsUntil = now + Math.max(this.#restMs, 2 * (now - begunAt))
     }
   }
+
+  async #pause(signal: AbortSignal): Promise<void> {
+    await sleep(this.#clock, pauseMs, signal)
+    signal.throwIfAborted()
+  }
 }
 
 function isSigned(value: unknown): value is SignedManifest {
   return typeof value === 'object' && value !== null && typeof (value as { text?: unknown }).text === 'string'
-}
-
-function shuffled<T>(items: readonly T[]): T[] {
-  return items
-    .map((item) => ({ item, at: Math.random() }))
-    .sort((a, b) => a.at - b.at)
-    .map(({ item }) => item)
 }
 
 function isDenied(error: unknown): error is TelepathineError {

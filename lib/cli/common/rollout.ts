@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { AppInfo } from '../../apps/index.js'
 import type { PeerClient } from './client.js'
 import { plain, print, type Progress } from './output.js'
@@ -64,7 +65,7 @@ export async function follow(
       const hint = 'the peers continue without this command'
       throw new Error(`not done after ${timeoutMs / 1_000} s on ${late.join(', ')}; ${hint}`)
     }
-    await new Promise((resolve) => setTimeout(resolve, pollMs))
+    await sleep(pollMs)
   }
 }
 

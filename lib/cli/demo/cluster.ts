@@ -1,6 +1,8 @@
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
+import { aliveTimers } from '../../common/async/timers.js'
+import { within } from '../../common/async/wait.js'
 import { packagedProgram } from '../../common/packaged.js'
 import { now, type Order, type Report } from './report.js'
 
@@ -65,13 +67,7 @@ export class PeerProcess {
       const found = this.#reports.find((report) => report.at >= since && test(report))
       const leftMs = deadline - now()
       if (found || leftMs <= 0 || !this.isRunning) return found
-      await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, leftMs)
-        this.#waiting.add(() => {
-          clearTimeout(timer)
-          resolve()
-        })
-      })
+      await within(aliveTimers, leftMs, new Promise<void>((resolve) => this.#waiting.add(resolve)))
     }
   }
 

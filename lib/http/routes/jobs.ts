@@ -1,5 +1,6 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import { describe } from '../../common/arguments.js'
+import { aliveTimers } from '../../common/async/timers.js'
+import { within } from '../../common/async/wait.js'
 import { nearest } from '../../common/options.js'
 import { warnOnce } from '../../common/warnings.js'
 import { TelepathineError } from '../../common/errors.js'
@@ -181,9 +182,7 @@ function messageOf({ peer, value, error }: GatherOutcome): object {
 async function answerStream(task: Task, exchange: Exchange): Promise<void> {
   const messages = task.messages(exchange.signal)
   const first = messages.next()
-  const arrived = new AbortController()
-  const timeout = sleep(firstValueMs, undefined, { signal: arrived.signal }).catch(() => undefined)
-  await Promise.race([first, timeout]).finally(() => arrived.abort())
+  await within(aliveTimers, firstValueMs, first)
   const stream = new MessageStream(exchange)
   try {
     for (let next = await first; ; next = await messages.next()) {

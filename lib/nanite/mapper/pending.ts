@@ -1,4 +1,5 @@
-import { afterLong, type Clock } from '../../common/time/clock.js'
+import { deferred, within } from '../../common/async/wait.js'
+import { type Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Job } from './job.js'
 import type { Order } from './order.js'
@@ -60,17 +61,12 @@ export class PendingOrders {
   }
 
   /** Resolves when the goal is reached, or after `ms`. */
-  until(goal: Goal, ms: number): Promise<void> {
-    return new Promise((resolve) => {
-      const end = (): void => {
-        cancelTimer()
-        this.#waits.delete(wait)
-        resolve()
-      }
-      const wait = { goal, end }
-      const cancelTimer = afterLong(this.#clock, ms, end)
-      this.#waits.add(wait)
-    })
+  async until(goal: Goal, ms: number): Promise<void> {
+    const { promise, resolve: end } = deferred()
+    const wait = { goal, end }
+    this.#waits.add(wait)
+    await within(this.#clock, ms, promise)
+    this.#waits.delete(wait)
   }
 
   endWaits(): void {

@@ -1,5 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { networkInterfaces } from 'node:os'
+import { aliveTimers } from '../../common/async/timers.js'
+import { within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import { TelepathineError } from '../../common/errors.js'
@@ -171,13 +173,7 @@ export class ServerNetwork implements BatchTarget {
   async welcomed(): Promise<void> {
     const isAlone = this.#settings.seeds.every((seed) => canonical(seed) === this.#peer.name)
     if (isAlone || [...this.#servers.values()].some((server) => server.isWelcoming)) return
-    await new Promise<void>((done) => {
-      const timer = setTimeout(done, welcomeMs)
-      this.#onWelcome = () => {
-        clearTimeout(timer)
-        done()
-      }
-    })
+    await within(aliveTimers, welcomeMs, new Promise<void>((done) => (this.#onWelcome = done)))
   }
 
   /** Welcomes a new session of another server. */
