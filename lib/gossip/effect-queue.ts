@@ -9,15 +9,18 @@ export interface ClassTraffic {
   bytes: number
 }
 
+/** New counters for each class. */
+export function noTraffic(): Record<TrafficClass, ClassTraffic> {
+  return { news: { messages: 0, bytes: 0 }, repair: { messages: 0, bytes: 0 }, liveness: { messages: 0, bytes: 0 } }
+}
+
 const nothing: Effects = { sends: [], notices: [], links: undefined, drops: [] }
 
 /** Collects effects until the host drains them. */
 export class EffectQueue {
-  readonly sent: Record<TrafficClass, ClassTraffic> = {
-    news: { messages: 0, bytes: 0 },
-    repair: { messages: 0, bytes: 0 },
-    liveness: { messages: 0, bytes: 0 },
-  }
+  readonly sent = noTraffic()
+  /** Number of calls to `reject`. */
+  rejected = 0
   /** Undefined while there are none, so that idle calls allocate nothing. */
   #effects: Effects | undefined
 
@@ -33,6 +36,12 @@ export class EffectQueue {
 
   notify(notice: Notice): void {
     this.#collected.notices.push(notice)
+  }
+
+  /** Counts and reports a message that was dropped. */
+  reject(from: string, reason: string): void {
+    this.rejected++
+    this.notify({ kind: 'rejected', from, reason })
   }
 
   link(names: readonly string[]): void {

@@ -1,5 +1,6 @@
 import { TelepathineError } from '../common/errors.js'
-import type { Gossip, HeldValue } from '../gossip/gossip.js'
+import type { Gossip } from '../gossip/gossip.js'
+import type { HeldValue } from '../gossip/views.js'
 import type { Clock } from '../common/time/clock.js'
 import { warnOnce } from '../common/warnings.js'
 import { storedKey, userKey } from './names.js'

@@ -1,5 +1,7 @@
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
-import type { Gossip, GossipStats, PeerView, MembershipMessage } from '../gossip/gossip.js'
+import type { Gossip } from '../gossip/gossip.js'
+import type { GossipStats } from '../gossip/stats.js'
+import type { MembershipMessage, PeerView } from '../gossip/views.js'
 import type { Clock } from '../common/time/clock.js'
 import { storedKey, userKey } from './names.js'
 import type { SeedRefusals } from './health/seed-refusals.js'

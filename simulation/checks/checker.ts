@@ -1,5 +1,5 @@
 import type { Notice } from '../../lib/gossip/effects.js'
-import type { PeerView } from '../../lib/gossip/gossip.js'
+import type { PeerView } from '../../lib/gossip/views.js'
 import { Pairs } from './pairs.js'
 import { GroundTruth } from './ground-truth.js'
 import type { TrafficClass } from '../world/traffic.js'

@@ -1,7 +1,8 @@
 import { defaultConfig, type GossipConfig } from '../../lib/gossip/config.js'
 import type { Notice } from '../../lib/gossip/effects.js'
 
-import { Gossip, type PeerView } from '../../lib/gossip/gossip.js'
+import { Gossip } from '../../lib/gossip/gossip.js'
+import type { PeerView } from '../../lib/gossip/views.js'
 import type { LinkDown, TransportHandlers } from '../../lib/net/transport.js'
 import type { VirtualClock } from '../world/clock.js'
 import type { Machine } from '../world/machine.js'

@@ -1,6 +1,6 @@
 import type { SeedFunction } from '../../lib/host/seed-addresses.js'
 import type { Notice } from '../../lib/gossip/effects.js'
-import type { PeerView } from '../../lib/gossip/gossip.js'
+import type { PeerView } from '../../lib/gossip/views.js'
 import { checkStopOptions } from '../../lib/peer/option-checks.js'
 import type { TelepathineOptions } from '../../lib/peer/options.js'
 import type { KnowHandler, Telepathine } from '../../lib/telepathine.js'

@@ -3,7 +3,7 @@ import { promisify } from 'node:util'
 import { join } from 'node:path'
 import t from 'tap'
 import { Simulation } from '../../simulation/index.js'
-import type { PeerView } from '../../lib/gossip/gossip.js'
+import type { PeerView } from '../../lib/gossip/views.js'
 import { Telepathine } from '../../lib/index.js'
 
 t.test('the first run starts real peers, which exchange keys and events', async (t) => {

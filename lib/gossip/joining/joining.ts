@@ -1,7 +1,11 @@
+import type { GossipConfig } from '../config.js'
+import type { EffectQueue } from '../effect-queue.js'
 import { isName } from '../identity.js'
 import type { ListedSeeds } from './listed-seeds.js'
 import { sourcesMax, type JoinProgress, type JoinState, type LogList } from './log-list.js'
 import type { Mesh } from '../membership/mesh.js'
+import type { Requests } from '../spread/requests.js'
+import type { Replication } from '../tables/replication.js'
 import type { Seeds } from './seeds.js'
 
 /** Without an answer or new entries for this long, a peer has joined with what it has, or alone. */
@@ -42,19 +46,14 @@ interface Source {
   pauseMs: number
 }
 
-/** What {@link Joining} uses of its peer. */
-export interface JoiningParts {
+interface Parts {
+  readonly config: GossipConfig
   readonly mesh: Mesh
+  readonly effects: EffectQueue
   readonly seeds: Seeds
   readonly listedSeeds: ListedSeeds
-  readonly forgetAfterMs: number
-  /** Requests a list of logs. Without `withLogs`, the logs themselves are left to the regular exchanges. */
-  ask(address: string, withLogs: boolean, now: number): void
-  /** The deep sum of the own shared tables. */
-  tableSum(): number
-  /** Fetches the shared tables of a peer, unless that is under way. {@link Joining.pulled} follows. */
-  fetch(peer: string): void
-  joined(): void
+  readonly requests: Requests
+  readonly tables: Replication
 }
 
 /**
@@ -69,8 +68,9 @@ export interface JoiningParts {
 export class Joining {
   /** Whether host names of seeds are being looked up. */
   isLookingUp = false
-  readonly #parts: JoiningParts
+  readonly #parts: Parts
   readonly #mesh: Mesh
+  readonly #stoppedMs: number
   /** By address. Beside seeds and their addresses, each answer adds at most `sourcesMax`. */
   readonly #sources = new Map<string, Source>()
   #nextCheck = Infinity
@@ -87,7 +87,9 @@ export class Joining {
   #versionsLeft = 0
   #progressAt = 0
 
-  constructor(parts: JoiningParts) {
+  /** `stoppedMs`: how long the peer was stopped before this start; negative before its first one. */
+  constructor(parts: Parts, stoppedMs: number) {
+    this.#stoppedMs = stoppedMs
     this.#parts = parts
     this.#mesh = parts.mesh
   }
@@ -159,7 +161,8 @@ export class Joining {
     // What a complete source has received since its first list is not from before this peer came.
     if (source.state === 'complete' && list?.state === 'complete' && !this.#hasLostSome()) {
       for (const [id, version] of missing) missing.set(id, Math.min(version, source.missing.get(id) ?? 0))
-    } else if (list !== undefined) source.hasTables = list.tableSum !== 0 && list.tableSum !== this.#parts.tableSum()
+    } else if (list !== undefined)
+      source.hasTables = list.tableSum !== 0 && list.tableSum !== this.#parts.tables.deepSum
     this.#hasMetTables ||= list !== undefined && list.tableSum !== 0
     const state = list?.state ?? (source.state === 'complete' ? 'complete' : 'unlisted')
     if (source.state === 'unlisted' && state === 'unlisted') return
@@ -199,10 +202,10 @@ export class Joining {
   }
 
   /** An address cannot be reached. If a peer is about to start there, it holds nothing yet. */
-  failed(address: string, wasRefused: boolean, now: number): void {
+  failed(address: string, how: 'refused' | 'unreachable', now: number): void {
     if (!this.#mesh.isJoining) return
     // A dial that has timed out may have met a stalled peer.
-    const hasTimedOut = !wasRefused && now >= this.#firstCheckAt + othersMs
+    const hasTimedOut = how === 'unreachable' && now >= this.#firstCheckAt + othersMs
     if (hasTimedOut && now < this.#answersUntil && this.#mesh.named(address) === undefined) return
     const isOwn = this.#parts.seeds.has(address) || this.#parts.listedSeeds.has(address)
     if (!isOwn && !this.#sources.has(address)) return
@@ -239,7 +242,7 @@ export class Joining {
   #fetchTables(awaitsAnswers: boolean): void {
     const sources = [...this.#sources.values()].filter((source) => source.hasTables && !this.#isLost(source))
     const peer = (sources.find(isWhole) ?? (awaitsAnswers ? undefined : sources[0]))?.peer
-    if (peer !== undefined) this.#parts.fetch(peer)
+    if (peer !== undefined) this.#parts.tables.fetch(peer)
   }
 
   /** A late check means that this process was stalled, and could not receive anything. */
@@ -257,7 +260,7 @@ export class Joining {
       source.state = 'complete'
       source.missing = new Map(this.#mesh.members().map((each) => [each.identity.id, each.space?.highestReported ?? 0]))
     }
-    if (this.#isLost(source) && now >= source.answeredAt + this.#parts.forgetAfterMs) giveUp(source)
+    if (this.#isLost(source) && now >= source.answeredAt + this.#parts.config.forgetAfterMs) giveUp(source)
   }
 
   /** Whether a peer with seeds may yet learn of further addresses, or be found by another peer. */
@@ -285,7 +288,9 @@ export class Joining {
     if (this.#hasJoined) return
     this.#hasJoined = true
     this.#isComplete ||= this.#parts.seeds.size === 0
-    this.#parts.joined()
+    const mesh = this.#mesh
+    for (const member of mesh.members()) if (member !== mesh.self) mesh.reunited(member.name, this.#stoppedMs)
+    this.#parts.effects.notify({ kind: 'joined' })
   }
 
   // ---- whom to ask
@@ -358,7 +363,8 @@ export class Joining {
       open++
       // Beside a complete source, a second one would send the same logs again.
       const withLogs = (source.peer === undefined && !hasWhole) || source.state === 'seeking'
-      this.#parts.ask(source.peer ?? address, withLogs, now)
+      if (withLogs) this.#parts.requests.dial(source.peer ?? address, now)
+      else this.#parts.requests.askForList(source.peer ?? address, now)
     }
   }
 
@@ -366,7 +372,7 @@ export class Joining {
   #isAskedByOthers(address: string): boolean {
     const { seeds, listedSeeds } = this.#parts
     if (this.#sources.get(address)?.peer !== undefined) return false
-    if (seeds.has(address)) return !seeds.isJoined(address) && !this.#sources.has(address)
+    if (seeds.has(address)) return !seeds.isJoined(this.#mesh, address) && !this.#sources.has(address)
     return listedSeeds.has(address) && this.#firstAnswerAt === Infinity && this.#mesh.liveCount === 0
   }
 

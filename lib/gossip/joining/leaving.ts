@@ -1,6 +1,10 @@
 import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import type { Exchanges } from '../spread/exchanges.js'
+import type { Requests } from '../spread/requests.js'
+import type { Replication } from '../tables/replication.js'
+import type { Joining } from './joining.js'
 
 /** A peer is asked again after this time. It doubles up to `askAgainMsMax`. */
 const askAgainMs = 20
@@ -20,21 +24,19 @@ interface Question {
   wasLive: boolean
 }
 
-/** What {@link Leaving} uses of its peer. */
-export interface LeavingParts {
+interface Parts {
   readonly mesh: Mesh
-  /** Asks a member how much it holds of the own log. Its answer also requests the rest. */
-  ask(member: Member, overConnection: boolean, now: number): void
-  /** Whether a member may lack values of the shared tables. With `isDeep`, also deletions. */
-  lacksTables(member: Member, isDeep: boolean): boolean
-  /** Asks a member to fetch these, and to confirm that. */
-  handOver(member: Member, overConnection: boolean): void
-  /** Whether there are any. */
+  readonly requests: Requests
+  readonly exchanges: Exchanges
+  readonly tables: Replication
+  readonly joining: Joining
+}
+
+/** What the peer held when it began to leave. */
+interface Holdings {
+  /** Version of the last write of the user; 0: there is none. */
+  readonly writtenVersion: number
   readonly hasTables: boolean
-  /** Whether a seed may still turn out to be a peer. */
-  awaitsSeeds(): boolean
-  /** Whether a newcomer has made contact that is no member yet. */
-  awaitsStrangers(): boolean
 }
 
 /**
@@ -45,9 +47,8 @@ export interface LeavingParts {
  * A peer that falls silent meanwhile is not waited for if another one has confirmed: it gets the log from that one.
  */
 export class Leaving {
-  readonly #parts: LeavingParts
-  /** Version of the last write of the user; 0: there is none. */
-  readonly #writtenVersion: number
+  readonly #parts: Parts
+  readonly #holdings: Holdings
   readonly #since: number
   readonly #until: number
   /** The members that have not confirmed everything. */
@@ -56,9 +57,9 @@ export class Leaving {
   /** The peers that may lack writes; undefined while this peer waits. */
   #unconfirmed: readonly string[] | undefined
 
-  constructor(parts: LeavingParts, writtenVersion: number, now: number, until: number) {
+  constructor(parts: Parts, holdings: Holdings, now: number, until: number) {
     this.#parts = parts
-    this.#writtenVersion = writtenVersion
+    this.#holdings = holdings
     this.#since = now
     this.#until = until
   }
@@ -96,7 +97,7 @@ export class Leaving {
     if (now < this.#nextCheck) return
     const { mesh } = this.#parts
     const { self } = mesh
-    let isKept = this.#writtenVersion === 0 && !this.#parts.hasTables
+    let isKept = this.#holdings.writtenVersion === 0 && !this.#holdings.hasTables
     for (const member of mesh.members()) {
       if (member === self || !member.introduced) continue
       isKept ||= member.isLive && !this.#lacksWrites(member)
@@ -108,8 +109,8 @@ export class Leaving {
     const politeUntil = this.#since + leaveMs
     const lacking = [...this.#questions.keys()].filter((each) => this.#lacksWrites(each) && (each.isLive || !isKept))
     const isAwaited = lacking.some((each) => this.#questions.get(each)?.wasLive === true || now < politeUntil)
-    const isSeeking = !isKept && mesh.liveCount === 0 && this.#parts.awaitsSeeds()
-    const isPolite = (this.isUnheard || this.#parts.awaitsStrangers()) && now < politeUntil
+    const isSeeking = !isKept && mesh.liveCount === 0 && this.#parts.joining.awaitsSeeds
+    const isPolite = (this.isUnheard || this.#parts.exchanges.awaitsStrangers) && now < politeUntil
     if (now >= this.#until || (!isAwaited && !isSeeking && !isPolite)) {
       this.#unconfirmed = lacking.map(({ name }) => name)
       this.#nextCheck = Infinity
@@ -131,7 +132,7 @@ export class Leaving {
   }
 
   #lacksWrites(member: Member): boolean {
-    return member.contact.heldVersion < this.#writtenVersion || this.#parts.lacksTables(member, false)
+    return member.contact.heldVersion < this.#holdings.writtenVersion || this.#parts.tables.mayLack(member, false)
   }
 
   #holdsLog(member: Member): boolean {
@@ -142,7 +143,7 @@ export class Leaving {
   #isSettled(member: Member): boolean {
     const { mesh } = this.#parts
     if (mesh.named(member.name) !== member) return true
-    if (this.#holdsLog(member) && !this.#parts.lacksTables(member, true)) return true
+    if (this.#holdsLog(member) && !this.#parts.tables.mayLack(member, true)) return true
     return member.state === 'left' || (member.state === 'dead' && member.contact.wasRefused)
   }
 
@@ -160,9 +161,10 @@ export class Leaving {
       const offers = this.#holdsLog(member)
       if (now >= question.dueAt || (offers && !question.hasOffered)) {
         const overConnection = !question.hasAnswered && now >= question.firstAt + silentMs
-        if (offers) this.#parts.handOver(member, overConnection)
+        if (offers) this.#parts.tables.handOver(member, overConnection)
         // Its answers also show that it runs.
-        if (!offers || question.hasOffered) this.#parts.ask(member, overConnection, now)
+        if (!offers || question.hasOffered)
+          this.#parts.requests.askForReceipt(member, overConnection ? 'stream' : 'datagram', now)
         question.hasOffered = offers
         question.firstAt = Math.min(question.firstAt, now)
         question.dueAt = now + question.pauseMs

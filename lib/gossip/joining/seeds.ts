@@ -20,9 +20,9 @@ interface Seed {
 /**
  * Addresses to join through. A seed is contacted until it answers, with growing pauses. It is contacted again when its
  * peer has stopped. Added seeds that have departed take turns, so that together they cost as much as one.
+ * `seed-dialler.ts` dials the seeds that are due.
  */
 export class Seeds {
-  readonly #mesh: () => Mesh
   readonly #seeds = new Map<string, Seed>()
   /** When the next seed is due, or Infinity. */
   #nextDue = Infinity
@@ -34,8 +34,7 @@ export class Seeds {
   /** Whether a function lists further addresses. It counts as one seed. */
   hasFunction = false
 
-  constructor(mesh: () => Mesh, forgetAfterMs = Infinity) {
-    this.#mesh = mesh
+  constructor(forgetAfterMs = Infinity) {
     this.#departedMs = Math.min(departedMs, forgetAfterMs)
   }
 
@@ -79,19 +78,19 @@ export class Seeds {
     return this.#seeds.size + Number(this.hasFunction)
   }
 
-  get nextWake(): number {
-    return this.#isJoined && this.#mesh().stopped.size === 0 ? Infinity : this.#nextDue
+  nextWake(mesh: Mesh): number {
+    return this.#isJoined && mesh.stopped.size === 0 ? Infinity : this.#nextDue
   }
 
   /** The seeds to contact now. */
-  due(now: number): string[] {
+  due(mesh: Mesh, now: number): string[] {
     const due: string[] = []
-    if (now < this.nextWake) return due
+    if (now < this.nextWake(mesh)) return due
     this.#nextDue = Infinity
     this.#isJoined = true
     let longestWaiting: Seed | undefined
     for (const seed of this.#seeds.values()) {
-      const isLive = this.#isLive(seed.peer ?? seed.address)
+      const isLive = isLiveIn(mesh, seed.peer ?? seed.address)
       this.#isJoined &&= isLive
       seed.silentSince = isLive ? Infinity : Math.min(seed.silentSince, now)
       if (seed.isAdded && now >= seed.silentSince + this.#departedMs) {
@@ -119,13 +118,8 @@ export class Seeds {
   }
 
   /** Whether the peer behind an address is known and alive. */
-  isJoined(address: string): boolean {
-    return this.#isLive(this.#seeds.get(address)?.peer ?? address)
-  }
-
-  #isLive(name: string): boolean {
-    const mesh = this.#mesh()
-    return name === mesh.self.name || mesh.named(name)?.isLive === true
+  isJoined(mesh: Mesh, address: string): boolean {
+    return isLiveIn(mesh, this.#seeds.get(address)?.peer ?? address)
   }
 
   /** Records that `peer` answered at `address`. */
@@ -136,4 +130,8 @@ export class Seeds {
     seed.pauseMs = retryMsMax
     seed.silentSince = Infinity
   }
+}
+
+function isLiveIn(mesh: Mesh, name: string): boolean {
+  return name === mesh.self.name || mesh.named(name)?.isLive === true
 }

@@ -55,7 +55,7 @@ export class Contact {
   heldChanges = -1
   /** This peer leaves, and the member has confirmed that it holds its tables. */
   holdsTables = false
-  /** This peer has slept since then, and has no later word of it; Infinity: it has. See `waking.ts`. */
+  /** This peer has slept since then, and has not heard of it again; Infinity: it has. See `waking.ts`. */
   unheardSince = Infinity
   /** When it was last reported that entries of its log were left out, by the limit that they exceed. */
   omittedAt: Partial<Record<OmissionCause, number>> | undefined = undefined

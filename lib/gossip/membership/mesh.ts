@@ -20,6 +20,8 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 const recentMs = 3_000
 /** Distinct capability announcements that are shared between members. A cluster has two during an upgrade. */
 const announcementsMax = 16
+/** A cluster with up to this many other live peers is small. */
+const smallCluster = 8
 /** The return of a member is reported after so long without contact. */
 const apartMsMin = 3_600_000
 
@@ -326,6 +328,11 @@ export class Mesh {
     return [...this.#recent.keys()]
   }
 
+  /** The same without this peer, and without the members that digests leave out. */
+  othersRecentlyChanged(now: number): Member[] {
+    return this.recentlyChanged(now).filter((member) => member !== this.self && this.isShared(member, now))
+  }
+
   /** Whether all known members are alive or have left, and no log has changed within `recentMs`. */
   isQuiet(now: number): boolean {
     if (this.recentlyChanged(now).length > 0) return false
@@ -336,6 +343,11 @@ export class Mesh {
   /** Whether digests include a member. Dead members are included for half of `forgetAfterMs`. */
   isShared(member: Member, now: number): boolean {
     return member.introduced && now < member.lostAt + this.#config.forgetAfterMs / 2
+  }
+
+  /** The members that digests include. */
+  sharedMembers(now: number): Member[] {
+    return this.members().filter((member) => this.isShared(member, now))
   }
 
   /** Whether a message that arrives now may be about members that the others have forgotten since it was sent. */
@@ -358,6 +370,15 @@ export class Mesh {
 
   get liveCount(): number {
     return this.rings[0].size - 1
+  }
+
+  get isSmall(): boolean {
+    return this.liveCount <= smallCluster
+  }
+
+  /** The members that have stopped without leaving. */
+  dead(): Member[] {
+    return [...this.stopped].filter((member) => member.state === 'dead')
   }
 
   /** Removes an older incarnation and its keys. */

@@ -1,6 +1,9 @@
 import type { GossipConfig } from '../config.js'
+import type { Heartbeats } from './heartbeats.js'
 import type { Member } from './member.js'
 import type { Mesh } from './mesh.js'
+import type { Turns } from './turns.js'
+import type { Watchlist } from './watchlist.js'
 
 /** How far along the ring a peer stands in for silent observers. */
 const reach = 16
@@ -12,41 +15,52 @@ const reach = 16
 export class StandIn {
   readonly #config: GossipConfig
   readonly #mesh: Mesh
+  readonly #turns: Turns
+  readonly #heartbeats: Heartbeats
+  readonly #watchlist: Watchlist
   /** When to test the own network again, at the earliest. */
   #pausedUntil = -Infinity
   #awaitsEcho = false
 
-  constructor(config: GossipConfig, mesh: Mesh) {
+  constructor(config: GossipConfig, mesh: Mesh, turns: Turns, heartbeats: Heartbeats, watchlist: Watchlist) {
     this.#config = config
     this.#mesh = mesh
+    this.#turns = turns
+    this.#heartbeats = heartbeats
+    this.#watchlist = watchlist
   }
 
-  /** When to ask for an echo: once two `watched` members have been silent for `overdueMs`. */
-  dueAt(watched: readonly Member[], overdueMs: number): number {
-    if (this.#mesh.liveCount <= watched.length) return Infinity
-    return Math.max(this.#pausedUntil, secondSilentSince(watched) + overdueMs)
+  /** When to ask for an echo: once two watched members are overdue. */
+  get dueAt(): number {
+    if (this.#mesh.liveCount <= this.#watchlist.regular.length) return Infinity
+    return Math.max(this.#pausedUntil, this.#twoOverdueAt)
   }
 
-  /** Records the request. Without an echo, this peer may be the one that is cut off, and must not suspect more. */
-  asked(now: number): void {
+  get #twoOverdueAt(): number {
+    return secondSilentSince(this.#watchlist.regular) + this.#turns.overdueMs
+  }
+
+  /** Asks the own observers for an echo. Without one, this peer may be cut off itself, and must not suspect more. */
+  check(now: number): void {
+    if (now < this.dueAt) return
     this.#pausedUntil = now + 2 * this.#config.heartbeatIntervalMs
     this.#awaitsEcho = true
+    for (const member of this.#heartbeats.observers) this.#heartbeats.ping(member, now)
   }
 
-  /** Handles an echo. Returns the further members to watch: the overdue ones may be their only observers. */
-  answered(watched: readonly Member[], overdueMs: number, now: number): Member[] {
-    const isNeeded = this.#awaitsEcho && now >= secondSilentSince(watched) + overdueMs
+  /** Handles an echo. Watches further members: the overdue ones may be their only observers. */
+  answered(now: number): void {
+    const isNeeded = this.#awaitsEcho && now >= this.#twoOverdueAt
     this.#awaitsEcho = false
-    return isNeeded ? this.#mesh.rings[0].preceding(this.#mesh.self, reach) : []
+    if (!isNeeded) return
+    const { rings, self } = this.#mesh
+    for (const member of rings[0].preceding(self, reach)) this.#watchlist.watchForNow(member, now)
   }
 
   /** Whether this peer is one of the first `count` after a suspect that are no suspects themselves. */
   isNeededFor(suspect: Member, count: number): boolean {
-    const {
-      rings: [ring],
-      self,
-    } = this.#mesh
-    return ring
+    const { rings, self } = this.#mesh
+    return rings[0]
       .following(suspect, reach)
       .filter(({ state }) => state === 'alive')
       .slice(0, count)

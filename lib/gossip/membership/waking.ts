@@ -1,4 +1,5 @@
 import type { GossipConfig } from '../config.js'
+import type { Requests } from '../spread/requests.js'
 import type { Member } from './member.js'
 import type { Mesh } from './mesh.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
@@ -17,7 +18,7 @@ const partMs = 100
  */
 export class Waking {
   readonly #mesh: Mesh
-  readonly #ask: (member: Member, now: number) => void
+  readonly #requests: Requests
   /** Shorter pauses are no sleep. */
   readonly #pauseMsMin: number
   #activeAt: number
@@ -27,9 +28,9 @@ export class Waking {
   /** The heartbeat of each unheard member once the waiting messages have been read. */
   readonly #beats = new Map<Member, number>()
 
-  constructor(config: GossipConfig, mesh: Mesh, ask: (member: Member, now: number) => void, now: number) {
+  constructor(config: GossipConfig, mesh: Mesh, requests: Requests, now: number) {
     this.#mesh = mesh
-    this.#ask = ask
+    this.#requests = requests
     this.#pauseMsMin = Math.max(config.forgetAfterMs / 8, 2 * config.heartbeatIntervalMs + backlogMs)
     this.#activeAt = now
   }
@@ -67,7 +68,7 @@ export class Waking {
       this.#toAsk = unheard.filter(({ isLive, contact }) => isLive && contact.unheardSince < Infinity)
       isOver = unheard.length === 0 && now >= this.#mesh.backlog.until
     }
-    for (const member of this.#toAsk.splice(0, thresholds.askedMax)) this.#ask(member, now)
+    for (const member of this.#toAsk.splice(0, thresholds.askedMax)) this.#requests.sendDigest(member, 'regular', now)
     if (this.#toAsk.length > 0) crossings.askedMax++
     if (isOver) this.#beats.clear()
     this.#nextRound = isOver ? Infinity : now + (this.#toAsk.length > 0 ? partMs : roundMs)

@@ -118,6 +118,7 @@ export class Broadcast {
 
   /** Schedules the announcement of a member that contacted this peer first. */
   introduce(member: Member, now: number): void {
+    if (this.#mesh.isWithheld(member, now)) return
     if (this.#newcomers.size === 0) this.#newcomersDue = now + newcomerDelayMs
     this.#newcomers.add(member)
   }
@@ -227,11 +228,8 @@ export class Broadcast {
 
   /** Sends each live peer an arc that ends at that peer. Every release understands it, and relays it to no other. */
   #sendToEach(message: Uint8Array): void {
-    const {
-      rings: [ring],
-      self,
-    } = this.#mesh
-    const arcs = ring.following(self, Infinity).map((head) => ({ head, until: head.identity.places[0] }))
+    const { rings, self } = this.#mesh
+    const arcs = rings[0].following(self, Infinity).map((head) => ({ head, until: head.identity.places[0] }))
     this.#sendToArcs(message, 0, arcs, undefined)
   }
 

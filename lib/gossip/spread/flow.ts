@@ -1,5 +1,6 @@
 import { dropOldest } from '../../common/pure/bounded.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import type { Reader, Writer } from '../wire/bytes.js'
 
 /**
  * Flow control after van Renesse, Dumitriu, Gough and Thomas, "Efficient reconciliation and flow control for
@@ -177,6 +178,19 @@ export class FlowControl {
       if (report.behindMs > behindMs) behind++
     }
     return behind * 2 > heard
+  }
+
+  /** Writes the demand and the rate limit, which each digest and delta carries. */
+  writeRates(writer: Writer, now: number): void {
+    writer.varint(Math.round(this.demand(now)))
+    writer.varint(Math.round(this.#rate))
+  }
+
+  /** Reads those of a partner, and shares the limits with it. */
+  readRates(reader: Reader, now: number): void {
+    const demand = reader.varint()
+    const rate = reader.varint()
+    if (rate > 0) this.share(demand, rate, now)
   }
 
   /**

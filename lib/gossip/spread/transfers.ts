@@ -130,15 +130,15 @@ export class Transfers {
       }
       const end = writer.length + thresholds.introductionBytes
       need.from = this.#sections.write(writer, need.member, 0, end, true, now)
-      if (left(need) > 0) crossings.introductionBytes++
+      if (versionsLeft(need) > 0) crossings.introductionBytes++
       if (writer.length > thresholds.transferBatchBytes) send()
     }
     send()
-    queue.sort((a, b) => left(a) - left(b))
+    queue.sort((a, b) => versionsLeft(a) - versionsLeft(b))
   }
 }
 
-function left(need: Need): number {
+export function versionsLeft(need: Need): number {
   return need.member.maxVersion - need.from
 }
 

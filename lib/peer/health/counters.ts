@@ -1,6 +1,7 @@
 import { Distribution } from '../../common/pure/distribution.js'
 import type { Notice } from '../../gossip/effects.js'
-import type { Gossip, GossipCensus, GossipStats } from '../../gossip/gossip.js'
+import type { Gossip } from '../../gossip/gossip.js'
+import type { GossipCensus, GossipStats } from '../../gossip/stats.js'
 import type { Clock } from '../../common/time/clock.js'
 import { userKey } from '../names.js'
 import type { Traffic, Transport } from '../../net/transport.js'

@@ -1,0 +1,54 @@
+import { TelepathineError } from '../common/errors.js'
+import type { Components } from './components.js'
+import type { GossipConfig } from './config.js'
+import type { EffectQueue } from './effect-queue.js'
+
+type Sender = Pick<Components, 'broadcast' | 'flow'>
+
+/**
+ * Limits the own updates that wait to be sent: it first asks the writer to pause, and then refuses writes. The limits
+ * on sizes are in `state/own-limits.ts`.
+ */
+export class Backpressure {
+  /** How often a writer was asked to pause, and how often a write was refused. */
+  held = 0
+  refused = 0
+  readonly #config: GossipConfig
+  readonly #effects: EffectQueue
+  /** Whether a writer waits for a `drain` notice. */
+  #isSaturated = false
+
+  constructor(config: GossipConfig, effects: EffectQueue) {
+    this.#config = config
+    this.#effects = effects
+  }
+
+  /** Call it before a write. Throws `ERR_OVERLOAD` if `maxBacklogBytes` wait to be sent. */
+  check(sender: Sender | undefined): void {
+    const pending = sender?.broadcast.pendingBytes ?? 0
+    if (pending < this.#config.maxBacklogBytes) return
+    this.#isSaturated = true
+    this.refused++
+    const advice = 'wait for drain when set or say return false'
+    throw new TelepathineError('ERR_OVERLOAD', `${pending} bytes wait to be sent, the most allowed; ${advice}`)
+  }
+
+  /** Call it after a write. If it returns false, the writer should wait for the `drain` notice. */
+  hasRoom(sender: Sender | undefined): boolean {
+    if (sender === undefined || sender.broadcast.pendingBytes < this.#budget(sender)) return true
+    this.#isSaturated = true
+    this.held++
+    return false
+  }
+
+  /** Makes the `drain` notice once half of the budget is free. */
+  tick(sender: Sender): void {
+    if (!this.#isSaturated || sender.broadcast.pendingBytes * 2 >= this.#budget(sender)) return
+    this.#isSaturated = false
+    this.#effects.notify({ kind: 'drain' })
+  }
+
+  #budget({ flow }: Sender): number {
+    return flow.patience(this.#config.sendBudgetBytes)
+  }
+}

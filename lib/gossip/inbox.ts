@@ -1,0 +1,101 @@
+import type { Components } from './components.js'
+import type { GossipConfig } from './config.js'
+import { noTraffic, type EffectQueue, type TrafficClass } from './effect-queue.js'
+import type { Send } from './effects.js'
+import { open } from './spread/outbox.js'
+import { Malformed, type Reader } from './wire/bytes.js'
+import { clusterTag, Message, readHeader, type Header } from './wire/message.js'
+
+/** A broadcast that its sender began this many heartbeats ago is applied, but not relayed. */
+const staleBeats = 20
+
+/** Checks and counts received messages, and passes each to the component for its kind. */
+export class Inbox {
+  readonly received = noTraffic()
+  /** Messages, sections and entries of kinds that only a later release knows. */
+  unknown = 0
+  readonly #config: GossipConfig
+  readonly #effects: EffectQueue
+  readonly #tag: readonly [number, number]
+
+  constructor(config: GossipConfig, effects: EffectQueue) {
+    this.#config = config
+    this.#effects = effects
+    this.#tag = clusterTag(config.cluster)
+  }
+
+  /** Handles one message, or rejects it. Returns false if it changed nothing. */
+  receive(running: Components, bytes: Uint8Array, via: Send['via'], from: string, now: number): boolean {
+    try {
+      const reader = open(bytes, via)
+      if (reader === undefined) throw new Malformed('damaged on the way')
+      const header = readHeader(reader, this.#tag)
+      const forged = typeof header !== 'string' && this.#config.identified && header.name !== from
+      if (typeof header === 'string') this.#effects.reject(from, header)
+      else if (forged) this.#effects.reject(from, `speaks in the name of ${header.name}`)
+      else if (!this.#dispatch(running, reader, header, via, now)) return false
+      this.unknown += reader.unknown
+    } catch (error) {
+      if (!(error instanceof Malformed)) throw error
+      this.#effects.reject(from, error.message)
+    }
+    return true
+  }
+
+  #dispatch(running: Components, reader: Reader, header: Header, via: Send['via'], now: number): boolean {
+    const { mesh, liveness, heartbeats, differences, exchanges, broadcast, sections } = running
+    const named = mesh.named(header.name)
+    if (named === mesh.self) return false
+    const received = this.received[classOf(header.kind)]
+    received.messages++
+    received.bytes += reader.source.length
+    const sender = named?.identity.incarnation === header.incarnation ? named : undefined
+    if (sender !== undefined) liveness.heardFrom(sender, header.beat, now)
+    const isStranger = sender === undefined && (named === undefined || named.identity.incarnation < header.incarnation)
+    switch (header.kind) {
+      case Message.heartbeat:
+        if (sender !== undefined) {
+          const knowledge = heartbeats.receive(reader, header, sender, via)
+          return differences.compareSummary(sender, knowledge, now) || !this.#effects.isEmpty
+        }
+        if (isStranger) differences.missingFrom(header.name, now)
+        break
+      case Message.echo:
+        if (sender !== undefined) liveness.onEcho(reader, sender, via, now)
+        break
+      case Message.digest:
+        exchanges.onDigest(reader, header, sender, via, now)
+        break
+      case Message.delta:
+        exchanges.onDelta(reader, header, sender, via, now)
+        break
+      case Message.news: {
+        if (via === 'datagram') heartbeats.followUp(now)
+        const isFresh = sender === undefined || header.beat >= sender.beat - staleBeats
+        broadcast.receive(reader, isFresh && !mesh.mayBeStale(now), () => {
+          sections.readAll(reader, header.name, now, (outcome) => {
+            differences.expectMore(outcome, via, now)
+            const missing = outcome.gap || (outcome.introduced && outcome.reached < outcome.latest)
+            if (missing) differences.sectionIncomplete(outcome, header.name, now)
+          })
+        })
+        break
+      }
+      case Message.table:
+        running.tables.receive(reader, header.name, sender, via, now)
+        break
+      case Message.omission:
+        if (sender !== undefined) running.omissions.receive(reader, sender)
+        break
+      default:
+        reader.unknown++
+    }
+    return true
+  }
+}
+
+/** Class of traffic that a message counts for. */
+function classOf(kind: number): TrafficClass {
+  if (kind === Message.news) return 'news'
+  return kind === Message.digest || kind === Message.delta || kind === Message.table ? 'repair' : 'liveness'
+}

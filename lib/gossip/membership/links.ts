@@ -1,0 +1,125 @@
+import type { EffectQueue } from '../effect-queue.js'
+import type { Heartbeats } from './heartbeats.js'
+import type { Member } from './member.js'
+import type { Mesh } from './mesh.js'
+
+/** Connections to keep in each direction of the ring, usually and at most. */
+export const connectedUsual = 2
+const connectedMax = 64
+/** Others may leave at the same time. Their leave messages must arrive before their ports refuse a connection. */
+const afterLeaveMs = 30
+/** A peer that leaves closes its connections itself, once its last messages are sent. Later, they are dropped here. */
+const partingMs = 1_000
+/** A connection counts as lagging when bytes have been unanswered for this long. */
+const unansweredMsMin = 1_500
+
+/**
+ * Decides which connections the host keeps and drops, and knows which ones lag.
+ *
+ * The host keeps a connection to each **neighbour**, the nearest peers on the ring. A broken one shows at once that a
+ * process has ended. The peers beyond a dead neighbour may have crashed with it, as may all that were connected to
+ * them. So they are dialled at once. Each death widens the range, which finds any number of them in a few round trips.
+ */
+export class Links {
+  readonly #mesh: Mesh
+  readonly #effects: EffectQueue
+  readonly #heartbeats: Heartbeats
+  #neighbours: ReadonlySet<Member> = new Set()
+  /** Neighbours that died since the last `setNeighbours`. */
+  #deaths = 0
+  #replaceDue = Infinity
+  /** Peers that have left and may still be connected, and since when. */
+  readonly #parting = new Map<string, number>()
+  /** Peers whose connection leaves bytes unanswered, and since when. Bounded by the number of connections. */
+  readonly #unansweredSince = new Map<string, number>()
+
+  constructor(mesh: Mesh, effects: EffectQueue, heartbeats: Heartbeats) {
+    this.#mesh = mesh
+    this.#effects = effects
+    this.#heartbeats = heartbeats
+  }
+
+  // ---- neighbours
+
+  get neighbours(): ReadonlySet<Member> {
+    return this.#neighbours
+  }
+
+  /** Sets the neighbours of a ring that has settled. */
+  setNeighbours(members: readonly Member[]): void {
+    this.#deaths = 0
+    this.#keep(members)
+  }
+
+  /** Called when a member has died or left. */
+  stopped(member: Member, now: number): void {
+    if (!this.#neighbours.has(member)) return
+    const hasDied = member.state === 'dead'
+    if (hasDied) this.#deaths++
+    this.#replaceDue = Math.min(this.#replaceDue, hasDied ? now : now + afterLeaveMs)
+  }
+
+  get nextWake(): number {
+    return this.#replaceDue
+  }
+
+  /** Replaces the neighbours that have stopped. */
+  tick(now: number): void {
+    if (now < this.#replaceDue) return
+    this.#replaceDue = Infinity
+    const { rings, self } = this.#mesh
+    const count = Math.min(connectedMax, connectedUsual * Math.max(1, this.#deaths))
+    const nearest = new Set([...rings[0].following(self, count), ...rings[0].preceding(self, count)])
+    const added = [...nearest].filter((member) => !this.#neighbours.has(member))
+    this.#keep([...this.#neighbours, ...added].filter((member) => member.isLive))
+    // Without a message to send, the host may wait for the other side to dial.
+    for (const { name } of added) this.#heartbeats.askOverConnection(name, now)
+  }
+
+  #keep(members: readonly Member[]): void {
+    this.#neighbours = new Set(members)
+    this.#effects.link([...this.#neighbours].map((member) => member.name))
+  }
+
+  // ---- connections that end
+
+  /** A leave message of this peer has arrived. */
+  parting(peer: string, now: number): void {
+    this.#parting.set(peer, now)
+  }
+
+  /** Drops the connections of peers that have left and have not closed them. */
+  dropParted(now: number): void {
+    for (const [name, since] of this.#parting) {
+      if (now < since + partingMs) continue
+      this.#parting.delete(name)
+      if (this.#mesh.named(name)?.isLive !== true) this.#effects.drop(name)
+    }
+  }
+
+  /** The connection to a peer was replaced or closed. */
+  replaced(peer: string): void {
+    this.#unansweredSince.delete(peer)
+    this.#parting.delete(peer)
+  }
+
+  // ---- connections that lag
+
+  /** Bytes sent over a connection have been unanswered for `ms`. Asks for an echo over the same connection. */
+  unanswered(peer: string, ms: number, now: number): void {
+    if (ms >= unansweredMsMin && !this.#unansweredSince.has(peer)) this.#unansweredSince.set(peer, now - ms)
+    this.#heartbeats.askOverConnection(peer, now)
+  }
+
+  /** An echo has arrived over the connection. */
+  answered(peer: string): void {
+    this.#unansweredSince.delete(peer)
+  }
+
+  /** How long the connection to a peer has left bytes unanswered; 0: it answers. Without `peer`: the longest time. */
+  unansweredMs(now: number, peer?: string): number {
+    const times = this.#unansweredSince
+    const since = peer === undefined ? Math.min(...times.values()) : (times.get(peer) ?? Infinity)
+    return Math.max(0, now - since)
+  }
+}

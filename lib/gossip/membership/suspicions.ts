@@ -1,0 +1,215 @@
+import { shuffle, type Random } from '../../common/pure/random.js'
+import type { GossipConfig } from '../config.js'
+import type { EffectQueue } from '../effect-queue.js'
+import { Kind } from '../state/entry.js'
+import type { Heartbeats } from './heartbeats.js'
+import type { Member, Suspicion } from './member.js'
+import type { Announce } from './membership-entry.js'
+import type { Mesh } from './mesh.js'
+import type { StandIn } from './stand-in.js'
+import type { Turns } from './turns.js'
+import type { Watchlist } from './watchlist.js'
+
+/** Observers that must confirm a suspicion for the shortest timeout (K in Lifeguard). */
+const confirmationsWanted = 2
+/** Bound on the observers counted for one suspicion. */
+const observersMax = 16
+/** So many suspects at once look like a partition. */
+const suspectsInPartition = 3
+/** Peers that are then watched in addition, and for how long no others are. */
+const watchedInPartition = 24
+const partitionMs = 2_000
+
+interface Parts {
+  readonly config: GossipConfig
+  readonly mesh: Mesh
+  readonly effects: EffectQueue
+  readonly random: Random
+  readonly turns: Turns
+  readonly heartbeats: Heartbeats
+  readonly watchlist: Watchlist
+  readonly standIn: StandIn
+  readonly announce: Announce
+}
+
+/**
+ * Keeps the suspicions, from the first report until a higher heartbeat or the timeout ends them.
+ *
+ * Suspicions spread to all peers as entries of the observer's log. Each further observer that confirms one shortens its
+ * timeout (Lifeguard: Dadgar, Phillips, Currey, arXiv 1707.00788). The suspect refutes it with a higher heartbeat.
+ */
+export class Suspicions {
+  readonly #parts: Parts
+  readonly #suspects = new Set<Member>()
+  /** When to look for further peers beyond a partition, at the earliest. */
+  #nextSurvey = -Infinity
+  /** Own heartbeat of the latest refutation. */
+  #refutedBeat = 0
+
+  constructor(parts: Parts) {
+    this.#parts = parts
+  }
+
+  // ---- beginning
+
+  /** Suspects a member that this peer observes, unless it has announced that already. */
+  readonly raise = (member: Member, now: number): void => {
+    if (!this.#isOwn(member.contact.suspicion)) this.#announce(member, this.#parts.turns.latestBeat(member), now)
+  }
+
+  #isOwn(suspicion: Suspicion | undefined): boolean {
+    return suspicion?.observers.has(this.#parts.mesh.self.name) === true
+  }
+
+  #announce(member: Member, beat: number, now: number): void {
+    this.#parts.announce(Kind.suspect, member, beat, now)
+    this.add(member, beat, this.#parts.mesh.self.name, now)
+  }
+
+  /** Records that the observer `by` suspects a member. */
+  add(member: Member, beat: number, by: string, now: number): void {
+    const { effects, watchlist, turns } = this.#parts
+    const contact = member.editContact()
+    if (contact.suspicion === undefined) {
+      contact.suspicion = { since: now, beat, latestBeat: beat, observers: new Set() }
+      member.state = 'suspect'
+      this.#suspects.add(member)
+      if (member.introduced) effects.notify({ kind: 'suspected', peer: member.name, by })
+      watchlist.checkSoon(now)
+    }
+    const { suspicion } = contact
+    turns.confirmed(suspicion, beat, now)
+    if (suspicion.observers.size < observersMax) suspicion.observers.add(by)
+    if (now >= this.#nextSurvey && this.#looksPartitioned()) this.#survey(now)
+  }
+
+  /**
+   * A suspicion by one other observer does not count. A large cluster with losses always has some of these, and each
+   * survey would cause more.
+   */
+  #looksPartitioned(): boolean {
+    let count = 0
+    for (const member of this.#suspects) {
+      const { suspicion } = member.contact
+      const counts = suspicion !== undefined && (suspicion.observers.size > 1 || this.#isOwn(suspicion))
+      if (counts && ++count === suspectsInPartition) return true
+    }
+    return false
+  }
+
+  /** Watches some random peers. In a partition, all observers of a peer can be on its own side. */
+  #survey(now: number): void {
+    const { mesh, random, watchlist } = this.#parts
+    this.#nextSurvey = now + partitionMs
+    const unwatched = mesh.members().filter((member) => member.contact.detector === undefined)
+    for (const member of shuffle(random, unwatched).slice(0, watchedInPartition)) watchlist.watchForNow(member, now)
+  }
+
+  // ---- timeout
+
+  /**
+   * Calls `timedOut` for each suspect that is now dead. `isOwn`: this peer is among the observers that suspect it.
+   *
+   * @returns whether there was any suspect
+   */
+  check(now: number, timedOut: (member: Member, isOwn: boolean, now: number) => void): boolean {
+    let hasSuspects = false
+    for (const member of this.#suspects) {
+      const { suspicion } = member.contact
+      if (suspicion === undefined || !member.isLive) {
+        this.#suspects.delete(member)
+        continue
+      }
+      hasSuspects = true
+      this.#confirmAsStandIn(member, suspicion, now)
+      const isOwn = this.#isOwn(suspicion)
+      // Peers that do not observe the suspect leave the decision to its observers for twice as long.
+      const timeoutMs = this.#timeoutMs(suspicion.observers.size) * (isOwn ? 1 : 2)
+      if (now - suspicion.since >= timeoutMs) timedOut(member, isOwn, now)
+    }
+    return hasSuspects
+  }
+
+  /** Time from suspicion to death with this number of confirming observers (Lifeguard, section IV-B). */
+  #timeoutMs(observers: number): number {
+    const { suspicionMinMs, suspicionMaxMs } = this.#parts.config
+    const wanted = Math.min(confirmationsWanted, Math.max(0, this.#parts.mesh.liveCount - 2))
+    if (wanted === 0) return suspicionMinMs
+    const shrink = Math.log(observers) / Math.log(wanted + 1)
+    return Math.max(suspicionMinMs, suspicionMaxMs - (suspicionMaxMs - suspicionMinMs) * shrink)
+  }
+
+  /** Probes a suspect in place of an observer that is a suspect too. Confirms the suspicion if no answer comes. */
+  #confirmAsStandIn(member: Member, suspicion: Suspicion, now: number): void {
+    const { watchlist, standIn, heartbeats } = this.#parts
+    if (suspicion.observers.size > confirmationsWanted || this.#isOwn(suspicion)) return
+    if (watchlist.regular.includes(member) || !standIn.isNeededFor(member, confirmationsWanted + 1)) return
+    if (suspicion.unansweredSince === undefined) {
+      suspicion.unansweredSince = now
+      heartbeats.probe(member, now)
+    } else if (standIn.canConfirm(suspicion.since, suspicion.unansweredSince, now)) {
+      this.#announce(member, suspicion.beat, now)
+    } else heartbeats.ping(member, now)
+  }
+
+  /** Subtracts an own stall from all suspicions. Some began only after it, with the input that waited. */
+  forgive(stalledMs: number, now: number): void {
+    for (const member of this.#suspects) {
+      const { suspicion } = member.contact
+      if (suspicion === undefined) continue
+      suspicion.since = Math.min(now, suspicion.since + stalledMs)
+      suspicion.unansweredSince = undefined
+    }
+  }
+
+  /** A member was declared dead. */
+  died(member: Member): void {
+    this.#suspects.delete(member)
+  }
+
+  // ---- refutation
+
+  /** Refutes a suspicion of this peer, or its death, with a heartbeat above the one that it names. */
+  refute(beat: number, now: number): void {
+    const { self } = this.#parts.mesh
+    if (this.#refutedBeat > beat) return
+    self.beat = this.#refutedBeat = Math.max(self.beat, beat) + 1
+    this.#parts.announce(Kind.alive, self, self.beat, now)
+  }
+
+  /** Handles the refutation of another peer. */
+  refuted(member: Member, beat: number, now: number): void {
+    member.editContact().refutedBeat = beat
+    this.learnHeartbeat(member, beat, now)
+    // Its heartbeat can be known already, from a message that overtook both the suspicion and the refutation.
+    this.#clearBelow(member, beat)
+    if (member.state === 'dead') this.#parts.watchlist.verify(member, now)
+  }
+
+  /** Learns a heartbeat of a member from any peer. It ends a suspicion or a death that names a lower one. */
+  learnHeartbeat(member: Member, beat: number, now: number): void {
+    if (beat <= member.beat) return
+    this.#parts.watchlist.heard(member, beat - member.beat, now)
+    member.beat = beat
+    this.#clearBelow(member, beat)
+    if (member.state !== 'dead' || beat <= member.contact.deadBeat) return
+    // The member is alive although its connection was refused. Ignore refusals from now on.
+    if (member.contact.wasRefused) member.editContact().ignoresRefusals = true
+    this.#parts.mesh.revive(member, now)
+  }
+
+  /** Another peer claims a heartbeat without a proof. Checks the member if the claim means that it is alive. */
+  learnUnprovenHeartbeat(member: Member, beat: number, now: number): void {
+    if (member.state === 'dead' && beat > member.contact.deadBeat) this.#parts.watchlist.verify(member, now)
+  }
+
+  #clearBelow(member: Member, beat: number): void {
+    const { suspicion } = member.contact
+    if (suspicion === undefined || beat <= suspicion.beat) return
+    member.editContact().suspicion = undefined
+    this.#suspects.delete(member)
+    if (member.state !== 'suspect') return
+    member.state = 'alive'
+    if (member.introduced) this.#parts.effects.notify({ kind: 'trusted', peer: member.name })
+  }
+}

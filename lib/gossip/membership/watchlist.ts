@@ -1,0 +1,121 @@
+import type { GossipConfig } from '../config.js'
+import type { Heartbeats } from './heartbeats.js'
+import type { Member } from './member.js'
+import type { Mesh } from './mesh.js'
+import { PhiAccrualDetector } from './phi.js'
+import type { Turns } from './turns.js'
+
+/** Time between two checks while a heartbeat is late. */
+export const lateCheckMs = 100
+
+/** The members that this peer observes, each with a phi accrual detector. A silent one is probed, then reported. */
+export class Watchlist {
+  /** When to look at the silences next. */
+  nextCheck = 0
+  readonly #config: GossipConfig
+  readonly #mesh: Mesh
+  readonly #turns: Turns
+  readonly #heartbeats: Heartbeats
+  #regular: readonly Member[] = []
+  /** Other peers, watched until their next heartbeat. */
+  readonly #forNow = new Set<Member>()
+
+  constructor(config: GossipConfig, mesh: Mesh, turns: Turns, heartbeats: Heartbeats) {
+    this.#config = config
+    this.#mesh = mesh
+    this.#turns = turns
+    this.#heartbeats = heartbeats
+  }
+
+  /** Peers that precede this one on the ring, and send it their heartbeats. At most `observers`. */
+  get regular(): readonly Member[] {
+    return this.#regular
+  }
+
+  setRegular(members: readonly Member[], now: number): void {
+    for (const member of this.#regular) {
+      if (!members.includes(member) && !member.contact.watchedForNow) member.editContact().detector = undefined
+    }
+    for (const member of members) this.#watch(member, now)
+    this.#regular = members
+  }
+
+  /** Watches a further member until its next heartbeat, for example because it left an exchange unanswered. */
+  watchForNow(member: Member, now: number): void {
+    if (!member.isLive || member.contact.detector !== undefined || member === this.#mesh.self) return
+    this.#watch(member, now - this.#turns.headStartMs)
+    member.editContact().watchedForNow = true
+    this.#forNow.add(member)
+    this.checkSoon(now)
+  }
+
+  #watch(member: Member, silentSince: number): void {
+    if (member.contact.detector !== undefined) return
+    const { heartbeatIntervalMs: firstIntervalMs, minDeviationMs, acceptablePauseMs } = this.#config
+    const detector = new PhiAccrualDetector({ firstIntervalMs, minDeviationMs, acceptablePauseMs })
+    detector.expect(silentSince)
+    member.editContact().detector = detector
+  }
+
+  /** Another peer disagrees on whether a member is alive. Checks it directly. */
+  verify(member: Member, now: number): void {
+    if (member.isLive) this.watchForNow(member, now)
+    else if (member.state === 'dead' && now - member.contact.probedAt >= this.#config.heartbeatIntervalMs) {
+      this.#heartbeats.ping(member, now)
+    }
+  }
+
+  /** The heartbeat of a member has risen by `beats`. */
+  heard(member: Member, beats: number, now: number): void {
+    const { detector, watchedForNow } = member.contact
+    if (detector !== undefined) this.#turns.record(detector, beats, now)
+    if (!watchedForNow) return
+    const contact = member.editContact()
+    contact.watchedForNow = false
+    this.#forNow.delete(member)
+    if (!this.#regular.includes(member)) contact.detector = undefined
+  }
+
+  /** Whether this peer observes a member whose heartbeat is not overdue. */
+  hearsRegularly(member: Member, now: number): boolean {
+    const heardAt = member.contact.detector?.lastHeartbeat ?? -Infinity
+    return this.#regular.includes(member) && now < heardAt + this.#turns.overdueMs
+  }
+
+  checkSoon(now: number): void {
+    this.nextCheck = Math.min(this.nextCheck, now + lateCheckMs)
+  }
+
+  /**
+   * Probes the silent members, and calls `suspect` for those whose phi has reached the threshold.
+   *
+   * @returns the earliest time at which a heartbeat can be late
+   */
+  check(now: number, suspect: (member: Member, now: number) => void): number {
+    const { heartbeatIntervalMs, acceptablePauseMs, phiThreshold } = this.#config
+    const usualSilenceMs = this.#turns.overdueMs + acceptablePauseMs / 2
+    let lateAt = Infinity
+    for (const list of [this.#regular, this.#forNow]) {
+      for (const member of list) {
+        const { detector, watchedForNow, probedAt } = member.contact
+        if (!member.isLive || detector === undefined) {
+          this.#forNow.delete(member)
+          continue
+        }
+        const quietUntil = (detector.lastHeartbeat ?? now) + usualSilenceMs
+        // A member that is watched for now sends no heartbeats here unless it is asked.
+        lateAt = Math.min(lateAt, watchedForNow ? now : quietUntil)
+        if (now >= quietUntil) {
+          if (now - probedAt >= heartbeatIntervalMs / 2) this.#heartbeats.probe(member, now)
+          if (detector.phi(now - this.#turns.patienceMs) >= phiThreshold) suspect(member, now)
+        } else if (watchedForNow) this.#heartbeats.ping(member, now)
+      }
+    }
+    return lateAt
+  }
+
+  /** Subtracts an own stall from all silences. */
+  forgive(stalledMs: number, now: number): void {
+    for (const { contact } of new Set([...this.#regular, ...this.#forNow])) contact.detector?.forgive(stalledMs, now)
+  }
+}

@@ -1,0 +1,230 @@
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import type { GossipConfig } from '../config.js'
+import type { Send } from '../effects.js'
+import type { HeartbeatSummary } from '../membership/heartbeats.js'
+import type { Member } from '../membership/member.js'
+import type { Mesh } from '../membership/mesh.js'
+import type { Watchlist } from '../membership/watchlist.js'
+import type { DigestEntry } from '../wire/digest.js'
+import type { SectionOutcome } from '../wire/sections.js'
+import type { FlowControl } from './flow.js'
+
+/**
+ * How long a difference may last before it counts as a loss: the missing entries may be on their way. The grace doubles
+ * when a bulk transfer repeats entries that arrived in the meantime, and halves every `graceHalvesMs`.
+ */
+const graceMsMin = 15
+const graceMsMax = 1_000
+const graceHalvesMs = 2_000
+/** Links with a longer grace count as slow. */
+const slowGraceMs = 100
+/** Least pause between two repairs. It doubles while repairs bring nothing new. */
+const repairPauseMsMin = 100
+/** An unanswered request for certain logs is repeated after this time, up to `attemptsMax` times. */
+const retryMs = 100
+const attemptsMax = 3
+/** After each batch of a bulk transfer, more of the same log is expected for this long. */
+const incomingMs = 1_000
+/** After a broadcast over a connection, more of the same log is expected for this long. */
+const moreExpectedMs = 100
+
+/** A reason to begin an exchange. It is checked again at `due`, when the missing entries may have arrived. */
+interface Difference {
+  readonly due: number
+  /** A summary of the partner that this peer never had. */
+  readonly summary?: number
+  /** Logs of which the partner has more. */
+  readonly recent?: readonly DigestEntry[]
+  /** How often these logs were requested without an answer. */
+  readonly attempts?: number
+}
+
+/** A difference that has outlasted its grace. */
+export interface Repair {
+  readonly partner: string
+  readonly difference: Difference
+  /** Ids of the logs to request; undefined: digests must find them. */
+  readonly wants: readonly number[] | undefined
+}
+
+/** Notices that a partner has more than this peer, and decides when that counts as a loss to repair. */
+export class Differences {
+  readonly #config: GossipConfig
+  readonly #mesh: Mesh
+  readonly #flow: FlowControl
+  readonly #watchlist: Watchlist
+  /** By name of the partner. At most `exchangesMax`. */
+  readonly #differences = new Map<string, Difference>()
+  /** Differences with unknown peers since the last regular exchange. At most `strangersMax` are looked into. */
+  #strangersMet = 0
+  #nextRepair = 0
+  #repairPauseMs = repairPauseMsMin
+  #measuredGraceMs = graceMsMin
+  #measuredAt = 0
+
+  constructor(config: GossipConfig, mesh: Mesh, flow: FlowControl, watchlist: Watchlist) {
+    this.#config = config
+    this.#mesh = mesh
+    this.#flow = flow
+    this.#watchlist = watchlist
+  }
+
+  get size(): number {
+    return this.#differences.size
+  }
+
+  // ---- noticing
+
+  /**
+   * Compares the summary in a partner's heartbeat with the own one, and schedules a repair if this peer lacks
+   * something.
+   *
+   * @returns false if both know the same and nothing has changed lately
+   */
+  compareSummary(partner: Member, { summary, recent }: HeartbeatSummary, now: number): boolean {
+    const { name } = partner
+    const isEqual = summary === this.#mesh.summaryValue(now)
+    if (isEqual) partner.editContact().heldVersion = this.#mesh.self.maxVersion
+    if (isEqual && recent.length === 0 && this.#flow.isIdle(now)) return false
+    if (isEqual) this.#flow.reported(name, this.#mesh.self.maxVersion, now)
+    for (const entry of recent) this.reportLag(partner, entry, now)
+    if (isEqual || this.#mesh.summary.passed(summary)) return true
+    const due = now + this.#graceMs(now)
+    for (const entry of recent) this.compareLiveness(entry, now)
+    if (recent.some((entry) => this.isMissingHere(entry, now))) this.#schedule(name, { due, recent })
+    else this.#schedule(name, { due, summary })
+    return true
+  }
+
+  /** Schedules a repair with a partner that has more than this peer. */
+  missingFrom(name: string, now: number): void {
+    this.#schedule(name, { due: now + this.#graceMs(now) })
+  }
+
+  /** Schedules a repair for the gap that a section left, with its sender or with the owner of the log. */
+  sectionIncomplete({ member, onlyOwner, latest }: SectionOutcome, sender: string, now: number): void {
+    if (onlyOwner === undefined || member === undefined) return this.missingFrom(sender, now)
+    const recent = [{ id: member.identity.id, max: latest, gc: 0, alive: member.isLive, incoming: false }]
+    this.#schedule(member.name, { due: now + this.#graceMs(now), recent })
+  }
+
+  #schedule(name: string, difference: Difference): void {
+    const before = this.#differences.get(name)
+    if (before === undefined) {
+      if (this.#differences.size >= thresholds.exchangesMax) return void crossings.exchangesMax++
+      const isStranger = this.#mesh.named(name) === undefined
+      if (isStranger && ++this.#strangersMet > thresholds.strangersMax) return void crossings.strangersMax++
+    }
+    // Keep the earlier time: repeated reasons must not postpone the repair.
+    const due = Math.min(before?.due ?? Infinity, difference.due)
+    this.#differences.set(name, { ...difference, due })
+  }
+
+  /**
+   * Reports to flow control how far a partner knows the own log. A partner that has none of it yet says nothing about
+   * the rate.
+   */
+  reportLag(partner: Member, entry: DigestEntry, now: number): void {
+    if (entry.id !== this.#mesh.self.identity.id || entry.max === 0) return
+    partner.editContact().heldVersion = Math.max(partner.contact.heldVersion, entry.max)
+    this.#flow.reported(partner.name, entry.max, now)
+  }
+
+  /** Checks a member that the partner holds for alive and this peer for dead, or the reverse. */
+  compareLiveness(entry: DigestEntry, now: number): void {
+    const member = this.#mesh.withId(entry.id)
+    if (member === undefined || !member.introduced || member === this.#mesh.self) return
+    if (entry.alive !== member.isLive) this.#watchlist.verify(member, now)
+  }
+
+  /** Whether a partner has more of a log than this peer, and no transfer of it is in progress. */
+  isMissingHere(entry: DigestEntry, now: number): boolean {
+    const member = this.#mesh.withId(entry.id)
+    if (member === undefined) return !this.#mesh.isPast(entry.id)
+    return entry.max > member.maxVersion && member.contact.incomingUntil <= now && member !== this.#mesh.self
+  }
+
+  // ---- entries that are on their way
+
+  /**
+   * After a broadcast over a connection or a slow link, expects more of the same log for a while and requests no
+   * repair. A gap ends that, also for the late batches of a slow relay.
+   */
+  expectMore({ member, gap, reached, latest }: SectionOutcome, via: Send['via'], now: number): void {
+    if (member === undefined) return
+    const { incomingUntil, disorderedVersion } = member.contact
+    if (gap) {
+      if (incomingUntil > now) member.editContact().incomingUntil = -Infinity
+      if (via === 'stream') member.editContact().disorderedVersion = latest
+    } else if (reached >= disorderedVersion && (via === 'stream' || this.#graceMs(now) > slowGraceMs)) {
+      const ms = reached < latest ? incomingMs : Math.max(moreExpectedMs, 2 * this.#graceMs(now))
+      if (now + ms > incomingUntil) member.editContact().incomingUntil = now + ms
+    }
+  }
+
+  /** Handles a section of a delta. The rest of its log is expected if it is part of a bulk transfer. */
+  onDeltaSection(outcome: SectionOutcome, sender: string, via: Send['via'], now: number): void {
+    const { member, gap, reached, latest, doubted } = outcome
+    if (gap) this.sectionIncomplete(outcome, sender, now)
+    // Only an answer distinguishes a peer whose clock went back from a late message.
+    if (doubted !== undefined) this.missingFrom(doubted, now)
+    if (member === undefined) return
+    const until = reached < latest && via === 'stream' ? now + incomingMs : -Infinity
+    if (!gap && member.contact.incomingUntil !== until) member.editContact().incomingUntil = until
+  }
+
+  #graceMs(now: number): number {
+    return Math.max(graceMsMin, this.#measuredGraceMs * 2 ** ((this.#measuredAt - now) / graceHalvesMs))
+  }
+
+  /** A bulk transfer has repeated entries that arrived in the meantime. */
+  repairedTooEarly(now: number): void {
+    this.#measuredGraceMs = Math.min(graceMsMax, this.#graceMs(now) * 2)
+    this.#measuredAt = now
+  }
+
+  // ---- repairs
+
+  get nextWake(): number {
+    if (this.#differences.size === 0) return Infinity
+    let wake = Infinity
+    for (const { due } of this.#differences.values()) wake = Math.min(wake, due)
+    return Math.max(wake, this.#nextRepair)
+  }
+
+  /** Removes and returns the first difference that is due and still there. A pause follows. */
+  takeRepair(now: number): Repair | undefined {
+    if (now < this.#nextRepair) return undefined
+    for (const [partner, difference] of this.#differences) {
+      if (now < difference.due) continue
+      this.#differences.delete(partner)
+      const { summary, recent } = difference
+      if (summary !== undefined && this.#mesh.summary.passed(summary)) continue
+      const wants = recent?.filter((entry) => this.isMissingHere(entry, now)).map((entry) => entry.id)
+      if (wants?.length === 0) continue
+      this.#nextRepair = now + Math.max(this.#repairPauseMs, this.#graceMs(now))
+      return { partner, difference, wants }
+    }
+    return undefined
+  }
+
+  /** Schedules a request for logs again: request and answer are datagrams, and either can be lost. */
+  retry({ partner, difference: { recent = [], attempts = 0 } }: Repair, now: number): void {
+    if (attempts + 1 < attemptsMax) this.#schedule(partner, { due: now + retryMs, recent, attempts: attempts + 1 })
+  }
+
+  /** A delta has brought or requested entries. */
+  repaired(): void {
+    this.#repairPauseMs = repairPauseMsMin
+  }
+
+  /** The answer to a repair was empty. */
+  repairedNothing(): void {
+    this.#repairPauseMs = Math.min(this.#config.gossipIntervalMs, this.#repairPauseMs * 2)
+  }
+
+  /** Called with each regular exchange. */
+  admitStrangers(): void {
+    this.#strangersMet = 0
+  }
+}

@@ -1,0 +1,321 @@
+import { dropOldest } from '../../common/pure/bounded.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import type { GossipConfig } from '../config.js'
+import type { Send } from '../effects.js'
+import { identify } from '../identity.js'
+import type { Joining } from '../joining/joining.js'
+import { readLogList, writeLogList } from '../joining/log-list.js'
+import type { SeedDialler } from '../joining/seed-dialler.js'
+import type { Member } from '../membership/member.js'
+import type { Mesh } from '../membership/mesh.js'
+import { canAdvance, needsResync } from '../state/keyspace.js'
+import type { Replication } from '../tables/replication.js'
+import type { Reader } from '../wire/bytes.js'
+import { entryBytesMax, readEntries, writeEntry, writeUnknown, type DigestEntry } from '../wire/digest.js'
+import { Message, type Header } from '../wire/message.js'
+import type { Sections } from '../wire/sections.js'
+import type { Broadcast } from './broadcast.js'
+import type { Differences } from './differences.js'
+import type { FlowControl } from './flow.js'
+import type { Outbox } from './outbox.js'
+import { digestFlags, type Purpose, type Requests } from './requests.js'
+import { versionsLeft, type Need, type Transfers } from './transfers.js'
+
+/** The receiver of a message, and the route that it prefers. */
+interface Partner {
+  readonly name: string
+  readonly incarnation: number
+  /** Undefined if this incarnation is not known yet. */
+  readonly member: Member | undefined
+  readonly via: Send['via']
+}
+
+interface Delta {
+  /** Token of the exchange; 0: the receiver has no open request for it. */
+  readonly token: number
+  /** A `request` must be answered. A `list` is an answer that adds the versions of all logs. */
+  readonly kind: 'request' | 'answer' | 'list'
+  /** The logs to send, and the ids of those to request. */
+  readonly needs: readonly Need[]
+  readonly wants: readonly number[]
+}
+
+/** Positions on the ring between which a digest lists all logs. Equal ones mean the whole ring. */
+interface Range {
+  readonly from: number
+  readonly until: number
+}
+
+interface Parts {
+  readonly config: GossipConfig
+  readonly mesh: Mesh
+  readonly outbox: Outbox
+  readonly sections: Sections
+  readonly transfers: Transfers
+  readonly broadcast: Broadcast
+  readonly flow: FlowControl
+  readonly tables: Replication
+  readonly requests: Requests
+  readonly differences: Differences
+  readonly joining: Joining
+  readonly dialler: SeedDialler
+  /** Called when a member has answered a request. */
+  answered(member: Member, askedAt: number, now: number): void
+}
+
+/**
+ * Answers the messages of an exchange (scuttlebutt reconciliation, van Renesse et al., LADIS 2008).
+ *
+ *     A                        B
+ *       digest  ─────────────▶    which logs A knows, and how far
+ *              ◀─────────────  delta   what A lacks, and which logs B requests
+ *       delta   ─────────────▶    what B lacks
+ *
+ * A digest begins with a summary: one number for everything its sender knows. If the summaries are equal, the exchange
+ * ends. A digest also lists the logs that changed lately.
+ *
+ * If that list does not explain a difference, the answer is another digest. It adds as many other logs as fit a
+ * datagram, and the next digest continues after them on the ring. Up to about a hundred peers that is all of them. When
+ * a difference persists, and when a peer joins, all logs are compared over a connection.
+ */
+export class Exchanges {
+  readonly #parts: Parts
+  /** Names of unknown peers that contacted this one, which must announce them. At most `exchangesMax`. */
+  readonly #strangers = new Set<string>()
+
+  constructor(parts: Parts) {
+    this.#parts = parts
+  }
+
+  // ---- strangers
+
+  /** Whether a peer has made contact whose log has not arrived yet. It may count itself as joined already. */
+  get awaitsStrangers(): boolean {
+    return [...this.#strangers].some((name) => this.#parts.mesh.named(name)?.isLive !== true)
+  }
+
+  /** Forgets the strangers that another peer has introduced. */
+  forgetIntroduced(): void {
+    for (const name of this.#strangers) if (this.#parts.mesh.named(name)?.isLive === true) this.#strangers.delete(name)
+  }
+
+  /** The connection to a peer has ended. */
+  disconnected(peer: string): void {
+    this.#strangers.delete(peer)
+  }
+
+  // ---- digests
+
+  onDigest(reader: Reader, header: Header, sender: Member | undefined, via: Send['via'], now: number): void {
+    const { mesh, flow, tables, requests, joining, dialler } = this.#parts
+    const token = reader.varint()
+    const flags = reader.u8()
+    const summary = reader.u48()
+    const isAnswer = (flags & digestFlags.answer) !== 0
+    if (isAnswer && dialler.takeProbeAnswer(token, sender, via)) return
+    flow.readRates(reader, now)
+    const entries = readEntries(reader)
+    let range: Range | undefined
+    if ((flags & digestFlags.range) !== 0) {
+      range = { from: reader.u32(), until: reader.u32() }
+      for (const entry of readEntries(reader)) entries.push(entry)
+    }
+    if (isAnswer && sender !== undefined) this.#answered(token, sender, via, now)
+    if ((flags & (digestFlags.joins | digestFlags.tables)) === digestFlags.joins) tables.copyToLog(now)
+    const { needs, wants } = this.#compare(entries, range, header, sender, now)
+    const differs = summary !== mesh.summaryValue(now)
+    if (reader.left >= 4 && sender !== undefined) tables.compare(sender, reader.u32(), !differs, now)
+    const isWhole = range !== undefined && range.from === range.until
+    if (isWhole && sender === undefined && via === 'stream') joining.met(header.name, now)
+    if (!differs && sender !== undefined) sender.editContact().heldVersion = mesh.self.maxVersion
+    const asksReceipt = (flags & digestFlags.receipt) !== 0
+    if (asksReceipt && wants.length === 0) wants.push(identify(header.name, header.incarnation).id)
+    // A receipt must not overtake the report that entries were left out.
+    const route = asksReceipt && sender?.contact.omittedAt !== undefined ? 'stream' : via
+    const partner = { name: header.name, incarnation: header.incarnation, member: sender, via: route }
+    if (needs.length === 0 && wants.length === 0) {
+      if (isAnswer) return
+      if (differs && !isWhole) return this.#send(partner, requests.writeCounterDigest(token, now))
+    }
+    const kind = (flags & digestFlags.joins) !== 0 && via === 'stream' ? 'list' : 'answer'
+    this.#sendDelta(partner, { token: isAnswer ? 0 : token, kind, needs, wants }, now)
+  }
+
+  /** Finds the logs that the partner lacks, unknown and longest ones first, and those that this peer lacks. */
+  #compare(
+    entries: readonly DigestEntry[],
+    range: Range | undefined,
+    header: Header,
+    sender: Member | undefined,
+    now: number,
+  ): { needs: Need[]; wants: number[] } {
+    const { mesh, differences } = this.#parts
+    const needs: Need[] = []
+    const wants = new Set<number>()
+    const listed = new Set<Member>()
+    if (sender === undefined) {
+      const { id } = identify(header.name, header.incarnation)
+      const known = mesh.named(header.name)
+      const isOlder = known !== undefined && known.identity.incarnation > header.incarnation
+      if (!isOlder && !mesh.isForgotten(header.name, header.incarnation, header.beat)) {
+        wants.add(id)
+        this.#strangers.add(header.name)
+        if (dropOldest(this.#strangers, thresholds.exchangesMax)) crossings.exchangesMax++
+      }
+      // The sender does not know that it had a later incarnation, because its clock went back. Its own old log shows
+      // that.
+      if (isOlder) needs.push({ member: known, from: 0 })
+    }
+    for (const entry of entries) {
+      if (differences.isMissingHere(entry, now)) wants.add(entry.id)
+      const member = mesh.withId(entry.id)
+      if (member === undefined || listed.has(member)) continue
+      listed.add(member)
+      differences.compareLiveness(entry, now)
+      if (sender !== undefined) differences.reportLag(sender, entry, now)
+      // The sender owns this log, or another peer is already sending it.
+      const isUseful = member !== sender && !entry.incoming && mesh.isShared(member, now)
+      if (isUseful && canAdvance(member, entry)) needs.push(needOf(member, entry))
+    }
+    if (range !== undefined) {
+      const span = range.from === range.until ? Infinity : (range.until - range.from) >>> 0
+      for (const member of mesh.members()) {
+        if (listed.has(member) || member.name === header.name || !mesh.isShared(member, now)) continue
+        if ((member.identity.places[0] - range.from) >>> 0 < span) needs.push({ member, from: 0 })
+      }
+    }
+    needs.sort((a, b) => Number(b.from === 0) - Number(a.from === 0) || versionsLeft(b) - versionsLeft(a))
+    return { needs, wants: [...wants] }
+  }
+
+  // ---- deltas
+
+  /** Requests certain logs, without comparing digests first. */
+  requestLogs(member: Member, wants: readonly number[], now: number): void {
+    const { name, incarnation } = member.identity
+    const token = this.#parts.requests.open(name, 'repair', now)
+    this.#sendDelta({ name, incarnation, member, via: 'datagram' }, { token, kind: 'request', needs: [], wants }, now)
+  }
+
+  /** Sends the missing logs and requests others. What does not fit a datagram follows as a bulk transfer. */
+  #sendDelta(partner: Partner, delta: Delta, now: number): void {
+    const { config, mesh, outbox, flow, sections, joining, tables, transfers } = this.#parts
+    const needs = delta.needs.filter(({ member }) => !mesh.isWithheld(member, now))
+    const writer = outbox.begin(Message.delta)
+    writer.varint(delta.token)
+    writer.u8(delta.kind === 'request' ? 1 : 0)
+    flow.writeRates(writer, now)
+    const requested = delta.wants.slice(0, Math.floor((config.maxFrameBytes - 1_000) / entryBytesMax))
+    const listBytes = requested.length * entryBytesMax + 10
+    const head = writer.length
+    let fits = listBytes < outbox.datagramBytesMax / 2
+    if (fits) {
+      for (const { member, from } of needs) {
+        const end = outbox.datagramBytesMax - listBytes
+        fits = sections.write(writer, member, from, end, false, now, partner.member) === member.maxVersion
+        if (!fits) break
+      }
+    }
+    if (!fits) writer.truncate(head)
+    sections.end(writer)
+    writer.varint(requested.length)
+    for (const id of requested) {
+      const member = mesh.withId(id)
+      if (member === undefined) writeUnknown(writer, id)
+      else writeEntry(writer, member, now)
+    }
+    if (delta.kind === 'list') {
+      // The partner is not sent the logs of its earlier incarnations, so these are left out.
+      const listed = mesh.sharedMembers(now).filter(({ name }) => name !== partner.name)
+      writeLogList(writer, listed, joining.progress(now), tables.deepSum, now)
+    }
+    this.#send(partner, writer.take())
+    if (!fits) transfers.start(partner.name, needs, now, partner.incarnation)
+  }
+
+  #send({ name, member, via }: Partner, bytes: Uint8Array): void {
+    const { outbox } = this.#parts
+    if (via === 'datagram' && bytes.length <= outbox.datagramBytesMax && outbox.datagramsReach(member)) {
+      outbox.datagram('repair', name, [bytes])
+    } else outbox.stream('repair', name, [bytes])
+  }
+
+  onDelta(reader: Reader, header: Header, sender: Member | undefined, via: Send['via'], now: number): void {
+    const { mesh, flow, requests, differences, dialler } = this.#parts
+    const { name, incarnation } = header
+    const token = reader.varint()
+    const asks = reader.u8() === 1
+    if (!asks && dialler.takeProbeAnswer(token, sender, via)) return
+    if (!asks && requests.get(token)?.partner === name) mesh.admit(name, incarnation)
+    flow.readRates(reader, now)
+    const hasEntries = this.#readSections(reader, name, via, now)
+    const wanted = readEntries(reader)
+    if (mesh.isJoining && !asks) this.#readList(reader, token, name, now)
+    // An unknown sender may have introduced itself in this delta.
+    const from = sender ?? mesh.named(name)
+    const member = from?.identity.incarnation === incarnation ? from : undefined
+    const purpose = asks || from === undefined ? undefined : this.#answered(token, from, via, now)
+    if (hasEntries || wanted.length > 0) {
+      differences.repaired()
+      requests.repaired()
+    } else if (purpose === 'repair') differences.repairedNothing()
+    const needs: Need[] = []
+    const requested = new Set<Member>()
+    for (const entry of wanted) {
+      const owner = mesh.withId(entry.id)
+      if (owner === undefined || owner === from || requested.has(owner)) continue
+      if (owner === mesh.self) {
+        if (member !== undefined) member.editContact().heldVersion = Math.max(member.contact.heldVersion, entry.max)
+        // This is a receipt, and the rest is on its way.
+        if (entry.incoming && !asks) continue
+      }
+      if (!canAdvance(owner, entry)) continue
+      requested.add(owner)
+      needs.push(needOf(owner, entry))
+    }
+    if (needs.length === 0 && !asks) return
+    const answer: Delta = { token: asks ? token : 0, kind: 'answer', needs, wants: [] }
+    this.#sendDelta({ name, incarnation, member, via }, answer, now)
+  }
+
+  /** Applies the sections of a delta. Returns whether they had entries, new or repeated. */
+  #readSections(reader: Reader, sender: string, via: Send['via'], now: number): boolean {
+    const { config, sections, differences, broadcast } = this.#parts
+    let hasNew = false
+    let hasRepeats = false
+    sections.readAll(reader, sender, now, (outcome) => {
+      const { member, advanced, gap, introduced } = outcome
+      if (advanced) hasNew = true
+      else if (member !== undefined && !gap) hasRepeats = true
+      differences.onDeltaSection(outcome, sender, via, now)
+      if (member !== undefined && introduced && this.#strangers.delete(member.name)) broadcast.introduce(member, now)
+    })
+    if (hasRepeats && !hasNew && reader.source.length > config.maxDatagramBytes) differences.repairedTooEarly(now)
+    return hasNew || hasRepeats
+  }
+
+  /** Reads the list of logs that ends the answer to a newcomer. The first release sends none. */
+  #readList(reader: Reader, token: number, name: string, now: number): void {
+    const { requests, joining } = this.#parts
+    const request = requests.get(token)
+    if (reader.left > 0) joining.answered(request?.partner ?? name, name, readLogList(reader), now)
+    else if (request?.purpose === 'join') joining.answered(request.partner, name, undefined, now)
+  }
+
+  /** Closes the request that a message answers, if it is still open, and returns its purpose. */
+  #answered(token: number, from: Member, via: Send['via'], now: number): Purpose | undefined {
+    const { requests, outbox, dialler } = this.#parts
+    const request = requests.get(token)
+    if (request === undefined) return undefined
+    requests.close(token)
+    if (via === 'datagram') outbox.answered(from, now)
+    dialler.answered(request.partner, from)
+    this.#parts.answered(from, request.at, now)
+    return request.purpose
+  }
+}
+
+/** What a partner lacks of a log that it knows as far as `entry`. */
+function needOf(member: Member, { max, gc }: DigestEntry): Need {
+  return { member, from: needsResync(member, max, gc) ? 0 : max }
+}

@@ -1,0 +1,217 @@
+import { dropOldest } from '../../common/pure/bounded.js'
+import type { Random } from '../../common/pure/random.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import type { GossipConfig } from '../config.js'
+import type { Send } from '../effects.js'
+import type { Member } from '../membership/member.js'
+import type { Mesh } from '../membership/mesh.js'
+import type { Watchlist } from '../membership/watchlist.js'
+import type { Replication } from '../tables/replication.js'
+import type { Writer } from '../wire/bytes.js'
+import { entryBytesMax, writeEntries } from '../wire/digest.js'
+import { Message } from '../wire/message.js'
+import type { FlowControl } from './flow.js'
+import type { Outbox } from './outbox.js'
+
+/** An exchange without an answer for this long has failed. Its partner is then watched. */
+const answerMs = 1_000
+/** Exchanges that found a difference but did not repair it, before everything is compared. */
+const failedRepairsMax = 3
+
+/**
+ * `joins`: the answer shall list all logs, so that a new peer knows when it has them. `receipt`: it shall say how much
+ * the partner holds of the sender's log. `tables`: the newcomer fetches shared tables itself.
+ */
+export const digestFlags = { answer: 1, range: 2, joins: 4, receipt: 8, tables: 16 } as const
+
+/**
+ * Why an exchange was begun. `repair`: because of a difference. `join`: for a list of all logs. `probe`: to test whether
+ * datagrams get through to a peer that no connection reaches.
+ */
+export type Purpose = 'regular' | 'repair' | 'join' | 'probe'
+
+/** A request that waits for its answer. */
+export interface OpenRequest {
+  readonly partner: string
+  readonly purpose: Purpose
+  readonly at: number
+}
+
+/** The logs that a digest lists: those that changed lately, as many others as fit a datagram too, or all. */
+type Scope = 'recent' | 'datagram' | 'all'
+
+interface Parts {
+  readonly config: GossipConfig
+  readonly mesh: Mesh
+  readonly outbox: Outbox
+  readonly flow: FlowControl
+  readonly random: Random
+  readonly watchlist: Watchlist
+  readonly tables: Replication
+}
+
+/** Writes and sends the digests that begin exchanges, and keeps each request until it is answered. */
+export class Requests {
+  /** Regular exchanges, repairs, and exchanges of both kinds without an answer. */
+  readonly counts = { regular: 0, pulled: 0, unanswered: 0 }
+  readonly #parts: Parts
+  /** By token, the oldest first. At most `exchangesMax`. */
+  readonly #open = new Map<number, OpenRequest>()
+  #nextToken = 1
+  #failedRepairs = 0
+  /** Position on the ring at which the last range of a digest ended. */
+  #nextPlace: number
+
+  constructor(parts: Parts) {
+    this.#parts = parts
+    this.#nextPlace = parts.random.below(2 ** 32)
+  }
+
+  // ---- open requests
+
+  /** Records a request, and returns the token that its answer repeats. */
+  open(partner: string, purpose: Purpose, now: number): number {
+    const token = this.#nextToken++
+    this.#open.set(token, { partner, purpose, at: now })
+    if (purpose === 'repair') this.counts.pulled++
+    else this.counts.regular++
+    if (dropOldest(this.#open, thresholds.exchangesMax)) crossings.exchangesMax++
+    return token
+  }
+
+  get(token: number): OpenRequest | undefined {
+    return this.#open.get(token)
+  }
+
+  close(token: number): void {
+    this.#open.delete(token)
+  }
+
+  /** Gives up the requests without an answer, and watches their partners. */
+  expire(now: number): void {
+    for (const [token, { partner, at }] of this.#open) {
+      if (at > now - answerMs) break
+      this.#open.delete(token)
+      this.counts.unanswered++
+      const member = this.#parts.mesh.named(partner)
+      if (member !== undefined) this.#parts.watchlist.watchForNow(member, now)
+    }
+  }
+
+  // ---- sending
+
+  /** Begins an exchange with a member. */
+  sendDigest(partner: Member, purpose: 'regular' | 'repair', now: number): void {
+    const { outbox } = this.#parts
+    const bytes = this.#writeDigest(this.open(partner.name, purpose, now), 0, this.#widened('recent'), now)
+    if (bytes.length <= outbox.datagramBytesMax && outbox.datagramsReach(partner)) outbox.asked(partner)
+    outbox.send('repair', partner, [bytes])
+  }
+
+  /** Compares all logs with any address over a connection. A newcomer also asks for the list of logs. */
+  dial(address: string, now: number): void {
+    const joins = this.#parts.mesh.isJoining
+    const token = this.open(address, joins ? 'join' : 'regular', now)
+    const bytes = this.#writeDigest(token, joins ? digestFlags.joins | digestFlags.tables : 0, 'all', now)
+    this.#parts.outbox.stream('repair', address, [bytes])
+  }
+
+  /** Compares all logs with a peer that is not known yet, by datagram if they fit one. */
+  sendFullDigest(address: string, purpose: 'regular' | 'probe', now: number): void {
+    const { config, outbox } = this.#parts
+    const bytes = this.#writeDigest(this.open(address, purpose, now), 0, 'all', now)
+    if (config.udp && bytes.length <= outbox.datagramBytesMax) outbox.datagram('repair', address, [bytes])
+    else outbox.stream('repair', address, [bytes])
+  }
+
+  /** Requests a list of all logs. A partner that can do so sends nothing else. */
+  askForList(address: string, now: number): void {
+    const { mesh, outbox } = this.#parts
+    if (mesh.named(address)?.capabilities?.additions.has('receipts') !== true) return this.dial(address, now)
+    const token = this.open(address, 'join', now)
+    outbox.stream('repair', address, [this.#writeQuestion(token, digestFlags.joins | digestFlags.tables, now)])
+  }
+
+  /** Asks a partner how much it holds of the own log. Its answer also requests the rest. */
+  askForReceipt(partner: Member, via: Send['via'], now: number): void {
+    const { outbox } = this.#parts
+    const parts = [this.#writeQuestion(this.open(partner.name, 'regular', now), 0, now)]
+    if (via === 'stream') outbox.stream('repair', partner.name, parts)
+    else outbox.send('repair', partner, parts)
+  }
+
+  // ---- digests
+
+  /** Writes the answer to a digest whose list did not explain a difference. The own list may. */
+  writeCounterDigest(token: number, now: number): Uint8Array {
+    this.#failedRepairs++
+    return this.#writeDigest(token, digestFlags.answer, this.#widened('datagram'), now)
+  }
+
+  /** A delta has brought or requested entries. */
+  repaired(): void {
+    this.#failedRepairs = 0
+  }
+
+  /** When a difference persists, one digest lists all logs. */
+  #widened(usual: Scope): Scope {
+    if (this.#failedRepairs < failedRepairsMax) return usual
+    this.#failedRepairs = 0
+    return 'all'
+  }
+
+  /**
+   * A digest with the own log alone, which asks for a receipt. Its summary matches none. So an earlier release, which
+   * ignores the flag, either requests that log or lists what it holds.
+   */
+  #writeQuestion(token: number, flags: number, now: number): Uint8Array {
+    const { mesh, outbox, flow } = this.#parts
+    const writer = outbox.begin(Message.digest)
+    writer.varint(token)
+    writer.u8(flags | digestFlags.receipt)
+    writer.u48(0)
+    flow.writeRates(writer, now)
+    writeEntries(writer, [mesh.self], now)
+    return writer.take()
+  }
+
+  #writeDigest(token: number, flags: number, scope: Scope, now: number): Uint8Array {
+    const { mesh, outbox, flow, tables } = this.#parts
+    const writer = outbox.begin(Message.digest)
+    const summary = mesh.summaryValue(now)
+    const room = Math.floor((outbox.datagramBytesMax - writer.length - 60) / entryBytesMax)
+    const recent = mesh.othersRecentlyChanged(now)
+    const listed = scope === 'all' ? [] : recent.reverse().slice(0, room - 1)
+    const rest = scope === 'all' ? Infinity : scope === 'datagram' ? room - 1 - listed.length : 0
+    writer.varint(token)
+    writer.u8(flags | (rest > 0 ? digestFlags.range : 0))
+    writer.u48(summary)
+    flow.writeRates(writer, now)
+    writeEntries(writer, [mesh.self, ...listed], now)
+    if (rest > 0) this.#writeRange(writer, rest, now)
+    const { sum } = tables
+    if (sum !== undefined) writer.u32(sum)
+    return writer.take()
+  }
+
+  /** Lists up to `rest` logs, from where the last digest ended. */
+  #writeRange(writer: Writer, rest: number, now: number): void {
+    const shared = this.#parts.mesh.sharedMembers(now)
+    const whole = shared.length <= rest
+    const place = whole ? shared : this.#inRingOrder(shared)
+    const covered = place.slice(0, rest)
+    const from = whole ? 0 : this.#nextPlace
+    const until = whole ? 0 : (place[rest] as Member).identity.places[0]
+    if (!whole) this.#nextPlace = until
+    writer.u32(from)
+    writer.u32(until)
+    writeEntries(writer, covered, now)
+  }
+
+  /** Members in ring order, beginning where the last digest ended. */
+  #inRingOrder(members: Member[]): Member[] {
+    const start = this.#nextPlace
+    const distance = (member: Member): number => (member.identity.places[0] - start) >>> 0
+    return members.sort((a, b) => distance(a) - distance(b))
+  }
+}
