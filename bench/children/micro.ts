@@ -8,7 +8,8 @@ import { Kind } from '../../lib/gossip/state/entry.js'
 import { Expiry } from '../../lib/gossip/state/expiry.js'
 import { Gossip } from '../../lib/gossip/gossip.js'
 import { identify } from '../../lib/gossip/identity.js'
-import { KeySpace, type KeySpaceListener } from '../../lib/gossip/state/keyspace.js'
+import type { KeySpaceListener } from '../../lib/gossip/state/keyspace.js'
+import { OwnKeySpace } from '../../lib/gossip/state/own-keyspace.js'
 import { Member } from '../../lib/gossip/membership/member.js'
 import { MerkleTree } from '../../lib/gossip/signing/merkle.js'
 import { clusterTag, Message, readHeader, writeHeader } from '../../lib/gossip/wire/message.js'
@@ -41,7 +42,7 @@ const ignoreChanges: KeySpaceListener = {
 const nameOf = (n: number): string => `10.0.${n >> 8}.${n & 255}:9000`
 const memberOf = (n: number): Member => new Member(identify(nameOf(n), 1_700_000_000_000 + n))
 const membersOf = (count: number): Member[] => Array.from({ length: count }, (_, n) => memberOf(n))
-const space = (): KeySpace => new KeySpace(nameOf(0), defaultConfig, new Expiry(), ignoreChanges)
+const space = (): OwnKeySpace => new OwnKeySpace(nameOf(0), defaultConfig, new Expiry(), ignoreChanges)
 const value = Uint8Array.from(encodeValue(payload(7), 1_000))
 
 /** Returns a copy of the bytes that `write` produces. */
@@ -182,11 +183,11 @@ const parts: Record<PartName, () => Work> = {
   },
   'keys: set and expire': () => {
     const expiry = new Expiry()
-    const owner = new KeySpace(nameOf(0), defaultConfig, expiry, ignoreChanges)
+    const owner = new OwnKeySpace(nameOf(0), defaultConfig, expiry, ignoreChanges)
     return (n) => {
       owner.write(Kind.set, keyName(n % 10_000), value, n + 500, n)
       expiry.run(n)
-      return owner.stateBytes
+      return owner.keyed.stateBytes
     }
   },
   merkle: () => {

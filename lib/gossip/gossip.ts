@@ -21,8 +21,8 @@ import { isLibrarys, isShared, Kind } from './state/entry.js'
 import type { Entry } from './state/entry.js'
 import { Expiry } from './state/expiry.js'
 import { decodeFormer, encodeFormer, formerKey, HeardEvents } from './state/heard-events.js'
-import { KeySpace } from './state/keyspace.js'
-import type { KeySpaceListener } from './state/keyspace.js'
+import type { KeySpace, KeySpaceListener } from './state/keyspace.js'
+import { OwnKeySpace } from './state/own-keyspace.js'
 import { checkRoom, checkRoomOfRelease, checkSizes, fitsAsCopy } from './state/own-limits.js'
 import { copyOfValue, valueOf } from './state/value-heap.js'
 import { censusOf, type GossipCensus, type GossipStats } from './stats.js'
@@ -65,7 +65,7 @@ export class Gossip {
   readonly #backpressure: Backpressure
   readonly #seeds: Seeds
   /** The own log. It survives `leave` and `start`. */
-  readonly #own: KeySpace
+  readonly #own: OwnKeySpace
   readonly #heard: HeardEvents
   #running: Components | undefined
   /** Set from the leave message until the peer has stopped. */
@@ -96,7 +96,7 @@ export class Gossip {
     this.#backpressure = new Backpressure(config, this.#effects)
     this.#random = random
     this.#signatureProvider = provider
-    this.#own = new KeySpace('', config, this.#expiry, this.#listener, provider !== undefined)
+    this.#own = new OwnKeySpace('', config, this.#expiry, this.#listener, provider !== undefined)
     this.#seeds = new Seeds(config.forgetAfterMs)
   }
 

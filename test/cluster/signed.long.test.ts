@@ -42,7 +42,7 @@ function forged(sender: string, name: string, incarnation: number, certificates:
   const { self } = mesh
   const value = Uint8Array.from(encodeValue('red', 100, stampBytes))
   new Stamps(() => Date.now() + 1_000).write(value)
-  for (const key of ['', 'a', 'b', 'c', storedKey('colour')]) self.space?.write(Kind.set, key, value, Infinity, 0)
+  for (const key of ['', 'a', 'b', 'c', storedKey('colour')]) self.space?.append(Kind.set, key, value, Infinity, 0)
   const writer = new Writer()
   writeHeader(writer, Message.delta, clusterTag(cluster), { name: sender, incarnation: 1, beat: 1 })
   for (let i = 0; i < 4; i++) writer.u8(0)

@@ -4,7 +4,7 @@ import { Capabilities, encodeCapabilities, ownCapabilities, versions } from '../
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { Kind, reservedKey } from '../../lib/gossip/state/entry.js'
 import { Expiry } from '../../lib/gossip/state/expiry.js'
-import { KeySpace } from '../../lib/gossip/state/keyspace.js'
+import { OwnKeySpace } from '../../lib/gossip/state/own-keyspace.js'
 import { clusterTag, writeHeader } from '../../lib/gossip/wire/message.js'
 import { skipRecords } from '../../lib/gossip/wire/records.js'
 import { systemKey } from '../../lib/peer/names.js'
@@ -94,7 +94,7 @@ const listener = {
   eventsMissed: () => undefined,
   aboutPeer: () => undefined,
 }
-const spaceOf = (): KeySpace => new KeySpace('a:1', defaultConfig, new Expiry(), listener)
+const spaceOf = (): OwnKeySpace => new OwnKeySpace('a:1', defaultConfig, new Expiry(), listener)
 
 /** Two records, the first of a kind that only a later release knows. */
 function laterRecords(): Uint8Array {

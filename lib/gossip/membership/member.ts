@@ -1,6 +1,7 @@
 import type { Capabilities } from '../capabilities.js'
 import type { Identity } from '../identity.js'
-import type { KeySpace, LogPosition } from '../state/keyspace.js'
+import type { KeySpace } from '../state/keyspace.js'
+import type { LogPosition } from '../state/resync.js'
 import type { OmissionCause } from '../state/omissions.js'
 import type { PhiAccrualDetector } from './phi.js'
 

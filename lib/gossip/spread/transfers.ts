@@ -78,7 +78,7 @@ export class Transfers {
         const { maxVersion, gcVersion, identity } = need.member
         // The member was forgotten or replaced. There is nothing left to send.
         if (this.#mesh.withId(identity.id) !== need.member) need.from = Infinity
-        need.releaseTombstones ??= need.member.space?.holdTombstones(now)
+        need.releaseTombstones ??= need.member.space?.keyed.holdTombstones(now)
         // The log's owner collected tombstones that the partner may lack. It must resync.
         if (gcVersion > need.gc && need.from < gcVersion) {
           need.from = 0

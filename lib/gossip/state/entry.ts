@@ -114,3 +114,6 @@ export class Entry {
     return isForNewcomers(this.version, this.sequence)
   }
 }
+
+/** Reads the entries of an empty log. */
+export const noEntries = (): Entry | undefined => undefined

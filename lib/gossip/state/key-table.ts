@@ -130,7 +130,7 @@ export class KeyTable {
   }
 
   /** Turns a stored entry into a tombstone. */
-  entomb(entry: Entry): void {
+  makeTombstone(entry: Entry): void {
     const row = this.#rowOf(entry.key)
     entry.kind = Kind.tombstone
     this.#states.set(row, this.#states.at(row) | Kind.tombstone)

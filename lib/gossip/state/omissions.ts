@@ -1,5 +1,7 @@
-import { textLength } from '../wire/bytes.js'
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { copyBytes, textLength } from '../wire/bytes.js'
+import { Kind, type Entry } from './entry.js'
 
 /** The limits of one peer for a single entry. */
 export interface EntryLimits {
@@ -32,6 +34,19 @@ export interface Omission {
   /** When the entry expires; Infinity: never. */
   readonly deadline: number
   readonly isEvent: boolean
+}
+
+/** `source` holds `length` bytes of a value that has `valueBytes`. */
+export function omissionOf(
+  entry: Entry,
+  source: BorrowedBytes,
+  start: number,
+  length: number,
+  valueBytes: number,
+): Omission {
+  const head = new Uint8Array(Math.min(length, omittedHeadBytes))
+  copyBytes(source, start, start + head.length, head, 0)
+  return { key: entry.key, valueBytes, head, deadline: entry.deadline, isEvent: entry.kind === Kind.event }
 }
 
 /** The limit that an entry exceeds, if any. */

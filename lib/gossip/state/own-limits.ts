@@ -5,7 +5,8 @@ import { capabilitiesKey } from '../capabilities.js'
 import { entryOverheadBytes, libraryBytes, type GossipConfig } from '../config.js'
 import { isLibrarys } from './entry.js'
 import { TelepathineError } from '../../common/errors.js'
-import { sizeOfKeyValue, type KeySpace } from './keyspace.js'
+import { sizeOfKeyValue } from './keyed-entries.js'
+import type { KeySpace } from './keyspace.js'
 
 /**
  * Copies of earlier releases silently drop what exceeds twice their `maxStateBytes`, tombstones and shared entries
@@ -32,9 +33,9 @@ export function checkRoom(
   countsTombstones: () => boolean,
 ): void {
   const added = sizeOfKeyValue(key, value)
-  if (own.stateBytes + added <= maxStateBytes) return
+  if (own.keyed.stateBytes + added <= maxStateBytes) return
   const growth = added - own.sizeOf(key)
-  const tombstoneBytes = own.tombstoneBytes > 0 && countsTombstones() ? own.tombstoneBytes : 0
+  const tombstoneBytes = own.keyed.tombstoneBytes > 0 && countsTombstones() ? own.keyed.tombstoneBytes : 0
   // The announced capabilities do not count towards the user's limit.
   const size = own.valueBytes + tombstoneBytes + growth - own.sizeOf(capabilitiesKey)
   if (growth <= 0 || size <= maxStateBytes + (isLibrarys(key) ? libraryBytes : 0)) return
@@ -50,7 +51,7 @@ export function checkRoomOfRelease(
   now: number,
 ): void {
   const growth = value.length - (own.get(key, now)?.length ?? -entryOverheadBytes - key.length)
-  const size = own.stateBytes + growth
+  const size = own.keyed.stateBytes + growth
   if (growth <= 0 || size <= releasedShare * maxStateBytes) return
   const limit = `peers of release 1.1.0 hold less than twice maxStateBytes, which is ${maxStateBytes}`
   throw tooLarge(`this peer's keys and shared entries would take ${size} bytes; ${limit}`)
@@ -59,7 +60,7 @@ export function checkRoomOfRelease(
 /** Whether a copy of a shared entry fits, and leaves room for the user's writes. Does not throw. */
 export function fitsAsCopy(config: GossipConfig, own: KeySpace, key: string, record: Uint8Array): boolean {
   if (record.length > config.maxValueBytes || textLength(key) > config.maxKeyBytes) return false
-  return own.stateBytes + sizeOfKeyValue(key, record) <= copiesShare * config.maxStateBytes
+  return own.keyed.stateBytes + sizeOfKeyValue(key, record) <= copiesShare * config.maxStateBytes
 }
 
 function tooLarge(message: string): TelepathineError {

@@ -1,5 +1,5 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { copyBytes } from '../wire/bytes.js'
+import { copyBytes, noBytes } from '../wire/bytes.js'
 import { assert } from '../../common/pure/checks.js'
 import { Column } from './columns.js'
 import type { Entry, ValueChunk } from './entry.js'
@@ -165,13 +165,13 @@ function readU32(bytes: Uint8Array, at: number): number {
 /** An entry's value without a copy. It never changes, but keeps its whole chunk in memory. */
 export function valueOf(entry: Entry): Uint8Array {
   const { chunk, offset } = entry
-  if (chunk === undefined) return nothing
+  if (chunk === undefined) return noBytes
   return new Uint8Array(chunk.buffer, chunk.bytes.byteOffset + offset, valueEnd(entry, chunk) - offset)
 }
 
 /** A copy of an entry's value. */
 export function copyOfValue(entry: Entry): Uint8Array {
-  return entry.chunk === undefined ? nothing : entry.chunk.bytes.slice(entry.offset, valueEnd(entry, entry.chunk))
+  return entry.chunk === undefined ? noBytes : entry.chunk.bytes.slice(entry.offset, valueEnd(entry, entry.chunk))
 }
 
 /** Size of an entry's value, without its proof. */
@@ -188,5 +188,3 @@ function valueEnd(entry: Entry, chunk: ValueChunk): number {
 export function tailLength(bytes: Uint8Array, end: number): number {
   return ((bytes[end - 2] as number) << 8) | (bytes[end - 1] as number)
 }
-
-const nothing = new Uint8Array(0)

@@ -1,4 +1,4 @@
-import { decodeText, encodeText, isAscii, textLength } from '../wire/bytes.js'
+import { decodeText, encodeText, isAscii, noBytes, textLength } from '../wire/bytes.js'
 import { entryOverheadBytes, type GossipConfig } from '../config.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Expiry } from '../state/expiry.js'
@@ -117,7 +117,7 @@ export class TableStore {
 
   /** The table of a key in a log; undefined if it names none. */
   ofKey(source: Uint8Array, start: number, end: number): Table | undefined {
-    const latest = this.#latest?.prefixBytes ?? noPrefix
+    const latest = this.#latest?.prefixBytes ?? noBytes
     let same = 0
     while (same < latest.length && source[start + same] === latest[same]) same++
     if (same > 0 && same === latest.length && start + same <= end) return this.#latest
@@ -221,5 +221,3 @@ export class TableStore {
     return count
   }
 }
-
-const noPrefix = new Uint8Array(0)

@@ -7,7 +7,7 @@
  *     4 end     the same for a deletion that stands for an expired value
  *     5 done    the sender's sum of values, and its deep sum
  */
-import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
+import { Malformed, noBytes, type Reader, type Writer } from '../wire/bytes.js'
 import { keyBytesMax } from '../config.js'
 import { isShared } from '../state/entry.js'
 import { nameBytesMax } from '../identity.js'
@@ -89,7 +89,7 @@ export class EntryWriter {
       this.#authors.set(author, (number = this.#authors.size))
       writer.u8(Item.author)
       writer.text(author.name)
-      writer.bytes(author.credential ?? nothing)
+      writer.bytes(author.credential ?? noBytes)
     }
     writer.u8(table.stateAt(row) === State.ended ? Item.end : Item.entry)
     writer.varint(number)
@@ -179,5 +179,3 @@ function readPrefix(reader: Reader): string {
   if (!isShared(prefix) || prefix.indexOf('\0', 2) !== prefix.length - 1) throw new Malformed('not a table')
   return prefix
 }
-
-const nothing = new Uint8Array(0)

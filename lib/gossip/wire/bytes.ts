@@ -14,21 +14,13 @@ export class Malformed extends Error {
   override readonly name = 'Malformed'
 }
 
+export const noBytes = new Uint8Array(0)
+
 /** Largest size of a {@link Writer.varint}. */
 export const varintBytesMax = 8
 
 /** Largest accepted version, heartbeat or incarnation: 2^48 - 1. */
 export const counterMax = 2 ** 48 - 1
-
-/** Size of `n` as a {@link Writer.varint}. */
-export function varintLength(n: number): number {
-  let length = 1
-  while (n >= 0x80) {
-    n = Math.floor(n / 0x80)
-    length++
-  }
-  return length
-}
 
 /** Size of a text as WTF-8. */
 export function textLength(text: string): number {

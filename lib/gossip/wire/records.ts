@@ -1,4 +1,6 @@
-import { counterMax, Malformed, type Reader, type Writer } from './bytes.js'
+/** Reads and writes the records of a delta: one for each entry of a log, then `endOfRecords`. */
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { counterMax, Malformed, noBytes, type Reader, type Writer } from './bytes.js'
 import { type Capabilities, capabilitiesBytesMax, capabilitiesKey } from '../capabilities.js'
 import { keyBytesMax, protocolValueBytesMax } from '../config.js'
 import {
@@ -7,13 +9,15 @@ import {
   kindOfHead,
   omittedEvent,
   omittedSet,
+  reservedKey,
   reservedLength,
   timedFlag,
   type Entry,
 } from '../state/entry.js'
-import type { KeySpaceLimits } from '../state/keyspace.js'
 import type { EntryProofs } from '../signing/log-signature.js'
-import { omittedHeadBytes, type Omission } from '../state/omissions.js'
+import { exceededLimit, omissionOf, omittedHeadBytes } from '../state/omissions.js'
+import type { EntryLimits, Omission, OmissionCause } from '../state/omissions.js'
+import { valueOf } from '../state/value-heap.js'
 
 /** Longer lifetimes are shortened to this, about a thousand years. */
 export const lifetimeMsMax = 2 ** 45
@@ -45,6 +49,15 @@ export function writeRecord(writer: Writer, entry: Entry, previous: number, now:
   else writer.bytes(entry.chunk.bytes, entry.offset, entry.offset + entry.length)
 }
 
+/** What stands for an entry that exceeds the limits of a receiver; undefined if it does not. */
+export function omissionFor(entry: Entry, receiver: EntryLimits): Omission | undefined {
+  // With its proof, the stored value is longer than the one that counts.
+  if (exceededLimit(entry.key, entry.length, receiver) === undefined) return undefined
+  if (entry.kind !== Kind.event && (entry.kind !== Kind.set || isOpening(entry.key))) return undefined
+  const value = valueOf(entry)
+  return exceededLimit(entry.key, value.length, receiver) && omissionOf(entry, value, 0, value.length, value.length)
+}
+
 /** Writes what stands for an entry that the receiver would leave out. It has no proof. */
 export function writeOmission(writer: Writer, entry: Entry, omission: Omission, previous: number, now: number): void {
   const { key, valueBytes, head, deadline } = omission
@@ -58,18 +71,121 @@ export function writeOmission(writer: Writer, entry: Entry, omission: Omission, 
   writer.bytes(head)
 }
 
+/** A record as it has arrived. */
+export interface ReceivedRecord {
+  /** A kind of a later release is read as a `set` of a reserved key. */
+  readonly kind: Kind
+  readonly key: string
+  /** The first byte and the key as they were sent, which a signature covers. */
+  readonly head: number
+  readonly wireKey: string
+  readonly version: number
+  readonly sequence: number
+  /** Remaining lifetime; Infinity: it does not expire. */
+  readonly leftMs: number
+  /** The whole lifetime that the owner signed; otherwise 0. */
+  readonly lifetimeMs: number
+  /** Where the value is in the message. */
+  readonly start: number
+  readonly length: number
+  /** Whether the sender left out all but the first bytes of the value. */
+  readonly isOmitted: boolean
+  /** Size of the whole value. */
+  readonly valueBytes: number
+}
+
+/**
+ * Reads the record after the version `previous`; undefined at the end of the records. Throws {@link Malformed}. With
+ * `proofs` the log is signed, and the caller must read or skip the proof that follows.
+ */
+export function readRecord(
+  reader: Reader,
+  previous: number,
+  limits: Pick<EntryLimits, 'maxValueBytes'>,
+  proofs: EntryProofs | undefined,
+): ReceivedRecord | undefined {
+  const head = reader.u8()
+  if (head === endOfRecords) return undefined
+  const wireKind = kindOfHead(head)
+  const isOmitted = wireKind !== (head & ~timedFlag)
+  const isLater = wireKind > kindMax
+  if (isLater) reader.unknown++
+  const kind = isLater ? Kind.set : (wireKind as Kind)
+  const version = previous + reader.varint()
+  if (version === previous || version > counterMax) throw new Malformed('versions do not rise')
+  const maxKeyBytes = isLater ? keyBytesMax - reservedLength : keyBytesMax
+  const wireKey = kind === Kind.event ? reader.text(maxKeyBytes) : kind < Kind.event ? reader.rareText(maxKeyBytes) : ''
+  const key = isLater ? reservedKey(wireKind, wireKey) : wireKey
+  const sequence = kind === Kind.event ? reader.varint() : 0
+  const sentMs = (head & timedFlag) === 0 ? Infinity : Math.min(reader.varint(), lifetimeMsMax)
+  const hasLifetime = proofs !== undefined && sentMs !== Infinity && !isOmitted
+  const lifetimeMs = hasLifetime ? reader.counter() : 0
+  const leftMs = hasLifetime ? Math.min(sentMs, lifetimeMs) : sentMs
+  const omittedBytes = isOmitted ? reader.counter() : 0
+  const lengthMax = isOmitted ? omittedHeadBytes : isEssential(kind, key) ? essentialBytesMax(limits) : Infinity
+  const length = kind === Kind.tombstone ? 0 : reader.length(lengthMax)
+  const start = reader.skip(length)
+  const valueBytes = isOmitted ? omittedBytes : length
+  return { kind, key, head, wireKey, version, sequence, leftMs, lifetimeMs, start, length, isOmitted, valueBytes }
+}
+
+/** Verifies the proof behind a record, and returns the value with it. An omission has none. Throws {@link Malformed}. */
+export function readProof(reader: Reader, record: ReceivedRecord, proofs: EntryProofs): BorrowedBytes | undefined {
+  if (record.isOmitted) return undefined
+  const { head, version, sequence, lifetimeMs, wireKey, start, length } = record
+  const value = reader.source.subarray(start, start + length)
+  const fields = { kind: head, version, sequence, lifetimeMs, key: wireKey, value }
+  return proofs.read(reader, fields, reader.source, start, start + length)
+}
+
+/** Skips the records of a delta. It still decodes them, because a skipped record can be relayed. */
+export function skipRecords(
+  reader: Reader,
+  limits: Pick<EntryLimits, 'maxValueBytes'>,
+  from = 0,
+  proofs?: EntryProofs,
+): void {
+  let record = readRecord(reader, from, limits, proofs)
+  for (; record !== undefined; record = readRecord(reader, record.version, limits, proofs)) {
+    if (!record.isOmitted) proofs?.skip(reader, record.version)
+  }
+}
+
+/** Which entries a sender may leave out: none, those beyond the limits here, or also those that it lacks itself. */
+export type Leaves = 'none' | 'oversized' | 'any'
+
+/** Why the receiver leaves out a record, if it does. Throws {@link Malformed} if the sender did so without a reason. */
+export function causeOfOmission(
+  record: ReceivedRecord,
+  limits: EntryLimits,
+  leaves: Leaves,
+): OmissionCause | undefined {
+  const { kind, key, valueBytes, isOmitted } = record
+  const isNeeded = isEssential(kind, key)
+  const limit = isNeeded || kind === Kind.tombstone ? undefined : exceededLimit(key, valueBytes, limits)
+  if (!isOmitted) return limit
+  const isAllowed = leaves === 'any' ? !isNeeded : leaves === 'oversized' && limit !== undefined
+  if (!isAllowed) throw new Malformed('leaves out an entry without a reason')
+  return limit ?? 'source'
+}
+
+/** Whether an entry cannot be left out: the opening, and membership messages, which have the empty key. */
+function isEssential(kind: Kind, key: string): boolean {
+  return kind !== Kind.event && isOpening(key)
+}
+
 /** Whether a key belongs to the entries that every log begins with. Users never see these keys. */
 export function isOpening(key: string): boolean {
   return key === '' || key === capabilitiesKey
 }
 
-/** Bound on the value of an entry that cannot be left out: the opening and membership messages. */
-export function essentialBytesMax({ maxValueBytes }: Pick<KeySpaceLimits, 'maxValueBytes'>): number {
+/** Bound on the value of an entry that cannot be left out. */
+export function essentialBytesMax({ maxValueBytes }: Pick<EntryLimits, 'maxValueBytes'>): number {
   return Math.max(maxValueBytes, protocolValueBytesMax)
 }
 
 /**
- * Writes a log that has only its opening, like {@link KeySpace.writeRecords}. Returns the version reached, or `from` if
+ * Writes a log that has only its opening, like `KeySpace.writeRecords`. Returns the version reached, or `from` if
  * nothing fits.
  */
 export function writeOpening(
@@ -109,7 +225,7 @@ function writeFirst(writer: Writer, key: string, value: Uint8Array): void {
  */
 export function readOpening(
   reader: Reader,
-  limits: Pick<KeySpaceLimits, 'maxValueBytes'>,
+  limits: Pick<EntryLimits, 'maxValueBytes'>,
 ): { readonly metadata: Uint8Array; readonly capabilities: Uint8Array | undefined } | undefined {
   const { source, at } = reader
   if (!startsWithMetadata(reader, limits)) return undefined
@@ -118,7 +234,7 @@ export function readOpening(
   const start = reader.skip(length)
   const capabilities = readAnnouncement(reader)
   const isAlone = reader.left > 0 && reader.u8() === endOfRecords
-  if (isAlone) return { metadata: length === 0 ? nothing : source.slice(start, start + length), capabilities }
+  if (isAlone) return { metadata: length === 0 ? noBytes : source.slice(start, start + length), capabilities }
   reader.at = at
   return undefined
 }
@@ -142,7 +258,7 @@ const announcementHead = [Kind.set, 1, capabilitiesKey.length, ...Array.from(cap
  */
 export function startsWithMetadata(
   reader: Reader,
-  limits: Pick<KeySpaceLimits, 'maxValueBytes'>,
+  limits: Pick<EntryLimits, 'maxValueBytes'>,
   proofs?: EntryProofs,
 ): boolean {
   const { source, at, end } = reader
@@ -157,42 +273,4 @@ export function startsWithMetadata(
   }
   reader.at = at
   return true
-}
-
-const nothing = new Uint8Array(0)
-
-/** Skips the records of a delta. Rejects all that {@link KeySpace.readRecords} rejects. */
-export function skipRecords(
-  reader: Reader,
-  limits: Pick<KeySpaceLimits, 'maxValueBytes'>,
-  from = 0,
-  run?: EntryProofs,
-): void {
-  let version = from
-  for (;;) {
-    const head = reader.u8()
-    if (head === endOfRecords) return
-    const kind = kindOfHead(head)
-    const isOmitted = kind !== (head & ~timedFlag)
-    const isLater = kind > kindMax
-    if (isLater) reader.unknown++
-    const previous = version
-    version += reader.varint()
-    if (version === previous || version > counterMax) throw new Malformed('versions do not rise')
-    // Check the text too, because a skipped record can still be relayed.
-    const key = kind <= Kind.event || isLater ? reader.text(keyBytesMax - (isLater ? reservedLength : 0)) : ''
-    if (kind === Kind.event) reader.varint()
-    if ((head & timedFlag) !== 0) {
-      reader.varint()
-      if (run !== undefined && !isOmitted) reader.counter()
-    }
-    if (isOmitted) {
-      reader.counter()
-      reader.skip(reader.length(omittedHeadBytes))
-      continue
-    }
-    const isEssential = !isLater && kind !== Kind.event && isOpening(key)
-    if (kind !== Kind.tombstone) reader.skip(reader.length(isEssential ? essentialBytesMax(limits) : Infinity))
-    run?.skip(reader, version)
-  }
 }

@@ -11,7 +11,7 @@ const dead = { how: 'dead', agoMs: 0 } as const
 const met = (home: Home, incarnation = 1, now = 1_000): Member => {
   const member = home.mesh.getOrAdd(nameOf(1), incarnation, 5, undefined, now) as Member
   home.mesh.introduce(member, bytesOf('metadata'))
-  home.mesh.spaceOf(member, now).write(Kind.set, 'key', bytesOf('value'), Infinity, now)
+  home.mesh.spaceOf(member, now).append(Kind.set, 'key', bytesOf('value'), Infinity, now)
   return member
 }
 
@@ -204,7 +204,7 @@ t.test('a forgotten member leaves nothing in the expiry queue or the summary', a
   const home = new Home()
   const alone = home.mesh.summaryValue(1_000)
   const member = met(home)
-  member.space?.write(Kind.set, 'timed', bytesOf('x'), 2_000, 1_000)
+  member.space?.append(Kind.set, 'timed', bytesOf('x'), 2_000, 1_000)
   home.mesh.markChanged(member, 1_000)
   home.mesh.summaryValue(1_000)
   home.notices()

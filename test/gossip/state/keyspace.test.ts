@@ -5,7 +5,10 @@ import { Malformed, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { defaultConfig, entryOverheadBytes } from '../../../lib/gossip/config.js'
 import { Kind, omittedSet } from '../../../lib/gossip/state/entry.js'
 import { Expiry } from '../../../lib/gossip/state/expiry.js'
-import { sizeOfKeyValue, KeySpace, needsResync, type KeySpaceLimits } from '../../../lib/gossip/state/keyspace.js'
+import { sizeOfKeyValue } from '../../../lib/gossip/state/keyed-entries.js'
+import type { KeySpaceLimits } from '../../../lib/gossip/state/keyspace.js'
+import { OwnKeySpace } from '../../../lib/gossip/state/own-keyspace.js'
+import { needsResync } from '../../../lib/gossip/state/resync.js'
 import { skipRecords } from '../../../lib/gossip/wire/records.js'
 import { valueOf } from '../../../lib/gossip/state/value-heap.js'
 import { holds } from '../../fixtures/holds.js'
@@ -19,11 +22,11 @@ class Held {
   readonly expiry = new Expiry()
   readonly witness = new Witness()
   readonly limits: KeySpaceLimits
-  readonly space: KeySpace
+  readonly space: OwnKeySpace
 
   constructor(limits: Partial<KeySpaceLimits> = {}) {
     this.limits = { ...defaultConfig, tombstoneGraceMs: graceMs, ...limits }
-    this.space = new KeySpace('10.0.0.1:9000', this.limits, this.expiry, this.witness)
+    this.space = new OwnKeySpace('10.0.0.1:9000', this.limits, this.expiry, this.witness)
   }
 
   set(key: string, value: string, deadline = Infinity): void {
@@ -106,10 +109,10 @@ t.test('a key is readable until its deadline, expires once, and leaves a tombsto
   owner.expire(start + 160)
   t.same(owner.reported(), [{ kind: 'expired', key: 'a' }])
   t.equal(owner.space.gcVersion, 0)
-  t.equal(owner.space.stateBytes, entryOverheadBytes + 1)
+  t.equal(owner.space.keyed.stateBytes, entryOverheadBytes + 1)
   owner.expire(start + 160 + graceMs + 16)
   t.equal(owner.space.gcVersion, 1)
-  t.equal(owner.space.stateBytes, 0)
+  t.equal(owner.space.keyed.stateBytes, 0)
   t.same(owner.reported(), [])
 })
 
@@ -210,7 +213,7 @@ t.test('deltas of any size transfer the whole log in order', async () => {
       while (other.follow(owner, start, budget)) assert.ok(other.space.maxVersion > 0)
       assert.deepEqual(other.state(), owner.state())
       assert.equal(other.space.maxVersion, owner.space.maxVersion)
-      assert.equal(other.space.stateBytes, owner.space.stateBytes)
+      assert.equal(other.space.keyed.stateBytes, owner.space.keyed.stateBytes)
       assert.equal(other.space.eventBytes, owner.space.eventBytes)
       const sequences = other.reported().flatMap((one) => (one.kind === 'event' ? one.sequence : []))
       assert.deepEqual(
@@ -327,7 +330,7 @@ t.test('a cleared key space has nothing left to expire', async (t) => {
   owner.space.clear()
   owner.expire(start + 1_000)
   t.same(owner.reported(), [])
-  t.same([owner.space.stateBytes, owner.space.eventBytes], [0, 0])
+  t.same([owner.space.keyed.stateBytes, owner.space.eventBytes], [0, 0])
 })
 
 t.test('a resync', async (t) => {
@@ -386,7 +389,7 @@ t.test('a resync', async (t) => {
     t.same(other.state(), { newer: '4', late: '5' })
     const removed = other.reported().flatMap((one) => (one.kind === 'removed' ? one.key : []))
     t.same(removed.sort(), ['gone', 'same'])
-    t.equal(other.space.stateBytes, owner.space.stateBytes)
+    t.equal(other.space.keyed.stateBytes, owner.space.keyed.stateBytes)
   })
 
   t.test('skips outdated entries from a sender that lags behind', async (t) => {
@@ -545,7 +548,7 @@ t.test('a resync', async (t) => {
     for (const i of [3, 4, 5]) owner.set(`k${i}`, 'x')
     while (other.follow(owner));
     t.same(other.state(), owner.state())
-    t.equal(other.space.stateBytes, owner.space.stateBytes)
+    t.equal(other.space.keyed.stateBytes, owner.space.keyed.stateBytes)
   })
 })
 
@@ -553,12 +556,12 @@ t.test('tombstones are held while the log is sent, up to a time limit', async (t
   const owner = new Held()
   const collected = (key: string, now: number): boolean => {
     owner.expire(now)
-    return owner.space.tombstoneBytes < sizeOfKeyValue(key, bytesOf(''))
+    return owner.space.keyed.tombstoneBytes < sizeOfKeyValue(key, bytesOf(''))
   }
   owner.set('a', '1')
   owner.set('b', '2')
   owner.delete('a')
-  const releases = [owner.space.holdTombstones(start), owner.space.holdTombstones(start)]
+  const releases = [owner.space.keyed.holdTombstones(start), owner.space.keyed.holdTombstones(start)]
   t.notOk(collected('a', start + 2 * graceMs))
   releases[0]?.()
   t.notOk(collected('a', start + 3 * graceMs), 'one transfer is still in progress')
@@ -568,7 +571,7 @@ t.test('tombstones are held while the log is sent, up to a time limit', async (t
   t.equal(owner.space.gcVersion, 3)
   const late = start + 4 * graceMs
   owner.delete('b', late)
-  owner.space.holdTombstones(late)
+  owner.space.keyed.holdTombstones(late)
   t.notOk(collected('b', late + 9 * graceMs))
   t.ok(collected('b', late + 12 * graceMs))
 })
@@ -577,7 +580,7 @@ t.test('a copy drops entries beyond twice maxStateBytes', async (t) => {
   const [owner, other] = [new Held(), new Held({ maxStateBytes: 500 })]
   for (let i = 0; i < 10; i++) owner.set(`k${i}`, 'x')
   other.follow(owner)
-  t.ok(other.space.stateBytes <= 1_000)
+  t.ok(other.space.keyed.stateBytes <= 1_000)
   t.equal(other.space.keys(start).length, 9)
 })
 

@@ -2,17 +2,10 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t, { type Test } from 'tap'
 import { forOneCall } from '../../../lib/common/pure/borrowed.js'
-import {
-  copyBytes,
-  Malformed,
-  Reader,
-  textLength,
-  varintBytesMax,
-  varintLength,
-  Writer,
-} from '../../../lib/gossip/wire/bytes.js'
+import { copyBytes, Malformed, Reader, textLength, varintBytesMax, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { tune } from '../../fixtures/checks.js'
 import { holds } from '../../fixtures/holds.js'
+import { varintLength } from '../fixtures/varint.js'
 
 const written = (write: (writer: Writer) => void): Uint8Array => {
   const writer = new Writer(1)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { counterMax, Reader, varintLength, Writer } from '../../../lib/gossip/wire/bytes.js'
+import { counterMax, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import {
   entryBytesMax,
   entryBytesMin,
@@ -12,6 +12,7 @@ import {
   writeUnknown,
 } from '../../../lib/gossip/wire/digest.js'
 import { holds } from '../../fixtures/holds.js'
+import { varintLength } from '../fixtures/varint.js'
 import { nameOf, stranger } from '../fixtures/members.js'
 
 t.test('an entry survives encoding, within its size bounds', async () => {

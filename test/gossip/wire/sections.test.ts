@@ -275,7 +275,7 @@ t.test("all copies converge to the owner's log, despite losses, repetitions and 
       for (const other of story.others) {
         assert.deepEqual([...other.visible(story.now)].sort(), [...story.owner.visible(story.now)].sort())
         const space = other.home.mesh.spaceOf(other.owner as Member, story.now)
-        assert.equal(space.stateBytes, story.owner.space?.stateBytes, 'stateBytes matches the entries held')
+        assert.equal(space.keyed.stateBytes, story.owner.space?.keyed.stateBytes, 'stateBytes matches the entries held')
         assert.equal(space.eventBytes, 0)
       }
     }),

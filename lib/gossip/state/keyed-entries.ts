@@ -1,0 +1,199 @@
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { entryOverheadBytes } from '../config.js'
+import { noBytes } from '../wire/bytes.js'
+import { isShared, Kind, noEntries, type Entry } from './entry.js'
+import type { Expiry, Timer, TimerOwner } from './expiry.js'
+import { KeyTable } from './key-table.js'
+
+/** Longest time that a transfer can delay the collection of tombstones, as a multiple of their grace. */
+const tombstoneHoldGraces = 10
+
+export interface KeyedLimits {
+  readonly maxStateBytes: number
+  readonly tombstoneGraceMs: number
+  readonly hashSeed: number
+}
+
+/** The log that the entries belong to. */
+export interface KeyedOwner {
+  /** Undefined while the log is not signed. */
+  readonly signature: object | undefined
+  /** The lifetime of a value has ended. The entry still holds the value. */
+  valueExpired(entry: Entry): void
+  /** The entry with this version is about to change or go. */
+  entryReplaced(version: number): void
+  tombstoneCollected(version: number, now: number): void
+}
+
+/**
+ * The values and tombstones of one log, with their sizes and their expiry. A value becomes a tombstone when its
+ * lifetime ends. A tombstone is collected after a grace period, or earlier if there are too many.
+ */
+export class KeyedEntries implements TimerOwner {
+  /** Size of all entries, and of the tombstones and the records of shared tables among them. */
+  stateBytes = 0
+  tombstoneBytes = 0
+  sharedBytes = 0
+  valueCount = 0
+  /** Whether values are stored in the format with a proof. */
+  readonly isSigned: boolean
+  readonly #owner: KeyedOwner
+  readonly #limits: KeyedLimits
+  readonly #expiry: Expiry
+  /** Bounded by `maxStateBytes`: each key counts at least `entryOverheadBytes`. */
+  #table: KeyTable | undefined
+  /** Transfers in progress that delay the collection of tombstones. */
+  #tombstoneHolds: Set<{ readonly until: number }> | undefined
+
+  constructor(owner: KeyedOwner, limits: KeyedLimits, expiry: Expiry, isSigned: boolean) {
+    this.#owner = owner
+    this.#limits = limits
+    this.#expiry = expiry
+    this.isSigned = isSigned
+  }
+
+  // ---- reading; see `KeyTable`
+
+  get size(): number {
+    return this.#table?.size ?? 0
+  }
+
+  get(key: string): Entry | undefined {
+    return this.#table?.get(key)
+  }
+
+  forEach(each: (entry: Entry) => void): void {
+    this.#table?.forEach(each)
+  }
+
+  after(version: number): () => Entry | undefined {
+    return this.#table?.after(version) ?? noEntries
+  }
+
+  unconfirmed(): Entry[] {
+    return this.#table?.unconfirmed() ?? []
+  }
+
+  // ---- writing
+
+  /** Stores an entry in place of the previous one with its key. */
+  replace(before: Entry | undefined, entry: Entry, source: BorrowedBytes, start: number, end: number): void {
+    if (before !== undefined) this.#count(before, -1)
+    this.#table ??= new KeyTable(this.#expiry, this, this.#limits.hashSeed, this.isSigned)
+    this.#table.put(entry, source, start, end)
+    this.#count(entry, 1)
+  }
+
+  replaceValue(entry: Entry, value: BorrowedBytes): void {
+    this.#count(entry, -1)
+    this.#table?.replaceValue(entry, value)
+    this.#count(entry, 1)
+  }
+
+  delete(entry: Entry): void {
+    this.#count(entry, -1)
+    this.#table?.delete(entry)
+  }
+
+  unconfirmAll(): void {
+    this.#table?.unconfirmAll()
+  }
+
+  clear(): void {
+    this.#table?.close()
+    this.#table = undefined
+    this.stateBytes = 0
+    this.tombstoneBytes = 0
+    this.sharedBytes = 0
+    this.valueCount = 0
+  }
+
+  #count(entry: Entry, sign: 1 | -1): void {
+    this.stateBytes += sign * sizeOfEntry(entry)
+    if (entry.kind === Kind.set) this.valueCount += sign
+    if (entry.kind !== Kind.set) this.tombstoneBytes += sign * sizeOfEntry(entry)
+    else if (isShared(entry.key)) this.sharedBytes += sign * sizeOfEntry(entry)
+    if (sign < 0) this.#owner.entryReplaced(entry.version)
+  }
+
+  // ---- expiry
+
+  /** Handles an entry whose deadline has passed: a value becomes a tombstone, and a tombstone is collected. */
+  expire(timer: Timer, now: number): void {
+    const table = this.#table as KeyTable
+    const entry = table.of(timer)
+    if (entry.kind === Kind.set) {
+      this.expireIfDue(entry, now)
+      table.postpone(timer, now + this.#limits.tombstoneGraceMs)
+    } else if (this.#areTombstonesHeld(now)) {
+      table.postpone(timer, now + this.#limits.tombstoneGraceMs / 4)
+    } else this.#collect(entry, now)
+  }
+
+  /** Turns a value into a tombstone if its lifetime has ended. {@link Expiry} can be up to 16 ms late. */
+  expireIfDue(entry: Entry, now: number): void {
+    if (entry.kind !== Kind.set || entry.deadline > now) return
+    this.#owner.valueExpired(entry)
+    this.#count(entry, -1)
+    this.#table?.makeTombstone(entry)
+    this.#count(entry, 1)
+    // The owner signed the value, not its end. So a signed value is kept, and relayed with no time left.
+    if (this.#owner.signature === undefined) this.replaceValue(entry, noBytes)
+  }
+
+  /** If the tombstones exceed their budget, collects a quarter of it early. Copies that lack those must resync. */
+  collectExcess(now: number): void {
+    if (this.tombstoneBytes <= this.#limits.maxStateBytes) return
+    const oldest: Entry[] = []
+    let excess = this.tombstoneBytes - 0.75 * this.#limits.maxStateBytes
+    // The entries from before a resync are the oldest.
+    const unconfirmed = this.unconfirmed().reverse()
+    const next = this.after(0)
+    while (excess > 0) {
+      const entry = unconfirmed.pop() ?? next()
+      if (entry === undefined) break
+      if (entry.kind !== Kind.tombstone) continue
+      oldest.push(entry)
+      excess -= sizeOfEntry(entry)
+    }
+    for (const entry of oldest) this.#collect(entry, now)
+  }
+
+  #collect(tombstone: Entry, now: number): void {
+    this.#owner.tombstoneCollected(tombstone.version, now)
+    this.delete(tombstone)
+  }
+
+  /**
+   * Delays the collection of tombstones while this log is sent to another peer. Without the delay, each tombstone
+   * collected during a long transfer would force the receiver to resync.
+   *
+   * @returns ends the delay; it also ends by itself after `tombstoneHoldGraces`
+   */
+  holdTombstones(now: number): () => void {
+    const hold = { until: now + tombstoneHoldGraces * this.#limits.tombstoneGraceMs }
+    const holds = (this.#tombstoneHolds ??= new Set())
+    holds.add(hold)
+    return () => holds.delete(hold)
+  }
+
+  #areTombstonesHeld(now: number): boolean {
+    for (const { until } of this.#tombstoneHolds ?? []) if (until > now) return true
+    return false
+  }
+}
+
+/** The same as {@link sizeOfEntry} for a value, and 0 otherwise. */
+export function sizeOfValue(entry: Entry | undefined): number {
+  return entry?.kind === Kind.set && !isShared(entry.key) ? sizeOfEntry(entry) : 0
+}
+
+/** What an entry counts towards the bounds. Each character of a key counts as one byte. */
+function sizeOfEntry(entry: Entry): number {
+  return entryOverheadBytes + entry.key.length + entry.length
+}
+
+/** What a key and its value would count towards the bounds. */
+export function sizeOfKeyValue(key: string, value: BorrowedBytes): number {
+  return entryOverheadBytes + key.length + value.length
+}

@@ -1,0 +1,96 @@
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { isOpening, type LogOpening } from '../wire/records.js'
+import { Entry, isForNewcomers, isShared, Kind } from './entry.js'
+import { formerKey } from './heard-events.js'
+import { KeySpace } from './keyspace.js'
+import { copyOfValue } from './value-heap.js'
+
+/** The log of this peer, the only one that it writes: it numbers the entries, and signs them. */
+export class OwnKeySpace extends KeySpace {
+  /** The entries since the last signature. At most `signedBatchMax`. */
+  #unsigned: Entry[] = []
+
+  /**
+   * Appends an entry. The caller has checked the limits. `forNewcomers`: whether an event is also for peers that join
+   * later.
+   */
+  write(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number, forNewcomers = true): Entry {
+    this.keyed.collectExcess(now)
+    if (kind === Kind.event && isForNewcomers(this.maxVersion, this.eventSequence) !== forNewcomers) this.#skipVersion()
+    return this.append(kind, key, value, deadline, now)
+  }
+
+  override append(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number): Entry {
+    const entry = super.append(kind, key, value, deadline, now)
+    this.#signLater(entry)
+    return entry
+  }
+
+  /** Leaves out a version, as if its entry had been replaced. */
+  #skipVersion(): void {
+    this.maxVersion++
+    if (this.signature !== undefined) this.#signLater(new Entry(Kind.tombstone, '', this.maxVersion, 0))
+  }
+
+  #signLater(entry: Entry): void {
+    if (this.signature === undefined || this.#unsigned.push(entry) < thresholds.signedBatchMax) return
+    crossings.signedBatchMax++
+    this.sign()
+  }
+
+  /** Signs the entries since the last signature. Does nothing in clusters without certificates. */
+  override sign(): void {
+    if (this.#unsigned.length === 0) return
+    const entries = this.#unsigned.splice(0)
+    for (const entry of entries) {
+      if (entry.kind > Kind.tombstone) continue
+      const held = this.keyed.get(entry.key)
+      entry.gone = held?.version !== entry.version
+      // A value may have expired since.
+      entry.kind = held?.kind ?? entry.kind
+    }
+    this.signature?.sign(entries, this.eventSequence, (entry, value) => {
+      if (entry.kind > Kind.tombstone) return this.events?.replaceValue(entry.version, value)
+      this.keyed.replaceValue(entry, value)
+      if (entry.kind === Kind.set && isShared(entry.key)) this.listener.shared(this, entry)
+    })
+  }
+
+  /**
+   * Renumbers the entries in force from version 1, for a new incarnation of the owner. Tombstones are dropped. So are
+   * events, unless `former` names the incarnations that have had them: then they keep their numbers.
+   */
+  restart(opening: LogOpening, former: Uint8Array | undefined, now: number): void {
+    const keys: Entry[] = []
+    const next = this.keyed.after(0)
+    for (let entry = next(); entry !== undefined; entry = next()) {
+      if (entry.kind === Kind.set && !isOpening(entry.key) && entry.key !== formerKey) keys.push(entry)
+    }
+    const events = former === undefined ? [] : (this.events?.ofKinds(Kind.event, Kind.event) ?? [])
+    const kept = [...keys, ...events].map((entry) => ({ entry, value: copyOfValue(entry) }))
+    const eventSequence = former === undefined ? 0 : this.eventSequence
+    this.clear()
+    this.maxVersion = 0
+    this.gcVersion = 0
+    this.eventSequence = 0
+    this.writeOpening(opening, now)
+    if (former !== undefined && eventSequence > 0) this.write(Kind.set, formerKey, former, Infinity, now)
+    for (const { entry, value } of kept) {
+      if (entry.kind === Kind.event) this.eventSequence = entry.sequence - 1
+      this.write(entry.kind, entry.key, value, entry.deadline, now, entry.isForNewcomers)
+    }
+    this.eventSequence = eventSequence
+  }
+
+  /** The own log has been sent up to this version; Infinity: there is no peer to send it to. */
+  sent(version: number): void {
+    this.sentVersion = version
+    this.events?.dropOldest(this.limits.maxEventBytes, version)
+  }
+
+  override clear(): void {
+    super.clear()
+    this.#unsigned = []
+  }
+}
