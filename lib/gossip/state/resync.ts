@@ -27,7 +27,7 @@ export function canAdvance(ours: LogPosition, { max, gc }: { readonly max: numbe
 }
 
 /** Whether a copy at (`gc`, `max`) may have missed a tombstone that `ours` has collected. */
-export function needsResync(ours: LogPosition, max: number, gc: number): boolean {
+export function needsResync(ours: Pick<LogPosition, 'gcVersion'>, max: number, gc: number): boolean {
   return max < ours.gcVersion && gc < ours.gcVersion
 }
 

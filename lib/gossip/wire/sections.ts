@@ -1,14 +1,15 @@
 import type { Writer } from './bytes.js'
-import { counterMax, Malformed, Reader } from './bytes.js'
+import { Malformed, Reader } from './bytes.js'
 import type { GossipConfig } from '../config.js'
-import { readOpening, skipRecords, startsWithMetadata, writeOpening } from './records.js'
+import { readOpening, writeOpening } from './records.js'
 import { identify } from '../identity.js'
 import type { Member } from '../membership/member.js'
-import type { Mesh, StoppedState } from '../membership/mesh.js'
-import { readName } from './message.js'
-import { readHeading, EntryProofs, LogSignature } from '../signing/log-signature.js'
+import type { Mesh } from '../membership/mesh.js'
+import { LogSignature } from '../signing/log-signature.js'
 import type { SignatureHeading } from '../signing/log-signature.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { needsResync } from '../state/resync.js'
+import { ParkedSections } from './parked-sections.js'
+import { ReceivedSection } from './received-section.js'
 
 /** Room for the numbers that close a section, and for the end of the message. */
 const closingBytes = 28
@@ -41,13 +42,6 @@ export interface SectionOutcome {
 /** Receives the heartbeats in sections: `beat` is proven, `claimed` is what the sender reported. */
 export type HeartbeatListener = (member: Member, beat: number, claimed: number, now: number) => void
 
-interface Parked {
-  readonly member: Member
-  readonly sender: string
-  readonly from: number
-  readonly bytes: Uint8Array
-}
-
 /**
  * Reads and writes the sections of a message. Each section is a delta of one log:
  *
@@ -64,9 +58,7 @@ export class Sections {
   readonly #mesh: Mesh
   readonly #config: GossipConfig
   readonly #heardOf: HeartbeatListener
-  /** Sections that arrived before earlier entries. Bounded by `parkedMax` and `parkedBytesMax`. */
-  #parked: Parked[] = []
-  #parkedBytes = 0
+  readonly #parked = new ParkedSections()
   /** Highest incarnation of the own name that others know, if above the current one; otherwise 0. */
   higherIncarnation = 0
 
@@ -150,120 +142,119 @@ export class Sections {
   }
 
   #read(reader: Reader, sender: string, now: number): SectionOutcome {
-    const start = reader.at
-    const name = readName(reader)
-    const incarnation = reader.counter()
-    const stopped = readStopped(reader)
-    const beat = reader.counter()
-    const gc = reader.counter()
-    const from = reader.counter()
-    const { self, signatureProvider } = this.#mesh
+    const section = new ReceivedSection(reader, sender, this.#config, this.#mesh.signatureProvider)
+    const { name, incarnation, stopped, from, gc } = section
+    const { self } = this.#mesh
     const known = this.#mesh.named(name)
     const isKnown = known?.identity.incarnation === incarnation
-    const heading = signatureProvider && readHeading(reader, from === 0)
-    const signature = heading && this.#verifyHeading(heading, name, incarnation, known)
-    const isVerified = heading === undefined || signature !== undefined
-    if (known === self && incarnation > self.identity.incarnation && isVerified) {
+    section.trust(section.heading && this.#verifyHeading(section.heading, name, incarnation, known))
+    if (known === self && incarnation > self.identity.incarnation && section.isVerified) {
       this.higherIncarnation = Math.max(this.higherIncarnation, incarnation)
     }
-    const isFromOwner = heading === undefined || name === sender
-    const isReturning = known === undefined && this.#mesh.isPast(identify(name, incarnation).id)
-    const head = signature === undefined ? counterMax : signature.head
-    if (gc > head) throw new Malformed('beyond what its owner signed')
-    const proofs = (): EntryProofs | undefined => heading && new EntryProofs(signature, heading.signedHead)
+    if (gc > section.versionMax) throw new Malformed('beyond what its owner signed')
     // A new member must come with the beginning of its log, which holds its metadata.
-    const canAdd = isVerified && (isKnown || (from === 0 && startsWithMetadata(reader, this.#config, proofs())))
-    // This peer joins, and started later than the owner: all that the log holds is from before its time.
-    const isPast = canAdd && !isKnown && !isReturning && this.#mesh.isJoining && incarnation < self.identity.incarnation
-    const pastVersion = isPast ? this.#peek(reader, from, heading) : undefined
+    if (!section.isVerified || !(isKnown || section.startsWithMetadata())) return this.#ignore(section, known)
+    const pastVersion = !isKnown && this.#isFromThePast(section, known) ? section.peek() : undefined
     // Nothing may throw between adding a member and applying its metadata.
-    const provenBeat = isFromOwner ? beat : heading.signedHead.beat
-    const end = isFromOwner || stopped === undefined ? stopped : { how: 'dead' as const, agoMs: stopped.agoMs }
-    const member = canAdd ? this.#mesh.getOrAdd(name, incarnation, provenBeat, end, now) : undefined
-    if (member === undefined || member === self) {
-      const to = this.#skip(reader, from, heading)
-      const isOlder = known !== undefined && known.identity.incarnation >= incarnation
-      const gap = from > 0 && !isOlder
-      const doubted = stopped === undefined && this.#mesh.isBelowForgotten(name, incarnation) ? name : undefined
-      return { member: undefined, gap, latest: to, reached: 0, advanced: false, introduced: false, doubted }
-    }
-    if (signature !== undefined) this.#mesh.spaceOf(member, now).signature = signature
-    if (stopped === undefined) this.#heardOf(member, provenBeat, beat, now)
+    const member = this.#mesh.getOrAdd(name, incarnation, section.provenBeat, section.provenStop, now)
+    if (member === undefined || member === self) return this.#ignore(section, known)
+    if (section.signature !== undefined) this.#mesh.spaceOf(member, now).signature = section.signature
+    if (stopped === undefined) this.#heardOf(member, section.provenBeat, section.beat, now)
     else if (now >= this.#mesh.backlog.until) this.#mesh.heardAt(member, now - stopped.agoMs - 1, now)
-    const before = member.maxVersion
-    if (from === 0 && gc === 0 && member.space === undefined) {
-      const to = this.#readOpening(member, reader, now)
-      if (to > 0) {
-        return { member, gap: false, latest: to, reached: to, advanced: before < to, introduced: before === 0 }
-      }
+    const mayBeOpening = from === 0 && gc === 0 && member.space === undefined
+    return (
+      (mayBeOpening ? this.#readOpening(member, reader, now) : undefined) ??
+      this.#holdBack(section, member) ??
+      this.#apply(section, member, pastVersion, now)
+    )
+  }
+
+  /** Whether this peer joins, and started later than a new member: all that its log holds is from before that. */
+  #isFromThePast({ name, incarnation }: ReceivedSection, known: Member | undefined): boolean {
+    if (!this.#mesh.isJoining || incarnation >= this.#mesh.self.identity.incarnation) return false
+    const isReturning = known === undefined && this.#mesh.isPast(identify(name, incarnation).id)
+    return !isReturning
+  }
+
+  /** Skips a section that is about no member. */
+  #ignore(section: ReceivedSection, known: Member | undefined): SectionOutcome {
+    const { name, incarnation, stopped, from } = section
+    const latest = section.skip()
+    const isOlder = known !== undefined && known.identity.incarnation >= incarnation
+    const gap = from > 0 && !isOlder
+    const doubted = stopped === undefined && this.#mesh.isBelowForgotten(name, incarnation) ? name : undefined
+    return { member: undefined, gap, latest, reached: 0, advanced: false, introduced: false, doubted }
+  }
+
+  /** Skips a section that the member's log cannot take now. Undefined, and reads nothing, if it can. */
+  #holdBack(section: ReceivedSection, member: Member): SectionOutcome | undefined {
+    const { from, gc } = section
+    const { space, maxVersion: reached, gcVersion } = member
+    const resyncs = needsResync({ gcVersion: section.gc }, reached, gcVersion)
+    if (!section.isFromOwner && (space?.isResyncing === true || (resyncs && space?.holdsEntries === true))) {
+      const latest = section.skip()
+      return { member, gap: true, latest, reached, advanced: false, introduced: false, onlyOwner: true }
     }
-    const wasIntroduced = member.introduced
-    const needsResync = before < gc && member.gcVersion < gc
-    if (!isFromOwner && (member.space?.isResyncing === true || (needsResync && member.space?.holdsEntries === true))) {
-      const latest = this.#skip(reader, from, heading)
-      return { member, gap: true, latest, reached: before, advanced: false, introduced: false, onlyOwner: true }
-    }
-    if (from > before || (needsResync && from > 0)) {
-      const latest = this.#skip(reader, from, heading)
-      this.#park(member, sender, from, reader.source.subarray(start, reader.at))
-      return { member, gap: true, latest, reached: before, advanced: false, introduced: false }
+    if (from > reached || (resyncs && from > 0)) {
+      const latest = section.skip()
+      this.#parked.add({ member, sender: section.sender, from, bytes: section.bytes })
+      return { member, gap: true, latest, reached, advanced: false, introduced: false }
     }
     // During a resync, a sender that is itself behind the collected tombstones could bring back deleted keys.
-    const mayBeBehind = before < member.gcVersion && gc < member.gcVersion && !needsResync
-    if (mayBeBehind && this.#peek(reader, from, heading) < member.gcVersion) {
-      const latest = this.#skip(reader, from, heading)
-      return { member, gap: false, latest, reached: before, advanced: false, introduced: false }
-    }
+    const mayBeBehind = reached < gcVersion && gc < gcVersion
+    if (!mayBeBehind || section.peek() >= gcVersion) return undefined
+    return { member, gap: false, latest: section.skip(), reached, advanced: false, introduced: false }
+  }
+
+  #apply(section: ReceivedSection, member: Member, pastVersion: number | undefined, now: number): SectionOutcome {
+    const { maxVersion: before, introduced: wasIntroduced } = member
+    const resyncs = needsResync({ gcVersion: section.gc }, before, member.gcVersion)
     const space = this.#mesh.spaceOf(member, now)
-    if (needsResync) space.resync(gc)
+    if (resyncs) space.resync(section.gc)
     if (pastVersion !== undefined) space.pastVersion = pastVersion
     try {
+      const { reader, from, stopped, isFromOwner } = section
       const isGone = stopped !== undefined && (isFromOwner || !member.isLive)
-      space.readRecords(reader, from, now, proofs(), isGone ? 'any' : isFromOwner ? 'oversized' : 'none')
-      const to = reader.counter()
-      const latest = reader.counter()
-      if (to < from || latest < to || latest > head) throw new Malformed('versions do not rise, or too far')
-      const stated = to === latest ? reader.varint() : 0
-      let sequence = stated > 0 ? stated - 1 : undefined
-      if (heading !== undefined && sequence !== undefined) {
-        sequence = to === heading.signedHead.head ? heading.signedHead.sequence : undefined
-      }
+      space.readRecords(reader, from, now, section.proofs(), isGone ? 'any' : isFromOwner ? 'oversized' : 'none')
+      const { to, latest, sequence } = section.readClosing()
       space.finishDelta(to, latest, sequence)
       const introduced = !wasIntroduced && member.introduced
-      const advanced = needsResync || space.maxVersion > before
+      const advanced = resyncs || space.maxVersion > before
       if (!space.canRefill || !member.isLive) return { member, gap: false, latest, reached: to, advanced, introduced }
       space.resync(space.gcVersion)
       return { member, gap: true, latest, reached: 0, advanced, introduced, onlyOwner: true }
     } finally {
       if (space.maxVersion !== before) {
         this.#mesh.markChanged(member, now)
-        if (this.#parkedBytes > 0) this.#retry(member, now)
+        for (const { bytes, sender } of this.#parked.takeFitting(member)) this.#read(new Reader(bytes), sender, now)
       }
     }
   }
 
   /**
-   * Reads a log with nothing but its opening, like most logs, without creating a {@link KeySpace}. Returns its version,
-   * or 0 if there are more entries.
+   * Reads a log with nothing but its opening, like most logs, without creating a `KeySpace`. Undefined, and reads
+   * nothing, if there are more entries.
    */
-  #readOpening(member: Member, reader: Reader, now: number): number {
+  #readOpening(member: Member, reader: Reader, now: number): SectionOutcome | undefined {
     const { at, source } = reader
     const opening = readOpening(reader, this.#config)
-    if (opening === undefined) return 0
+    if (opening === undefined) return undefined
     const { metadata, capabilities } = opening
     const to = capabilities === undefined ? 1 : 2
     // A truncated section is read as usual, so that its complete records are applied before it is rejected.
     const closing = [to, to, noEventsSaid]
     if (reader.left < closing.length || closing.some((byte, i) => source[reader.at + i] !== byte)) {
       reader.at = at
-      return 0
+      return undefined
     }
     reader.skip(closing.length)
-    if (member.maxVersion >= to) return to
-    if (capabilities !== undefined) this.#mesh.setCapabilities(member, capabilities)
-    this.#mesh.introduce(member, metadata)
-    this.#mesh.markChanged(member, now)
-    return to
+    const before = member.maxVersion
+    if (before < to) {
+      if (capabilities !== undefined) this.#mesh.setCapabilities(member, capabilities)
+      this.#mesh.introduce(member, metadata)
+      this.#mesh.markChanged(member, now)
+    }
+    return { member, gap: false, latest: to, reached: to, advanced: before < to, introduced: before === 0 }
   }
 
   /**
@@ -290,47 +281,4 @@ export class Sections {
     if (signature === undefined || signature.accept(signedHead, root)) return signature
     throw new Malformed(`not signed by ${name}`)
   }
-
-  /** Skips the rest of a section, and returns the sender's latest version. */
-  #skip(reader: Reader, from: number, heading: SignatureHeading | undefined): number {
-    skipRecords(reader, this.#config, from, heading && new EntryProofs(undefined, heading.signedHead))
-    const to = reader.counter()
-    const latest = reader.counter()
-    if (to < from || latest < to) throw new Malformed('versions do not rise')
-    if (to === latest) reader.varint()
-    return latest
-  }
-
-  /** Like `#skip`, but the reader stays where it is. */
-  #peek({ source, at, end }: Reader, from: number, heading: SignatureHeading | undefined): number {
-    return this.#skip(new Reader(source, at, end), from, heading)
-  }
-
-  #park(member: Member, sender: string, from: number, bytes: Uint8Array): void {
-    const { parkedMax, parkedBytesMax } = thresholds
-    if (bytes.length > parkedBytesMax / 4) return void crossings.parkedBytesMax++
-    this.#parked.push({ member, sender, from, bytes: bytes.slice() })
-    this.#parkedBytes += bytes.length
-    while (this.#parked.length > parkedMax || this.#parkedBytes > parkedBytesMax) {
-      crossings[this.#parked.length > parkedMax ? 'parkedMax' : 'parkedBytesMax']++
-      this.#parkedBytes -= (this.#parked.shift() as Parked).bytes.length
-    }
-  }
-
-  /** Applies parked sections that fit now that the log has grown. */
-  #retry(member: Member, now: number): void {
-    const fits = (parked: Parked): boolean => parked.member === member && parked.from <= member.maxVersion
-    const mine = this.#parked.filter(fits)
-    if (mine.length === 0) return
-    this.#parked = this.#parked.filter((parked) => !fits(parked))
-    for (const { bytes } of mine) this.#parkedBytes -= bytes.length
-    for (const { bytes, sender } of mine) this.#read(new Reader(bytes), sender, now)
-  }
-}
-
-function readStopped(reader: Reader): StoppedState | undefined {
-  const state = reader.u8()
-  if (state === 0) return undefined
-  if (state > 2) throw new Malformed('unknown state')
-  return { how: state === 1 ? 'dead' : 'left', agoMs: reader.counter() }
 }

@@ -1,0 +1,127 @@
+import type { StoppedState } from '../membership/mesh.js'
+import { EntryProofs, readHeading, type LogSignature, type SignatureHeading } from '../signing/log-signature.js'
+import type { SignatureProvider } from '../signing/signature-provider.js'
+import type { EntryLimits } from '../state/omissions.js'
+import { counterMax, Malformed, Reader } from './bytes.js'
+import { readName } from './message.js'
+import { skipRecords, startsWithMetadata } from './records.js'
+
+/** The numbers behind the records of a section. */
+export interface Closing {
+  readonly to: number
+  /** Highest version that the sender knows. */
+  readonly latest: number
+  /** Number of the log's latest event, if the sender knows it and can prove it. */
+  readonly sequence: number | undefined
+}
+
+/**
+ * A section while it is read: its fields, and which of them are proven. `sections.ts` has the format, and decides what
+ * becomes of it. All methods throw {@link Malformed}.
+ */
+export class ReceivedSection {
+  readonly reader: Reader
+  readonly sender: string
+  readonly name: string
+  readonly incarnation: number
+  readonly stopped: StoppedState | undefined
+  readonly beat: number
+  readonly gc: number
+  readonly from: number
+  /** Undefined in clusters without certificates. */
+  readonly heading: SignatureHeading | undefined
+  signature: LogSignature | undefined = undefined
+  /** Highest version that the owner is known to have signed. */
+  versionMax = counterMax
+  readonly #start: number
+  readonly #limits: EntryLimits
+
+  /** Reads up to the records. With a `provider`, logs are signed. */
+  constructor(reader: Reader, sender: string, limits: EntryLimits, provider: SignatureProvider | undefined) {
+    this.reader = reader
+    this.sender = sender
+    this.#limits = limits
+    this.#start = reader.at
+    this.name = readName(reader)
+    this.incarnation = reader.counter()
+    this.stopped = readStopped(reader)
+    this.beat = reader.counter()
+    this.gc = reader.counter()
+    this.from = reader.counter()
+    this.heading = provider && readHeading(reader, this.from === 0)
+  }
+
+  /** Takes the signature that has accepted the heading, if one has. */
+  trust(signature: LogSignature | undefined): void {
+    this.signature = signature
+    this.versionMax = signature?.head ?? counterMax
+  }
+
+  get isVerified(): boolean {
+    return this.heading === undefined || this.signature !== undefined
+  }
+
+  /** Whether the unsigned fields count as the owner's. Without certificates they always do. */
+  get isFromOwner(): boolean {
+    return this.heading === undefined || this.name === this.sender
+  }
+
+  get provenBeat(): number {
+    return this.heading === undefined || this.isFromOwner ? this.beat : this.heading.signedHead.beat
+  }
+
+  get provenStop(): StoppedState | undefined {
+    return this.isFromOwner || this.stopped === undefined ? this.stopped : { how: 'dead', agoMs: this.stopped.agoMs }
+  }
+
+  /** What has been read so far. It shares memory with the message. */
+  get bytes(): Uint8Array {
+    return this.reader.source.subarray(this.#start, this.reader.at)
+  }
+
+  /** For one pass over the records of a signed log. */
+  proofs(): EntryProofs | undefined {
+    return this.heading && new EntryProofs(this.signature, this.heading.signedHead)
+  }
+
+  /** Reads nothing. */
+  startsWithMetadata(): boolean {
+    return this.from === 0 && startsWithMetadata(this.reader, this.#limits, this.proofs())
+  }
+
+  /** Reads the end of the section, once its records have been read. */
+  readClosing(): Closing {
+    const { reader, from, heading } = this
+    const to = reader.counter()
+    const latest = reader.counter()
+    if (to < from || latest < to || latest > this.versionMax) throw new Malformed('versions do not rise, or too far')
+    const stated = to === latest ? reader.varint() : 0
+    if (stated === 0) return { to, latest, sequence: undefined }
+    if (heading === undefined) return { to, latest, sequence: stated - 1 }
+    return { to, latest, sequence: to === heading.signedHead.head ? heading.signedHead.sequence : undefined }
+  }
+
+  /** Skips the records and the end, and returns the sender's latest version. */
+  skip(reader = this.reader): number {
+    const { from, heading } = this
+    skipRecords(reader, this.#limits, from, heading && new EntryProofs(undefined, heading.signedHead))
+    const to = reader.counter()
+    const latest = reader.counter()
+    if (to < from || latest < to) throw new Malformed('versions do not rise')
+    if (to === latest) reader.varint()
+    return latest
+  }
+
+  /** Like {@link ReceivedSection.skip}, but reads nothing. */
+  peek(): number {
+    const { source, at, end } = this.reader
+    return this.skip(new Reader(source, at, end))
+  }
+}
+
+function readStopped(reader: Reader): StoppedState | undefined {
+  const state = reader.u8()
+  if (state === 0) return undefined
+  if (state > 2) throw new Malformed('unknown state')
+  return { how: state === 1 ? 'dead' : 'left', agoMs: reader.counter() }
+}
