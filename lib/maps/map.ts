@@ -1,3 +1,7 @@
+/**
+ * A shared map as users see it. Its entries are in a table (`lib/gossip/tables/table.ts`), and
+ * `lib/gossip/tables/winner.ts` decides which of two writes to a key wins.
+ */
 import { EventEmitter } from 'node:events'
 import { refuse } from '../common/arguments.js'
 import { OptionReader } from '../common/options.js'

@@ -2,9 +2,10 @@ import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { valueOf } from '../state/value-heap.js'
-import { compareContent, Flag, flagsOf, isRecord, readCopy, stampOf, writeCopy } from './record.js'
+import { Flag, flagsOf, isRecord, readCopy, stampOf, writeCopy } from './record.js'
 import type { TableStore } from './store.js'
 import { State, type Reading, type Table } from './table.js'
+import { compareRecords, type RecordRange } from './winner.js'
 
 /** Time that a record has to arrive in a log before it is copied, and between two passes. */
 const settleMs = 500
@@ -180,5 +181,9 @@ export function readsOnlyLogs(member: Member): boolean {
 function isSame(logged: Uint8Array | undefined, record: Uint8Array): boolean {
   if (logged === undefined || !isRecord(logged) || stampOf(logged) !== stampOf(record)) return false
   const original = (flagsOf(logged) & Flag.origin) === 0 ? logged : readCopy(logged)?.record
-  return original !== undefined && compareContent(original, 0, original.length, record) === 0
+  return original !== undefined && compareRecords(whole(original), whole(record)) === 0
+}
+
+function whole(source: Uint8Array): RecordRange {
+  return { source, start: 0, end: source.length }
 }

@@ -116,17 +116,3 @@ export function endOf(expired: BorrowedBytes, start = 0): Uint8Array {
   for (let i = 0; i < stampBytes; i++) record[i] = expired[start + i] as number
   return record
 }
-
-/**
- * Orders two writes with the same stamp by what they say, so that all peers choose alike. 0: they are copies of one
- * write, or make no difference.
- */
-export function compareContent(source: BorrowedBytes, start: number, end: number, other: Uint8Array): number {
-  const deleted = (flagsOf(source, start) & Flag.deleted) - (flagsOf(other) & Flag.deleted)
-  if (deleted !== 0 || end - start !== other.length) return deleted || end - start - other.length
-  for (let i = headBytes; i < other.length; i++) {
-    const difference = (source[start + i] as number) - (other[i] as number)
-    if (difference !== 0) return difference
-  }
-  return 0
-}

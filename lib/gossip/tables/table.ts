@@ -9,8 +9,9 @@ import { hash32, sumBytes } from '../../common/pure/hash.js'
 import { KeyIndex } from '../state/key-index.js'
 import { tailLengthBytes, ValueHeap, valueLength, valueOf } from '../state/value-heap.js'
 import type { Author, Authors } from './authors.js'
-import { compareContent, endOf, Flag, flagsOf, hashOfStamp, stampOf } from './record.js'
+import { endOf, Flag, flagsOf, hashOfStamp, stampOf } from './record.js'
 import { mix, type Sums } from './sums.js'
+import { compareWrites, type Contender } from './winner.js'
 
 /** How long deletions hold by default. */
 export const deletionMsDefault = 24 * 3_600_000
@@ -63,7 +64,7 @@ export interface TableParts {
 const cell = { keyHash: 0, fingerprint: 1, kind: 2, count: 3 } as const
 
 /**
- * One shared table: a map or a counter. For each key it holds the write with the highest stamp, whatever became of its
+ * One shared table: a map or a counter. For each key it holds the write that wins by `winner.ts`, whatever became of its
  * writer. Merging is the same for a write of this peer, from a log and from a repair, in any order.
  */
 export class Table implements TimerOwner {
@@ -219,7 +220,7 @@ export class Table implements TimerOwner {
     if (this.#index.size > size) {
       this.#put(row, write, mix(sumBytes(this.#seed, write.key, write.keyStart, write.keyEnd)))
     } else {
-      const order = this.#compare(write, row)
+      const order = compareWrites(write, this.#contenderAt(row))
       if (order === 0 && write.proof !== undefined && this.at(row).proof === undefined) this.#replace(row, write)
       if (order <= 0) return false
       hadValue = this.stateAt(row) === State.value
@@ -230,12 +231,10 @@ export class Table implements TimerOwner {
     return true
   }
 
-  #compare({ source, start, end, author }: Write, row: number): number {
-    const later = stampOf(source, start) - this.stampAt(row)
-    if (later !== 0) return later
-    const held = this.at(row)
-    const { name } = held.author
-    return compareContent(source, start, end, held.record) || (author.name === name ? 0 : author.name < name ? 1 : -1)
+  #contenderAt(row: number): Contender {
+    this.#heap.point(pointer, row)
+    const { chunk, offset: start } = pointer
+    return { source: chunk?.bytes as Uint8Array, start, end: start + valueLength(pointer), author: this.authorAt(row) }
   }
 
   #stateOf({ source, start, isEnd }: Write): State {

@@ -1,0 +1,25 @@
+import t from 'tap'
+import { Flag } from '../../../lib/gossip/tables/record.js'
+import { compareWrites, type Contender } from '../../../lib/gossip/tables/winner.js'
+
+/** A write within other bytes, which must not count. */
+function write(stamp: number, flags: number, value: readonly number[], name: string, around = 0): Contender {
+  const source = Uint8Array.of(around, 0, 0, 0, 0, 0, 0, stamp, flags, ...value, around)
+  return { source, start: 1, end: source.length - 1, author: { name } }
+}
+
+t.test('the stamp decides, then a deletion, the length, the bytes and the lower name', async (t) => {
+  const rising = [
+    write(1, 0, [9], 'a'),
+    write(1, 0, [1, 1], 'a'),
+    write(1, 0, [1, 2], 'b'),
+    write(1, 0, [1, 2], 'a'),
+    write(1, Flag.deleted, [], 'b'),
+    write(2, 0, [0], 'b'),
+  ]
+  t.strictSame(
+    rising.map((a) => rising.map((b) => Math.sign(compareWrites(a, b)))),
+    rising.map((_a, i) => rising.map((_b, j) => Math.sign(i - j))),
+  )
+  t.equal(compareWrites(write(1, 0, [1], 'a', 7), write(1, Flag.lasting, [1], 'a')), 0)
+})
