@@ -64,7 +64,7 @@ export interface TableParts {
 const cell = { keyHash: 0, fingerprint: 1, kind: 2, count: 3 } as const
 
 /**
- * One shared table: a map or a counter. For each key it holds the write that wins by `winner.ts`, whatever became of its
+ * One shared table: a map or a counter. For each key it holds the winning write (`winner.ts`), whatever became of its
  * writer. Merging is the same for a write of this peer, from a log and from a repair, in any order.
  */
 export class Table implements TimerOwner {

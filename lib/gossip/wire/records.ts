@@ -129,7 +129,7 @@ export function readRecord(
   return { kind, key, head, wireKey, version, sequence, leftMs, lifetimeMs, start, length, isOmitted, valueBytes }
 }
 
-/** Verifies the proof behind a record, and returns the value with it. An omission has none. Throws {@link Malformed}. */
+/** Verifies the proof behind a record, and returns the value with it. An omission has none. Throws `Malformed`. */
 export function readProof(reader: Reader, record: ReceivedRecord, proofs: EntryProofs): BorrowedBytes | undefined {
   if (record.isOmitted) return undefined
   const { head, version, sequence, lifetimeMs, wireKey, start, length } = record

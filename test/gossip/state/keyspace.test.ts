@@ -449,7 +449,8 @@ t.test('a resync', async (t) => {
       const writer = new Writer()
       owner.space.writeRecords(writer, 0, 3_000, true, start)
       other.space.readRecords(new Reader(writer.take()), 0, start)
-      const { valueBytes, tombstoneBytes } = other.space
+      const { valueBytes } = other.space
+      const { tombstoneBytes } = other.space.keyed
       t.ok(valueBytes <= 4 * maxStateBytes && tombstoneBytes <= maxStateBytes, `${valueBytes}, ${tombstoneBytes} bytes`)
       for (let i = 0; i < 100; i++) owner.set(`key ${gc} ${i}`, 'x')
       for (let i = 0; i < 100; i++) owner.delete(gc === 1 ? `key ${i}` : `key ${gc - 1} ${i}`)
