@@ -13,21 +13,44 @@ export interface StandardSchema<Input = unknown, Output = Input> {
     /** Checks a value. */
     readonly validate: (value: unknown) => StandardResult<Output> | Promise<StandardResult<Output>>
     /** Only for the compiler. */
-    readonly types?: { readonly input: Input; readonly output: Output } | undefined
+    readonly types?:
+      | {
+          /** What it accepts. */
+          readonly input: Input
+          /** What it returns. */
+          readonly output: Output
+        }
+      | undefined
   }
 }
 
 /** What a {@link StandardSchema} finds: a value, or what is wrong. */
 export type StandardResult<Output> =
-  | { readonly value: Output; readonly issues?: undefined }
-  | { readonly issues: readonly StandardIssue[] }
+  | {
+      /** The valid value. */
+      readonly value: Output
+      /** Absent. */
+      readonly issues?: undefined
+    }
+  | {
+      /** The mistakes. */
+      readonly issues: readonly StandardIssue[]
+    }
 
 /** One mistake in a value. */
 export interface StandardIssue {
   /** What is wrong. */
   readonly message: string
   /** The keys that lead to the mistake. */
-  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
+  readonly path?:
+    | readonly (
+        | PropertyKey
+        | {
+            /** One key. */
+            readonly key: PropertyKey
+          }
+      )[]
+    | undefined
 }
 
 export function isStandardSchema(value: unknown): value is StandardSchema {
