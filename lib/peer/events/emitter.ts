@@ -1,5 +1,15 @@
 import eventemitter2 from 'eventemitter2'
-import type { event, EventEmitter2, eventNS, ListenerFn, OnOptions } from 'eventemitter2'
+import type {
+  event,
+  EventAndListener,
+  EventEmitter2,
+  eventNS,
+  Listener,
+  ListenerFn,
+  OnOptions,
+  WaitForFilter,
+  WaitForOptions,
+} from 'eventemitter2'
 import { toError } from '../../common/thrown.js'
 import { createDebug } from '../../common/debug.js'
 import { isThenable } from '../../common/arguments.js'
@@ -10,14 +20,14 @@ const log = createDebug('telepathine:peer')
 /** Typed by name, because the type of the default import depends on the compiler's `moduleResolution`. */
 const Base: typeof EventEmitter2 = eventemitter2.EventEmitter2
 
-/** The functions of an {@link Emitter} that call its listeners, for the parts of its owner. */
+/** The protected methods of an {@link Emitter}, for the parts of its owner. */
 export interface Announcer {
-  announce(name: string, ...values: readonly unknown[]): boolean
-  announceIn(family: string, name: string, ...values: readonly unknown[]): boolean
-  call(handler: (...values: never[]) => unknown, name: string, values: readonly unknown[]): void
-  report(cause: unknown): void
-  isHeard(name: string): boolean
-  isWanted(family: string, name?: string): boolean
+  readonly announce: Emitter['announce']
+  readonly announceIn: Emitter['announceIn']
+  readonly call: Emitter['call']
+  readonly report: Emitter['report']
+  readonly isHeard: Emitter['isHeard']
+  readonly isWanted: Emitter['isWanted']
 }
 
 /**
@@ -39,16 +49,9 @@ export class Emitter extends Base {
     super({ wildcard: true, delimiter: ':' })
   }
 
-  /** @internal The functions below, for other objects. */
+  /** @internal This object, with the methods below made public. */
   protected get announcer(): Announcer {
-    return {
-      announce: (name, ...values) => this.announce(name, ...values),
-      announceIn: (family, name, ...values) => this.announceIn(family, name, ...values),
-      call: (handler, name, values) => this.call(handler, name, values),
-      report: (cause) => this.report(cause),
-      isHeard: (name) => this.isHeard(name),
-      isWanted: (family, name) => this.isWanted(family, name),
-    }
+    return this as unknown as Announcer
   }
 
   /** Whether `family:name`, or any name in the family, may have a listener. May be true without one. */
@@ -65,14 +68,14 @@ export class Emitter extends Base {
 
   /** Calls the listeners of a name of one segment. Returns whether there were any. */
   protected announce(name: string, ...values: readonly unknown[]): boolean {
-    return this.#tell(this.#listening(name), name, values)
+    return this.#callAll(this.#listening(name), name, values)
   }
 
   /** Calls the listeners of `family:name`, with any characters in the name. */
   protected announceIn(family: string, name: string, ...values: readonly unknown[]): boolean {
     if (!this.isWanted(family, name)) return false
     const segments = name.split(':').map((segment) => (isWildcard(segment) ? `${mark}${segment}` : segment))
-    return this.#tell(this.listeners([family, ...segments]), `${family}:${name}`, values)
+    return this.#callAll(this.listeners([family, ...segments]), `${family}:${name}`, values)
   }
 
   /** Calls a handler, and reports its error. */
@@ -98,7 +101,7 @@ export class Emitter extends Base {
     else this.report(error)
   }
 
-  #tell(listeners: readonly ListenerFn[], name: string, values: readonly unknown[]): boolean {
+  #callAll(listeners: readonly ListenerFn[], name: string, values: readonly unknown[]): boolean {
     const any = [...this.listenersAny()]
     for (const listener of any) this.call(listener, name, [name, ...values])
     for (const listener of listeners) this.call(listener, name, values)
@@ -124,16 +127,87 @@ export class Emitter extends Base {
     return { families, all, listeners: new Map() }
   }
 
-  /** @internal `on`, `once`, `many`, `waitFor` and the prepending methods all call this. */
-  _on(name: event | eventNS, listener: ListenerFn, prepend: boolean, options?: boolean | OnOptions): unknown {
+  // EventEmitter2 has no public hook that can change a name, so each method that adds a listener is overridden.
+
+  /** Adds a listener. */
+  override on(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
     this.#interest = undefined
-    return inner._on.call(this, safe(name), listener, prepend, options)
+    return super.on(safe(name), listener, options)
   }
 
-  /** @internal As above, for `onAny` and `prependAny`. */
-  _onAny(listener: ListenerFn, prepend: boolean): unknown {
+  /** The same as `on`. */
+  override addListener(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
     this.#interest = undefined
-    return inner._onAny.call(this, listener, prepend)
+    return super.on(safe(name), listener, options)
+  }
+
+  /** Adds a listener before the others. */
+  override prependListener(
+    name: event | eventNS,
+    listener: ListenerFn,
+    options?: boolean | OnOptions,
+  ): this | Listener {
+    this.#interest = undefined
+    return super.prependListener(safe(name), listener, options)
+  }
+
+  /** Adds a listener for the next time only. */
+  override once(name: event | eventNS, listener: ListenerFn, options?: true | OnOptions): this | Listener {
+    this.#interest = undefined
+    return super.once(safe(name), listener, options)
+  }
+
+  /** As `once`, before the other listeners. */
+  override prependOnceListener(
+    name: event | eventNS,
+    listener: ListenerFn,
+    options?: boolean | OnOptions,
+  ): this | Listener {
+    this.#interest = undefined
+    return super.prependOnceListener(safe(name), listener, options)
+  }
+
+  /** Adds a listener for a number of times. */
+  override many(
+    name: event | eventNS,
+    times: number,
+    listener: ListenerFn,
+    options?: boolean | OnOptions,
+  ): this | Listener {
+    this.#interest = undefined
+    return super.many(safe(name), times, listener, options)
+  }
+
+  /** As `many`, before the other listeners. */
+  override prependMany(
+    name: event | eventNS,
+    times: number,
+    listener: ListenerFn,
+    options?: boolean | OnOptions,
+  ): this | Listener {
+    this.#interest = undefined
+    return super.prependMany(safe(name), times, listener, options)
+  }
+
+  /** Resolves with the arguments of the next event of that name. */
+  override waitFor(
+    name: event | eventNS,
+    options?: number | WaitForFilter | WaitForOptions,
+  ): ReturnType<EventEmitter2['waitFor']> {
+    this.#interest = undefined
+    return super.waitFor(safe(name), options as WaitForOptions)
+  }
+
+  /** Adds a listener for all events. It receives the name first. */
+  override onAny(listener: EventAndListener): this {
+    this.#interest = undefined
+    return super.onAny(listener)
+  }
+
+  /** As `onAny`, before the other listeners. */
+  override prependAny(listener: EventAndListener): this {
+    this.#interest = undefined
+    return super.prependAny(listener)
   }
 
   /** Emits an event as EventEmitter2 does: a `*` in the name matches any segment. */
@@ -182,9 +256,6 @@ interface Interest {
   readonly listeners: Map<string, readonly ListenerFn[]>
 }
 
-/** Methods that EventEmitter2's types lack. */
-const inner = eventemitter2.EventEmitter2.prototype as unknown as Pick<Emitter, '_on' | '_onAny'>
-
 /** Marks a segment that EventEmitter2 would misread. */
 const mark = '\0'
 
@@ -198,6 +269,10 @@ function unmarked(segment: string): string {
   return segment.startsWith(mark) && isTreacherous(rest) ? rest : segment
 }
 
+/**
+ * `_listeners` is a private name in EventEmitter2's tree of listeners, which no public interface reports. A test fails
+ * if that name changes.
+ */
 function isTreacherous(segment: unknown): segment is string {
   return typeof segment === 'string' && (segment === '_listeners' || segment in Object.prototype)
 }

@@ -162,3 +162,41 @@ t.test('a listener added during an announcement hears the next one', async (t) =
   emitter.say('start')
   t.strictSame(heard, ['first', 'late'])
 })
+
+t.test('each way to add a listener takes a reserved name, and takes effect at once', async (t) => {
+  const ways: Record<string, (emitter: Speaker, name: string, listener: () => void) => unknown> = {
+    on: (emitter, name, listener) => emitter.on(name, listener),
+    addListener: (emitter, name, listener) => emitter.addListener(name, listener),
+    prependListener: (emitter, name, listener) => emitter.prependListener(name, listener),
+    once: (emitter, name, listener) => emitter.once(name, listener),
+    prependOnceListener: (emitter, name, listener) => emitter.prependOnceListener(name, listener),
+    many: (emitter, name, listener) => emitter.many(name, 2, listener),
+    prependMany: (emitter, name, listener) => emitter.prependMany(name, 2, listener),
+    waitFor: (emitter, name, listener) => emitter.waitFor(name).then(listener),
+    onAny: (emitter, _, listener) => emitter.onAny(listener),
+    prependAny: (emitter, _, listener) => emitter.prependAny(listener),
+    'static once': (emitter, name, listener) => Emitter.once(emitter, name).then(listener),
+  }
+  for (const [way, add] of Object.entries(ways)) {
+    const emitter = new Speaker()
+    let calls = 0
+    emitter.sayIn('set', '_listeners')
+    void add(emitter, 'set:_listeners', () => calls++)
+    emitter.sayIn('set', '_listeners')
+    await new Promise(setImmediate)
+    t.equal(calls, 1, way)
+  }
+})
+
+t.test('EventEmitter2 has no method that the emitter does not know, and reserves only _listeners', async (t) => {
+  const inherited = Object.keys(Object.getPrototypeOf(Emitter.prototype) as object)
+  const addNoListener = 'delimiter emitAsync event eventNames getMaxListeners hasListeners listenTo listenerCount'
+  t.strictSame(
+    inherited.filter((name) => !name.startsWith('_') && !Object.hasOwn(Emitter.prototype, name)).sort(),
+    `${addNoListener} listenersAny setMaxListeners stopListeningTo`.split(' '),
+  )
+  const emitter = new Speaker()
+  const listener = (): void => undefined
+  emitter.on('a', listener)
+  t.strictSame(Object.keys((Reflect.get(emitter, 'listenerTree') as { a: object }).a), ['_listeners'])
+})
