@@ -1,4 +1,11 @@
-import { collectDefaultMetrics, Counter, Gauge, type Metric, Registry } from 'prom-client'
+import {
+  AggregatorRegistry,
+  collectDefaultMetrics,
+  Counter,
+  Gauge,
+  type MetricValueWithName,
+  Registry,
+} from 'prom-client'
 import type { Families, Family, HistogramFamily, SummaryFamily } from './families.js'
 
 /** A text in Prometheus' exposition format. */
@@ -41,38 +48,22 @@ async function register(registry: Registry, family: Family): Promise<void> {
       return
     }
     default:
-      registry.registerMetric(new CountedMetric(family) as unknown as Metric)
+      registerCounts(registry, family)
   }
 }
 
-interface Value {
-  readonly metricName: string
-  readonly labels: Readonly<Record<string, string | number>>
-  readonly value: number
-}
+type Value = MetricValueWithName<string>
 
 /**
- * Gives a histogram or summary to a prom-client registry as complete counts. prom-client's own classes take single
- * measurements, which costs a microsecond for each call.
+ * Adds a histogram or summary as complete counts. prom-client's own classes take single measurements, which costs a
+ * microsecond for each call. Its public way for counts is `aggregate`, which takes the form of `getMetricsAsJSON()`.
  */
-class CountedMetric {
-  readonly name: string
-  readonly help: string
-  readonly type: string
-  readonly aggregator = 'sum'
-  readonly #values: readonly Value[]
-
-  constructor(family: HistogramFamily | SummaryFamily) {
-    this.name = family.name
-    this.help = family.help
-    this.type = family.type
-    this.#values = family.type === 'histogram' ? bucketsOf(family) : quantilesOf(family)
-  }
-
-  get(): Promise<object> {
-    const { name, help, type, aggregator } = this
-    return Promise.resolve({ name, help, type, aggregator, values: this.#values })
-  }
+function registerCounts(registry: Registry, family: HistogramFamily | SummaryFamily): void {
+  const { name, help, type } = family
+  const values = family.type === 'histogram' ? bucketsOf(family) : quantilesOf(family)
+  const counted = AggregatorRegistry.aggregate([[{ name, help, type, aggregator: 'first', values }]])
+  const metric = counted.getSingleMetric(name)
+  if (metric !== undefined) registry.registerMetric(metric)
 }
 
 function bucketsOf({ name, read }: HistogramFamily): Value[] {
