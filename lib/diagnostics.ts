@@ -225,28 +225,28 @@ export type TraceName = keyof DiagnosticTraces
 /** A channel with the type of its messages. */
 export type Told<N extends Name> = Channel<unknown, DiagnosticMessages[N]>
 
-function told<N extends Name>(name: N): Told<N> {
+function typedChannel<N extends Name>(name: N): Told<N> {
   return channel(name) as Told<N>
 }
 
 /** The channels, to publish on. */
 export const channels: { readonly [N in Name]: Told<N> } = {
-  'telepathine:peer:new': told('telepathine:peer:new'),
-  'telepathine:peer:start': told('telepathine:peer:start'),
-  'telepathine:peer:stop': told('telepathine:peer:stop'),
-  'telepathine:peer:suspect': told('telepathine:peer:suspect'),
-  'telepathine:peer:trust': told('telepathine:peer:trust'),
-  'telepathine:peer:forgotten': told('telepathine:peer:forgotten'),
-  'telepathine:message:sent': told('telepathine:message:sent'),
-  'telepathine:message:received': told('telepathine:message:received'),
-  'telepathine:rejected': told('telepathine:rejected'),
-  'telepathine:link:up': told('telepathine:link:up'),
-  'telepathine:link:down': told('telepathine:link:down'),
-  'telepathine:backpressure': told('telepathine:backpressure'),
-  'telepathine:snapshot:loaded': told('telepathine:snapshot:loaded'),
-  'telepathine:call:attempt': told('telepathine:call:attempt'),
-  'telepathine:serve:refused': told('telepathine:serve:refused'),
-  'telepathine:app:state': told('telepathine:app:state'),
+  'telepathine:peer:new': typedChannel('telepathine:peer:new'),
+  'telepathine:peer:start': typedChannel('telepathine:peer:start'),
+  'telepathine:peer:stop': typedChannel('telepathine:peer:stop'),
+  'telepathine:peer:suspect': typedChannel('telepathine:peer:suspect'),
+  'telepathine:peer:trust': typedChannel('telepathine:peer:trust'),
+  'telepathine:peer:forgotten': typedChannel('telepathine:peer:forgotten'),
+  'telepathine:message:sent': typedChannel('telepathine:message:sent'),
+  'telepathine:message:received': typedChannel('telepathine:message:received'),
+  'telepathine:rejected': typedChannel('telepathine:rejected'),
+  'telepathine:link:up': typedChannel('telepathine:link:up'),
+  'telepathine:link:down': typedChannel('telepathine:link:down'),
+  'telepathine:backpressure': typedChannel('telepathine:backpressure'),
+  'telepathine:snapshot:loaded': typedChannel('telepathine:snapshot:loaded'),
+  'telepathine:call:attempt': typedChannel('telepathine:call:attempt'),
+  'telepathine:serve:refused': typedChannel('telepathine:serve:refused'),
+  'telepathine:app:state': typedChannel('telepathine:app:state'),
 }
 
 /** The tracing channels, to publish on. */

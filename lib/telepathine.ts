@@ -385,12 +385,12 @@ export class Telepathine extends Emitter {
 
   /** Calls `run` once, `ms` after the start, or from now if the peer runs. `this` is the peer. A stop cancels it. */
   after(ms: number, run: (this: this) => unknown): this {
-    return this.#schedule(ms, run, false)
+    return this.#schedule(ms, run, 'after')
   }
 
   /** Calls `run` every `ms` while the peer runs. `this` is the peer. */
   every(ms: number, run: (this: this) => unknown): this {
-    return this.#schedule(ms, run, true)
+    return this.#schedule(ms, run, 'every')
   }
 
   /**
@@ -478,13 +478,13 @@ export class Telepathine extends Emitter {
     return tolerateMoment('expiresAt', expiresAt, wall, 'ERR_VALUE') - wall
   }
 
-  #schedule(given: number, run: (this: this) => unknown, repeats: boolean): this {
-    const ms = coerceDuration(repeats ? 'ms of every()' : 'ms of after()', given)
+  #schedule(given: number, run: (this: this) => unknown, method: 'after' | 'every'): this {
+    const ms = coerceDuration(`ms of ${method}()`, given)
     if (typeof ms !== 'number' || !(ms >= 0 && ms <= delayMsMax)) {
       throw refuse('ms', given, `milliseconds from 0 to ${delayMsMax}`)
     }
     handler(run)
-    this.#parts.agenda.add(ms, () => this.call(run, '', []), repeats)
+    this.#parts.agenda.add(ms, () => this.call(run, '', []), method === 'every')
     return this
   }
 }

@@ -1,3 +1,6 @@
+import { keepingAlive } from '../common/async/timers.js'
+import { within } from '../common/async/wait.js'
+import { codeOf } from '../common/thrown.js'
 import { type Clock, systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import { type Address, familyOf, isLoopback, isUnspecified, parseHost } from '../net/address/address.js'
@@ -41,9 +44,9 @@ export async function findOwnAddress(parts: OwnAddressParts): Promise<string> {
   for (;;) {
     const listing: Listing = { addresses: [], problem: undefined }
     const isDone = list(parts, listing)
-    const hasEnded = await within(parts, lookEveryMs, isDone)
+    const hasEnded = await waitFor(parts, lookEveryMs, isDone)
     // One silent name server must not hold up the start, but a slow seed may be the only one.
-    if (!hasEnded && listing.addresses.length === 0) await within(parts, giveUpAt - clock.now(), isDone)
+    if (!hasEnded && listing.addresses.length === 0) await waitFor(parts, giveUpAt - clock.now(), isDone)
     const own = local.all().filter(fits)
     const found = await choose(
       listing.addresses.filter(({ host }) => fits(host)),
@@ -56,7 +59,7 @@ export async function findOwnAddress(parts: OwnAddressParts): Promise<string> {
       return found
     }
     if (clock.now() >= giveUpAt) throw notFound(listing, own)
-    await within(parts, retryMs, new Promise(() => undefined))
+    await waitFor(parts, retryMs, new Promise(() => undefined))
   }
 }
 
@@ -78,7 +81,7 @@ async function list({ seeds, transport }: OwnAddressParts, listing: Listing): Pr
           const hosts = (await transport.addressesOf?.(host)) ?? []
           for (const each of hosts) listing.addresses.push({ host: parseHost(each), port })
         } catch (error) {
-          listing.problem = `the look-up of ${host} failed (${(error as NodeJS.ErrnoException).code})`
+          listing.problem = `the look-up of ${host} failed (${String(codeOf(error))})`
         }
       }),
     )
@@ -112,20 +115,17 @@ async function choose(
 }
 
 /** Waits for `done`, at most `ms`. Returns whether it came. */
-async function within({ clock, signal }: OwnAddressParts, ms: number, done: Promise<void>): Promise<boolean> {
-  let hasCome = false
-  let end!: () => void
-  const ended = new Promise<void>((resolve) => (end = resolve))
-  const cancel = clock.after(Math.max(0, ms), end)
+async function waitFor({ clock, signal }: OwnAddressParts, ms: number, done: Promise<void>): Promise<boolean> {
   // No socket is open yet, and the clock's timers let the process end.
-  const keepAlive = clock === systemClock ? setInterval(() => undefined, patienceMs) : undefined
-  signal.addEventListener('abort', end)
-  if (!signal.aborted) await Promise.race([ended, done.then(() => (hasCome = true))])
-  cancel()
-  clearInterval(keepAlive)
-  signal.removeEventListener('abort', end)
+  const timers = clock === systemClock ? keepingAlive(clock) : clock
+  const hasCome = await within(
+    timers,
+    ms,
+    done.then(() => true),
+    signal,
+  )
   if (signal.aborted) throw new TelepathineError('ERR_STOPPED', 'stopped while starting')
-  return hasCome
+  return hasCome === true
 }
 
 function notFound({ addresses: [first], problem }: Listing, own: readonly string[]): TelepathineError {

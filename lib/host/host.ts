@@ -1,4 +1,5 @@
 import type { Socket } from 'node:net'
+import { deferred } from '../common/async/wait.js'
 import { createDebug } from '../common/debug.js'
 import { channels } from '../diagnostics.js'
 import type { Notice, Send } from '../gossip/effects.js'
@@ -211,9 +212,10 @@ export class Host {
     this.#knownPeers = this.#peersToRejoin()
     gossip.beginLeave(clock.now(), clock.now() + timeoutMs)
     gossip.tick(clock.now())
-    const left = new Promise<void>((resolve) => (this.#hasLeft = resolve))
+    const left = deferred()
+    this.#hasLeft = left.resolve
     this.#perform()
-    if (gossip.unconfirmed === undefined) await awaited(clock, left)
+    if (gossip.unconfirmed === undefined) await awaited(clock, left.promise)
     const unconfirmed = gossip.unconfirmed ?? []
     this.#hasLeft = undefined
     this.#knownPeers = this.#peersToRejoin()
@@ -292,21 +294,22 @@ export class Host {
 
   #handlers(): TransportHandlers {
     const { gossip, transport, copiesFrames, clock, owner } = this.#parts
-    /** Passes an input to the machine, and performs the effects unless it returns false: then there are none. */
-    const feed = (input: (now: number) => boolean | void): void => {
-      if (this.#running && input(clock.now()) !== false) this.#perform()
+    /** Passes an input to the machine, and performs the effects. */
+    const feed = (input: (now: number) => void): void => {
+      if (!this.#running) return
+      input(clock.now())
+      this.#perform()
+    }
+    const receive = (bytes: Uint8Array, via: Send['via'], from: string): void => {
+      if (received.hasSubscribers) this.#publish(received, from, via, [bytes])
+      if (this.#running && gossip.receive(bytes, via, from, clock.now())) this.#perform()
     }
     return {
-      datagram: (bytes, from) => {
-        if (received.hasSubscribers) this.#publish(received, from, 'datagram', [bytes])
-        feed((now) => gossip.receive(bytes, 'datagram', from, now))
-      },
+      datagram: (bytes, from) => receive(bytes, 'datagram', from),
       frame: (given, from) => {
         const bytes = copiesFrames ? Uint8Array.from(given) : given
-        if (isGossip(bytes)) {
-          if (received.hasSubscribers) this.#publish(received, from, 'stream', [bytes])
-          feed((now) => gossip.receive(bytes, 'stream', from, now))
-        } else if (this.#running) owner.frame(bytes, from)
+        if (isGossip(bytes)) receive(bytes, 'stream', from)
+        else if (this.#running) owner.frame(bytes, from)
       },
       linkUp: (peer) => {
         feed((now) => gossip.linkUp(peer, now))

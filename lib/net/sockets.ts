@@ -1,6 +1,7 @@
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server } from 'node:net'
+import { codeOf } from '../common/thrown.js'
 import { TelepathineError } from '../common/errors.js'
 import { familyOf, formatAddress, parseHost } from './address/address.js'
 import { CertificateAuthenticator } from './auth/certificate-authenticator.js'
@@ -176,11 +177,11 @@ export class SocketTransport implements Transport {
         return { host: address, port }
       } catch (error) {
         await datagrams?.close()
-        if (host === '::' && noIPv6.has((error as NodeJS.ErrnoException).code ?? '')) {
+        if (host === '::' && noIPv6.has(String(codeOf(error)))) {
           host = '0.0.0.0'
           continue
         }
-        const isPortTaken = portTaken.has((error as NodeJS.ErrnoException).code ?? '')
+        const isPortTaken = portTaken.has(String(codeOf(error)))
         if (!isPortTaken || options.port !== 0 || tries === portTries) throw error
       }
     }

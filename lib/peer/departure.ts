@@ -1,3 +1,4 @@
+import { deferred } from '../common/async/wait.js'
 import { afterLong, awaited, type Clock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 
@@ -40,18 +41,17 @@ export class Departure {
     if (pending.length === 0) return stop()
     const startedAt = clock.now()
     let stopped: Promise<void> | undefined
-    const waited = new Promise<void>((resolve) => {
-      const cancel = afterLong(clock, this.#timeoutMs - this.#leaveMs, () => this.endWait())
-      this.#endWait = () => {
-        cancel()
-        this.#endWait = undefined
-        this.#spentMs = clock.now() - startedAt
-        stopped = stop()
-        resolve()
-      }
-    })
+    const waited = deferred()
+    const cancel = afterLong(clock, this.#timeoutMs - this.#leaveMs, () => this.endWait())
+    this.#endWait = () => {
+      cancel()
+      this.#endWait = undefined
+      this.#spentMs = clock.now() - startedAt
+      stopped = stop()
+      waited.resolve()
+    }
     void Promise.allSettled(pending).then(() => this.endWait())
-    return (this.#stopped = awaited(clock, waited).then(() => {
+    return (this.#stopped = awaited(clock, waited.promise).then(() => {
       this.endWait()
       return stopped
     }))

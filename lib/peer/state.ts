@@ -78,11 +78,11 @@ export class ClusterState {
   }
 
   /** The latest suspicions and their refutations; `at` is unix time in milliseconds. */
-  rumours(): MembershipMessage[] {
+  membershipMessages(): MembershipMessage[] {
     const { gossip, clock } = this.#parts
     const now = clock.now()
     const offset = clock.wall() - now
-    return gossip.membershipMessages(now).map((rumour) => ({ ...rumour, at: Math.round(rumour.at + offset) }))
+    return gossip.membershipMessages(now).map((message) => ({ ...message, at: Math.round(message.at + offset) }))
   }
 
   /** Seeds, without this peer's own address. */

@@ -21,7 +21,7 @@ export function pick<T>(random: Random, items: readonly T[]): T | undefined {
 }
 
 /** Shuffles the items in place (Fisher and Yates) and returns them. */
-export function shuffle<T>(random: Random, items: T[]): T[] {
+export function shuffle<T>(random: Pick<Random, 'below'>, items: T[]): T[] {
   for (let i = items.length - 1; i > 0; i--) {
     const j = random.below(i + 1)
     const held = items[i] as T

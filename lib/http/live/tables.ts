@@ -126,7 +126,7 @@ export class LiveTables {
 
   #rumourRows(): RumourRow[] {
     const rows = new Map<string, RumourRow>()
-    for (const { by, about, verdict, at, stands } of this.#parts.port.state.rumours()) {
+    for (const { by, about, verdict, at, stands } of this.#parts.port.state.membershipMessages()) {
       // one row for each observer and peer, with the latest message
       const key = `${by} ${about}`
       const previous = this.#rumours.row(key)

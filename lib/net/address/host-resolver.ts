@@ -1,6 +1,7 @@
 import { lookup } from 'node:dns'
 import type { LookupAddress } from 'node:dns'
 import type { LookupFunction } from 'node:net'
+import { shuffle } from '../../common/pure/random.js'
 
 /** `dns.lookup` with the option `all`. */
 export type LookupAll = (
@@ -129,7 +130,7 @@ export function shuffledLookup(unit: () => number = Math.random, names = hostRes
   return (host, { all, family }, found) => {
     names.find(host, dialAgeMs, Infinity, (error, addresses) => {
       const fit = family === 4 || family === 6 ? addresses.filter((each) => each.family === family) : addresses
-      const [first, ...rest] = shuffled(fit, unit)
+      const [first, ...rest] = shuffle({ below: (n) => Math.floor(unit() * n) }, [...fit])
       // Sockets expect an asynchronous answer.
       process.nextTick(() => {
         if (first === undefined) found(error ?? notFound(host), '')
@@ -138,11 +139,6 @@ export function shuffledLookup(unit: () => number = Math.random, names = hostRes
       })
     })
   }
-}
-
-function shuffled(addresses: readonly LookupAddress[], unit: () => number): LookupAddress[] {
-  const drawn = addresses.map((address) => ({ address, lot: unit() }))
-  return drawn.sort((a, b) => a.lot - b.lot).map(({ address }) => address)
 }
 
 function notFound(host: string): NodeJS.ErrnoException {

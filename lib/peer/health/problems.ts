@@ -1,3 +1,4 @@
+import { messageOf } from '../../common/thrown.js'
 import type { Clock } from '../../common/time/clock.js'
 import { escaped } from '../../common/escapes.js'
 import { warnOnce } from '../../common/warnings.js'
@@ -129,7 +130,7 @@ export class Problems {
 
   #log(level: keyof Logger, text: string): void {
     const failed = (error: unknown): void => {
-      warnOnce('logger', `option logger: ${level}() must not throw, got ${messageOf(error)}`)
+      warnOnce('logger', `option logger: ${level}() must not throw, got ${shortMessageOf(error)}`)
     }
     try {
       const result = this.#logger?.[level](`telepathine ${this.#name()}: ${text}`)
@@ -141,12 +142,8 @@ export class Problems {
 }
 
 /** The message of anything that was thrown, short enough for a line. Never throws. */
-export function messageOf(thrown: unknown): string {
-  try {
-    return String(thrown instanceof Error ? thrown.message : thrown).slice(0, textLengthMax / 2)
-  } catch {
-    return 'a value without a text'
-  }
+export function shortMessageOf(thrown: unknown): string {
+  return messageOf(thrown).slice(0, textLengthMax / 2)
 }
 
 function oneLine(text: string): string {

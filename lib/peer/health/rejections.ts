@@ -2,7 +2,7 @@ import type { Rejection } from '../types.js'
 
 const intervalMs = 10_000
 /** Most events in one interval. */
-const toldMax = 16
+const reportedMax = 16
 
 /**
  * Kinds of rejected input. Peers cannot add others.
@@ -63,32 +63,32 @@ export class Rejections {
     malformed: 0,
   }
   readonly #now: () => number
-  readonly #tell: (rejection: Rejection) => void
+  readonly #report: (rejection: Rejection) => void
   /** Hosts and reasons reported in this interval. */
-  #told = new Set<string>()
+  #reported = new Set<string>()
   #until = -Infinity
-  #untold = 0
+  #unreported = 0
 
-  constructor(now: () => number, tell: (rejection: Rejection) => void) {
+  constructor(now: () => number, report: (rejection: Rejection) => void) {
     this.#now = now
-    this.#tell = tell
+    this.#report = report
   }
 
   /** Counts one, and reports it unless it is a repetition. */
   add(address: string, reason: string): void {
     this.total++
     this.byKind[kindOf(reason)]++
-    this.#untold++
+    this.#unreported++
     const now = this.#now()
     if (now >= this.#until) {
       this.#until = now + intervalMs
-      this.#told.clear()
+      this.#reported.clear()
     }
     const kind = `${address.replace(/:\d+$/, '')} ${reason}`
-    if (this.#told.size >= toldMax || this.#told.has(kind)) return
-    this.#told.add(kind)
-    const count = this.#untold
-    this.#untold = 0
-    this.#tell({ address, reason, count })
+    if (this.#reported.size >= reportedMax || this.#reported.has(kind)) return
+    this.#reported.add(kind)
+    const count = this.#unreported
+    this.#unreported = 0
+    this.#report({ address, reason, count })
   }
 }

@@ -5,6 +5,7 @@ import type { Http2SecureServer, Http2Session } from 'node:http2'
 import type { AddressInfo, Socket } from 'node:net'
 import { Server as TLSServer } from 'node:tls'
 import { TelepathineError } from '../../common/errors.js'
+import { codeOf } from '../../common/thrown.js'
 import type { PortServer } from '../../net/transport.js'
 import { FastifyApp } from './fastify.js'
 import type { HTTPService } from './http.js'
@@ -99,7 +100,7 @@ export class UserServer implements PortServer {
   failed(error: unknown): unknown {
     this.closed()
     const { isWorker } = process.getBuiltinModule('node:cluster') as unknown as Cluster
-    if (!isWorker || (error as NodeJS.ErrnoException).code !== 'EADDRINUSE') return error
+    if (!isWorker || codeOf(error) !== 'EADDRINUSE') return error
     const rule = 'port must differ between the workers of node:cluster, because each of them is a peer'
     return new TelepathineError('ERR_OPTION', `${rule}: add cluster.worker.id to it`, { cause: error })
   }

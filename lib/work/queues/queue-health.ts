@@ -1,5 +1,5 @@
 import type { PeerPort } from '../../peer/port.js'
-import { messageOf } from '../../peer/health/problems.js'
+import { shortMessageOf } from '../../peer/health/problems.js'
 import type { Queue } from '../../queue/queue.js'
 
 /** Interval of the probes, and the time that each has. */
@@ -33,7 +33,7 @@ export class QueueHealth {
         subject: '',
         // further servers and the query may contain a password
         cause: `the queue ${url.replace(/[,?].*/s, '')} fails`,
-        detail: messageOf(error),
+        detail: shortMessageOf(error),
         remedy: url.startsWith('file:')
           ? 'check the free space and the permissions of its folder'
           : 'check that its server runs, has free space, and accepts this peer',

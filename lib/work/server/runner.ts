@@ -3,7 +3,7 @@ import { isThenable } from '../../common/arguments.js'
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import type { ErrorCode } from '../../common/errors.js'
 import type { PeerPort } from '../../peer/port.js'
-import { messageOf } from '../../peer/health/problems.js'
+import { shortMessageOf } from '../../peer/health/problems.js'
 import { ownBytes } from '../../common/codec/values.js'
 import type { ActiveCalls, ServerCounts } from './active-calls.js'
 import { callFormShift } from '../wire/call-message.js'
@@ -163,7 +163,7 @@ export class HandlerRunner {
       cause: isInvalid
         ? `${name} refused the input of a push from ${session.name}`
         : `the handler of ${name} threw for a push from ${session.name}`,
-      detail: messageOf(thrown),
+      detail: shortMessageOf(thrown),
       remedy: `a push is not repeated: ${mend}, or use request() or enqueue()`,
     })
   }

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
-import { type Logger, messageOf, perKindMax, Problems } from '../../../lib/peer/health/problems.js'
+import { type Logger, shortMessageOf, perKindMax, Problems } from '../../../lib/peer/health/problems.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { World } from '../../fixtures/world.js'
 import { Logged } from '../fixtures/logged.js'
@@ -36,7 +36,7 @@ t.test('foreign text cannot break the line, flood the log, or hide other kinds',
   problems.report({ ...finding, kind: 'queue' })
   t.equal(log.warnings.length, perKindMax + 1)
   t.match(log.warnings[0], /^telepathine a:1: a\\u000a\\u009b\\u202ex{1,400}; catch it$/)
-  t.equal(messageOf(Object.create(null)), 'a value without a text')
+  t.equal(shortMessageOf(Object.create(null)), 'a value without a text')
 })
 
 t.test('a logger that throws causes a warning, and one without methods is refused', async (t) => {
