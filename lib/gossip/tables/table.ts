@@ -14,7 +14,7 @@ import { mix, type Sums } from './sums.js'
 import { compareWrites, type Contender } from './winner.js'
 
 /** How long deletions hold by default. */
-export const deletionMsDefault = 24 * 3_600_000
+const deletionMsDefault = 24 * 3_600_000
 
 /** What an entry is. `ended`: a deletion that stands for an expired value, and hides no value that is known to last. */
 export const State = { value: 0, deleted: 1, ended: 2 } as const

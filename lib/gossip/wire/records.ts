@@ -180,7 +180,7 @@ export function isOpening(key: string): boolean {
 }
 
 /** Bound on the value of an entry that cannot be left out. */
-export function essentialBytesMax({ maxValueBytes }: Pick<EntryLimits, 'maxValueBytes'>): number {
+function essentialBytesMax({ maxValueBytes }: Pick<EntryLimits, 'maxValueBytes'>): number {
   return Math.max(maxValueBytes, protocolValueBytesMax)
 }
 

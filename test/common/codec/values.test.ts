@@ -108,14 +108,16 @@ t.test('objects with toJSON arrive as its result, instances as plain objects', a
 })
 
 t.test('a toJSON that is no function is data, in any kind of object', async (t) => {
-  class Point {}
+  class Point {
+    x = 1
+  }
   class Tags extends Set<number> {}
   class Day extends Date {}
   for (const toJSON of [2, 'text', { a: 1 }, null, false]) {
     const pairs: [object, unknown][] = [
       [{ constructor: 1 }, { constructor: 1, toJSON }],
       [Object.create(null) as object, { toJSON }],
-      [new Point(), { toJSON }],
+      [new Point(), { x: 1, toJSON }],
       [new Tags([1]), new Set([1])],
       [new Day(5), new Date(5)],
       [Buffer.of(1), Buffer.of(1)],

@@ -1,5 +1,9 @@
 import t from 'tap'
 import type { SharedMap, Telepathine } from '../../../lib/index.js'
+import { defaultConfig } from '../../../lib/gossip/config.js'
+import { Expiry } from '../../../lib/gossip/state/expiry.js'
+import { TableStore } from '../../../lib/gossip/tables/store.js'
+import { wholeWrite } from '../../../lib/gossip/tables/table.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Shared } from '../../../lib/maps/shared.js'
 import { Simulation } from '../../../simulation/index.js'
@@ -64,4 +68,17 @@ t.test('deletions end after deletionMS, so their memory is flat', async (t) => {
     sim.peers.map((peer) => statsOf(peer).deletionBytes),
     [0, 0],
   )
+})
+
+t.test('two encodings of a key are one entry, and a key that is no text is refused', async (t) => {
+  const store = new TableStore(defaultConfig, new Expiry(), undefined)
+  const table = store.open('M', 'm')
+  const merge = (key: Uint8Array, stamp: number): boolean =>
+    store.merge(table, wholeWrite(key, Uint8Array.of(0, 0, 0, 0, 0, 0, stamp, 0, 1), store.self, Infinity), 0)
+  merge(Buffer.from('😀'), 1)
+  // the same character as two surrogates
+  merge(Uint8Array.of(0xed, 0xa0, 0xbd, 0xed, 0xb8, 0x80), 2)
+  t.throws(() => merge(Uint8Array.of(0xff), 3), { name: 'Malformed' })
+  t.strictSame([...table.keys(0)], ['😀'])
+  t.equal(table.stampAt(table.find('😀')), 2)
 })
