@@ -32,7 +32,7 @@ import { TableStore } from './tables/store.js'
 import type { Table } from './tables/table.js'
 import { membershipMessagesIn, peerNames, viewOf } from './views.js'
 import type { HeldValue, MembershipMessage, PeerView } from './views.js'
-import { counterMax } from './wire/bytes.js'
+import { counterMax, noBytes } from './wire/bytes.js'
 import { lifetimeMsMax } from './wire/records.js'
 
 /** How often members are checked for being dead long enough to forget. */
@@ -194,7 +194,7 @@ export class Gossip {
   beginLeave(now: number, until: number): void {
     const running = this.#runningOrThrow
     running.tables.beginLeave(now)
-    this.#write(Kind.leave, '', new Uint8Array(0), until + leaveEntryMs, now)
+    this.#write(Kind.leave, '', noBytes, until + leaveEntryMs, now)
     const holdings = { writtenVersion: this.#writtenVersion, hasTables: !this.tables.isEmpty }
     this.#leaving = new Leaving(running, holdings, now, until)
   }
@@ -214,7 +214,7 @@ export class Gossip {
   leave(now: number): void {
     const { broadcast, mesh, transfers, links, tables } = this.#runningOrThrow
     this.#now = now
-    if (this.#leaving === undefined) this.#write(Kind.leave, '', new Uint8Array(0), now + leaveEntryMs, now)
+    if (this.#leaving === undefined) this.#write(Kind.leave, '', noBytes, now + leaveEntryMs, now)
     if (mesh.liveCount > 0 && this.#leaving?.isUnheard !== false) broadcast.leave(links.neighbours, now)
     transfers.clear()
     tables.close()
@@ -477,7 +477,7 @@ export class Gossip {
   /** Deletes an own key. Returns false if there was none. With `mayWait` others learn it at the next exchange. */
   delete(key: string, now: number, mayWait = false): boolean {
     if (this.#own.get(key, now) === undefined) return false
-    this.#write(Kind.tombstone, key, new Uint8Array(0), now + this.config.tombstoneGraceMs, now, mayWait)
+    this.#write(Kind.tombstone, key, noBytes, now + this.config.tombstoneGraceMs, now, mayWait)
     return true
   }
 

@@ -1,5 +1,5 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { Malformed, Reader, Writer } from '../wire/bytes.js'
+import { Malformed, noBytes, Reader, Writer } from '../wire/bytes.js'
 import { Kind, kindMax, reservedLength, timedFlag } from '../state/entry.js'
 import type { Entry } from '../state/entry.js'
 import { areEqual, AuditPaths, leafMark, MerkleTree } from './merkle.js'
@@ -78,7 +78,7 @@ export class LogSignature {
   /** Cluster, name and incarnation. Each signature covers them, so it is worthless for another log. */
   readonly #binding: Uint8Array
   #newest: SignedHead | undefined
-  #root: Uint8Array = nothing
+  #root: Uint8Array = noBytes
 
   private constructor(
     provider: SignatureProvider,
@@ -428,6 +428,5 @@ function concat(parts: readonly Uint8Array[]): Uint8Array {
 }
 
 const scratch = new Writer()
-const nothing = new Uint8Array(0)
 /** Leaf of an entry that was replaced before it was signed. */
 const replacedLeaf = new Uint8Array(hashBytes)

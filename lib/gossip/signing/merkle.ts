@@ -1,4 +1,4 @@
-import type { Reader, Writer } from '../wire/bytes.js'
+import { noBytes, type Reader, type Writer } from '../wire/bytes.js'
 import { hashBytes } from './signature-provider.js'
 
 /** The part of a `SignatureProvider` that trees use. */
@@ -144,13 +144,12 @@ export class AuditPaths {
 }
 
 const pair = new Uint8Array(1 + 2 * hashBytes)
-const nothing = new Uint8Array(0)
 
 function join(left: Uint8Array, right: Uint8Array, hasher: Hasher): Uint8Array {
   pair[0] = nodeMark
   pair.set(left, 1)
   pair.set(right, 1 + hashBytes)
-  return hasher.hash(pair, nothing)
+  return hasher.hash(pair, noBytes)
 }
 
 export function areEqual(a: Uint8Array, b: Uint8Array): boolean {
