@@ -28,6 +28,25 @@ export type {
   TransportHandlers,
 } from './net/transport.js'
 export type { HTTPOptions, PhiOptions, TelepathineOptions } from './peer/options.js'
+export type {
+  HeardOf,
+  IfDeclared,
+  IfSchema,
+  KnownOf,
+  Matching,
+  NameArgument,
+  NameIn,
+  Off,
+  Overlaps,
+  PartOf,
+  PatternArgument,
+  Schema,
+  Unchecked,
+  ValueArguments,
+  ValueIn,
+  ValueMatching,
+} from './peer/schema.js'
+export type { Listener, ListenerName, ListenerValues, UncheckedListener } from './telepathine.js'
 export type { Logger } from './peer/health/problems.js'
 export type { Counter, CounterEvents } from './maps/counter.js'
 export type { Presence, PresenceEntry, PresenceEvents } from './maps/presence.js'

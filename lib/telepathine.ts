@@ -28,7 +28,25 @@ import {
 } from './peer/option-checks.js'
 import type { TelepathineOptions } from './peer/options.js'
 import { stampBytes } from './peer/stamps.js'
-import type { Heard, Known, PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
+import type { PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
+import { disposable } from './common/disposable.js'
+import type {
+  HeardOf,
+  IfDeclared,
+  IfSchema,
+  KnownOf,
+  Matching,
+  NameArgument,
+  NameIn,
+  Off,
+  PartOf,
+  PatternArgument,
+  Schema,
+  Unchecked,
+  ValueArguments,
+  ValueIn,
+  ValueMatching,
+} from './peer/schema.js'
 
 applyChecksVariable()
 
@@ -45,8 +63,12 @@ applyChecksVariable()
  * The peer is an EventEmitter2 with wildcards and the delimiter `:`; {@link TelepathineEvents} lists its events. In
  * handlers, `this` is the peer and `this.event` the event's name. If a handler throws or its promise rejects, the peer
  * emits `error`, or prints a warning if nothing listens to that. Its own `set` and `say` emit nothing on the peer.
+ *
+ * @typeParam S the names and types that the program uses; see {@link Schema}
  */
-export class Telepathine extends Emitter {
+export class Telepathine<S extends Schema = Unchecked> extends Emitter {
+  /** Only for the compiler. */
+  declare readonly '~schema'?: S
   readonly #parts: Assembly
 
   /**
@@ -65,7 +87,7 @@ export class Telepathine extends Emitter {
       throw refuse('seeds', seeds, 'an array of addresses, or a function that returns one', 'ERR_ADDRESS')
     }
     const settings = checkOptions(options)
-    this.#parts = new Assembly(this, this.announcer, port, settings, options.metadata)
+    this.#parts = new Assembly(this as Telepathine, this.announcer, port, settings, options.metadata)
     this.#parts.host.seed(seeds)
     if (settings.emitValueOnHeartBeat) {
       let count = 0
@@ -174,7 +196,11 @@ export class Telepathine extends Emitter {
    * @throws TelepathineError `ERR_KEY`, `ERR_VALUE` (also for an invalid `expiresAt`), `ERR_TOO_LARGE`, `ERR_OVERLOAD`
    * at the hard limit, `ERR_STOPPED`. Nothing has changed then.
    */
-  set(key: string, value: unknown, expiresAt?: number): boolean {
+  set<Key extends NameIn<S, 'keys'> = NameIn<S, 'keys'>>(
+    key: NameArgument<S, 'keys', Key>,
+    value: ValueIn<S, 'keys', Key>,
+    expiresAt?: number,
+  ): boolean {
     const { settings, clock, gossip, host, delivery, shared, stamps, counters, peerPort } = this.#parts
     this.#parts.checkName(key, 'key')
     const ttlMs = this.#timeLeft(expiresAt)
@@ -193,7 +219,7 @@ export class Telepathine extends Emitter {
    * believe it delete it too.
    * @throws TelepathineError `ERR_KEY`, `ERR_STOPPED`
    */
-  delete(key: string): boolean {
+  delete(key: NameIn<S, 'keys'>): boolean {
     const { delivery, gossip, clock, shared, counters, host, peerPort } = this.#parts
     this.#parts.checkName(key, 'key')
     const believed = delivery.beliefs.knownStamp(key)
@@ -206,8 +232,10 @@ export class Telepathine extends Emitter {
   }
 
   /** The value of a key of this peer, or undefined. */
-  get<T = unknown>(key: string): T | undefined {
-    return this.#parts.state.read(this.#parts.gossip.name, key) as T | undefined
+  get<T = unknown, Key extends NameIn<S, 'keys'> = NameIn<S, 'keys'>>(
+    key: NameArgument<S, 'keys', Key>,
+  ): ValueIn<S, 'keys', Key, T> | undefined {
+    return this.#parts.state.read(this.#parts.gossip.name, key) as ValueIn<S, 'keys', Key, T> | undefined
   }
 
   /** The keys of this peer. */
@@ -216,8 +244,11 @@ export class Telepathine extends Emitter {
   }
 
   /** The value of another peer's key, from the local copy; undefined for an unknown peer or key. */
-  getRemote<T = unknown>(peer: string, key: string): T | undefined {
-    return this.#parts.state.read(this.#idOf(peer), key) as T | undefined
+  getRemote<T = unknown, Key extends NameIn<S, 'keys'> = NameIn<S, 'keys'>>(
+    peer: string,
+    key: NameArgument<S, 'keys', Key>,
+  ): ValueIn<S, 'keys', Key, T> | undefined {
+    return this.#parts.state.read(this.#idOf(peer), key) as ValueIn<S, 'keys', Key, T> | undefined
   }
 
   /** The keys of another peer, from the local copy; none for an unknown peer. */
@@ -276,6 +307,18 @@ export class Telepathine extends Emitter {
    * @returns as {@link Telepathine.set}
    * @throws TelepathineError as {@link Telepathine.set}; `ERR_OPTION` for an invalid option
    */
+  say<Event extends NameIn<S, 'events'> = NameIn<S, 'events'>>(
+    event: NameArgument<S, 'events', Event>,
+    ...rest: IfDeclared<
+      S,
+      'events',
+      ValueArguments<
+        ValueIn<S, 'events', Event>,
+        [options?: number | SayOptions | undefined, buffer?: boolean | undefined]
+      >,
+      [data?: unknown, options?: number | SayOptions | undefined, buffer?: boolean | undefined]
+    >
+  ): boolean
   say(event: string, data?: unknown, options: number | SayOptions = eventDurationMs, buffer = false): boolean {
     this.#parts.checkName(event, 'event')
     if (typeof options === 'object' && options !== null) {
@@ -306,14 +349,22 @@ export class Telepathine extends Emitter {
    *
    * @returns a function that removes the handler
    */
-  hear<T = unknown>(event: string, heard: HearHandler<T>): () => void {
-    return this.#parts.delivery.hears.add(pattern(event), handler(heard))
+  hear<T = unknown, Pattern extends string = NameIn<S, 'events'>>(
+    event: PatternArgument<S, 'events', Pattern>,
+    heard: HearHandler<ValueMatching<S, 'events', Pattern, T>, S>,
+  ): Off<S>
+  hear(event: string, heard: HearHandler<never, S>): () => void {
+    return disposable(this.#parts.delivery.hears.add(pattern(event), handler(heard)))
   }
 
   /** As {@link Telepathine.hear}, for the first matching event only. */
-  hearOnce<T = unknown>(event: string, heard: HearHandler<T>): () => void {
+  hearOnce<T = unknown, Pattern extends string = NameIn<S, 'events'>>(
+    event: PatternArgument<S, 'events', Pattern>,
+    heard: HearHandler<ValueMatching<S, 'events', Pattern, T>, S>,
+  ): Off<S>
+  hearOnce(event: string, heard: HearHandler<never, S>): () => void {
     handler(heard)
-    const off = this.hear<T>(event, function (data, fromPeer) {
+    const off = (this as Telepathine).hear<never>(event, function (data, fromPeer) {
       off()
       return heard.call(this, data, fromPeer)
     })
@@ -326,8 +377,12 @@ export class Telepathine extends Emitter {
    *
    * @returns a function that removes the handler
    */
-  know<T = unknown>(key: string, known: KnowHandler<T>): () => void {
-    return this.#parts.delivery.knows.add(pattern(key), handler(known))
+  know<T = unknown, Pattern extends string = NameIn<S, 'keys'>>(
+    key: PatternArgument<S, 'keys', Pattern>,
+    known: KnowHandler<ValueMatching<S, 'keys', Pattern, T>, S>,
+  ): Off<S>
+  know(key: string, known: KnowHandler<never, S>): () => void {
+    return disposable(this.#parts.delivery.knows.add(pattern(key), handler(known)))
   }
 
   /**
@@ -338,8 +393,14 @@ export class Telepathine extends Emitter {
    * @param key may contain wildcards, as in {@link Telepathine.hear}
    * @returns a function that ends it; the value stays
    */
-  believe<T = unknown>(key: string, believed?: KnowHandler<T>): () => void {
-    return this.#parts.delivery.beliefs.add(pattern(key), believed === undefined ? () => undefined : handler(believed))
+  believe<T = unknown, Pattern extends string = NameIn<S, 'keys'>>(
+    key: PatternArgument<S, 'keys', Pattern>,
+    believed?: KnowHandler<ValueMatching<S, 'keys', Pattern, T>, S>,
+  ): Off<S>
+  believe(key: string, believed?: KnowHandler<never, S>): () => void {
+    return disposable(
+      this.#parts.delivery.beliefs.add(pattern(key), believed === undefined ? () => undefined : handler(believed)),
+    )
   }
 
   /**
@@ -354,8 +415,11 @@ export class Telepathine extends Emitter {
    *
    * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`
    */
-  map<V = unknown>(name: string, options: SharedMapOptions = {}): SharedMap<V> {
-    return this.#parts.shared.map(name, options) as SharedMap<V>
+  map<V = unknown, Name extends NameIn<S, 'maps'> = NameIn<S, 'maps'>>(
+    name: NameArgument<S, 'maps', Name>,
+    options: SharedMapOptions = {},
+  ): SharedMap<ValueIn<S, 'maps', Name, V>> {
+    return this.#parts.shared.map(name, options) as SharedMap<ValueIn<S, 'maps', Name, V>>
   }
 
   /**
@@ -370,8 +434,8 @@ export class Telepathine extends Emitter {
    *
    * @throws TelepathineError `ERR_KEY`
    */
-  presence<M = unknown>(name: string): Presence<M> {
-    return this.#parts.shared.presence(name) as unknown as Presence<M>
+  presence<M = unknown>(name: string): Presence<M, Off<S>> {
+    return this.#parts.shared.presence(name) as unknown as Presence<M, Off<S>>
   }
 
   /**
@@ -399,43 +463,51 @@ export class Telepathine extends Emitter {
    *
    * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`
    */
-  watch(key: string, options: StreamOptions = {}): Stream<Known> {
+  watch<Pattern extends string = NameIn<S, 'keys'>>(
+    key: PatternArgument<S, 'keys', Pattern>,
+    options?: StreamOptions,
+  ): Stream<KnownOf<S, Matching<PartOf<S, 'keys'>, Pattern>>>
+  watch(key: string, options: StreamOptions = {}): Stream<Unchecked> {
     return this.#parts.streams.open(streamOptions.watch.read(options), (push) =>
-      this.know(key, (peer, value, name, expiresAt) => push({ peer, key: name, value, expiresAt })),
+      (this as Telepathine).know(key, (peer, value, name, expiresAt) => push({ peer, key: name, value, expiresAt })),
     )
   }
 
   /** Events of other peers as an async iterator; as {@link Telepathine.watch}. */
-  listen(event: string, options: StreamOptions = {}): Stream<Heard> {
+  listen<Pattern extends string = NameIn<S, 'events'>>(
+    event: PatternArgument<S, 'events', Pattern>,
+    options?: StreamOptions,
+  ): Stream<HeardOf<S, Matching<PartOf<S, 'events'>, Pattern>>>
+  listen(event: string, options: StreamOptions = {}): Stream<Unchecked> {
     return this.#parts.streams.open(streamOptions.listen.read(options), (push) =>
-      this.hear(event, function (data, from) {
+      (this as Telepathine).hear(event, function (data, from) {
         push({ event: this.event, data, from })
       }),
     )
   }
 
   /** Adds a listener, with the wildcards of EventEmitter2: `*` for one segment, `**` for any number. */
-  override on<E extends keyof TelepathineEvents>(
-    name: E,
-    listener: (this: this, ...values: TelepathineEvents[E]) => unknown,
+  override on<E extends IfSchema<S, event | eventNS, keyof TelepathineEvents>>(
+    name: IfSchema<S, ListenerName<S, E>, E>,
+    listener: Listener<S, this, E>,
     options?: boolean | OnOptions,
   ): this
-  /** As above, for names with keys and events, for patterns, and for events of your own. */
-  override on(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this
-  override on(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this {
-    return super.on(name, listener, options) as this
+  /** Without a schema: as above, for names with keys and events, for patterns, and for events of your own. */
+  override on(...rest: UncheckedListener<S, boolean>): this
+  override on(name: event | eventNS, listener?: unknown, options?: boolean | OnOptions): this {
+    return super.on(name, listener as ListenerFn, options) as this
   }
 
   /** Adds a listener for the next time only. */
-  override once<E extends keyof TelepathineEvents>(
-    name: E,
-    listener: (this: this, ...values: TelepathineEvents[E]) => unknown,
+  override once<E extends IfSchema<S, event | eventNS, keyof TelepathineEvents>>(
+    name: IfSchema<S, ListenerName<S, E>, E>,
+    listener: Listener<S, this, E>,
     options?: true | OnOptions,
   ): this
-  /** As above, for names with keys and events, for patterns, and for events of your own. */
-  override once(name: event | eventNS, listener: ListenerFn, options?: true | OnOptions): this
-  override once(name: event | eventNS, listener: ListenerFn, options?: true | OnOptions): this {
-    return super.once(name, listener, options) as this
+  /** Without a schema: as above, for names with keys and events, for patterns, and for events of your own. */
+  override once(...rest: UncheckedListener<S, true>): this
+  override once(name: event | eventNS, listener?: unknown, options?: true | OnOptions): this {
+    return super.once(name, listener as ListenerFn, options) as this
   }
 
   /**
@@ -490,11 +562,15 @@ export class Telepathine extends Emitter {
 }
 
 /** Handles an event of another peer. `this.event` is its name. */
-export type HearHandler<T = unknown> = (this: Telepathine, data: T, fromPeer: string) => unknown
+export type HearHandler<T = unknown, S extends Schema = Unchecked> = (
+  this: Telepathine<S>,
+  data: T,
+  fromPeer: string,
+) => unknown
 
 /** Handles a key that another peer set. `this.event` is the key. `expiresAt` is unix time in milliseconds. */
-export type KnowHandler<T = unknown> = (
-  this: Telepathine,
+export type KnowHandler<T = unknown, S extends Schema = Unchecked> = (
+  this: Telepathine<S>,
   peer: string,
   value: T,
   key: string,
@@ -537,6 +613,47 @@ export interface TelepathineEvents {
   /** Binding failed, a handler threw, or a socket, the snapshot file or the seed function failed. */
   error: [error: Error]
 }
+
+/** The name of a listener, with a schema: an event of the peer, a key or event of the schema, a pattern or a symbol. */
+export type ListenerName<S, Name> = Name extends keyof TelepathineEvents
+  ? Name
+  : Name extends `set:${infer Key}`
+    ? Key extends PatternArgument<S, 'keys', Key>
+      ? Name
+      : `set:${NameIn<S, 'keys'>}`
+    : Name extends `say:${infer Event}`
+      ? Event extends PatternArgument<S, 'events', Event>
+        ? Name
+        : `say:${NameIn<S, 'events'>}`
+      : Name extends `${string}*${string}` | symbol | (eventNS & unknown[])
+        ? Name
+        : keyof TelepathineEvents
+
+/** A listener of the peer. */
+export type Listener<S extends Schema, This, Name> = IfSchema<
+  S,
+  (this: This, ...values: Extract<ListenerValues<S, Name>, unknown[]>) => unknown,
+  (this: This, ...values: TelepathineEvents[Name & keyof TelepathineEvents]) => unknown
+>
+
+/** The arguments of a listener, with a schema. Those of other patterns than `set:…` and `say:…` are not checked. */
+export type ListenerValues<S extends Schema, Name> = Name extends 'start' | 'stop'
+  ? [peer: Telepathine<S>]
+  : Name extends keyof TelepathineEvents
+    ? TelepathineEvents[Name]
+    : Name extends `set:${infer Key}`
+      ? [peer: string, value: ValueMatching<S, 'keys', Key>, expiresAt: number | undefined]
+      : Name extends `say:${infer Event}`
+        ? [data: ValueMatching<S, 'events', Event>, fromPeer: string]
+        : Parameters<ListenerFn>
+
+/**
+ * The arguments of `on` and `once` without a schema. With one they fit no call. They are three, so that the compiler
+ * leaves this overload out of its message about a name and a listener.
+ */
+export type UncheckedListener<S, Flag> = [Schema, keyof Schema] extends [S, keyof S]
+  ? [name: event | eventNS, listener: ListenerFn, options?: Flag | OnOptions | undefined]
+  : [name: never, listener: never, options: never]
 
 function pattern(name: unknown): string {
   if (typeof name === 'string' && name.length > 0) return name

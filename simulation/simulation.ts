@@ -10,6 +10,7 @@ import type { ReleaseOf } from './release.js'
 import { total, type Count, type TrafficClass } from './world/traffic.js'
 import { FullPeer } from './peers/full-peer.js'
 import { World } from './world/world.js'
+import type { Schema, Unchecked } from '../lib/peer/schema.js'
 
 /** Peers through which all others join. */
 const seedsMax = 3
@@ -18,26 +19,26 @@ const simulationOptions = new OptionReader<SimulationOptions>(
   ['peers', 'seed', 'loss', 'latencyMs', 'options', 'releaseOf'],
   { warnsIn: 'new Simulation()' },
 )
-const crashOptions = new OptionReader<{ silent?: boolean }>(['silent'], { warnsIn: 'Simulation.crash()' })
+const crashOptions = new OptionReader<{ silent?: boolean | undefined }>(['silent'], { warnsIn: 'Simulation.crash()' })
 
 /** Settings of a simulated cluster. */
 export interface SimulationOptions {
   /** Number of peers, default 5. */
-  peers?: number
+  peers?: number | undefined
   /** Seed of all random choices, default 1. The same seed gives the same run. */
-  seed?: number
+  seed?: number | undefined
   /** Share of datagrams that get lost, from 0 to 1; default 0. */
-  loss?: number
+  loss?: number | undefined
   /** Shortest and longest one-way latency, milliseconds; default `[0.5, 1.5]`. */
-  latencyMs?: readonly [number, number]
+  latencyMs?: readonly [number, number] | undefined
   /** Options of every peer. The simulation sets `address`, `clock`, `random` and `transport` itself. */
-  options?: TelepathineOptions
+  options?: TelepathineOptions | undefined
   /**
    * Release that each peer runs; default: these sources.
    *
    * @internal
    */
-  releaseOf?: ReleaseOf
+  releaseOf?: ReleaseOf | undefined
 }
 
 /** Messages that one peer has sent. */
@@ -75,8 +76,10 @@ export interface SimulationStats extends Count {
  * The first {@link Simulation.run} starts the peers. Virtual time applies to a peer's timers (`after`, `every`),
  * events and promises, but not to `setTimeout` or the file system. Between two runs it stands still,
  * except while a `stop()` is in progress, so that a program can await that. A simulation needs no closing.
+ *
+ * @typeParam S the {@link Schema} of its peers
  */
-export class Simulation {
+export class Simulation<S extends Schema = Unchecked> {
   readonly #world: World
   readonly #options: TelepathineOptions
   readonly #releaseOf: ReleaseOf | undefined
@@ -88,7 +91,7 @@ export class Simulation {
   /** Peers that ran code since promises last had a chance to settle. */
   readonly #touched = new Set<FullPeer>()
   /** The peers, in the order of their creation. {@link Simulation.restart} replaces one. */
-  readonly peers: Telepathine[] = []
+  readonly peers: Telepathine<S>[] = []
 
   /** @throws RangeError if a setting is out of range */
   constructor(settings: SimulationOptions = {}) {
@@ -191,13 +194,13 @@ export class Simulation {
    * Kills a peer without a leave message. By default only the process dies, and its host refuses connections. With
    * `silent`, the host is down too and never answers.
    */
-  crash(index: number, options: { silent?: boolean } = {}): void {
+  crash(index: number, options: { silent?: boolean | undefined } = {}): void {
     const { silent = false } = crashOptions.read(options)
     this.#fullPeer(index).crash(silent)
   }
 
   /** Replaces a peer by a new one with the same name and no keys, and returns it. Kills the old one if it runs. */
-  restart(index: number): Telepathine {
+  restart(index: number): Telepathine<S> {
     const peer = this.#fullPeer(index).renew()
     this.peers[index] = peer
     if (this.#isStarted) peer.start()
@@ -210,7 +213,7 @@ export class Simulation {
   }
 
   /** Adds a peer and returns it. It starts at once, or with the first {@link Simulation.run}. */
-  add(): Telepathine {
+  add(): Telepathine<S> {
     const peer = this.#add()
     if (this.#isStarted) peer.start()
     return peer
@@ -253,7 +256,7 @@ export class Simulation {
     return differences(this.#fullPeers.filter(({ isUp }) => isUp))
   }
 
-  #add(): Telepathine {
+  #add(): Telepathine<S> {
     const index = this.#fullPeers.length
     const seeds = Array.from({ length: seedsMax }, (_, seed) => seed)
     const others = seeds.filter((seed) => seed !== index).map(nameOf)

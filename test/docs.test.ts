@@ -52,7 +52,7 @@ t.test('the reference lists all names of the interface', async (t) => {
   const options = read('lib/peer/options.ts').match(/interface TelepathineOptions \{.*?^\}/ms)?.[0] ?? ''
   const work = read('lib/work/types.ts')
   const ofWork = ['Call', 'ServeOptions', 'CallOptions', 'GatherOptions', 'DispatcherOptions'].map((name) => {
-    return new RegExp(`interface ${name} .*?^}`, 'ms').exec(work)?.[0] ?? ''
+    return new RegExp(`interface ${name}[ <].*?^}`, 'ms').exec(work)?.[0] ?? ''
   })
   const fieldsOf = (source: string): string[] => captured(source, /^  (?:readonly )?(\w+)(?:\?:|:|\()/gm)
   const aside = new Set(['constructor', 'on', 'once', 'viewOf']) // inherited, or not for users

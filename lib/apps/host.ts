@@ -45,33 +45,33 @@ const log = createDebug('telepathine:apps')
 /** Options of `new AppHost(peer, options)`. */
 export interface AppHostOptions {
   /** Folder of the peer's own apps, which need no signature: `<apps>/<folder>/<worker>`. Default `apps`. */
-  apps?: string
+  apps?: string | undefined
   /** Folder for deployed apps. Peers must not share it. Default `.telepathine/apps`. */
-  data?: string
+  data?: string | undefined
   /**
    * Public keys (Ed25519 in PEM) whose owners may deploy code to this peer. Default none: the peer accepts no code. The
    * keys are not published.
    */
-  deployKeys?: readonly string[]
+  deployKeys?: readonly string[] | undefined
   /** Names of environment variables that apps receive, in addition to `PATH`, `HOME` and others. Default none. */
-  env?: readonly string[]
+  env?: readonly string[] | undefined
   /** Largest number of apps; 1 to 1,000, default 64. */
-  maxApps?: number
+  maxApps?: number | undefined
   /**
    * Milliseconds that running tasks have to finish when their app is stopped or replaced, or the host stops; default
    * 30,000. After that, calls fail and jobs return to the queue.
    */
-  grace?: number
+  grace?: number | undefined
   /** Whether to answer the original's `POST /start`, `/stop`, `/masterStart` and `/masterStop`. Default false. */
-  legacy?: boolean
+  legacy?: boolean | undefined
 }
 
 /** Options for starting an app. */
 export interface StartOptions {
   /** Number of peers that run the app; default: all. */
-  peers?: number
+  peers?: number | undefined
   /** Hash of a deployed manifest; default: that of the last order, or else the app in each peer's own folder. */
-  hash?: string
+  hash?: string | undefined
 }
 
 /** An app of the cluster. */

@@ -2,6 +2,14 @@ import { describe, refuse } from './arguments.js'
 import { TelepathineError } from './errors.js'
 import { warnOnce } from './warnings.js'
 
+/** Options after their defaults were added. */
+export type Filled<T> = { [Name in keyof T]-?: Exclude<T[Name], undefined> }
+
+/** A copy without the options that are `undefined`, which count as left out. */
+export function givenOptions<T extends object>(options: T): Partial<Filled<T>> {
+  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)) as Partial<Filled<T>>
+}
+
 /** How an {@link OptionReader} differs from the usual one. */
 export interface ReaderRules {
   /** Where the options were written, such as `package.json`. Errors begin with it. */

@@ -1,57 +1,57 @@
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { refuse } from '../common/arguments.js'
-import { checkFlag, checkInteger, checkText, OptionReader } from '../common/options.js'
+import { checkFlag, checkInteger, checkText, OptionReader, type Filled } from '../common/options.js'
 import { keyBytesMax } from '../gossip/config.js'
 
 /** Options of {@link FileInput}. */
 export interface FileInputOptions {
   /** Prefix of the keys; the name of the file follows. Default `file:`. */
-  readonly keyPrefix?: string
+  readonly keyPrefix?: string | undefined
   /** Largest file in bytes. A larger one is left out and reported by an `error` event. Default 1 MiB. */
-  readonly maxFileSize?: number
+  readonly maxFileSize?: number | undefined
   /** Milliseconds without a change after which a file counts as complete. Default 200. */
-  readonly settleMS?: number
+  readonly settleMS?: number | undefined
   /**
    * A name for what a {@link FileInput} shares. An input replaces ended ones with the same name: receivers remove the
    * files that it lacks. Default: the host name and the absolute path. Set it if a deploy changes either.
    * {@link FileSync} ignores it.
    */
-  readonly source?: string
+  readonly source?: string | undefined
 }
 
 /** Options of {@link FileOutput}. */
 export interface FileOutputOptions {
   /** Prefix of the keys of files. Default `file:`. */
-  readonly keyPrefix?: string
+  readonly keyPrefix?: string | undefined
   /** Largest file in bytes. A larger one is not written, and is reported by an `error` event. Default 1 MiB. */
-  readonly maxFileSize?: number
+  readonly maxFileSize?: number | undefined
   /** Largest sum of all written files in bytes. Default 1 GiB. */
-  readonly maxTotalSize?: number
+  readonly maxTotalSize?: number | undefined
   /**
    * Whether the files of each peer go into a subfolder with its name (`127.0.0.1_9000`, with `_` for special
    * characters). Default false: all files share one folder, and of two with the same name the later one stays.
    */
-  readonly peerSubdirectory?: boolean
+  readonly peerSubdirectory?: boolean | undefined
   /**
    * Folder for the list of written files, by which a restarted receiver removes deleted ones. Default `telepathine` in
    * `$XDG_STATE_HOME`, `%LOCALAPPDATA%` or `~/.local/state`.
    */
-  readonly stateDirectory?: string
+  readonly stateDirectory?: string | undefined
 }
 
 /** Options of {@link FileSync}. */
 export interface FileSyncOptions extends FileInputOptions {
   /** Largest sum of all files received from other peers, in bytes. Default 1 GiB. */
-  readonly maxTotalSize?: number
+  readonly maxTotalSize?: number | undefined
   /** Milliseconds that a deletion is remembered. A peer that was away for longer restores the file. Default one day. */
-  readonly rememberDeletedMS?: number
+  readonly rememberDeletedMS?: number | undefined
   /** Folder that stores deletions across restarts. The default is that of {@link FileOutputOptions.stateDirectory}. */
-  readonly stateDirectory?: string
+  readonly stateDirectory?: string | undefined
 }
 
 /** All options of `lib/files` with their defaults. */
-export type FileConfig = Required<Omit<FileSyncOptions & FileOutputOptions, 'source' | 'stateDirectory'>> & {
+export type FileConfig = Filled<Omit<FileSyncOptions & FileOutputOptions, 'source' | 'stateDirectory'>> & {
   readonly source: string | undefined
   readonly stateDirectory: string | undefined
 }

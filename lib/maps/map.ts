@@ -23,7 +23,7 @@ export interface SharedMapOptions {
    * How long a deletion holds, in milliseconds; default a day, and at least 10 seconds. A peer that was cut off for
    * longer can bring the key back.
    */
-  deletionMS?: number
+  deletionMS?: number | undefined
 }
 
 /** A change of a shared map, as {@link SharedMap.watch} yields it. */

@@ -5,6 +5,7 @@ import type { Notice } from '../gossip/effects.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { encodeValue } from '../common/codec/values.js'
 import type { SharedTables } from './shared-tables.js'
+import { disposable } from '../common/disposable.js'
 
 /** Where a user is, as {@link Presence.list} returns it. */
 export interface PresenceEntry<M = unknown> {
@@ -27,7 +28,7 @@ export interface PresenceEvents<M = unknown> {
  *
  * `join` and `leave` alternate for each entry, and report the entries of all peers, this one included.
  */
-export class Presence<M = unknown> extends EventEmitter<PresenceEvents<M>> {
+export class Presence<M = unknown, End = () => void> extends EventEmitter<PresenceEvents<M>> {
   /** Name of this list. */
   readonly name: string
   /**
@@ -54,10 +55,11 @@ export class Presence<M = unknown> extends EventEmitter<PresenceEvents<M>> {
    * @returns a function that ends the entry; the second call does nothing
    * @throws TelepathineError `ERR_KEY`, `ERR_VALUE`, `ERR_TOO_LARGE`, `ERR_OVERLOAD`, `ERR_STOPPED`
    */
-  track(name: string, meta?: M): () => void {
+  track(name: string, meta?: M): End {
     this.#shared.peer.checkName(name, 'name')
     if (name.includes('\0')) throw refuse('name', name, 'a string without NUL', 'ERR_KEY')
-    return this.#tracked.track(this.name, name, encodeValue(meta, this.#shared.peer.settings.maxValueBytes))
+    const bytes = encodeValue(meta, this.#shared.peer.settings.maxValueBytes)
+    return disposable(this.#tracked.track(this.name, name, bytes)) as End
   }
 
   /** The entries of all live peers, by name. */

@@ -31,13 +31,13 @@ const domainMax = 100
 /** Options of {@link Agent.broadcast_file}. */
 export interface BroadcastOptions {
   /** The domain whose subscribers receive the file. Default `global`. */
-  domain?: string
+  domain?: string | undefined
   /** The relative path at the receivers, with `/` between its parts. Default: the name of the file. */
-  destination?: string
+  destination?: string | undefined
   /** Any value for the readers. It is copied at once. */
   meta?: unknown
   /** Milliseconds from the offer until agents without the file are reported as missing. Default 60,000. */
-  timeout?: number
+  timeout?: number | undefined
 }
 
 /** The result of {@link Agent.broadcast_file}. */

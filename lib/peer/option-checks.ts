@@ -17,6 +17,7 @@ import {
   checkText,
   checkTexts,
   OptionReader,
+  type Filled,
 } from '../common/options.js'
 import { otherRuntime } from '../common/runtime.js'
 import { messageOf } from '../common/thrown.js'
@@ -58,7 +59,7 @@ export interface Settings {
 }
 
 /** The checked options of `stop()`. */
-export interface StopSettings extends Required<StopOptions> {
+export interface StopSettings extends Filled<StopOptions> {
   /** Whether missing confirmations are an error for the caller. */
   readonly isTimeoutGiven: boolean
 }
@@ -361,7 +362,7 @@ function checkHTTP(http: boolean | HTTPOptions, address: string, isShared: boole
  *
  * @throws TelepathineError `ERR_OPTION`
  */
-export function checkSayOptions(options: SayOptions): Required<SayOptions> {
+export function checkSayOptions(options: SayOptions): Filled<SayOptions> {
   const { durationMS, buffer, newcomers } = sayOptions.read(options)
   return {
     durationMS: tolerateDuration('option durationMS', durationMS ?? eventDurationMs),

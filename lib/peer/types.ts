@@ -1,21 +1,21 @@
 /** What {@link Telepathine.watch} yields. */
-export interface Known {
+export interface Known<Value = unknown, Key = string> {
   /** Name of the peer that set the key. */
   readonly peer: string
   /** The key, in full. */
-  readonly key: string
+  readonly key: Key
   /** The value, decoded. */
-  readonly value: unknown
+  readonly value: Value
   /** Unix time in milliseconds; undefined: never. */
   readonly expiresAt: number | undefined
 }
 
 /** What {@link Telepathine.listen} yields. */
-export interface Heard {
+export interface Heard<Data = unknown, Event = string> {
   /** Name of the event. */
-  readonly event: string
+  readonly event: Event
   /** Data of the event, or undefined. */
-  readonly data: unknown
+  readonly data: Data
   /** Name of the peer that sent the event. */
   readonly from: string
 }
@@ -37,14 +37,14 @@ export interface PeerInfo {
 /** Options of {@link Telepathine.say}. */
 export interface SayOptions {
   /** How long peers that missed or could not receive the event can still get it, in milliseconds. Default 20,000. */
-  readonly durationMS?: number
+  readonly durationMS?: number | undefined
   /** Whether the event waits for the next exchange, which costs next to nothing. Default false. */
-  readonly buffer?: boolean
+  readonly buffer?: boolean | undefined
   /**
    * Whether peers that join within `durationMS` hear the event too. Default true. With false, only peers that had
    * joined before ({@link Telepathine.joined}) hear it, even if they were stalled or cut off at that time.
    */
-  readonly newcomers?: boolean
+  readonly newcomers?: boolean | undefined
 }
 
 /** Options of {@link Telepathine.stop}. */
@@ -53,12 +53,12 @@ export interface StopOptions {
    * First answer `/readyz` with 503 for this time, in milliseconds, while the peer serves on. A balancer then sends its
    * requests elsewhere. Default 0.
    */
-  readonly drainMS?: number
+  readonly drainMS?: number | undefined
   /**
    * How long `stop()` waits for the other peers to confirm the last writes, in milliseconds; not Infinity. With this
    * option, `stop()` rejects with `ERR_TIMEOUT` if some have not. Without it, it waits 10 seconds and prints a warning.
    */
-  readonly timeoutMS?: number
+  readonly timeoutMS?: number | undefined
 }
 
 /** A message or connection that this peer refused. */

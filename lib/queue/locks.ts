@@ -16,9 +16,9 @@ const endMs = 5_000
 /** Options of {@link Queue.lock}. */
 export interface LockOptions {
   /** Milliseconds to wait for the lock; default 30,000. 0 tries once, Infinity sets no limit. */
-  wait?: number
+  wait?: number | undefined
   /** Ends the wait when it aborts, and aborts the signal of the function. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
 }
 
 /** A lock that this process holds. */

@@ -14,9 +14,9 @@ export interface QueueOptions {
    * Separates several queues on one server: 1 to 32 letters, digits, `-` or `_`; default `telepathine`. All peers that
    * share a queue use the same name. Ignored for a folder, which contains one queue.
    */
-  name?: string
+  name?: string | undefined
   /** How long outcomes are kept, milliseconds from 1,000 to 30 days; default one hour. */
-  keep?: number
+  keep?: number | undefined
 }
 
 /** What a queue may take from a peer that uses it. */

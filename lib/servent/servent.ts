@@ -23,6 +23,7 @@ import { localSnapshot, snapshot } from './snapshot.js'
 import type { ServentAddress, ServentEvents, ServentOptions } from './types.js'
 import { uid } from './uid.js'
 import { askLocally, Worker, type WorkerFunction } from './worker.js'
+import { givenOptions } from '../common/options.js'
 
 const log = createDebug('telepathine:servent')
 
@@ -63,13 +64,14 @@ export class Servent extends EventEmitter {
   #closing: Promise<void> = Promise.resolve()
 
   /** @throws TelepathineError `ERR_OPTION`, `ERR_ADDRESS` for the same options as {@link Telepathine} */
-  constructor({ peer, ...options }: ServentOptions = {}) {
+  constructor({ peer, ...rest }: ServentOptions = {}) {
     super()
+    const options = givenOptions(rest)
     if (peer !== undefined && Object.keys(options).length > 0) {
       const others = Object.keys(options).join(', ')
       throw new TelepathineError('ERR_OPTION', `peer must be the only option, got ${others} as well`)
     }
-    checkOptions(options)
+    checkOptions(rest)
     this.#options = options
     this.#givenPeer = peer
     this.#meshHandlers = this.#createMeshHandlers()

@@ -8,7 +8,7 @@ export interface ServentOptions extends TelepathineOptions {
    * An existing peer to use, with its shared state and services. {@link Servent.listen} starts it, and
    * {@link Servent.close} does not stop it. Excludes all other options.
    */
-  peer?: Telepathine
+  peer?: Telepathine | undefined
 }
 
 /** The address on which a servent listens. */

@@ -15,13 +15,13 @@ import { AdapterHub } from './hub.js'
 /** Options of {@link createAdapter}. */
 export interface SocketIOAdapterOptions {
   /** Servers with the same name act as one. Only needed for several Socket.IO clusters on the same peers. */
-  readonly name?: string
+  readonly name?: string | undefined
   /** The Redis adapter's word for `name`; used without that. `socket.io`, its default, is the same as none. */
-  readonly key?: string
+  readonly key?: string | undefined
   /** Of the Redis Streams adapter; as `key`. */
-  readonly streamName?: string
+  readonly streamName?: string | undefined
   /** Of the sharded Redis adapter and others; as `key`. */
-  readonly channelPrefix?: string
+  readonly channelPrefix?: string | undefined
 }
 
 const otherNames = ['key', 'streamName', 'channelPrefix'] as const

@@ -36,6 +36,20 @@ import { Lifecycle } from './lifecycle.js'
 import { QueueBinding } from './queues/queue-binding.js'
 import { listDead, listJobs } from './jobs/job-lists.js'
 import { toError } from '../common/thrown.js'
+import { asyncDisposable } from '../common/disposable.js'
+import type { IfDeclared, NameArgument, NameIn, Schema, Unchecked } from '../peer/schema.js'
+import type {
+  AsyncOff,
+  CallArguments,
+  ChunkOf,
+  ErrorOf,
+  ResultOf,
+  ServedName,
+  ServeHandler,
+  ServeName,
+  ServeOptionsOf,
+  Token,
+} from './schema.js'
 
 /** A dispatcher for a layer that has only the port of its peer. */
 export function dispatcherOf(port: PeerPort): Dispatcher {
@@ -59,8 +73,12 @@ export function dispatcherOf(port: PeerPort): Dispatcher {
  *
  * A `Buffer` or `Uint8Array` of more than 48 KiB is sent without a copy, as an input and as a result. Do not change it
  * afterwards.
+ *
+ * @typeParam S the {@link Schema} of the peer. Its services and jobs decide the types of inputs and results.
  */
-export class Dispatcher {
+export class Dispatcher<S extends Schema = Unchecked> {
+  /** Only for the compiler. */
+  declare readonly '~schema'?: S
   readonly #peer: Telepathine
   readonly #board: Switchboard
   readonly #caller: Caller
@@ -71,7 +89,7 @@ export class Dispatcher {
    * @throws TelepathineError `ERR_OPTION` when `peer` is not a Telepathine or an option is invalid; `ERR_BUSY` with
    * `queue` when the peer has another queue, or is closing one
    */
-  constructor(peer: Telepathine, options: DispatcherOptions = {}) {
+  constructor(peer: Telepathine<S>, options: DispatcherOptions = {}) {
     const settings = dispatcherSettings(options)
     this.#peer = peer
     this.#board = Switchboard.of(portOf(peer), settings)
@@ -89,8 +107,13 @@ export class Dispatcher {
    * serves the name already, or with `durable` while it closes its queue; `ERR_TOO_LARGE` when `tags` and `version`
    * exceed 16 KiB
    */
-  serve<I = unknown>(name: string, handler: Handler<I>, options: ServeOptions = {}): Withdraw {
-    return this.#lifecycle.serve(name, handler, options)
+  serve<I = unknown, Name extends string = string, Durable extends boolean = boolean>(
+    name: ServeName<S, Name, Durable>,
+    handler: ServeHandler<S, Name, I>,
+    options?: ServeOptionsOf<S, Name, I, Durable>,
+  ): AsyncOff<S, Withdraw>
+  serve(name: string, handler: Handler, options: ServeOptions = {}): Withdraw {
+    return asyncDisposable(this.#lifecycle.serve(name, handler, options))
   }
 
   /**
@@ -101,8 +124,12 @@ export class Dispatcher {
    * `ERR_PEER_LOST`, `ERR_KEY_REUSED`, `ERR_OVERLOAD` when too many calls are under way, `ERR_VALUE`, `ERR_TOO_LARGE`,
    * `ERR_KEY`, `ERR_OPTION`, `ERR_STOPPED`
    */
-  request<T = unknown>(name: string, input?: unknown, options?: CallOptions): Promise<T> {
-    return this.#caller.request<T>(name, input, options)
+  request<T = unknown, Name extends NameIn<S, 'services'> = NameIn<S, 'services'>>(
+    name: NameArgument<S, 'services', Name>,
+    ...rest: CallArguments<S, 'services', Name, CallOptions>
+  ): Promise<ResultOf<S, 'services', Name, T>>
+  request(name: string, input?: unknown, options?: CallOptions): Promise<unknown> {
+    return this.#caller.request(name, input, options)
   }
 
   /**
@@ -111,6 +138,10 @@ export class Dispatcher {
    *
    * @throws TelepathineError as {@link Dispatcher.request}
    */
+  push<Name extends NameIn<S, 'services'> = NameIn<S, 'services'>>(
+    name: NameArgument<S, 'services', Name>,
+    ...rest: CallArguments<S, 'services', Name, CallOptions>
+  ): Promise<void>
   push(name: string, input?: unknown, options?: CallOptions): Promise<void> {
     return this.#caller.push(name, input, options)
   }
@@ -119,16 +150,24 @@ export class Dispatcher {
    * Calls one worker and returns its values as they arrive. Leaving the loop cancels the call. The stream fails as
    * {@link Dispatcher.request} does.
    */
-  stream<T = unknown>(name: string, input?: unknown, options?: CallOptions): ValueStream<T> {
-    return this.#caller.stream<T>(name, input, options)
+  stream<T = unknown, Name extends NameIn<S, 'services'> = NameIn<S, 'services'>>(
+    name: NameArgument<S, 'services', Name>,
+    ...rest: CallArguments<S, 'services', Name, CallOptions>
+  ): ValueStream<ChunkOf<S, Name, T>>
+  stream(name: string, input?: unknown, options?: CallOptions): ValueStream {
+    return this.#caller.stream(name, input, options)
   }
 
   /**
    * Calls every worker that is known now. Iterate over the outcomes as they arrive, or await all of them with
    * `result()`.
    */
-  gather<T = unknown>(name: string, input?: unknown, options: GatherOptions = {}): Gathered<T> {
-    return this.#caller.gather<T>(name, input, options)
+  gather<T = unknown, Name extends NameIn<S, 'services'> = NameIn<S, 'services'>>(
+    name: NameArgument<S, 'services', Name>,
+    ...rest: CallArguments<S, 'services', Name, GatherOptions>
+  ): Gathered<ResultOf<S, 'services', Name, T>, ErrorOf<S>>
+  gather(name: string, input?: unknown, options: GatherOptions = {}): Gathered {
+    return this.#caller.gather(name, input, options)
   }
 
   /**
@@ -142,6 +181,10 @@ export class Dispatcher {
    * same (with a `key` it is safe to try again); `ERR_OPTION`, also without a queue; `ERR_KEY`, `ERR_VALUE`,
    * `ERR_TOO_LARGE`, `ERR_STOPPED`
    */
+  enqueue<Name extends NameIn<S, 'jobs'> = NameIn<S, 'jobs'>>(
+    name: NameArgument<S, 'jobs', Name>,
+    ...rest: CallArguments<S, 'jobs', Name, EnqueueOptions>
+  ): Promise<IfDeclared<S, 'jobs', Token<ResultOf<S, 'jobs', Name>>, string>>
   async enqueue(name: string, input?: unknown, options: EnqueueOptions = {}): Promise<string> {
     return this.#queue.jobs().producer.enqueue(name, input, options)
   }
@@ -159,7 +202,7 @@ export class Dispatcher {
    * - `ERR_ABORTED`: the job was discarded, or `signal` aborted
    * - `ERR_QUEUE`, `ERR_OPTION`, `ERR_STOPPED`
    */
-  async outcome<T = unknown>(token: string, options: OutcomeOptions = {}): Promise<T> {
+  async outcome<T = unknown>(token: IfDeclared<S, 'jobs', Token<T>, string>, options: OutcomeOptions = {}): Promise<T> {
     return (await this.#queue.jobs().outcomes.wait(token, options, this.#caller.limit)) as T
   }
 
@@ -168,8 +211,8 @@ export class Dispatcher {
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION`
    */
-  async peek<T = unknown>(token: string): Promise<Settled<T> | undefined> {
-    return (await this.#queue.jobs().outcomes.peek(token)) as Settled<T> | undefined
+  async peek<T = unknown>(token: IfDeclared<S, 'jobs', Token<T>, string>): Promise<Settled<T, ErrorOf<S>> | undefined> {
+    return (await this.#queue.jobs().outcomes.peek(token)) as Settled<T, ErrorOf<S>> | undefined
   }
 
   /**
@@ -209,7 +252,7 @@ export class Dispatcher {
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`; `ERR_OPTION`, also with RabbitMQ
    */
-  async pause(name: string): Promise<void> {
+  async pause(name: NameIn<S, 'jobs'>): Promise<void> {
     await this.#queue.jobs().control(name, 'pause').setRule(name, { isPaused: true })
   }
 
@@ -219,7 +262,7 @@ export class Dispatcher {
    *
    * @throws as {@link Dispatcher.pause}
    */
-  async limit(name: string, perSecond: number): Promise<void> {
+  async limit(name: NameIn<S, 'jobs'>, perSecond: number): Promise<void> {
     await this.#queue
       .jobs()
       .control(name, 'limit')
@@ -227,7 +270,7 @@ export class Dispatcher {
   }
 
   /** Ends the pause of a name. @throws as {@link Dispatcher.pause} */
-  async resume(name: string): Promise<void> {
+  async resume(name: NameIn<S, 'jobs'>): Promise<void> {
     await this.#queue.jobs().control(name, 'resume').setRule(name, { isPaused: false })
   }
 
@@ -241,8 +284,8 @@ export class Dispatcher {
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`, `ERR_OPTION`
    */
-  async jobs(name: string, options: JobsOptions = {}): Promise<JobsPage> {
-    return listJobs(this.#queue.jobs().engine, name, options, this.#queue.holders)
+  async jobs(name: NameIn<S, 'jobs'>, options: JobsOptions = {}): Promise<JobsPage<ErrorOf<S>>> {
+    return listJobs(this.#queue.jobs().engine, name, options, this.#queue.holders) as Promise<JobsPage<ErrorOf<S>>>
   }
 
   /**
@@ -251,8 +294,8 @@ export class Dispatcher {
    *
    * @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_KEY`, `ERR_OPTION`
    */
-  async dead(name: string, options: DeadOptions = {}): Promise<DeadJob[]> {
-    return listDead(this.#queue.jobs().store, name, options)
+  async dead(name: NameIn<S, 'jobs'>, options: DeadOptions = {}): Promise<DeadJob<ErrorOf<S>>[]> {
+    return listDead(this.#queue.jobs().store, name, options) as Promise<DeadJob<ErrorOf<S>>[]>
   }
 
   /**
@@ -289,13 +332,18 @@ export class Dispatcher {
    * @throws TelepathineError by rejection: `ERR_OPTION`, also with RabbitMQ, which has no schedules; `ERR_KEY`,
    * `ERR_VALUE`, `ERR_TOO_LARGE`, `ERR_QUEUE`
    */
+  schedule<Name extends NameIn<S, 'jobs'> = NameIn<S, 'jobs'>>(
+    name: NameArgument<S, 'jobs', Name>,
+    when: ScheduleTimes,
+    ...rest: CallArguments<S, 'jobs', Name, ScheduleOptions>
+  ): Promise<void>
   async schedule(name: string, when: ScheduleTimes, input?: unknown, options: ScheduleOptions = {}): Promise<void> {
     return this.#queue.jobs().scheduler.add(name, when, input, options)
   }
 
   /** All schedules in the queue. @throws TelepathineError by rejection `ERR_QUEUE`, `ERR_OPTION` */
-  async schedules(): Promise<ScheduleInfo[]> {
-    return this.#queue.jobs().scheduler.list()
+  async schedules(): Promise<ScheduleInfo<ErrorOf<S>>[]> {
+    return this.#queue.jobs().scheduler.list() as Promise<ScheduleInfo<ErrorOf<S>>[]>
   }
 
   /** Removes a schedule. Returns false for an unknown name. @throws as {@link Dispatcher.schedules} */
@@ -340,8 +388,8 @@ export class Dispatcher {
    * @throws TelepathineError `ERR_OPTION` without a queue, and with RabbitMQ, which has no locks; `ERR_KEY`,
    * `ERR_STOPPED`; `ERR_BUSY` while the peer closes its queue
    */
-  lead(name: string, act: (hold: LockHold) => unknown): () => Promise<void> {
-    return this.#lifecycle.lead(name, act, (thrown) => this.#report(thrown))
+  lead(name: string, act: (hold: LockHold) => unknown): AsyncOff<S, () => Promise<void>> {
+    return asyncDisposable(this.#lifecycle.lead(name, act, (thrown) => this.#report(thrown)))
   }
 
   /** Whether this peer has a queue. */
@@ -355,7 +403,7 @@ export class Dispatcher {
   }
 
   /** The live peers that serve a name, this one included, as far as they are known here. */
-  workers(name: string): WorkerInfo[] {
+  workers(name: ServedName<S>): WorkerInfo[] {
     return this.#board.roster.endpoints(name).map(workerInfo)
   }
 
@@ -372,7 +420,7 @@ export class Dispatcher {
    *
    * @throws TelepathineError by rejection `ERR_TIMEOUT`, `ERR_ABORTED`, `ERR_STOPPED`, `ERR_OPTION`
    */
-  async waitFor(name: string, options: WaitOptions = {}): Promise<void> {
+  async waitFor(name: ServedName<S>, options: WaitOptions = {}): Promise<void> {
     const settings = waitSettings(options)
     nameBytes('name', name, 'ERR_KEY')
     this.#lifecycle.checkOpen()

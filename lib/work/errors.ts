@@ -7,9 +7,9 @@ export interface CallErrorDetails {
   /** Name of the worker. */
   peer?: string | undefined
   /** Whether the call may have been executed all the same. */
-  maybeExecuted?: boolean
+  maybeExecuted?: boolean | undefined
   /** Milliseconds after which a retry may succeed. */
-  retryAfterMs?: number
+  retryAfterMs?: number | undefined
   /** The error behind this one. */
   cause?: unknown
 }

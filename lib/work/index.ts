@@ -37,6 +37,7 @@ export type {
   Missing,
   OutcomeOptions,
   QueueInfo,
+  ResultError,
   ScheduleInfo,
   ScheduleOptions,
   Select,
@@ -52,3 +53,19 @@ export type {
   WorkStats,
 } from './types.js'
 export type { StandardIssue, StandardResult, StandardSchema } from '../common/standard-schema.js'
+export type {
+  AsyncOff,
+  CallArguments,
+  ChunkOf,
+  ErrorOf,
+  IfServed,
+  InputOf,
+  ResultOf,
+  ReturnOf,
+  ServeHandler,
+  ServeName,
+  ServeOptionsOf,
+  ServedName,
+  ServedPart,
+  Token,
+} from './schema.js'

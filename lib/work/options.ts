@@ -9,6 +9,7 @@ import {
   checkSignal,
   checkTexts,
   OptionReader,
+  type Filled,
 } from '../common/options.js'
 import { tolerateDuration, tolerateMoment } from '../common/time/times.js'
 import { missedChoices, overlapChoices } from './schedules/schedule.js'
@@ -308,7 +309,7 @@ export function jobsSettings(given: JobsOptions) {
   return { state, limit: checkInteger('limit', limit, 1, 1_000), from, details: checkFlag('details', details) }
 }
 
-export function deadSettings(given: DeadOptions): Required<DeadOptions> {
+export function deadSettings(given: DeadOptions): Filled<DeadOptions> {
   const { limit = 100, large = true } = deadOptions.read(given)
   return { limit: checkInteger('limit', limit, 1, 10_000), large: checkFlag('large', large) }
 }

@@ -1,9 +1,11 @@
 import type { Queue } from '../queue/queue.js'
 import type { Policy } from './routing/selection.js'
 import type { StandardSchema } from '../common/standard-schema.js'
+import type { ErrorCode } from '../common/errors.js'
+import type { Unchecked } from '../peer/schema.js'
 
 /** What a handler knows about the call or job that it serves. */
-export interface Call {
+export interface Call<Chunk = unknown> {
   /** Name of the peer that calls. */
   readonly from: string
   /** Deadline of the call, as Unix time in milliseconds; undefined when it has none. */
@@ -23,7 +25,7 @@ export interface Call {
    * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`; `ERR_OVERLOAD` when too many bytes wait for a slow caller;
    * `ERR_ABORTED` when the call is over
    */
-  emit(chunk: unknown): Promise<void>
+  emit(chunk: Chunk): Promise<void>
 }
 
 /**
@@ -39,24 +41,24 @@ export interface Call {
 export type Handler<I = never> = (input: I, call: Call) => unknown
 
 /** Options of {@link Dispatcher.serve}. */
-export interface ServeOptions {
+export interface ServeOptions<Input = Unchecked> {
   /** Calls and jobs that run at a time; 1 to 1,000,000, default 256. */
-  concurrency?: number
+  concurrency?: number | undefined
   /** Calls that wait for a slot; 0 to 1,000,000, default 1,024. Further calls are refused and try another worker. */
-  queue?: number
+  queue?: number | undefined
   /** Tags by which callers can choose workers. */
-  tags?: readonly string[]
+  tags?: readonly string[] | undefined
   /** A version that callers can see. */
-  version?: string
+  version?: string | undefined
   /** What happens to the calls of a lost caller: `cancel`, the default, or `finish`. Pushes always finish. */
-  onCallerLost?: 'cancel' | 'finish'
+  onCallerLost?: 'cancel' | 'finish' | undefined
   /** Whether to run the jobs of {@link Dispatcher.enqueue} as well; default false. */
-  durable?: boolean
+  durable?: boolean | undefined
   /**
    * Checks each input, as a schema of zod or valibot does. The handler gets what the schema makes of it. An invalid
    * input fails with `ERR_VALUE` before the handler runs, and a job becomes a dead letter at once.
    */
-  input?: StandardSchema | undefined
+  input?: StandardSchema<unknown, Input> | undefined
 }
 
 /** Withdraws a service: refuses new calls, and resolves when the admitted ones have finished. */
@@ -65,7 +67,7 @@ export type Withdraw = (options?: WithdrawOptions) => Promise<void>
 /** Options of {@link Withdraw} and {@link Dispatcher.stop}. */
 export interface WithdrawOptions {
   /** Milliseconds after which running calls are aborted; default 30,000. */
-  grace?: number
+  grace?: number | undefined
 }
 
 /** A peer that serves a name. */
@@ -112,63 +114,69 @@ export interface ByKey {
 /** The tags that a worker must have. An empty list sets no condition. */
 export interface TagChoice {
   /** At least one of these. */
-  readonly any?: readonly string[]
+  readonly any?: readonly string[] | undefined
   /** All of these. */
-  readonly all?: readonly string[]
+  readonly all?: readonly string[] | undefined
 }
 
 /** Options of all calls. */
 export interface CallOptions {
   /** How to choose the worker; see {@link Select}. Without it, by `key` if there is one, or else `p2c`. */
-  select?: Select
+  select?: Select | undefined
   /** Name of the only peer that may serve the call. */
-  target?: string
+  target?: string | undefined
   /** Only workers with one of these tags; see {@link TagChoice} for other conditions. */
-  tags?: readonly string[] | TagChoice
+  tags?: readonly string[] | TagChoice | undefined
   /**
    * Milliseconds until the call fails with `ERR_TIMEOUT`; default 30,000, and no limit for a stream. 0 and Infinity set
    * no limit. A call that a handler makes ends at the latest with the call that the handler serves.
    */
-  timeout?: number
+  timeout?: number | undefined
   /** Cancels the call, also at the worker, when it aborts. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
   /**
    * Whether the call may be executed more than once; default false. If so, it is retried when its worker is lost, up to
    * three attempts in all.
    */
-  idempotent?: boolean
+  idempotent?: boolean | undefined
   /**
    * Idempotency key of 1 to 200 bytes. A worker that gets a call with the same key again returns the same result, or
    * waits for the running call; it refuses another input (`ERR_KEY_REUSED`).
    *
    * Workers do not share their keys, so calls with the same key go to the same worker, as with {@link ByKey}.
    */
-  key?: string
+  key?: string | undefined
   /**
    * Number of random workers, 2 to 8, that are asked for their load before the least busy gets the call. This pays off
    * when calls take ten times as long as a round trip. Not together with `target`, `key`, or `select` other than `p2c`.
    */
-  probe?: number
+  probe?: number | undefined
   /**
    * Whether the call waits for room when `maxPending` calls are under way, instead of failing with `ERR_OVERLOAD`;
    * default false. The time counts towards `timeout`, and at most `maxPending` calls wait. For requests, and for pushes
    * to one worker.
    */
-  wait?: boolean
+  wait?: boolean | undefined
 }
 
 /** Options of {@link Dispatcher.gather}. */
 export interface GatherOptions extends Omit<CallOptions, 'timeout' | 'idempotent' | 'key' | 'probe' | 'wait'> {
   /** Milliseconds until peers without an answer count as missing; default 30,000. 0 and Infinity set no limit. */
-  ttl?: number
+  ttl?: number | undefined
   /** Number of results after which the other calls are cancelled. Without it, all peers are awaited. */
-  need?: number
+  need?: number | undefined
   /** Whether the result may be empty; default false, which fails with `ERR_NO_WORKER` when no peer serves the name. */
-  allowEmpty?: boolean
+  allowEmpty?: boolean | undefined
+}
+
+/** An error in a result. It is always a {@link TelepathineError}; the type also takes the plain error of a mock. */
+export interface ResultError extends Error {
+  /** What went wrong. */
+  code?: ErrorCode | (string & {}) | undefined
 }
 
 /** One peer's answer: its result, or the error that its handler threw. */
-export type GatherOutcome<T = unknown> = Answer<T> | ErrorAnswer
+export type GatherOutcome<T = unknown, E = ResultError> = Answer<T> | ErrorAnswer<E>
 
 /** A peer's result. */
 export interface Answer<T = unknown> {
@@ -181,11 +189,11 @@ export interface Answer<T = unknown> {
 }
 
 /** The error that a peer's handler threw. */
-export interface ErrorAnswer {
+export interface ErrorAnswer<E = ResultError> {
   /** Name of the peer. */
   readonly peer: string
   /** A {@link CallError} with `ERR_HANDLER`. */
-  readonly error: Error
+  readonly error: E
   /** Always undefined. */
   readonly value?: undefined
 }
@@ -205,11 +213,12 @@ export interface ValueStream<T = unknown> extends AsyncIterableIterator<T>, Asyn
  * The answers of many peers to one call, as an async iterator in the order that they arrive. Leaving the loop cancels
  * the calls under way.
  */
-export interface Gathered<T = unknown> extends AsyncIterableIterator<GatherOutcome<T>>, AsyncDisposable {
+export interface Gathered<T = unknown, E = ResultError>
+  extends AsyncIterableIterator<GatherOutcome<T, E>>, AsyncDisposable {
   /** Resolves to all answers once the last has arrived. Rejects with `ERR_NO_WORKER` when no peer serves the name. */
-  result(): Promise<GatherResult<T>>
+  result(): Promise<GatherResult<T, E>>
   /** Cancels the calls under way. */
-  return(): Promise<IteratorResult<GatherOutcome<T>>>
+  return(): Promise<IteratorResult<GatherOutcome<T, E>>>
   /** Returns the iterator itself. */
   [Symbol.asyncIterator](): this
 }
@@ -223,11 +232,11 @@ export interface Missing {
 }
 
 /** All answers of a {@link Dispatcher.gather}. */
-export interface GatherResult<T = unknown> {
+export interface GatherResult<T = unknown, E = ResultError> {
   /** Results by peer. */
   readonly results: ReadonlyMap<string, T>
   /** Errors that handlers threw, by peer. */
-  readonly errors: ReadonlyMap<string, Error>
+  readonly errors: ReadonlyMap<string, E>
   /** Peers that did not answer. */
   readonly missing: readonly Missing[]
   /** Whether every peer answered, with a result or an error. */
@@ -237,11 +246,11 @@ export interface GatherResult<T = unknown> {
 /** Options of {@link Dispatcher.waitFor}. */
 export interface WaitOptions {
   /** Number of workers to wait for; default 1. */
-  count?: number
+  count?: number | undefined
   /** Milliseconds until the wait fails with `ERR_TIMEOUT`; default 30,000. 0 and Infinity set no limit. */
-  timeout?: number
+  timeout?: number | undefined
   /** Ends the wait when it aborts. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
 }
 
 /** Options of {@link Dispatcher.enqueue}. */
@@ -251,30 +260,30 @@ export interface EnqueueOptions {
    * stored again, regardless of its input, and has the same token. The queue knows jobs that wait, run, are dead
    * letters, or are done and not forgotten.
    */
-  key?: string
+  key?: string | undefined
   /** Milliseconds before the job may begin; default 0, at most a year. */
-  delay?: number
+  delay?: number | undefined
   /** Attempts until the job becomes a dead letter; 1 to 1,000, default 5. */
-  attempts?: number
+  attempts?: number | undefined
   /**
    * Longest pause after the first failed attempt, in milliseconds; default 1,000. It doubles with each further failure,
    * up to five minutes. The pause is random, from half of that time.
    */
-  backoff?: number
+  backoff?: number | undefined
   /** 0, the default, to 10; higher priorities go first. Engines without priorities refuse others with `ERR_OPTION`. */
-  priority?: number
+  priority?: number | undefined
   /** Unix time in milliseconds. A job that has not begun by then ends with `ERR_TIMEOUT`. */
-  expiresAt?: number
+  expiresAt?: number | undefined
   /**
    * Longest time of an attempt, in milliseconds; default none. Then `call.signal` aborts and the attempt has failed.
    * The next one may begin before a handler that ignores the signal has ended.
    */
-  timeout?: number
+  timeout?: number | undefined
   /**
    * Tokens of up to 1,000 jobs that must be done before. If one of them fails, this job becomes a dead letter. Not with
    * RabbitMQ (`ERR_OPTION`). Only workers later than release 1.0.0 do such jobs.
    */
-  after?: readonly string[]
+  after?: readonly string[] | undefined
 }
 
 /** Options of {@link Dispatcher.schedule}. */
@@ -283,30 +292,30 @@ export interface ScheduleOptions {
    * Identifies the schedule in its queue, so that one name can have several; default: the name. 1 to 200 bytes. An id
    * that belongs to a schedule of another name is refused.
    */
-  id?: string
+  id?: string | undefined
   /** The time zone of a cron expression, such as `Europe/Berlin`; default `UTC`, on every machine. */
-  timeZone?: string
+  timeZone?: string | undefined
   /**
    * What happens to times that passed more than ten seconds ago, while no peer ran: one job for the last of them, a job
    * for each, or none. Default `last`.
    */
-  missed?: 'last' | 'all' | 'none'
+  missed?: 'last' | 'all' | 'none' | undefined
   /** With `skip`, a time gets no job while the last job of the schedule waits or runs on any peer. Default `allow`. */
-  overlap?: 'allow' | 'skip'
+  overlap?: 'allow' | 'skip' | undefined
   /** Milliseconds after its time at which a job is no longer begun, from 1,000 to a year; default Infinity. */
-  expiresAfter?: number
+  expiresAfter?: number | undefined
   /** Attempts of each job, as in {@link EnqueueOptions.attempts}. */
-  attempts?: number
+  attempts?: number | undefined
   /** Pause after a failed attempt, as in {@link EnqueueOptions.backoff}. */
-  backoff?: number
+  backoff?: number | undefined
   /** Priority of each job, as in {@link EnqueueOptions.priority}. */
-  priority?: number
+  priority?: number | undefined
   /** Longest time of an attempt, as in {@link EnqueueOptions.timeout}. */
-  timeout?: number
+  timeout?: number | undefined
 }
 
 /** A schedule in the queue. Times are unix time in milliseconds. */
-export interface ScheduleInfo {
+export interface ScheduleInfo<E = ResultError> {
   /** See {@link ScheduleOptions.id}. */
   readonly id: string
   /** The name of its jobs. */
@@ -332,19 +341,19 @@ export interface ScheduleInfo {
   /** How the last job ended; undefined before that, and when its outcome is forgotten. */
   readonly lastOutcome: 'done' | 'failed' | undefined
   /** Why the last job failed. */
-  readonly lastError: Error | undefined
+  readonly lastError: E | undefined
 }
 
 /** Options of {@link Dispatcher.outcome}. */
 export interface OutcomeOptions {
   /** Milliseconds until the wait fails with `ERR_TIMEOUT`. Without it, or with 0, there is no limit. */
-  timeout?: number
+  timeout?: number | undefined
   /** Ends the wait when it aborts; the job goes on. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
 }
 
 /** The outcome of a job: its result, or the error that {@link Dispatcher.outcome} rejects with. */
-export type Settled<T = unknown> = Done<T> | GivenUp
+export type Settled<T = unknown, E = ResultError> = Done<T> | GivenUp<E>
 
 /** The outcome of a job that is done. */
 export interface Done<T = unknown> {
@@ -355,9 +364,9 @@ export interface Done<T = unknown> {
 }
 
 /** The outcome of a job that failed. */
-export interface GivenUp {
+export interface GivenUp<E = ResultError> {
   /** Why it failed. */
-  readonly error: Error
+  readonly error: E
   /** Always undefined. */
   readonly value?: undefined
 }
@@ -390,25 +399,25 @@ export interface QueueInfo {
 /** Options of {@link Dispatcher.jobs}. */
 export interface JobsOptions {
   /** Default `waiting`. */
-  state?: 'waiting' | 'delayed' | 'running' | 'dead'
+  state?: 'waiting' | 'delayed' | 'running' | 'dead' | undefined
   /** Most jobs of a page; 1 to 1,000, default 100. */
-  limit?: number
+  limit?: number | undefined
   /** The `next` of the page before. */
-  from?: string
+  from?: string | undefined
   /** Whether jobs also have their input, attempts, worker and error, as far as those are known. Default false. */
-  details?: boolean
+  details?: boolean | undefined
 }
 
 /** A page of jobs. */
-export interface JobsPage {
+export interface JobsPage<E = ResultError> {
   /** The jobs, in the order in which they are due; those that run, in the order of their tokens. */
-  readonly jobs: readonly JobInfo[]
+  readonly jobs: readonly JobInfo<E>[]
   /** For {@link JobsOptions.from}; undefined after the last page. */
   readonly next: string | undefined
 }
 
 /** A job in the queue. */
-export interface JobInfo {
+export interface JobInfo<E = ResultError> {
   /** The token of the job. */
   readonly token: string
   /** The key; undefined when it has none. */
@@ -432,19 +441,19 @@ export interface JobInfo {
   /** Name of the peer that runs it, or that gave up a dead letter. */
   readonly worker?: string
   /** The error of a dead letter. */
-  readonly error?: Error
+  readonly error?: E
 }
 
 /** Options of {@link Dispatcher.dead}. */
 export interface DeadOptions {
   /** Most dead letters to return; 1 to 10,000, default 100. */
-  limit?: number
+  limit?: number | undefined
   /** Whether to read inputs above 256 KiB as well; default true. */
-  large?: boolean
+  large?: boolean | undefined
 }
 
 /** A dead letter: a job that failed in its last attempt. */
-export interface DeadJob {
+export interface DeadJob<E = ResultError> {
   /** The token of the job. */
   readonly token: string
   /** The name that it was enqueued with. */
@@ -462,7 +471,7 @@ export interface DeadJob {
   /** Number of attempts. */
   readonly attempts: number
   /** The error of the last attempt, which {@link Dispatcher.outcome} rejects with. */
-  readonly error: Error
+  readonly error: E
 }
 
 /** Counters since the first dispatcher of the peer was created, and current numbers. */
@@ -492,16 +501,16 @@ export interface WorkStats {
 /** Options of `new Dispatcher(peer, options)`. An unknown option or an invalid value throws `ERR_OPTION`. */
 export interface DispatcherOptions {
   /** Most calls under way from this dispatcher; 1 to 10,000,000, default 10,000. Further calls fail: `ERR_OVERLOAD`. */
-  maxPending?: number
+  maxPending?: number | undefined
   /** Largest encoded input or output in bytes; 1,024 to 1 GiB, default 64 MiB. */
-  maxPayloadBytes?: number
+  maxPayloadBytes?: number | undefined
   /** Most bytes of inputs that wait or arrive here; default 256 MiB. Further calls are refused and go elsewhere. */
-  maxHeldBytes?: number
+  maxHeldBytes?: number | undefined
   /** Whether callers receive the stack of errors, which reveals internals; default false. */
-  stacks?: boolean
+  stacks?: boolean | undefined
   /**
    * The queue for durable jobs, from {@link openQueue}. All dispatchers of the peer use it, until those that were given
    * it have stopped. A second queue fails with `ERR_BUSY`.
    */
-  queue?: Queue
+  queue?: Queue | undefined
 }

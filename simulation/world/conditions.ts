@@ -16,6 +16,9 @@ export interface Conditions {
   readonly streams: boolean
 }
 
+/** Conditions to change. Those that are left out or `undefined` stay. */
+export type ConditionChanges = { readonly [Name in keyof Conditions]?: Conditions[Name] | undefined }
+
 /** A good local network. */
 export const localNetwork: Conditions = {
   loss: 0,

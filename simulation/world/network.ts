@@ -1,6 +1,6 @@
-import { OptionReader } from '../../lib/common/options.js'
+import { givenOptions, OptionReader } from '../../lib/common/options.js'
 import { happens, type Random } from '../../lib/common/pure/random.js'
-import { checkConditions, localNetwork, type Conditions } from './conditions.js'
+import { checkConditions, localNetwork, type ConditionChanges, type Conditions } from './conditions.js'
 import type { Machine } from './machine.js'
 import type { ScheduledEvent } from './queue.js'
 import type { VirtualTime } from './time.js'
@@ -124,8 +124,8 @@ export class Network {
    *
    * @throws RangeError if a condition is out of range
    */
-  set(changes: Partial<Conditions>): void {
-    this.#usual = checkConditions({ ...this.#usual, ...setOptions.read(changes ?? {}) })
+  set(changes: ConditionChanges): void {
+    this.#usual = checkConditions({ ...this.#usual, ...givenOptions(setOptions.read(changes ?? {})) })
     for (const link of this.#overrides.values()) link.result = { ...this.#usual, ...link.changes }
     this.#changed()
   }
@@ -135,9 +135,9 @@ export class Network {
    *
    * @throws RangeError if there is no such peer, or if a condition is out of range
    */
-  link(from: number, to: number, changes: Partial<Conditions>): void {
+  link(from: number, to: number, changes: ConditionChanges): void {
     const key = this.#key(from, to)
-    const all = { ...this.#overrides.get(key)?.changes, ...linkOptions.read(changes ?? {}) }
+    const all = { ...this.#overrides.get(key)?.changes, ...givenOptions(linkOptions.read(changes ?? {})) }
     this.#overrides.set(key, { changes: all, result: checkConditions({ ...this.#usual, ...all }) })
     this.#changed()
   }

@@ -47,10 +47,14 @@ npm install --no-audit --no-fund --prefer-offline --save-exact "$(locked lmdb)"
 # Nothing but the compiler and Node's types: a declaration that leans on our devDependencies fails here.
 npm install --no-audit --no-fund --prefer-offline --save-dev --save-exact \
   "$(locked typescript)" "$(locked @types/node)"
+# The tests of the types too, all but those that need validators.
+mkdir types
+cp "$top"/test/package/types/{expect,shop,peer,work,plain,options}.ts types
+echo '{ "type": "module" }' > types/package.json
 strict=(--noEmit --strict --exactOptionalPropertyTypes --target es2023 --lib 'es2023,esnext.disposable' --types node)
 # `preserve` implies `moduleResolution: bundler`, `node20` implies `node16`
 for module in nodenext node20 node16 preserve; do
-  node_modules/.bin/tsc "${strict[@]}" --module "$module" esm.mts commonjs.cts
+  node_modules/.bin/tsc "${strict[@]}" --module "$module" esm.mts commonjs.cts types/*.ts
   echo "types: ESM and CommonJS consumers compile with module $module"
 done
 

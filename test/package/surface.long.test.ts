@@ -105,6 +105,12 @@ const narrower: readonly (readonly [name: string, from: string | RegExp, to: str
   ['data of more types', 'readonly key: string', 'readonly key: string | number', /a: Change\.key has another type/],
   ['an error code that is gone', '"ERR_A", "ERR_B"', '"ERR_B"', /a: codes has another type/],
   ['a type parameter more', 'wrap<T>', 'wrap<T extends string>', /a: wrap has another type/],
+  [
+    'a new type parameter whose default takes less',
+    /Options \{\s*size\?: number \| string/,
+    'Options<Size = number> { size?: Size',
+    /a: Options\.size takes another type/,
+  ],
   ['a command that is gone', 'interface run', 'interface walk', /commands: run is gone/],
   ['an argument of a command that must be given', '1?:', '1:', /commands: run\.1 must now be given/],
   ['a flag that is gone', `'--fast'?: true`, '', /commands: run\.'--fast' is gone/],

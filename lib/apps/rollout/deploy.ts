@@ -18,7 +18,7 @@ export interface DeployOptions {
   /** Ed25519 key in PEM. */
   readonly privateKey: string
   /** Unix time in milliseconds after which peers refuse the deployment; default never. */
-  readonly expires?: number
+  readonly expires?: number | undefined
 }
 
 /** A deployment, ready to be sent to `POST /deploy` of a peer. */

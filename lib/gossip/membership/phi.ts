@@ -11,24 +11,24 @@
 /** Options of a {@link PhiAccrualDetector}. All times are in milliseconds. */
 export interface PhiAccrualOptions {
   /** Assumed interval until there are samples. Default 1,000. */
-  readonly firstIntervalMs?: number
+  readonly firstIntervalMs?: number | undefined
   /**
    * Lower bound for the standard deviation, so that small delays of regular heartbeats raise no alarm. Default a
    * quarter of `firstIntervalMs`.
    */
-  readonly minDeviationMs?: number
+  readonly minDeviationMs?: number | undefined
   /**
    * Silence beyond the usual interval that raises no suspicion, for example because of a lost heartbeat or garbage
    * collection. Default 0.
    */
-  readonly acceptablePauseMs?: number
+  readonly acceptablePauseMs?: number | undefined
   /**
    * Longer intervals count as this, so that one long outage does not hide the next. Default twice `firstIntervalMs`,
    * plus `acceptablePauseMs`.
    */
-  readonly maxIntervalMs?: number
+  readonly maxIntervalMs?: number | undefined
   /** Number of intervals in the sliding window. Default 100. */
-  readonly windowSize?: number
+  readonly windowSize?: number | undefined
 }
 
 /**

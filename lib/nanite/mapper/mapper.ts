@@ -35,35 +35,35 @@ import { encodeRequest } from '../wire.js'
 /** Callbacks for agents that appear or disappear. */
 export interface MapperCallbacks {
   /** An agent is available. */
-  register?: (identity: string, mapper: Mapper) => unknown
+  register?: ((identity: string, mapper: Mapper) => unknown) | undefined
   /** An agent has stopped. */
-  unregister?: (identity: string, mapper: Mapper) => unknown
+  unregister?: ((identity: string, mapper: Mapper) => unknown) | undefined
   /** An agent is silent or has failed, and is not chosen any more. Return false to keep it in the list. */
-  timeout?: (identity: string, mapper: Mapper) => unknown
+  timeout?: ((identity: string, mapper: Mapper) => unknown) | undefined
 }
 
 /** Options of a {@link Mapper}. */
 export interface MapperOptions {
   /** Seconds of silence after which an agent is considered gone; above 0, up to 86,400. Default 15. */
-  agent_timeout?: number
+  agent_timeout?: number | undefined
   /** The same as `agent_timeout`. */
-  agentTimeout?: number
+  agentTimeout?: number | undefined
   /** Whether requests without an agent wait for one, in the queue if there is one. Default false. */
-  offline_failsafe?: boolean
+  offline_failsafe?: boolean | undefined
   /** The same as `offline_failsafe`. */
-  offlineFailsafe?: boolean
+  offlineFailsafe?: boolean | undefined
   /** Whether requests go through the queue; see {@link PushOptions.persistent}. Default false. */
-  persistent?: boolean
+  persistent?: boolean | undefined
   /** The queue from `openQueue` to store requests in. Not needed if a dispatcher of the peer has one. */
-  queue?: Queue
+  queue?: Queue | undefined
   /** Longest interval between attempts to send waiting requests, in seconds; above 0, up to 86,400. Default 10. */
-  offline_redelivery_frequency?: number
+  offline_redelivery_frequency?: number | undefined
   /** The same as `offline_redelivery_frequency`. */
-  offlineRedeliveryFrequency?: number
+  offlineRedeliveryFrequency?: number | undefined
   /** The `timeout` of requests, not of pushes. Default 30,000, and no limit for persistent requests. */
-  timeout?: number
+  timeout?: number | undefined
   /** Called when agents come and go. */
-  callbacks?: MapperCallbacks
+  callbacks?: MapperCallbacks | undefined
 }
 
 /** Largest encoded request, as for the calls of a dispatcher. */

@@ -1,6 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { describe, refuse } from '../../common/arguments.js'
-import { checkInteger, checkText, OptionReader } from '../../common/options.js'
+import { checkInteger, checkText, OptionReader, givenOptions } from '../../common/options.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import { TelepathineError } from '../../common/errors.js'
 import { encodeValue } from '../../common/codec/values.js'
@@ -26,9 +26,9 @@ const agentOptions = new OptionReader<NCAgentOptions>(['socketdir', 'maxBufferBy
 /** Options of {@link NCAgent}. */
 export interface NCAgentOptions {
   /** The folder of the server's sockets: its `socketdir`. The default is the same as there. */
-  readonly socketdir?: string
+  readonly socketdir?: string | undefined
   /** Most bytes of messages waiting for the server. Beyond it `emit` throws. Default 64 MiB. */
-  readonly maxBufferBytes?: number
+  readonly maxBufferBytes?: number | undefined
 }
 
 /** The events of {@link NCAgent.events}, with their arguments. */
@@ -85,8 +85,7 @@ export class NCAgent {
   /** @throws TelepathineError `ERR_OPTION` */
   constructor(options: NCAgentOptions = {}) {
     // an unknown name without a value is no error here
-    const given = Object.entries(options).filter(([, value]) => value !== undefined)
-    this.#options = agentOptions.read(Object.fromEntries(given))
+    this.#options = agentOptions.read(givenOptions(options))
     const { socketdir, maxBufferBytes = 1 } = this.#options
     if (socketdir !== undefined) checkText('option socketdir', socketdir)
     checkInteger('option maxBufferBytes', maxBufferBytes, 1, Number.MAX_SAFE_INTEGER)

@@ -4,9 +4,9 @@ import { iteratorEnd, IteratorQueue } from '../../common/async/iterator-queue.js
 /** Options of a {@link Stream}. */
 export interface StreamOptions {
   /** Ends the stream, without an error, when it aborts. */
-  signal?: AbortSignal
+  signal?: AbortSignal | undefined
   /** How many items may wait for a slow reader; beyond that the oldest are dropped. 1 to 1,000,000, default 1,024. */
-  buffer?: number
+  buffer?: number | undefined
 }
 
 const bufferDefault = 1_024

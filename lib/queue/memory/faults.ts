@@ -1,17 +1,17 @@
 import { refuse } from '../../common/arguments.js'
-import { checkFlag, checkNumber, OptionReader } from '../../common/options.js'
+import { checkFlag, checkNumber, OptionReader, type Filled } from '../../common/options.js'
 
 /** Faults of a queue in memory; see {@link MemoryQueue.setFaults}. */
 export interface QueueFaults {
   /** Share of calls that fail with `ERR_QUEUE`, from 0 to 1; default 0. Half of them have had their effect. */
-  failures?: number
+  failures?: number | undefined
   /** Shortest and longest time of each way to the queue and back, milliseconds; default `[0, 0]`. */
-  latencyMs?: readonly [number, number]
+  latencyMs?: readonly [number, number] | undefined
   /** Whether the queue is out of reach, so that all calls fail without effect; default false. */
-  isAway?: boolean
+  isAway?: boolean | undefined
 }
 
-export type Faults = Readonly<Required<QueueFaults>>
+export type Faults = Readonly<Filled<QueueFaults>>
 
 export const noFaults: Faults = { failures: 0, latencyMs: [0, 0], isAway: false }
 

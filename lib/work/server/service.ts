@@ -4,9 +4,13 @@ import { StatsWindow } from '../stats.js'
 import type { Handler, ServeOptions } from '../types.js'
 import { validated } from './validation.js'
 import { AdmissionQueue } from './admission.js'
+import type { Filled } from '../../common/options.js'
 
 /** The options of a service, with defaults filled in. */
-export type ServiceSettings = Required<Omit<ServeOptions, 'version'>> & { readonly version: string | undefined }
+export type ServiceSettings = Filled<Omit<ServeOptions, 'version' | 'input'>> & {
+  readonly input: ServeOptions<unknown>['input']
+  readonly version: string | undefined
+}
 
 /** A service that this peer offers, and its calls of the type `C`. */
 export class Service<C extends Indexed = Indexed> {

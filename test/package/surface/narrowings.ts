@@ -9,6 +9,8 @@ interface Question {
   readonly what: string
   /** Type parameters of the declaration that both types are in. */
   readonly parameters: string
+  /** Type parameters that the declaration has gained. A program that does not know them gets their defaults. */
+  readonly added: string
   readonly before: Shape
   readonly now: readonly Shape[]
   readonly use: Use
@@ -52,13 +54,14 @@ function compare(what: string, before: Declaration, now: Declaration, uses: Read
   if (now.parameters.length < before.parameters.length || required > before.parameters.length) {
     found.push(`${what} takes other type parameters`)
   }
-  const parameters = before.parameters.length === 0 ? '' : `<${before.parameters.map((each) => each.getText()).join()}>`
+  const parameters = listText(before.parameters)
+  const added = listText(now.parameters.slice(before.parameters.length))
   const ask = (what: string, before: Shape, now: readonly Shape[], use: Use): void => {
     // the values of an event: whoever listens does not mind more of them
     const areValues = use === 'given' && [before, ...now].every(({ type }) => type.startsWith('['))
-    if (!areValues) return void questions.push({ what, parameters, before, now, use })
+    if (!areValues) return void questions.push({ what, parameters, added, before, now, use })
     const [listener, ...listeners] = [before, ...now].map(({ type }) => typeShape(`(...values: ${type}) => void`))
-    if (listener) questions.push({ what, parameters, before: listener, now: listeners, use: 'taken' })
+    if (listener) questions.push({ what, parameters, added, before: listener, now: listeners, use: 'taken' })
   }
   if ((before.kind === 'type') !== (now.kind === 'type')) {
     for (const use of uses) ask(what, wholeType(before), [wholeType(now)], use)
@@ -87,6 +90,10 @@ function compare(what: string, before: Declaration, now: Declaration, uses: Read
     }
   }
   return { found, questions }
+}
+
+function listText(parameters: readonly ts.TypeParameterDeclaration[]): string {
+  return parameters.length === 0 ? '' : `<${parameters.map((each) => each.getText()).join()}>`
 }
 
 /** New members that a program has to give, which it cannot know of. */
@@ -151,7 +158,9 @@ function answers(
         ? []
         : // as functions, so that the compiler takes the type parameters of both for the same
           [question.before, ...question.now].map(
-            ({ type }, j) => `export type q${i}_${j} = ${question.parameters}() => ${type}`,
+            ({ type }, j) =>
+              `type of${i}_${j}${question.added} = ${question.parameters}() => ${type}\n` +
+              `export type q${i}_${j} = of${i}_${j}`,
           ),
     )
     const text = [...imports.values(), `import { ${declared.join(', ')} } from '${module}'`, ...types].join('\n')
