@@ -25,8 +25,8 @@ const failedRepairsMax = 3
 export const digestFlags = { answer: 1, range: 2, joins: 4, receipt: 8, tables: 16 } as const
 
 /**
- * Why an exchange was begun. `repair`: because of a difference. `join`: for a list of all logs. `probe`: to test whether
- * datagrams get through to a peer that no connection reaches.
+ * Why an exchange was begun. `repair`: because of a difference. `join`: for a list of all logs. `probe`: to test
+ * whether datagrams get through to a peer that no connection reaches.
  */
 export type Purpose = 'regular' | 'repair' | 'join' | 'probe'
 
