@@ -49,7 +49,7 @@ export class Locks {
     return this.hold(`lock ${name}`, act, lockSettings(options))
   }
 
-  /** Runs a function while it holds a lock. The first word of a name tells what the lock is for. */
+  /** Runs a function while it holds a lock. A name begins with the purpose of the lock. */
   async hold<T>(
     name: string,
     act: (hold: LockHold) => T | PromiseLike<T>,

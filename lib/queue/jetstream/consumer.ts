@@ -97,9 +97,13 @@ export class StreamConsumer {
   }
 
   /** Further jobs would all begin at once when there are slots again, so a limited consumer pulls none. */
-  setParked(id: number, isParked: boolean): void {
-    if (isParked) this.#parked.add(id)
-    else if (this.#parked.delete(id)) this.#puller.look()
+  parked(id: number): void {
+    this.#parked.add(id)
+  }
+
+  /** A parked job begins. */
+  begun(id: number): void {
+    if (this.#parked.delete(id)) this.#puller.look()
   }
 
   /** Whether the rules still allow a parked job to begin. */

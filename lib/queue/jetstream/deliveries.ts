@@ -163,7 +163,7 @@ export class StreamDeliveries {
     delivery.isReturning = true
     if (counting === 'counted') delivery.tried = delivery.attempt
     // the server counts every delivery as an attempt, and a killed server may forget its count
-    await this.#storeHops(delivery, counting === 'uncounted')
+    await this.#storeHops(delivery, { isParked: counting === 'uncounted' })
     this.#acknowledge(delivery, `-NAK {"delay":${nanos(delayMs)}}`)
     // if the message is lost, the server delivers the job again after `ackWaitMs`
     await settledWithin(aliveTimers, tryMs, [this.#parts.nc.flush()])
@@ -297,13 +297,14 @@ export class StreamDeliveries {
       return true
     }
     delivery.readiness = readiness
-    if (delivery.hops !== hops) await this.#storeHops(delivery, false)
+    if (delivery.hops !== hops) await this.#storeHops(delivery, { isParked: false })
     return false
   }
 
   /** Waits until the rules let a job begin, and returns it if they do not. Resolves to whether it may begin. */
   async #pass(delivery: StreamDelivery): Promise<boolean> {
-    const park = (): void => void this.#storeHops(delivery, true).catch((error: unknown) => log('%O', error))
+    const park = (): void =>
+      void this.#storeHops(delivery, { isParked: true }).catch((error: unknown) => log('%O', error))
     delivery.stage = 'passing'
     const since = performance.now()
     const passage = await delivery.consumer.pass(delivery.id, park)
@@ -311,23 +312,23 @@ export class StreamDeliveries {
     delivery.isDoubtful ||= performance.now() - since > ackWaitMs / 2
     delivery.isPaced = passage === 'paced'
     if (passage === 'back') await this.requeue(delivery, 0, 'uncounted')
-    else if (delivery.isParked) await this.#storeHops(delivery, false)
+    else if (delivery.isParked) await this.#storeHops(delivery, { isParked: false })
     return passage !== 'back' && this.#held.has(delivery.id)
   }
 
   async park({ id }: Delivery): Promise<void> {
     const delivery = this.#held.get(id)
-    delivery?.consumer.setParked(id, true)
-    if (delivery !== undefined) await this.#storeHops(delivery, true)
+    delivery?.consumer.parked(id)
+    if (delivery !== undefined) await this.#storeHops(delivery, { isParked: true })
   }
 
   async begin({ id }: Delivery): Promise<boolean> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return false
     const isAllowed = (await delivery.consumer.allows(delivery.isPaced)) && !delivery.isReturning
-    if (isAllowed) await this.#storeHops(delivery, false)
+    if (isAllowed) await this.#storeHops(delivery, { isParked: false })
     const mayBegin = isAllowed && !delivery.isCancelled
-    if (mayBegin) delivery.consumer.setParked(id, false)
+    if (mayBegin) delivery.consumer.begun(id)
     else await this.requeue(delivery, 0, 'uncounted')
     return mayBegin
   }
@@ -400,7 +401,7 @@ export class StreamDeliveries {
   }
 
   /** Stores the hops of a job, after earlier changes. `isParked`: whether this delivery is one of them. */
-  async #storeHops(delivery: StreamDelivery, isParked: boolean): Promise<void> {
+  async #storeHops(delivery: StreamDelivery, { isParked }: { readonly isParked: boolean }): Promise<void> {
     const { sequence, hops, tried, hopsStored } = delivery
     const bytes = Buffer.from(`${hops + (isParked ? 1 : 0)} ${tried}`)
     const store = (): Promise<number> => this.#messages.publish(['hops', String(sequence)], bytes)

@@ -13,9 +13,9 @@
  * <name>.blob.<id>.<n>             pieces of a large input
  * <name>.hops.<seq>                for the job with that sequence number: how often it was returned without an attempt,
  *                                  and its last failed attempt
- * <name>.lease.<peer>.<life>.<n>   what a process holds, in pieces, in memory
+ * <name>.lease.<peer>.<id>.<n>     what a process holds, in pieces, in memory
  * <name>.started                   sequence number of the last job when the server started, in memory
- * <name>.life.<life>               answered by the engine's thread as long as the process lives
+ * <name>.life.<id>                 answered by the engine's thread as long as the process lives
  * <name>.lock.<lock>               who holds a lock; see `locks.ts`
  * <name>.locked.<lock>             republished changes of locks; not stored
  * <name>.lock.=time                messages whose timestamps show the server's time

@@ -3,7 +3,7 @@ import type { NatsConnection, RequestError } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
 import { codeOf } from '../../common/thrown.js'
 import { ServerCode } from './codes.js'
-import { type Messages, type StoredMessage, tryMs } from './messages.js'
+import { type Messages, noBytes, type StoredMessage, tryMs } from './messages.js'
 import { encodeName } from './streams.js'
 
 const log = createDebug('telepathine:queue')
@@ -19,7 +19,6 @@ const heldPerMs = 8
 const againMs = 3_000
 /** Deliveries in one piece of a lease. Each takes some hundred bytes, and a server accepts a megabyte by default. */
 const pieceSize = 1_000
-const nothing = new Uint8Array(0)
 
 /**
  * Publishes which deliveries this process holds, so that other processes can return them to the queue when this one is
@@ -33,7 +32,7 @@ export class Leases {
   readonly #nc: NatsConnection
   readonly #messages: Messages
   /** The id of this process. */
-  readonly #life = randomBytes(9).toString('base64url')
+  readonly #incarnation = randomBytes(9).toString('base64url')
   readonly #lease = new Lease()
   /** Subjects of leases whose processes may be gone, with the timer of the next request. */
   readonly #suspects = new Map<string, NodeJS.Timeout | undefined>()
@@ -46,7 +45,7 @@ export class Leases {
   constructor(nc: NatsConnection, messages: Messages) {
     this.#nc = nc
     this.#messages = messages
-    const subject = messages.subject('life', this.#life)
+    const subject = messages.subject('life', this.#incarnation)
     nc.subscribe(subject, { callback: (_, { reply }) => messages.send(reply ?? '', '') })
   }
 
@@ -100,42 +99,42 @@ export class Leases {
 
   #publish(): void {
     this.#dueAt = Infinity
-    const subject = this.#messages.subject('lease', encodeName(this.#peer), this.#life)
+    const subject = this.#messages.subject('lease', encodeName(this.#peer), this.#incarnation)
     for (const [piece, text] of this.#lease.changes()) this.#messages.send(`${subject}.${piece}`, text)
   }
 
   /** Checks whether the processes are alive whose leases match these subjects. */
   async #suspect(subjects: string): Promise<void> {
     for (const subject of await this.#messages.subjects('leases', subjects)) {
-      const life = subject.split('.').at(-2) as string
-      if (life === this.#life || this.#suspects.has(subject)) continue
+      const incarnation = subject.split('.').at(-2) as string
+      if (incarnation === this.#incarnation || this.#suspects.has(subject)) continue
       this.#suspects.set(subject, undefined)
-      void this.#check(subject, life)
+      void this.#check(subject, incarnation)
     }
   }
 
   /** Asks a process until it is gone or holds nothing. */
-  async #check(subject: string, life: string): Promise<void> {
+  async #check(subject: string, incarnation: string): Promise<void> {
     try {
       const lease = await this.#messages.lastOf('leases', subject)
       if (lease === undefined || lease.data.length === 0) return void this.#suspects.delete(subject)
-      if (await this.#isGone(life)) {
+      if (await this.#isGone(incarnation)) {
         this.#suspects.delete(subject)
         return await this.#reclaim(subject, lease)
       }
     } catch (error) {
-      log('%s: %O', life, error)
+      log('%s: %O', incarnation, error)
     }
     if (this.#isClosed) return
     this.#suspects.set(
       subject,
-      setTimeout(() => void this.#check(subject, life), againMs),
+      setTimeout(() => void this.#check(subject, incarnation), againMs),
     )
   }
 
-  async #isGone(life: string): Promise<boolean> {
+  async #isGone(incarnation: string): Promise<boolean> {
     try {
-      await this.#nc.request(this.#messages.subject('life', life), undefined, { timeout: tryMs })
+      await this.#nc.request(this.#messages.subject('life', incarnation), undefined, { timeout: tryMs })
       return false
     } catch (error) {
       return (error as Partial<RequestError> | undefined)?.isNoResponders?.() === true
@@ -146,7 +145,7 @@ export class Leases {
   async #reclaim(subject: string, { seq, data }: StoredMessage): Promise<void> {
     try {
       // only one process can replace the message with this sequence number
-      await this.#messages.store(subject, nothing, {}, seq)
+      await this.#messages.store(subject, noBytes, {}, seq)
     } catch (error) {
       if (codeOf(error) === ServerCode.wrongSequence) return
       throw error

@@ -5,7 +5,7 @@ import { deferred, sleep, within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineLock, LockRequest } from '../engine.js'
-import type { Messages } from './messages.js'
+import { type Messages, noBytes } from './messages.js'
 import { encodeName, type Streams } from './streams.js'
 
 const log = createDebug('telepathine:queue')
@@ -147,7 +147,7 @@ export class StreamLocks {
     // no encoded name contains this character
     const subject = this.#messages.subject('lock', '=time')
     try {
-      await this.#messages.store(subject, new Uint8Array(0), {})
+      await this.#messages.store(subject, noBytes, {})
       const { timestamp = '' } = (await this.#messages.lastOf('locks', subject)) ?? {}
       const readAt = performance.now()
       this.#serverTime = { offsetMs: Date.parse(timestamp) - readAt, readAt }

@@ -19,7 +19,7 @@ const replicatedPersistMs = 30_000
 const againMs = 100
 /** Answers of the server if a message to be removed does not exist. */
 const absent: ReadonlySet<unknown> = new Set([ServerCode.noMessage, ServerCode.noSequence, ServerCode.notDeleted])
-const nothing = new Uint8Array(0)
+export const noBytes = new Uint8Array(0)
 /** Sequence number of the message that this one follows. */
 const afterHeader = 'After'
 const expectedHeader = 'Nats-Expected-Last-Subject-Sequence'
@@ -170,7 +170,7 @@ export class Messages {
     return this.persist(async () => {
       // replicas answer direct requests, too, but receive new messages a little later than their leader
       if (this.isReplicated) return this.#atLeader(name, { last_by_subj: subject })
-      const { data, headers } = await this.#requests.request(`$JS.API.DIRECT.GET.${name}.${subject}`, nothing)
+      const { data, headers } = await this.#requests.request(`$JS.API.DIRECT.GET.${name}.${subject}`, noBytes)
       if (headers === undefined) throw new Error('the server does not support direct requests')
       if (headers.code === 404) return undefined
       if (headers.code !== 0) throw new Error(`${headers.code} ${headers.description}`)
@@ -265,7 +265,7 @@ export class Messages {
    * Erasing the message would last, but that server then miscounts the stream and drops other messages.
    */
   async remove(kind: RemovalKind, seq: number): Promise<boolean> {
-    await this.publish(tombstoneOf(kind, String(seq)), nothing)
+    await this.publish(tombstoneOf(kind, String(seq)), noBytes)
     return this.#delete(kind, seq)
   }
 
@@ -336,7 +336,7 @@ export class Messages {
   }
 
   /** Repeats a request while the server is away, and creates missing streams. */
-  persist<T>(request: () => Promise<T>, restores = true): Promise<T> {
+  persist<T>(request: () => Promise<T>, { restores = true } = {}): Promise<T> {
     const ms = this.isReplicated ? replicatedPersistMs : persistMs
     return persist(request, () => this.isClosed, restores ? this.restore : undefined, ms)
   }

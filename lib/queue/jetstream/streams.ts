@@ -127,7 +127,9 @@ export class Streams {
     const common = { num_replicas: this.#replicas, allow_direct: true, discard: DiscardPolicy.New }
     const last = { ...common, max_msgs_per_subject: 1, discard: DiscardPolicy.Old }
     // see the engine's `watch`
-    const told = (src: string, ...dest: string[]) => ({ republish: { src, dest: messages.subject('told', ...dest) } })
+    const republished = (src: string, ...dest: string[]) => ({
+      republish: { src, dest: messages.subject('told', ...dest) },
+    })
     const [dead, outcome] = [messages.subject('dead', '*', '*'), messages.subject('outcome', '*')]
     const streams: NewStream[] = [
       {
@@ -136,14 +138,19 @@ export class Streams {
         subjects: [messages.subject('job', '*', '*')],
         retention: RetentionPolicy.Workqueue,
       },
-      { ...last, name: messages.stream('dead'), subjects: [dead], ...told(dead, '{{wildcard(2)}}', '{{wildcard(1)}}') },
+      {
+        ...last,
+        name: messages.stream('dead'),
+        subjects: [dead],
+        ...republished(dead, '{{wildcard(2)}}', '{{wildcard(1)}}'),
+      },
       {
         ...last,
         name: messages.stream('outcomes'),
         subjects: [outcome, messages.subject('fading', '*', '*')],
         max_age: nanos(Math.max(this.#keepMs, outcomeMsMin)),
         duplicate_window: nanos(1_000),
-        ...told(outcome, '{{wildcard(1)}}', 'done'),
+        ...republished(outcome, '{{wildcard(1)}}', 'done'),
       },
       { ...last, name: messages.stream('blobs'), subjects: [messages.subject('blob', '*', '*')] },
       { ...last, name: messages.stream('hops'), subjects: [messages.subject('hops', '*')], max_age: nanos(hopsKeptMs) },
@@ -182,7 +189,7 @@ export class Streams {
   }
 
   #persist(act: () => Promise<void>): Promise<void> {
-    return this.#messages.persist(act, false)
+    return this.#messages.persist(act, { restores: false })
   }
 
   /** Creates a stream if it is missing, and updates one that does not satisfy this queue. */

@@ -1,11 +1,9 @@
 import { createHash } from 'node:crypto'
 import type { Readiness } from '../engine.js'
 import { type Fate, isSuccess } from '../predecessors.js'
-import type { Messages } from './messages.js'
+import { type Messages, noBytes } from './messages.js'
 import { inBatches, requestsMax } from './requests.js'
 import type { Streams } from './streams.js'
-
-const nothing = new Uint8Array(0)
 
 /** A job, whose token may have been used before. */
 export interface Waiter {
@@ -46,7 +44,7 @@ export class StreamWaits {
       async (token) => {
         let fate = await this.#fateOf(token)
         if (fate === 'open' || fate === 'dead') {
-          await this.#store(token, id, nothing)
+          await this.#store(token, id, noBytes)
           fate = (await this.#finalFateOf(token)) ?? fate
         }
         if (fate === 'failed') await this.#store('failed', id, Buffer.from(token))
