@@ -36,9 +36,10 @@ interface Schema {
   life: [[process: string], true]
   /** The last sequence number. */
   seq: [[], number]
-  /** The version of this format, and the first release that reads it. Unknown until they are checked. */
-  format: [[], unknown]
-  release: [[], unknown]
+  /** The version of this format. */
+  format: [[], number]
+  /** The first release that reads this version. */
+  release: [[], string]
 
   // held-table.ts
   /** Jobs that a process took together: token, attempt, token, attempt, … */
