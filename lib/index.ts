@@ -46,7 +46,7 @@ export type {
   ValueIn,
   ValueMatching,
 } from './peer/schema.js'
-export type { Listener, ListenerName, ListenerValues, UncheckedListener } from './telepathine.js'
+export type { PeerListener, ListenerName, ListenerValues, UncheckedListener } from './telepathine.js'
 export type { Logger } from './peer/health/problems.js'
 export type { Counter, CounterEvents } from './maps/counter.js'
 export type { Presence, PresenceEntry, PresenceEvents } from './maps/presence.js'

@@ -302,8 +302,8 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
    * Sends an event. Every other peer hears it once, in the order of the calls, and so do peers that join within
    * `durationMS`, unless `newcomers` is false.
    *
-   * @param options `{ durationMS, buffer, newcomers }`, or the duration in milliseconds
-   * @param buffer beside a duration: whether the event waits for the next exchange, which costs next to nothing
+   * @param rest `data`; then the options `{ durationMS, buffer, newcomers }`, or the duration in milliseconds. After a
+   * duration, `buffer` says whether the event waits for the next exchange, which costs next to nothing.
    * @returns as {@link Telepathine.set}
    * @throws TelepathineError as {@link Telepathine.set}; `ERR_OPTION` for an invalid option
    */
@@ -489,7 +489,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   /** Adds a listener, with the wildcards of EventEmitter2: `*` for one segment, `**` for any number. */
   override on<E extends IfSchema<S, event | eventNS, keyof TelepathineEvents>>(
     name: IfSchema<S, ListenerName<S, E>, E>,
-    listener: Listener<S, this, E>,
+    listener: PeerListener<S, this, E>,
     options?: boolean | OnOptions,
   ): this
   /** Without a schema: as above, for names with keys and events, for patterns, and for events of your own. */
@@ -501,7 +501,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   /** Adds a listener for the next time only. */
   override once<E extends IfSchema<S, event | eventNS, keyof TelepathineEvents>>(
     name: IfSchema<S, ListenerName<S, E>, E>,
-    listener: Listener<S, this, E>,
+    listener: PeerListener<S, this, E>,
     options?: true | OnOptions,
   ): this
   /** Without a schema: as above, for names with keys and events, for patterns, and for events of your own. */
@@ -630,7 +630,7 @@ export type ListenerName<S, Name> = Name extends keyof TelepathineEvents
         : keyof TelepathineEvents
 
 /** A listener of the peer. */
-export type Listener<S extends Schema, This, Name> = IfSchema<
+export type PeerListener<S extends Schema, This, Name> = IfSchema<
   S,
   (this: This, ...values: Extract<ListenerValues<S, Name>, unknown[]>) => unknown,
   (this: This, ...values: TelepathineEvents[Name & keyof TelepathineEvents]) => unknown

@@ -328,7 +328,7 @@ export class Dispatcher<S extends Schema = Unchecked> {
    *
    * @param when a cron expression of five to seven fields (the first of six are seconds), an interval in milliseconds
    * of at least 1,000, or a Date
-   * @param input of each job, at most 64 KiB
+   * @param rest the input of each job, at most 64 KiB, and the options
    * @throws TelepathineError by rejection: `ERR_OPTION`, also with RabbitMQ, which has no schedules; `ERR_KEY`,
    * `ERR_VALUE`, `ERR_TOO_LARGE`, `ERR_QUEUE`
    */
