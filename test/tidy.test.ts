@@ -302,6 +302,16 @@ t.test('every file of lib and simulation is used by an entry point or a program'
   t.strictSame(unreached(planted, ['lib/a.ts']), ['lib/d.ts'], 'finds a dead file')
 })
 
+t.test('no imports form a circle, not even those of types', async (t) => {
+  t.strictSame(circles(sources.filter(({ path }) => isSource(path))), [])
+  const planted = [
+    { path: 'lib/a.ts', text: `import './b.js'` },
+    { path: 'lib/b.ts', text: `import type { C } from './c.js'` },
+    { path: 'lib/c.ts', text: `await import('./b.js')` },
+  ]
+  t.strictSame(circles(planted), ['lib/b.ts > lib/c.ts > lib/b.ts'], 'finds one')
+})
+
 t.test('every entry point and program exists', async (t) => {
   for (const path of [...doors, ...programs]) t.ok(paths.has(path), path)
 })
@@ -407,4 +417,16 @@ function unreached(among: readonly Source[], roots: readonly string[]): string[]
   }
   roots.forEach(visit)
   return [...texts.keys()].filter((path) => isSource(path) && !reached.has(path))
+}
+
+/** At least one circle for each group of files that import each other. */
+function circles(among: readonly Source[]): string[] {
+  const unvisited = new Map(among.map(({ path, text }) => [path, localImports(path, text)]))
+  const visit = (path: string, above: readonly string[]): string[] => {
+    if (above.includes(path)) return [[...above.slice(above.indexOf(path)), path].join(' > ')]
+    const next = unvisited.get(path) ?? []
+    unvisited.delete(path)
+    return next.flatMap((each) => visit(each, [...above, path]))
+  }
+  return among.flatMap(({ path }) => visit(path, []))
 }
