@@ -1,3 +1,4 @@
+/** When a call is sent again. The attempts of durable jobs follow `lib/queue/attempts.ts` instead. */
 import type { Random } from '../../common/pure/random.js'
 import { Refusal } from '../wire/frame.js'
 

@@ -2,7 +2,7 @@ import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { PeerPort } from '../../peer/port.js'
 import { attemptsMade, backoffAfter, hasAttemptsLeft } from '../../queue/attempts.js'
-import type { Delivery } from '../../queue/engine.js'
+import type { Counting, Delivery } from '../../queue/engine.js'
 import { Refusal } from '../wire/frame.js'
 import { refusalOf } from '../server/handler.js'
 import { encodeOutcome, type JobFailure, type JobOutcome, type JobRecord, type StoredValue } from './job.js'
@@ -68,7 +68,7 @@ export class Settlement {
     }
     const failure = this.#handlerFailure(delivery, thrown)
     if (!hasAttemptsLeft(delivery.attempt, true, job.attempts)) return this.#bury(delivery, failure)
-    await this.#putBack(delivery, backoffAfter(delivery.attempt, job.backoffMs, this.#port.random.unit()), true)
+    await this.#putBack(delivery, backoffAfter(delivery.attempt, job.backoffMs, this.#port.random.unit()), 'counted')
   }
 
   /** The outcome cannot be stored although the engine works. The job must not be held for ever. */
@@ -91,7 +91,7 @@ export class Settlement {
   /** A later release stored the job. Leaves it to a worker that can read it. */
   unreadable(delivery: Delivery): Promise<void> {
     const pauseMs = this.#unreadable.add(delivery.token, delivery.service, this.#port.clock.now())
-    return this.#putBack(delivery, pauseMs, false)
+    return this.#putBack(delivery, pauseMs, 'uncounted')
   }
 
   unreadableCounts(): ReadonlyMap<string, number> {
@@ -106,13 +106,13 @@ export class Settlement {
 
   /** Puts a job back that was not begun. The delay gives other workers a chance to take it. */
   notBegun(delivery: Delivery): Promise<void> {
-    return this.#putBack(delivery, notBegunMs, false)
+    return this.#putBack(delivery, notBegunMs, 'uncounted')
   }
 
   /** Gives a job back at once. If the engine fails, closing it does the same. */
   async release(delivery: Delivery): Promise<void> {
     try {
-      await this.#putBack(delivery, 0, false)
+      await this.#putBack(delivery, 0, 'uncounted')
     } catch (error) {
       log('%s %s: %O', delivery.service, delivery.token, error)
     }
@@ -128,8 +128,8 @@ export class Settlement {
     return this.#store.persist(() => this.#store.engine.bury(delivery, encodeOutcome(failure)))
   }
 
-  #putBack(delivery: Delivery, delayMs: number, isAttempt: boolean): Promise<void> {
-    return this.#store.persist(() => this.#store.engine.requeue(delivery, delayMs, isAttempt ? 'counted' : 'uncounted'))
+  #putBack(delivery: Delivery, delayMs: number, attempt: Counting): Promise<void> {
+    return this.#store.persist(() => this.#store.engine.requeue(delivery, delayMs, attempt))
   }
 
   #handlerFailure(delivery: Delivery, thrown: unknown): JobFailure {

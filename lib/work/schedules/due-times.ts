@@ -144,8 +144,8 @@ export class ScheduleClock {
     this.#readAt = -Infinity
   }
 
-  /** @param isTrusted whether a jump counts at once, as for a call of the program */
-  read(isTrusted = false): Moment {
+  /** `isTrusted`: whether a jump counts at once, as for a call of the program. */
+  read({ isTrusted = false } = {}): Moment {
     const [now, wall] = [this.#clock.now(), this.#clock.wall()]
     const hasStalled = now - this.#readAt > stallMs
     const hasJumped = wall - now - this.#offsetMs > lateMs

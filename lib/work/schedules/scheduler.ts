@@ -196,7 +196,7 @@ export class Scheduler {
     for (;;) {
       const known = await this.#store.read(id)
       if (!this.#isRunning) this.#clock.interrupt()
-      const moment = this.#clock.read(true)
+      const moment = this.#clock.read({ isTrusted: true })
       // a new definition must not lose a job that is due under the old one
       if (known !== undefined && (await this.#issuer.issueDue(known, moment))) continue
       const changed = await change(known, moment)

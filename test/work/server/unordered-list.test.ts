@@ -1,5 +1,5 @@
 import t from 'tap'
-import { type Indexed, UnorderedList } from '../../../lib/work/server/service.js'
+import { type Indexed, UnorderedList } from '../../../lib/work/server/unordered-list.js'
 
 t.test('an unordered list holds each added item until it is deleted', async (t) => {
   const list = new UnorderedList<Indexed>()
