@@ -23,14 +23,7 @@ import {
 import { chunkCost } from '../server/incoming.js'
 import { KeyLanes } from './key-lanes.js'
 import { LoadProbes } from '../routing/load.js'
-import {
-  type CallOwner,
-  type CallSpec,
-  type Lane,
-  OutgoingCall,
-  type ResultSink,
-  type WorkerSession,
-} from './outgoing.js'
+import { type CallOwner, type CallSpec, type Lane, OutgoingCall, type WorkerSession } from './outgoing.js'
 import { decodePayload } from '../wire/payload.js'
 import { PieceReceiver } from '../wire/pieces.js'
 import { hasInvalidInputMark, readRecord } from '../wire/error-record.js'
@@ -260,6 +253,8 @@ export class Client {
   workerLost(session: WorkerSession, loss: WorkerLoss): void {
     session.pieces.cancelAll(MessageKind.inputPiece)
     for (const call of session.outgoing.values()) {
+      // a subscriber of the trace of one call may have aborted another
+      if (call.isSettled) continue
       this.#attemptFailed(call, { kind: loss === 'unreached' && !call.mayHaveLeft ? 'unsent' : 'lost' })
     }
     // last, as calls that this starts are not among the lost ones
@@ -492,8 +487,8 @@ export class Client {
   }
 
   #succeed(call: OutgoingCall, value: unknown): void {
-    const { trace } = call.spec
-    const sink = this.#settle(call, undefined)
+    const { trace, sink } = call.spec
+    this.#settle(call, undefined)
     if (trace === undefined) sink.done(value)
     else trace.settled({ result: value }, () => sink.done(value))
   }
@@ -501,16 +496,16 @@ export class Client {
   #fail(call: OutgoingCall, error: TelepathineError): void {
     // a refusal of the last attempt says nothing about an earlier one whose worker was lost
     if (call.losses > 0 && error instanceof CallError) Object.assign(error, { maybeExecuted: true })
-    const { trace } = call.spec
-    const sink = this.#settle(call, error.code)
+    const { trace, sink } = call.spec
+    this.#settle(call, error.code)
     if (trace === undefined) sink.failed(error)
     else trace.settled({ error }, () => sink.failed(error))
   }
 
-  /** Ends a call. Returns its sink, which the released call refers to no longer. `code` is undefined on success. */
-  #settle(call: OutgoingCall, code: ErrorCode | undefined): ResultSink {
+  /** Ends a call. `code` is undefined on success. */
+  #settle(call: OutgoingCall, code: ErrorCode | undefined): void {
     call.isSettled = true
-    const { service, beganAt, owner, signal, parent, sink } = call.spec
+    const { service, beganAt, owner, signal, parent } = call.spec
     this.outcomes?.add(service, code, this.#parts.port.clock.now() - beganAt)
     this.#endAttempt(call)
     if (call.cancelPause !== undefined) {
@@ -524,7 +519,5 @@ export class Client {
     signal?.removeEventListener('abort', call.abort)
     parent?.nestedCalls?.delete(call)
     this.#deadlines.remove(call)
-    call.release()
-    return sink
   }
 }

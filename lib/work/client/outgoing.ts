@@ -58,7 +58,7 @@ export interface CallSpec {
 
 /** A call made by this peer, from its first attempt until it is settled. */
 export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
-  spec: CallSpec
+  readonly spec: CallSpec
   readonly dueAt: number
   previousTimed: Timed | undefined
   nextTimed: Timed | undefined
@@ -78,7 +78,7 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   mayHaveLeft = false
   message: Buffer
   /** An input that is sent in pieces; undefined when the message contains it. */
-  input: Uint8Array | undefined
+  readonly input: Uint8Array | undefined
   tried: Set<string> | undefined
   /** Collects a large output, of this kind and form. */
   output: PieceReceiver | undefined
@@ -103,39 +103,6 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
     this.dueAt = spec.dueAt
     this.idempotent = spec.idempotent
   }
-
-  /**
-   * Releases everything that the settled call refers to. Old tables may hold the call itself until the next full
-   * collection; if they held the rest as well, collections would take four times as long.
-   */
-  release(): void {
-    this.spec = releasedSpec
-    this.message = noMessage
-    this.input = undefined
-    this.endpoint = undefined
-    this.selectorError = undefined
-    this.lane = undefined
-    this.lastError = undefined
-    this.abort = ignore
-  }
 }
 
 function ignore(): void {}
-
-const noMessage = Buffer.alloc(0)
-
-const releasedSpec: CallSpec = {
-  owner: { pending: 0, freed: ignore },
-  service: '',
-  serviceBytes: noMessage,
-  keyBytes: undefined,
-  flags: 0,
-  beganAt: 0,
-  dueAt: Infinity,
-  idempotent: false,
-  routing: { policy: 'random', target: undefined, tags: undefined, probe: 0 },
-  sink: { done: ignore, failed: ignore },
-  signal: undefined,
-  parent: undefined,
-  trace: undefined,
-}
