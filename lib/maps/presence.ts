@@ -27,6 +27,9 @@ export interface PresenceEvents<M = unknown> {
  * Who is where: names that peers track for as long as they run. See {@link Telepathine.presence}.
  *
  * `join` and `leave` alternate for each entry, and report the entries of all peers, this one included.
+ *
+ * @typeParam M the data of an entry
+ * @typeParam End the function that ends an entry
  */
 export class Presence<M = unknown, End = () => void> extends EventEmitter<PresenceEvents<M>> {
   /** Name of this list. */

@@ -103,5 +103,5 @@ export type ServeOptionsOf<S, Name, Input, Durable> = IfServed<
   ServeOptions<unknown extends Input ? Unchecked : Input>
 >
 
-/** A function that ends a service. `await using` calls it and waits; `using` does not wait. See {@link Off}. */
+/** A function that ends a service. `await using` calls it and waits; `using` does not wait. Both need a schema. */
 export type AsyncOff<S, End> = IfSchema<S, End & AsyncDisposable & Disposable, End>

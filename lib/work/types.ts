@@ -169,7 +169,7 @@ export interface GatherOptions extends Omit<CallOptions, 'timeout' | 'idempotent
   allowEmpty?: boolean | undefined
 }
 
-/** An error in a result. It is always a {@link TelepathineError}; the type also takes the plain error of a mock. */
+/** An error in a result. It is always a `TelepathineError`; the type also takes the plain error of a mock. */
 export interface ResultError extends Error {
   /** What went wrong. */
   code?: ErrorCode | (string & {}) | undefined
