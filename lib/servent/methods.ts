@@ -41,7 +41,7 @@ export class Methods<Method extends (...params: never[]) => unknown> {
     if (typeof name !== 'string' || name === '') {
       throw refuse('name', name, 'a string that is not empty', 'ERR_KEY')
     }
-    if (typeof what === 'function') this.#methods.set(name, what as Method)
+    if (typeof what === 'function') this.#methods.set(name, what)
     else if (typeof what === 'object' && what !== null) this.#exposeTable(name, what, [])
     else throw refuse(name, what, 'a function or an object')
   }

@@ -46,7 +46,7 @@ export function validated(service: string, schema: StandardSchema, handler: Hand
   }
   return (input, call) => {
     const result = schema['~standard'].validate(input)
-    if (!isThenable(result)) return handle(result as StandardResult<unknown>, call)
+    if (!isThenable(result)) return handle(result, call)
     return Promise.resolve(result).then((late) => {
       // a job that was given back meanwhile may be running elsewhere
       call.signal.throwIfAborted()
@@ -61,7 +61,7 @@ function issueOf({ path = [], message }: StandardIssue): InputIssue {
   return { path: Array.from(keys, (key) => (typeof key === 'number' ? key : cut(key))), message: cut(message) }
 }
 
-function cut(text: unknown): string {
+function cut(text: PropertyKey | object | null): string {
   // the keys of a Map can be objects
   return (typeof text === 'object' ? '?' : String(text)).slice(0, charsMax)
 }
