@@ -118,6 +118,8 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
+    // a shutdown that cleans up after `io.close()` must not disconnect the whole cluster
+    if (opts.rooms.size === 0 && this.#hub.isClosed(this.#server)) return Promise.resolve()
     this.#publish(MessageType.DISCONNECT_SOCKETS, opts, { close })
     return super.disconnectSockets(localOnly(opts), close)
   }
@@ -139,7 +141,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     const number = isRecoverable(packet, flags) && !flags.local ? this.#positions.next : undefined
     // only a client of this server can acknowledge a packet with an id
     if (!flags.local && id === undefined) {
-      if (!this.#hub.isAlone(this.#server)) {
+      if (this.#hub.hasReceivers(this.#server)) {
         const payload = toPayload(data, flags, this.#isJSON)
         const content: Broadcast = [type, payload.data, [...rooms], [...except], payload.flags, number]
         this.#hub.publish(this.#server, content, flags.volatile)

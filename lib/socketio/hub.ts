@@ -127,28 +127,37 @@ export class AdapterHub implements PeerObserver {
     return this.#discovery.search(group, this.#remotes.values(), searcher)
   }
 
-  /** Whether no other server can get a message of this one. */
+  isClosed({ uid }: LocalServer): boolean {
+    return !this.#local.has(uid)
+  }
+
+  /** Whether no other server can respond to this one. */
   isAlone(server: LocalServer): boolean {
-    const { cluster, local } = this.#groups.get(server.group) ?? noGroup
-    if (!local.has(server)) return true
-    for (const peer of this.#remotes.values()) if (peer.isIn(cluster)) return false
-    return local.size === 1 && !this.#discovery.isJoining
+    return this.isClosed(server) || !this.hasReceivers(server)
+  }
+
+  /** Whether another server can get a message of this one. */
+  hasReceivers(server: LocalServer): boolean {
+    const { cluster, local } = this.#groups.get(server.group) ?? newGroup(server.group)
+    for (const peer of this.#remotes.values()) if (peer.isIn(cluster)) return true
+    return local.size > (local.has(server) ? 1 : 0) || this.#discovery.isJoining
   }
 
   /**
    * Sends a message to all other servers of the group, also to those that failed a moment ago or are not known yet.
+   * The sender may be closed.
    *
    * @param isVolatile whether a peer that cannot take it at once does without
    * @throws as {@link encodeMessage}
    */
   publish(server: LocalServer, content: unknown, isVolatile = false): void {
-    if (this.isAlone(server)) return
-    const { cluster, local } = this.#group(server.group)
+    if (!this.hasReceivers(server)) return
+    const { cluster, local } = this.#groups.get(server.group) ?? newGroup(server.group)
     const message = encodeMessage([Kind.message, server.uid, content])
     const parts = toParts(message)
     for (const other of local) if (other !== server) this.#loopBack(message, other)
     for (const peer of this.#remotes.values()) {
-      if (peer.isIn(cluster) && (!isVolatile || peer.isReady)) this.#post(peer, parts)
+      if (peer.isIn(cluster) && (!isVolatile || peer.isReady)) this.#postFrom(server, peer, parts)
     }
     if (!isVolatile && this.#discovery.isJoining) this.#discovery.keep({ uid: server.uid, group: server.group, parts })
   }
@@ -263,22 +272,17 @@ export class AdapterHub implements PeerObserver {
     peer.isAlive = state === 'alive' || state === 'suspect'
     peer.failedAt = this.#port.clock.now()
     this.#startIfClosed(peer)
-    if (peer.isAlive || sender > 0) this.#postEarlyMessages(peer)
-    return peer
-  }
-
-  #postEarlyMessages(peer: RemotePeer): void {
-    for (const { uid, group, parts } of this.#discovery.found(peer)) {
-      // the list lacks a server that has closed since
-      const isClosed = !this.#local.has(uid)
-      if (isClosed) this.#post(peer, toParts(encodeMessage([Kind.opened, uid, group])), false)
-      this.#post(peer, parts)
-      if (isClosed) this.#post(peer, toParts(encodeMessage([Kind.closed, uid])), false)
+    if (peer.isAlive || sender > 0) {
+      for (const message of this.#discovery.found(peer)) this.#postFrom(message, peer, message.parts)
     }
+    return peer
   }
 
   #startIfClosed(peer: RemotePeer): void {
     if (peer.isOpen) return
+    // the last frames of a peer can arrive behind its leave message
+    const standing = this.#port.state.standing(peer.name)
+    if (standing?.state === 'left' && standing.incarnation >= peer.incarnation) return
     peer.start(encodeMessage([Kind.servers, [...this.#local.values()].map(({ uid, group }) => [uid, group])]))
     this.#schedule(peer)
   }
@@ -370,9 +374,7 @@ export class AdapterHub implements PeerObserver {
 
   #group(name: string): Group {
     let group = this.#groups.get(name)
-    if (group !== undefined) return group
-    const [cluster = ''] = name.split('\0', 1)
-    this.#groups.set(name, (group = { cluster, local: new Set(), remote: new Map() }))
+    if (group === undefined) this.#groups.set(name, (group = newGroup(name)))
     return group
   }
 
@@ -398,6 +400,15 @@ export class AdapterHub implements PeerObserver {
     this.#check()
   }
 
+  /** A peer takes messages only from listed servers. So a closed one is listed again until the next flush. */
+  #postFrom({ uid, group }: Pick<LocalServer, 'uid' | 'group'>, peer: RemotePeer, parts: readonly Uint8Array[]): void {
+    if (!this.#local.has(uid) && !peer.relisted.has(uid)) {
+      peer.relisted.add(uid)
+      this.#post(peer, toParts(encodeMessage([Kind.opened, uid, group])), false)
+    }
+    this.#post(peer, parts)
+  }
+
   #post(peer: RemotePeer, parts: readonly Uint8Array[], isPacket = true): void {
     if (!peer.add(parts, isPacket)) {
       process.emitWarning(`Socket.IO servers at ${peer.name} are too slow: messages to them were dropped`)
@@ -414,6 +425,10 @@ export class AdapterHub implements PeerObserver {
 
   #flush(): void {
     const unflushed = [...this.#unflushed]
+    for (const peer of unflushed) {
+      for (const uid of peer.relisted) this.#post(peer, toParts(encodeMessage([Kind.closed, uid])), false)
+      peer.relisted.clear()
+    }
     this.#unflushed.clear()
     for (const peer of unflushed) peer.flush()
     this.#scheduleCheck()
@@ -443,4 +458,9 @@ export class AdapterHub implements PeerObserver {
   }
 }
 
-const noGroup: Group = { cluster: '', local: new Set(), remote: new Map() }
+function newGroup(name: string): Group {
+  const [cluster = ''] = name.split('\0', 1)
+  return { cluster, local: new Set(), remote: new Map() }
+}
+
+const noGroup = newGroup('')

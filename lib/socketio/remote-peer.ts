@@ -25,6 +25,8 @@ export class RemotePeer {
   readonly servers = new Map<string, string>()
   /** How many of them each Socket.IO cluster has. */
   readonly clusters = new Map<string, number>()
+  /** The uids of closed servers of this peer that the other lists for now. */
+  readonly relisted = new Set<string>()
   /** Whether the list of its servers has arrived. */
   isListed = false
   readonly #port: PeerPort
@@ -92,6 +94,7 @@ export class RemotePeer {
   /** Drops the messages, and takes none until the next start. */
   close(): void {
     this.#outbox.takeAll()
+    this.relisted.clear()
     this.#isCongested = false
     this.#isOpen = false
   }

@@ -62,8 +62,8 @@ export class Requests {
   /** Sends a request at once, in order with other messages. Calls nothing in this turn. @throws as `hub.publish` */
   send(request: Request): void {
     const id = randomBytes(8).toString('hex')
-    this.#hub.publish(this.#server, [request.type, { ...request.data, requestId: id }])
     const isAlone = this.#hub.isAlone(this.#server)
+    if (!isAlone) this.#hub.publish(this.#server, [request.type, { ...request.data, requestId: id }])
     const uids = isAlone ? [] : this.#hub.others(this.#server)
     // unlike the timers of a peer, this one keeps the process alive for the caller
     const cancelTimeout = afterLong({ after }, request.timeoutMs, () => this.#timedOut(id, open))

@@ -279,3 +279,21 @@ t.test('a stop waits for a peer that stands still, and warns if its time runs ou
   t.match(warnings, [/may lack the last packets .* raise the option timeoutMS/])
   t.equal(warnings.length, 1)
 })
+
+t.test('a closed server is listed once for all messages of a turn', async (t) => {
+  const [sim, [closed, other]] = await setup(2)
+  closed!.hub.close(closed!)
+  closed!.publish(100)
+  await sim.run(100)
+  t.strictSame([other!.received.get('s0'), other!.gone, other!.hub.others(other!)], [upTo(100), ['s0', 's0'], []])
+})
+
+t.test('a frame behind the leave message of a peer causes no warning at a later stop', async (t) => {
+  const [sim, [stays, leaves]] = await setup(2)
+  const sender = portOf(sim.peers[1]).incarnation
+  await Promise.all([sim.peers[1]!.stop(), sim.run(2_000)])
+  stays!.hub.frame(writeHead({ sender, receiver: 0, acknowledged: 0, first: 0 }), sim.peers[1]!.name)
+  stays!.publish()
+  t.strictSame(await warningsOf(() => Promise.all([sim.peers[0]!.stop(), sim.run(2_000)])), [])
+  t.equal(leaves!.received.size, 0)
+})

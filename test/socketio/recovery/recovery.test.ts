@@ -313,3 +313,25 @@ t.test('many clients that return together get their replays over several turns',
   t.equal(clients.filter((client) => client.read().recovered).length, 120)
   t.strictSame([...counts.values()], [50, 50, 20])
 })
+
+t.test('a closed server still reaches connected and absent clients', async (t) => {
+  const [cluster, client, a, b, c] = await setup()
+  const [connected, kicked] = [await cluster.connect(b), await cluster.connect(c)]
+  const heard: unknown[] = []
+  b.io.on('note', (note: unknown) => heard.push(note))
+  await cluster.finish(a.io.close())
+  a.io.emit('news', 1)
+  a.io.disconnectSockets()
+  a.io.in(kicked.id).disconnectSockets()
+  a.io.in('red').socketsJoin('blue')
+  a.io.to('blue').emit('news', 2)
+  a.io.serverSideEmit('note', 'bye')
+  await cluster.sim.run(100)
+  t.strictSame(await a.io.fetchSockets(), [])
+  t.equal(await b.io.of('/').adapter.serverCount(), 2)
+  a.io.emit('news', 3)
+  await cluster.finish(a.peer.stop())
+  t.strictSame([connected.read().got, connected.isConnected, kicked.read().isConnected], [[0, 1, 3], true, false])
+  t.strictSame(heard, ['bye'])
+  t.strictSame(outcome(await cluster.connect(c, client)), [0, 1, 2, 3])
+})
