@@ -87,7 +87,10 @@ export class OptionReader<T extends object> {
 
   #unknown(given: string, spelling: string): void {
     const name = this.#full(given.length > nameLengthMax ? `${given.slice(0, nameLengthMax)}…` : given)
-    const hint = `the nearest known is ${this.#full(nearest(spelling, this.#names))}`
+    const known = nearest(spelling, this.#names)
+    const hint = resembles(spelling, known)
+      ? `the nearest known is ${this.#full(known)}`
+      : `known are ${this.#names.join(', ')}`
     const { warnsIn } = this.#rules
     if (warnsIn === undefined) throw this.#error(`unknown option ${name}: ${hint}`)
     warnOnce(`${warnsIn} ${name}`, `${warnsIn} ignores the unknown option ${name}: ${hint}`)
@@ -163,6 +166,12 @@ export function nearest(given: string, names: readonly string[]): string {
   // a name may come from the network, and the distance takes time for each letter
   const name = given.slice(0, nameLengthMax)
   return names.reduce((best, other) => (distance(name, other) < distance(name, best) ? other : best))
+}
+
+/** Whether `given` may be a misspelling of `known`. Otherwise a suggestion would mislead. */
+function resembles(given: string, known: string): boolean {
+  const [a, b] = [given.slice(0, nameLengthMax).toLowerCase(), known.toLowerCase()]
+  return a.includes(b) || b.includes(a) || distance(a, b) * 2 <= Math.max(a.length, b.length)
 }
 
 /** How many letters must be changed, added or taken out to make one word of the other (Levenshtein), capitals aside. */

@@ -44,6 +44,15 @@ t.test('the reader refuses an unknown name, and suggests the nearest', async (t)
   t.throws(() => strict.read(5), { code: 'ERR_OPTION', message: 'options must be an object, got 5' })
 })
 
+t.test('the reader lists the known names if none resembles the unknown one', async (t) => {
+  for (const name of ['jobId', 'removeOnComplete']) {
+    t.throws(() => strict.read({ [name]: 1 }), {
+      message: `unknown option ${name}: known are drainMS, latencyMs, signal`,
+    })
+  }
+  t.throws(() => strict.read({ abortSignalOfCall: 1 }), { message: /: the nearest known is signal$/ })
+})
+
 t.test('a tolerant reader warns once for each name and place', async (t) => {
   const readers = ['a()', 'b()'].map((warnsIn) => new OptionReader<Sample>(names, { warnsIn }))
   const warnings = await warningsOf(() => {

@@ -91,7 +91,8 @@ const calls: readonly Row[] = [
 ]
 
 const odd = { odd: 1 } as object
-const unknown = (call: string): RegExp => new RegExp(String.raw`^${call}\(\) ignores the unknown option odd: the near`)
+const unknown = (call: string): RegExp =>
+  new RegExp(String.raw`^${call}\(\) ignores the unknown option odd: known are `)
 const packed = { sha256: '0'.repeat(64), bytes: 1, unpackedBytes: 1, files: 1 }
 
 const unknownOptions: readonly Row[] = [
