@@ -6,7 +6,7 @@ import { awaited, type Clock } from '../common/time/clock.js'
 import { Departure } from './departure.js'
 import type { Announcer } from './events/emitter.js'
 import type { StopSettings } from './option-checks.js'
-import { hasStarted, Readiness, warnIfUnstarted } from './readiness.js'
+import { cancelUnstartedWarning, Readiness, warnIfUnstarted } from './readiness.js'
 
 const log = createDebug('telepathine:peer')
 
@@ -84,7 +84,7 @@ export class PeerLifecycle {
   }
 
   ready(): Promise<object> {
-    if (this.#state.kind === 'idle') warnIfUnstarted(this.#peer)
+    if (this.#state.kind === 'idle' && !this.#ready.isSettled) warnIfUnstarted(this.#peer)
     return this.#ready.promise
   }
 
@@ -107,7 +107,7 @@ export class PeerLifecycle {
     this.#departure?.endWait()
     if (this.isRunning) return queueMicrotask(() => this.#runCallbacks())
     if (this.#state.kind === 'starting') return
-    hasStarted(this.#peer)
+    cancelUnstartedWarning(this.#peer)
     this.#renewPromises()
     const cancel = new AbortController()
     this.#state = { kind: 'starting', cancel, begun: this.#begin(cancel.signal) }
@@ -194,6 +194,7 @@ export class PeerLifecycle {
         this.#announcer.announce('stop', this.#peer)
       })
     }
+    cancelUnstartedWarning(this.#peer)
     this.#renewPromises()
     this.#ready.rejectQuietly(error)
     this.#joined.rejectQuietly(error)

@@ -6,6 +6,10 @@ export class Readiness<T> {
   readonly promise = this.#deferred.promise
   #settled = false
 
+  get isSettled(): boolean {
+    return this.#settled
+  }
+
   resolve(value: T): void {
     this.#settled = true
     this.#deferred.resolve(value)
@@ -44,8 +48,8 @@ export function warnIfUnstarted(peer: Named): void {
   unstarted.add(peer)
 }
 
-/** The peer has been started. */
-export function hasStarted(peer: Named): void {
+/** The peer was started or stopped, so `ready()` settles. */
+export function cancelUnstartedWarning(peer: Named): void {
   unstarted.delete(peer)
 }
 

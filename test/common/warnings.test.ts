@@ -54,7 +54,13 @@ t.test('a process that ends while ready() waits for start() prints a warning', a
     const started = new Telepathine(0)
     const ready = started.ready()
     await started.start() && await ready
-    await started.stop()`
+    await started.stop()
+    const abandoned = new Telepathine(4712)
+    abandoned.ready().catch(() => {})
+    await abandoned.stop()
+    const cancelled = new Telepathine(0).start()
+    await cancelled.stop()
+    await cancelled.ready().catch(() => {})`
   const args = ['--import', 'tsx', '--input-type=module', '--eval', source]
   // On Node.js 26, tap puts --no-warnings into NODE_OPTIONS.
   const { stderr } = await promisify(execFile)(process.execPath, args, { env: childEnv() })
