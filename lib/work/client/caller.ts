@@ -208,7 +208,7 @@ export class Caller {
     if (this.state === 'stopped') throw stoppedError()
     const { port } = this.#board
     if (port.isRunning) return
-    throw new TelepathineError('ERR_STOPPED', `${port.name} does not run: start() it and wait for ready()`)
+    throw new TelepathineError('ERR_STOPPED', `${port.peer.name} does not run: start() it and wait for ready()`)
   }
 }
 

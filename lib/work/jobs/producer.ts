@@ -29,7 +29,7 @@ export class Producer {
   async enqueue(name: string, input: unknown, options: EnqueueOptions): Promise<string> {
     const port = this.#port
     if (!port.isRunning) {
-      throw new TelepathineError('ERR_STOPPED', `${port.name} does not run: start() it and wait for ready()`)
+      throw new TelepathineError('ERR_STOPPED', `${port.peer.name} does not run: start() it and wait for ready()`)
     }
     nameBytes('name', name, 'ERR_KEY')
     const settings = enqueueSettings(options, this.#store.engine.priorityMax, port.clock.wall())

@@ -29,7 +29,7 @@ export class QueueBinding {
     const { durable, port } = this.#board
     if (durable !== undefined) return durable
     const how = 'new Dispatcher(peer, { queue: await openQueue(url) })'
-    throw new TelepathineError('ERR_OPTION', `${port.name} has no queue; create one with ${how}`)
+    throw new TelepathineError('ERR_OPTION', `${port.peer.name} has no queue; create one with ${how}`)
   }
 
   /** Like {@link jobs}, for work that lasts. @throws TelepathineError also `ERR_BUSY` while the queue is closing */
@@ -37,7 +37,7 @@ export class QueueBinding {
     const jobs = this.jobs()
     if (!jobs.isStopping) return jobs
     const how = 'wait for the stop() of the dispatcher that has it'
-    throw new TelepathineError('ERR_BUSY', `${this.#board.port.name} is closing its queue: ${how}`)
+    throw new TelepathineError('ERR_BUSY', `${this.#board.port.peer.name} is closing its queue: ${how}`)
   }
 
   /** Makes the dispatcher an owner. @throws TelepathineError `ERR_BUSY`, and the dispatcher has left its peer then */
@@ -72,7 +72,7 @@ export class QueueBinding {
     try {
       const jobs = this.openJobs()
       if (jobs.engine === engine) return jobs
-      throw new TelepathineError('ERR_BUSY', `${board.port.name} has another queue, which all its dispatchers use`)
+      throw new TelepathineError('ERR_BUSY', `${board.port.peer.name} has another queue, which all its dispatchers use`)
     } catch (error) {
       board.leave(this.#caller.limit, stoppedMessage)
       throw error
