@@ -10,9 +10,7 @@ export interface StandardSchema<Input = unknown, Output = Input> {
   readonly '~standard': {
     /** Version of the interface. */
     readonly version: 1
-    /** Checks a value. */
-    readonly validate: (value: unknown) => StandardResult<Output> | Promise<StandardResult<Output>>
-    /** Only for the compiler. */
+    /** Only for the compiler. It stands before `validate`, which makes the message about a mismatch shorter. */
     readonly types?:
       | {
           /** What it accepts. */
@@ -21,6 +19,8 @@ export interface StandardSchema<Input = unknown, Output = Input> {
           readonly output: Output
         }
       | undefined
+    /** Checks a value. */
+    readonly validate: (value: unknown) => StandardResult<Output> | Promise<StandardResult<Output>>
   }
 }
 

@@ -63,7 +63,7 @@ export type PatternArgument<S, Part, Pattern> = IfDeclared<
 export type ValueIn<S, Part, Name, Plain = unknown> = IfDeclared<
   S,
   Part,
-  PartOf<S, Part>[Name & keyof PartOf<S, Part>],
+  Name extends keyof PartOf<S, Part> ? PartOf<S, Part>[Name] : PartOf<S, Part>[Name & keyof PartOf<S, Part>],
   Plain
 >
 

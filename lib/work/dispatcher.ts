@@ -44,6 +44,7 @@ import type {
   ChunkOf,
   ErrorOf,
   ResultOf,
+  ServeArguments,
   ServedName,
   ServeHandler,
   ServeName,
@@ -110,7 +111,7 @@ export class Dispatcher<S extends Schema = Unchecked> {
   serve<I = unknown, Name extends string = string, Durable extends boolean = boolean>(
     name: ServeName<S, Name, Durable>,
     handler: ServeHandler<S, Name, I>,
-    options?: ServeOptionsOf<S, Name, I, Durable>,
+    ...rest: ServeArguments<S, Name, ServeOptionsOf<S, Name, I, Durable>>
   ): AsyncOff<S, Withdraw>
   serve(name: string, handler: Handler, options: ServeOptions = {}): Withdraw {
     return asyncDisposable(this.#lifecycle.serve(name, handler, options))

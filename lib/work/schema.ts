@@ -12,13 +12,17 @@ export type Token<Result = unknown> = string & {
 export type InputOf<S, Part, Name, Plain = unknown> = IfDeclared<
   S,
   Part,
-  ValueIn<S, Part, Name> extends (...input: infer Input) => unknown ? (Input extends [] ? undefined : Input[0]) : never,
+  NonNullable<ValueIn<S, Part, Name>> extends (...input: infer Input) => unknown
+    ? Input extends []
+      ? undefined
+      : Input[0]
+    : never,
   Plain
 >
 
 /** What the function of a service or job returns, without the promise. */
 export type ReturnOf<S, Part, Name> =
-  ValueIn<S, Part, Name> extends (...input: never) => infer Returned ? Awaited<Returned> : never
+  NonNullable<ValueIn<S, Part, Name>> extends (...input: never) => infer Returned ? Awaited<Returned> : never
 
 /** The result of a service or job. Of a stream it is the last value, and undefined without any. */
 export type ResultOf<S, Part, Name, Plain = unknown> = IfDeclared<
@@ -68,26 +72,38 @@ export type ServedPart<S, Name> = Name extends keyof PartOf<S, 'services'>
 /** `Typed` if the schema has services or jobs; otherwise `Plain`. */
 export type IfServed<S, Typed, Plain> = IfDeclared<S, 'services', Typed, IfDeclared<S, 'jobs', Typed, Plain>>
 
-/** The name for {@link Dispatcher.serve}. If the schema has no jobs, a durable service may have any name. */
+/** The name for {@link Dispatcher.serve}. Any name will do if its part is left out: `jobs` with `durable`. */
 export type ServeName<S, Name, Durable> = IfServed<
   S,
-  Name extends ServedName<S> | IfDeclared<S, 'jobs', never, [Durable] extends [true] ? string : never>
+  Name extends DeclaredName<S>
     ? Name
-    : ServedName<S>,
+    : IfDeclared<S, [Durable] extends [true] ? 'jobs' : 'services', DeclaredName<S>, Name>,
   string
 >
 
-/** The handler of a name. A handler that streams may also pass its values to `call.emit`. */
+/** The names that the schema has for services and jobs. */
+export type DeclaredName<S> = Extract<keyof PartOf<S, 'services'> | keyof PartOf<S, 'jobs'>, string>
+
+/** What the handler of a stream returns. A return value, also that of a generator, is the stream's last value. */
+export type Streamed<Value> =
+  | {
+      /** Starts the stream. */
+      [Symbol.asyncIterator](): AsyncIterator<Value, Value | void>
+    }
+  | Value
+  | void
+
+/** The handler of a name. `call.emit` takes the values that `stream` yields, or any progress of a job. */
 export type ServeHandler<S, Name, Input> = IfServed<
   S,
   ServedPart<S, Name> extends infer Part extends 'services' | 'jobs'
     ? ReturnOf<S, Part, Name> extends infer Returned
       ? [Returned] extends [AsyncIterable<infer Value>]
-        ? (
+        ? (input: InputOf<S, Part, Name>, call: Call<Value>) => Streamed<Value> | PromiseLike<Streamed<Value>>
+        : (
             input: InputOf<S, Part, Name>,
-            call: Call<Value>,
-          ) => AsyncIterable<Value> | PromiseLike<AsyncIterable<Value> | Value | void>
-        : (input: InputOf<S, Part, Name>, call: Call) => Returned | PromiseLike<Returned>
+            call: Call<Name extends keyof PartOf<S, 'jobs'> ? unknown : Returned>,
+          ) => Returned | PromiseLike<Returned>
       : never
     : Handler<Input>,
   Handler<Input>
@@ -101,6 +117,21 @@ export type ServeOptionsOf<S, Name, Input, Durable> = IfServed<
     durable?: Durable | undefined
   },
   ServeOptions<unknown extends Input ? Unchecked : Input>
+>
+
+/** The arguments after the handler. A job needs `durable`, as its handler would otherwise never run. */
+export type ServeArguments<S, Name, Options> = IfDeclared<
+  S,
+  'jobs',
+  ServedPart<S, Name> extends 'jobs'
+    ? [
+        options: {
+          /** See {@link ServeOptions.durable}. */
+          durable: boolean
+        } & Options,
+      ]
+    : [options?: Options | undefined],
+  [options?: Options | undefined]
 >
 
 /** A function that ends a service. `await using` calls it and waits; `using` does not wait. Both need a schema. */

@@ -53,8 +53,9 @@ const mistakes: readonly (readonly [code: string, named: RegExp])[] = [
   [`work.request('pirce', 'tea')`, /"pirce".*"price"/],
   [`work.request('price', 7)`, /'number'.*'string'/],
   [`work.request('price')`, /Expected 2-3 arguments/],
-  [`work.serve('pirce', () => 1)`, /"pirce".*ServedName<Shop>/],
+  [`work.serve('pirce', () => 1)`, /"pirce".*(DeclaredName<Shop>|"price")/],
   [`work.serve('price', (item) => item)`, /'string'.*'number/],
+  [`work.serve('sweep', () => {}, { concurrency: 1 })`, /'durable' is missing/],
   [`work.enqueue('invoice', { custmer: 7 })`, /'custmer'.*'customer'/],
 ]
 

@@ -53,6 +53,10 @@ export function patterns(id: number): void {
   peer.know('load', (_, value: string) => value)
 }
 
+export function severalTemplates(rooms: Telepathine<{ keys: Shop['keys'] & Record<`room:${string}`, Date> }>): void {
+  rooms.know('room:*', (_, value) => typeOf(value).is<Date>())
+}
+
 export function events(): void {
   peer.say('order', { id: 1 }, { newcomers: false })
   peer.say('order', { id: 1 }, 1_000, true)

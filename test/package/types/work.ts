@@ -125,6 +125,46 @@ export async function partsLeftOut(): Promise<void> {
   jobs.serve('invoice', () => 1, { durable: true })
 }
 
+export function servingJobs(): void {
+  const options = { durable: true, concurrency: 2 }
+  work.serve('sweep', () => undefined, options)
+  // @ts-expect-error: without `durable`, no job would ever run
+  work.serve('sweep', () => undefined)
+  // @ts-expect-error: also with other options
+  work.serve('sweep', () => undefined, { concurrency: 2 })
+  const jobs = new Dispatcher(new Telepathine<Pick<Shop, 'jobs'>>(0))
+  // @ts-expect-error: unknown job, although a service may have any name
+  jobs.serve('invioce', () => '', { durable: true })
+}
+
+export function emitted(): void {
+  work.serve('tail', (file, call) => void call.emit(file))
+  work.serve('tail', (file) => work.stream('tail', file))
+  work.serve('tail', async () => some<AsyncIterable<string>>())
+  work.serve('tail', () => some<ReadableStream<string>>())
+  work.serve('sweep', (_, call) => void call.emit({ percent: 50 }), { durable: true })
+  // @ts-expect-error: `stream` would yield this text as a number
+  work.serve('price', (_, call) => (void call.emit('half'), 1))
+  // @ts-expect-error: the return value is the last value of the stream
+  work.serve('tail', async function* (file) {
+    yield file
+    return 1
+  })
+}
+
+interface Rare {
+  services: {
+    optional?(count: number): string
+    parse(text: string): ReturnType<typeof JSON.parse>
+  }
+}
+
+export async function rareServices(rare: Dispatcher<Rare>): Promise<void> {
+  rare.serve('optional', (count) => count.toFixed())
+  typeOf(await rare.request('optional', 1)).is<string>()
+  rare.serve('parse', () => 1)
+}
+
 export async function disposal(): Promise<void> {
   using served = work.serve('uptime', () => 1)
   await using awaited = work.serve('price', () => 1)
