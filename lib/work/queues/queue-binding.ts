@@ -16,6 +16,8 @@ export class QueueBinding {
   readonly holders: Holders
   readonly #board: Switchboard
   readonly #caller: Caller
+  /** Whether it has given up the queue in a stop, while its other work may still go on. */
+  #hasReleased = false
 
   constructor(board: Switchboard, caller: Caller) {
     this.#board = board
@@ -28,6 +30,7 @@ export class QueueBinding {
     if (this.#caller.state === 'stopped') throw stoppedError()
     const { durable, port } = this.#board
     if (durable !== undefined) return durable
+    if (this.#hasReleased) throw stoppedError()
     const how = 'new Dispatcher(peer, { queue: await openQueue(url) })'
     throw new TelepathineError('ERR_OPTION', `${port.peer.name} has no queue; create one with ${how}`)
   }
@@ -49,8 +52,9 @@ export class QueueBinding {
   /** Ends the ownership. For the last owner, returns a promise that resolves when the durable jobs have ended. */
   release(graceMs: number): Promise<void> | undefined {
     const jobs = this.#board.durable
-    const isLast = jobs?.askers.delete(this.holders) === true && jobs.askers.size === 0
-    return isLast ? this.#end(jobs, graceMs) : undefined
+    if (jobs?.askers.delete(this.holders) !== true) return undefined
+    this.#hasReleased = true
+    return jobs.askers.size === 0 ? this.#end(jobs, graceMs) : undefined
   }
 
   #start(queue: Queue, { maxPayloadBytes, stacks }: DispatcherSettings): DurableJobs {
