@@ -78,6 +78,7 @@ export class TelepathineAdapter extends ClusterAdapter {
       receiveResponse: (from, content) => safely(() => this.#receiveResponse(from, content)),
       lost: (uid) => this.#lost(uid),
       met: (uid) => this.#recovery && this.#channel.greet(uid),
+      rejoined: () => this.#recovery?.rejoined(),
       beforeStop: () => this.#recovery?.beforeStop(),
     }
     this.#requests = new Requests(hub, this.#server)
@@ -120,7 +121,9 @@ export class TelepathineAdapter extends ClusterAdapter {
   override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
     // a shutdown that cleans up after `io.close()` must not disconnect the whole cluster
     if (opts.rooms.size === 0 && this.#hub.isClosed(this.#server)) return Promise.resolve()
-    this.#publish(MessageType.DISCONNECT_SOCKETS, opts, { close })
+    // nor one after `peer.stop()`, if the peer starts again
+    const isOwn = opts.rooms.size === 0 && this.#hub.isStopped
+    this.#publish(MessageType.DISCONNECT_SOCKETS, isOwn ? localOnly(opts) : opts, { close })
     return super.disconnectSockets(localOnly(opts), close)
   }
 

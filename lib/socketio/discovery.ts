@@ -44,21 +44,18 @@ export class Discovery {
   readonly #messages = new Set<KeptMessage>()
   readonly #searches = new Set<Search>()
   #bytes = 0
-  #hasRun = false
   #joined: (() => void) | undefined
 
   constructor(port: PeerPort) {
     this.#port = port
   }
 
-  /** Whether messages must be kept, because further peers may be found. */
+  /** Whether messages must be kept, because further peers may be found. A stopped peer may start again. */
   get isJoining(): boolean {
-    const port = this.#port
-    return port.isRunning ? !port.hasJoined : !this.#hasRun
+    return !this.#port.isRunning || !this.#port.hasJoined
   }
 
   started(): void {
-    this.#hasRun = true
     if (this.#port.hasJoined) this.end()
   }
 

@@ -30,6 +30,8 @@ export interface LocalServer {
   lost(uid: string): void
   /** Another server of the group is known from now on, or again after a failure or after dropped messages. */
   met?(uid: string): void
+  /** The peer runs again after a stop that left servers of the group behind. Their packets since then are lost. */
+  rejoined?(): void
   /** The peer is about to stop, and waits for the result. */
   beforeStop?(): Promise<void> | undefined
 }
@@ -60,6 +62,7 @@ export class AdapterHub implements PeerObserver {
   /** Number of the first part for a new peer. It may be one that was forgotten here, and remembers the numbers. */
   #firstNumber = 1
   #isAdvertised = false
+  #isStopped = false
   /** Whether a stop waits for acknowledgements. */
   #isStopWaiting = false
   #cancelAcknowledge: (() => void) | undefined
@@ -78,6 +81,11 @@ export class AdapterHub implements PeerObserver {
 
   get clock(): Clock {
     return this.#port.clock
+  }
+
+  /** Whether the peer has run, and does not run now. */
+  get isStopped(): boolean {
+    return this.#isStopped
   }
 
   open(server: LocalServer): void {
@@ -133,7 +141,8 @@ export class AdapterHub implements PeerObserver {
 
   /** Whether no other server can respond to this one. */
   isAlone(server: LocalServer): boolean {
-    return this.isClosed(server) || !this.hasReceivers(server)
+    if (this.isClosed(server)) return true
+    return this.#isStopped ? this.others(server).length === 0 : !this.hasReceivers(server)
   }
 
   /** Whether another server can get a message of this one. */
@@ -173,7 +182,8 @@ export class AdapterHub implements PeerObserver {
   // ---- events of the peer
 
   started(): void {
-    this.#isAdvertised = this.#isStopWaiting = false
+    this.#isAdvertised = this.#isStopWaiting = this.#isStopped = false
+    for (const server of this.#local.values()) if (this.hasLeft(server)) server.rejoined?.()
     this.#leftGroups.clear()
     this.#discovery.started()
     this.#check()
@@ -203,6 +213,7 @@ export class AdapterHub implements PeerObserver {
     this.#cancelAcknowledge = this.#cancelCheck = undefined
     for (const peer of this.#remotes.values()) this.#forget(peer)
     this.#discovery.end()
+    this.#isStopped = true
   }
 
   notices(batch: readonly Notice[]): void {

@@ -89,6 +89,7 @@ export class Recovery {
   persist({ sid, rooms, data }: ClosedSession): void {
     const session = this.#sessions.bySid(sid)
     if (session?.state !== 'connected') return
+    if (session.isInDoubt) return this.#sessions.delete(session)
     const until = this.#clock.now() + this.#durationMs
     this.#sessions.change(session, { state: 'away', until, rooms: new Set(rooms), data })
   }
@@ -118,6 +119,14 @@ export class Recovery {
       if (!this.#isLeaving && this.#sessions.byPid(pid) !== undefined) return this.#resume(pid, offset)
     }
     return undefined
+  }
+
+  /** The sessions lack what others sent while the peer was stopped. A client may return before a gap shows that. */
+  rejoined(): void {
+    for (const session of this.#sessions.all()) {
+      if (session.state === 'connected') session.isInDoubt = true
+      else this.#sessions.delete(session)
+    }
   }
 
   /** Hands over the sessions of absent clients, and those of an `io.close()` that follows in this turn. */

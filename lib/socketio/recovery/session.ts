@@ -41,6 +41,8 @@ export class ClientSession {
   packets: StoredPacket[] = []
   /** Offset of the packet before the first of `packets`; empty if a client cannot continue from there. */
   base = ''
+  /** Whether packets may be missing, so that the session ends with its connection. */
+  isInDoubt = false
   /** How many of the packets were replayed before the socket was connected. */
   replayed = 0
   /** By sender: the packets up to this number were handled by earlier holders. */

@@ -335,3 +335,30 @@ t.test('a closed server still reaches connected and absent clients', async (t) =
   t.strictSame(heard, ['bye'])
   t.strictSame(outcome(await cluster.connect(c, client)), [0, 1, 2, 3])
 })
+
+t.test('packets from the time of a restart reach the clients of other servers, which stay connected', async (t) => {
+  const [cluster, client, , b] = await setup()
+  await cluster.finish(b.peer.stop())
+  b.io.emit('news', 1)
+  b.io.disconnectSockets()
+  t.strictSame(await b.io.timeout(1_000).emitWithAck('news', 'request'), [])
+  b.peer.start()
+  b.io.socketsJoin('blue')
+  b.io.to('blue').emit('news', 2)
+  await cluster.sim.run(3_000)
+  t.strictSame([client.read().got, client.isConnected, client.isOpen], [[0, 1, 2], true, true])
+})
+
+t.test('a session that stayed behind at a stop does not recover right after the restart', async (t) => {
+  for (const isAway of [false, true]) {
+    const [cluster, client, a, b] = await setup()
+    await cluster.finish(a.peer.stop())
+    if (isAway) await cluster.drop(client)
+    b.io.emit('news', 1)
+    cluster.sim.partition([0], [1, 2])
+    await cluster.sim.run(3_000)
+    await cluster.finish(a.peer.start().ready())
+    client.drop({ isNoticed: false })
+    t.equal(outcome(await cluster.connect(a, client)), false)
+  }
+})
