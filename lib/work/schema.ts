@@ -36,14 +36,16 @@ export type ResultOf<S, Part, Name, Plain = unknown> = IfDeclared<
   Plain
 >
 
-/** The values that a service streams. A service that does not stream sends its result. */
+/** The values that a service streams. One that does not stream sends its result, and as a job any progress. */
 export type ChunkOf<S, Name, Plain = unknown> = IfDeclared<
   S,
   'services',
   ReturnOf<S, 'services', Name> extends infer Returned
     ? Returned extends AsyncIterable<infer Value>
       ? Value
-      : Returned
+      : Name extends keyof PartOf<S, 'jobs'>
+        ? unknown
+        : Returned
     : never,
   Plain
 >
@@ -93,7 +95,10 @@ export type Streamed<Value> =
   | Value
   | void
 
-/** The handler of a name. `call.emit` takes the values that `stream` yields, or any progress of a job. */
+/**
+ * The handler of a name. `call.emit` takes the values that `stream` yields, or any progress of a job. The last progress
+ * replaces a result of undefined, so a job with an optional result emits only values of that type.
+ */
 export type ServeHandler<S, Name, Input> = IfServed<
   S,
   ServedPart<S, Name> extends infer Part extends 'services' | 'jobs'
@@ -102,7 +107,15 @@ export type ServeHandler<S, Name, Input> = IfServed<
         ? (input: InputOf<S, Part, Name>, call: Call<Value>) => Streamed<Value> | PromiseLike<Streamed<Value>>
         : (
             input: InputOf<S, Part, Name>,
-            call: Call<Name extends keyof PartOf<S, 'jobs'> ? unknown : Returned>,
+            call: Call<
+              Name extends keyof PartOf<S, 'jobs'>
+                ? void extends Returned
+                  ? unknown
+                  : undefined extends Returned
+                    ? Returned
+                    : unknown
+                : Returned
+            >,
           ) => Returned | PromiseLike<Returned>
       : never
     : Handler<Input>,

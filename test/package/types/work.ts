@@ -1,5 +1,12 @@
 import { type ErrorCode, Telepathine } from 'telepathine'
-import { type Call, Dispatcher, type ServeOptions, type StandardSchema, type Token } from 'telepathine/work'
+import {
+  type Call,
+  Dispatcher,
+  type ServeOptions,
+  type StandardSchema,
+  type Token,
+  type ValueStream,
+} from 'telepathine/work'
 import { some, typeOf } from './expect.js'
 import type { Shop } from './shop.js'
 
@@ -150,6 +157,22 @@ export function emitted(): void {
     yield file
     return 1
   })
+}
+
+interface Exports {
+  services: { count(): number; rows(): AsyncIterable<string> }
+  jobs: { count(): number; rows(): AsyncIterable<string>; find(): string | undefined; seek(): string | null }
+}
+
+export function progress(exports: Dispatcher<Exports>): void {
+  exports.serve('count', (_, call) => (void call.emit('half'), 1), { durable: true })
+  typeOf(exports.stream('count')).is<ValueStream>()
+  typeOf(exports.stream('rows')).is<ValueStream<string>>()
+  typeOf(work.stream('price', 'tea')).is<ValueStream<number>>()
+  exports.serve('seek', (_, call) => (void call.emit({ percent: 50 }), null), { durable: true })
+  exports.serve('find', (_, call) => void call.emit('half'), { durable: true })
+  // @ts-expect-error: `outcome` would return this progress as a string
+  exports.serve('find', (_, call) => void call.emit({ percent: 50 }), { durable: true })
 }
 
 interface Rare {
