@@ -109,7 +109,7 @@ export type ServeHandler<S, Name, Input> = IfServed<
             input: InputOf<S, Part, Name>,
             call: Call<
               Name extends keyof PartOf<S, 'jobs'>
-                ? void extends Returned
+                ? [Returned] extends [void]
                   ? unknown
                   : undefined extends Returned
                     ? Returned

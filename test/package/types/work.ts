@@ -175,6 +175,12 @@ export function progress(exports: Dispatcher<Exports>): void {
   exports.serve('find', (_, call) => void call.emit({ percent: 50 }), { durable: true })
 }
 
+export function optionalByVoid(loose: Dispatcher<{ jobs: { find(): string | void; send(): void } }>): void {
+  loose.serve('send', (_, call) => void call.emit(50), { durable: true })
+  // @ts-expect-error: as with `string | undefined`
+  loose.serve('find', (_, call) => void call.emit(50), { durable: true })
+}
+
 interface Rare {
   services: {
     optional?(count: number): string
