@@ -61,6 +61,7 @@ export class AdapterHub implements PeerObserver {
   readonly #leftGroups = new Set<string>()
   /** Number of the first part for a new peer. It may be one that was forgotten here, and remembers the numbers. */
   #firstNumber = 1
+  #startedAt = -Infinity
   #isAdvertised = false
   #isStopped = false
   /** Whether a stop waits for acknowledgements. */
@@ -86,6 +87,11 @@ export class AdapterHub implements PeerObserver {
   /** Whether the peer has run, and does not run now. */
   get isStopped(): boolean {
     return this.#isStopped
+  }
+
+  /** When the peer last started, by its clock; -Infinity if this hub has seen no start. */
+  get startedAt(): number {
+    return this.#startedAt
   }
 
   open(server: LocalServer): void {
@@ -182,6 +188,7 @@ export class AdapterHub implements PeerObserver {
   // ---- events of the peer
 
   started(): void {
+    this.#startedAt = this.clock.now()
     this.#isAdvertised = this.#isStopWaiting = this.#isStopped = false
     for (const server of this.#local.values()) if (this.hasLeft(server)) server.rejoined?.()
     this.#leftGroups.clear()

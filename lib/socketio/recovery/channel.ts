@@ -7,6 +7,9 @@ export const recoveryType = 'recovery'
 /** How long a server waits for the answer of another. */
 export const answerMs = 5_000
 
+/** A server has met the others this long after it has opened and its peer has started. */
+const joinMs = 2_000
+
 /** Each message carries it, behind all packets that its sender has sent so far. */
 interface Status {
   readonly own: Position
@@ -41,6 +44,7 @@ export class RecoveryChannel {
   readonly #hub: AdapterHub
   readonly #server: LocalServer
   readonly #positions: Positions
+  readonly #openedAt: number
   /** Servers that have sent a status. A failed one stays, since it may return. */
   readonly #answering = new Set<string>()
   readonly #pending = new Map<number, { readonly to: string; end(answer?: Answer<unknown>): void }>()
@@ -52,12 +56,18 @@ export class RecoveryChannel {
     this.#hub = hub
     this.#server = server
     this.#positions = positions
+    this.#openedAt = hub.clock.now()
   }
 
   /** The live servers that answer, in the order in which they were met. */
   get servers(): string[] {
     const live = new Set(this.#hub.others(this.#server))
     return [...this.#answering].filter((uid) => live.has(uid))
+  }
+
+  /** Whether this server may not have met the others yet. */
+  get isJoining(): boolean {
+    return this.#hub.clock.now() - Math.max(this.#openedAt, this.#hub.startedAt) < joinMs
   }
 
   /** Whether the peer has stopped while other servers run on. Their packets no longer arrive. */

@@ -30,8 +30,6 @@ interface Socket {
 /** The type of a packet with an event. */
 export const eventType = 2
 
-/** A server that starts has met the others after this time. */
-const joinMs = 2_000
 const retryMs = 25
 /** How long a server that closes looks for a successor. */
 const handOverMs = 8_000
@@ -55,7 +53,6 @@ export class Recovery {
   readonly #transfers: Transfers
   readonly #durationMs: number
   readonly #heartbeatMs: number
-  readonly #openedAt: number
   #handover: Promise<void> | undefined
   #isClosed = false
 
@@ -68,7 +65,6 @@ export class Recovery {
     this.#channel = channel
     this.#durationMs = connectionStateRecovery ? connectionStateRecovery.maxDisconnectionDuration : 0
     this.#heartbeatMs = pingInterval + pingTimeout
-    this.#openedAt = clock.now()
     this.#sessions = new SessionTable(clock, this.#heartbeatMs)
     this.#transfers = new Transfers(clock, channel, positions, this.#sessions, ({ sid }) => this.#disconnect(sid))
     this.#surveyor = new Surveyor(uid, channel, (pid) => this.#holds(pid))
@@ -113,7 +109,7 @@ export class Recovery {
       else if (holder !== undefined) {
         // a full parcel leaves sessions for the next round
         if (await this.#transfers.fetch(holder, [[pid, offset]], survey)) end = this.#clock.now() + answerMs
-      } else if (survey.isAlone && this.#clock.now() - this.#openedAt < joinMs) continue
+      } else if (survey.isAlone && this.#channel.isJoining) continue
       // one survey can miss a session that moves from one server to another
       else if (++misses === 2) break
       if (!this.#isLeaving && this.#sessions.byPid(pid) !== undefined) return this.#resume(pid, offset)

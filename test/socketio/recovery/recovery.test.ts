@@ -362,3 +362,18 @@ t.test('a session that stayed behind at a stop does not recover right after the 
     t.equal(outcome(await cluster.connect(a, client)), false)
   }
 })
+
+t.test('a client recovers at a server whose peer has just started again and has not met the others', async (t) => {
+  const [cluster, client, a, b] = await setup()
+  await cluster.drop(client)
+  await cluster.finish(b.peer.stop())
+  a.io.emit('news', 1)
+  await cluster.sim.run(3_000)
+  cluster.sim.partition([1], [0, 2])
+  await cluster.finish(b.peer.start().ready())
+  client.open(b)
+  await cluster.sim.run(200)
+  cluster.sim.heal()
+  await cluster.sim.run(5_000)
+  t.strictSame(outcome(client.read()), [0, 1])
+})
