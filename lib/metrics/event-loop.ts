@@ -17,6 +17,8 @@ export class EventLoopMonitor {
   /** Totals of the windows before these two. */
   #count = 0
   #sum = 0
+  /** The highest sum so far. A timer that is early lowers the mean, and a sum that falls would read as a restart. */
+  #sumShown = 0
 
   start(): void {
     this.#utilisationAtStart = performance.eventLoopUtilization()
@@ -61,10 +63,11 @@ export class EventLoopMonitor {
     const worst = (share: number): number =>
       Math.max(0, ...windows.map((window) => secondsOf(window?.percentile(share * 100) ?? 0)))
     const count = (this.#previous?.count ?? 0) + (this.#current?.count ?? 0)
+    this.#sumShown = Math.max(this.#sumShown, this.#sum + sumOf(this.#previous) + sumOf(this.#current))
     return {
       quantiles: new Map(quantiles.map((share) => [share, worst(share)])),
       count: this.#count + count,
-      sum: this.#sum + sumOf(this.#previous) + sumOf(this.#current),
+      sum: this.#sumShown,
     }
   }
 }

@@ -38,10 +38,10 @@ t.test('a blocked event loop shows in the highest quantile, and stays in the tot
   t.ok((before.quantiles.get(0.5) ?? NaN) <= (before.quantiles.get(1) ?? NaN))
   clock.tick(30_000)
   t.ok((quantilesOf(loop).quantiles.get(1) ?? 0) > 0.1, 'quantiles cover the previous window')
-  t.ok(quantilesOf(loop).count >= before.count && quantilesOf(loop).sum >= before.sum * 0.999, 'totals never fall')
+  t.ok(quantilesOf(loop).count >= before.count && quantilesOf(loop).sum >= before.sum, 'totals never fall')
   await rounds(10)
   clock.tick(30_000)
-  t.ok(quantilesOf(loop).sum >= before.sum * 0.999)
+  t.ok(quantilesOf(loop).sum >= before.sum)
   const active = loop.families[1]
   t.ok(active?.type === 'counter' && [...active.read()].every(([, seconds]) => seconds > 0.1))
 })
