@@ -20,7 +20,7 @@ for (const path of [...guides, 'SECURITY.md', 'CONTRIBUTING.md']) {
 
 t.test('the code in README.md runs as shown', { timeout: 180_000 }, async (t) => {
   const newcomer = await Newcomer.create(t)
-  await newcomer.link('socket.io')
+  for (const name of ['socket.io', 'socket.io-adapter']) await newcomer.link(name)
   for (const block of readPage('README.md').blocks) {
     if (block.language !== 'text') await newcomer.follow(block.info === 'sample' ? asProgram(block) : block)
   }
