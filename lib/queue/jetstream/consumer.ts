@@ -150,10 +150,9 @@ export class StreamConsumer {
   #follow(rules: Rules): void {
     const before = this.#perSecond
     this.#perSecond = this.#rateOf(rules)
-    if (this.#perSecond === before) return
-    if (this.#perSecond > before) this.#puller.look()
+    if (this.#perSecond >= before) this.#puller.look()
     else this.#recalled = this.#puller.recall(() => this.#parts.flush())
-    this.#wake?.()
+    if (this.#perSecond !== before) this.#wake?.()
   }
 
   /** Most jobs that wait for their starts here. */
@@ -162,6 +161,8 @@ export class StreamConsumer {
   }
 
   #room(): number {
+    // a job that had to be returned would count as running
+    if (this.#parts.rules.known === undefined) return 0
     if (this.#perSecond === Infinity) return Infinity
     if (this.#perSecond === 0 || this.#parked.size > 0) return 0
     return this.#window() + (this.#line.size > 0 ? 0 : this.#skipped) - this.#pending.size

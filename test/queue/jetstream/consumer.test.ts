@@ -1,0 +1,44 @@
+import { setImmediate as turn } from 'node:timers/promises'
+import t from 'tap'
+import { StreamConsumer } from '../../../lib/queue/jetstream/consumer.js'
+
+for (const [paused, expected] of [
+  [['mail'], 1],
+  [['other'], 2],
+] as const) {
+  t.test(`a slot that is freed during a change of rules waits for them, with ${paused[0]} paused`, async (t) => {
+    let requests = 0
+    let arrive
+    let follow
+    const nc = {
+      isClosed: () => false,
+      publish: () => requests++,
+      subscribe: (_, { callback }) => {
+        arrive = callback
+        return { drain: async () => undefined, unsubscribe: () => undefined }
+      },
+    }
+    const rules = {
+      known: { paused: new Set(), limits: new Map() },
+      watch: (listener) => {
+        follow = listener
+        return () => undefined
+      },
+    }
+    const pull = { nc, subject: 'next', receive: () => undefined }
+    const consumer = new StreamConsumer({ service: 'mail', pull, rules, flush: async () => undefined }, rules.known, 1)
+    t.teardown(() => consumer.stop())
+    arrive(null, { data: Uint8Array.of(1) })
+
+    rules.known = undefined
+    consumer.released(1, true)
+    await turn()
+    t.equal(requests, 1, 'the server would count a job that it delivers now as running, for the whole pause')
+
+    rules.known = { paused: new Set(paused), limits: new Map() }
+    follow(rules.known)
+    await turn()
+    await turn()
+    t.equal(requests, expected)
+  })
+}
