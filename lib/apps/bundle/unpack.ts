@@ -20,11 +20,12 @@ import { denied, type Manifest } from './manifest.js'
 export async function unpack(archive: string, folder: string, manifest: Manifest): Promise<void> {
   const tar = await import('tar')
   await mkdir(folder, { recursive: false, mode: 0o700 })
+  const unpacking = new Unpacking(folder, manifest, new tar.Parser({ strict: true }))
   try {
-    const unpacking = new Unpacking(folder, manifest, new tar.Parser({ strict: true }))
     await pipeline(createReadStream(archive), createGunzip(), unpacking)
     await unpacking.finished()
   } catch (error) {
+    await unpacking.giveUp(error as Error)
     await rm(folder, { recursive: true, force: true })
     throw isSystemError(error) ? error : denied(`the archive is refused: ${(error as Error).message}`)
   }
@@ -36,6 +37,8 @@ class Unpacking extends Writable {
   readonly #manifest: Manifest
   readonly #parser: Parser
   #written: Promise<void> = Promise.resolve()
+  /** The last file that has begun. Only this one can still wait for bytes. */
+  #last: ReadEntry | undefined
   #failure: Error | undefined
   #bytes = 0
   #files = 0
@@ -56,6 +59,13 @@ class Unpacking extends Writable {
     const { files, unpackedBytes } = this.#manifest
     if (this.#files !== files) throw new Error(`it must contain ${files} files, got ${this.#files}`)
     if (this.#bytes !== unpackedBytes) throw new Error(`it must have ${unpackedBytes} bytes, got ${this.#bytes}`)
+  }
+
+  /** Resolves once no file is open. Node.js 26 ends a process that leaves one to the garbage collector. */
+  async giveUp(why: Error): Promise<void> {
+    this.#failure ??= why
+    this.#last?.end()
+    await this.#written
   }
 
   override _write(chunk: Buffer, _: BufferEncoding, done: (error?: Error) => void): void {
@@ -80,6 +90,7 @@ class Unpacking extends Writable {
     const name = JSON.stringify(entry.path.slice(0, 200))
     if (fault !== undefined) this.#failure = new Error(`${name} ${fault}`)
     if (this.#failure || entry.type === 'Directory') return entry.resume()
+    this.#last = entry
     this.#written = this.#written
       .then(() => this.#write(entry))
       .catch((error: NodeJS.ErrnoException) => {

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { readFile, stat } from 'node:fs/promises'
+import { readFile, readdir, readlink, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import t from 'tap'
@@ -67,6 +67,23 @@ t.test('refuses an archive whose size or number of files differs from the manife
     t.notOk(existsSync(to))
   }
 })
+
+t.test(
+  'an archive that is refused within a file leaves no file open',
+  { skip: !existsSync('/proc/self/fd') },
+  async (t) => {
+    const tar = tarOf([good, { path: 'zeros', body: Buffer.alloc(1 << 20) }])
+    const { archive, manifest, to } = await archiveOf(t, tar, 2)
+    await t.rejects(unpack(archive, to, { ...manifest, unpackedBytes: 1 << 19 }), { code: 'ERR_DENIED' })
+    const targets = await Promise.all(
+      (await readdir('/proc/self/fd')).map((fd) => readlink(`/proc/self/fd/${fd}`).catch(() => '')),
+    )
+    t.strictSame(
+      targets.filter((target) => target.startsWith(to)),
+      [],
+    )
+  },
+)
 
 t.test('refuses an archive that is compressed twice, cut off or no archive', async (t) => {
   const tar = tarOf([good])
