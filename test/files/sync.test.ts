@@ -437,7 +437,11 @@ t.test('a ledger inside the folder is neither shared nor overwritten', async (t)
   const a = await begin(t, peers, 'a', folder, { stateDirectory: folder })
   const other = peers.add('other')
   await pass(other, a)
-  other.set(`file:${Object.keys(await filesOf(folder)).find((name) => name !== 'marker')}`, { data: '', time: 9e12 })
+  // the ledger is written after the file that it lists
+  const ledger = async () =>
+    Object.keys(await filesOf(folder)).find((name) => /^\.telepathine-ledger-[^.]+$/.test(name))
+  await until(async () => (await ledger()) !== undefined)
+  other.set(`file:${await ledger()}`, { data: '', time: 9e12 })
   await until(() => a.errors.length > 0)
   await a.sync.close()
   t.strictSame([a.errors, a.shared], [['ERR_KEY'], []])
