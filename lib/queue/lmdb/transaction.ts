@@ -18,7 +18,7 @@ export type Database = RootDatabase<unknown, KeyPart[]>
 export const batchOptions = { eventTurnBatching: false, batchStartThreshold: 1, txnStartThreshold: 1 } as const
 
 /** How long each batch blocks the event loop while it waits for the lock, milliseconds. */
-const waitsMs = [0.5, 2, 10, 50]
+const waitsMs = [2, 10, 50]
 /** First pause between two looks at the lock. It grows with the time that has passed. */
 const pollMs = 0.02
 /** Neither abortable nor committed at once, so that it is a part of the batch. */
@@ -56,7 +56,7 @@ function hasLockWithin(database: Database, ms: number): boolean {
   for (const beganAt = performance.now(); database.getWriteTxnId() === 0;) {
     const passedMs = performance.now() - beganAt
     if (passedMs >= ms) return false
-    Atomics.wait(sleeper, 0, 0, pollMs + passedMs / 4)
+    Atomics.wait(sleeper, 0, 0, pollMs + passedMs / 64)
   }
   return true
 }
