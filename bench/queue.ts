@@ -21,9 +21,9 @@ import { sleep, until } from './lib/time.js'
 import { usageOf } from './lib/usage.js'
 
 const args = readArguments()
-const repetitions = args.repetitions ?? (args.quick ? 2 : 5)
-const awaitedMs = args.quick ? 1_500 : 4_000
-const jobs = args.quick ? 4_000 : 20_000
+const repetitions = args.repetitions ?? (args.quick ? 2 : 15)
+const awaitedMs = 1_000
+const jobs = args.quick ? 4_000 : 8_000
 const inflight = 64
 
 interface Speed {
@@ -109,6 +109,8 @@ const floor: number[] = []
 async function measureAll(): Promise<void> {
   if (plain !== undefined) floor.push(await plain.call('commit', join(folder, 'floor'), jobs, inflight))
   for (const side of sides) await measure(side)
+  // no side always follows the floor, whose writes keep the disk busy
+  sides.push(...sides.splice(0, 1))
 }
 
 // the first round warms up; the sides take turns, so that other load affects them alike
