@@ -7,6 +7,7 @@ const folderOrNats = 'a queue in a folder (file:) or on NATS JetStream (nats:)'
 const providers: Readonly<Record<Capability, string>> = {
   locks: folderOrNats,
   records: folderOrNats,
+  values: folderOrNats,
   control: folderOrNats,
   lists: 'a queue in a folder (file:)',
   backup: 'a queue in a folder (file:)',

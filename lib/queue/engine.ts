@@ -172,6 +172,32 @@ export interface EngineRecords {
   replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined>
 }
 
+/** A stored value and its revision: a safe integer above 0, which rises with each change, also across a removal. */
+export interface EngineValue {
+  readonly revision: number
+  readonly bytes: Uint8Array
+}
+
+/**
+ * Many values that change by compare-and-set, such as the states of entities. They never expire, and no process holds
+ * or polls them all. A group is any well-formed text of 1 to 256 bytes, a key of 1 to 512. A value has up to 768 KiB.
+ * Calls that overlap share a request or a commit where the engine can, and still succeed or fail one by one.
+ */
+export interface EngineValues {
+  /** MUST see each change that was confirmed before the call, in any process. */
+  get(group: string, key: string): Promise<EngineValue | undefined>
+  /**
+   * Replaces a value if it still has this revision. Resolves to the new revision; to undefined if the value has changed.
+   * The engine MUST NOT answer undefined because of its own earlier try: it rejects if it cannot tell.
+   *
+   * @param revision 0 for "there is no value"
+   * @param bytes undefined to remove the value; the new revision is then 0
+   */
+  replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined>
+  /** The values of a group by key, as current as {@link EngineValues.get}, in a time that other groups do not change. */
+  all(group: string): Promise<Map<string, EngineValue>>
+}
+
 /**
  * Cancellations, pauses, rate limits and dependencies. The engine stores them, and applies them itself: it delivers no
  * job of a paused service, none beyond a limit, and none that is known to wait for others.
@@ -230,6 +256,7 @@ export interface EngineBackup {
 export interface Capabilities {
   readonly locks?: EngineLocks
   readonly records?: EngineRecords
+  readonly values?: EngineValues
   readonly control?: EngineControl
   readonly lists?: EngineLists
   readonly backup?: EngineBackup
