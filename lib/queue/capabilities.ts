@@ -11,6 +11,7 @@ const providers: Readonly<Record<Capability, string>> = {
   control: folderOrNats,
   lists: 'a queue in a folder (file:)',
   backup: 'a queue in a folder (file:)',
+  directory: 'a queue on PostgreSQL (postgres:)',
 }
 
 /**

@@ -252,6 +252,16 @@ export interface EngineBackup {
   copyTo(folder: string): Promise<void>
 }
 
+/** The peers that use the queue, so that they can meet without DNS. */
+export interface EngineDirectory {
+  /** Lists this peer until the engine is closed, or its process has been silent for a lease. */
+  announce(peer: string): Promise<void>
+  /** The names of the live peers that were announced or have joined, this one too, whether they consume or not. */
+  peers(): Promise<string[]>
+  /** The source address of the connection to the server; undefined for a Unix socket. */
+  localAddress(): Promise<string | undefined>
+}
+
 /** What only some engines can do. An engine has a capability whole or not at all; see `capabilities.ts`. */
 export interface Capabilities {
   readonly locks?: EngineLocks
@@ -260,6 +270,7 @@ export interface Capabilities {
   readonly control?: EngineControl
   readonly lists?: EngineLists
   readonly backup?: EngineBackup
+  readonly directory?: EngineDirectory
 }
 
 export type Capability = keyof Capabilities
