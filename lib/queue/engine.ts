@@ -159,12 +159,27 @@ export interface EngineLocks {
   lock(request: LockRequest): Promise<EngineLock | undefined>
 }
 
+/** The records that have changed since a mark. */
+export interface RecordChanges {
+  /** For the next call. Only the engine that made it can read it. */
+  readonly mark: string
+  /** Includes removed records, and MAY include unchanged ones. Undefined if any record may have changed. */
+  readonly names: readonly string[] | undefined
+}
+
 /** Records that change by compare-and-set. */
 export interface EngineRecords {
   /** All records, except those of a later release. */
   all(): Promise<EngineRecord[]>
   /** One record, in a time that does not grow with their number. Undefined if {@link EngineRecords.all} lacks it. */
   get(name: string): Promise<EngineRecord | undefined>
+  /**
+   * The changes since an earlier call. A change that a later read does not see MUST be reported by the next call.
+   * Without this method, each peer reads all records every five seconds.
+   *
+   * @param mark undefined in the first call, whose `names` are undefined too
+   */
+  changes?(mark: string | undefined): Promise<RecordChanges>
   /**
    * Replaces a record if it still has this revision, and adds jobs: both or neither. All jobs are keyed. Resolves to
    * the new revision; to undefined if the record has changed.
