@@ -7,7 +7,7 @@
  * - `ledger.ts` stores jobs and outcomes, with the tables for counts, held jobs, expiries and waits
  * - `local-consumers.ts` takes jobs for this process, by the pauses and limits in `lib/queue/rules.ts`
  * - `lock-table.ts` has the locks, and `local-locks.ts` the requests of this process for them
- * - `record-table.ts` has the schedules
+ * - `record-table.ts` has the schedules, and `value-table.ts` the values
  */
 import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
@@ -26,6 +26,7 @@ import type {
   EngineLocks,
   EngineRecord,
   EngineRecords,
+  EngineValues,
   NewJob,
   OutcomeListener,
   Predecessors,
@@ -39,6 +40,7 @@ import { lookLine, type NeighboursListener } from './notices.js'
 import { RecordTable } from './record-table.js'
 import { limitsName, pausesName, storeRule } from '../rules.js'
 import type { Table } from './table.js'
+import { ValueTable } from './value-table.js'
 import { Writer } from './writer.js'
 
 const log = createDebug('telepathine:queue')
@@ -76,6 +78,11 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     get: async (name) => this.#read(() => this.#records.get(name)),
     replace: (record, jobs) => this.#replace(record, jobs),
   }
+  readonly values: EngineValues = {
+    get: async (group, key) => this.#read(() => this.#values.get(group, key)),
+    replace: (...args) => this.#writer.write(() => this.#values.replace(...args)),
+    all: async (group) => this.#read(() => this.#values.all(group)),
+  }
   readonly control: EngineControl = {
     has: async (token) => this.#read(() => this.#ledger.has(token)),
     cancel: (token, outcome) => this.#cancel(token, outcome),
@@ -99,6 +106,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   readonly #writer: Writer
   readonly #locks: LocalLocks
   readonly #records: RecordTable
+  readonly #values: ValueTable
   readonly #keepMs: number
   readonly #consumers: LocalConsumers
   readonly #watches = new Map<string, Set<OutcomeListener>>()
@@ -121,6 +129,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     this.#writer = new Writer(transactions, this.#ledger, (notices) => this.#notify(notices))
     this.#keepMs = keepMs
     this.#records = new RecordTable(table)
+    this.#values = new ValueTable(table)
     this.#consumers = new LocalConsumers({
       ledger: this.#ledger,
       records: this.#records,

@@ -77,6 +77,12 @@ interface Schema {
   record: [[name: string], readonly [version: number, revision: number, bytes: Uint8Array]]
   /** The last revision. */
   records: [[], number]
+
+  // value-table.ts
+  /** Group and key are in base64url. */
+  value: [[group: string, key: string], readonly [version: number, revision: number, bytes: Uint8Array]]
+  /** The last revision. */
+  values: [[], number]
 }
 
 type Kind = keyof Schema

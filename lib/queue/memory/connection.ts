@@ -149,7 +149,7 @@ export class MemoryConnection implements EmbeddedHost {
         await this.#travel()
         return result
       }
-    const { locks, records, control, lists } = engine
+    const { locks, records, values, control, lists } = engine
     return {
       priorityMax: engine.priorityMax,
       get random() {
@@ -157,6 +157,7 @@ export class MemoryConnection implements EmbeddedHost {
       },
       locks: { lock: begins(locks.lock) },
       records: { all: reads(records.all), get: reads(records.get), replace: writes(records.replace) },
+      values: { get: reads(values.get), replace: writes(values.replace), all: reads(values.all) },
       control: {
         has: reads(control.has),
         cancel: writes(control.cancel),

@@ -1,0 +1,58 @@
+/** Values that processes change by compare-and-set, in the same table as the jobs of the embedded queue. */
+import { TelepathineError } from '../../common/errors.js'
+import type { EngineValue } from '../engine.js'
+import { type Row, type Table, TypedTable } from './table.js'
+
+const version = 1
+
+export class ValueTable {
+  readonly #table: TypedTable
+
+  constructor(table: Table) {
+    this.#table = new TypedTable(table)
+  }
+
+  /** @throws TelepathineError `ERR_QUEUE` if a later release stored it */
+  get(group: string, key: string): EngineValue | undefined {
+    const row = this.#table.get(['value', encode(group), encode(key)])
+    return row && valueOf(row)
+  }
+
+  /** @throws TelepathineError `ERR_QUEUE` if a later release stored one of them */
+  all(group: string): Map<string, EngineValue> {
+    const entries = this.#table.all(['value', encode(group)])
+    return new Map(entries.map(({ key: [, , key], value }) => [decode(key), valueOf(value)]))
+  }
+
+  /** Returns the new revision, which is 0 after a removal; undefined if the value has another one than expected. */
+  replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): number | undefined {
+    const place: ['value', string, string] = ['value', encode(group), encode(key)]
+    const known = this.#table.get(place)
+    if ((known === undefined ? 0 : valueOf(known).revision) !== revision) return undefined
+    if (bytes === undefined) {
+      this.#table.remove(place)
+      return 0
+    }
+    const next = (this.#table.get(['values']) ?? 0) + 1
+    this.#table.put(['values'], next)
+    this.#table.put(place, [version, next, bytes])
+    return next
+  }
+}
+
+function valueOf([rowVersion, revision, bytes]: Row<'value'>): EngineValue {
+  if (rowVersion === version) return { revision, bytes }
+  throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
+}
+
+/**
+ * LMDB splits a long text at each NUL, and a range ends before U+10FFFF, so users' text cannot be a part of a key.
+ * The longest group and key take 1,025 of the 1,978 bytes that a key may have.
+ */
+function encode(text: string): string {
+  return Buffer.from(text).toString('base64url')
+}
+
+function decode(part: string): string {
+  return Buffer.from(part, 'base64url').toString()
+}

@@ -1,0 +1,38 @@
+import { execFile } from 'node:child_process'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { promisify } from 'node:util'
+import t from 'tap'
+import { need } from '../../../lib/queue/capabilities.js'
+import { openQueue } from '../../../lib/work/index.js'
+import { releasedPackage, releases } from '../../fixtures/release.js'
+import { folder } from '../../work/fixtures/queued.js'
+
+/** Runs a job through the folder, and prints its result and the names that the queue knows. */
+const program = `
+const [, top, url] = process.argv
+const { Telepathine } = await import(top + '/index.js')
+const { Dispatcher, openQueue } = await import(top + '/work/index.js')
+const queue = await openQueue(url)
+const peer = await new Telepathine(0).start().ready()
+const work = new Dispatcher(peer, { queue })
+work.serve('double', (number) => 2 * number, { durable: true })
+console.log(await work.outcome(await work.enqueue('double', 21)), ...(await work.queues()).map(({ name }) => name))
+await work.stop()
+await queue.close()
+await peer.stop()`
+
+for (const { version, commit } of releases) {
+  t.test(`a process of ${version} works on a folder with values, and leaves them alone`, async (t) => {
+    const url = `file://${await folder(t)}`
+    await using queue = await openQueue(url)
+    const values = need(queue.engine, 'values', 'the test')
+    const bytes = Buffer.from('state')
+    const revision = (await values.replace('g', 'k', 0, bytes)) as number
+    const top = pathToFileURL(join(await releasedPackage(commit), 'dist/lib')).href
+    const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program, top, url])
+    t.equal(stdout, '42 double\n')
+    t.same(await values.all('g'), new Map([['k', { revision, bytes }]]))
+    t.ok(((await values.replace('g', 'k', revision, bytes)) as number) > revision)
+  })
+}
