@@ -8,7 +8,7 @@ import { openQueue } from '../../../lib/work/index.js'
 import { releasedPackage, releases } from '../../fixtures/release.js'
 import { folder } from '../../work/fixtures/queued.js'
 
-/** Runs a job through the folder, and prints its result and the names that the queue knows. */
+/** Runs a job through the folder, and prints its result and how many names still have jobs. */
 const program = `
 const [, top, url] = process.argv
 const { Telepathine } = await import(top + '/index.js')
@@ -17,7 +17,7 @@ const queue = await openQueue(url)
 const peer = await new Telepathine(0).start().ready()
 const work = new Dispatcher(peer, { queue })
 work.serve('double', (number) => 2 * number, { durable: true })
-console.log(await work.outcome(await work.enqueue('double', 21)), ...(await work.queues()).map(({ name }) => name))
+console.log(await work.outcome(await work.enqueue('double', 21)), (await work.queues()).length)
 await work.stop()
 await queue.close()
 await peer.stop()`
@@ -31,7 +31,7 @@ for (const { version, commit } of releases) {
     const revision = (await values.replace('g', 'k', 0, bytes)) as number
     const top = pathToFileURL(join(await releasedPackage(commit), 'dist/lib')).href
     const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program, top, url])
-    t.equal(stdout, '42 double\n')
+    t.equal(stdout, '42 0\n')
     t.same(await values.all('g'), new Map([['k', { revision, bytes }]]))
     t.ok(((await values.replace('g', 'k', revision, bytes)) as number) > revision)
   })
