@@ -1,5 +1,6 @@
 import { keepingAlive } from '../common/async/timers.js'
 import { within } from '../common/async/wait.js'
+import { onRouteHint, type RouteHint } from '../common/route-hints.js'
 import { codeOf } from '../common/thrown.js'
 import { type Clock, systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
@@ -32,7 +33,8 @@ export interface OwnAddressParts {
 
 /**
  * Finds the address of a peer with `address: 'auto'`: the local address that the seeds list, otherwise the source of
- * the route to one of them, otherwise the machine's only address. It never guesses among several interfaces.
+ * the route to one of them, or to the database of `queue.peers()`, otherwise the machine's only address. It never
+ * guesses among several interfaces.
  *
  * @throws TelepathineError `ERR_ADDRESS` if there is none in time, `ERR_STOPPED` if `signal` aborts
  */
@@ -42,7 +44,7 @@ export async function findOwnAddress(parts: OwnAddressParts): Promise<string> {
   const fits = (host: string): boolean => !linkLocal.test(host) && (bind !== '0.0.0.0' || familyOf(host) === 4)
   const giveUpAt = clock.now() + (seeds.hasFunction || seeds.all().length > 0 ? patienceMs : 0)
   for (;;) {
-    const listing: Listing = { addresses: [], problem: undefined }
+    const listing: Listing = { addresses: [], source: undefined, problem: undefined }
     const isDone = list(parts, listing)
     const hasEnded = await waitFor(parts, lookEveryMs, isDone)
     // One silent name server must not hold up the start, but a slow seed may be the only one.
@@ -50,6 +52,7 @@ export async function findOwnAddress(parts: OwnAddressParts): Promise<string> {
     const own = local.all().filter(fits)
     const found = await choose(
       listing.addresses.filter(({ host }) => fits(host)),
+      listing.source !== undefined && fits(listing.source) ? listing.source : undefined,
       own,
       parts.port,
       local,
@@ -66,6 +69,8 @@ export async function findOwnAddress(parts: OwnAddressParts): Promise<string> {
 /** The IP addresses that the seeds stand for, as far as they are known, and why some are missing. */
 interface Listing {
   readonly addresses: Address[]
+  /** The source of the route to the database, if the seed function asks a queue. */
+  source: string | undefined
   problem: string | undefined
 }
 
@@ -86,20 +91,30 @@ async function list({ seeds, transport }: OwnAddressParts, listing: Listing): Pr
       }),
     )
   }
+  const call = async (): Promise<void> => {
+    let hint: RouteHint | undefined
+    const stopListening = onRouteHint((given) => (hint = given))
+    const listed = await seeds.call().finally(stopListening)
+    const source = await hint?.()
+    if (source !== undefined) listing.source = parseHost(source.replace(/%.*/, ''))
+    await resolve(listed)
+  }
   await Promise.all([
     resolve(seeds.all()),
-    seeds.call().then(resolve, (error: unknown) => (listing.problem = functionFailure(error).message)),
+    call().catch((error: unknown) => (listing.problem = functionFailure(error).message)),
   ])
 }
 
 async function choose(
   listed: readonly Address[],
+  toDatabase: string | undefined,
   own: readonly string[],
   port: number,
   local: LocalAddresses,
 ): Promise<string | undefined> {
   // A hosts file may give loopback for the machine's own name.
   const remote = listed.filter(({ host }) => !isLoopback(host))
+  if (remote.length === 0 && toDatabase !== undefined) return toDatabase
   // All peers prefer the same family, whatever the order of their answers.
   const targets = (remote.length > 0 ? remote : listed).toSorted((a, b) => familyOf(a.host) - familyOf(b.host))
   const here = targets.filter(({ host }) => own.includes(host))

@@ -287,6 +287,10 @@ export class Host {
     return [...new Set([...this.#seeds.of(this.#parts.gossip.name), ...(this.#calls?.listed ?? [])])]
   }
 
+  refreshSeeds(): void {
+    this.#calls?.refresh()
+  }
+
   #peersToRejoin(): readonly string[] {
     const live = this.#running ? this.#parts.gossip.peers('live') : []
     return live.length > 0 ? live : this.#knownPeers

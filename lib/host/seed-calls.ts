@@ -28,7 +28,7 @@ export class SeedCalls {
   listed: readonly string[] = []
   readonly #parts: SeedCallParts
   /** The call whose result counts, and the looks that it has held up. */
-  #call: { looks: number } | undefined
+  #call: { looks: number; isOutdated: boolean } | undefined
   #hasFailed = false
   #cancelTimer: (() => void) | undefined
 
@@ -44,6 +44,12 @@ export class SeedCalls {
     if (isOverdue) this.#fail(new Error(`no result within ${(looksMax * lookEveryMs) / 1_000} s`))
   }
 
+  /** Calls the function now, or right after the call that is under way. */
+  refresh(): void {
+    if (this.#call === undefined) void this.#look()
+    else this.#call.isOutdated = true
+  }
+
   stop(): void {
     this.#call = undefined
     this.#cancelTimer?.()
@@ -51,12 +57,13 @@ export class SeedCalls {
 
   async #look(): Promise<void> {
     const { name, seeds } = this.#parts
-    const call = (this.#call = { looks: 0 })
+    const call = (this.#call = { looks: 0, isOutdated: false })
     this.#parts.busy(true)
     const outcome = await seeds.call().catch((error: unknown) => ({ error }))
     if (this.#call !== call) return
     this.#call = undefined
     this.#parts.busy(false)
+    if (call.isOutdated) void this.#look()
     if (!Array.isArray(outcome)) return this.#fail(outcome.error)
     this.#hasFailed = false
     this.listed = outcome.filter((address) => !seeds.isOwn(address, name))

@@ -87,6 +87,7 @@ export interface PortParts {
     send(to: string, parts: readonly Uint8Array[]): number
     backlog(to: string): number
     isConnected(to: string): boolean
+    refreshSeeds(): void
   }
   rejected(from: string, reason: string): void
 }
@@ -236,6 +237,11 @@ export class PeerPort {
   understands(addition: string, peer?: string): boolean {
     const { gossip } = this.#parts
     return peer === undefined ? gossip.allUnderstand(addition) : gossip.understands(peer, addition)
+  }
+
+  /** Calls the seed function ahead of its time, because its result may have changed. */
+  refreshSeeds(): void {
+    this.#parts.host.refreshSeeds()
   }
 
   /** Counts and reports input that makes no sense. */

@@ -4,6 +4,8 @@ import { type Clock, systemClock } from '../common/time/clock.js'
 import { OptionReader } from '../common/options.js'
 import { TelepathineError } from '../common/errors.js'
 import type { Random } from '../common/pure/random.js'
+import { giveRouteHint } from '../common/route-hints.js'
+import { need } from './capabilities.js'
 import type { Engine, EngineSettings } from './engine.js'
 import { type LockHold, type LockOptions, Locks } from './locks.js'
 import { brokerPlace, folderPlace } from './place.js'
@@ -94,6 +96,24 @@ export class Queue {
    */
   async lock<T>(name: string, act: (hold: LockHold) => T | PromiseLike<T>, options: LockOptions = {}): Promise<T> {
     return this.locks.lock(name, act, options)
+  }
+
+  /**
+   * The names of the peers whose dispatchers use this queue, in all processes. As seeds, they let peers meet through
+   * the database. A peer that was killed stays listed until its lease ends.
+   *
+   * ```ts
+   * const peer = new Telepathine(9000, () => queue.peers(), { address: 'auto', network })
+   * ```
+   *
+   * While no peer is listed, `address: 'auto'` is the source of the route to the database.
+   *
+   * @throws TelepathineError by rejection: `ERR_OPTION` unless the queue is on PostgreSQL; `ERR_QUEUE`
+   */
+  async peers(): Promise<string[]> {
+    const directory = need(this.engine, 'directory', 'queue.peers()')
+    giveRouteHint(() => directory.localAddress())
+    return directory.peers()
   }
 
   /**

@@ -3,6 +3,8 @@ import { findOwnAddress } from '../../lib/host/auto-address.js'
 import { SeedAddresses } from '../../lib/host/seed-addresses.js'
 import { type SeedFunction, Telepathine } from '../../lib/index.js'
 import { familyOf } from '../../lib/net/address/address.js'
+import type { Engine } from '../../lib/queue/engine.js'
+import { Queue } from '../../lib/queue/queue.js'
 import { certificatesOf } from '../fixtures/tls.js'
 import { until } from '../fixtures/until.js'
 import { World } from '../fixtures/world.js'
@@ -55,6 +57,20 @@ t.test('the address is the local one that the seeds list, otherwise the source o
     ['bound to IPv4', '10.0.0.5', ['[fd00::5]:9000', '10.0.0.9:9000'], { bind: '0.0.0.0' }],
   ]
   for (const [name, address, ...given] of cases) t.equal(await search(...given).result(), address, name)
+})
+
+t.test('the address is the source of the route to the database while its queue lists no other machine', async (t) => {
+  const find = (source: string | undefined, listed: string[], more?: Parameters<typeof search>[1]) => {
+    const directory = { peers: async () => listed, localAddress: async () => source }
+    const queue = new Queue('postgres://database', { directory } as unknown as Engine)
+    return search(async () => [...(await queue.peers())], more).result()
+  }
+  t.equal(await find('172.17.0.1', []), '172.17.0.1')
+  t.equal(await find('172.17.0.1', ['127.0.0.1:9000']), '172.17.0.1', 'a peer on the machine of the database')
+  t.equal(await find('172.17.0.1', ['10.0.0.9:9000']), '10.0.0.5', 'the route to a listed peer comes first')
+  t.equal(await find('127.0.0.1', []), '127.0.0.1')
+  t.equal(await find(undefined, [], { own: ['127.0.0.1', '10.0.0.5'] }), '10.0.0.5', 'a Unix socket')
+  t.equal(await find('fe80::1%eth0', [], { own: ['fe80::1', '10.0.0.5'] }), '10.0.0.5', 'never a link-local one')
 })
 
 t.test('a machine with several addresses waits until the name lists a peer', async (t) => {

@@ -11,6 +11,7 @@ import { JobStore } from './job-store.js'
 import { nameBytes } from '../options.js'
 import { QueueHealth } from '../queues/queue-health.js'
 import { QueueIdentity } from '../queues/queue-identity.js'
+import { QueueListing } from '../queues/queue-listing.js'
 import type { Roster } from '../routing/roster.js'
 import type { HandlerRunner } from '../server/runner.js'
 import { Scheduler } from '../schedules/scheduler.js'
@@ -54,6 +55,7 @@ export class DurableJobs {
   readonly #settlement: Settlement
   readonly #identity: QueueIdentity
   readonly #health: QueueHealth
+  readonly #listing: QueueListing | undefined
   readonly #leaveQueue: () => void
 
   constructor({ port, runner, roster, queue, maxPayloadBytes, stacks }: DurableParts) {
@@ -75,6 +77,7 @@ export class DurableJobs {
     this.#identity = new QueueIdentity(port, queue, roster)
     this.scheduler = new Scheduler({ port, engine, identity: this.#identity })
     this.leaders = new Leaders(port, queue, this.#identity)
+    this.#listing = engine.directory && new QueueListing(port, engine.directory)
     if (port.isRunning) this.scheduler.start()
     this.#leaveQueue = queue.use((why) => this.#end(why))
   }
@@ -143,6 +146,7 @@ export class DurableJobs {
     this.scheduler.stop()
     this.#identity.end()
     this.#health.end()
+    this.#listing?.end()
     this.#leaveQueue()
     this.cancellations.end()
     this.outcomes.stop(undefined, why)
