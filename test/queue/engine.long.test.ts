@@ -12,6 +12,7 @@ import { contract, services } from './fixtures/contract.js'
 import { controlContract } from './fixtures/control-contract.js'
 import { lockContract } from './fixtures/lock-contract.js'
 import { missing, nats, rabbit, type Server } from './fixtures/servers.js'
+import { valueContract } from './fixtures/value-contract.js'
 import type { TestQueue } from './fixtures/workshop.js'
 
 t.setTimeout(600_000)
@@ -58,5 +59,6 @@ t.test('JetStream keeps the contract', { skip: missing('nats-server') ?? false }
     t.equal(opened.url, server.url)
   })
   await t.test('of locks', (t) => lockContract(t, () => openQueue(server.url)))
+  await t.test('of values', (t) => valueContract(t, () => openQueue(server.url)))
   await t.test('of schedules', (t) => scheduleContract(t, () => openQueue(server.url)))
 })

@@ -21,6 +21,7 @@
  * <name>.lock.=time                messages whose timestamps show the server's time
  * <name>.holder.<holder>           answered while that request holds its lock
  * <name>.schedule.<name>           a schedule; see `records.ts`
+ * <name>.value.<group>.<key>       a value; see `values.ts`
  * <name>.after.…                   jobs that wait for others; see `waits.ts`
  * <name>.rules                     a pause or a limit has changed; not stored; see `rules.ts`
  * <name>.cancelled                 a job was cancelled; not stored
@@ -62,6 +63,7 @@ import type {
   EngineLocks,
   EngineRecords,
   EngineSettings,
+  EngineValues,
   NewJob,
   OutcomeListener,
 } from '../engine.js'
@@ -75,6 +77,7 @@ import { Messages, noneBefore, persist, persistMs, type StoredMessage, tryMs } f
 import { StreamRules } from './rules.js'
 import { decodeName, encodeName, Streams } from './streams.js'
 import { parseUrl, withoutLogin } from './url.js'
+import { StreamValues } from './values.js'
 import { StreamWaits } from './waits.js'
 
 /** Reconnects without end, even if the server refuses the login: its operator may still be configuring it. */
@@ -137,6 +140,7 @@ export class JetStreamEngine implements Engine {
   readonly priorityMax = 0
   readonly locks: EngineLocks
   readonly records: EngineRecords
+  readonly values: EngineValues
   readonly control: EngineControl = {
     has: (token) => this.#has(token),
     cancel: (token, outcome) => this.#cancel(token, outcome),
@@ -170,6 +174,7 @@ export class JetStreamEngine implements Engine {
     this.#leftovers = new Leftovers(this.#messages, this.#streams)
     this.locks = new StreamLocks(nc, this.#messages, this.#streams)
     this.records = new StreamRecords(this.#messages, this.#streams, (job) => this.add(job))
+    this.values = new StreamValues(this.#messages, this.#streams)
     this.#rules = new StreamRules(nc, this.#messages, this.records)
     const isOpen = async (token: string): Promise<boolean> => (await this.#unfinished(token)) !== undefined
     this.#waits = new StreamWaits({ messages: this.#messages, streams: this.#streams, isOpen })

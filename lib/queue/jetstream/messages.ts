@@ -25,7 +25,7 @@ const afterHeader = 'After'
 const expectedHeader = 'Nats-Expected-Last-Subject-Sequence'
 
 /** The streams of a queue. */
-const kinds = ['jobs', 'dead', 'outcomes', 'blobs', 'hops', 'leases', 'locks', 'schedules', 'after'] as const
+const kinds = ['jobs', 'dead', 'outcomes', 'blobs', 'hops', 'leases', 'locks', 'schedules', 'after', 'values'] as const
 export type StreamKind = (typeof kinds)[number]
 /** The streams from which single messages are removed. */
 const removalKinds = ['jobs', 'dead', 'outcomes'] as const
@@ -217,8 +217,7 @@ export class Messages {
   async storeAfter(kind: StreamKind, subject: string, bytes: Uint8Array, after: number): Promise<number | undefined> {
     let seq: number
     try {
-      const isChecked = after > 0 || !this.isReplicated
-      seq = await this.store(subject, bytes, { [afterHeader]: String(after) }, isChecked ? after : undefined)
+      seq = await this.offerAfter(subject, bytes, after)
     } catch (error) {
       if (codeOf(error) === ServerCode.wrongSequence) return undefined
       throw error
@@ -227,6 +226,12 @@ export class Messages {
     const first = await this.next(kind, subject, after + 1)
     if (first === undefined) throw new TelepathineError('ERR_QUEUE', 'JetStream lacks a message that it has stored')
     return first.seq === seq ? seq : undefined
+  }
+
+  /** The request of {@link Messages.storeAfter}, without its check of whether the message counts. */
+  offerAfter(subject: string, bytes: Uint8Array, after: number): Promise<number> {
+    const isChecked = after > 0 || !this.isReplicated
+    return this.store(subject, bytes, { [afterHeader]: String(after) }, isChecked ? after : undefined)
   }
 
   /** The last message of a subject that counts; see {@link Messages.storeAfter}. */

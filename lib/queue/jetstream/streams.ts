@@ -23,17 +23,18 @@ const leasesKeptMs = 86_400_000
 /** Locks that are held are renewed all the time. When a free one is forgotten, the clock alone makes its token rise. */
 const locksKeptMs = 86_400_000
 /**
- * Messages that are kept of a lock or schedule: more than processes that want to change it at the same moment. See
- * `storeAfter` in `messages.ts`.
+ * Messages that are kept of a lock, schedule or value: more than processes that want to change it at the same moment.
+ * See `storeAfter` in `messages.ts`.
  */
 const historyMax = 64
 
 /** Streams that are created on first use. */
-type OptionalStream = 'locks' | 'schedules' | 'after'
+type OptionalStream = 'locks' | 'schedules' | 'after' | 'values'
 type NewStream = Partial<StreamConfig> & { name: string; subjects: string[] }
 
 /** The streams and consumers of a queue, which are created when they are missing. */
 export class Streams {
+  readonly #nc: NatsConnection
   readonly #jsm: JetStreamManager
   readonly #messages: Messages
   readonly #keepMs: number
@@ -48,6 +49,7 @@ export class Streams {
   #restoring: Promise<void> | undefined
 
   constructor(nc: NatsConnection, jsm: JetStreamManager, messages: Messages, keepMs: number) {
+    this.#nc = nc
     this.#jsm = jsm
     this.#messages = messages
     this.#keepMs = keepMs
@@ -179,6 +181,12 @@ export class Streams {
         subjects: [messages.subject('after', '*', '*')],
         max_age: nanos(hopsKeptMs),
       },
+      {
+        // values are many and large, and only replicas need their history
+        ...(this.#replicas > 1 || this.#nc.info?.cluster ? history : last),
+        name: messages.stream('values'),
+        subjects: [messages.subject('value', '*', '*')],
+      },
     ]
     return streams
   }
@@ -302,16 +310,19 @@ export class Streams {
  * @throws TelepathineError `ERR_QUEUE` for replicas without a cluster: a single server accepts any number, and has none
  */
 function updateFor(wanted: NewStream, { config, cluster }: StreamInfo): Partial<StreamConfig> | undefined {
-  const { num_replicas: replicas = 1, max_age: maxAge = 0 } = wanted
+  const { num_replicas: replicas = 1, max_age: maxAge = 0, max_msgs_per_subject: history = 1 } = wanted
   if (replicas > 1 && !cluster?.name) {
     throw new TelepathineError('ERR_QUEUE', `replicas must be 1 on a server without a cluster, got ${replicas}`)
   }
   // 0 keeps messages without a time limit
   const isShort = config.max_age > 0 && config.max_age < maxAge
-  if (!isShort && config.num_replicas >= replicas) return undefined
+  // the stream was created before its server joined a cluster
+  const lacksHistory = config.max_msgs_per_subject === 1 && history > 1
+  if (!isShort && !lacksHistory && config.num_replicas >= replicas) return undefined
   return {
     num_replicas: Math.max(config.num_replicas, replicas),
     max_age: isShort ? maxAge : config.max_age,
+    ...(lacksHistory && { max_msgs_per_subject: history }),
   }
 }
 

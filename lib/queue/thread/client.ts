@@ -21,6 +21,7 @@ import type {
   EngineLocks,
   EngineRecord,
   EngineRecords,
+  EngineValues,
   LockRequest,
   NewJob,
   OutcomeListener,
@@ -100,6 +101,7 @@ export class ThreadEngine implements Engine {
   // missing until the thread reports that its engine has them
   locks?: EngineLocks
   records?: EngineRecords
+  values?: EngineValues
   control?: EngineControl
   readonly opened: Promise<void>
   readonly #start: () => Worker
@@ -352,6 +354,14 @@ export class ThreadEngine implements Engine {
         all: () => this.#request('records.all'),
         get: (name) => this.#request('records.get', name),
         replace: (record, jobs) => this.#replace(record, jobs),
+      }
+    }
+    if (capabilities.includes('values')) {
+      this.values = {
+        get: (group, key) => this.#request('values.get', group, key),
+        replace: (group, key, revision, bytes) =>
+          this.#request('values.replace', group, key, revision, bytes && detached(bytes)),
+        all: (group) => this.#request('values.all', group),
       }
     }
     if (capabilities.includes('control')) {

@@ -3,7 +3,15 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import { capabilitiesOf, need } from '../capabilities.js'
-import type { Delivery, Engine, EngineConsumer, EngineControl, EngineLock, EngineRecords } from '../engine.js'
+import type {
+  Delivery,
+  Engine,
+  EngineConsumer,
+  EngineControl,
+  EngineLock,
+  EngineRecords,
+  EngineValues,
+} from '../engine.js'
 import {
   type ArgsOf,
   detached,
@@ -85,6 +93,7 @@ type Answers = {
 
 function answersOf(engine: Engine): Answers {
   const records = (): EngineRecords => need(engine, 'records', 'the request')
+  const values = (): EngineValues => need(engine, 'values', 'the request')
   const control = (): EngineControl => need(engine, 'control', 'the request')
   return {
     join: (args) => engine.join(...args),
@@ -135,6 +144,10 @@ function answersOf(engine: Engine): Answers {
     'records.all': () => records().all(),
     'records.get': (args) => records().get(...args),
     'records.replace': (args) => records().replace(...args),
+
+    'values.get': (args) => values().get(...args),
+    'values.replace': (args) => values().replace(...args),
+    'values.all': (args) => values().all(...args),
 
     'control.has': (args) => control().has(...args),
     'control.cancel': async (args) => detachedIfAny(await control().cancel(...args)),

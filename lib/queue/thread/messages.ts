@@ -1,6 +1,14 @@
 /** Messages between a peer and the thread of its queue engine. */
 import type { MessagePort, Worker } from 'node:worker_threads'
-import type { Capability, Delivery, Engine, EngineControl, EngineRecords, EngineSettings } from '../engine.js'
+import type {
+  Capability,
+  Delivery,
+  Engine,
+  EngineControl,
+  EngineRecords,
+  EngineSettings,
+  EngineValues,
+} from '../engine.js'
 
 /** The `workerData` of the thread. */
 export interface ThreadData {
@@ -35,6 +43,7 @@ interface CallbackMethods {
 type ThreadCalls = CallsOf<Omit<Engine, Capability | keyof CallbackMethods | 'priorityMax' | 'random'>> &
   CallsOf<CallbackMethods> &
   CallsOf<EngineRecords, 'records.'> &
+  CallsOf<EngineValues, 'values.'> &
   CallsOf<Omit<EngineControl, 'onCancel'>, 'control.'>
 
 export type ThreadMethod = keyof ThreadCalls

@@ -6,8 +6,8 @@ import { open } from '../../../lib/queue/jetstream/engine.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 import { runTicks } from '../../work/fixtures/ticks.js'
-import { freePorts } from '../../fixtures/script.js'
-import { missing, nats, type NatsServer } from '../fixtures/servers.js'
+import { natsCluster } from '../fixtures/nats-cluster.js'
+import { missing, nats } from '../fixtures/servers.js'
 
 t.setTimeout(300_000)
 
@@ -120,21 +120,8 @@ t.test('streams of one server', { skip }, async (t) => {
   })
 })
 
-/** Starts a cluster of three servers. */
-async function cluster(t: Test): Promise<{ readonly servers: readonly NatsServer[]; readonly url: string }> {
-  const ports = [await freePorts(1), await freePorts(1), await freePorts(1)]
-  const routes = ports.map((port) => `nats://127.0.0.1:${port}`)
-  const servers: NatsServer[] = await Promise.all(
-    routes.map((route, at) =>
-      nats(['-n', `s${at}`, '--cluster_name', 'c', '--cluster', route, '--routes', routes.join(',')]),
-    ),
-  )
-  t.teardown(() => Promise.all(servers.map((server) => server.remove())))
-  return { servers, url: `nats://${servers.map((server) => server.url.replace('nats://', '')).join(',')}` }
-}
-
 t.test('one process at a time holds a lock of a cluster while each server fails in turn', { skip }, async (t) => {
-  const { servers, url } = await cluster(t)
+  const { servers, url } = await natsCluster(t)
   const engines: Engine[] = []
   for (const _ of servers) engines.push(await opened(t, `${url}?replicas=3`, 'safe'))
   const tokens: number[] = []
@@ -176,7 +163,7 @@ t.test('one process at a time holds a lock of a cluster while each server fails 
 })
 
 t.test('each second of a schedule has one job on a cluster that loses a server', { skip }, async (t) => {
-  const { servers, url } = await cluster(t)
+  const { servers, url } = await natsCluster(t)
   const running = runTicks(() => openQueue(`${url}?replicas=3`), 40, 3)
   await servers[1]?.kill()
   await servers[1]?.start()
@@ -184,7 +171,7 @@ t.test('each second of a schedule has one job on a cluster that loses a server',
 })
 
 t.test('streams of a cluster get replicas when a process asks for them', { skip }, async (t) => {
-  const { servers, url } = await cluster(t)
+  const { servers, url } = await natsCluster(t)
   const worker = await opened(t, url, 'grown')
   await serve(worker)
   t.equal(await doOne(worker, 'single'), 'single')

@@ -1,0 +1,118 @@
+import { randomBytes } from 'node:crypto'
+import { TelepathineError } from '../../common/errors.js'
+import { codeOf } from '../../common/thrown.js'
+import type { EngineValue, EngineValues } from '../engine.js'
+import { ServerCode } from './codes.js'
+import { afterOf, type CurrentMessage, type Messages } from './messages.js'
+import { inBatches, RequestSlots } from './requests.js'
+import { decodeName, encodeName, type Streams } from './streams.js'
+
+/** A message has one byte for the version, one that is 1 for a removal, a random id, and then the value. */
+const version = 1
+const headBytes = 14
+/** Most calls that use the server at a time. More would only wait there, until their requests time out. */
+const callsMax = 256
+/** How often a change is published while messages that leave the revision unchanged come first. */
+const triesMax = 100
+
+/**
+ * Values as the last messages of subjects; the revision is the sequence number. A message counts only if it follows the
+ * one that its process has seen; see `storeAfter` in `messages.ts`. A removal is a message too, so that it is
+ * conditional. With replicas, only the stream's leader answers reads.
+ */
+export class StreamValues implements EngineValues {
+  readonly #messages: Messages
+  readonly #streams: Streams
+  readonly #slots = new RequestSlots(callsMax)
+
+  constructor(messages: Messages, streams: Streams) {
+    this.#messages = messages
+    this.#streams = streams
+  }
+
+  get(group: string, key: string): Promise<EngineValue | undefined> {
+    return this.#call(async () => valueOf(await this.#current(this.#subject(group, encodeName(key)))))
+  }
+
+  all(group: string): Promise<Map<string, EngineValue>> {
+    return this.#call(async () => {
+      const values = new Map<string, EngineValue>()
+      await inBatches(await this.#messages.subjects('values', this.#subject(group, '*')), async (subject) => {
+        const value = valueOf(await this.#current(subject))
+        if (value !== undefined) values.set(decodeName(subject.split('.').at(-1) as string), value)
+      })
+      return values
+    })
+  }
+
+  replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined> {
+    return this.#call(() => this.#replace(this.#subject(group, encodeName(key)), revision, bytes))
+  }
+
+  async #replace(subject: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined> {
+    // a cluster stores any first message, so blind tries would push the value out of the subject's history
+    const readsFirst = revision === 0 && (bytes === undefined || this.#messages.isReplicated)
+    for (let tries = 0; tries < triesMax; tries++) {
+      let after = revision
+      if (tries > 0 || readsFirst) {
+        const current = await this.#current(subject)
+        if ((valueOf(current)?.revision ?? 0) !== revision) return undefined
+        if (revision === 0 && bytes === undefined) return 0
+        after = current.last
+      }
+      const seq = await this.#publish(subject, messageOf(bytes), after)
+      if (seq !== undefined) return bytes === undefined ? 0 : seq
+    }
+    throw new TelepathineError('ERR_QUEUE', `JetStream refused a value ${triesMax} times`)
+  }
+
+  /** Resolves to the sequence number; to undefined if it is certain that the message does not count. */
+  async #publish(subject: string, message: Buffer, after: number): Promise<number | undefined> {
+    const messages = this.#messages
+    let tries = 0
+    const seq = await messages.persist(() => {
+      tries++
+      return messages.offerAfter(subject, message, after).catch((error: unknown) => {
+        if (codeOf(error) !== ServerCode.wrongSequence) throw error
+        return undefined
+      })
+    })
+    if (seq === undefined ? tries === 1 : !messages.isReplicated) return seq
+    // the answer to an earlier try was lost, or a cluster has accepted several messages: the first one counts
+    const first = await messages.next('values', subject, after + 1)
+    if (first === undefined || afterOf(first.header) !== after) {
+      throw new TelepathineError('ERR_QUEUE', 'JetStream no longer shows whether a value was stored')
+    }
+    return message.subarray(0, headBytes).equals(first.data.subarray(0, headBytes)) ? first.seq : undefined
+  }
+
+  #call<T>(act: () => Promise<T>): Promise<T> {
+    return this.#slots.run(async () => {
+      await this.#streams.use('values')
+      return act()
+    })
+  }
+
+  #current(subject: string): Promise<CurrentMessage> {
+    return this.#messages.current('values', subject)
+  }
+
+  #subject(group: string, token: string): string {
+    return this.#messages.subject('value', encodeName(group), token)
+  }
+}
+
+function messageOf(bytes: Uint8Array | undefined): Buffer {
+  const head = [Uint8Array.of(version, bytes === undefined ? 1 : 0), randomBytes(headBytes - 2)]
+  return Buffer.concat(bytes === undefined ? head : [...head, bytes])
+}
+
+/** @throws TelepathineError `ERR_QUEUE` if a later release stored it */
+function valueOf({ seq, data }: CurrentMessage): EngineValue | undefined {
+  if (data === undefined) return undefined
+  if (data[0] !== version) {
+    throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
+  }
+  // a copy, as the whole buffer of the connection would be sent to the peer's thread
+  return data[1] === 1 ? undefined : { revision: seq, bytes: new Uint8Array(data.subarray(headBytes)) }
+}
