@@ -2,31 +2,31 @@
  * Handlers by name or pattern. Colons divide names into segments. In a pattern, the segment `*` matches any one segment
  * and `**` any number, including none. All other segments match literally, so every string is a valid name, also `*`
  * and `__proto__`. EventEmitter2's own matcher misreads such names when they are emitted.
+ *
+ * Patterns are kept in a tree of segments. A lookup follows only the branches that match the name so far.
  */
 export class Topics<Handler> {
-  readonly #exact = new Map<string, readonly Subscription<Handler>[]>()
-  #wild: readonly Subscription<Handler>[] = []
+  /** Its children are whole names, without wildcards. */
+  readonly #exact = new Branch<Handler>(undefined, '')
+  readonly #wild = new Branch<Handler>(undefined, '')
+  #serial = 0
+  /** Counts the segments that lookups have read. */
+  #step = 0
 
   /** Whether there is no handler. */
   get isEmpty(): boolean {
-    return this.#exact.size === 0 && this.#wild.length === 0
+    return this.#exact.children === undefined && this.#wild.children === undefined
   }
 
   /** Adds a handler; returns a function that removes it. */
   add(pattern: string, handler: Handler): () => void {
-    const matches = compile(pattern)
-    const subscription: Subscription<Handler> = { handler, matches, active: true }
-    if (matches) this.#wild = [...this.#wild, subscription]
-    else this.#exact.set(pattern, [...(this.#exact.get(pattern) ?? []), subscription])
+    const branch =
+      segmentsOf(pattern)?.reduce((parent, segment) => parent.child(segment), this.#wild) ?? this.#exact.child(pattern)
+    const subscription: Subscription<Handler> = { handler, serial: this.#serial++, active: true }
+    branch.add(subscription)
     return () => {
+      if (subscription.active) branch.remove(subscription)
       subscription.active = false
-      if (matches) {
-        this.#wild = this.#wild.filter((other) => other !== subscription)
-        return
-      }
-      const rest = this.#exact.get(pattern)?.filter((other) => other !== subscription)
-      if (rest && rest.length > 0) this.#exact.set(pattern, rest)
-      else this.#exact.delete(pattern)
     }
   }
 
@@ -35,38 +35,129 @@ export class Topics<Handler> {
    * handler removed since then is no longer `active`.
    */
   find(name: string): readonly Subscription<Handler>[] {
-    // even an empty Map would hash the name
-    const exact = this.#exact.size === 0 ? none : (this.#exact.get(name) ?? none)
-    if (this.#wild.length === 0) return exact
-    const wild = this.#wild.filter((subscription) => subscription.matches?.(name))
+    const exact = this.#exact.children?.get(name)?.subscriptions ?? none
+    if (this.#wild.children === undefined) return exact
+    const branches = this.#matching(name)
+    const wild =
+      branches.length > 1
+        ? branches.flatMap(({ subscriptions }) => subscriptions).sort((a, b) => a.serial - b.serial)
+        : (branches[0]?.subscriptions ?? none)
     return exact.length === 0 ? wild : [...exact, ...wild]
+  }
+
+  /** The branches whose patterns match a name, each once. */
+  #matching(name: string): Branch<Handler>[] {
+    let branches: Branch<Handler>[] = []
+    this.#step++
+    this.#enter(this.#wild, branches)
+    for (let start = 0; start <= name.length && !branches.every(endsWithAny);) {
+      const colon = name.indexOf(':', start)
+      const end = colon < 0 ? name.length : colon
+      const segment = name.slice(start, end)
+      const next: Branch<Handler>[] = []
+      this.#step++
+      for (const branch of branches) {
+        if (branch.isAny) this.#enter(branch, next)
+        this.#enter(branch.children?.get(segment), next)
+        this.#enter(branch.children?.get('*'), next)
+      }
+      branches = next
+      start = end + 1
+    }
+    return branches
+  }
+
+  /** Also enters a `**` that follows, as it may match no segment. */
+  #enter(branch: Branch<Handler> | undefined, branches: Branch<Handler>[]): void {
+    if (branch === undefined || branch.enteredAt === this.#step) return
+    branch.enteredAt = this.#step
+    const any = branch.children?.get('**')
+    const isOnlyPath = any !== undefined && !branch.isAny && branch.children?.size === 1 && !branch.isSubscribed
+    if (!isOnlyPath) branches.push(branch)
+    this.#enter(any, branches)
   }
 }
 
 /** A registered handler. */
 export interface Subscription<Handler> {
   readonly handler: Handler
-  /** Undefined for a pattern without wildcards. */
-  readonly matches: ((name: string) => boolean) | undefined
+  /** Rises in the order of registration. */
+  readonly serial: number
   active: boolean
+}
+
+/** A segment of patterns, with the subscriptions of those that end there. */
+class Branch<Handler> {
+  /** Undefined instead of empty: even an empty Map would hash the name. */
+  children: Map<string, Branch<Handler>> | undefined
+  /** The last step of a lookup that reached it. */
+  enteredAt = 0
+  readonly isAny: boolean
+  readonly #parent: Branch<Handler> | undefined
+  readonly #segment: string
+  #subscribed: Set<Subscription<Handler>> | undefined
+  #snapshot: readonly Subscription<Handler>[] | undefined
+
+  constructor(parent: Branch<Handler> | undefined, segment: string) {
+    this.isAny = segment === '**'
+    this.#parent = parent
+    this.#segment = segment
+  }
+
+  get isSubscribed(): boolean {
+    return this.#subscribed !== undefined
+  }
+
+  get subscriptions(): readonly Subscription<Handler>[] {
+    return this.#subscribed === undefined ? none : (this.#snapshot ??= [...this.#subscribed])
+  }
+
+  /** Finds or creates a child. */
+  child(segment: string): Branch<Handler> {
+    const children = (this.children ??= new Map<string, Branch<Handler>>())
+    let child = children.get(segment)
+    if (child === undefined) children.set(segment, (child = new Branch(this, segment)))
+    return child
+  }
+
+  add(subscription: Subscription<Handler>): void {
+    this.#subscribed = (this.#subscribed ?? new Set()).add(subscription)
+    this.#snapshot = undefined
+  }
+
+  remove(subscription: Subscription<Handler>): void {
+    this.#subscribed?.delete(subscription)
+    if (this.#subscribed?.size === 0) this.#subscribed = undefined
+    this.#snapshot = undefined
+    Branch.#prune(this)
+  }
+
+  /** Removes a branch and its ancestors, as far as they lead to no subscription. */
+  static #prune<Handler>(leaf: Branch<Handler>): void {
+    for (let branch = leaf; branch.#parent && !branch.children && !branch.isSubscribed; branch = branch.#parent) {
+      branch.#parent.children?.delete(branch.#segment)
+      if (branch.#parent.children?.size === 0) branch.#parent.children = undefined
+    }
+  }
 }
 
 const none: readonly never[] = []
 
-/** Compiles a pattern to a test of names; undefined without wildcards. */
-export function compile(pattern: string): ((name: string) => boolean) | undefined {
-  const segments = pattern.split(':').filter((segment, i, all) => segment !== '**' || all[i - 1] !== '**')
-  if (!segments.includes('*') && !segments.includes('**')) return undefined
-  if (segments.length === 1 && segments[0] === '**') return () => true
-  // each segment includes its ':', so `**` can match nothing at all
-  const source = segments.map((segment) => {
-    if (segment === '**') return '(?::[^:]*)*'
-    return `:${segment === '*' ? '[^:]*' : literal(segment)}`
-  })
-  const expression = new RegExp(`^${source.join('')}$`)
-  return (name) => expression.test(`:${name}`)
+/** Whether a branch matches whatever follows in a name. */
+function endsWithAny({ isAny, children }: Branch<unknown>): boolean {
+  return isAny && children === undefined
 }
 
-function literal(text: string): string {
-  return text.replace(/[\\^$.*+?()[\]{}|/-]/g, String.raw`\$&`)
+/** The segments of a pattern; undefined without wildcards. */
+function segmentsOf(pattern: string): string[] | undefined {
+  const segments = pattern.split(':').filter((segment, i, all) => segment !== '**' || all[i - 1] !== '**')
+  return segments.includes('*') || segments.includes('**') ? segments : undefined
+}
+
+/** Compiles a pattern to a test of names; undefined without wildcards. */
+export function compile(pattern: string): ((name: string) => boolean) | undefined {
+  if (segmentsOf(pattern) === undefined) return undefined
+  const topics = new Topics<undefined>()
+  topics.add(pattern, undefined)
+  return (name) => topics.find(name).length > 0
 }

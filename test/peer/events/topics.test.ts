@@ -38,6 +38,35 @@ t.test('a pattern matches if its segments match', async () => {
   )
 })
 
+t.test('a lookup finds exactly the matching patterns among many, also after removals', async () => {
+  const segments = fc.array(fc.constantFrom('a', 'b', '', '*', '**'), { minLength: 1, maxLength: 4 })
+  holds(
+    fc.property(fc.array(fc.tuple(segments, fc.boolean()), { size: 'medium' }), segments, (patterns, name) => {
+      const topics = new Topics<number>()
+      const offs = patterns.map(([pattern], at) => topics.add(pattern.join(':'), at))
+      patterns.forEach(([, isRemoved], at) => isRemoved && offs[at]?.())
+      const found = topics.find(name.join(':')).map(({ handler }) => handler)
+      const expected = patterns.flatMap(([pattern, isRemoved], at) => (!isRemoved && model(pattern, name) ? at : []))
+      for (const off of offs) off()
+      return topics.isEmpty && found.toSorted((a, b) => a - b).join() === expected.join()
+    }),
+  )
+})
+
+t.test('a lookup takes no step for a pattern that does not match', async (t) => {
+  const stepsWith = (count: number): number => {
+    const topics = new Topics<number>()
+    for (let i = 0; i < count; i++) topics.add(`room:${i}:*`, i)
+    const lookups = t.capture(Map.prototype, 'get', Map.prototype.get)
+    const matches = t.capture(RegExp.prototype, 'test', RegExp.prototype.test)
+    topics.find('room:7:message')
+    lookups.restore()
+    matches.restore()
+    return lookups.calls.length + matches.calls.length
+  }
+  t.equal(stepsWith(1_000), stepsWith(10))
+})
+
 /** The definition, word by word. */
 function model([first, ...pattern]: string[], name: string[]): boolean {
   if (first === undefined) return name.length === 0
