@@ -27,6 +27,8 @@ import type {
   EngineRecord,
   EngineRecords,
   EngineValues,
+  JobPage,
+  ListedJob,
   NewJob,
   OutcomeListener,
   Predecessors,
@@ -73,9 +75,10 @@ const againMs = 1_000
 export class EmbeddedEngine implements Engine, NeighboursListener {
   readonly priorityMax = priorityMax
   readonly locks: EngineLocks = { lock: (request) => this.#locks.lock(request) }
-  readonly records: EngineRecords = {
+  readonly records: Required<EngineRecords> = {
     all: async () => this.#read(() => this.#records.all()),
     get: async (name) => this.#read(() => this.#records.get(name)),
+    changes: async (mark) => this.#read(() => this.#records.changes(mark)),
     replace: (record, jobs) => this.#replace(record, jobs),
   }
   readonly values: EngineValues = {
@@ -98,7 +101,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     readiness: (delivery, after) => this.#readiness(delivery, after),
   }
   readonly lists: EngineLists = {
-    page: async (...args) => this.#read(() => this.#ledger.list(...args)),
+    page: (...args) => this.#page(...args),
     held: async (service) => this.#read(() => this.#ledger.held(service)),
   }
   readonly #host: EmbeddedHost
@@ -160,16 +163,13 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   }
 
   async add(job: NewJob): Promise<AddResult> {
-    const { token, service } = job
+    const { token } = job
     try {
       for (;;) {
-        const result = await this.#writer.write((ledger, now, notices) => {
+        const result = await this.#writer.write((ledger, now) => {
           const added = ledger.add(job, now)
-          if (added === 'stored') {
-            notices.add(`job ${service}`)
-            // others may finish the job before this process knows that it is stored
-            this.#newTokens.add(token)
-          }
+          // others may finish the job before this process knows that it is stored
+          if (added === 'stored') this.#newTokens.add(token)
           return added
         })
         if (result !== 'again') return result
@@ -190,7 +190,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
 
   finish(delivery: Delivery, outcome: Uint8Array): Promise<void> {
     return this.#consumers.settle(delivery, (held, ledger, now, notices) => {
-      if (ledger.finish(held, outcome, now + this.#keepMs)) addOutcome(notices, ledger, held.token)
+      if (ledger.finish(held, outcome, now + this.#keepMs)) notices.add(`out ${held.token}`)
     })
   }
 
@@ -200,7 +200,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
 
   bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
     return this.#consumers.settle(delivery, (held, ledger, _, notices) => {
-      if (ledger.bury(held, outcome)) addOutcome(notices, ledger, held.token)
+      if (ledger.bury(held, outcome)) notices.add(`out ${held.token}`)
     })
   }
 
@@ -226,18 +226,14 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   }
 
   async revive(token: string): Promise<boolean> {
-    return this.#writer.write((ledger, now, notices) => {
-      const isRevived = ledger.revive(token, now)
-      if (isRevived) notices.add('job *')
-      return isRevived
-    })
+    return this.#writer.write((ledger, now) => ledger.revive(token, now))
   }
 
   async discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
     return this.#writer.write((ledger, now, notices) => {
       const bytes = ledger.discard(token, outcome, now + this.#keepMs)
       if (bytes === undefined) return { kind: 'missing' }
-      addOutcome(notices, ledger, token)
+      notices.add(`out ${token}`)
       return { kind: 'discarded', bytes }
     })
   }
@@ -247,7 +243,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     const due = this.#read(() => this.#ledger.dueOf(token))
     return this.#writer.write((ledger, now, notices) => {
       const bytes = ledger.cancel(token, due, outcome, now + this.#keepMs)
-      if (bytes !== undefined) addOutcome(notices.add(`cancel ${token}`), ledger, token)
+      if (bytes !== undefined) notices.add(`cancel ${token}`).add(`out ${token}`)
       return bytes
     })
   }
@@ -259,10 +255,20 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     const readiness = await this.#writer.write((ledger, now) => ledger.readiness(held, after, now))
     if (readiness !== 'waits') return readiness
     await this.#consumers.refund(delivery)
-    await this.#consumers.settle(delivery, (_, ledger, now, notices) => {
-      if (ledger.defer(held, now)) notices.add(`job ${held.service}`)
-    })
+    await this.#consumers.settle(delivery, (_, ledger, now) => void ledger.defer(held, now))
     return readiness
+  }
+
+  /** Reads a page in steps, with a turn of the event loop between them. */
+  async #page(...[service, state, limit, start]: Parameters<EngineLists['page']>): Promise<JobPage> {
+    const jobs: ListedJob[] = []
+    for (let from = start; ;) {
+      const step = this.#read(() => this.#ledger.list(service, state, limit - jobs.length, from))
+      for (const job of step.jobs) jobs.push(job)
+      if (!step.isCut) return { jobs, next: step.next }
+      from = step.next
+      await new Promise<void>((resolve) => void this.#host.clock.soon(resolve))
+    }
   }
 
   async depths(): Promise<Depth[]> {
@@ -286,7 +292,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
       const revision = this.#records.replace(record)
       if (revision === undefined) return undefined
       if (record.name === pausesName || record.name === limitsName) notices.add('job *')
-      for (const job of jobs) if (ledger.add(job, now) === 'stored') notices.add(`job ${job.service}`)
+      for (const job of jobs) ledger.add(job, now)
       return revision
     })
   }
@@ -304,8 +310,8 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     // if this fails, the neighbours return the held jobs to the queue once this process is gone
     await this.#writer
       .write((ledger, now, notices) => {
-        this.#consumers.returnParked(now, notices)
-        for (const service of ledger.leave(this.#host.process, 'uncounted', now)) notices.add(`job ${service}`)
+        this.#consumers.returnParked(now)
+        ledger.leave(this.#host.process, 'uncounted', now)
         this.#locks.passOrphans(now, notices)
       })
       .catch((error: unknown) => log('%O', error))
@@ -347,7 +353,8 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
 
   notified(line: string): void {
     if (line.startsWith('out ')) this.#settled(line.slice(4))
-    else if (line.startsWith('job ')) this.#consumers.look()
+    else if (line === 'job *') this.#consumers.look()
+    else if (line.startsWith('job ')) this.#consumers.look(line.slice(4))
     else if (line.startsWith('cancel ')) this.#consumers.checkCancelled(line.slice(7))
     else if (line.startsWith('lock ')) this.#locks.notified(...(line.slice(5).split(' ') as [string, string]))
     else if (line === lookLine) this.#lookForAll()
@@ -395,7 +402,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
       this.#lookForAll()
       if (!this.#read(() => this.#ledger.processes()).includes(process)) return await this.#locks.checkOrphans()
       await this.#writer.write((ledger, now, notices) => {
-        for (const service of ledger.leave(process, 'counted', now)) notices.add(`job ${service}`)
+        ledger.leave(process, 'counted', now)
         this.#locks.passOrphans(now, notices)
       })
       await this.#host.forget?.(process)
@@ -404,10 +411,4 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
       this.#host.clock.after(againMs, () => this.died(process))
     }
   }
-}
-
-/** Adds the notices of an outcome. The jobs that waited for it may belong to any service. */
-function addOutcome(notices: Set<string>, ledger: Ledger, token: string): void {
-  notices.add(`out ${token}`)
-  if (ledger.hasWoken) notices.add('job *')
 }

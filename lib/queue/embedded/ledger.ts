@@ -22,10 +22,12 @@ export const priorityMax = 10
 
 /** Most delayed jobs that become ready in one transaction. */
 const promotedMax = 1_000
+/** Most jobs of other services that one step of a list passes over. */
+const passedMax = 2_000
 
 export class Ledger {
-  /** Whether this transaction has ended the wait of a job for others. */
-  hasWoken = false
+  /** The services of the jobs that this transaction has made ready or delayed. */
+  readonly queued = new Set<string>()
   readonly #table: TypedTable
   readonly #counts: CountTable
   readonly #held: HeldTable
@@ -85,12 +87,9 @@ export class Ledger {
     return taken
   }
 
-  /** Makes jobs ready whose delay has ended. Returns whether there were any. */
-  promoteDue(now: number): boolean {
-    let isAny = false
-    for (const { key, value } of this.#table.all(['later'], promotedMax)) {
-      if (key[1] > now) break
-      isAny = true
+  /** Makes jobs ready whose delay has ended. */
+  promoteDue(now: number): void {
+    for (const { key, value } of Array.from(this.#table.scan(['later'], ['later', now], promotedMax))) {
       const [token, attempt] = value
       this.#table.remove(key)
       const job = this.#job(token)
@@ -100,7 +99,6 @@ export class Ledger {
       if (wait === undefined) this.#wait(token, job, attempt, 0, now)
       else this.#waitForOthers(token, job, attempt, wait, now)
     }
-    return isAny
   }
 
   /** Whether {@link Ledger.take} would return a job of this service. */
@@ -124,6 +122,8 @@ export class Ledger {
   requeue(held: HeldJob, attempt: number, delayMs: number, now: number): boolean {
     const job = this.#job(held.token)
     if (job === undefined || !this.#letGo(held)) return false
+    // so that a cancellation finds it among the delayed jobs
+    if (delayMs > 0) this.#table.put(['job', held.token], [job[0], job[1], job[2], job[3], now + delayMs])
     this.#wait(held.token, job, attempt, delayMs, now)
     return true
   }
@@ -194,17 +194,26 @@ export class Ledger {
     return job?.[3]
   }
 
-  /** See {@link EngineLists.page}. */
-  list(service: string, state: 'waiting' | 'delayed' | 'dead', limit: number, from: string | undefined): JobPage {
+  /** See {@link EngineLists.page}. `isCut`: it has passed over many jobs of others, and goes on at `next`. */
+  list(
+    service: string,
+    state: 'waiting' | 'delayed' | 'dead',
+    limit: number,
+    from: string | undefined,
+  ): JobPage & { readonly isCut?: true } {
     const prefix: ['ready' | 'later' | 'dead', ...string[]] =
       state === 'delayed' ? ['later'] : [state === 'dead' ? 'dead' : 'ready', service]
     const jobs: ListedJob[] = []
-    let next: string | undefined
+    let next = from
+    let passed = 0
     const after = from === undefined ? [] : [...from.split('-').map(Number), 0]
     for (const { key, value } of this.#table.scan([...prefix, ...after], prefix)) {
       const [token, more] = value
       const job = this.#job(token)
-      if (job?.[0] !== service) continue
+      if (job?.[0] !== service) {
+        if (++passed === passedMax) return { jobs, next: key.slice(prefix.length).join('-'), isCut: true }
+        continue
+      }
       if (jobs.length === limit) return { jobs, next }
       next = key.slice(prefix.length).join('-')
       const known = typeof more === 'number' ? { attempts: more - 1 } : { outcome: more }
@@ -222,16 +231,15 @@ export class Ledger {
   }
 
   /**
-   * When the delay of a job ends; undefined if it is not delayed. Takes long for a job between two attempts, if many
-   * are delayed.
+   * When the delay of a job ends; undefined if it is not delayed. Takes long if many are delayed, and an earlier
+   * release has delayed this one between two attempts.
    */
   dueOf(token: string): number | undefined {
     const job = this.#job(token)
     if (job === undefined) return undefined
-    const [service, rank, seq, , firstDue] = job
-    for (const due of [firstDue, this.#waits.get(token, seq)?.due]) {
-      if (due !== undefined && this.#table.has(['later', due, seq])) return due
-    }
+    const [service, rank, seq] = job
+    const due = this.#storedDue(token, job)
+    if (due !== undefined) return due
     if (this.#table.has(['ready', service, rank, seq]) || this.#table.has(['dead', service, seq])) return undefined
     if (this.#held.tokens().includes(token)) return undefined
     return this.#searchDue(seq)
@@ -252,11 +260,12 @@ export class Ledger {
   }
 
   /** Removes a job from where it waits or is held, and returns that state. The quickest lookups come first. */
-  #withdraw(token: string, [service, rank, seq]: JobRow, due: number | undefined): JobState | undefined {
+  #withdraw(token: string, job: JobRow, due: number | undefined): JobState | undefined {
+    const [service, rank, seq] = job
     if (this.#table.take(['ready', service, rank, seq])) return JobState.ready
     if (due !== undefined && this.#table.take(['later', due, seq])) return JobState.later
     if (this.#held.removeToken(token)) return JobState.held
-    const foundDue = this.#searchDue(seq)
+    const foundDue = this.#storedDue(token, job) ?? this.#searchDue(seq)
     return foundDue !== undefined && this.#table.take(['later', foundDue, seq]) ? JobState.later : undefined
   }
 
@@ -303,7 +312,6 @@ export class Ledger {
     this.#table.remove(['later', wait.due, wait.seq])
     this.#counts.change(job[0], JobState.later, -1)
     this.#wait(token, job, row[1], 0, 0)
-    this.hasWoken = true
   }
 
   /** Stores a job's final outcome with those that wait for it. */
@@ -361,22 +369,15 @@ export class Ledger {
     return this.#table.all(['life']).map(({ key }) => key[1])
   }
 
-  /**
-   * Removes a process, and returns the jobs it held to the queue.
-   *
-   * @returns the services of those jobs
-   */
-  leave(process: string, counting: Counting, now: number): Set<string> {
-    const services = new Set<string>()
+  /** Removes a process, and returns the jobs it held to the queue. */
+  leave(process: string, counting: Counting, now: number): void {
     for (const [token, attempt] of this.#held.removeProcess(process)) {
       const job = this.#job(token)
       if (job === undefined) continue
       this.#counts.change(job[0], JobState.held, -1)
       this.#wait(token, job, Math.max(firstAttempt, nextAttempt(attempt, counting === 'counted')), 0, now)
-      services.add(job[0])
     }
     this.#table.remove(['life', process])
-    return services
   }
 
   // ---- transactions
@@ -384,7 +385,7 @@ export class Ledger {
   /** Begins a transaction: drops what a failed one has left in memory, and removes expired outcomes. */
   begin(now: number): void {
     this.#seq = undefined
-    this.hasWoken = false
+    this.queued.clear()
     this.#counts.begin()
     this.#held.begin()
     this.#waits.begin()
@@ -412,6 +413,11 @@ export class Ledger {
     return this.#table.get(['job', token])
   }
 
+  #storedDue(token: string, [, , seq, , lastDue]: JobRow): number | undefined {
+    const dues = [lastDue, this.#waits.get(token, seq)?.due]
+    return dues.find((due) => due !== undefined && this.#table.has(['later', due, seq]))
+  }
+
   #searchDue(seq: number): number | undefined {
     for (const { key } of this.#table.scan(['later'], ['later'])) if (key[2] === seq) return key[1]
     return undefined
@@ -421,6 +427,7 @@ export class Ledger {
     if (delayMs > 0) this.#table.put(['later', now + delayMs, seq], [token, attempt])
     else this.#table.put(['ready', service, rank, seq], [token, attempt])
     this.#counts.change(service, delayMs > 0 ? JobState.later : JobState.ready, 1)
+    this.queued.add(service)
   }
 
   #letGo(held: HeldJob): boolean {

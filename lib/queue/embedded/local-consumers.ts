@@ -4,6 +4,7 @@ import { nextAttempt } from '../attempts.js'
 import type { CancelListener, Counting, Delivery, EngineConsumer, Rules } from '../engine.js'
 import type { HeldJob } from './held-table.js'
 import type { Ledger } from './ledger.js'
+import { noticedName } from './notices.js'
 import { Pace } from '../pace.js'
 import type { RecordTable } from './record-table.js'
 import { lastStartOf, limitsName, pausesName, rateName, rateRecord, RuleReader, rulesLookMs } from '../rules.js'
@@ -59,10 +60,16 @@ export class LocalConsumers {
   readonly cancelListeners = new Set<CancelListener>()
   readonly #parts: LocalConsumersParts
   readonly #consumers = new Set<LocalConsumer>()
+  /** By {@link noticedName}. */
+  readonly #byName = new Map<string, Set<LocalConsumer>>()
+  /** Consumers that look again when the timer ends, after an error or because a rule holds their jobs back. */
+  readonly #postponed = new Set<LocalConsumer>()
   readonly #held = new Map<number, LocalDelivery>()
   readonly #parked = new Set<LocalDelivery>()
   readonly #rules = new RuleReader()
   #ids = 0
+  /** When the timer ends; monotonic. */
+  #lookAt = Infinity
   #cancelTimer: (() => void) | undefined
 
   constructor(parts: LocalConsumersParts) {
@@ -81,6 +88,9 @@ export class LocalConsumers {
       isTakeStale: false,
       onIdle: [],
     }
+    const name = noticedName(service)
+    const named = this.#byName.get(name) ?? new Set()
+    this.#byName.set(name, named.add(consumer))
     this.#consumers.add(consumer)
     // what a stopped consumer still holds leaves less room for this one
     for (const delivery of this.#held.values()) {
@@ -88,11 +98,13 @@ export class LocalConsumers {
       delivery.consumer = consumer
       if (!delivery.isFree) consumer.free--
     }
-    this.look()
+    this.#look([consumer])
     return {
       stop: async () => {
         consumer.isStopped = true
         this.#consumers.delete(consumer)
+        this.#postponed.delete(consumer)
+        if (named.delete(consumer) && named.size === 0) this.#byName.delete(name)
         if (consumer.isTaking) await new Promise<void>((resolve) => consumer.onIdle.push(resolve))
       },
     }
@@ -105,10 +117,8 @@ export class LocalConsumers {
   }
 
   /** Returns the parked jobs to the queue, as a part of the transaction in which this process leaves. */
-  returnParked(now: number, notices: Set<string>): void {
-    for (const { held } of this.#parked) {
-      if (this.#parts.ledger.requeue(held, held.attempt, 0, now)) notices.add(`job ${held.service}`)
-    }
+  returnParked(now: number): void {
+    for (const { held } of this.#parked) this.#parts.ledger.requeue(held, held.attempt, 0, now)
   }
 
   /** The pauses and limits, as a part of a read or a transaction. */
@@ -119,36 +129,63 @@ export class LocalConsumers {
 
   // ---- taking jobs
 
-  /** Takes jobs that may begin, for consumers that may hold more. */
-  look(): void {
+  /** Takes jobs that may begin, of one service or of all, for consumers that may hold more. */
+  look(service?: string): void {
+    this.#look(service === undefined ? this.#consumers : (this.#byName.get(noticedName(service)) ?? []))
+  }
+
+  /** Also attends to delayed jobs, whatever their service. */
+  #look(consumers: Iterable<LocalConsumer>): void {
     // the others look when their take has ended, or a job is settled
-    if (![...this.#consumers].some(mayTake)) return
+    const takers = [...consumers].filter(mayTake)
+    const any = takers[0] ?? this.#anyTaker()
+    if (any === undefined) return
     try {
-      this.#parts.read(() => this.#lookNow())
+      this.#parts.read(() => this.#lookNow(takers, any))
     } catch (error) {
       log('%O', error)
+      for (const consumer of takers) this.#postponed.add(consumer)
       this.#lookIn(againMs)
     }
   }
 
-  #lookNow(): void {
+  #anyTaker(): LocalConsumer | undefined {
+    for (const consumer of this.#consumers) if (mayTake(consumer)) return consumer
+    return undefined
+  }
+
+  #lookNow(takers: readonly LocalConsumer[], any: LocalConsumer): void {
     const { ledger, clock } = this.#parts
     const now = Math.floor(clock.wall())
     const due = ledger.nextDue()
-    // if due jobs are not taken now, a consumer looks again when it settles a job
-    let lookAt = due > now ? due + 1 : Infinity
-    for (const consumer of this.#consumers) {
-      if (!mayTake(consumer) || !(due <= now || ledger.isReady(consumer.service))) continue
-      const takeAt = due <= now ? now : this.#allowedAt(consumer, now)
-      if (takeAt <= now) void this.#take(consumer)
-      else lookAt = Math.min(lookAt, Math.ceil(takeAt), now + rulesLookMs)
+    // each take makes due jobs ready, and their notices reach the other consumers
+    if (due <= now) void this.#take(any)
+    else if (due !== Infinity) this.#lookIn(due + 1 - now)
+    for (const consumer of takers) {
+      if (!mayTake(consumer) || !ledger.isReady(consumer.service)) continue
+      const waitMs = this.#allowedAt(consumer, now) - now
+      if (waitMs <= 0) void this.#take(consumer)
+      else this.#postpone(consumer, Math.min(Math.ceil(waitMs), rulesLookMs))
     }
-    if (lookAt !== Infinity) this.#lookIn(lookAt - now)
   }
 
+  #postpone(consumer: LocalConsumer, ms: number): void {
+    this.#postponed.add(consumer)
+    this.#lookIn(ms)
+  }
+
+  /** Looks after this time at the latest. */
   #lookIn(ms: number): void {
+    const { clock } = this.#parts
+    if (clock.now() + ms >= this.#lookAt) return
+    this.#lookAt = clock.now() + ms
     this.#cancelTimer?.()
-    this.#cancelTimer = afterLong(this.#parts.clock, ms, () => this.look())
+    this.#cancelTimer = afterLong(clock, ms, () => {
+      const consumers = [...this.#postponed]
+      this.#postponed.clear()
+      this.#lookAt = Infinity
+      this.#look(consumers)
+    })
   }
 
   /** When the rules let a consumer take its next job. */
@@ -169,9 +206,8 @@ export class LocalConsumers {
     let isPaced = false
     // last, so that jobs which are settled in the same transaction make room for new ones
     const taken = await this.#parts.writer
-      .writeLast((ledger, now, notices) => {
-        // the jobs may belong to services of other processes
-        if (ledger.promoteDue(now)) notices.add('job *')
+      .writeLast((ledger, now) => {
+        ledger.promoteDue(now)
         if (consumer.isStopped || consumer.free <= 0) return []
         const { paused, limits } = this.rules()
         const perSecond = limits.get(consumer.service)
@@ -190,9 +226,9 @@ export class LocalConsumers {
     // only now, as jobs that were settled during their delivery set `isTakeDue`
     consumer.isTaking = false
     for (const resolve of consumer.onIdle.splice(0)) resolve()
-    if (taken === undefined) this.#lookIn(againMs)
+    if (taken === undefined) this.#postpone(consumer, againMs)
     else if (consumer.isTakeDue && !consumer.isStopped) void this.#take(consumer)
-    else if (consumer.free > 0) this.look()
+    else this.#look([consumer])
   }
 
   #takePaced(consumer: LocalConsumer, perSecond: number, now: number): HeldJob[] {
@@ -253,9 +289,8 @@ export class LocalConsumers {
   }
 
   requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
-    return this.settle(delivery, (held, ledger, now, notices) => {
-      if (ledger.requeue(held, nextAttempt(held.attempt, counting === 'counted'), delayMs, now))
-        notices.add(`job ${held.service}`)
+    return this.settle(delivery, (held, ledger, now) => {
+      ledger.requeue(held, nextAttempt(held.attempt, counting === 'counted'), delayMs, now)
     })
   }
 
@@ -276,7 +311,7 @@ export class LocalConsumers {
     })
     if (!mayBegin) await this.requeue(given, 0, 'uncounted')
     this.#parked.delete(delivery)
-    if (isPaced) this.look()
+    if (isPaced) this.look(service)
     return mayBegin
   }
 
@@ -309,7 +344,9 @@ export class LocalConsumers {
     return settled.then(
       () => {
         this.#held.delete(id)
-        if ((this.#parked.size > 0 && this.#parked.delete(delivery)) || delivery.consumer !== consumer) this.look()
+        if ((this.#parked.size > 0 && this.#parked.delete(delivery)) || delivery.consumer !== consumer) {
+          this.look(held.service)
+        }
       },
       (error: unknown) => {
         if (delivery.isFree && this.#held.has(id)) {
@@ -322,6 +359,6 @@ export class LocalConsumers {
   }
 }
 
-function mayTake({ isTaking, free }: LocalConsumer): boolean {
-  return !isTaking && free > 0
+function mayTake({ isTaking, isStopped, free }: LocalConsumer): boolean {
+  return !isTaking && !isStopped && free > 0
 }

@@ -1,8 +1,10 @@
 /** Records that processes change by compare-and-set, in the same table as the jobs of the embedded queue. */
-import type { EngineRecord } from '../engine.js'
+import type { EngineRecord, RecordChanges } from '../engine.js'
 import { type Table, TypedTable } from './table.js'
 
 const version = 1
+/** Changes that are remembered. A reader that is further behind reads all records. */
+const changesMax = 2_048
 
 export class RecordTable {
   readonly #table: TypedTable
@@ -24,12 +26,30 @@ export class RecordTable {
     return row?.[0] === version ? { name, revision: row[1], bytes: row[2] } : undefined
   }
 
+  /** See {@link EngineRecords.changes}. A mark is the last revision. */
+  changes(mark: string | undefined): RecordChanges {
+    const last = this.#table.get(['records']) ?? 0
+    return { mark: String(last), names: mark === undefined ? undefined : this.#changedBetween(Number(mark), last) }
+  }
+
+  #changedBetween(seen: number, last: number): string[] | undefined {
+    if (seen > last) return undefined
+    const names = new Set<string>()
+    for (let revision = seen + 1; revision <= last; revision++) {
+      const row = this.#table.get(['change', revision % changesMax])
+      if (row?.[0] !== revision) return undefined
+      names.add(row[1])
+    }
+    return [...names]
+  }
+
   /** Returns the new revision; undefined if the record has another one than expected. */
   replace({ name, revision, bytes }: EngineRecord): number | undefined {
     const known = this.#table.get(['record', name])
     if ((known?.[1] ?? 0) !== revision) return undefined
     const next = (this.#table.get(['records']) ?? 0) + 1
     this.#table.put(['records'], next)
+    this.#table.put(['change', next % changesMax], [next, name])
     if (bytes === undefined) this.#table.remove(['record', name])
     else this.#table.put(['record', name], [version, next, bytes])
     return next

@@ -14,7 +14,7 @@ export interface Table {
   getRange(range: { start: KeyPart[]; end: KeyPart[]; limit?: number }): Iterable<{ key: unknown; value: unknown }>
 }
 
-/** Rank 0 is the highest priority. `due`: when its first delay ends, if it has one. */
+/** Rank 0 is the highest priority. `due`: when its latest delay ends; releases up to 1.1.0 store only the first. */
 export type JobRow = readonly [service: string, rank: number, seq: number, bytes: Uint8Array, due?: number]
 export type OutcomeRow = readonly [outcome: Uint8Array]
 type WaitingRow = readonly [token: string, attempt: number]
@@ -77,6 +77,8 @@ interface Schema {
   record: [[name: string], readonly [version: number, revision: number, bytes: Uint8Array]]
   /** The last revision. */
   records: [[], number]
+  /** The latest changes, in a ring. Releases up to 1.1.0 do not write them. */
+  change: [[slot: number], readonly [revision: number, name: string]]
 
   // value-table.ts
   /** Group and key are in base64url. */

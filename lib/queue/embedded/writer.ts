@@ -6,8 +6,8 @@ import type { Ledger } from './ledger.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * One step of a transaction. It adds to `notices` what other processes need to know. A step may run again after a
- * failed transaction, which had no effect.
+ * One step of a transaction. It adds to `notices` what other processes need to know, except for jobs that it
+ * queues: the writer reports those. A step may run again after a failed transaction, which had no effect.
  */
 export type Step<T> = (ledger: Ledger, now: number, notices: Set<string>) => T
 
@@ -112,6 +112,7 @@ export class Writer {
         this.#ledger.begin(now)
         for (const step of steps) run(step, this.#ledger, now, notices)
         this.#ledger.end()
+        for (const service of this.#ledger.queued) notices.add(`job ${service}`)
       })
       return undefined
     } catch (cause) {

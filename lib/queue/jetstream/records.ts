@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import type { EngineRecord, NewJob } from '../engine.js'
+import type { EngineRecord, NewJob, RecordChanges } from '../engine.js'
 import { afterOf, type Messages } from './messages.js'
 import { decodeName, encodeName, type Streams } from './streams.js'
 
@@ -55,6 +55,8 @@ export class StreamRecords {
   #seq = 0
   /** When the stream that was read had been created. Undefined if it has to be read again. */
   #created: string | undefined
+  /** Rises whenever the stream is read from its beginning. */
+  #pass = 0
   /** The read under way or the last one, and the one that follows it. */
   #reading: Promise<unknown> = Promise.resolve()
   #nextReading: Promise<void> | undefined
@@ -74,6 +76,15 @@ export class StreamRecords {
     await this.#refresh()
     const known = this.#known.get(name)
     return known && recordOf(known)
+  }
+
+  async changes(mark: string | undefined): Promise<RecordChanges> {
+    await this.#refresh()
+    const [pass, seq = 0] = mark?.split(' ').map(Number) ?? []
+    const next = `${this.#pass} ${this.#seq}`
+    if (pass !== this.#pass) return { mark: next, names: undefined }
+    const changed = mark === next ? [] : [...this.#known.values()].filter((known) => known.seq > seq)
+    return { mark: next, names: changed.map(({ name }) => name) }
   }
 
   /** Resolves to the new revision; to undefined if the record has another one than expected. */
@@ -118,6 +129,7 @@ export class StreamRecords {
   }
 
   #begin(created: string | undefined, seq: number, records: readonly KnownRecord[]): void {
+    this.#pass++
     this.#created = created
     this.#seq = seq
     this.#known.clear()

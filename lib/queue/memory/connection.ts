@@ -156,7 +156,12 @@ export class MemoryConnection implements EmbeddedHost {
         return clock.simulated && random
       },
       locks: { lock: begins(locks.lock) },
-      records: { all: reads(records.all), get: reads(records.get), replace: writes(records.replace) },
+      records: {
+        all: reads(records.all),
+        get: reads(records.get),
+        changes: reads(records.changes),
+        replace: writes(records.replace),
+      },
       values: { get: reads(values.get), replace: writes(values.replace), all: reads(values.all) },
       control: {
         has: reads(control.has),

@@ -352,6 +352,7 @@ export class ThreadEngine implements Engine {
     if (capabilities.includes('records')) {
       this.records = {
         all: () => this.#request('records.all'),
+        changes: (mark) => this.#request('records.changes', mark),
         get: (name) => this.#request('records.get', name),
         replace: (record, jobs) => this.#replace(record, jobs),
       }

@@ -142,6 +142,7 @@ function answersOf(engine: Engine): Answers {
     },
 
     'records.all': () => records().all(),
+    'records.changes': async (args) => (await records().changes?.(...args)) ?? { mark: '', names: undefined },
     'records.get': (args) => records().get(...args),
     'records.replace': (args) => records().replace(...args),
 

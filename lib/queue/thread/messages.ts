@@ -42,8 +42,8 @@ interface CallbackMethods {
 /** All calls that the thread answers. A new method of an engine does not compile until both sides have it. */
 type ThreadCalls = CallsOf<Omit<Engine, Capability | keyof CallbackMethods | 'priorityMax' | 'random'>> &
   CallsOf<CallbackMethods> &
-  CallsOf<EngineRecords, 'records.'> &
   CallsOf<EngineValues, 'values.'> &
+  CallsOf<Required<EngineRecords>, 'records.'> &
   CallsOf<Omit<EngineControl, 'onCancel'>, 'control.'>
 
 export type ThreadMethod = keyof ThreadCalls

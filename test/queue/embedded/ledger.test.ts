@@ -84,10 +84,8 @@ t.test('jobs of one batch are settled independently', (t) => {
     t.ok(ledger.bury(dead, new Uint8Array(2)))
   })
   t.strictSame(ledger.depths(), [{ service: 's', waiting: 1, delayed: 0, running: 197, dead: 1 }])
-  t.strictSame(
-    inOne(ledger, () => ledger.leave('me', 'counted', 0)),
-    new Set(['s']),
-  )
+  inOne(ledger, () => ledger.leave('me', 'counted', 0))
+  t.strictSame(ledger.queued, new Set(['s']))
   t.notOk(
     inOne(ledger, () => ledger.finish(kept[0] as HeldJob, new Uint8Array(1), 1_000)),
     'the process has left',

@@ -69,7 +69,7 @@ t.test('a transaction that LMDB could not commit is repeated once', async (t) =>
   })
   t.equal(isNew, 'stored')
   t.equal(runs, 2)
-  t.strictSame(heard, [['run 2']])
+  t.strictSame(heard, [['run 2', 'job s']])
   t.strictSame(
     store.ledger.depths().map(({ waiting }) => waiting),
     [1],

@@ -45,6 +45,20 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
     return { nc, jsm, messages, records: new StreamRecords(messages, streams, add) }
   }
 
+  await t.test('a reader gets the names that have changed since its mark, unless the stream is new', async (t) => {
+    const [writer, { records, jsm }] = [await opened(t, 'changes'), await opened(t, 'changes')]
+    for (const name of ['a', 'b', 'c']) await put(writer.records, name, 1)
+    const first = await records.changes(undefined)
+    t.equal(first.names, undefined)
+    t.strictSame((await records.changes(first.mark)).names, [])
+    await put(writer.records, 'a', 2)
+    await put(writer.records, 'b', undefined)
+    const second = await records.changes(first.mark)
+    t.strictSame(second.names?.toSorted(), ['a', 'b'])
+    for await (const name of jsm.streams.names()) if (name.includes('changes')) await jsm.streams.delete(name)
+    t.equal((await records.changes(second.mark)).names, undefined)
+  })
+
   await t.test('a reader sees each change although a replica is behind', async (t) => {
     const [writer, reader] = [await opened(t, 'behind'), await opened(t, 'behind')]
     writer.messages.isReplicated = reader.messages.isReplicated = true
