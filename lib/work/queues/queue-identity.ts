@@ -11,7 +11,7 @@ import { readAdvert } from '../routing/adverts.js'
 import type { Roster } from '../routing/roster.js'
 
 const version = 1
-const recordName = '\0identity'
+export const identityName = '\0identity'
 /** The advert has the identity, and behind it the names that the peer wants to lead. */
 const advertName = 'wq'
 const advertKey = systemKey(advertName)
@@ -136,8 +136,8 @@ export class QueueIdentity implements PeerObserver {
     const random = this.#port.random.fork('queue identity')
     const numbers = [this.#port.clock.wall(), random.below(2 ** 32), random.below(2 ** 32)]
     const bytes = ownBytes(encodeValue([version, hashOf(numbers.join(' '))], bytesMax))
-    await records?.replace({ name: recordName, revision: 0, bytes }, [])
-    const record = await records?.get(recordName)
+    await records?.replace({ name: identityName, revision: 0, bytes }, [])
+    const record = await records?.get(identityName)
     return record && identityIn([record])
   }
 
@@ -197,7 +197,7 @@ export class QueueIdentity implements PeerObserver {
 
 /** The stored identity. It changes when a queue loses its data. */
 export function identityIn(records: readonly EngineRecord[]): string | undefined {
-  const bytes = records.find(({ name }) => name === recordName)?.bytes
+  const bytes = records.find(({ name }) => name === identityName)?.bytes
   return bytes && Buffer.from(bytes).toString('base64url')
 }
 

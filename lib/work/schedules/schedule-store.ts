@@ -1,9 +1,12 @@
 import { describe } from '../../common/arguments.js'
 import { createDebug } from '../../common/debug.js'
+import type { Clock } from '../../common/time/clock.js'
 import { type Timetable, timetableOf } from '../../common/time/timetable.js'
 import { TelepathineError } from '../../common/errors.js'
 import { need } from '../../queue/capabilities.js'
 import type { Engine, EngineRecord, EngineRecords, NewJob } from '../../queue/engine.js'
+import { identityName } from '../queues/queue-identity.js'
+import { inBatches } from './batches.js'
 import {
   decodeDefinition,
   decodeSchedule,
@@ -25,15 +28,27 @@ export interface Schedule extends ScheduleRecord {
   readonly timetable: Timetable
 }
 
+/** What {@link ScheduleStore.update} has read. */
+export interface Update {
+  /** The ids that were looked for; undefined for all. */
+  readonly ids: readonly string[] | undefined
+  /** Those that exist, and the queue's identity, which was read last. */
+  readonly records: readonly EngineRecord[]
+}
+
 /** Reads and writes the schedules of a queue. It remembers them, so that each change is decoded once. */
 export class ScheduleStore {
   readonly #engine: Engine
-  #known = new Map<string, Schedule>()
-  /** For each {@link ScheduleStore.readAll} under way, the ids that were read or written since it began. */
-  readonly #newer = new Set<Set<string>>()
+  readonly #clock: Clock
+  readonly #known = new Map<string, Schedule>()
+  /** Ids that have changed here since the last update began. Answers can overtake each other, so it reads them again. */
+  #touched = new Set<string>()
+  /** See `EngineRecords.changes`. */
+  #mark: string | undefined
 
-  constructor(engine: Engine) {
+  constructor(engine: Engine, clock: Clock) {
     this.#engine = engine
+    this.#clock = clock
   }
 
   /** The schedules as they were last read or written. An object stays the same until its schedule changes. */
@@ -41,29 +56,47 @@ export class ScheduleStore {
     return this.#known
   }
 
-  /** Updates {@link ScheduleStore.known}. Resolves to all records of the queue. */
-  async readAll(): Promise<readonly EngineRecord[]> {
-    const newer = new Set<string>()
-    this.#newer.add(newer)
-    try {
-      const records = await this.#records.all()
-      const found = new Map<string, Schedule>()
-      for (const record of records) {
-        const schedule = this.#unchanged(record) ?? (await scheduleOf(record))
-        if (schedule !== undefined) found.set(record.name, schedule)
-      }
-      for (const id of newer) setOrDelete(found, id, this.#known.get(id))
-      this.#known = found
-      return records
-    } finally {
-      this.#newer.delete(newer)
-    }
+  /** All schedules of the queue. */
+  async all(): Promise<Schedule[]> {
+    const schedules = await inBatches(this.#clock, await this.#records.all(), (record) => this.#decode(record))
+    return schedules.filter((schedule) => schedule !== undefined)
+  }
+
+  /** Brings {@link ScheduleStore.known} up to date. Calls must not overlap. */
+  async update(): Promise<Update> {
+    const [mark, touched] = [this.#mark, this.#touched]
+    // after a failure, the next update reads all
+    this.forgetMark()
+    this.#touched = new Set()
+    const changes = await this.#records.changes?.(mark)
+    const ids = changes?.names && [...new Set([...changes.names, ...touched])]
+    const records = ids === undefined ? await this.#records.all() : await this.#recordsOf(ids)
+    const missing = new Set(ids ?? this.#known.keys())
+    await inBatches(this.#clock, records, async (record) => {
+      const schedule = await this.#decode(record)
+      missing.delete(record.name)
+      if (!this.#touched.has(record.name)) setOrDelete(this.#known, record.name, schedule)
+    })
+    for (const id of missing) if (!this.#touched.has(id)) this.#known.delete(id)
+    this.#mark = changes?.mark
+    return { ids, records }
+  }
+
+  /** Has the next update read all records. */
+  forgetMark(): void {
+    this.#mark = undefined
+  }
+
+  async #recordsOf(ids: readonly string[]): Promise<EngineRecord[]> {
+    const others = ids.filter((id) => id !== identityName)
+    const records = await inBatches(this.#clock, others, (id) => this.#records.get(id))
+    return [...records, await this.#records.get(identityName)].filter((record) => record !== undefined)
   }
 
   /** @throws TelepathineError `ERR_QUEUE` by rejection if a later release stored it */
   async read(id: string): Promise<Schedule | undefined> {
     const record = await this.#records.get(id)
-    const schedule = record && (this.#unchanged(record) ?? (await scheduleOf(record)))
+    const schedule = record && (await this.#decode(record))
     this.#remember(id, schedule)
     if (record === undefined || schedule !== undefined) return schedule
     throw new TelepathineError('ERR_QUEUE', `a later release of telepathine stored the schedule ${describe(id)}`)
@@ -93,15 +126,18 @@ export class ScheduleStore {
     return need(this.#engine, 'records', 'a schedule')
   }
 
-  #unchanged({ name, revision, bytes }: EngineRecord): Schedule | undefined {
+  async #decode(record: EngineRecord): Promise<Schedule | undefined> {
+    const { name, revision, bytes } = record
     const known = this.#known.get(name)
     // revisions begin again when a server has lost its data
-    return known?.revision === revision && bytes && Buffer.compare(known.bytes, bytes) === 0 ? known : undefined
+    const isSame = known?.revision === revision && bytes !== undefined && Buffer.compare(known.bytes, bytes) === 0
+    return isSame ? known : scheduleOf(record)
   }
 
   #remember(id: string, schedule: Schedule | undefined): void {
+    if (this.#known.get(id) === schedule) return
     setOrDelete(this.#known, id, schedule)
-    for (const newer of this.#newer) newer.add(id)
+    this.#touched.add(id)
   }
 }
 

@@ -4,6 +4,7 @@ import { type Timetable, timetableOf, timeText, type When, whenOf } from '../../
 import { warnOnce } from '../../common/warnings.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
+import { inBatches } from './batches.js'
 import { type Moment, nextTime, passedOver, type Progress, ScheduleClock } from './due-times.js'
 import { Issuer } from './issuer.js'
 import { decodeOutcome, jobError } from '../jobs/job.js'
@@ -24,8 +25,6 @@ const lookMs = 5_000
 const spreadMs = 50
 /** Pause before a schedule is tried again after an error. */
 const againMs = 1_000
-/** Most schedules that are handled at a time. They share their writes to disk. */
-const batchMax = 250
 
 export interface SchedulerParts {
   readonly port: PeerPort
@@ -54,8 +53,8 @@ export class Scheduler {
   /** The schedules that this process has defined, as it saw them last, and the identity of their queue. */
   readonly #own = new Map<string, Schedule>()
   #ownIdentity: string | undefined
-  /** When all schedules are read again, and when the timer ends; both monotonic. */
-  #readAllAt = 0
+  /** When the changes of other peers are read again, and when the timer ends; both monotonic. */
+  #updateAt = 0
   #wakeAt = Infinity
   #cancelTimer: (() => void) | undefined
   #isRunning = false
@@ -64,7 +63,7 @@ export class Scheduler {
 
   constructor(parts: SchedulerParts) {
     this.#parts = parts
-    this.#store = new ScheduleStore(parts.engine)
+    this.#store = new ScheduleStore(parts.engine, parts.port.clock)
     this.#issuer = new Issuer(parts.port, parts.engine, this.#store)
     this.#clock = new ScheduleClock(parts.port.clock)
   }
@@ -72,7 +71,7 @@ export class Scheduler {
   start(): void {
     if (this.#isRunning || this.#parts.engine.records === undefined) return
     this.#isRunning = true
-    this.#readAllAt = -Infinity
+    this.#updateAt = -Infinity
     this.#clock.interrupt()
     this.#clock.read()
     this.#wake()
@@ -146,9 +145,8 @@ export class Scheduler {
   }
 
   async list(): Promise<ScheduleInfo[]> {
-    await this.#store.readAll()
-    const schedules = [...this.#store.known.values()].toSorted((a, b) => (a.id < b.id ? -1 : 1))
-    return this.#inBatches(schedules, (schedule) => this.#infoOf(schedule))
+    const schedules = (await this.#store.all()).toSorted((a, b) => (a.id < b.id ? -1 : 1))
+    return inBatches(this.#parts.port.clock, schedules, (schedule) => this.#infoOf(schedule))
   }
 
   async #infoOf(schedule: Schedule): Promise<ScheduleInfo> {
@@ -232,9 +230,9 @@ export class Scheduler {
   /** Never rejects. */
   async #run(): Promise<void> {
     const { clock } = this.#parts.port
-    if (this.#isRunning && clock.now() >= this.#readAllAt) {
-      this.#readAllAt = clock.now() + lookMs
-      await this.#readAll().catch((error: unknown) => log('schedules: %O', error))
+    if (this.#isRunning && clock.now() >= this.#updateAt) {
+      this.#updateAt = clock.now() + lookMs
+      await this.#update().catch((error: unknown) => log('schedules: %O', error))
     }
     if (!this.#isRunning) return
     const beganAt = clock.now()
@@ -246,8 +244,8 @@ export class Scheduler {
       if (rest !== undefined && rest.fromMs <= nowMs && nowMs < rest.untilMs) nextMs = Math.min(nextMs, rest.untilMs)
       else due.push(schedule.id)
     }
-    for (const atMs of await this.#inBatches(due, (id) => this.#issue(id))) nextMs = Math.min(nextMs, atMs)
-    this.#wakeIn(Math.min(beganAt + nextMs - nowMs, this.#readAllAt) - clock.now())
+    for (const atMs of await inBatches(clock, due, (id) => this.#issue(id))) nextMs = Math.min(nextMs, atMs)
+    this.#wakeIn(Math.min(beganAt + nextMs - nowMs, this.#updateAt) - clock.now())
   }
 
   /** Issues what is due of one schedule. Resolves to the time at which more may be due. Never rejects. */
@@ -268,19 +266,20 @@ export class Scheduler {
     }
   }
 
-  async #readAll(): Promise<void> {
+  async #update(): Promise<void> {
     const { identity } = this.#parts
-    const records = await this.#store.readAll()
+    const { ids, records } = await this.#store.update()
     if (identity === undefined) return
     const found = identityIn(records)
     if (this.#ownIdentity !== undefined && found !== this.#ownIdentity) await this.#restore()
-    else this.#followOwn(new Set(records.map(({ name }) => name)))
+    else this.#followOwn(ids ?? this.#own.keys(), new Set(records.map(({ name }) => name)))
     this.#ownIdentity = await identity.update(found)
   }
 
   /** @param stored the ids in a list of records that still had the identity, so that missing ones were removed */
-  #followOwn(stored: ReadonlySet<string>): void {
-    for (const id of this.#own.keys()) {
+  #followOwn(ids: Iterable<string>, stored: ReadonlySet<string>): void {
+    for (const id of ids) {
+      if (!this.#own.has(id)) continue
       const schedule = this.#store.known.get(id)
       if (schedule !== undefined) this.#own.set(id, schedule)
       else if (!stored.has(id)) this.#own.delete(id)
@@ -289,26 +288,17 @@ export class Scheduler {
 
   /** The queue has lost its records: stores the schedules of this process again. */
   async #restore(): Promise<void> {
+    this.#store.forgetMark()
     const message =
       `the queue has lost its data. This process defines its ${this.#own.size} schedules again; ` +
       'jobs, pauses, limits and the schedules of processes that have ended are gone'
     warnOnce(`lost queue ${this.#ownIdentity}`, message, 'ERR_QUEUE')
     const { nowMs } = this.#clock.read()
-    await this.#inBatches([...this.#own.values()], (schedule) => {
+    await inBatches(this.#parts.port.clock, [...this.#own.values()], (schedule) => {
       // another peer may have issued later times than this one has seen. A last time is rather repeated than lost
       const progress = schedule.timetable.next(nowMs) === undefined ? {} : passedOver(schedule, nowMs)
       return this.#store.write(schedule.id, 0, { ...schedule, ...progress })
     })
-  }
-
-  async #inBatches<T, R>(items: readonly T[], act: (item: T) => Promise<R>): Promise<R[]> {
-    const results: R[] = []
-    for (let at = 0; at < items.length; at += batchMax) {
-      // a folder answers reads without a turn of the event loop
-      if (at > 0) await new Promise<void>((resolve) => void this.#parts.port.clock.soon(resolve))
-      results.push(...(await Promise.all(items.slice(at, at + batchMax).map(act))))
-    }
-    return results
   }
 }
 
