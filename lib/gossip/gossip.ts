@@ -569,6 +569,11 @@ export class Gossip {
     return this.#space(peer)?.keys(now) ?? []
   }
 
+  /** See `KeySpace.walkKeys`. */
+  walkKeys(peer: string, now: number): Iterable<string | undefined> {
+    return this.#space(peer)?.walkKeys(now) ?? []
+  }
+
   /** Names of other peers: `live` are alive or suspect, `dead` are dead or have left. */
   peers(which: 'all' | 'live' | 'dead'): string[] {
     return this.#running === undefined ? [] : peerNames(this.#running.mesh, which)

@@ -1,7 +1,13 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import { setImmediate as turn } from 'node:timers/promises'
 import { checkBody, chunksOf, readJSON } from './body.js'
 import { Refusal } from './errors.js'
 import { toJSON } from './json.js'
+import type { Pieces } from './json-pieces.js'
+
+/** Bounds on what a large answer writes in one turn of the event loop. */
+const slicePiecesMax = 8_192
+const sliceLengthMax = 64 << 10
 
 /** The parameters in the target of a request. */
 export interface Parameters {
@@ -101,6 +107,45 @@ export class Exchange {
   /** Answers with a value as JSON. */
   json(status: number, value: unknown, headers: Readonly<Record<string, string>> = {}): void {
     this.send(status, 'application/json', `${toJSON(value)}\n`, headers)
+  }
+
+  /**
+   * Answers 200 with a JSON text of any size. Each turn of the event loop writes one slice, as fast as the client
+   * reads. An answer of one slice has a `Content-Length`.
+   */
+  async jsonInPieces(pieces: Pieces): Promise<void> {
+    const { request, response, signal } = this
+    let text = ''
+    let count = 0
+    for (const piece of pieces) {
+      text += piece
+      if (++count < slicePiecesMax && text.length < sliceLengthMax) continue
+      if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/json' })
+      if (request.method === 'HEAD') return void response.end()
+      if (text !== '' && !response.write(text)) await this.drained()
+      // a fast client drains the connection within the same turn
+      await turn()
+      if (signal.aborted) return
+      text = ''
+      count = 0
+    }
+    if (response.headersSent) response.end(`${text}\n`)
+    else this.send(200, 'application/json', `${text}\n`)
+  }
+
+  /** After a write that returned false: resolves when the backlog has been sent or the client has disconnected. */
+  drained(): Promise<void> {
+    const { response, signal } = this
+    if (signal.aborted) return Promise.resolve()
+    return new Promise((resolve) => {
+      const done = (): void => {
+        signal.removeEventListener('abort', done)
+        response.off('drain', done)
+        resolve()
+      }
+      response.once('drain', done)
+      signal.addEventListener('abort', done)
+    })
   }
 
   /** Answers with a text. */

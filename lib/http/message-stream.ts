@@ -30,17 +30,7 @@ export class MessageStream {
 
   /** Resolves when the backlog has been sent or the client has disconnected. */
   drained(): Promise<void> {
-    const { response, signal } = this.#exchange
-    if (!response.writableNeedDrain || signal.aborted) return Promise.resolve()
-    return new Promise((resolve) => {
-      const done = (): void => {
-        signal.removeEventListener('abort', done)
-        response.off('drain', done)
-        resolve()
-      }
-      response.once('drain', done)
-      signal.addEventListener('abort', done)
-    })
+    return this.#exchange.response.writableNeedDrain ? this.#exchange.drained() : Promise.resolve()
   }
 
   /**

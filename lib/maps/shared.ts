@@ -79,11 +79,6 @@ export class Shared implements PeerObserver {
     return presence
   }
 
-  /** Names of the maps that have entries or were asked for. */
-  mapNames(): string[] {
-    return this.#store.ofKind('M').map(({ name }) => name)
-  }
-
   counterNames(): string[] {
     return this.#store.ofKind('C').map(({ name }) => name)
   }
@@ -103,10 +98,14 @@ export class Shared implements PeerObserver {
     return this.#presences.get(name)
   }
 
-  /** The keys of a map; none if it is unknown. */
-  mapKeys(name: string): Iterable<string> {
-    const table = this.#store.known('M', name)
-    return table === undefined ? [] : this.tables.keys(table)
+  /** Whether a map has entries or was asked for. */
+  hasMap(name: string): boolean {
+    return this.#store.known('M', name) !== undefined
+  }
+
+  /** The keys of a map, as `Table.walkKeys` yields them; none if it is unknown. */
+  mapKeys(name: string): Iterable<string | undefined> {
+    return this.#store.known('M', name)?.walkKeys(this.tables.peer.clock.now()) ?? []
   }
 
   /** A key of a map, as the dashboard shows it. Its value is decoded if the record takes at most `bytesMax`. */

@@ -101,6 +101,15 @@ export class ClusterState {
     return gossip.keys(peer, clock.now()).flatMap((key) => userKey(key) ?? [])
   }
 
+  /**
+   * The same one by one, for a reader that pauses. Each key that exists throughout comes once, and none comes twice.
+   * Undefined stands for an entry that is left out, so that the reader can bound its work.
+   */
+  *walkKeys(peer: string): Iterable<string | undefined> {
+    const { gossip, clock } = this.#parts
+    for (const key of gossip.walkKeys(peer, clock.now())) yield key === undefined ? key : userKey(key)
+  }
+
   /** The value of a peer's key; undefined for an unknown peer or key. */
   read(peer: string, key: string): unknown {
     const { gossip, clock } = this.#parts

@@ -196,14 +196,20 @@ export class KeyIndex {
     writer.bytes(this.#bytes, this.#cells.at(2 * row), this.#cells.at(2 * row + 2))
   }
 
-  /** All rows in order. As with a Map, keys may be added and deleted meanwhile. */
-  *rows(): IterableIterator<number> {
+  /**
+   * All rows in order. As with a Map, keys may be added and deleted meanwhile.
+   *
+   * @param withLater whether it includes the keys that are added meanwhile
+   */
+  *rows(withLater = true): IterableIterator<number> {
     let numbering = this.#numbering
+    let end = this.#rowCount
     for (let row = 0; ; row++) {
       for (; numbering.ended !== undefined; numbering = numbering.ended.next) {
         row = countBelow(numbering.ended.kept, row)
+        end = countBelow(numbering.ended.kept, end)
       }
-      if (row >= this.#rowCount) return
+      if (row >= (withLater ? this.#rowCount : end)) return
       if (this.#cells.at(2 * row + 1) !== deleted) yield row
     }
   }

@@ -62,6 +62,11 @@ export class KeyTable {
     for (const row of this.#index.rows()) each(this.#at(row))
   }
 
+  /** The entries in the same order, without keys that are added meanwhile. */
+  *walk(): Iterable<Entry> {
+    for (const row of this.#index.rows(false)) yield this.#at(row)
+  }
+
   /** Returns a function that reads the confirmed entries after `version`: one with each call, then undefined. */
   after(version: number): () => Entry | undefined {
     let position = this.#start

@@ -66,6 +66,10 @@ export class KeyedEntries implements TimerOwner {
     this.#table?.forEach(each)
   }
 
+  walk(): Iterable<Entry> {
+    return this.#table?.walk() ?? []
+  }
+
   after(version: number): () => Entry | undefined {
     return this.#table?.after(version) ?? noEntries
   }

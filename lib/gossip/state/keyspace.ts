@@ -120,9 +120,14 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
   keys(now: number): string[] {
     const keys: string[] = []
     this.keyed.forEach((entry) => {
-      if (entry.kind === Kind.set && entry.deadline > now && !isOpening(entry.key)) keys.push(entry.key)
+      if (isListed(entry, now)) keys.push(entry.key)
     })
     return keys
+  }
+
+  /** The same one by one, with undefined for each other entry. The entries may change meanwhile. */
+  *walkKeys(now: number): Iterable<string | undefined> {
+    for (const entry of this.keyed.walk()) yield isListed(entry, now) ? entry.key : undefined
   }
 
   /** The owner's current suspect, dead and alive messages, oldest first. */
@@ -522,4 +527,8 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     this.events = undefined
     this.#expireEventsAt(Infinity)
   }
+}
+
+function isListed(entry: Entry, now: number): boolean {
+  return entry.kind === Kind.set && entry.deadline > now && !isOpening(entry.key)
 }

@@ -138,6 +138,11 @@ export class Table implements TimerOwner {
     for (const row of this.rows()) if (this.#hasValue(row, now)) yield this.keyAt(row)
   }
 
+  /** The keys without those that are added meanwhile, and undefined for each deletion. */
+  *walkKeys(now: number): Iterable<string | undefined> {
+    for (const row of this.#index.rows(false)) yield this.#hasValue(row, now) ? this.keyAt(row) : undefined
+  }
+
   #hasValue(row: number, now: number): boolean {
     return this.stateAt(row) === State.value && this.deadlineAt(row) > now
   }

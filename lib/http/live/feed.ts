@@ -152,6 +152,7 @@ export class LiveFeed {
     for (const off of this.#offs.splice(0)) off()
     this.#cancelTick?.()
     this.#cancelTick = undefined
+    this.#tables.pause()
     this.#changes.clear()
     this.#changeCount = 0
   }

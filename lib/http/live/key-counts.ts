@@ -1,7 +1,8 @@
 import type { PeerPort } from '../../peer/port.js'
 
-/** Keys counted in one tick. More would block the event loop. */
-const budget = 20_000
+/** Entries that are read in one tick, and at most of one peer. More would block the event loop. */
+const budget = 40_000
+const peerBudget = 30_000
 /** Minimum time between two counts of the same peer, for each thousand keys. */
 const intervalMsPerThousand = 100
 
@@ -12,12 +13,21 @@ interface Count {
   readonly at: number
 }
 
-/** The number of keys of each peer. Counts a few peers per tick, and only after changes. */
+/** A count that may take several ticks. */
+interface Counting {
+  readonly incarnation: number
+  readonly version: number
+  readonly entries: Iterator<string | undefined>
+  keys: number
+}
+
+/** The number of keys of each peer. Counts some keys in each tick, and only after changes. */
 export class KeyCounts {
   readonly #port: PeerPort
   /** Bounded by the known peers. */
   readonly #counts = new Map<string, Count>()
-  /** Keys that may still be counted in this tick. */
+  readonly #countings = new Map<string, Counting>()
+  /** Entries that may still be read in this tick. */
   #left = 0
 
   constructor(port: PeerPort) {
@@ -27,8 +37,14 @@ export class KeyCounts {
   /** Begins a tick with a new budget. */
   begin(): void {
     this.#left = budget
-    if (this.#counts.size <= this.#port.state.allPeers().length + 1) return
-    for (const peer of this.#counts.keys()) if (!this.#port.state.standing(peer)) this.#counts.delete(peer)
+    for (const peers of [this.#counts, this.#countings]) {
+      for (const peer of peers.keys()) if (!this.#port.state.standing(peer)) peers.delete(peer)
+    }
+  }
+
+  /** Drops the unfinished counts, which would keep the keys of a peer that is gone in memory. */
+  pause(): void {
+    this.#countings.clear()
   }
 
   /**
@@ -40,9 +56,24 @@ export class KeyCounts {
     const isSame = known?.incarnation === incarnation && known.version === version
     const isRecent = known !== undefined && now < known.at + (known.keys / 1_000) * intervalMsPerThousand
     if (isSame || isRecent || this.#left <= 0) return known?.keys ?? null
-    const keys = this.#port.state.keys(peer).length
-    this.#left -= keys
-    this.#counts.set(peer, { incarnation, version, keys, at: now })
-    return keys
+    let counting = this.#countings.get(peer)
+    if (counting?.incarnation !== incarnation) {
+      counting = { incarnation, version, entries: this.#port.state.walkKeys(peer)[Symbol.iterator](), keys: 0 }
+      this.#countings.set(peer, counting)
+    }
+    if (!this.#advance(counting)) return known?.keys ?? null
+    this.#countings.delete(peer)
+    this.#counts.set(peer, { incarnation, version: counting.version, keys: counting.keys, at: now })
+    return counting.keys
+  }
+
+  /** Returns whether the count is complete. */
+  #advance(counting: Counting): boolean {
+    for (const end = Math.max(0, this.#left - peerBudget); this.#left > end; this.#left--) {
+      const { done, value } = counting.entries.next()
+      if (done === true) return true
+      if (value !== undefined) counting.keys++
+    }
+    return false
   }
 }

@@ -6,6 +6,11 @@ import type { SharedRow } from './protocol.js'
 /** Owner of the keys that are the names of counters. */
 const counters = 'counters'
 
+interface Sized {
+  readonly name: string
+  readonly size: number
+}
+
 /** Everything that has keys: all known peers, and what they share; see {@link SharedRow}. */
 export class KeyOwners {
   readonly #port: PeerPort
@@ -18,29 +23,25 @@ export class KeyOwners {
     return [this.#port.name, ...this.#port.state.allPeers()].sort().concat(this.shared().map(({ key }) => key))
   }
 
-  /** What is shared, with its size. */
-  shared(): SharedRow[] {
+  /** What is shared, with its size: the first rows, by kind and name. */
+  shared(limit = Infinity): SharedRow[] {
     const shared = this.#shared
     if (shared === undefined) return []
     const count = shared.counterNames().length
+    const rows = (kind: string, sizes: readonly Sized[]): SharedRow[] =>
+      firstByName(sizes, limit).map(({ name, size }) => ({ key: `${kind} ${name}`, size }))
     return [
-      // first, as the dashboard cuts the list
       ...(count > 0 ? [{ key: counters, size: count }] : []),
-      ...shared
-        .mapSizes()
-        .map(({ name, size }) => ({ key: `map ${name}`, size }))
-        .sort(byKey),
-      ...shared
-        .presenceSizes()
-        .map(({ name, size }) => ({ key: `presence ${name}`, size }))
-        .sort(byKey),
-    ]
+      ...rows('map', shared.mapSizes()),
+      ...rows('presence', shared.presenceSizes()),
+    ].slice(0, limit)
   }
 
-  keys(owner: string): Iterable<string> {
+  /** Undefined stands for an entry that is left out. */
+  keys(owner: string): Iterable<string | undefined> {
     const [kind, name] = partsOf(owner)
     const shared = this.#shared
-    if (kind === undefined || shared === undefined) return this.#port.state.keys(owner)
+    if (kind === undefined || shared === undefined) return this.#port.state.walkKeys(owner)
     if (kind === 'map') return shared.mapKeys(name)
     return kind === 'presence' ? (shared.listed(name)?.names() ?? []) : shared.counterNames()
   }
@@ -69,8 +70,18 @@ export class KeyOwners {
   }
 }
 
-function byKey(a: SharedRow, b: SharedRow): number {
-  return a.key < b.key ? -1 : 1
+/** Sorts only those that may be among the first: there can be a presence list for each of many rooms. */
+function firstByName(all: readonly Sized[], limit: number): Sized[] {
+  const first: Sized[] = []
+  const cut = (): void => void first.sort((a, b) => (a.name < b.name ? -1 : 1)).splice(limit)
+  let last: string | undefined
+  for (const each of all) {
+    if ((last !== undefined && each.name > last) || first.push(each) < 2 * limit) continue
+    cut()
+    last = first.at(-1)?.name
+  }
+  cut()
+  return first
 }
 
 /** The kind and name of something shared; no kind: a peer, whose name has no space. */

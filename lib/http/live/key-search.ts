@@ -86,14 +86,13 @@ export class KeySearch {
     const found: { peer: string; key: string }[] = []
     let count = 0
     let left = budget
-    for (const peer of this.#owners.names()) {
-      if (this.#want.peer !== undefined && peer !== this.#want.peer) continue
+    for (const peer of this.#want.peer === undefined ? this.#owners.names() : [this.#want.peer]) {
       for (const key of this.#owners.keys(peer)) {
         if (left-- === 0) {
           left = budget
           yield
         }
-        if (!this.#matches(peer, key)) continue
+        if (key === undefined || !this.#matches(peer, key)) continue
         count++
         if (found.length < foundMax) found.push({ peer, key })
       }

@@ -89,7 +89,7 @@ export class LiveTables {
     const queues = this.#queues.update(this.#parts.queue.rows)
     const refusing = this.#parts.port.state.refusals.standing
     const refusals = this.#refusals.update(refusing.map(({ address, reason }) => ({ key: address, reason })))
-    const shared = this.#shared.update(this.#owners.shared().slice(0, sharedMax))
+    const shared = this.#shared.update(this.#owners.shared(sharedMax))
     return {
       ...(peers && { peers }),
       ...(rumours && { rumours }),
@@ -100,6 +100,11 @@ export class LiveTables {
       ...(shared && { shared }),
       ...(problems && { problems }),
     }
+  }
+
+  /** No update follows for now. */
+  pause(): void {
+    this.#counts.pause()
   }
 
   #peerRows(members: readonly Member[]): PeerRow[] {

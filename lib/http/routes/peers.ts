@@ -1,6 +1,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { MemberList } from '../member-list.js'
 import { Refusal } from '../errors.js'
+import { listPieces } from '../json-pieces.js'
 import type { Route } from '../routes.js'
 
 /** What {@link peerRoutes} needs. */
@@ -19,7 +20,7 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteParts): Ro
       path: '/peers',
       writes: false,
       summary: 'All known peers: name, state (alive, suspect, dead, left), time of the last change, metadata.',
-      answer: (exchange) => exchange.json(200, members.all()),
+      answer: (exchange) => exchange.jsonInPieces(listPieces(members.all())),
     },
     {
       method: 'GET',

@@ -3,6 +3,7 @@ import { beginSettings } from '../../work/options.js'
 import { refusalOf, Refusal } from '../errors.js'
 import { integer, type Exchange } from '../exchange.js'
 import { preview } from '../live/preview.js'
+import { listPieces } from '../json-pieces.js'
 import type { Route } from '../routes.js'
 
 const previewMax = 100_000
@@ -19,7 +20,7 @@ export function queueRoutes(work: Dispatcher): Route[] {
       path: '/queues',
       writes: false,
       summary: 'The number of waiting, running and dead jobs by name. An empty list without a queue.',
-      answer: async (exchange) => exchange.json(200, work.hasQueue ? await work.queues() : []),
+      answer: async (exchange) => exchange.jsonInPieces(listPieces(work.hasQueue ? await work.queues() : [])),
     },
     {
       method: 'GET',
@@ -35,10 +36,8 @@ export function queueRoutes(work: Dispatcher): Route[] {
         const cut = exchange.query('preview')
         const lengthMax = cut === undefined ? undefined : integer('preview', cut, 1, previewMax)
         if (exchange.query('state') !== undefined) return exchange.json(200, await jobsIn(work, exchange, lengthMax))
-        exchange.json(
-          200,
-          (await dead(work, exchange)).map((job) => letterOf(job, lengthMax)),
-        )
+        const letters = await dead(work, exchange)
+        await exchange.jsonInPieces(listPieces(letters.map((job) => letterOf(job, lengthMax))))
       },
     },
     {

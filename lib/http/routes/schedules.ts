@@ -3,6 +3,7 @@ import { TelepathineError } from '../../common/errors.js'
 import type { Dispatcher, ScheduleInfo } from '../../work/index.js'
 import { refusalOf, Refusal } from '../errors.js'
 import type { Exchange } from '../exchange.js'
+import { listPieces } from '../json-pieces.js'
 import type { Route } from '../routes.js'
 
 /**
@@ -36,10 +37,8 @@ export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingM
       summary: 'All schedules: next time, last job and its outcome. An empty list without a queue that has schedules.',
       answer: async (exchange) => {
         const showsErrors = maySeeJobs(exchange.request)
-        exchange.json(
-          200,
-          (await schedulesOf(work)).map((info) => infoOf(info, showsErrors)),
-        )
+        const schedules = await schedulesOf(work)
+        await exchange.jsonInPieces(listPieces(schedules.map((info) => infoOf(info, showsErrors))))
       },
     },
     {

@@ -3,6 +3,7 @@ import type { SharedMap } from '../../maps/map.js'
 import { Shared } from '../../maps/shared.js'
 import { Refusal } from '../errors.js'
 import type { Exchange } from '../exchange.js'
+import { listPieces, listsPieces, objectPieces } from '../json-pieces.js'
 import type { Route } from '../routes.js'
 import { numberOf } from './state.js'
 
@@ -15,7 +16,7 @@ export function sharedRoutes(port: PeerPort): Route[] {
       path: '/maps',
       writes: false,
       summary: 'The names of all shared maps, with their numbers of keys.',
-      answer: (exchange) => exchange.json(200, { maps: shared().mapSizes() }),
+      answer: (exchange) => exchange.jsonInPieces(objectPieces({}, 'maps', listPieces(shared().mapSizes()))),
     },
     {
       method: 'GET',
@@ -23,8 +24,8 @@ export function sharedRoutes(port: PeerPort): Route[] {
       writes: false,
       summary: 'The keys of a shared map.',
       answer: (exchange) => {
-        const map = mapOf(exchange, shared())
-        exchange.json(200, { map: exchange.parameter('map'), keys: map === undefined ? [] : [...map.keys()] })
+        const map = exchange.parameter('map')
+        return exchange.jsonInPieces(objectPieces({ map }, 'keys', listPieces(shared().mapKeys(map))))
       },
     },
     {
@@ -74,8 +75,10 @@ export function sharedRoutes(port: PeerPort): Route[] {
       writes: false,
       summary: 'The names on a presence list, each with its entries: peer and meta.',
       answer: (exchange) => {
-        const name = exchange.parameter('list')
-        exchange.json(200, { list: name, names: Object.fromEntries(shared().listed(name)?.list() ?? []) })
+        const list = exchange.parameter('list')
+        const presence = shared().listed(list)
+        const names = listsPieces([...(presence?.names() ?? [])], (name) => presence?.get(name) ?? [])
+        return exchange.jsonInPieces(objectPieces({ list }, 'names', names))
       },
     },
     {
@@ -83,12 +86,7 @@ export function sharedRoutes(port: PeerPort): Route[] {
       path: '/counters',
       writes: false,
       summary: 'All shared counters with their values.',
-      answer: (exchange) => {
-        const counters = shared()
-          .counterNames()
-          .map((name) => ({ name, value: shared().counter(name).value }))
-        exchange.json(200, { counters })
-      },
+      answer: (exchange) => exchange.jsonInPieces(objectPieces({}, 'counters', listPieces(countersOf(shared())))),
     },
     {
       method: 'POST',
@@ -109,7 +107,11 @@ export function sharedRoutes(port: PeerPort): Route[] {
 /** The map that a request names, if any peer has used it. Reading must not create one. */
 function mapOf(exchange: Exchange, shared: Shared): SharedMap | undefined {
   const name = exchange.parameter('map')
-  return shared.mapNames().includes(name) ? shared.map(name) : undefined
+  return shared.hasMap(name) ? shared.map(name) : undefined
+}
+
+function* countersOf(shared: Shared): Iterable<{ readonly name: string; readonly value: number }> {
+  for (const name of shared.counterNames()) yield { name, value: shared.counter(name).value }
 }
 
 function missing(map: string, key: string): Refusal {

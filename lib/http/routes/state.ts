@@ -1,6 +1,7 @@
 import { checkConditions } from '../conditions.js'
 import { Refusal } from '../errors.js'
 import type { Exchange } from '../exchange.js'
+import { listPieces, objectPieces } from '../json-pieces.js'
 import type { Route } from '../routes.js'
 import type { PeerPort } from '../../peer/port.js'
 
@@ -16,7 +17,7 @@ export function stateRoutes(port: PeerPort): Route[] {
       query: ['peer'],
       answer: (exchange) => {
         const owner = ownerOf(exchange, port)
-        exchange.json(200, { peer: owner, keys: port.state.keys(owner) })
+        return exchange.jsonInPieces(objectPieces({ peer: owner }, 'keys', listPieces(port.state.walkKeys(owner))))
       },
     },
     {

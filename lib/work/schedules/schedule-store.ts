@@ -41,7 +41,7 @@ export class ScheduleStore {
   readonly #engine: Engine
   readonly #clock: Clock
   readonly #known = new Map<string, Schedule>()
-  /** Ids that have changed here since the last update began. Answers can overtake each other, so it reads them again. */
+  /** Ids changed here since the last update began. The next one reads them again: answers overtake each other. */
   #touched = new Set<string>()
   /** See `EngineRecords.changes`. */
   #mark: string | undefined

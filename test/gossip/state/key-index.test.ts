@@ -88,3 +88,18 @@ t.test('an iteration continues like that of a Set while rows are deleted, added 
   )
   t.equal(compactions, 2)
 })
+
+t.test('an iteration without later keys finds its place and its end after compactions', async (t) => {
+  const index = new KeyIndex(1)
+  const keys = Array.from({ length: 500 }, (_, i) => `key ${i}`)
+  for (const key of keys) index.add(key)
+  const seen: string[] = []
+  for (const row of index.rows(false)) {
+    const key = index.keyAt(row)
+    if (seen.push(key) > keys.length) break
+    index.delete(row)
+    index.add(key)
+    index.delete(index.add(`brief ${key}`))
+  }
+  t.strictSame(seen, keys)
+})

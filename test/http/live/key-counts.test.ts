@@ -29,3 +29,29 @@ t.test('large key spaces are counted over several ticks, with pauses', async (t)
   pass(1_500)
   t.equal(counts.count('a:1', 1, 2), 15_001)
 })
+
+t.test('one large key space takes several ticks, and does not hold up a small one', async (t) => {
+  const many = Object.fromEntries(Array.from({ length: 50_000 }, (_, i) => [`key:${i}`, i]))
+  const { port, held, pass } = fakePort({ 'a:1': many, 'b:1': { x: 1 } })
+  const counts = new KeyCounts(port)
+  const tick = (version: number, incarnation = 1): unknown[] => {
+    counts.begin()
+    return [counts.count('a:1', incarnation, version), counts.count('b:1', 1, 1)]
+  }
+  t.strictSame(tick(1), [null, 1])
+  t.strictSame(tick(2), [50_000, 1])
+  held.get('a:1')?.delete('key:0')
+  pass(5_000)
+  t.strictSame(
+    [tick(2), tick(2)],
+    [
+      [50_000, 1],
+      [49_999, 1],
+    ],
+    'a change during a count causes another one',
+  )
+  pass(5_000)
+  tick(3)
+  held.set('a:1', new Map([['new', 1]]))
+  t.strictSame(tick(1, 2), [1, 1], 'a restart ends the count')
+})

@@ -54,3 +54,15 @@ t.test('presence lists and counters are found too, and their changes are reporte
   t.equal(changed.length, 3)
   off()
 })
+
+t.test('the first rows of what is shared are those of the whole list', async (t) => {
+  const peer = new Telepathine(0)
+  for (let i = 0; i < 50; i++) peer.presence(`room ${(i * 37) % 50}`).track('anna')
+  peer.map('settings').set('mode', 'night')
+  const owners = new KeyOwners(portOf(peer))
+  t.strictSame(owners.shared(5), owners.shared().slice(0, 5))
+  t.strictSame(
+    owners.shared(3).map(({ key }) => key),
+    ['map settings', 'presence room 0', 'presence room 1'],
+  )
+})
