@@ -1,0 +1,100 @@
+/** One case of `growth.ts` at one size. Each command returns CPU time of this process in milliseconds. */
+import { Telepathine } from '../../lib/index.js'
+import { Dispatcher, openQueue } from '../../lib/work/index.js'
+import { serve } from '../lib/serve.js'
+import { sleep, until } from '../lib/time.js'
+
+const dayMs = 86_400_000
+/** A scheduler looks for changes at this interval. */
+const lookMs = 5_000
+
+async function cpuMsOf(act: () => Promise<unknown>): Promise<number> {
+  const before = process.cpuUsage()
+  await act()
+  const { user, system } = process.cpuUsage(before)
+  return (user + system) / 1_000
+}
+
+/** Measures several times, after one more for the compiler. */
+async function repeated(repetitions: number, act: (round: number) => Promise<unknown>): Promise<number[]> {
+  const taken: number[] = []
+  for (let round = 0; round <= repetitions; round++) taken.push(await cpuMsOf(() => act(round)))
+  return taken.slice(1)
+}
+
+async function inBatches(count: number, act: (at: number) => Promise<unknown>): Promise<void> {
+  for (let from = 0; from < count; from += 1_000) {
+    await Promise.all(Array.from({ length: Math.min(1_000, count - from) }, (_, i) => act(from + i)))
+  }
+}
+
+async function dispatcher(url: string): Promise<Dispatcher> {
+  return new Dispatcher(await new Telepathine(0).start().ready(), { queue: await openQueue(url) })
+}
+
+/** A daily schedule that is not due during the benchmark. */
+function schedule(work: Dispatcher, at: number): Promise<void> {
+  const hour = (new Date().getUTCHours() + 2 + (Math.floor(at / 60) % 20)) % 24
+  return work.schedule(`report-${at}`, `${at % 60} ${hour} * * *`, null, { timeZone: 'UTC' })
+}
+
+const commands = {
+  /** For each schedule. */
+  async define(url: string, count: number): Promise<number[]> {
+    const work = await dispatcher(url)
+    await schedule(work, count)
+    const ms = await cpuMsOf(async () => {
+      for (let at = 0; at < count; at++) await schedule(work, at)
+    })
+    return [ms / count]
+  },
+
+  /** For each look of the scheduler, with all else that an idle peer does meanwhile. */
+  async idle(url: string, count: number, repetitions: number): Promise<number[]> {
+    const work = await dispatcher(url)
+    await inBatches(count, (at) => schedule(work, at))
+    await sleep(lookMs)
+    return repeated(Math.min(repetitions, 3), () => sleep(lookMs))
+  },
+
+  async delayed(url: string, names: number, repetitions: number): Promise<number[]> {
+    const work = await dispatcher(url)
+    for (let at = 0; at < names; at++) work.serve(`job-${at}`, () => 1, { durable: true })
+    await work.outcome(await work.enqueue(`job-${names - 1}`, 0))
+    await sleep(1_000)
+    return repeated(repetitions, async () => work.outcome(await work.enqueue('job-0', 0, { delay: 100 })))
+  },
+
+  /** The cancelled jobs wait for their second attempts, behind all others. */
+  async cancel(url: string, jobs: number, repetitions: number): Promise<number[]> {
+    const work = await dispatcher(url)
+    await inBatches(jobs, () => work.enqueue('other', 0, { delay: dayMs / 24 }))
+    work.serve('failing', () => Promise.reject(new Error('as planned')), { durable: true })
+    const tokens: string[] = []
+    while (tokens.length <= repetitions) tokens.push(await work.enqueue('failing', 0, { backoff: dayMs }))
+    const isDelayed = async (): Promise<boolean> =>
+      (await work.queues()).some(({ name, delayed }) => name === 'failing' && delayed === tokens.length)
+    await until('the jobs have failed once', isDelayed, 20_000, 50)
+    return repeated(repetitions, async (round) => {
+      if (!(await work.cancel(tokens[round] as string))) throw new Error('the job was not cancelled')
+    })
+  },
+
+  /** Sender and receiver together. Each event matches one pattern. */
+  async patterns(_: string, count: number, repetitions: number): Promise<number[]> {
+    const sender = await new Telepathine(0).start().ready()
+    const receiver = await new Telepathine(0, [sender.name]).start().joined()
+    let heard = (): void => undefined
+    for (let at = 0; at < count; at++) receiver.hear(`room:${at}:*`, () => heard())
+    return repeated(repetitions, async () => {
+      let left = 500
+      for (let at = 0; at < left; at++) sender.say(`room:${at % count}:message`, at, 600_000)
+      await new Promise<void>((resolve) => (heard = () => void (--left === 0 && resolve())))
+    })
+  },
+}
+
+/** Commands for the parent process. */
+export type GrowthCommands = typeof commands
+
+serve(commands)

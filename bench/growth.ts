@@ -1,0 +1,56 @@
+/**
+ * Measures the CPU time of one step at a usual size and at ten times that. Each size has a process of its own, and a
+ * new queue in a folder.
+ *
+ *     node --import tsx bench/growth.ts [--quick] [--json] [--repetitions 15]
+ */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { GrowthCommands } from './children/growth.js'
+import { spawnChild } from './lib/child.js'
+import type { Figure } from './lib/figure.js'
+import { readArguments, report } from './lib/report.js'
+import { type Sample, sample } from './lib/sample.js'
+
+const args = readArguments()
+const repetitions = args.repetitions ?? 15
+/** A cost that grows with the size would be ten times as high. Below this factor it counts as independent. */
+const factorMax = 2
+
+const cases: readonly [command: keyof GrowthCommands, size: number, step: string, things: string][] = [
+  ['define', 100, 'defining a schedule, one by one', 'schedules'],
+  ['idle', 1_000, 'five idle seconds', 'schedules'],
+  ['delayed', 100, 'a delayed job', 'durable names'],
+  ['cancel', 20_000, 'cancelling a job between two attempts', 'delayed jobs'],
+  ['patterns', 1_000, '500 events', 'wildcard patterns'],
+]
+
+async function measure(command: keyof GrowthCommands, size: number): Promise<Sample | undefined> {
+  const folder = mkdtempSync(join(tmpdir(), 'telepathine-growth-'))
+  const child = await spawnChild<GrowthCommands>('growth')
+  try {
+    return sample(await child.call(command, `file:${folder}`, size, repetitions))
+  } finally {
+    await child.end()
+    rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+const figures: Figure[] = []
+for (const [command, usual, step, things] of args.wants('ours') ? cases : []) {
+  const size = args.quick ? usual / 10 : usual
+  const nameAt = (count: number): string => `${step}, with ${count.toLocaleString('en')} ${things}`
+  const small = measure(command, size)
+  // idle processes do not disturb each other
+  if (command !== 'idle') await small
+  const [few, many] = await Promise.all([small, measure(command, 10 * size)])
+  const atMost = Number((factorMax * (few?.median ?? 0)).toPrecision(2))
+  figures.push(
+    { name: nameAt(size), unit: 'ms of CPU', ours: few },
+    { name: nameAt(10 * size), unit: 'ms of CPU', ours: many, target: { atMost } },
+  )
+}
+
+report('growth', figures, args)
+process.exit()
