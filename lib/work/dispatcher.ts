@@ -6,7 +6,14 @@ import type { LockHold } from '../queue/locks.js'
 import type { Telepathine } from '../telepathine.js'
 import { Caller } from './client/caller.js'
 import { workerInfo } from './routing/chooser.js'
-import { checkRate, checkToken, dispatcherSettings, nameBytes, waitSettings } from './options.js'
+import {
+  checkRate,
+  checkToken,
+  type DispatcherSettings,
+  dispatcherSettings,
+  nameBytes,
+  waitSettings,
+} from './options.js'
 import { Switchboard } from './wire/switchboard.js'
 import type {
   CallOptions,
@@ -57,6 +64,25 @@ export function dispatcherOf(port: PeerPort): Dispatcher {
   return new Dispatcher(port.peer as object as Telepathine)
 }
 
+/** The inside of a dispatcher, for a layer on top of it. */
+export interface DispatcherParts {
+  readonly board: Switchboard
+  readonly caller: Caller
+  readonly lifecycle: Lifecycle
+  readonly settings: DispatcherSettings
+  /** Reports an error of user code as an `error` event of the peer. */
+  readonly report: (thrown: unknown) => void
+}
+
+const parts = new WeakMap<object, DispatcherParts>()
+
+/** @throws TelepathineError `ERR_OPTION` if `work` is not a dispatcher */
+export function partsOf(work: unknown): DispatcherParts {
+  const found = parts.get(work as object)
+  if (found === undefined) throw refuse('work', work, 'a Dispatcher of this copy of the package')
+  return found
+}
+
 /**
  * Calls between peers: serve a function on any peer, and call it from any other. There is no master. Peers learn by
  * gossip who serves what, and calls go straight from peer to peer.
@@ -98,6 +124,8 @@ export class Dispatcher<S extends Schema = Unchecked> {
     this.#queue = new QueueBinding(this.#board, this.#caller)
     this.#lifecycle = new Lifecycle(this.#board, this.#caller, this.#queue)
     if (options.queue !== undefined) this.#queue.own(options.queue.forPeer(this.#board.port), settings)
+    const report = (thrown: unknown): void => this.#report(thrown)
+    parts.set(this, { board: this.#board, caller: this.#caller, lifecycle: this.#lifecycle, settings, report })
   }
 
   /**

@@ -11,8 +11,17 @@ import { refuse } from '../common/arguments.js'
 import { settledWithin } from '../common/async/wait.js'
 import type { LocalService } from './server/incoming.js'
 
+/** A layer on top of a dispatcher, which stops with it. */
+export interface DispatcherLayer {
+  /** Ends its work, while the services of the dispatcher are withdrawn. Never rejects. */
+  withdraw(graceMs: number): Promise<void>
+  /** Fails its calls. The last handler has ended. */
+  end(): void
+}
+
 /** The services and leaders that one dispatcher has begun, and the order in which the dispatcher stops. */
 export class Lifecycle {
+  readonly layers = new Set<DispatcherLayer>()
   readonly #board: Switchboard
   readonly #caller: Caller
   readonly #queue: QueueBinding
@@ -80,14 +89,16 @@ export class Lifecycle {
     const leaders = [...this.#leading].map((remove) => remove())
     this.#leading.clear()
     const ledLast = leaders.length === 0 ? undefined : settledWithin(board.port.clock, grace, leaders)
+    const layers = [...this.layers].map((layer) => layer.withdraw(grace))
     const released = this.#queue.release(grace)
     // otherwise the services are withdrawn before stop() returns
     if (released !== undefined) await released
     const services = [...this.#services]
-    await Promise.all([...services.map((service) => this.#withdraw(service, grace)), ledLast])
+    await Promise.all([...services.map((service) => this.#withdraw(service, grace)), ledLast, ...layers])
     const { clock, isRunning } = board.port
     if (services.length > 0 && isRunning) await awaited(clock, board.callersRedirected())
     this.#caller.state = 'stopped'
+    for (const layer of this.layers) layer.end()
     board.durable?.outcomes.stop(limit, stoppedError())
     limit.stop(stoppedMessage)
     board.client.stop(limit, stoppedMessage)

@@ -23,6 +23,18 @@ interface SwitchboardUser {
   stop(why: string): void
 }
 
+/** The entities of one type at one peer. */
+export interface EntityStats {
+  /** Open entities. */
+  readonly open: number
+  /** Calls that wait for their entity. */
+  readonly waiting: number
+  /** Listeners, from any peer, to the entities of this peer. */
+  readonly listeners: number
+  /** Shards that this peer owns, of 1,024. A shard gets an owner when one of its keys is used. */
+  readonly shards: number
+}
+
 /**
  * Connects the dispatchers of one peer with other peers: passes messages to the client and the server, and the
  * peer's events to the parts that they concern.
@@ -37,6 +49,10 @@ export class Switchboard implements PeerObserver {
   readonly server: Server
   /** Undefined while the peer has no queue. */
   durable: DurableJobs | undefined
+  /** The types of entities that this peer hosts. */
+  readonly entities = new Map<string, () => EntityStats>()
+  /** Called when the live workers of any service change. */
+  readonly rosterListeners = new Set<() => void>()
   readonly #adverts: Advertiser
   readonly #users = new Set<SwitchboardUser>()
   readonly #unobserve: () => void
@@ -63,7 +79,10 @@ export class Switchboard implements PeerObserver {
     this.port = port
     this.#sessions = new PeerSessions(port, (frame, from) => this.frame(frame, from))
     this.#waiters = new Waiters(port.clock)
-    this.roster = new Roster(() => this.#waiters.check())
+    this.roster = new Roster(() => {
+      this.#waiters.check()
+      for (const listener of this.rosterListeners) listener()
+    })
     this.server = new Server(port, limits)
     this.client = new Client({ port, roster: this.roster, sessions: this.#sessions, maxPayloadBytes })
     this.#losses = new Losses(this.#sessions, this.roster, this.client, this.server)
@@ -99,6 +118,11 @@ export class Switchboard implements PeerObserver {
     const isMet = (): boolean => this.roster.endpoints(name).length >= count
     const what = `waiting for ${count} workers of ${JSON.stringify(name)}`
     return this.#waiters.wait(user, { what, isMet, timeoutMs, signal })
+  }
+
+  /** Connects to a peer, also to a dead one, so that `linkDown` shows whether its port refuses. */
+  dial(peer: string): void {
+    this.#sessions.open(peer).greet()
   }
 
   // ---- services

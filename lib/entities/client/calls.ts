@@ -1,0 +1,118 @@
+import { sleep } from '../../common/async/wait.js'
+import { encodeValue, ownBytes } from '../../common/codec/values.js'
+import { TelepathineError } from '../../common/errors.js'
+import { type Caller, stoppedError } from '../../work/client/caller.js'
+import type { DispatcherParts } from '../../work/dispatcher.js'
+import { CallError, RemoteError } from '../../work/errors.js'
+import { currentHandler } from '../../work/server/handler.js'
+import { readRecord } from '../../work/wire/error-record.js'
+import type { CallLimits } from '../options.js'
+import { pauseMs } from '../pause.js'
+import { shardOf } from '../placement.js'
+import { Turn } from '../turn.js'
+import { Answer, Ask, type CallRequest, labelOf, moved, type Reply, servicesOf } from '../wire.js'
+import type { Routes } from './routes.js'
+
+export interface CallsParts {
+  readonly work: DispatcherParts
+  readonly caller: Caller
+  readonly routes: Routes
+  readonly type: string
+  /** Returns an id that is unique in the cluster. */
+  readonly newId: () => string
+}
+
+/** Calls the methods of entities. A call that was not begun follows its entity to the next owner. */
+export class Calls {
+  readonly service: string
+  readonly #parts: CallsParts
+  #pending = 0
+  #serial = 0
+
+  constructor(parts: CallsParts) {
+    this.service = servicesOf(parts.type).calls
+    this.#parts = parts
+  }
+
+  nextSerial(): number {
+    return ++this.#serial
+  }
+
+  /** @throws TelepathineError `ERR_STOPPED` */
+  checkRunning(): void {
+    const { work, caller } = this.#parts
+    const { port } = work.board
+    if (work.caller.state === 'stopped' || (work.caller.state === 'stopping' && currentHandler() === undefined)) {
+      throw stoppedError()
+    }
+    if (caller.state === 'stopped') throw new TelepathineError('ERR_STOPPED', this.stoppedMessage)
+    if (port.isRunning) return
+    throw new TelepathineError('ERR_STOPPED', `${port.peer.name} does not run: start() it and wait for ready()`)
+  }
+
+  get stoppedMessage(): string {
+    return `the entities of ${this.#parts.type} were stopped on ${this.#parts.work.board.port.peer.name}`
+  }
+
+  async call(key: string, method: string, args: unknown[], { timeoutMs, signal }: CallLimits): Promise<unknown> {
+    const { work, caller, routes } = this.#parts
+    const { maxPending, maxPayloadBytes } = work.settings
+    const { clock } = work.board.port
+    this.checkRunning()
+    if (this.#pending >= maxPending) {
+      throw new TelepathineError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.#pending} calls under way`)
+    }
+    // encoded now, as the caller may change the arguments while the call waits
+    const bytes = args.length === 0 ? undefined : ownBytes(encodeValue(args, maxPayloadBytes))
+    const parent = currentHandler()
+    const chain = parent instanceof Turn ? [...parent.chain, (parent.id ??= this.#parts.newId())] : undefined
+    const beganAt = clock.now()
+    const dueAt = Math.min(beganAt + timeoutMs, parent?.dueAt ?? Infinity)
+    const serial = this.nextSerial()
+    const shard = shardOf(key)
+    this.#pending++
+    try {
+      for (let attempt = 1; ; attempt++) {
+        const route = routes.known(shard) ?? (await routes.find(shard, { serial, dueAt, signal }))
+        const request: CallRequest = [Ask.call, key, route.token, method, bytes, chain]
+        const timeout = dueAt - clock.now()
+        if (timeout <= 0) throw new CallError('ERR_TIMEOUT', 'the call timed out before it was begun')
+        let reply: Reply
+        try {
+          reply = await caller.request<Reply>(this.service, request, { target: route.peer, timeout, signal })
+        } catch (error) {
+          if (!isUnreached(error)) throw this.#named(error, key, method)
+          reply = moved
+        }
+        if (reply[0] === Answer.result) return reply[1]
+        if (reply[0] !== Answer.moved) throw errorOf(reply, route.peer)
+        routes.forget(shard, route)
+        // an owner that cannot open the entity must not be asked without a pause
+        if (attempt > 2) await sleep(clock, Math.min(pauseMs(clock.now() - beganAt), dueAt - clock.now()), signal)
+        if (caller.state === 'stopped') this.checkRunning()
+      }
+    } finally {
+      this.#pending--
+    }
+  }
+
+  /** The error of a request, with the entity in place of the internal name of its service. */
+  #named(error: unknown, key: string, method: string): unknown {
+    const service = JSON.stringify(this.service)
+    if (!(error instanceof CallError) || !error.message.includes(service)) return error
+    const message = error.message.replace(service, () => `${method} of ${labelOf(this.#parts.type, key)}`)
+    return new CallError(error.code, message, error)
+  }
+}
+
+/** Whether a request has failed because its host is gone, without being begun. */
+function isUnreached(error: unknown): boolean {
+  if (!(error instanceof CallError) || error.maybeExecuted) return false
+  return error.code === 'ERR_NO_WORKER' || error.code === 'ERR_DRAINING' || error.code === 'ERR_PEER_LOST'
+}
+
+function errorOf(reply: Reply & { 0: typeof Answer.threw | typeof Answer.failed }, peer: string): CallError {
+  if (reply[0] === Answer.failed) return new CallError(reply[1], reply[2], { peer, maybeExecuted: reply[3] })
+  const cause = new RemoteError(readRecord(reply[1]), peer)
+  return new CallError('ERR_HANDLER', cause.message, { peer, maybeExecuted: true, cause })
+}

@@ -1,0 +1,130 @@
+import { iteratorEnd } from '../../common/async/iterator-queue.js'
+import { deferred, sleep } from '../../common/async/wait.js'
+import { decodeValue } from '../../common/codec/values.js'
+import type { Clock } from '../../common/time/clock.js'
+import type { Caller } from '../../work/client/caller.js'
+import { CallError } from '../../work/errors.js'
+import { outsideHandler } from '../../work/server/handler.js'
+import type { ValueStream } from '../../work/types.js'
+import { pauseMs } from '../pause.js'
+import { shardOf } from '../placement.js'
+import type { EntityEvents, ListenOptions } from '../types.js'
+import { Ask, type Request } from '../wire.js'
+import type { Calls } from './calls.js'
+import type { Routes } from './routes.js'
+
+export interface ListenerParts {
+  readonly clock: Clock
+  readonly caller: Caller
+  readonly calls: Calls
+  readonly routes: Routes
+  /** Functions that end the listeners that have not ended. */
+  readonly listeners: Set<() => void>
+}
+
+/** The events of one entity: one stream from each owner in turn. The reader's pace holds the owner back. */
+export class Listener<Event> implements EntityEvents<Event> {
+  readonly ready: Promise<void>
+  readonly #parts: ListenerParts
+  readonly #key: string
+  readonly #options: ListenOptions
+  readonly #ended = new AbortController()
+  readonly #events: AsyncGenerator<Event, undefined>
+  /** Why the next read fails. */
+  #error: CallError | undefined
+
+  constructor(parts: ListenerParts, key: string, options: ListenOptions) {
+    this.#parts = parts
+    this.#key = key
+    this.#options = options
+    parts.listeners.add(this.#end)
+    if (options.signal?.aborted === true) this.#abort()
+    else options.signal?.addEventListener('abort', this.#abort)
+    const first = this.#connect()
+    const ready = deferred()
+    void first.then((stream) => {
+      if (stream !== undefined) ready.resolve()
+      else ready.reject(this.#error ?? new CallError('ERR_STOPPED', 'the listener has ended before it was connected'))
+    })
+    // most programs never look at it
+    ready.promise.catch(() => undefined)
+    this.ready = ready.promise
+    this.#events = this.#read(first)
+  }
+
+  next(): Promise<IteratorResult<Event>> {
+    return this.#events.next()
+  }
+
+  async return(): Promise<IteratorResult<Event>> {
+    this.#end()
+    return iteratorEnd
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return()
+  }
+
+  async *#read(first: Promise<ValueStream | undefined>): AsyncGenerator<Event, undefined> {
+    const { signal } = this.#ended
+    try {
+      for (let stream = await first; stream !== undefined;) {
+        for (let bytes; (bytes = await nextOf(stream)) !== undefined && !signal.aborted;) {
+          yield decodeValue(bytes as Uint8Array) as Event
+        }
+        stream = await this.#connect()
+        if (stream !== undefined) await this.#options.onMissed?.()
+      }
+      if (this.#error !== undefined) throw this.#error
+    } finally {
+      this.#end()
+    }
+  }
+
+  /** Resolves to a stream that the owner has confirmed; to undefined if the listener ends first. */
+  #connect(): Promise<ValueStream | undefined> {
+    const { clock, caller, calls, routes } = this.#parts
+    const { signal } = this.#ended
+    const shard = shardOf(this.#key)
+    const traveller = { serial: calls.nextSerial(), dueAt: Infinity, signal }
+    // a listener outlasts the handler that has made it
+    return outsideHandler(async () => {
+      for (const beganAt = clock.now(); !signal.aborted; await sleep(clock, pauseMs(clock.now() - beganAt), signal)) {
+        let route = routes.known(shard)
+        try {
+          route ??= await routes.find(shard, traveller)
+        } catch {
+          return undefined
+        }
+        const request: Request = [Ask.listen, this.#key, route.token]
+        const stream = caller.stream(calls.service, request, { target: route.peer, signal })
+        if ((await nextOf(stream)) === true) return stream
+        routes.forget(shard, route)
+      }
+      return undefined
+    })
+  }
+
+  readonly #abort = (): void => {
+    this.#error = new CallError('ERR_ABORTED', 'the listener was aborted', { cause: this.#options.signal?.reason })
+    this.#end()
+  }
+
+  readonly #end = (): void => {
+    this.#parts.listeners.delete(this.#end)
+    this.#options.signal?.removeEventListener('abort', this.#abort)
+    this.#ended.abort()
+  }
+}
+
+/** Undefined when the stream has ended or failed. */
+function nextOf(stream: ValueStream): Promise<unknown> {
+  return stream.next().then(
+    ({ value }) => value as unknown,
+    () => undefined,
+  )
+}

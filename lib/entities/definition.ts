@@ -1,0 +1,95 @@
+import { describe, refuse } from '../common/arguments.js'
+import { TelepathineError } from '../common/errors.js'
+import { checkInteger, OptionReader } from '../common/options.js'
+import { checkDuration } from '../common/time/times.js'
+import type { Entity, EntityDefinition, EntityMethods, EntityType } from './types.js'
+
+/** A method or a hook. */
+export type Act = (entity: Entity, ...args: unknown[]) => unknown
+
+/** A checked definition, with its defaults. */
+export interface Definition {
+  readonly name: string
+  readonly state: (key: string) => unknown
+  readonly version: number
+  readonly migrate: ((state: unknown, from: number) => unknown) | undefined
+  readonly idleMs: number
+  readonly open: Act | undefined
+  readonly close: Act | undefined
+  readonly methods: ReadonlyMap<string, Act>
+}
+
+const reader = new OptionReader<EntityDefinition<unknown, object>>([
+  'state',
+  'version',
+  'migrate',
+  'idleMS',
+  'open',
+  'close',
+  'methods',
+])
+
+/** `await` and `JSON.stringify` would call these on a stub. */
+const reservedNames = new Set(['then', 'toJSON'])
+
+const definitions = new WeakMap<object, Definition>()
+
+/**
+ * Defines a type of entities. All peers that host or call them pass it to {@link Entities}.
+ *
+ * @param name 1 to 100 letters, digits, `-`, `_`, `.` or `:`
+ * @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION`
+ */
+export function defineEntity<State = undefined, Methods = EntityMethods<State>, Event = unknown>(
+  name: string,
+  definition: EntityDefinition<State, Methods, Event>,
+): EntityType<Methods, Event> {
+  if (typeof name !== 'string' || !/^[\w.:-]{1,100}$/.test(name)) {
+    throw refuse('name', name, '1 to 100 letters, digits, -, _, . or :', 'ERR_KEY')
+  }
+  const { state, version = 1, migrate, idleMS = 60_000, open, close, methods } = reader.read(definition)
+  for (const [what, value] of Object.entries({ state, migrate, open, close })) {
+    if (value !== undefined) checkFunction(what, value)
+  }
+  if (checkInteger('version', version, 1, 2 ** 31) > 1 && migrate === undefined) {
+    throw refuse('migrate', migrate, `a function that converts earlier states to version ${version}`)
+  }
+  const type = Object.freeze({ name })
+  definitions.set(type, {
+    name,
+    state: state ?? (() => undefined),
+    version,
+    migrate,
+    idleMs: checkDuration('idleMS', idleMS, 'ERR_OPTION'),
+    open,
+    close,
+    methods: checkMethods(methods),
+  })
+  return type
+}
+
+/** @throws TelepathineError `ERR_OPTION` */
+export function definitionOf(type: unknown): Definition {
+  const definition = definitions.get(type as object)
+  if (definition === undefined) throw refuse('type', type, 'the result of defineEntity()')
+  return definition
+}
+
+function checkMethods(methods: unknown): Map<string, Act> {
+  const entries = typeof methods === 'object' && methods !== null ? Object.entries(methods) : []
+  if (entries.length === 0) throw refuse('methods', methods, 'a plain object with at least one function')
+  return new Map(
+    entries.map(([name, method]) => {
+      if (reservedNames.has(name)) {
+        throw new TelepathineError('ERR_OPTION', `a method must not be named then or toJSON, got ${describe(name)}`)
+      }
+      return [name, checkFunction(`methods.${name}`, method).bind(methods)]
+    }),
+  )
+}
+
+function checkFunction(name: string, value: unknown): Act {
+  if (typeof value !== 'function') throw refuse(name, value, 'a function')
+  if (!Object.prototype.toString.call(value).includes('Generator')) return value as Act
+  throw new TelepathineError('ERR_OPTION', `${name} must be a function, got a generator: use emit() and listen()`)
+}

@@ -1,0 +1,196 @@
+import { TelepathineError } from '../common/errors.js'
+import { awaited } from '../common/time/clock.js'
+import type { PeerPort } from '../peer/port.js'
+import type { Schema } from '../peer/schema.js'
+import { need } from '../queue/capabilities.js'
+import { Caller } from '../work/client/caller.js'
+import { type Dispatcher, type DispatcherParts, partsOf } from '../work/dispatcher.js'
+import type { DispatcherLayer } from '../work/lifecycle.js'
+import { graceMs, timeoutMsDefault } from '../work/options.js'
+import { outsideHandler } from '../work/server/handler.js'
+import type { WithdrawOptions } from '../work/types.js'
+import type { EntityStats } from '../work/wire/switchboard.js'
+import { Calls } from './client/calls.js'
+import { Listener, type ListenerParts } from './client/listener.js'
+import { Routes } from './client/routes.js'
+import { type Definition, definitionOf } from './definition.js'
+import { EntityHost, type HostSetup } from './host/host.js'
+import { callLimits, checkKey, entitiesSettings, listenSettings } from './options.js'
+import { Placement } from './placement.js'
+import type {
+  EntitiesOptions,
+  EntityCallOptions,
+  EntityEvents,
+  EntityMethods,
+  EntityStub,
+  EntityType,
+  ListenOptions,
+} from './types.js'
+
+const noStats: EntityStats = Object.freeze({ open: 0, waiting: 0, listeners: 0, shards: 0 })
+
+/**
+ * The entities of one type, as one peer hosts and calls them. Each key has one owner in the cluster, which runs its
+ * calls one at a time. If the peer has a queue, that stores the states and confirms the owners.
+ *
+ * ```ts
+ * const rooms = new Entities(work, Room)
+ * await rooms.get('tea').post('hello') // on any peer
+ * ```
+ */
+export class Entities<Methods = EntityMethods, Event = unknown> {
+  readonly #work: DispatcherParts
+  readonly #definition: Definition
+  readonly #client: ListenerParts
+  readonly #layer: DispatcherLayer
+  readonly #unobserve: () => void
+  /** Undefined while the peer does not run. */
+  #host: EntityHost | undefined
+  #isHosting: boolean
+  #withdrawn: Promise<void> | undefined
+
+  /**
+   * @throws TelepathineError `ERR_OPTION`, also for a host with RabbitMQ, which stores no states; `ERR_BUSY` when this
+   * peer hosts the type already; `ERR_STOPPED`
+   */
+  constructor(work: Dispatcher<Schema>, type: EntityType<Methods, Event>, options: EntitiesOptions = {}) {
+    const parts = partsOf(work)
+    const definition = definitionOf(type)
+    const settings = entitiesSettings(options)
+    const { board, lifecycle } = parts
+    const { port } = board
+    const { name } = definition
+    lifecycle.checkOpen()
+    if (settings.isHost && board.entities.has(name)) {
+      throw new TelepathineError('ERR_BUSY', `${name} is hosted here already; stop() it first, or pass { host: false }`)
+    }
+    const engine = settings.isHost ? board.durable?.engine : undefined
+    const values = engine && need(engine, 'values', 'a host of entities')
+    // without a queue a state moves as part of a call
+    if (values === undefined)
+      settings.stateBytesMax = Math.min(settings.stateBytesMax, parts.settings.maxPayloadBytes >> 2)
+    // `Calls` applies `maxPending`; searches, listeners and hand-overs do not count
+    const caller = new Caller(board, { ...parts.settings, maxPending: Infinity })
+    const placement = new Placement(board.roster, name)
+    const routes = new Routes(port, caller, name, placement)
+    const ids = port.own(Ids, () => new Ids(port))
+    const calls = new Calls({ work: parts, caller, routes, type: name, newId: () => ids.next() })
+    this.#work = parts
+    this.#definition = definition
+    this.#client = { clock: port.clock, caller, calls, routes, listeners: new Set() }
+    this.#isHosting = settings.isHost
+    this.#layer = { withdraw: (grace) => this.#withdraw(grace), end: () => this.#end() }
+    lifecycle.layers.add(this.#layer)
+    if (settings.isHost) board.entities.set(name, () => this.stats)
+    this.#unobserve = port.observe({
+      started: () => this.#start({ work: parts, caller, definition, settings, placement, values, id: ids.next() }),
+      beforeStop: () => this.#host?.stop(timeoutMsDefault),
+      stopping: () => {
+        this.#host?.halt()
+        this.#host = undefined
+        this.#failCalls(`${port.name} was stopped`)
+      },
+    })
+  }
+
+  /**
+   * Returns the methods of the entity with this key. The entity opens at its first call.
+   *
+   * A call rejects as {@link Dispatcher.request} does, and waits while its entity has no owner. Further errors are
+   * `ERR_DENIED` for a cycle of calls, and `ERR_QUEUE` when the state may not be stored.
+   *
+   * @param key 1 to 512 bytes
+   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`
+   */
+  get(key: string, options?: EntityCallOptions): EntityStub<Methods> {
+    checkKey(key)
+    const limits = callLimits(options)
+    const { calls } = this.#client
+    const stub: Record<string, unknown> = {}
+    for (const method of this.#definition.methods.keys()) {
+      stub[method] = (...args: unknown[]) => calls.call(key, method, args, limits)
+    }
+    return stub as EntityStub<Methods>
+  }
+
+  /**
+   * Returns the events that an entity emits from now on. The listener follows the entity to each new owner. It neither
+   * opens the entity nor keeps it open. It ends when this peer, its dispatcher or this object stops.
+   *
+   * @throws TelepathineError `ERR_KEY`, `ERR_OPTION`, `ERR_STOPPED`
+   */
+  listen(key: string, options: ListenOptions = {}): EntityEvents<Event> {
+    checkKey(key)
+    const settings = listenSettings(options)
+    this.#client.calls.checkRunning()
+    return new Listener(this.#client, key, settings)
+  }
+
+  /** The entities of this type on this peer. */
+  get stats(): EntityStats {
+    return this.#host?.stats ?? noStats
+  }
+
+  /**
+   * Hands the entities of this peer over to other hosts, and then fails the calls made here with `ERR_STOPPED`. Running
+   * methods have `grace` milliseconds to finish. The `stop()` of the dispatcher or the peer also hands them over.
+   */
+  async stop(options?: WithdrawOptions): Promise<void> {
+    await this.#withdraw(graceMs(options))
+    this.#end()
+  }
+
+  /** The same as {@link Entities.stop}, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.stop()
+  }
+
+  #start(setup: HostSetup): void {
+    if (this.#isHosting) this.#host = outsideHandler(() => new EntityHost(setup))
+  }
+
+  #withdraw(grace: number): Promise<void> {
+    const { board } = this.#work
+    const withdraw = async (): Promise<void> => {
+      if (!this.#isHosting) return
+      this.#isHosting = false
+      if (this.#host !== undefined) await awaited(board.port.clock, this.#host.stop(grace))
+      board.entities.delete(this.#definition.name)
+    }
+    return (this.#withdrawn ??= withdraw())
+  }
+
+  #end(): void {
+    const { caller, calls } = this.#client
+    caller.state = 'stopped'
+    this.#unobserve()
+    this.#work.lifecycle.layers.delete(this.#layer)
+    this.#failCalls(calls.stoppedMessage)
+  }
+
+  #failCalls(why: string): void {
+    const { caller, routes, listeners } = this.#client
+    for (const end of listeners) end()
+    routes.stop(why)
+    this.#work.board.client.stop(caller.limit, why)
+  }
+}
+
+/** Ids that no other peer and no other start of this one uses. */
+class Ids {
+  readonly #port: PeerPort
+  readonly #salt: string
+  #count = 0
+
+  constructor(port: PeerPort) {
+    this.#port = port
+    this.#salt = port.random
+      .fork('entities')
+      .below(2 ** 32)
+      .toString(36)
+  }
+
+  next(): string {
+    return `${this.#port.name} ${this.#port.incarnation} ${this.#salt} ${++this.#count}`
+  }
+}

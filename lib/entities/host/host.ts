@@ -1,0 +1,181 @@
+import { within } from '../../common/async/wait.js'
+import { Deadlines } from '../../common/time/deadlines.js'
+import { warnOnce } from '../../common/warnings.js'
+import type { EngineValues } from '../../queue/engine.js'
+import type { Caller } from '../../work/client/caller.js'
+import type { DispatcherParts } from '../../work/dispatcher.js'
+import { serviceSettings } from '../../work/options.js'
+import { outsideHandler } from '../../work/server/handler.js'
+import type { LocalService } from '../../work/server/incoming.js'
+import { Service } from '../../work/server/service.js'
+import type { Handler } from '../../work/types.js'
+import type { EntityStats, Switchboard } from '../../work/wire/switchboard.js'
+import type { Definition } from '../definition.js'
+import type { EntitiesSettings } from '../options.js'
+import { hostTags, type Placement } from '../placement.js'
+import { EngineStore } from '../store/engine-store.js'
+import { MemoryStore } from '../store/memory-store.js'
+import type { Store, StoreEvents } from '../store/store.js'
+import { type Request, servicesOf } from '../wire.js'
+import { Keeper } from './keeper.js'
+import { Pacer } from './pacer.js'
+import type { HostParts, Idler } from './parts.js'
+import { Requests } from './requests.js'
+import { Shards } from './shards.js'
+
+/** How long a stop waits for hooks and for the hand-over, after the grace of the running calls. */
+const handOverMs = 10_000
+/** How long it then waits for the last replies, and for the removal of the lease. */
+const partingMs = 1_000
+
+export interface HostSetup {
+  readonly work: DispatcherParts
+  readonly caller: Caller
+  readonly definition: Definition
+  readonly settings: EntitiesSettings
+  readonly placement: Placement
+  /** Undefined without a queue. */
+  readonly values: EngineValues | undefined
+  /** Unique among all starts of all hosts. */
+  readonly id: string
+}
+
+/** Hosts the entities of one type from one start of the peer to its stop: connects the parts, and advertises them. */
+export class EntityHost {
+  readonly #setup: HostSetup
+  readonly #board: Switchboard
+  readonly #parts: HostParts
+  readonly #store: Store
+  readonly #shards: Shards
+  readonly #keeper: Keeper
+  readonly #calls: LocalService
+  readonly #since: number
+  /** Undefined while this peer accepts no shards. */
+  #advert: LocalService | undefined
+  #hosts: unknown
+  #cancelRebalance: (() => void) | undefined
+  #stopped: Promise<void> | undefined
+
+  constructor(setup: HostSetup) {
+    const { work, caller, definition, settings, placement, values, id } = setup
+    const { board, report } = work
+    const { port } = board
+    const { clock } = port
+    const { maxPayloadBytes, maxHeldBytes, stacks } = work.settings
+    const type = definition.name
+    const pacer = new Pacer(clock)
+    const idlers = new Deadlines<Idler>(clock, (idler) => pacer.add(() => idler.closeIfIdle()))
+    const counts = { open: 0, waiting: 0, waitingBytes: 0, listeners: 0 }
+    const host = { clock, definition, settings, maxPayloadBytes, maxHeldBytes, stacks, counts, idlers, pacer, report }
+    const events = this.#storeEvents()
+    const bytesMax = settings.memoryBytesMax
+    const store =
+      values === undefined
+        ? new MemoryStore({ board, caller, type, placement, bytesMax, maxPayloadBytes, events })
+        : new EngineStore({ board, type, hostId: id, settings, events }, values)
+    this.#setup = setup
+    this.#board = board
+    this.#parts = host
+    this.#store = store
+    this.#since = Math.floor(clock.wall())
+    this.#shards = new Shards({ port, host, placement, store, keptChanged: () => this.#keeper.wake() })
+    this.#keeper = new Keeper(clock, store, this.#shards)
+    const requests = new Requests(host, this.#shards, store instanceof MemoryStore ? store : undefined)
+    this.#calls = this.#offer(servicesOf(type).calls, (request: Request, call) => requests.answer(request, call))
+    board.rosterListeners.add(this.#rosterChanged)
+    store.start()
+  }
+
+  get stats(): EntityStats {
+    const { open, waiting, listeners } = this.#parts.counts
+    return { open, waiting, listeners, shards: this.#shards.size }
+  }
+
+  /** Hands all entities over. */
+  stop(graceMs: number): Promise<void> {
+    return (this.#stopped ??= outsideHandler(() => this.#stop(graceMs)))
+  }
+
+  /** The peer stops now. */
+  halt(): void {
+    this.#stopped ??= Promise.resolve()
+    this.#withdrawAdvert()
+    void this.#end(0)
+  }
+
+  async #stop(graceMs: number): Promise<void> {
+    this.#withdrawAdvert()
+    this.#keeper.end()
+    await within(this.#parts.clock, graceMs + handOverMs, this.#shards.releaseAll(graceMs))
+    await this.#end(partingMs)
+    if (this.#board.port.isRunning) await this.#board.callersRedirected()
+  }
+
+  async #end(waitMs: number): Promise<void> {
+    const board = this.#board
+    board.rosterListeners.delete(this.#rosterChanged)
+    this.#cancelRebalance?.()
+    this.#keeper.end()
+    this.#parts.idlers.stop()
+    const ended = this.#store.end()
+    void this.#shards.loseAll(0, true)
+    if (!this.#calls.isDraining) board.withdraw(this.#calls)
+    await Promise.all([board.server.drain(this.#calls, waitMs), within(this.#parts.clock, waitMs, ended)])
+  }
+
+  #storeEvents(): StoreEvents {
+    return {
+      ready: (identity) => {
+        if (this.#stopped !== undefined) return
+        const { hosts } = servicesOf(this.#setup.definition.name)
+        this.#advert = this.#offer(hosts, () => undefined, hostTags(identity, this.#since))
+      },
+      lost: () => {
+        const closed = this.#shards.loseAll(this.#setup.settings.leaseMs, false)
+        this.#withdrawAdvert()
+        return closed
+      },
+      acquired: (shard, ownership) => {
+        this.#shards.acquired(shard, ownership)
+        if (this.#setup.values === undefined) this.#keeper.wake()
+      },
+      outdated: (shard, ownership) => this.#shards.outdated(shard, ownership),
+      merged: (shard, key) => {
+        this.#shards.get(shard)?.reload(key)
+        this.#keeper.wake()
+      },
+    }
+  }
+
+  /** The entities have limits of their own, so the service admits all calls. */
+  #offer(name: string, handler: Handler, tags: string[] = []): LocalService {
+    const service: LocalService = new Service(name, handler, serviceSettings({ concurrency: 1_000_000, tags }))
+    this.#board.offer(service)
+    return service
+  }
+
+  #withdrawAdvert(): void {
+    const advert = this.#advert
+    if (advert === undefined) return
+    this.#advert = undefined
+    this.#board.withdraw(advert)
+    void this.#board.server.drain(advert, 0)
+  }
+
+  readonly #rosterChanged = (): void => {
+    const { placement, definition } = this.#setup
+    if (placement.endpoints === this.#hosts) return
+    this.#hosts = placement.endpoints
+    this.#cancelRebalance ??= outsideHandler(() =>
+      this.#parts.clock.soon(() => {
+        this.#cancelRebalance = undefined
+        this.#shards.rebalance()
+        this.#keeper.wake()
+        const { name } = this.#board.port
+        if (this.#advert === undefined || placement.isHost(name)) return
+        const cause = `${name} hosts no entities of ${definition.name}, because their other hosts have another queue`
+        warnOnce(cause, `${cause}. Open the same queue on all hosts, or pass { host: false }`, 'ERR_QUEUE')
+      }),
+    )
+  }
+}

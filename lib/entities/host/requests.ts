@@ -1,0 +1,72 @@
+import { describe } from '../../common/arguments.js'
+import { decodeValue } from '../../common/codec/values.js'
+import { TelepathineError } from '../../common/errors.js'
+import { checkInteger } from '../../common/options.js'
+import { currentHandler, outsideHandler } from '../../work/server/handler.js'
+import type { Call } from '../../work/types.js'
+import { checkKey } from '../options.js'
+import { shardCount, shardOf } from '../placement.js'
+import type { MemoryStore } from '../store/memory-store.js'
+import { Turn } from '../turn.js'
+import { Ask, type CallRequest, moved, refused, type Request } from '../wire.js'
+import type { HostParts } from './parts.js'
+import type { Outcome } from './replies.js'
+import type { Shards } from './shards.js'
+
+/** Answers the messages of `wire.ts`. */
+export class Requests {
+  readonly #host: HostParts
+  readonly #shards: Shards
+  /** Undefined with a queue. */
+  readonly #memory: MemoryStore | undefined
+
+  constructor(host: HostParts, shards: Shards, memory: MemoryStore | undefined) {
+    this.#host = host
+    this.#shards = shards
+    this.#memory = memory
+  }
+
+  answer(request: Request, call: Call): unknown {
+    switch (request[0]) {
+      case Ask.call:
+        return this.#call(request, call)
+      case Ask.locate:
+        // other callers share the claim, so it must outlast this one
+        return outsideHandler(() => this.#shards.locate(checkShard(request[1])))
+      case Ask.listen: {
+        const [, key, token] = request
+        const shard = this.#shards.get(shardOf(checkKey(key)))
+        return shard?.ownership.token === token && shard.isOpen() ? shard.listeners.add(key, call) : undefined
+      }
+      case Ask.isFree:
+        return this.#memory?.isFree(checkShard(request[1]), call.from) ?? true
+      case Ask.transfer: {
+        const [, shard, token, at, total, states] = request
+        const id = `${call.from} ${token}`
+        return outsideHandler(() => this.#memory?.receive(checkShard(shard), id, at, total, states) ?? false)
+      }
+      default:
+        throw new TelepathineError('ERR_VALUE', `unknown request of entities: ${describe(request[0])}`)
+    }
+  }
+
+  #call([, key, token, method, bytes, chain]: CallRequest, call: Call): Outcome | Promise<Outcome> {
+    const shard = this.#shards.get(shardOf(checkKey(key)))
+    if (shard?.ownership.token !== token) return moved
+    const { methods, name } = this.#host.definition
+    const act = methods.get(method)
+    if (act === undefined) {
+      return refused('ERR_NO_WORKER', `${name} has no method ${describe(method)} on its host: deploy it there first`)
+    }
+    const args = bytes === undefined ? [] : (decodeValue(bytes) as unknown[])
+    const handler = currentHandler()
+    const turn = new Turn(chain, handler?.dueAt, call)
+    const outcome = shard.call(key, { turn, act, args, bytes: bytes?.length ?? 0 })
+    if (outcome instanceof Promise && handler !== undefined) (handler.nestedCalls ??= new Set()).add(turn)
+    return outcome
+  }
+}
+
+function checkShard(shard: unknown): number {
+  return checkInteger('shard', shard, 0, shardCount - 1)
+}

@@ -1,0 +1,133 @@
+import { afterLong } from '../../common/time/clock.js'
+import { deferred, type Deferred } from '../../common/async/wait.js'
+import type { Ownership } from '../store/store.js'
+import { Turn } from '../turn.js'
+import { Answer, moved, refused } from '../wire.js'
+import { Instance, type Invocation } from './instance.js'
+import { Listeners } from './listeners.js'
+import type { Home, HostParts } from './parts.js'
+import type { Outcome } from './replies.js'
+
+/** A shard that this host owns: its open entities and their listeners. */
+export class Shard implements Home {
+  readonly host: HostParts
+  readonly ownership: Ownership
+  readonly listeners: Listeners
+  /** Whether entities that are kept open may be closed. */
+  mayLackKept = true
+  readonly #instances = new Map<string, Instance>()
+  readonly #onKeptClosed: () => void
+  #closed: Deferred<void> | undefined
+  readonly #cancelTimers: (() => void)[] = []
+
+  constructor(host: HostParts, ownership: Ownership, onKeptClosed: () => void) {
+    this.host = host
+    this.ownership = ownership
+    this.listeners = new Listeners(host.counts)
+    this.#onKeptClosed = onKeptClosed
+  }
+
+  get isClosing(): boolean {
+    return this.#closed !== undefined
+  }
+
+  /** Whether it takes calls. */
+  isOpen(): boolean {
+    return this.#closed === undefined && this.ownership.isValid()
+  }
+
+  call(key: string, invocation: Invocation): Outcome | Promise<Outcome> {
+    if (this.isClosing || invocation.turn.isAborted) return moved
+    let instance = this.#instances.get(key)
+    if (instance === undefined) {
+      const { counts, settings, definition } = this.host
+      if (counts.open >= settings.openMax) {
+        const remedy = 'lower idleMS, add hosts, or raise it'
+        return refused(
+          'ERR_OVERLOAD',
+          `maxOpen is ${settings.openMax}, and so many of ${definition.name} are open: ${remedy}`,
+        )
+      }
+      counts.open++
+      this.#instances.set(key, (instance = new Instance(this, key)))
+    }
+    const outcome = instance.call(invocation)
+    return outcome instanceof Promise ? outcome.then((late) => late ?? this.call(key, invocation)) : outcome
+  }
+
+  /** Opens the entities that are kept open. Never rejects. */
+  async openKept(): Promise<void> {
+    this.mayLackKept = false
+    const open = async (key: string): Promise<void> => {
+      await new Promise<void>((resolve) => this.host.pacer.add(resolve))
+      const act = async (): Promise<void> => {
+        if (this.#instances.get(key)?.isKept === false) await this.ownership.unlist(key).catch(() => undefined)
+      }
+      const outcome = await this.call(key, { turn: new Turn(), act, args: [], bytes: 0, report: this.host.report })
+      if (!Array.isArray(outcome) || outcome[0] !== Answer.result) this.mayLackKept = true
+    }
+    try {
+      const keys = await this.ownership.keptKeys()
+      await Promise.all(keys.filter((key) => this.#instances.get(key)?.isKept !== true).map(open))
+    } catch {
+      this.mayLackKept = true
+    }
+  }
+
+  /** Closes all entities, and gives up those that still run after `graceMs`. Resolves when they have closed. */
+  close(graceMs: number): Promise<void> {
+    if (this.#closed === undefined) {
+      this.#closed = deferred()
+      this.#forEach((instance) => void instance.close())
+    }
+    const abandon = (): void => this.#forEach((instance) => instance.abandon())
+    if (this.#instances.size === 0) this.#finish()
+    else this.#cancelTimers.push(afterLong(this.host.clock, graceMs, abandon))
+    return this.#closed.promise
+  }
+
+  /** The ownership has ended. The peer's timers may have ended too, if `isAtOnce`. */
+  lose(graceMs: number, isAtOnce = false): Promise<void> {
+    this.listeners.endAll()
+    if (!isAtOnce) this.#forEach((instance) => void instance.lose())
+    const closed = this.close(graceMs)
+    if (isAtOnce) for (const instance of this.#instances.values()) instance.abandon()
+    return closed
+  }
+
+  /** The stored state of a key has changed from outside. */
+  reload(key: string): void {
+    this.mayLackKept = true
+    this.interrupt(key)
+    void this.#instances.get(key)?.lose()
+  }
+
+  publish(key: string, event: Uint8Array): void {
+    this.listeners.publish(key, event)
+  }
+
+  interrupt(key: string): void {
+    this.listeners.end(key)
+  }
+
+  closed(key: string, isKept: boolean): void {
+    this.#instances.delete(key)
+    this.host.counts.open--
+    if (this.isClosing) {
+      if (this.#instances.size === 0) this.#finish()
+    } else if (isKept) {
+      this.mayLackKept = true
+      this.#onKeptClosed()
+    }
+  }
+
+  #finish(): void {
+    for (const cancel of this.#cancelTimers.splice(0)) cancel()
+    this.listeners.endAll()
+    this.#closed?.resolve()
+  }
+
+  #forEach(act: (instance: Instance) => void): void {
+    for (const instance of this.#instances.values()) this.host.pacer.add(() => act(instance))
+  }
+}

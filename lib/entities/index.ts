@@ -1,0 +1,20 @@
+/**
+ * Entities: one live object for each room, session or account in the cluster.
+ *
+ * @packageDocumentation
+ */
+export { defineEntity } from './definition.js'
+export { Entities } from './entities.js'
+export type { EntityStats } from '../work/wire/switchboard.js'
+export type {
+  EntitiesOptions,
+  Entity,
+  EntityCall,
+  EntityCallOptions,
+  EntityDefinition,
+  EntityEvents,
+  EntityMethods,
+  EntityStub,
+  EntityType,
+  ListenOptions,
+} from './types.js'

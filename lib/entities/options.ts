@@ -1,0 +1,64 @@
+/** Checks the options of entities and fills in defaults. Each function throws a TelepathineError. */
+import { refuse } from '../common/arguments.js'
+import { checkFlag, checkInteger, checkSignal, OptionReader } from '../common/options.js'
+import { checkDuration } from '../common/time/times.js'
+import { timeoutMsDefault } from '../work/options.js'
+import type { EntitiesOptions, EntityCallOptions, ListenOptions } from './types.js'
+
+const keyBytesMax = 512
+/** A value of an engine has up to 768 KiB. */
+const stateBytesMax = 760 << 10
+
+const entitiesOptions = new OptionReader<EntitiesOptions>([
+  'host',
+  'leaseMS',
+  'waitForLease',
+  'maxOpen',
+  'maxWaiting',
+  'maxStateBytes',
+  'maxMemoryBytes',
+])
+const callOptions = new OptionReader<EntityCallOptions>(['timeout', 'signal'])
+const listenOptions = new OptionReader<ListenOptions>(['signal', 'onMissed'])
+
+export type EntitiesSettings = ReturnType<typeof entitiesSettings>
+
+export function entitiesSettings(given: EntitiesOptions) {
+  const options = entitiesOptions.read(given)
+  return {
+    isHost: checkFlag('host', options.host ?? true),
+    leaseMs: checkInteger('leaseMS', options.leaseMS ?? 5_000, 500, 600_000),
+    waitsForLease: checkFlag('waitForLease', options.waitForLease ?? false),
+    openMax: checkInteger('maxOpen', options.maxOpen ?? 250_000, 1, 10_000_000),
+    waitingMax: checkInteger('maxWaiting', options.maxWaiting ?? 10_000, 0, 1_000_000),
+    stateBytesMax: checkInteger('maxStateBytes', options.maxStateBytes ?? 512 << 10, 1, stateBytesMax),
+    memoryBytesMax: checkInteger('maxMemoryBytes', options.maxMemoryBytes ?? 256 << 20, 1, Number.MAX_SAFE_INTEGER),
+  }
+}
+
+export interface CallLimits {
+  /** Infinity for no limit. */
+  readonly timeoutMs: number
+  readonly signal: AbortSignal | undefined
+}
+
+const defaultLimits: CallLimits = { timeoutMs: timeoutMsDefault, signal: undefined }
+
+export function callLimits(given: EntityCallOptions | undefined): CallLimits {
+  if (given === undefined) return defaultLimits
+  const { timeout = timeoutMsDefault, signal } = callOptions.read(given)
+  return { timeoutMs: checkDuration('timeout', timeout, 'ERR_OPTION') || Infinity, signal: checkSignal(signal) }
+}
+
+export function listenSettings(given: ListenOptions): ListenOptions {
+  const { signal, onMissed } = listenOptions.read(given)
+  if (onMissed !== undefined && typeof onMissed !== 'function') throw refuse('onMissed', onMissed, 'a function')
+  return { signal: checkSignal(signal), onMissed }
+}
+
+export function checkKey(key: unknown): string {
+  if (typeof key === 'string' && key !== '' && Buffer.byteLength(key) <= keyBytesMax && !/\p{Surrogate}/u.test(key)) {
+    return key
+  }
+  throw refuse('key', key, `a well-formed string of 1 to ${keyBytesMax} bytes`, 'ERR_KEY')
+}

@@ -1,0 +1,136 @@
+import { sleep } from '../../common/async/wait.js'
+import type { Clock } from '../../common/time/clock.js'
+import type { EngineValues } from '../../queue/engine.js'
+import { pauseMs } from '../pause.js'
+import { decodeState, encodeOwner, encodeState, encodeText, type groupsOf } from './formats.js'
+import type { Lease } from './lease.js'
+import type { Loaded, Ownership, StoredState, StoreEvents } from './store.js'
+
+export interface EngineParts {
+  readonly clock: Clock
+  readonly values: EngineValues
+  readonly groups: ReturnType<typeof groupsOf>
+  readonly events: StoreEvents
+  /** Receives errors of the engine that no caller gets. */
+  readonly failed: (error: unknown) => void
+}
+
+const noState: Loaded = { revision: 0, state: undefined }
+
+/**
+ * A shard that the engine lists as this host's. Once a later owner has loaded a state, this one cannot change it,
+ * whatever it believes of its lease:
+ *
+ * - Loading rewrites the value, so a write with an earlier revision fails.
+ * - The value has its writer's token, so an earlier owner that loads late notices the later one.
+ * - A key without a value has neither. So the first state is written over a placeholder, after a look at the shard's
+ *   owner. A later owner either came before that look, or finds the placeholder.
+ */
+export class EngineOwnership implements Ownership {
+  readonly token: number
+  readonly #parts: EngineParts
+  readonly #lease: Lease
+  readonly #shard: number
+  /** Of the value that names the owner. */
+  readonly #revision: number
+  #isEnded = false
+  #isListed = false
+
+  constructor(parts: EngineParts, lease: Lease, shard: number, token: number, revision: number) {
+    this.token = token
+    this.#parts = parts
+    this.#lease = lease
+    this.#shard = shard
+    this.#revision = revision
+  }
+
+  isValid(): boolean {
+    return !this.#isEnded && this.#lease.isValid()
+  }
+
+  async load(key: string): Promise<Loaded | undefined> {
+    const { values, groups } = this.#parts
+    const found = await values.get(groups.states, key)
+    if (found === undefined) return noState
+    const { token, state } = decodeState(found.bytes)
+    if (token > this.token && !(await this.#isOwner())) return undefined
+    const bytes = state && encodeState({ token: this.token, state })
+    const revision = await values.replace(groups.states, key, found.revision, bytes)
+    return revision === undefined ? undefined : { revision, state }
+  }
+
+  async save(key: string, before: Loaded, state: StoredState | undefined): Promise<number | undefined> {
+    const { values, groups, failed } = this.#parts
+    const wasKept = before.state?.isKept === true
+    const isKept = state?.isKept === true
+    if (isKept && !wasKept) await this.#list(key)
+    const expected = before.revision === 0 ? await this.#reserve(key) : before.revision
+    if (expected === undefined) return undefined
+    const bytes = state && encodeState({ token: this.token, state })
+    const revision = await values.replace(groups.states, key, expected, bytes)
+    if (revision !== undefined && wasKept && !isKept) await this.unlist(key).catch(failed)
+    return revision
+  }
+
+  async keptKeys(): Promise<string[]> {
+    const { values, groups } = this.#parts
+    return [...(await values.all(groups.kept(this.#shard))).keys()]
+  }
+
+  async unlist(key: string): Promise<void> {
+    const { values, groups } = this.#parts
+    const group = groups.kept(this.#shard)
+    const found = await values.get(group, key)
+    if (found !== undefined && (await this.#isOwner())) await values.replace(group, key, found.revision, undefined)
+  }
+
+  async release(): Promise<void> {
+    const { clock, values, groups, failed } = this.#parts
+    this.#isEnded = true
+    const free = encodeOwner({ token: this.token, lease: undefined })
+    for (const beganAt = clock.now(); this.#lease.isValid(); await sleep(clock, pauseMs(clock.now() - beganAt))) {
+      try {
+        return void (await values.replace(groups.owners, String(this.#shard), this.#revision, free))
+      } catch (error) {
+        failed(error)
+      }
+    }
+  }
+
+  /** Writes a placeholder. Resolves to its revision; to undefined if the key has a state or another owner. */
+  async #reserve(key: string): Promise<number | undefined> {
+    const { values, groups } = this.#parts
+    const placeholder = encodeState({ token: this.token, state: undefined })
+    let revision = await values.replace(groups.states, key, 0, placeholder)
+    if (revision === undefined) {
+      // the placeholder of an earlier instance may have arrived late
+      const found = await values.get(groups.states, key)
+      const value = found && decodeState(found.bytes)
+      if (value !== undefined && (value.state !== undefined || value.token > this.token)) return undefined
+      revision = await values.replace(groups.states, key, found?.revision ?? 0, placeholder)
+    }
+    if (revision === undefined || (await this.#isOwner())) return revision
+    await values.replace(groups.states, key, revision, undefined)
+    return undefined
+  }
+
+  /** Always writes the mark of the key, so that a removal that is still under way fails. */
+  async #list(key: string): Promise<void> {
+    const { values, groups } = this.#parts
+    if (!this.#isListed) await values.replace(groups.keptShards, String(this.#shard), 0, encodeText())
+    this.#isListed = true
+    const group = groups.kept(this.#shard)
+    let revision = 0
+    while ((await values.replace(group, key, revision, encodeText())) === undefined) {
+      revision = (await values.get(group, key))?.revision ?? 0
+    }
+  }
+
+  async #isOwner(): Promise<boolean> {
+    const { values, groups, events } = this.#parts
+    if ((await values.get(groups.owners, String(this.#shard)))?.revision === this.#revision) return true
+    this.#isEnded = true
+    events.outdated(this.#shard, this)
+    return false
+  }
+}

@@ -1,0 +1,172 @@
+import { every } from '../../common/async/timers.js'
+import { sleep } from '../../common/async/wait.js'
+import { shortMessageOf } from '../../peer/health/problems.js'
+import type { EngineValues } from '../../queue/engine.js'
+import type { Switchboard } from '../../work/wire/switchboard.js'
+import type { EntitiesSettings } from '../options.js'
+import { pauseMs } from '../pause.js'
+import { EngineOwnership, type EngineParts } from './engine-ownership.js'
+import { decodeOwner, decodeText, encodeOwner, encodeText, groupsOf, type LeaseValue } from './formats.js'
+import { Lease } from './lease.js'
+import { OtherLeases } from './other-leases.js'
+import type { Store, StoreEvents } from './store.js'
+import { timelyValues } from './timely-values.js'
+
+export interface EngineStoreParts {
+  readonly board: Switchboard
+  readonly type: string
+  /** Unique among all starts of all hosts. */
+  readonly hostId: string
+  readonly settings: EntitiesSettings
+  readonly events: StoreEvents
+}
+
+/** Owners and states in the engine of a queue. A shard belongs to the lease that its value names, while that exists. */
+export class EngineStore implements Store {
+  readonly #board: Switchboard
+  readonly #parts: EngineParts
+  readonly #own: LeaseValue
+  readonly #others: OtherLeases
+  readonly #ended = new AbortController()
+  #lease: Lease | undefined
+  #isSweeping = false
+
+  constructor({ board, type, hostId, settings, events }: EngineStoreParts, engineValues: EngineValues) {
+    const { clock, name, problems } = board.port
+    const { leaseMs, waitsForLease } = settings
+    const values = timelyValues(engineValues, clock, leaseMs)
+    const groups = groupsOf(type)
+    const failed = (error: unknown): void => {
+      if (this.#ended.signal.aborted) return
+      problems.report({
+        kind: 'queue',
+        subject: `entities ${type}`,
+        cause: `the queue fails for the entities of ${type}`,
+        detail: shortMessageOf(error),
+        remedy: 'check the server or the disk of the queue',
+      })
+    }
+    this.#board = board
+    this.#parts = { clock, values, groups, events, failed }
+    this.#own = { peer: name, host: hostId, leaseMs, waitsForLease }
+    this.#others = new OtherLeases({ board, values, group: groups.leases, own: this.#own })
+  }
+
+  start(): void {
+    const { port } = this.#board
+    const unobserve = port.observe({
+      linkDown: (peer, how) => {
+        if (how === 'refused') this.#others.portRefused(peer)
+      },
+      notices: (batch) => {
+        if (batch.some(({ kind }) => kind === 'suspected' || kind === 'peer:stop')) this.#sweep()
+      },
+    })
+    this.#ended.signal.addEventListener('abort', unobserve)
+    this.#ended.signal.addEventListener(
+      'abort',
+      every(port.clock, 2 * this.#own.leaseMs, () => this.#sweep()),
+    )
+    void this.#holdLeases()
+  }
+
+  async claim(shard: number): Promise<string | undefined> {
+    const { clock, values, groups, failed } = this.#parts
+    const lease = this.#lease
+    if (lease?.isValid() !== true) return undefined
+    try {
+      const found = await values.get(groups.owners, String(shard))
+      const owner = found && decodeOwner(found.bytes)
+      if (owner?.lease !== undefined && owner.lease !== lease.id) {
+        const holder = await this.#others.holderOf(owner.lease)
+        if (holder !== undefined) return holder
+      }
+      await this.#take(lease, shard, found?.revision ?? 0, Math.max((owner?.token ?? 0) + 1, Math.floor(clock.wall())))
+    } catch (error) {
+      failed(error)
+    }
+    return undefined
+  }
+
+  async keptShards(): Promise<number[]> {
+    const { values, groups } = this.#parts
+    return [...(await values.all(groups.keptShards)).keys()].map(Number)
+  }
+
+  async end(): Promise<void> {
+    const lease = this.#lease
+    this.#lease = undefined
+    this.#ended.abort()
+    lease?.end()
+    await lease?.remove()
+  }
+
+  /** Goes on until the outcome is known: a shard that names this lease unnoticed would be lost to all hosts. */
+  async #take(lease: Lease, shard: number, expected: number, token: number): Promise<void> {
+    const { clock, values, groups, events, failed } = this.#parts
+    const key = String(shard)
+    const bytes = encodeOwner({ token, lease: lease.id })
+    let isInDoubt = false
+    for (const beganAt = clock.now(); lease.isValid(); await sleep(clock, pauseMs(clock.now() - beganAt))) {
+      try {
+        let revision = await values.replace(groups.owners, key, expected, bytes)
+        if (revision === undefined && isInDoubt) {
+          const found = await values.get(groups.owners, key)
+          if (found !== undefined && decodeOwner(found.bytes).lease === lease.id) revision = found.revision
+        }
+        if (revision === undefined || !lease.isValid()) return
+        return events.acquired(shard, new EngineOwnership(this.#parts, lease, shard, token, revision))
+      } catch (error) {
+        isInDoubt = true
+        failed(error)
+      }
+    }
+  }
+
+  /** Holds one lease after the other. */
+  async #holdLeases(): Promise<void> {
+    const { clock, values, groups, events, failed } = this.#parts
+    const { signal } = this.#ended
+    let heldAt = clock.now()
+    for (let count = 0; !signal.aborted; count++) {
+      const lease = new Lease({ clock, values, group: groups.leases, failed }, `${this.#own.host} ${count}`, this.#own)
+      this.#lease = lease
+      try {
+        const identity = await this.#identity()
+        if (!signal.aborted) await lease.begin()
+        if (lease.isValid()) {
+          this.#sweep()
+          events.ready(identity)
+          await lease.keep()
+          heldAt = clock.now()
+          if (signal.aborted) return
+          void events.lost().then(() => lease.remove())
+        } else {
+          await lease.remove()
+        }
+      } catch (error) {
+        lease.end()
+        failed(error)
+      }
+      await sleep(clock, pauseMs(clock.now() - heldAt), signal)
+    }
+  }
+
+  async #identity(): Promise<string> {
+    const { values, groups } = this.#parts
+    for (;;) {
+      const found = await values.get(groups.identity, 'identity')
+      if (found !== undefined) return decodeText(found.bytes)
+      await values.replace(groups.identity, 'identity', 0, encodeText(this.#own.host))
+    }
+  }
+
+  #sweep(): void {
+    if (this.#isSweeping || this.#lease?.isValid() !== true) return
+    this.#isSweeping = true
+    void this.#others
+      .sweep(this.#lease.id)
+      .catch(this.#parts.failed)
+      .finally(() => (this.#isSweeping = false))
+  }
+}

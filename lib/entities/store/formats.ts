@@ -1,0 +1,91 @@
+/** The values that entities store in a queue. Each is a list in MessagePack that begins with its format. */
+import { decodeViews, encodeFields, ownBytes } from '../../common/codec/values.js'
+import { TelepathineError } from '../../common/errors.js'
+import type { StoredState } from './store.js'
+
+const format = 1
+
+/** The groups of values of one type. */
+export function groupsOf(type: string) {
+  return {
+    /** One value for all types, which tells this queue from others. */
+    identity: 'entities',
+    /** By the id of a lease. */
+    leases: `entities/${type}/leases`,
+    /** By shard. Never removed, so that tokens rise. */
+    owners: `entities/${type}/owners`,
+    /** By key. */
+    states: `entities/${type}/states`,
+    /** By shard: marks those that have had a key in `kept`. */
+    keptShards: `entities/${type}/kept`,
+    /** By key: marks at least the entities that are kept open. */
+    kept: (shard: number) => `entities/${type}/kept/${shard}`,
+  } as const
+}
+
+export interface LeaseValue {
+  readonly peer: string
+  /** The same for all leases of one start of a host. */
+  readonly host: string
+  readonly leaseMs: number
+  readonly waitsForLease: boolean
+}
+
+export interface OwnerValue {
+  readonly token: number
+  /** Undefined while the shard is free. */
+  readonly lease: string | undefined
+}
+
+export interface StateValue {
+  /** That of the owner who wrote it. */
+  readonly token: number
+  /** Undefined in a placeholder, which precedes the first state. */
+  readonly state: StoredState | undefined
+}
+
+export function encodeText(text = ''): Uint8Array {
+  return encode(text)
+}
+
+export function decodeText(bytes: Uint8Array): string {
+  return decode<[string]>(bytes)[0]
+}
+
+export function encodeLease({ peer, host, leaseMs, waitsForLease }: LeaseValue): Uint8Array {
+  return encode(peer, host, leaseMs, waitsForLease)
+}
+
+export function decodeLease(bytes: Uint8Array): LeaseValue {
+  const [peer, host, leaseMs, waitsForLease] = decode<[string, string, number, boolean]>(bytes)
+  return { peer, host, leaseMs, waitsForLease }
+}
+
+export function encodeOwner({ token, lease }: OwnerValue): Uint8Array {
+  return encode(token, lease)
+}
+
+export function decodeOwner(bytes: Uint8Array): OwnerValue {
+  const [token, lease] = decode<[number, string | undefined]>(bytes)
+  return { token, lease }
+}
+
+export function encodeState({ token, state }: StateValue): Uint8Array {
+  return state === undefined ? encode(token) : encode(token, state.version, state.isKept, state.bytes)
+}
+
+export function decodeState(value: Uint8Array): StateValue {
+  const [token, version, isKept, bytes] = decode<[number, number, boolean, Uint8Array | undefined]>(value)
+  return { token, state: bytes && { version, isKept, bytes: new Uint8Array(bytes) } }
+}
+
+function encode(...fields: (string | number | boolean | Uint8Array | undefined)[]): Uint8Array {
+  return ownBytes(encodeFields([format, ...fields], Infinity))
+}
+
+/** @throws TelepathineError `ERR_VALUE` */
+function decode<Fields extends unknown[]>(bytes: Uint8Array): Fields {
+  const fields = decodeViews(bytes)
+  if (Array.isArray(fields) && fields[0] === format) return fields.slice(1) as Fields
+  throw new TelepathineError('ERR_VALUE', 'the queue has a value of a later release of telepathine: upgrade this peer')
+}

@@ -1,0 +1,111 @@
+import { sleep } from '../../common/async/wait.js'
+import type { Clock } from '../../common/time/clock.js'
+import type { EngineValues } from '../../queue/engine.js'
+import { encodeLease, type LeaseValue } from './formats.js'
+
+/** The share of its time for which the holder trusts a lease. The rest covers clocks that run at different rates. */
+const trustedShare = 0.8
+const renewalsPerLease = 5
+
+export interface LeaseParts {
+  readonly clock: Clock
+  readonly values: EngineValues
+  readonly group: string
+  readonly failed: (error: unknown) => void
+}
+
+/**
+ * A value that its holder rewrites again and again. Other hosts revoke it by removing it; see `other-leases.ts`.
+ *
+ * It is valid for a time from before the last renewal was sent, by the holder's own clock, so a late answer cannot
+ * prolong it. A lease that has ended never becomes valid again, and its id is not used again.
+ */
+export class Lease {
+  readonly id: string
+  readonly #parts: LeaseParts
+  readonly #leaseMs: number
+  readonly #bytes: Uint8Array
+  readonly #ended = new AbortController()
+  #revision = 0
+  #validUntil = -Infinity
+  #cancelTimer: (() => void) | undefined
+
+  constructor(parts: LeaseParts, id: string, value: LeaseValue) {
+    this.id = id
+    this.#parts = parts
+    this.#leaseMs = value.leaseMs
+    this.#bytes = encodeLease(value)
+  }
+
+  isValid(): boolean {
+    return this.#parts.clock.now() < this.#validUntil
+  }
+
+  /** Stores the lease. */
+  async begin(): Promise<void> {
+    await this.#write()
+  }
+
+  /** Renews the lease. Resolves as soon as it has ended. */
+  keep(): Promise<void> {
+    const { signal } = this.#ended
+    void this.#renew()
+    return sleep(this.#parts.clock, Infinity, signal)
+  }
+
+  end(): void {
+    this.#validUntil = -Infinity
+    this.#cancelTimer?.()
+    this.#ended.abort()
+  }
+
+  /** Frees all shards of an ended lease. If that fails, other hosts revoke it after its time. */
+  async remove(): Promise<void> {
+    const { values, group, failed } = this.#parts
+    try {
+      // a renewal may be under way
+      for (let found; (found = await values.get(group, this.id)) !== undefined;) {
+        if ((await values.replace(group, this.id, found.revision, undefined)) !== undefined) return
+      }
+    } catch (error) {
+      failed(error)
+    }
+  }
+
+  async #renew(): Promise<void> {
+    const { clock, values, group, failed } = this.#parts
+    const intervalMs = this.#leaseMs / renewalsPerLease
+    let isInDoubt = false
+    while (this.isValid()) {
+      // at the same moments for all types, whose renewals then share a commit
+      await sleep(clock, isInDoubt ? intervalMs / 10 : intervalMs - (clock.now() % intervalMs), this.#ended.signal)
+      if (!this.isValid()) break
+      try {
+        if (isInDoubt) {
+          // only the holder changes the value, so any revision is its own
+          const found = await values.get(group, this.id)
+          if (found === undefined) break
+          this.#revision = found.revision
+        }
+        isInDoubt = !(await this.#write())
+      } catch (error) {
+        isInDoubt = true
+        failed(error)
+      }
+    }
+    this.end()
+  }
+
+  async #write(): Promise<boolean> {
+    const { clock, values, group } = this.#parts
+    const isFirst = this.#revision === 0
+    const validUntil = clock.now() + this.#leaseMs * trustedShare
+    const revision = await values.replace(group, this.id, this.#revision, this.#bytes)
+    if (revision === undefined || this.#ended.signal.aborted || !(isFirst || this.isValid())) return false
+    this.#revision = revision
+    this.#validUntil = validUntil
+    this.#cancelTimer?.()
+    this.#cancelTimer = clock.after(Math.max(0, validUntil - clock.now()), () => this.end())
+    return true
+  }
+}

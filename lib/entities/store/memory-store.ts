@@ -1,0 +1,156 @@
+import { sleep } from '../../common/async/wait.js'
+import type { Caller } from '../../work/client/caller.js'
+import type { Switchboard } from '../../work/wire/switchboard.js'
+import { pauseMs } from '../pause.js'
+import { noQueue, type Placement } from '../placement.js'
+import { Ask, type MovedState, type Request, servicesOf } from '../wire.js'
+import { MemoryOwnership, type MemoryUse } from './memory-ownership.js'
+import type { Store, StoreEvents } from './store.js'
+
+const askMs = 5_000
+/** The states of a shard are sent in parts of about this size. */
+const partBytesMax = 256 << 10
+
+export interface MemoryStoreParts {
+  readonly board: Switchboard
+  readonly caller: Caller
+  readonly type: string
+  readonly placement: Placement
+  readonly bytesMax: number
+  readonly maxPayloadBytes: number
+  readonly events: StoreEvents
+}
+
+/** The last transfer of a shard to this host. */
+interface Arrival {
+  /** The sender and its token. */
+  readonly id: string
+  /** Undefined once it is complete. */
+  states: MovedState[] | undefined
+}
+
+/**
+ * Owners and states without a queue. An owner sends the states of a shard to its successor.
+ *
+ * A host begins a shard empty only if all others lack it and propose this host. They then refuse a transfer of that
+ * shard, so none can slip through between two answers.
+ */
+export class MemoryStore implements Store {
+  readonly #parts: MemoryStoreParts
+  readonly #service: string
+  readonly #use: MemoryUse
+  /** Also those that are being sent. */
+  readonly #shards = new Map<number, MemoryOwnership>()
+  readonly #arrivals = new Map<number, Arrival>()
+  #token = 0
+  #isEnded = false
+
+  constructor(parts: MemoryStoreParts) {
+    this.#parts = parts
+    this.#service = servicesOf(parts.type).calls
+    this.#use = { bytes: 0, bytesMax: parts.bytesMax }
+  }
+
+  start(): void {
+    this.#parts.events.ready(noQueue)
+  }
+
+  async claim(shard: number): Promise<string | undefined> {
+    const { port, roster } = this.#parts.board
+    const others = roster.endpoints(this.#service).filter(({ peer }) => peer !== port.name)
+    const answers = await Promise.all(others.map(({ peer }) => this.#ask(peer, [Ask.isFree, shard])))
+    const objector = others[answers.indexOf(false)]
+    if (objector === undefined && !this.#shards.has(shard) && this.#isProposed(shard)) this.#begin(shard, [])
+    return objector?.peer
+  }
+
+  async keptShards(): Promise<number[]> {
+    const hasKept = ({ states }: MemoryOwnership): boolean => {
+      for (const { isKept } of states.values()) if (isKept) return true
+      return false
+    }
+    return [...this.#shards].filter(([, ownership]) => hasKept(ownership)).map(([shard]) => shard)
+  }
+
+  async end(): Promise<void> {
+    this.#isEnded = true
+    for (const ownership of this.#shards.values()) ownership.isEnded = true
+    this.#shards.clear()
+  }
+
+  /** Answers {@link Ask.isFree}. */
+  isFree(shard: number, asker: string): boolean {
+    return !this.#shards.has(shard) && this.#parts.placement.proposed(shard) === asker
+  }
+
+  /** Answers {@link Ask.transfer}. A transfer whose answer was lost comes again. */
+  receive(shard: number, id: string, at: number, total: number, states: readonly MovedState[]): boolean {
+    let arrival = this.#arrivals.get(shard)
+    if (arrival?.id === id && arrival.states === undefined) return true
+    const own = this.#shards.get(shard)
+    if (!this.#isProposed(shard) || own?.isEnded === true) return false
+    if (at === 0) this.#arrivals.set(shard, (arrival = { id, states: [] }))
+    if (arrival?.id !== id || arrival.states?.length !== at) return false
+    const all = arrival.states
+    for (const state of states) all.push(state)
+    if (all.length < total) return true
+    arrival.states = undefined
+    if (own === undefined) this.#begin(shard, all)
+    else for (const key of adopt(own, all)) this.#parts.events.merged(shard, key)
+    return true
+  }
+
+  #isProposed(shard: number): boolean {
+    return !this.#isEnded && this.#parts.placement.proposed(shard) === this.#parts.board.port.name
+  }
+
+  #begin(shard: number, states: readonly MovedState[]): void {
+    this.#token = Math.max(this.#token + 1, Math.floor(this.#parts.board.port.clock.wall()))
+    const ownership: MemoryOwnership = new MemoryOwnership(this.#token, this.#use, () => this.#send(shard, ownership))
+    adopt(ownership, states)
+    this.#shards.set(shard, ownership)
+    this.#parts.events.acquired(shard, ownership)
+  }
+
+  /** Sends a shard to the proposed host, whichever that is by now. Without any host, the states are lost. */
+  async #send(shard: number, ownership: MemoryOwnership): Promise<void> {
+    const { placement, board } = this.#parts
+    const { clock } = board.port
+    ownership.isEnded = true
+    const states = [...ownership.states].map(([key, each]): MovedState => [key, each.version, each.isKept, each.bytes])
+    for (const beganAt = clock.now(); states.length > 0 && !this.#isEnded;) {
+      const to = placement.proposed(shard)
+      if (to === board.port.name) {
+        ownership.clear()
+        return this.#begin(shard, states)
+      }
+      if (to === undefined || (await this.#transfer(to, shard, ownership.token, states))) break
+      await sleep(clock, pauseMs(clock.now() - beganAt))
+    }
+    ownership.clear()
+    this.#shards.delete(shard)
+  }
+
+  async #transfer(to: string, shard: number, token: number, states: readonly MovedState[]): Promise<boolean> {
+    const bytesMax = Math.min(partBytesMax, this.#parts.maxPayloadBytes / 2)
+    const sizes = states.map(([key, , , bytes]) => Buffer.byteLength(key) + bytes.length + 16)
+    for (let at = 0, end = 1; at < states.length; at = end++) {
+      for (let bytes = sizes[at]!; end < states.length && bytes + sizes[end]! <= bytesMax; end++) bytes += sizes[end]!
+      if (!(await this.#ask(to, [Ask.transfer, shard, token, at, states.length, states.slice(at, end)]))) return false
+    }
+    return true
+  }
+
+  #ask(target: string, request: Request): Promise<boolean> {
+    return this.#parts.caller.request<boolean>(this.#service, request, { target, timeout: askMs }).catch(() => false)
+  }
+}
+
+/** Adds the states whose keys have none, and returns those keys. After a partition, the receiver's state wins. */
+function adopt(ownership: MemoryOwnership, states: readonly MovedState[]): string[] {
+  const missing = states.filter(([key]) => !ownership.states.has(key))
+  for (const [key, version, isKept, bytes] of missing) {
+    ownership.set(key, { version, isKept, bytes: new Uint8Array(bytes) })
+  }
+  return missing.map(([key]) => key)
+}

@@ -1,0 +1,107 @@
+import type { EngineValue, EngineValues } from '../../queue/engine.js'
+import type { Switchboard } from '../../work/wire/switchboard.js'
+import { decodeLease, type LeaseValue } from './formats.js'
+
+/** Shortest time between two dials of one holder. */
+const dialMs = 50
+const revokedMax = 1_000
+
+/** One revision of a lease, as this host has seen it. */
+interface Sighting {
+  readonly lease: LeaseValue
+  readonly revision: number
+  /** After the revision was first read, on the own clock. */
+  readonly seenAt: number
+  /** Whether the holder's port has refused a connection since. */
+  isRefused: boolean
+  dialledAt: number
+}
+
+export interface OtherLeasesParts {
+  readonly board: Switchboard
+  readonly values: EngineValues
+  readonly group: string
+  /** What this host writes into its own leases. */
+  readonly own: LeaseValue
+}
+
+/**
+ * Revokes the leases of hosts that are gone: those that kept one revision for their whole time, and those whose port
+ * refuses. A revocation is a compare-and-set, so it fails if the holder has renewed meanwhile.
+ */
+export class OtherLeases {
+  readonly #parts: OtherLeasesParts
+  /** By id. Bounded by the leases in the queue. */
+  readonly #sightings = new Map<string, Sighting>()
+  /** Checks under way, which all shards of a lease share. */
+  readonly #checks = new Map<string, Promise<string | undefined>>()
+  /** Hosts that lost a lease because their port refused. If one has a lease again, a firewall has refused for it. */
+  readonly #revoked = new Set<string>()
+
+  constructor(parts: OtherLeasesParts) {
+    this.#parts = parts
+  }
+
+  /** Resolves to the peer that holds a lease; to undefined if the lease has ended for good. */
+  holderOf(id: string): Promise<string | undefined> {
+    const { values, group } = this.#parts
+    let check = this.#checks.get(id)
+    if (check === undefined) {
+      check = values
+        .get(group, id)
+        .then((value) => this.#judge(id, value))
+        .finally(() => this.#checks.delete(id))
+      this.#checks.set(id, check)
+    }
+    return check
+  }
+
+  /** Looks at all leases, so that their time runs before a shard is needed, and none stays behind. */
+  async sweep(ownId: string): Promise<void> {
+    const known = [...this.#sightings.keys()]
+    const leases = await this.#parts.values.all(this.#parts.group)
+    for (const id of known) if (!leases.has(id)) this.#sightings.delete(id)
+    leases.delete(ownId)
+    await Promise.all([...leases].map(([id, value]) => this.#judge(id, value)))
+  }
+
+  portRefused(peer: string): void {
+    for (const sighting of this.#sightings.values()) if (sighting.lease.peer === peer) sighting.isRefused = true
+  }
+
+  async #judge(id: string, value: EngineValue | undefined): Promise<string | undefined> {
+    const { board, values, group } = this.#parts
+    if (value === undefined) return void this.#sightings.delete(id)
+    const now = board.port.clock.now()
+    let sighting = this.#sightings.get(id)
+    if (sighting === undefined || sighting.revision < value.revision) {
+      const lease = decodeLease(value.bytes)
+      sighting = { lease, revision: value.revision, seenAt: now, isRefused: false, dialledAt: -Infinity }
+      this.#sightings.set(id, sighting)
+    }
+    const { lease, revision, seenAt } = sighting
+    const isOver = now - seenAt >= lease.leaseMs
+    if (!isOver && !this.#isProcessGone(sighting, now)) return lease.peer
+    if (this.#revoked.size >= revokedMax) this.#revoked.clear()
+    const isRevoked = (await values.replace(group, id, revision, undefined)) !== undefined
+    if (!isRevoked) return lease.peer
+    if (!isOver) this.#revoked.add(lease.host)
+    this.#sightings.delete(id)
+    return undefined
+  }
+
+  /** Dials the holder if that may show it. */
+  #isProcessGone(sighting: Sighting, now: number): boolean {
+    const { board, own } = this.#parts
+    const { peer, host, waitsForLease } = sighting.lease
+    if (waitsForLease || own.waitsForLease || host === own.host || this.#revoked.has(host)) return false
+    // this process has the port now
+    if (peer === own.peer) return true
+    if (board.roster.isAlive(peer)) return false
+    if (!sighting.isRefused && now - sighting.dialledAt >= dialMs) {
+      sighting.dialledAt = now
+      board.dial(peer)
+    }
+    return sighting.isRefused
+  }
+}

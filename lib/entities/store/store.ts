@@ -1,0 +1,66 @@
+/** Where the owners of shards and the states of entities are: in a queue's engine, or in the hosts' memory. */
+
+export interface StoredState {
+  readonly version: number
+  /** Whether the entity opens without a call. */
+  readonly isKept: boolean
+  readonly bytes: Uint8Array
+}
+
+export interface Loaded {
+  /** 0 without a state. */
+  readonly revision: number
+  readonly state: StoredState | undefined
+}
+
+/** One ownership of a shard by this host. */
+export interface Ownership {
+  readonly token: number
+  /** Once false, it stays false. */
+  isValid(): boolean
+  /**
+   * Reads a state, after which no earlier owner can change it. Resolves to undefined if it must be read again.
+   *
+   * @throws TelepathineError by rejection: `ERR_VALUE` for a state that this release cannot read, `ERR_QUEUE`
+   */
+  load(key: string): Promise<Loaded | undefined>
+  /**
+   * Replaces or removes a state. Resolves to the new revision; to undefined if the state may have another owner.
+   *
+   * @throws TelepathineError by rejection: `ERR_OVERLOAD` if nothing has changed; otherwise the state may be stored
+   */
+  save(key: string, before: Loaded, state: StoredState | undefined): Promise<number | undefined>
+  /** At least the keys that are kept open. */
+  keptKeys(): Promise<string[]>
+  /** Removes a key from {@link Ownership.keptKeys}. Only in a turn of an entity that is not kept. */
+  unlist(key: string): Promise<void>
+  /** Gives the shard up, after its entities have closed. Never rejects. */
+  release(): Promise<void>
+}
+
+export interface Store {
+  /** Begins to report events. */
+  start(): void
+  /**
+   * Tries once to get a shard; {@link StoreEvents.acquired} reports success. Resolves to the name of a peer that has
+   * the shard, if one is known. Never rejects.
+   */
+  claim(shard: number): Promise<string | undefined>
+  /** At least the shards with entities that are kept open. */
+  keptShards(): Promise<number[]>
+  /** Ends all ownerships. Never rejects. */
+  end(): Promise<void>
+}
+
+/** What a store reports to its host. */
+export interface StoreEvents {
+  /** Shards can be claimed. Hosts with the same `identity` share their states. */
+  ready(identity: string): void
+  /** All ownerships have ended. Resolves when their entities have closed. */
+  lost(): Promise<void>
+  acquired(shard: number, ownership: Ownership): void
+  /** An ownership has ended, because another host has the shard. */
+  outdated(shard: number, ownership: Ownership): void
+  /** The state of a key has come from another host, although this one owns its shard. */
+  merged(shard: number, key: string): void
+}

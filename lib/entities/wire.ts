@@ -1,0 +1,66 @@
+/** The messages between the peers of one type of entities. They are inputs and results of ordinary calls. */
+import type { ErrorCode } from '../common/errors.js'
+import type { ErrorRecord } from '../work/wire/error-record.js'
+
+/**
+ * `calls` takes all messages. `hosts` takes none: a peer advertises it while it accepts shards, and withdraws it before
+ * it hands them over.
+ */
+export function servicesOf(type: string): { readonly calls: string; readonly hosts: string } {
+  return { calls: `\0entity ${type}`, hosts: `\0entity-host ${type}` }
+}
+
+export const Ask = { call: 0, locate: 1, listen: 2, isFree: 3, transfer: 4 } as const
+
+/** A state on its way to another host: key, version, whether it is kept open, and the encoded state. */
+export type MovedState = readonly [string, number, boolean, Uint8Array]
+
+/**
+ * `token` names one ownership of a shard. Once a host has refused a call of that ownership it refuses all later ones,
+ * so none overtakes another. `chain` lists the running calls that wait for this one.
+ */
+export type CallRequest = readonly [
+  kind: typeof Ask.call,
+  key: string,
+  token: number,
+  method: string,
+  args: Uint8Array | undefined,
+  chain: readonly string[] | undefined,
+]
+
+export type Request =
+  | CallRequest
+  /** Answered by the token, by the name of another host to ask, or by undefined. */
+  | readonly [kind: typeof Ask.locate, shard: number]
+  /** A stream: `true` when the listener is connected, and then encoded events. It ends where events may be missing. */
+  | readonly [kind: typeof Ask.listen, key: string, token: number]
+  /** Without a queue: whether the sender may begin the shard empty. */
+  | readonly [kind: typeof Ask.isFree, shard: number]
+  /** Without a queue: the states of a shard from index `at` on. Answered by whether they were accepted. */
+  | readonly [kind: typeof Ask.transfer, shard: number, token: number, at: number, total: number, states: MovedState[]]
+
+export const Answer = { result: 0, moved: 1, threw: 2, failed: 3 } as const
+
+export type Reply =
+  | readonly [kind: typeof Answer.result, result: unknown]
+  /** The call was not begun. The caller looks for the owner again. */
+  | readonly [kind: typeof Answer.moved]
+  | readonly [kind: typeof Answer.threw, error: ErrorRecord]
+  | readonly [kind: typeof Answer.failed, code: ErrorCode, message: string, maybeExecuted: boolean]
+
+export const moved: Reply = [Answer.moved]
+
+/** The reply for a call that was not begun, and must not be repeated. */
+export function refused(code: ErrorCode, message: string): Reply {
+  return [Answer.failed, code, message, false]
+}
+
+/** The reply for a call whose method has run. */
+export function failed(code: ErrorCode, message: string): Reply {
+  return [Answer.failed, code, message, true]
+}
+
+/** Names an entity in messages. */
+export function labelOf(type: string, key: string): string {
+  return `${type} ${JSON.stringify(key)}`
+}
