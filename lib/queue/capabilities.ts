@@ -1,17 +1,20 @@
 import { TelepathineError } from '../common/errors.js'
 import type { Capabilities, Capability } from './engine.js'
 
-const folderOrNats = 'a queue in a folder (file:) or on NATS JetStream (nats:)'
+const postgres = 'a queue on PostgreSQL (postgres:)'
+const allButRabbit = `${postgres}, a queue in a folder (file:) or on NATS JetStream (nats:)`
 
 /** The engines that have each capability, for the error of one that lacks it. */
 const providers: Readonly<Record<Capability, string>> = {
-  locks: folderOrNats,
-  records: folderOrNats,
-  values: folderOrNats,
-  control: folderOrNats,
-  lists: 'a queue in a folder (file:)',
+  locks: allButRabbit,
+  records: allButRabbit,
+  values: allButRabbit,
+  control: allButRabbit,
+  lists: `${postgres} or in a folder (file:)`,
   backup: 'a queue in a folder (file:)',
-  directory: 'a queue on PostgreSQL (postgres:)',
+  directory: postgres,
+  notices: postgres,
+  transactions: postgres,
 }
 
 /**

@@ -202,14 +202,14 @@ export interface EngineValues {
   /** MUST see each change that was confirmed before the call, in any process. */
   get(group: string, key: string): Promise<EngineValue | undefined>
   /**
-   * Replaces a value if it still has this revision. Resolves to the new revision; to undefined if the value has changed.
+   * Replaces a value if it still has this revision. Resolves to the new revision; to undefined if it has changed.
    * The engine MUST NOT answer undefined because of its own earlier try: it rejects if it cannot tell.
    *
    * @param revision 0 for "there is no value"
    * @param bytes undefined to remove the value; the new revision is then 0
    */
   replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined>
-  /** The values of a group by key, as current as {@link EngineValues.get}, in a time that other groups do not change. */
+  /** The values of a group by key, as current as {@link EngineValues.get}. Other groups do not slow it down. */
   all(group: string): Promise<Map<string, EngineValue>>
 }
 
@@ -277,6 +277,50 @@ export interface EngineDirectory {
   localAddress(): Promise<string | undefined>
 }
 
+/** What has changed in a queue. It only saves time: an engine that misses it finds the changes at its next look. */
+export interface QueueNotice {
+  /** Services that may have jobs. */
+  readonly services: readonly string[]
+  /** Jobs that have a new outcome. */
+  readonly tokens: readonly string[]
+  /** Locks that may be free. */
+  readonly locks: readonly string[]
+  /** Whether a held job was cancelled. */
+  readonly hasCancelled: boolean
+  /** Whether a transaction of this process may have added jobs. It is not sent to other peers. */
+  readonly hasStaged?: boolean
+}
+
+/** For an engine whose server reports no changes. The peers carry its notices: `lib/work/queues/queue-notices.ts`. */
+export interface EngineNotices {
+  /** Identifies this process in the queue. */
+  readonly process: string
+  /** Reports the changes that this process has made. Returns a function that ends that. */
+  listen(listener: (notice: QueueNotice) => void): () => void
+  receive(notice: QueueNotice): void
+  /** The port of a process refuses connections: returns its jobs to the queue. Its locks MUST NOT pass on. */
+  refused(process: string): void
+}
+
+/** A connection to PostgreSQL, such as a `Client` or `PoolClient` of `pg`. */
+export interface DatabaseClient {
+  /** Runs a statement with parameters. */
+  query(text: string, values: unknown[]): Promise<unknown>
+}
+
+/** Jobs in the user's own transactions. */
+export interface EngineTransactions {
+  /**
+   * Stores a job and its blob if and only if the client's transaction commits. Sends its one statement before it
+   * returns, and blocks no other transaction. Resolves to the predecessors that this transaction may not have added.
+   */
+  add(
+    client: DatabaseClient,
+    job: NewJob,
+    blob: { readonly id: string; readonly bytes: Uint8Array } | undefined,
+  ): Promise<string[]>
+}
+
 /** What only some engines can do. An engine has a capability whole or not at all; see `capabilities.ts`. */
 export interface Capabilities {
   readonly locks?: EngineLocks
@@ -286,6 +330,8 @@ export interface Capabilities {
   readonly lists?: EngineLists
   readonly backup?: EngineBackup
   readonly directory?: EngineDirectory
+  readonly notices?: EngineNotices
+  readonly transactions?: EngineTransactions
 }
 
 export type Capability = keyof Capabilities

@@ -9,6 +9,7 @@ import { need } from './capabilities.js'
 import type { Engine, EngineSettings } from './engine.js'
 import { type LockHold, type LockOptions, Locks } from './locks.js'
 import { brokerPlace, folderPlace } from './place.js'
+import { type DatabasePool, isPool, poolUrl, shownUrl } from './postgres/address.js'
 
 /** Options of {@link openQueue}. */
 export interface QueueOptions {
@@ -35,6 +36,8 @@ const engines: readonly {
   readonly scheme: RegExp
   readonly packages: readonly string[]
   readonly open: (url: string, settings: EngineSettings) => Promise<Engine>
+  /** The URL without secrets. By default, only the login is left out. */
+  readonly shown?: (url: string) => string
   readonly place?: (url: string, settings: EngineSettings) => Promise<string> | string
 }[] = [
   {
@@ -42,6 +45,12 @@ const engines: readonly {
     packages: ['lmdb'],
     open: async (url, settings) => (await import('./lmdb/engine.js')).open(pathOf(url), settings),
     place: (url) => folderPlace(pathOf(url)),
+  },
+  {
+    scheme: /^postgres(ql)?:/,
+    packages: ['pg'],
+    open: openPostgres,
+    shown: shownUrl,
   },
   {
     scheme: /^nats:/,
@@ -121,7 +130,7 @@ export class Queue {
    * the copy.
    *
    * @param folder new or empty
-   * @throws TelepathineError by rejection: `ERR_OPTION` for another folder, and for NATS and RabbitMQ, which have tools
+   * @throws TelepathineError by rejection: `ERR_OPTION` for another folder, and for servers, which have tools
    * of their own; `ERR_QUEUE` if the copy cannot be written, or the queue is closed
    */
   async backup(folder: string): Promise<void> {
@@ -177,16 +186,27 @@ export class Queue {
 }
 
 /** Opens a queue whose engine stores its jobs beyond this process; see `openQueue`. */
-export async function openStored(url: string, settings: EngineSettings): Promise<Queue> {
+export async function openStored(url: string | DatabasePool, settings: EngineSettings): Promise<Queue> {
+  if (isPool(url)) return new Queue(poolUrl(url), await openPostgres(url, settings))
   const found = typeof url === 'string' ? engines.find(({ scheme }) => scheme.test(url)) : undefined
-  if (found === undefined) throw refuse('queue url', url, 'file:<folder>, nats://<host>, amqp://<host>, memory:')
+  if (typeof url !== 'string' || found === undefined) {
+    // a URL with a mistake may have a password anywhere behind its scheme
+    const given = typeof url === 'string' && /[@=]/.test(url) ? `${/^[\w+.-]*:\/\//.exec(url)?.[0] ?? ''}…` : url
+    const urls = 'file:<folder>, nats://<host>, amqp://<host>, memory:, postgres://<host>/<database>, or a Pool of pg'
+    throw refuse('queue url', given, urls)
+  }
   try {
-    const queue = new Queue(url.replace(/^(\w+:\/\/)[^/?]*@/, '$1'), await found.open(url, settings))
+    const shown = found.shown?.(url) ?? url.replace(/^(\w+:\/\/)[^/?]*@/, '$1')
+    const queue = new Queue(shown, await found.open(url, settings))
     queue.place = (await found.place?.(url, settings)) ?? ''
     return queue
   } catch (error) {
     throw isMissing(error) ? missing(url, found.packages, error) : error
   }
+}
+
+async function openPostgres(source: string | DatabasePool, settings: EngineSettings): Promise<Engine> {
+  return (await import('./postgres/open.js')).openPostgres(source, settings)
 }
 
 /** The path in a `file:` URL, which may be relative. */

@@ -84,6 +84,7 @@ const enqueueOptions = new OptionReader<EnqueueOptions>([
   'expiresAt',
   'timeout',
   'after',
+  'client',
 ])
 const scheduleOptions = new OptionReader<ScheduleOptions>([
   'id',
@@ -242,7 +243,7 @@ export function enqueueSettings(given: EnqueueOptions, priorityMax: number, wall
   const { key, delay = 0, attempts = 5, backoff = 1_000, priority = 0, expiresAt = Infinity } = options
   const timeoutMs = tolerateDuration('timeout', options.timeout ?? Infinity) || Infinity
   if (priority !== 0 && priorityMax === 0) {
-    throw refuse('priority', priority, '0, as only a queue in a folder (file:) has priorities')
+    throw refuse('priority', priority, '0, as only a queue in a folder (file:) or on PostgreSQL has priorities')
   }
   if (key !== undefined) nameBytes('key', key, 'ERR_OPTION')
   return {
@@ -254,6 +255,7 @@ export function enqueueSettings(given: EnqueueOptions, priorityMax: number, wall
     expiresAt: tolerateMoment('expiresAt', expiresAt, wall, 'ERR_OPTION'),
     timeoutMs: timeoutMs === Infinity ? undefined : Math.ceil(timeoutMs),
     after: options.after === undefined || options.after.length === 0 ? undefined : tokens(options.after),
+    client: options.client,
   }
 }
 

@@ -1,3 +1,4 @@
+import type { DatabaseClient } from '../queue/engine.js'
 import type { Queue } from '../queue/queue.js'
 import type { Policy } from './routing/selection.js'
 import type { StandardSchema } from '../common/standard-schema.js'
@@ -284,6 +285,11 @@ export interface EnqueueOptions {
    * RabbitMQ (`ERR_OPTION`). Only workers later than release 1.0.0 do such jobs.
    */
   after?: readonly string[] | undefined
+  /**
+   * A client of `pg` with an open transaction in the queue's database. The job is stored if and only if that
+   * transaction commits. Only with PostgreSQL (`ERR_OPTION`).
+   */
+  client?: DatabaseClient | undefined
 }
 
 /** Options of {@link Dispatcher.schedule}. */

@@ -7,7 +7,7 @@ import { type Clock, systemClock } from '../time/clock.js'
 
 const log = createDebug('telepathine:stored')
 
-type Kind = 'snapshot' | 'app store' | 'manifest' | 'orders' | 'queue'
+type Kind = 'snapshot' | 'app store' | 'manifest' | 'orders' | 'queue' | 'database'
 
 /** The version of a stored file. */
 interface Format {
@@ -26,6 +26,7 @@ const formats: Readonly<Record<Kind, Format>> = {
   manifest: { format: 1, release: '1.0.0' },
   orders: { format: 1, release: '1.0.0' },
   queue: { format: 1, release: '1.0.0' },
+  database: { format: 1, release: '1.2.0' },
 }
 
 /** The version to write into a file of this kind. */

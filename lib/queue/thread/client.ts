@@ -17,14 +17,18 @@ import type {
   Engine,
   EngineConsumer,
   EngineControl,
+  EngineDirectory,
+  EngineLists,
   EngineLock,
   EngineLocks,
+  EngineNotices,
   EngineRecord,
   EngineRecords,
   EngineValues,
   LockRequest,
   NewJob,
   OutcomeListener,
+  QueueNotice,
 } from '../engine.js'
 import {
   type ArgsOf,
@@ -103,6 +107,9 @@ export class ThreadEngine implements Engine {
   records?: EngineRecords
   values?: EngineValues
   control?: EngineControl
+  lists?: EngineLists
+  directory?: EngineDirectory
+  notices?: EngineNotices
   readonly opened: Promise<void>
   readonly #start: () => Worker
   /** Requests without an answer, by serial; 0 is the opening. Bounded by what the peer requests at a time. */
@@ -112,11 +119,16 @@ export class ThreadEngine implements Engine {
   /** Called when the lock with that serial is lost. */
   readonly #locks = new Map<number, LockRequest['lost']>()
   readonly #cancelListeners = new Set<CancelListener>()
+  readonly #noticeListeners = new Set<(notice: QueueNotice) => void>()
+  /** The peers in the directory, which a new thread has to announce again. */
+  readonly #announced = new Set<string>()
   #worker: Worker
   #mailbox: Mailbox<ThreadRequest>
   /** Deliveries of the current thread, as another one does not know them. */
   #deliveries = new WeakSet<Delivery>()
   #peer: string | undefined
+  /** See {@link EngineNotices.process}. */
+  #process = ''
   #serials = 0
   /** Why requests are rejected; undefined while the thread works. */
   #fault: TelepathineError | undefined
@@ -295,6 +307,7 @@ export class ThreadEngine implements Engine {
     const peer = this.#peer
     // first `join`, which returns the failed thread's jobs to the queue; the consumers do not wait for its answer
     if (peer !== undefined) void this.#persist(worker, () => this.#request('join', peer))
+    for (const name of this.#announced) void this.#persist(worker, () => this.#request('directory.announce', name))
     for (const [endMethod, all] of [
       ['stopConsuming', this.#consumers],
       ['stopWatching', this.#watches],
@@ -365,6 +378,36 @@ export class ThreadEngine implements Engine {
         all: (group) => this.#request('values.all', group),
       }
     }
+    if (capabilities.includes('lists')) {
+      this.lists = {
+        page: (...args) => this.#request('lists.page', ...args),
+        held: (service) => this.#request('lists.held', service),
+      }
+    }
+    if (capabilities.includes('directory')) {
+      this.directory = {
+        announce: (peer) => {
+          this.#announced.add(peer)
+          return this.#request('directory.announce', peer)
+        },
+        peers: () => this.#request('directory.peers'),
+        localAddress: () => this.#request('directory.localAddress'),
+      }
+    }
+    if (capabilities.includes('notices')) {
+      const processOf = (): string => this.#process
+      this.notices = {
+        get process() {
+          return processOf()
+        },
+        listen: (listener) => {
+          this.#noticeListeners.add(listener)
+          return () => void this.#noticeListeners.delete(listener)
+        },
+        receive: (notice) => void this.#request('notices.receive', notice).catch(() => undefined),
+        refused: (process) => void this.#request('notices.refused', process).catch(() => undefined),
+      }
+    }
     if (capabilities.includes('control')) {
       this.control = {
         has: (token) => this.#request('control.has', token),
@@ -393,6 +436,7 @@ export class ThreadEngine implements Engine {
     switch (report.kind) {
       case 'open':
         this.priorityMax = report.priorityMax
+        this.#process = report.process ?? ''
         this.#offer(report.capabilities)
         return this.#settle(0)?.resolve(undefined)
       case 'done':
@@ -414,6 +458,8 @@ export class ThreadEngine implements Engine {
         return void setImmediate(() => {
           for (const listener of this.#cancelListeners) listener(report.delivery)
         })
+      case 'notice':
+        return this.#noticeListeners.forEach((listener) => listener(report.notice))
       case 'lost':
         return this.#locks.get(report.lock)?.(report.why)
       default:

@@ -8,6 +8,8 @@ import type {
   Engine,
   EngineConsumer,
   EngineControl,
+  EngineDirectory,
+  EngineLists,
   EngineLock,
   EngineRecords,
   EngineValues,
@@ -47,7 +49,9 @@ function fail(why: Error): void {
   })
 }
 
-async function openEngine({ kind, url, settings }: ThreadData): Promise<Engine> {
+async function openEngine(data: ThreadData): Promise<Engine> {
+  if (data.kind === 'postgres') return (await import('../postgres/engine.js')).open(data.config, data.settings)
+  const { kind, url, settings } = data
   if (kind === 'jetstream') return (await import('../jetstream/engine.js')).open(url, settings, fail)
   return (await import('../amqp/engine.js')).open(url, settings)
 }
@@ -94,6 +98,8 @@ type Answers = {
 function answersOf(engine: Engine): Answers {
   const records = (): EngineRecords => need(engine, 'records', 'the request')
   const values = (): EngineValues => need(engine, 'values', 'the request')
+  const lists = (): EngineLists => need(engine, 'lists', 'the request')
+  const directory = (): EngineDirectory => need(engine, 'directory', 'the request')
   const control = (): EngineControl => need(engine, 'control', 'the request')
   return {
     join: (args) => engine.join(...args),
@@ -150,6 +156,16 @@ function answersOf(engine: Engine): Answers {
     'values.replace': (args) => values().replace(...args),
     'values.all': (args) => values().all(...args),
 
+    'lists.page': (args) => lists().page(...args),
+    'lists.held': (args) => lists().held(...args),
+
+    'directory.announce': (args) => directory().announce(...args),
+    'directory.peers': () => directory().peers(),
+    'directory.localAddress': () => directory().localAddress(),
+
+    'notices.receive': async (args) => engine.notices?.receive(...args),
+    'notices.refused': async (args) => engine.notices?.refused(...args),
+
     'control.has': (args) => control().has(...args),
     'control.cancel': async (args) => detachedIfAny(await control().cancel(...args)),
     'control.rules': () => control().rules(),
@@ -180,11 +196,13 @@ function encodeError(error: unknown): ThreadError {
 try {
   const engine = await openEngine(workerData as ThreadData)
   engine.control?.onCancel((delivery) => report({ kind: 'cancelled', delivery }))
+  engine.notices?.listen((notice) => report({ kind: 'notice', notice }))
   const answers = answersOf(engine)
   port.on('message', (requests: readonly ThreadRequest[]) => {
     for (const request of requests) void answer(answers, request)
   })
-  report({ kind: 'open', priorityMax: engine.priorityMax, capabilities: capabilitiesOf(engine) })
+  const { priorityMax, notices } = engine
+  report({ kind: 'open', priorityMax, capabilities: capabilitiesOf(engine), process: notices?.process })
 } catch (error) {
   report({ kind: 'failed', serial: 0, error: encodeError(error) })
 }

@@ -5,17 +5,19 @@ import type {
   Delivery,
   Engine,
   EngineControl,
+  EngineDirectory,
+  EngineLists,
+  EngineNotices,
   EngineRecords,
   EngineSettings,
   EngineValues,
+  QueueNotice,
 } from '../engine.js'
 
 /** The `workerData` of the thread. */
-export interface ThreadData {
-  readonly kind: 'jetstream' | 'amqp'
-  readonly url: string
-  readonly settings: EngineSettings
-}
+export type ThreadData =
+  | { readonly kind: 'jetstream' | 'amqp'; readonly url: string; readonly settings: EngineSettings }
+  | { readonly kind: 'postgres'; readonly config: object; readonly settings: EngineSettings }
 
 /** An argument as it goes to the thread, which knows a delivery by its id. */
 type Sent<Args> = { [At in keyof Args]: Args[At] extends Delivery ? number : Args[At] }
@@ -44,6 +46,9 @@ type ThreadCalls = CallsOf<Omit<Engine, Capability | keyof CallbackMethods | 'pr
   CallsOf<CallbackMethods> &
   CallsOf<EngineValues, 'values.'> &
   CallsOf<Required<EngineRecords>, 'records.'> &
+  CallsOf<EngineLists, 'lists.'> &
+  CallsOf<EngineDirectory, 'directory.'> &
+  CallsOf<Pick<EngineNotices, 'receive' | 'refused'>, 'notices.'> &
   CallsOf<Omit<EngineControl, 'onCancel'>, 'control.'>
 
 export type ThreadMethod = keyof ThreadCalls
@@ -58,12 +63,18 @@ export interface ThreadRequest<Method extends ThreadMethod = ThreadMethod> {
 
 /** What the thread reports. `consumer`, `watch` and `lock` are the serials of the requests that began them. */
 export type ThreadReport =
-  | { readonly kind: 'open'; readonly priorityMax: number; readonly capabilities: readonly Capability[] }
+  | {
+      readonly kind: 'open'
+      readonly priorityMax: number
+      readonly capabilities: readonly Capability[]
+      readonly process?: string | undefined
+    }
   | { readonly kind: 'done'; readonly serial: number; readonly result: unknown }
   | { readonly kind: 'failed'; readonly serial: number; readonly error: ThreadError }
   | { readonly kind: 'deliver'; readonly consumer: number; readonly delivery: Delivery }
   | { readonly kind: 'outcome'; readonly watch: number; readonly outcome: Uint8Array | undefined }
   | { readonly kind: 'cancelled'; readonly delivery: Pick<Delivery, 'id' | 'token'> }
+  | { readonly kind: 'notice'; readonly notice: QueueNotice }
   | { readonly kind: 'lost'; readonly lock: number; readonly why: string }
 
 export interface ThreadError {

@@ -12,6 +12,7 @@ import { nameBytes } from '../options.js'
 import { QueueHealth } from '../queues/queue-health.js'
 import { QueueIdentity } from '../queues/queue-identity.js'
 import { QueueListing } from '../queues/queue-listing.js'
+import { QueueNotices } from '../queues/queue-notices.js'
 import type { Roster } from '../routing/roster.js'
 import type { HandlerRunner } from '../server/runner.js'
 import { Scheduler } from '../schedules/scheduler.js'
@@ -56,6 +57,7 @@ export class DurableJobs {
   readonly #identity: QueueIdentity
   readonly #health: QueueHealth
   readonly #listing: QueueListing | undefined
+  readonly #endNotices: (() => void) | undefined
   readonly #leaveQueue: () => void
 
   constructor({ port, runner, roster, queue, maxPayloadBytes, stacks }: DurableParts) {
@@ -78,6 +80,7 @@ export class DurableJobs {
     this.scheduler = new Scheduler({ port, engine, identity: this.#identity })
     this.leaders = new Leaders(port, queue, this.#identity)
     this.#listing = engine.directory && new QueueListing(port, engine.directory)
+    this.#endNotices = engine.notices && QueueNotices.connect(port, engine.notices)
     if (port.isRunning) this.scheduler.start()
     this.#leaveQueue = queue.use((why) => this.#end(why))
   }
@@ -147,6 +150,7 @@ export class DurableJobs {
     this.#identity.end()
     this.#health.end()
     this.#listing?.end()
+    this.#endNotices?.()
     this.#leaveQueue()
     this.cancellations.end()
     this.outcomes.stop(undefined, why)

@@ -24,7 +24,8 @@ export async function listJobs(
   nameBytes('name', service, 'ERR_KEY')
   const { state, limit, from, details } = jobsSettings(options)
   if (state !== 'running') {
-    if (engine.lists === undefined) throw refuse('state', state, 'running, unless the queue is in a folder (file:)')
+    if (engine.lists === undefined)
+      throw refuse('state', state, 'running, unless the queue is in a folder (file:) or on PostgreSQL')
     const { jobs, next } = await engine.lists.page(service, state, limit, from)
     return { jobs: jobs.map((job) => infoOf(job, details)), next }
   }

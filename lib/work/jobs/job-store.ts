@@ -101,6 +101,15 @@ export class JobStore {
     return { form, bytes: new Uint8Array(0), blob }
   }
 
+  /** Prepares an input like {@link JobStore.put}, but leaves it to the caller to store the blob. */
+  prepare(value: unknown): { readonly input: StoredValue; readonly blob?: { id: string; bytes: Uint8Array } } {
+    const form = formOf(value)
+    const bytes = ownBytes(encodePayload(value, form, this.#maxPayloadBytes))
+    if (bytes.length <= inlineBytesMax) return { input: { form, bytes, blob: undefined } }
+    const id = newToken(this.#port.clock.wall(), this.engine.random)
+    return { input: { form, bytes: new Uint8Array(0), blob: id }, blob: { id, bytes } }
+  }
+
   /** Deletes the blob of a value whose record is gone. */
   dropBlob({ blob }: StoredValue): void {
     if (blob === undefined) return

@@ -1,6 +1,6 @@
 import { CallTrace } from '../tracing.js'
 import type { EnqueueOptions } from '../types.js'
-import { encodeJob, type JobRecord } from './job.js'
+import { encodeJob, type JobRecord, type StoredValue } from './job.js'
 import { keyedToken, newToken } from './token.js'
 import type { JobStore } from './job-store.js'
 import { OutcomeCounts } from '../stats.js'
@@ -10,7 +10,10 @@ import { TelepathineError } from '../../common/errors.js'
 import { describe } from '../../common/arguments.js'
 import { enqueueSettings, nameBytes } from '../options.js'
 import { need } from '../../queue/capabilities.js'
+import type { DatabaseClient, NewJob } from '../../queue/engine.js'
 import { warnOnce } from '../../common/warnings.js'
+
+type Settings = ReturnType<typeof enqueueSettings>
 
 /** Enqueues jobs: checks the options, stores the input, and adds the record to the queue. */
 export class Producer {
@@ -42,38 +45,55 @@ export class Producer {
     } catch (error) {
       const code = error instanceof TelepathineError ? error.code : 'ERR_QUEUE'
       this.enqueued.add(name, code)
-      if (code === 'ERR_QUEUE') this.#health.failed(error)
+      // the user's transaction may have failed for reasons of its own
+      if (code === 'ERR_QUEUE' && settings.client === undefined) this.#health.failed(error)
       throw error
     }
   }
 
-  async #add(
-    service: string,
-    value: unknown,
-    settings: ReturnType<typeof enqueueSettings>,
-    trace: Uint8Array | undefined,
-  ): Promise<string> {
-    const { name: from, clock } = this.#port
-    const { key, delayMs, priority, attempts, backoffMs, expiresAt, timeoutMs, after } = settings
+  async #add(service: string, value: unknown, settings: Settings, trace: Uint8Array | undefined): Promise<string> {
+    const { after, client } = settings
+    if (client !== undefined) return this.#addInTransaction(client, service, value, settings, trace)
     if (after !== undefined) await this.#warnOfUnknown(service, after)
     const stored = this.#store.put(value, 'input')
     const input = stored instanceof Promise ? await stored : stored
+    const job = this.#newJob(service, input, settings, trace)
+    // keep the blob after an error, as the job may be stored all the same
+    if ((await this.#store.engine.add(job)) === 'dropped') this.#store.dropBlob(input)
+    return job.token
+  }
+
+  /** Nothing is awaited before the statement, so it precedes a commit that the caller sends without waiting. */
+  async #addInTransaction(
+    client: DatabaseClient,
+    service: string,
+    value: unknown,
+    settings: Settings,
+    trace: Uint8Array | undefined,
+  ): Promise<string> {
+    const transactions = need(this.#store.engine, 'transactions', 'client')
+    const { input, blob } = this.#store.prepare(value)
+    const job = this.#newJob(service, input, settings, trace)
+    const others = await transactions.add(client, job, blob)
+    // the job is added, so a queue that fails only costs the warning
+    if (others.length > 0) this.#warnOfUnknown(service, others).catch(() => undefined)
+    return job.token
+  }
+
+  #newJob(service: string, input: StoredValue, settings: Settings, trace: Uint8Array | undefined): NewJob {
+    const { name: from, clock } = this.#port
+    const { key, delayMs, priority, attempts, backoffMs, expiresAt, timeoutMs, after } = settings
     const enqueuedAt = clock.wall()
     const job: JobRecord = { from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, input, timeoutMs, after }
-    const token = key === undefined ? newToken(enqueuedAt, this.#store.engine.random) : keyedToken(service, key)
-    const isKeyed = key !== undefined
-    const added = await this.#store.engine.add({
-      token,
+    return {
+      token: key === undefined ? newToken(enqueuedAt, this.#store.engine.random) : keyedToken(service, key),
       service,
       bytes: encodeJob(job),
       delayMs,
       priority,
-      isKeyed,
+      isKeyed: key !== undefined,
       after: after && { tokens: after, expiresAt },
-    })
-    // keep the blob after an error, as the job may be stored all the same
-    if (added === 'dropped') this.#store.dropBlob(input)
-    return token
+    }
   }
 
   async #warnOfUnknown(service: string, tokens: readonly string[]): Promise<void> {

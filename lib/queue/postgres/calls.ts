@@ -1,0 +1,83 @@
+import { bytesMax, rowsMax } from './sql/define.js'
+
+/** A call of the engine that waits for its statement. */
+export interface Call<Item, Result> {
+  readonly item: Item
+  readonly bytes: number
+  readonly resolve: (result: Result) => void
+  readonly reject: (error: unknown) => void
+}
+
+/** Calls that will share a statement. Bounded by what the callers request at a time. */
+export class Calls<Item, Result> {
+  #waiting: Call<Item, Result>[] = []
+
+  get isEmpty(): boolean {
+    return this.#waiting.length === 0
+  }
+
+  add(item: Item, bytes = 0): Promise<Result> {
+    return new Promise((resolve, reject) => this.#waiting.push({ item, bytes, resolve, reject }))
+  }
+
+  /**
+   * Removes the oldest calls, as many as fit into a statement.
+   *
+   * @param keyOf of calls with the same key, all but the first stay for a later statement
+   */
+  take(keyOf?: (item: Item) => string): Call<Item, Result>[] {
+    const taken: Call<Item, Result>[] = []
+    const skipped: Call<Item, Result>[] = []
+    const keys = new Set<string | undefined>()
+    let bytes = 0
+    for (const call of this.#waiting) {
+      if (taken.length + skipped.length === rowsMax || bytes >= bytesMax) break
+      const isRepeated = keyOf !== undefined && keys.size === keys.add(keyOf(call.item)).size
+      if (isRepeated) skipped.push(call)
+      else taken.push(call)
+      bytes += call.bytes
+    }
+    this.#waiting.splice(0, taken.length + skipped.length, ...skipped)
+    return taken
+  }
+
+  /** Returns calls that a statement has not answered. */
+  putBack(calls: readonly Call<Item, Result>[]): void {
+    this.#waiting.unshift(...calls)
+  }
+
+  /** Rejects the calls of a failed statement, and those that wait: they would wait for one more time limit. */
+  fail(taken: readonly Call<Item, Result>[], error: unknown): void {
+    for (const { reject } of [...taken, ...this.#waiting.splice(0)]) reject(error)
+  }
+}
+
+/**
+ * Makes a function whose calls share statements, one statement at a time.
+ *
+ * @param run resolves to the results of the first items, at least one
+ */
+export function batched<Item, Result>(
+  run: (items: Item[]) => Promise<Result[]>,
+): (item: Item, bytes?: number) => Promise<Result> {
+  const calls = new Calls<Item, Result>()
+  let isRunning = false
+  const runAll = async (): Promise<void> => {
+    while (!calls.isEmpty) {
+      const taken = calls.take()
+      try {
+        const results = await run(taken.map(({ item }) => item))
+        results.forEach((result, at) => taken[at]?.resolve(result))
+        calls.putBack(taken.slice(results.length))
+      } catch (error) {
+        calls.fail(taken, error)
+      }
+    }
+    isRunning = false
+  }
+  return (item, bytes) => {
+    if (!isRunning) setImmediate(() => void runAll())
+    isRunning = true
+    return calls.add(item, bytes)
+  }
+}

@@ -1,0 +1,218 @@
+import { deferred } from '../../common/async/wait.js'
+import { TelepathineError } from '../../common/errors.js'
+import { systemClock } from '../../common/time/clock.js'
+import type { CancelListener, Delivery, EngineConsumer, Readiness } from '../engine.js'
+import { type Call, Calls } from './calls.js'
+import { lookMs, type StepPart, type Steps } from './steps.js'
+import { bytesOf, type Change, type DeliveryKey, type Hex, type StepArguments, type StepEvents, toHex } from './wire.js'
+
+interface Consumer {
+  readonly name: string
+  readonly service: Hex
+  readonly concurrency: number
+  readonly deliver: (delivery: Delivery) => void
+  /** Its jobs, and those that a stopped consumer of its service still holds. */
+  readonly held: Set<HeldJob>
+  /** Parked jobs that have used a start of a rate limit. Further jobs would all begin at once, when there are slots. */
+  readonly pacedParked: Set<HeldJob>
+  isStopped: boolean
+  cancelTimer?: () => void
+}
+
+interface HeldJob {
+  /** Of the delivery. */
+  readonly id: number
+  readonly key: DeliveryKey
+  consumer: Consumer
+  isPaced: boolean
+}
+
+interface HeldChange {
+  readonly job: HeldJob
+  readonly change: Change
+}
+
+/** Undefined if the job is not held any more, and for changes without an answer. */
+type Answer = Readiness | undefined
+
+/** The consumers of this process and the jobs that they hold. A step that settles jobs takes others in their place. */
+export class Consumers implements StepPart {
+  readonly cancelListeners = new Set<CancelListener>()
+  readonly #steps: Steps
+  readonly #byService = new Map<Hex, Set<Consumer>>()
+  /** Consumers for which the database may have jobs. */
+  readonly #woken = new Set<Consumer>()
+  /** By the id of the delivery. */
+  readonly #held = new Map<number, HeldJob>()
+  readonly #changes = new Calls<HeldChange, Answer>()
+  #sent: readonly Call<HeldChange, Answer>[] = []
+  /** Resolves when the step under way has delivered its jobs. */
+  #taking = deferred()
+  #ids = 0
+
+  constructor(steps: Steps) {
+    this.#steps = steps
+    this.#taking.resolve()
+  }
+
+  get isDue(): boolean {
+    return !this.#changes.isEmpty || [...this.#woken].some((consumer) => roomOf(consumer) > 0)
+  }
+
+  add(name: string, concurrency: number, deliver: (delivery: Delivery) => void): EngineConsumer {
+    const service = toHex(name)
+    const consumer: Consumer = {
+      name,
+      service,
+      concurrency,
+      deliver,
+      held: new Set(),
+      pacedParked: new Set(),
+      isStopped: false,
+    }
+    for (const job of this.#held.values()) {
+      if (job.consumer.service !== service || !job.consumer.isStopped) continue
+      job.consumer = consumer
+      consumer.held.add(job)
+    }
+    this.#byService.set(service, (this.#byService.get(service) ?? new Set()).add(consumer))
+    this.#wake(consumer)
+    return { stop: () => this.#stop(consumer) }
+  }
+
+  stopAll(): void {
+    for (const consumer of this.#all()) void this.#stop(consumer)
+  }
+
+  /** A service may have jobs. */
+  wake(service: Hex): void {
+    for (const consumer of this.#byService.get(service) ?? []) this.#wake(consumer)
+  }
+
+  wakeAll(): void {
+    for (const consumer of this.#all()) this.#wake(consumer)
+  }
+
+  /** Changes a held job. Does nothing if its delivery has ended. */
+  async change({ id }: Delivery, change: Change): Promise<Answer> {
+    const job = this.#held.get(id)
+    if (job === undefined) return undefined
+    if (change.kind === 'park' && job.isPaced) job.consumer.pacedParked.add(job)
+    this.#steps.request()
+    return this.#changes.add({ job, change }, 'outcome' in change ? change.outcome.length / 2 : 0)
+  }
+
+  /** Whether a delivery has used a start of a rate limit. True only once. */
+  unpace({ id }: Delivery): boolean {
+    const job = this.#held.get(id)
+    const wasPaced = job?.isPaced === true
+    if (job !== undefined) job.isPaced = false
+    return wasPaced
+  }
+
+  contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void {
+    const sent = (this.#sent = this.#changes.take(({ job }) => job.key.token))
+    if (sent.length > 0) args.changes = sent.map(({ item: { job, change } }) => ({ ...job.key, ...change }))
+    if (isLook) args.held = [...this.#held.values()].map(({ key }) => key.token)
+
+    const freed = new Map<Consumer, number>()
+    for (const { job, change } of sent.map(({ item }) => item)) {
+      if (isEnding(change) && this.#held.has(job.id)) freed.set(job.consumer, (freed.get(job.consumer) ?? 0) + 1)
+    }
+    const countOf = (consumer: Consumer): number => roomOf(consumer) + (freed.get(consumer) ?? 0)
+    const takers = [...this.#woken].filter((consumer) => countOf(consumer) > 0)
+    for (const consumer of takers) this.#woken.delete(consumer)
+    if (takers.length > 0) {
+      args.wants = takers.map((consumer, at) => ({ at, service: consumer.service, count: countOf(consumer) }))
+      this.#taking = deferred()
+    }
+    return (events) => {
+      this.#answer(events)
+      this.#deliver(takers, events)
+      this.#taking.resolve()
+      this.#reportCancelled(events)
+    }
+  }
+
+  failed(error: unknown): void {
+    this.#changes.fail(this.#sent, error)
+    this.#taking.resolve()
+    for (const consumer of this.#all()) this.#woken.add(consumer)
+  }
+
+  #answer({ answer = [] }: StepEvents): void {
+    const answers = new Map(answer)
+    for (const { item, resolve, reject } of this.#sent) {
+      const { job, change } = item
+      const given = answers.get(job.key.token)
+      const isOver =
+        isEnding(change) || (change.kind !== 'park' && change.kind !== 'begin' && (given ?? 'waits') === 'waits')
+      if (isOver) this.#held.delete(job.id)
+      if (isOver) job.consumer.held.delete(job)
+      if (change.kind !== 'park') job.consumer.pacedParked.delete(job)
+      // the dispatcher must not remove the blob of a dead letter
+      if (given === 'dead') reject(new TelepathineError('ERR_PEER_LOST', `${job.key.token} has become a dead letter`))
+      else resolve(given)
+    }
+  }
+
+  #deliver(takers: readonly Consumer[], { job: jobs = [], later = [], ready = [] }: StepEvents): void {
+    // the takers have looked after all that this step made ready
+    const served = new Set(takers)
+    for (const [service] of ready) {
+      for (const consumer of this.#byService.get(service) ?? []) if (!served.has(consumer)) this.#woken.add(consumer)
+    }
+    const pauses = new Map<number, number>()
+    for (const [at, ms] of later) pauses.set(at, Math.min(ms, pauses.get(at) ?? ms))
+    // those that got no jobs come first in the next step
+    const fed = new Set(jobs.map(([at]) => at))
+    for (const [at, ms] of [...pauses].sort(([one], [other]) => Number(fed.has(one)) - Number(fed.has(other)))) {
+      const consumer = takers[at] as Consumer
+      consumer.cancelTimer?.()
+      if (ms === 0) this.#wake(consumer)
+      else if (ms < 2 * lookMs) consumer.cancelTimer = systemClock.after(ms, () => this.#wake(consumer))
+    }
+    for (const [at, token, id, turn, attempt, isDoubtful, isPaced, hex] of jobs) {
+      const consumer = takers[at] as Consumer
+      const job = { id: ++this.#ids, key: { token, id, turn }, consumer, isPaced }
+      this.#held.set(job.id, job)
+      consumer.held.add(job)
+      consumer.deliver({ id: job.id, token, service: consumer.name, bytes: bytesOf(hex), attempt, isDoubtful, isPaced })
+    }
+  }
+
+  #reportCancelled({ cancelled }: StepEvents): void {
+    if (cancelled === undefined) return
+    const jobIds = new Set(cancelled.map(([, id]) => id))
+    for (const { id, key } of this.#held.values()) {
+      if (jobIds.has(key.id)) for (const listener of this.cancelListeners) listener({ id, token: key.token })
+    }
+  }
+
+  #wake(consumer: Consumer): void {
+    if (consumer.isStopped) return
+    this.#woken.add(consumer)
+    if (roomOf(consumer) > 0) this.#steps.request()
+  }
+
+  #stop(consumer: Consumer): Promise<void> {
+    const others = this.#byService.get(consumer.service)
+    consumer.isStopped = true
+    consumer.cancelTimer?.()
+    this.#woken.delete(consumer)
+    if (others?.delete(consumer) === true && others.size === 0) this.#byService.delete(consumer.service)
+    return this.#taking.promise
+  }
+
+  #all(): Consumer[] {
+    return [...this.#byService.values()].flatMap((consumers) => [...consumers])
+  }
+}
+
+function roomOf({ concurrency, held, pacedParked }: Consumer): number {
+  return pacedParked.size > 0 ? -Infinity : Math.min(concurrency, Number.MAX_SAFE_INTEGER) - held.size
+}
+
+function isEnding({ kind }: Change): boolean {
+  return kind === 'finish' || kind === 'bury' || kind === 'requeue'
+}

@@ -1,0 +1,103 @@
+import type { Socket } from 'node:net'
+import type { Pool, PoolClient, QueryArrayResult } from 'pg'
+import { aliveTimers } from '../../common/async/timers.js'
+import { within } from '../../common/async/wait.js'
+import { TelepathineError } from '../../common/errors.js'
+import { codeOf, messageOf } from '../../common/thrown.js'
+import { callOf } from './wire.js'
+
+/** Time that a statement has, with the wait for its connection. */
+export const statementMs = 5_000
+/** Time of a statement whose result has no fixed size. */
+export const longStatementMs = 30_000
+/** A statement has another millisecond for this many bytes of arguments. */
+const bytesPerMs = 1_000
+
+const deadlock = '40P01'
+const serializationFailure = '40001'
+/** The second setting frees the rows of a process that stands still before its commit. */
+const begin = `begin isolation level read committed; set local idle_in_transaction_session_timeout = ${statementMs}`
+
+const ignore = (): void => undefined
+
+export interface CallOptions {
+  readonly payload?: Uint8Array | undefined
+  readonly limitMs?: number
+}
+
+/** Runs statements on a pool within a time limit. Every failure is `ERR_QUEUE`. */
+export class Database {
+  /** Whether transactions have a stricter isolation by default. The functions need `read committed`. */
+  isStrict = false
+  readonly #pool: Pool
+  readonly #schema: string
+
+  constructor(pool: Pool, schema: string) {
+    this.#pool = pool
+    this.#schema = schema
+  }
+
+  /** Calls a function of the schema, and resolves to its rows. */
+  async call<Row>(name: string, args: unknown, { payload, limitMs = statementMs }: CallOptions = {}): Promise<Row[]> {
+    const json = JSON.stringify(args)
+    const values = [json, payload && Buffer.from(payload.buffer, payload.byteOffset, payload.length)]
+    const run = async (client: PoolClient): Promise<QueryArrayResult<[string]>> => {
+      const { isStrict } = this
+      if (isStrict) await client.query(begin)
+      try {
+        const result = await client.query<[string]>({ text: callOf(this.#schema, name), values, rowMode: 'array' })
+        if (isStrict) await client.query('commit')
+        return result
+      } catch (error) {
+        // both have rolled the statement back
+        if (codeOf(error) === serializationFailure && !isStrict) this.isStrict = true
+        else if (codeOf(error) !== deadlock) throw error
+        if (isStrict) await client.query('rollback')
+        return run(client)
+      }
+    }
+    const { rows } = await this.use(limitMs + (json.length + (payload?.length ?? 0)) / bytesPerMs, run)
+    return rows.map(([text]) => JSON.parse(text) as Row)
+  }
+
+  localAddress(): Promise<string | undefined> {
+    return this.use(statementMs, async (client) => {
+      return (client as unknown as { readonly connection?: { readonly stream: Partial<Socket> } }).connection?.stream
+        .localAddress
+    })
+  }
+
+  /** Lends a connection. Any failure closes it: after a failover, only a new one finds the new primary. */
+  async use<T>(limitMs: number, act: (client: PoolClient) => Promise<T>): Promise<T> {
+    let client: PoolClient | undefined
+    let isOver = false
+    const run = async (): Promise<[T] | undefined> => {
+      const connected = await this.#pool.connect()
+      if (isOver) {
+        connected.release()
+        return undefined
+      }
+      // a connection that breaks emits an error besides rejecting its statement
+      client = connected.on('error', ignore)
+      return [await act(client)]
+    }
+    try {
+      const done = await within(aliveTimers, limitMs, run())
+      if (done === undefined) throw new Error(`no answer within ${Math.round(limitMs / 1_000)} s`)
+      client?.off('error', ignore).release()
+      return done[0]
+    } catch (error) {
+      client?.release(true)
+      throw queueError(error)
+    } finally {
+      isOver = true
+    }
+  }
+}
+
+/** The error of a failed statement. A host with several addresses fails with an error for each, and no message. */
+export function queueError(cause: unknown): TelepathineError {
+  if (cause instanceof TelepathineError) return cause
+  const message = cause instanceof AggregateError ? cause.errors.map(messageOf).join(', ') : messageOf(cause)
+  return new TelepathineError('ERR_QUEUE', `PostgreSQL: ${message}`, { cause })
+}

@@ -1,0 +1,371 @@
+/**
+ * The engine for PostgreSQL. Its connections have no state, so a pooler in transaction mode may stand between.
+ *
+ * - `schema.ts` and `sql/` have the tables and the functions that change them; `wire.ts` has their arguments
+ * - `steps.ts` sends the work of `additions.ts`, `consumers.ts`, `outcomes.ts` and `locks.ts` in one statement
+ * - `entries.ts` has values and records, `lists.ts` the lists and counts
+ * - `open.ts` chooses the thread, and `transactions.ts` adds jobs in the user's transactions
+ */
+import type { Pool, PoolConfig } from 'pg'
+import { aliveTimers } from '../../common/async/timers.js'
+import { settledWithin } from '../../common/async/wait.js'
+import { createDebug } from '../../common/debug.js'
+import { TelepathineError } from '../../common/errors.js'
+import { nextAttempt } from '../attempts.js'
+import type {
+  AddResult,
+  Counting,
+  DeadLetter,
+  Delivery,
+  Depth,
+  DiscardResult,
+  Engine,
+  EngineConsumer,
+  EngineControl,
+  EngineDirectory,
+  EngineLists,
+  EngineLocks,
+  EngineNotices,
+  EngineRecords,
+  EngineSettings,
+  EngineValues,
+  NewJob,
+  OutcomeListener,
+  QueueNotice,
+  Readiness,
+  RuleChange,
+  Rules,
+} from '../engine.js'
+import { isSuccess } from '../predecessors.js'
+import { startWatch } from '../watch.js'
+import { Additions } from './additions.js'
+import { batched } from './calls.js'
+import { Consumers } from './consumers.js'
+import { Database, longStatementMs, statementMs } from './database.js'
+import { entriesOf } from './entries.js'
+import { depthsOf, listsOf } from './lists.js'
+import { Locks } from './locks.js'
+import { Outcomes } from './outcomes.js'
+import { setUp } from './setup.js'
+import { Steps } from './steps.js'
+import { bytesOf, eventsOf, type Hex, priorityMax, schemaOf, type StepEvents, textOf, toHex } from './wire.js'
+
+const log = createDebug('telepathine:queue')
+
+/** Steps have a pool of their own, so that no long statement delays the lease. */
+export interface Pools {
+  readonly forSteps: Pool
+  readonly forOthers: Pool
+  end(): Promise<void>
+}
+
+/** Opens an engine with up to three connections of its own. */
+export async function open(config: PoolConfig, settings: EngineSettings): Promise<PostgresEngine> {
+  const { default: pg } = await import('pg')
+  const own = { fallback_application_name: 'telepathine', connectionTimeoutMillis: statementMs, keepAlive: true }
+  // an idle connection that breaks is replaced by the next statement
+  const poolOf = (max: number): Pool =>
+    new pg.Pool({ ...config, ...own, max }).on('error', ({ message }) => log(message))
+  const [forSteps, forOthers] = [poolOf(1), poolOf(2)]
+  const end = (): Promise<void> => settledWithin(aliveTimers, statementMs, [forSteps.end(), forOthers.end()])
+  return PostgresEngine.open({ forSteps, forOthers, end }, settings)
+}
+
+export class PostgresEngine implements Engine {
+  readonly priorityMax = priorityMax
+  readonly locks: EngineLocks = { lock: async (request) => this.#ifOpen(this.#locks).lock(request) }
+  readonly records: EngineRecords
+  readonly values: EngineValues
+  readonly lists: EngineLists
+  readonly control: EngineControl = {
+    has: (token) => this.#has(token),
+    cancel: (token, outcome) => this.#abort(token, outcome, false),
+    onCancel: (listener) => {
+      this.#consumers.cancelListeners.add(listener)
+      return () => void this.#consumers.cancelListeners.delete(listener)
+    },
+    rules: () => this.#rules(),
+    setRule: (service, change) => this.#setRule(service, change),
+    park: async (delivery) => void (await this.#ifOpen(this.#consumers).change(delivery, { kind: 'park' })),
+    begin: (delivery) => this.#begin(delivery),
+    refund: async (delivery) => (this.#consumers.unpace(delivery) ? this.#refund(delivery.service) : undefined),
+    readiness: (delivery) => this.#readiness(delivery),
+  }
+  readonly directory: EngineDirectory = {
+    announce: (peer) => this.#announce(peer),
+    peers: () => this.#call('peers', {}),
+    localAddress: async () => this.#ifOpen(this.#database).localAddress(),
+  }
+  readonly notices: EngineNotices
+  readonly #pools: Pools
+  readonly #keepMs: number
+  readonly #database: Database
+  readonly #stepDatabase: Database
+  readonly #steps: Steps
+  readonly #additions = new Additions()
+  readonly #consumers: Consumers
+  readonly #outcomes: Outcomes
+  readonly #locks: Locks
+  readonly #listeners = new Set<(notice: QueueNotice) => void>()
+  /** Calls besides steps that are under way. */
+  readonly #calls = new Set<Promise<unknown>>()
+  readonly #joined = new Set<string>()
+  #closed: Promise<void> | undefined
+
+  static async open(pools: Pools, settings: EngineSettings): Promise<PostgresEngine> {
+    try {
+      const schema = schemaOf(settings.name)
+      const [forSteps, forOthers] = [new Database(pools.forSteps, schema), new Database(pools.forOthers, schema)]
+      const isStrict = await forSteps.use(2 * statementMs, (client) => setUp(client, settings.name))
+      forSteps.isStrict = forOthers.isStrict = isStrict
+      const engine = new PostgresEngine(pools, forSteps, forOthers, settings.keepMs)
+      await engine
+        .#announce(undefined)
+        .catch((error: unknown) => engine.#steps.close().then(() => Promise.reject(error)))
+      engine.#steps.start()
+      return engine
+    } catch (error) {
+      await pools.end()
+      throw error
+    }
+  }
+
+  private constructor(pools: Pools, forSteps: Database, forOthers: Database, keepMs: number) {
+    const steps = new Steps({
+      database: forSteps,
+      keepMs,
+      tick: () => {
+        this.#consumers.wakeAll()
+        this.#outcomes.wakeAll()
+      },
+      stepped: (events) => this.#publish(events),
+      expired: (process) => this.#evict(process, 'expired'),
+      endangered: () => this.#locks.loseAll('the lease of the lock could not be renewed'),
+    })
+    this.#pools = pools
+    this.#keepMs = keepMs
+    this.#database = forOthers
+    this.#stepDatabase = forSteps
+    this.#steps = steps
+    this.#consumers = new Consumers(steps)
+    this.#outcomes = new Outcomes(steps)
+    this.#locks = new Locks(steps)
+    steps.parts.push(this.#additions, this.#consumers, this.#outcomes, this.#locks)
+    const { records, values } = entriesOf(this.#call, () => steps.request())
+    this.records = records
+    this.values = values
+    this.lists = listsOf(this.#call)
+    this.notices = {
+      process: steps.process,
+      listen: (listener) => {
+        this.#listeners.add(listener)
+        return () => void this.#listeners.delete(listener)
+      },
+      receive: (notice) => this.#receive(notice),
+      refused: (process) => void (process !== steps.process && this.#evict(process, 'refused')),
+    }
+  }
+
+  async join(peer: string): Promise<void> {
+    if (!this.#joined.has(peer)) await this.#announce(peer)
+    this.#joined.add(peer)
+  }
+
+  async add(job: NewJob): Promise<AddResult> {
+    this.#ifOpen(this.#steps).request()
+    // a consumer of this process takes the job in the same step
+    this.#consumers.wake(toHex(job.service))
+    return this.#additions.add(job)
+  }
+
+  async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
+    return this.#ifOpen(this.#consumers).add(service, concurrency, deliver)
+  }
+
+  async isCurrent(delivery: Delivery): Promise<boolean> {
+    return (await this.#ifOpen(this.#consumers).change(delivery, { kind: 'verify' })) !== undefined
+  }
+
+  async finish(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    const change = { kind: 'finish', outcome: toHex(outcome), is_success: isSuccess(outcome) } as const
+    await this.#ifOpen(this.#consumers).change(delivery, change)
+  }
+
+  async requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void> {
+    const attempt = nextAttempt(delivery.attempt, counting === 'counted')
+    await this.#ifOpen(this.#consumers).change(delivery, { kind: 'requeue', attempt, delay: Math.ceil(delayMs) })
+  }
+
+  async bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
+    await this.#ifOpen(this.#consumers).change(delivery, { kind: 'bury', outcome: toHex(outcome) })
+  }
+
+  async outcome(token: string): Promise<Uint8Array | undefined> {
+    return this.#ifOpen(this.#outcomes).read(token)
+  }
+
+  async watch(token: string, listener: OutcomeListener): Promise<() => void> {
+    return startWatch(this.#ifOpen(this.#outcomes).watch(token, listener), this.#outcomes.read(token), listener)
+  }
+
+  async dead(service: string, limit: number): Promise<DeadLetter[]> {
+    const { jobs } = await this.lists.page(service, 'dead', Math.min(limit, 2 ** 30), undefined)
+    return jobs.map(({ token, bytes, outcome }) => ({ token, service, bytes, outcome: outcome as Uint8Array }))
+  }
+
+  async revive(token: string): Promise<boolean> {
+    return (await this.#change('revive', { token })).ready !== undefined
+  }
+
+  async discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
+    const bytes = await this.#abort(token, outcome, true)
+    return bytes === undefined ? { kind: 'missing' } : { kind: 'discarded', bytes }
+  }
+
+  depths(): Promise<Depth[]> {
+    return this.#depths(undefined)
+  }
+
+  async putBlob(id: string, payload: Uint8Array, expires: boolean): Promise<void> {
+    await this.#call('put_blob', { id, keep: expires ? this.#keepMs : undefined }, { payload })
+  }
+
+  async blob(id: string): Promise<Uint8Array | undefined> {
+    const pieces = await this.#call<Hex>('blob', { id }, { limitMs: longStatementMs })
+    return pieces.length === 0 ? undefined : Buffer.concat(pieces.map(bytesOf))
+  }
+
+  async dropBlob(id: string): Promise<void> {
+    await this.#call('put_blob', { id })
+  }
+
+  lost(): void {
+    // a peer that is only silent may be blocked: it keeps its jobs until its port refuses or its lease ends
+  }
+
+  close(): Promise<void> {
+    return (this.#closed ??= this.#close())
+  }
+
+  async #close(): Promise<void> {
+    this.#consumers.stopAll()
+    this.#locks.close(closedError())
+    await Promise.all([this.#steps.close(), settledWithin(aliveTimers, statementMs, [...this.#calls])])
+    // if this fails, the end of the lease does the same
+    await this.#stepDatabase.call('evict', { process: this.#steps.process, why: 'closed' }).then(
+      (rows) => this.#publish(eventsOf(rows)),
+      (error: unknown) => log('%O', error),
+    )
+    await this.#pools.end()
+  }
+
+  // ---- control
+
+  readonly #has = batched(async (tokens: string[]) => {
+    const known = new Set(await this.#call<string>('has', tokens))
+    return tokens.map((token) => known.has(token))
+  })
+
+  /** Counting takes long in a large queue, so callers share it. */
+  readonly #depths = batched(async (callers: undefined[]) => {
+    const depths = await depthsOf(this.#call)
+    return callers.map(() => depths)
+  })
+
+  async #abort(token: string, outcome: Uint8Array, isDead: boolean): Promise<Uint8Array | undefined> {
+    const { aborted: [job] = [] } = await this.#change('abort', { token, is_dead: isDead, keep: this.#keepMs }, outcome)
+    return job && bytesOf(job[0])
+  }
+
+  async #rules(): Promise<Rules> {
+    const rows = await this.#call<[service: Hex, isPaused: boolean, perSecond: number | null]>('rules', {})
+    return {
+      paused: new Set(rows.flatMap(([service, isPaused]) => (isPaused ? [textOf(service)] : []))),
+      limits: new Map(
+        rows.flatMap(([service, , perSecond]) => (perSecond === null ? [] : [[textOf(service), perSecond]])),
+      ),
+    }
+  }
+
+  async #setRule(service: string, change: RuleChange): Promise<void> {
+    // Infinity becomes null in JSON
+    const rule = 'isPaused' in change ? { is_paused: change.isPaused } : { per_second: change.perSecond }
+    await this.#change('set_rule', { service: toHex(service), ...rule })
+  }
+
+  async #begin(delivery: Delivery): Promise<boolean> {
+    const change = { kind: 'begin', is_paced: delivery.isPaced === true } as const
+    if ((await this.#ifOpen(this.#consumers).change(delivery, change)) !== undefined) return true
+    await this.requeue(delivery, 0, 'uncounted')
+    return false
+  }
+
+  async #readiness(delivery: Delivery): Promise<Readiness> {
+    const readiness = (await this.#ifOpen(this.#consumers).change(delivery, { kind: 'check' })) ?? 'waits'
+    if (readiness === 'waits' && delivery.isPaced === true) await this.#refund(delivery.service)
+    return readiness
+  }
+
+  async #refund(name: string): Promise<void> {
+    const service = toHex(name)
+    await this.#call('refund', { service, process: this.#steps.process })
+    this.#consumers.wake(service)
+  }
+
+  // ---- other processes
+
+  async #announce(peer: string | undefined): Promise<void> {
+    this.#ifOpen(this.#steps).look()
+    return this.#additions.announce(peer)
+  }
+
+  #evict(process: string, why: 'expired' | 'refused'): void {
+    this.#change('evict', { process, why }).catch((error: unknown) => log('%O', error))
+  }
+
+  /** Passes the events of a statement on to other processes. Returns them as a notice. */
+  #publish({ ready = [], settled = [], freed = [], aborted = [], again }: StepEvents): QueueNotice {
+    const notice = {
+      services: [...new Set(ready.map(([service]) => textOf(service)))],
+      tokens: settled.map(([token]) => token),
+      locks: freed.map(([name]) => textOf(name)),
+      hasCancelled: aborted.some(([, wasHeld]) => wasHeld),
+    }
+    if (ready.length + settled.length + freed.length > 0) for (const listener of this.#listeners) listener(notice)
+    for (const [name] of freed) this.#locks.wake(name)
+    if (again !== undefined) this.#steps.request()
+    return notice
+  }
+
+  #receive({ services, tokens, locks, hasCancelled, hasStaged }: QueueNotice): void {
+    for (const service of services) this.#consumers.wake(toHex(service))
+    for (const token of tokens) this.#outcomes.wake(token)
+    for (const name of locks) this.#locks.wake(toHex(name))
+    if (hasCancelled) this.#steps.look()
+    if (hasStaged === true) this.#steps.request()
+  }
+
+  // ---- statements besides steps
+
+  /** Calls a function that returns events. */
+  async #change(name: string, args: unknown, payload?: Uint8Array): Promise<StepEvents> {
+    const events = eventsOf(await this.#call(name, args, { payload }))
+    this.#receive(this.#publish(events))
+    return events
+  }
+
+  readonly #call: Database['call'] = async <Row>(...args: Parameters<Database['call']>) => {
+    const called = this.#ifOpen(this.#database).call<Row>(...args)
+    this.#calls.add(called)
+    return called.finally(() => this.#calls.delete(called))
+  }
+
+  #ifOpen<T>(part: T): T {
+    if (this.#closed !== undefined) throw closedError()
+    return part
+  }
+}
+
+function closedError(): TelepathineError {
+  return new TelepathineError('ERR_QUEUE', 'the queue was closed')
+}

@@ -1,0 +1,58 @@
+/** Values and records, which share a table. The records are the group without a name. */
+import type { EngineRecords, EngineValue, EngineValues, NewJob } from '../engine.js'
+import { batched } from './calls.js'
+import { type Database, longStatementMs } from './database.js'
+import { bytesOf, type Hex, type JobArgument, jobArgument, textOf, toHex } from './wire.js'
+
+interface Place {
+  readonly grp: Hex
+  readonly key: Hex
+}
+
+interface Replacement extends Place {
+  readonly revision: number
+  readonly bytes: Hex | undefined
+  readonly jobs: readonly JobArgument[] | undefined
+}
+
+/** @param staged called when jobs were added to the inbox */
+export function entriesOf(
+  call: Database['call'],
+  staged: () => void,
+): { readonly values: EngineValues; readonly records: EngineRecords } {
+  const read = batched(async (places: Place[]) => {
+    const rows = await call<[revision: number, bytes: Hex] | [null, null]>('read', places)
+    return rows.map(([revision, bytes]) => (revision === null ? undefined : { revision, bytes: bytesOf(bytes) }))
+  })
+  const write = batched(async (replacements: Replacement[]) => {
+    const numbered = replacements.map((replacement, at) => ({ at, ...replacement }))
+    const revisions = new Map(await call<[at: number, revision: number]>('replace', numbered))
+    if (replacements.some(({ jobs }) => jobs !== undefined)) staged()
+    return replacements.map((_, at) => revisions.get(at))
+  })
+
+  const get = (group: string, key: string): Promise<EngineValue | undefined> =>
+    read({ grp: toHex(group), key: toHex(key) })
+  const replace = (group: string, key: string, revision: number, bytes?: Uint8Array, jobs: readonly NewJob[] = []) => {
+    const size = jobs.reduce((sum, job) => sum + job.bytes.length, bytes?.length ?? 0)
+    const added = jobs.length === 0 ? undefined : jobs.map((job) => jobArgument(job))
+    return write({ grp: toHex(group), key: toHex(key), revision, bytes: bytes && toHex(bytes), jobs: added }, size)
+  }
+  const all = async (group: string): Promise<Map<string, EngineValue>> => {
+    const rows = await call<[Hex, number, Hex]>('read_group', { grp: toHex(group) }, { limitMs: longStatementMs })
+    return new Map(rows.map(([key, revision, bytes]) => [textOf(key), { revision, bytes: bytesOf(bytes) }]))
+  }
+
+  return {
+    values: { get, replace, all },
+    records: {
+      all: async () => [...(await all(''))].map(([name, value]) => ({ name, ...value })),
+      get: (name) => get('', name).then((value) => value && { name, ...value }),
+      replace: ({ name, revision, bytes }, jobs) => replace('', name, revision, bytes, jobs),
+      changes: async (given) => {
+        const [[mark, names] = ['']] = await call<[string, Hex[] | null]>('record_changes', { mark: given })
+        return { mark, names: names?.map(textOf) }
+      },
+    },
+  }
+}

@@ -1,0 +1,110 @@
+/** Rows change all the time, so vacuum must not wait until a fifth of a large table is dead. */
+const vacuumed = 'with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000)'
+
+/** Times are unix milliseconds. Names are UTF-8 in `bytea`, as `text` cannot hold NUL. */
+export const tables = `
+create table @.format (format integer primary key, release text not null);
+create sequence @.serials;
+create table @.counters (name text primary key, value bigint not null);
+insert into @.counters values ('lock token', 0), ('removed records', 0), ('sweep', 0);
+
+-- One row for each open queue. The database ignores its steps up to the fence.
+create table @.processes (
+  id uuid primary key,
+  peers text[] not null default '{}',
+  expires bigint not null,
+  fence bigint not null default 0
+) with (fillfactor = 50);
+
+-- state: ready, delayed, blocked (by predecessors), held, dead, or the final done and failed.
+-- due: when a delay ends, predecessors are checked again, or a final outcome expires.
+-- holder and turn identify the last delivery. since and expires belong to a job with predecessors.
+create table @.jobs (
+  token text collate "C" primary key,
+  id bigint not null,
+  due bigint not null,
+  since bigint,
+  expires bigint,
+  holder uuid,
+  turn integer not null default 0,
+  attempt integer not null default 1,
+  rank smallint not null,
+  is_parked boolean not null default false,
+  is_doubtful boolean not null default false,
+  state text collate "C" not null,
+  service bytea not null,
+  bytes bytea,
+  outcome bytea
+) ${vacuumed};
+create index jobs_ready on @.jobs (service, rank, id) where state = 'ready';
+create index jobs_later on @.jobs (service, due, id) where state in ('delayed', 'blocked');
+create index jobs_due on @.jobs (due) where state in ('delayed', 'blocked');
+create index jobs_held on @.jobs (holder) where state = 'held';
+create index jobs_dead on @.jobs (service, id) where state = 'dead';
+create index jobs_final on @.jobs (due) where state in ('done', 'failed');
+
+-- Jobs of other transactions, until a step moves them. Tokens may repeat, so that no transaction waits for another.
+create table @.inbox (
+  id bigint primary key,
+  token text collate "C" not null,
+  service bytea not null,
+  bytes bytea not null,
+  rank smallint not null,
+  is_keyed boolean not null,
+  due bigint,
+  predecessors text[],
+  expires bigint,
+  blob text
+) ${vacuumed};
+create index inbox_token on @.inbox (token);
+
+-- is_failed keeps the failure of a predecessor after its outcome has expired.
+create table @.links (
+  waiter text collate "C",
+  predecessor text collate "C",
+  is_failed boolean not null default false,
+  primary key (waiter, predecessor)
+) ${vacuumed};
+create index links_predecessor on @.links (predecessor, waiter);
+
+-- Jobs with a new outcome, whose waiters behind last_waiter are not checked yet.
+create table @.nudges (
+  id bigint primary key,
+  token text collate "C" not null,
+  made_by bigint not null,
+  last_waiter text collate "C" not null default ''
+) ${vacuumed};
+
+create table @.rules (
+  service bytea primary key,
+  is_paused boolean not null default false,
+  per_second double precision,
+  last_start double precision not null default 0,
+  last_taker uuid
+);
+
+-- Requests for locks. The one with the lowest turn may hold its lock, and then has a token.
+create table @.locks (
+  process uuid,
+  id bigint,
+  name bytea not null,
+  turn bigint not null,
+  token bigint,
+  primary key (process, id)
+) ${vacuumed};
+create index locks_line on @.locks (name, turn);
+
+-- Values. Those with an empty group are records, such as schedules.
+create table @.entries (
+  grp bytea,
+  key bytea,
+  revision bigint not null,
+  made_by bigint not null,
+  bytes bytea not null,
+  primary key (grp, key)
+) ${vacuumed};
+
+create table @.blobs (id text collate "C" primary key, expires bigint, bytes bytea not null) ${vacuumed};
+alter table @.blobs alter bytes set storage external;
+create index blobs_expiry on @.blobs (expires) where expires is not null;
+`

@@ -1,0 +1,160 @@
+import { randomUUID } from 'node:crypto'
+import { createDebug } from '../../common/debug.js'
+import { systemClock } from '../../common/time/clock.js'
+import type { Database } from './database.js'
+import { leaseMs } from './sql/define.js'
+import { eventsOf, type StepArguments, type StepEvents } from './wire.js'
+
+const log = createDebug('telepathine:queue')
+
+/** Interval of the looks. */
+export const lookMs = 1_000
+/** Pause after a failed step, unless a call comes. */
+const againMs = 250
+/** This process gives up its locks before its lease ends, so that their functions have some time to end. */
+const holdMs = leaseMs - 2_000
+
+/** A part of the engine that works by steps. It receives the end of each step. */
+export interface StepPart {
+  /** Adds its work to a step. Returns the function that receives the step's events. */
+  contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void
+  /** The last step has failed, and may have had its effect. */
+  failed(error: unknown): void
+  /** Whether it has work for another step. */
+  readonly isDue: boolean
+}
+
+export interface StepsParts {
+  readonly database: Database
+  readonly keepMs: number
+  /** Called once a second, before a look. */
+  readonly tick: () => void
+  /** Called after the parts have received the events of a step. */
+  readonly stepped: (events: StepEvents) => void
+  /** The lease of another process has ended. */
+  readonly expired: (process: string) => void
+  /** The lease of this process ends soon. */
+  readonly endangered: () => void
+}
+
+/**
+ * Runs the steps of this process, one at a time. A step is one statement with all work that has come up since the last
+ * one: new jobs, outcomes, wanted jobs, locks. So the cost of a job falls as the load rises.
+ *
+ * A look is a step that also renews the lease, and compares what this process holds with the database. It runs once a
+ * second and after each failure, so a lost answer or a lost notice only causes a delay.
+ */
+export class Steps {
+  /** The id of this process in the database. */
+  readonly process = randomUUID()
+  readonly parts: StepPart[] = []
+  readonly #given: StepsParts
+  #number = 0
+  #running: Promise<void> | undefined
+  #isDue = false
+  #isLookDue = true
+  #isSweepDue = false
+  #isClosed = false
+  /** On the monotonic clock, as the following. */
+  #holdsUntil = -Infinity
+  #failedAt = -Infinity
+  #cancelTick: (() => void) | undefined
+  #cancelLook: (() => void) | undefined
+  #cancelDanger: (() => void) | undefined
+
+  constructor(given: StepsParts) {
+    this.#given = given
+  }
+
+  /** Whether the lease is certain to last for a while. */
+  get isLeased(): boolean {
+    return systemClock.now() < this.#holdsUntil
+  }
+
+  start(): void {
+    this.#cancelTick = systemClock.after(lookMs, () => {
+      this.#isSweepDue = true
+      this.#given.tick()
+      this.look()
+      this.start()
+    })
+  }
+
+  /** Runs a step soon. */
+  request(): void {
+    this.#isDue = true
+    if (!this.#isClosed) this.#running ??= this.#run()
+  }
+
+  look(): void {
+    this.#isLookDue = true
+    this.request()
+  }
+
+  /** Resolves when the steps of earlier calls have ended. No others follow. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#cancelTick?.()
+    await this.#running
+    this.#cancelLook?.()
+    this.#cancelDanger?.()
+  }
+
+  async #run(): Promise<void> {
+    do {
+      // the callers that the last step has answered may have more work
+      await new Promise((resolve) => setImmediate(resolve))
+    } while ((await this.#step()) && ((this.#isDue && !this.#isClosed) || this.parts.some(({ isDue }) => isDue)))
+    this.#running = undefined
+  }
+
+  /** Resolves to whether it has succeeded. */
+  async #step(): Promise<boolean> {
+    const { database, keepMs } = this.#given
+    const isLook = this.#isLookDue || !this.isLeased
+    const sweeps = this.#isSweepDue || undefined
+    const args = { process: this.process, number: ++this.#number, keep: keepMs, is_look: isLook, sweeps }
+    this.#isDue = this.#isLookDue = this.#isSweepDue = false
+    const receivers = this.parts.map((part) => part.contribute(args as StepArguments, isLook))
+    const sentAt = systemClock.now()
+    let events: StepEvents
+    try {
+      events = eventsOf(await database.call('step', args))
+    } catch (error) {
+      log('%O', error)
+      this.#failedAt = systemClock.now()
+      this.#isLookDue = true
+      this.#lookIn(againMs)
+      for (const part of this.parts) part.failed(error)
+      return false
+    }
+    if (isLook) this.#renewed(sentAt, events)
+    this.#isSweepDue ||= events.unswept !== undefined
+    this.#isDue ||= this.#isSweepDue
+    for (const receive of receivers) receive(events)
+    this.#given.stepped(events)
+    return true
+  }
+
+  /** The database has counted the lease from a later moment than `sentAt`, so this process gives up first. */
+  #renewed(sentAt: number, { lease = [] }: StepEvents): void {
+    const { endangered, expired } = this.#given
+    const now = systemClock.now()
+    this.#cancelDanger?.()
+    // the timer is late if this process has stood still
+    if (!this.isLeased) endangered()
+    this.#holdsUntil = sentAt + holdMs
+    this.#cancelDanger = systemClock.after(Math.max(0, this.#holdsUntil - now), endangered)
+
+    // after an outage, the others have a lease's time to come back
+    const isSteady = now - this.#failedAt > leaseMs
+    for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) expired(process)
+    const nextEndMs = Math.min(...lease.map(([, leftMs]) => (leftMs > 0 ? leftMs : Infinity)))
+    if (nextEndMs < lookMs) this.#lookIn(nextEndMs + 1)
+  }
+
+  #lookIn(ms: number): void {
+    this.#cancelLook?.()
+    this.#cancelLook = systemClock.after(ms, () => this.look())
+  }
+}

@@ -1,0 +1,133 @@
+/** What the engine sends to the functions in `sql/`, and what they return. Bytes travel in JSON as `\x` and hex. */
+import type { NewJob, Readiness } from '../engine.js'
+
+export const priorityMax = 10
+
+/** The quoted schema of a queue. The prefix keeps a name such as `public` away from the user's own schemas. */
+export function schemaOf(name: string): string {
+  return name === 'telepathine' ? '"telepathine"' : `"telepathine_${name}"`
+}
+
+/** The statement that calls a function. Its result is text, as users may have changed how `pg` parses other types. */
+export function callOf(schema: string, name: string): string {
+  return `select it::text from ${schema}.${name}($1, $2) it`
+}
+
+export type Hex = string
+
+export function toHex(value: Uint8Array | string): Hex {
+  const bytes =
+    typeof value === 'string' ? Buffer.from(value) : Buffer.from(value.buffer, value.byteOffset, value.length)
+  return `\\x${bytes.toString('hex')}`
+}
+
+/** The result has a buffer of its own, so that another thread receives no more than these bytes. */
+export function bytesOf(hex: Hex): Uint8Array {
+  const bytes = Buffer.allocUnsafeSlow(hex.length / 2 - 1)
+  bytes.write(hex.slice(2), 'hex')
+  return bytes
+}
+
+export function textOf(hex: Hex): string {
+  return Buffer.from(hex.slice(2), 'hex').toString()
+}
+
+export interface JobArgument {
+  readonly token: string
+  readonly service: Hex
+  readonly bytes: Hex
+  readonly rank: number
+  readonly is_keyed: boolean
+  readonly delay: number
+  readonly predecessors: readonly string[] | undefined
+  readonly expires: number | undefined
+  /** A blob that is removed if the job is dropped. */
+  readonly blob: string | undefined
+}
+
+export function jobArgument(job: NewJob, blob?: string): JobArgument {
+  const { token, service, bytes, priority, isKeyed, delayMs, after } = job
+  const expiresAt = after?.expiresAt ?? Infinity
+  return {
+    token,
+    service: toHex(service),
+    bytes: toHex(bytes),
+    rank: priorityMax - priority,
+    is_keyed: isKeyed,
+    delay: Math.ceil(delayMs),
+    predecessors: after?.tokens,
+    expires: expiresAt < Number.MAX_SAFE_INTEGER ? Math.max(0, Math.ceil(expiresAt)) : undefined,
+    blob,
+  }
+}
+
+/** What happens to a held job. `check` reads its predecessors; `verify` only asks whether it is still held. */
+export type Change =
+  | { readonly kind: 'finish'; readonly outcome: Hex; readonly is_success: boolean }
+  | { readonly kind: 'bury'; readonly outcome: Hex }
+  | { readonly kind: 'requeue'; readonly attempt: number; readonly delay: number }
+  | { readonly kind: 'begin'; readonly is_paced: boolean }
+  | { readonly kind: 'park' | 'check' | 'verify' }
+
+/** `id` differs between jobs with the same token, and `turn` between the deliveries of a job. */
+export interface DeliveryKey {
+  readonly token: string
+  readonly id: number
+  readonly turn: number
+}
+
+/** A consumer with room for `count` jobs. Events name it by `at`. */
+export interface Want {
+  readonly at: number
+  readonly service: Hex
+  readonly count: number
+}
+
+/** The parts of the engine's share in the arguments of a step. Only a look has `peers`, `held` and `known_locks`. */
+export interface StepArguments {
+  peers?: readonly string[]
+  jobs?: readonly JobArgument[]
+  changes?: readonly (Change & DeliveryKey)[]
+  held?: readonly string[]
+  wants?: readonly Want[]
+  reads?: readonly string[]
+  known_locks?: readonly number[]
+  ended_locks?: readonly number[]
+  tried_locks?: readonly { readonly id: number; readonly name: Hex; readonly is_once: boolean }[]
+}
+
+/** The rows of a statement that changes the queue, by their first item. */
+interface EventFields {
+  /** A service may have a new job, or one that is due sooner. */
+  ready: [service: Hex]
+  /** Jobs from the inbox have lower ids than the step's own. */
+  added: [firstId: number]
+  dropped: [token: string, id: number]
+  job: [at: number, token: string, id: number, turn: number, attempt: number, ...flags: [boolean, boolean], bytes: Hex]
+  /** A consumer may find more jobs after this time. */
+  later: [at: number, ms: number]
+  /** The answer to a change; `dead` for a finish that came too late. */
+  answer: [token: string, answer: Readiness | 'dead']
+  settled: [token: string]
+  aborted: [bytes: Hex, wasHeld: boolean]
+  cancelled: [token: string, id: number]
+  /** Null if the outcome did not fit into the result. */
+  outcome: [token: string, outcome: Hex | null]
+  granted: [request: number, token: number]
+  /** The database had no such request for a lock. */
+  unknown: [request: number]
+  freed: [name: Hex]
+  /** The lease of another process ends soon, or has ended. */
+  lease: [process: string, leftMs: number]
+  /** Another step has work to do. */
+  again: []
+  unswept: []
+}
+
+export type StepEvents = { readonly [Kind in keyof EventFields]?: readonly EventFields[Kind][] }
+
+export function eventsOf(rows: readonly unknown[]): StepEvents {
+  const events: Record<string, unknown[]> = {}
+  for (const [kind, ...fields] of rows as [string, ...unknown[]][]) (events[kind] ??= []).push(fields)
+  return events
+}

@@ -1,0 +1,167 @@
+/**
+ * Carries the notices of an engine between peers, so that they need not poll. A frame is one byte and a list:
+ *
+ *     services, tokens, locks, whether a held job was cancelled
+ *
+ * Frames go only to peers with the advert `wn`, which has the id of their engine's process. Earlier releases have none.
+ */
+import { decodeValue, encodeValue, ownBytes } from '../../common/codec/values.js'
+import type { Notice } from '../../gossip/effects.js'
+import type { LinkDown } from '../../net/transport.js'
+import { systemKey } from '../../peer/names.js'
+import { highWaterBytes, type PeerObserver, type PeerPort } from '../../peer/port.js'
+import type { EngineNotices, QueueNotice } from '../../queue/engine.js'
+import { readAdvert } from '../routing/adverts.js'
+
+const frameByte = 0x6e
+const advertName = 'wn'
+const advertKey = systemKey(advertName)
+const frameBytesMax = 64 * 1024
+/** Most tokens in a frame, and most names of each kind, which have some 200 bytes. */
+const tokensMax = 800
+const namesMax = 80
+/** In a large cluster, notices are collected for a millisecond for this many receivers. */
+const receiversPerMs = 4
+
+/** One for each peer. It outlives the queue, as frames may still arrive. */
+export class QueueNotices implements PeerObserver {
+  readonly frameByte = frameByte
+  readonly #port: PeerPort
+  /** The processes of other peers, by peer. Bounded by the members, as the following. */
+  readonly #processes = new Map<string, string>()
+  readonly #live = new Set<string>()
+  /** Peers that have failed and whose ports have not refused yet, with their processes. */
+  readonly #failed = new Map<string, string>()
+  #engine: EngineNotices | undefined
+  #advertised: string | undefined
+  #unsent: QueueNotice[] = []
+  #cancelTimer: (() => void) | undefined
+
+  /** Connects an engine with those of other peers. Returns a function that ends that. */
+  static connect(port: PeerPort, engine: EngineNotices): () => void {
+    const own = port.own(QueueNotices, () => new QueueNotices(port))
+    const unlisten = engine.listen((notice) => own.#collect(notice))
+    own.#engine = engine
+    own.#advertise()
+    return () => {
+      unlisten()
+      if (own.#engine !== engine) return
+      own.#flush()
+      own.#engine = undefined
+      own.#advertise()
+    }
+  }
+
+  private constructor(port: PeerPort) {
+    this.#port = port
+    port.observe(this)
+  }
+
+  started(): void {
+    this.#advertised = undefined
+    this.#advertise()
+  }
+
+  stopping(): void {
+    this.#flush()
+    this.#processes.clear()
+    this.#live.clear()
+    this.#failed.clear()
+  }
+
+  notices(batch: readonly Notice[]): void {
+    for (const notice of batch) {
+      if (notice.kind === 'peer:start') {
+        this.#failed.delete(notice.peer)
+        this.#live.add(notice.peer)
+      } else if (notice.kind === 'peer:stop') {
+        this.#live.delete(notice.peer)
+        if (notice.reason === 'failed') this.#probe(notice.peer)
+      } else if (notice.kind === 'peer:forgotten') {
+        this.#failed.delete(notice.peer)
+        this.#processes.delete(notice.peer)
+      } else if ((notice.kind === 'set' || notice.kind === 'delete') && notice.key === advertKey) {
+        const [id] = (notice.kind === 'set' ? readAdvert(notice.value) : undefined) ?? []
+        if (typeof id === 'string' && notice.peer !== this.#port.name) this.#processes.set(notice.peer, id)
+        else this.#processes.delete(notice.peer)
+      }
+    }
+  }
+
+  linkDown(peer: string, how: LinkDown): void {
+    const id = this.#failed.get(peer)
+    if (id === undefined || how !== 'refused') return
+    this.#failed.delete(peer)
+    this.#engine?.refused(id)
+  }
+
+  frame(bytes: Uint8Array, from: string): void {
+    const notice = readFrame(bytes)
+    if (notice === undefined) this.#port.rejected(from, 'malformed notice of a queue')
+    else this.#engine?.receive(notice)
+  }
+
+  /** A peer also counts as failed when its event loop is blocked. Only a new connection shows whether it has ended. */
+  #probe(peer: string): void {
+    const id = this.#processes.get(peer)
+    if (id === undefined || this.#engine === undefined) return
+    this.#failed.set(peer, id)
+    this.#port.send(peer, frameOf([[], [], [], false]))
+  }
+
+  #collect(notice: QueueNotice): void {
+    // the process changes when the engine's thread is replaced
+    this.#advertise()
+    if (this.#processes.size === 0) return
+    this.#unsent.push(notice)
+    const ms = Math.floor(this.#processes.size / receiversPerMs)
+    if (ms === 0) this.#flush()
+    else this.#cancelTimer ??= this.#port.clock.after(ms, () => this.#flush())
+  }
+
+  #flush(): void {
+    const port = this.#port
+    const unsent = this.#unsent.splice(0)
+    this.#cancelTimer?.()
+    this.#cancelTimer = undefined
+    const services = [...new Set(unsent.flatMap((notice) => notice.services))]
+    const tokens = unsent.flatMap((notice) => notice.tokens)
+    const locks = [...new Set(unsent.flatMap((notice) => notice.locks))]
+    const hasCancelled = unsent.some((notice) => notice.hasCancelled)
+    while (services.length + tokens.length + locks.length > 0) {
+      const lists = [services.splice(0, namesMax), tokens.splice(0, tokensMax), locks.splice(0, namesMax)]
+      const frame = frameOf([...lists, hasCancelled])
+      for (const peer of this.#processes.keys()) {
+        // a peer that lags finds the changes at its next look
+        if (this.#live.has(peer) && port.backlog(peer) < highWaterBytes) port.send(peer, frame)
+      }
+    }
+  }
+
+  #advertise(): void {
+    const id = this.#engine?.process
+    if (id === this.#advertised || !this.#port.isRunning) return
+    try {
+      const advert = id === undefined ? undefined : ownBytes(encodeValue([id], frameBytesMax))
+      if (this.#port.advertise(advertName, advert)) this.#advertised = id
+    } catch {
+      // the peer's state is full; the next notice tries it again
+    }
+  }
+}
+
+function frameOf(fields: readonly unknown[]): Uint8Array[] {
+  return [Uint8Array.of(frameByte), ownBytes(encodeValue(fields, frameBytesMax))]
+}
+
+/** Undefined if the frame is malformed. Later releases may add fields. */
+function readFrame(bytes: Uint8Array): QueueNotice | undefined {
+  const isTexts = (list: unknown): list is string[] => Array.isArray(list) && list.every((it) => typeof it === 'string')
+  try {
+    const [services, tokens, locks, hasCancelled] = decodeValue(bytes.subarray(1)) as unknown[]
+    if (!isTexts(services) || !isTexts(tokens) || !isTexts(locks)) return undefined
+    return { services, tokens, locks, hasCancelled: hasCancelled === true }
+  } catch {
+    return undefined
+  }
+}
