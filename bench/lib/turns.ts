@@ -1,0 +1,65 @@
+import { openSync, readSync } from 'node:fs'
+import { PerformanceObserver } from 'node:perf_hooks'
+import { cpuMs, sleep } from './time.js'
+
+/** With these flags the main thread collects garbage alone, and only in pauses that Node.js reports. */
+export const turnFlags = ['--single-threaded-gc', '--no-incremental-marking']
+
+/** A time on the clock of `performance`. */
+interface Span {
+  readonly startTime: number
+  readonly duration: number
+}
+
+/**
+ * Measures the turns of the event loop in CPU time of the main thread, so other load on the machine hardly matters. A
+ * turn is what runs between two calls of a timer. Garbage collection is subtracted by its share of the elapsed time.
+ */
+export class Turns {
+  #turns: (Span & { readonly cpuMs: number })[] = []
+  #pauses: Span[] = []
+
+  constructor() {
+    new PerformanceObserver((list) => this.#pauses.push(...list.getEntries())).observe({ entryTypes: ['gc'] })
+    const threadMs = threadClock()
+    let last = { at: performance.now(), cpuMs: threadMs() }
+    setInterval(() => {
+      const next = { at: performance.now(), cpuMs: threadMs() }
+      const turn = { startTime: last.at, duration: next.at - last.at, cpuMs: next.cpuMs - last.cpuMs }
+      if (turn.cpuMs > 1) this.#turns.push(turn)
+      last = next
+    }, 2)
+  }
+
+  /** Waits until the process is mostly idle. */
+  async idle(): Promise<void> {
+    for (let isBusy = true; isBusy;) {
+      const before = performance.eventLoopUtilization()
+      await sleep(300)
+      isBusy = performance.eventLoopUtilization(before).utilization > 0.4
+    }
+  }
+
+  /** Once the process is idle, returns the longest turn since the last call, in ms; at least 1. */
+  async longest(): Promise<number> {
+    await this.idle()
+    const pauses = this.#pauses.splice(0)
+    return this.#turns.splice(0).reduce((longest, { startTime, duration, cpuMs: ms }) => {
+      const within = pauses.filter((pause) => pause.startTime >= startTime && pause.startTime < startTime + duration)
+      const pausedMs = within.reduce((sum, pause) => sum + pause.duration, 0)
+      return Math.max(longest, ms * (1 - pausedMs / duration))
+    }, 1)
+  }
+}
+
+/** Reads the CPU time of this thread. Without /proc it is that of the process, which includes the compiler's threads. */
+function threadClock(): () => number {
+  if (process.platform !== 'linux') return cpuMs
+  const file = openSync('/proc/thread-self/schedstat', 'r')
+  const text = Buffer.alloc(64)
+  return () => {
+    // This call makes the kernel bring the figure up to date.
+    process.cpuUsage()
+    return Number.parseInt(text.toString('latin1', 0, readSync(file, text, 0, text.length, 0))) / 1e6
+  }
+}

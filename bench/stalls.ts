@@ -1,0 +1,136 @@
+/**
+ * Measures the longest turn of the event loop while peers hold, receive and drop much state; see `lib/turns.ts`. Each
+ * case has a writer and two readers, one of them with listeners. Its figure is the longest turn of the three. All peers
+ * keep a snapshot. `STALLS=map:500000` selects one kind and size.
+ *
+ *     node --import tsx bench/stalls.ts [--quick] [--json]
+ */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { Holding } from './children/stalls.js'
+import { log, readArguments, report, type Figure } from './lib/report.js'
+import { sample } from './lib/sample.js'
+import { forgetAfterMs, StallCluster } from './lib/stall-cluster.js'
+import { sleep } from './lib/time.js'
+
+/** Runs one case, and records its longest turn. */
+type Measure = (name: string, run: () => Promise<unknown>) => Promise<void>
+
+const args = readArguments()
+const lifetimeMs = 3_600_000
+/** Longer than a log keeps a tombstone, and than a table keeps a deletion. */
+const tombstoneMs = 61_000
+const deletionMs = 25 * 3_600_000
+
+async function keys(cluster: StallCluster, count: number, measure: Measure): Promise<void> {
+  const fill = async (): Promise<void> => {
+    await cluster.writer.call('fill', 'keys', 0, count, lifetimeMs)
+    await cluster.untilRead(count - 1)
+  }
+  await measure('they are written', fill)
+  await measure('newcomers join', () => cluster.startReaders().then(() => cluster.untilRead(count - 1)))
+  await measure('GET /state', () => cluster.get('/state?peer=:writer'))
+  await measure('the dashboard', () => cluster.openDashboard())
+  await measure('the owner returns', () => pauseWriter(cluster))
+  await measure('the owner restarts', () => cluster.startWriter().then(() => cluster.untilRead(0, false)))
+  await measure('they are broadcast', fill)
+  await measure('they expire together', () => cluster.skip(lifetimeMs))
+  await measure('their tombstones are collected', () => cluster.skip(tombstoneMs))
+  await unmeasured(cluster, fill)
+  await measure('a resync after half were deleted', async () => {
+    await cluster.withoutReaders(async () => {
+      await cluster.writer.call('remove', 'keys', 0, count / 2)
+      await cluster.skip(tombstoneMs, [cluster.writer])
+      await cluster.writer.call('idle')
+    })
+    await cluster.untilRead(count / 2 - 1, false)
+  })
+  await measure('the owner calls stop() and start(), with half', async () => {
+    await cluster.writer.call('restart')
+    await cluster.untilRead(count - 1)
+  })
+  await measure('the dead owner is forgotten, with half', async () => {
+    await killWriter(cluster)
+    await cluster.skip(forgetAfterMs, cluster.readers)
+    await cluster.untilWriter('known', false)
+  })
+}
+
+async function map(cluster: StallCluster, count: number, measure: Measure): Promise<void> {
+  const fill = (first: number, end: number) => cluster.writer.call('fill', 'map', first, end, lifetimeMs)
+  await measure('they are written', () => fill(0, count))
+  await measure('newcomers join', () => cluster.startReaders().then(() => cluster.untilRead(count - 1)))
+  await measure('GET /maps', () => cluster.get('/maps/bench'))
+  await measure('the dashboard', () => cluster.openDashboard())
+  await measure('a writer restarts', () => cluster.startWriter())
+  await measure('a partition heals', async () => {
+    await cluster.withoutReaders(() => fill(count, 1.1 * count).then(() => sleep(500)))
+    await cluster.untilRead(1.1 * count - 1)
+  })
+  await measure('they expire together', () => cluster.skip(lifetimeMs))
+  await measure('they are broadcast, and leave the logs', async () => {
+    await fill(0, count)
+    await cluster.untilRead(count - 1)
+    await sleep(2_500)
+  })
+  await measure('they are deleted', async () => {
+    await cluster.writer.call('remove', 'map', 0, count)
+    await cluster.untilRead(count - 1, false)
+    await sleep(2_500)
+  })
+  await measure('the deletions are swept', () => cluster.skip(deletionMs))
+}
+
+async function presence(cluster: StallCluster, count: number, measure: Measure): Promise<void> {
+  await measure('they are written', () => cluster.writer.call('fill', 'presence', 0, count, 0))
+  await measure('newcomers join', () => cluster.startReaders().then(() => cluster.untilRead(count - 1)))
+  await measure('GET /presence', () => cluster.get('/presence/bench'))
+  await measure('their peer returns', () => pauseWriter(cluster).then(() => cluster.untilRead(count - 1)))
+  await measure('their peer dies', () => killWriter(cluster))
+}
+
+async function pauseWriter(cluster: StallCluster): Promise<void> {
+  cluster.writer.signal('SIGSTOP')
+  await cluster.untilWriter('live', false)
+  cluster.writer.signal('SIGCONT')
+  await cluster.untilWriter('live', true)
+}
+
+async function killWriter(cluster: StallCluster): Promise<void> {
+  await cluster.killWriter()
+  await cluster.untilWriter('live', false)
+}
+
+async function unmeasured(cluster: StallCluster, run: () => Promise<void>): Promise<void> {
+  await run()
+  await cluster.longestTurns()
+}
+
+const kinds = [
+  { holding: 'keys', what: 'keys', usual: 100_000, cases: keys },
+  { holding: 'map', what: 'map entries', usual: 50_000, cases: map },
+  { holding: 'presence', what: 'presence entries', usual: 5_000, cases: presence },
+] as const satisfies readonly { holding: Holding; [more: string]: unknown }[]
+
+const folder = mkdtempSync(join(tmpdir(), 'stalls-'))
+process.on('exit', () => rmSync(folder, { recursive: true, force: true }))
+const figures: Figure[] = []
+for (const { holding, what, usual, cases } of kinds) {
+  for (const count of args.quick ? [usual / 10] : [usual, 10 * usual]) {
+    if (!`${holding}:${count}:`.startsWith(`${process.env['STALLS'] ?? holding}:`)) continue
+    const cluster = new StallCluster(holding, folder)
+    await cluster.startWriter()
+    await cases(cluster, count, async (title, run) => {
+      await run()
+      const turns = await cluster.longestTurns()
+      const name = `${count.toLocaleString('en')} ${what}: ${title}`
+      const note = [...turns].map(([role, ms]) => `${role} ${ms.toFixed(0)} ms`).join(', ')
+      log(`${name}: ${note}`)
+      figures.push({ name, unit: 'ms', target: { atMost: 50 }, ours: sample([Math.max(...turns.values())]), note })
+    })
+    await cluster.end()
+  }
+}
+report('stalls', figures, args)
+process.exit()
