@@ -90,7 +90,10 @@ export class StallCluster {
   /** Waits until both readers list the writer among their live or known peers, or do not. */
   untilWriter(among: 'live' | 'known', isListed: boolean): Promise<void> {
     const lists = async (reader: Peer) => (await reader.call(among)).includes(this.#name(0))
-    return this.#untilReaders(`the writer is ${isListed ? '' : 'not '}${among}`, async (r) => (await lists(r)) === isListed)
+    return this.#untilReaders(
+      `the writer is ${isListed ? '' : 'not '}${among}`,
+      async (r) => (await lists(r)) === isListed,
+    )
   }
 
   #untilReaders(what: string, holds: (reader: Peer) => Promise<boolean>): Promise<void> {

@@ -1,4 +1,6 @@
+import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Effects, Notice, Send } from './effects.js'
+import { isShared } from './state/entry.js'
 
 /** Classes of traffic in the metrics: broadcasts, anti-entropy, and failure detection. */
 export type TrafficClass = 'news' | 'repair' | 'liveness'
@@ -14,6 +16,9 @@ export function noTraffic(): Record<TrafficClass, ClassTraffic> {
   return { news: { messages: 0, bytes: 0 }, repair: { messages: 0, bytes: 0 }, liveness: { messages: 0, bytes: 0 } }
 }
 
+/** These notices name no peer, but must not overtake the keys of any. */
+const followsAll: ReadonlySet<Notice['kind']> = new Set(['joined', 'omitted'])
+
 const nothing: Effects = { sends: [], notices: [], links: undefined, drops: [] }
 
 /** Collects effects until the host drains them. */
@@ -21,6 +26,8 @@ export class EffectQueue {
   readonly sent = noTraffic()
   /** Number of calls to `reject`. */
   rejected = 0
+  /** Reports the keys of logs that were dropped. Later notices about the same peer wait here, to keep their order. */
+  readonly slices = new Slices()
   /** Undefined while there are none, so that idle calls allocate nothing. */
   #effects: Effects | undefined
 
@@ -35,6 +42,26 @@ export class EffectQueue {
   }
 
   notify(notice: Notice): void {
+    if (this.slices.isIdle) return this.#add(notice)
+    const peer = 'peer' in notice ? notice.peer : undefined
+    const mustWait = peer === undefined ? followsAll.has(notice.kind) : this.slices.has(peer)
+    if (mustWait) this.slices.add(() => this.#add(notice), peer)
+    else this.#add(notice)
+  }
+
+  /** Reports that keys of a peer are gone. They are read later, as `KeySpace.walkKeys` yields them. */
+  notifyDeleted(peer: string, keys: Iterable<string | undefined>): void {
+    this.slices.add(this.#addDeleted(peer, keys), peer)
+  }
+
+  *#addDeleted(peer: string, keys: Iterable<string | undefined>): Steps {
+    for (const key of keys) {
+      if (key !== undefined && !isShared(key)) this.#add({ kind: 'delete', peer, key })
+      yield
+    }
+  }
+
+  #add(notice: Notice): void {
     this.#collected.notices.push(notice)
   }
 
@@ -53,7 +80,7 @@ export class EffectQueue {
   }
 
   get isEmpty(): boolean {
-    return this.#effects === undefined
+    return this.#effects === undefined && this.slices.isIdle
   }
 
   drain(): Effects {

@@ -219,6 +219,7 @@ export class Gossip {
     transfers.clear()
     tables.close()
     mesh.close(now)
+    this.#expiry.slices.finish()
     this.#own.sent(Infinity)
     this.#leftAt = now
     this.#running = this.#leaving = undefined
@@ -396,6 +397,9 @@ export class Gossip {
       this.#nextForget = now + forgetCheckMs
       this.#forget(mesh, now)
     }
+    // After the tables, which may have to keep the records that a task would drop.
+    this.#expiry.slices.run()
+    this.#effects.slices.run()
     this.#backpressure.tick(running)
   }
 
@@ -403,7 +407,7 @@ export class Gossip {
   nextWake(): number {
     const running = this.#running
     if (running === undefined) return Infinity
-    if (this.#hasNewEntries || !this.#effects.isEmpty) return this.#now
+    if (this.#hasNewEntries || !this.#effects.isEmpty || !this.#expiry.slices.isIdle) return this.#now
     const { liveness, antiEntropy, broadcast, mesh, dialler, joining, waking, tables } = running
     const forget = mesh.stopped.size > 0 ? this.#nextForget : Infinity
     const leaving = this.#leaving?.nextWake ?? Infinity
@@ -422,6 +426,8 @@ export class Gossip {
 
   /** Returns the effects collected since the last call. */
   drain(): Effects {
+    // Events that wait must reach the host before the logs are dropped; see `unheard`.
+    if (!this.isMember) this.#effects.slices.finish()
     const effects = this.#effects.drain()
     for (const peer of effects.drops) {
       this.#running?.transfers.stop(peer)
@@ -565,8 +571,9 @@ export class Gossip {
     return this.#running?.mesh.allUnderstand(addition) === true
   }
 
-  keys(peer: string, now: number): string[] {
-    return this.#space(peer)?.keys(now) ?? []
+  /** The keys of a peer that begin with `prefix`, which must be ASCII. */
+  keys(peer: string, now: number, prefix = ''): string[] {
+    return this.#space(peer)?.keys(now, prefix) ?? []
   }
 
   /** See `KeySpace.walkKeys`. */

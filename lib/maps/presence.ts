@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { refuse } from '../common/arguments.js'
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
+import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Notice } from '../gossip/effects.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { encodeValue } from '../common/codec/values.js'
@@ -24,6 +25,15 @@ export interface PresenceEvents<M = unknown> {
 }
 
 /**
+ * The time from the start or return of a peer to its stop. All its entries end with it.
+ *
+ * @internal
+ */
+export interface Stay {
+  isOver: boolean
+}
+
+/**
  * Who is where: names that peers track for as long as they run. See {@link Telepathine.presence}.
  *
  * `join` and `leave` alternate for each entry, and report the entries of all peers, this one included.
@@ -42,7 +52,8 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   isAsked = false
   readonly #shared: SharedTables
   readonly #tracked: Tracked
-  readonly #listed = new Map<string, Set<PresenceEntry<M>>>()
+  /** Entries whose stay is over are hidden, until they are removed and reported. */
+  readonly #listed = new Map<string, Map<PresenceEntry<M>, Stay>>()
 
   /** @internal */
   constructor(shared: SharedTables, tracked: Tracked, name: string) {
@@ -67,16 +78,18 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
 
   /** The entries of all live peers, by name. */
   list(): Map<string, readonly PresenceEntry<M>[]> {
-    return new Map([...this.#listed].map(([name, entries]) => [name, [...entries]]))
+    return new Map(Array.from(this.names(), (name) => [name, this.get(name)]))
   }
 
   /** The entries under a name; none if it is nowhere. */
   get(name: string): readonly PresenceEntry<M>[] {
-    return [...(this.#listed.get(name) ?? [])]
+    const entries: PresenceEntry<M>[] = []
+    this.#listed.get(name)?.forEach((stay, entry) => stay.isOver || entries.push(entry))
+    return entries
   }
 
   /**
-   * Number of names.
+   * Number of names, hidden ones included.
    *
    * @internal
    */
@@ -85,15 +98,15 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   }
 
   /** @internal */
-  names(): IterableIterator<string> {
-    return this.#listed.keys()
+  *names(): IterableIterator<string> {
+    for (const name of this.#listed.keys()) if (this.get(name).length > 0) yield name
   }
 
   /** @internal */
-  joined(name: string, entry: PresenceEntry): void {
-    const entries = this.#listed.get(name)
-    if (entries === undefined) this.#listed.set(name, new Set([entry as PresenceEntry<M>]))
-    else entries.add(entry as PresenceEntry<M>)
+  joined(name: string, entry: PresenceEntry, stay: Stay): void {
+    let entries = this.#listed.get(name)
+    if (entries === undefined) this.#listed.set(name, (entries = new Map()))
+    entries.set(entry as PresenceEntry<M>, stay)
     this.#report('join', name, entry)
   }
 
@@ -137,17 +150,27 @@ export interface TrackedParts {
   decode(peer: string, value: BorrowedBytes): unknown
 }
 
+/** The entries of one stay of a peer. */
+interface PeerEntries extends Stay {
+  /** '' is this peer. */
+  readonly peer: string
+  /** By stored key. */
+  readonly entries: Map<string, PresenceEntry>
+  /** Cancels the return of the entries from an earlier stay. */
+  cancelReturn?: () => void
+}
+
 /**
  * Follows the entries of all peers. An entry is a key of its peer's log, and is valid while that peer is alive. So the
- * entries of a dead peer end all at once, and need not be removed.
+ * entries of a dead peer end all at once. They are reported in slices, and later changes of that peer wait for them.
  */
 export class Tracked {
   readonly #parts: TrackedParts
-  /** The valid entries by peer and stored key; '' is this peer. */
-  readonly #valid = new Map<string, Map<string, PresenceEntry>>()
-  readonly #live = new Set<string>()
-  /** By peer: cancels the return of its entries. */
-  readonly #returning = new Map<string, () => void>()
+  readonly #own: PeerEntries = { peer: '', isOver: false, entries: new Map() }
+  /** The other live peers. */
+  readonly #live = new Map<string, PeerEntries>()
+  readonly #slices = new Slices()
+  #cancelSlice: (() => void) | undefined
   #count = 0
 
   constructor(parts: TrackedParts) {
@@ -156,8 +179,8 @@ export class Tracked {
 
   /** Number of valid entries. */
   get size(): number {
-    let size = 0
-    for (const entries of this.#valid.values()) size += entries.size
+    let { size } = this.#own.entries
+    for (const { entries } of this.#live.values()) size += entries.size
     return size
   }
 
@@ -166,11 +189,11 @@ export class Tracked {
     const key = `${mark}${list}\0${name}\0${++this.#count}`
     gossip.set(key, value, undefined, this.#parts.now())
     this.#parts.wrote()
-    this.#join('', key, value)
+    this.#join(this.#own, key, value)
     return () => {
       if (!gossip.delete(key, this.#parts.now())) return
       this.#parts.wrote()
-      this.#leave('', key)
+      this.#leave(this.#own, key)
     }
   }
 
@@ -178,16 +201,14 @@ export class Tracked {
     for (const notice of batch) {
       switch (notice.kind) {
         case 'set':
-          if (notice.key.startsWith(mark) && this.#live.has(notice.peer)) {
-            this.#join(notice.peer, notice.key, notice.value)
-          }
+          if (notice.key.startsWith(mark))
+            this.#change(notice.peer, (stay) => this.#join(stay, notice.key, notice.value))
           break
         case 'delete':
-          if (notice.key.startsWith(mark)) this.#leave(notice.peer, notice.key)
+          if (notice.key.startsWith(mark)) this.#change(notice.peer, (stay) => this.#leave(stay, notice.key))
           break
         case 'peer:start':
-          this.#live.add(notice.peer)
-          this.#returned(notice.peer)
+          this.#begin(notice.peer)
           break
         case 'peer:stop':
           this.#end(notice.peer)
@@ -199,62 +220,96 @@ export class Tracked {
 
   /** This peer stops: it knows no others any more. */
   stop(): void {
-    for (const peer of this.#live) this.#end(peer)
+    for (const peer of this.#live.keys()) this.#end(peer)
+    this.#slices.finish()
+    this.#cancelSlice?.()
+    this.#cancelSlice = undefined
+  }
+
+  /** Changes an entry of a live peer, after the tasks about that peer. */
+  #change(peer: string, change: (stay: PeerEntries) => void): void {
+    const stay = this.#live.get(peer)
+    if (stay === undefined) return
+    if (this.#slices.has(peer)) this.#slices.add(() => change(stay), peer)
+    else change(stay)
+  }
+
+  /** A peer is alive. If it was so before, its entries are still known. */
+  #begin(peer: string): void {
+    const { gossip, now, after } = this.#parts
+    const stay: PeerEntries = this.#live.get(peer) ?? { peer, isOver: false, entries: new Map() }
+    this.#live.set(peer, stay)
+    const known = gossip.keys(peer, now(), mark)
+    if (known.length === 0) return
+    stay.cancelReturn?.()
+    stay.cancelReturn = after(returnMs, () => this.#add(this.#joinAll(stay, known), peer))
+  }
+
+  *#joinAll(stay: PeerEntries, keys: readonly string[]): Steps {
+    const { gossip, now } = this.#parts
+    for (const key of keys) {
+      const value = gossip.get(stay.peer, key, now())?.value
+      if (value !== undefined) this.#join(stay, key, value)
+      yield
+    }
   }
 
   #end(peer: string): void {
+    const stay = this.#live.get(peer)
+    if (stay === undefined) return
     this.#live.delete(peer)
-    this.#returning.get(peer)?.()
-    this.#returning.delete(peer)
-    for (const key of this.#valid.get(peer)?.keys() ?? []) this.#leave(peer, key)
+    stay.isOver = true
+    stay.cancelReturn?.()
+    if (stay.entries.size > 0) this.#add(this.#leaveAll(stay), peer)
   }
 
-  /** A peer is alive again, and its entries are still known. */
-  #returned(peer: string): void {
-    const { gossip, now, after } = this.#parts
-    const known = gossip.keys(peer, now()).filter((key) => key.startsWith(mark))
-    if (known.length === 0) return
-    this.#returning.get(peer)?.()
-    this.#returning.set(
-      peer,
-      after(returnMs, () => {
-        this.#returning.delete(peer)
-        for (const key of known) {
-          const value = gossip.get(peer, key, now())?.value
-          if (value !== undefined) this.#join(peer, key, value)
-        }
-      }),
-    )
+  *#leaveAll(stay: PeerEntries): Steps {
+    for (const key of stay.entries.keys()) {
+      this.#leave(stay, key)
+      yield
+    }
   }
 
-  #join(peer: string, key: string, value: BorrowedBytes): void {
-    let entries = this.#valid.get(peer)
-    if (entries?.has(key) === true) return
+  #add(steps: Steps, peer: string): void {
+    this.#slices.add(steps, peer)
+    this.#cancelSlice ??= this.#parts.after(0, this.#runSlice)
+  }
+
+  readonly #runSlice = (): void => {
+    const wasIdle = this.#slices.isIdle
+    this.#slices.run()
+    // A last slice without work leaves all its steps to the next task.
+    this.#cancelSlice = wasIdle ? undefined : this.#parts.after(0, this.#runSlice)
+  }
+
+  #join(stay: PeerEntries, key: string, value: BorrowedBytes): void {
+    const { peer, entries } = stay
+    if (stay.isOver || entries.has(key)) return
     const [list, name] = key.slice(mark.length).split('\0')
     if (list === undefined || name === undefined) return
-    const owner = peer === '' ? this.#parts : undefined
-    const decoded = this.#parts.decode(peer, value)
-    const entry: PresenceEntry = {
-      // the own name is final once the peer has started
-      get peer() {
-        return owner?.name() ?? peer
-      },
-      meta: decoded,
-    }
-    if (entries === undefined) this.#valid.set(peer, (entries = new Map()))
+    const meta = this.#parts.decode(peer, value)
+    const entry = stay === this.#own ? ownEntry(this.#parts, meta) : { peer, meta }
     entries.set(key, entry)
-    this.#parts.list(list).joined(name, entry)
+    this.#parts.list(list).joined(name, entry, stay)
   }
 
-  #leave(peer: string, key: string): void {
-    const entries = this.#valid.get(peer)
-    const entry = entries?.get(key)
-    if (entries === undefined || entry === undefined) return
+  #leave({ entries }: PeerEntries, key: string): void {
+    const entry = entries.get(key)
+    if (entry === undefined) return
     entries.delete(key)
-    if (entries.size === 0) this.#valid.delete(peer)
     const [list = '', name = ''] = key.slice(mark.length).split('\0')
     const presence = this.#parts.list(list)
     presence.left(name, entry)
     if (!presence.isAsked && presence.size === 0) this.#parts.unused(list)
+  }
+}
+
+/** The own name is final once the peer has started. */
+function ownEntry(owner: Pick<TrackedParts, 'name'>, meta: unknown): PresenceEntry {
+  return {
+    get peer() {
+      return owner.name()
+    },
+    meta,
   }
 }

@@ -327,7 +327,7 @@ export class PeerPort {
     const now = clock.now()
     return gossip.peers('live').flatMap((peer) => [
       { kind: 'peer:start', peer } as const,
-      ...gossip.keys(peer, now).flatMap((key) => {
+      ...gossip.keys(peer, now, systemKey('')).flatMap((key) => {
         const held = userKey(key) === undefined ? gossip.get(peer, key, now) : undefined
         return held ? ({ kind: 'set', peer, key, value: held.value, deadline: held.deadline } as const) : []
       }),

@@ -1,5 +1,6 @@
 import t from 'tap'
 import { EffectQueue } from '../../lib/gossip/effect-queue.js'
+import { tune } from '../fixtures/checks.js'
 
 t.test('effects are drained once, in the order they were added', async (t) => {
   const outbox = new EffectQueue()
@@ -32,4 +33,17 @@ t.test('sent messages are counted by class, and a drain keeps the counts', async
     repair: { messages: 0, bytes: 0 },
     liveness: { messages: 2, bytes: 15 },
   })
+})
+
+t.test('notices about other peers overtake the deleted keys of a peer, but its own and `joined` wait', async (t) => {
+  tune(t, true, { sliceSteps: 1 })
+  const effects = new EffectQueue()
+  const drained = (): string[] => effects.drain().notices.map((notice) => Object.values(notice).join(' '))
+  effects.notifyDeleted('a:1', ['x', undefined, 'y'])
+  effects.notify({ kind: 'peer:start', peer: 'a:1' })
+  effects.notify({ kind: 'peer:stop', peer: 'b:1', reason: 'failed' })
+  effects.notify({ kind: 'joined' })
+  t.strictSame([drained(), effects.isEmpty], [['delete a:1 x', 'peer:stop b:1 failed'], false])
+  effects.slices.finish()
+  t.strictSame([drained(), effects.isEmpty], [['delete a:1 y', 'peer:start a:1', 'joined'], true])
 })

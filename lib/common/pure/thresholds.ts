@@ -4,6 +4,9 @@
  * no peer exists. None is part of the wire format, and no receiver checks one.
  */
 export const thresholds = {
+  /** Entries that expire, are removed or are reported as removed in one turn of the event loop; see `slices.ts`. */
+  sliceSteps: 2_000,
+
   // ---- tables
 
   /** Smaller columns double when they grow. Larger ones grow by a quarter, which leaves less memory unused. */

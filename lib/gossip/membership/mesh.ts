@@ -1,7 +1,6 @@
 import { dropOldest } from '../../common/pure/bounded.js'
 import { Capabilities } from '../capabilities.js'
 import type { GossipConfig } from '../config.js'
-import { isShared } from '../state/entry.js'
 import type { Expiry } from '../state/expiry.js'
 import { HeardEvents } from '../state/heard-events.js'
 import { areEqual } from '../signing/merkle.js'
@@ -392,11 +391,9 @@ export class Mesh {
    * always know what can be read.
    */
   #remove(member: Member, now: number): void {
-    if (member.introduced) {
+    if (member.introduced && member.space !== undefined) {
       // also those whose lifetime has just ended: their expiry will not be reported any more
-      for (const key of member.space?.keys(-Infinity) ?? []) {
-        if (!isShared(key)) this.#effects.notify({ kind: 'delete', peer: member.name, key })
-      }
+      this.#effects.notifyDeleted(member.name, member.space.walkKeys(-Infinity))
     }
     this.#leaveRings(member)
     this.#roster.remove(member)

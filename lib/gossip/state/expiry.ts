@@ -1,7 +1,8 @@
 import { assert, changed } from '../../common/pure/checks.js'
+import { Slices } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
-/** Width of a bucket: entries expire up to this much late. Reads check the exact deadline. */
+/** Width of a bucket: entries expire up to this much late, or later if they are many. Reads check the exact deadline. */
 const bucketMs = 16
 
 /** The deadline of an entry. */
@@ -21,6 +22,8 @@ export interface TimerOwner {
 interface Bucket {
   readonly number: number
   timers: Timer[]
+  /** So many of its timers were due already. */
+  passed: number
 }
 
 /**
@@ -30,26 +33,26 @@ interface Bucket {
  */
 export class Expiry {
   changesUntilCheck = 0
+  /** Removes entries that go in large numbers for other reasons. */
+  readonly slices = new Slices()
   readonly #buckets = new Map<number, Bucket>()
   readonly #heap: Bucket[] = []
   #held = 0
   #gone = 0
-  /** Whether a bucket has left the heap, and its timers are being passed on. They still count in `#gone`. */
-  #isRunning = false
 
   /** `deadline` must be finite. */
   add(owner: TimerOwner, deadline: number, row = 0): Timer {
     const number = Math.ceil(deadline / bucketMs)
     let bucket = this.#buckets.get(number)
     if (bucket === undefined) {
-      bucket = { number, timers: [] }
+      bucket = { number, timers: [], passed: 0 }
       this.#buckets.set(number, bucket)
       this.#push(bucket)
     }
     const timer = { owner, deadline, row, isPending: true }
     bucket.timers.push(timer)
     this.#held++
-    if (!this.#isRunning) changed(this)
+    changed(this)
     return timer
   }
 
@@ -57,7 +60,7 @@ export class Expiry {
     if (!timer.isPending) return
     timer.isPending = false
     this.#gone++
-    if (!this.#isRunning) this.#tidy()
+    this.#tidy()
   }
 
   /** When the next bucket is due, or Infinity. */
@@ -66,31 +69,27 @@ export class Expiry {
     return first === undefined ? Infinity : first.number * bucketMs
   }
 
-  /** Passes all timers that are due to their owners. */
+  /** Passes the timers that are due to their owners, at most a slice. {@link Expiry.nextDue} shows if some are left. */
   run(now: number): void {
-    for (;;) {
-      const bucket = this.#heap[0]
-      if (bucket === undefined || bucket.number * bucketMs > now) return
-      this.#pop()
-      this.#buckets.delete(bucket.number)
-      this.#held -= bucket.timers.length
-      this.#pass(bucket, now)
-      this.#tidy()
+    if (this.nextDue > now) return
+    for (let steps = this.slices.size; steps > 0 && this.nextDue <= now; steps--) {
+      const timer = this.#takeFirst()
+      if (timer.isPending) {
+        timer.isPending = false
+        timer.owner.expire(timer, now)
+      } else this.#gone--
     }
+    this.#tidy()
   }
 
-  #pass({ timers }: Bucket, now: number): void {
-    this.#isRunning = true
-    try {
-      for (const timer of timers) {
-        if (timer.isPending) {
-          timer.isPending = false
-          timer.owner.expire(timer, now)
-        } else this.#gone--
-      }
-    } finally {
-      this.#isRunning = false
-    }
+  #takeFirst(): Timer {
+    const bucket = this.#heap[0] as Bucket
+    const timer = bucket.timers[bucket.passed++] as Timer
+    this.#held--
+    if (bucket.passed < bucket.timers.length) return timer
+    this.#pop()
+    this.#buckets.delete(bucket.number)
+    return timer
   }
 
   #tidy(): void {
@@ -105,8 +104,8 @@ export class Expiry {
     for (const [at, bucket] of this.#heap.entries()) {
       assert(this.#buckets.get(bucket.number) === bucket, 'each bucket is found by its number')
       assert(at === 0 || (this.#heap[(at - 1) >> 1] as Bucket).number < bucket.number, 'the buckets form a heap')
-      held += bucket.timers.length
-      for (const { isPending } of bucket.timers) if (!isPending) gone++
+      held += bucket.timers.length - bucket.passed
+      for (const { isPending } of bucket.timers.slice(bucket.passed)) if (!isPending) gone++
     }
     assert(this.#heap.length === this.#buckets.size, 'each bucket is in the heap')
     assert(held === this.#held && gone === this.#gone, 'the totals of timers match the buckets')
@@ -120,6 +119,7 @@ export class Expiry {
     const buckets = this.#heap.splice(0)
     for (const bucket of buckets) {
       bucket.timers = bucket.timers.filter(({ isPending }) => isPending)
+      bucket.passed = 0
       this.#held += bucket.timers.length
       if (bucket.timers.length === 0) this.#buckets.delete(bucket.number)
     }

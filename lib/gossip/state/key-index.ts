@@ -165,11 +165,17 @@ export class KeyIndex {
     const allBytes = rowBytes * this.#rowCount + cells.at(2 * this.#rowCount)
     if (this.#deletedBytes <= Math.max(thresholds.deletedBytesMin, allBytes / 2)) return undefined
     crossings.deletedBytesMin++
-    return this.#keep(this.rows())
+    return this.#keep(this.#rowsInUse())
+  }
+
+  #rowsInUse(): Uint32Array {
+    const rows = new Uint32Array(this.size)
+    for (let row = 0, count = 0; row < this.#rowCount; row++) if (this.has(row)) rows[count++] = row
+    return rows
   }
 
   clear(): void {
-    this.#keep([])
+    this.#keep(new Uint32Array(0))
   }
 
   /** Number of rows, deleted ones included. */
@@ -214,9 +220,20 @@ export class KeyIndex {
     }
   }
 
+  /** The rows whose keys begin with a text of ASCII characters. No other key is decoded. */
+  rowsWith(prefix: string): number[] {
+    const rows: number[] = []
+    for (let row = 0; row < this.#rowCount; row++) {
+      const start = this.#cells.at(2 * row)
+      let same = 0
+      while (same < prefix.length && this.#bytes[start + same] === prefix.charCodeAt(same)) same++
+      if (same === prefix.length && same <= this.keyBytesAt(row) && this.has(row)) rows.push(row)
+    }
+    return rows
+  }
+
   /** Frees the memory of all other rows. */
-  #keep(rows: Iterable<number>): Uint32Array {
-    const kept = Uint32Array.from(rows)
+  #keep(kept: Uint32Array): Uint32Array {
     const cells = new Column(new Uint32Array(2 * kept.length + 1))
     let at = 0
     kept.forEach((former, row) => {

@@ -1,5 +1,6 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { assert, changed } from '../../common/pure/checks.js'
+import type { Steps } from '../../common/pure/slices.js'
 import { Column } from './columns.js'
 import { Entry, Kind } from './entry.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
@@ -32,6 +33,7 @@ export class KeyTable {
   #length = 0
   /** Entries before this position are unconfirmed. From here on, versions rise. */
   #start = 0
+  #sweeps = 0
 
   constructor(expiry: Expiry, owner: TimerOwner, hashSeed: number, isSigned: boolean) {
     this.#index = new KeyIndex(hashSeed)
@@ -52,14 +54,14 @@ export class KeyTable {
     return row < 0 ? undefined : this.#at(row, key)
   }
 
-  /** The entry that a timer belongs to. */
-  of({ row }: Timer): Entry {
-    return this.#at(row)
+  /** The entry that a timer belongs to; undefined for the timer of another table. */
+  of(timer: Timer): Entry | undefined {
+    return this.#timers[timer.row] === timer ? this.#at(timer.row) : undefined
   }
 
-  /** Calls a function for all entries, in the order in which their keys first came. */
-  forEach(each: (entry: Entry) => void): void {
-    for (const row of this.#index.rows()) each(this.#at(row))
+  /** Calls a function for all entries whose keys have an ASCII prefix, in the order in which their keys first came. */
+  forEach(each: (entry: Entry) => void, prefix = ''): void {
+    for (const row of this.#index.rowsWith(prefix)) each(this.#at(row))
   }
 
   /** The entries in the same order, without keys that are added meanwhile. */
@@ -84,14 +86,16 @@ export class KeyTable {
     }
   }
 
-  /** The entries that were not put again since {@link KeyTable.unconfirmAll}. */
-  unconfirmed(): Entry[] {
-    const entries: Entry[] = []
-    for (let position = 0; position < this.#start; position++) {
+  /** The entries that were not put again since {@link KeyTable.unconfirmAll}. The table may change meanwhile. */
+  *unconfirmed(): IterableIterator<Entry> {
+    for (let position = 0, sweeps = this.#sweeps; position < this.#start; position++) {
       const row = this.#rows.at(position)
-      if (row !== noRow) entries.push(this.#at(row))
+      if (row !== noRow) yield this.#at(row)
+      if (sweeps === this.#sweeps) continue
+      // Positions have moved. An entry that the caller has left in the table comes again.
+      sweeps = this.#sweeps
+      position = -1
     }
-    return entries
   }
 
   /** The entry in a row. */
@@ -166,9 +170,16 @@ export class KeyTable {
     this.#start = this.#length
   }
 
-  /** Cancels all timers. The table must not be used afterwards. */
+  /** Cancels all timers. Until that is done they can come due. The table may only be read afterwards. */
   close(): void {
-    for (const timer of this.#timers) if (timer !== undefined) this.#expiry.cancel(timer)
+    if (this.#timers.length > 0) this.#expiry.slices.add(this.#cancelTimers())
+  }
+
+  *#cancelTimers(): Steps {
+    for (const timer of this.#timers) {
+      if (timer !== undefined) this.#expiry.cancel(timer)
+      yield
+    }
   }
 
   /** Frees the value, the timer and the position of a row. */
@@ -199,6 +210,7 @@ export class KeyTable {
     }
     this.#length = length
     this.#start = start
+    this.#sweeps++
   }
 
   /** Follows a compaction of the index, and frees the memory of deleted rows. */

@@ -62,10 +62,11 @@ export class KeyedEntries implements TimerOwner {
     return this.#table?.get(key)
   }
 
-  forEach(each: (entry: Entry) => void): void {
-    this.#table?.forEach(each)
+  forEach(each: (entry: Entry) => void, prefix = ''): void {
+    this.#table?.forEach(each, prefix)
   }
 
+  /** A walk outlasts {@link KeyedEntries.clear}. */
   walk(): Iterable<Entry> {
     return this.#table?.walk() ?? []
   }
@@ -74,7 +75,7 @@ export class KeyedEntries implements TimerOwner {
     return this.#table?.after(version) ?? noEntries
   }
 
-  unconfirmed(): Entry[] {
+  unconfirmed(): Iterable<Entry> {
     return this.#table?.unconfirmed() ?? []
   }
 
@@ -85,6 +86,8 @@ export class KeyedEntries implements TimerOwner {
     if (before !== undefined) this.#count(before, -1)
     this.#table ??= new KeyTable(this.#expiry, this, this.#limits.hashSeed, this.isSigned)
     this.#table.put(entry, source, start, end)
+    // An entry can take two steps later: it expires, and its tombstone is collected.
+    this.#expiry.slices.enlarge(2)
     this.#count(entry, 1)
   }
 
@@ -124,8 +127,9 @@ export class KeyedEntries implements TimerOwner {
 
   /** Handles an entry whose deadline has passed: a value becomes a tombstone, and a tombstone is collected. */
   expire(timer: Timer, now: number): void {
-    const table = this.#table as KeyTable
-    const entry = table.of(timer)
+    const table = this.#table
+    const entry = table?.of(timer)
+    if (table === undefined || entry === undefined) return
     if (entry.kind === Kind.set) {
       this.expireIfDue(entry, now)
       table.postpone(timer, now + this.#limits.tombstoneGraceMs)
@@ -134,7 +138,7 @@ export class KeyedEntries implements TimerOwner {
     } else this.#collect(entry, now)
   }
 
-  /** Turns a value into a tombstone if its lifetime has ended. {@link Expiry} can be up to 16 ms late. */
+  /** Turns a value into a tombstone if its lifetime has ended. {@link Expiry} can be late. */
   expireIfDue(entry: Entry, now: number): void {
     if (entry.kind !== Kind.set || entry.deadline > now) return
     this.#owner.valueExpired(entry)
@@ -151,7 +155,7 @@ export class KeyedEntries implements TimerOwner {
     const oldest: Entry[] = []
     let excess = this.tombstoneBytes - 0.75 * this.#limits.maxStateBytes
     // The entries from before a resync are the oldest.
-    const unconfirmed = this.unconfirmed().reverse()
+    const unconfirmed = [...this.unconfirmed()].reverse()
     const next = this.after(0)
     while (excess > 0) {
       const entry = unconfirmed.pop() ?? next()

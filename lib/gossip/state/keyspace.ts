@@ -1,4 +1,5 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { finish, type Steps } from '../../common/pure/slices.js'
 import { capabilitiesKey } from '../capabilities.js'
 import { libraryBytes } from '../config.js'
 import { withoutProof, type EntryProofs, type LogSignature } from '../signing/log-signature.js'
@@ -94,10 +95,14 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
   #hasBeenComplete = false
   /** Undefined before the first resync. */
   #resync: Resync | undefined
+  /** Removes the entries that the latest resync has not confirmed. */
+  #removal: Steps | undefined
   /** Undefined while no entry was left out. */
   #omissions: Omissions | undefined
   /** The records of shared tables up to this version have been dropped. */
   #sharedFrom = 0
+  /** Those up to this version are being dropped. */
+  #sharedUntil = 0
   /** Later events have not been sent, so `maxEventBytes` drops none of them. */
   protected sentVersion = Infinity
 
@@ -117,17 +122,18 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     return entry !== undefined && entry.kind === Kind.set && entry.deadline > now ? entry : undefined
   }
 
-  keys(now: number): string[] {
+  /** `prefix` must be ASCII. */
+  keys(now: number, prefix = ''): string[] {
     const keys: string[] = []
     this.keyed.forEach((entry) => {
       if (isListed(entry, now)) keys.push(entry.key)
-    })
+    }, prefix)
     return keys
   }
 
-  /** The same one by one, with undefined for each other entry. The entries may change meanwhile. */
-  *walkKeys(now: number): Iterable<string | undefined> {
-    for (const entry of this.keyed.walk()) yield isListed(entry, now) ? entry.key : undefined
+  /** The same one by one, with undefined for each other entry. The entries may change meanwhile, or be cleared. */
+  walkKeys(now: number): Iterable<string | undefined> {
+    return listedKeys(this.keyed.walk(), now)
   }
 
   /** The owner's current suspect, dead and alive messages, oldest first. */
@@ -210,26 +216,38 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     return entry
   }
 
-  /** Drops the records of shared tables up to a version, without a tombstone. */
-  dropShared(version: number): void {
+  /** Returns the steps that drop the records of shared tables up to a version, without a tombstone. */
+  dropShared(version: number): Steps {
     this.sign()
-    const records: Entry[] = []
-    const next = this.sharedBytes > 0 ? this.keyed.after(this.#sharedFrom) : noEntries
-    for (let entry = next(); entry !== undefined && entry.version <= version; entry = next()) {
-      if (entry.kind === Kind.set && isShared(entry.key)) records.push(entry)
+    this.#sharedUntil = Math.max(this.#sharedUntil, Math.min(version, this.maxVersion))
+    return this.#dropShared()
+  }
+
+  *#dropShared(): Steps {
+    while (this.#sharedFrom < this.#sharedUntil && this.sharedBytes > 0) {
+      const entry = this.keyed.after(this.#sharedFrom)()
+      if (entry === undefined || entry.version > this.#sharedUntil) break
+      this.#sharedFrom = entry.version
+      if (entry.kind === Kind.set && isShared(entry.key)) this.keyed.delete(entry)
+      yield
     }
-    this.#sharedFrom = Math.max(this.#sharedFrom, Math.min(version, this.maxVersion))
-    for (const entry of records) this.keyed.delete(entry)
+    this.#sharedFrom = this.#sharedUntil
+  }
+
+  /** Keeps the records that {@link KeySpace.dropShared} has not reached yet. */
+  keepShared(): void {
+    this.#sharedUntil = this.#sharedFrom
   }
 
   /** Drops all entries without calling the listener. */
   clear(): void {
+    this.#removal?.return()
     this.keyed.clear()
     this.#clearEvents()
     this.#resync = undefined
     this.highestReported = 0
     this.#omissions = undefined
-    this.#sharedFrom = 0
+    this.#sharedFrom = this.#sharedUntil = 0
   }
 
   // ---- sending deltas
@@ -292,12 +310,13 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
 
   /** Begins a resync with a sender that has collected tombstones up to `gc`. */
   resync(gc: number): void {
+    if (this.#removal !== undefined) finish(this.#removal)
     const version = Math.min(this.maxVersion, (this.#omissions?.firstUnlisted ?? Infinity) - 1)
     const old = { hasEntries: this.holdsEntries, bytes: Math.min(this.valueBytes, 2 * this.limits.maxStateBytes) }
     this.#resync ??= new Resync()
     this.#resync.begin(version, old)
     this.#omissions = undefined
-    this.#sharedFrom = 0
+    this.#sharedFrom = this.#sharedUntil = 0
     this.keyed.unconfirmAll()
     this.#clearEvents()
     this.gcVersion = gc
@@ -388,7 +407,10 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     if (eventSequence === undefined || to < this.maxVersion) return
     // Senders omit replaced entries. Below the highest reported version, a missing key may have been replaced, not
     // deleted.
-    if (this.#resync?.isRunning === true && to >= this.highestReported) this.#removeUnconfirmed()
+    if (this.#resync?.isRunning === true && to >= this.highestReported) {
+      this.#resync.end()
+      this.#expiry.slices.add((this.#removal = this.#removeUnconfirmed(this.#resync)))
+    }
     this.#countEvents(eventSequence)
     this.#hasBeenComplete = true
   }
@@ -469,14 +491,15 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     else this.listener.aboutPeer(this, entry)
   }
 
-  /** Ends a resync. The complete log did not name these entries, so their keys were deleted. */
-  #removeUnconfirmed(): void {
-    this.#resync?.end()
+  /** The complete log did not name these entries, so their keys were deleted. */
+  *#removeUnconfirmed(resync: Resync): Steps {
     for (const entry of this.keyed.unconfirmed()) {
       this.keyed.delete(entry)
       const { kind, key } = entry
       if (kind === Kind.set && !isOpening(key)) this.listener.removed(this, key)
+      yield
     }
+    resync.extraBytes = 0
   }
 
   // ---- see `KeyedOwner`
@@ -531,4 +554,8 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
 
 function isListed(entry: Entry, now: number): boolean {
   return entry.kind === Kind.set && entry.deadline > now && !isOpening(entry.key)
+}
+
+function* listedKeys(entries: Iterable<Entry>, now: number): Iterable<string | undefined> {
+  for (const entry of entries) yield isListed(entry, now) ? entry.key : undefined
 }

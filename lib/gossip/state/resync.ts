@@ -36,7 +36,7 @@ export class Resync {
   isRunning = false
   /** Whether the running resync has old entries to confirm. */
   hasOldEntries = false
-  /** Room for those entries, on top of the usual bound. */
+  /** Room for those entries, on top of the usual bound, until they are removed. */
   extraBytes = 0
   /** Highest version that the copy had without a gap before its latest resync. */
   #versionBefore = 0
@@ -52,7 +52,6 @@ export class Resync {
   end(): void {
     this.isRunning = false
     this.hasOldEntries = false
-    this.extraBytes = 0
   }
 
   /**

@@ -5,6 +5,7 @@ import type { KeySpace } from '../state/keyspace.js'
 import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
 import type { Outbox } from '../spread/outbox.js'
+import { finish } from '../../common/pure/slices.js'
 import { thresholds } from '../../common/pure/thresholds.js'
 import { LogCopies, readsOnlyLogs, type OwnLog } from './log-copies.js'
 import { Pulling, type Wish } from './pulling.js'
@@ -51,7 +52,7 @@ export class Replication {
   readonly #store: TableStore
   readonly #serving: Serving
   readonly #pulling: Pulling
-  readonly #retention = new Retention()
+  readonly #retention: Retention
   readonly #copies: LogCopies
   /** When the sums last matched, or were looked into. */
   #comparedAt = -Infinity
@@ -67,6 +68,7 @@ export class Replication {
     const { store, mesh, outbox, own, isSigned } = parts
     this.#parts = parts
     this.#store = store
+    this.#retention = new Retention(store.slices)
     this.#serving = new Serving(store, outbox)
     this.#copies = new LogCopies(store, mesh, own)
     this.#pulling = new Pulling(
@@ -121,7 +123,8 @@ export class Replication {
     const own = mesh.self.space as KeySpace
     const sent = this.#parts.sentVersion()
     // Alone, or in a long burst, the own log would hold a second copy of everything.
-    if (mesh.liveCount === 0 || own.sharedBytes > config.maxBacklogBytes) own.dropShared(sent)
+    if (own.sharedBytes > (mesh.liveCount === 0 ? 0 : config.maxBacklogBytes))
+      this.#store.slices.add(own.dropShared(sent))
     this.#retention.tick(now, (space) => (space === own ? sent : Infinity))
   }
 
@@ -130,7 +133,7 @@ export class Replication {
     this.logged(own, now)
     if (this.#parts.mesh.liveCount > 0 || own.sharedBytes < thresholds.broadcastBatchBytes || this.#isLeaving) return
     this.#reviewIfDue(now)
-    if (!this.#areRecordsKept) own.dropShared(own.maxVersion)
+    if (!this.#areRecordsKept) finish(own.dropShared(own.maxVersion))
   }
 
   #reviewIfDue(now: number): void {
@@ -222,6 +225,7 @@ export class Replication {
   beginLeave(now: number): void {
     if (!this.#isLeaving && !this.#store.isEmpty && this.#copies.areNeeded) this.#copies.copyAll(now)
     this.#isLeaving = true
+    this.#retention.postpone()
     this.#pulling.clear()
   }
 

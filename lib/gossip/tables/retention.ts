@@ -1,4 +1,5 @@
 import type { KeySpace } from '../state/keyspace.js'
+import type { Slices } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /** Time between two marks. */
@@ -12,7 +13,12 @@ const markMs = 500
 export class Retention {
   /** The logs with such records, and how far each went at the latest marks, the oldest first. */
   readonly #marks = new Map<KeySpace, number[]>()
+  readonly #slices: Slices
   #nextMark = Infinity
+
+  constructor(slices: Slices) {
+    this.#slices = slices
+  }
 
   get nextWake(): number {
     return this.#nextMark
@@ -28,7 +34,10 @@ export class Retention {
   /** Logs keep their records until `resume`. */
   postpone(): void {
     this.#nextMark = Infinity
-    for (const space of this.#marks.keys()) if (space.sharedBytes === 0) this.#marks.delete(space)
+    for (const space of this.#marks.keys()) {
+      space.keepShared()
+      if (space.sharedBytes === 0) this.#marks.delete(space)
+    }
   }
 
   resume(now: number): void {
@@ -42,7 +51,7 @@ export class Retention {
       marks.push(space.maxVersion)
       if (marks.length * markMs > thresholds.recordsKeptMs) {
         crossings.recordsKeptMs++
-        space.dropShared(Math.min(marks.shift() as number, limitOf(space)))
+        this.#slices.add(space.dropShared(Math.min(marks.shift() as number, limitOf(space))))
       }
       if (space.sharedBytes === 0) this.#marks.delete(space)
     }

@@ -1,6 +1,7 @@
 import { decodeText, encodeText, isAscii, noBytes, textLength } from '../wire/bytes.js'
 import { entryOverheadBytes, type GossipConfig } from '../config.js'
 import { TelepathineError } from '../../common/errors.js'
+import { endsStep, type Slices, type Steps } from '../../common/pure/slices.js'
 import type { Expiry } from '../state/expiry.js'
 import type { SignatureProvider } from '../signing/signature-provider.js'
 import { Author, Authors } from './authors.js'
@@ -17,8 +18,10 @@ const budgetShares = [
   [State.ended, 1 / 32],
   [State.deleted, 1 / 4],
 ] as const
-/** Share of the deletions that goes when they exceed their budget. */
+/** Share of a budget that is free again when the deletions have exceeded it. */
 const evictedShare = 1 / 8
+/** About the most stamps that are sorted to find the oldest deletions. */
+const sampledMax = 16_384
 /** Least time between two searches for deletions that have ended. */
 const sweepEveryMs = 10_000
 
@@ -53,16 +56,21 @@ export class TableStore {
   self = new Author('')
   /** Most peers that were alive at a time. Each of them could hold `maxStateBytes` of entries in release 1.1.0. */
   peersMost = 1
+  /** Runs the tasks that take several turns of the event loop. */
+  readonly slices: Slices
   readonly #config: GossipConfig
   readonly #provider: SignatureProvider | undefined
   readonly #parts: TableParts
   readonly #tables = new Map<string, Table>()
   #latest: Table | undefined
   #evicted = 0
+  /** The states whose deletions are being evicted. */
+  readonly #evicting = new Set<State>()
   #sweptAt = -Infinity
   #sweepAt = Infinity
 
   constructor(config: GossipConfig, expiry: Expiry, provider: SignatureProvider | undefined) {
+    this.slices = expiry.slices
     this.#config = config
     this.#provider = provider
     this.#parts = {
@@ -185,9 +193,13 @@ export class TableStore {
   tick(now: number): void {
     if (now < this.nextWake) return
     this.#sweptAt = now
+    this.slices.add(this.#sweep(now))
+  }
+
+  *#sweep(now: number): Steps {
     this.#sweepAt = Infinity
     for (const table of this.all()) {
-      if (table.sweepAt <= now) table.sweep(now)
+      if (table.sweepAt <= now) yield* table.sweep(now)
       this.#sweepAt = Math.min(this.#sweepAt, table.sweepAt)
       if (!table.isEmpty || table.isAsked) continue
       this.#tables.delete(table.prefix)
@@ -195,29 +207,47 @@ export class TableStore {
     }
   }
 
-  /** Forgets the oldest deletions while they exceed their budget. */
+  /** Begins to forget the oldest deletions if they exceed their budget. */
   keepBudgets(now: number): void {
     for (const [state, share] of budgetShares) {
       const budgetBytes = (this.#config.maxSharedBytes ?? sharedBytesDefault) * share
-      while (this.#parts.bytes[state] > budgetBytes) {
-        const count = this.#evict(state, now)
-        if (state === State.ended || count === 0) continue
-        this.#evicted += count
-        this.listener?.evicted(count, budgetBytes)
+      if (this.#parts.bytes[state] <= budgetBytes) continue
+      if (!this.#evicting.has(state)) {
+        this.#evicting.add(state)
+        this.slices.add(this.#keepBudget(state, budgetBytes, now))
       }
+      // A program can delete without end in one turn.
+      if (state === State.deleted && this.#parts.bytes[state] > 2 * budgetBytes) this.slices.finish()
     }
   }
 
-  #evict(state: State, now: number): number {
+  *#keepBudget(state: State, budgetBytes: number, now: number): Steps {
+    if (this.#parts.bytes[state] > budgetBytes) yield* this.#evict(state, budgetBytes, now)
+    this.#evicting.delete(state)
+  }
+
+  *#evict(state: State, budgetBytes: number, now: number): Steps {
     const stamps: number[] = []
+    const every = Math.ceil(this.#parts.bytes[state] / entryOverheadBytes / sampledMax)
+    let seen = 0
     for (const table of this.all()) {
-      for (const row of table.rows()) if (table.stateAt(row) === state) stamps.push(table.stampAt(row))
+      for (const row of table.rows()) {
+        if (table.stateAt(row) === state && seen++ % every === 0) stamps.push(table.stampAt(row))
+        if (endsStep(row)) yield
+      }
     }
-    const latest = Float64Array.from(stamps).sort()[Math.floor(stamps.length * evictedShare)] as number
+    const share = 1 - ((1 - evictedShare) * budgetBytes) / this.#parts.bytes[state]
+    const latest = Float64Array.from(stamps).sort()[Math.floor(stamps.length * share)] ?? 0
     let count = 0
     for (const table of this.all()) {
-      count += table.sweep(now, (row) => table.stateAt(row) === state && table.stampAt(row) <= latest)
+      yield* table.sweep(now, (row) => {
+        const isPicked = table.stateAt(row) === state && table.stampAt(row) <= latest
+        if (isPicked) count++
+        return isPicked
+      })
     }
-    return count
+    if (state === State.ended || count === 0) return
+    this.#evicted += count
+    this.listener?.evicted(count, budgetBytes)
   }
 }

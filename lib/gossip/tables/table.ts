@@ -6,6 +6,7 @@ import { entryOverheadBytes } from '../config.js'
 import { Entry, Kind } from '../state/entry.js'
 import type { Expiry, Timer, TimerOwner } from '../state/expiry.js'
 import { hash32, sumBytes } from '../../common/pure/hash.js'
+import { endsStep, type Steps } from '../../common/pure/slices.js'
 import { KeyIndex } from '../state/key-index.js'
 import { tailLengthBytes, ValueHeap, valueLength, valueOf } from '../state/value-heap.js'
 import type { Author, Authors } from './authors.js'
@@ -84,6 +85,8 @@ export class Table implements TimerOwner {
   /** No deletion ends before this time. */
   sweepAt = Infinity
   changesUntilCheck = 0
+  /** The same for the deletions that the latest sweep has kept, and those made since it began. */
+  #nextSweepAt = Infinity
   /** Whether its records with the flag `deleted` are its content: the deletions of believed keys. */
   readonly #holdsMarks: boolean
   readonly #parts: TableParts
@@ -284,9 +287,14 @@ export class Table implements TimerOwner {
       // 0 stands for never.
       this.#deadlines.set(row, deadline || Number.MIN_VALUE)
       if (state === State.value) this.#timers[row] = expiry.add(this, deadline, row)
-      else this.sweepAt = Math.min(this.sweepAt, deadline)
+      else this.#sweepBy(deadline)
     }
     changed(this)
+  }
+
+  #sweepBy(deadline: number): void {
+    this.sweepAt = Math.min(this.sweepAt, deadline)
+    this.#nextSweepAt = Math.min(this.#nextSweepAt, deadline)
   }
 
   #release(row: number): void {
@@ -326,21 +334,17 @@ export class Table implements TimerOwner {
     this.#parts.changed(this, row, true)
   }
 
-  /** Forgets the deletions that have ended, and those that `isSpare` picks. Returns how many it picked. */
-  sweep(now: number, isSpare: (row: number) => boolean = () => false): number {
-    let count = 0
-    let sweepAt = Infinity
+  /** Forgets the deletions that have ended, and those that `picks` picks. Two sweeps must not overlap. */
+  *sweep(now: number, picks: (row: number) => boolean = () => false): Steps {
+    this.#nextSweepAt = Infinity
     for (const row of this.rows()) {
-      if (this.stateAt(row) === State.value) continue
-      const deadline = this.deadlineAt(row)
-      if (deadline > now && !isSpare(row)) sweepAt = Math.min(sweepAt, deadline)
-      else {
-        if (deadline > now) count++
-        this.#remove(row)
-      }
+      const isDeletion = this.stateAt(row) !== State.value
+      const goes = isDeletion && (this.deadlineAt(row) <= now || picks(row))
+      if (goes) this.#remove(row)
+      else if (isDeletion) this.#sweepBy(this.deadlineAt(row))
+      if (goes || endsStep(row)) yield
     }
-    this.sweepAt = sweepAt
-    return count
+    this.sweepAt = this.#nextSweepAt
   }
 
   #remove(row: number): void {

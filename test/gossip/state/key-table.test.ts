@@ -36,7 +36,7 @@ class Model {
   }
 
   expire(timer: Timer): void {
-    const { key } = this.table.of(timer)
+    const { key } = this.table.of(timer) as Entry
     assert.equal(timer.deadline, this.map.get(key)?.deadline)
     this.delete(key)
   }
@@ -48,7 +48,7 @@ class Model {
     assert.ok(all.every(({ deadline }) => deadline > now - 16))
     const log = [...this.map.values()].sort((a, b) => a.version - b.version)
     assert.deepEqual(
-      this.table.unconfirmed().map(fieldsOf),
+      [...this.table.unconfirmed()].map(fieldsOf),
       log.filter(({ version }) => version <= this.resyncedAt),
     )
     const next = this.table.after(after)

@@ -1,0 +1,102 @@
+import { crossings, thresholds } from './thresholds.js'
+
+/** Work of any size. It yields after each step, which costs about as much as handling one entry. */
+export type Steps = Generator<undefined, void, undefined>
+
+interface Task {
+  readonly work: Steps | (() => void)
+  readonly subject: string | undefined
+  next: Task | undefined
+}
+
+/**
+ * Spreads large tasks over turns of the event loop, so that none holds up the process. Tasks run one after the other,
+ * in the order in which they were added. The owner calls {@link Slices.run} once in each turn until they are done.
+ *
+ * A task begins at once if no other waits, with the steps that the latest slice has left. So a small one is done when
+ * `add` returns.
+ */
+export class Slices {
+  #first: Task | undefined
+  #last: Task | undefined
+  /** Number of waiting tasks, by their subject. */
+  readonly #subjects = new Map<string, number>()
+  #stepsLeft = thresholds.sliceSteps
+  #extraSteps = 0
+
+  get isIdle(): boolean {
+    return this.#first === undefined
+  }
+
+  /** Steps of the next slice. */
+  get size(): number {
+    return thresholds.sliceSteps + this.#extraSteps
+  }
+
+  /** Whether a task about this subject waits. */
+  has(subject: string): boolean {
+    return this.#subjects.has(subject)
+  }
+
+  /** Adds a task. A function is a single step, which enlarges the next slice. */
+  add(work: Steps | (() => void), subject?: string): void {
+    const task = { work, subject, next: undefined }
+    if (subject !== undefined) this.#subjects.set(subject, (this.#subjects.get(subject) ?? 0) + 1)
+    if (typeof work === 'function') this.enlarge(1)
+    const before = this.#last
+    this.#last = task
+    if (before !== undefined) return void (before.next = task)
+    this.#first = task
+    this.#spend()
+  }
+
+  /** Enlarges the next slice, because input has caused further work. So that work cannot pile up. */
+  enlarge(steps: number): void {
+    this.#extraSteps += steps
+  }
+
+  /** Runs the next slice. */
+  run(): void {
+    this.#stepsLeft = this.size
+    this.#extraSteps = 0
+    this.#spend()
+    this.#stepsLeft = Math.min(this.#stepsLeft, thresholds.sliceSteps)
+  }
+
+  /** Runs all tasks to their end. */
+  finish(): void {
+    while (!this.isIdle) this.run()
+  }
+
+  #spend(): void {
+    for (let task = this.#first; task !== undefined; task = this.#first) {
+      if (this.#stepsLeft <= 0) return void crossings.sliceSteps++
+      const { work } = task
+      if (typeof work === 'function') {
+        this.#stepsLeft--
+        this.#remove(task)
+        work()
+      } else if (work.next().done === true) this.#remove(task)
+      else this.#stepsLeft--
+    }
+  }
+
+  #remove({ subject, next }: Task): void {
+    this.#first = next
+    if (next === undefined) this.#last = undefined
+    if (subject === undefined) return
+    const count = (this.#subjects.get(subject) as number) - 1
+    if (count > 0) this.#subjects.set(subject, count)
+    else this.#subjects.delete(subject)
+  }
+}
+
+/** Takes all remaining steps now. */
+export function finish(steps: Steps): void {
+  while (steps.next().done !== true);
+}
+
+/** Whether a search ends a step with this row. Looking at a row costs far less than changing it. */
+export function endsStep(row: number): boolean {
+  return row % 16 === 15
+}

@@ -1,0 +1,37 @@
+import t from 'tap'
+import { Slices, type Steps } from '../../../lib/common/pure/slices.js'
+import { tune } from '../../fixtures/checks.js'
+
+function* counting(done: string[], name: string, count: number): Steps {
+  for (let i = 0; i < count; i++) {
+    done.push(`${name}${i}`)
+    yield
+  }
+}
+
+t.test('a small task is done at once, and a large one in slices, before the next', async (t) => {
+  tune(t, true, { sliceSteps: 3 })
+  const [slices, done] = [new Slices(), [] as string[]]
+  slices.add(counting(done, 'a', 1))
+  t.strictSame([done.splice(0), slices.isIdle], [['a0'], true])
+  slices.add(counting(done, 'b', 6), 'subject')
+  slices.add(counting(done, 'c', 4))
+  t.strictSame(done.splice(0), ['b0', 'b1'], 'tasks share the steps of a slice')
+  slices.run()
+  t.strictSame([done.splice(0), slices.has('subject')], [['b2', 'b3', 'b4'], true])
+  slices.run()
+  t.strictSame([done.splice(0), slices.has('subject')], [['b5', 'c0', 'c1'], false])
+  slices.finish()
+  t.strictSame([done, slices.isIdle], [['c2', 'c3'], true])
+})
+
+t.test('work that comes faster than a slice in each turn does not pile up', async (t) => {
+  tune(t, true, { sliceSteps: 2 })
+  const [slices, done] = [new Slices(), [] as string[]]
+  slices.add(counting(done, 'a', 20))
+  for (let turn = 0; turn < 10; turn++) {
+    for (let i = 0; i < 5; i++) slices.add(() => void done.push('later'))
+    slices.run()
+  }
+  t.strictSame([done.length, done.indexOf('later'), slices.isIdle], [70, 20, true])
+})

@@ -1,0 +1,135 @@
+/** Much state goes in slices. A tick of the protocol stands for a turn of the event loop. */
+import t, { type Test } from 'tap'
+import { Gossip } from '../../lib/gossip/gossip.js'
+import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
+import { Shared } from '../../lib/maps/shared.js'
+import { portOf } from '../../lib/peer/port.js'
+import { Simulation } from '../../simulation/index.js'
+import { tune } from '../fixtures/checks.js'
+
+const sliceSteps = 5
+const keys = Array.from({ length: 100 }, (_, i) => `key ${i}`)
+
+async function cluster(t: Test, options: TelepathineOptions = {}) {
+  tune(t, true, { sliceSteps })
+  const sim = new Simulation({ peers: 3, options })
+  await sim.run(1_000)
+  const [reader, writer, third] = sim.peers as [Telepathine, Telepathine, Telepathine]
+  return { sim, reader, writer, third }
+}
+
+/** Records a figure at the end of each tick of a peer. The result gives its largest change from one to the next. */
+function largestChange(t: Test, peer: Telepathine, read: () => number): () => number {
+  const tick = Reflect.get(Gossip.prototype, 'tick')
+  let [last, largest] = [read(), 0]
+  const look = (): number => {
+    largest = Math.max(largest, Math.abs(read() - last))
+    last = read()
+    return largest
+  }
+  Gossip.prototype.tick = function (now) {
+    tick.call(this, now)
+    if (this.name === peer.name) look()
+  }
+  t.teardown(() => void (Gossip.prototype.tick = tick))
+  return look
+}
+
+t.test('the keys of a restarted peer are hidden at once, and reported in slices before its new ones', async (t) => {
+  const { sim, reader, writer } = await cluster(t)
+  for (const key of keys) writer.set(key, 'old')
+  await sim.run(1_000)
+  const [seen, read] = [[] as string[], new Set<unknown>()]
+  reader.on('delete', (peer, key) => {
+    seen.push(key)
+    read.add(reader.getRemote(peer, 'key 99'))
+  })
+  reader.on('peer:start', () => seen.push('start')).on('set', (_peer, key) => seen.push(`set ${key}`))
+  const largest = largestChange(t, reader, () => seen.length)
+  sim.crash(1)
+  sim.restart(1).set('key 0', 'new')
+  await sim.run(3_000)
+  t.strictSame(seen, [...keys, 'start', 'set key 0'])
+  t.strictSame([...read], [undefined])
+  t.ok(largest() <= 2 * sliceSteps, `${largest()} notices in a turn`)
+})
+
+t.test('a peer is reported as forgotten after all its keys', async (t) => {
+  const { sim, reader, writer } = await cluster(t, { forgetAfterMS: 5_000 })
+  for (const key of keys) writer.set(key, 1, sim.now() + 7_000)
+  await sim.run(500)
+  const seen: string[] = []
+  reader.on('delete', (_peer, key) => seen.push(key)).on('key:expired', () => seen.push('expired'))
+  reader.on('peer:forgotten', () => seen.push('forgotten'))
+  const largest = largestChange(t, reader, () => seen.length)
+  sim.crash(1, { silent: false })
+  await sim.run(10_000)
+  t.strictSame(seen, [...keys, 'forgotten'])
+  t.ok(largest() <= 2 * sliceSteps, `${largest()} notices in a turn`)
+})
+
+t.test('keys and entries that expire together are hidden at once, and reported in slices', async (t) => {
+  const { sim, reader, writer } = await cluster(t)
+  const expiresAt = sim.now() + 5_000
+  for (const key of keys) {
+    writer.set(key, 1, expiresAt)
+    writer.map('m').set(key, 1, expiresAt)
+  }
+  await sim.run(3_000)
+  const map = reader.map('m')
+  const read: unknown[] = []
+  reader.on('key:expired', () => read.push(reader.getRemote(writer.name, 'key 99')))
+  map.on('change', () => read.push(map.get('key 99')))
+  const largest = largestChange(t, reader, () => read.length)
+  await sim.run(3_000)
+  t.strictSame([read.length, [...new Set(read)], map.size], [200, [undefined], 0])
+  t.ok(largest() <= sliceSteps, `${largest()} notices in a turn`)
+})
+
+t.test('a resync removes deleted keys in slices', async (t) => {
+  const { sim, reader, writer } = await cluster(t)
+  for (const key of keys) writer.set(key, 1)
+  await sim.run(1_000)
+  sim.partition([0], [1, 2])
+  await sim.run(5_000)
+  for (const key of keys.slice(1)) writer.delete(key)
+  await sim.run(62_000)
+  const deleted: string[] = []
+  reader.on('delete', (_peer, key) => deleted.push(key))
+  const largest = largestChange(t, reader, () => reader.getRemoteKeys(writer.name).length)
+  sim.heal()
+  await sim.run(10_000)
+  t.strictSame([deleted, reader.getRemoteKeys(writer.name)], [keys.slice(1), ['key 0']])
+  t.ok(largest() <= 4 * sliceSteps, `${largest()} keys in a turn`)
+})
+
+t.test('deletions of a map are forgotten in slices', async (t) => {
+  const { sim, reader, writer } = await cluster(t)
+  for (const key of keys) writer.map('m', { deletionMS: 10_000 }).delete(key)
+  await sim.run(5_000)
+  const bytes = (): number => (portOf(reader).owned(Shared) as Shared).stats.deletionBytes
+  const allBytes = bytes()
+  const largest = largestChange(t, reader, bytes)
+  await sim.run(20_000)
+  t.equal(bytes(), 0)
+  t.ok(largest() > 0 && largest() <= allBytes / 10, `${largest()} of ${allBytes} bytes in a turn`)
+})
+
+t.test('the presence of a restarted peer ends at once, and is reported in slices before its new one', async (t) => {
+  const { sim, reader, writer } = await cluster(t)
+  for (const key of keys) writer.presence('p').track(key)
+  await sim.run(1_000)
+  const presence = reader.presence('p')
+  const [seen, read, held] = [[] as string[], new Set<number>(), new Set<number>()]
+  presence.on('join', (name) => seen.push(`join ${name}`))
+  presence.on('leave', (name) => {
+    seen.push(name)
+    read.add(presence.get('key 99').length).add(Number(presence.list().has('key 99')))
+    held.add(presence.size)
+  })
+  sim.crash(1)
+  sim.restart(1).presence('p').track('key 0')
+  await sim.run(3_000)
+  t.strictSame([seen, [...read], [...presence.list().keys()]], [[...keys, 'join key 0'], [0], ['key 0']])
+  t.ok(held.size >= 5, `${held.size} slices`)
+})
