@@ -4,7 +4,6 @@ import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { serve } from '../lib/serve.js'
 import { sleep, until } from '../lib/time.js'
 
-const dayMs = 86_400_000
 /** A scheduler looks for changes at this interval. */
 const lookMs = 5_000
 
@@ -68,10 +67,10 @@ const commands = {
   /** The cancelled jobs wait for their second attempts, behind all others. */
   async cancel(url: string, jobs: number, repetitions: number): Promise<number[]> {
     const work = await dispatcher(url)
-    await inBatches(jobs, () => work.enqueue('other', 0, { delay: dayMs / 24 }))
+    await inBatches(jobs, () => work.enqueue('other', 0, { delay: 120_000 }))
     work.serve('failing', () => Promise.reject(new Error('as planned')), { durable: true })
     const tokens: string[] = []
-    while (tokens.length <= repetitions) tokens.push(await work.enqueue('failing', 0, { backoff: dayMs }))
+    while (tokens.length <= repetitions) tokens.push(await work.enqueue('failing', 0, { backoff: 300_000 }))
     const isDelayed = async (): Promise<boolean> =>
       (await work.queues()).some(({ name, delayed }) => name === 'failing' && delayed === tokens.length)
     await until('the jobs have failed once', isDelayed, 20_000, 50)

@@ -90,7 +90,7 @@ export class Shared implements PeerObserver {
 
   /** The presence lists with their numbers of names. */
   presenceSizes(): { readonly name: string; readonly size: number }[] {
-    return [...this.#presences].map(([name, { size }]) => ({ name, size }))
+    return [...this.#presences.values()].map(({ name, size }) => ({ name, size }))
   }
 
   /** A presence list, if the program has asked for it or any peer has entries there. */

@@ -1,6 +1,7 @@
 import type { Held } from '../../peer/state.js'
 import type { PeerPort } from '../../peer/port.js'
 import { Shared } from '../../maps/shared.js'
+import { First } from './first.js'
 import type { SharedRow } from './protocol.js'
 
 /** Owner of the keys that are the names of counters. */
@@ -19,8 +20,14 @@ export class KeyOwners {
     this.#port = port
   }
 
-  names(): string[] {
-    return [this.#port.name, ...this.#port.state.allPeers()].sort().concat(this.shared().map(({ key }) => key))
+  /** In no particular order; see {@link compareOwners}. */
+  *names(): Iterable<string> {
+    yield* [this.#port.name, ...this.#port.state.allPeers()]
+    const shared = this.#shared
+    if (shared === undefined) return
+    yield counters
+    for (const { name } of shared.mapSizes()) yield `map ${name}`
+    for (const { name } of shared.presenceSizes()) yield `presence ${name}`
   }
 
   /** What is shared, with its size: the first rows, by kind and name. */
@@ -70,18 +77,19 @@ export class KeyOwners {
   }
 }
 
-/** Sorts only those that may be among the first: there can be a presence list for each of many rooms. */
-function firstByName(all: readonly Sized[], limit: number): Sized[] {
-  const first: Sized[] = []
-  const cut = (): void => void first.sort((a, b) => (a.name < b.name ? -1 : 1)).splice(limit)
-  let last: string | undefined
-  for (const each of all) {
-    if ((last !== undefined && each.name > last) || first.push(each) < 2 * limit) continue
-    cut()
-    last = first.at(-1)?.name
-  }
-  cut()
-  return first
+/** Peers come before what is shared, and each by name. */
+export function compareOwners(a: string, b: string): number {
+  return a === b ? 0 : Number(isShared(a)) - Number(isShared(b)) || (a < b ? -1 : 1)
+}
+
+function isShared(owner: string): boolean {
+  return owner === counters || owner.includes(' ')
+}
+
+function firstByName(all: readonly Sized[], limit: number): readonly Sized[] {
+  const first = new First<Sized>(limit, (a, b) => (a.name < b.name ? -1 : 1))
+  for (const each of all) first.add(each)
+  return first.sorted()
 }
 
 /** The kind and name of something shared; no kind: a peer, whose name has no space. */

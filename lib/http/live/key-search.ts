@@ -1,10 +1,13 @@
 import type { PeerPort } from '../../peer/port.js'
-import { KeyOwners } from './key-owners.js'
+import { First } from './first.js'
+import { compareOwners, KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
 import type { KeyRow, KeysPatch, KeyWant } from './protocol.js'
 
 /** Keys compared in one tick. A longer search continues in the next. */
 const budget = 20_000
+/** What an owner counts towards that budget: there can be a presence list for each of many rooms. */
+const ownerCost = 8
 /** Rows in the result of a search. */
 const foundMax = 500
 /** Changes sent in one tick. */
@@ -83,21 +86,28 @@ export class KeySearch {
   }
 
   *#run(): Generator<void, KeysPatch, undefined> {
-    const found: { peer: string; key: string }[] = []
+    const found = new First<{ peer: string; key: string }>(foundMax, (a, b) => compareOwners(a.peer, b.peer))
     let count = 0
     let left = budget
     for (const peer of this.#want.peer === undefined ? this.#owners.names() : [this.#want.peer]) {
+      if ((left -= ownerCost) <= 0) {
+        left = budget
+        yield
+      }
       for (const key of this.#owners.keys(peer)) {
-        if (left-- === 0) {
+        if (left-- <= 0) {
           left = budget
           yield
         }
         if (key === undefined || !this.#matches(peer, key)) continue
         count++
-        if (found.length < foundMax) found.push({ peer, key })
+        found.add({ peer, key })
       }
     }
-    return { found: { want: this.#want, count }, set: found.flatMap(({ peer, key }) => this.#row(peer, key) ?? []) }
+    return {
+      found: { want: this.#want, count },
+      set: found.sorted().flatMap(({ peer, key }) => this.#row(peer, key) ?? []),
+    }
   }
 
   #matches(peer: string, key: string): boolean {

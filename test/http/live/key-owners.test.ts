@@ -66,3 +66,18 @@ t.test('the first rows of what is shared are those of the whole list', async (t)
     ['map settings', 'presence room 0', 'presence room 1'],
   )
 })
+
+t.test('a search through many lists takes several ticks, and has its rows by owner', async (t) => {
+  const peer = new Telepathine(0)
+  for (let i = 2_500; i > 0; i--) peer.presence(`room ${i}`).track('anna')
+  peer.map('users').set('anna', 1)
+  peer.set('anna', 1)
+  const search = new KeySearch(portOf(peer), { text: 'anna' })
+  t.equal(search.flush(), undefined)
+  const { found, set = [] } = search.flush() ?? {}
+  t.strictSame([found?.count, set.length], [2_502, 500])
+  t.strictSame(
+    set.slice(0, 4).map((row) => row.peer),
+    [portOf(peer).name, 'map users', 'presence room 1', 'presence room 10'],
+  )
+})

@@ -1,0 +1,23 @@
+/** The first items of many in an order. It sorts only those that may be among them. Equal items keep their order. */
+export class First<T> {
+  readonly #limit: number
+  readonly #compare: (a: T, b: T) => number
+  readonly #items: T[] = []
+  /** The last of the first items, once there are enough. */
+  #last: T | undefined
+
+  constructor(limit: number, compare: (a: T, b: T) => number) {
+    this.#limit = limit
+    this.#compare = compare
+  }
+
+  add(item: T): void {
+    if (this.#last !== undefined && this.#compare(item, this.#last) >= 0) return
+    if (this.#items.push(item) >= 2 * this.#limit) this.#last = this.sorted().at(-1)
+  }
+
+  sorted(): readonly T[] {
+    this.#items.sort(this.#compare).splice(this.#limit)
+    return this.#items
+  }
+}
