@@ -192,7 +192,7 @@ const rules: readonly Rule[] = [
   {
     name: 'the work layer takes time and dice from its peer',
     complaints: ({ path, text }) =>
-      path.startsWith('lib/work/') ? machineUses(path, text).filter((name) => !harmlessAtWork.has(name)) : [],
+      /^lib\/(work|entities)\//.test(path) ? machineUses(path, text).filter((name) => !harmlessAtWork.has(name)) : [],
     caught: [
       { path: 'lib/work/a.ts', text: 'export const a = Date.now()' },
       { path: 'lib/work/a.ts', text: 'setTimeout(() => {}, 1)' },

@@ -84,7 +84,10 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     if (settings.isHost) board.entities.set(name, () => this.stats)
     this.#unobserve = port.observe({
       started: () => this.#start({ work: parts, caller, definition, settings, placement, values, id: ids.next() }),
-      beforeStop: () => this.#host?.stop(timeoutMsDefault),
+      beforeStop: () => {
+        routes.isLeaving = true
+        return this.#host?.stop(timeoutMsDefault)
+      },
       stopping: () => {
         this.#host?.halt()
         this.#host = undefined
@@ -146,11 +149,13 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   }
 
   #start(setup: HostSetup): void {
+    this.#client.routes.isLeaving = this.#withdrawn !== undefined
     if (this.#isHosting) this.#host = outsideHandler(() => new EntityHost(setup))
   }
 
   #withdraw(grace: number): Promise<void> {
     const { board } = this.#work
+    this.#client.routes.isLeaving = true
     const withdraw = async (): Promise<void> => {
       if (!this.#isHosting) return
       this.#isHosting = false

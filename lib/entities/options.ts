@@ -57,8 +57,9 @@ export function listenSettings(given: ListenOptions): ListenOptions {
 }
 
 export function checkKey(key: unknown): string {
-  if (typeof key === 'string' && key !== '' && Buffer.byteLength(key) <= keyBytesMax && !/\p{Surrogate}/u.test(key)) {
-    return key
+  if (typeof key === 'string' && key !== '' && !/\p{Surrogate}/u.test(key)) {
+    // a character has at most three bytes
+    if (3 * key.length <= keyBytesMax || Buffer.byteLength(key) <= keyBytesMax) return key
   }
   throw refuse('key', key, `a well-formed string of 1 to ${keyBytesMax} bytes`, 'ERR_KEY')
 }

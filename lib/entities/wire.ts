@@ -21,26 +21,27 @@ export type MovedState = readonly [string, number, boolean, Uint8Array]
  */
 export type CallRequest = readonly [
   kind: typeof Ask.call,
-  key: string,
   token: number,
+  key: string,
   method: string,
-  args: Uint8Array | undefined,
   chain: readonly string[] | undefined,
+  ...args: unknown[],
 ]
 
 export type Request =
   | CallRequest
   /** Answered by the token, by the name of another host to ask, or by undefined. */
-  | readonly [kind: typeof Ask.locate, shard: number]
+  | readonly [kind: typeof Ask.locate, shard: number, isNested: boolean]
   /** A stream: `true` when the listener is connected, and then encoded events. It ends where events may be missing. */
   | readonly [kind: typeof Ask.listen, key: string, token: number]
-  /** Without a queue: whether the sender may begin the shard empty. */
-  | readonly [kind: typeof Ask.isFree, shard: number]
+  /** Without a queue: whether the sender may begin the shard empty. `view` sums up whom it asks. */
+  | readonly [kind: typeof Ask.isFree, shard: number, view: number]
   /** Without a queue: the states of a shard from index `at` on. Answered by whether they were accepted. */
   | readonly [kind: typeof Ask.transfer, shard: number, token: number, at: number, total: number, states: MovedState[]]
 
 export const Answer = { result: 0, moved: 1, threw: 2, failed: 3 } as const
 
+/** A result that is no object may also be sent by itself. */
 export type Reply =
   | readonly [kind: typeof Answer.result, result: unknown]
   /** The call was not begun. The caller looks for the owner again. */

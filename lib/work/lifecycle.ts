@@ -13,7 +13,7 @@ import type { LocalService } from './server/incoming.js'
 
 /** A layer on top of a dispatcher, which stops with it. */
 export interface DispatcherLayer {
-  /** Ends its work, while the services of the dispatcher are withdrawn. Never rejects. */
+  /** Ends its work, after the handlers and jobs that may need it. Never rejects. */
   withdraw(graceMs: number): Promise<void>
   /** Fails its calls. The last handler has ended. */
   end(): void
@@ -82,19 +82,19 @@ export class Lifecycle {
     return this.#stopped
   }
 
-  /** Ends leaders and jobs, then services, and last the calls made here, as running handlers may need them. */
+  /** Ends leaders and jobs, then services, then layers, and last the calls made here, which the others may need. */
   async #stop(grace: number): Promise<void> {
     const board = this.#board
     const { limit } = this.#caller
     const leaders = [...this.#leading].map((remove) => remove())
     this.#leading.clear()
     const ledLast = leaders.length === 0 ? undefined : settledWithin(board.port.clock, grace, leaders)
-    const layers = [...this.layers].map((layer) => layer.withdraw(grace))
     const released = this.#queue.release(grace)
     // otherwise the services are withdrawn before stop() returns
     if (released !== undefined) await released
     const services = [...this.#services]
-    await Promise.all([...services.map((service) => this.#withdraw(service, grace)), ledLast, ...layers])
+    await Promise.all([...services.map((service) => this.#withdraw(service, grace)), ledLast])
+    if (this.layers.size > 0) await Promise.all([...this.layers].map((layer) => layer.withdraw(grace)))
     const { clock, isRunning } = board.port
     if (services.length > 0 && isRunning) await awaited(clock, board.callersRedirected())
     this.#caller.state = 'stopped'

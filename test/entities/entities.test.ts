@@ -1,4 +1,7 @@
 import t from 'tap'
+import { defineEntity, Entities } from '../../lib/entities/index.js'
+import type { Engine } from '../../lib/queue/engine.js'
+import { Dispatcher, openQueue, Queue } from '../../lib/work/index.js'
 import { Cluster, counter, keysOf, openedTwice } from './fixtures/cluster.js'
 
 for (const hasQueue of [true, false]) {
@@ -18,14 +21,14 @@ for (const hasQueue of [true, false]) {
   })
 
   t.test(`${mode}, an idle entity closes, and opens again with its state`, async (t) => {
-    const cluster = await Cluster.of(counter, { hasQueue, peers: 1 })
+    const cluster = await Cluster.of((place) => counter(place, 600), { hasQueue, peers: 1 })
     const tea = cluster.at(0).get('tea')
     await cluster.until(tea.add())
-    await cluster.sim.run(40_000)
+    await cluster.sim.run(400)
     await cluster.until(tea.read())
-    await cluster.sim.run(59_000)
+    await cluster.sim.run(550)
     t.strictSame(cluster.at(0).stats, { open: 1, waiting: 0, listeners: 0, shards: 1 })
-    await cluster.sim.run(2_000)
+    await cluster.sim.run(100)
     t.equal(cluster.at(0).stats.open, 0)
     t.equal(await cluster.until(tea.add()), 2)
     t.strictSame(cluster.log, ['open tea 0', 'close tea 0', 'open tea 0'])
@@ -56,6 +59,7 @@ for (const hasQueue of [true, false]) {
     state.isOn = false
     await cluster.until(Promise.all(load))
     t.strictSame(openedTwice(cluster.log), [])
+    t.strictSame(cluster.sim.violations, [])
     t.ok(cluster.log.length >= 36, 'all have moved')
     t.ok(state.slowestMs < 250, `the slowest call took ${state.slowestMs} virtual ms`)
   })
@@ -74,3 +78,62 @@ for (const hasQueue of [true, false]) {
     t.ok(cluster.sim.now() - killedAt < 100)
   })
 }
+
+t.test('a peer that stops without waiting leaves no timer, and hosts again after its next start', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 2 })
+  const { peer, entities } = cluster.members[0]!
+  await cluster.until(entities.get('tea').add())
+  cluster.queue.setFaults({ latencyMs: [20, 50] })
+  const calls = Promise.allSettled(keysOf(20).map((key) => entities.get(key).add(5_000)))
+  await cluster.sim.run(200)
+  await cluster.until(peer.stop({ timeoutMS: 100 }))
+  t.ok((await cluster.until(calls)).every(({ status }) => status === 'rejected'))
+  await t.rejects(entities.get('tea').add(), { code: 'ERR_STOPPED' })
+  cluster.queue.setFaults({})
+  peer.start()
+  await cluster.sim.run(500)
+  await cluster.until(cluster.at(1).stop({ grace: 0 }))
+  t.equal(await cluster.until(entities.get('tea').add()), 2)
+  t.strictSame(cluster.sim.violations, [])
+})
+
+t.test('a call waits for a host within its deadline, and names a method that the host lacks', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1, entities: { host: false } })
+  const error = await cluster.failure(cluster.at(0).get('tea', { timeout: 100 }).add())
+  t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /no live peer hosts counter/ })
+  const call = cluster.at(0).get('tea').read()
+  const older = defineEntity('counter', { methods: { read: () => 'older' } })
+  t.ok(new Entities(new Dispatcher(cluster.sim.add()), older))
+  t.equal(await cluster.until(call), 'older')
+  const lacking = { code: 'ERR_NO_WORKER', maybeExecuted: false, message: /no method "add"/ }
+  t.match(await cluster.failure(cluster.at(0).get('tea').add()), lacking)
+})
+
+t.test('a durable job serves as a timer, also when its entity has lost its host', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 2 })
+  for (const { work, entities } of cluster.members) {
+    work.serve('wake', (key: string) => entities.get(key).add(), { durable: true })
+  }
+  const owner = await cluster.until(cluster.at(0).get('tea').where())
+  const token = await cluster.until(cluster.members[owner]!.work.enqueue('wake', 'tea', { delay: 200 }))
+  cluster.sim.crash(owner)
+  t.equal(await cluster.until(cluster.members[1 - owner]!.work.outcome(token)), 1)
+})
+
+t.test('bad arguments are refused with their reason', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  const { work, entities } = cluster.members[0]!
+  const type = defineEntity('counter', { methods: { read: () => 0 } })
+  t.throws(() => new Entities(work, type), { code: 'ERR_BUSY', message: /hosted here already/ })
+  t.throws(() => new Entities(work, { name: 'counter' }), { code: 'ERR_OPTION', message: /defineEntity/ })
+  t.throws(() => new Entities(cluster.sim.peers[0] as never, type), { code: 'ERR_OPTION', message: /a Dispatcher/ })
+  t.throws(() => new Entities(work, type, { leaseMS: 5 }), { code: 'ERR_OPTION', message: /leaseMS/ })
+  for (const key of ['', 7, '\ud800', 'ü'.repeat(257)]) t.throws(() => entities.get(key as string), { code: 'ERR_KEY' })
+  t.throws(() => entities.get('a', { timeout: -1 }), { code: 'ERR_OPTION' })
+  t.equal(await cluster.until(entities.get('ü'.repeat(256)).add()), 1)
+  const { engine } = await openQueue('memory:')
+  const queue = new Queue('amqp://broker', Object.create(engine, { values: { value: undefined } }) as Engine)
+  const rabbit = new Dispatcher(cluster.sim.add(), { queue })
+  t.throws(() => new Entities(rabbit, type), { code: 'ERR_OPTION', message: /a host of entities needs a queue in/ })
+  t.ok(new Entities(rabbit, type, { host: false }))
+})

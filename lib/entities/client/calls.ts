@@ -1,17 +1,15 @@
-import { sleep } from '../../common/async/wait.js'
-import { encodeValue, ownBytes } from '../../common/codec/values.js'
 import { TelepathineError } from '../../common/errors.js'
 import { type Caller, stoppedError } from '../../work/client/caller.js'
 import type { DispatcherParts } from '../../work/dispatcher.js'
 import { CallError, RemoteError } from '../../work/errors.js'
 import { currentHandler } from '../../work/server/handler.js'
 import { readRecord } from '../../work/wire/error-record.js'
+import { EncodedValue } from '../../work/wire/payload.js'
 import type { CallLimits } from '../options.js'
 import { pauseMs } from '../pause.js'
-import { shardOf } from '../placement.js'
 import { Turn } from '../turn.js'
 import { Answer, Ask, type CallRequest, labelOf, moved, type Reply, servicesOf } from '../wire.js'
-import type { Routes } from './routes.js'
+import { laneOf, type Routes } from './routes.js'
 
 export interface CallsParts {
   readonly work: DispatcherParts
@@ -39,10 +37,11 @@ export class Calls {
   }
 
   /** @throws TelepathineError `ERR_STOPPED` */
-  checkRunning(): void {
+  checkRunning(isUnderWay = false): void {
     const { work, caller } = this.#parts
     const { port } = work.board
-    if (work.caller.state === 'stopped' || (work.caller.state === 'stopping' && currentHandler() === undefined)) {
+    const { state } = work.caller
+    if (state === 'stopped' || (state === 'stopping' && !isUnderWay && currentHandler() === undefined)) {
       throw stoppedError()
     }
     if (caller.state === 'stopped') throw new TelepathineError('ERR_STOPPED', this.stoppedMessage)
@@ -62,19 +61,23 @@ export class Calls {
     if (this.#pending >= maxPending) {
       throw new TelepathineError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.#pending} calls under way`)
     }
-    // encoded now, as the caller may change the arguments while the call waits
-    const bytes = args.length === 0 ? undefined : ownBytes(encodeValue(args, maxPayloadBytes))
     const parent = currentHandler()
     const chain = parent instanceof Turn ? [...parent.chain, (parent.id ??= this.#parts.newId())] : undefined
     const beganAt = clock.now()
     const dueAt = Math.min(beganAt + timeoutMs, parent?.dueAt ?? Infinity)
     const serial = this.nextSerial()
-    const shard = shardOf(key)
+    const lane = laneOf(key, chain !== undefined)
+    let token = routes.known(lane)?.token ?? 0
+    // encoded now, as the caller may change the arguments while the call waits
+    let request = EncodedValue.of([Ask.call, token, key, method, chain, ...args] satisfies CallRequest, maxPayloadBytes)
     this.#pending++
     try {
-      for (let attempt = 1; ; attempt++) {
-        const route = routes.known(shard) ?? (await routes.find(shard, { serial, dueAt, signal }))
-        const request: CallRequest = [Ask.call, key, route.token, method, bytes, chain]
+      for (let attempt = 1, delayMs = 0; ; attempt++) {
+        const route = routes.known(lane) ?? (await routes.find(lane, { serial, dueAt, signal, delayMs }))
+        if (route.token !== token) {
+          token = route.token
+          request = EncodedValue.of((request.decode() as unknown[]).with(1, token), maxPayloadBytes)
+        }
         const timeout = dueAt - clock.now()
         if (timeout <= 0) throw new CallError('ERR_TIMEOUT', 'the call timed out before it was begun')
         let reply: Reply
@@ -84,12 +87,13 @@ export class Calls {
           if (!isUnreached(error)) throw this.#named(error, key, method)
           reply = moved
         }
+        if (!Array.isArray(reply as unknown)) return reply
         if (reply[0] === Answer.result) return reply[1]
         if (reply[0] !== Answer.moved) throw errorOf(reply, route.peer)
-        routes.forget(shard, route)
+        routes.forget(lane, route)
+        this.checkRunning(true)
         // an owner that cannot open the entity must not be asked without a pause
-        if (attempt > 2) await sleep(clock, Math.min(pauseMs(clock.now() - beganAt), dueAt - clock.now()), signal)
-        if (caller.state === 'stopped') this.checkRunning()
+        if (attempt > 1) delayMs = pauseMs(clock.now() - beganAt)
       }
     } finally {
       this.#pending--

@@ -7,11 +7,10 @@ import { CallError } from '../../work/errors.js'
 import { outsideHandler } from '../../work/server/handler.js'
 import type { ValueStream } from '../../work/types.js'
 import { pauseMs } from '../pause.js'
-import { shardOf } from '../placement.js'
 import type { EntityEvents, ListenOptions } from '../types.js'
 import { Ask, type Request } from '../wire.js'
 import type { Calls } from './calls.js'
-import type { Routes } from './routes.js'
+import { laneOf, type Routes } from './routes.js'
 
 export interface ListenerParts {
   readonly clock: Clock
@@ -89,21 +88,21 @@ export class Listener<Event> implements EntityEvents<Event> {
   #connect(): Promise<ValueStream | undefined> {
     const { clock, caller, calls, routes } = this.#parts
     const { signal } = this.#ended
-    const shard = shardOf(this.#key)
-    const traveller = { serial: calls.nextSerial(), dueAt: Infinity, signal }
+    const lane = laneOf(this.#key, false)
+    const traveller = { serial: calls.nextSerial(), dueAt: Infinity, signal, delayMs: 0 }
     // a listener outlasts the handler that has made it
     return outsideHandler(async () => {
       for (const beganAt = clock.now(); !signal.aborted; await sleep(clock, pauseMs(clock.now() - beganAt), signal)) {
-        let route = routes.known(shard)
+        let route = routes.known(lane)
         try {
-          route ??= await routes.find(shard, traveller)
+          route ??= await routes.find(lane, traveller)
         } catch {
           return undefined
         }
         const request: Request = [Ask.listen, this.#key, route.token]
         const stream = caller.stream(calls.service, request, { target: route.peer, signal })
         if ((await nextOf(stream)) === true) return stream
-        routes.forget(shard, route)
+        routes.forget(lane, route)
       }
       return undefined
     })

@@ -1,4 +1,3 @@
-import { sleep } from '../../common/async/wait.js'
 import type { ErrorCode } from '../../common/errors.js'
 import { Deadlines, type Timed } from '../../common/time/deadlines.js'
 import type { PeerPort } from '../../peer/port.js'
@@ -6,11 +5,16 @@ import type { Caller } from '../../work/client/caller.js'
 import { CallError } from '../../work/errors.js'
 import { currentHandler, outsideHandler } from '../../work/server/handler.js'
 import { pauseMs } from '../pause.js'
-import { type Placement, shardCount } from '../placement.js'
+import { type Placement, shardCount, shardOf } from '../placement.js'
 import { Ask, type Request, servicesOf } from '../wire.js'
 
 /** A host that does not answer in this time is asked again, or the next proposed one. */
 const locateMs = 2_000
+
+/** The calls of methods have routes of their own, as a shard that closes may still take them. */
+export function laneOf(key: string, isNested: boolean): number {
+  return shardOf(key) + (isNested ? shardCount : 0)
+}
 
 /** The owner of a shard, as it has said itself. */
 export interface Route {
@@ -24,6 +28,8 @@ export interface Traveller {
   readonly serial: number
   readonly dueAt: number
   readonly signal: AbortSignal | undefined
+  /** Pause before a search that begins for it. */
+  readonly delayMs: number
 }
 
 interface Waiter extends Timed {
@@ -37,14 +43,18 @@ interface Waiter extends Timed {
  * all, and a call that fails meanwhile was certainly not begun.
  */
 export class Routes {
+  /** Whether this peer stops, and so waits for no host that has yet to come. */
+  isLeaving = false
   readonly #port: PeerPort
   readonly #caller: Caller
   readonly #type: string
   readonly #placement: Placement
-  readonly #routes: (Route | undefined)[] = Array.from({ length: shardCount }, () => undefined)
-  /** By shard, while its search goes on. */
+  readonly #routes: (Route | undefined)[] = Array.from({ length: 2 * shardCount }, () => undefined)
+  /** By lane, while its search goes on. */
   readonly #waiters = new Map<number, Set<Waiter>>()
   readonly #deadlines: Deadlines<Waiter>
+  /** Functions that end the pauses of searches. */
+  readonly #pauses = new Set<() => void>()
 
   constructor(port: PeerPort, caller: Caller, type: string, placement: Placement) {
     this.#port = port
@@ -57,22 +67,22 @@ export class Routes {
     })
   }
 
-  known(shard: number): Route | undefined {
-    const route = this.#routes[shard]
+  known(lane: number): Route | undefined {
+    const route = this.#routes[lane]
     if (route === undefined || this.#placement.isHost(route.peer)) return route
-    this.forget(shard, route)
+    this.forget(lane, route)
     return undefined
   }
 
-  forget(shard: number, route: Route): void {
-    if (this.#routes[shard] === route) this.#routes[shard] = undefined
+  forget(lane: number, route: Route): void {
+    if (this.#routes[lane] === route) this.#routes[lane] = undefined
   }
 
   /** @throws CallError by rejection `ERR_TIMEOUT`, `ERR_ABORTED`, `ERR_STOPPED` */
-  find(shard: number, { serial, dueAt, signal }: Traveller): Promise<Route> {
+  find(lane: number, { serial, dueAt, signal, delayMs }: Traveller): Promise<Route> {
     return new Promise((resolve, reject) => {
-      const isFirst = !this.#waiters.has(shard)
-      const waiters = this.#waiters.get(shard) ?? new Set()
+      const isFirst = !this.#waiters.has(lane)
+      const waiters = this.#waiters.get(lane) ?? new Set()
       const parent = currentHandler()
       const nested = { abort: (reason: unknown) => waiter.fail('ERR_ABORTED', 'the call was aborted', reason) }
       const onAbort = (): void => nested.abort(signal?.reason)
@@ -101,38 +111,59 @@ export class Routes {
       this.#deadlines.add(waiter)
       signal?.addEventListener('abort', onAbort)
       if (parent !== undefined) (parent.nestedCalls ??= new Set()).add(nested)
-      this.#waiters.set(shard, waiters)
-      if (isFirst) void outsideHandler(() => this.#search(shard, waiters))
+      this.#waiters.set(lane, waiters)
+      if (isFirst) void outsideHandler(() => this.#search(lane, waiters, delayMs))
     })
   }
 
   /** Fails all that wait with `ERR_STOPPED`. */
   stop(why: string): void {
     for (const waiters of this.#waiters.values()) for (const waiter of waiters) waiter.fail('ERR_STOPPED', why)
+    for (const end of this.#pauses) end()
     this.#waiters.clear()
     this.#routes.fill(undefined)
     this.#deadlines.stop()
   }
 
-  async #search(shard: number, waiters: Set<Waiter>): Promise<void> {
+  async #search(lane: number, waiters: Set<Waiter>, delayMs: number): Promise<void> {
     const { clock } = this.#port
-    for (const beganAt = clock.now(); waiters.size > 0; await sleep(clock, pauseMs(clock.now() - beganAt))) {
-      const proposed = this.#placement.proposed(shard)
-      let answer = await this.#ask(proposed, shard)
+    const beganAt = clock.now()
+    if (delayMs > 0) await this.#pause(delayMs)
+    while (waiters.size > 0) {
+      const proposed = this.#placement.proposed(lane % shardCount)
+      let answer = await this.#ask(proposed, lane)
       // while views differ, the owner may not be the proposed host
-      if (typeof answer === 'string' && answer !== proposed) answer = await this.#ask(answer, shard)
-      if (typeof answer !== 'object' || waiters.size === 0) continue
-      this.#routes[shard] = answer
-      for (const waiter of [...waiters].sort((a, b) => a.serial - b.serial)) waiter.found(answer)
-      break
+      if (typeof answer === 'string' && answer !== proposed && waiters.size > 0) answer = await this.#ask(answer, lane)
+      if (waiters.size === 0) break
+      if (typeof answer === 'object') {
+        this.#routes[lane] = answer
+        for (const waiter of [...waiters].sort((a, b) => a.serial - b.serial)) waiter.found(answer)
+      } else if (proposed === undefined && this.isLeaving) {
+        const why = `${this.#port.name} stops, and no other peer hosts ${this.#type}`
+        for (const waiter of waiters) waiter.fail('ERR_STOPPED', why)
+      } else {
+        await this.#pause(pauseMs(clock.now() - beganAt))
+      }
     }
-    if (this.#waiters.get(shard) === waiters) this.#waiters.delete(shard)
+    if (this.#waiters.get(lane) === waiters) this.#waiters.delete(lane)
+  }
+
+  #pause(ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      const end = (): void => {
+        cancel()
+        this.#pauses.delete(end)
+        resolve()
+      }
+      const cancel = this.#port.clock.after(ms, end)
+      this.#pauses.add(end)
+    })
   }
 
   /** Resolves to the route, or to another peer to ask. */
-  async #ask(peer: string | undefined, shard: number): Promise<Route | string | undefined> {
-    if (peer === undefined || !this.#placement.isHost(peer)) return undefined
-    const request: Request = [Ask.locate, shard]
+  async #ask(peer: string | undefined, lane: number): Promise<Route | string | undefined> {
+    if (peer === undefined) return undefined
+    const request: Request = [Ask.locate, lane % shardCount, lane >= shardCount]
     const answer = await this.#caller
       .request<number | string | undefined>(servicesOf(this.#type).calls, request, { target: peer, timeout: locateMs })
       .catch(() => undefined)

@@ -6,6 +6,9 @@ import type { Loaded, StoredState } from '../store/store.js'
 import type { Changes } from '../turn.js'
 import { failed, labelOf, type Reply } from '../wire.js'
 import type { Home } from './parts.js'
+import { copyOf, isPlain, isSame } from './plain.js'
+
+const readsUntilDecoded = 3
 
 /**
  * The confirmed state of an open entity. It is kept encoded, and each turn decodes a copy. So neither a failed turn nor
@@ -14,19 +17,23 @@ import type { Home } from './parts.js'
 export class Cell {
   readonly key: string
   readonly home: Home
-  bytes: Uint8Array
   isKept: boolean
   /** Whether the stored state may differ from this one. */
   isLost = false
+  #bytes: Uint8Array
   /** 0 while no state is stored. */
   #revision: number
   #version: number
+  /** Reads since the last change. */
+  #reads = 0
+  /** The decoded state, if it is plain and is read again and again. Only copies of it leave this class. */
+  #plain: unknown
 
   /** @throws what `state()` throws */
   constructor(home: Home, key: string, { revision, state }: Loaded) {
     this.key = key
     this.home = home
-    this.bytes = state?.bytes ?? this.initial()
+    this.#bytes = state?.bytes ?? this.initial()
     this.isKept = state?.isKept ?? false
     this.#revision = revision
     this.#version = state?.version ?? home.host.definition.version
@@ -40,6 +47,14 @@ export class Cell {
     return !this.isLost && this.home.ownership.isValid()
   }
 
+  /** Returns a copy of the state. */
+  read(): unknown {
+    if (this.#plain !== undefined) return copyOf(this.#plain)
+    const value = decodeValue(this.#bytes)
+    if (++this.#reads === readsUntilDecoded && isPlain(value)) this.#plain = copyOf(value)
+    return value
+  }
+
   initial(): Uint8Array {
     const { definition } = this.home.host
     return this.#encode(definition.state(this.key))
@@ -49,7 +64,7 @@ export class Cell {
   migrate(changes: Changes): void {
     const { version, migrate } = this.home.host.definition
     if (this.#version === version) return
-    const value = migrate?.(decodeValue(this.bytes), this.#version)
+    const value = migrate?.(decodeValue(this.#bytes), this.#version)
     if (value === undefined) throw new TelepathineError('ERR_VALUE', 'migrate must return the state, got undefined')
     changes.copy = { value }
   }
@@ -58,10 +73,11 @@ export class Cell {
   commit(changes: Changes): Reply | undefined | Promise<Reply | undefined> {
     const { copy, initial, isKept = this.isKept } = changes
     const { version } = this.home.host.definition
-    const base = initial ?? this.bytes
+    const base = initial ?? this.#bytes
     let bytes: Uint8Array
     try {
-      bytes = copy === undefined ? base : this.#encode(copy.value, base)
+      const isKnown = copy === undefined || (base === this.#bytes && this.#isPlainly(copy.value))
+      bytes = isKnown ? base : this.#encode(copy.value, base)
     } catch (error) {
       const code = codeOf(error) === 'ERR_TOO_LARGE' ? 'ERR_TOO_LARGE' : 'ERR_VALUE'
       const what = code === 'ERR_VALUE' ? 'cannot be encoded' : 'exceeds maxStateBytes'
@@ -70,8 +86,8 @@ export class Cell {
     if (!this.isValid()) return this.lostReply()
     if (bytes === initial && !isKept) {
       if (this.#revision !== 0) return this.#save(changes, bytes, undefined)
-      this.bytes = bytes
-    } else if (bytes !== this.bytes || isKept !== this.isKept || version !== this.#version) {
+      this.#replace(bytes)
+    } else if (bytes !== this.#bytes || isKept !== this.isKept || version !== this.#version) {
       return this.#save(changes, bytes, { version, isKept, bytes })
     }
     return this.#publish(changes)
@@ -82,7 +98,7 @@ export class Cell {
   }
 
   async #save(changes: Changes, bytes: Uint8Array, state: StoredState | undefined): Promise<Reply | undefined> {
-    const old = { version: this.#version, isKept: this.isKept, bytes: this.bytes }
+    const old = { version: this.#version, isKept: this.isKept, bytes: this.#bytes }
     const before = { revision: this.#revision, state: this.#revision === 0 ? undefined : old }
     let failure: Reply | undefined
     try {
@@ -90,7 +106,7 @@ export class Cell {
       if (revision !== undefined && this.isValid()) {
         this.#revision = revision
         this.#version = this.home.host.definition.version
-        this.bytes = bytes
+        this.#replace(bytes)
         this.isKept = state?.isKept ?? false
         return this.#publish(changes)
       }
@@ -102,6 +118,16 @@ export class Cell {
     this.isKept ||= state?.isKept === true
     this.home.interrupt(this.key)
     return failure ?? this.lostReply()
+  }
+
+  #isPlainly(value: unknown): boolean {
+    return this.#plain !== undefined && isSame(this.#plain, value)
+  }
+
+  #replace(bytes: Uint8Array): void {
+    this.#bytes = bytes
+    this.#plain = undefined
+    this.#reads = 0
   }
 
   #publish({ events }: Changes): undefined {

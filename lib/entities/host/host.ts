@@ -1,4 +1,4 @@
-import { within } from '../../common/async/wait.js'
+import { sleep, within } from '../../common/async/wait.js'
 import { Deadlines } from '../../common/time/deadlines.js'
 import { warnOnce } from '../../common/warnings.js'
 import type { EngineValues } from '../../queue/engine.js'
@@ -17,6 +17,7 @@ import { EngineStore } from '../store/engine-store.js'
 import { MemoryStore } from '../store/memory-store.js'
 import type { Store, StoreEvents } from '../store/store.js'
 import { type Request, servicesOf } from '../wire.js'
+import { HostClock } from './host-clock.js'
 import { Keeper } from './keeper.js'
 import { Pacer } from './pacer.js'
 import type { HostParts, Idler } from './parts.js'
@@ -27,6 +28,8 @@ import { Shards } from './shards.js'
 const handOverMs = 10_000
 /** How long it then waits for the last replies, and for the removal of the lease. */
 const partingMs = 1_000
+/** Without a queue it still answers for this time, as others may not know yet the peers that have got its shards. */
+const lingerMs = 100
 
 export interface HostSetup {
   readonly work: DispatcherParts
@@ -44,6 +47,7 @@ export interface HostSetup {
 export class EntityHost {
   readonly #setup: HostSetup
   readonly #board: Switchboard
+  readonly #clock: HostClock
   readonly #parts: HostParts
   readonly #store: Store
   readonly #shards: Shards
@@ -53,14 +57,15 @@ export class EntityHost {
   /** Undefined while this peer accepts no shards. */
   #advert: LocalService | undefined
   #hosts: unknown
-  #cancelRebalance: (() => void) | undefined
+  #isRebalancing = false
+  readonly #ended = new AbortController()
   #stopped: Promise<void> | undefined
 
   constructor(setup: HostSetup) {
     const { work, caller, definition, settings, placement, values, id } = setup
     const { board, report } = work
     const { port } = board
-    const { clock } = port
+    const clock = new HostClock(port.clock)
     const { maxPayloadBytes, maxHeldBytes, stacks } = work.settings
     const type = definition.name
     const pacer = new Pacer(clock)
@@ -71,10 +76,11 @@ export class EntityHost {
     const bytesMax = settings.memoryBytesMax
     const store =
       values === undefined
-        ? new MemoryStore({ board, caller, type, placement, bytesMax, maxPayloadBytes, events })
-        : new EngineStore({ board, type, hostId: id, settings, events }, values)
+        ? new MemoryStore({ board, clock, caller, type, placement, bytesMax, maxPayloadBytes, events })
+        : new EngineStore({ board, clock, type, hostId: id, settings, events }, values)
     this.#setup = setup
     this.#board = board
+    this.#clock = clock
     this.#parts = host
     this.#store = store
     this.#since = Math.floor(clock.wall())
@@ -99,28 +105,45 @@ export class EntityHost {
   /** The peer stops now. */
   halt(): void {
     this.#stopped ??= Promise.resolve()
-    this.#withdrawAdvert()
-    void this.#end(0)
+    void this.#giveUp()
+    this.#end()
   }
 
   async #stop(graceMs: number): Promise<void> {
+    const { server, port } = this.#board
+    const { signal } = this.#ended
+    const hadShards = this.#shards.size > 0
     this.#withdrawAdvert()
     this.#keeper.end()
-    await within(this.#parts.clock, graceMs + handOverMs, this.#shards.releaseAll(graceMs))
-    await this.#end(partingMs)
-    if (this.#board.port.isRunning) await this.#board.callersRedirected()
+    await within(this.#clock, graceMs + handOverMs, this.#shards.releaseAll(graceMs), signal)
+    if (this.#setup.values === undefined && hadShards) await sleep(this.#clock, lingerMs, signal)
+    if (signal.aborted) return
+    await within(this.#clock, partingMs, Promise.all([this.#giveUp(), server.drain(this.#calls, partingMs)]), signal)
+    this.#end()
+    if (port.isRunning) await this.#board.callersRedirected()
   }
 
-  async #end(waitMs: number): Promise<void> {
-    const board = this.#board
-    board.rosterListeners.delete(this.#rosterChanged)
-    this.#cancelRebalance?.()
-    this.#keeper.end()
-    this.#parts.idlers.stop()
+  /** Ends all entities that are left, and the lease. */
+  #giveUp(): Promise<void> {
+    this.#withdrawAdvert()
+    if (!this.#calls.isDraining) this.#board.withdraw(this.#calls)
     const ended = this.#store.end()
     void this.#shards.loseAll(0, true)
-    if (!this.#calls.isDraining) board.withdraw(this.#calls)
-    await Promise.all([board.server.drain(this.#calls, waitMs), within(this.#parts.clock, waitMs, ended)])
+    return ended
+  }
+
+  #end(): void {
+    this.#board.rosterListeners.delete(this.#rosterChanged)
+    this.#remove(this.#calls)
+    this.#clock.end()
+    this.#ended.abort()
+  }
+
+  #remove(service: LocalService): void {
+    const { server } = this.#board
+    service.isDraining = true
+    server.abort(service)
+    if (server.services.get(service.name) === service) server.services.delete(service.name)
   }
 
   #storeEvents(): StoreEvents {
@@ -159,23 +182,26 @@ export class EntityHost {
     if (advert === undefined) return
     this.#advert = undefined
     this.#board.withdraw(advert)
-    void this.#board.server.drain(advert, 0)
+    this.#remove(advert)
   }
 
   readonly #rosterChanged = (): void => {
+    const { endpoints } = this.#setup.placement
+    if (endpoints === this.#hosts) return
+    this.#hosts = endpoints
+    // the roster is in the middle of a change
+    if (!this.#isRebalancing) outsideHandler(() => this.#clock.soon(() => this.#rebalance()))
+    this.#isRebalancing = true
+  }
+
+  #rebalance(): void {
     const { placement, definition } = this.#setup
-    if (placement.endpoints === this.#hosts) return
-    this.#hosts = placement.endpoints
-    this.#cancelRebalance ??= outsideHandler(() =>
-      this.#parts.clock.soon(() => {
-        this.#cancelRebalance = undefined
-        this.#shards.rebalance()
-        this.#keeper.wake()
-        const { name } = this.#board.port
-        if (this.#advert === undefined || placement.isHost(name)) return
-        const cause = `${name} hosts no entities of ${definition.name}, because their other hosts have another queue`
-        warnOnce(cause, `${cause}. Open the same queue on all hosts, or pass { host: false }`, 'ERR_QUEUE')
-      }),
-    )
+    const { name } = this.#board.port
+    this.#isRebalancing = false
+    this.#shards.rebalance()
+    this.#keeper.wake()
+    if (this.#advert === undefined || placement.isHost(name)) return
+    const cause = `${name} hosts no entities of ${definition.name}, because their other hosts have another queue`
+    warnOnce(cause, `${cause}. Open the same queue on all hosts, or pass { host: false }`, 'ERR_QUEUE')
   }
 }

@@ -13,7 +13,7 @@ import { Cell } from './cell.js'
 import { Line } from './line.js'
 import { type EntityOwner, OpenEntity } from './open-entity.js'
 import { graceMsDefault, type Home, type Idler } from './parts.js'
-import { errorReply, type Outcome, resultReply } from './replies.js'
+import { errorReply, noResult, type Outcome, resultReply } from './replies.js'
 
 /** A call of a method. */
 export interface Invocation {
@@ -37,6 +37,8 @@ export class Instance implements Idler, EntityOwner {
   /** Both undefined until it is open. */
   #cell: Cell | undefined
   #entity: OpenEntity | undefined
+  /** Whether it has got as far as running calls. */
+  #isOpen = false
   /** The turn that has the entity, also while a state is loaded or stored for it. */
   #holder: Turn | undefined
   #line: Line | undefined
@@ -127,7 +129,7 @@ export class Instance implements Idler, EntityOwner {
   /** Passes the entity on. */
   #leave(outcome: Outcome): Outcome {
     if (this.#cell?.isLost === true) this.#end('lost')
-    if (this.#ending !== undefined) this.#closed ??= deferred()
+    if (this.#ending !== undefined || this.#home.isClosing) this.#closed ??= deferred()
     this.#holder = this.#closed === undefined ? this.#line?.admit() : undefined
     if (this.#holder !== undefined) return outcome
     if (this.#closed !== undefined || this.#cell === undefined) {
@@ -176,6 +178,7 @@ export class Instance implements Idler, EntityOwner {
     }
     const isNeeded = open !== undefined || (loaded.state?.version ?? version) !== version
     const outcome = isNeeded ? await this.#runHook(turn, act, invocation.report) : undefined
+    this.#isOpen = outcome === undefined
     if (outcome === undefined) return this.#run(invocation)
     if (!hasOpened) this.#entity = undefined
     const isLost = !cell.isValid()
@@ -216,7 +219,7 @@ export class Instance implements Idler, EntityOwner {
       }
     }
     if (this.#cell !== undefined) this.#cell.isLost = true
-    this.#home.closed(this.#key, this.isKept)
+    this.#home.closed(this.#key, this.isKept, this.#isOpen)
     this.#line?.dismiss()
     closed.resolve()
   }
@@ -235,7 +238,7 @@ export class Instance implements Idler, EntityOwner {
   // ---- turns
 
   #run(invocation: Invocation): Outcome | Promise<Outcome> {
-    if (invocation.turn.isAborted || this.#home.isClosing || this.#cell?.isValid() !== true) return moved
+    if (invocation.turn.isAborted || this.#closed !== undefined || this.#cell?.isValid() !== true) return moved
     return this.#execute(invocation)
   }
 
@@ -244,7 +247,7 @@ export class Instance implements Idler, EntityOwner {
     const cancel = this.#home.host.clock.after(graceMsDefault, () => this.abandon())
     const outcome = await this.#execute({ turn, act, args: [], bytes: 0, ...(report && { report }) })
     cancel()
-    return Array.isArray(outcome) && outcome[0] === Answer.result ? undefined : outcome
+    return outcome === noResult ? undefined : outcome
   }
 
   #execute(invocation: Invocation): Outcome | Promise<Outcome> {

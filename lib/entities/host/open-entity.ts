@@ -31,8 +31,9 @@ export class OpenEntity implements Entity {
 
   get state(): unknown {
     const turn = this.#turn()
-    if (turn === undefined) return frozen(decodeValue(this.#cell.bytes), () => this.#outside('change the state'))
-    return (turn.copy ??= { value: decodeValue(turn.initial ?? this.#cell.bytes) }).value
+    if (turn === undefined) return frozen(this.#cell.read(), () => this.#outside('change the state'))
+    turn.copy ??= { value: turn.initial === undefined ? this.#cell.read() : decodeValue(turn.initial) }
+    return turn.copy.value
   }
 
   set state(value: unknown) {

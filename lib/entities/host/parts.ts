@@ -33,10 +33,10 @@ export interface HostParts {
 export interface Home {
   readonly host: HostParts
   readonly ownership: Ownership
-  /** Whether the shard is given up, so that no further call begins. */
+  /** Whether the shard is given up, so that each entity closes after its present call. */
   readonly isClosing: boolean
   publish(key: string, event: Uint8Array): void
   /** Events of a key may be lost. */
   interrupt(key: string): void
-  closed(key: string, isKept: boolean): void
+  closed(key: string, isKept: boolean, wasOpen: boolean): void
 }

@@ -6,12 +6,16 @@ import { EncodedValue } from '../../work/wire/payload.js'
 import { Answer, refused, type Reply } from '../wire.js'
 import type { HostParts } from './parts.js'
 
-export type Outcome = Reply | EncodedValue
+export type Outcome = Reply | EncodedValue | number | boolean | null
+
+/** The outcome of a turn that has succeeded without a result. */
+export const noResult = EncodedValue.of(undefined, Infinity)
 
 /** @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE` */
 export function resultReply({ maxPayloadBytes }: HostParts, result: unknown): Outcome {
-  const isSmall = result === undefined || typeof result === 'number' || typeof result === 'boolean'
-  return isSmall ? [Answer.result, result] : EncodedValue.of([Answer.result, result], maxPayloadBytes)
+  if (typeof result === 'number' || typeof result === 'boolean' || result === null) return result
+  if (result === undefined) return noResult
+  return EncodedValue.of(typeof result === 'object' ? [Answer.result, result] : result, maxPayloadBytes)
 }
 
 export function errorReply({ maxPayloadBytes, stacks }: HostParts, thrown: unknown): Outcome {

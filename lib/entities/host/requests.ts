@@ -1,8 +1,8 @@
 import { describe } from '../../common/arguments.js'
-import { decodeValue } from '../../common/codec/values.js'
 import { TelepathineError } from '../../common/errors.js'
 import { checkInteger } from '../../common/options.js'
 import { currentHandler, outsideHandler } from '../../work/server/handler.js'
+import type { IncomingCall } from '../../work/server/incoming.js'
 import type { Call } from '../../work/types.js'
 import { checkKey } from '../options.js'
 import { shardCount, shardOf } from '../placement.js'
@@ -32,14 +32,14 @@ export class Requests {
         return this.#call(request, call)
       case Ask.locate:
         // other callers share the claim, so it must outlast this one
-        return outsideHandler(() => this.#shards.locate(checkShard(request[1])))
+        return outsideHandler(() => this.#shards.locate(checkShard(request[1]), request[2]))
       case Ask.listen: {
         const [, key, token] = request
         const shard = this.#shards.get(shardOf(checkKey(key)))
         return shard?.ownership.token === token && shard.isOpen() ? shard.listeners.add(key, call) : undefined
       }
       case Ask.isFree:
-        return this.#memory?.isFree(checkShard(request[1]), call.from) ?? true
+        return this.#memory?.isFree(checkShard(request[1]), call.from, request[2]) ?? true
       case Ask.transfer: {
         const [, shard, token, at, total, states] = request
         const id = `${call.from} ${token}`
@@ -50,19 +50,18 @@ export class Requests {
     }
   }
 
-  #call([, key, token, method, bytes, chain]: CallRequest, call: Call): Outcome | Promise<Outcome> {
-    const shard = this.#shards.get(shardOf(checkKey(key)))
+  #call([, token, key, method, chain, ...args]: CallRequest, call: Call): Outcome | Promise<Outcome> {
+    const shard = this.#shards.get(shardOf(key))
     if (shard?.ownership.token !== token) return moved
     const { methods, name } = this.#host.definition
     const act = methods.get(method)
     if (act === undefined) {
       return refused('ERR_NO_WORKER', `${name} has no method ${describe(method)} on its host: deploy it there first`)
     }
-    const args = bytes === undefined ? [] : (decodeValue(bytes) as unknown[])
-    const handler = currentHandler()
-    const turn = new Turn(chain, handler?.dueAt, call)
-    const outcome = shard.call(key, { turn, act, args, bytes: bytes?.length ?? 0 })
-    if (outcome instanceof Promise && handler !== undefined) (handler.nestedCalls ??= new Set()).add(turn)
+    const handler = currentHandler() as IncomingCall
+    const turn = new Turn(chain, handler.dueAt, call)
+    const outcome = shard.call(key, { turn, act, args, bytes: handler.inputBytes })
+    if (outcome instanceof Promise) (handler.nestedCalls ??= new Set()).add(turn)
     return outcome
   }
 }

@@ -1,12 +1,16 @@
 import { afterLong } from '../../common/time/clock.js'
 import { deferred, type Deferred } from '../../common/async/wait.js'
+import { checkKey } from '../options.js'
 import type { Ownership } from '../store/store.js'
 import { Turn } from '../turn.js'
-import { Answer, moved, refused } from '../wire.js'
+import { moved, refused } from '../wire.js'
 import { Instance, type Invocation } from './instance.js'
 import { Listeners } from './listeners.js'
 import type { Home, HostParts } from './parts.js'
-import type { Outcome } from './replies.js'
+import { noResult, type Outcome } from './replies.js'
+
+/** Kept entities of one shard that open at a time. */
+const openingsMax = 4
 
 /** A shard that this host owns: its open entities and their listeners. */
 export class Shard implements Home {
@@ -31,13 +35,19 @@ export class Shard implements Home {
     return this.#closed !== undefined
   }
 
-  /** Whether it takes calls. */
-  isOpen(): boolean {
-    return this.#closed === undefined && this.ownership.isValid()
+  /**
+   * Whether it takes a call. While it closes, one of its methods may wait for a call that needs another of its
+   * entities. So it takes the calls of methods until none of its own methods waits for a call.
+   */
+  isOpen(isNested = false): boolean {
+    if (!this.ownership.isValid()) return false
+    if (!this.isClosing) return true
+    return isNested && [...this.#instances.values()].some(({ running }) => (running?.nestedCalls?.size ?? 0) > 0)
   }
 
   call(key: string, invocation: Invocation): Outcome | Promise<Outcome> {
-    if (this.isClosing || invocation.turn.isAborted) return moved
+    const { turn } = invocation
+    if (turn.isAborted || (this.isClosing && !this.isOpen(turn.chain.length > 0))) return moved
     let instance = this.#instances.get(key)
     if (instance === undefined) {
       const { counts, settings, definition } = this.host
@@ -48,11 +58,13 @@ export class Shard implements Home {
           `maxOpen is ${settings.openMax}, and so many of ${definition.name} are open: ${remedy}`,
         )
       }
+      this.#instances.set(checkKey(key), (instance = new Instance(this, key)))
       counts.open++
-      this.#instances.set(key, (instance = new Instance(this, key)))
     }
     const outcome = instance.call(invocation)
-    return outcome instanceof Promise ? outcome.then((late) => late ?? this.call(key, invocation)) : outcome
+    return outcome instanceof Promise
+      ? outcome.then((late) => (late === undefined ? this.call(key, invocation) : late))
+      : outcome
   }
 
   /** Opens the entities that are kept open. Never rejects. */
@@ -64,11 +76,14 @@ export class Shard implements Home {
         if (this.#instances.get(key)?.isKept === false) await this.ownership.unlist(key).catch(() => undefined)
       }
       const outcome = await this.call(key, { turn: new Turn(), act, args: [], bytes: 0, report: this.host.report })
-      if (!Array.isArray(outcome) || outcome[0] !== Answer.result) this.mayLackKept = true
+      if (outcome !== noResult) this.mayLackKept = true
     }
     try {
-      const keys = await this.ownership.keptKeys()
-      await Promise.all(keys.filter((key) => this.#instances.get(key)?.isKept !== true).map(open))
+      const keys = (await this.ownership.keptKeys()).filter((key) => this.#instances.get(key)?.isKept !== true)
+      const openAll = async (): Promise<void> => {
+        for (let key; !this.isClosing && (key = keys.pop()) !== undefined;) await open(key)
+      }
+      await Promise.all(Array.from({ length: openingsMax }, openAll))
     } catch {
       this.mayLackKept = true
     }
@@ -110,14 +125,15 @@ export class Shard implements Home {
     this.listeners.end(key)
   }
 
-  closed(key: string, isKept: boolean): void {
+  closed(key: string, isKept: boolean, wasOpen: boolean): void {
     this.#instances.delete(key)
     this.host.counts.open--
     if (this.isClosing) {
       if (this.#instances.size === 0) this.#finish()
     } else if (isKept) {
       this.mayLackKept = true
-      this.#onKeptClosed()
+      // one that cannot open is tried at the next regular look
+      if (wasOpen) this.#onKeptClosed()
     }
   }
 

@@ -34,18 +34,17 @@ export class Shards {
     return this.#owned.get(index)
   }
 
-  /** A peer that has not joined yet would take itself for the only host. */
   isProposed(index: number): boolean {
     const { port, placement } = this.#parts
-    return placement.proposed(index) === port.name && port.hasJoined
+    return placement.proposed(index) === port.name
   }
 
   /** Resolves to the token if this host owns the shard or gets it now; otherwise to a peer that may own it. */
-  async locate(index: number): Promise<number | string | undefined> {
+  async locate(index: number, isNested = false): Promise<number | string | undefined> {
     let other = this.#parts.placement.proposed(index)
     if (!this.#owned.has(index) && this.isProposed(index)) other = await this.#claim(index)
     const shard = this.#owned.get(index)
-    return shard?.isOpen() === true ? shard.ownership.token : other
+    return shard?.isOpen(isNested) === true ? shard.ownership.token : other
   }
 
   acquired(index: number, ownership: Ownership): void {

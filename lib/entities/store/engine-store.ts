@@ -1,5 +1,6 @@
 import { every } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
+import type { Clock } from '../../common/time/clock.js'
 import { shortMessageOf } from '../../peer/health/problems.js'
 import type { EngineValues } from '../../queue/engine.js'
 import type { Switchboard } from '../../work/wire/switchboard.js'
@@ -14,6 +15,7 @@ import { timelyValues } from './timely-values.js'
 
 export interface EngineStoreParts {
   readonly board: Switchboard
+  readonly clock: Clock
   readonly type: string
   /** Unique among all starts of all hosts. */
   readonly hostId: string
@@ -31,8 +33,8 @@ export class EngineStore implements Store {
   #lease: Lease | undefined
   #isSweeping = false
 
-  constructor({ board, type, hostId, settings, events }: EngineStoreParts, engineValues: EngineValues) {
-    const { clock, name, problems } = board.port
+  constructor({ board, clock, type, hostId, settings, events }: EngineStoreParts, engineValues: EngineValues) {
+    const { name, problems } = board.port
     const { leaseMs, waitsForLease } = settings
     const values = timelyValues(engineValues, clock, leaseMs)
     const groups = groupsOf(type)
@@ -63,10 +65,7 @@ export class EngineStore implements Store {
       },
     })
     this.#ended.signal.addEventListener('abort', unobserve)
-    this.#ended.signal.addEventListener(
-      'abort',
-      every(port.clock, 2 * this.#own.leaseMs, () => this.#sweep()),
-    )
+    every(this.#parts.clock, 2 * this.#own.leaseMs, () => this.#sweep())
     void this.#holdLeases()
   }
 

@@ -1,4 +1,6 @@
 import { sleep } from '../../common/async/wait.js'
+import { hash32 } from '../../common/pure/hash.js'
+import type { Clock } from '../../common/time/clock.js'
 import type { Caller } from '../../work/client/caller.js'
 import type { Switchboard } from '../../work/wire/switchboard.js'
 import { pauseMs } from '../pause.js'
@@ -13,6 +15,7 @@ const partBytesMax = 256 << 10
 
 export interface MemoryStoreParts {
   readonly board: Switchboard
+  readonly clock: Clock
   readonly caller: Caller
   readonly type: string
   readonly placement: Placement
@@ -32,8 +35,8 @@ interface Arrival {
 /**
  * Owners and states without a queue. An owner sends the states of a shard to its successor.
  *
- * A host begins a shard empty only if all others lack it and propose this host. They then refuse a transfer of that
- * shard, so none can slip through between two answers.
+ * A host begins a shard empty only if all others lack it, know the same peers, and propose this host. They then refuse
+ * a transfer of that shard, so none can slip through between two answers.
  */
 export class MemoryStore implements Store {
   readonly #parts: MemoryStoreParts
@@ -57,8 +60,11 @@ export class MemoryStore implements Store {
 
   async claim(shard: number): Promise<string | undefined> {
     const { port, roster } = this.#parts.board
+    // it would take itself for the only host
+    if (!port.hasJoined) return undefined
+    const view = this.#view()
     const others = roster.endpoints(this.#service).filter(({ peer }) => peer !== port.name)
-    const answers = await Promise.all(others.map(({ peer }) => this.#ask(peer, [Ask.isFree, shard])))
+    const answers = await Promise.all(others.map(({ peer }) => this.#ask(peer, [Ask.isFree, shard, view])))
     const objector = others[answers.indexOf(false)]
     if (objector === undefined && !this.#shards.has(shard) && this.#isProposed(shard)) this.#begin(shard, [])
     return objector?.peer
@@ -79,8 +85,8 @@ export class MemoryStore implements Store {
   }
 
   /** Answers {@link Ask.isFree}. */
-  isFree(shard: number, asker: string): boolean {
-    return !this.#shards.has(shard) && this.#parts.placement.proposed(shard) === asker
+  isFree(shard: number, asker: string, view: number): boolean {
+    return !this.#shards.has(shard) && view === this.#view() && this.#parts.placement.proposed(shard) === asker
   }
 
   /** Answers {@link Ask.transfer}. A transfer whose answer was lost comes again. */
@@ -100,12 +106,17 @@ export class MemoryStore implements Store {
     return true
   }
 
+  /** A hash of the peers that may have shards. */
+  #view(): number {
+    return this.#parts.board.roster.endpoints(this.#service).reduce((hash, { peer }) => hash32(peer, hash), 0)
+  }
+
   #isProposed(shard: number): boolean {
     return !this.#isEnded && this.#parts.placement.proposed(shard) === this.#parts.board.port.name
   }
 
   #begin(shard: number, states: readonly MovedState[]): void {
-    this.#token = Math.max(this.#token + 1, Math.floor(this.#parts.board.port.clock.wall()))
+    this.#token = Math.max(this.#token + 1, Math.floor(this.#parts.clock.wall()))
     const ownership: MemoryOwnership = new MemoryOwnership(this.#token, this.#use, () => this.#send(shard, ownership))
     adopt(ownership, states)
     this.#shards.set(shard, ownership)
@@ -114,8 +125,7 @@ export class MemoryStore implements Store {
 
   /** Sends a shard to the proposed host, whichever that is by now. Without any host, the states are lost. */
   async #send(shard: number, ownership: MemoryOwnership): Promise<void> {
-    const { placement, board } = this.#parts
-    const { clock } = board.port
+    const { placement, board, clock } = this.#parts
     ownership.isEnded = true
     const states = [...ownership.states].map(([key, each]): MovedState => [key, each.version, each.isKept, each.bytes])
     for (const beganAt = clock.now(); states.length > 0 && !this.#isEnded;) {

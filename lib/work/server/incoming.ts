@@ -62,6 +62,8 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   index = -1
   /** The encoded input; undefined once the handler runs. */
   input: Uint8Array | undefined
+  /** Its size, once the handler runs. */
+  inputBytes = 0
   /** Collects an input that arrives in pieces. */
   pieces: PieceReceiver | undefined
   /** `joined`: gets the result of another call with the same idempotency key. */

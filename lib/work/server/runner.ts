@@ -80,6 +80,7 @@ export class HandlerRunner {
     let input: unknown
     try {
       const bytes = call.input as Uint8Array
+      call.inputBytes = bytes.length
       input = decodePayload(bytes, flags >>> callFormShift, 0, bytes.length)
     } catch {
       if (call.key !== undefined) service.idempotent.failed(call.key, call)

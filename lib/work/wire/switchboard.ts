@@ -144,6 +144,8 @@ export class Switchboard implements PeerObserver {
   withdraw(service: LocalService): void {
     this.roster.offer(this.port.name, service.name, undefined)
     this.#adverts.withdraw(service)
+    // a layer may withdraw a service while the peer stops
+    if (!this.#isOpen) this.#adverts.stop()
   }
 
   /** Resolves when callers seem to know which services were withdrawn; see {@link Server.whenRedirected}. */

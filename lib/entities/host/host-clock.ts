@@ -1,0 +1,47 @@
+import type { Clock } from '../../common/time/clock.js'
+
+/** The clock of one host. Its timers all end with the host, so none outlasts the peer. */
+export class HostClock implements Clock {
+  readonly #clock: Clock
+  /** Undefined after the end. */
+  #cancels: Set<() => void> | undefined = new Set()
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  now(): number {
+    return this.#clock.now()
+  }
+
+  wall(): number {
+    return this.#clock.wall()
+  }
+
+  after(ms: number, run: () => void): () => void {
+    return this.#track((fire) => this.#clock.after(ms, fire), run)
+  }
+
+  soon(run: () => void): () => void {
+    return this.#track((fire) => this.#clock.soon(fire), run)
+  }
+
+  /** No timer fires from now on. */
+  end(): void {
+    for (const cancel of this.#cancels ?? []) cancel()
+    this.#cancels = undefined
+  }
+
+  #track(set: (fire: () => void) => () => void, run: () => void): () => void {
+    const cancels = this.#cancels
+    if (cancels === undefined) return () => undefined
+    const cancel = set(() => {
+      cancels.delete(cancel)
+      run()
+    })
+    cancels.add(cancel)
+    return () => {
+      if (cancels.delete(cancel)) cancel()
+    }
+  }
+}

@@ -1,0 +1,34 @@
+/** Copies and compares decoded values of plain objects, arrays and primitives, much faster than the codec would. */
+
+type Fields = Record<string, unknown>
+
+export function isPlain(value: unknown): boolean {
+  if (typeof value !== 'object' || value === null) return true
+  if (Array.isArray(value)) return value.every(isPlain)
+  return isPlainObject(value) && Object.values(value).every(isPlain)
+}
+
+export function copyOf(plain: unknown): unknown {
+  if (typeof plain !== 'object' || plain === null) return plain
+  if (Array.isArray(plain)) return plain.map(copyOf)
+  const copy: Fields = { ...plain }
+  for (const name in copy) if (typeof copy[name] === 'object') copy[name] = copyOf(copy[name])
+  return copy
+}
+
+/** Whether any value equals a plain one, also in the order of its fields. */
+export function isSame(plain: unknown, value: unknown): boolean {
+  if (typeof plain !== 'object' || plain === null) return Object.is(plain, value)
+  if (Array.isArray(plain)) {
+    return Array.isArray(value) && value.length === plain.length && plain.every((item, i) => isSame(item, value[i]))
+  }
+  if (typeof value !== 'object' || value === null || !isPlainObject(value)) return false
+  const names = Object.keys(value)
+  let count = 0
+  for (const name in plain) if (name !== names[count++] || !isSame((plain as Fields)[name], value[name])) return false
+  return count === names.length
+}
+
+function isPlainObject(value: object): value is Fields {
+  return Object.getPrototypeOf(value) === Object.prototype
+}

@@ -1,0 +1,24 @@
+import t from 'tap'
+import { defineEntity } from '../../lib/entities/index.js'
+
+const methods = { get: () => 1 }
+
+t.test('a faulty definition is refused with its reason', async (t) => {
+  const cases: [object, RegExp][] = [
+    [{}, /^methods must be a plain object with at least one function, got undefined/],
+    [{ methods: { get: 1 } }, /^methods.get must be a function, got 1/],
+    [
+      { methods: Object.fromEntries([[['th', 'en'].join(''), () => 1]]) },
+      /must not be named then or toJSON, got "then"/,
+    ],
+    [{ methods: { async *feed() {} } }, /got a generator/],
+    [{ methods, state: {} }, /^state must be a function, got an object/],
+    [{ methods, version: 2 }, /^migrate must be a function that converts earlier states to version 2/],
+    [{ methods, idleMS: -1 }, /^idleMS must be a duration/],
+    [{ methods, onOpen() {} }, /^unknown option onOpen: the nearest known is open/],
+  ]
+  for (const [definition, message] of cases) {
+    t.throws(() => defineEntity('room', definition as never), { code: 'ERR_OPTION', message })
+  }
+  t.throws(() => defineEntity('a/b', { methods }), { code: 'ERR_KEY', message: /got "a\/b"/ })
+})

@@ -1,0 +1,116 @@
+import t from 'tap'
+import { defineEntity, type Entity } from '../../../lib/entities/index.js'
+import { Cluster } from '../fixtures/cluster.js'
+
+interface Box {
+  value: unknown
+}
+
+const kept: { entity: Entity<Box>; state: Box }[] = []
+
+function box(version = 1) {
+  return () =>
+    defineEntity('box', {
+      state: (): Box => ({ value: 'empty' }),
+      version,
+      migrate: (old, from) => ({ value: [(old as Box).value, from] }),
+      idleMS: 100,
+      methods: {
+        get: (entity) => entity.state.value,
+        set: (entity, value: unknown) => void (entity.state = { value }),
+        change: (entity, how: keyof typeof changes) => void changes[how](entity.state.value as Nested),
+        keep: (entity) => void kept.push({ entity, state: entity.state }),
+        spoil: (entity) => void (entity.state.value = () => 1),
+        spoilResult: (entity) => ((entity.state.value = 1), Symbol('result')),
+        remove: (entity) => (entity.delete(), entity.state.value),
+        renew: (entity) => (entity.delete(), void (entity.state.value = 'new')),
+      },
+    })
+}
+
+type Nested = { list: unknown[]; a?: unknown; b?: unknown }
+
+const changes = {
+  deep: (value: Nested) => ((value.list[0] as Box).value = 2),
+  longer: (value: Nested) => value.list.push(undefined),
+  fewer: (value: Nested) => delete value.b,
+  more: (value: Nested) => Object.assign(value, { c: undefined }),
+  order: (value: Nested) => (delete value.a, (value.a = {})),
+  kind: (value: Nested) => (value.a = new Map()),
+}
+
+t.test('every kind of change is stored, also after many reads', async (t) => {
+  const cluster = await Cluster.of(box(), { peers: 1 })
+  for (const how of Object.keys(changes) as (keyof typeof changes)[]) {
+    const stub = cluster.at(0).get(how)
+    const value = { list: [{ value: 1 }], a: {}, b: null }
+    await cluster.until(
+      Promise.all([stub.set(value), stub.get(), stub.get(), stub.get(), stub.get(), stub.change(how)]),
+    )
+    await cluster.sim.run(150)
+    changes[how](value)
+    t.strictSame(Object.entries((await cluster.until(stub.get())) as object), Object.entries(value), how)
+  }
+})
+
+t.test('a call that changes nothing makes no request to the engine', async (t) => {
+  const cluster = await Cluster.of(box(), { peers: 1 })
+  const stub = cluster.at(0).get('a')
+  const value = { at: new Date(5), tags: new Set(['x']), map: new Map([[1, Buffer.from('b')]]), big: 2n ** 70n }
+  await cluster.until(stub.set(value))
+  cluster.queue.setFaults({ isAway: true })
+  for (let i = 0; i < 5; i++) t.strictSame(await cluster.until(stub.get()), value)
+  await cluster.until(stub.set(value))
+})
+
+t.test('neither kept references nor arguments that change later reach the state', async (t) => {
+  const cluster = await Cluster.of(box(), { peers: 1 })
+  const stub = cluster.at(0).get('a')
+  const value = new Map([['list', [1]]])
+  const call = stub.set(value)
+  value.clear()
+  await cluster.until(Promise.all([call, stub.keep()]))
+  const { entity, state } = kept.pop()!
+  state.value = 'leak'
+  t.throws(() => (entity.state.value = 'leak'), TypeError)
+  t.throws(() => (entity.state.value as typeof value).get('list')?.push(2), TypeError)
+  const outside = { code: 'ERR_OPTION', message: /only a running method or hook .* box "a"/ }
+  t.throws(() => (entity.state.value as typeof value).clear(), outside)
+  t.throws(() => (entity.state = state), outside)
+  t.throws(() => entity.delete(), outside)
+  t.throws(() => entity.keepOpen(), outside)
+  t.strictSame(await cluster.until(stub.get()), new Map([['list', [1]]]))
+})
+
+t.test('a state or result that cannot be sent fails its call, and changes nothing', async (t) => {
+  const cluster = await Cluster.of(box(), { peers: 1, entities: { maxStateBytes: 100 } })
+  const stub = cluster.at(0).get('a')
+  t.match(await cluster.failure(stub.set('x'.repeat(100))), { code: 'ERR_TOO_LARGE', message: /maxStateBytes/ })
+  t.match(await cluster.failure(stub.spoil()), { code: 'ERR_VALUE', message: /box "a" cannot be encoded/ })
+  t.match(await cluster.failure(stub.spoilResult()), { code: 'ERR_HANDLER', cause: { code: 'ERR_VALUE' } })
+  t.equal(await cluster.until(stub.get()), 'empty')
+})
+
+t.test('a key without a state leaves no value in the queue', async (t) => {
+  const cluster = await Cluster.of(box(), { peers: 1 })
+  const [a, b, c] = [cluster.at(0).get('a'), cluster.at(0).get('b'), cluster.at(0).get('c')]
+  const results = await cluster.until(Promise.all([a.get(), b.set(1), b.remove(), c.set(1), c.renew(), c.get()]))
+  t.strictSame(results, ['empty', undefined, 'empty', undefined, undefined, 'new'])
+  const values = await cluster.until(cluster.queue.engine.values!.all('entities/box/states'))
+  t.strictSame([...values.keys()], ['c'])
+})
+
+t.test('a later version migrates a state once, and an earlier one refuses it', async (t) => {
+  const cluster = await Cluster.of(box(), { peers: 1 })
+  await cluster.until(cluster.at(0).get('a').set('old'))
+  const deploy = (version: number) => {
+    cluster.define = box(version)
+    return cluster.install(cluster.sim.restart(0)).entities.get('a')
+  }
+  for (const version of [3, 1, 3]) {
+    const stub = deploy(version)
+    await cluster.sim.run(20)
+    if (version === 3) t.strictSame(await cluster.until(stub.get()), ['old', 1])
+    else t.match(await cluster.failure(stub.set(1)), { code: 'ERR_VALUE', maybeExecuted: false, message: /version 3/ })
+  }
+})

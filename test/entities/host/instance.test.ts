@@ -1,0 +1,120 @@
+import t from 'tap'
+import { defineEntity } from '../../../lib/entities/index.js'
+import { TelepathineError } from '../../../lib/index.js'
+import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
+
+function rootOf(error: Error): NodeJS.ErrnoException {
+  return error.cause instanceof Error ? rootOf(error.cause) : error
+}
+
+t.test('a method that throws leaves the state unchanged, sends no events, and moves nothing', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 2 })
+  const tea = cluster.at(0).get('tea')
+  const heard = await cluster.listen(1, 'tea')
+  await cluster.until(tea.add())
+  for (let i = 0; i < 8; i++) await cluster.failure(tea.fail())
+  t.match(await cluster.failure(tea.fail()), { code: 'ERR_HANDLER', message: 'on purpose', cause: { code: 'MINE' } })
+  t.equal(await cluster.until(tea.add()), 2)
+  await cluster.sim.run(10)
+  t.strictSame(heard, [1, 2])
+  t.equal(cluster.log.length, 1)
+})
+
+t.test('a method past its deadline or abort holds the entity until it ends, and changes nothing', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  const entities = cluster.at(0)
+  const beganAt = cluster.sim.now()
+  const late = cluster.failure(entities.get('tea', { timeout: 100 }).add(500))
+  t.match(await late, { code: 'ERR_TIMEOUT', maybeExecuted: true, message: /^the call of add of counter "tea" at / })
+  t.equal(await cluster.until(entities.get('tea').read()), 0)
+  t.ok(cluster.sim.now() - beganAt >= 500)
+  const controller = new AbortController()
+  const stub = entities.get('tea', { signal: controller.signal })
+  const calls = Promise.allSettled([stub.add(100), stub.add()])
+  await cluster.sim.run(10)
+  t.equal(entities.stats.waiting, 1)
+  controller.abort()
+  t.match(await calls, [{ reason: { code: 'ERR_ABORTED' } }, { reason: { code: 'ERR_ABORTED' } }])
+  t.equal(await cluster.until(entities.get('tea').read()), 0)
+  t.equal(entities.stats.waiting, 0)
+})
+
+t.test('a method that never ends is given up, after its deadline and at a stop', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  const entities = cluster.at(0)
+  await cluster.until(entities.get('tea').add())
+  await cluster.failure(entities.get('tea', { timeout: 100 }).hang())
+  t.equal(await cluster.until(entities.get('tea', { timeout: 31_000 }).add()), 2)
+  t.strictSame(cluster.log, ['open tea 0', 'close tea 0', 'open tea 0'])
+  const hanging = entities.get('tea').hang()
+  await cluster.sim.run(10)
+  const stopped = entities.stop({ grace: 200 })
+  t.match(await cluster.failure(hanging), { code: 'ERR_PEER_LOST', maybeExecuted: true })
+  await cluster.until(stopped)
+  t.equal(cluster.log.length, 4)
+})
+
+t.test('a cycle in one chain fails at once; two chains that wait for each other end at the deadline', async (t) => {
+  const cluster = await Cluster.of(counter)
+  const entities = cluster.at(0)
+  for (const path of [['a'], ['b', 'c', 'a']]) {
+    const error = await cluster.failure(entities.get('a').relay(path))
+    t.match(error, { code: 'ERR_HANDLER', message: /cycle: counter "a"/ })
+    t.equal(rootOf(error).code, 'ERR_DENIED')
+  }
+  const crossed = [
+    entities.get('a', { timeout: 300 }).relay(['b'], 50),
+    entities.get('b', { timeout: 200 }).relay(['a'], 50),
+  ]
+  t.match(await cluster.until(Promise.allSettled(crossed)), [{ value: 'arrived' }, { reason: { code: 'ERR_TIMEOUT' } }])
+})
+
+t.test('waiting calls and open entities are bounded', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1, entities: { maxWaiting: 2, maxOpen: 2 } })
+  const entities = cluster.at(0)
+  const outcomes = await cluster.until(Promise.allSettled(keysOf(4).map(() => entities.get('a').add(10))))
+  const busy = { code: 'ERR_BUSY', maybeExecuted: false, message: /maxWaiting is 2/ }
+  t.match(outcomes, [{ value: 1 }, { value: 2 }, { value: 3 }, { reason: busy }])
+  await cluster.until(entities.get('b').read())
+  const full = { code: 'ERR_OVERLOAD', maybeExecuted: false, message: /maxOpen is 2/ }
+  t.match(await cluster.failure(entities.get('c').read()), full)
+})
+
+t.test('hooks may change the state; an error of open fails one call, and one of close is reported', async (t) => {
+  let failures = 1
+  const cluster = await Cluster.of(
+    ({ note, sleep }) =>
+      defineEntity('hooks', {
+        state: () => ({ steps: [] as string[] }),
+        idleMS: 100,
+        async open({ state, signal }) {
+          state.steps.push('open')
+          await sleep(5)
+          if (failures-- > 0) throw new Error('not yet')
+          signal.addEventListener('abort', () => note('abort'))
+        },
+        close({ state }) {
+          note('close')
+          if (state.steps.push('close') > 2) throw new Error('no more')
+        },
+        methods: {
+          steps: ({ state }) => state.steps,
+          call: ({ call }) => [call?.from, typeof call?.deadline, call?.signal.aborted],
+          deny: () => Promise.reject(new TelepathineError('ERR_DENIED', 'not you')),
+          drain: () => Promise.reject(new TelepathineError('ERR_DRAINING', 'only a word')),
+        },
+      }),
+    { peers: 1 },
+  )
+  const stub = cluster.at(0).get('a')
+  const outcomes = await cluster.until(Promise.allSettled([stub.steps(), stub.steps()]))
+  t.match(outcomes, [{ reason: { code: 'ERR_HANDLER', message: 'not yet' } }, { value: ['open'] }])
+  await cluster.sim.run(200)
+  t.strictSame(cluster.log, ['abort', 'close'])
+  t.strictSame(await cluster.until(stub.steps()), ['open', 'close', 'open'])
+  t.strictSame(await cluster.until(stub.call()), [cluster.sim.peers[0]!.name, 'number', false])
+  t.match(await cluster.failure(stub.deny()), { code: 'ERR_DENIED', message: 'not you' })
+  t.match(await cluster.failure(stub.drain()), { code: 'ERR_HANDLER' })
+  await cluster.sim.run(200)
+  t.match(cluster.errors, [{ message: 'no more' }])
+})

@@ -1,0 +1,67 @@
+import t from 'tap'
+import { shardOf } from '../../../lib/entities/placement.js'
+import { Cluster, counter, keysOf, openedTwice } from '../fixtures/cluster.js'
+
+const neighbour = keysOf(10_000).find((key) => shardOf(key) === shardOf('tea'))!
+
+for (const hasQueue of [true, false]) {
+  t.test(`a method can call an entity of its own shard while that moves (queue: ${hasQueue})`, async (t) => {
+    const cluster = await Cluster.of(counter, { hasQueue, peers: 2 })
+    const owner = await cluster.until(cluster.at(0).get('tea').where())
+    const entities = cluster.at(1 - owner)
+    const call = entities.get('tea', { timeout: 1_000 }).relay([neighbour], 100)
+    await cluster.sim.run(10)
+    const stopped = cluster.members[owner]!.work.stop()
+    t.equal(await cluster.until(call), 'arrived')
+    await cluster.until(stopped)
+    t.equal(await cluster.until(entities.get(neighbour).where()), 1 - owner)
+    t.strictSame(openedTwice(cluster.log), [])
+  })
+
+  t.test(`a kept entity outlasts its idle time, and its next owner opens it (queue: ${hasQueue})`, async (t) => {
+    const cluster = await Cluster.of((place) => counter(place, 100), { hasQueue, peers: 2 })
+    const owner = await cluster.until(cluster.at(0).get('tea').where())
+    const entities = cluster.at(1 - owner)
+    await cluster.until(entities.get('tea').keep(true))
+    await cluster.sim.run(300)
+    await cluster.until(cluster.members[owner]!.work.stop())
+    await cluster.sim.run(300)
+    t.strictSame(cluster.log, [`open tea ${owner}`, `close tea ${owner}`, `open tea ${1 - owner}`])
+    await cluster.until(entities.get('tea').keep(false))
+    await cluster.sim.run(300)
+    t.equal(entities.stats.open, 0)
+  })
+}
+
+t.test('kept entities open again after all processes were killed, and the others do not', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 2 })
+  const stubs = keysOf(6).map((key) => cluster.at(0).get(key))
+  await cluster.until(Promise.all(stubs.map((stub) => Promise.all([stub.add(), stub.keep(true)]))))
+  await cluster.until(Promise.all([stubs[4]!.keep(false), stubs[5]!.remove()]))
+  cluster.sim.crash(0)
+  cluster.sim.crash(1)
+  cluster.log.length = 0
+  cluster.install(cluster.sim.restart(0))
+  await cluster.sim.run(3_000)
+  t.strictSame(
+    cluster.log.toSorted(),
+    keysOf(4).map((key) => `open ${key} 0`),
+  )
+  t.equal(await cluster.until(cluster.at(0).get('key 0').read()), 1)
+})
+
+t.test('the last host stops after the handlers that call it, and its methods wait for no other host', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  const { work, entities, peer } = cluster.members[0]!
+  work.serve('tick', async () => {
+    await new Promise<void>((resolve) => peer.after(50, resolve))
+    return entities.get('tea').add()
+  })
+  const calls = Promise.allSettled([work.request('tick'), entities.get('a').relay(['b'], 200)])
+  await cluster.sim.run(10)
+  const beganAt = cluster.sim.now()
+  await cluster.until(work.stop())
+  t.match(await calls, [{ value: 1 }, { reason: { cause: { code: 'ERR_STOPPED' } } }])
+  t.ok(cluster.sim.now() - beganAt < 1_000)
+  await t.rejects(entities.get('tea').add(), { code: 'ERR_STOPPED' })
+})

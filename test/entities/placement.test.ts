@@ -1,0 +1,49 @@
+import t from 'tap'
+import { hostTags, Placement, shardCount } from '../../lib/entities/placement.js'
+import { servicesOf } from '../../lib/entities/wire.js'
+import { openQueue } from '../../lib/work/index.js'
+import { Roster } from '../../lib/work/routing/roster.js'
+import { warningsOf } from '../fixtures/warnings.js'
+import { Cluster, counter, keysOf } from './fixtures/cluster.js'
+
+t.test('a join moves at most 1.5/n of the shards, and only to the new host', async (t) => {
+  const roster = new Roster(() => undefined)
+  const placement = new Placement(roster, 'room')
+  const owners = () => Array.from({ length: shardCount }, (_, shard) => placement.proposed(shard))
+  for (let n = 1; n <= 24; n++) {
+    const before = owners()
+    const peer = `10.0.0.${n}:9000`
+    roster.setAlive(peer, true)
+    roster.offer(peer, servicesOf('room').hosts, {
+      version: undefined,
+      concurrency: 1,
+      tags: hostTags('q', n),
+      durable: false,
+    })
+    const moved = owners().filter((owner, shard) => owner !== before[shard])
+    t.ok(moved.length <= (1.5 * shardCount) / n && moved.length > 0 && moved.every((owner) => owner === peer), `${n}`)
+  }
+})
+
+t.test('a host with another queue or none gets no entities, says so, and can still call', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  const other = await openQueue('memory:')
+  const warnings = await warningsOf(async () => {
+    cluster.install(cluster.sim.add(), other)
+    cluster.options = { hasQueue: false }
+    cluster.add()
+    await cluster.sim.run(500)
+  })
+  t.match(warnings, [/hosts no entities of counter.*same queue/, /hosts no entities of counter/])
+  const owners = await cluster.until(
+    Promise.all(
+      keysOf(12).map((key, i) =>
+        cluster
+          .at(i % 3)
+          .get(key)
+          .where(),
+      ),
+    ),
+  )
+  t.strictSame(new Set(owners), new Set([0]))
+})

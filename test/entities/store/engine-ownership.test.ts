@@ -1,0 +1,78 @@
+import t from 'tap'
+import { systemClock } from '../../../lib/common/time/clock.js'
+import { EngineOwnership, type EngineParts } from '../../../lib/entities/store/engine-ownership.js'
+import { decodeState, encodeOwner, encodeState, groupsOf } from '../../../lib/entities/store/formats.js'
+import type { Lease } from '../../../lib/entities/store/lease.js'
+import type { StoredState, StoreEvents } from '../../../lib/entities/store/store.js'
+import { openQueue } from '../../../lib/work/index.js'
+
+const groups = groupsOf('type')
+
+function stateOf(n: number): StoredState {
+  return { version: 1, isKept: false, bytes: Uint8Array.of(n) }
+}
+
+/** Owners of one shard that all trust their leases, as after a firewall has refused for the earlier one. */
+async function shard() {
+  const queue = await openQueue('memory:')
+  const values = queue.engine.values!
+  const events = { outdated: () => undefined } as Partial<StoreEvents> as StoreEvents
+  const parts: EngineParts = { clock: systemClock, values, groups, events, failed: () => undefined }
+  let [token, revision] = [0, 0]
+  const take = async (): Promise<EngineOwnership> => {
+    revision = (await values.replace(groups.owners, '0', revision, encodeOwner({ token: ++token, lease: 'any' })))!
+    return new EngineOwnership(parts, { isValid: () => true } as Lease, 0, token, revision)
+  }
+  const stored = async (): Promise<unknown> => {
+    const found = await values.get(groups.states, 'key')
+    return found && (decodeState(found.bytes).state?.bytes[0] ?? 'placeholder')
+  }
+  return { values, take, stored }
+}
+
+async function write(owner: EngineOwnership, state: StoredState | undefined): Promise<number | undefined> {
+  const loaded = await owner.load('key')
+  return loaded && owner.save('key', loaded, state)
+}
+
+t.test('an old owner cannot store once the new one has only read', async (t) => {
+  const { take, stored } = await shard()
+  const old = await take()
+  const revision = (await write(old, stateOf(1)))!
+  await (await take()).load('key')
+  t.equal(await old.save('key', { revision, state: stateOf(1) }, stateOf(2)), undefined)
+  t.equal(await stored(), 1)
+})
+
+t.test('an old owner that opens late does not take the state back', async (t) => {
+  const { take, stored } = await shard()
+  const [old, next] = [await take(), await take()]
+  const revision = (await write(next, stateOf(1)))!
+  t.equal(await old.load('key'), undefined)
+  t.equal(old.isValid(), false)
+  t.ok(await next.save('key', { revision, state: stateOf(1) }, stateOf(2)))
+  t.equal(await stored(), 2)
+})
+
+t.test('an old owner cannot create a state that the new one has found missing or deleted', async (t) => {
+  for (const isDeleted of [false, true]) {
+    const { take, stored } = await shard()
+    const old = await take()
+    const loaded = (await old.load('key'))!
+    const next = await take()
+    if (isDeleted) await write(next, stateOf(1)).then(() => write(next, undefined))
+    t.equal(await old.save('key', loaded, stateOf(2)), undefined)
+    t.equal(await stored(), undefined)
+  }
+})
+
+t.test('a placeholder that is left over neither stays nor blocks the owner', async (t) => {
+  const { values, take, stored } = await shard()
+  const owner = await take()
+  const leave = () => values.replace(groups.states, 'key', 0, encodeState({ token: 0, state: undefined }))
+  await leave()
+  const loaded = (await owner.load('key'))!
+  t.equal(await stored(), undefined)
+  await leave()
+  t.ok(await owner.save('key', loaded, stateOf(1)))
+})

@@ -1,0 +1,106 @@
+import t from 'tap'
+import type { EntitiesOptions } from '../../../lib/entities/index.js'
+import { Cluster, counter, keysOf, openedTwice } from '../fixtures/cluster.js'
+
+/** Three peers with a short lease, an entity that has counted to 1, and the view of a peer that does not own it. */
+async function owned(entities: EntitiesOptions = { leaseMS: 1_000 }) {
+  const cluster = await Cluster.of(counter, { entities })
+  const owner = await cluster.until(cluster.at(0).get('tea').where())
+  const other = (owner + 1) % 3
+  const tea = cluster.at(other).get('tea')
+  await cluster.until(tea.add())
+  return { cluster, sim: cluster.sim, owner, other, tea }
+}
+
+t.test('a silent peer loses its entities, and the next owner has a higher token', async (t) => {
+  const { cluster, sim, owner, tea } = await owned()
+  const token = await cluster.until(tea.token())
+  sim.crash(owner, { silent: true })
+  t.match(await cluster.failure(tea.add()), { code: 'ERR_PEER_LOST' })
+  t.equal(await cluster.until(tea.add()), 2)
+  t.ok((await cluster.until(tea.token())) > token)
+})
+
+t.test('with waitForLease, a killed peer keeps its entities until its lease ends', async (t) => {
+  const { cluster, sim, owner, other, tea } = await owned({ leaseMS: 1_000, waitForLease: true })
+  sim.crash(owner)
+  await sim.run(20)
+  const early = cluster.at(other).get('tea', { timeout: 700 })
+  t.match(await cluster.failure(early.add()), { code: 'ERR_TIMEOUT', maybeExecuted: false })
+  t.equal(await cluster.until(tea.add()), 2)
+})
+
+t.test('a peer that restarts on its address at once does not wait for the lease of its predecessor', async (t) => {
+  const { cluster, sim, owner, other } = await owned({})
+  cluster.install(sim.restart(owner))
+  await sim.run(50)
+  t.equal(await cluster.until(cluster.at(other).get('tea', { timeout: 200 }).add()), 2)
+})
+
+t.test('an owner that has stalled past its lease neither stores nor answers', async (t) => {
+  const { cluster, sim, owner, tea } = await owned()
+  const stale = cluster.at(owner).get('tea').add(100)
+  stale.catch(() => undefined)
+  await sim.run(10)
+  sim.pause(owner, 12_000)
+  await cluster.failure(tea.read())
+  t.strictSame(await cluster.until(Promise.all([tea.add(), tea.add()])), [2, 3])
+  t.match(await cluster.failure(stale), { code: 'ERR_PEER_LOST', maybeExecuted: true })
+  await sim.run(2_000)
+  t.equal(await cluster.until(cluster.at(owner).get('tea').read()), 3)
+})
+
+t.test('in a partition between peers nothing moves', async (t) => {
+  const { cluster, sim, owner, other, tea } = await owned()
+  sim.partition([owner])
+  await cluster.failure(tea.read())
+  const across = cluster.at(other).get('tea', { timeout: 3_000 })
+  t.match(await cluster.failure(across.add()), { code: 'ERR_TIMEOUT', maybeExecuted: false })
+  t.equal(await cluster.until(cluster.at(owner).get('tea').add()), 2)
+  sim.heal()
+  t.equal(await cluster.until(tea.add()), 3)
+  t.equal(cluster.log.length, 1)
+})
+
+t.test('a peer without the engine closes its entities before others open them, and gets them back', async (t) => {
+  const { cluster, sim, owner, tea } = await owned()
+  const own = cluster.queue.of(sim.peers[owner]!)
+  own.setFaults({ isAway: true })
+  await sim.run(900)
+  t.equal(cluster.at(owner).stats.open, 0)
+  t.equal(await cluster.until(tea.add()), 2)
+  own.setFaults({})
+  await sim.run(500)
+  t.equal(await cluster.until(tea.where()), owner)
+  t.strictSame(openedTwice(cluster.log), [])
+  const leases = await cluster.until(cluster.queue.engine.values!.all('entities/counter/leases'))
+  t.equal(leases.size, 3, 'the old lease is gone')
+})
+
+t.test('with a failing engine, each confirmed change counts once, and listeners learn of gaps', async (t) => {
+  const { cluster } = await owned()
+  const heard = await cluster.listen(0, 'key 0')
+  cluster.queue.setFaults({ failures: 0.2, latencyMs: [0, 3] })
+  const count = async (key: string): Promise<number> => {
+    let [last, doubtful, failures] = [0, 0, 0]
+    for (let i = 0; i < 20; i++) {
+      const [outcome] = await Promise.allSettled([
+        cluster
+          .at(i % 3)
+          .get(key)
+          .add(),
+      ])
+      if (outcome.status === 'rejected') [doubtful, failures] = [doubtful + 1, failures + 1]
+      else if (outcome.value > last && outcome.value <= last + 1 + doubtful) [last, doubtful] = [outcome.value, 0]
+      else throw new Error(`${key} has returned ${outcome.value} after ${last} and ${doubtful} failures`)
+    }
+    return failures
+  }
+  const failures = await cluster.until(Promise.all(keysOf(5).map(count)))
+  t.ok(failures.every((each) => each > 0 && each < 20))
+  const jumps = heard.filter(
+    (n, i) => typeof n === 'number' && heard[i - 1] !== 'missed' && n !== Number(heard[i - 1] ?? 0) + 1,
+  )
+  t.strictSame(jumps, [])
+  t.ok(heard.includes('missed'))
+})

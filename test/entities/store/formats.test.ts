@@ -1,0 +1,27 @@
+import t from 'tap'
+import { shardOf } from '../../../lib/entities/placement.js'
+import { decodeLease, decodeOwner, decodeState, decodeText } from '../../../lib/entities/store/formats.js'
+
+const bytesOf = (hex: string): Buffer => Buffer.from(hex, 'hex')
+
+t.test('values of the first format stay readable', async (t) => {
+  t.equal(decodeText(bytesOf('9201a178')), 'x')
+  t.strictSame(decodeLease(bytesOf('9501a170a168cd1388c2')), {
+    peer: 'p',
+    host: 'h',
+    leaseMs: 5_000,
+    waitsForLease: false,
+  })
+  t.strictSame(decodeOwner(bytesOf('930107a16c')), { token: 7, lease: 'l' })
+  t.strictSame(decodeState(bytesOf('920107')), { token: 7, state: undefined })
+  const state = { version: 2, isKept: true, bytes: Uint8Array.of(5) }
+  t.strictSame(decodeState(bytesOf('95010702c3c40105')), { token: 7, state })
+})
+
+t.test('a value of a later format is refused', async (t) => {
+  t.throws(() => decodeState(bytesOf('920207')), { code: 'ERR_VALUE', message: /later release/ })
+})
+
+t.test('keys keep their shards', async (t) => {
+  t.strictSame(['tea', 'ü', '🍵'].map(shardOf), [774, 266, 552])
+})

@@ -1,0 +1,84 @@
+import t from 'tap'
+import { defineEntity } from '../../../lib/entities/index.js'
+import { shardOf } from '../../../lib/entities/placement.js'
+import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
+
+const text = () =>
+  defineEntity('text', {
+    state: () => '',
+    methods: {
+      fill: (entity, length: number) => void (entity.state = 'x'.repeat(length)),
+      length: (entity) => entity.state.length,
+      remove: (entity) => entity.delete(),
+    },
+  })
+
+t.test('a shard that is larger than one message moves whole', async (t) => {
+  const cluster = await Cluster.of(text, { hasQueue: false, peers: 1 })
+  const keys = keysOf(5_000).filter((key) => shardOf(key) === shardOf('key 0'))
+  await cluster.until(
+    Promise.all(
+      keys.map((key, i) =>
+        cluster
+          .at(0)
+          .get(key)
+          .fill(100_000 + i),
+      ),
+    ),
+  )
+  const { entities } = cluster.add()
+  await cluster.sim.run(100)
+  await cluster.until(cluster.at(0).stop())
+  t.ok(keys.length > 3)
+  const lengths = await cluster.until(Promise.all(keys.map((key) => entities.get(key).length())))
+  t.strictSame(
+    lengths,
+    keys.map((_, i) => 100_000 + i),
+  )
+})
+
+t.test('peers that join and leave at the same moment lose no state', async (t) => {
+  const cluster = await Cluster.of(counter, { hasQueue: false })
+  const all = (index: number) => Promise.all(keysOf(40).map((key) => cluster.at(index).get(key).add()))
+  await cluster.until(all(0))
+  cluster.add()
+  cluster.add()
+  const stopped = Promise.all([cluster.at(1).stop(), cluster.at(2).stop()])
+  await cluster.sim.run(2)
+  const results = await cluster.until(Promise.all([all(0), all(3), all(4)]))
+  await cluster.until(stopped)
+  t.strictSame(
+    new Set(
+      keysOf(40).map((_, i) =>
+        results
+          .map((each) => each[i])
+          .toSorted((a = 0, b = 0) => a - b)
+          .join(),
+      ),
+    ),
+    new Set(['2,3,4']),
+  )
+})
+
+t.test('after a partition one instance is left, and states of one side alone survive', async (t) => {
+  const cluster = await Cluster.of(counter, { hasQueue: false, peers: 2 })
+  const all = (index: number, method: 'add' | 'read') =>
+    cluster.until(Promise.all(keysOf(10).map((key) => cluster.at(index).get(key)[method]())))
+  cluster.sim.partition([0])
+  await cluster.sim.run(10_000)
+  await all(0, 'add')
+  t.strictSame(new Set(await all(1, 'read')), new Set([0]))
+  cluster.sim.heal()
+  await cluster.sim.run(10_000)
+  t.strictSame(new Set(await all(1, 'read')), new Set([1]))
+  t.equal(cluster.at(0).stats.open + cluster.at(1).stats.open, 10)
+})
+
+t.test('the states of a peer are bounded, and a deletion makes room', async (t) => {
+  const cluster = await Cluster.of(text, { hasQueue: false, peers: 1, entities: { maxMemoryBytes: 2_000 } })
+  const [a, b] = [cluster.at(0).get('a'), cluster.at(0).get('b')]
+  await cluster.until(a.fill(1_000))
+  t.match(await cluster.failure(b.fill(1_000)), { code: 'ERR_OVERLOAD', message: /maxMemoryBytes is 2000/ })
+  t.equal(await cluster.until(b.length()), 0)
+  await cluster.until(a.remove().then(() => b.fill(1_000)))
+})
