@@ -33,6 +33,8 @@ const extensions = 4
 const againMs = 100
 /** Cancellations that are remembered, as their jobs may be on the way to this process. */
 const cancelledMax = 1_000
+/** Encoded once, as each job needs it. */
+const ack = Buffer.from('+ACK')
 
 interface StreamDelivery extends Delivery {
   /** The subject for acknowledgements. */
@@ -64,6 +66,8 @@ interface StreamDelivery extends Delivery {
   /** The last failed attempt. */
   tried: number
 }
+
+type JobHeaders = Partial<Record<'Due' | 'Keyed' | 'Revived' | 'Waits', string>>
 
 export interface StreamDeliveriesParts {
   readonly nc: NatsConnection
@@ -217,9 +221,10 @@ export class StreamDeliveries {
     consumer: StreamConsumer,
     deliver: (delivery: Delivery) => void,
   ): Promise<void> {
-    const { reply = '', headers, data } = message
+    const { subject, reply = '', data } = message
     const { deliveries, sequence, storedAt } = deliveryInfo(reply)
-    const token = message.subject.split('.').at(-1) as string
+    const token = subject.slice(subject.lastIndexOf('.') + 1)
+    const headers = jobHeadersOf(message.headers)
     const id = ++this.#ids
     const delivery: StreamDelivery = {
       id,
@@ -252,30 +257,26 @@ export class StreamDeliveries {
     await retry(examine, {
       timers: aliveTimers,
       pauseMs: againMs,
-      failed: (error) => log('%s: %O', message.subject, error),
+      failed: (error) => log('%s: %O', subject, error),
     })
   }
 
   /** Passes a job to its consumer, unless it is delayed, done, or held back by a rule or by other jobs. */
-  async #examine(
-    delivery: StreamDelivery,
-    headers: MsgHdrs | undefined,
-    deliver: (delivery: Delivery) => void,
-  ): Promise<void> {
+  async #examine(delivery: StreamDelivery, headers: JobHeaders, deliver: (delivery: Delivery) => void): Promise<void> {
     const { id, token, service, bytes, sequence, consumer } = delivery
     delivery.isDoubtful ||= sequence <= (await this.doubtfulJobs.upTo)
     // not again after an error: by then the stored hops may include this delivery
     if (delivery.isDoubtful && delivery.hopsStored === undefined) await this.#readHops(delivery)
-    const dueAt = Number(headers?.get('Due') || 0)
+    const dueAt = Number(headers.Due ?? 0)
     if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), 'uncounted')
-    if (headers?.has('Revived')) await this.#completeRevival(token, Number(headers.get('Revived')))
+    if (headers.Revived !== undefined) await this.#completeRevival(token, Number(headers.Revived))
     // `add` may have looked for an outcome just before the first job with this key was done
-    const mayBeDone = headers?.get('Keyed') === '1' || headers?.has('Revived') === true
+    const mayBeDone = headers.Keyed === '1' || headers.Revived !== undefined
     if (mayBeDone && (await this.#parts.outcome(token)) !== undefined) {
       await this.#parts.waits.passFailure(delivery)
       return this.#settle(delivery)
     }
-    if (headers?.has('Waits') && (await this.#isWaiting(delivery, Number(headers.get('Waits'))))) return
+    if (headers.Waits !== undefined && (await this.#isWaiting(delivery, Number(headers.Waits)))) return
     if (!consumer.isFree && !delivery.isCancelled && !(await this.#pass(delivery))) return
     if (delivery.isCancelled) return this.#settle(delivery)
     const attempt = attemptOf(delivery.deliveries, delivery.hops, delivery.tried)
@@ -389,11 +390,11 @@ export class StreamDeliveries {
 
   /** Removes a job from the stream. */
   #settle(delivery: StreamDelivery): void {
-    this.#acknowledge(delivery, '+ACK')
+    this.#acknowledge(delivery, ack)
     void delivery.hopsStored?.then(() => this.purgeHops(delivery.sequence))
   }
 
-  #acknowledge({ id, reply, consumer, stage }: StreamDelivery, how: string): void {
+  #acknowledge({ id, reply, consumer, stage }: StreamDelivery, how: string | Uint8Array): void {
     this.#messages.send(reply, how)
     if (!this.#held.delete(id)) return
     this.#parts.leases.delete(id)
@@ -428,6 +429,15 @@ export class StreamDeliveries {
   #extend(): void {
     for (const { reply } of this.#held.values()) this.#messages.send(reply, '+WPI')
   }
+}
+
+/** Reads the headers in one pass, as the client copies all their names for each look-up. */
+function jobHeadersOf(headers: MsgHdrs | undefined): JobHeaders {
+  const found: JobHeaders = {}
+  for (const [name, [value = '']] of headers ?? []) {
+    if (name === 'Due' || name === 'Keyed' || name === 'Revived' || name === 'Waits') found[name] = value
+  }
+  return found
 }
 
 /** The delay until a waiting job is looked at again, after a look that began at `since`. */

@@ -108,9 +108,9 @@ export class Messages {
   }
 
   /** Sends a message that is not confirmed, and is not needed once the connection is closed. Never throws. */
-  send(subject: string, text: string): void {
+  send(subject: string, payload: string | Uint8Array): void {
     try {
-      this.#nc.publish(subject, text)
+      this.#nc.publish(subject, payload)
     } catch {
       // the connection is closed, or is being closed
     }
