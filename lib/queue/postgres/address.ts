@@ -16,7 +16,6 @@ interface PoolOptions {
   readonly host?: string
   readonly port?: number
   readonly database?: string
-  readonly ssl?: boolean | { readonly key?: unknown; readonly secureContext?: unknown }
 }
 
 const host = String.raw`(?:\[[^\]@]*\]|[^/?#@:,]*)(?::\d*)?`
@@ -48,37 +47,27 @@ export function poolUrl({ options }: DatabasePool): string {
   return connectionString.startsWith('postgres') ? shownUrl(connectionString) : 'postgres://'
 }
 
-/** The options of a pool that say how to reach its database. */
-const connectionOptions = [
-  'connectionString',
-  'host',
-  'port',
-  'database',
-  'user',
-  'password',
-  'options',
-  'application_name',
-  'ssl',
-  'sslnegotiation',
-  'enableChannelBinding',
-  'stream',
-  'Client',
-  'onConnect',
-]
+/** Options by which a pool reaches its database. A client shows the first ones with the defaults of `pg` applied. */
+const resolvedOptions = ['host', 'port', 'database', 'user', 'password', 'ssl']
+const otherOptions = ['connectionString', 'options', 'application_name', 'sslnegotiation', 'enableChannelBinding']
 
 /** What another thread needs to connect like a pool; undefined if that includes a function or a class. */
 export function configOf(pool: DatabasePool): object | undefined {
   const options = pool.options as Readonly<Record<string, unknown>>
-  const config = Object.fromEntries(connectionOptions.map((name) => [name, options[name]]))
-  const { ssl } = pool.options as PoolOptions
-  // `pg` hides the key from copies
-  if (typeof ssl === 'object' && ssl !== null) config['ssl'] = { ...ssl, key: ssl.key }
+  const { Client } = pool as { readonly Client?: new (options: object) => Readonly<Record<string, unknown>> }
   // the pools of other drivers, such as Neon's, bring a client of their own
-  const { Client } = pool as { readonly Client?: { readonly name: string } }
-  if (Client?.name !== 'Client' || (typeof ssl === 'object' && ssl?.secureContext !== undefined)) return undefined
+  if (Client?.name !== 'Client' || ['Client', 'stream', 'onConnect'].some((name) => options[name])) return undefined
+  const client = new Client(options)
+  const config = Object.fromEntries([
+    ...resolvedOptions.map((name) => [name, client[name]]),
+    ...otherOptions.map((name) => [name, options[name]]),
+  ]) as { ssl?: boolean | { readonly key?: unknown; readonly secureContext?: unknown } }
+  const { ssl } = config
+  if (typeof ssl === 'object' && ssl?.secureContext !== undefined) return undefined
+  // `pg` hides the key from copies
+  if (typeof ssl === 'object' && ssl !== null) config.ssl = { ...ssl, key: ssl.key }
   try {
-    structuredClone(config)
-    return config
+    return structuredClone(config)
   } catch {
     return undefined
   }

@@ -1,17 +1,22 @@
 import type { Socket } from 'node:net'
 import type { Pool, PoolClient, QueryArrayResult } from 'pg'
 import { aliveTimers } from '../../common/async/timers.js'
-import { within } from '../../common/async/wait.js'
+import { type Deferred, deferred, within } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import { callOf } from './wire.js'
 
-/** Time that a statement has, with the wait for its connection. */
+/** Time that a statement has, with the time to connect. */
 export const statementMs = 5_000
 /** Time of a statement whose result has no fixed size. */
 export const longStatementMs = 30_000
 /** A statement has another millisecond for this many bytes of arguments. */
 const bytesPerMs = 1_000
+
+/** Most connections that one {@link Database} uses at a time. */
+export const connectionsMax = 2
+/** After a failure that took this long, the statements that wait fail too. Each would take as long. */
+const slowFailureMs = 1_000
 
 const deadlock = '40P01'
 const serializationFailure = '40001'
@@ -31,6 +36,9 @@ export class Database {
   isStrict = false
   readonly #pool: Pool
   readonly #schema: string
+  /** Statements that wait for one of the connections. Bounded by what the callers request at a time. */
+  readonly #waiting: Deferred<void>[] = []
+  #running = 0
 
   constructor(pool: Pool, schema: string) {
     this.#pool = pool
@@ -67,8 +75,30 @@ export class Database {
     })
   }
 
-  /** Lends a connection. Any failure closes it: after a failover, only a new one finds the new primary. */
+  /** Lends a connection. The time limit begins with the caller's turn, so a burst of calls is only slow. */
   async use<T>(limitMs: number, act: (client: PoolClient) => Promise<T>): Promise<T> {
+    if (this.#running < connectionsMax) {
+      this.#running++
+    } else {
+      const turn = deferred()
+      this.#waiting.push(turn)
+      await turn.promise
+    }
+    const beganAt = performance.now()
+    try {
+      return await this.#lend(limitMs, act)
+    } catch (error) {
+      if (performance.now() - beganAt > slowFailureMs) for (const { reject } of this.#waiting.splice(0)) reject(error)
+      throw error
+    } finally {
+      const next = this.#waiting.shift()
+      if (next === undefined) this.#running--
+      else next.resolve()
+    }
+  }
+
+  /** Any failure closes the connection: after a failover, only a new one finds the new primary. */
+  async #lend<T>(limitMs: number, act: (client: PoolClient) => Promise<T>): Promise<T> {
     let client: PoolClient | undefined
     let isOver = false
     const run = async (): Promise<[T] | undefined> => {

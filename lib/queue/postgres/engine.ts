@@ -41,7 +41,7 @@ import { startWatch } from '../watch.js'
 import { Additions } from './additions.js'
 import { batched } from './calls.js'
 import { Consumers } from './consumers.js'
-import { Database, longStatementMs, statementMs } from './database.js'
+import { connectionsMax, Database, longStatementMs, statementMs } from './database.js'
 import { entriesOf } from './entries.js'
 import { depthsOf, listsOf } from './lists.js'
 import { Locks } from './locks.js'
@@ -66,7 +66,7 @@ export async function open(config: PoolConfig, settings: EngineSettings): Promis
   // an idle connection that breaks is replaced by the next statement
   const poolOf = (max: number): Pool =>
     new pg.Pool({ ...config, ...own, max }).on('error', ({ message }) => log(message))
-  const [forSteps, forOthers] = [poolOf(1), poolOf(2)]
+  const [forSteps, forOthers] = [poolOf(1), poolOf(connectionsMax)]
   const end = (): Promise<void> => settledWithin(aliveTimers, statementMs, [forSteps.end(), forOthers.end()])
   return PostgresEngine.open({ forSteps, forOthers, end }, settings)
 }
@@ -119,9 +119,10 @@ export class PostgresEngine implements Engine {
       const isStrict = await forSteps.use(2 * statementMs, (client) => setUp(client, settings.name))
       forSteps.isStrict = forOthers.isStrict = isStrict
       const engine = new PostgresEngine(pools, forSteps, forOthers, settings.keepMs)
-      await engine
-        .#announce(undefined)
-        .catch((error: unknown) => engine.#steps.close().then(() => Promise.reject(error)))
+      await engine.#announce(undefined).catch(async (error: Error) => {
+        await engine.#steps.close(error)
+        throw error
+      })
       engine.#steps.start()
       return engine
     } catch (error) {
@@ -250,7 +251,7 @@ export class PostgresEngine implements Engine {
   async #close(): Promise<void> {
     this.#consumers.stopAll()
     this.#locks.close(closedError())
-    await Promise.all([this.#steps.close(), settledWithin(aliveTimers, statementMs, [...this.#calls])])
+    await Promise.all([this.#steps.close(closedError()), settledWithin(aliveTimers, statementMs, [...this.#calls])])
     // if this fails, the end of the lease does the same
     await this.#stepDatabase.call('evict', { process: this.#steps.process, why: 'closed' }).then(
       (rows) => this.#publish(eventsOf(rows)),

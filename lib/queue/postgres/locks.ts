@@ -1,7 +1,11 @@
 import { type Deferred, deferred } from '../../common/async/wait.js'
+import { systemClock } from '../../common/time/clock.js'
 import type { EngineLock, LockRequest } from '../engine.js'
-import type { StepPart, Steps } from './steps.js'
+import { lookMs, type StepPart, type Steps } from './steps.js'
 import { type Hex, type StepArguments, type StepEvents, toHex } from './wire.js'
+
+/** Processes without a cluster get no notices. So a waiter tries again after a quarter of its wait, or this pause. */
+const tryAgainMsMin = 10
 
 interface Waiter {
   readonly id: number
@@ -11,6 +15,8 @@ interface Waiter {
   readonly granted: Deferred<number | undefined>
   /** Whether the database has answered a try. */
   isTried: boolean
+  readonly beganAt: number
+  cancelTimer?: () => void
 }
 
 /**
@@ -19,6 +25,8 @@ interface Waiter {
  */
 export class Locks implements StepPart {
   readonly #steps: Steps
+  /** By id. */
+  readonly #waiters = new Map<number, Waiter>()
   /** The waiters for each lock, oldest first. */
   readonly #lines = new Map<Hex, Set<Waiter>>()
   readonly #toTry = new Set<Waiter>()
@@ -42,8 +50,9 @@ export class Locks implements StepPart {
   async lock(request: LockRequest): Promise<EngineLock | undefined> {
     const name = toHex(request.name)
     const id = ++this.#ids
-    const waiter: Waiter = { id, name, request, granted: deferred(), isTried: false }
+    const waiter: Waiter = { id, name, request, granted: deferred(), isTried: false, beganAt: systemClock.now() }
     const giveUp = (): void => void (waiter.isTried && this.#giveUp(waiter))
+    this.#waiters.set(id, waiter)
     this.#lines.set(name, (this.#lines.get(name) ?? new Set()).add(waiter))
     this.#toTry.add(waiter)
     this.#steps.request()
@@ -66,14 +75,14 @@ export class Locks implements StepPart {
 
   /** Rejects all waits, and forgets all locks. */
   close(error: Error): void {
-    for (const waiter of this.#waiters()) if (this.#leaveLine(waiter)) waiter.granted.reject(error)
+    for (const waiter of this.#waiters.values()) if (this.#leaveLine(waiter)) waiter.granted.reject(error)
     this.loseAll(error.message)
     this.#held.clear()
   }
 
   contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void {
     if (isLook) {
-      args.known_locks = [...this.#held.keys(), ...this.#waiters().map(({ id }) => id)]
+      args.known_locks = [...this.#held.keys(), ...this.#waiters.keys()]
       for (const [first] of this.#lines.values()) this.#toTry.add(first as Waiter)
     }
     const tried = [...this.#toTry].sort((one, other) => one.id - other.id)
@@ -86,8 +95,8 @@ export class Locks implements StepPart {
     return ({ granted = [], unknown = [] }) => {
       this.#failure = undefined
       for (const [id] of unknown) this.#lose(id, 'the lease of the lock has ended')
-      const tokens = new Map(granted)
-      for (const waiter of tried) this.#answer(waiter, tokens.get(waiter.id))
+      for (const [id, token] of granted) this.#grant(id, token)
+      for (const waiter of tried) if (this.#waiters.has(waiter.id)) this.#keepWaiting(waiter)
       for (const { resolve } of ended.values()) resolve()
     }
   }
@@ -95,21 +104,27 @@ export class Locks implements StepPart {
   /** A request that is in line keeps waiting, as the database may come back in time. */
   failed(error: unknown): void {
     this.#failure = error
-    for (const waiter of this.#waiters()) if (!waiter.isTried && this.#leaveLine(waiter)) waiter.granted.reject(error)
+    for (const waiter of this.#waiters.values())
+      if (!waiter.isTried && this.#leaveLine(waiter)) waiter.granted.reject(error)
     for (const { resolve } of [...this.#sentEnded.values(), ...this.#ended.values()]) resolve()
     this.#ended.clear()
   }
 
-  #answer(waiter: Waiter, token: number | undefined): void {
-    const { id, request, granted } = waiter
+  #grant(id: number, token: number): void {
+    const waiter = this.#waiters.get(id)
+    // a look follows if the lease is in doubt, and grants the lock again
+    if (waiter === undefined || !this.#steps.isLeased) return
+    this.#leaveLine(waiter)
+    this.#held.set(id, waiter.request.lost)
+    waiter.granted.resolve(token)
+  }
+
+  #keepWaiting(waiter: Waiter): void {
     waiter.isTried = true
-    if (token !== undefined && this.#steps.isLeased) {
-      if (!this.#leaveLine(waiter)) return
-      this.#held.set(id, request.lost)
-      granted.resolve(token)
-    } else if (request.signal.aborted) {
-      this.#giveUp(waiter)
-    }
+    if (waiter.request.signal.aborted) return this.#giveUp(waiter)
+    const ms = Math.max(tryAgainMsMin, (systemClock.now() - waiter.beganAt) / 4)
+    waiter.cancelTimer?.()
+    if (ms < lookMs) waiter.cancelTimer = systemClock.after(ms, () => this.wake(waiter.name))
   }
 
   #giveUp(waiter: Waiter): void {
@@ -141,13 +156,11 @@ export class Locks implements StepPart {
   /** Returns whether it was waiting. */
   #leaveLine(waiter: Waiter): boolean {
     const line = this.#lines.get(waiter.name)
+    waiter.cancelTimer?.()
+    this.#waiters.delete(waiter.id)
     this.#toTry.delete(waiter)
     if (line?.delete(waiter) !== true) return false
     if (line.size === 0) this.#lines.delete(waiter.name)
     return true
-  }
-
-  #waiters(): Waiter[] {
-    return [...this.#lines.values()].flatMap((line) => [...line])
   }
 }

@@ -42,7 +42,7 @@ export async function setUp(client: PoolClient, name: string): Promise<boolean> 
 }
 
 function notCreated(name: string, cause: unknown): TelepathineError {
-  const remedy = `let the owner of the database run the SQL that "telepathine queue sql --name ${name}" prints`
+  const remedy = `let the owner of the database run the SQL that "telepathine sql ${name}" prints`
   const message = `PostgreSQL: the schema ${schemaOf(name)} cannot be created (${messageOf(cause)}): ${remedy}`
   return new TelepathineError('ERR_QUEUE', message, { cause })
 }

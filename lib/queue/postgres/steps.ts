@@ -92,10 +92,11 @@ export class Steps {
   }
 
   /** Resolves when the steps of earlier calls have ended. No others follow. */
-  async close(): Promise<void> {
+  async close(why: Error): Promise<void> {
     this.#isClosed = true
     this.#cancelTick?.()
     await this.#running
+    for (const part of this.parts) part.failed(why)
     this.#cancelLook?.()
     this.#cancelDanger?.()
   }

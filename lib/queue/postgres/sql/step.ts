@@ -33,7 +33,10 @@ begin
 end`,
 )
 
-/** Ends requests for locks, and tries others. Requests of a process whose lease has ended lose their place. */
+/**
+ * Ends requests for locks, and tries others. Requests of a process whose lease has ended lose their place. The first
+ * request in line is granted if it is of this process, even if that has tried another one.
+ */
 const lock = helper(
   'lock(me uuid, ended bigint[], tried jsonb, now_ms bigint)',
   'setof json',
@@ -42,21 +45,30 @@ declare
   request record;
   head @.locks;
 begin
-  perform from counters where name = 'lock token' for update;
-  return query with freed as (delete from locks where process = me and id = any(ended) returning name)
-  select json_build_array('freed', name) from freed group by name;
+  if cardinality(ended) > 0 then
+    perform from counters where name = 'lock token' for update;
+    return query with freed as (delete from locks where process = me and id = any(ended) returning name)
+    select json_build_array('freed', name) from freed group by name;
+  end if;
   for request in select * from jsonb_to_recordset(tried) as given(id bigint, name bytea, is_once boolean) loop
+    -- a request that is in line behind a live process changes nothing
+    select * into head from locks where name = request.name order by turn limit 1;
+    continue when head.process <> me and (select expires from processes where id = head.process) > now_ms
+      and (request.is_once or exists(select from locks where process = me and id = request.id));
+
+    perform from counters where name = 'lock token' for update;
     insert into locks values (me, request.id, request.name, nextval('serials')) on conflict do nothing;
     loop
       select * into head from locks where name = request.name order by turn limit 1;
       exit when head.process = me or (select expires from processes where id = head.process) > now_ms;
       delete from locks where process = head.process and id = head.id;
     end loop;
-    if head.process = me and head.id = request.id then
+    if head.process = me and head.token is null then
       update counters set value = greatest(value + 1, now_ms) where name = 'lock token' returning value into head.token;
-      update locks set token = head.token where process = me and id = request.id;
-      return next json_build_array('granted', request.id, head.token);
-    elsif request.is_once then
+      update locks set token = head.token where process = me and id = head.id;
+    end if;
+    if head.process = me then return next json_build_array('granted', head.id, head.token); end if;
+    if request.is_once and (head.process, head.id) <> (me, request.id) then
       delete from locks where process = me and id = request.id;
     end if;
   end loop;
@@ -86,10 +98,11 @@ begin
     values (me, array(select jsonb_array_elements_text(args->'peers')), ${clock} + ${leaseMs}, number)
     on conflict (id) do update set peers = excluded.peers, expires = excluded.expires, fence = number
     where old.fence < number;
-  else
+    if not found then return; end if;
+  elsif args ?| '{wants, changes, tried_locks}' then -- a step that only reads need not wait for the disk
     perform from processes where id = me and fence < number for update;
+    if not found then raise 'the lease of this process has ended'; end if;
   end if;
-  if not found then raise 'the lease of this process has ended'; end if;
   now_ms := ${clock};
 
   for job in select * from inbox order by id limit ${rowsMax} for update skip locked loop
@@ -121,8 +134,8 @@ begin
   for watched in select token, outcome from jobs
     where token = any(array(select jsonb_array_elements_text(args->'reads'))) and outcome is not null
   loop
-    bytes_left := bytes_left - length(watched.outcome);
     return next json_build_array('outcome', watched.token, case when bytes_left > 0 then watched.outcome end);
+    bytes_left := greatest(bytes_left - length(watched.outcome), 0);
   end loop;
 
   if is_look then

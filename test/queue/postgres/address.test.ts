@@ -1,0 +1,62 @@
+import { inspect } from 'node:util'
+import pg from 'pg'
+import t from 'tap'
+import { configOf, isPool, poolUrl, shownUrl } from '../../../lib/queue/postgres/address.js'
+import { openQueue } from '../../../lib/work/index.js'
+
+t.test('a URL is shown without its login and its query', async (t) => {
+  for (const [url, shown] of [
+    ['postgres://me:secret@db:5432/app', 'postgres://db:5432/app'],
+    ['postgresql://me:se@cr:et@[::1]/app?sslmode=verify-full', 'postgresql://[::1]/app'],
+    ['postgres://db/app?user=me@example.com&password=secret', 'postgres://db/app'],
+    ['postgres://db?password=se@cret', 'postgres://db'],
+    ['postgres://me:secret@/app?host=/run/postgresql', 'postgres:///app'],
+    ['postgres://', 'postgres://'],
+  ] as const) {
+    t.equal(shownUrl(url), shown)
+  }
+})
+
+t.test('a URL with a mistake is refused without its password', async (t) => {
+  const passwords = ['secret/1', '1/secret', '1?secret', '1#secret', 'a@secret/1']
+  const others = ['postgres:me:secret@db', 'postgress://me:secret@db', ' postgres://me:secret@db', 'password=secret']
+  for (const url of [...passwords.map((it) => `postgres://me:${it}@db/app`), 'postgres://me:secret@a,b/c', ...others]) {
+    const error = await openQueue(url).catch((thrown: unknown) => thrown)
+    t.match(error, { code: 'ERR_OPTION', message: /^queue url must be / }, url)
+    t.notMatch(inspect(error), /secret/)
+  }
+})
+
+t.test('the copy of a pool has its hidden secrets and the defaults of pg', async (t) => {
+  const pool = new pg.Pool({ host: 'db', database: 'app', password: 'secret', ssl: { key: 'key', ca: 'ca' }, max: 50 })
+  t.match(configOf(pool), { host: 'db', password: 'secret', ssl: { key: 'key', ca: 'ca' }, max: undefined })
+  t.equal(poolUrl(pool), 'postgres://db/app')
+  const { ssl } = pg.defaults
+  pg.defaults.ssl = true
+  try {
+    t.match(configOf(new pg.Pool({ host: 'db' })), { ssl: true })
+  } finally {
+    pg.defaults.ssl = ssl
+  }
+})
+
+t.test('a pool that connects by functions has no copy', async (t) => {
+  class Other extends pg.Client {}
+  for (const options of [
+    { password: () => 'token' },
+    { stream: () => t.fail('connected') },
+    { ssl: { checkServerIdentity: () => undefined } },
+    { onConnect: () => undefined },
+    { Client: Other },
+  ]) {
+    t.equal(configOf(new pg.Pool(options as pg.PoolConfig)), undefined, Object.keys(options).join())
+  }
+})
+
+t.test('a client is no pool', async (t) => {
+  t.strictSame([new pg.Pool(), new pg.Client(), {}, null].map(isPool), [true, false, false, false])
+  await t.rejects(openQueue(new pg.Client() as never), {
+    code: 'ERR_OPTION',
+    message: /or a Pool of pg, got an object/,
+  })
+})

@@ -1,0 +1,34 @@
+import t from 'tap'
+import { batched, Calls } from '../../../lib/queue/postgres/calls.js'
+
+t.test('a statement takes one call for each key, and a bounded number of calls and bytes', async (t) => {
+  const calls = new Calls<string, void>()
+  const take = (): string[] => calls.take((item) => item.charAt(0)).map(({ item }) => item)
+  for (const item of ['a1', 'a2', 'b1', 'a3']) void calls.add(item)
+  t.strictSame([take(), take(), take(), take()], [['a1', 'b1'], ['a2'], ['a3'], []])
+  for (const item of ['a', 'b', 'c']) void calls.add(item, 3 << 20)
+  t.strictSame([take(), take()], [['a', 'b'], ['c']])
+  for (let n = 0; n < 1_001; n++) void calls.add('a')
+  t.strictSame([calls.take().length, calls.take().length], [1_000, 1])
+})
+
+t.test('calls that a statement leaves unanswered go into the next one', async (t) => {
+  const batches: number[][] = []
+  const double = batched(async (items: number[]) => {
+    batches.push(items)
+    return items.slice(0, 2).map((n) => 2 * n)
+  })
+  t.strictSame(await Promise.all([1, 2, 3].map((n) => double(n))), [2, 4, 6])
+  t.strictSame(batches, [[1, 2, 3], [3]])
+})
+
+t.test('a failed statement rejects the calls that wait, and later calls run again', async (t) => {
+  const late: Promise<unknown>[] = []
+  const echo = batched(async (items: string[]): Promise<string[]> => {
+    if (items[0] !== 'bad') return items
+    late.push(echo('late').catch(({ message }: Error) => message))
+    throw new Error('down')
+  })
+  await t.rejects(echo('bad'), { message: 'down' })
+  t.strictSame(await Promise.all([...late, echo('good')]), ['down', 'good'])
+})

@@ -1,0 +1,57 @@
+import t from 'tap'
+import { open } from '../../../lib/queue/postgres/engine.js'
+import type { Delivery } from '../../../lib/queue/engine.js'
+import { until } from '../../fixtures/until.js'
+import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
+import { job, receiving, success, TestSchema } from './fixtures/engines.js'
+
+t.test('a database that fails', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  await sql(server.url, `create role app login password '${password}'; grant create on database postgres to app`)
+  const schema = new TestSchema(server.url)
+  const connectionString = server.url.replace('//telepathine:', '//app:')
+  const engine = await open({ connectionString }, { name: schema.name, keepMs: 60_000 })
+  t.teardown(() => engine.close().then(() => server.remove()))
+  const received = await receiving(engine, 1_000)
+  const disconnect = `select pg_terminate_backend(pid, 5000) from pg_stat_activity where usename = 'app'`
+  const full = `create function @.full() returns trigger language plpgsql as $$begin raise disk_full; end$$;
+    create trigger is_full before insert on @.jobs execute function @.full();
+    create trigger is_full before insert on @.entries execute function @.full();
+    create trigger is_full before insert on @.blobs execute function @.full()`
+  const changeRole = (change: string) => () => schema.sql(`alter role app ${change}`).then(() => schema.sql(disconnect))
+  const resetRole = (change: string) => () => schema.sql(`alter role app ${change}`)
+
+  const faults: [name: string, message: RegExp, begin: () => unknown, end: () => unknown][] = [
+    ['down', /ECONNREFUSED|terminated|ECONNRESET|EPIPE/, () => server.kill(), () => server.start()],
+    ['read-only', /read-only|terminat/, changeRole('set default_transaction_read_only = on'), resetRole('reset all')],
+    ['full', /disk_full/, () => schema.sql(full), () => schema.sql('drop function @.full cascade')],
+    ['out of connections', /too many|terminat/, changeRole('connection limit 0'), resetRole('connection limit -1')],
+    ['silent', /no answer within 5 s|timeout/, () => server.pause(), () => server.resume()],
+  ]
+  for (const [name, message, begin, end] of faults) {
+    await t.test(`gives ERR_QUEUE while it is ${name}, and the work goes on afterwards`, async (t) => {
+      const deliveryOf = (token: string) => received.find((delivery) => delivery.token === token)
+      await engine.add(job(name))
+      await until(() => deliveryOf(name) !== undefined)
+      await begin()
+      const calls = [
+        engine.add(job(`${name} meanwhile`)),
+        engine.values.replace('g', name, 0, success),
+        ...Array.from({ length: 20 }, () => engine.putBlob('b', success, true)),
+      ]
+      const errors = await Promise.all(calls.map((call) => call.catch((error: unknown) => error)))
+      t.match(
+        errors,
+        errors.map(() => ({ code: 'ERR_QUEUE', message })),
+      )
+      await end()
+      // nothing calls the engine until it has taken this job
+      await schema.sql(`insert into @.inbox values (nextval('@.serials'), $1, 's', '', 0, false)`, [`${name} later`])
+      await until(() => deliveryOf(`${name} later`) !== undefined)
+      await engine.finish(deliveryOf(name) as Delivery, success)
+      t.strictSame(await schema.sql('select state, turn from @.jobs where token = $1', [name]), [
+        { state: 'done', turn: 1 },
+      ])
+    })
+  }
+})

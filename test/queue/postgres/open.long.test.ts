@@ -1,0 +1,176 @@
+import { spawnSync } from 'node:child_process'
+import { inspect } from 'node:util'
+import pg from 'pg'
+import t, { type Test } from 'tap'
+import { Telepathine } from '../../../lib/index.js'
+import { open } from '../../../lib/queue/postgres/engine.js'
+import { schemaSql } from '../../../lib/queue/postgres/schema.js'
+import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
+import { childEnv, top } from '../../fixtures/script.js'
+import { until } from '../../fixtures/until.js'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
+import { job, receiving, TestSchema } from './fixtures/engines.js'
+
+async function dispatcherOf(t: Test, queue: Queue): Promise<Dispatcher> {
+  const peer = await new Telepathine(0).start().ready()
+  const work = new Dispatcher(peer, { queue })
+  t.teardown(async () => {
+    await work.stop({ grace: 0 })
+    await Promise.all([queue.close(), peer.stop()])
+  })
+  return work
+}
+
+t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+  const { url } = server
+  const openHere = (connectionString: string, name: string) => open({ connectionString }, { name, keepMs: 60_000 })
+
+  await t.test('ten processes create the schema at once', async (t) => {
+    const engines = await Promise.all(Array.from({ length: 10 }, () => openHere(url, 'Ten-1')))
+    t.strictSame(await sql(url, 'select count(*)::int from "telepathine_Ten-1".processes'), [{ count: 10 }])
+    await Promise.all(engines.map((engine) => engine.close()))
+    t.strictSame(await sql(url, 'select from "telepathine_Ten-1".processes'), [])
+  })
+
+  await t.test('a role without the right to create uses the printed schema', async (t) => {
+    await sql(url, `create role plain login password '${password}'`)
+    const plain = url.replace('//telepathine:', '//plain:')
+    await t.rejects(openHere(plain, 'given'), {
+      code: 'ERR_QUEUE',
+      message: /permission denied.*telepathine sql given/,
+    })
+    const text = schemaSql('given')
+    const grants = [...text.matchAll(/^-- +(grant .*)<role>;$/gm)].map(([, grant]) => `${grant}plain;`)
+    await sql(url, text + grants.join(''))
+    const engine = await openHere(plain, 'given')
+    t.teardown(() => engine.close())
+    const received = await receiving(engine)
+    await engine.add(job('a'))
+    await until(() => received.length === 1)
+    t.ok(await engine.values.replace('g', 'k', 0, Uint8Array.of(1)))
+  })
+
+  await t.test('a schema of a later release is refused', async (t) => {
+    await sql(url, `${schemaSql('later')} insert into telepathine_later.format values (2, '9.0.0')`)
+    await t.rejects(openHere(url, 'later'), { code: 'ERR_QUEUE', message: /format 1, got 2: use telepathine 9.0.0/ })
+  })
+
+  await t.test('the defaults of a database change nothing', async (t) => {
+    const strict = await server.fresh()
+    const settings = ['default_transaction_isolation = serializable', 'bytea_output = escape', "search_path = ''"]
+    const name = new URL(strict).pathname.slice(1)
+    await sql(url, settings.map((setting) => `alter database ${name} set ${setting};`).join(''))
+    const schema = new TestSchema(strict)
+    const engines = [(await schema.open(t)).engine, (await schema.open(t)).engine, (await schema.open(t)).engine]
+    const tokens = Array.from({ length: 100 }, (_, n) => `k${n}`)
+    const adds = engines.flatMap((engine) => tokens.map((token) => engine.add(job(token, { isKeyed: true }))))
+    t.equal((await Promise.all(adds)).filter((result) => result === 'stored').length, tokens.length)
+    t.match(await engines[0]?.depths(), [{ service: 's', waiting: tokens.length }])
+  })
+
+  await t.test('no error shows the password', async (t) => {
+    const wrong = `postgres://127.0.0.1:${server.port}/postgres?user=nobody&password=${password}`
+    const error = await openQueue(wrong).catch((thrown: unknown) => thrown)
+    t.match(error, { code: 'ERR_QUEUE', message: /^PostgreSQL: password authentication failed/ })
+    t.notMatch(inspect(error), password)
+  })
+
+  await t.test('a pool that connects by a function lends its connections, and stays open', async (t) => {
+    const login = { user: 'telepathine', database: 'postgres', password: async () => password }
+    const pool = new pg.Pool({ host: '127.0.0.1', port: server.port, ...login, max: 1 })
+    const queue = await openQueue(pool, { name: 'lent' })
+    t.equal(await queue.lock('l', async () => (await pool.query('select 1')).rowCount), 1)
+    await queue.close()
+    t.equal((await pool.query('select 1')).rowCount, 1)
+    await pool.end()
+  })
+
+  await t.test('a queue on a pool', async (t) => {
+    const pool = new pg.Pool({ connectionString: url, max: 2 })
+    const queue = await openQueue(pool)
+    const work = await dispatcherOf(t, queue)
+    const [client, other] = [await pool.connect(), await pool.connect()]
+    t.teardown(() => {
+      for (const each of [client, other]) each.release()
+      return pool.end()
+    })
+    const done: unknown[] = []
+    work.serve('note', (input: string) => done.push(input.slice(0, 20)), { durable: true, concurrency: 1 })
+    /** The inputs of the jobs that have run since the last call. */
+    const drained = async (): Promise<unknown[]> => {
+      await work.outcome(await work.enqueue('note', 'marker'))
+      return done.splice(0).slice(0, -1)
+    }
+    const blobs = async (): Promise<number> => (await sql(url, 'select from telepathine.blobs')).length
+    t.equal(queue.url, `postgres://127.0.0.1:${server.port}/postgres`)
+
+    await t.test('renews its lease while the event loop is blocked and the pool is exhausted', async (t) => {
+      const waitForRenewals = `do $$ declare first bigint := (select expires from telepathine.processes); begin
+        while (select expires from telepathine.processes) < first + 1500 loop perform pg_sleep(0.05); end loop; end $$`
+      const program = `const client = new (require('pg').Client)(process.argv[1])
+        client.connect().then(() => client.query(process.argv[2])).then(() => client.end())`
+      const options = { cwd: top, env: childEnv(), timeout: 30_000 }
+      t.equal(spawnSync(process.execPath, ['-e', program, url, waitForRenewals], options).status, 0)
+    })
+
+    await t.test('stores a job and its blob if and only if the transaction commits', async (t) => {
+      for (const [end, expected] of [
+        ['rollback', []],
+        ['commit', ['small', 'x'.repeat(20)]],
+      ] as const) {
+        await client.query('begin isolation level serializable')
+        const token = await work.enqueue('note', 'small', { client })
+        await work.enqueue('note', 'x'.repeat(300_000), { client })
+        t.strictSame([await drained(), await work.has(token)], [[], false], 'other jobs go on meanwhile')
+        await client.query(end)
+        t.equal(await work.has(token), end === 'commit')
+        t.strictSame(await drained(), expected)
+        await until(async () => (await blobs()) === 0)
+      }
+    })
+
+    await t.test('lets no transaction wait for the key of another', async (t) => {
+      for (const each of [client, other]) await each.query('begin')
+      await work.enqueue('note', 'a first', { client, key: 'a' })
+      await work.enqueue('note', 'b first', { client: other, key: 'b' })
+      await work.enqueue('note', 'b'.repeat(300_000), { client, key: 'b' })
+      await work.enqueue('note', 'a second', { client: other, key: 'a' })
+      await work.outcome(await work.enqueue('note', 'a direct', { key: 'a' }))
+      for (const each of [other, client]) await each.query('commit')
+      t.strictSame([await drained(), await blobs()], [['a direct', 'b first'], 0])
+    })
+
+    await t.test('orders the jobs of one transaction by after, and cancels one right after the commit', async (t) => {
+      const warnings = await warningsOf(async () => {
+        await client.query('begin')
+        const first = await work.enqueue('note', 'first', { client, delay: 100 })
+        const second = await work.enqueue('note', 'second', { client, after: [first] })
+        const unserved = await work.enqueue('unserved', '', { client })
+        await client.query('commit')
+        t.equal(await work.cancel(unserved), true)
+        await work.outcome(second)
+      })
+      t.strictSame([await drained(), warnings], [['first', 'second'], []])
+    })
+
+    await t.test('refuses a client that cannot be part of the transaction', async (t) => {
+      for (const wrong of [pool, {}, null, 'client']) {
+        await t.rejects(work.enqueue('note', '', { client: wrong as never }), { code: 'ERR_OPTION' })
+      }
+      const stranger = await new TestSchema(await server.fresh()).connect()
+      t.teardown(() => stranger.end())
+      await stranger.query(schemaSql('telepathine'))
+      await t.rejects(work.enqueue('note', '', { client: stranger }), {
+        message: /in which the queue is open, got test/,
+      })
+      const inMemory = await dispatcherOf(t, await openQueue('memory:'))
+      await t.rejects(inMemory.enqueue('note', '', { client }), {
+        code: 'ERR_OPTION',
+        message: /^client needs .*Postg/,
+      })
+    })
+  })
+})

@@ -1,0 +1,221 @@
+import t from 'tap'
+import { deferred } from '../../../lib/common/async/wait.js'
+import type { Delivery, Engine } from '../../../lib/queue/engine.js'
+import { until } from '../../fixtures/until.js'
+import { noPostgres, postgres } from '../fixtures/postgres.js'
+import { failure, job, receiving, success, TestSchema } from './fixtures/engines.js'
+
+const first = async (received: readonly Delivery[]): Promise<Delivery> => {
+  await until(() => received.length > 0)
+  return received[0] as Delivery
+}
+const lock = (engine: Engine, signal = new AbortController().signal, lost: (why: string) => void = () => undefined) =>
+  engine.locks?.lock({ name: 'l', signal, lost })
+const tryLock = (engine: Engine) => lock(engine, AbortSignal.abort())
+const after = (...tokens: string[]) => ({ after: { tokens, expiresAt: Infinity } })
+
+t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+  const newSchema = (): TestSchema => new TestSchema(server.url)
+  t.jobs = 4
+
+  t.test('128 jobs under way share their statements', async (t) => {
+    const [producer, worker] = await newSchema().pair(t)
+    await worker.engine.consume('s', 128, (delivery) => void worker.engine.finish(delivery, success))
+    let jobs = 0
+    const run = async (): Promise<void> => {
+      while (jobs < 2_000) {
+        const token = `job-${jobs++}`
+        const done = deferred<unknown>()
+        await producer.engine.add(job(token))
+        const end = await producer.engine.watch(token, done.resolve)
+        await done.promise.then(end)
+      }
+    }
+    await Promise.all(Array.from({ length: 128 }, run))
+    t.ok(producer.statements + worker.statements <= jobs / 2, `${producer.statements + worker.statements} statements`)
+  })
+
+  t.test('a job whose delivery was lost on its way comes again, as the same attempt', async (t) => {
+    const tap = await newSchema().open(t)
+    await tap.engine.add(job('a'))
+    tap.loseAnswer('wants')
+    const received = await receiving(tap.engine)
+    t.match(await first(received), { token: 'a', attempt: 1 })
+  })
+
+  t.test('a repeated requeue does not touch the next delivery of its job', async (t) => {
+    const tap = await newSchema().open(t)
+    await tap.engine.add(job('a'))
+    const received = await receiving(tap.engine)
+    const delivery = await first(received)
+    tap.loseAnswer('requeue')
+    await t.rejects(tap.engine.requeue(delivery, 0, 'counted'), { code: 'ERR_QUEUE' })
+    await until(() => received.length === 2)
+    await tap.engine.requeue(delivery, 0, 'counted')
+    t.match(await tap.engine.depths(), [{ waiting: 0, running: 1 }])
+    t.strictSame(
+      received.map(({ attempt }) => attempt),
+      [1, 2],
+    )
+  })
+
+  t.test('a look that arrives after its time limit frees no job', async (t) => {
+    const schema = newSchema()
+    const tap = await schema.open(t)
+    let late = ''
+    tap.intercept = (args) => {
+      tap.intercept = undefined
+      late = args
+      return Promise.reject(new Error('late'))
+    }
+    await t.rejects(tap.engine.directory.announce('peer'))
+    await tap.engine.add(job('a'))
+    await first(await receiving(tap.engine))
+    await schema.sql('select @.step($1, null)', [late])
+    t.strictSame(await schema.sql('select state, turn from @.jobs'), [{ state: 'held', turn: 1 }])
+  })
+
+  t.test('a refused process loses its jobs at once, and keeps its locks', async (t) => {
+    const [gone, heir] = await newSchema().pair(t)
+    await Promise.all(['begun', 'parked'].map((token) => gone.engine.add(job(token))))
+    const held = await receiving(gone.engine)
+    await until(() => held.length === 2)
+    await gone.engine.control.park(held[1] as Delivery)
+    await gone.engine.directory.announce('gone')
+    await lock(gone.engine)
+    gone.cut()
+    const received = await receiving(heir.engine)
+    heir.engine.lost()
+    await heir.engine.directory.announce('heir')
+    t.equal(received.length, 0, 'a silent peer keeps its jobs')
+    heir.engine.notices.refused(gone.engine.notices.process)
+    await until(() => received.length === 2)
+    t.match(received, [
+      { token: 'begun', attempt: 2, isDoubtful: false },
+      { token: 'parked', attempt: 1 },
+    ])
+    t.equal(await tryLock(heir.engine), undefined)
+    t.strictSame(await heir.engine.directory.peers(), ['heir'])
+
+    // it was alive behind a firewall
+    gone.intercept = undefined
+    await gone.engine.bury(held[1] as Delivery, failure)
+    await gone.engine.finish(held[0] as Delivery, success)
+    await heir.engine.finish(received[0] as Delivery, failure)
+    t.same([...((await heir.engine.outcome('begun')) ?? [])], [...success], 'the first outcome stays')
+    t.equal(await heir.engine.outcome('parked'), undefined, 'only the present holder buries a job')
+  })
+
+  t.test('a lock passes on at the end of the lease, and its holder learns of it', async (t) => {
+    const schema = newSchema()
+    const [holder, heir] = await schema.pair(t)
+    const reasons: string[] = []
+    const held = await lock(holder.engine, undefined, (why) => reasons.push(why))
+    holder.cut()
+    await schema.sql('update @.processes set expires = 0 where id = $1', [holder.engine.notices.process])
+    t.ok(((await lock(heir.engine))?.token ?? 0) > (held?.token ?? Infinity))
+    holder.intercept = undefined
+    await until(() => reasons.length === 1)
+    await held?.release()
+    t.equal(await tryLock(holder.engine), undefined, 'the late release frees nothing')
+  })
+
+  t.test('a lock whose grant was lost on its way is free again', async (t) => {
+    const [one, other] = await newSchema().pair(t)
+    one.loseAnswer('tried_locks')
+    await t.rejects(lock(one.engine) as Promise<unknown>, { code: 'ERR_QUEUE' })
+    t.ok(await lock(other.engine))
+  })
+
+  t.test('waiters get a lock after the first of them has lost its place in line', async (t) => {
+    const schema = newSchema()
+    const [holder, waiter] = await schema.pair(t)
+    const held = await lock(holder.engine)
+    const waits = [1, 2].map(async () => (await lock(waiter.engine))?.release().then(() => 'held'))
+    await waiter.engine.outcome('any')
+    await schema.sql('delete from @.locks where process = $1 and id = 1', [waiter.engine.notices.process])
+    await held?.release()
+    t.strictSame(await Promise.all(waits), ['held', 'held'])
+  })
+
+  t.test('an outcome ends the wait of more jobs than one statement handles', async (t) => {
+    const schema = newSchema()
+    const { engine } = await schema.open(t)
+    await engine.add(job('root'))
+    const waiters = Array.from({ length: 1_100 }, (_, n) => job(`w${n}`, { service: 'w', ...after('root') }))
+    await Promise.all(waiters.map((each) => engine.add(each)))
+    await schema.sql(`update @.jobs set due = 4e12, since = 0 where state = 'blocked'`)
+    await engine.finish(await first(await receiving(engine)), success)
+    await until(async () => (await engine.depths())[0]?.waiting === waiters.length)
+    t.strictSame(await schema.sql('select from @.nudges'), [])
+  })
+
+  t.test('a key is free once its outcome has expired, even if no process has removed that', async (t) => {
+    const schema = newSchema()
+    const { engine } = await schema.open(t)
+    const keyed = job('k', { isKeyed: true })
+    t.strictSame(await Promise.all([engine.add(keyed), engine.add(keyed)]), ['stored', 'dropped'])
+    await engine.control.cancel('k', failure)
+    t.equal(await engine.add(keyed), 'dropped')
+    await schema.sql('update @.jobs set due = extract(epoch from now()) * 1000 - 1')
+    t.equal(await engine.add(keyed), 'stored')
+  })
+
+  t.test('jobs, outcomes and blobs arrive that exceed the bytes of a statement', async (t) => {
+    const { engine } = await newSchema().open(t)
+    const bytes = Buffer.alloc(4_300_000, 'abc')
+    await Promise.all(['a', 'b'].map((token) => engine.add(job(token, { bytes }))))
+    const received = await receiving(engine)
+    await until(() => received.length === 2)
+    await Promise.all(received.map((delivery) => engine.finish(delivery, delivery.bytes)))
+    await engine.putBlob('blob', bytes, false)
+    const found = await Promise.all([engine.outcome('a'), engine.outcome('b'), engine.blob('blob')])
+    t.ok(found.every((each) => each !== undefined && bytes.equals(each)))
+  })
+
+  t.test('changes of records are reported by name, and a removal as any change', async (t) => {
+    const { records } = (await newSchema().open(t)).engine
+    let mark: string | undefined
+    const changed = async () => {
+      const changes = await records.changes?.(mark)
+      mark = changes?.mark
+      return changes?.names
+    }
+    await records.replace({ name: 'old', revision: 0, bytes: success }, [])
+    t.strictSame([await changed(), await changed()], [undefined, []])
+    const revision = (await records.replace({ name: '\0new', revision: 0, bytes: success }, [])) as number
+    t.strictSame([await changed(), await changed()], [['\0new'], []])
+    await records.replace({ name: '\0new', revision, bytes: undefined }, [])
+    t.strictSame([await changed(), await changed()], [undefined, []])
+  })
+
+  t.test('a step reads few pages of a large queue, though the statistics say that it is empty', async (t) => {
+    const schema = newSchema()
+    const tap = await schema.open(t)
+    const received = await receiving(tap.engine, 1)
+    await schema.sql(`alter table @.jobs set (autovacuum_enabled = off); analyze @.jobs;
+      insert into @.jobs (token, id, due, rank, state, service, bytes)
+      select 'j' || n, nextval('@.serials'), 4e12 + n, 10, (array['ready', 'delayed', 'dead', 'done'])[1 + n % 4],
+        (array['s', 'other', 'third'])[1 + n % 3]::bytea, repeat('x', 200)::bytea from generate_series(1, 60000) n`)
+    const delivery = await first(received)
+    let pages = Infinity
+    tap.intercept = async (args, send) => {
+      if (!args.includes('finish')) return send()
+      const look = JSON.stringify({ ...JSON.parse(args), is_look: true, sweeps: true, held: [], reads: ['j1'] })
+      // a first step fills the caches of the connection
+      const call = `select from @.step('${look}', null)`
+      const explained = `begin; ${call}; rollback; begin; explain (analyze, buffers, format json) ${call}; rollback`
+      const client = await schema.connect()
+      const results = (await client.query(schema.expand(explained))) as unknown as { rows: unknown[] }[]
+      await client.end()
+      const plan = JSON.stringify(results[4]?.rows)
+      pages = Number(/Shared Hit Blocks":(\d+)/.exec(plan)?.[1]) + Number(/Shared Read Blocks":(\d+)/.exec(plan)?.[1])
+      return send()
+    }
+    const added = tap.engine.add(job('new', { isKeyed: true, ...after('j1') }))
+    await Promise.all([added, tap.engine.finish(delivery, success)])
+    t.ok(pages < 250, `${pages} of some 2,500 pages`)
+  })
+})
