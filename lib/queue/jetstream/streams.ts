@@ -7,6 +7,7 @@ import { codeOf } from '../../common/thrown.js'
 import { ServerCode } from './codes.js'
 import type { Messages, StreamKind } from './messages.js'
 import { nanos } from './puller.js'
+import { RequestSlots } from './requests.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -27,6 +28,8 @@ const locksKeptMs = 86_400_000
  * See `storeAfter` in `messages.ts`.
  */
 const historyMax = 64
+/** Consumers that are created at a time. The server reads all jobs for each, so many requests at once time out. */
+const creationsMax = 2
 
 /** Streams that are created on first use. */
 type OptionalStream = 'locks' | 'schedules' | 'after' | 'values'
@@ -40,6 +43,7 @@ export class Streams {
   readonly #keepMs: number
   /** Names of consumers that exist, by service. */
   readonly #consumers = new Map<string, Promise<string>>()
+  readonly #creations = new RequestSlots(creationsMax)
   /** The stream for leases. It is in memory, so a server without replicas loses it when it stops. */
   #leases: NewStream | undefined
   #optional: readonly NewStream[] = []
@@ -257,18 +261,20 @@ export class Streams {
     await this.#messages.persist(() =>
       this.#jsm.consumers.info(stream, name).catch((error: unknown) => {
         if (codeOf(error) !== ServerCode.noConsumer) throw error
-        return this.#jsm.consumers.add(stream, {
-          durable_name: name,
-          description: encodeName(service),
-          filter_subject: this.#messages.subject('job', encodeName(service), '*'),
-          ack_policy: AckPolicy.Explicit,
-          deliver_policy: DeliverPolicy.All,
-          ack_wait: nanos(ackWaitMs),
-          max_deliver: -1,
-          // without a limit: jobs that were returned with a delay count as unacknowledged, and would block all others
-          max_ack_pending: -1,
-          max_waiting: 8_192,
-        })
+        return this.#creations.run(() =>
+          this.#jsm.consumers.add(stream, {
+            durable_name: name,
+            description: encodeName(service),
+            filter_subject: this.#messages.subject('job', encodeName(service), '*'),
+            ack_policy: AckPolicy.Explicit,
+            deliver_policy: DeliverPolicy.All,
+            ack_wait: nanos(ackWaitMs),
+            max_deliver: -1,
+            // without a limit: jobs that were returned with a delay count as unacknowledged, and would block all others
+            max_ack_pending: -1,
+            max_waiting: 8_192,
+          }),
+        )
       }),
     )
     return name

@@ -42,7 +42,7 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
     })
     const streams = new Streams(nc, jsm, messages, 60_000)
     await streams.prepare(1)
-    return { nc, jsm, messages, records: new StreamRecords(messages, streams, add) }
+    return { nc, jsm, messages, streams, records: new StreamRecords(messages, streams, add) }
   }
 
   await t.test('a reader gets the names that have changed since its mark, unless the stream is new', async (t) => {
@@ -57,6 +57,19 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
     t.strictSame(second.names?.toSorted(), ['a', 'b'])
     for await (const name of jsm.streams.names()) if (name.includes('changes')) await jsm.streams.delete(name)
     t.equal((await records.changes(second.mark)).names, undefined)
+  })
+
+  await t.test('the consumers of many names are created two at a time', async (t) => {
+    const { jsm, streams } = await opened(t, 'many')
+    const add = jsm.consumers.add.bind(jsm.consumers)
+    let [running, most] = [0, 0]
+    jsm.consumers.add = (...args) => {
+      most = Math.max(most, ++running)
+      return add(...args).finally(() => running--)
+    }
+    await Promise.all(Array.from({ length: 12 }, (_, i) => streams.consumer(`s${i}`)))
+    t.ok(most <= 2, `${most} at a time`)
+    t.equal((await streams.consumersOf('jobs')).length, 12)
   })
 
   await t.test('a reader sees each change although a replica is behind', async (t) => {
