@@ -121,8 +121,7 @@ t.test('values on a cluster', { skip }, async (t) => {
     }
     await Promise.all(
       (all as StreamValues[]).map(async (values) => {
-        while (confirmed < 200) {
-          const before = confirmed
+        for (let before = 0; before < 200; before = confirmed) {
           const { revision, count } = await read(values)
           if (count < before) stale++
           await values.replace('g', 'count', revision, Buffer.from(`${count + 1}`)).then(
