@@ -56,6 +56,7 @@ export class Link {
   #arrivesUs = 0
   #stalledAtUs: number | undefined
   #dialledAtUs = 0
+  #hasDialled = false
 
   constructor(owner: LinkOwner, peer: string, network: Network) {
     this.owner = owner
@@ -89,6 +90,7 @@ export class Link {
   /** Starts to dial the peer. */
   dial(): void {
     this.#dialledAtUs = this.#network.time.nowUs
+    this.#hasDialled = true
     this.#attempt(dialRetryMs)
   }
 
@@ -109,6 +111,10 @@ export class Link {
 
   /** Continues a stalled stream at its next retransmission. The longer the stall, the later that is (TCP backoff). */
   networkChanged(): void {
+    const other = this.#other
+    if (this.#hasDialled && other !== undefined && this.#network.refuses(this.owner.machine, other.owner.machine)) {
+      for (const end of [this, other]) end.#answer(this.owner.machine, () => end.#fail('closed'))
+    }
     const stalledAtUs = this.#stalledAtUs
     if (stalledAtUs === undefined || !this.#passes()) return
     const backoffUs = Math.min(this.#network.time.nowUs - stalledAtUs, 2_000_000)
@@ -136,7 +142,8 @@ export class Link {
     const syn: ScheduledEvent = {
       run: () => {
         if (this.#state !== 'dialling' || this.#other !== undefined || to.isSilent || to.defers('input', syn)) return
-        if (to.socket === undefined) return this.#answer(to, () => this.#fail('refused'))
+        if (to.socket === undefined || this.#network.refuses(from, to))
+          return this.#answer(to, () => this.#fail('refused'))
         to.beforeRun()
         this.#other = (to.socket as LinkOwner).accept(this)
         this.#answer(to, () => this.#open())

@@ -45,6 +45,8 @@ export class Network {
   /** Links with settings of their own, by {@link linkKey}: the settings, and the conditions that result. */
   readonly #overrides = new Map<number, { changes: Partial<Conditions>; result: Conditions }>()
   readonly #cloggedUntilUs = new Map<number, number>()
+  /** Links whose connections a firewall refuses, by {@link linkKey}. */
+  readonly #refusing = new Set<number>()
 
   constructor(time: VirtualTime, random: Random, tap: TrafficListener, usual: Partial<Conditions> = {}) {
     this.time = time
@@ -147,9 +149,26 @@ export class Network {
     this.link(from, to, { datagrams: false, streams: false })
   }
 
+  /**
+   * Lets a firewall reject what `from` begins with `to`: datagrams are lost, and its connections are reset and refused.
+   * Connections that `to` has dialled work.
+   *
+   * @internal
+   */
+  refuse(from: number, to: number): void {
+    this.#refusing.add(this.#key(from, to))
+    this.link(from, to, { datagrams: false })
+  }
+
+  /** @internal */
+  refuses(from: Machine, to: Machine): boolean {
+    return this.#refusing.has(linkKey(from.index, to.index))
+  }
+
   /** Resets one direction of a link to the usual conditions. */
   mend(from: number, to: number): void {
     this.#overrides.delete(this.#key(from, to))
+    this.#refusing.delete(this.#key(from, to))
     this.#cloggedUntilUs.delete(this.#key(from, to))
     this.#changed()
   }
@@ -174,6 +193,7 @@ export class Network {
   heal(): void {
     for (const machine of this.#machines) machine.group = 0
     this.#overrides.clear()
+    this.#refusing.clear()
     this.#cloggedUntilUs.clear()
     this.#changed()
   }

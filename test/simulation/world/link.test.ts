@@ -46,6 +46,28 @@ t.test('a dead process refuses connections, and a silent host never answers', as
   t.equal(a.transport.traffic.dropped, 3)
 })
 
+t.test('a firewall resets and refuses the connections of one side, until the network heals', async (t) => {
+  const { world, hosts: two } = hosts(2)
+  const [a, b] = pair(two)
+  const send = (from: TestHost, to: TestHost, text: string): void => {
+    from.transport.sendFrame(to.machine.name, [bytes(text)])
+    world.run(100)
+  }
+  send(a, b, 'before')
+  world.network.refuse(0, 1)
+  world.run(100)
+  send(a, b, 'refused')
+  send(b, a, 'back')
+  const name = b.machine.name
+  t.strictSame(a.events.slice(1), [`down ${name} closed`, `down ${name} refused`, `up ${name}`, `frame ${name} back`])
+  world.network.heal()
+  a.transport.drop(name)
+  world.run(100)
+  send(a, b, 'after')
+  const frames = b.events.filter((event) => event.startsWith('frame'))
+  t.strictSame(frames, [`frame ${a.machine.name} before`, `frame ${a.machine.name} after`])
+})
+
 t.test('a crash breaks links at once, and kept links are dialled again', async (t) => {
   const { world, hosts: three } = hosts(3)
   const [a, b, c] = three as [TestHost, TestHost, TestHost]
