@@ -2,6 +2,7 @@ import type { TelepathineError } from '../../../lib/common/errors.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { Dispatcher, openQueue, type MemoryQueue, type QueueFaults } from '../../../lib/work/index.js'
 import { Simulation } from '../../simulation.js'
+import { Endings } from '../endings.js'
 import { History } from './history.js'
 import type { Fault, Plan, Step } from './plan.js'
 import { Program, type Setting } from './program.js'
@@ -26,14 +27,15 @@ class Operator {
   /** A peer without faults, which serves nothing, issues no scheduled jobs, and reads the outcomes. */
   readonly #observer: Dispatcher
   readonly #lastSeen = new Map<number, string>()
-  /** What ends the present troubles, by kind and machine. */
-  readonly #endings = new Map<string, { readonly at: number; end(): void }>()
+  /** The present troubles, by kind and machine. */
+  readonly #endings: Endings
 
   constructor(plan: Plan, queue: MemoryQueue) {
     const { world } = plan
     const sim = new Simulation({ peers: world.machines + 1, seed: world.seed })
     this.#plan = plan
     this.#sim = sim
+    this.#endings = new Endings(sim)
     const tokens = new Map<number, string>()
     const stored = (job: number, token: string): void => {
       tokens.set(job, token)
@@ -56,39 +58,39 @@ class Operator {
 
   async run(): Promise<History> {
     const { history, world, tokens } = this.#setting
-    await this.#wait(1_000)
+    await this.#endings.wait(1_000)
     for (const step of this.#plan.steps) await this.#take(step)
     // stalls, stops and commands that are under way end by themselves
-    await this.#wait(16_000)
+    await this.#endings.wait(16_000)
     for (let machine = 0; machine < world.machines; machine++) await this.#take({ op: 'start', machine })
-    await this.#wait(1_000)
+    await this.#endings.wait(1_000)
     for (const name of Object.keys(world.names)) {
       await this.#take({ op: 'resume', name, machine: 0 })
       await this.#take({ op: 'limit', name, perSecond: 0, machine: 0 })
     }
     history.healedAt = this.#sim.now()
     const isBusy = (): boolean => [...tokens.keys()].some((job) => !this.#lastSeen.has(job))
-    for (let ms = 0; ms < settleMsMax && isBusy(); ms += 2_000) await this.#wait(2_000)
-    await this.#wait(calmMs)
+    for (let ms = 0; ms < settleMsMax && isBusy(); ms += 2_000) await this.#endings.wait(2_000)
+    await this.#endings.wait(calmMs)
     history.endedAt = this.#sim.now()
     return history
   }
 
   async #take(step: Step): Promise<void> {
-    if (step.op === 'wait') return this.#wait(step.ms)
+    if (step.op === 'wait') return this.#endings.wait(step.ms)
     const { machine } = step
     const program = this.#programs[machine] as Program
     if (step.op === 'start') {
       if (program.isRunning) return
       program.ended(true)
       this.#programs[machine] = new Program(this.#setting, machine, this.#sim.restart(machine))
-      return this.#wait(0)
+      return this.#endings.wait(0)
     }
     if (!program.isRunning) return
     switch (step.op) {
       case 'crash':
         // a latency lets a kill fall between a step of the queue and its answer; without one, no kill does
-        await this.#wait(0)
+        await this.#endings.wait(0)
         program.ended(true)
         return this.#sim.crash(machine)
       case 'stall':
@@ -126,19 +128,7 @@ class Operator {
       end = () => undefined
     }
     this.#setting.history.troubles.push({ op, machine, from: sim.now(), to: sim.now() + ms })
-    this.#endings.set(key, { at: sim.now() + ms, end })
-  }
-
-  /** Lets time pass, and ends each trouble when it is due. */
-  async #wait(ms: number): Promise<void> {
-    const until = this.#sim.now() + ms
-    for (const [key, ending] of [...this.#endings].sort(([, a], [, b]) => a.at - b.at)) {
-      if (ending.at > until) break
-      await this.#sim.run(Math.max(0, ending.at - this.#sim.now()))
-      this.#endings.delete(key)
-      ending.end()
-    }
-    await this.#sim.run(Math.max(0, until - this.#sim.now()))
+    this.#endings.add(key, ms, end)
   }
 
   #look(job: number, token: string): void {

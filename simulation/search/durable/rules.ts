@@ -1,3 +1,5 @@
+import type { RuleCheck } from '../findings.js'
+
 /** The promises that the search checks. Their sources are the guides on jobs, schedules and locks. */
 export const rules = {
   errors: 'a program gets only the documented errors',
@@ -19,5 +21,4 @@ export const rules = {
 
 export type Rule = keyof typeof rules
 
-/** Counts a check of a rule, and reports a finding unless it holds. */
-export type Check = (rule: Rule, holds: boolean, at: number, message: () => string) => void
+export type Check = RuleCheck<Rule>

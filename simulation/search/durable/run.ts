@@ -1,15 +1,16 @@
-import { Tally } from '../tally.js'
+import { Findings, type RuleFinding } from '../findings.js'
+import type { Tally } from '../tally.js'
 import type { History } from './history.js'
 import { JobModel } from './job-model.js'
 import { checkLocks } from './lock-model.js'
 import { operate } from './operator.js'
 import type { Plan, World } from './plan.js'
-import type { Check, Rule } from './rules.js'
+import type { Rule } from './rules.js'
 import { checkSchedules } from './schedule-model.js'
 
 /** The first finding of each broken rule, the earliest first, and what the run has tested. */
 export interface Outcome {
-  readonly findings: readonly { readonly rule: Rule; readonly at: number; readonly message: string }[]
+  readonly findings: readonly RuleFinding<Rule>[]
   readonly tally: Tally
   readonly history: History
 }
@@ -20,13 +21,8 @@ export async function run(plan: Plan): Promise<Outcome> {
 
 /** Compares a history with the rules. */
 export function judge(world: World, history: History): Outcome {
-  const tally = new Tally()
-  const found = new Map<Rule, Outcome['findings'][number]>()
-  const start = history.lives[0]?.from ?? 0
-  const check: Check = (rule, holds, at, message) => {
-    tally.addAll('checks', { [rule]: 1 })
-    if (!holds && !found.has(rule)) found.set(rule, { rule, at: at - start, message: message() })
-  }
+  const findings = new Findings<Rule>(history.lives[0]?.from ?? 0)
+  const { tally, check } = findings
   for (const { at, message } of history.errors) check('errors', false, at, () => message)
   new JobModel(world, history, check).check()
   checkSchedules(history, check)
@@ -36,5 +32,5 @@ export function judge(world: World, history: History): Outcome {
   for (const { to, wasKilled } of history.lives) {
     if (to < Infinity) tally.addAll('faults', { [wasKilled ? 'crash' : 'stop']: 1 })
   }
-  return { findings: [...found.values()].sort((a, b) => a.at - b.at), tally, history }
+  return { findings: findings.all(), tally, history }
 }

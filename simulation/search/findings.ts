@@ -1,0 +1,32 @@
+import { Tally } from './tally.js'
+
+export interface RuleFinding<Rule extends string> {
+  readonly rule: Rule
+  readonly at: number
+  readonly message: string
+}
+
+/** Counts a check of a rule, and reports a finding unless it holds. */
+export type RuleCheck<Rule extends string> = (rule: Rule, holds: boolean, at: number, message: () => string) => void
+
+/** Collects the first finding of each rule, and counts the checks. */
+export class Findings<Rule extends string> {
+  readonly tally = new Tally()
+  readonly #found = new Map<Rule, RuleFinding<Rule>>()
+  readonly #start: number
+
+  /** @param start the time from which findings are dated */
+  constructor(start: number) {
+    this.#start = start
+  }
+
+  readonly check: RuleCheck<Rule> = (rule, holds, at, message) => {
+    this.tally.addAll('checks', { [rule]: 1 })
+    if (!holds && !this.#found.has(rule)) this.#found.set(rule, { rule, at: at - this.#start, message: message() })
+  }
+
+  /** The earliest first. */
+  all(): RuleFinding<Rule>[] {
+    return [...this.#found.values()].sort((a, b) => a.at - b.at)
+  }
+}
