@@ -1,13 +1,15 @@
 /** `npm run search`: runs plans, and prints each finding with the command that repeats it. */
 import { writeFile } from 'node:fs/promises'
 import { inspect } from 'node:util'
-import { Command, InvalidArgumentError } from 'commander'
+import { Command, InvalidArgumentError, Option } from 'commander'
 import { releaseIn } from '../release.js'
 import { draw, sizeOf } from './draw.js'
 import { draw as drawDurable } from './durable/draw.js'
-import type { Plan as DurablePlan } from './durable/plan.js'
 import { rules as durableRules } from './durable/rules.js'
 import { run as runDurable } from './durable/run.js'
+import { draw as drawEntities } from './entities/draw.js'
+import { rules as entityRules } from './entities/rules.js'
+import { run as runEntities } from './entities/run.js'
 import type { Fact } from './facts.js'
 import { rules } from './model/rules.js'
 import type { Plan } from './plan.js'
@@ -25,6 +27,7 @@ interface Options {
   readonly beside: string[]
   readonly real?: boolean
   readonly durable?: boolean
+  readonly entities?: boolean
   readonly allow: string[]
   readonly shrink?: string
   readonly trace?: boolean
@@ -39,6 +42,7 @@ const command = new Command('npm run search --')
   .option('--beside <folder>', 'built package of an earlier release; can be repeated', collect, [])
   .option('--real', 'run each peer as a process with real sockets')
   .option('--durable', 'search jobs, schedules and locks, on a queue in memory')
+  .addOption(new Option('--entities', 'search entities, with a queue in memory and without').conflicts('durable'))
   .option('--allow <switches>', 'allow the triggers of these known faults, or of "all"', switchNames, [])
   .option('--shrink <file>', 'write the smallest plan with the first finding to a file, and end')
   .option('--trace', 'print all that the programs do and see')
@@ -48,12 +52,18 @@ if (isReal && options.beside.length > 0) command.error('error: --real runs these
 const releases = await Promise.all(options.beside.map(releaseIn))
 const active = switchesFor(releases.length > 0).filter((name) => !options.allow.includes(name))
 
-if (options.durable === true && (isReal || options.beside.length > 0)) {
-  command.error('error: --durable runs these sources on virtual time; leave out --real and --beside')
+const subject = (['durable', 'entities'] as const).find((name) => options[name] === true)
+if (subject !== undefined && (isReal || options.beside.length > 0)) {
+  command.error(`error: --${subject} runs these sources on virtual time; leave out --real and --beside`)
+}
+
+interface AnyPlan {
+  readonly world: { readonly seed: number }
+  readonly steps: readonly object[]
 }
 
 /** A kind of search: how it draws, runs and shrinks its plans. */
-interface Search<P extends { readonly world: { readonly seed: number }; readonly steps: readonly object[] }> {
+interface Search<P extends AnyPlan> {
   readonly rules: Readonly<Record<string, string>>
   draw(seed: number): P
   run(
@@ -66,19 +76,10 @@ interface Search<P extends { readonly world: { readonly seed: number }; readonly
   shrink(plan: P, fails: (smaller: P) => Promise<boolean>): Promise<P>
 }
 
-if (options.durable === true) {
-  // runs provoke warnings, such as that of a wrong clock
-  process.removeAllListeners('warning')
-  await search<DurablePlan>({
-    rules: durableRules,
-    draw: drawDurable,
-    run: async (plan, isTraced) => {
-      const outcome = await runDurable(plan)
-      if (isTraced) for (const line of outcome.history.lines()) console.log(line)
-      return outcome
-    },
-    shrink: withFewerSteps,
-  })
+if (subject === 'durable') {
+  await searchHistories(durableRules, drawDurable, runDurable)
+} else if (subject === 'entities') {
+  await searchHistories(entityRules, drawEntities, runEntities)
 } else {
   await search<Plan>({
     rules,
@@ -91,7 +92,27 @@ if (options.durable === true) {
   })
 }
 
-async function search<P extends Plan | DurablePlan>(kind: Search<P>): Promise<void> {
+/** Searches with runs that are judged by their whole history. */
+function searchHistories<P extends AnyPlan>(
+  ruleTexts: Search<P>['rules'],
+  drawPlan: Search<P>['draw'],
+  runPlan: (plan: P) => Promise<Awaited<ReturnType<Search<P>['run']>> & { history: { lines(): Iterable<string> } }>,
+): Promise<void> {
+  // runs provoke warnings, such as that of a wrong clock
+  process.removeAllListeners('warning')
+  return search<P>({
+    rules: ruleTexts,
+    draw: drawPlan,
+    run: async (plan, isTraced) => {
+      const outcome = await runPlan(plan)
+      if (isTraced) for (const line of outcome.history.lines()) console.log(line)
+      return outcome
+    },
+    shrink: withFewerSteps,
+  })
+}
+
+async function search<P extends AnyPlan>(kind: Search<P>): Promise<void> {
   const tally = new Tally()
   const { count = options.seconds === undefined ? 1 : Infinity, seconds = Infinity } = options
   const until = performance.now() + seconds * 1_000
@@ -115,7 +136,7 @@ async function search<P extends Plan | DurablePlan>(kind: Search<P>): Promise<vo
   process.exitCode = failed > 0 ? 1 : 0
 }
 
-async function keep<P extends Plan | DurablePlan>(kind: Search<P>, plan: P, rule: string, file: string): Promise<void> {
+async function keep<P extends AnyPlan>(kind: Search<P>, plan: P, rule: string, file: string): Promise<void> {
   const firstFinding = async (smaller: P) => (await kind.run(smaller, false)).findings[0]
   const smallest = await kind.shrink(plan, async (smaller) => (await firstFinding(smaller))?.rule === rule)
   await writeFile(file, formatPlan({ rule, ...smallest }))
@@ -128,7 +149,7 @@ function again(seed: number): string {
     options.plan === undefined ? `--seed ${seed}` : `--plan ${options.plan}`,
     ...options.beside.map((folder) => `--beside ${folder}`),
     ...(isReal ? ['--real'] : []),
-    ...(options.durable === true ? ['--durable'] : []),
+    ...(subject === undefined ? [] : [`--${subject}`]),
     ...(options.allow.length > 0 ? [`--allow ${options.allow.join(',')}`] : []),
   ].join(' ')
 }

@@ -24,6 +24,12 @@ t.test('fixed seeds of durable work break no rule', async (t) => {
   t.match(output, /^faults: .*\bcrash [1-9].*\nchecks: .*\blimit [1-9].*\bpause [1-9]/m)
 })
 
+t.test('fixed seeds of entities break no rule', async (t) => {
+  const { code, output } = await search(t, '--entities', '--seed', '1', '--count', '12')
+  t.equal(code, 0, output)
+  t.match(output, /^faults: .*\bstop [1-9].*\btwo:refuse [1-9].*\nchecks: .*\bgap [1-9].*\blinearizable [1-9]/m)
+})
+
 for (const { version, commit } of releases) {
   t.test(`fixed seeds break no rule beside ${version}`, async (t) => {
     const { code, output } = await search(t, '--seed', '1', '--count', '10', '--beside', await releasedPackage(commit))

@@ -1,0 +1,89 @@
+import type { Allowances } from './allowances.js'
+import type { EntityCall, Run } from './history.js'
+import { deadEndOf, type Operation } from './linearizable.js'
+import type { Check } from './rules.js'
+
+const expectedCodes = /^ERR_(TIMEOUT|ABORTED|BUSY|STOPPED|PEER_LOST|QUEUE|HANDLER|NO_WORKER)$/
+
+/** Checks the end of each call, and the order of the calls of each key. */
+export function checkCalls(allowances: Allowances, check: Check): void {
+  const { world, history, safeFrom } = allowances
+  for (const call of history.calls) checkEnd(allowances, call, check)
+  for (let key = 0; key < world.keys; key++) {
+    const calls = history.calls.filter(({ step, from }) => step.key === key && from >= safeFrom)
+    const strict = calls.flatMap((call) => operationOf(allowances, call) ?? [])
+    // the state that has outlasted the faults is unknown
+    if (safeFrom > 0) strict.push({ id: 0, from: 0, to: 0, found: 0, left: strict[0]?.found ?? 0 })
+    let end = deadEndOf(strict)
+    if (end !== undefined) {
+      end = deadEndOf(strict.map((operation) => relaxed(allowances, operation)))
+      allowances.used.add('stale:refuse')
+    }
+    check('linearizable', end === undefined, end?.operation.to ?? 0, () => {
+      return `call ${end?.operation.id} of k${key} found ${end?.operation.found} where the state was ${end?.value}`
+    })
+  }
+}
+
+function checkEnd(allowances: Allowances, call: EntityCall, check: Check): void {
+  const { history } = allowances
+  const { id, step, by, from, runs, error, answer } = call
+  const to = Math.min(call.to, by.to, Number.MAX_VALUE)
+  const text = (): string => `call ${id} of k${step.key} ran ${runs.length} times: ${JSON.stringify(error ?? answer)}`
+  const dueAt = from + Math.min(step.timeout, step.abortMs ?? Infinity)
+  const isStalled = history.troublesOf(['stall'], dueAt, dueAt + 100, by.machine).length > 0
+  check('deadline', to <= dueAt + 100 || (isStalled && to < Number.MAX_VALUE), dueAt, text)
+  check('once', runs.length <= (error?.maybeExecuted === false ? 0 : 1), runs.at(-1)?.from ?? to, text)
+  if (answer !== undefined) check('once', step.method !== 'throw' && answer.last === runs[0]?.saw, to, text)
+  if (from >= history.healedAt) check('healed', answer !== undefined, from, text)
+  if (error === undefined) return
+  const hasThrown = step.method === 'throw' || step.heeds
+  check('errors', expectedCodes.test(error.code) && (error.code !== 'ERR_HANDLER' || hasThrown), to, text)
+  if (allowances.isOrderly) check('orderly', hasOwnCause(allowances, call), to, text)
+}
+
+/** Whether a call would have failed without any move, or met a method that a move cannot wait for. */
+function hasOwnCause({ world, history }: Allowances, { step, by, from, to, error }: EntityCall): boolean {
+  if (by.leavesAt < to || step.abortMs !== undefined || step.timeout < 10_000) return true
+  if (error?.code === 'ERR_HANDLER' && step.method === 'throw') return true
+  if (error?.code === 'ERR_BUSY') return world.maxWaiting < 100
+  const runs = history.runs.filter((run) => run.from < to && run.to > from)
+  const takesMs = ({ what }: Run): number =>
+    typeof what === 'number' ? (history.calls[what - 1] as EntityCall).step.takesMs : world.hookMs
+  if (runs.some((run) => takesMs(run) > 2_000)) return true
+  const busyMs = runs.reduce((sum, run) => sum + takesMs(run) + 4 * world.latencyMs[1], 0)
+  return error?.code === 'ERR_TIMEOUT' && busyMs > step.timeout / 2
+}
+
+/** Undefined for a call that neither changed nor showed the state. */
+function operationOf(allowances: Allowances, call: EntityCall): Operation | undefined {
+  const { history } = allowances
+  const { id, step, from, to, answer, error } = call
+  const [run] = call.runs
+  if (run === undefined) return undefined
+  const found = run.saw
+  const left = leftBy(call)
+  if (answer !== undefined) return { id, from, to, found, left }
+  if (error?.code === 'ERR_HANDLER')
+    return error.message.includes('as planned') ? { id, from, to, found, left } : undefined
+  if (found === left) return undefined
+  // an event proves that its change was stored
+  const events = history.listeners.flatMap(({ key, heard }) => (key === step.key ? heard : []))
+  const heardAt = Math.min(...events.flatMap((event) => (event.id === id ? event.at : [])))
+  const { key, token, from: openedAt } = run.instance
+  const next = history.instances.find((each) => each.key === key && each.from > openedAt && each.token >= token)
+  return { id, from: run.from, to: heardAt, until: next?.from ?? Infinity, found, left }
+}
+
+/** The value that a call leaves if it takes effect. */
+export function leftBy({ id, step: { method }, runs }: EntityCall): number {
+  if (method === 'read' || method === 'throw') return runs[0]?.saw ?? 0
+  return method === 'delete' ? 0 : id
+}
+
+/** A read by an owner whose port refuses may show the state of the moment at which it was replaced. */
+function relaxed(allowances: Allowances, operation: Operation): Operation {
+  const run = allowances.history.calls[operation.id - 1]?.runs[0]
+  if (run === undefined || operation.found !== operation.left) return operation
+  return { ...operation, from: Math.min(operation.from, allowances.staleSince(run.instance, run.to)) }
+}

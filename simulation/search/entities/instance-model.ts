@@ -1,0 +1,78 @@
+import { leaseTroubles, type Allowances } from './allowances.js'
+import type { Instance, Run } from './history.js'
+import type { Check } from './rules.js'
+
+/** The moves that a join, a leave or a lost lease causes are over after this time. */
+const movingMs = 60_000
+
+/** Checks where and when the instances of each key were open, and what ran in them. */
+export function checkInstances(allowances: Allowances, check: Check): void {
+  const { world, history, safeFrom } = allowances
+  for (let key = 0; key < world.keys; key++) {
+    const instances = history.instances.filter((each) => each.key === key)
+    instances.forEach((instance, at) => {
+      if (instance.to > safeFrom) checkSuccession(allowances, instances.slice(0, at), instance, check)
+    })
+    const runs = history.runs.filter(({ instance }) => instance.key === key)
+    checkRuns(allowances, runs, check)
+    const isOpen = instances.some(({ from, to }) => from < history.healedAt && to > history.healedAt)
+    const isKept = history.calls.find(({ from, step }) => from > history.healedAt && step.key === key)?.answer?.isKept
+    if (isKept === true || (isKept === false && world.idleMS < 10_000)) {
+      check('open', isOpen === isKept, history.healedAt, () => `k${key} is ${isOpen ? 'open' : 'closed'}`)
+    }
+  }
+}
+
+function checkSuccession(allowances: Allowances, earlier: readonly Instance[], next: Instance, check: Check): void {
+  const { world, history, safeFrom } = allowances
+  const at = Math.max(next.from, safeFrom)
+  const text = (old: Instance) => (): string =>
+    `k${next.key} opens on ${next.by.machine} (token ${next.token}) after ${old.by.machine} (token ${old.token})`
+  // the one that was replaced may be the last to open
+  const isReplaced = allowances.replacedSince(next, at) < at
+  for (const old of earlier) {
+    if (old.to > at)
+      check('single', old.by !== next.by && (allowances.mayBeUnaware(old, at) || isReplaced), at, text(old))
+  }
+  const old = earlier.at(-1)
+  if (old === undefined || old.from < safeFrom) return
+  check('single', true, at, text(old))
+  const hasMoved = old.by !== next.by
+  check('token', isReplaced || (hasMoved ? next.token > old.token : next.token >= old.token), at, text(old))
+  if (!hasMoved) return
+  const since = old.from - movingMs
+  const hasChanged = history.processes.some(
+    (each, index) =>
+      (index >= world.machines && each.from > since && each.from < at) || (each.leavesAt < at && each.to > since),
+  )
+  const troubles = history.troublesOf([...leaseTroubles, 'refuse'], since, at)
+  check('stays', hasChanged || troubles.length > 0, at, text(old))
+}
+
+function checkRuns(allowances: Allowances, runs: readonly Run[], check: Check): void {
+  const closed = new Set<Instance>()
+  let running: Run[] = []
+  for (const run of runs) {
+    const { instance, from, what } = run
+    const text = `${what} of k${instance.key} begins on ${instance.by.machine}`
+    check('serial', !closed.has(instance), from, () => `${text} after close`)
+    if (what === 'close') closed.add(instance)
+    running = running.filter(({ to }) => to > from)
+    for (const other of running) {
+      const isAllowed = mayOverlap(allowances, other, run)
+      check('serial', isAllowed, from, () => `${text} while ${other.what} runs on ${other.instance.by.machine}`)
+    }
+    running.push(run)
+  }
+}
+
+function mayOverlap(allowances: Allowances, earlier: Run, later: Run): boolean {
+  const at = later.from
+  // `close` still runs in an instance that was given up
+  if (allowances.mayBeGivenUp(earlier, at) || (later.what === 'close' && allowances.mayBeGivenUp(later, at))) {
+    return earlier.instance !== later.instance || later.what === 'close'
+  }
+  if (earlier.instance === later.instance) return false
+  if (earlier.instance.by !== later.instance.by && at < allowances.safeFrom) return true
+  return allowances.mayBeUnaware(earlier.instance, at) || allowances.mayBeUnaware(later.instance, at)
+}

@@ -1,0 +1,245 @@
+import { sleep } from '../../../lib/common/async/wait.js'
+import { TelepathineError } from '../../../lib/common/errors.js'
+import { pick, type Random } from '../../../lib/common/pure/random.js'
+import type { Clock } from '../../../lib/common/time/clock.js'
+import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
+import { portOf } from '../../../lib/peer/port.js'
+import type { Telepathine } from '../../../lib/telepathine.js'
+import { CallError, Dispatcher, type MemoryQueue } from '../../../lib/work/index.js'
+import type { EntityCall, EntityHistory, Instance, Listener, Process, Run, Seen } from './history.js'
+import type { CallStep, Command, Method, World } from './plan.js'
+
+/** What the programs of a run have in common. */
+export interface EntitySetting {
+  readonly world: World
+  readonly queue: MemoryQueue | undefined
+  readonly history: EntityHistory
+  readonly random: Random
+  readonly now: () => number
+}
+
+interface State {
+  last: number
+  isKept: boolean
+  hooks: number
+}
+
+type Register = Entity<State>
+
+interface Behaviour {
+  hook(entity: Register, what: 'open' | 'close'): Promise<void>
+  act(entity: Register, id: number): Promise<Seen>
+}
+
+/** A register: each write stores the id of its call, and each call returns what it found. */
+function registerOf({ idleMS }: World, behaviour: Behaviour) {
+  return defineEntity('register', {
+    state: (): State => ({ last: 0, isKept: false, hooks: 0 }),
+    idleMS,
+    open: (entity) => behaviour.hook(entity, 'open'),
+    close: (entity) => behaviour.hook(entity, 'close'),
+    methods: { act: (entity, id: number) => behaviour.act(entity, id) },
+  })
+}
+
+/** One process. It hosts and calls entities, and writes both into the history. */
+export class EntityProgram {
+  readonly process: Process
+  readonly queue: MemoryQueue | undefined
+  readonly #setting: EntitySetting
+  readonly #peer: Telepathine
+  readonly #work: Dispatcher
+  readonly #registers
+  /** Its timers outlast a stop of the peer. */
+  readonly #clock: Clock
+  readonly #instances = new WeakMap<object, Instance>()
+  #busy = 0
+
+  constructor(setting: EntitySetting, machine: number, peer: Telepathine) {
+    const { world, history, queue, now } = setting
+    const { leaseMS, waitForLease, maxWaiting } = world
+    this.process = { machine, from: now(), to: Infinity, leavesAt: Infinity, wasKilled: false, grace: Infinity }
+    history.processes.push(this.process)
+    this.#setting = setting
+    this.#peer = peer.on('error', (error: unknown) => this.#unexpected(error))
+    this.#clock = portOf(peer).clock.simulated?.clock as Clock
+    this.queue = queue?.of(peer)
+    this.#work = new Dispatcher(peer, { queue })
+    const register = registerOf(world, {
+      hook: (entity, what) => this.#hook(entity, what),
+      act: (entity, id) => this.#track(this.#act(entity, id)),
+    })
+    const options = { host: machine < world.hosts, leaseMS, waitForLease, maxWaiting }
+    this.#registers = new Entities(this.#work, register, options)
+  }
+
+  get isRunning(): boolean {
+    return this.process.leavesAt === Infinity
+  }
+
+  /** Whether its loads, calls, methods and stop have ended. */
+  get isIdle(): boolean {
+    return !this.#isAlive || (this.isRunning && this.#busy === 0)
+  }
+
+  perform(command: Command): void {
+    if (command.op === 'call') this.call(command)
+    else if (command.op === 'load') void this.#track(this.#load(command))
+    else void this.#listen(command.key, command.ms)
+  }
+
+  call(step: CallStep): EntityCall {
+    const { history, now } = this.#setting
+    const call: EntityCall = {
+      id: history.calls.length + 1,
+      step,
+      by: this.process,
+      from: now(),
+      to: Infinity,
+      runs: [],
+    }
+    history.calls.push(call)
+    const ended = (end: Pick<EntityCall, 'answer' | 'error'>): void => {
+      if (this.#isAlive) Object.assign(call, end, { to: now() })
+    }
+    const entity = this.#registers.get(`k${step.key}`, { timeout: step.timeout, signal: this.#signalIn(step.abortMs) })
+    this.#track(entity.act(call.id)).then(
+      (answer) => ended({ answer }),
+      (error: unknown) => {
+        if (!(error instanceof CallError)) return this.#unexpected(error)
+        ended({ error: { code: error.code, maybeExecuted: error.maybeExecuted, message: error.message } })
+      },
+    )
+    return call
+  }
+
+  async #load({ ms, everyMs, methods, takesMs }: Extract<Command, { op: 'load' }>): Promise<void> {
+    const { world, random, now } = this.#setting
+    for (const until = now() + ms; now() < until && this.isRunning; await sleep(this.#clock, everyMs)) {
+      const method = pick(random, methods) as Method
+      this.call({ op: 'call', key: random.below(world.keys), method, takesMs, heeds: false, timeout: 10_000 })
+    }
+  }
+
+  async #listen(key: number, ms: number | undefined): Promise<void> {
+    const { history, now } = this.#setting
+    const listener: Listener = { key, by: this.process, from: now(), to: Infinity, readyAt: Infinity, heard: [] }
+    history.listeners.push(listener)
+    const hear = (id: number | 'missed'): void => void (this.#isAlive && listener.heard.push({ at: now(), id }))
+    const signal = this.#signalIn(ms)
+    const events = this.#registers.listen(`k${key}`, { signal, onMissed: () => hear('missed') })
+    events.ready.then(
+      () => void (this.#isAlive && (listener.readyAt = now())),
+      () => undefined,
+    )
+    let end: unknown = 'a listener has ended by itself'
+    try {
+      for await (const id of events) hear(id as number)
+    } catch (error) {
+      end = error
+    }
+    if (this.isRunning && signal?.aborted !== true) this.#unexpected(end)
+    listener.to = Math.min(listener.to, now())
+  }
+
+  async #hook(entity: Register, what: 'open' | 'close'): Promise<void> {
+    const { world, history, now } = this.#setting
+    if (what === 'open') {
+      const key = Number(entity.key.slice(1))
+      const instance: Instance = { key, by: this.process, token: entity.token, from: now(), to: Infinity }
+      this.#instances.set(entity, instance)
+      if (this.#isAlive) history.instances.push(instance)
+      onAbort(entity.signal, () => (instance.to = Math.min(instance.to, now())))
+    }
+    const run = this.#begin(entity, what)
+    if (world.hooksWrite) entity.state.hooks++
+    if (world.hookMs > 0) await sleep(this.#clock, world.hookMs)
+    run.to = Math.min(run.to, now())
+  }
+
+  async #act(entity: Register, id: number): Promise<Seen> {
+    const { history, now } = this.#setting
+    const { step, runs } = history.calls[id - 1] as EntityCall
+    const { method, takesMs, heeds } = step
+    const { state } = entity
+    const seen: Seen = { last: state.last, isKept: state.isKept }
+    const run = this.#begin(entity, id)
+    if (this.#isAlive) runs.push(run)
+    const aborted = new AbortController()
+    onAbort(entity.call?.signal, () => (run.abortedAt = now()))
+    if (heeds && takesMs > 0)
+      for (const signal of [entity.call?.signal, entity.signal]) onAbort(signal, () => aborted.abort())
+    // the change comes first, so that an error or a second method would find it
+    if (method === 'delete') entity.delete()
+    else if (method !== 'read') state.last = id
+    if (method === 'keep' || method === 'release') entity.keepOpen((state.isKept = method === 'keep'))
+    if (method !== 'read') entity.emit(id)
+    if (takesMs > 0) await sleep(this.#clock, takesMs, aborted.signal)
+    run.to = Math.min(run.to, now())
+    if (aborted.signal.aborted) throw new Error('aborted')
+    if (method === 'throw') throw new Error('as planned')
+    return seen
+  }
+
+  #begin(entity: Register, what: Run['what']): Run {
+    const { history, now } = this.#setting
+    const instance = this.#instances.get(entity) as Instance
+    const run: Run = { instance, what, saw: entity.state.last, from: now(), to: Infinity, abortedAt: Infinity }
+    if (this.#isAlive) history.runs.push(run)
+    return run
+  }
+
+  /** Stops as the guide does. The process then exits, whatever its methods still do. */
+  async stop(grace: number): Promise<void> {
+    Object.assign(this.process, { leavesAt: this.#setting.now(), grace })
+    try {
+      await this.#work.stop({ grace })
+      await this.queue?.close()
+      await this.#peer.stop()
+    } catch (error) {
+      if (!(error instanceof TelepathineError && error.code === 'ERR_QUEUE')) this.#unexpected(error)
+    }
+    this.ended(false)
+  }
+
+  ended(wasKilled: boolean): void {
+    if (!this.#isAlive) return
+    const { history, now } = this.#setting
+    const { process } = this
+    const at = now()
+    Object.assign(process, { to: at, leavesAt: Math.min(process.leavesAt, at), wasKilled })
+    const own = [...history.instances, ...history.listeners].filter(({ by }) => by === process)
+    for (const span of [...own, ...history.runs.filter(({ instance }) => instance.by === process)]) {
+      span.to = Math.min(span.to, at)
+    }
+  }
+
+  #track<T>(task: Promise<T>): Promise<T> {
+    const ended = (): void => void this.#busy--
+    this.#busy++
+    task.then(ended, ended)
+    return task
+  }
+
+  #signalIn(ms: number | undefined): AbortSignal | undefined {
+    if (ms === undefined) return undefined
+    const controller = new AbortController()
+    this.#clock.after(ms, () => controller.abort())
+    return controller.signal
+  }
+
+  /** Promises of a killed process can still settle. */
+  get #isAlive(): boolean {
+    return this.process.to === Infinity
+  }
+
+  #unexpected(error: unknown): void {
+    const { history, now } = this.#setting
+    if (this.#isAlive) history.errors.push({ at: now(), message: `${this.process.machine}: ${String(error)}` })
+  }
+}
+
+function onAbort(signal: AbortSignal | undefined, run: () => void): void {
+  if (signal?.aborted === true) run()
+  else signal?.addEventListener('abort', run)
+}
