@@ -2,9 +2,12 @@ import type { Socket } from 'node:net'
 import type { Pool, PoolClient, QueryArrayResult } from 'pg'
 import { aliveTimers } from '../../common/async/timers.js'
 import { type Deferred, deferred, within } from '../../common/async/wait.js'
+import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import { callOf } from './wire.js'
+
+const log = createDebug('telepathine:queue')
 
 /** Time that a statement has, with the time to connect. */
 export const statementMs = 5_000
@@ -60,6 +63,7 @@ export class Database {
         // both have rolled the statement back
         if (codeOf(error) === serializationFailure && !isStrict) this.isStrict = true
         else if (codeOf(error) !== deadlock) throw error
+        log('repeating %s: %O', name, error)
         if (isStrict) await client.query('rollback')
         return run(client)
       }

@@ -163,6 +163,24 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.equal(await engine.add(keyed), 'stored')
   })
 
+  t.test('processes that reuse the keys of linked jobs do not deadlock', async (t) => {
+    const schema = newSchema()
+    const taps = await schema.pair(t)
+    const errors: unknown[] = []
+    // each process first reuses predecessors, and then the waiters of the other's predecessors
+    await schema.sql(`insert into @.links select 'w' || n, 'p' || n from generate_series(0, 999) n;
+      insert into @.jobs (token, id, due, since, rank, state, service) select kind || n, 0,
+        extract(epoch from now()) * 1000 - 1, 0, 0, 'done', 's'
+      from generate_series(0, 999) n, unnest('{p,w}'::text[]) kind`)
+    const adds = taps.flatMap((tap, at) => {
+      tap.intercept = (_, send) => send().catch((error: unknown) => Promise.reject(errors[errors.push(error) - 1]))
+      return Array.from({ length: 1_000 }, (_, n) =>
+        tap.engine.add(job(`${'pw'[(n + at) % 2]}${n}`, { isKeyed: true })),
+      )
+    })
+    t.strictSame([new Set(await Promise.all(adds)), errors], [new Set(['stored']), []])
+  })
+
   t.test('jobs, outcomes and blobs arrive that exceed the bytes of a statement', async (t) => {
     const { engine } = await newSchema().open(t)
     const bytes = Buffer.alloc(4_300_000, 'abc')

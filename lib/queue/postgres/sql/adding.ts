@@ -23,16 +23,20 @@ const admit = helper(
 declare
   job @.inbox;
   is_known boolean;
+  expired text[];
   stored @.inbox[] := '{}';
 begin
+  expired := array(select token from jobs where token = any(array(select token from unnest(batch) where is_keyed))
+    and ${isIn('done', 'failed')} and due + 0 <= now_ms);
+  if cardinality(expired) > 0 then
+    perform from counters where name = 'sweep' for update;
+    perform forget(array(select token from jobs where token = any(expired)
+      and ${isIn('done', 'failed')} and due + 0 <= now_ms));
+  end if;
+
   for job in select * from unnest(batch) order by token, id loop
-    is_known := false;
-    if job.is_keyed then
-      perform from jobs where token = job.token and ${isIn('done', 'failed')} and due + 0 <= now_ms for update;
-      if found then perform forget(array[job.token]); end if;
-      is_known := exists(select from jobs where token = job.token)
-        or exists(select from inbox where token = job.token and id + 0 < job.id);
-    end if;
+    is_known := job.is_keyed and (exists(select from jobs where token = job.token)
+      or exists(select from inbox where token = job.token and id + 0 < job.id));
     if not is_known then
       insert into jobs (token, id, due, since, expires, rank, state, service, bytes)
       values (job.token, job.id, coalesce(job.due, now_ms), case when job.predecessors is not null then now_ms end,

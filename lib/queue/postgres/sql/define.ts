@@ -2,8 +2,8 @@
  * What the parts of the schema share. All logic is in functions, so that one statement does many steps, and the server
  * keeps their plans although the connection has no state. `@.` stands for the schema.
  *
- * Two rules keep deadlocks away. A function waits for rows only in this order: its process, new keys by token, held
- * jobs by token, the counter of locks. It skips all other rows that are locked.
+ * To avoid deadlocks, a function waits for rows only in this order: its process, the counter `sweep`, new keys by
+ * token, held jobs by token, the counter `lock token`. It skips all other rows that are locked.
  */
 
 /** A process that has not renewed its lease for this long loses its jobs and locks. */

@@ -89,7 +89,10 @@ begin
 end`,
 )
 
-/** Removes locked jobs whose outcomes have expired. Their waiters keep a failure. */
+/**
+ * Removes jobs whose outcomes have expired. Their waiters keep a failure. The caller MUST have locked the counter
+ * `sweep`, as two callers could otherwise wait for each other's links.
+ */
 const forget = helper(
   'forget(tokens text[])',
   'void',
