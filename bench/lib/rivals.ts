@@ -49,6 +49,21 @@ export const rivals = {
     program: redisServer,
     how: 'on a Redis that writes nothing to disk',
   },
+  bullmqPostgres: {
+    title: 'BullMQ on PostgreSQL',
+    packages: ['bullmq', 'pg'],
+    how: 'a concurrency of 256, and 25 connections a process',
+  },
+  pgBoss: {
+    title: 'pg-boss',
+    packages: ['pg-boss'],
+    how: 'with `LISTEN`; two workers that take batches of 256 without a pause, and 25 connections a process',
+  },
+  graphile: {
+    title: 'Graphile Worker',
+    packages: ['graphile-worker'],
+    how: 'the settings of its page on performance: 24 jobs at a time, a local queue of 500, and batched completions',
+  },
   ws: { title: 'ws', packages: ['ws'], how: 'no rival, but a small package that many servers load' },
   serf: {
     title: 'serf',

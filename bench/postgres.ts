@@ -1,0 +1,221 @@
+/**
+ * Measures jobs of 100 bytes on PostgreSQL, for this library, BullMQ, pg-boss and Graphile Worker. Each has a database
+ * of its own on one private server, which syncs each commit to disk. One process stores jobs and another runs them.
+ *
+ *     node --import tsx bench/postgres.ts [--rivals] [--quick] [--json] [--only side …]
+ */
+import { noPostgres, postgres, sql } from '../test/queue/fixtures/postgres.js'
+import type { PostgresCommands } from './children/postgres.js'
+import { endAll, spawnChild, type Child } from './lib/child.js'
+import { readArguments, report, log, type Figure } from './lib/report.js'
+import { sample } from './lib/sample.js'
+import { now, sleep, until } from './lib/time.js'
+
+const args = readArguments()
+if (noPostgres !== undefined) throw new Error(noPostgres)
+const repetitions = args.repetitions ?? 5
+const inflight = 128
+const batchSize = 500
+/** Each side gets as many jobs as it did in this time in the round before. */
+const roundMs = args.quick ? 300 : 1_500
+const idleMs = args.quick ? 2_000 : 10_000
+/** The pools of node-postgres close a connection after ten idle seconds. */
+const coolMs = args.quick ? 0 : 11_000
+const recoveryMsMax = args.quick ? 3_000 : 70_000
+
+const names = (['ours', 'bullmqPostgres', 'pgBoss', 'graphile'] as const).filter((name) => args.wants(name))
+type Name = (typeof names)[number]
+type Process = Child<PostgresCommands>
+type Quantity = 'single' | 'batched' | 'statements' | 'delay' | 'idle' | 'connections' | 'recovery' | 'lock'
+
+const server = await postgres({ fsync: 'on', max_connections: 300, shared_preload_libraries: 'pg_stat_statements' })
+await sql(server.url, 'CREATE EXTENSION pg_stat_statements')
+
+const results = new Map<string, number[]>()
+const valuesOf = (name: Name, quantity: Quantity): number[] => results.get(`${name} ${quantity}`) ?? []
+
+function note(name: Name, quantity: Quantity, value: number): void {
+  results.set(`${name} ${quantity}`, [...valuesOf(name, quantity), value])
+  log(`${name}: ${quantity} ${Number(value.toPrecision(3))}`)
+}
+
+async function hire(name: Name, url: string, isWorker: boolean, recoversSoon = false): Promise<Process> {
+  const child = await spawnChild<PostgresCommands>('postgres')
+  await child.call('open', name, url, isWorker, recoversSoon)
+  return child
+}
+
+/** Asks from another database, so that the question does not count. */
+async function countIn(url: string, query: string): Promise<number> {
+  const [row] = await sql<{ count: string }>(server.url, query, [new URL(url).pathname.slice(1)])
+  return Number(row?.count)
+}
+
+const statementsIn = (url: string): Promise<number> =>
+  countIn(url, 'SELECT sum(calls) AS count FROM pg_stat_statements JOIN pg_database d ON d.oid = dbid AND datname = $1')
+
+const connectionsTo = (url: string): Promise<number> =>
+  countIn(url, `SELECT count(*) FROM pg_stat_activity WHERE datname = $1 AND backend_type = 'client backend'`)
+
+interface Side {
+  readonly name: Name
+  readonly url: string
+  readonly producer: Process
+  readonly worker: Process
+  readonly jobs: { single: number; batched: number }
+}
+
+async function measureRate({ name, url, producer, worker, jobs }: Side, way: 'single' | 'batched'): Promise<void> {
+  const count = jobs[way]
+  // the pools have closed their connections while the other sides had their turns
+  const warm = (await worker.call('done')) + inflight
+  await producer.call('store', inflight, inflight)
+  await until(`${name} is warm`, async () => (await worker.call('done')) >= warm, 120_000)
+  await sleep(100)
+  const [before, statements] = [await worker.call('done'), await statementsIn(url)]
+  const begun = now()
+  await (way === 'single' ? producer.call('store', count, inflight) : producer.call('storeBatches', count, batchSize))
+  await until(`${name} has done all`, async () => (await worker.call('done')) >= before + count, 120_000)
+  const perMs = count / ((await worker.call('last')).at - begun)
+  jobs[way] = Math.max(batchSize, Math.round(perMs * roundMs))
+  note(name, way, perMs * 1_000)
+  // the last jobs are still being settled
+  await sleep(200)
+  if (way === 'single') note(name, 'statements', ((await statementsIn(url)) - statements) / count)
+}
+
+async function measureDelay({ name, producer, worker }: Side): Promise<void> {
+  const delays: number[] = []
+  for (let i = 0; i < (args.quick ? 3 : 15); i++) {
+    const before = await worker.call('done')
+    await producer.call('store', 1, 1)
+    await until(`${name} has begun the job`, async () => (await worker.call('done')) > before, 60_000)
+    delays.push((await worker.call('last')).delayMs)
+    await sleep(30)
+  }
+  note(name, 'delay', sample(delays)?.median ?? NaN)
+}
+
+async function measureIdle({ name, url, producer, worker }: Side): Promise<void> {
+  await producer.end()
+  await sleep(coolMs)
+  const [before, begun] = [await statementsIn(url), now()]
+  await sleep(idleMs)
+  note(name, 'idle', (((await statementsIn(url)) - before) * 1_000) / (now() - begun))
+  note(name, 'connections', await connectionsTo(url))
+  await worker.end()
+}
+
+/** Prepares a worker that runs a job, and an idle one. Returns a function that kills the first. */
+async function prepareRecovery(name: Name): Promise<() => Promise<void>> {
+  const url = await server.fresh()
+  const [producer, victim] = [await hire(name, url, false, true), await hire(name, url, true, true)]
+  await producer.call('storeEndless')
+  await until(`${name} has begun the job`, async () => (await victim.call('done')) > 0, 60_000)
+  const heir = await hire(name, url, true, true)
+  return async () => {
+    await sleep(1_000)
+    const killedAt = now()
+    victim.signal('SIGKILL')
+    while ((await heir.call('done')) === 0 && now() - killedAt < recoveryMsMax) await sleep(100)
+    if ((await heir.call('done')) > 0) note(name, 'recovery', (await heir.call('last')).at - killedAt)
+    await endAll([producer, heir])
+  }
+}
+
+async function measureLock(): Promise<void> {
+  const url = await server.fresh()
+  const [holder, heir] = [await hire('ours', url, false), await hire('ours', url, false)]
+  await holder.call('hold')
+  const taken = heir.call('hold')
+  await sleep(1_000)
+  holder.signal('SIGKILL')
+  await holder.end()
+  const [lease] = await sql<{ ends: Date }>(url, LEASE_QUERY)
+  note('ours', 'lock', (await taken) - Number(lease?.ends))
+  await heir.end()
+}
+
+const sides: Side[] = []
+for (const name of names) {
+  const url = await server.fresh()
+  const [worker, producer] = [await hire(name, url, true), await hire(name, url, false)]
+  sides.push({ name, url, worker, producer, jobs: { single: batchSize, batched: batchSize } })
+}
+// the first round warms up; the sides take turns, and each round begins with another one
+for (let round = 0; round <= repetitions; round++) {
+  for (const side of sides) {
+    await measureRate(side, 'single')
+    await measureRate(side, 'batched')
+    await measureDelay(side)
+  }
+  sides.push(...sides.splice(0, 1))
+  if (round === 0) results.clear()
+}
+await Promise.all(sides.map(measureIdle))
+
+// The rivals take long to recover and are idle meanwhile, so they wait together, and beside our rounds.
+const kills = []
+for (const name of names) if (name !== 'ours') kills.push(await prepareRecovery(name))
+const rivalsRecovered = Promise.all(kills.map((kill) => kill()))
+if (names.includes('ours')) {
+  for (let i = 0; i < repetitions; i++) await (await prepareRecovery('ours'))()
+  for (let i = 0; i < (args.quick ? 1 : 3); i++) await measureLock()
+}
+await rivalsRecovered
+await server.remove()
+
+function measured(quantity: Quantity): Pick<Figure, 'ours' | 'rivals'> {
+  const rivals = names
+    .filter((name) => name !== 'ours')
+    .map((name) => [name, sample(valuesOf(name, quantity))] as const)
+  return { ours: sample(valuesOf('ours', quantity)), rivals: Object.fromEntries(rivals) }
+}
+
+const byBullmq = valuesOf('bullmqPostgres', 'single').flatMap(
+  (rate, i) => (valuesOf('ours', 'single')[i] ?? 0) / rate || [],
+)
+const unrecovered = names.filter((name) => name !== 'ours' && valuesOf(name, 'recovery').length === 0)
+
+report(
+  'postgres',
+  [
+    {
+      name: 'jobs, a call for each',
+      unit: '1/s',
+      better: 'more',
+      ...measured('single'),
+      note: `${inflight} calls at a time, from the first call until the last handler begins`,
+    },
+    { name: 'by BullMQ', unit: 'times', better: 'more', target: { atLeast: 2 }, ours: sample(byBullmq) },
+    { name: 'statements for each job', unit: 'statements', target: { atMost: 0.5 }, ...measured('statements') },
+    {
+      name: `jobs in batches of ${batchSize}`,
+      unit: '1/s',
+      better: 'more',
+      ...measured('batched'),
+      note: 'the rivals by their calls for batches; ours by as many calls in one turn. Graphile Worker keeps no outcome',
+    },
+    { name: 'from the call to the handler', unit: 'ms', ...measured('delay'), note: 'one job at a time' },
+    { name: 'statements of an idle worker', unit: '1/s', target: { atMost: 3 }, ...measured('idle') },
+    { name: 'connections of an idle worker', unit: 'count', target: { atMost: 3 }, ...measured('connections') },
+    {
+      name: 'job of a killed worker begins again',
+      unit: 'ms',
+      target: { atMost: 250 },
+      ...measured('recovery'),
+      gaveUp: Object.fromEntries(unrecovered.map((name) => [name, `not within ${recoveryMsMax / 1_000} s`])),
+      note:
+        'BullMQ with its defaults; pg-boss with its shortest heartbeat of 10 s and a check every 5 s; Graphile Worker ' +
+        'waits four hours',
+    },
+    {
+      name: 'its lock passes on, after the end of the lease',
+      unit: 'ms',
+      target: { atMost: 1_000 },
+      ours: sample(valuesOf('ours', 'lock')),
+    },
+  ],
+  args,
+)
+process.exit()
