@@ -93,6 +93,11 @@ brokers() {
   debian nats-server=2.9.10 rabbitmq-server=3.10.8 procps openssl
 }
 
+# Debian replaces each minor version of PostgreSQL, so only the major one is fixed. Tests start servers of their own.
+database() {
+  debian postgresql-15 pgbouncer=1.18.0 procps
+}
+
 # conda PACKAGE=VERSION…: installs packages of conda-forge unless they are there, and puts them on the path of the step.
 # CONDA_SUBDIR names another platform.
 conda() {

@@ -1,20 +1,15 @@
 import t from 'tap'
-import { type RoundsOptions, runRounds } from './fixtures/rounds.js'
+import { faultsOf, runRounds } from './fixtures/rounds.js'
 import { missing } from './fixtures/servers.js'
 
 t.setTimeout(600_000)
-
-const faults: Readonly<Record<RoundsOptions['engine'], RoundsOptions['faults']>> = {
-  file: ['kill', 'stop'],
-  nats: ['kill', 'stop', 'restart', 'cut'],
-}
 
 for (const engine of ['file', 'nats'] as const) {
   const skip = engine === 'nats' && (missing('nats-server') ?? false)
   t.test(`one process at a time holds a lock of a ${engine} queue, despite failures`, { skip }, async (t) => {
     const calm = await runRounds({ engine, rounds: 100, faults: [] })
     t.match(calm, { overlaps: 0, refused: 0, violations: [] })
-    const { violations } = await runRounds({ engine, rounds: 300, faults: faults[engine] })
+    const { violations } = await runRounds({ engine, rounds: 300, faults: faultsOf(engine) })
     t.strictSame(violations, [])
   })
 }
