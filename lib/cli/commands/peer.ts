@@ -26,6 +26,7 @@ interface PeerOptions {
   readonly deployKey?: readonly string[]
   readonly appEnv?: readonly string[]
   readonly queue?: string
+  readonly queueName?: string
   readonly drain: number
   readonly grace: number
   readonly preset?: 'local' | 'lan' | 'wan'
@@ -67,7 +68,8 @@ export function peer(program: Command): void {
     .option('--no-apps', 'run no worker apps')
     .option('--deploy-key <file>', 'public key for signed apps (can be repeated)', repeatable)
     .option('--app-env <name>', 'environment variable that apps receive (can be repeated)', repeatable)
-    .option('--queue <url>', 'queue for durable work: file:<folder>, nats://<host> or amqp://<host>')
+    .option('--queue <url>', 'queue for durable work: file:<folder>, or a postgres://, nats:// or amqp:// URL')
+    .option('--queue-name <name>', 'name of the queue on its server (default: telepathine)')
     .option('--drain <seconds>', 'time to keep serving after SIGTERM, for load balancers', integer(0, 3_600), 0)
     .option('--grace <seconds>', 'time for running tasks to finish after that', integer(0, 86_400), 25)
     .addOption(new Option('--preset <name>', 'settings for a kind of network').choices(['local', 'lan', 'wan']))
@@ -114,10 +116,11 @@ async function start(
     throw new Error(`cannot write to the data folder ${data}: ${whyUnwritable(cause)}; ${remedy}`, { cause })
   })
   if (address.port === 0) ends.push(() => rm(folder, { recursive: true, force: true }))
-  const self = new Peer(address.port, seeds, settings(address, folder, options))
+  const listed = async (): Promise<string[]> => (await queue?.peers()) ?? []
+  const self = new Peer(address.port, meetsInQueue(seeds, options) ? listed : seeds, settings(address, folder, options))
   ends.push(() => self.stop())
   const host = options.apps === false ? undefined : await hostFor(self, folder, options.apps, options)
-  const queue = options.queue === undefined ? undefined : await openQueue(options.queue)
+  const queue = options.queue === undefined ? undefined : await openQueue(options.queue, { name: options.queueName })
   ends.push(() => queue?.close())
   // events of other peers are printed after the name of this one
   let introduced: () => void = () => undefined
@@ -139,6 +142,11 @@ async function start(
   await host?.start()
   introduce(self, seeds, options)
   introduced()
+}
+
+/** Without seeds, a peer joins the others that use its database. */
+function meetsInQueue(seeds: readonly string[], { queue = '' }: PeerOptions): boolean {
+  return seeds.length === 0 && /^postgres(ql)?:/.test(queue)
 }
 
 /** Time for the whole shutdown. */
@@ -240,6 +248,7 @@ function introduce(self: Telepathine, seeds: readonly string[], options: PeerOpt
   print(`  look at it:  http://${self.name}/`)
   print(`  join it:     telepathine peer <host:port> ${self.name}`)
   if (seeds.length > 0) print(`  joins:       ${seeds.join(' ')}`)
+  if (meetsInQueue(seeds, options)) print('  joins:       the peers that use its queue')
   return print('  leave:       Ctrl-C')
 }
 
