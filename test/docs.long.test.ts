@@ -5,6 +5,7 @@ import { readPage, type Block } from './fixtures/markdown.js'
 import { Newcomer } from './fixtures/newcomer.js'
 import { follow } from './fixtures/pages.js'
 import { top } from './fixtures/script.js'
+import { noPostgres, postgres } from './queue/fixtures/postgres.js'
 
 const guides = readdirSync(join(top, 'docs'))
   .filter((file) => file.endsWith('.md'))
@@ -15,7 +16,13 @@ t.jobs = 2
 t.setTimeout(600_000)
 
 for (const path of [...guides, 'SECURITY.md', 'CONTRIBUTING.md']) {
-  t.test(`the code in ${path} runs as shown`, { timeout: 180_000 }, (t) => follow(t, path))
+  t.test(`the code in ${path} runs as shown`, { timeout: 180_000 }, async (t) => {
+    if (path !== 'docs/postgres.md') return follow(t, path)
+    if (noPostgres !== undefined) return void t.pass(path, { skip: noPostgres })
+    const server = await postgres()
+    t.teardown(() => server.remove())
+    return follow(t, path, { DATABASE_URL: server.url })
+  })
 }
 
 t.test('the code in README.md runs as shown', { timeout: 180_000 }, async (t) => {

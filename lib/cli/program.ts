@@ -20,6 +20,7 @@ import { schedules } from './commands/schedules.js'
 import { send } from './commands/send.js'
 import { set } from './commands/set.js'
 import { simulate } from './commands/simulate.js'
+import { sql } from './commands/sql.js'
 import { start } from './commands/start.js'
 import { stop } from './commands/stop.js'
 import { top } from './commands/top.js'
@@ -33,6 +34,7 @@ const commands: readonly ((program: Command) => void)[] = [
   queue,
   schedules,
   backup,
+  sql,
   members,
   top,
   get,

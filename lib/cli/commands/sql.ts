@@ -1,0 +1,19 @@
+import type { Command } from 'commander'
+import { examples } from '../common/ask.js'
+import { print } from '../common/output.js'
+
+/** Adds the command `sql`: prints the statements that create a queue on PostgreSQL. It connects to nothing. */
+export function sql(program: Command): void {
+  program
+    .command('sql')
+    .description('print the SQL that creates a queue on PostgreSQL, for your own migrations')
+    .argument('[name]', 'name of the queue', 'telepathine')
+    .addHelpText('after', examples('sql app > create-queue.sql'))
+    .action(async (name: string) => {
+      const [{ settingsOf }, { schemaSql }] = await Promise.all([
+        import('../../queue/queue.js'),
+        import('../../queue/postgres/schema.js'),
+      ])
+      print(schemaSql(settingsOf({ name }).name).trimEnd())
+    })
+}
