@@ -131,7 +131,10 @@ async function measureLock(): Promise<void> {
   await sleep(1_000)
   holder.signal('SIGKILL')
   await holder.end()
-  const [lease] = await sql<{ ends: string }>(url, 'SELECT expires AS ends FROM telepathine.processes p JOIN telepathine.locks l ON l.process = p.id AND token IS NOT NULL')
+  const [lease] = await sql<{ ends: string }>(
+    url,
+    'SELECT expires AS ends FROM telepathine.processes p JOIN telepathine.locks l ON l.process = p.id AND token IS NOT NULL',
+  )
   note('ours', 'lock', (await taken) - Number(lease?.ends))
   await heir.end()
 }
