@@ -22,7 +22,11 @@ t.test(
     const config = join(data, 'peer.json')
     const inQuery = `${server.url.replace(`:${password}`, '')}?password=${password}`
     await writeFile(config, JSON.stringify({ queue: inQuery, queueName: 'app' }))
-    const env = { TELEPATHINE_NETWORK: 'the key of this test', DEBUG: 'telepathine:queue' }
+    const env = {
+      TELEPATHINE_NETWORK: 'the key of this test',
+      TELEPATHINE_TOKEN: 'the-token-of-this-test',
+      DEBUG: 'telepathine:queue',
+    }
     const start = (args: string[], more = {}): Script =>
       new Script(t, 'lib/cli/main.ts', ['peer', ...args, '--data', data, '--no-apps'], { ...env, ...more })
     const one = start([`auto:${port}`, '--queue-name', 'app'], { TELEPATHINE_QUEUE: server.url })
@@ -30,7 +34,7 @@ t.test(
     t.ok(await one.prints((lines) => lines.includes(`+ ${second} is there`), patienceMs), one.stderr)
     t.ok(await other.prints((lines) => lines.includes(`+ ${first} is there`), patienceMs), other.stderr)
 
-    const sent = await telepathine(t, ['send', first, 'invoice', '--job', '--durable'])
+    const sent = await telepathine(t, ['send', first, 'invoice', '--job', '--durable'], env)
     t.equal(sent.code, 0, sent.stderr)
     t.match((await telepathine(t, ['queue', second, 'invoice', '--state', 'waiting'])).stdout, sent.stdout.trim())
 
