@@ -4,15 +4,14 @@
  *
  *     node --import tsx bench/postgres.ts [--rivals] [--quick] [--json] [--only side …]
  */
-import { noPostgres, postgres, sql } from '../test/queue/fixtures/postgres.js'
 import type { PostgresCommands } from './children/postgres.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
+import { ask, startPostgres } from './lib/postgres-server.js'
 import { readArguments, report, log, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
 
 const args = readArguments()
-if (noPostgres !== undefined) throw new Error(noPostgres)
 const repetitions = args.repetitions ?? 5
 const inflight = 128
 const batchSize = 500
@@ -28,8 +27,7 @@ type Name = (typeof names)[number]
 type Process = Child<PostgresCommands>
 type Quantity = 'single' | 'batched' | 'statements' | 'delay' | 'idle' | 'connections' | 'recovery' | 'lock'
 
-const server = await postgres({ fsync: 'on', max_connections: 300, shared_preload_libraries: 'pg_stat_statements' })
-await sql(server.url, 'CREATE EXTENSION pg_stat_statements')
+const server = await startPostgres()
 
 const results = new Map<string, number[]>()
 const valuesOf = (name: Name, quantity: Quantity): number[] => results.get(`${name} ${quantity}`) ?? []
@@ -47,8 +45,8 @@ async function hire(name: Name, url: string, isWorker: boolean, recoversSoon = f
 
 /** Asks from another database, so that the question does not count. */
 async function countIn(url: string, query: string): Promise<number> {
-  const [row] = await sql<{ count: string }>(server.url, query, [new URL(url).pathname.slice(1)])
-  return Number(row?.count)
+  const row = await ask(server.url, query, [new URL(url).pathname.slice(1)])
+  return Number(row?.['count'])
 }
 
 const statementsIn = (url: string): Promise<number> =>
@@ -131,11 +129,11 @@ async function measureLock(): Promise<void> {
   await sleep(1_000)
   holder.signal('SIGKILL')
   await holder.end()
-  const [lease] = await sql<{ ends: string }>(
+  const lease = await ask(
     url,
-    'SELECT expires AS ends FROM telepathine.processes p JOIN telepathine.locks l ON l.process = p.id AND token IS NOT NULL',
+    'SELECT expires FROM telepathine.processes p, telepathine.locks WHERE process = p.id AND token > 0',
   )
-  note('ours', 'lock', (await taken) - Number(lease?.ends))
+  note('ours', 'lock', (await taken) - Number(lease?.['expires']))
   await heir.end()
 }
 
@@ -166,7 +164,7 @@ if (names.includes('ours')) {
   for (let i = 0; i < (args.quick ? 1 : 3); i++) await measureLock()
 }
 await rivalsRecovered
-await server.remove()
+await server.end()
 
 function measured(quantity: Quantity): Pick<Figure, 'ours' | 'rivals'> {
   const rivals = names
@@ -197,7 +195,7 @@ report(
       unit: '1/s',
       better: 'more',
       ...measured('batched'),
-      note: 'the rivals by their calls for batches; ours by as many calls in one turn. Graphile Worker keeps no outcome',
+      note: 'the rivals by their calls for batches; ours by calls in one turn. Graphile Worker keeps no outcome',
     },
     { name: 'from the call to the handler', unit: 'ms', ...measured('delay'), note: 'one job at a time' },
     { name: 'statements of an idle worker', unit: '1/s', target: { atMost: 3 }, ...measured('idle') },
@@ -209,8 +207,8 @@ report(
       ...measured('recovery'),
       gaveUp: Object.fromEntries(unrecovered.map((name) => [name, `not within ${recoveryMsMax / 1_000} s`])),
       note:
-        'BullMQ with its defaults; pg-boss with its shortest heartbeat of 10 s and a check every 5 s; Graphile Worker ' +
-        'waits four hours',
+        'BullMQ with its defaults; pg-boss with its shortest heartbeat of 10 s and a check every 5 s; ' +
+        'Graphile Worker waits four hours',
     },
     {
       name: 'its lock passes on, after the end of the lease',

@@ -1,7 +1,7 @@
 import t from 'tap'
-import { chaos } from '../fixtures/chaos.js'
-import { noPgbouncer } from '../fixtures/postgres.js'
-import { faultsOf, runRounds } from '../fixtures/rounds.js'
+import { chaos } from '../queue/fixtures/chaos.js'
+import { noPgbouncer } from '../queue/fixtures/postgres.js'
+import { faultsOf, runRounds } from '../queue/fixtures/rounds.js'
 
 t.setTimeout(900_000)
 t.jobs = 2

@@ -1,0 +1,99 @@
+/** Short runs on a real server. `postgres.deep.test.ts` has the long ones, and those through PgBouncer. */
+import t from 'tap'
+import { Telepathine } from '../../lib/index.js'
+import { Dispatcher, openQueue } from '../../lib/work/index.js'
+import { until } from '../fixtures/until.js'
+import { chaos } from '../queue/fixtures/chaos.js'
+import { noPostgres, postgres, sql } from '../queue/fixtures/postgres.js'
+import { runRounds } from '../queue/fixtures/rounds.js'
+
+t.setTimeout(600_000)
+t.jobs = 2
+const options = { skip: noPostgres ?? false, timeout: 300_000 }
+
+t.test('each job has one outcome, though workers die and the database restarts', options, async (t) => {
+  for await (const { stored, violations } of chaos('postgres', 1, 1)) {
+    t.ok(stored > 0)
+    t.strictSame(violations, [])
+  }
+})
+
+t.test('one process at a time holds a lock, though the database restarts', options, async (t) => {
+  const result = await runRounds({ engine: 'postgres', rounds: 100, faults: ['restart'], longMs: 1_000 })
+  t.strictSame(result.violations, [])
+  t.match(result, { overlaps: 0, refused: 0 })
+})
+
+t.test('peers with only a URL and a key form one cluster for each queue', options, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+  const join = async (name: string) => {
+    const queue = await openQueue(server.url, { name })
+    const peer = new Telepathine(0, () => queue.peers(), { address: 'auto', network: 'the key of this test' })
+    const work = new Dispatcher(peer, { queue })
+    await peer.start().ready()
+    const leave = async (): Promise<void> => {
+      await work.stop({ grace: 0 })
+      await queue.close()
+      await peer.stop()
+    }
+    t.teardown(leave)
+    return { queue, peer, leave }
+  }
+  const [first, second, third, other] = await Promise.all([join('app'), join('app'), join('app'), join('other')])
+  const app = [first, second, third]
+  await until(() => app.every(({ peer }) => peer.livePeers().length === 2))
+  t.match(first.peer.name, /^127\.0\.0\.1:/, 'the source of the route to the database')
+  await until(async () => (await first.queue.peers()).length === 3)
+  t.strictSame((await first.queue.peers()).toSorted(), app.map(({ peer }) => peer.name).toSorted())
+  t.strictSame(other.peer.livePeers(), [])
+  await third.leave()
+  t.notOk((await first.queue.peers()).includes(third.peer.name), 'a closed queue lists its peer no longer')
+})
+
+/** The rows of all tables, whatever their names. */
+async function rowsIn(url: string): Promise<number> {
+  const tables = await sql<{ name: string }>(url, 'SELECT relid::regclass::text AS name FROM pg_stat_user_tables')
+  const counts = tables.map(({ name }) => `(SELECT count(*) FROM ${name})`)
+  const [row] = await sql<{ rows: string }>(url, `SELECT ${counts.join(' + ')} AS rows`)
+  return Number(row?.rows)
+}
+
+t.test('the tables lose all rows of finished work once keep has passed', options, async (t) => {
+  const server = await postgres()
+  const queue = await openQueue(server.url, { keep: 1_000 })
+  const peer = await new Telepathine(0).start().ready()
+  const work = new Dispatcher(peer, { queue })
+  t.teardown(async () => {
+    await work.stop({ grace: 0 })
+    await queue.close()
+    await peer.stop()
+    await server.remove()
+  })
+  work.serve('echo', (input) => input, { durable: true, concurrency: 64 })
+  let count = 0
+  /** Each kind of work that leaves rows. */
+  const round = async (): Promise<void> => {
+    const id = `round ${++count}`
+    const plain = await Promise.all(
+      Array.from({ length: 100 }, (_, i) => work.enqueue('echo', i, { key: `${id} ${i}` })),
+    )
+    const large = await work.enqueue('echo', new Uint8Array(count % 10 === 1 ? 1_500_000 : 1))
+    const last = await work.enqueue('echo', id, { after: [...plain.slice(-3), large] })
+    await work.cancel(await work.enqueue('echo', id, { delay: 60_000 }))
+    await queue.lock(id, () => undefined)
+    await until(async () => (await work.peek(last)) !== undefined || !(await work.has(last)))
+  }
+  // The process, its rules and the identity of the queue have a few rows.
+  const restMax = 10
+  for (let i = 0; i < 20; i++) await round()
+  const before = count
+  t.ok((await rowsIn(server.url)) > restMax)
+  // Rows go while the work goes on: twenty rounds leave 2,000 outcomes.
+  const load = async (): Promise<boolean> => (await round(), (await rowsIn(server.url)) < (count - before) * 100)
+  await t.resolves(until(load, 120_000), 'under load')
+  await t.resolves(
+    until(async () => (await rowsIn(server.url)) <= restMax, 120_000),
+    'at rest',
+  )
+})
