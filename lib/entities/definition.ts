@@ -2,7 +2,7 @@ import { describe, refuse } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import { checkInteger, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
-import type { Entity, EntityDefinition, EntityMethods, EntityType } from './types.js'
+import type { CloseReason, Entity, EntityDefinition, EntityMethods, EntityType } from './types.js'
 
 /** A method or a hook. */
 export type Act = (entity: Entity, ...args: unknown[]) => unknown
@@ -15,7 +15,7 @@ export interface Definition {
   readonly migrate: ((state: unknown, from: number) => unknown) | undefined
   readonly idleMs: number
   readonly open: Act | undefined
-  readonly close: Act | undefined
+  readonly close: ((entity: Entity, reason: CloseReason) => unknown) | undefined
   readonly methods: ReadonlyMap<string, Act>
 }
 

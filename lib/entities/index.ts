@@ -7,6 +7,7 @@ export { defineEntity } from './definition.js'
 export { Entities } from './entities.js'
 export type { EntityStats } from '../work/wire/switchboard.js'
 export type {
+  CloseReason,
   EntitiesOptions,
   Entity,
   EntityCall,

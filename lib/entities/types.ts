@@ -45,6 +45,12 @@ export interface Entity<State = unknown, Event = unknown> {
   delete(): void
 }
 
+/**
+ * Why an entity closes: it is `idle`, it is `moving` to another host or its host stops, or it is `lost`. A lost entity
+ * may have another owner already, and stores nothing more.
+ */
+export type CloseReason = 'idle' | 'moving' | 'lost'
+
 /** The methods of an entity. Each receives the entity, and then the arguments of the caller. */
 export type EntityMethods<State = unknown, Event = unknown> = Record<
   string,
@@ -64,7 +70,7 @@ export interface EntityDefinition<State, Methods, Event = unknown> {
   /** Runs before the first call. If it throws, that call fails and the entity stays closed. */
   open?: ((entity: Entity<NoInfer<State>, Event>) => unknown) | undefined
   /** Runs after the last call, unless the process dies. What it throws is an `error` event of the peer. */
-  close?: ((entity: Entity<NoInfer<State>, Event>) => unknown) | undefined
+  close?: ((entity: Entity<NoInfer<State>, Event>, reason: CloseReason) => unknown) | undefined
   /** The functions that callers can call, one at a time. */
   methods: Methods & EntityMethods<NoInfer<State>, Event>
 }
@@ -74,7 +80,7 @@ export interface EntityType<Methods = EntityMethods, Event = unknown> {
   /** Identifies the type in the cluster and in the queue. */
   readonly name: string
   /** Only for the compiler. */
-  readonly '~types'?: { readonly methods: Methods; readonly event: Event }
+  readonly '~types'?: readonly [Methods, Event]
 }
 
 /** The methods of one entity, as a caller sees them. */

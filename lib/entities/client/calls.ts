@@ -87,7 +87,7 @@ export class Calls {
           if (!isUnreached(error)) throw this.#named(error, key, method)
           reply = moved
         }
-        if (!Array.isArray(reply as unknown)) return reply
+        if (typeof reply !== 'object' || reply === null) return reply
         if (reply[0] === Answer.result) return reply[1]
         if (reply[0] !== Answer.moved) throw errorOf(reply, route.peer)
         routes.forget(lane, route)

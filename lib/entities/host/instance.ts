@@ -8,6 +8,7 @@ import type { Act } from '../definition.js'
 import { pauseMs } from '../pause.js'
 import type { Loaded } from '../store/store.js'
 import { Turn } from '../turn.js'
+import type { CloseReason } from '../types.js'
 import { Answer, labelOf, moved, refused, type Reply } from '../wire.js'
 import { Cell } from './cell.js'
 import { Line } from './line.js'
@@ -49,7 +50,7 @@ export class Instance implements Idler, EntityOwner {
   /** Set once it must close. */
   #closed: Deferred<void> | undefined
   /** Why the signal has aborted. */
-  #ending: 'closed' | 'lost' | undefined
+  #ending: CloseReason | undefined
 
   constructor(home: Home, key: string) {
     this.#home = home
@@ -210,10 +211,11 @@ export class Instance implements Idler, EntityOwner {
     const turn = new Turn()
     this.#holder = turn
     idlers.remove(this)
-    this.#end('closed')
+    if (this.#cell?.isValid() === false) this.#end('lost')
+    const reason = this.#end(this.#home.isClosing ? 'moving' : 'idle')
     const { close } = definition
     if (close !== undefined && this.#entity !== undefined) {
-      const failure = await this.#runHook(turn, async (entity) => void (await close(entity)), report)
+      const failure = await this.#runHook(turn, async (entity) => void (await close(entity, reason)), report)
       if (Array.isArray(failure) && failure[0] === Answer.failed && failure[3] && this.#cell?.isValid() === true) {
         report(new TelepathineError(failure[1], failure[2]))
       }
@@ -224,14 +226,16 @@ export class Instance implements Idler, EntityOwner {
     closed.resolve()
   }
 
-  #end(ending: 'closed' | 'lost'): void {
+  /** Aborts the signal. The first reason counts. */
+  #end(ending: CloseReason): CloseReason {
     this.#ending ??= ending
     if (this.#controller !== undefined) outsideHandler(() => this.#controller?.abort(this.#reason()))
+    return this.#ending
   }
 
   #reason(): TelepathineError {
     const label = labelOf(this.#home.host.definition.name, this.#key)
-    if (this.#ending === 'closed') return new TelepathineError('ERR_STOPPED', `${label} closes`)
+    if (this.#ending !== 'lost') return new TelepathineError('ERR_STOPPED', `${label} closes`)
     return new TelepathineError('ERR_PEER_LOST', `${label} may have another owner`)
   }
 

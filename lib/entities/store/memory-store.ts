@@ -10,6 +10,8 @@ import { MemoryOwnership, type MemoryUse } from './memory-ownership.js'
 import type { Store, StoreEvents } from './store.js'
 
 const askMs = 5_000
+/** Time in which hosts that begin together learn of each other. */
+const settleMs = 100
 /** The states of a shard are sent in parts of about this size. */
 const partBytesMax = 256 << 10
 
@@ -45,12 +47,14 @@ export class MemoryStore implements Store {
   /** Also those that are being sent. */
   readonly #shards = new Map<number, MemoryOwnership>()
   readonly #arrivals = new Map<number, Arrival>()
+  readonly #settledAt: number
   #token = 0
   #isEnded = false
 
   constructor(parts: MemoryStoreParts) {
     this.#parts = parts
     this.#service = servicesOf(parts.type).calls
+    this.#settledAt = parts.clock.now() + settleMs
     this.#use = { bytes: 0, bytesMax: parts.bytesMax }
   }
 
@@ -61,7 +65,7 @@ export class MemoryStore implements Store {
   async claim(shard: number): Promise<string | undefined> {
     const { port, roster } = this.#parts.board
     // it would take itself for the only host
-    if (!port.hasJoined) return undefined
+    if (!port.hasJoined || this.#parts.clock.now() < this.#settledAt) return undefined
     const view = this.#view()
     const others = roster.endpoints(this.#service).filter(({ peer }) => peer !== port.name)
     const answers = await Promise.all(others.map(({ peer }) => this.#ask(peer, [Ask.isFree, shard, view])))

@@ -118,3 +118,21 @@ t.test('hooks may change the state; an error of open fails one call, and one of 
   await cluster.sim.run(200)
   t.match(cluster.errors, [{ message: 'no more' }])
 })
+
+t.test('close learns why the entity closes', async (t) => {
+  const cluster = await Cluster.of(
+    ({ note }) =>
+      defineEntity('why', { idleMS: 1_000, close: (_, reason) => note(reason), methods: { touch: () => undefined } }),
+    { peers: 1, entities: { leaseMS: 500 } },
+  )
+  const touch = () => cluster.until(cluster.at(0).get('a').touch())
+  await touch()
+  await cluster.sim.run(1_100)
+  await touch()
+  cluster.queue.setFaults({ isAway: true })
+  await cluster.sim.run(500)
+  cluster.queue.setFaults({})
+  await touch()
+  await cluster.until(cluster.at(0).stop())
+  t.strictSame(cluster.log, ['idle', 'lost', 'moving'])
+})

@@ -82,3 +82,10 @@ t.test('the states of a peer are bounded, and a deletion makes room', async (t) 
   t.equal(await cluster.until(b.length()), 0)
   await cluster.until(a.remove().then(() => b.fill(1_000)))
 })
+
+t.test('peers that begin to host at the same moment agree on one instance', async (t) => {
+  const cluster = await Cluster.of(counter, { hasQueue: false, entities: { host: false } })
+  cluster.options = { hasQueue: false }
+  const calls = cluster.sim.peers.map((peer) => cluster.install(peer).entities.get('tea').add())
+  t.strictSame(new Set(await cluster.until(Promise.all(calls))), new Set([1, 2, 3]))
+})

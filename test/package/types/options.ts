@@ -1,5 +1,6 @@
 import type * as peer from 'telepathine'
 import type * as apps from 'telepathine/apps'
+import type * as entities from 'telepathine/entities'
 import type * as files from 'telepathine/files'
 import type * as nanite from 'telepathine/nanite'
 import type * as netcluster from 'telepathine/netcluster'
@@ -32,6 +33,7 @@ takesUndefined<work.EnqueueOptions | work.ScheduleOptions | work.OutcomeOptions 
 takesUndefined<work.QueueOptions | work.QueueFaults | work.LockOptions>()
 takesUndefined<nanite.AgentOptions | nanite.MapperOptions | nanite.MapperCallbacks | nanite.RequestOptions>()
 takesUndefined<nanite.BroadcastOptions | nanite.StopOptions | servent.ServentOptions>()
+takesUndefined<entities.EntitiesOptions | entities.EntityCallOptions | entities.ListenOptions>()
 takesUndefined<files.FileSyncOptions | files.FileOutputOptions>()
 takesUndefined<netcluster.NCAgentOptions>()
 takesUndefined<apps.AppHostOptions | apps.StartOptions | apps.DeployOptions>()
