@@ -63,7 +63,7 @@ const bundle = await rolldown({
 const forQueueThreads = new RegExp(
   String.raw`[\\/](${[
     'common/(errors|debug|thrown|async/(retry|timers|wait)|pure/bounded|time/clock)',
-    'common/(arguments|disk/(stored|durable-file))',
+    'lib/common/(arguments|disk/(stored|durable-file))',
     'queue/(attempts|capabilities|predecessors)',
     'msgpackr/(index|pack|unpack)',
   ]
