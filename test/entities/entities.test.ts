@@ -134,6 +134,6 @@ t.test('bad arguments are refused with their reason', async (t) => {
   const { engine } = await openQueue('memory:')
   const queue = new Queue('amqp://broker', Object.create(engine, { values: { value: undefined } }) as Engine)
   const rabbit = new Dispatcher(cluster.sim.add(), { queue })
-  t.throws(() => new Entities(rabbit, type), { code: 'ERR_OPTION', message: /a host of entities needs a queue in/ })
+  t.throws(() => new Entities(rabbit, type), { code: 'ERR_OPTION', message: /a host of entities needs a queue / })
   t.ok(new Entities(rabbit, type, { host: false }))
 })
