@@ -115,22 +115,29 @@ const kinds = [
 
 const folder = mkdtempSync(join(tmpdir(), 'stalls-'))
 process.on('exit', () => rmSync(folder, { recursive: true, force: true }))
+
+async function measureKind({ holding, what, cases }: (typeof kinds)[number], count: number): Promise<Figure[]> {
+  if (!`${holding}:${count}:`.startsWith(`${process.env['STALLS'] ?? holding}:`)) return []
+  const taken: Figure[] = []
+  const cluster = new StallCluster(holding, folder)
+  await cluster.startWriter()
+  await cases(cluster, count, async (title, run) => {
+    await run()
+    const turns = await cluster.longestTurns()
+    const name = `${count.toLocaleString('en')} ${what}: ${title}`
+    const note = [...turns].map(([role, ms]) => `${role} ${ms.toFixed(0)} ms`).join(', ')
+    log(`${name}: ${note}`)
+    taken.push({ name, unit: 'ms', target: { atMost: 50 }, ours: sample([Math.max(...turns.values())]), note })
+  })
+  await cluster.end()
+  return taken
+}
+
 const figures: Figure[] = []
-for (const { holding, what, usual, cases } of kinds) {
-  for (const count of args.quick ? [usual / 10] : [usual, 10 * usual]) {
-    if (!`${holding}:${count}:`.startsWith(`${process.env['STALLS'] ?? holding}:`)) continue
-    const cluster = new StallCluster(holding, folder)
-    await cluster.startWriter()
-    await cases(cluster, count, async (title, run) => {
-      await run()
-      const turns = await cluster.longestTurns()
-      const name = `${count.toLocaleString('en')} ${what}: ${title}`
-      const note = [...turns].map(([role, ms]) => `${role} ${ms.toFixed(0)} ms`).join(', ')
-      log(`${name}: ${note}`)
-      figures.push({ name, unit: 'ms', target: { atMost: 50 }, ours: sample([Math.max(...turns.values())]), note })
-    })
-    await cluster.end()
-  }
+for (const kind of kinds) {
+  // Both sizes run side by side: the usual one mostly waits.
+  const counts = args.quick ? [kind.usual / 10] : [kind.usual, 10 * kind.usual]
+  figures.push(...(await Promise.all(counts.map((count) => measureKind(kind, count)))).flat())
 }
 report('stalls', figures, args)
 process.exit()

@@ -133,3 +133,16 @@ t.test('the presence of a restarted peer ends at once, and is reported in slices
   t.strictSame([seen, [...read], [...presence.list().keys()]], [[...keys, 'join key 0'], [0], ['key 0']])
   t.ok(held.size >= 5, `${held.size} slices`)
 })
+
+t.test('tombstones beyond their budget are collected in slices', async (t) => {
+  const { sim, reader, writer } = await cluster(t, { maxStateBytes: 65_536 })
+  const collected = (): number => portOf(reader).state.detail(writer.name)?.gcVersion ?? 0
+  const largest = largestChange(t, reader, collected)
+  for (let i = 0; i < 350; i++) {
+    writer.set(String(i).padEnd(150), 1)
+    writer.delete(String(i).padEnd(150))
+    await sim.run(1)
+  }
+  // Each key has taken two versions.
+  t.ok(collected() > 120 && largest() < 60, `${largest()} of ${collected()} versions in a turn`)
+})

@@ -28,11 +28,6 @@ export class Slices {
     return this.#first === undefined
   }
 
-  /** Steps of the next slice. */
-  get size(): number {
-    return thresholds.sliceSteps + this.#extraSteps
-  }
-
   /** Whether a task about this subject waits. */
   has(subject: string): boolean {
     return this.#subjects.has(subject)
@@ -50,14 +45,14 @@ export class Slices {
     this.#spend()
   }
 
-  /** Enlarges the next slice, because input has caused further work. So that work cannot pile up. */
+  /** Input has caused further work. If tasks wait, the next slice grows by as much, so that work cannot pile up. */
   enlarge(steps: number): void {
-    this.#extraSteps += steps
+    if (!this.isIdle) this.#extraSteps += steps
   }
 
   /** Runs the next slice. */
   run(): void {
-    this.#stepsLeft = this.size
+    this.#stepsLeft = thresholds.sliceSteps + this.#extraSteps
     this.#extraSteps = 0
     this.#spend()
     this.#stepsLeft = Math.min(this.#stepsLeft, thresholds.sliceSteps)

@@ -39,13 +39,9 @@ export class Column {
     this.#cells = this.#cells.slice(0, length)
   }
 
-  /** Numbers the rows again, and frees the memory of all others. `kept` has the former number of each. */
-  renumber(kept: Uint32Array, cellsPerRow = 1): void {
-    const cells = new (this.#cells.constructor as typeof Float64Array)(kept.length * cellsPerRow)
-    kept.forEach((former, row) => {
-      for (let i = 0; i < cellsPerRow; i++) cells[row * cellsPerRow + i] = this.at(former * cellsPerRow + i)
-    })
-    this.#cells = cells
+  /** Copies the cells of a row to another one. */
+  copyRow(from: number, to: number, cellsPerRow = 1): void {
+    for (let i = 0; i < cellsPerRow; i++) this.set(to * cellsPerRow + i, this.at(from * cellsPerRow + i))
   }
 }
 

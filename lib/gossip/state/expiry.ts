@@ -39,6 +39,8 @@ export class Expiry {
   readonly #heap: Bucket[] = []
   #held = 0
   #gone = 0
+  /** Further steps for the next run; undefined: the last one has left no timer that was due. */
+  #extraSteps: number | undefined
 
   /** `deadline` must be finite. */
   add(owner: TimerOwner, deadline: number, row = 0): Timer {
@@ -71,15 +73,22 @@ export class Expiry {
 
   /** Passes the timers that are due to their owners, at most a slice. {@link Expiry.nextDue} shows if some are left. */
   run(now: number): void {
-    if (this.nextDue > now) return
-    for (let steps = this.slices.size; steps > 0 && this.nextDue <= now; steps--) {
+    const stepsMax = thresholds.sliceSteps + (this.#extraSteps ?? 0)
+    for (let steps = 0; steps < stepsMax && this.nextDue <= now; steps++) {
       const timer = this.#takeFirst()
       if (timer.isPending) {
         timer.isPending = false
         timer.owner.expire(timer, now)
       } else this.#gone--
+      this.#tidy()
     }
-    this.#tidy()
+    this.#extraSteps = this.nextDue <= now ? 0 : undefined
+  }
+
+  /** See `Slices.enlarge`. It applies to the timers too. */
+  enlarge(steps: number): void {
+    if (this.#extraSteps !== undefined) this.#extraSteps += steps
+    this.slices.enlarge(steps)
   }
 
   #takeFirst(): Timer {
@@ -156,4 +165,13 @@ export class Expiry {
     }
     heap[at] = last
   }
+}
+
+/** Moves the timer of a row, if it has one, to a row without one. */
+export function moveTimer(byRow: (Timer | undefined)[], from: number, to: number): void {
+  const timer = byRow[from]
+  if (timer === undefined) return
+  timer.row = to
+  byRow[to] = timer
+  byRow[from] = undefined
 }

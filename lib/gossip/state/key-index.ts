@@ -1,8 +1,10 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { copyBytes, decodeText, writeText, type Writer } from '../wire/bytes.js'
+import { decodeText, writeText, type Writer } from '../wire/bytes.js'
 import { assert } from '../../common/pure/checks.js'
+import { endsStep, finish, type Slices, type Steps } from '../../common/pure/slices.js'
 import { Column, grown } from './columns.js'
 import { keyBytesMax } from '../config.js'
+import { Numbering } from './numbering.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 const slotsMin = 16
@@ -11,9 +13,15 @@ const rowBytes = 32
 /** In place of the hash of a deleted row. No key has this hash. */
 const deleted = 0
 
-/** The time between two compactions. An iteration that began in it finds its place again by `kept`. */
-interface Numbering {
-  ended?: { readonly kept: Uint32Array; readonly next: Numbering }
+/** With this share of deleted memory a compaction cannot wait for slices: a program can delete without end in a turn. */
+const urgentShare = 15 / 16
+
+/** Has columns by the rows of an index, and follows its compactions. */
+export interface RowOwner {
+  /** A row has a lower number now. That one was deleted. */
+  moveRow(from: number, to: number): void
+  /** Frees the memory of the rows from `count` on. */
+  truncateRows(count: number): void
 }
 
 /**
@@ -26,6 +34,8 @@ export class KeyIndex {
   /** Number of keys. */
   size = 0
   readonly #seed: number
+  readonly #owner: RowOwner
+  readonly #slices: Slices
   /** Number of rows, deleted ones included. */
   #rowCount = 0
   /** Memory of the deleted rows with their keys. */
@@ -39,7 +49,9 @@ export class KeyIndex {
    * that most mismatches are found without reading the row.
    */
   #slots = new Uint32Array(slotsMin)
-  #numbering: Numbering = {}
+  #numbering = new Numbering()
+  /** The compaction that runs, or waits in the slices. */
+  #compaction: Steps | undefined
   // The latest lookup. Most callers read a key and then change it.
   #key: string | undefined = undefined
   #keyRow = -1
@@ -47,7 +59,9 @@ export class KeyIndex {
   #keyHash = 0
 
   /** @param seed keeps senders from choosing keys with equal hashes; it changes no result */
-  constructor(seed: number) {
+  constructor(seed: number, owner: RowOwner, slices: Slices) {
+    this.#owner = owner
+    this.#slices = slices
     this.#seed = seed
   }
 
@@ -151,31 +165,28 @@ export class KeyIndex {
   }
 
   /**
-   * Deletes a row. Once deleted rows take most of the memory, the others are numbered from 0 again.
-   *
-   * @returns in that case the former number of each row, so that the owner can move its columns
+   * Deletes a row. Once deleted rows take most of the memory, a compaction numbers the others from 0 again. So the
+   * number of any row can change here, and in later slices.
    */
-  delete(row: number): Uint32Array | undefined {
+  delete(row: number): void {
     assert(this.has(row), 'a row is deleted once')
     const cells = this.#cells
     cells.set(2 * row + 1, deleted)
     this.#key = undefined
     this.size--
     this.#deletedBytes += rowBytes + cells.at(2 * row + 2) - cells.at(2 * row)
-    const allBytes = rowBytes * this.#rowCount + cells.at(2 * this.#rowCount)
-    if (this.#deletedBytes <= Math.max(thresholds.deletedBytesMin, allBytes / 2)) return undefined
-    crossings.deletedBytesMin++
-    return this.#keep(this.#rowsInUse())
+    if (this.#compaction === undefined && this.#isWasteful(1 / 2))
+      this.#slices.add((this.#compaction = this.#compact()))
+    if (this.#compaction !== undefined && this.#isWasteful(urgentShare)) finish(this.#compaction)
   }
 
-  #rowsInUse(): Uint32Array {
-    const rows = new Uint32Array(this.size)
-    for (let row = 0, count = 0; row < this.#rowCount; row++) if (this.has(row)) rows[count++] = row
-    return rows
+  #isWasteful(share: number): boolean {
+    return this.#deletedBytes > Math.max(thresholds.deletedBytesMin, share * this.#bytesBelow(this.#rowCount))
   }
 
-  clear(): void {
-    this.#keep(new Uint32Array(0))
+  /** Memory of the first rows with their keys. */
+  #bytesBelow(row: number): number {
+    return rowBytes * row + this.#cells.at(2 * row)
   }
 
   /** Number of rows, deleted ones included. */
@@ -209,13 +220,16 @@ export class KeyIndex {
    */
   *rows(withLater = true): IterableIterator<number> {
     let numbering = this.#numbering
+    // Both are former numbers.
     let end = this.#rowCount
-    for (let row = 0; ; row++) {
-      for (; numbering.ended !== undefined; numbering = numbering.ended.next) {
-        row = countBelow(numbering.ended.kept, row)
-        end = countBelow(numbering.ended.kept, end)
+    for (let next = 0; ; next++) {
+      for (; numbering.next !== undefined; numbering = numbering.next) {
+        next = numbering.rowFrom(next)
+        end = numbering.rowFrom(end)
       }
-      if (row >= (withLater ? this.#rowCount : end)) return
+      const row = numbering.rowFrom(next)
+      next = numbering.formerOf(row)
+      if (next >= (withLater ? this.#rowCount : end)) return
       if (this.#cells.at(2 * row + 1) !== deleted) yield row
     }
   }
@@ -232,34 +246,68 @@ export class KeyIndex {
     return rows
   }
 
-  /** Frees the memory of all other rows. */
-  #keep(kept: Uint32Array): Uint32Array {
-    const cells = new Column(new Uint32Array(2 * kept.length + 1))
-    let at = 0
-    kept.forEach((former, row) => {
-      const start = this.#cells.at(2 * former)
-      const end = this.#cells.at(2 * former + 2)
-      copyBytes(this.#bytes, start, end, this.#bytes, at)
-      at += end - start
-      cells.set(2 * row + 1, this.#cells.at(2 * former + 1))
-      cells.set(2 * row + 2, at)
-    })
-    this.#bytes = this.#bytes.slice(0, at)
-    this.#cells = cells
-    this.size = this.#rowCount = kept.length
-    this.#deletedBytes = 0
+  /** Moves the rows down over the deleted ones. Between two steps the index is whole, with a gap of deleted rows. */
+  *#compact(): Steps {
+    do {
+      crossings.deletedBytesMin++
+      const numbering = this.#numbering
+      while (numbering.reached < this.#rowCount) {
+        const row = numbering.reached
+        const isKept = this.has(row)
+        if (isKept) this.#move(row, numbering.keep())
+        numbering.reached++
+        if (isKept || endsStep(row)) yield
+      }
+      this.#truncate(numbering.count)
+      this.#numbering = numbering.next = new Numbering()
+    } while (this.#isWasteful(1 / 2))
+    this.#compaction = undefined
+  }
+
+  #move(from: number, to: number): void {
+    if (from === to) return
+    const cells = this.#cells
+    const hash = cells.at(2 * from + 1)
+    const at = cells.at(2 * to)
+    const length = this.keyBytesAt(from)
+    this.#bytes.copyWithin(at, cells.at(2 * from), cells.at(2 * from + 2))
+    cells.set(2 * from + 1, deleted)
+    cells.set(2 * to + 1, hash)
+    cells.set(2 * to + 2, at + length)
+    // The slot of the deleted row stays until the rehash. It misleads no search, which compares the key.
+    const slots = this.#slots
+    const mask = slots.length - 1
+    let slot = hash & mask
+    while (((slots[slot] as number) & mask) !== from + 1) slot = (slot + 1) & mask
+    slots[slot] = (hash & ~mask) | (to + 1)
+    this.#key = undefined
+    this.#owner.moveRow(from, to)
+  }
+
+  /** Frees the deleted rows from `count` on. */
+  #truncate(count: number): void {
+    this.#deletedBytes -= this.#bytesBelow(this.#rowCount) - this.#bytesBelow(count)
+    this.#rowCount = count
+    this.#bytes = this.#bytes.slice(0, this.#cells.at(2 * count))
+    this.#cells.truncate(2 * count + 1)
     this.#key = undefined
     this.#rehash()
-    this.#numbering.ended = { kept, next: {} }
-    this.#numbering = this.#numbering.ended.next
-    return kept
+    this.#owner.truncateRows(count)
   }
 
   #rehash(): void {
     let length = slotsMin
     while (length < 2 * this.#rowCount) length *= 2
-    this.#slots = new Uint32Array(length)
-    for (let row = 0; row < this.#rowCount; row++) if (this.#cells.at(2 * row + 1) !== deleted) this.#link(row)
+    const slots = (this.#slots = new Uint32Array(length))
+    const mask = length - 1
+    // Unlike `#link`, this reads no other row, which would miss the cache.
+    for (let row = 0; row < this.#rowCount; row++) {
+      const hash = this.#cells.at(2 * row + 1)
+      if (hash === deleted) continue
+      let slot = hash & mask
+      while (slots[slot] !== 0) slot = (slot + 1) & mask
+      slots[slot] = (hash & ~mask) | (row + 1)
+    }
   }
 
   /** Puts a row into the first slot that is free or holds a deleted row. */
@@ -284,7 +332,11 @@ export class KeyIndex {
     for (let row = 0; row < this.#rowCount; row++) {
       const start = this.#cells.at(2 * row)
       const end = this.#cells.at(2 * row + 2)
-      assert(start <= end && end <= this.#bytes.length, 'the keys of an index lie end to end')
+      const isInGap = row >= this.#numbering.count && row < this.#numbering.reached
+      assert(
+        isInGap ? !this.has(row) : start <= end && end <= this.#bytes.length,
+        'the keys of an index lie end to end',
+      )
       if (!this.has(row)) {
         deletedBytes += rowBytes + end - start
         continue
@@ -309,8 +361,4 @@ function mixed(hash: number, byte: number): number {
 /** The final hash: 30 bits, and never `deleted`. */
 function finished(hash: number): number {
   return Math.imul(hash, 0x2c1b3c6d) >>> 2 || 1
-}
-
-function countBelow(rising: Uint32Array, limit: number): number {
-  return rising.findLastIndex((each) => each < limit) + 1
 }

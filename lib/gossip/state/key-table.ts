@@ -3,8 +3,8 @@ import { assert, changed } from '../../common/pure/checks.js'
 import type { Steps } from '../../common/pure/slices.js'
 import { Column } from './columns.js'
 import { Entry, Kind } from './entry.js'
-import type { Expiry, Timer, TimerOwner } from './expiry.js'
-import { KeyIndex } from './key-index.js'
+import { moveTimer, type Expiry, type Timer, type TimerOwner } from './expiry.js'
+import { KeyIndex, type RowOwner } from './key-index.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { ValueHeap } from './value-heap.js'
 
@@ -17,7 +17,7 @@ const noRow = 0xffff_ffff
  * An object for each entry would take as much memory as a typical value. So entries are stored in columns, and an
  * {@link Entry} is made when one is read. Changes of that object have no effect here.
  */
-export class KeyTable {
+export class KeyTable implements RowOwner {
   changesUntilCheck = 0
   readonly #index: KeyIndex
   readonly #heap: ValueHeap
@@ -36,7 +36,7 @@ export class KeyTable {
   #sweeps = 0
 
   constructor(expiry: Expiry, owner: TimerOwner, hashSeed: number, isSigned: boolean) {
-    this.#index = new KeyIndex(hashSeed)
+    this.#index = new KeyIndex(hashSeed, this, expiry.slices)
     this.#heap = new ValueHeap(isSigned)
     this.#expiry = expiry
     this.#owner = owner
@@ -154,8 +154,7 @@ export class KeyTable {
   delete({ key }: Entry): void {
     const row = this.#rowOf(key)
     this.#release(row)
-    const kept = this.#index.delete(row)
-    if (kept !== undefined) this.#renumber(kept)
+    this.#index.delete(row)
     changed(this)
   }
 
@@ -213,22 +212,19 @@ export class KeyTable {
     this.#sweeps++
   }
 
-  /** Follows a compaction of the index, and frees the memory of deleted rows. */
-  #renumber(kept: Uint32Array): void {
-    this.#sweep()
+  moveRow(from: number, to: number): void {
+    this.#states.copyRow(from, to)
+    this.#rows.set(this.#states.at(to) >>> 1, to)
+    this.#heap.moveRow(from, to)
+    moveTimer(this.#timers, from, to)
+  }
+
+  truncateRows(count: number): void {
     this.#versions.truncate(this.#length)
     this.#rows.truncate(this.#length)
-    this.#states.renumber(kept)
-    this.#heap.renumber(kept)
-    const timers = this.#timers
-    this.#timers = []
-    kept.forEach((former, row) => {
-      this.#rows.set(this.#states.at(row) >>> 1, row)
-      const timer = timers[former]
-      if (timer === undefined) return
-      timer.row = row
-      this.#timers[row] = timer
-    })
+    this.#states.truncate(count)
+    this.#heap.truncateRows(count)
+    this.#timers = this.#timers.slice(0, count)
   }
 
   /** See `CheckedTable`. */

@@ -1,4 +1,5 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { finish, type Steps } from '../../common/pure/slices.js'
 import { entryOverheadBytes } from '../config.js'
 import { noBytes } from '../wire/bytes.js'
 import { isShared, Kind, noEntries, type Entry } from './entry.js'
@@ -44,6 +45,8 @@ export class KeyedEntries implements TimerOwner {
   #table: KeyTable | undefined
   /** Transfers in progress that delay the collection of tombstones. */
   #tombstoneHolds: Set<{ readonly until: number }> | undefined
+  /** The early collection of tombstones that runs, or waits in the slices. */
+  #collection: Steps | undefined
 
   constructor(owner: KeyedOwner, limits: KeyedLimits, expiry: Expiry, isSigned: boolean) {
     this.#owner = owner
@@ -87,7 +90,7 @@ export class KeyedEntries implements TimerOwner {
     this.#table ??= new KeyTable(this.#expiry, this, this.#limits.hashSeed, this.isSigned)
     this.#table.put(entry, source, start, end)
     // An entry can take two steps later: it expires, and its tombstone is collected.
-    this.#expiry.slices.enlarge(2)
+    this.#expiry.enlarge(2)
     this.#count(entry, 1)
   }
 
@@ -107,6 +110,8 @@ export class KeyedEntries implements TimerOwner {
   }
 
   clear(): void {
+    this.#collection?.return()
+    this.#collection = undefined
     this.#table?.close()
     this.#table = undefined
     this.stateBytes = 0
@@ -152,19 +157,24 @@ export class KeyedEntries implements TimerOwner {
   /** If the tombstones exceed their budget, collects a quarter of it early. Copies that lack those must resync. */
   collectExcess(now: number): void {
     if (this.tombstoneBytes <= this.#limits.maxStateBytes) return
-    const oldest: Entry[] = []
-    let excess = this.tombstoneBytes - 0.75 * this.#limits.maxStateBytes
-    // The entries from before a resync are the oldest.
-    const unconfirmed = [...this.unconfirmed()].reverse()
-    const next = this.after(0)
-    while (excess > 0) {
-      const entry = unconfirmed.pop() ?? next()
-      if (entry === undefined) break
-      if (entry.kind !== Kind.tombstone) continue
-      oldest.push(entry)
-      excess -= sizeOfEntry(entry)
+    if (this.#collection === undefined) this.#expiry.slices.add((this.#collection = this.#collectOldest(now)))
+    // A program can delete without end in one turn.
+    if (this.#collection !== undefined && this.tombstoneBytes > 2 * this.#limits.maxStateBytes) finish(this.#collection)
+  }
+
+  *#collectOldest(now: number): Steps {
+    for (const entry of this.#oldestFirst()) {
+      if (this.tombstoneBytes <= 0.75 * this.#limits.maxStateBytes) break
+      if (entry.kind === Kind.tombstone) this.#collect(entry, now)
+      yield
     }
-    for (const entry of oldest) this.#collect(entry, now)
+    this.#collection = undefined
+  }
+
+  /** The entries may change meanwhile. Those from before a resync are the oldest. */
+  *#oldestFirst(): Iterable<Entry> {
+    yield* this.unconfirmed()
+    for (let entry = this.after(0)(); entry !== undefined; entry = this.after(entry.version)()) yield entry
   }
 
   #collect(tombstone: Entry, now: number): void {

@@ -84,13 +84,17 @@ export class ValueHeap {
     if (number !== this.#current) this.#tidy(number)
   }
 
-  /** Numbers the rows again. `kept` has the former number of each; all other rows must be without a value. */
-  renumber(kept: Uint32Array): void {
-    this.#places.renumber(kept, 2)
-    for (let row = 0; row < kept.length; row++) {
-      const chunk = this.#chunks[this.#places.at(2 * row)]
-      if (chunk !== undefined) writeU32(chunk.bytes, this.#places.at(2 * row + 1), row)
-    }
+  /** See `RowOwner`. */
+  moveRow(from: number, to: number): void {
+    const chunk = this.#chunks[this.#places.at(2 * from)]
+    if (chunk === undefined) return
+    this.#places.copyRow(from, to, 2)
+    this.#places.set(2 * from, 0)
+    writeU32(chunk.bytes, this.#places.at(2 * to + 1), to)
+  }
+
+  truncateRows(count: number): void {
+    this.#places.truncate(2 * count)
   }
 
   /** For the `check` of the owner, which numbers the rows with `index`. */

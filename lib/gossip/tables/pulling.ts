@@ -1,5 +1,6 @@
 import { Reader, Writer } from '../wire/bytes.js'
 import type { Outbox } from '../spread/outbox.js'
+import { endsStep, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { beginStep, PartReceiver, PartSender, Step } from './steps.js'
 import type { TableStore } from './store.js'
@@ -34,6 +35,8 @@ interface Pull {
   /** Buckets that are left for a further round. */
   rest: Buckets | undefined
   activeAt: number
+  /** Whether its request is still being written, so that the source cannot answer. */
+  isListing?: boolean
 }
 
 /** What {@link Pulling} uses of its peer. */
@@ -99,6 +102,7 @@ export class Pulling {
   }
 
   tick(now: number): void {
+    if (this.#current?.isListing === true) this.#current.activeAt = now
     if (now < this.nextWake) return
     this.#current = undefined
     const waiting = [...this.#waiting]
@@ -123,7 +127,7 @@ export class Pulling {
   /** Handles an answer of a source. */
   receive(source: string, step: number, number: number, reader: Reader, now: number): void {
     const pull = this.#current
-    if (pull?.source !== source || pull.number !== number) return
+    if (pull?.source !== source || pull.number !== number || pull.isListing === true) return
     pull.activeAt = now
     if (step === Step.buckets) {
       const buckets = this.#parts.store.sums.compareBuckets(reader, pull.wish.isDeep)
@@ -155,22 +159,32 @@ export class Pulling {
 
   /** Sends the fingerprints of the entries in as many of these buckets as one request can take. */
   #request(pull: Pull, wanted: Buckets): void {
-    const { store, outbox } = this.#parts
+    const { store } = this.#parts
     let rows = 0
     for (const table of store.all()) rows += table.rowCount
     const [buckets, rest] = wanted.split(Math.max(1, Math.floor((thresholds.fingerprintsMax / rows) * bucketCount)))
     if (!rest.isEmpty) crossings.fingerprintsMax++
     pull.rest = rest.isEmpty ? undefined : rest
+    pull.isListing = true
+    store.slices.add(this.#sendHeld(pull, buckets))
+  }
+
+  *#sendHeld(pull: Pull, buckets: Buckets): Steps {
+    const { store, outbox } = this.#parts
     const writer = new Writer()
     writer.raw(buckets.bits)
     for (const table of store.all()) {
       for (const row of table.rows()) {
         const keyHash = table.keyHashAt(row)
-        if (!buckets.has(bucketOf(keyHash))) continue
-        writer.u32(keyHash >>> 0)
-        writer.u32(table.fingerprintAt(row) >>> 0)
+        if (buckets.has(bucketOf(keyHash))) {
+          writer.u32(keyHash >>> 0)
+          writer.u32(table.fingerprintAt(row) >>> 0)
+        }
+        if (endsStep(row)) yield
       }
     }
+    pull.isListing = false
+    if (this.#current !== pull) return
     const parts = new PartSender(outbox, pull.source, Step.held, pull.number)
     for (parts.begin(writer.give()); !parts.isIdle;) parts.send()
   }

@@ -294,5 +294,6 @@ export class Replication {
 
   close(): void {
     this.#store.merged = undefined
+    this.#pulling.clear()
   }
 }

@@ -1,6 +1,7 @@
 import { Writer, type Reader } from '../wire/bytes.js'
 import type { Outbox } from '../spread/outbox.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { Fingerprints } from './fingerprints.js'
 import { beginStep, partBytes, PartReceiver, PartSender, Step } from './steps.js'
 import type { TableStore } from './store.js'
 import { EntryWriter } from './stream.js'
@@ -52,8 +53,7 @@ export class Serving {
     if (request === undefined) return
     const at = request.skip(bucketCount / 8)
     const buckets = new Buckets(request.source.slice(at, request.at))
-    const held = new Map<number, number>()
-    while (request.left > 0) held.set(request.u32() | 0, request.u32() | 0)
+    const held = new Fingerprints(request, this.#store.hashSeed)
     repair.entries = new EntryWriter(this.#store, buckets, held)
     this.pump(peer, 0, now)
   }

@@ -93,6 +93,10 @@ export class TableStore {
     return this.#parts.authors.size === 0
   }
 
+  get hashSeed(): number {
+    return this.#config.hashSeed
+  }
+
   get stats(): TableStats {
     const [valueBytes, deleted, ended] = this.#parts.bytes
     return { valueBytes, limitBytes: this.#limitBytes, deletionBytes: deleted + ended, evicted: this.#evicted }

@@ -13,6 +13,7 @@ import { isShared } from '../state/entry.js'
 import { nameBytesMax } from '../identity.js'
 import { lifetimeMsMax } from '../wire/records.js'
 import { Author } from './authors.js'
+import type { Fingerprints } from './fingerprints.js'
 import { Flag, flagsOf, isRecord, proofBytesMax } from './record.js'
 import type { TableStore } from './store.js'
 import { bucketOf, type Buckets } from './sums.js'
@@ -21,7 +22,7 @@ import { State, type Table, type Write } from './table.js'
 const Item = { table: 1, author: 2, entry: 3, end: 4, done: 5 } as const
 
 /** Rows that one batch looks at, so that a search through a large table does not stall the process. */
-const rowsPerBatch = 50_000
+const rowsPerBatch = 16_000
 
 /** The sums of a peer. */
 export interface TableSums {
@@ -34,13 +35,12 @@ export class EntryWriter {
   isDone = false
   readonly #store: TableStore
   readonly #buckets: Buckets
-  /** The receiver's fingerprints, by the hash of the key. */
-  readonly #held: ReadonlyMap<number, number>
+  readonly #held: Pick<Fingerprints, 'has'>
   readonly #tables: IterableIterator<Table>
   #current: { readonly table: Table; readonly rows: IterableIterator<number>; isNamed: boolean } | undefined
   readonly #authors = new Map<Author, number>()
 
-  constructor(store: TableStore, buckets: Buckets, held: ReadonlyMap<number, number>) {
+  constructor(store: TableStore, buckets: Buckets, held: Pick<Fingerprints, 'has'>) {
     this.#store = store
     this.#buckets = buckets
     this.#held = held
@@ -58,7 +58,7 @@ export class EntryWriter {
       const { table } = this.#current
       const keyHash = table.keyHashAt(row)
       if (!this.#buckets.has(bucketOf(keyHash))) continue
-      if (this.#held.size > 0 && this.#held.get(keyHash) === table.fingerprintAt(row)) continue
+      if (this.#held.has(keyHash, table.fingerprintAt(row))) continue
       if (!this.#current.isNamed) {
         writer.u8(Item.table)
         writer.text(table.prefix)

@@ -4,10 +4,10 @@ import { assert, changed } from '../../common/pure/checks.js'
 import { Column } from '../state/columns.js'
 import { entryOverheadBytes } from '../config.js'
 import { Entry, Kind } from '../state/entry.js'
-import type { Expiry, Timer, TimerOwner } from '../state/expiry.js'
+import { moveTimer, type Expiry, type Timer, type TimerOwner } from '../state/expiry.js'
 import { hash32, sumBytes } from '../../common/pure/hash.js'
 import { endsStep, type Steps } from '../../common/pure/slices.js'
-import { KeyIndex } from '../state/key-index.js'
+import { KeyIndex, type RowOwner } from '../state/key-index.js'
 import { tailLengthBytes, ValueHeap, valueLength, valueOf } from '../state/value-heap.js'
 import type { Author, Authors } from './authors.js'
 import { endOf, Flag, flagsOf, hashOfStamp, stampOf } from './record.js'
@@ -68,7 +68,7 @@ const cell = { keyHash: 0, fingerprint: 1, kind: 2, count: 3 } as const
  * One shared table: a map or a counter. For each key it holds the winning write (`winner.ts`), whatever became of its
  * writer. Merging is the same for a write of this peer, from a log and from a repair, in any order.
  */
-export class Table implements TimerOwner {
+export class Table implements TimerOwner, RowOwner {
   /** What its keys begin with in a log: a NUL, a letter for its kind, its name, a NUL. */
   readonly prefix: string
   readonly prefixBytes: Uint8Array
@@ -105,7 +105,7 @@ export class Table implements TimerOwner {
     this.#holdsMarks = prefix[1] === 'B'
     this.#parts = parts
     this.#seed = hash32(prefix, 6) | 0
-    this.#index = new KeyIndex(parts.hashSeed)
+    this.#index = new KeyIndex(parts.hashSeed, this, parts.expiry.slices)
     this.#heap = new ValueHeap(parts.isSigned)
   }
 
@@ -350,23 +350,25 @@ export class Table implements TimerOwner {
   #remove(row: number): void {
     this.floor = Math.max(this.floor, this.stampAt(row))
     this.#release(row)
-    const kept = this.#index.delete(row)
-    if (kept !== undefined) this.#renumber(kept)
+    this.#index.delete(row)
     changed(this)
   }
 
-  #renumber(kept: Uint32Array): void {
-    this.#cells.renumber(kept, cell.count)
-    this.#deadlines.renumber(kept)
-    this.#heap.renumber(kept)
-    const timers = this.#timers
-    this.#timers = []
-    kept.forEach((former, row) => {
-      const timer = timers[former]
-      if (timer === undefined) return
-      timer.row = row
-      this.#timers[row] = timer
-    })
+  moveRow(from: number, to: number): void {
+    this.#cells.copyRow(from, to, cell.count)
+    if (this.#deadlines.at(from) !== 0) {
+      this.#deadlines.copyRow(from, to)
+      this.#deadlines.set(from, 0)
+    }
+    this.#heap.moveRow(from, to)
+    moveTimer(this.#timers, from, to)
+  }
+
+  truncateRows(count: number): void {
+    this.#cells.truncate(cell.count * count)
+    this.#deadlines.truncate(count)
+    this.#heap.truncateRows(count)
+    this.#timers = this.#timers.slice(0, count)
   }
 
   /** See `CheckedTable`. */

@@ -35,3 +35,12 @@ t.test('work that comes faster than a slice in each turn does not pile up', asyn
   }
   t.strictSame([done.length, done.indexOf('later'), slices.isIdle], [70, 20, true])
 })
+
+t.test('input from before a task does not enlarge its slices', async (t) => {
+  tune(t, true, { sliceSteps: 2 })
+  const [slices, done] = [new Slices(), [] as string[]]
+  slices.enlarge(100)
+  slices.add(counting(done, 'a', 20))
+  slices.run()
+  t.equal(done.length, 4)
+})

@@ -23,7 +23,8 @@ t.test('a column refuses the index of a row that was not found', async (t) => {
 t.test('a column keeps its type and grows again after it has freed memory', async (t) => {
   const column = new Column(Float64Array.of(0.5, 1, 2, 3, 4.5, 5))
   const cells = (): number[] => [0, 1, 2, 3, 4].map((index) => column.at(index))
-  column.renumber(Uint32Array.of(0, 2), 2)
+  column.copyRow(2, 1, 2)
+  column.truncate(4)
   t.strictSame(cells(), [0.5, 1, 4.5, 5, 0])
   column.truncate(1)
   column.set(2, 2.5)

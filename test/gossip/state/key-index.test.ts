@@ -1,11 +1,19 @@
+import assert from 'node:assert/strict'
+import fc from 'fast-check'
 import t from 'tap'
+import { Slices } from '../../../lib/common/pure/slices.js'
 import { keyBytesMax } from '../../../lib/gossip/config.js'
 import { KeyIndex } from '../../../lib/gossip/state/key-index.js'
+import { tune } from '../../fixtures/checks.js'
+import { holds } from '../../fixtures/holds.js'
 import { bytesOf } from '../fixtures/members.js'
+
+const indexOf = (seed: number, truncateRows = (): unknown => 0): KeyIndex =>
+  new KeyIndex(seed, { moveRow: () => {}, truncateRows }, new Slices())
 
 t.test('any string is a key of its own', async (t) => {
   const keys = ['', '\0', 'a', 'a\0', 'é', 'e\u0301', '€', '😀', '\ud83d', '\ude00', '\ufffd', 'x'.repeat(keyBytesMax)]
-  const index = new KeyIndex(7)
+  const index = indexOf(7)
   const rows = keys.map((key) => index.add(key))
   t.strictSame(rows, [...keys.keys()])
   t.strictSame(
@@ -19,7 +27,7 @@ t.test('any string is a key of its own', async (t) => {
 })
 
 t.test('a key above the limit is not found, and cannot be added', async (t) => {
-  const index = new KeyIndex(7)
+  const index = indexOf(7)
   const long = 'x'.repeat(keyBytesMax + 1)
   t.equal(index.find(long), -1)
   t.throws(() => index.add(long), RangeError)
@@ -27,20 +35,21 @@ t.test('a key above the limit is not found, and cannot be added', async (t) => {
 })
 
 t.test('keys with equal hashes stay apart', async (t) => {
-  const index = new KeyIndex(0)
+  const index = indexOf(0)
   // Hashes have 30 bits, so about 18 pairs of these collide.
   for (let i = 0; i < 200_000; i++) index.add(`key:${i}`)
   t.equal(index.size, 200_000)
 })
 
 t.test('a deleted key that is longer than all others together frees its memory', async (t) => {
-  const index = new KeyIndex(7)
+  const index = indexOf(7)
   for (let i = 0; i < 100; i++) index.add(String(i))
-  t.equal(index.delete(index.add('x'.repeat(10_000)))?.length, 100)
+  index.delete(index.add('x'.repeat(10_000)))
+  t.equal(index.rowCount, 100)
 })
 
 t.test('a key is the same from its bytes and from its string, in any script', async (t) => {
-  const index = new KeyIndex(7)
+  const index = indexOf(7)
   const addBytes = (key: string): number => index.addBytes(bytesOf(`<${key}>`), 1, 1 + bytesOf(key).length)
   for (const key of ['a', 'a键b']) index.add(key)
   t.equal(index.find('b'), -1)
@@ -69,8 +78,8 @@ t.test('an iteration continues like that of a Set while rows are deleted, added 
     })
   }
   const set = new Set<string>()
-  const index = new KeyIndex(7)
   let compactions = 0
+  const index = indexOf(7, () => compactions++)
   function* keys(): Iterable<string> {
     for (const row of index.rows()) yield index.keyAt(row)
   }
@@ -78,7 +87,7 @@ t.test('an iteration continues like that of a Set while rows are deleted, added 
     visit(
       keys(),
       (key) => index.add(key),
-      (key) => index.delete(index.find(key)) && compactions++,
+      (key) => index.delete(index.find(key)),
     ),
     visit(
       set,
@@ -90,7 +99,7 @@ t.test('an iteration continues like that of a Set while rows are deleted, added 
 })
 
 t.test('an iteration without later keys finds its place and its end after compactions', async (t) => {
-  const index = new KeyIndex(1)
+  const index = indexOf(1)
   const keys = Array.from({ length: 500 }, (_, i) => `key ${i}`)
   for (const key of keys) index.add(key)
   const seen: string[] = []
@@ -102,4 +111,54 @@ t.test('an iteration without later keys finds its place and its end after compac
     index.delete(index.add(`brief ${key}`))
   }
   t.strictSame(seen, keys)
+})
+
+t.test('between the slices of a compaction, keys, columns and iterations are those of a Set', async (t) => {
+  tune(t, true, { sliceSteps: 2, deletedBytesMin: 0 })
+  const step = fc.tuple(fc.constantFrom('add', 'add', 'delete', 'delete', 'slice', 'next', 'begin'), fc.nat(15))
+  let gaps = 0
+  holds(
+    fc.property(fc.array(step, { maxLength: 300, size: 'max' }), (steps) => {
+      const [set, slices, column] = [new Set<string>(), new Slices(), [] as string[]]
+      let moves = 0
+      const moveRow = (from: number, to: number): void => {
+        column[to] = column[from] as string
+        moves++
+      }
+      const index = new KeyIndex(7, { moveRow, truncateRows: (count) => (column.length = count) }, slices)
+      const iterations = [{ rows: index.rows(), keys: set.keys() }]
+      for (const [what, n] of steps) {
+        const key = `${n}${'x'.repeat(n)}`
+        moves = 0
+        if (what === 'add') {
+          column[index.add(key)] = key
+          set.add(key)
+        } else if (what === 'delete' && set.delete(key)) index.delete(index.find(key))
+        else if (what === 'slice') slices.run()
+        else if (what === 'begin') iterations.push({ rows: index.rows(), keys: set.keys() })
+        else if (what === 'next') {
+          const { rows, keys } = iterations.at(-1 - (n % iterations.length)) as (typeof iterations)[0]
+          assert.equal(column[rows.next().value as number], keys.next().value)
+        }
+        if (what === 'slice') assert.ok(moves <= 2)
+        if (moves > 0 && !slices.isIdle) gaps++
+        index.check()
+        assert.deepEqual(
+          Array.from(index.rows(), (row) => [index.keyAt(row), column[row], index.find(index.keyAt(row)) === row]),
+          Array.from(set, (held) => [held, held, true]),
+        )
+      }
+    }),
+  )
+  t.ok(gaps > 50, `${gaps} unfinished compactions`)
+})
+
+t.test('deleted rows stay bounded in a turn that never ends', async (t) => {
+  tune(t, true, { sliceSteps: 2 })
+  const index = indexOf(7)
+  for (let i = 0; i < 5_000; i++) {
+    index.add(String(i))
+    if (i >= 20) index.delete(index.find(String(i - 20)))
+  }
+  t.ok(index.rowCount <= 17 * 20, `${index.rowCount} rows`)
 })

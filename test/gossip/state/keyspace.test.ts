@@ -449,6 +449,7 @@ t.test('a resync', async (t) => {
       const writer = new Writer()
       owner.space.writeRecords(writer, 0, 3_000, true, start)
       other.space.readRecords(new Reader(writer.take()), 0, start)
+      other.expiry.slices.run()
       const { valueBytes } = other.space
       const { tombstoneBytes } = other.space.keyed
       t.ok(valueBytes <= 4 * maxStateBytes && tombstoneBytes <= maxStateBytes, `${valueBytes}, ${tombstoneBytes} bytes`)

@@ -1,0 +1,51 @@
+import type { Reader } from '../wire/bytes.js'
+import { mix } from './sums.js'
+
+/** Size of a pair: the hash of a key, and the fingerprint of its entry. */
+const pairBytes = 8
+
+/**
+ * The entries that the receiver of a repair holds, as a hash table with linear probing. Filling a Map with as many
+ * would hold up the process ten times as long.
+ */
+export class Fingerprints {
+  /** The two numbers of a pair in each slot. Both are 0 in a free slot, so that one pair is never held. */
+  readonly #cells: Int32Array
+  readonly #seed: number
+
+  /**
+   * Reads the pairs up to the end of a request. Throws `Malformed`.
+   *
+   * @param seed keeps senders from choosing pairs for the same slot; it changes no result
+   */
+  constructor(request: Reader, seed: number) {
+    let slots = 1
+    while (slots < 1 + (1.5 * request.left) / pairBytes) slots *= 2
+    this.#cells = new Int32Array(2 * slots)
+    this.#seed = seed
+    while (request.left > 0) {
+      const keyHash = request.u32() | 0
+      const fingerprint = request.u32() | 0
+      const at = this.#find(keyHash, fingerprint)
+      this.#cells[at] = keyHash
+      this.#cells[at + 1] = fingerprint
+    }
+  }
+
+  has(keyHash: number, fingerprint: number): boolean {
+    return !this.#isFree(this.#find(keyHash, fingerprint))
+  }
+
+  /** The first cell of a pair's slot, or of the free slot for it. */
+  #find(keyHash: number, fingerprint: number): number {
+    const cells = this.#cells
+    const mask = cells.length - 2
+    let at = mix(mix(keyHash ^ this.#seed) + fingerprint) & mask
+    while (!this.#isFree(at) && (cells[at] !== keyHash || cells[at + 1] !== fingerprint)) at = (at + 2) & mask
+    return at
+  }
+
+  #isFree(at: number): boolean {
+    return this.#cells[at] === 0 && this.#cells[at + 1] === 0
+  }
+}

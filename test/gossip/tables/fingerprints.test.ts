@@ -1,0 +1,22 @@
+import t from 'tap'
+import { Fingerprints } from '../../../lib/gossip/tables/fingerprints.js'
+import { Malformed, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
+
+function fingerprintsOf(pairs: readonly (readonly number[])[]): Fingerprints {
+  const writer = new Writer()
+  for (const number of pairs.flat()) writer.u32(number >>> 0)
+  return new Fingerprints(new Reader(writer.take()), 7)
+}
+
+t.test('holds the listed pairs and no others, also of keys with one hash', async (t) => {
+  for (const count of [0, 1, 2, 5, 1_000]) {
+    const pairs = Array.from({ length: count }, (_, i) => [-(i >> 1), i + 1] as const)
+    const held = fingerprintsOf(pairs)
+    const isRight = pairs.every(([hash, print]) => held.has(hash | 0, print) && !held.has(hash | 0, -print))
+    t.ok(isRight && !held.has(1, 1) && !held.has(0, 0), `${count} pairs`)
+  }
+})
+
+t.test('a list that ends within a pair is malformed', async (t) => {
+  t.throws(() => fingerprintsOf([[1, 2], [3]]), Malformed)
+})
