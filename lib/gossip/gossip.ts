@@ -450,7 +450,7 @@ export class Gossip {
    */
   set(key: string, value: BorrowedBytes, ttlMs: number | undefined, now: number): boolean {
     checkSizes(this.config, key, value)
-    checkRoom(this.config, this.#own, key, value, this.#hasEarlierRelease)
+    this.#checkRoom(now, () => checkRoom(this.config, this.#own, key, value, this.#hasEarlierRelease))
     if (!isLibrarys(key)) this.#checkSending(key, value, now)
     this.#write(Kind.set, key, value, ttlMs === undefined ? Infinity : now + Math.max(0, ttlMs), now)
     return this.#backpressure.hasRoom(this.#running)
@@ -463,7 +463,8 @@ export class Gossip {
   share(table: Table, key: string, record: BorrowedBytes, ttlMs: number | undefined, now: number): boolean {
     const stored = table.prefix + key
     checkSizes(this.config, stored, record)
-    if ((flagsOf(record) & Flag.deleted) === 0) this.tables.checkRoom(table, key, record.length)
+    if ((flagsOf(record) & Flag.deleted) === 0)
+      this.#checkRoom(now, () => this.tables.checkRoom(table, key, record.length))
     this.#checkSending(stored, record, now)
     const entry = this.#write(Kind.set, stored, record, ttlMs === undefined ? Infinity : now + ttlMs, now)
     this.#records.mergeOwn(entry, now)
@@ -531,6 +532,19 @@ export class Gossip {
     if (this.#leaving !== undefined) return
     this.#write(kind, '', encodeSubject(member, beat), now + membershipEntryMs, now)
     if (kind === Kind.dead) this.#running?.broadcast.avoidRelays()
+  }
+
+  /** Runs a check that throws for lack of room. Expired entries count until their slice, so that comes early. */
+  #checkRoom(now: number, check: () => void): void {
+    while (this.#running !== undefined && this.#expiry.nextDue <= now) {
+      try {
+        return check()
+      } catch {
+        this.#now = now
+        this.#expiry.run(now)
+      }
+    }
+    check()
   }
 
   readonly #hasEarlierRelease = (): boolean => this.#running?.mesh.allUnderstand('omissions') === false

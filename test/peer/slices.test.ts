@@ -146,3 +146,15 @@ t.test('tombstones beyond their budget are collected in slices', async (t) => {
   // Each key has taken two versions.
   t.ok(collected() > 120 && largest() < 60, `${largest()} of ${collected()} versions in a turn`)
 })
+
+t.test('entries that have expired leave their room to new ones, also before their slice', async (t) => {
+  const { sim, writer } = await cluster(t, { maxStateBytes: 65_536, maxSharedBytes: 65_536 })
+  const fill = (prefix: string, expiresAt?: number): void => {
+    for (const to of [writer, writer.map('m')]) for (const key of keys) to.set(prefix + key, 'x'.repeat(400), expiresAt)
+  }
+  fill('old', sim.now() + 1_000)
+  t.throws(() => writer.set('large', 'x'.repeat(20_000)), { code: 'ERR_TOO_LARGE' })
+  writer.once('key:expired', () => fill('new'))
+  await sim.run(2_000)
+  t.strictSame([writer.keys().length, writer.map('m').size], [100, 100])
+})
