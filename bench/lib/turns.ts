@@ -52,7 +52,7 @@ export class Turns {
   }
 }
 
-/** Reads the CPU time of this thread. Without /proc it is that of the process, which includes the compiler's threads. */
+/** Reads the CPU time of this thread. Without /proc it is that of the process, with the compiler's threads. */
 function threadClock(): () => number {
   if (process.platform !== 'linux') return cpuMs
   const file = openSync('/proc/thread-self/schedstat', 'r')

@@ -2,7 +2,7 @@ import { assert, changed } from '../../common/pure/checks.js'
 import { Slices } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
-/** Width of a bucket: entries expire up to this much late, or later if they are many. Reads check the exact deadline. */
+/** Width of a bucket: entries expire up to this much late, later if they are many. Reads check the exact deadline. */
 const bucketMs = 16
 
 /** The deadline of an entry. */

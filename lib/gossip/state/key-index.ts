@@ -13,7 +13,7 @@ const rowBytes = 32
 /** In place of the hash of a deleted row. No key has this hash. */
 const deleted = 0
 
-/** With this share of deleted memory a compaction cannot wait for slices: a program can delete without end in a turn. */
+/** With this share of deleted memory a compaction cannot wait for slices: a turn can delete without end. */
 const urgentShare = 15 / 16
 
 /** Has columns by the rows of an index, and follows its compactions. */

@@ -1,3 +1,4 @@
+import { Column } from '../state/columns.js'
 import type { Reader } from '../wire/bytes.js'
 import { mix } from './sums.js'
 
@@ -6,11 +7,12 @@ const pairBytes = 8
 
 /**
  * The entries that the receiver of a repair holds, as a hash table with linear probing. Filling a Map with as many
- * would hold up the process ten times as long.
+ * would hold up the process.
  */
 export class Fingerprints {
   /** The two numbers of a pair in each slot. Both are 0 in a free slot, so that one pair is never held. */
-  readonly #cells: Int32Array
+  readonly #cells: Column
+  readonly #mask: number
   readonly #seed: number
 
   /**
@@ -21,14 +23,15 @@ export class Fingerprints {
   constructor(request: Reader, seed: number) {
     let slots = 1
     while (slots < 1 + (1.5 * request.left) / pairBytes) slots *= 2
-    this.#cells = new Int32Array(2 * slots)
+    this.#cells = new Column(new Uint32Array(2 * slots))
+    this.#mask = 2 * slots - 2
     this.#seed = seed
     while (request.left > 0) {
       const keyHash = request.u32() | 0
       const fingerprint = request.u32() | 0
       const at = this.#find(keyHash, fingerprint)
-      this.#cells[at] = keyHash
-      this.#cells[at + 1] = fingerprint
+      this.#cells.set(at, keyHash)
+      this.#cells.set(at + 1, fingerprint)
     }
   }
 
@@ -39,13 +42,14 @@ export class Fingerprints {
   /** The first cell of a pair's slot, or of the free slot for it. */
   #find(keyHash: number, fingerprint: number): number {
     const cells = this.#cells
-    const mask = cells.length - 2
-    let at = mix(mix(keyHash ^ this.#seed) + fingerprint) & mask
-    while (!this.#isFree(at) && (cells[at] !== keyHash || cells[at + 1] !== fingerprint)) at = (at + 2) & mask
+    let at = mix(mix(keyHash ^ this.#seed) + fingerprint) & this.#mask
+    while (!this.#isFree(at) && ((cells.at(at) | 0) !== keyHash || (cells.at(at + 1) | 0) !== fingerprint)) {
+      at = (at + 2) & this.#mask
+    }
     return at
   }
 
   #isFree(at: number): boolean {
-    return this.#cells[at] === 0 && this.#cells[at + 1] === 0
+    return this.#cells.at(at) === 0 && this.#cells.at(at + 1) === 0
   }
 }
