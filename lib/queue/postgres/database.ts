@@ -106,13 +106,12 @@ export class Database {
     let client: PoolClient | undefined
     let isOver = false
     const run = async (): Promise<[T] | undefined> => {
-      const connected = await this.#pool.connect()
+      const connected = await this.#connect()
       if (isOver) {
-        connected.release()
+        connected.off('error', ignore).release()
         return undefined
       }
-      // a connection that breaks emits an error besides rejecting its statement
-      client = connected.on('error', ignore)
+      client = connected
       return [await act(client)]
     }
     try {
@@ -126,6 +125,13 @@ export class Database {
     } finally {
       isOver = true
     }
+  }
+
+  /** A lent connection that breaks emits an error, perhaps before a promise could resolve. */
+  #connect(): Promise<PoolClient> {
+    return new Promise((resolve, reject) => {
+      this.#pool.connect((error, client) => (client ? resolve(client.on('error', ignore)) : reject(error)))
+    })
   }
 }
 

@@ -108,6 +108,24 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.equal(await heir.engine.outcome('parked'), undefined, 'only the present holder buries a job')
   })
 
+  t.test('the jobs of a process whose lease has ended are doubtful, and cost an attempt', async (t) => {
+    const schema = newSchema()
+    const [silent, heir] = await schema.pair(t)
+    const { process } = silent.engine.notices
+    const evict = () => schema.sql('select @.evict($1, null)', [{ process, why: 'expired' }])
+    await silent.engine.add(job('a'))
+    await first(await receiving(silent.engine))
+    silent.cut()
+    t.strictSame(await evict(), [], 'its lease was renewed meanwhile')
+    await schema.sql('update @.processes set expires = 0 where id = $1', [process])
+    await evict()
+    const delivery = await first(await receiving(heir.engine))
+    t.match(delivery, { attempt: 2, isDoubtful: true })
+    t.equal(await heir.engine.isCurrent(delivery), true)
+    await heir.engine.control.cancel('a', failure)
+    t.equal(await heir.engine.isCurrent(delivery), false)
+  })
+
   t.test('a lock passes on at the end of the lease, and its holder learns of it', async (t) => {
     const schema = newSchema()
     const [holder, heir] = await schema.pair(t)
@@ -183,7 +201,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
 
   t.test('jobs, outcomes and blobs arrive that exceed the bytes of a statement', async (t) => {
     const { engine } = await newSchema().open(t)
-    const bytes = Buffer.alloc(4_300_000, 'abc')
+    const bytes = Buffer.alloc(1_100_000, 'abc')
     await Promise.all(['a', 'b'].map((token) => engine.add(job(token, { bytes }))))
     const received = await receiving(engine)
     await until(() => received.length === 2)

@@ -10,8 +10,8 @@
 export const leaseMs = 10_000
 /** Most rows that one part of a statement handles. */
 export const rowsMax = 1_000
-/** A statement returns no further jobs, outcomes or values after this many bytes. */
-export const bytesMax = 4 << 20
+/** A statement returns no further jobs, outcomes or values after this many bytes, so a slow link is in time. */
+export const bytesMax = 1 << 20
 
 /**
  * A queue is empty one minute and has a million jobs the next, so statistics mislead the planner. These settings leave
