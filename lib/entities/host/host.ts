@@ -1,5 +1,4 @@
 import { sleep, within } from '../../common/async/wait.js'
-import { Deadlines } from '../../common/time/deadlines.js'
 import { warnOnce } from '../../common/warnings.js'
 import type { EngineValues } from '../../queue/engine.js'
 import type { Caller } from '../../work/client/caller.js'
@@ -18,9 +17,10 @@ import { MemoryStore } from '../store/memory-store.js'
 import type { Store, StoreEvents } from '../store/store.js'
 import { type Request, servicesOf } from '../wire.js'
 import { HostClock } from './host-clock.js'
+import { Idlers } from './idlers.js'
 import { Keeper } from './keeper.js'
 import { Pacer } from './pacer.js'
-import type { HostParts, Idler } from './parts.js'
+import type { HostParts } from './parts.js'
 import { Requests } from './requests.js'
 import { Shards } from './shards.js'
 
@@ -69,7 +69,7 @@ export class EntityHost {
     const { maxPayloadBytes, maxHeldBytes, stacks } = work.settings
     const type = definition.name
     const pacer = new Pacer(clock)
-    const idlers = new Deadlines<Idler>(clock, (idler) => pacer.add(() => idler.closeIfIdle()))
+    const idlers = new Idlers(clock, pacer, definition.idleMs)
     const counts = { open: 0, waiting: 0, waitingBytes: 0, listeners: 0 }
     const host = { clock, definition, settings, maxPayloadBytes, maxHeldBytes, stacks, counts, idlers, pacer, report }
     const events = this.#storeEvents()

@@ -2,7 +2,6 @@ import { isThenable } from '../../common/arguments.js'
 import { deferred, type Deferred, sleep } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
-import type { Timed } from '../../common/time/deadlines.js'
 import { outsideHandler, runHandler } from '../../work/server/handler.js'
 import type { Act } from '../definition.js'
 import { pauseMs } from '../pause.js'
@@ -11,9 +10,10 @@ import { Turn } from '../turn.js'
 import type { CloseReason } from '../types.js'
 import { Answer, labelOf, moved, refused, type Reply } from '../wire.js'
 import { Cell } from './cell.js'
+import type { Idler } from './idlers.js'
 import { Line } from './line.js'
 import { type EntityOwner, OpenEntity } from './open-entity.js'
-import { graceMsDefault, type Home, type Idler } from './parts.js'
+import { graceMsDefault, type Home } from './parts.js'
 import { errorReply, noResult, type Outcome, resultReply } from './replies.js'
 
 /** A call of a method. */
@@ -29,9 +29,7 @@ export interface Invocation {
 
 /** One entity from its opening to its closing. It runs one turn at a time. */
 export class Instance implements Idler, EntityOwner {
-  dueAt = Infinity
-  previousTimed: Timed | undefined
-  nextTimed: Timed | undefined
+  idleGroup: Idler['idleGroup']
   running: Turn | undefined
   readonly #home: Home
   readonly #key: string
@@ -144,10 +142,7 @@ export class Instance implements Idler, EntityOwner {
   }
 
   #watchIdle(): void {
-    const { idlers, definition } = this.#home.host
-    if (this.nextTimed !== undefined || this.isKept) return
-    this.dueAt = this.#usedAt + definition.idleMs
-    idlers.add(this)
+    if (!this.isKept) this.#home.host.idlers.watch(this, this.#usedAt)
   }
 
   // ---- opening and closing

@@ -1,21 +1,34 @@
 import type { Clock } from '../../common/time/clock.js'
 
-const tasksPerTurn = 200
+const stepsPerTurn = 200
 
-/** Spreads many small tasks over turns of the event loop, in order. */
+/** Spreads many small steps over turns of the event loop, in order. */
 export class Pacer {
   readonly #clock: Clock
-  #tasks: (() => void)[] = []
+  /** Each does one step, and returns whether it has more. */
+  #tasks: (() => boolean)[] = []
   /** The oldest tasks, in reverse order. */
-  #next: (() => void)[] = []
+  #next: (() => boolean)[] = []
   #isScheduled = false
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  add(task: () => void): void {
-    this.#tasks.push(task)
+  add(step: () => void): void {
+    this.#tasks.push(() => {
+      step()
+      return false
+    })
+    this.#schedule()
+  }
+
+  addEach<T>(items: Iterator<T>, step: (item: T) => void): void {
+    this.#tasks.push(() => {
+      const next = items.next()
+      if (next.done !== true) step(next.value)
+      return next.done !== true
+    })
     this.#schedule()
   }
 
@@ -25,7 +38,7 @@ export class Pacer {
     this.#clock.soon(() => {
       this.#isScheduled = false
       if (this.#next.length === 0) [this.#next, this.#tasks] = [this.#tasks.reverse(), []]
-      for (let i = 0; i < tasksPerTurn; i++) this.#next.pop()?.()
+      for (let i = 0; i < stepsPerTurn; i++) if (this.#next.at(-1)?.() === false) this.#next.pop()
       this.#schedule()
     })
   }

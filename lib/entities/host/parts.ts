@@ -1,17 +1,12 @@
 import type { Clock } from '../../common/time/clock.js'
-import type { Deadlines, Timed } from '../../common/time/deadlines.js'
 import type { Definition } from '../definition.js'
 import type { EntitiesSettings } from '../options.js'
 import type { Ownership } from '../store/store.js'
+import type { Idlers } from './idlers.js'
 import type { Pacer } from './pacer.js'
 
 /** How long a method may go on after its abort, and how long a move or a hook may take. */
 export const graceMsDefault = 30_000
-
-/** An entity that closes when it has been idle. */
-export interface Idler extends Timed {
-  closeIfIdle(): void
-}
 
 /** What all entities of one host share. */
 export interface HostParts {
@@ -23,7 +18,7 @@ export interface HostParts {
   /** Whether callers receive the stacks of errors. */
   readonly stacks: boolean
   readonly counts: { open: number; waiting: number; waitingBytes: number; listeners: number }
-  readonly idlers: Deadlines<Idler>
+  readonly idlers: Idlers
   readonly pacer: Pacer
   /** Receives errors of hooks that no caller gets. */
   readonly report: (thrown: unknown) => void

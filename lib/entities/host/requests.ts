@@ -50,7 +50,9 @@ export class Requests {
     }
   }
 
-  #call([, token, key, method, chain, ...args]: CallRequest, call: Call): Outcome | Promise<Outcome> {
+  #call(request: CallRequest, call: Call): Outcome | Promise<Outcome> {
+    // by index, as a pattern for arrays would run an iterator for each call
+    const { 1: token, 2: key, 3: method, 4: chain } = request
     const shard = this.#shards.get(shardOf(key))
     if (shard?.ownership.token !== token) return moved
     const { methods, name } = this.#host.definition
@@ -60,7 +62,7 @@ export class Requests {
     }
     const handler = currentHandler() as IncomingCall
     const turn = new Turn(chain, handler.dueAt, call)
-    const outcome = shard.call(key, { turn, act, args, bytes: handler.inputBytes })
+    const outcome = shard.call(key, { turn, act, args: request.slice(5), bytes: handler.inputBytes })
     if (outcome instanceof Promise) (handler.nestedCalls ??= new Set()).add(turn)
     return outcome
   }

@@ -144,6 +144,6 @@ export class Shard implements Home {
   }
 
   #forEach(act: (instance: Instance) => void): void {
-    for (const instance of this.#instances.values()) this.host.pacer.add(() => act(instance))
+    this.host.pacer.addEach(this.#instances.values(), act)
   }
 }
