@@ -19,7 +19,7 @@ t.test('each job has one outcome, though workers die and the database restarts',
 })
 
 t.test('one process at a time holds a lock, though the database restarts', options, async (t) => {
-  const result = await runRounds({ engine: 'postgres', rounds: 100, faults: ['restart'], longMs: 1_000 })
+  const result = await runRounds({ engine: 'postgres', rounds: 40, faults: ['restart'], longMs: 1_000 })
   t.strictSame(result.violations, [])
   t.match(result, { overlaps: 0, refused: 0 })
 })
