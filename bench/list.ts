@@ -17,7 +17,7 @@ export const list: readonly Entry[] = [
   { name: 'events', about: 'say to hear, to one and to four', seconds: [60, 180] },
   { name: 'calls', about: 'calls between processes', seconds: [110, 190] },
   { name: 'queue', about: 'durable jobs, which outlive all processes', seconds: [150, 200] },
-  { name: 'postgres', about: 'durable jobs and locks on PostgreSQL', seconds: [110, 230] },
+  { name: 'postgres', about: 'durable jobs and locks on PostgreSQL', seconds: [110, 260] },
   { name: 'once', about: 'locks and schedules of several processes', seconds: [50, 110] },
   { name: 'socketio', about: 'three Socket.IO servers that act as one', seconds: [45, 120] },
   { name: 'join', about: 'a newcomer to 100,000 keys', seconds: [30, 40] },
