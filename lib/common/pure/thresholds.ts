@@ -83,8 +83,8 @@ export const thresholds = {
 
   /** How long a log keeps a record, so that it can repair a lost broadcast. */
   recordsKeptMs: 1_500,
-  /** About the most fingerprints in one request for entries. */
-  fingerprintsMax: 250_000,
+  /** About the most fingerprints in one request for entries. The source reads them in one turn. */
+  fingerprintsMax: 100_000,
   /** Most entries that are examined in one tick for release 1.1.0, so that none stalls the process. */
   copiedMax: 2_000,
 
