@@ -5,7 +5,7 @@
  */
 export { defineEntity } from './definition.js'
 export { Entities } from './entities.js'
-export type { EntityStats } from '../work/wire/switchboard.js'
+export type { EntityStats } from '../work/routing/entity-stats.js'
 export type {
   CloseReason,
   EntitiesOptions,

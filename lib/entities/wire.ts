@@ -1,5 +1,6 @@
 /** The messages between the peers of one type of entities. They are inputs and results of ordinary calls. */
 import type { ErrorCode } from '../common/errors.js'
+import { entityServicePrefix } from '../work/routing/entity-stats.js'
 import type { ErrorRecord } from '../work/wire/error-record.js'
 
 /**
@@ -7,7 +8,7 @@ import type { ErrorRecord } from '../work/wire/error-record.js'
  * it hands them over.
  */
 export function servicesOf(type: string): { readonly calls: string; readonly hosts: string } {
-  return { calls: `\0entity ${type}`, hosts: `\0entity-host ${type}` }
+  return { calls: entityServicePrefix + type, hosts: `\0entity-host ${type}` }
 }
 
 export const Ask = { call: 0, locate: 1, listen: 2, isFree: 3, transfer: 4 } as const

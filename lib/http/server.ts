@@ -7,6 +7,7 @@ import { peerFamilies } from '../metrics/peer.js'
 import { problemFamilies } from '../metrics/problems.js'
 import { sharedFamilies } from '../metrics/shared.js'
 import { Shared } from '../maps/shared.js'
+import { entityFamilies } from '../metrics/entities.js'
 import { queueFamilies } from '../metrics/queue.js'
 import { workFamilies } from '../metrics/work.js'
 import type { HTTPService } from '../peer/serving/http.js'
@@ -139,7 +140,11 @@ function measure(port: PeerPort, queue: QueuePoller): () => void {
   board()?.measure()
   const loop = new EventLoopMonitor()
   loop.start()
-  const work = [...workFamilies(board), ...queueFamilies(() => queue.query())]
+  const work = [
+    ...workFamilies(board),
+    ...entityFamilies(() => board()?.entities),
+    ...queueFamilies(() => queue.query()),
+  ]
   const shared = sharedFamilies(port.owned(Shared) as Shared)
   const own = [...peerFamilies(port.counters), ...problemFamilies(port.problems)]
   const off = familiesOf(port).add([...own, ...shared, ...work, ...loop.families])

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import type { BrowserContextOptions, Page } from 'playwright-core'
 import t, { type Test } from 'tap'
+import { defineEntity, Entities } from '../../lib/entities/index.js'
 import { sampleFields, type LiveMessage } from '../../lib/http/live/protocol.js'
 import type { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue, type DispatcherOptions } from '../../lib/work/index.js'
@@ -246,6 +247,33 @@ t.test('the state view shows maps, presence lists and counters, and sets keys of
   await page.getByRole('button', { name: 'served' }).click()
   a.counter('served').add(1)
   await shows(page, 'aside.value pre', '8')
+  t.strictSame(found, [])
+})
+
+t.test('the work view and the metrics show entities by type and peer', async (t) => {
+  const a = await served(t)
+  const b = await served(t, {}, [a.name])
+  const { page, found } = await open(t, a)
+  await shows(page, '.peers .row', b.name)
+  await page.keyboard.press('4')
+  await shows(page, '.work', 'No services.')
+  t.equal(await page.locator('.entities').count(), 0, 'the panel is absent while no peer hosts any')
+  const Room = defineEntity('room', { methods: { enter: () => true } })
+  const hosts = [a, b].map((peer) => new Entities(new Dispatcher(peer), Room))
+  await shows(page, '.entities .row', /room ×2/)
+  for (let i = 0; i < 40; i++) await hosts[0]!.get(`room ${i}`).enter()
+  await hosts[0]!.listen('room 1').ready
+  await shows(page, '.entities .row', /room ×24001\d+$/)
+  for (const [i, peer] of [a, b].entries()) {
+    const { open: count } = hosts[i]!.stats
+    await shows(page, `.entities .row:has-text("${peer.name}") .c-open`, new RegExp(`^${count}$`))
+    t.match((await ask(peer, '/metrics')).text, `telepathine_entities_open{type="room"} ${count}\n`)
+  }
+  t.strictSame(await flaws(page), [])
+  await page.getByRole('button', { name: 'room' }).click()
+  await page.locator('.entities .inset').first().waitFor({ state: 'detached' })
+  for (const host of hosts) await host.stop()
+  await page.locator('.entities').waitFor({ state: 'detached' })
   t.strictSame(found, [])
 })
 

@@ -4,6 +4,7 @@ import { register as globalRegistry } from 'prom-client'
 import t from 'tap'
 import { appFamilies } from '../../lib/apps/metrics.js'
 import { Distribution } from '../../lib/common/pure/distribution.js'
+import { entityFamilies } from '../../lib/metrics/entities.js'
 import { expose } from '../../lib/metrics/exposition.js'
 import { counter, Families, histogram, type Family } from '../../lib/metrics/families.js'
 import { EventLoopMonitor } from '../../lib/metrics/event-loop.js'
@@ -25,7 +26,11 @@ function everything(peer: object): Family[] {
   const port = portOf(peer)
   port.owned(Switchboard)?.measure()
   const apps = appFamilies(new Map([['a/b', 'running']]), new Map([['a/b', 2]]))
-  const work = [...workFamilies(() => port.owned(Switchboard)), ...queueFamilies(() => undefined)]
+  const work = [
+    ...workFamilies(() => port.owned(Switchboard)),
+    ...entityFamilies(() => undefined),
+    ...queueFamilies(() => undefined),
+  ]
   const shared = sharedFamilies(port.owned(Shared) as Shared)
   const own = [...peerFamilies(port.counters), ...problemFamilies(port.problems)]
   return [...own, ...shared, ...work, ...apps, ...new EventLoopMonitor().families]

@@ -5,7 +5,8 @@ import { byName, count, plural, rate, some, took } from '../data/format.js'
 import { useFeed, useShared } from '../data/hooks.js'
 import { List, type Column } from '../parts/list.js'
 import { pathOf, request, valueOf } from '../data/request.js'
-import { Panel, Text } from '../parts/text.js'
+import { Branch, Panel, Text } from '../parts/text.js'
+import { EntityPanel } from './entities.js'
 
 /** Prefix of the services of worker apps. */
 const appPrefix = 'apps/'
@@ -20,9 +21,9 @@ interface Line {
   readonly apps: readonly AppRow[]
 }
 
-/** The view `work`: services and worker apps with their figures. */
+/** The view `work`: services, worker apps and entities with their figures. */
 export function Work() {
-  const { mirror } = useFeed('workers', 'apps', 'status')
+  const { mirror } = useFeed('workers', 'apps', 'entities', 'status')
   const [open, setOpen] = useState<ReadonlySet<string>>(new Set())
   const [chosen, setChosen] = useState<string>()
   const services = servicesOf([...mirror.workers.values()], [...mirror.apps.values()])
@@ -36,7 +37,7 @@ export function Work() {
   const columns = columnsFor(isOpen, toggle)
   const app = lines.find(({ id }) => id === chosen)?.service ?? ''
   return (
-    <main class="single">
+    <main class="single stacked">
       <Panel title="Work" note={plural(services.length, 'service')}>
         <List
           label="List of services"
@@ -53,6 +54,7 @@ export function Work() {
           Workers report at least every five seconds while they receive calls. A dash means that there is no report.
         </p>
       </Panel>
+      {mirror.entities.size > 0 && <EntityPanel rows={[...mirror.entities.values()]} />}
     </main>
   )
 }
@@ -96,12 +98,7 @@ function columnsFor(isOpen: (service: string) => boolean, toggle: (service: stri
           </span>
         ) : (
           <>
-            <button type="button" class="plain" aria-expanded={isOpen(service)} onClick={() => toggle(service)}>
-              <span aria-hidden="true" class="twist">
-                {isOpen(service) ? '▾' : '▸'}
-              </span>{' '}
-              <Text of={service} className="mono" />
-            </button>
+            <Branch name={service} isOpen={isOpen(service)} onToggle={() => toggle(service)} />
             <span class="faint"> {workers.length > 0 || apps.length === 0 ? `×${workers.length}` : ''}</span>
           </>
         ),

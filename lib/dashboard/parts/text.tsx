@@ -58,3 +58,16 @@ export function Panel(props: {
     </section>
   )
 }
+
+/** The name of a row that opens to show further rows. */
+export function Branch(props: { readonly name: string; readonly isOpen: boolean; readonly onToggle: () => void }) {
+  const { name, isOpen, onToggle } = props
+  return (
+    <button type="button" class="plain" aria-expanded={isOpen} onClick={onToggle}>
+      <span aria-hidden="true" class="twist">
+        {isOpen ? '▾' : '▸'}
+      </span>{' '}
+      <Text of={name} className="mono" />
+    </button>
+  )
+}

@@ -15,6 +15,7 @@ export class Mirror {
   readonly refusals: Map<string, Tables['refusals']> = new Map()
   readonly shared: Map<string, Tables['shared']> = new Map()
   readonly problems: Map<string, Tables['problems']> = new Map()
+  readonly entities: Map<string, Tables['entities']> = new Map()
   /** Null if the peer has no queue. */
   queue: QueueState | null = null
   /** The oldest first. At most `samplesMax`. */
@@ -50,6 +51,7 @@ export const tableNames = [
   'refusals',
   'shared',
   'problems',
+  'entities',
 ] as const satisfies TableName[]
 
 function patch<Row extends { readonly key: string }>(rows: Map<string, Row>, { set = [], gone = [] }: TablePatch<Row>) {

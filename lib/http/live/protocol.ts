@@ -128,11 +128,14 @@ export interface LiveSnapshot {
   /** When the message was sent, by the peer's clock. Unix ms, like all times here. */
   readonly at: number
   readonly self: SelfInfo
-  /** Peers of earlier releases do not send `refusals`, `shared` and `problems`. */
-  readonly tables: { readonly [T in Exclude<TableName, 'refusals' | 'shared' | 'problems'>]: readonly Tables[T][] } & {
+  /** Peers of earlier releases do not send `refusals`, `shared`, `problems` and `entities`. */
+  readonly tables: {
+    readonly [T in Exclude<TableName, 'refusals' | 'shared' | 'problems' | 'entities'>]: readonly Tables[T][]
+  } & {
     readonly refusals?: readonly RefusalRow[]
     readonly shared?: readonly SharedRow[]
     readonly problems?: readonly ProblemRow[]
+    readonly entities?: readonly EntityRow[]
   }
   readonly queue: QueueState | null
   /** The samples of the last minutes, the oldest first. */
@@ -164,6 +167,7 @@ export interface Tables {
   readonly refusals: RefusalRow
   readonly shared: SharedRow
   readonly problems: ProblemRow
+  readonly entities: EntityRow
 }
 
 /** The name of a table. */
@@ -267,6 +271,21 @@ export interface WorkerRow {
   readonly p50: number | null
   /** 99th percentile of the duration, in ms. */
   readonly p99: number | null
+}
+
+/** A type of entities at one of its hosts. The counts are null if that peer has not reported them. */
+export interface EntityRow {
+  readonly key: string
+  readonly type: string
+  readonly peer: string
+  /** Open entities. */
+  readonly open: number | null
+  /** Calls that wait for their entity. */
+  readonly waiting: number | null
+  /** Listeners, from any peer, to these entities. */
+  readonly listeners: number | null
+  /** Shards that the peer owns, of 1,024. */
+  readonly shards: number | null
 }
 
 /** A worker app at a peer. */

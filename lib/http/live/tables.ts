@@ -7,6 +7,7 @@ import { KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
 import type {
   AppRow,
+  EntityRow,
   LiveDelta,
   LiveSnapshot,
   PeerRow,
@@ -32,6 +33,8 @@ const sharedMax = 500
 /** Most rows of the table `problems`: all peers of a large cluster can have the same one. */
 const problemsMax = 200
 
+const unreported = { open: null, waiting: null, listeners: null, shards: null }
+
 /** What {@link LiveTables} reads. */
 export interface LiveTablesParts {
   readonly port: PeerPort
@@ -52,6 +55,7 @@ export class LiveTables {
   readonly #owners: KeyOwners
   readonly #shared = new Table<SharedRow>()
   readonly #problems = new Table<ProblemRow>()
+  readonly #entities = new Table<EntityRow>()
 
   constructor(parts: LiveTablesParts) {
     this.#parts = parts
@@ -70,6 +74,7 @@ export class LiveTables {
       refusals: this.#refusals.rows,
       shared: this.#shared.rows,
       problems: this.#problems.rows,
+      entities: this.#entities.rows,
     }
   }
 
@@ -85,6 +90,7 @@ export class LiveTables {
     const problems = this.#problems.update(problemRows(members))
     const rumours = this.#rumours.update(this.#rumourRows())
     const workers = this.#workers.update(this.#workerRows())
+    const entities = this.#entities.update(this.#entityRows())
     const apps = this.#apps.update(this.#appRows())
     const queues = this.#queues.update(this.#parts.queue.rows)
     const refusing = this.#parts.port.state.refusals.standing
@@ -99,6 +105,7 @@ export class LiveTables {
       ...(refusals && { refusals }),
       ...(shared && { shared }),
       ...(problems && { problems }),
+      ...(entities && { entities }),
     }
   }
 
@@ -160,6 +167,17 @@ export class LiveTables {
       refused: stats?.refused ?? null,
       p50: stats?.p50 ?? null,
       p99: stats?.p99 ?? null,
+    }))
+  }
+
+  #entityRows(): EntityRow[] {
+    const { port } = this.#parts
+    const board = port.owned(Switchboard)
+    return (board?.roster.entityHosts() ?? []).map(({ type, peer, stats }) => ({
+      key: `${peer} ${type}`,
+      type,
+      peer,
+      ...((peer === port.name ? board?.entities.get(type)?.() : stats) ?? unreported),
     }))
   }
 

@@ -1,6 +1,7 @@
 /** The format of adverts: what a worker publishes of its services and its load. */
 import { decodeValue, encodeValue } from '../../common/codec/values.js'
 import { type ServiceStats, statsToAdvert } from '../stats.js'
+import type { AdvertisedEntities } from './entity-stats.js'
 
 /** What a worker advertises of a service. */
 export interface Offer {
@@ -28,7 +29,9 @@ export function encodeLoad(
   inflight: number,
   status: unknown,
   stats: ReadonlyMap<string, ServiceStats> = noStats,
+  entities: AdvertisedEntities = [],
 ): Uint8Array {
+  if (entities.length > 0) return ownEncoded([stamp, inflight, status, statsToAdvert(stats), entities])
   return ownEncoded([stamp, inflight, status, ...(stats.size === 0 ? [] : [statsToAdvert(stats)])])
 }
 

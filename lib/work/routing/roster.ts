@@ -1,5 +1,6 @@
 import { isSystems } from '../../peer/names.js'
 import { loadAdvertName, type Offer, offerPrefix, readAdvert, readOffer } from './adverts.js'
+import { entitiesFromAdvert, entityServicePrefix, type EntityStats } from './entity-stats.js'
 import { Health } from './health.js'
 import { LoadEstimate } from './load.js'
 import type { Choosable } from './selection.js'
@@ -38,6 +39,16 @@ interface KnownPeer {
   readonly load: LoadEstimate
   readonly endpoints: Map<string, Endpoint>
   isAlive: boolean
+  /** The counts that it advertised last, by type. They outlast a false death, as an idle peer does not repeat them. */
+  entities?: ReadonlyMap<string, EntityStats> | undefined
+}
+
+/** A type of entities at a live peer. */
+export interface EntityHostSummary {
+  readonly type: string
+  readonly peer: string
+  /** Undefined until the peer has advertised them, and for this peer. */
+  readonly stats: EntityStats | undefined
 }
 
 /** A service at a live peer, as the dashboard shows it. */
@@ -113,6 +124,14 @@ export class Roster {
     return summaries
   }
 
+  entityHosts(): EntityHostSummary[] {
+    return [...this.#live].flatMap(([service, endpoints]) => {
+      if (!service.startsWith(entityServicePrefix)) return []
+      const type = service.slice(entityServicePrefix.length)
+      return endpoints.map(({ peer }) => ({ type, peer, stats: this.#peers.get(peer)?.entities?.get(type) }))
+    })
+  }
+
   load(peer: string): LoadEstimate {
     return this.#peer(peer).load
   }
@@ -129,7 +148,7 @@ export class Roster {
   advert(peer: string, name: string, value: Uint8Array | undefined): void {
     const fields = value === undefined ? undefined : readAdvert(value)
     if (name.startsWith(offerPrefix)) this.offer(peer, name.slice(offerPrefix.length), readOffer(fields))
-    else if (name === loadAdvertName) this.#reportLoad(this.load(peer), fields)
+    else if (name === loadAdvertName) this.#reportLoad(this.#peer(peer), fields)
   }
 
   setAlive(peer: string, isAlive: boolean): void {
@@ -146,8 +165,10 @@ export class Roster {
     this.#peers.delete(peer)
   }
 
-  #reportLoad(load: LoadEstimate, fields: readonly unknown[] | undefined): void {
-    const [stamp, inflight, status, stats] = fields ?? []
+  #reportLoad(known: KnownPeer, fields: readonly unknown[] | undefined): void {
+    const [stamp, inflight, status, stats, entities] = fields ?? []
+    const { load } = known
+    known.entities = entitiesFromAdvert(entities)
     load.status = status
     load.stats = statsFromAdvert(stats)
     if (Number.isSafeInteger(stamp) && Number.isSafeInteger(inflight)) load.report(stamp as number, inflight as number)

@@ -1,3 +1,4 @@
+import { isSystems } from '../../peer/names.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Roster } from '../routing/roster.js'
 import type { Server } from './server.js'
@@ -5,6 +6,7 @@ import type { Service } from './service.js'
 import type { ServiceStats } from '../stats.js'
 import { createDebug } from '../../common/debug.js'
 import { encodeLoad, encodeOffer, loadAdvertName, noStats, offerPrefix } from '../routing/adverts.js'
+import { type AdvertisedEntities, entitiesToAdvert, type EntityStats } from '../routing/entity-stats.js'
 import { loadAverage } from '../routing/load.js'
 
 const log = createDebug('telepathine:work')
@@ -13,7 +15,7 @@ const log = createDebug('telepathine:work')
 const loadMs = 1_000
 /** A change is advertised from this share on. */
 const changeShareMin = 0.1
-/** Time between adverts of a busy service's statistics when the load does not change. */
+/** Time between adverts of a busy service's statistics, or of changed counts of entities, when the load does not change. */
 const statsMs = 5_000
 
 /** Advertises the services of this peer and its load, so that all peers know them. */
@@ -21,6 +23,9 @@ export class Advertiser {
   readonly #port: PeerPort
   readonly #server: Server
   readonly #roster: Roster
+  readonly #entities: ReadonlyMap<string, () => EntityStats>
+  /** The counts of entities as advertised last, joined. */
+  #advertisedEntities = ''
   #status: (() => unknown) | undefined
   /** The load as advertised last; undefined before the first advert. */
   #advertised: { inflight: number; status: unknown; statusBytes: Uint8Array } | undefined
@@ -32,10 +37,11 @@ export class Advertiser {
   /** Adverts that the peer refused; sent with the next load. */
   readonly #unsent = new Map<string, Uint8Array | undefined>()
 
-  constructor(port: PeerPort, server: Server, roster: Roster) {
+  constructor(port: PeerPort, server: Server, roster: Roster, entities: ReadonlyMap<string, () => EntityStats>) {
     this.#port = port
     this.#server = server
     this.#roster = roster
+    this.#entities = entities
   }
 
   /** The user's measure of the load; undefined for the machine's load average. */
@@ -110,18 +116,24 @@ export class Advertiser {
     const { inflight } = this.#server.counts
     const status = this.#currentStatus()
     const now = this.#port.clock.now()
-    const busy = [...this.#server.services.values()].filter(({ stats, slots }) => !stats.isEmpty || !slots.isEmpty)
+    // no page shows the services of layers, and a listener to an idle entity is a running call
+    const busy = [...this.#server.services.values()].filter(
+      ({ name, stats, slots }) => !isSystems(name) && (!stats.isEmpty || !slots.isEmpty),
+    )
     const isBusy = busy.length > 0
-    const areStatsDue = (isBusy && !this.#wasBusy) || ((isBusy || this.#wasBusy) && now - this.#advertisedAt >= statsMs)
+    const entities = entitiesToAdvert(this.#entities)
+    const hasNewStats = isBusy || this.#wasBusy || entities.join() !== this.#advertisedEntities
+    const areStatsDue = (isBusy && !this.#wasBusy) || (hasNewStats && now - this.#advertisedAt >= statsMs)
     if (!isBusy) this.#statsSince = now
     const statusBytes = encodeLoad(0, 0, status)
     if (!areStatsDue && !this.#hasChanged(inflight, status, statusBytes)) return
     const stats = isBusy ? this.#takeStats(busy, now) : noStats
     const { stamp } = this.#server.replies.load()
-    const advertise = (some: ReadonlyMap<string, ServiceStats>): boolean =>
-      this.#advertise(loadAdvertName, () => encodeLoad(stamp, inflight, status, some))
+    const advertise = (some: ReadonlyMap<string, ServiceStats>, counts: AdvertisedEntities): boolean =>
+      this.#advertise(loadAdvertName, () => encodeLoad(stamp, inflight, status, some, counts))
     // callers need the load even if the statistics of many services do not fit
-    if (!advertise(stats) && !(isBusy && advertise(noStats))) return
+    if (!advertise(stats, entities) && !((isBusy || entities.length > 0) && advertise(noStats, []))) return
+    this.#advertisedEntities = entities.join()
     this.#advertised = { inflight, status, statusBytes }
     this.#advertisedAt = now
     this.#wasBusy = isBusy

@@ -8,6 +8,7 @@ import type { DurableJobs } from '../jobs/durable.js'
 import { readFrameHead } from './frame.js'
 import type { waitSettings } from '../options.js'
 import { receiveMessages } from './receive.js'
+import type { EntityStats } from '../routing/entity-stats.js'
 import { Roster } from '../routing/roster.js'
 import { quietMsMax, Server, type ServerLimits } from '../server/server.js'
 import { PeerSessions } from './session.js'
@@ -21,18 +22,6 @@ import type { OutgoingCall } from '../client/outgoing.js'
 interface SwitchboardUser {
   /** The peer stops. */
   stop(why: string): void
-}
-
-/** The entities of one type at one peer. */
-export interface EntityStats {
-  /** Open entities. */
-  readonly open: number
-  /** Calls that wait for their entity. */
-  readonly waiting: number
-  /** Listeners, from any peer, to the entities of this peer. */
-  readonly listeners: number
-  /** Shards that this peer owns, of 1,024. A shard gets an owner when one of its keys is used. */
-  readonly shards: number
 }
 
 /**
@@ -86,7 +75,7 @@ export class Switchboard implements PeerObserver {
     this.server = new Server(port, limits)
     this.client = new Client({ port, roster: this.roster, sessions: this.#sessions, maxPayloadBytes })
     this.#losses = new Losses(this.#sessions, this.roster, this.client, this.server)
-    this.#adverts = new Advertiser(port, this.server, this.roster)
+    this.#adverts = new Advertiser(port, this.server, this.roster, this.entities)
     this.#unobserve = port.observe(this)
   }
 

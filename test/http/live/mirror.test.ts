@@ -45,6 +45,7 @@ t.test('a mirror applies snapshots and deltas', async (t) => {
     'refusals',
     'shared',
     'problems',
+    'entities',
   ])
   const b = { ...row, key: 'b:1' }
   const peers = { set: [b, { key: 'a:1', phi: 3 }] }

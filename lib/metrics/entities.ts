@@ -1,0 +1,25 @@
+import type { EntityStats } from '../work/routing/entity-stats.js'
+import { otherService } from '../work/stats.js'
+import { type Family, gauge } from './families.js'
+
+/** Types with a label of their own. The others share `_other`. */
+const typesMax = 64
+
+/** The metrics of the entities that this peer hosts. */
+export function entityFamilies(types: () => ReadonlyMap<string, () => EntityStats> | undefined): Family[] {
+  const perType = (name: string, help: string, field: keyof EntityStats): Family =>
+    gauge(name, help, ['type'], () => {
+      const sums = new Map<string, number>()
+      for (const [type, read] of types() ?? []) {
+        const label = sums.size < typesMax ? type : otherService
+        sums.set(label, (sums.get(label) ?? 0) + read()[field])
+      }
+      return Array.from(sums, ([type, sum]) => [{ type }, sum] as const)
+    })
+  return [
+    perType('entities_open', 'Open entities on this peer.', 'open'),
+    perType('entity_calls_waiting', 'Calls that wait for an entity on this peer.', 'waiting'),
+    perType('entity_listeners', 'Listeners, from any peer, to the entities of this peer.', 'listeners'),
+    perType('entity_shards', 'Shards of entities that this peer owns, of 1,024 for each type.', 'shards'),
+  ]
+}

@@ -1,0 +1,46 @@
+/** The counts of entities, and their form in the advert of a peer's load. */
+
+/** The entities of one type at one peer. */
+export interface EntityStats {
+  /** Open entities. */
+  readonly open: number
+  /** Calls that wait for their entity. */
+  readonly waiting: number
+  /** Listeners, from any peer, to the entities of this peer. */
+  readonly listeners: number
+  /** Shards that this peer owns, of 1,024. A shard gets an owner when one of its keys is used. */
+  readonly shards: number
+}
+
+/** A host serves this name, followed by the type, until it has handed all entities over. */
+export const entityServicePrefix = '\0entity '
+
+/** Each type with the fields of its {@link EntityStats}, in their order. */
+export type AdvertisedEntities = readonly (readonly [type: string, ...counts: number[]])[]
+
+/** Types in one advert. */
+const typesMax = 64
+
+export function entitiesToAdvert(types: ReadonlyMap<string, () => EntityStats>): AdvertisedEntities {
+  return [...types].slice(0, typesMax).map(([type, read]) => {
+    const { open, waiting, listeners, shards } = read()
+    return [type, open, waiting, listeners, shards]
+  })
+}
+
+/** Reads what another peer advertised. Ignores malformed entries. Undefined if the peer advertised none. */
+export function entitiesFromAdvert(advertised: unknown): ReadonlyMap<string, EntityStats> | undefined {
+  if (!Array.isArray(advertised)) return undefined
+  const types = new Map<string, EntityStats>()
+  for (const each of advertised.slice(0, typesMax)) {
+    const [type, open, waiting, listeners, shards] = Array.isArray(each) ? (each as unknown[]) : []
+    if (typeof type === 'string' && isCount(open) && isCount(waiting) && isCount(listeners) && isCount(shards)) {
+      types.set(type, { open, waiting, listeners, shards })
+    }
+  }
+  return types
+}
+
+function isCount(value: unknown): value is number {
+  return Number.isSafeInteger(value) && (value as number) >= 0
+}

@@ -1,0 +1,57 @@
+import t from 'tap'
+import type { EntityRow } from '../../../lib/http/live/protocol.js'
+import { LiveTables, type LiveTablesParts } from '../../../lib/http/live/tables.js'
+import type { Telepathine } from '../../../lib/index.js'
+import { portOf } from '../../../lib/peer/port.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { Cluster, counter, keysOf } from '../../entities/fixtures/cluster.js'
+
+/** The table `entities`, as the feed of a peer has it. */
+function entitiesAt(peer: Telepathine): readonly EntityRow[] {
+  const parts = { port: portOf(peer), members: { all: () => [] }, queue: { rows: [] } }
+  const tables = new LiveTables(parts as unknown as LiveTablesParts)
+  tables.update()
+  return tables.all.entities ?? []
+}
+
+function rowsOf({ members }: Pick<Cluster<unknown>, 'members'>): EntityRow[] {
+  return members.map(({ peer, entities }) => {
+    return { key: `${peer.name} counter`, type: 'counter', peer: peer.name, ...entities.stats }
+  })
+}
+
+t.test('each peer lists the counts of all hosts, until a host stops', async (t) => {
+  const cluster = await Cluster.of(counter)
+  await cluster.until(Promise.all(keysOf(30).map((key) => cluster.at(0).get(key).add())))
+  await cluster.listen(0, 'key 1')
+  const slow = [1, 2, 3].map(() => cluster.at(1).get('key 2').add(9_000))
+  await cluster.sim.run(7_000)
+  const rows = rowsOf(cluster)
+  const sum = (field: 'open' | 'waiting' | 'listeners') => rows.reduce((total, row) => total + row[field]!, 0)
+  t.strictSame([sum('open'), sum('waiting'), sum('listeners')], [30, 2, 1])
+  for (const { peer } of cluster.members) t.strictSame(entitiesAt(peer), rows)
+  await cluster.until(Promise.all(slow))
+
+  const late = cluster.sim.add()
+  const work = new Dispatcher(late)
+  await cluster.sim.run(7_000)
+  t.strictSame(entitiesAt(late), rowsOf(cluster), 'also a peer that joins later, and hosts none')
+  await cluster.until(cluster.members.pop()!.entities.stop())
+  await cluster.sim.run(7_000)
+  t.strictSame(entitiesAt(late), rowsOf(cluster))
+  await cluster.until(work.stop())
+})
+
+t.test('idle entities and their listeners add nothing to the log of their host', async (t) => {
+  const cluster = await Cluster.of((place) => counter(place, 40_000), { peers: 2 })
+  const versions = () => cluster.members.map(({ peer }) => portOf(peer).state.detail(peer.name)?.maxVersion)
+  await cluster.until(Promise.all(keysOf(10).map((key) => cluster.at(0).get(key).add())))
+  for (const key of keysOf(10)) await cluster.listen(0, key)
+  await cluster.sim.run(12_000)
+  const before = versions()
+  await cluster.sim.run(20_000)
+  t.strictSame(versions(), before)
+  await cluster.sim.run(15_000)
+  const open = entitiesAt(cluster.members[0]!.peer).map((row) => row.open)
+  t.strictSame(open, [0, 0], 'their closing is reported')
+})

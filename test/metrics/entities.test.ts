@@ -1,0 +1,31 @@
+import t from 'tap'
+import { entityFamilies } from '../../lib/metrics/entities.js'
+import { expose } from '../../lib/metrics/exposition.js'
+import { Families } from '../../lib/metrics/families.js'
+import { lint, parse } from './fixtures/exposition.js'
+
+/** The exposed lines of a peer that hosts so many types. */
+async function exposed(count: number): Promise<string[]> {
+  const stats = { open: 4, waiting: 3, listeners: 2, shards: 1 }
+  const families = new Families()
+  families.add(entityFamilies(() => new Map(Array.from({ length: count }, (_, i) => [`type${i}`, () => stats]))))
+  const { text } = await expose(families, false)
+  t.strictSame(parse(text).flatMap(lint), [])
+  return text.split('\n').filter((line) => line.startsWith('telepathine_'))
+}
+
+t.test('a host has four series for each type, and other peers have none', async (t) => {
+  t.strictSame(await exposed(1), [
+    'telepathine_entities_open{type="type0"} 4',
+    'telepathine_entity_calls_waiting{type="type0"} 3',
+    'telepathine_entity_listeners{type="type0"} 2',
+    'telepathine_entity_shards{type="type0"} 1',
+  ])
+  t.strictSame(await exposed(0), [])
+})
+
+t.test('at most 64 types have their own label, and the others share one', async (t) => {
+  const lines = await exposed(70)
+  t.equal(lines.length, 4 * 65)
+  t.ok(lines.includes('telepathine_entities_open{type="_other"} 24'))
+})
