@@ -4,41 +4,39 @@
 //   node examples/cache.js 9000
 //   node examples/cache.js 9001 :9000
 //   curl -X DELETE http://127.0.0.1:9000/tea          drops one price; /prices drops all
+import { randomUUID } from 'node:crypto'
 import { createServer } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Telepathine } from 'telepathine'
+import { defineEntity, Entities } from 'telepathine/entities'
 import { Dispatcher } from 'telepathine/work'
 
-/** `compute(key)` returns a value that all processes share for `lifetimeMS`. Each keeps its newest `entriesMax`. */
-function createCache(work, name, compute, { lifetimeMS = 60_000, entriesMax = 10_000 } = {}) {
-  /** The oldest comes first. */
-  const entries = new Map()
-  work.serve(name, ({ key, tags }) => {
-    for (const [each, { expiresAt }] of entries) {
-      if (expiresAt > performance.now() && (entries.size < entriesMax || entries.has(key))) break
-      entries.delete(each)
-    }
-    if (!entries.has(key)) {
-      const value = Promise.resolve(key).then(compute)
-      value.catch(() => entries.get(key)?.value === value && entries.delete(key)) // the next request tries again
-      entries.set(key, { value, tags: new Set(), expiresAt: performance.now() + lifetimeMS })
-    }
-    const entry = entries.get(key)
-    for (const tag of tags) entry.tags.add(tag)
-    return entry.value
-  }, { concurrency: 100_000 }) // callers that wait for a slow key must not block the other keys
-  work.serve(`${name}:drop`, ({ key, tag }) => {
-    entries.delete(key)
-    if (tag !== undefined) for (const [each, { tags }] of entries) if (tags.has(tag)) entries.delete(each)
-  })
-  return {
-    /** The value of a key, which `drop({ tag })` can remove by one of its tags. Rejects if the computation fails. */
-    get: (key, tags = []) => work.request(name, { key, tags }, { select: { key: String(key) }, idempotent: true }),
-    /** Removes `{ key }` or `{ tag }` everywhere. Rejects if a live process does not confirm it. */
-    async drop(what) {
-      const { missing } = await work.gather(`${name}:drop`, what).result()
-      if (missing.length > 0) throw new Error(`drop not confirmed by ${missing.map(({ peer }) => peer).join(', ')}`)
+/** `compute(key)` returns a value that all processes share for `lifetimeMS`. Each key and each tag is an entity. */
+function createCache(work, name, compute, { lifetimeMS = 60_000 } = {}) {
+  const entries = new Entities(work, defineEntity(name, {
+    idleMS: lifetimeMS,
+    // an idle entry is deleted. One that moves opens at its next owner, so that it becomes idle there
+    close: (entry, reason) => (reason === 'idle' ? entry.delete() : entry.keepOpen()),
+    open: (entry) => entry.keepOpen(false),
+    methods: {
+      async read(entry, key, stamps) {
+        if (entry.state?.stamps !== stamps || entry.state.expiresAt <= Date.now()) {
+          entry.state = { stamps, value: await compute(key), expiresAt: Date.now() + lifetimeMS }
+        }
+        return entry.state.value
+      },
+      /** A dropped tag gets a new stamp, which no cached value has. */
+      stamp: (tag) => (tag.state ??= randomUUID()),
+      drop: (entry) => entry.delete(),
     },
+  }))
+  return {
+    async get(key, tags = []) {
+      const stamps = await Promise.all(tags.map((tag) => entries.get(`tag ${tag}`).stamp()))
+      return entries.get(`key ${key}`).read(key, stamps.sort().join())
+    },
+    /** Removes `{ key }`, or all values with `{ tag }`. */
+    drop: async ({ key, tag }) => entries.get(tag === undefined ? `key ${key}` : `tag ${tag}`).drop(),
   }
 }
 
@@ -47,12 +45,12 @@ const server = createServer(async (request, response) => {
   const key = request.url.slice(1)
   response.setHeader('content-type', 'text/plain; charset=utf-8')
   try {
-    await joined
-    if (request.method === 'DELETE') await prices.drop({ key, tag: key })
+    if (request.method === 'DELETE') await prices.drop(key === 'prices' ? { tag: key } : { key })
     response.end(request.method === 'DELETE' ? '' : `${await prices.get(key, ['prices'])}\n`)
   } catch (error) {
     console.error(`${request.method} ${request.url}: ${error.message}`)
-    response.writeHead(503).end('try again later\n')
+    if (error.code === 'ERR_KEY') response.writeHead(414).end('the name is too long\n')
+    else response.writeHead(503).end('try again later\n')
   }
 })
 const peer = new Telepathine(Number(port), seeds, { cluster: 'cache', server })
@@ -62,8 +60,7 @@ const prices = createCache(work, 'prices', async (product) => {
   await sleep(1_000)
   return `${product} costs ${Math.ceil(Math.random() * 1e6)}`
 })
-const joined = peer.start().joined()
-await joined
+await peer.start().joined()
 console.log(`${peer.name} is up`)
 
 async function stop() {

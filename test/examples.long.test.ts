@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { createHash, randomUUID } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -7,8 +7,10 @@ import { crc32, deflateSync } from 'node:zlib'
 import type { Store } from 'express-rate-limit'
 import t, { type Test } from 'tap'
 import { decode, encode, shrink } from '../examples/thumbnails/png.js'
+import { defineEntity, Entities } from '../lib/entities/index.js'
 import { Telepathine } from '../lib/index.js'
 import { Dispatcher } from '../lib/work/index.js'
+import { Cluster, counter, keysOf } from './entities/fixtures/cluster.js'
 import { answerOf, clientOn, longPattern, overTCP, serviceOn } from './fixtures/nest-service.js'
 import { Newcomer } from './fixtures/newcomer.js'
 import type { Running } from './fixtures/newcomer.js'
@@ -59,6 +61,7 @@ t.test('this file runs every example', async (t) => {
     'nest',
     'online.js',
     'ratelimit.js',
+    'rooms',
     'thumbnails',
     'topics.js',
     'workers.js',
@@ -355,24 +358,19 @@ t.test('the cache computes a value once for all processes, until it is dropped',
   const read = async (): Promise<string[]> => Promise.all(urls.map(async (url) => (await fetch(`${url}tea`)).text()))
   const drop = async (): Promise<Response> => fetch(`${urls[1]}prices`, { method: 'DELETE' })
   const computed = (): number => `${first.output}${second.output}`.match(/computes the price of tea/g)?.length ?? 0
-  let [price, same] = await read()
-  // the first process may have to learn that the second one takes part
-  await until(async () => {
-    if (price === same) return true
-    await drop()
-    ;[price, same] = await read()
-    return false
-  }, 60_000)
+  const [price, same] = await read()
+  t.equal(same, price)
   t.match(price, /^tea costs \d+$/m)
-  const before = computed()
   t.equal((await drop()).status, 200)
   const [fresh, alsoFresh] = await read()
   t.not(fresh, price)
   t.equal(alsoFresh, fresh)
-  t.equal(computed(), before + 1)
   await fetch(`${urls[0]}tea`, { method: 'DELETE' })
   await read()
-  t.equal(computed(), before + 2)
+  // the output is complete only at the end
+  for (const { child } of [first, second]) child.kill('SIGTERM')
+  t.strictSame(await Promise.all([first.ended, second.ended]), [0, 0])
+  t.equal(computed(), 3)
 })
 
 t.test('the cache answers 503 for a failure, and finishes requests at a stop', { timeout: 120_000 }, async (t) => {
@@ -383,6 +381,7 @@ t.test('the cache answers 503 for a failure, and finishes requests at a stop', {
   const script = new Script(t, await scriptFile(t, source.replace(`'9000'`, `'${port}'`)))
   await until(() => script.stdout.includes('is up'))
   t.equal((await fetch(`http://127.0.0.1:${port}/bad`)).status, 503)
+  t.equal((await fetch(`http://127.0.0.1:${port}/${'x'.repeat(509)}`)).status, 414)
   const client = RawClient.ask(t, `http://127.0.0.1:${port}/`, 'GET /tea')
   await until(() => script.stdout.includes('price of tea'))
   script.child.kill('SIGTERM')
@@ -401,28 +400,112 @@ interface Cache {
 }
 type CreateCache = (work: Dispatcher, name: string, compute: (key: string) => unknown, options?: object) => Cache
 
-t.test('the cache keeps a value for its lifetime, up to its size, and drops it by any of its tags', async (t) => {
+type NewStore = new (work: Dispatcher, name: string) => Required<Store>
+
+/** A replacement for `Date` with another time. */
+function dateAt(now: () => number): object {
+  return Object.assign(
+    function (ms: number) {
+      return new Date(ms)
+    },
+    { now },
+  )
+}
+
+/** The imports of the recipes that are built on entities. */
+const imports = { defineEntity, Entities, createHash, randomUUID }
+
+t.test('the cache keeps a value for its lifetime, and drops it by its key or any of its tags', async (t) => {
   const [, work] = await member(t)
   let [now, computed] = [0, 0]
-  const createCache = copied<CreateCache>('cache.js', 'createCache', { performance: { now: () => now } })
-  const cache = createCache(work, 'cache', () => ++computed, { lifetimeMS: 30 * 86_400_000, entriesMax: 2 })
-  t.equal(await cache.get('a', ['old']), 1)
+  const createCache = copied<CreateCache>('cache.js', 'createCache', { ...imports, Date: { now: () => now } })
+  const cache = createCache(work, 'cache', () => ++computed, { lifetimeMS: 30 * 86_400_000 })
+  t.equal(await cache.get('a', ['x', 'y']), 1)
   await new Promise((resolve) => setTimeout(resolve, 2)) // behind a timer that has overflowed
-  t.equal(await cache.get('a', ['new']), 1)
-  await cache.drop({ tag: 'new' })
-  t.equal(await cache.get('a'), 2)
+  t.equal(await cache.get('a', ['y', 'x']), 1)
+  t.equal(await cache.get('x', ['x']), 2, 'a key is no tag')
+  await cache.drop({ tag: 'y' })
+  t.strictSame([await cache.get('a', ['x', 'y']), await cache.get('x', ['x'])], [3, 2])
+  await cache.drop({ key: 'x' })
+  t.strictSame([await cache.get('a', ['x', 'y']), await cache.get('x', ['x'])], [3, 4])
   now += 30 * 86_400_000
-  t.equal(await cache.get('a'), 3)
-  const values = []
-  for (const key of ['b', 'a', 'c', 'b', 'a']) values.push(await cache.get(key))
-  t.strictSame(values, [4, 3, 5, 4, 6])
+  t.equal(await cache.get('a', ['x', 'y']), 5)
+})
+
+/** Simulated peers that each run a recipe. `Date.now()` stands still, so only idleness removes a state. */
+async function simulated<T>(file: string, name: string, use: (recipe: never, work: Dispatcher) => T, hasQueue = false) {
+  const recipe = copied<never>(file, name, { ...imports, Date: dateAt(() => 0) })
+  const cluster = await Cluster.of(counter, { peers: 2, hasQueue })
+  const users = cluster.members.map(({ work }) => use(recipe, work))
+  await cluster.sim.run(500)
+  const join = async (): Promise<void> => {
+    users.push(use(recipe, cluster.add().work))
+    await cluster.sim.run(1_000)
+  }
+  const forAll = <R>(act: (user: T, key: string) => R) =>
+    cluster.until(Promise.all(keysOf(30).map(async (key) => act(users.at(-1)!, key))))
+  /** Replaces both first peers, one after the other. */
+  const deploy = async (): Promise<void> => {
+    for (const i of [0, 1]) {
+      await join()
+      await cluster.until(cluster.members[i]!.peer.stop())
+    }
+  }
+  return { cluster, forAll, deploy }
+}
+
+t.test('the cache computes nothing again in a deploy, and removes idle values that have moved', async (t) => {
+  let computed = 0
+  const { cluster, forAll, deploy } = await simulated('cache.js', 'createCache', (createCache: CreateCache, work) => {
+    return createCache(work, 'cache', () => ++computed, { lifetimeMS: 10_000 })
+  })
+  const values = await forAll((cache, key) => cache.get(key, ['tag']))
+  await deploy()
+  t.strictSame(await forAll((cache, key) => cache.get(key, ['tag'])), values)
+  t.equal(computed, 30)
+  await cluster.until(cluster.members[2]!.peer.stop())
+  await cluster.sim.run(12_000)
+  await forAll((cache, key) => cache.get(key, ['tag']))
+  t.equal(computed, 60)
+})
+
+function newStore(ClusterStore: NewStore, work: Dispatcher): Required<Store> {
+  const store = new ClusterStore(work, 'limit')
+  void store.init({ windowMs: 10_000 } as never)
+  return store
+}
+
+async function hit(store: Required<Store>, key: string): Promise<number> {
+  return (await store.increment(key)).totalHits
+}
+
+t.test('the rate limit keeps its counts through a deploy, and removes idle clients that have moved', async (t) => {
+  const { cluster, forAll, deploy } = await simulated('ratelimit.js', 'ClusterStore', newStore)
+  await forAll(hit)
+  await deploy()
+  t.strictSame(new Set(await forAll(hit)), new Set([2]))
+  await cluster.until(cluster.members[2]!.peer.stop())
+  await cluster.sim.run(12_000)
+  t.strictSame(new Set(await forAll(hit)), new Set([1]))
+})
+
+t.test('a crash resets the counts of its process, unless there is a queue', async (t) => {
+  for (const hasQueue of [false, true]) {
+    const { cluster, forAll } = await simulated('ratelimit.js', 'ClusterStore', newStore, hasQueue)
+    await forAll(hit)
+    cluster.sim.crash(0)
+    await cluster.sim.run(1_000)
+    t.strictSame(new Set(await forAll(hit)), new Set(hasQueue ? [2] : [1, 2]))
+  }
 })
 
 t.test('the cache answers for other keys while thousands wait for a slow one', { timeout: 20_000 }, async (t) => {
   const [, work] = await member(t)
   let finish: (value: string) => void
   const slow = new Promise((resolve) => (finish = resolve))
-  const cache = copied<CreateCache>('cache.js', 'createCache')(work, 'cache', (key) => (key === 'slow' ? slow : key))
+  const cache = copied<CreateCache>('cache.js', 'createCache', imports)(work, 'cache', (key) =>
+    key === 'slow' ? slow : key,
+  )
   const waiting = Promise.all(Array.from({ length: 3_000 }, () => cache.get('slow')))
   t.equal(await cache.get('fast'), 'fast')
   finish!('done')
@@ -434,19 +517,14 @@ t.test('the store of the rate limit answers as the MemoryStore does, also with a
   const [peer, work] = await member(t)
   const [, otherWork] = await member(t, peer)
   let aheadMs = 0
-  const ClusterStore = copied<new (work: Dispatcher, name: string) => Required<Store>>('ratelimit.js', 'ClusterStore', {
-    Date: Object.assign(
-      function (ms: number) {
-        return new Date(ms)
-      },
-      { now: () => Date.now() + aheadMs },
-    ),
+  const ClusterStore = copied<NewStore>('ratelimit.js', 'ClusterStore', {
+    ...imports,
+    Date: dateAt(() => Date.now() + aheadMs),
   })
   const [one, other] = [new ClusterStore(work, 'month'), new ClusterStore(otherWork, 'month')]
   const memory = new MemoryStore()
   for (const store of [one, other]) await store.init({ windowMs: 30 * 86_400_000 } as never)
   memory.init({ windowMs: 86_400_000 } as never)
-  for (const each of [work, otherWork]) await each.waitFor('month:reset', { count: 2, timeout: 5_000 })
   const steps = [
     'get',
     'decrement',
@@ -461,8 +539,6 @@ t.test('the store of the rate limit answers as the MemoryStore does, also with a
     'resetKey',
     'get',
     'increment',
-    'resetAll',
-    'get',
     'increment',
     'increment',
   ] as const
@@ -480,7 +556,7 @@ t.test('the store of the rate limit answers as the MemoryStore does, also with a
   t.equal((await one.increment('anna')).totalHits, 1)
   t.equal(one.prefix, 'month:')
   for (const store of [one, other, memory]) await store.shutdown()
-  await until(() => work.workers('month').length === 0)
+  await t.rejects(one.increment('anna') as Promise<unknown>, { code: 'ERR_STOPPED' })
 })
 
 t.test('the rate limit counts the requests to all processes together', { timeout: 120_000 }, async (t) => {
@@ -489,14 +565,7 @@ t.test('the rate limit counts the requests to all processes together', { timeout
     const { status, headers } = await fetch(urls[i % 2]!)
     return { status, left: Number(headers.get('x-ratelimit-remaining')) }
   }
-  // the first process may have to learn that the second one takes part
-  let [one, two] = [await ask(0), await ask(1)]
-  await until(async () => {
-    if (two.left !== one.left - 1) [one, two] = [await ask(0), await ask(1)]
-    return two.left === one.left - 1
-  }, 60_000)
-  t.ok(two.left > 0)
-  for (let left = two.left; left > 0; left--) t.strictSame(await ask(left), { status: 200, left: left - 1 })
+  for (let left = 10; left > 0; left--) t.strictSame(await ask(left), { status: 200, left: left - 1 })
   for (const i of [0, 1]) t.strictSame(await ask(i), { status: 429, left: 0 })
 })
 
