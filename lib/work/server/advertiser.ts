@@ -15,7 +15,7 @@ const log = createDebug('telepathine:work')
 const loadMs = 1_000
 /** A change is advertised from this share on. */
 const changeShareMin = 0.1
-/** Time between adverts of a busy service's statistics, or of changed counts of entities, when the load does not change. */
+/** Time between adverts of statistics, or of changed counts of entities, when the load does not change. */
 const statsMs = 5_000
 
 /** Advertises the services of this peer and its load, so that all peers know them. */
