@@ -36,7 +36,7 @@ export class Requests {
       case Ask.listen: {
         const [, key, token] = request
         const shard = this.#shards.get(shardOf(checkKey(key)))
-        return shard?.ownership.token === token && shard.isOpen() ? shard.listeners.add(key, call) : undefined
+        return shard?.ownership.token === token ? shard.listen(key, call) : undefined
       }
       case Ask.isFree:
         return this.#memory?.isFree(checkShard(request[1]), call.from, request[2]) ?? true

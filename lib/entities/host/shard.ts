@@ -1,5 +1,6 @@
 import { afterLong } from '../../common/time/clock.js'
 import { deferred, type Deferred } from '../../common/async/wait.js'
+import type { Call } from '../../work/types.js'
 import { checkKey } from '../options.js'
 import type { Ownership } from '../store/store.js'
 import { Turn } from '../turn.js'
@@ -43,6 +44,12 @@ export class Shard implements Home {
     if (!this.ownership.isValid()) return false
     if (!this.isClosing) return true
     return isNested && [...this.#instances.values()].some(({ running }) => (running?.nestedCalls?.size ?? 0) > 0)
+  }
+
+  /** Resolves when the stream ends. An earlier owner is fenced first, as its changes would reach no listener here. */
+  async listen(key: string, call: Call): Promise<void> {
+    const isFenced = this.isOpen() && (await this.ownership.fence(key).catch(() => false))
+    if (isFenced && this.isOpen() && !call.signal.aborted) await this.listeners.add(key, call)
   }
 
   call(key: string, invocation: Invocation): Outcome | Promise<Outcome> {

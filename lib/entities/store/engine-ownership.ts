@@ -59,6 +59,16 @@ export class EngineOwnership implements Ownership {
     return revision === undefined ? undefined : { revision, state }
   }
 
+  async fence(key: string): Promise<boolean> {
+    const { values, groups } = this.#parts
+    const found = await values.get(groups.states, key)
+    if (found === undefined) return true
+    const { token, state } = decodeState(found.bytes)
+    if (token >= this.token) return true
+    const fenced = state && encodeState({ token: this.token, state })
+    return (await values.replace(groups.states, key, found.revision, fenced)) !== undefined
+  }
+
   async save(key: string, before: Loaded, state: StoredState | undefined): Promise<number | undefined> {
     const { values, groups, failed } = this.#parts
     const wasKept = before.state?.isKept === true

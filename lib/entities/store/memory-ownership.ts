@@ -33,6 +33,10 @@ export class MemoryOwnership implements Ownership {
     return { revision: state === undefined ? 0 : 1, state }
   }
 
+  async fence(): Promise<boolean> {
+    return true
+  }
+
   async save(key: string, before: Loaded, state: StoredState | undefined): Promise<number | undefined> {
     if (this.isEnded || this.states.has(key) !== (before.revision !== 0)) return undefined
     const { bytes, bytesMax } = this.#use

@@ -25,6 +25,11 @@ export interface Ownership {
    */
   load(key: string): Promise<Loaded | undefined>
   /**
+   * Like {@link Ownership.load}, for a key that may be open: a state that this owner has loaded keeps its revision.
+   * Resolves to false if it must be tried again.
+   */
+  fence(key: string): Promise<boolean>
+  /**
    * Replaces or removes a state. Resolves to the new revision; to undefined if the state may have another owner.
    *
    * @throws TelepathineError by rejection: `ERR_OVERLOAD` if nothing has changed; otherwise the state may be stored

@@ -1,5 +1,6 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
+import { groupsOf } from '../../../lib/entities/store/formats.js'
 import { Cluster, counter } from '../fixtures/cluster.js'
 
 t.test('a listener gets the events of its key alone, follows moves, and learns of them', async (t) => {
@@ -18,6 +19,24 @@ t.test('a listener gets the events of its key alone, follows moves, and learns o
   await cluster.until(tea.add())
   await cluster.until(work.stop())
   t.strictSame(heard, [1, 2, 'missed', 3, 'missed', 4, 'end'])
+})
+
+t.test('an earlier owner cannot store a change that a connected listener would miss', async (t) => {
+  const cluster = await Cluster.of(counter)
+  const values = cluster.queue.engine.values!
+  const { states } = groupsOf('counter')
+  await cluster.until(cluster.at(0).get('tea').add())
+  const owner = await cluster.until(cluster.at(0).get('tea').where())
+  const { revision, bytes } = (await cluster.until(values.get(states, 'tea')))!
+  const other = (owner + 1) % 3
+  cluster.sim.crash(owner)
+  const heard = await cluster.listen(other, 'tea')
+  t.equal(await cluster.until(values.replace(states, 'tea', revision, bytes)), undefined, 'its write arrives late')
+  await cluster.until(cluster.at(other).get('tea').add())
+  await cluster.listen(other, 'tea')
+  t.equal(await cluster.until(cluster.at(other).get('tea').add()), 3, 'a listener does not fence the present owner')
+  await cluster.sim.run(10)
+  t.strictSame(heard, [2, 3])
 })
 
 t.test('a listener ends by its signal or by return, also before it is connected', async (t) => {
