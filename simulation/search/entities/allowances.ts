@@ -46,8 +46,13 @@ export class Allowances {
 
   /** The earliest time whose state an instance may show at this time. */
   staleSince(instance: Instance, at: number): number {
+    return Math.min(at, Math.max(this.replacedSince(instance, at), this.succeededAt(instance)))
+  }
+
+  /** When a later owner opened the entity; Infinity if none did. */
+  succeededAt(instance: Instance): number {
     const successor = this.history.instances.find(({ key, token }) => key === instance.key && token > instance.token)
-    return Math.max(this.replacedSince(instance, at), successor?.from ?? at)
+    return successor?.from ?? Infinity
   }
 
   /** Whether an instance may have missed that it has a successor at this time. */

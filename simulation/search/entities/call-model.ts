@@ -35,6 +35,11 @@ function checkEnd(allowances: Allowances, call: EntityCall, check: Check): void 
   check('deadline', to <= dueAt + 100 || (isStalled && to < Number.MAX_VALUE), dueAt, text)
   check('once', runs.length <= (error?.maybeExecuted === false ? 0 : 1), runs.at(-1)?.from ?? to, text)
   if (answer !== undefined) check('once', step.method !== 'throw' && answer.last === runs[0]?.saw, to, text)
+  const [run] = runs
+  if (answer !== undefined && run !== undefined && allowances.world.hasQueue) {
+    const isOwner = run.to < allowances.succeededAt(run.instance)
+    check('lease', isOwner || allowances.replacedSince(run.instance, run.to) < run.to, run.to, text)
+  }
   if (from >= history.healedAt) check('healed', answer !== undefined, from, text)
   if (error === undefined) return
   const hasThrown = step.method === 'throw' || step.heeds

@@ -30,6 +30,8 @@ export function draw(seed: number): Plan {
     maxWaiting: oneOf(10_000, 10_000, 10_000, 5),
     hookMs: oneOf(0, 0, 3, 200),
     hooksWrite: happens(random, 0.3),
+    nests: happens(seededRandom(seed).fork('nests'), 0.3),
+    skewMs: oneOf(0, 0, -4_000, 86_400_000),
   }
   const chosen = shuffle(random, [...features]).slice(0, oneOf(0, 1, 2, 3, features.length))
   const some = shuffle<FaultKind>(random, [...faults, 'deploy']).slice(0, oneOf(1, 1, 2, 2, 3, 4, faults.length + 1))
@@ -83,17 +85,21 @@ class EntityScript {
       this.#wait(this.#oneOf(0, 300) + this.#random.below(1_000))
       const trouble = this.#oneOf('slow', 'late', undefined)
       if (trouble !== undefined) this.#add(machine, { op: trouble, ms: 2_000, byMs: this.#oneOf(30, 150, 600) })
-      const isStall = happens(this.#random, 0.3)
-      const ms = isStall || waitForLease ? 3 * leaseMS : this.#oneOf(300, 1_500)
-      const loadMs = isStall ? ms + 300 : 1_200
-      const isLate = happens(this.#random, 0.5)
-      if (isLate && !isStall) this.#add(machine, { op: 'refuse', ms, isMutual: true })
-      for (const caller of this.#machines()) this.#load(caller, loadMs, 40)
+      const op = this.#oneOf<'refuse' | 'stall' | 'cut'>('refuse', 'refuse', 'stall', 'cut')
+      const ms = op !== 'refuse' || waitForLease ? leaseMS + 4_000 : this.#oneOf(300, 1_500)
+      const fault = op === 'refuse' ? { op, ms, isMutual: true } : { op, ms }
+      // a firewall may come first; the second step is then left out
+      if (op === 'refuse' && happens(this.#random, 0.5)) this.#add(machine, fault)
+      for (const caller of this.#machines()) this.#load(caller, op === 'refuse' ? 1_200 : ms + 300, 40)
       this.#wait(this.#random.below(100))
-      this.#add(machine, isStall ? { op: 'stall', ms } : { op: 'refuse', ms, isMutual: true })
+      this.#add(machine, fault)
+      if (op === 'cut') {
+        this.#wait(this.#oneOf(0, 3_000))
+        this.#add(machine, { op: 'away', ms })
+      }
       this.#wait(ms + this.#oneOf(500, 3_000))
       // a host takes a refused port for a death only until that has proved wrong
-      if (!isStall) this.#replace(this.#machines())
+      if (op === 'refuse') this.#replace(this.#machines())
     }
     return this.#steps
   }

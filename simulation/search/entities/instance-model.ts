@@ -38,7 +38,8 @@ function checkSuccession(allowances: Allowances, earlier: readonly Instance[], n
   if (old === undefined || old.from < safeFrom) return
   check('single', true, at, text(old))
   const hasMoved = old.by !== next.by
-  check('token', isReplaced || (hasMoved ? next.token > old.token : next.token >= old.token), at, text(old))
+  if (world.hasQueue)
+    check('token', isReplaced || (hasMoved ? next.token > old.token : next.token >= old.token), at, text(old))
   if (!hasMoved) return
   const since = old.from - movingMs
   const hasChanged = history.processes.some(

@@ -49,6 +49,7 @@ class EntityOperator {
     this.#random = seededRandom(world.seed).fork('operator')
     this.#endings = new Endings(sim)
     this.setting = { world, queue, history: new EntityHistory(), random: this.#random.fork('loads'), now }
+    sim.skewClock(0, world.skewMs)
     queue?.setFaults({ latencyMs: world.latencyMs })
     this.#programs = sim.peers.map((peer, machine) => this.#program(machine, peer))
   }

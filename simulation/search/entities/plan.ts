@@ -9,6 +9,8 @@ export interface World {
   readonly hasQueue: boolean
   /** Of each way to the queue. */
   readonly latencyMs: readonly [number, number]
+  /** Error of the first machine's clock, for the whole run. */
+  readonly skewMs: number
   readonly leaseMS: number
   readonly waitForLease: boolean
   readonly idleMS: number
@@ -17,6 +19,8 @@ export interface World {
   readonly hookMs: number
   /** Whether they change a part of the state that the methods ignore. */
   readonly hooksWrite: boolean
+  /** Whether every third method waits for a call of the next key. */
+  readonly nests: boolean
 }
 
 /** `keep` and `release` are writes that also call `keepOpen`. `throw` writes, emits, and then throws. */

@@ -88,7 +88,8 @@ export class EntityProgram {
     else void this.#listen(command.key, command.ms)
   }
 
-  call(step: CallStep): EntityCall {
+  /** @param onEnd called after its answer or error */
+  call(step: CallStep, onEnd?: () => void): EntityCall {
     const { history, now } = this.#setting
     const call: EntityCall = {
       id: history.calls.length + 1,
@@ -101,6 +102,7 @@ export class EntityProgram {
     history.calls.push(call)
     const ended = (end: Pick<EntityCall, 'answer' | 'error'>): void => {
       if (this.#isAlive) Object.assign(call, end, { to: now() })
+      onEnd?.()
     }
     const entity = this.#registers.get(`k${step.key}`, { timeout: step.timeout, signal: this.#signalIn(step.abortMs) })
     this.#track(entity.act(call.id)).then(
@@ -158,7 +160,7 @@ export class EntityProgram {
   }
 
   async #act(entity: Register, id: number): Promise<Seen> {
-    const { history, now } = this.#setting
+    const { world, history, now } = this.#setting
     const { step, runs } = history.calls[id - 1] as EntityCall
     const { method, takesMs, heeds } = step
     const { state } = entity
@@ -174,6 +176,10 @@ export class EntityProgram {
     else if (method !== 'read') state.last = id
     if (method === 'keep' || method === 'release') entity.keepOpen((state.isKept = method === 'keep'))
     if (method !== 'read') entity.emit(id)
+    if (world.nests && id % 3 === 0 && step.key + 1 < world.keys && run.from < history.healedAt) {
+      const nested = { op: 'call', key: step.key + 1, method, takesMs: 0, heeds: false, timeout: 9_000 } as const
+      await new Promise<void>((resolve) => this.call(nested, resolve))
+    }
     if (takesMs > 0) await sleep(this.#clock, takesMs, aborted.signal)
     run.to = Math.min(run.to, now())
     if (aborted.signal.aborted) throw new Error('aborted')

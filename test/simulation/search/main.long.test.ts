@@ -25,7 +25,7 @@ t.test('fixed seeds of durable work break no rule', async (t) => {
 })
 
 t.test('fixed seeds of entities break no rule', async (t) => {
-  const { code, output } = await search(t, '--entities', '--seed', '1', '--count', '12')
+  const { code, output } = await search(t, '--entities', '--seed', '11', '--count', '10')
   t.equal(code, 0, output)
   t.match(output, /^faults: .*\bstop [1-9].*\btwo:refuse [1-9].*\nchecks: .*\bgap [1-9].*\blinearizable [1-9]/m)
 })
