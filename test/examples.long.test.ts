@@ -459,13 +459,14 @@ t.test('the cache computes nothing again in a deploy, and removes idle values th
   const { cluster, forAll, deploy } = await simulated('cache.js', 'createCache', (createCache: CreateCache, work) => {
     return createCache(work, 'cache', () => ++computed, { lifetimeMS: 10_000 })
   })
-  const values = await forAll((cache, key) => cache.get(key, ['tag']))
+  const read = (cache: Cache, key: string) => cache.get(key, key === 'key 0' ? ['tag'] : [])
+  const values = await forAll(read)
   await deploy()
-  t.strictSame(await forAll((cache, key) => cache.get(key, ['tag'])), values)
+  t.strictSame(await forAll(read), values)
   t.equal(computed, 30)
   await cluster.until(cluster.members[2]!.peer.stop())
   await cluster.sim.run(12_000)
-  await forAll((cache, key) => cache.get(key, ['tag']))
+  await forAll(read)
   t.equal(computed, 60)
 })
 

@@ -73,7 +73,7 @@ const started = peer.start().ready()
 let stopped
 async function stop() {
   await started
-  await io.close()
+  void io.close() // not awaited: a browser may hold a connection open without a request
   await work.stop() // hands the rooms over
   await queue.close()
   await peer.stop()

@@ -4,6 +4,7 @@ import { io } from 'socket.io-client'
 import t from 'tap'
 import { openBrowser } from '../dashboard/fixtures/browser.js'
 import { Newcomer, type Running } from '../fixtures/newcomer.js'
+import { RawClient } from '../fixtures/raw-client.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
@@ -101,9 +102,15 @@ t.test('a server refuses malformed messages, and stores a repeated one once', as
   t.strictSame(heard, ['once', 'last'])
 })
 
-t.test('the history survives a restart of all servers', async (t) => {
-  running.child.kill('SIGTERM')
-  t.equal(await running.ended, 0, running.output)
-  running = await start()
-  t.strictSame(await messagesOn(await enter(first), 4), history)
-})
+t.test(
+  'the history survives a restart of all servers, and an unfinished request does not hold up the stop',
+  async (t) => {
+    const unfinished = RawClient.ask(t, `http://127.0.0.1:${first}/`, 'GET /')
+    await unfinished.status()
+    unfinished.socket.write('GET / HTTP/1.1\r\n')
+    running.child.kill('SIGTERM')
+    t.equal(await running.ended, 0, running.output)
+    running = await start()
+    t.strictSame(await messagesOn(await enter(first), 4), history)
+  },
+)
