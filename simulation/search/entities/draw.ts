@@ -92,6 +92,7 @@ class EntityScript {
       if (op === 'refuse' && happens(this.#random, 0.5)) this.#add(machine, fault)
       for (const caller of this.#machines()) this.#load(caller, op === 'refuse' ? 1_200 : ms + 300, 40)
       this.#wait(this.#random.below(100))
+      if (op === 'stall') this.#beginReads(machine)
       this.#add(machine, fault)
       if (op === 'cut') {
         this.#wait(this.#oneOf(0, 3_000))
@@ -102,6 +103,14 @@ class EntityScript {
       if (op === 'refuse') this.#replace(this.#machines())
     }
     return this.#steps
+  }
+
+  /** Reads that still run when the next step begins, and whose caller outlasts a stall. */
+  #beginReads(machine: number): void {
+    for (let key = 0; key < this.#world.keys; key++) {
+      this.#add(machine, { op: 'call', key, method: 'read', takesMs: 100, heeds: false, timeout: 20_000 })
+    }
+    this.#wait(50)
   }
 
   #call(): CallStep {
