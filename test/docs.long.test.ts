@@ -39,6 +39,7 @@ function asProgram(block: Block): Block {
   const code = `
     import { Server } from 'socket.io'
     import { Telepathine } from 'telepathine'
+    import { defineEntity, Entities } from 'telepathine/entities'
     import { Simulation } from 'telepathine/simulation'
     import { createAdapter } from 'telepathine/socket.io'
     import { Dispatcher, openQueue } from 'telepathine/work'
