@@ -156,6 +156,18 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       t.strictSame([await drained(), warnings], [['first', 'second'], []])
     })
 
+    await t.test('keeps a job waiting whose predecessor loses its key to a later job', async (t) => {
+      await client.query('begin')
+      const first = await work.enqueue('twin', '', { client, key: 'twin' })
+      const second = await work.enqueue('note', 'second', { client, after: [first] })
+      await work.enqueue('twin', '', { key: 'twin' })
+      await client.query('commit')
+      t.strictSame(await drained(), [])
+      work.serve('twin', () => done.push('twin'), { durable: true })
+      await work.outcome(second)
+      t.strictSame(await drained(), ['twin', 'second'])
+    })
+
     await t.test('refuses a client that cannot be part of the transaction', async (t) => {
       for (const wrong of [pool, {}, null, 'client']) {
         await t.rejects(work.enqueue('note', '', { client: wrong as never }), { code: 'ERR_OPTION' })

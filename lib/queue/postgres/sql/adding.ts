@@ -9,7 +9,7 @@ const parse = helper(
 begin
   return array(
     select (nextval('serials'), token, service, bytes, rank, is_keyed, now_ms + 1 + nullif(delay, 0), predecessors,
-      expires, blob)::inbox
+      expires, blob, null)::inbox
     from jsonb_to_recordset(list) as job(token text, service bytea, bytes bytea, rank smallint, is_keyed boolean,
       delay bigint, predecessors text[], expires bigint, blob text));
 end`,
@@ -56,6 +56,7 @@ begin
     insert into links (waiter, predecessor) select job.token, other from unnest(job.predecessors) other
     where coalesce((select id from jobs where token = other),
       (select min(id + 0) from inbox where token = other)) < job.id
+    union all select job.token, unnest(job.staged_predecessors)
     on conflict do nothing;
     if (job.due > now_ms) is not true then perform promote(array[job.token], now_ms); end if;
   end loop;
@@ -74,10 +75,12 @@ begin
     raise 'client must be connected to the database in which the queue is open, got %', current_database();
   end if;
   job := (parse(args->'jobs', ${clock}))[1];
+  job.staged_predecessors := array(select other from unnest(job.predecessors) other
+    where (select true from inbox where token = other limit 1));
   insert into inbox select (job).*;
   if payload is not null then insert into blobs (id, bytes) values (job.blob, payload); end if;
-  return query select to_json(other) from unnest(job.predecessors) other
-  where (select true from inbox where token = other limit 1) is null;
+  return query select to_json(other)
+  from (select unnest(job.predecessors) except select unnest(job.staged_predecessors)) it(other);
 end`,
 )
 

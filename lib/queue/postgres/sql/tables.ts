@@ -44,6 +44,7 @@ create index jobs_dead on @.jobs (service, id) where state = 'dead';
 create index jobs_final on @.jobs (due) where state in ('done', 'failed');
 
 -- Jobs of other transactions, until a step moves them. Tokens may repeat, so that no transaction waits for another.
+-- staged_predecessors were in the inbox with the job. A later job with the same key may take the place of each.
 create table @.inbox (
   id bigint primary key,
   token text collate "C" not null,
@@ -54,7 +55,8 @@ create table @.inbox (
   due bigint,
   predecessors text[],
   expires bigint,
-  blob text
+  blob text,
+  staged_predecessors text[]
 ) ${vacuumed};
 create index inbox_token on @.inbox (token);
 
