@@ -24,6 +24,7 @@ import { sql } from './commands/sql.js'
 import { start } from './commands/start.js'
 import { stop } from './commands/stop.js'
 import { top } from './commands/top.js'
+import { withoutLogins } from './common/output.js'
 
 /** The commands in the order of the help. Each has a file of its own in this folder. */
 const commands: readonly ((program: Command) => void)[] = [
@@ -61,7 +62,7 @@ export const program = new Command('telepathine')
   .description('Turns Node.js processes into a cluster with nothing else to run.')
   .version(manifest.version)
   .exitOverride()
-  .configureOutput({ outputError: (text, write) => write(`telepathine: ${oneLine(text)}\n`) })
+  .configureOutput({ outputError: (text, write) => write(`telepathine: ${oneLine(withoutLogins(text))}\n`) })
 
 for (const add of commands) add(program)
 

@@ -40,3 +40,16 @@ for (const args of [['dmeo'], ['demo', '--stya'], ['demo', 'more'], ['--nonsense
     t.equal(code, 2)
   })
 }
+
+t.test('an error hides the password of a URL in the wrong place', async (t) => {
+  const url = `postgres://me:secret@127.0.0.1:1/${'d'.repeat(100)}`
+  for (const args of [
+    ['sql', url],
+    ['backup', url, 'copy'],
+    ['sql', `--queue=${url}`],
+  ]) {
+    const { stderr } = await telepathine(t, ...args)
+    t.match(stderr, 'postgres://…')
+    t.notMatch(stderr, 'secret')
+  }
+})

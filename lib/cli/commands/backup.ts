@@ -14,7 +14,10 @@ export function backup(program: Command): void {
     .addHelpText('after', examples('backup ./queue ./queue-backup'))
     .action(async (from: string, to: string) => {
       const folder = resolve(from)
-      if (!existsSync(join(folder, 'data.mdb'))) throw new Error(`queue must be the folder of a queue, got ${folder}`)
+      if (!existsSync(join(folder, 'data.mdb'))) {
+        const given = from.includes('://') ? `${from}; back a server up with its own tools, such as pg_dump` : folder
+        throw new Error(`queue must be the folder of a queue, got ${given}`)
+      }
       const { openQueue } = await import('../../work/index.js')
       const queue = await openQueue(pathToFileURL(folder).href)
       try {

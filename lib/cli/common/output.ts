@@ -1,4 +1,5 @@
 import { stripVTControlCharacters } from 'node:util'
+import { describe } from '../../common/arguments.js'
 import { escaped, escapedLines } from '../../common/escapes.js'
 
 /** Prints rows in columns. Removes control characters, because cells can contain text from other peers. */
@@ -32,7 +33,16 @@ export function print(line: string): void {
 
 /** Prints an error message on stderr. */
 export function warn(message: string): void {
-  process.stderr.write(`telepathine: ${plain(message)}\n`)
+  process.stderr.write(`telepathine: ${plain(withoutLogins(message))}\n`)
+}
+
+/** Shortens the URLs of the command line that may have a password to their schemes, as errors quote arguments. */
+export function withoutLogins(message: string): string {
+  return process.argv.reduce((text, argument) => {
+    const [url, scheme] = /(\w+:\/\/).*[@=].*/s.exec(argument) ?? []
+    if (url === undefined) return text
+    return text.replaceAll(describe(argument), `"${scheme}…"`).replaceAll(url, `${scheme}…`)
+  }, message)
 }
 
 /** The logger for the peer of a command: it writes to stderr. */
