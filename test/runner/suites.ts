@@ -19,7 +19,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
     'test/queue/jetstream/',
     'test/work/schedules/scheduler.',
   ],
-  postgres: ['test/cluster/postgres.deep.'],
+  postgres: ['test/cluster/postgres.deep.', 'test/cluster/entities.deep.'],
   simulation: ['test/simulation/scenarios/cluster.'],
   upgrade: ['test/cluster/upgrade.deep.', 'test/cluster/restarts.'],
   network: ['test/cluster/namespaces.', 'test/cluster/proxies.', 'test/socketio/recovery/recovery.deep.'],

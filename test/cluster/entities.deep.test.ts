@@ -1,0 +1,13 @@
+import t from 'tap'
+import { noPostgres } from '../queue/fixtures/postgres.js'
+import { replaceJoinAndKill } from './fixtures/entities/story.js'
+
+t.setTimeout(1_000_000)
+t.jobs = 2
+
+for (const engine of ['folder', 'PostgreSQL'] as const) {
+  const options = { skip: engine === 'PostgreSQL' && (noPostgres ?? false), timeout: 900_000 }
+  t.test(`${engine}: eight hosts keep each confirmed change through a deploy, a join and kills`, options, (t) =>
+    replaceJoinAndKill(t, { engine, size: 8, calls: 60, kills: 4, probes: 4_000 }),
+  )
+}

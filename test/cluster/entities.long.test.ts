@@ -1,0 +1,14 @@
+/** Entities in real processes. `entities.deep.test.ts` has eight hosts. */
+import t from 'tap'
+import { noPostgres } from '../queue/fixtures/postgres.js'
+import { replaceJoinAndKill } from './fixtures/entities/story.js'
+
+t.setTimeout(600_000)
+t.jobs = 2
+
+for (const engine of ['folder', 'PostgreSQL'] as const) {
+  const options = { skip: engine === 'PostgreSQL' && (noPostgres ?? false), timeout: 300_000 }
+  t.test(`${engine}: two hosts keep each confirmed change through a deploy, a join and kills`, options, (t) =>
+    replaceJoinAndKill(t, { engine, size: 2, calls: 40, kills: 1, probes: 500 }),
+  )
+}
