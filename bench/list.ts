@@ -19,6 +19,7 @@ export const list: readonly Entry[] = [
   { name: 'queue', about: 'durable jobs, which outlive all processes', seconds: [150, 200] },
   { name: 'postgres', about: 'durable jobs and locks on PostgreSQL', seconds: [110, 260] },
   { name: 'once', about: 'locks and schedules of several processes', seconds: [50, 110] },
+  { name: 'entities', about: 'one live object for each key, with a queue', seconds: [120, 120] },
   { name: 'socketio', about: 'three Socket.IO servers that act as one', seconds: [45, 120] },
   { name: 'join', about: 'a newcomer to 100,000 keys', seconds: [30, 40] },
   { name: 'keyspace', about: 'memory of keys and of peers', seconds: [70, 150] },
