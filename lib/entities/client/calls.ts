@@ -67,18 +67,25 @@ export class Calls {
     const dueAt = Math.min(beganAt + timeoutMs, parent?.dueAt ?? Infinity)
     const serial = this.nextSerial()
     const lane = laneOf(key, chain !== undefined)
-    let token = routes.known(lane)?.token ?? 0
-    // encoded now, as the caller may change the arguments while the call waits
-    let request = EncodedValue.of([Ask.call, token, key, method, chain, ...args] satisfies CallRequest, maxPayloadBytes)
+    let route = routes.known(lane)
+    let token = route?.token ?? 0
+    const fields: CallRequest = [Ask.call, token, key, method, chain, ...args]
+    // a call that waits needs a copy, as the caller may change objects meanwhile
+    let request = route !== undefined && args.every(isImmutable) ? fields : EncodedValue.of(fields, maxPayloadBytes)
     this.#pending++
     try {
       for (let attempt = 1, delayMs = 0; ; attempt++) {
-        const route = routes.known(lane) ?? (await routes.find(lane, { serial, dueAt, signal, delayMs }))
+        let now = beganAt
+        if (route === undefined || attempt > 1) {
+          route = routes.known(lane) ?? (await routes.find(lane, { serial, dueAt, signal, delayMs }))
+          now = clock.now()
+        }
         if (route.token !== token) {
           token = route.token
-          request = EncodedValue.of((request.decode() as unknown[]).with(1, token), maxPayloadBytes)
+          const earlier = request instanceof EncodedValue ? (request.decode() as CallRequest) : request
+          request = EncodedValue.of(earlier.with(1, token), maxPayloadBytes)
         }
-        const timeout = dueAt - clock.now()
+        const timeout = dueAt - now
         if (timeout <= 0) throw new CallError('ERR_TIMEOUT', 'the call timed out before it was begun')
         let reply: Reply
         try {
@@ -107,6 +114,10 @@ export class Calls {
     const message = error.message.replace(service, () => `${method} of ${labelOf(this.#parts.type, key)}`)
     return new CallError(error.code, message, error)
   }
+}
+
+function isImmutable(value: unknown): boolean {
+  return typeof value !== 'object' || value === null
 }
 
 /** Whether a request has failed because its host is gone, without being begun. */

@@ -6,7 +6,7 @@ import { EncodedValue } from '../../work/wire/payload.js'
 import { Answer, refused, type Reply } from '../wire.js'
 import type { HostParts } from './parts.js'
 
-export type Outcome = Reply | EncodedValue | number | boolean | null
+export type Outcome = Reply | EncodedValue | string | number | boolean | null
 
 /** The outcome of a turn that has succeeded without a result. */
 export const noResult = EncodedValue.of(undefined, Infinity)
@@ -15,6 +15,8 @@ export const noResult = EncodedValue.of(undefined, Infinity)
 export function resultReply({ maxPayloadBytes }: HostParts, result: unknown): Outcome {
   if (typeof result === 'number' || typeof result === 'boolean' || result === null) return result
   if (result === undefined) return noResult
+  // a string cannot change, and a character has at most three bytes
+  if (typeof result === 'string' && 3 * result.length + 5 <= maxPayloadBytes) return result
   return EncodedValue.of(typeof result === 'object' ? [Answer.result, result] : result, maxPayloadBytes)
 }
 
