@@ -43,6 +43,8 @@ export interface IncarnationRecord {
 export class GroundTruth {
   /** When a recorded message was last sent again, virtual milliseconds. Such a message can be of any age. */
   replayedAtMs = -Infinity
+  /** Keys that any peer ever set to the value `undefined`. A read cannot distinguish those from missing keys. */
+  readonly keysSetToUndefined = new Set<string>()
   readonly #records = new Map<string, IncarnationRecord[]>()
 
   readonly #nowMs: () => number

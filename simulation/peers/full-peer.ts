@@ -6,6 +6,7 @@ import type { TelepathineOptions } from '../../lib/peer/options.js'
 import type { KnowHandler, Telepathine } from '../../lib/telepathine.js'
 import type { PeerInfo, SayOptions, StopOptions } from '../../lib/peer/types.js'
 import { encodeValue } from '../../lib/common/codec/values.js'
+import { areSame } from '../checks/convergence.js'
 import { checkLeftovers } from '../checks/leftovers.js'
 import type { VirtualClock } from '../world/clock.js'
 import type { Machine } from '../world/machine.js'
@@ -33,6 +34,8 @@ export class FullPeer implements SimulatedPeer {
     readonly untilMs: number
     readonly forNewcomers: boolean
   }[] = []
+  /** When each own key expires, virtual milliseconds. Keys keep their lifetimes through a stop and a start. */
+  readonly #deadlinesMs = new Map<string, number>()
   #isRunning = false
   epoch = 0
 
@@ -74,6 +77,7 @@ export class FullPeer implements SimulatedPeer {
   renew(): Telepathine {
     this.crash(false)
     this.#earlyEvents = []
+    this.#deadlinesMs.clear()
     this.#release = this.#releaseOf(this.index, this.machine.epoch)
     ;[this.#peer, this.#transport, this.#clock] = this.#make()
     return this.peer
@@ -85,7 +89,9 @@ export class FullPeer implements SimulatedPeer {
 
   read(peer: string, key: string): { value: Uint8Array; version: undefined } | undefined {
     const value = peer === this.name ? this.#peer.get(key) : this.#peer.getRemote(peer, key)
-    const isThere = value !== undefined || this.keys(peer).includes(key)
+    // Only the list of all keys shows an undefined value. That list is too slow for each key that goes.
+    const mayBeUndefined = this.#world.checker.truth.keysSetToUndefined.has(key)
+    const isThere = value !== undefined || (mayBeUndefined && this.keys(peer).includes(key))
     return isThere ? { value: encoded(value), version: undefined } : undefined
   }
 
@@ -129,9 +135,12 @@ export class FullPeer implements SimulatedPeer {
   }
 
   #wrote(key: string, value: Uint8Array | undefined, expiresAt: number | undefined): void {
-    if (!this.#isRunning) return
+    const { truth } = this.#world.checker
     const ttlMs = expiresAt === undefined ? Infinity : expiresAt - this.#clock.wall()
-    this.#world.checker.truth.wrote(this.name, key, value, this.#world.time.nowMs + ttlMs)
+    const deadlineMs = this.#world.time.nowMs + ttlMs
+    this.#deadlinesMs.set(key, deadlineMs)
+    if (areSame(value, encodedUndefined)) truth.keysSetToUndefined.add(key)
+    if (this.#isRunning) truth.wrote(this.name, key, value, deadlineMs)
   }
 
   #said(event: string, value: Uint8Array, { durationMS = 20_000, newcomers = true }: SayOptions): void {
@@ -151,7 +160,9 @@ export class FullPeer implements SimulatedPeer {
     // ask the peer itself: others may learn of this incarnation only after its end
     this.#world.checker.began(this, this.#peer.viewOf(this.name)?.incarnation)
     const { truth } = this.#world.checker
-    for (const [key, value] of this.#peer.entries()) truth.wrote(this.name, key, encoded(value), Infinity)
+    for (const [key, value] of this.#peer.entries()) {
+      truth.wrote(this.name, key, encoded(value), this.#deadlinesMs.get(key) ?? Infinity)
+    }
     for (const { event, value, untilMs, forNewcomers } of this.#earlyEvents.splice(0)) {
       truth.said(this.name, event, value, untilMs, forNewcomers)
     }
@@ -297,6 +308,7 @@ function eventOf(event: string, [data, from]: readonly unknown[]): Notice {
 }
 
 const nothing = new Uint8Array(0)
+const encodedUndefined = encoded(undefined)
 
 /** Copies the encoded value, because the encoder reuses its buffer. */
 function encoded(value: unknown): Uint8Array {

@@ -235,3 +235,33 @@ t.test('a restarted peer can set an old key again without a violation', async (t
     t.strictSame(sim.violations, [])
   }
 })
+
+t.test('a key that was set before a start expires without a violation', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  const [observer, owner] = sim.peers as [Telepathine, Telepathine]
+  const expired: string[] = []
+  observer.on('key:expired', (_, key) => void expired.push(key))
+  owner.set('before the first', 1, sim.now() + 500)
+  await sim.run(1_000)
+  owner.set('before the second', 1, sim.now() + 2_000)
+  owner.set('lasting', 1, sim.now() + 2_000)
+  owner.set('lasting', 1)
+  await owner.stop()
+  owner.start()
+  await sim.run(30_000)
+  t.strictSame(expired, ['before the first', 'before the second'])
+  t.strictSame(sim.violations, [])
+})
+
+t.test('the checks do not list all keys for each one that goes, and still find an undefined value', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  const [observer, owner] = sim.peers as [Telepathine, Telepathine]
+  owner.set('empty', undefined)
+  for (let i = 0; i < 200; i++) owner.set(`key ${i}`, i, sim.now() + 1_500)
+  await sim.run(1_000)
+  const listings = t.capture(observer, 'getRemoteKeys', observer.getRemoteKeys.bind(observer))
+  await sim.run(1_000)
+  t.ok(listings.calls.length < 20, `${listings.calls.length} listings`)
+  t.strictSame(observer.getRemoteKeys(owner.name), ['empty'])
+  t.strictSame(sim.violations, [])
+})
