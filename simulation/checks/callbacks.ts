@@ -33,8 +33,8 @@ export class Callbacks implements Check {
   }
 
   /**
-   * Whether the value comes from a later change by the owner, in the same incarnation or the next. Full peers deliver
-   * notices one by one, when all changes of the batch can already be read.
+   * Whether the value comes from a later change by the owner, in the same incarnation or a later one. Full peers
+   * deliver notices one by one, when all changes of the batch can already be read.
    */
   #isReplaced(o: ObservedPeer, notice: KeyNotice, reading: ReturnType<ObservedPeer['read']>): boolean {
     const { truth } = this.#context
@@ -44,12 +44,11 @@ export class Callbacks implements Check {
     const isAnnounced = (write: Write): boolean =>
       write.hash === announcedHash && (notice.kind !== 'expired' || write.deadlineMs <= this.#context.nowMs())
     const known = this.#context.reportedIncarnation(o, peer)
-    const records = [known === undefined ? undefined : truth.record(peer, known), truth.current(peer)]
-    return records.some((record, i) => {
-      if (record === undefined) return false
+    const reported = known === undefined ? undefined : truth.record(peer, known)
+    return truth.recordsFrom(peer, reported).some((record) => {
       if (record.canAdopt && (hash === undefined || truth.wasSet(key, hash))) return true
       const writes = record.keys.get(key) ?? []
-      const isNext = i === 1 && record !== records[0]
+      const isNext = record !== reported
       // Without a version, the notice can be about any of several equal writes.
       const index = reading?.version === undefined ? writes.findIndex(isAnnounced) : writes.findLastIndex(isAnnounced)
       const last = isNext ? -1 : index

@@ -106,6 +106,12 @@ export class GroundTruth {
     return this.#records.get(peer)?.findLast((record) => record.numbers.includes(incarnation))
   }
 
+  /** A record and all later ones of its peer. Without `first`, only the latest. */
+  recordsFrom(peer: string, first: IncarnationRecord | undefined): IncarnationRecord[] {
+    const records = this.#records.get(peer) ?? []
+    return records.slice(first === undefined ? -1 : records.lastIndexOf(first))
+  }
+
   /** Whether any peer ever set the key to the value with this hash. */
   wasSet(key: string, hash: number): boolean {
     for (const records of this.#records.values()) {

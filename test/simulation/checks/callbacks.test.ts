@@ -52,3 +52,18 @@ t.test('a peer may set its own expired key again before the notice', async (t) =
   c.hears({ kind: 'expired', peer: 'peer0', key: 'k', value: new Uint8Array(0), deadline: 0 })
   t.strictSame(c.found, [])
 })
+
+t.test('a deleted key may have the value of any later incarnation, but not of an earlier one', async (t) => {
+  const isViolated = (text: string): boolean => {
+    const c = new CheckHarness((context) => new Callbacks(context))
+    for (const incarnation of [1, 2, 3, 4]) {
+      if (incarnation > 1) c.checker.began(c.owner, incarnation)
+      c.wrote('k', `of ${incarnation}`)
+    }
+    c.meets(2)
+    c.observer.has('peer1', 'k', text)
+    c.hears(c.deleted('k'))
+    return c.found.length > 0
+  }
+  t.strictSame(['of 1', 'of 2', 'of 3', 'of 4'].filter(isViolated), ['of 1', 'of 2'])
+})
