@@ -215,7 +215,7 @@ export class Dispatcher<S extends Schema = Unchecked> {
     ...rest: CallArguments<S, 'jobs', Name, EnqueueOptions>
   ): Promise<IfDeclared<S, 'jobs', Token<ResultOf<S, 'jobs', Name>>, string>>
   async enqueue(name: string, input?: unknown, options: EnqueueOptions = {}): Promise<string> {
-    return this.#queue.jobs().producer.enqueue(name, input, options)
+    return this.#queue.producer().enqueue(name, input, options)
   }
 
   /**

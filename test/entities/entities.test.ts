@@ -120,6 +120,16 @@ t.test('a durable job serves as a timer, also when its entity has lost its host'
   t.equal(await cluster.until(cluster.members[1 - owner]!.work.outcome(token)), 1)
 })
 
+t.test('a close hook can set a timer while its dispatcher stops', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 2 })
+  const { work } = cluster.members[0]!
+  const close = () => work.enqueue('wake', 'tea', { delay: 200 })
+  await cluster.until(new Entities(work, defineEntity('alarm', { close, methods: { set: () => 0 } })).get('tea').set())
+  await cluster.until(work.stop())
+  t.strictSame(cluster.errors, [])
+  t.match(await cluster.until(cluster.members[1]!.work.queues()), [{ name: 'wake' }])
+})
+
 t.test('bad arguments are refused with their reason', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const { work, entities } = cluster.members[0]!

@@ -2,6 +2,7 @@ import { type Caller, stoppedError, stoppedMessage } from '../client/caller.js'
 import { type DispatcherSettings, serviceSettings } from '../options.js'
 import { DurableJobs } from '../jobs/durable.js'
 import { Holders, holdersName, type JobAnswer, type JobQuestion } from '../jobs/holders.js'
+import type { Producer } from '../jobs/producer.js'
 import type { Queue } from '../../queue/queue.js'
 import { Service } from '../server/service.js'
 import type { Switchboard } from '../wire/switchboard.js'
@@ -16,8 +17,8 @@ export class QueueBinding {
   readonly holders: Holders
   readonly #board: Switchboard
   readonly #caller: Caller
-  /** Whether it has given up the queue in a stop, while its other work may still go on. */
-  #hasReleased = false
+  /** The jobs that it has given up in a stop, while its other work may still go on. */
+  #released: DurableJobs | undefined
 
   constructor(board: Switchboard, caller: Caller) {
     this.#board = board
@@ -30,9 +31,15 @@ export class QueueBinding {
     if (this.#caller.state === 'stopped') throw stoppedError()
     const { durable, port } = this.#board
     if (durable !== undefined) return durable
-    if (this.#hasReleased) throw stoppedError()
+    if (this.#released !== undefined) throw stoppedError()
     const how = 'new Dispatcher(peer, { queue: await openQueue(url) })'
     throw new TelepathineError('ERR_OPTION', `${port.peer.name} has no queue; create one with ${how}`)
+  }
+
+  /** Handlers and entities that finish during a stop can still enqueue. @throws as {@link jobs} */
+  producer(): Producer {
+    const isFinishing = this.#caller.state !== 'stopped' && this.#board.durable === undefined
+    return ((isFinishing ? this.#released : undefined) ?? this.jobs()).producer
   }
 
   /** Like {@link jobs}, for work that lasts. @throws TelepathineError also `ERR_BUSY` while the queue is closing */
@@ -53,7 +60,7 @@ export class QueueBinding {
   release(graceMs: number): Promise<void> | undefined {
     const jobs = this.#board.durable
     if (jobs?.askers.delete(this.holders) !== true) return undefined
-    this.#hasReleased = true
+    this.#released = jobs
     return jobs.askers.size === 0 ? this.#end(jobs, graceMs) : undefined
   }
 

@@ -337,6 +337,16 @@ t.test('a blob is deleted when no job refers to it, and kept when one may', asyn
   await crew.settles(withdraw({ grace: 0 }))
 })
 
+t.test('a handler can enqueue while its dispatcher stops', async (t) => {
+  const { crew, work } = await crewWith()
+  work.serve('order', () => crew.sleep(0, 400).then(() => work.enqueue('mail')))
+  const order = work.request<string>('order')
+  await crew.sim.run(10)
+  await crew.settles(work.stop())
+  t.type(await order, 'string')
+  await t.rejects(work.enqueue('mail'), { code: 'ERR_STOPPED' })
+})
+
 t.test('a queue that is being closed cannot be used', async (t) => {
   const { crew, work } = await crewWith()
   const other = new Dispatcher(crew.peer(0))
