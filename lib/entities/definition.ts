@@ -2,7 +2,7 @@ import { describe, refuse } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import { checkInteger, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
-import type { CloseReason, Entity, EntityDefinition, EntityMethods, EntityType } from './types.js'
+import type { CloseReason, Entity, EntityDefinition, EntityType } from './types.js'
 
 /** A method or a hook. */
 export type Act = (entity: Entity, ...args: unknown[]) => unknown
@@ -34,13 +34,14 @@ const reservedNames = new Set(['then', 'toJSON'])
 
 const definitions = new WeakMap<object, Definition>()
 
+// a default of `Methods` that names `State` would fix it before the compiler has read `state: (key) => …`
 /**
  * Defines a type of entities. All peers that host or call them pass it to {@link Entities}.
  *
  * @param name 1 to 100 letters, digits, `-`, `_`, `.` or `:`
  * @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION`
  */
-export function defineEntity<State = undefined, Methods = EntityMethods<State>, Event = unknown>(
+export function defineEntity<State = undefined, Methods = object, Event = unknown>(
   name: string,
   definition: EntityDefinition<State, Methods, Event>,
 ): EntityType<Methods, Event> {

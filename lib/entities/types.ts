@@ -64,7 +64,7 @@ export interface EntityDefinition<State, Methods, Event = unknown> {
   /** Version of the state's shape, an integer from 1; default 1. A peer never opens the state of a later version. */
   version?: number | undefined
   /** Converts a state of an earlier version, which is `from`, when its entity opens. Required from version 2. */
-  migrate?: ((state: unknown, from: number) => NoInfer<State>) | undefined
+  migrate?: ((state: unknown, from: number) => NoInfer<State | PromiseLike<State>>) | undefined
   /** Milliseconds without a call after which the entity closes; default 60,000. Infinity is never. */
   idleMS?: number | undefined
   /** Runs before the first call. If it throws, that call fails and the entity stays closed. */

@@ -61,10 +61,10 @@ export class Cell {
   }
 
   /** Converts a state of an earlier version, as a change of a turn. */
-  migrate(changes: Changes): void {
+  async migrate(changes: Changes): Promise<void> {
     const { version, migrate } = this.home.host.definition
     if (this.#version === version) return
-    const value = migrate?.(decodeValue(this.#bytes), this.#version)
+    const value = await migrate?.(decodeValue(this.#bytes), this.#version)
     if (value === undefined) throw new TelepathineError('ERR_VALUE', 'migrate must return the state, got undefined')
     changes.copy = { value }
   }

@@ -168,7 +168,9 @@ export class Instance implements Idler, EntityOwner {
     const turn = new Turn(invocation.turn.chain)
     let hasOpened = false
     const act: Act = async (entity) => {
-      cell.migrate(turn)
+      await cell.migrate(turn)
+      // an async migrate may have been given up
+      if (turn.isFinished) return
       await open?.(entity)
       hasOpened = true
     }

@@ -1,5 +1,6 @@
 import t from 'tap'
-import { defineEntity, type Entity } from '../../../lib/entities/index.js'
+import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
+import { Dispatcher } from '../../../lib/work/index.js'
 import { Cluster } from '../fixtures/cluster.js'
 
 interface Box {
@@ -113,4 +114,18 @@ t.test('a later version migrates a state once, and an earlier one refuses it', a
     if (version === 3) t.strictSame(await cluster.until(stub.get()), ['old', 1])
     else t.match(await cluster.failure(stub.set(1)), { code: 'ERR_VALUE', maybeExecuted: false, message: /version 3/ })
   }
+})
+
+t.test('migrate may be async, and the methods get the type of a state that is made of the key', async (t) => {
+  const cluster = await Cluster.of(box(), { peers: 1 })
+  await cluster.until(cluster.at(0).get('a').set('old'))
+  const later = defineEntity('box', {
+    state: (key) => ({ text: key }),
+    version: 2,
+    migrate: async (old) => ({ text: String((old as Box).value) }),
+    methods: { get: (entity) => entity.state.text },
+  })
+  const entities = new Entities(new Dispatcher(cluster.sim.restart(0), { queue: cluster.queue }), later)
+  await cluster.sim.run(20)
+  t.equal(await cluster.until<string>(entities.get('a').get()), 'old')
 })
