@@ -184,8 +184,8 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     this.#http?.drain()
   }
 
-  beforeStop(): readonly Promise<unknown>[] {
-    return this.peerPort.beforeStop()
+  beforeStop(limitMs: number): readonly Promise<unknown>[] {
+    return this.peerPort.beforeStop(limitMs)
   }
 
   endStreams(): void {

@@ -6,7 +6,7 @@ import { need } from '../queue/capabilities.js'
 import { Caller } from '../work/client/caller.js'
 import { type Dispatcher, type DispatcherParts, partsOf } from '../work/dispatcher.js'
 import type { DispatcherLayer } from '../work/lifecycle.js'
-import { graceMs, timeoutMsDefault } from '../work/options.js'
+import { graceMs } from '../work/options.js'
 import { outsideHandler } from '../work/server/handler.js'
 import type { WithdrawOptions } from '../work/types.js'
 import type { EntityStats } from '../work/routing/entity-stats.js'
@@ -84,9 +84,9 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     if (settings.isHost) board.entities.set(name, () => this.stats)
     this.#unobserve = port.observe({
       started: () => this.#start({ work: parts, caller, definition, settings, placement, values, id: ids.next() }),
-      beforeStop: () => {
+      beforeStop: (limitMs) => {
         routes.isLeaving = true
-        return this.#host?.stop(timeoutMsDefault)
+        return this.#host?.stopWithin(limitMs)
       },
       stopping: () => {
         this.#host?.halt()

@@ -27,6 +27,11 @@ export class Departure {
     return Math.max(this.#timeoutMs - this.#spentMs, this.#leaveMs)
   }
 
+  /** How long the peer waits for its layers. */
+  get layersMs(): number {
+    return this.#timeoutMs - this.#leaveMs
+  }
+
   get #leaveMs(): number {
     return Math.min(leaveMs, this.#timeoutMs / 2)
   }
@@ -42,7 +47,7 @@ export class Departure {
     const startedAt = clock.now()
     let stopped: Promise<void> | undefined
     const waited = deferred()
-    const cancel = afterLong(clock, this.#timeoutMs - this.#leaveMs, () => this.endWait())
+    const cancel = afterLong(clock, this.layersMs, () => this.endWait())
     this.#endWait = () => {
       cancel()
       this.#endWait = undefined

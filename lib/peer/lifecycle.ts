@@ -20,7 +20,7 @@ export interface LifecycleSteps {
   /** Reports the peer as not ready, while it still runs. */
   drain(): void
   /** Returns the promises of the layers that have unconfirmed messages. */
-  beforeStop(): readonly Promise<unknown>[]
+  beforeStop(limitMs: number): readonly Promise<unknown>[]
   endStreams(): void
   /** Stops layers and timers. Their last writes still go out. */
   halt(): void
@@ -172,7 +172,7 @@ export class PeerLifecycle {
       this.#state.cancel.abort()
       this.#state = { kind: 'running' }
     }
-    const pending = this.isRunning ? this.#steps.beforeStop() : []
+    const pending = this.isRunning ? this.#steps.beforeStop(this.#departure?.layersMs ?? 0) : []
     if (pending.length > 0) this.#steps.drain()
     return this.#departure?.waitFor(pending, this.#clock, () => this.#stopNow()) ?? this.#stopNow()
   }

@@ -24,8 +24,10 @@ export interface PeerObserver {
   /**
    * `stop()` was called. A layer with unconfirmed messages returns a promise. The peer then runs on, with all links and
    * layers, until the promise settles or the time of the stop runs out. Called once for each stop.
+   *
+   * @param limitMs how long the peer waits at most
    */
-  beforeStop?(): Promise<unknown> | undefined
+  beforeStop?(limitMs: number): Promise<unknown> | undefined
   /** The peer is about to stop: frames sent now still go out. */
   stopping?(): void
   /**
@@ -276,8 +278,8 @@ export class PeerPort {
   }
 
   /** Returns the promises that the stop waits for. */
-  beforeStop(): Promise<unknown>[] {
-    return this.#observers.flatMap((observer) => observer.beforeStop?.() ?? [])
+  beforeStop(limitMs: number): Promise<unknown>[] {
+    return this.#observers.flatMap((observer) => observer.beforeStop?.(limitMs) ?? [])
   }
 
   stopping(): void {

@@ -1,4 +1,5 @@
 import { sleep, within } from '../../common/async/wait.js'
+import { afterLong } from '../../common/time/clock.js'
 import { warnOnce } from '../../common/warnings.js'
 import type { EngineValues } from '../../queue/engine.js'
 import type { Caller } from '../../work/client/caller.js'
@@ -21,12 +22,14 @@ import { HostClock } from './host-clock.js'
 import { Idlers } from './idlers.js'
 import { Keeper } from './keeper.js'
 import { Pacer } from './pacer.js'
-import type { HostParts } from './parts.js'
+import { graceMsDefault, type HostParts } from './parts.js'
 import { Requests } from './requests.js'
 import { Shards } from './shards.js'
 
 /** How long a stop waits for hooks and for the hand-over, after the grace of the running calls. */
 const handOverMs = 10_000
+/** The part of that time for the `close` hooks of entities whose methods were given up. */
+const lateHooksMs = 1_000
 /** How long it then waits for the last replies, and for the removal of the lease. */
 const partingMs = 1_000
 /** Without a queue it still answers for this time, as others may not know yet the peers that have got its shards. */
@@ -99,8 +102,18 @@ export class EntityHost {
   }
 
   /** Hands all entities over. */
-  stop(graceMs: number): Promise<void> {
-    return (this.#stopped ??= outsideHandler(() => this.#stop(graceMs)))
+  stop(graceMs: number, hooksMs = lateHooksMs): Promise<void> {
+    return outsideHandler(() => {
+      // a shard leaves only when all its entities have closed, and without a queue its states would be lost
+      afterLong(this.#clock, graceMs + hooksMs, () => void this.#shards.releaseAll(0))
+      if (this.#stopped !== undefined) void this.#shards.releaseAll(graceMs)
+      return (this.#stopped ??= this.#stop(graceMs))
+    })
+  }
+
+  /** Like {@link EntityHost.stop}, and gives up methods and hooks early enough for a hand-over within `limitMs`. */
+  stopWithin(limitMs: number): Promise<void> {
+    return this.stop(Math.min(graceMsDefault, (limitMs * 2) / 3), Math.min(lateHooksMs, limitMs / 9))
   }
 
   /** The peer stops now. */

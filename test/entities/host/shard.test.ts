@@ -1,6 +1,7 @@
 import t from 'tap'
+import { defineEntity } from '../../../lib/entities/index.js'
 import { shardOf } from '../../../lib/entities/placement.js'
-import { Cluster, counter, keysOf, openedTwice } from '../fixtures/cluster.js'
+import { Cluster, counter, keysOf, type Member, openedTwice, type Place } from '../fixtures/cluster.js'
 
 const neighbour = keysOf(10_000).find((key) => shardOf(key) === shardOf('tea'))!
 
@@ -65,3 +66,32 @@ t.test('the last host stops after the handlers that call it, and its methods wai
   t.ok(cluster.sim.now() - beganAt < 1_000)
   await t.rejects(entities.get('tea').add(), { code: 'ERR_STOPPED' })
 })
+
+const stops: Record<string, (member: Member<unknown>) => Promise<unknown>> = {
+  'peer.stop()': ({ peer }) => peer.stop(),
+  'peer.stop() with a short limit': ({ peer }) => peer.stop({ timeoutMS: 1_000 }),
+  'work.stop()': ({ work }) => work.stop({ grace: 100 }),
+  'peer.stop() during work.stop()': ({ peer, work }) => Promise.all([work.stop(), peer.stop()]),
+}
+
+for (const [name, stop] of Object.entries(stops)) {
+  t.test(`without a queue, ${name} hands over the states of a shard whose method and close hook hang`, async (t) => {
+    const hang = () => new Promise<never>(() => undefined)
+    const define = ({ index }: Place) =>
+      defineEntity('stuck', {
+        state: () => 0,
+        close: ({ key }) => key === 'tea' && hang(),
+        methods: { add: (entity) => ++entity.state, where: () => index, hang },
+      })
+    const cluster = await Cluster.of(define, { hasQueue: false, peers: 2 })
+    const owner = await cluster.until(cluster.at(0).get('tea').where())
+    const entities = cluster.at(1 - owner)
+    const add = () => cluster.until(Promise.all(['tea', neighbour].map((key) => entities.get(key).add())))
+    await add()
+    const hung = Promise.allSettled([entities.get('tea').hang()])
+    await cluster.sim.run(10)
+    await cluster.until(stop(cluster.members[owner]!))
+    t.strictSame(await add(), [2, 2])
+    t.match(await hung, [{ reason: { code: 'ERR_PEER_LOST', maybeExecuted: true } }])
+  })
+}
