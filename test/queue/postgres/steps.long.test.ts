@@ -1,6 +1,7 @@
 import t from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
+import { jobArgument } from '../../../lib/queue/postgres/wire.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { failure, job, receiving, success, TestSchema } from './fixtures/engines.js'
@@ -18,6 +19,20 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
   const newSchema = (): TestSchema => new TestSchema(server.url)
+
+  await t.test('count a job with predecessors as delayed while another step moves it from the inbox', async (t) => {
+    const schema = newSchema()
+    const tap = await schema.open(t)
+    await tap.engine.add(job('first'))
+    tap.cut()
+    const client = await schema.connect()
+    t.teardown(() => client.end())
+    const args = { process: tap.engine.notices.process, jobs: [jobArgument(job('second', after('first')))] }
+    await schema.sql('select from @.stage($1, null)', [JSON.stringify(args)])
+    await client.query(schema.expand('begin; select from @.inbox for update'))
+    const rows = await schema.sql<{ depths: unknown[] }>(`select * from @.depths('{}', null)`)
+    t.strictSame(rows[0]?.depths.slice(1), [1, 1, 0, 0])
+  })
   t.jobs = 4
 
   t.test('128 jobs under way share their statements', async (t) => {

@@ -108,7 +108,8 @@ begin
     union all select service, 0, count(*), 0, 0 from jobs where state in ('delayed', 'blocked') group by service
     union all select service, 0, 0, count(*), 0 from jobs where state = 'held' group by service
     union all select service, 0, 0, 0, count(*) from jobs where state = 'dead' group by service
-    union all select service, (due is null)::integer, (due is not null)::integer, 0, 0 from inbox
+    union all select service, 1, 0, 0, 0 from inbox where due is null and predecessors is null
+    union all select service, 0, 1, 0, 0 from inbox where due is not null or predecessors is not null
   ) counts(service, waiting, delayed, running, dead) group by service;
 end`,
 )
