@@ -4,12 +4,16 @@ import type { DispatcherParts } from '../../work/dispatcher.js'
 import { CallError, RemoteError } from '../../work/errors.js'
 import { currentHandler } from '../../work/server/handler.js'
 import { readRecord } from '../../work/wire/error-record.js'
+import { pieceBytesMax } from '../../work/wire/frame.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import type { CallLimits } from '../options.js'
 import { pauseMs } from '../pause.js'
 import { Turn } from '../turn.js'
 import { Answer, Ask, type CallRequest, labelOf, moved, type Reply, servicesOf } from '../wire.js'
 import { laneOf, type Routes } from './routes.js'
+
+/** A request of this size fits into one message, also with another token. */
+const smallBytesMax = pieceBytesMax - 16
 
 export interface CallsParts {
   readonly work: DispatcherParts
@@ -24,6 +28,8 @@ export interface CallsParts {
 export class Calls {
   readonly service: string
   readonly #parts: CallsParts
+  /** By key, the calls under way that are large, or were made behind one of these. */
+  readonly #ordered = new Map<string, number>()
   #pending = 0
   #serial = 0
 
@@ -71,7 +77,11 @@ export class Calls {
     let token = route?.token ?? 0
     const fields: CallRequest = [Ask.call, token, key, method, chain, ...args]
     // a call that waits needs a copy, as the caller may change objects meanwhile
-    let request = route !== undefined && args.every(isImmutable) ? fields : EncodedValue.of(fields, maxPayloadBytes)
+    let request = route !== undefined && arePlain(args) ? fields : EncodedValue.of(fields, maxPayloadBytes)
+    // a large input travels in pieces, which later calls would overtake unless they share its key
+    const isLarge = request instanceof EncodedValue && request.bytes.length > smallBytesMax
+    const select = isLarge || (this.#ordered.size > 0 && this.#ordered.has(key)) ? { key } : undefined
+    if (select !== undefined) this.#countOrdered(key, 1)
     this.#pending++
     try {
       for (let attempt = 1, delayMs = 0; ; attempt++) {
@@ -89,7 +99,7 @@ export class Calls {
         if (timeout <= 0) throw new CallError('ERR_TIMEOUT', 'the call timed out before it was begun')
         let reply: Reply
         try {
-          reply = await caller.request<Reply>(this.service, request, { target: route.peer, timeout, signal })
+          reply = await caller.request<Reply>(this.service, request, { target: route.peer, select, timeout, signal })
         } catch (error) {
           if (!isUnreached(error)) throw this.#named(error, key, method)
           reply = moved
@@ -104,7 +114,14 @@ export class Calls {
       }
     } finally {
       this.#pending--
+      if (select !== undefined) this.#countOrdered(key, -1)
     }
+  }
+
+  #countOrdered(key: string, change: number): void {
+    const count = (this.#ordered.get(key) ?? 0) + change
+    if (count === 0) this.#ordered.delete(key)
+    else this.#ordered.set(key, count)
   }
 
   /** The error of a request, with the entity in place of the internal name of its service. */
@@ -116,8 +133,14 @@ export class Calls {
   }
 }
 
-function isImmutable(value: unknown): boolean {
-  return typeof value !== 'object' || value === null
+/** Whether the arguments cannot change, and leave room in one message for the other fields. */
+function arePlain(args: readonly unknown[]): boolean {
+  let bytes = 0
+  for (const value of args) {
+    if (typeof value === 'object' && value !== null) return false
+    bytes += typeof value === 'string' ? 3 * value.length + 5 : 9
+  }
+  return bytes <= smallBytesMax / 2
 }
 
 /** Whether a request has failed because its host is gone, without being begun. */

@@ -136,8 +136,12 @@ export class Routes {
       if (typeof answer === 'string' && answer !== proposed && waiters.size > 0) answer = await this.#ask(answer, lane)
       if (waiters.size === 0) break
       if (typeof answer === 'object') {
+        while (waiters.size > 0) {
+          for (const waiter of [...waiters].sort((a, b) => a.serial - b.serial)) waiter.found(answer)
+          // they go on in a microtask, and a new call must not find the route before that
+          await Promise.resolve()
+        }
         this.#routes[lane] = answer
-        for (const waiter of [...waiters].sort((a, b) => a.serial - b.serial)) waiter.found(answer)
       } else if (proposed === undefined && this.isLeaving) {
         const why = `${this.#port.name} stops, and no other peer hosts ${this.#type}`
         for (const waiter of waiters) waiter.fail('ERR_STOPPED', why)
