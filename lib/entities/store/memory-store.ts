@@ -1,6 +1,7 @@
 import { sleep } from '../../common/async/wait.js'
 import { hash32 } from '../../common/pure/hash.js'
 import type { Clock } from '../../common/time/clock.js'
+import { warnOnce } from '../../common/warnings.js'
 import type { Caller } from '../../work/client/caller.js'
 import type { Switchboard } from '../../work/wire/switchboard.js'
 import { pauseMs } from '../pause.js'
@@ -8,6 +9,7 @@ import { noQueue, type Placement } from '../placement.js'
 import { Ask, type MovedState, type Request, servicesOf } from '../wire.js'
 import { MemoryOwnership, type MemoryUse } from './memory-ownership.js'
 import type { Store, StoreEvents } from './store.js'
+import { TransferLimit } from './transfer-limit.js'
 
 const askMs = 5_000
 /** Time in which hosts that begin together learn of each other. */
@@ -47,6 +49,7 @@ export class MemoryStore implements Store {
   /** Also those that are being sent. */
   readonly #shards = new Map<number, MemoryOwnership>()
   readonly #arrivals = new Map<number, Arrival>()
+  readonly #limit = new TransferLimit()
   readonly #settledAt: number
   #token = 0
   #isEnded = false
@@ -84,8 +87,16 @@ export class MemoryStore implements Store {
 
   async end(): Promise<void> {
     this.#isEnded = true
-    for (const ownership of this.#shards.values()) ownership.isEnded = true
+    let unsent = 0
+    for (const ownership of this.#shards.values()) {
+      if (ownership.isEnded) unsent += ownership.states.size
+      ownership.isEnded = true
+    }
     this.#shards.clear()
+    if (unsent === 0) return
+    const { board, type } = this.#parts
+    const cause = `${board.port.name} stopped before it had handed over ${unsent} states of ${type}`
+    warnOnce(cause, `${cause}. Raise the grace or timeoutMS of the stop, or use a queue`, 'ERR_TIMEOUT')
   }
 
   /** Answers {@link Ask.isFree}. */
@@ -145,14 +156,24 @@ export class MemoryStore implements Store {
     this.#shards.delete(shard)
   }
 
-  async #transfer(to: string, shard: number, token: number, states: readonly MovedState[]): Promise<boolean> {
+  #transfer(to: string, shard: number, token: number, states: readonly MovedState[]): Promise<boolean> {
     const bytesMax = Math.min(partBytesMax, this.#parts.maxPayloadBytes / 2)
     const sizes = states.map(([key, , , bytes]) => Buffer.byteLength(key) + bytes.length + 16)
+    const parts: [at: number, end: number][] = []
+    let largest = 0
     for (let at = 0, end = 1; at < states.length; at = end++) {
-      for (let bytes = sizes[at]!; end < states.length && bytes + sizes[end]! <= bytesMax; end++) bytes += sizes[end]!
-      if (!(await this.#ask(to, [Ask.transfer, shard, token, at, states.length, states.slice(at, end)]))) return false
+      let bytes = sizes[at]!
+      for (; end < states.length && bytes + sizes[end]! <= bytesMax; end++) bytes += sizes[end]!
+      parts.push([at, end])
+      largest = Math.max(largest, bytes)
     }
-    return true
+    return this.#limit.run(to, largest, async () => {
+      if (this.#isEnded || this.#parts.placement.proposed(shard) !== to) return false
+      for (const [at, end] of parts) {
+        if (!(await this.#ask(to, [Ask.transfer, shard, token, at, states.length, states.slice(at, end)]))) return false
+      }
+      return true
+    })
   }
 
   #ask(target: string, request: Request): Promise<boolean> {

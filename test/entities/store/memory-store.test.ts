@@ -1,6 +1,7 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
 import { shardOf } from '../../../lib/entities/placement.js'
+import { warningsOf } from '../../fixtures/warnings.js'
 import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
 
 const text = () =>
@@ -35,6 +36,32 @@ t.test('a shard that is larger than one message moves whole', async (t) => {
     lengths,
     keys.map((_, i) => 100_000 + i),
   )
+})
+
+/** One host with 200 states of 100 kB, on a network that needs more than 5 s for half of them. */
+async function slowCluster() {
+  const cluster = await Cluster.of(text, { hasQueue: false, peers: 1 })
+  await cluster.until(Promise.all(keysOf(200).map((key) => cluster.at(0).get(key).fill(100_000))))
+  cluster.sim.network.set({ latencyMs: [150, 150] })
+  return cluster
+}
+
+t.test('states move although all of them together take longer than one request may', async (t) => {
+  const cluster = await slowCluster()
+  const { entities, peer } = cluster.add()
+  await cluster.until(peer.joined())
+  await cluster.sim.run(2_000)
+  await cluster.until(cluster.at(0).stop())
+  const lengths = await cluster.until(Promise.all(keysOf(200).map((key) => entities.get(key).length())))
+  t.strictSame(new Set(lengths), new Set([100_000]))
+})
+
+t.test('a stop that ends before its hand-over prints a warning', async (t) => {
+  const cluster = await slowCluster()
+  await cluster.until(cluster.add().peer.joined())
+  await cluster.sim.run(2_000)
+  const stop = () => cluster.members[0]!.peer.stop({ timeoutMS: 2_000 }).catch(() => undefined)
+  t.match(await warningsOf(() => cluster.until(stop())), [/stopped before it had handed over \d+ states of text/])
 })
 
 t.test('peers that join and leave at the same moment lose no state', async (t) => {
