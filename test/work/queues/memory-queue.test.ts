@@ -111,6 +111,6 @@ t.test('each queue in memory is a new one, and has no backup', async (t) => {
   await using other = await openQueue('memory:')
   t.equal(await one.lock('x', () => other.lock('x', () => 'free', { wait: 0 })), 'free')
   await t.rejects(one.backup('copy'), { code: 'ERR_OPTION', message: /memory: cannot be copied/ })
-  await t.rejects(openQueue('memory:name'), { code: 'ERR_OPTION', message: /, memory:, got/ })
+  await t.rejects(openQueue('memory:name'), { code: 'ERR_OPTION', message: /, memory:, .*, got/ })
   t.throws(() => one.of({} as never), { code: 'ERR_OPTION', message: /^peer must be/ })
 })
