@@ -51,6 +51,14 @@ export class Turn implements HandlerContext, Changes {
     return { from: this.#served.from, deadline: this.#served.deadline, signal: this.#controller.signal }
   }
 
+  /** Ends the turn, and moves its changes out: a timer that was set in its async context keeps the turn in memory. */
+  finish(): Changes {
+    const { copy, initial, isKept, events, eventBytes } = this
+    this.isFinished = true
+    this.copy = this.initial = this.events = undefined
+    return { copy, initial, isKept, events, eventBytes }
+  }
+
   abort(reason: unknown): void {
     if (this.isAborted || this.isFinished) return
     this.isAborted = true

@@ -6,7 +6,7 @@ import { outsideHandler, runHandler } from '../../work/server/handler.js'
 import type { Act } from '../definition.js'
 import { pauseMs } from '../pause.js'
 import type { Loaded } from '../store/store.js'
-import { Turn } from '../turn.js'
+import { type Changes, Turn } from '../turn.js'
 import type { CloseReason } from '../types.js'
 import { Answer, labelOf, moved, refused, type Reply } from '../wire.js'
 import { Cell } from './cell.js'
@@ -285,7 +285,8 @@ export class Instance implements Idler, EntityOwner {
 
   #returned(invocation: Invocation, result: unknown): Outcome | Promise<Outcome> {
     const { turn } = invocation
-    const cell = this.#finish(turn)
+    const cell = this.#cell as Cell
+    const changes = this.#finish(turn)
     // the caller of an aborted turn is gone, unless the entity was lost
     if (turn.isAborted) return cell.lostReply()
     let reply: Outcome
@@ -294,20 +295,20 @@ export class Instance implements Idler, EntityOwner {
     } catch (error) {
       return this.#threw(invocation, error)
     }
-    const failure = cell.commit(turn)
+    const failure = cell.commit(changes)
     return failure instanceof Promise ? failure.then((late) => late ?? reply) : (failure ?? reply)
   }
 
   #threw({ turn, report }: Invocation, thrown: unknown): Outcome {
-    const cell = this.#finish(turn)
+    const cell = this.#cell as Cell
+    this.#finish(turn)
     report?.(thrown)
     // an error shows the state as a result does
     return cell.isValid() ? errorReply(this.#home.host, thrown) : cell.lostReply()
   }
 
-  #finish(turn: Turn): Cell {
-    turn.isFinished = true
+  #finish(turn: Turn): Changes {
     this.running = undefined
-    return this.#cell as Cell
+    return turn.finish()
   }
 }

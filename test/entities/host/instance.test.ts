@@ -1,6 +1,8 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
+import type { Changes } from '../../../lib/entities/turn.js'
 import { TelepathineError } from '../../../lib/index.js'
+import { currentHandler } from '../../../lib/work/server/handler.js'
 import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
 
 function rootOf(error: Error): NodeJS.ErrnoException {
@@ -135,4 +137,26 @@ t.test('close learns why the entity closes', async (t) => {
   await touch()
   await cluster.until(cluster.at(0).stop())
   t.strictSame(cluster.log, ['idle', 'lost', 'moving'])
+})
+
+t.test('the async context of a finished method, which timers keep, holds neither state nor events', async (t) => {
+  const contexts: unknown[] = []
+  const define = () =>
+    defineEntity('large', {
+      state: () => '',
+      methods: {
+        change(entity, isFailing: boolean) {
+          contexts.push(currentHandler())
+          entity.delete()
+          entity.state = 'state'
+          entity.emit('event')
+          if (isFailing) throw new Error('on purpose')
+        },
+      },
+    })
+  const cluster = await Cluster.of(define, { peers: 1 })
+  const tea = cluster.at(0).get('tea')
+  await cluster.until(Promise.allSettled([tea.change(false), tea.change(true)]))
+  const held = (contexts as Changes[]).map(({ copy, initial, events }) => copy ?? initial ?? events)
+  t.strictSame(held, [undefined, undefined])
 })
