@@ -20,7 +20,7 @@ export const noQueue = ''
  */
 export class Placement {
   readonly #roster: Roster
-  readonly #service: string
+  readonly #services: ReturnType<typeof servicesOf>
   readonly #seed: number
   #endpoints: readonly Endpoint[] | undefined
   /** The hash of each host's name. */
@@ -29,13 +29,18 @@ export class Placement {
 
   constructor(roster: Roster, type: string) {
     this.#roster = roster
-    this.#service = servicesOf(type).hosts
+    this.#services = servicesOf(type)
     this.#seed = hash32(type, 0)
   }
 
   /** All live hosts, whatever their store. The array is replaced when they change. */
   get endpoints(): readonly Endpoint[] {
-    return this.#roster.endpoints(this.#service)
+    return this.#roster.endpoints(this.#services.hosts)
+  }
+
+  /** Whether a live peer answers for the type. It may accept no shards, as while it has no lease. */
+  get isServed(): boolean {
+    return this.#roster.endpoints(this.#services.calls).length > 0
   }
 
   isHost(peer: string): boolean {

@@ -62,8 +62,7 @@ export class Routes {
     this.#type = type
     this.#placement = placement
     this.#deadlines = new Deadlines(port.clock, (waiter) => {
-      const why = placement.endpoints.length === 0 ? 'no live peer hosts' : 'no owner was reached for this entity of'
-      waiter.fail('ERR_TIMEOUT', `the call timed out before it was begun: ${why} ${type}`)
+      waiter.fail('ERR_TIMEOUT', `the call timed out before it was begun: ${this.#whyNoOwner()}`)
     })
   }
 
@@ -123,6 +122,12 @@ export class Routes {
     this.#waiters.clear()
     this.#routes.fill(undefined)
     this.#deadlines.stop()
+  }
+
+  #whyNoOwner(): string {
+    if (this.#placement.endpoints.length > 0) return `no owner was reached for this entity of ${this.#type}`
+    if (this.#placement.isServed) return `the hosts of ${this.#type} cannot use their queue, or are stopping`
+    return `no live peer hosts ${this.#type}`
   }
 
   async #search(lane: number, waiters: Set<Waiter>, delayMs: number): Promise<void> {

@@ -104,3 +104,11 @@ t.test('with a failing engine, each confirmed change counts once, and listeners 
   t.strictSame(jumps, [])
   t.ok(heard.includes('missed'))
 })
+
+t.test('a call that times out names the queue when no host can reach it', async (t) => {
+  const { cluster, sim, other } = await owned()
+  cluster.queue.setFaults({ isAway: true })
+  await sim.run(2_000)
+  const error = await cluster.failure(cluster.at(other).get('tea', { timeout: 100 }).add())
+  t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /hosts of counter cannot use their queue/ })
+})
