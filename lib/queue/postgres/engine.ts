@@ -6,7 +6,7 @@
  * - `entries.ts` has values and records, `lists.ts` the lists and counts
  * - `open.ts` chooses the thread, and `transactions.ts` adds jobs in the user's transactions
  */
-import type { Pool, PoolConfig } from 'pg'
+import type { Pool } from 'pg'
 import { aliveTimers } from '../../common/async/timers.js'
 import { settledWithin } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
@@ -41,7 +41,7 @@ import { startWatch } from '../watch.js'
 import { Additions } from './additions.js'
 import { batched } from './calls.js'
 import { Consumers } from './consumers.js'
-import { connectionsMax, Database, longStatementMs, statementMs } from './database.js'
+import { Database, longStatementMs, statementMs } from './database.js'
 import { entriesOf } from './entries.js'
 import { depthsOf, listsOf } from './lists.js'
 import { Locks } from './locks.js'
@@ -57,18 +57,6 @@ export interface Pools {
   readonly forSteps: Pool
   readonly forOthers: Pool
   end(): Promise<void>
-}
-
-/** Opens an engine with up to three connections of its own. */
-export async function open(config: PoolConfig, settings: EngineSettings): Promise<PostgresEngine> {
-  const { default: pg } = await import('pg')
-  const own = { fallback_application_name: 'telepathine', connectionTimeoutMillis: statementMs, keepAlive: true }
-  // an idle connection that breaks is replaced by the next statement
-  const poolOf = (max: number): Pool =>
-    new pg.Pool({ ...config, ...own, max }).on('error', ({ message }) => log(message))
-  const [forSteps, forOthers] = [poolOf(1), poolOf(connectionsMax)]
-  const end = (): Promise<void> => settledWithin(aliveTimers, statementMs, [forSteps.end(), forOthers.end()])
-  return PostgresEngine.open({ forSteps, forOthers, end }, settings)
 }
 
 export class PostgresEngine implements Engine {

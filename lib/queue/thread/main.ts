@@ -50,7 +50,7 @@ function fail(why: Error): void {
 }
 
 async function openEngine(data: ThreadData): Promise<Engine> {
-  if (data.kind === 'postgres') return (await import('../postgres/engine.js')).open(data.config, data.settings)
+  if (data.kind === 'postgres') return (await import('../postgres/own-pools.js')).open(data.config, data.settings)
   const { kind, url, settings } = data
   if (kind === 'jetstream') return (await import('../jetstream/engine.js')).open(url, settings, fail)
   return (await import('../amqp/engine.js')).open(url, settings)

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { open } from '../../../lib/queue/postgres/engine.js'
+import { open } from '../../../lib/queue/postgres/own-pools.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'

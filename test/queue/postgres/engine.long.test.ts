@@ -1,5 +1,5 @@
 import t from 'tap'
-import { open } from '../../../lib/queue/postgres/engine.js'
+import { open } from '../../../lib/queue/postgres/own-pools.js'
 import { openQueue, Queue } from '../../../lib/work/index.js'
 import { contract } from '../fixtures/contract.js'
 import { controlContract } from '../fixtures/control-contract.js'
