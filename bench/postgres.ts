@@ -196,9 +196,24 @@ report(
       better: 'more',
       ...measured('batched'),
       note: 'the rivals by their calls for batches; ours by calls in one turn. Graphile Worker keeps no outcome',
+      reason:
+        'the server writes each of our jobs three times, row by row: stored, taken, and with its outcome. ' +
+        'That takes more of its CPU time than both processes need together',
     },
-    { name: 'from the call to the handler', unit: 'ms', ...measured('delay'), note: 'one job at a time' },
-    { name: 'statements of an idle worker', unit: '1/s', target: { atMost: 3 }, ...measured('idle') },
+    {
+      name: 'from the call to the handler',
+      unit: 'ms',
+      ...measured('delay'),
+      note: 'one job at a time',
+      reason: 'the producer wakes the worker after its commit, and each side passes the job through a thread',
+    },
+    {
+      name: 'statements of an idle worker',
+      unit: '1/s',
+      target: { atMost: 3 },
+      ...measured('idle'),
+      reason: 'ours renews its lease and looks for jobs once a second, and also reads the schedules',
+    },
     { name: 'connections of an idle worker', unit: 'count', target: { atMost: 3 }, ...measured('connections') },
     {
       name: 'job of a killed worker begins again',
