@@ -47,3 +47,15 @@ t.test('a host with another queue or none gets no entities, says so, and can sti
   )
   t.strictSame(new Set(owners), new Set([0]))
 })
+
+t.test('a host with a copy of the queue gets no entities', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  const peer = cluster.sim.add()
+  cluster.queue.of(peer).place = 'another folder'
+  await warningsOf(async () => {
+    cluster.install(peer)
+    await cluster.sim.run(500)
+  })
+  const owners = await cluster.until(Promise.all(keysOf(12).map((key) => cluster.at(1).get(key).where())))
+  t.strictSame(new Set(owners), new Set([0]))
+})

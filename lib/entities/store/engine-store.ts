@@ -1,5 +1,6 @@
 import { every } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
+import { hash32 } from '../../common/pure/hash.js'
 import type { Clock } from '../../common/time/clock.js'
 import { shortMessageOf } from '../../peer/health/problems.js'
 import type { EngineValues } from '../../queue/engine.js'
@@ -50,7 +51,7 @@ export class EngineStore implements Store {
     }
     this.#board = board
     this.#parts = { clock, values, groups, events, failed }
-    this.#own = { peer: name, host: hostId, leaseMs, waitsForLease }
+    this.#own = { peer: name, host: hostId, leaseMs, waitsForLease, place: board.durable?.place ?? '' }
     this.#others = new OtherLeases({ board, values, group: groups.leases, own: this.#own })
   }
 
@@ -151,11 +152,12 @@ export class EngineStore implements Store {
     }
   }
 
+  /** A copy of a folder has the same stored identity, but its own states. */
   async #identity(): Promise<string> {
     const { values, groups } = this.#parts
     for (;;) {
       const found = await values.get(groups.identity, 'identity')
-      if (found !== undefined) return decodeText(found.bytes)
+      if (found !== undefined) return `${decodeText(found.bytes)} ${hash32(this.#own.place, 0)}`
       await values.replace(groups.identity, 'identity', 0, encodeText(this.#own.host))
     }
   }

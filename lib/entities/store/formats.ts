@@ -29,6 +29,8 @@ export interface LeaseValue {
   readonly host: string
   readonly leaseMs: number
   readonly waitsForLease: boolean
+  /** Differs between copies of a queue's folder; see `lib/queue/place.ts`. */
+  readonly place: string
 }
 
 export interface OwnerValue {
@@ -52,13 +54,13 @@ export function decodeText(bytes: Uint8Array): string {
   return decode<[string]>(bytes)[0]
 }
 
-export function encodeLease({ peer, host, leaseMs, waitsForLease }: LeaseValue): Uint8Array {
-  return encode(peer, host, leaseMs, waitsForLease)
+export function encodeLease({ peer, host, leaseMs, waitsForLease, place }: LeaseValue): Uint8Array {
+  return encode(peer, host, leaseMs, waitsForLease, place)
 }
 
 export function decodeLease(bytes: Uint8Array): LeaseValue {
-  const [peer, host, leaseMs, waitsForLease] = decode<[string, string, number, boolean]>(bytes)
-  return { peer, host, leaseMs, waitsForLease }
+  const [peer, host, leaseMs, waitsForLease, place = ''] = decode<[string, string, number, boolean, string?]>(bytes)
+  return { peer, host, leaseMs, waitsForLease, place }
 }
 
 export function encodeOwner({ token, lease }: OwnerValue): Uint8Array {

@@ -42,7 +42,10 @@ export class OtherLeases {
     this.#parts = parts
   }
 
-  /** Resolves to the peer that holds a lease; to undefined if the lease has ended for good. */
+  /**
+   * Resolves to the peer that holds a lease; to undefined if the lease has ended for good. For a lease that came with a
+   * copy of the queue it resolves to this peer, where callers wait for its end.
+   */
   holderOf(id: string): Promise<string | undefined> {
     const { values, group } = this.#parts
     let check = this.#checks.get(id)
@@ -70,7 +73,7 @@ export class OtherLeases {
   }
 
   async #judge(id: string, value: EngineValue | undefined): Promise<string | undefined> {
-    const { board, values, group } = this.#parts
+    const { board, values, group, own } = this.#parts
     if (value === undefined) return void this.#sightings.delete(id)
     const now = board.port.clock.now()
     let sighting = this.#sightings.get(id)
@@ -81,10 +84,11 @@ export class OtherLeases {
     }
     const { lease, revision, seenAt } = sighting
     const isOver = now - seenAt >= lease.leaseMs
-    if (!isOver && !this.#isProcessGone(sighting, now)) return lease.peer
+    const holder = lease.place === own.place ? lease.peer : own.peer
+    if (!isOver && !this.#isProcessGone(sighting, now)) return holder
     if (this.#revoked.size >= revokedMax) this.#revoked.clear()
     const isRevoked = (await values.replace(group, id, revision, undefined)) !== undefined
-    if (!isRevoked) return lease.peer
+    if (!isRevoked) return holder
     if (!isOver) this.#revoked.add(lease.host)
     this.#sightings.delete(id)
     return undefined
@@ -93,11 +97,13 @@ export class OtherLeases {
   /** Dials the holder if that may show it. */
   #isProcessGone(sighting: Sighting, now: number): boolean {
     const { board, own } = this.#parts
-    const { peer, host, waitsForLease } = sighting.lease
+    const { peer, host, waitsForLease, place } = sighting.lease
     if (waitsForLease || own.waitsForLease || host === own.host || this.#revoked.has(host)) return false
     // this process has the port now
     if (peer === own.peer) return true
     if (board.roster.isAlive(peer)) return false
+    // the holder may still serve the original of this copy, and a connection would join the two clusters
+    if (place !== own.place) return false
     if (!sighting.isRefused && now - sighting.dialledAt >= dialMs) {
       sighting.dialledAt = now
       board.dial(peer)

@@ -47,6 +47,8 @@ export class DurableJobs {
   readonly cancellations: Cancellations
   readonly scheduler: Scheduler
   readonly leaders: Leaders
+  /** See `lib/queue/place.ts`. */
+  readonly place: string
   /** One for each dispatcher that was given the queue and has not stopped. */
   readonly askers = new Set<Holders>()
   /** Whether the last dispatcher that was given the queue stops, or has stopped. */
@@ -62,6 +64,7 @@ export class DurableJobs {
 
   constructor({ port, runner, roster, queue, maxPayloadBytes, stacks }: DurableParts) {
     const { engine } = queue
+    this.place = queue.place
     this.#health = new QueueHealth(port, queue)
     const store = new JobStore(engine, port, maxPayloadBytes, this.#health.failed)
     const claims = new JobClaims(port, store, this.askers)

@@ -11,6 +11,7 @@ t.test('values of the first format stay readable', async (t) => {
     host: 'h',
     leaseMs: 5_000,
     waitsForLease: false,
+    place: '',
   })
   t.strictSame(decodeOwner(bytesOf('930107a16c')), { token: 7, lease: 'l' })
   t.strictSame(decodeState(bytesOf('920107')), { token: 7, state: undefined })
