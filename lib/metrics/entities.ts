@@ -8,13 +8,13 @@ const typesMax = 64
 /** The metrics of the entities that this peer hosts. */
 export function entityFamilies(types: () => ReadonlyMap<string, () => EntityStats> | undefined): Family[] {
   const perType = (name: string, help: string, field: keyof EntityStats): Family =>
-    gauge(name, help, ['type'], () => {
+    gauge(name, help, ['entity'], () => {
       const sums = new Map<string, number>()
       for (const [type, read] of types() ?? []) {
         const label = sums.size < typesMax ? type : otherService
         sums.set(label, (sums.get(label) ?? 0) + read()[field])
       }
-      return Array.from(sums, ([type, sum]) => [{ type }, sum] as const)
+      return Array.from(sums, ([entity, sum]) => [{ entity }, sum] as const)
     })
   return [
     perType('entities_open', 'Open entities on this peer.', 'open'),

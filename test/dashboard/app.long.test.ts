@@ -267,7 +267,7 @@ t.test('the work view and the metrics show entities by type and peer', async (t)
   for (const [i, peer] of [a, b].entries()) {
     const { open: count } = hosts[i]!.stats
     await shows(page, `.entities .row:has-text("${peer.name}") .c-open`, new RegExp(`^${count}$`))
-    t.match((await ask(peer, '/metrics')).text, `telepathine_entities_open{type="room"} ${count}\n`)
+    t.match((await ask(peer, '/metrics')).text, `telepathine_entities_open{entity="room"} ${count}\n`)
   }
   t.strictSame(await flaws(page), [])
   await page.getByRole('button', { name: 'room' }).click()

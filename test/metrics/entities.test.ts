@@ -16,10 +16,10 @@ async function exposed(count: number): Promise<string[]> {
 
 t.test('a host has four series for each type, and other peers have none', async (t) => {
   t.strictSame(await exposed(1), [
-    'telepathine_entities_open{type="type0"} 4',
-    'telepathine_entity_calls_waiting{type="type0"} 3',
-    'telepathine_entity_listeners{type="type0"} 2',
-    'telepathine_entity_shards{type="type0"} 1',
+    'telepathine_entities_open{entity="type0"} 4',
+    'telepathine_entity_calls_waiting{entity="type0"} 3',
+    'telepathine_entity_listeners{entity="type0"} 2',
+    'telepathine_entity_shards{entity="type0"} 1',
   ])
   t.strictSame(await exposed(0), [])
 })
@@ -27,5 +27,5 @@ t.test('a host has four series for each type, and other peers have none', async 
 t.test('at most 64 types have their own label, and the others share one', async (t) => {
   const lines = await exposed(70)
   t.equal(lines.length, 4 * 65)
-  t.ok(lines.includes('telepathine_entities_open{type="_other"} 24'))
+  t.ok(lines.includes('telepathine_entities_open{entity="_other"} 24'))
 })
