@@ -43,8 +43,8 @@ export class OtherLeases {
   }
 
   /**
-   * Resolves to the peer that holds a lease; to undefined if the lease has ended for good. For a lease that came with a
-   * copy of the queue it resolves to this peer, where callers wait for its end.
+   * Resolves to the peer that holds a lease; to undefined if the lease has ended for good. For a lease that may have come
+   * with a copy of the queue it resolves to this peer, where callers wait for its end.
    */
   holderOf(id: string): Promise<string | undefined> {
     const { values, group } = this.#parts
@@ -84,7 +84,7 @@ export class OtherLeases {
     }
     const { lease, revision, seenAt } = sighting
     const isOver = now - seenAt >= lease.leaseMs
-    const holder = lease.place === own.place ? lease.peer : own.peer
+    const holder = this.#mayReach(lease) ? lease.peer : own.peer
     if (!isOver && !this.#isProcessGone(sighting, now)) return holder
     if (this.#revoked.size >= revokedMax) this.#revoked.clear()
     const isRevoked = (await values.replace(group, id, revision, undefined)) !== undefined
@@ -94,16 +94,24 @@ export class OtherLeases {
     return undefined
   }
 
+  /**
+   * Whether this peer may connect to a holder. If the queue is a copy, the holder may still serve the original, and a
+   * connection would join the two clusters. A folder knows its copies; on a server, the holder must be a known peer.
+   */
+  #mayReach({ peer, place }: LeaseValue): boolean {
+    const { board, own } = this.#parts
+    return place === own.place && (place !== '' || board.port.state.standing(peer) !== undefined)
+  }
+
   /** Dials the holder if that may show it. */
   #isProcessGone(sighting: Sighting, now: number): boolean {
     const { board, own } = this.#parts
-    const { peer, host, waitsForLease, place } = sighting.lease
+    const { peer, host, waitsForLease } = sighting.lease
     if (waitsForLease || own.waitsForLease || host === own.host || this.#revoked.has(host)) return false
     // this process has the port now
     if (peer === own.peer) return true
     if (board.roster.isAlive(peer)) return false
-    // the holder may still serve the original of this copy, and a connection would join the two clusters
-    if (place !== own.place) return false
+    if (!this.#mayReach(sighting.lease)) return false
     if (!sighting.isRefused && now - sighting.dialledAt >= dialMs) {
       sighting.dialledAt = now
       board.dial(peer)

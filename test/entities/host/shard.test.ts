@@ -43,7 +43,8 @@ t.test('kept entities open again after all processes were killed, and the others
   cluster.sim.crash(1)
   cluster.log.length = 0
   cluster.install(cluster.sim.restart(0))
-  await cluster.sim.run(3_000)
+  // it does not know the other peer, so it waits out that lease of 5 s
+  await cluster.sim.run(9_000)
   t.strictSame(
     cluster.log.toSorted(),
     keysOf(4).map((key) => `open ${key} 0`),

@@ -3,12 +3,12 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { Telepathine } from '../../../lib/index.js'
-import { Dispatcher, openQueue } from '../../../lib/work/index.js'
+import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
 
 const Counter = defineEntity('counter', { state: () => ({ n: 0 }), methods: { add: (entity) => ++entity.state.n } })
 
-async function host(t: Test, folder: string) {
-  const queue = await openQueue(`file:${folder}`)
+async function host(t: Test, where: string | Queue, timeout = 25_000) {
+  const queue = typeof where === 'string' ? await openQueue(`file:${where}`) : where
   const peer = await new Telepathine(0).start().ready()
   const work = new Dispatcher(peer, { queue })
   t.teardown(async () => {
@@ -16,7 +16,7 @@ async function host(t: Test, folder: string) {
     await queue.close()
     await peer.stop()
   })
-  return { queue, peer, tea: new Entities(work, Counter).get('tea', { timeout: 25_000 }) }
+  return { queue, peer, tea: new Entities(work, Counter).get('tea', { timeout }) }
 }
 
 t.test('a host of a backup uses the copied states, and leaves the hosts of the original alone', async (t) => {
@@ -29,4 +29,14 @@ t.test('a host of a backup uses the copied states, and leaves the hosts of the o
   t.equal(await copy.tea.add(), 2)
   t.equal(await original.tea.add(), 4)
   t.strictSame(copy.peer.livePeers(), [])
+})
+
+t.test('a host on a server does not connect to an unknown holder, as the queue may be a copy', async (t) => {
+  const queue = await openQueue('memory:')
+  const original = await host(t, queue)
+  await original.tea.add()
+  const stranger = await host(t, queue, 4_000)
+  await t.rejects(stranger.tea.add(), { code: 'ERR_TIMEOUT', maybeExecuted: false })
+  t.strictSame(stranger.peer.livePeers(), [])
+  t.equal(await original.tea.add(), 2)
 })
