@@ -47,7 +47,11 @@ function checkSuccession(allowances: Allowances, earlier: readonly Instance[], n
       (index >= world.machines && each.from > since && each.from < at) || (each.leavesAt < at && each.to > since),
   )
   const troubles = history.troublesOf([...leaseTroubles, 'refuse'], since, at)
-  check('stays', hasChanged || troubles.length > 0, at, text(old))
+  // a key without an owner opens on the caller's side of a partition, and moves when that heals
+  const isFirstOwner = earlier.every(({ by, token }) => by === old.by && token === old.token)
+  const firstAt = earlier[0]?.from ?? at
+  const isHealed = isFirstOwner && history.troublesOf(['cut'], firstAt - movingMs, firstAt).some(({ to }) => to <= at)
+  check('stays', hasChanged || troubles.length > 0 || isHealed, at, text(old))
 }
 
 function checkRuns(allowances: Allowances, runs: readonly Run[], check: Check): void {
