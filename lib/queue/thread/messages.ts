@@ -107,7 +107,10 @@ export class Mailbox<T> {
   }
 }
 
-/** Copies bytes that are part of a larger buffer, as all of that buffer would be sent. */
+/**
+ * Copies bytes that are part of a large buffer, as all of that buffer would be sent. Small ones share Node.js's pool,
+ * because each buffer of a message costs time.
+ */
 export function detached(bytes: Uint8Array): Uint8Array {
-  return bytes.byteLength === bytes.buffer.byteLength ? bytes : new Uint8Array(bytes)
+  return bytes.buffer.byteLength <= Math.max(bytes.byteLength, Buffer.poolSize) ? bytes : Buffer.from(bytes)
 }

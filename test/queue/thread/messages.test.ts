@@ -17,11 +17,11 @@ t.test('items of one turn of the event loop arrive as one message, in order', as
   t.strictSame(await received(), [4])
 })
 
-t.test('bytes are sent without the rest of their buffer', (t) => {
-  const large = new Uint8Array(1_000).fill(7)
+t.test('bytes are sent without the rest of a large buffer', (t) => {
+  const large = new Uint8Array(1_000_000).fill(7)
   const part = detached(large.subarray(10, 13))
   t.strictSame([...part], [7, 7, 7])
-  t.equal(part.buffer.byteLength, 3)
+  t.ok(part.buffer.byteLength <= Buffer.poolSize)
   t.equal(detached(large), large, 'a whole buffer is not copied')
   t.end()
 })
