@@ -59,14 +59,15 @@ async function keys(cluster: StallCluster, count: number, measure: Measure): Pro
 
 async function map(cluster: StallCluster, count: number, measure: Measure): Promise<void> {
   const fill = (first: number, end: number) => cluster.writer.call('fill', 'map', first, end, lifetimeMs)
+  const grown = count + count / 10
   await measure('they are written', () => fill(0, count))
   await measure('newcomers join', () => cluster.startReaders().then(() => cluster.untilRead(count - 1)))
   await measure('GET /maps', () => cluster.get('/maps/bench'))
   await measure('the dashboard', () => cluster.openDashboard())
   await measure('a writer restarts', () => cluster.startWriter())
   await measure('a partition heals', async () => {
-    await cluster.withoutReaders(() => fill(count, 1.1 * count).then(() => sleep(500)))
-    await cluster.untilRead(1.1 * count - 1)
+    await cluster.withoutReaders(() => fill(count, grown).then(() => sleep(500)))
+    await cluster.untilRead(grown - 1)
   })
   await measure('they expire together', () => cluster.skip(lifetimeMs))
   await measure('they are broadcast, and leave the logs', async () => {
