@@ -127,13 +127,14 @@ const ratio = (a: number[] = [], b: number[] = []): number[] => a.flatMap((value
 const [embedded, jetstream, bullmq] = [of('embedded'), of('JetStream'), of('BullMQ')]
 
 /** The rates of an engine beside those of the release. */
-function byRelease(side: string): Figure[] {
+function byRelease(side: string, reason?: string): Figure[] {
   return (['awaited', 'unawaited'] as const).map((way) => ({
     name: `${side} by 1.1.0, ${way === 'awaited' ? 'each' : 'not'} waited for`,
     unit: 'times',
     better: 'more',
     target: { atLeast: 1 },
     ours: sample(ratio(of(side)?.[way], of(`${side} 1.1.0`)?.[way])),
+    ...(reason !== undefined && { reason }),
   }))
 }
 
@@ -217,7 +218,11 @@ report(
       ours: sample(ratio(jetstream?.unawaited, bullmq?.unawaited)),
     },
     ...byRelease('embedded'),
-    ...byRelease('JetStream'),
+    ...byRelease(
+      'JetStream',
+      'the server stores each outcome only if the job has none, so that a cancellation holds. ' +
+        'That takes it 5 to 8 % more CPU time for a job; our processes need no more than before',
+    ),
   ],
   args,
 )
