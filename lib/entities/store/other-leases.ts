@@ -43,8 +43,8 @@ export class OtherLeases {
   }
 
   /**
-   * Resolves to the peer that holds a lease; to undefined if the lease has ended for good. For a lease that may have come
-   * with a copy of the queue it resolves to this peer, where callers wait for its end.
+   * Resolves to the peer that holds a lease; to undefined if the lease has ended for good. For a lease that may have
+   * come with a copy of the queue it resolves to this peer, where callers wait for its end.
    */
   holderOf(id: string): Promise<string | undefined> {
     const { values, group } = this.#parts

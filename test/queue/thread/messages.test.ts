@@ -21,7 +21,7 @@ t.test('bytes are sent without the rest of a large buffer', (t) => {
   const large = new Uint8Array(1_000_000).fill(7)
   const part = detached(large.subarray(10, 13))
   t.strictSame([...part], [7, 7, 7])
-  t.ok(part.buffer.byteLength <= Buffer.poolSize)
+  t.ok(part.buffer.byteLength < 2 * Buffer.poolSize, 'at most one pool, which Node.js 26 pads')
   t.equal(detached(large), large, 'a whole buffer is not copied')
   t.end()
 })
