@@ -31,6 +31,8 @@ export interface SocketLimits {
   readonly retryMaxMs: number
   /** Interval between checks of all connections: the precision of `stallMs`, `answerMs`, `deadMs` and `idleMs`. */
   readonly sweepMs: number
+  /** Time for the input of all connections in one turn of the event loop; see `tcp/input-limit.ts`. */
+  readonly inputMs: number
 }
 
 /** The limits of every peer. Only tests change them. */
@@ -55,4 +57,5 @@ export const defaultLimits: SocketLimits = {
   retryMinMs: 100,
   retryMaxMs: 5_000,
   sweepMs: 1_000,
+  inputMs: 5,
 }

@@ -10,6 +10,7 @@ import type { Authenticator } from '../auth/authenticator.js'
 import { Connection, type ConnectionHandlers } from './connection.js'
 import { findDeadConnections } from './dead-connections.js'
 import type { Hello } from './hello.js'
+import { InputLimit, largeReadBytes } from './input-limit.js'
 import { shuffledLookup } from '../address/host-resolver.js'
 import type { SocketLimits } from '../limits.js'
 import type { PeerConnection, PeerLink } from './link.js'
@@ -56,6 +57,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   #scheduled: PeerLink[] = []
   readonly #sweeper: NodeJS.Timeout
   readonly #stalls = new StallWatch(systemClock)
+  readonly #input: InputLimit
   #isCheckingDead = false
   /** Resolves `close` when the last connection is gone; set once the pool closes. */
   #emptied: (() => void) | undefined
@@ -69,6 +71,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       rejected: (from, reason) => this.#rejected(from, reason),
     })
     this.#links = new LinkTable(options.limits, options.traffic)
+    this.#input = new InputLimit(options.limits.inputMs, () => performance.now())
     // Sweep after reading what has arrived. Otherwise a stall of this process looks like silence of the peers.
     this.#sweeper = setInterval(() => setImmediate(() => this.#sweep()), options.limits.sweepMs).unref()
     this.#stalls.start()
@@ -189,6 +192,16 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     this.#acceptor.close()
     this.#acceptor.closeHTTP()
     for (const link of this.#links.all()) this.#links.remove(link)
+  }
+
+  read(connection: PeerConnection, bytes: number, handle: () => void): void {
+    if (bytes < largeReadBytes || this.#hasWaitedInStall(connection)) handle()
+    else this.#input.run(connection.socket, handle)
+  }
+
+  /** After a stall, all that has waited is read at once: heartbeats and the end of the connection may be last. */
+  #hasWaitedInStall({ link }: PeerConnection): boolean {
+    return this.#stalls.recovery() !== undefined && performance.now() - (link?.upAtMs ?? Infinity) >= lastingMs
   }
 
   identified(connection: PeerConnection, hello: Hello): void {

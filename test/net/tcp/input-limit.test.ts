@@ -1,0 +1,89 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { stub } from 'sinon'
+import t, { type Test } from 'tap'
+import { StallWatch } from '../../../lib/common/time/stall-watch.js'
+import { Keyring } from '../../../lib/net/auth/keyring.js'
+import { SocketTransport } from '../../../lib/net/sockets.js'
+import { InputLimit } from '../../../lib/net/tcp/input-limit.js'
+import type { OpenOptions } from '../../../lib/net/transport.js'
+import { message, RecordingTransport } from '../fixtures/recording-transport.js'
+
+class FakeSocket {
+  isPaused = false
+  pause = () => (this.isPaused = true)
+  resume = () => (this.isPaused = false)
+}
+
+/** A limit of 5 ms. Each read takes 1 ms. */
+function limited() {
+  const time = { now: 0 }
+  const limit = new InputLimit(5, () => time.now)
+  const readUntilPaused = (socket: FakeSocket): number => {
+    const before = time.now
+    while (!socket.isPaused) limit.run(socket, () => void time.now++)
+    return time.now - before
+  }
+  return { time, readUntilPaused }
+}
+
+t.test('connections share the time of a turn, and each is read once at least', async (t) => {
+  const { readUntilPaused } = limited()
+  const sockets = [new FakeSocket(), new FakeSocket()]
+  t.same(sockets.map(readUntilPaused), [5, 1])
+  await nextTurn()
+  t.same(sockets.map(readUntilPaused), [5, 1])
+})
+
+t.test('input gets more time while other work makes the turns long', async (t) => {
+  const { time, readUntilPaused } = limited()
+  const socket = new FakeSocket()
+  readUntilPaused(socket)
+  time.now += 200
+  await nextTurn()
+  t.equal(readUntilPaused(socket), 50)
+  await nextTurn()
+  t.equal(readUntilPaused(socket), 5)
+})
+
+const texts = Array.from({ length: 1_000 }, (_, i) => `${i}`.padEnd(100))
+
+/** Sends 1,000 frames of 1 KiB to a receiver without time for input, and closes. Returns the most frames of a turn. */
+async function flood(t: Test, options: () => Partial<OpenOptions>, hasStalled = false) {
+  const open = () => new RecordingTransport(new SocketTransport({ inputMs: 0 })).open(options())
+  const [a, b] = await Promise.all([open(), open()])
+  t.teardown(() => b.transport.close(0))
+  a.transport.sendFrame(b.name, message('first'))
+  await b.until('frame')
+  // The time stands still, so the load of the machine changes nothing.
+  const at = performance.now() + (hasStalled ? 2_000 : 0)
+  const now = stub(performance, 'now').returns(at)
+  const recovery = stub(StallWatch.prototype, 'recovery').returns(hasStalled ? Promise.resolve() : undefined)
+  t.teardown(() => [now, recovery].forEach((each) => each.restore()))
+  let frames = 0
+  let most = 0
+  b.onFrame = () => {
+    if (frames++ === 0) setImmediate(() => (frames = 0))
+    most = Math.max(most, frames)
+  }
+  for (const text of texts) a.transport.sendFrame(b.name, message(text.padEnd(1_024)))
+  await a.transport.close(30_000)
+  await b.until('linkDown')
+  t.same(b.texts().slice(1), texts, 'all frames arrive in order, before the end')
+  return most
+}
+
+for (const [name, options] of Object.entries({
+  TCP: () => ({}),
+  TLS: () => ({ security: new Keyring(['a key that nobody knows'], 'test') }),
+})) {
+  t.test(`a flood over ${name} is handled in many turns`, async (t) => {
+    t.ok((await flood(t, options)) <= 200)
+  })
+}
+
+t.test('after a stall, the connections from before it are not limited', async (t) => {
+  const run = stub(InputLimit.prototype, 'run').callThrough()
+  t.teardown(() => run.restore())
+  await flood(t, () => ({}), true)
+  t.equal(run.callCount, 0)
+})
