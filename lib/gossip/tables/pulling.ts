@@ -7,8 +7,9 @@ import type { TableStore } from './store.js'
 import { EntryReader, type TableSums } from './stream.js'
 import { bucketCount, bucketOf, Buckets } from './sums.js'
 
-/** A source that sends nothing for so long is given up. */
-const silenceMs = 3_000
+/** A source that sends nothing for so long is given up. It may only be slow, so its next pull waits twice as long. */
+const silenceMsMin = 3_000
+const silenceMsMax = 96_000
 /** Pause before a source that was busy is asked again. */
 const busyMs = 100
 /** Bound on the sources that wait for their turn without a need to hear back. */
@@ -54,6 +55,8 @@ export interface PullingParts {
 export class Pulling {
   readonly #parts: PullingParts
   readonly #waiting = new Map<string, Wish>()
+  /** The time limits of the sources whose latest pull was given up, until their connection ends. */
+  readonly #slow = new Map<string, number>()
   #current: Pull | undefined
   #number: number
   #pausedUntil = -Infinity
@@ -69,8 +72,12 @@ export class Pulling {
   }
 
   get nextWake(): number {
-    if (this.#current !== undefined) return this.#current.activeAt + silenceMs
+    if (this.#current !== undefined) return this.#current.activeAt + this.#silenceMsOf(this.#current.source)
     return this.#waiting.size > 0 ? this.#pausedUntil : Infinity
+  }
+
+  #silenceMsOf(source: string): number {
+    return this.#slow.get(source) ?? silenceMsMin
   }
 
   /** Whether entries are being fetched from a source, for at least this reason. */
@@ -91,6 +98,7 @@ export class Pulling {
 
   /** A source has stopped, or its connection has ended. */
   lost(source: string): void {
+    this.#slow.delete(source)
     this.#waiting.delete(source)
     if (this.#current?.source === source) this.#current = undefined
   }
@@ -104,6 +112,8 @@ export class Pulling {
   tick(now: number): void {
     if (this.#current?.isListing === true) this.#current.activeAt = now
     if (now < this.nextWake) return
+    const silent = this.#current?.source
+    if (silent !== undefined) this.#slow.set(silent, Math.min(silenceMsMax, 2 * this.#silenceMsOf(silent)))
     this.#current = undefined
     const waiting = [...this.#waiting]
     const next = waiting.find(([, { isAwaited }]) => isAwaited) ?? waiting[0]
@@ -154,6 +164,7 @@ export class Pulling {
 
   #finish({ source, wish, entries }: Pull, now: number): void {
     this.#current = undefined
+    this.#slow.delete(source)
     this.#parts.finished(source, wish, entries.sums, now)
   }
 

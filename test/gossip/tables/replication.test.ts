@@ -1,8 +1,11 @@
 import t from 'tap'
+import { wholeWrite } from '../../../lib/gossip/tables/table.js'
+import { kindName } from '../../../lib/gossip/wire/message.js'
 import type { Telepathine } from '../../../lib/index.js'
+import { Shared } from '../../../lib/maps/shared.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
-import { World } from '../../fixtures/world.js'
+import { type MemoryTransport, World } from '../../fixtures/world.js'
 
 async function filled(count: number, peers = 3): Promise<Simulation> {
   const sim = new Simulation({ peers })
@@ -194,4 +197,24 @@ t.test('a newcomer that cannot reach the complete peer waits for those that can'
   sim.add()
   await sim.run(15_000)
   t.equal(await held, 1)
+})
+
+t.test('a source that takes longer than the time limit for each answer still repairs a peer', async (t) => {
+  const world = new World(1)
+  const [source, receiver] = (await world.cluster(2)) as [Telepathine, Telepathine]
+  const transport = world.transports.get(source.name) as MemoryTransport
+  const sendFrame = transport.sendFrame.bind(transport)
+  transport.sendFrame = (to, parts) => {
+    const bytes = Buffer.concat(parts)
+    if (kindName(parts[0]) === 'table') world.at(world.now + 4_000, () => sendFrame(to, [bytes]))
+    else sendFrame(to, [bytes])
+    return 0
+  }
+  // No log carries this write.
+  const { tables } = (portOf(source).owned(Shared) as Shared).tables.peer.gossip
+  const record = Uint8Array.of(1, 0, 0, 0, 0, 0, 0, 0, 7)
+  tables.merge(tables.open('M', 'm'), wholeWrite(Uint8Array.of(0x6b), record, tables.self, Infinity), world.now)
+  await world.run(30_000)
+  t.equal(receiver.map('m').get('k'), 7)
+  await world.stop()
 })
