@@ -115,6 +115,21 @@ t.test('deletions of a map are forgotten in slices', async (t) => {
   t.ok(largest() > 0 && largest() <= allBytes / 10, `${largest()} of ${allBytes} bytes in a turn`)
 })
 
+t.test('a source sends a large map in slices, also while it leaves', async (t) => {
+  const { sim, reader, writer, third } = await cluster(t)
+  await third.stop()
+  sim.partition([0], [1])
+  for (const key of keys) writer.map('m').set(key, 'x'.repeat(5_000))
+  await sim.run(15_000)
+  const { gossip } = (portOf(writer).owned(Shared) as Shared).tables.peer
+  const largest = largestChange(t, writer, () => gossip.stats.sent.repair.bytes)
+  sim.heal()
+  while (!reader.map('m').has('key 0')) await sim.run(1)
+  await writer.stop({ timeoutMS: 5_000 })
+  t.equal(reader.map('m').size, 100)
+  t.ok(largest() < 70_000, `${largest()} bytes in a turn`)
+})
+
 t.test('the presence of a restarted peer ends at once, and is reported in slices before its new one', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.presence('p').track(key)

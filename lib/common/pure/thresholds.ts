@@ -83,7 +83,7 @@ export const thresholds = {
 
   /** How long a log keeps a record, so that it can repair a lost broadcast. */
   recordsKeptMs: 1_500,
-  /** About the most fingerprints in one request for entries. The source reads them in one turn. */
+  /** About the most fingerprints in one request for entries. The source holds them until it has answered. */
   fingerprintsMax: 100_000,
   /** Most entries that are examined in one tick for release 1.1.0, so that none stalls the process. */
   copiedMax: 2_000,

@@ -1,9 +1,11 @@
 import { Column } from '../state/columns.js'
-import type { Reader } from '../wire/bytes.js'
+import { Malformed, type Reader } from '../wire/bytes.js'
+import type { Steps } from '../../common/pure/slices.js'
 import { mix } from './sums.js'
 
 /** Size of a pair: the hash of a key, and the fingerprint of its entry. */
 const pairBytes = 8
+const pairsPerStep = 8
 
 /**
  * The entries that the receiver of a repair holds, as a hash table with linear probing. Filling a Map with as many
@@ -14,24 +16,33 @@ export class Fingerprints {
   readonly #cells: Column
   readonly #mask: number
   readonly #seed: number
+  readonly #request: Reader
 
   /**
-   * Reads the pairs up to the end of a request. Throws `Malformed`.
+   * Takes the pairs up to the end of a request, which must not change until they are read. Throws `Malformed`.
    *
    * @param seed keeps senders from choosing pairs for the same slot; it changes no result
    */
   constructor(request: Reader, seed: number) {
+    if (request.left % pairBytes !== 0) throw new Malformed('a list ends within a pair')
     let slots = 1
     while (slots < 1 + (1.5 * request.left) / pairBytes) slots *= 2
     this.#cells = new Column(new Uint32Array(2 * slots))
     this.#mask = 2 * slots - 2
     this.#seed = seed
-    while (request.left > 0) {
+    this.#request = request
+  }
+
+  /** Fills the table. */
+  *read(): Steps {
+    const request = this.#request
+    for (let count = 0; request.left > 0; count++) {
       const keyHash = request.u32() | 0
       const fingerprint = request.u32() | 0
       const at = this.#find(keyHash, fingerprint)
       this.#cells.set(at, keyHash)
       this.#cells.set(at + 1, fingerprint)
+      if (count % pairsPerStep === pairsPerStep - 1) yield
     }
   }
 

@@ -107,11 +107,13 @@ export class Replication {
 
   get nextWake(): number {
     const timers = Math.min(this.#pulling.nextWake, this.#retention.nextWake, this.#store.nextWake)
-    return this.#isLeaving ? Infinity : Math.min(timers, this.#copies.nextWake, this.#keptCheckAt)
+    const staying = this.#isLeaving ? Infinity : Math.min(timers, this.#copies.nextWake, this.#keptCheckAt)
+    return Math.min(staying, this.#serving.nextWake)
   }
 
   tick(now: number): void {
     this.#now = now
+    this.#serving.tick(now)
     if (this.#isLeaving) return
     const { mesh, config } = this.#parts
     this.#reviewIfDue(now)

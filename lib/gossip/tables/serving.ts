@@ -1,5 +1,6 @@
-import { Writer, type Reader } from '../wire/bytes.js'
+import { Reader, Writer } from '../wire/bytes.js'
 import type { Outbox } from '../spread/outbox.js'
+import { Slices, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { Fingerprints } from './fingerprints.js'
 import { beginStep, partBytes, PartReceiver, PartSender, Step } from './steps.js'
@@ -11,15 +12,21 @@ import { bucketCount, Buckets } from './sums.js'
 const heldBytesMax = 16 << 20
 /** A repair without any progress for so long has lost its receiver. */
 const staleMs = 30_000
+/** Looking at so many rows, or sending so many bytes, counts as a step. */
+const rowsPerStep = 8
+const bytesPerStep = 128
 
 interface Repair {
+  readonly peer: string
   readonly number: number
   readonly request: PartReceiver
   readonly parts: PartSender
-  /** Set once the request is whole. */
+  /** Set once the request has been read. */
   entries: EntryWriter | undefined
   queuedBytes: number
   activeAt: number
+  /** Whether its next part waits in the slices. */
+  isScheduled: boolean
 }
 
 /** The source's side of repairs: sends other peers the entries that they lack, as fast as each connection drains. */
@@ -29,10 +36,22 @@ export class Serving {
   /** By name of the receiver. At most `transfersMax`. */
   readonly #repairs = new Map<string, Repair>()
   readonly #writer = new Writer()
+  /** Not those of the store: a receiver would give up while it waits behind a large removal. */
+  readonly #slices = new Slices()
+  #now = 0
 
   constructor(store: TableStore, outbox: Outbox) {
     this.#store = store
     this.#outbox = outbox
+  }
+
+  get nextWake(): number {
+    return this.#slices.isIdle ? Infinity : -Infinity
+  }
+
+  tick(now: number): void {
+    this.#now = now
+    this.#slices.run()
   }
 
   onGroups(peer: string, number: number, reader: Reader): void {
@@ -49,13 +68,12 @@ export class Serving {
       this.stop(peer)
       return this.#outbox.stream('repair', peer, [beginStep(this.#outbox, Step.busy, number).take()])
     }
-    repair.activeAt = now
+    this.#now = repair.activeAt = now
     if (request === undefined) return
     const at = request.skip(bucketCount / 8)
     const buckets = new Buckets(request.source.slice(at, request.at))
-    const held = new Fingerprints(request, this.#store.hashSeed)
-    repair.entries = new EntryWriter(this.#store, buckets, held)
-    this.pump(peer, 0, now)
+    const pairs = new Reader(request.source, request.at, request.end)
+    this.#slices.add(this.#read(repair, buckets, new Fingerprints(pairs, this.#store.hashSeed)))
   }
 
   #begin(peer: string, number: number, now: number): Repair | undefined {
@@ -63,32 +81,64 @@ export class Serving {
     if (this.#repairs.size >= thresholds.transfersMax) return void crossings.transfersMax++
     const parts = new PartSender(this.#outbox, peer, Step.entries, number)
     const request = new PartReceiver(heldBytesMax)
-    const repair = { number, request, parts, entries: undefined, queuedBytes: 0, activeAt: now }
+    const repair = {
+      peer,
+      number,
+      request,
+      parts,
+      entries: undefined,
+      queuedBytes: 0,
+      activeAt: now,
+      isScheduled: false,
+    }
     this.#repairs.set(peer, repair)
     return repair
   }
 
-  /** Sends more if the backlog of the connection allows it. Each message leads to the next call. */
+  *#read(repair: Repair, buckets: Buckets, held: Fingerprints): Steps {
+    yield* held.read()
+    repair.entries = new EntryWriter(this.#store, buckets, held)
+    this.#schedule(repair)
+  }
+
+  /** Sends more if the backlog of the connection allows it. */
   pump(peer: string, queuedBytes: number, now: number): void {
     const repair = this.#repairs.get(peer)
     if (repair?.entries === undefined) return
-    const { entries, parts } = repair
+    this.#now = now
     if (queuedBytes < repair.queuedBytes) repair.activeAt = now
     repair.queuedBytes = queuedBytes
-    while (repair.queuedBytes < thresholds.queuedBytesHigh / 2) {
-      const batchBytes = Math.min(thresholds.transferBatchBytes, partBytes) * 0.95
+    this.#schedule(repair)
+  }
+
+  /** Each part is a task, so the receivers take turns. */
+  #schedule(repair: Repair): void {
+    if (repair.isScheduled || !this.#canSend(repair)) return
+    repair.isScheduled = true
+    this.#slices.add(this.#sendPart(repair))
+  }
+
+  #canSend(repair: Repair): boolean {
+    return this.#repairs.get(repair.peer) === repair && repair.queuedBytes < thresholds.queuedBytesHigh / 2
+  }
+
+  *#sendPart(repair: Repair): Steps {
+    const { entries, parts } = repair
+    if (entries !== undefined && this.#canSend(repair)) {
+      let rows = 0
       if (parts.isIdle) {
-        entries.write(this.#writer, batchBytes, now)
+        rows = entries.write(this.#writer, Math.min(thresholds.transferBatchBytes, partBytes) * 0.95, this.#now)
         parts.begin(this.#writer.take())
       }
       const bytes = parts.send()
       repair.queuedBytes += bytes
-      repair.activeAt = now
-      if (!parts.isIdle) continue
-      if (entries.isDone) return this.stop(peer)
-      // The batch ended for the number of rows that it has looked at.
-      if (bytes < batchBytes) return
+      repair.activeAt = this.#now
+      if (parts.isIdle && entries.isDone) this.stop(repair.peer)
+      // A batch states how long its entries last, so it is written and sent at once. Its steps are counted afterwards.
+      for (let steps = rows / rowsPerStep + bytes / bytesPerStep; steps >= 1; steps--) yield
     }
+    repair.isScheduled = false
+    this.#schedule(repair)
   }
 
   stop(peer: string): void {

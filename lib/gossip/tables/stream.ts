@@ -22,7 +22,7 @@ import { State, type Table, type Write } from './table.js'
 const Item = { table: 1, author: 2, entry: 3, end: 4, done: 5 } as const
 
 /** Rows that one batch looks at, so that a search through a large table does not stall the process. */
-const rowsPerBatch = 16_000
+const rowsPerBatch = 8_000
 
 /** The sums of a peer. */
 export interface TableSums {
@@ -47,13 +47,15 @@ export class EntryWriter {
     this.#tables = store.all()
   }
 
-  /** Writes entries until the writer has reached the length `end`. */
-  write(writer: Writer, end: number, now: number): void {
-    for (let looked = 0; writer.length < end && looked < rowsPerBatch; looked++) {
+  /** Writes entries until the writer has reached the length `end`. Returns the number of rows that it has looked at. */
+  write(writer: Writer, end: number, now: number): number {
+    let looked = 0
+    for (; writer.length < end && looked < rowsPerBatch; looked++) {
       const row = this.#current?.rows.next().value as number | undefined
       if (this.#current === undefined || row === undefined) {
         if (this.#nextTable()) continue
-        return this.#finish(writer)
+        this.#finish(writer)
+        break
       }
       const { table } = this.#current
       const keyHash = table.keyHashAt(row)
@@ -66,6 +68,7 @@ export class EntryWriter {
       }
       this.#writeEntry(writer, table, row, now)
     }
+    return looked
   }
 
   #nextTable(): boolean {

@@ -1,11 +1,14 @@
 import t from 'tap'
+import { finish } from '../../../lib/common/pure/slices.js'
 import { Fingerprints } from '../../../lib/gossip/tables/fingerprints.js'
 import { Malformed, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 
 function fingerprintsOf(pairs: readonly (readonly number[])[]): Fingerprints {
   const writer = new Writer()
   for (const number of pairs.flat()) writer.u32(number >>> 0)
-  return new Fingerprints(new Reader(writer.take()), 7)
+  const held = new Fingerprints(new Reader(writer.take()), 7)
+  finish(held.read())
+  return held
 }
 
 t.test('holds the listed pairs and no others, also of keys with one hash', async (t) => {
