@@ -91,6 +91,13 @@ async function presence(cluster: StallCluster, count: number, measure: Measure):
   await measure('their peer dies', () => killWriter(cluster))
 }
 
+async function counters(cluster: StallCluster, count: number, measure: Measure): Promise<void> {
+  await measure('they are written', () => cluster.writer.call('fill', 'counters', 0, count, 0))
+  await measure('newcomers join', () => cluster.startReaders().then(() => cluster.untilRead(count - 1)))
+  await measure('GET /counters', () => cluster.get('/counters'))
+  await measure('the dashboard', () => cluster.openDashboard())
+}
+
 async function pauseWriter(cluster: StallCluster): Promise<void> {
   cluster.writer.signal('SIGSTOP')
   await cluster.untilWriter('live', false)
@@ -112,6 +119,7 @@ const kinds = [
   { holding: 'keys', what: 'keys', usual: 100_000, cases: keys },
   { holding: 'map', what: 'map entries', usual: 50_000, cases: map },
   { holding: 'presence', what: 'presence entries', usual: 5_000, cases: presence },
+  { holding: 'counters', what: 'counters', usual: 5_000, cases: counters },
 ] as const satisfies readonly { holding: Holding; [more: string]: unknown }[]
 
 const folder = mkdtempSync(join(tmpdir(), 'stalls-'))

@@ -7,7 +7,7 @@ import { serve } from '../lib/serve.js'
 import { Turns } from '../lib/turns.js'
 
 /** What a peer holds. */
-export type Holding = 'keys' | 'map' | 'presence'
+export type Holding = 'keys' | 'map' | 'presence' | 'counters'
 
 /** Settings of a peer. */
 export interface Setup {
@@ -56,6 +56,7 @@ const commands = {
   fill(holding: Holding, first: number, end: number, lifetimeMs: number): Promise<void> {
     const expiresAt = clock.wall() + lifetimeMs
     if (holding === 'presence') return write(first, end, (n) => peer.presence('bench').track(keyName(n), { n }))
+    if (holding === 'counters') return write(first, end, (n) => peer.counter(keyName(n)).add(n + 1))
     const to = holding === 'map' ? peer.map('bench') : peer
     return write(first, end, (n) => to.set(keyName(n), payload(n), expiresAt))
   },
@@ -68,6 +69,7 @@ const commands = {
   /** Whether an entry can be read. */
   has(holding: Holding, owner: string, n: number): boolean {
     if (holding === 'presence') return peer.presence('bench').get(keyName(n)).length > 0
+    if (holding === 'counters') return peer.counter(keyName(n)).value > 0
     return holding === 'map' ? peer.map('bench').has(keyName(n)) : peer.getRemote(owner, keyName(n)) !== undefined
   },
 
