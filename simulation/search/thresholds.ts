@@ -6,7 +6,7 @@ export const smallValues: Record<Threshold, readonly number[]> = {
   doublingBytesMax: [64, 128, 512],
   replacedMin: [0, 2, 8],
   deletedBytesMin: [0, 64, 256],
-  cancelledTimersMin: [0, 4, 32],
+  upkeepRows: [8],
   chunkBytesMax: [16, 128, 1_024],
   blockEventsMax: [1, 3, 16],
   blockBytesMax: [16, 256, 2_048],

@@ -15,8 +15,8 @@ export const thresholds = {
   replacedMin: 64,
   /** Less deleted memory is not worth a compaction of a key index. */
   deletedBytesMin: 1_024,
-  /** Fewer cancelled timers are not worth a sweep. */
-  cancelledTimersMin: 1_024,
+  /** Rows that each change adds to a rehash or to a sweep of a log. With fewer than 8, a hash table could fill up. */
+  upkeepRows: 16,
   /** Largest chunk that several values share. */
   chunkBytesMax: 64 << 10,
   /** Bounds on a block of events. */

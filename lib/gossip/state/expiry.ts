@@ -1,6 +1,6 @@
 import { assert, changed } from '../../common/pure/checks.js'
 import { Slices } from '../../common/pure/slices.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { thresholds } from '../../common/pure/thresholds.js'
 
 /** Width of a bucket: entries expire up to this much late, later if they are many. Reads check the exact deadline. */
 const bucketMs = 16
@@ -11,25 +11,50 @@ export interface Timer {
   readonly deadline: number
   /** Where the owner keeps the entry. */
   row: number
-  /** False once it was due or cancelled. */
-  isPending: boolean
 }
 
 export interface TimerOwner {
   expire(timer: Timer, now: number): void
 }
 
-interface Bucket {
+/** A bucket and its timers form a ring, in the order in which they came. */
+type Link = LinkedTimer | Bucket
+
+class LinkedTimer implements Timer {
+  readonly owner: TimerOwner
+  readonly deadline: number
+  row: number
+  /** Both are the timer itself once it was due or cancelled. */
+  previous: Link
+  next: Link
+
+  constructor(owner: TimerOwner, deadline: number, row: number, bucket: Bucket) {
+    this.owner = owner
+    this.deadline = deadline
+    this.row = row
+    this.previous = bucket.previous
+    this.next = bucket
+    bucket.previous.next = this
+    bucket.previous = this
+  }
+}
+
+class Bucket {
   readonly number: number
-  timers: Timer[]
-  /** So many of its timers were due already. */
-  passed: number
+  /** Its place in the heap. */
+  at = 0
+  previous: Link = this
+  next: Link = this
+
+  constructor(number: number) {
+    this.number = number
+  }
 }
 
 /**
  * Schedules the expiry of entries. Entries with close deadlines share a bucket, and a heap orders the buckets. So a
- * hundred thousand events with one lifetime need one heap operation per bucket. Cancelled timers are skipped when due,
- * or swept once they are the majority.
+ * hundred thousand events with one lifetime need one heap operation per bucket. A cancelled timer leaves its bucket
+ * at once, and an empty bucket leaves the heap.
  */
 export class Expiry {
   changesUntilCheck = 0
@@ -37,8 +62,6 @@ export class Expiry {
   readonly slices = new Slices()
   readonly #buckets = new Map<number, Bucket>()
   readonly #heap: Bucket[] = []
-  #held = 0
-  #gone = 0
   /** Further steps for the next run; undefined: the last one has left no timer that was due. */
   #extraSteps: number | undefined
 
@@ -47,22 +70,25 @@ export class Expiry {
     const number = Math.ceil(deadline / bucketMs)
     let bucket = this.#buckets.get(number)
     if (bucket === undefined) {
-      bucket = { number, timers: [], passed: 0 }
+      bucket = new Bucket(number)
       this.#buckets.set(number, bucket)
-      this.#push(bucket)
+      this.#place(bucket, this.#heap.length)
     }
-    const timer = { owner, deadline, row, isPending: true }
-    bucket.timers.push(timer)
-    this.#held++
+    const timer = new LinkedTimer(owner, deadline, row, bucket)
     changed(this)
     return timer
   }
 
+  /** Does nothing with a timer that was due or cancelled. */
   cancel(timer: Timer): void {
-    if (!timer.isPending) return
-    timer.isPending = false
-    this.#gone++
-    this.#tidy()
+    const linked = timer as LinkedTimer
+    const { previous, next } = linked
+    if (next === linked) return
+    previous.next = next
+    next.previous = previous
+    linked.previous = linked.next = linked
+    if (previous === next) this.#remove(next as Bucket)
+    changed(this)
   }
 
   /** When the next bucket is due, or Infinity. */
@@ -75,12 +101,9 @@ export class Expiry {
   run(now: number): void {
     const stepsMax = thresholds.sliceSteps + (this.#extraSteps ?? 0)
     for (let steps = 0; steps < stepsMax && this.nextDue <= now; steps++) {
-      const timer = this.#takeFirst()
-      if (timer.isPending) {
-        timer.isPending = false
-        timer.owner.expire(timer, now)
-      } else this.#gone--
-      this.#tidy()
+      const timer = (this.#heap[0] as Bucket).next as LinkedTimer
+      this.cancel(timer)
+      timer.owner.expire(timer, now)
     }
     this.#extraSteps = this.nextDue <= now ? 0 : undefined
   }
@@ -91,79 +114,43 @@ export class Expiry {
     this.slices.enlarge(steps)
   }
 
-  #takeFirst(): Timer {
-    const bucket = this.#heap[0] as Bucket
-    const timer = bucket.timers[bucket.passed++] as Timer
-    this.#held--
-    if (bucket.passed < bucket.timers.length) return timer
-    this.#pop()
-    this.#buckets.delete(bucket.number)
-    return timer
-  }
-
-  #tidy(): void {
-    if (this.#gone > thresholds.cancelledTimersMin && this.#gone * 2 > this.#held) this.#sweep()
-    changed(this)
-  }
-
   /** See `CheckedTable`. */
   check(): number {
     let held = 0
-    let gone = 0
     for (const [at, bucket] of this.#heap.entries()) {
-      assert(this.#buckets.get(bucket.number) === bucket, 'each bucket is found by its number')
+      assert(this.#buckets.get(bucket.number) === bucket && bucket.at === at, 'each bucket is found by its number')
       assert(at === 0 || (this.#heap[(at - 1) >> 1] as Bucket).number < bucket.number, 'the buckets form a heap')
-      held += bucket.timers.length - bucket.passed
-      for (const { isPending } of bucket.timers.slice(bucket.passed)) if (!isPending) gone++
+      assert(bucket.next !== bucket, 'no bucket is empty')
+      for (let link = bucket.next; link !== bucket; link = link.next, held++) {
+        assert(link.next.previous === link && link.previous.next === link, 'the timers of a bucket form a ring')
+      }
     }
     assert(this.#heap.length === this.#buckets.size, 'each bucket is in the heap')
-    assert(held === this.#held && gone === this.#gone, 'the totals of timers match the buckets')
     return held
   }
 
-  #sweep(): void {
-    crossings.cancelledTimersMin++
-    this.#held = 0
-    this.#gone = 0
-    const buckets = this.#heap.splice(0)
-    for (const bucket of buckets) {
-      bucket.timers = bucket.timers.filter(({ isPending }) => isPending)
-      bucket.passed = 0
-      this.#held += bucket.timers.length
-      if (bucket.timers.length === 0) this.#buckets.delete(bucket.number)
-    }
-    // A sorted array is a heap.
-    for (const bucket of [...this.#buckets.values()].sort((a, b) => a.number - b.number)) this.#heap.push(bucket)
+  #remove(bucket: Bucket): void {
+    this.#buckets.delete(bucket.number)
+    const last = this.#heap.pop() as Bucket
+    if (last !== bucket) this.#place(last, bucket.at)
   }
 
-  #push(bucket: Bucket): void {
+  /** Puts a bucket into the heap, above or below a free place. */
+  #place(bucket: Bucket, free: number): void {
     const heap = this.#heap
-    let at = heap.length
-    while (at > 0) {
-      const parent = (at - 1) >> 1
-      const above = heap[parent] as Bucket
-      if (above.number <= bucket.number) break
-      heap[at] = above
-      at = parent
-    }
-    heap[at] = bucket
-  }
-
-  #pop(): void {
-    const heap = this.#heap
-    const last = heap.pop() as Bucket
-    if (heap.length === 0) return
-    let at = 0
+    let at = free
     for (;;) {
-      let child = at * 2 + 1
-      if (child >= heap.length) break
-      if (child + 1 < heap.length && (heap[child + 1] as Bucket).number < (heap[child] as Bucket).number) child++
-      const below = heap[child] as Bucket
-      if (below.number >= last.number) break
-      heap[at] = below
-      at = child
+      let other = at > 0 ? (heap[(at - 1) >> 1] as Bucket) : undefined
+      if (other === undefined || other.number < bucket.number) {
+        const [left, right] = [heap[2 * at + 1], heap[2 * at + 2]]
+        other = left !== undefined && right !== undefined && right.number < left.number ? right : left
+        if (other === undefined || other.number > bucket.number) break
+      }
+      const next = other.at
+      heap[(other.at = at)] = other
+      at = next
     }
-    heap[at] = last
+    heap[(bucket.at = at)] = bucket
   }
 }
 

@@ -1,7 +1,7 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { decodeText, writeText, type Writer } from '../wire/bytes.js'
 import { assert } from '../../common/pure/checks.js'
-import { endsStep, finish, type Slices, type Steps } from '../../common/pure/slices.js'
+import { endsStep, type Slices, type Steps } from '../../common/pure/slices.js'
 import { Column, grown } from './columns.js'
 import { keyBytesMax } from '../config.js'
 import { Numbering } from './numbering.js'
@@ -15,6 +15,8 @@ const deleted = 0
 
 /** With this share of deleted memory a compaction cannot wait for slices: a turn can delete without end. */
 const urgentShare = 15 / 16
+/** Each deletion then takes so many of its steps. */
+const urgentSteps = 4
 
 /** Has columns by the rows of an index, and follows its compactions. */
 export interface RowOwner {
@@ -45,10 +47,12 @@ export class KeyIndex {
   /** For each row: where its key begins, and its hash. Then where the last key ends. */
   #cells = new Column(new Uint32Array(16))
   /**
-   * A row plus 1, or 0 if the slot is free. At most half are in use. The bits that no row needs come from the hash, so
-   * that most mismatches are found without reading the row.
+   * A row plus 1, or 0 if the slot is free. About half are in use at most. The bits that no row needs come from the
+   * hash, so that most mismatches are found without reading the row.
    */
   #slots = new Uint32Array(slotsMin)
+  /** The slots that a rehash fills, and the row that it has reached. Searches use the old ones until it ends. */
+  #rehash: { readonly slots: Uint32Array<ArrayBuffer>; reached: number } | undefined
   #numbering = new Numbering()
   /** The compaction that runs, or waits in the slices. */
   #compaction: Steps | undefined
@@ -159,8 +163,9 @@ export class KeyIndex {
     this.#cells.set(2 * row + 1, this.#keyHash)
     this.#cells.set(2 * row + 2, this.#keyEnd)
     this.size++
-    if (2 * this.#rowCount > this.#slots.length) this.#rehash()
-    else this.#link(row)
+    this.#link(row)
+    if (this.#rehash === undefined && 2 * this.#rowCount > this.#slots.length) this.#beginRehash()
+    this.#continueRehash()
     return row
   }
 
@@ -177,7 +182,7 @@ export class KeyIndex {
     this.#deletedBytes += rowBytes + cells.at(2 * row + 2) - cells.at(2 * row)
     if (this.#compaction === undefined && this.#isWasteful(1 / 2))
       this.#slices.add((this.#compaction = this.#compact()))
-    if (this.#compaction !== undefined && this.#isWasteful(urgentShare)) finish(this.#compaction)
+    if (this.#isWasteful(urgentShare)) for (let i = 0; i < urgentSteps; i++) this.#compaction?.next()
   }
 
   #isWasteful(share: number): boolean {
@@ -252,6 +257,11 @@ export class KeyIndex {
       crossings.deletedBytesMin++
       const numbering = this.#numbering
       while (numbering.reached < this.#rowCount) {
+        // A rehash cannot follow rows that move.
+        if (this.#continueRehash()) {
+          yield
+          continue
+        }
         const row = numbering.reached
         const isKept = this.has(row)
         if (isKept) this.#move(row, numbering.keep())
@@ -260,6 +270,7 @@ export class KeyIndex {
       }
       this.#truncate(numbering.count)
       this.#numbering = numbering.next = new Numbering()
+      while (this.#continueRehash()) yield
     } while (this.#isWasteful(1 / 2))
     this.#compaction = undefined
   }
@@ -291,23 +302,36 @@ export class KeyIndex {
     this.#bytes = this.#bytes.slice(0, this.#cells.at(2 * count))
     this.#cells.truncate(2 * count + 1)
     this.#key = undefined
-    this.#rehash()
+    this.#beginRehash()
     this.#owner.truncateRows(count)
   }
 
-  #rehash(): void {
+  #beginRehash(): void {
     let length = slotsMin
     while (length < 2 * this.#rowCount) length *= 2
-    const slots = (this.#slots = new Uint32Array(length))
-    const mask = length - 1
+    this.#rehash = { slots: new Uint32Array(length), reached: 0 }
+  }
+
+  /** Takes a rehash a few rows on, if one runs. Returns whether it has further rows. */
+  #continueRehash(): boolean {
+    const rehash = this.#rehash
+    if (rehash === undefined) return false
+    const { slots } = rehash
+    const mask = slots.length - 1
+    const end = Math.min(this.#rowCount, rehash.reached + thresholds.upkeepRows)
     // Unlike `#link`, this reads no other row, which would miss the cache.
-    for (let row = 0; row < this.#rowCount; row++) {
+    for (let row = rehash.reached; row < end; row++) {
       const hash = this.#cells.at(2 * row + 1)
       if (hash === deleted) continue
       let slot = hash & mask
       while (slots[slot] !== 0) slot = (slot + 1) & mask
       slots[slot] = (hash & ~mask) | (row + 1)
     }
+    rehash.reached = end
+    if (end < this.#rowCount) return true
+    this.#slots = slots
+    this.#rehash = undefined
+    return false
   }
 
   /** Puts a row into the first slot that is free or holds a deleted row. */
@@ -326,7 +350,7 @@ export class KeyIndex {
 
   /** For the `check` of the owner. */
   check(): number {
-    assert(2 * this.#rowCount <= this.#slots.length, 'at most half of the slots of an index are in use')
+    assert(4 * this.#rowCount <= 3 * this.#slots.length, 'a quarter of the slots of an index is free')
     let size = 0
     let deletedBytes = 0
     for (let row = 0; row < this.#rowCount; row++) {

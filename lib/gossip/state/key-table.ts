@@ -5,11 +5,8 @@ import { Column } from './columns.js'
 import { Entry, Kind } from './entry.js'
 import { moveTimer, type Expiry, type Timer, type TimerOwner } from './expiry.js'
 import { KeyIndex, type RowOwner } from './key-index.js'
-import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import { RowLog } from './row-log.js'
 import { ValueHeap } from './value-heap.js'
-
-/** In the log, in place of the row of an entry that was replaced or deleted. */
-const noRow = 0xffff_ffff
 
 /**
  * The latest entry of each key of one log, by key and in version order.
@@ -27,13 +24,7 @@ export class KeyTable implements RowOwner {
   readonly #states = new Column(new Uint32Array(8))
   /** By row, for entries with a deadline. */
   #timers: (Timer | undefined)[] = []
-  /** The log: version and row of each entry, in the order of arrival. */
-  readonly #versions = new Column(new Float64Array(8))
-  readonly #rows = new Column(new Uint32Array(8))
-  #length = 0
-  /** Entries before this position are unconfirmed. From here on, versions rise. */
-  #start = 0
-  #sweeps = 0
+  readonly #log = new RowLog((row, position) => this.#states.set(row, 2 * position + (this.#states.at(row) & 1)))
 
   constructor(expiry: Expiry, owner: TimerOwner, hashSeed: number, isSigned: boolean) {
     this.#index = new KeyIndex(hashSeed, this, expiry.slices)
@@ -71,37 +62,22 @@ export class KeyTable implements RowOwner {
 
   /** Returns a function that reads the confirmed entries after `version`: one with each call, then undefined. */
   after(version: number): () => Entry | undefined {
-    let position = this.#start
-    for (let high = this.#length; position < high;) {
-      const middle = (position + high) >>> 1
-      if (this.#versions.at(middle) <= version) position = middle + 1
-      else high = middle
-    }
+    const next = this.#log.after(version)
     return () => {
-      while (position < this.#length) {
-        const row = this.#rows.at(position++)
-        if (row !== noRow) return this.#at(row)
-      }
-      return undefined
+      const row = next()
+      return row < 0 ? undefined : this.#at(row)
     }
   }
 
   /** The entries that were not put again since {@link KeyTable.unconfirmAll}. The table may change meanwhile. */
   *unconfirmed(): IterableIterator<Entry> {
-    for (let position = 0, sweeps = this.#sweeps; position < this.#start; position++) {
-      const row = this.#rows.at(position)
-      if (row !== noRow) yield this.#at(row)
-      if (sweeps === this.#sweeps) continue
-      // Positions have moved. An entry that the caller has left in the table comes again.
-      sweeps = this.#sweeps
-      position = -1
-    }
+    for (const row of this.#log.unconfirmed()) yield this.#at(row)
   }
 
   /** The entry in a row. */
   #at(row: number, key = this.#index.keyAt(row)): Entry {
     const state = this.#states.at(row)
-    const version = this.#versions.at(state >>> 1)
+    const version = this.#log.versionAt(state >>> 1)
     const entry = new Entry((state & 1) as Kind, key, version, this.#timers[row]?.deadline ?? Infinity)
     this.#heap.point(entry, row)
     return entry
@@ -114,19 +90,11 @@ export class KeyTable implements RowOwner {
     const { size } = this.#index
     const row = this.#index.add(entry.key)
     if (size === this.#index.size) this.#release(row)
-    this.#log(row, entry.kind, entry.version, entry.deadline)
+    this.#states.set(row, 2 * this.#log.append(row, entry.version) + entry.kind)
+    if (entry.deadline !== Infinity) this.#timers[row] = this.#expiry.add(this.#owner, entry.deadline, row)
     this.#heap.put(row, source, start, end)
     this.#heap.point(entry, row)
     changed(this)
-  }
-
-  /** Appends a row to the log, and starts its timer. */
-  #log(row: number, kind: Kind, version: number, deadline: number): void {
-    const position = this.#length++
-    this.#versions.set(position, version)
-    this.#rows.set(position, row)
-    this.#states.set(row, 2 * position + kind)
-    if (deadline !== Infinity) this.#timers[row] = this.#expiry.add(this.#owner, deadline, row)
   }
 
   /** Replaces the value of a stored entry, which keeps its version. Points the entry to the copy. */
@@ -166,7 +134,7 @@ export class KeyTable implements RowOwner {
 
   /** Begins the log again. The present entries stay readable by key. */
   unconfirmAll(): void {
-    this.#start = this.#length
+    this.#log.unconfirmAll()
   }
 
   /** Cancels all timers. Until that is done they can come due. The table may only be read afterwards. */
@@ -189,39 +157,18 @@ export class KeyTable implements RowOwner {
       this.#timers[row] = undefined
       this.#expiry.cancel(timer)
     }
-    this.#rows.set(this.#states.at(row) >>> 1, noRow)
-    if (this.#length <= 2 * this.#index.size + thresholds.replacedMin) return
-    crossings.replacedMin++
-    this.#sweep()
-  }
-
-  /** Removes replaced entries from the log. */
-  #sweep(): void {
-    let length = 0
-    let start = 0
-    for (let position = 0; position < this.#length; position++) {
-      const row = this.#rows.at(position)
-      if (row === noRow) continue
-      if (position < this.#start) start++
-      this.#states.set(row, 2 * length + (this.#states.at(row) & 1))
-      this.#versions.set(length, this.#versions.at(position))
-      this.#rows.set(length++, row)
-    }
-    this.#length = length
-    this.#start = start
-    this.#sweeps++
+    this.#log.remove(this.#states.at(row) >>> 1)
   }
 
   moveRow(from: number, to: number): void {
     this.#states.copyRow(from, to)
-    this.#rows.set(this.#states.at(to) >>> 1, to)
+    this.#log.setRow(this.#states.at(to) >>> 1, to)
     this.#heap.moveRow(from, to)
     moveTimer(this.#timers, from, to)
   }
 
   truncateRows(count: number): void {
-    this.#versions.truncate(this.#length)
-    this.#rows.truncate(this.#length)
+    this.#log.truncate()
     this.#states.truncate(count)
     this.#heap.truncateRows(count)
     this.#timers = this.#timers.slice(0, count)
@@ -229,20 +176,11 @@ export class KeyTable implements RowOwner {
 
   /** See `CheckedTable`. */
   check(): number {
-    let count = 0
-    let previous = 0
-    for (let position = 0; position < this.#length; position++) {
-      const version = this.#versions.at(position)
-      assert(position < this.#start || version > previous, 'the versions of a log rise')
-      if (position >= this.#start) previous = version
-      const row = this.#rows.at(position)
-      if (row === noRow) continue
-      count++
+    const positions = this.#log.check(this.#index.size, (row, position) => {
       assert(this.#index.has(row), 'each entry of a log has a key')
       assert(this.#states.at(row) >>> 1 === position, 'each row knows its position in the log')
       assert((this.#timers[row]?.row ?? row) === row, 'each timer knows its row')
-    }
-    assert(count === this.#index.size && this.#start <= this.#length, 'each key has one entry in the log')
-    return this.#length + this.#index.check() + this.#heap.check(this.#index)
+    })
+    return positions + this.#index.check() + this.#heap.check(this.#index)
   }
 }

@@ -61,9 +61,10 @@ const damages: Record<string, () => (i: number) => unknown> = {
     log.bytes++
     return (i) => log.append(new Entry(Kind.event, 'e', i, 1_000), value, 0, 3)
   },
-  'the totals of timers match the buckets': () => {
+  'the timers of a bucket form a ring': () => {
     const expiry = new Expiry()
-    expiry.add(owner, 1).isPending = false
+    const timer = expiry.add(owner, 1)
+    Object.assign(timer, { previous: timer })
     return (i) => expiry.add(owner, i)
   },
   'each member is found by its hash': () => {
@@ -110,8 +111,8 @@ t.test('bytes cannot be written past the end of their target, in any mode', asyn
   t.throws(() => writeText('éé', new Uint8Array(3), 0), /broken invariant/)
 })
 
-t.test('timers stay counted when their owner cancels many while they are due', async (t) => {
-  tune(t, true, { cancelledTimersMin: 0 })
+t.test('timers stay in order when their owner cancels many while they are due', async (t) => {
+  tune(t, true)
   const expiry = new Expiry()
   const cancelling = { expire: () => timers.forEach((timer) => expiry.cancel(timer)) }
   const timers = [1, 1, 1, 100, 100].map((deadline) => expiry.add(cancelling, deadline))

@@ -69,10 +69,10 @@ t.test('an expired entry can be added again with a later deadline', async (t) =>
   t.equal(due(expiry, 512).length, 1)
 })
 
-t.test('buckets of replaced entries are dropped once they are the majority', async (t) => {
+t.test('a bucket is dropped with its last timer', async (t) => {
   const expiry = new Expiry()
   expiry.add(owner, 16_000)
-  const replaced = Array.from({ length: 1_025 }, () => expiry.add(owner, 3_200))
+  const replaced = Array.from({ length: 3 }, () => expiry.add(owner, 3_200))
   t.equal(expiry.nextDue, 3_200)
   for (const entry of replaced) expiry.cancel(entry)
   t.equal(expiry.nextDue, 16_000)

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
+import { seededRandom } from '../../../lib/common/pure/random.js'
+import { Column } from '../../../lib/gossip/state/columns.js'
 import { Slices } from '../../../lib/common/pure/slices.js'
 import { keyBytesMax } from '../../../lib/gossip/config.js'
 import { KeyIndex } from '../../../lib/gossip/state/key-index.js'
@@ -161,4 +163,45 @@ t.test('deleted rows stay bounded in a turn that never ends', async (t) => {
     if (i >= 20) index.delete(index.find(String(i - 20)))
   }
   t.ok(index.rowCount <= 17 * 20, `${index.rowCount} rows`)
+})
+
+t.test('no change and no step reads many rows, while an index grows and shrinks', async (t) => {
+  tune(t, false, { sliceSteps: 1 })
+  const { at } = Column.prototype
+  t.teardown(() => (Column.prototype.at = at))
+  let reads = 0
+  Column.prototype.at = function (index) {
+    reads++
+    return at.call(this, index)
+  }
+  let most = 0
+  const counted = (change: () => unknown): void => {
+    reads = 0
+    change()
+    most = Math.max(most, reads)
+  }
+  const slices = new Slices()
+  const index = new KeyIndex(7, { moveRow: () => {}, truncateRows: () => {} }, slices)
+  for (let i = 0; i < 20_000; i++) counted(() => index.add(String(i)))
+  for (let i = 0; i < 19_000; i++) counted(() => index.delete(index.find(String(i))))
+  while (!slices.isIdle) counted(() => slices.run())
+  t.ok(most < 300, `${most} reads`)
+  t.equal(index.check(), 1_000)
+})
+
+t.test('keys are found while rehashes and compactions overlap', async (t) => {
+  tune(t, false, { sliceSteps: 1, upkeepRows: 8, deletedBytesMin: 0 })
+  const [random, set, slices] = [seededRandom(1), new Set<string>(), new Slices()]
+  const index = new KeyIndex(7, { moveRow: () => {}, truncateRows: () => {} }, slices)
+  for (let i = 0; i < 40_000; i++) {
+    const key = String(random.below(400))
+    assert.equal(index.find(key) >= 0, set.has(key))
+    if (random.unit() < (i % 2_000 < 1_000 ? 0.9 : 0.2)) {
+      index.add(key)
+      set.add(key)
+    } else if (set.delete(key)) index.delete(index.find(key))
+    if (random.below(2) === 0) slices.run()
+    if (i % 50 === 0) index.check()
+  }
+  t.equal(index.size, set.size)
 })
