@@ -15,8 +15,8 @@ export const noQueue = ''
 /**
  * The hosts of one type as gossip shows them, and the host that it proposes for each shard (rendezvous hashing).
  *
- * Hosts with different stores would show different states. So only the hosts of one store count: that of the oldest
- * host with a queue.
+ * Hosts with different stores would show different states. So only the hosts of one store count: the queue that has
+ * had hosts for the longest time without a break. A host without a lease gets no shards, but its queue counts.
  */
 export class Placement {
   readonly #roster: Roster
@@ -25,6 +25,7 @@ export class Placement {
   #endpoints: readonly Endpoint[] | undefined
   /** The hash of each host's name. */
   #hosts = new Map<string, number>()
+  #store = noQueue
   #proposed: (string | undefined)[] = []
 
   constructor(roster: Roster, type: string) {
@@ -36,6 +37,23 @@ export class Placement {
   /** All live hosts, whatever their store. The array is replaced when they change. */
   get endpoints(): readonly Endpoint[] {
     return this.#roster.endpoints(this.#services.hosts)
+  }
+
+  /** The store whose hosts get the shards. */
+  get store(): string {
+    this.#update()
+    return this.#store
+  }
+
+  /** Whether a host accepts shards. */
+  get hasHost(): boolean {
+    this.#update()
+    return this.#hosts.size > 0
+  }
+
+  /** The earliest time that a live host of a store advertises; Infinity without one. */
+  since(store: string): number {
+    return Math.min(...this.endpoints.filter((each) => storeOf(each) === store).map(sinceOf))
   }
 
   /** Whether a live peer answers for the type. It may accept no shards, as while it has no lease. */
@@ -70,16 +88,27 @@ export class Placement {
     if (endpoints === this.#endpoints) return
     this.#endpoints = endpoints
     const [oldest] = endpoints.filter((each) => storeOf(each) !== noQueue).sort((a, b) => sinceOf(a) - sinceOf(b))
-    const store = oldest === undefined ? noQueue : storeOf(oldest)
-    const hosts = endpoints.filter((each) => storeOf(each) === store)
+    this.#store = oldest === undefined ? noQueue : storeOf(oldest)
+    const hosts = endpoints.filter((each) => storeOf(each) === this.#store && isReady(each))
     this.#hosts = new Map(hosts.map(({ peer }) => [peer, hash32(peer, this.#seed)]))
     this.#proposed = Array.from({ length: shardCount }, () => undefined)
   }
 }
 
-/** The tags by which a host advertises its store, and since when it runs in Unix time. */
-export function hostTags(store: string, since: number): string[] {
-  return [store, String(since)]
+export interface HostAdvert {
+  readonly store: string
+  /** Since when the store has had hosts, in Unix time. A host adopts it from earlier hosts, so it outlasts a deploy. */
+  readonly since: number
+  /** Whether the host accepts shards. */
+  readonly isReady: boolean
+}
+
+export function hostTags(advert: HostAdvert): string[] {
+  return [advert.store, String(advert.since), advert.isReady ? '+' : '-']
+}
+
+function isReady({ offer }: Endpoint): boolean {
+  return offer.tags[2] === '+'
 }
 
 function storeOf({ offer }: Endpoint): string {

@@ -4,8 +4,8 @@ import { entityServicePrefix } from '../work/routing/entity-stats.js'
 import type { ErrorRecord } from '../work/wire/error-record.js'
 
 /**
- * `calls` takes all messages. `hosts` takes none: a peer advertises it while it accepts shards, and withdraws it before
- * it hands them over.
+ * `calls` takes all messages. `hosts` takes none: a peer advertises it once it has a store, and withdraws it before it
+ * hands its shards over.
  */
 export function servicesOf(type: string): { readonly calls: string; readonly hosts: string } {
   return { calls: entityServicePrefix + type, hosts: `\0entity-host ${type}` }

@@ -17,7 +17,7 @@ t.test('a join moves at most 1.5/n of the shards, and only to the new host', asy
     roster.offer(peer, servicesOf('room').hosts, {
       version: undefined,
       concurrency: 1,
-      tags: hostTags('q', n),
+      tags: hostTags({ store: 'q', since: n, isReady: true }),
       durable: false,
     })
     const moved = owners().filter((owner, shard) => owner !== before[shard])
@@ -58,4 +58,41 @@ t.test('a host with a copy of the queue gets no entities', async (t) => {
   })
   const owners = await cluster.until(Promise.all(keysOf(12).map((key) => cluster.at(1).get(key).where())))
   t.strictSame(new Set(owners), new Set([0]))
+})
+
+/** Two hosts of one queue, and a third that stands by with another queue. The counter is 1. */
+async function withStandby() {
+  const cluster = await Cluster.of(counter, { peers: 2, entities: { leaseMS: 1_000 } })
+  const other = await openQueue('memory:')
+  await warningsOf(async () => {
+    cluster.install(cluster.sim.add(), other)
+    await cluster.sim.run(500)
+  })
+  const tea = cluster.at(2).get('tea')
+  await cluster.until(tea.add())
+  return { cluster, sim: cluster.sim, tea }
+}
+
+t.test(
+  'a host with another queue stands by through a rolling restart, and takes over after the last stop',
+  async (t) => {
+    const { cluster, sim, tea } = await withStandby()
+    for (const index of [0, 1, 0, 1]) {
+      cluster.install(sim.restart(index))
+      await sim.run(500)
+    }
+    t.equal(await cluster.until(tea.add()), 2)
+    await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
+    t.equal(await cluster.until(tea.where()), 2)
+  },
+)
+
+t.test('a host with another queue stands by while the other hosts cannot reach theirs', async (t) => {
+  const { cluster, sim, tea } = await withStandby()
+  cluster.queue.setFaults({ isAway: true })
+  await sim.run(2_000)
+  const error = await cluster.failure(cluster.at(2).get('tea', { timeout: 500 }).add())
+  t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /cannot use their queue/ })
+  cluster.queue.setFaults({})
+  t.equal(await cluster.until(tea.add()), 2)
 })

@@ -125,7 +125,7 @@ export class Routes {
   }
 
   #whyNoOwner(): string {
-    if (this.#placement.endpoints.length > 0) return `no owner was reached for this entity of ${this.#type}`
+    if (this.#placement.hasHost) return `no owner was reached for this entity of ${this.#type}`
     if (this.#placement.isServed) return `the hosts of ${this.#type} cannot use their queue, or are stopping`
     return `no live peer hosts ${this.#type}`
   }

@@ -13,7 +13,7 @@ import type { Handler } from '../../work/types.js'
 import type { Switchboard } from '../../work/wire/switchboard.js'
 import type { Definition } from '../definition.js'
 import type { EntitiesSettings } from '../options.js'
-import { hostTags, type Placement } from '../placement.js'
+import { type HostAdvert, hostTags, noQueue, type Placement } from '../placement.js'
 import { EngineStore } from '../store/engine-store.js'
 import { MemoryStore } from '../store/memory-store.js'
 import type { Store, StoreEvents } from '../store/store.js'
@@ -57,9 +57,8 @@ export class EntityHost {
   readonly #shards: Shards
   readonly #keeper: Keeper
   readonly #calls: LocalService
-  readonly #since: number
-  /** Undefined while this peer accepts no shards. */
-  #advert: LocalService | undefined
+  /** Undefined until the store is ready for the first time, and from the stop on. */
+  #advert: (HostAdvert & { readonly service: LocalService }) | undefined
   #hosts: unknown
   #isRebalancing = false
   readonly #ended = new AbortController()
@@ -87,7 +86,6 @@ export class EntityHost {
     this.#clock = clock
     this.#parts = host
     this.#store = store
-    this.#since = Math.floor(clock.wall())
     this.#shards = new Shards({ port, host, placement, store, keptChanged: () => this.#keeper.wake() })
     this.#keeper = new Keeper(clock, store, this.#shards)
     const requests = new Requests(host, this.#shards, store instanceof MemoryStore ? store : undefined)
@@ -162,14 +160,13 @@ export class EntityHost {
 
   #storeEvents(): StoreEvents {
     return {
-      ready: (identity) => {
+      ready: (store) => {
         if (this.#stopped !== undefined) return
-        const { hosts } = servicesOf(this.#setup.definition.name)
-        this.#advert = this.#offer(hosts, () => undefined, hostTags(identity, this.#since))
+        this.#advertise({ store, since: this.#advert?.since ?? Math.floor(this.#clock.wall()), isReady: true })
       },
       lost: () => {
         const closed = this.#shards.loseAll(this.#setup.settings.leaseMs, false)
-        this.#withdrawAdvert()
+        if (this.#advert !== undefined) this.#advertise({ ...this.#advert, isReady: false })
         return closed
       },
       acquired: (shard, ownership) => {
@@ -191,12 +188,17 @@ export class EntityHost {
     return service
   }
 
+  #advertise(advert: HostAdvert): void {
+    const { hosts } = servicesOf(this.#setup.definition.name)
+    this.#advert = { ...advert, service: this.#offer(hosts, () => undefined, hostTags(advert)) }
+  }
+
   #withdrawAdvert(): void {
     const advert = this.#advert
     if (advert === undefined) return
     this.#advert = undefined
-    this.#board.withdraw(advert)
-    this.#remove(advert)
+    this.#board.withdraw(advert.service)
+    this.#remove(advert.service)
   }
 
   readonly #rosterChanged = (): void => {
@@ -214,7 +216,11 @@ export class EntityHost {
     this.#isRebalancing = false
     this.#shards.rebalance()
     this.#keeper.wake()
-    if (this.#advert === undefined || placement.isHost(name)) return
+    const advert = this.#advert
+    if (advert === undefined) return
+    const since = placement.since(advert.store)
+    if (advert.store !== noQueue && since < advert.since) this.#advertise({ ...advert, since })
+    if (advert.store === placement.store) return
     const cause = `${name} hosts no entities of ${definition.name}, because their other hosts have another queue`
     warnOnce(cause, `${cause}. Open the same queue on all hosts, or pass { host: false }`, 'ERR_QUEUE')
   }
