@@ -1,6 +1,7 @@
 /**
  * Measures what several processes do once: they take turns with a lock, and do the jobs of a schedule while one of them
- * is killed again and again. Beside it a lock in Redis (`SET NX PX`) and a job scheduler of BullMQ.
+ * is killed again and again. Beside it a lock in Redis (`SET NX PX`), with and without a disk, and a job scheduler of
+ * BullMQ.
  *
  *     node --import tsx bench/once.ts [--rivals] [--quick] [--json] [--only side …]
  */
@@ -98,8 +99,13 @@ if (args.wants('bullmq')) {
   const redis = await startRedis()
   ends.push(() => redis.end())
   await addSide('Redis', (child) => child.call('redis', redis.port))
+  const onDisk = await startRedis({ fsync: 'always' })
+  ends.push(() => onDisk.end())
+  await addSide('Redis on disk', (child) => child.call('redis', onDisk.port))
 }
 for (let i = 0; i < repetitions; i++) for (const side of sides) await takeTurns(side)
+// Redis on disk is there for the rate only
+const [onDisk] = args.wants('bullmq') ? sides.splice(-1) : []
 for (let i = 0; i < Math.min(2, repetitions); i++) for (const side of sides) await handOver(side)
 for (const side of sides) await runSchedule(side)
 for (const end of ends.toReversed()) await end()
@@ -116,9 +122,17 @@ report(
       unit: '1/s',
       better: 'more',
       ours: sample(ours?.rates ?? []),
-      rivals: { redis: sample(theirs?.rates ?? []) },
+      rivals: { redis: sample(theirs?.rates ?? []), redisOnDisk: sample(onDisk?.rates ?? []) },
       note: 'ours in a folder, on disk before it counts; Redis: SET NX PX, tried again every 2 ms',
       reason: 'requests take turns, and each request and each release waits for the disk. Redis writes nothing to disk',
+    },
+    {
+      name: 'by Redis on disk',
+      unit: 'times',
+      better: 'more',
+      target: { atLeast: 1 },
+      ours: sample(onDisk?.rates.flatMap((rate, i) => (ours?.rates[i] ?? NaN) / rate || []) ?? []),
+      reason: 'LMDB syncs twice for a commit, and each process commits by itself; see bench/PROFILES.md',
     },
     {
       name: 'SIGKILL of the holder until the next has the lock',

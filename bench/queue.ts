@@ -145,16 +145,20 @@ report(
       name: 'durable jobs, each waited for',
       unit: '1/s',
       better: 'more',
-      target: { atLeast: 16_200 },
       floor: sample(floor),
       ours: sample(embedded?.awaited ?? []),
       rivals: { bullmq: sample(bullmq?.awaited ?? []) },
       note:
         '64 at a time, another process does them; ours embedded, on disk before it counts; BullMQ on a Redis that ' +
         'writes nothing to disk; floor: three commits for each 64 jobs with plain LMDB, in one process',
-      reason:
-        'LMDB has one writer at a time, and the caller waits for its jobs, so the two processes mostly take turns. ' +
-        'The time of a job is therefore about their CPU time, in the next row',
+    },
+    {
+      name: 'by plain LMDB commits',
+      unit: 'times',
+      better: 'more',
+      target: { atLeast: 0.6 },
+      ours: sample(ratio(embedded?.awaited, floor)),
+      reason: 'caller and worker take turns, so their CPU time adds to that of the commits; see bench/PROFILES.md',
     },
     {
       name: 'CPU of caller and worker for each',

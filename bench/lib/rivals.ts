@@ -37,6 +37,12 @@ export const rivals = {
     program: redisServer,
     how: 'one server that writes nothing to disk; ioredis with automatic pipelining',
   },
+  redisOnDisk: {
+    title: 'Redis on disk',
+    packages: ['ioredis'],
+    program: redisServer,
+    how: '`appendfsync always`: each write is on disk before it counts',
+  },
   redisAdapter: {
     title: 'Redis adapter',
     packages: ['@socket.io/redis-adapter', 'redis'],
