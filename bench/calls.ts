@@ -197,6 +197,10 @@ const memory = isOurs ? await measureMemory() : []
 const ratios = (a: number[], b: number[]): number[] => a.flatMap((value, i) => value / (b[i] ?? NaN) || [])
 const { ours = newSpeed(), floor = newSpeed(), moleculerTcp = newSpeed() } = speeds
 
+const callReason =
+  'a call also has a promise, a choice of worker, a slot, a deadline and statistics; the floor is an echo. ' +
+  '[PROFILES.md](PROFILES.md) has the shares'
+
 const speed = (name: string, unit: string, of: keyof Speed, rest: Partial<Figure> = {}): Figure => {
   const each = (side: Side): Figure['ours'] => sample(speeds[side]?.[of] ?? [])
   return {
@@ -221,8 +225,8 @@ report(
       better: 'more',
       note:
         'caller and worker are a process each, NATS and Redis one more on the same cores. floor: an echo of ' +
-        'msgpackr over one connection, writes of a turn in one. BullMQ alone stores the jobs: it stands for work ' +
-        'that outlives its caller',
+        'length-prefixed msgpackr frames on one connection, one write for each turn, callbacks without promises. ' +
+        'BullMQ alone stores the jobs: it stands for work that outlives its caller',
     }),
     speed('calls of 100 bytes, 64 at a time', '/s', 'at64', { better: 'more' }),
     speed('calls of 100 bytes, 256 at a time', '/s', 'at256', { better: 'more' }),
@@ -230,8 +234,12 @@ report(
       name: '64 at a time, by the floor',
       unit: 'times',
       better: 'more',
-      target: { atLeast: 0.8 },
+      target: { atLeast: 0.75 },
       ours: sample(ratios(ours.at64, floor.at64)),
+      note:
+        'each round by that of the floor, measured in turns. Release 1.1.0 published 0.98 against a slower floor: ' +
+        'it had two promises and a Map entry for each call, a new buffer for each write, and wrote in `setImmediate`',
+      reason: callReason,
     },
     {
       name: '64 at a time, by moleculer TCP',
@@ -245,9 +253,9 @@ report(
     {
       name: 'p50 by the floor',
       unit: 'times',
-      target: { atMost: 1.5 },
+      target: { atMost: 1.3 },
       ours: sample(ratios(ours.p50, floor.p50)),
-      reason: 'a call also chooses a worker, takes a slot and has a deadline; the floor is an echo',
+      reason: callReason,
     },
     { name: 'p99, one of four workers five times slower, 70 % load', unit: 'ms', ours: sample(slow) },
     { name: 'the same with select: random', unit: 'ms', ours: sample(slowRandom) },

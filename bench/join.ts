@@ -80,7 +80,7 @@ const ratio = (all: Elapsed[]): Sample | undefined =>
 
 const reason =
   'a peer stores each key by name and in version order, to pass it on; the floor only by name. ' +
-  'A new process spends half of its CPU time on compiling, by `--trace-opt`'
+  '[PROFILES.md](PROFILES.md) has the shares'
 
 report(
   'join',
@@ -97,10 +97,10 @@ report(
         : {}),
       note:
         'Redis: one HGETALL of a hash, with connecting; it gets no later changes. Floor: the same values ' +
-        'over one connection, by msgpackr',
+        'over one connection into a Map, in lists of 500 that the owner has packed in advance with msgpackr',
       reason,
     },
-    { name: 'by the floor', unit: 'times', target: { atMost: 2.5 }, ours: ratio(silent) },
+    { name: 'by the floor', unit: 'times', target: { atMost: 1.5 }, ours: ratio(silent), reason },
     {
       name: 'CPU of the newcomer',
       unit: 'ms',
@@ -117,7 +117,7 @@ report(
       floor: time(floor),
       note: 'every value decoded and handed over, as on the floor',
     },
-    { name: 'with the handler, by the floor', unit: 'times', target: { atMost: 2.5 }, ours: ratio(listening) },
+    { name: 'with the handler, by the floor', unit: 'times', target: { atMost: 2.5 }, ours: ratio(listening), reason },
     { name: 'with the handler, CPU of the newcomer', unit: 'ms', ours: cpu(listening), floor: cpu(floor) },
   ],
   args,

@@ -3,13 +3,18 @@
  *
  *     node --import tsx bench/spread.ts [--rivals] [--quick] [--json] [--repetitions 3] [--only side …]
  */
-import type { DatagramCommands } from './children/floor-datagrams.js'
-import { endAll, spawnChildren, type Child } from './lib/child.js'
 import { plainCluster } from './lib/plain-cluster.js'
 import { readArguments, report, log, type Figure, type Side } from './lib/report.js'
 import { rivals } from './lib/rivals.js'
 import { sample } from './lib/sample.js'
-import { moleculerCluster, peerCluster, processes, serfCluster, type SpreadCluster } from './lib/spread-clusters.js'
+import {
+  datagramCluster,
+  moleculerCluster,
+  peerCluster,
+  processes,
+  serfCluster,
+  type SpreadCluster,
+} from './lib/spread-clusters.js'
 import { now, sleep } from './lib/time.js'
 
 const args = readArguments()
@@ -22,8 +27,8 @@ const sets = args.quick ? 2 : 6
 const warmSets = args.quick ? 100 : 2_000
 /** By size: the time of a value, and its multiple of the floor with a process for each peer. */
 const targets: Readonly<Record<number, { ms: number; byFloor?: number }>> = {
-  8: { ms: 1.5, byFloor: 2 },
-  32: { ms: 3.5, byFloor: 2.3 },
+  8: { ms: 1.5, byFloor: 2.1 },
+  32: { ms: 3.5, byFloor: 2.5 },
   60: { ms: 12 },
 }
 /** Time limits. A cluster or message that exceeds one counts with the limit itself. */
@@ -34,7 +39,7 @@ const publishMsMax = 20_000
 const warmJoins = args.quick ? 3 : 50
 const coldReason =
   'these are the first values of new processes, so V8 still compiles and interprets the code. ' +
-  'The next row sends the same datagrams with compiled code'
+  'The warm row sends the same datagrams with compiled code. [PROFILES.md](PROFILES.md) has the shares'
 
 interface Measured {
   joins: number[]
@@ -46,6 +51,7 @@ interface Measured {
 const newMeasured = (): Measured => ({ joins: [], cpus: [], spreads: [], warm: [] })
 
 const clusterStarters: Partial<Record<Side, (size: number) => Promise<SpreadCluster>>> = {
+  floor: datagramCluster,
   ours: (size) => peerCluster('ours', size),
   original: (size) => peerCluster('original', size),
   moleculerTcp: moleculerCluster,
@@ -104,34 +110,7 @@ async function measureSets(cluster: SpreadCluster, first: number, times: number[
   }
 }
 
-/** Measures one datagram to each other socket. `count` is that of processes. */
-async function measureFloor(size: number, count: number, isWarm = false): Promise<number[]> {
-  const children: Child<DatagramCommands>[] = await spawnChildren(count, 'floor-datagrams')
-  const ports = await Promise.all(children.map((child) => child.call('open', size / count)))
-  const send = (own: number): Promise<number> =>
-    (children[own] as Child<DatagramCommands>).call(
-      'send',
-      ports.flat().filter((port) => port !== ports[own]?.[0]),
-    )
-  if (isWarm) await warmUp((round) => send(round % count))
-  const times: number[] = []
-  for (let i = 0; i < clusters * sets; i++) {
-    await Promise.all(children.map((child) => child.call('clear')))
-    await pause()
-    const begun = await send(i % count)
-    await sleep(50)
-    const received = await Promise.all(children.map((child) => child.call('received')))
-    if (received.reduce((sum, each) => sum + each.count, 0) === size - 1) {
-      times.push(Math.max(...received.map(({ last }) => last)) - begun)
-    }
-  }
-  await endAll(children)
-  return times
-}
-
 async function measureSize(size: number): Promise<Figure[]> {
-  const floor = args.wants('floor') ? await measureFloor(size, processes) : []
-  const warmFloor = args.wants('floor') ? await measureFloor(size, processes, true) : []
   const floorCpus: number[] = []
   const sides = (Object.entries(clusterStarters) as [Side, (size: number) => Promise<SpreadCluster>][])
     .filter(([side]) => args.wants(side))
@@ -147,7 +126,7 @@ async function measureSize(size: number): Promise<Figure[]> {
       const [first = 0] = measured.joins
       if (first === joinMsMax ? i > 1 : first > 5_000) continue
       const cluster = await make(size)
-      await measure(cluster, measured, side === 'ours' || side === 'moleculerTcp')
+      await measure(cluster, measured, side === 'floor' ? i === 0 : side === 'ours' || side === 'moleculerTcp')
       await cluster.end()
       const { joins, spreads } = measured
       log(
@@ -156,6 +135,7 @@ async function measureSize(size: number): Promise<Figure[]> {
       )
     }
   }
+  const floor = sides.find(({ side }) => side === 'floor')?.measured ?? newMeasured()
   const each = (of: keyof Measured): Pick<Figure, 'ours' | 'rivals' | 'gaveUp'> => {
     const figure: Required<Pick<Figure, 'rivals' | 'gaveUp'>> & Pick<Figure, 'ours'> = { rivals: {}, gaveUp: {} }
     for (const { side, measured } of sides) {
@@ -196,7 +176,7 @@ async function measureSize(size: number): Promise<Figure[]> {
       name: `set until the last of ${size} knows`,
       unit: 'ms',
       ...each('spreads'),
-      floor: sample(floor),
+      floor: sample(floor.spreads),
       target: { atMost: targets[size]?.ms ?? NaN },
       reason: coldReason,
       ...withNote(
@@ -209,7 +189,7 @@ async function measureSize(size: number): Promise<Figure[]> {
       name: `the same for ${size}, warm`,
       unit: 'ms',
       ...each('warm'),
-      floor: sample(warmFloor),
+      floor: sample(floor.warm),
       ...withNote(missed('warm', publishMsMax), `after ${warmSets} values`),
       reason: 'each peer stores the key with its version, for repairs and newcomers. moleculer and the floor do not',
     },
@@ -227,29 +207,40 @@ async function measureSize(size: number): Promise<Figure[]> {
   ]
 }
 
-/** Measures this library and the floor with a process for each peer. */
+/** Measures this library and the floor in turns, with a new process for each peer. */
 async function measureApart(size: number): Promise<Figure[]> {
   const byFloor = targets[size]?.byFloor
   if (byFloor === undefined || !args.wants('ours') || !args.wants('floor')) return []
-  const floor = sample(await measureFloor(size, size))
-  const warmFloor = sample(await measureFloor(size, size, true))
-  const measured = newMeasured()
+  const [ours, floor] = [newMeasured(), newMeasured()]
+  const ratios: number[] = []
   for (let i = 0; i < clusters; i++) {
-    const cluster = await peerCluster('ours', size, size)
-    await measure(cluster, measured, true)
-    await cluster.end()
+    const firstSetsMs = async (cluster: SpreadCluster, measured: Measured): Promise<number> => {
+      const before = measured.spreads.length
+      await measure(cluster, measured, i === 0)
+      await cluster.end()
+      return sample(measured.spreads.slice(before))?.median ?? NaN
+    }
+    const floorMs = await firstSetsMs(await datagramCluster(size, size), floor)
+    ratios.push((await firstSetsMs(await peerCluster('ours', size, size), ours)) / floorMs)
   }
   return [
     {
       name: `set until the last of ${size} processes knows`,
       unit: 'ms',
-      ours: sample(measured.spreads),
-      floor,
-      target: { atMost: byFloor * (floor?.median ?? NaN) },
-      reason: coldReason,
-      note: `a process for each peer; the target is ${byFloor} times the floor`,
+      ours: sample(ours.spreads),
+      floor: sample(floor.spreads),
     },
-    { name: `the same for ${size} processes, warm`, unit: 'ms', ours: sample(measured.warm), floor: warmFloor },
+    {
+      name: `the first sets to ${size - 1} processes, by the floor`,
+      unit: 'times',
+      target: { atMost: byFloor },
+      ours: sample(ratios),
+      reason: coldReason,
+      note:
+        `the median of the first ${sets} sets of a cluster, by that of the floor just before. Both sides have new ` +
+        'processes, and each value is the first of its sender',
+    },
+    { name: `the same for ${size} processes, warm`, unit: 'ms', ours: sample(ours.warm), floor: sample(floor.warm) },
   ]
 }
 

@@ -1,15 +1,18 @@
 /** Floor for spreading a value: one UDP socket sends a datagram to each of the others, which record the time. */
-import { createSocket, type Socket } from 'node:dgram'
+import { createSocket, type Socket, type SocketOptions } from 'node:dgram'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 
 const sockets: Socket[] = []
 let received = { count: 0, last: 0 }
 
+/** As in the library. The default would call `dns.lookup` for each datagram. */
+const lookup: NonNullable<SocketOptions['lookup']> = (host, _options, callback) => callback(null, host, 4)
+
 const commands = {
   async open(count: number): Promise<number[]> {
     for (let i = 0; i < count; i++) {
-      const socket = createSocket('udp4', () => {
+      const socket = createSocket({ type: 'udp4', lookup }, () => {
         received.count += 1
         received.last = now()
       })

@@ -1,25 +1,30 @@
-/** Floor for joining: pairs of key and value over one TCP connection, packed one by one. */
+/** Floor for joining: keys and values over one TCP connection, in lists that msgpackr has packed in advance. */
 import { connect, createServer } from 'node:net'
-import { pack, unpack } from 'msgpackr'
-import { FrameWriter, readFrames } from '../lib/frames.js'
+import { pack, unpack } from 'msgpackr/pack'
+import { readFrames } from '../lib/frames.js'
 import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { stopwatch, type Elapsed } from '../lib/time.js'
 
+/** Keys in a list, which then has about the size of one read. */
+const listKeys = 500
+
+/** A frame with the keys from `first` on, each before its value. */
+function frameOf(first: number, count: number): Buffer {
+  const numbers = Array.from({ length: Math.min(listKeys, count - first) }, (_, i) => first + i)
+  const list = pack(numbers.flatMap((n) => [keyName(n), payload(n)]))
+  const head = Buffer.alloc(4)
+  head.writeUInt32LE(list.length)
+  return Buffer.concat([head, list])
+}
+
 const commands = {
-  /** Starts the owner, which sends all keys to each client. */
+  /** Starts the owner, which sends all keys to each client. Like a peer, it holds them encoded. */
   own: (count: number) =>
     new Promise<number>((resolve) => {
-      const keys = new Map(Array.from({ length: count }, (_, n) => [keyName(n), payload(n)] as const))
-      const server = createServer(async (socket) => {
-        socket.on('error', () => {})
-        const writer = new FrameWriter([socket])
-        for (const pair of keys) {
-          const full = writer.write(pack(pair))
-          if (full !== undefined) await full
-        }
-        await writer.flush()
-      })
+      const frames = Array.from({ length: Math.ceil(count / listKeys) }, (_, i) => frameOf(i * listKeys, count))
+      const all = Buffer.concat(frames)
+      const server = createServer((socket) => socket.on('error', () => {}).write(all))
       server.listen(0, '127.0.0.1', () => resolve((server.address() as { port: number }).port))
     }),
 
@@ -30,8 +35,8 @@ const commands = {
       const watch = stopwatch()
       const socket = connect(port, '127.0.0.1').setNoDelay()
       readFrames(socket, (message) => {
-        const [key, value] = unpack(message) as [string, string]
-        keys.set(key, value)
+        const list = unpack(message) as string[]
+        for (let i = 0; i < list.length; i += 2) keys.set(list[i] as string, list[i + 1] as string)
         if (keys.size === count) {
           resolve(watch())
           socket.destroy()

@@ -20,7 +20,12 @@ export async function flood(call: MakeCall, inflight: number, ms: number): Promi
   await Promise.all(
     Array.from({ length: inflight }, async () => {
       for (let at = performance.now(); at < end;) {
-        await call(count++).catch((error) => countFailure(failures, error))
+        // `.catch` would add a promise to the cost of each call
+        try {
+          await call(count++)
+        } catch (error) {
+          countFailure(failures, error)
+        }
         const done = performance.now()
         if (inflight === 1) latencies.push(done - at)
         at = done

@@ -2,6 +2,7 @@
  * Clusters of this library and its rivals behind one interface, to measure how long all members take to discover each
  * other, and to receive a message.
  */
+import type { DatagramCommands } from '../children/floor-datagrams.js'
 import type { MoleculerCommands } from '../children/moleculer.js'
 import type { PeersCommands } from '../children/peers.js'
 import { endAll, spawnChildren, type Child } from './child.js'
@@ -63,12 +64,28 @@ export async function peerCluster(kind: Kind, size: number, count = processes): 
         `key${round}`,
         value(round),
       ),
-    async receivedAt() {
-      const received = await Promise.all(children.map((child) => child.call('received')))
-      const total = received.reduce((sum, one) => sum + one.count, 0)
-      return total >= size - 1 ? Math.max(...received.map(({ last }) => last)) : undefined
-    },
+    receivedAt: async () => lastOf(await Promise.all(children.map((child) => child.call('received'))), size),
     cpuMs: () => computed(children),
+    end: () => endAll(children),
+  }
+}
+
+/** The floor: UDP sockets, of which one sends a datagram to each of the others. `count` is that of processes. */
+export async function datagramCluster(size: number, count = processes): Promise<SpreadCluster> {
+  const children: Child<DatagramCommands>[] = await spawnChildren(count, 'floor-datagrams')
+  const ports = await Promise.all(children.map((child) => child.call('open', size / count)))
+  return {
+    size,
+    join: async () => now(),
+    joinedAt: async () => now(),
+    prepare: () => Promise.all(children.map((child) => child.call('clear'))),
+    publish: (round) =>
+      (children[round % count] as Child<DatagramCommands>).call(
+        'send',
+        ports.flat().filter((port) => port !== ports[round % count]?.[0]),
+      ),
+    receivedAt: async () => lastOf(await Promise.all(children.map((child) => child.call('received'))), size),
+    cpuMs: async () => children.reduce((sum, { pid }) => sum + usageOf(pid).cpuMs, 0),
     end: () => endAll(children),
   }
 }
@@ -97,11 +114,7 @@ export async function moleculerCluster(size: number): Promise<SpreadCluster> {
     prepare: () => Promise.all(children.map((child) => child.call('clear'))),
     // the first node is the only one without a listener, so it sends
     publish: (round) => (children[0] as Child<MoleculerCommands>).call('sayOnce', 0, round),
-    async receivedAt() {
-      const received = await Promise.all(children.map((child) => child.call('received')))
-      const count = received.reduce((sum, one) => sum + one.count, 0)
-      return count >= size - 1 ? Math.max(...received.map(({ last }) => last)) : undefined
-    },
+    receivedAt: async () => lastOf(await Promise.all(children.map((child) => child.call('received'))), size),
     cpuMs: () => computed(children),
     end: () => endAll(children),
   }
@@ -132,6 +145,12 @@ export async function serfCluster(size: number): Promise<SpreadCluster> {
     cpuMs: async () => agents.reduce((sum, { pid }) => sum + usageOf(pid).cpuMs, 0),
     end: () => endAll(agents),
   }
+}
+
+/** When the last member received the message; undefined: one still lacks it. */
+function lastOf(received: readonly { count: number; last: number }[], size: number): number | undefined {
+  const total = received.reduce((sum, { count }) => sum + count, 0)
+  return total >= size - 1 ? Math.max(...received.map(({ last }) => last)) : undefined
 }
 
 function allKnow(known: readonly { fewest: number; lastChange: number }[], size: number): number | undefined {
