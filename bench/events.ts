@@ -1,6 +1,6 @@
 /**
  * Measures the throughput of events of 100 bytes from one process to one and to four subscribers. No event may be lost
- * or out of order.
+ * or out of order. Also the cost of an event at a peer that has no listener for it.
  *
  *     node --import tsx bench/events.ts [--rivals] [--quick] [--json] [--repetitions 5] [--only side …]
  */
@@ -45,13 +45,18 @@ interface Setup {
   all: [Listener, ...Listener[]]
   say: () => Promise<{ begun: number }>
   events: number
+  /** How many of the events have a listener; by default all. */
+  heard?: number
   ended: readonly { end(): Promise<void> }[]
 }
 
 /** Measures one round, until all events have arrived or no more come, and adds its results. */
-async function measure({ all: [sender, ...listeners], say, events }: Setup, result: Rates): Promise<void> {
+async function measure(
+  { all: [sender, ...listeners], say, events, heard = events }: Setup,
+  result: Rates,
+): Promise<void> {
   await Promise.all(listeners.map((listener) => listener.call('clear')))
-  await sleep(300)
+  await sleep(200)
   const cpu = async (): Promise<number[]> =>
     (await Promise.all([sender, ...listeners].map((each) => each.call('received')))).map(({ cpuMs }) => cpuMs)
   const before = await cpu()
@@ -65,12 +70,12 @@ async function measure({ all: [sender, ...listeners], say, events }: Setup, resu
       const last = total
       all = await Promise.all(listeners.map((listener) => listener.call('received')))
       total = all.reduce((sum, { count: received }) => sum + received, 0)
-      return total === events * listeners.length || (total === last && total > 0)
+      return total === heard * listeners.length || (total === last && total > 0)
     },
     60_000,
     1_000,
   )
-  result.faults += events * listeners.length - total + all.reduce((sum, { outOfOrder }) => sum + outOfOrder, 0)
+  result.faults += heard * listeners.length - total + all.reduce((sum, { outOfOrder }) => sum + outOfOrder, 0)
   const [saying = NaN, ...hearing] = (await cpu()).map((after, at) => ((after - (before[at] ?? NaN)) / events) * 1_000)
   result.saying.push(saying)
   result.hearing.push(Math.max(...hearing))
@@ -94,6 +99,18 @@ async function peers(kind: Kind, subscribers: number): Promise<Setup> {
   const all = children as [Child<EventsCommands>, ...Child<EventsCommands>[]]
   const events = kind === 'original' ? smallCount : count
   return { all, say: () => all[0].call(kind === 'original' ? 'sayBuffered' : 'say', events), events, ended: children }
+}
+
+/** Events without a listener, and then one with a listener, which shows that all have arrived. */
+async function unheard(): Promise<Setup> {
+  const setup = await peers('ours', 1)
+  const sender = setup.all[0] as Child<EventsCommands>
+  const say = async (): Promise<{ begun: number }> => {
+    const said = await sender.call('say', count - 1, 'tock')
+    await sender.call('say', 1)
+    return said
+  }
+  return { ...setup, say, heard: 1 }
 }
 
 async function floor(subscribers: number): Promise<Setup> {
@@ -131,10 +148,14 @@ async function moleculer(subscribers: number, server?: Server): Promise<Setup> {
   return { all, say: () => all[0].call('say', smallCount), events: smallCount, ended }
 }
 
-const setups: Partial<Record<Side | 'sealed', (subscribers: number) => Promise<Setup>>> = {
+/** A side, or this library with a network key, or without a listener. */
+type Variant = Side | 'sealed' | 'unheard'
+
+const setups: Partial<Record<Variant, (subscribers: number) => Promise<Setup>>> = {
   floor,
   ours: (subscribers) => peers('ours', subscribers),
   sealed: (subscribers) => peers('sealed', subscribers),
+  unheard,
   original: (subscribers) => peers('original', subscribers),
   moleculerTcp: (subscribers) => moleculer(subscribers),
   moleculerNats: async (subscribers) => moleculer(subscribers, await startNats()),
@@ -143,11 +164,12 @@ const setups: Partial<Record<Side | 'sealed', (subscribers: number) => Promise<S
 }
 
 /** Measures all sides in turn, so that other load affects them alike. The waiting processes are idle. */
-async function measureAll(subscribers: number): Promise<Partial<Record<Side | 'sealed', Rates>>> {
-  const measured: Partial<Record<Side | 'sealed', Rates>> = {}
+async function measureAll(subscribers: number): Promise<Partial<Record<Variant, Rates>>> {
+  const measured: Partial<Record<Variant, Rates>> = {}
   const sides: { name: string; setup: Setup; rates: Rates }[] = []
-  for (const [name, setUp] of Object.entries(setups) as [Side | 'sealed', (count: number) => Promise<Setup>][]) {
-    if (!args.wants(name === 'sealed' ? 'ours' : name)) continue
+  for (const [name, setUp] of Object.entries(setups) as [Variant, (count: number) => Promise<Setup>][]) {
+    if (!args.wants(name === 'sealed' || name === 'unheard' ? 'ours' : name)) continue
+    if (name === 'unheard' && subscribers > 1) continue
     const rates = (measured[name] = newRates())
     sides.push({ name, setup: await setUp(subscribers), rates })
   }
@@ -180,7 +202,7 @@ for (const [subscribers, atLeast, to] of [
   [1, 600_000, 'one subscriber'],
   [4, 300_000, 'each of four'],
 ] as const) {
-  const { sealed, ...measured } = await measureAll(subscribers)
+  const { sealed, unheard: ignored, ...measured } = await measureAll(subscribers)
   const each = (pick: (rates: Rates) => Sample | undefined): Pick<Figure, 'ours' | 'floor' | 'rivals'> => {
     const { ours, floor, ...rest } = measured
     const rivals = Object.fromEntries(Object.entries(rest).map(([name, rates]) => [name, pick(rates)]))
@@ -231,6 +253,14 @@ for (const [subscribers, atLeast, to] of [
         'repair the losses of others',
     },
   )
+  if (ignored === undefined) continue
+  if (ignored.faults > 0) throw new Error('the last event did not arrive')
+  figures.push({
+    name: 'CPU per event at a peer without a listener for it',
+    unit: 'µs',
+    ours: sample(ignored.hearing),
+    note: 'the peer does not decode the value. It still reads, counts and keeps the event, to repair the losses of others',
+  })
 }
 if (args.wants('ours')) figures.push(await measureAlone())
 

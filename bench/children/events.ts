@@ -41,11 +41,11 @@ const commands = {
   },
 
   /** Publishes numbered events of 100 bytes as fast as possible. Returns the start time and the number of waits. */
-  async say(count: number): Promise<{ begun: number; waits: number }> {
+  async say(count: number, name = 'tick'): Promise<{ begun: number; waits: number }> {
     const begun = now()
     let waits = 0
     for (let n = 0; n < count; n++) {
-      if (peer.say('tick', payload(n)) !== false) continue
+      if (peer.say(name, payload(n)) !== false) continue
       waits += 1
       await new Promise((resolve) => peer.once('drain', resolve))
     }
