@@ -21,11 +21,11 @@ export function isWellFormed(bytes: Uint8Array): boolean {
   return skip(bytes, 0, 0) === bytes.length
 }
 
-/** Where the characters begin, if the bytes are exactly one text; otherwise 0. */
-export function textStart(bytes: Uint8Array): number {
-  const token = bytes[0] ?? 0
+/** Where the characters begin, if the bytes between `start` and `end` are exactly one text; otherwise 0. */
+export function textStart(bytes: Uint8Array, start: number, end: number): number {
+  const token = bytes[start] ?? 0
   const head = token === 0xd9 ? 2 : token === 0xda ? 3 : token === 0xdb ? 5 : (token & 0xe0) === 0xa0 ? 1 : 0
-  return head > 0 && isWellFormed(bytes) ? head : 0
+  return head > 0 && skip(bytes, start, 0) === end ? start + head : 0
 }
 
 const malformed = -1

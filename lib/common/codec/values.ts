@@ -104,13 +104,17 @@ export function decodeViews(bytes: Uint8Array): unknown {
   return unpack(viewPackr, bytes, 0, bytes.length)
 }
 
+function viewOf(bytes: Uint8Array, start: number, end: number): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset + start, Math.max(0, end - start))
+}
+
 function unpack(decoder: Packr, bytes: Uint8Array, start: number, end: number): unknown {
   let cause: unknown
   try {
-    const source = Buffer.from(bytes.buffer, bytes.byteOffset + start, Math.max(0, end - start))
     // `unpack` takes several times as long for a value that is only a text.
-    const at = textStart(source)
-    if (at > 0) return source.toString('utf8', at)
+    const at = textStart(bytes, start, end)
+    if (at > 0) return Buffer.isBuffer(bytes) ? bytes.toString('utf8', at, end) : viewOf(bytes, at, end).toString()
+    const source = viewOf(bytes, start, end)
     if (isWellFormed(source)) return decoder.unpack(source)
   } catch (error) {
     cause = error

@@ -77,6 +77,18 @@ t.test('a text of any length and characters has the bytes of MessagePack', async
   t.equal(encodeValue('x'.repeat(100), 102).length, 102)
 })
 
+t.test('a text among other bytes is decoded only from its exact range', async (t) => {
+  for (const text of ['', 'é', 'x'.repeat(100), '語'.repeat(100)]) {
+    const encoded = Uint8Array.from(encodeValue(text, bytesMax))
+    const memory = Uint8Array.of(0xa1, 0xa1, 0xa1, ...encoded, 0x78, 0x78)
+    const end = 2 + encoded.length
+    for (const bytes of [memory.subarray(1), Buffer.from(memory.buffer, 1)]) {
+      t.equal(decodeValue(bytes, 2, end), text)
+      for (const wrong of [0, end - 1, end + 1]) t.throws(() => decodeValue(bytes, 2, wrong), { code: 'ERR_VALUE' })
+    }
+  }
+})
+
 t.test('a value arrives whole behind a head of any length', async (t) => {
   for (const value of [{ a: 1 }, 'x'.repeat(100), '語'.repeat(4_096), 'x'.repeat(2 << 20)]) {
     for (const headBytes of [255, 256, 1_024, 1_025, 1_284, 20_000]) {
