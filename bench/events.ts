@@ -259,7 +259,7 @@ for (const [subscribers, atLeast, to] of [
     name: 'CPU per event at a peer without a listener for it',
     unit: 'µs',
     ours: sample(ignored.hearing),
-    note: 'the peer does not decode the value. It still reads, counts and keeps the event, to repair the losses of others',
+    note: 'the peer does not decode the value. It still counts the event, and keeps it to repair losses of others',
   })
 }
 if (args.wants('ours')) figures.push(await measureAlone())
