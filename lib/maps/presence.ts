@@ -97,6 +97,15 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
     return this.#listed.size
   }
 
+  /**
+   * A copy of the names, hidden ones included.
+   *
+   * @internal
+   */
+  allNames(): string[] {
+    return [...this.#listed.keys()]
+  }
+
   /** @internal */
   *names(): IterableIterator<string> {
     for (const name of this.#listed.keys()) if (this.get(name).length > 0) yield name
@@ -135,7 +144,7 @@ const returnMs = 1_000
 
 /** What {@link Tracked} uses of its peer. */
 export interface TrackedParts {
-  readonly gossip: Pick<Gossip, 'get' | 'keys' | 'set' | 'delete'>
+  readonly gossip: Pick<Gossip, 'get' | 'set' | 'delete'>
   /** Name of this peer. */
   name(): string
   now(): number
@@ -169,6 +178,8 @@ export class Tracked {
   readonly #own: PeerEntries = { peer: '', isOver: false, entries: new Map() }
   /** The other live peers. */
   readonly #live = new Map<string, PeerEntries>()
+  /** The stored keys of other peers, live or not. So a peer's return needs no search through its whole log. */
+  readonly #keys = new Map<string, Set<string>>()
   readonly #slices = new Slices()
   #cancelSlice: (() => void) | undefined
   #count = 0
@@ -201,11 +212,10 @@ export class Tracked {
     for (const notice of batch) {
       switch (notice.kind) {
         case 'set':
-          if (notice.key.startsWith(mark))
-            this.#change(notice.peer, (stay) => this.#join(stay, notice.key, notice.value))
+          if (notice.key.startsWith(mark)) this.#onSet(notice.peer, notice.key, notice.value)
           break
         case 'delete':
-          if (notice.key.startsWith(mark)) this.#change(notice.peer, (stay) => this.#leave(stay, notice.key))
+          if (notice.key.startsWith(mark)) this.#onDelete(notice.peer, notice.key)
           break
         case 'peer:start':
           this.#begin(notice.peer)
@@ -221,9 +231,23 @@ export class Tracked {
   /** This peer stops: it knows no others any more. */
   stop(): void {
     for (const peer of this.#live.keys()) this.#end(peer)
+    this.#keys.clear()
     this.#slices.finish()
     this.#cancelSlice?.()
     this.#cancelSlice = undefined
+  }
+
+  #onSet(peer: string, key: string, value: BorrowedBytes): void {
+    let keys = this.#keys.get(peer)
+    if (keys === undefined) this.#keys.set(peer, (keys = new Set()))
+    keys.add(key)
+    this.#change(peer, (stay) => this.#join(stay, key, value))
+  }
+
+  #onDelete(peer: string, key: string): void {
+    const keys = this.#keys.get(peer)
+    if (keys?.delete(key) === true && keys.size === 0) this.#keys.delete(peer)
+    this.#change(peer, (stay) => this.#leave(stay, key))
   }
 
   /** Changes an entry of a live peer, after the tasks about that peer. */
@@ -236,13 +260,12 @@ export class Tracked {
 
   /** A peer is alive. If it was so before, its entries are still known. */
   #begin(peer: string): void {
-    const { gossip, now, after } = this.#parts
     const stay: PeerEntries = this.#live.get(peer) ?? { peer, isOver: false, entries: new Map() }
     this.#live.set(peer, stay)
-    const known = gossip.keys(peer, now(), mark)
+    const known = [...(this.#keys.get(peer) ?? [])]
     if (known.length === 0) return
     stay.cancelReturn?.()
-    stay.cancelReturn = after(returnMs, () => this.#add(this.#joinAll(stay, known), peer))
+    stay.cancelReturn = this.#parts.after(returnMs, () => this.#add(this.#joinAll(stay, known), peer))
   }
 
   *#joinAll(stay: PeerEntries, keys: readonly string[]): Steps {
@@ -285,23 +308,36 @@ export class Tracked {
   #join(stay: PeerEntries, key: string, value: BorrowedBytes): void {
     const { peer, entries } = stay
     if (stay.isOver || entries.has(key)) return
-    const [list, name] = key.slice(mark.length).split('\0')
-    if (list === undefined || name === undefined) return
+    const place = placeOf(key)
+    if (place === undefined) return
     const meta = this.#parts.decode(peer, value)
     const entry = stay === this.#own ? ownEntry(this.#parts, meta) : { peer, meta }
     entries.set(key, entry)
-    this.#parts.list(list).joined(name, entry, stay)
+    this.#parts.list(place.list).joined(place.name, entry, stay)
   }
 
   #leave({ entries }: PeerEntries, key: string): void {
     const entry = entries.get(key)
     if (entry === undefined) return
     entries.delete(key)
-    const [list = '', name = ''] = key.slice(mark.length).split('\0')
+    const { list, name } = placeOf(key) as Place
     const presence = this.#parts.list(list)
     presence.left(name, entry)
     if (!presence.isAsked && presence.size === 0) this.#parts.unused(list)
   }
+}
+
+interface Place {
+  readonly list: string
+  readonly name: string
+}
+
+/** What a stored key names; undefined if it is malformed. `split` takes several times as long. */
+function placeOf(key: string): Place | undefined {
+  const middle = key.indexOf('\0', mark.length)
+  if (middle < 0) return undefined
+  const end = key.indexOf('\0', middle + 1)
+  return { list: key.slice(mark.length, middle), name: key.slice(middle + 1, end < 0 ? key.length : end) }
 }
 
 /** The own name is final once the peer has started. */

@@ -89,3 +89,22 @@ t.test('a peer that stops while the entries of another are about to return leave
   await stopped
   t.strictSame(sim.violations, [])
 })
+
+t.test('a peer returns with the entries that it has now, whatever it did while it was cut off', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  await sim.run(1_000)
+  const [here, there] = sim.peers.map((peer) => peer.presence('p')) as [Presence, Presence]
+  there.track('lasting')
+  const end = there.track('ended')
+  await sim.run(1_000)
+  for (const name of ['first', 'second']) {
+    sim.partition([0], [1])
+    await sim.run(15_000)
+    t.equal(here.list().size, 0)
+    end()
+    there.track(name)
+    sim.heal()
+    await sim.run(15_000)
+    t.strictSame([...here.list().keys()].sort(), [...there.list().keys()].sort())
+  }
+})
