@@ -11,6 +11,8 @@ import type { SharedTables } from './shared-tables.js'
  * crashes and restarts for days would fill the memory of all peers.
  */
 export const sharesMax = 100_000
+/** Reading a share takes about as long as so many pieces of an answer. */
+const stepsPerShare = 24
 
 /** The events of a {@link Counter}. */
 export interface CounterEvents {
@@ -49,8 +51,7 @@ export class Counter extends EventEmitter<CounterEvents> {
 
   /** What all peers have added, as far as this one knows. Peers that know the same read the same number. */
   get value(): number {
-    // Additions that did not know of each other can exceed the largest number together.
-    return Math.max(-Number.MAX_VALUE, Math.min(Number.MAX_VALUE, this.#sumWith(this.#shareOf(this.#shared.origin))))
+    return finite(this.#sumWith(this.#shareOf(this.#shared.origin)))
   }
 
   #sumWith(own: number): number {
@@ -64,9 +65,7 @@ export class Counter extends EventEmitter<CounterEvents> {
   }
 
   #shareOf(origin: string): number {
-    const reading = this.#shared.read(this.#table, origin)
-    const share = reading && this.#shared.decode(reading.record, headBytes)
-    return Number.isFinite(share) ? (share as number) : 0
+    return shareOf(this.#shared, this.#table, origin)
   }
 
   /**
@@ -114,4 +113,29 @@ export class Counter extends EventEmitter<CounterEvents> {
     this.#reported = value
     for (const listener of this.rawListeners('change')) this.#shared.peer.announcer.call(listener, this.name, [value])
   }
+}
+
+/**
+ * The value of a counter, in steps.
+ *
+ * @internal
+ */
+export function* sumOfShares(shared: SharedTables, table: Table): Generator<undefined, number> {
+  const sum = new ExactSum()
+  for (const origin of table.walkKeys(shared.peer.clock.now())) {
+    if (origin !== undefined) sum.add(shareOf(shared, table, origin))
+    for (let step = 0; step < stepsPerShare; step++) yield
+  }
+  return finite(sum.value)
+}
+
+function shareOf(shared: SharedTables, table: Table, origin: string): number {
+  const reading = shared.read(table, origin)
+  const share = reading && shared.decode(reading.record, headBytes)
+  return Number.isFinite(share) ? (share as number) : 0
+}
+
+/** Additions that did not know of each other can exceed the largest number together. */
+function finite(sum: number): number {
+  return Math.max(-Number.MAX_VALUE, Math.min(Number.MAX_VALUE, sum))
 }

@@ -7,7 +7,7 @@ import type { Table } from '../gossip/tables/table.js'
 import { beliefDeletionMs } from '../peer/beliefs.js'
 import type { PeerObserver } from '../peer/port.js'
 import type { Held } from '../peer/state.js'
-import { Counter } from './counter.js'
+import { Counter, sumOfShares } from './counter.js'
 import { SharedMap, type SharedMapOptions } from './map.js'
 import { Presence, Tracked } from './presence.js'
 import { SharedTables, type SharingPeer } from './shared-tables.js'
@@ -80,12 +80,21 @@ export class Shared implements PeerObserver {
   }
 
   counterNames(): string[] {
-    return this.#store.ofKind('C').map(({ name }) => name)
+    return Array.from(this.#store.ofKind('C'), ({ name }) => name)
+  }
+
+  /** The counters with their values, and undefined for each step between. It makes no {@link Counter}. */
+  *walkCounters(): Iterable<{ readonly name: string; readonly value: number } | undefined> {
+    // A copy, so that the walk ends although counters are added meanwhile.
+    const tables = [...this.#store.ofKind('C')]
+    for (const table of tables) {
+      yield { name: table.name, value: yield* sumOfShares(this.tables, table) }
+    }
   }
 
   /** The maps with their numbers of keys. */
   mapSizes(): { readonly name: string; readonly size: number }[] {
-    return this.#store.ofKind('M').map(({ name, size }) => ({ name, size }))
+    return Array.from(this.#store.ofKind('M'), ({ name, size }) => ({ name, size }))
   }
 
   /** The presence lists with their numbers of names. */
@@ -120,7 +129,7 @@ export class Shared implements PeerObserver {
 
   /** Number of entries of each kind. */
   census(): { map: number; counter: number; presence: number } {
-    const count = (kind: 'M' | 'C'): number => this.#store.ofKind(kind).reduce((sum, { size }) => sum + size, 0)
+    const count = (kind: 'M' | 'C'): number => [...this.#store.ofKind(kind)].reduce((sum, { size }) => sum + size, 0)
     return { map: count('M'), counter: count('C'), presence: this.tracked.size }
   }
 

@@ -1,6 +1,7 @@
 /** Much state goes in slices. A tick of the protocol stands for a turn of the event loop. */
 import t, { type Test } from 'tap'
 import { Gossip } from '../../lib/gossip/gossip.js'
+import { Replication } from '../../lib/gossip/tables/replication.js'
 import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
 import { Shared } from '../../lib/maps/shared.js'
 import { portOf } from '../../lib/peer/port.js'
@@ -84,6 +85,22 @@ t.test('keys and entries that expire together are hidden at once, and reported i
   await sim.run(3_000)
   t.strictSame([read.length, [...new Set(read)], map.size], [200, [undefined], 0])
   t.ok(largest() <= sliceSteps, `${largest()} notices in a turn`)
+})
+
+t.test('a peer leaves its sum out of digests until it has handled the entries that expire together', async (t) => {
+  const { sim, reader, writer } = await cluster(t)
+  writer.map('m').set('lasting', 1)
+  for (const key of keys) writer.map('m').set(key, 1, sim.now() + 5_000)
+  await sim.run(3_000)
+  const tick = Reflect.get(Replication.prototype, 'tick')
+  const sums = new Set<number | undefined>()
+  Replication.prototype.tick = function (now) {
+    tick.call(this, now)
+    sums.add(this.sum)
+  }
+  t.teardown(() => void (Replication.prototype.tick = tick))
+  await sim.run(3_000)
+  t.strictSame([sums.size, sums.has(undefined), reader.map('m').size], [3, true, 1], 'before, none, and after')
 })
 
 t.test('a resync removes deleted keys in slices', async (t) => {

@@ -193,6 +193,7 @@ export class Pulling {
         }
         if (endsStep(row)) yield
       }
+      yield
     }
     pull.isListing = false
     if (this.#current !== pull) return

@@ -58,6 +58,8 @@ export class Replication {
   #comparedAt = -Infinity
   #hasLearned = false
   #isLeaving = false
+  /** Whether the latest tick has left timers. Each peer is then at another point of them, so sums say nothing. */
+  #isExpiring = false
   /** What the members were when the copies were last reviewed; see `Mesh.changes`. */
   #meshChanges = -1
   #areRecordsKept = false
@@ -95,7 +97,7 @@ export class Replication {
   /** The sum for a digest; undefined: it would only make others fetch in vain. */
   get sum(): number | undefined {
     const { values } = this.#store.sums
-    return values === 0 || this.#isLeaving || this.#parts.isJoining() ? undefined : values
+    return values === 0 || this.#isLeaving || this.#isExpiring || this.#parts.isJoining() ? undefined : values
   }
 
   /** See `Sums.deep`. */
@@ -113,6 +115,7 @@ export class Replication {
 
   tick(now: number): void {
     this.#now = now
+    this.#isExpiring = this.#store.isExpiring(now)
     this.#serving.tick(now)
     if (this.#isLeaving) return
     const { mesh, config } = this.#parts
@@ -171,7 +174,7 @@ export class Replication {
   compare(partner: Member, sum: number, knowsTheSame: boolean, now: number): void {
     const isEqual = sum === this.#store.sums.values
     if (isEqual) partner.editContact().heldChanges = this.#store.changes
-    const isDue = (knowsTheSame || now >= this.#comparedAt + busyRepairMs) && !this.#pulling.isBusy
+    const isDue = (knowsTheSame || now >= this.#comparedAt + busyRepairMs) && !this.#pulling.isBusy && !this.#isExpiring
     if (!isEqual && !isDue) return
     this.#comparedAt = now
     if (!isEqual) this.#want(partner.name, { isDeep: false })

@@ -62,6 +62,8 @@ export class TableStore {
   readonly #provider: SignatureProvider | undefined
   readonly #parts: TableParts
   readonly #tables = new Map<string, Table>()
+  /** The same by kind. A later release may have further kinds. */
+  readonly #byKind: Record<string, Set<Table>> = { M: new Set(), C: new Set(), B: new Set() }
   #latest: Table | undefined
   #evicted = 0
   /** The states whose deletions are being evicted. */
@@ -91,6 +93,11 @@ export class TableStore {
 
   get isEmpty(): boolean {
     return this.#parts.authors.size === 0
+  }
+
+  /** Whether timers are due that have not had their slice. */
+  isExpiring(now: number): boolean {
+    return this.#parts.expiry.nextDue <= now
   }
 
   get hashSeed(): number {
@@ -123,7 +130,9 @@ export class TableStore {
 
   withPrefix(prefix: string): Table {
     let table = this.#tables.get(prefix)
-    if (table === undefined) this.#tables.set(prefix, (table = new Table(prefix, this.#parts)))
+    if (table !== undefined) return table
+    this.#tables.set(prefix, (table = new Table(prefix, this.#parts)))
+    this.#byKind[prefix.charAt(1)]?.add(table)
     return table
   }
 
@@ -143,8 +152,8 @@ export class TableStore {
     return this.#tables.values()
   }
 
-  ofKind(kind: TableKind): Table[] {
-    return [...this.#tables.values()].filter(({ prefix }) => prefix[1] === kind)
+  ofKind(kind: TableKind): ReadonlySet<Table> {
+    return this.#byKind[kind] as Set<Table>
   }
 
   // ---- writing
@@ -205,10 +214,15 @@ export class TableStore {
     for (const table of this.all()) {
       if (table.sweepAt <= now) yield* table.sweep(now)
       this.#sweepAt = Math.min(this.#sweepAt, table.sweepAt)
-      if (!table.isEmpty || table.isAsked) continue
-      this.#tables.delete(table.prefix)
-      this.#latest = undefined
+      if (table.isEmpty && !table.isAsked) this.#forget(table)
+      yield
     }
+  }
+
+  #forget(table: Table): void {
+    this.#tables.delete(table.prefix)
+    this.#byKind[table.prefix.charAt(1)]?.delete(table)
+    this.#latest = undefined
   }
 
   /** Begins to forget the oldest deletions if they exceed their budget. */
@@ -239,6 +253,7 @@ export class TableStore {
         if (table.stateAt(row) === state && seen++ % every === 0) stamps.push(table.stampAt(row))
         if (endsStep(row)) yield
       }
+      yield
     }
     const share = 1 - ((1 - evictedShare) * budgetBytes) / this.#parts.bytes[state]
     const latest = Float64Array.from(stamps).sort()[Math.floor(stamps.length * share)] ?? 0
@@ -249,6 +264,7 @@ export class TableStore {
         if (isPicked) count++
         return isPicked
       })
+      yield
     }
     if (state === State.ended || count === 0) return
     this.#evicted += count

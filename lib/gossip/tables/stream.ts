@@ -23,6 +23,8 @@ const Item = { table: 1, author: 2, entry: 3, end: 4, done: 5 } as const
 
 /** Rows that one batch looks at, so that a search through a large table does not stall the process. */
 const rowsPerBatch = 8_000
+/** A table counts as so many rows. Its receiver may have to create it. */
+const rowsPerTable = 24
 
 /** The sums of a peer. */
 export interface TableSums {
@@ -53,6 +55,7 @@ export class EntryWriter {
     for (; writer.length < end && looked < rowsPerBatch; looked++) {
       const row = this.#current?.rows.next().value as number | undefined
       if (this.#current === undefined || row === undefined) {
+        looked += rowsPerTable
         if (this.#nextTable()) continue
         this.#finish(writer)
         break

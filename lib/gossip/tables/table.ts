@@ -93,9 +93,10 @@ export class Table implements TimerOwner, RowOwner {
   readonly #seed: number
   readonly #index: KeyIndex
   readonly #heap: ValueHeap
-  readonly #cells = new Column(new Uint32Array(0))
+  // Odd first sizes keep the columns from growing at the same row, which would copy them all in one turn.
+  readonly #cells = new Column(new Uint32Array(3 * cell.count))
   /** By row; 0: never. */
-  readonly #deadlines = new Column(new Float64Array(0))
+  readonly #deadlines = new Column(new Float64Array(7))
   /** By row, for values with a deadline. Deletions are swept instead. */
   #timers: (Timer | undefined)[] = []
 

@@ -77,7 +77,7 @@ export function sharedRoutes(port: PeerPort): Route[] {
       answer: (exchange) => {
         const list = exchange.parameter('list')
         const presence = shared().listed(list)
-        const names = listsPieces([...(presence?.names() ?? [])], (name) => presence?.get(name) ?? [])
+        const names = listsPieces(presence?.allNames() ?? [], (name) => presence?.get(name) ?? [])
         return exchange.jsonInPieces(objectPieces({ list }, 'names', names))
       },
     },
@@ -86,7 +86,7 @@ export function sharedRoutes(port: PeerPort): Route[] {
       path: '/counters',
       writes: false,
       summary: 'All shared counters with their values.',
-      answer: (exchange) => exchange.jsonInPieces(objectPieces({}, 'counters', listPieces(countersOf(shared())))),
+      answer: (exchange) => exchange.jsonInPieces(objectPieces({}, 'counters', listPieces(shared().walkCounters()))),
     },
     {
       method: 'POST',
@@ -108,10 +108,6 @@ export function sharedRoutes(port: PeerPort): Route[] {
 function mapOf(exchange: Exchange, shared: Shared): SharedMap | undefined {
   const name = exchange.parameter('map')
   return shared.hasMap(name) ? shared.map(name) : undefined
-}
-
-function* countersOf(shared: Shared): Iterable<{ readonly name: string; readonly value: number }> {
-  for (const name of shared.counterNames()) yield { name, value: shared.counter(name).value }
 }
 
 function missing(map: string, key: string): Refusal {

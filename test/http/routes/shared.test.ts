@@ -33,6 +33,18 @@ t.test('presence lists and counters are read, and counters added to', async (t) 
   t.match((await ask(peer, '/metrics')).text, 'telepathine_shared_entries{kind="presence"} 1')
 })
 
+t.test('the list of counters comes in steps, and keeps no counter in memory', async (t) => {
+  const peer = await served(t)
+  const shared = portOf(peer).owned(Shared) as Shared
+  // like the shares of other peers, these do not ask for the counter
+  const table = shared.tables.peer.gossip.tables.withPrefix('\0Csum\0')
+  const shares = [1e100, 0.5, -1e100, 'no number', 2]
+  for (const [i, share] of shares.entries()) shared.tables.write(table, `${i}`, encodeValue(share, 64, 8), undefined)
+  t.strictSame((await ask(peer, '/counters')).json, { counters: [{ name: 'sum', value: 2.5 }] })
+  t.ok([...shared.walkCounters()].length > shares.length)
+  t.equal(table.isAsked, false)
+})
+
 t.test('a presence list that was read goes with its last entry', async (t) => {
   const peer = await served(t)
   const shared = portOf(peer).owned(Shared) as Shared
