@@ -12,11 +12,15 @@ export function shardOf(key: string): number {
 /** What a host without a queue advertises as its store. */
 export const noQueue = ''
 
+/** What a host advertises as its `since` while the hosts of another queue have the entities. */
+export const standingBy = Number.MAX_SAFE_INTEGER
+
 /**
  * The hosts of one type as gossip shows them, and the host that it proposes for each shard (rendezvous hashing).
  *
  * Hosts with different stores would show different states. So only the hosts of one store count: the queue that has
- * had hosts for the longest time without a break. A host without a lease gets no shards, but its queue counts.
+ * been in use for the longest time without a break. A host without a lease gets no shards, but its queue counts.
+ * A queue whose hosts stand by is not in use, so it cannot outrank the successor of a host that has just stopped.
  */
 export class Placement {
   readonly #roster: Roster
@@ -39,7 +43,12 @@ export class Placement {
     return this.#roster.endpoints(this.#services.hosts)
   }
 
-  /** The store whose hosts get the shards. */
+  /** The live peers that answer for the type: the hosts, and those that stop or have yet to reach their queue. */
+  get servers(): readonly Endpoint[] {
+    return this.#roster.endpoints(this.#services.calls)
+  }
+
+  /** The store whose hosts get the shards, or are the next to take over. */
   get store(): string {
     this.#update()
     return this.#store
@@ -56,9 +65,14 @@ export class Placement {
     return Math.min(...this.endpoints.filter((each) => storeOf(each) === store).map(sinceOf))
   }
 
-  /** Whether a live peer answers for the type. It may accept no shards, as while it has no lease. */
-  get isServed(): boolean {
-    return this.#roster.endpoints(this.#services.calls).length > 0
+  /** Whether the hosts of a store stand by, and no live peer has or may have a queue that is in use. */
+  mayTakeOver(store: string): boolean {
+    return store === this.store && this.since(store) === standingBy && this.servers.every(({ peer }) => this.has(peer))
+  }
+
+  /** Whether a peer advertises a store, whichever that is. */
+  has(peer: string): boolean {
+    return this.endpoints.some((each) => each.peer === peer)
   }
 
   isHost(peer: string): boolean {
@@ -97,7 +111,7 @@ export class Placement {
 
 export interface HostAdvert {
   readonly store: string
-  /** Since when the store has had hosts, in Unix time. A host adopts it from earlier hosts, so it outlasts a deploy. */
+  /** Since when the store is in use, in Unix time. A host adopts it from earlier hosts, so it outlasts a deploy. */
   readonly since: number
   /** Whether the host accepts shards. */
   readonly isReady: boolean
@@ -107,8 +121,8 @@ export function hostTags(advert: HostAdvert): string[] {
   return [advert.store, String(advert.since), advert.isReady ? '+' : '-']
 }
 
-function isReady({ offer }: Endpoint): boolean {
-  return offer.tags[2] === '+'
+function isReady(endpoint: Endpoint): boolean {
+  return endpoint.offer.tags[2] === '+' && sinceOf(endpoint) !== standingBy
 }
 
 function storeOf({ offer }: Endpoint): string {

@@ -60,13 +60,16 @@ t.test('a host with a copy of the queue gets no entities', async (t) => {
   t.strictSame(new Set(owners), new Set([0]))
 })
 
-/** Two hosts of one queue, and a third that stands by with another queue. The counter is 1. */
-async function withStandby() {
+/** Two hosts of one queue, and a third that stands by with another queue or none. The counter is 1. */
+async function withStandby(hasQueue = true) {
   const cluster = await Cluster.of(counter, { peers: 2, entities: { leaseMS: 1_000 } })
-  const other = await openQueue('memory:')
+  const other = hasQueue ? await openQueue('memory:') : undefined
   await warningsOf(async () => {
+    const { options } = cluster
+    cluster.options = { ...options, hasQueue }
     cluster.install(cluster.sim.add(), other)
-    await cluster.sim.run(500)
+    cluster.options = options
+    await cluster.sim.run(6_000)
   })
   const tea = cluster.at(2).get('tea')
   await cluster.until(tea.add())
@@ -95,4 +98,60 @@ t.test('a host with another queue stands by while the other hosts cannot reach t
   t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /cannot use their queue/ })
   cluster.queue.setFaults({})
   t.equal(await cluster.until(tea.add()), 2)
+})
+
+t.test('a host with another queue stands by when the last host stops before its successor is ready', async (t) => {
+  const { cluster, sim, tea } = await withStandby()
+  await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
+  const added = tea.add()
+  await sim.run(200)
+  const warnings = await warningsOf(async () => {
+    cluster.add()
+    t.equal(await cluster.until(added), 2)
+    await sim.run(3_000)
+  })
+  t.equal(await cluster.until(tea.add()), 3)
+  t.notMatch(warnings.join(), cluster.members[3]!.peer.name)
+})
+
+t.test('hosts with another queue or none stand by through a deploy during an outage', async (t) => {
+  for (const hasQueue of [true, false]) {
+    const { cluster, sim, tea } = await withStandby(hasQueue)
+    cluster.queue.setFaults({ isAway: true })
+    cluster.add()
+    await sim.run(500)
+    await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
+    const added = tea.add()
+    await sim.run(3_000)
+    cluster.queue.setFaults({})
+    t.equal(await cluster.until(added), 2)
+  }
+})
+
+/** A host without a queue whose counter is 1, after a host with a queue has joined. */
+async function withFirstQueue() {
+  const cluster = await Cluster.of(counter, { peers: 1, hasQueue: false })
+  const tea = cluster.at(0).get('tea')
+  await cluster.until(tea.add())
+  await warningsOf(async () => {
+    cluster.install(cluster.sim.add(), cluster.queue)
+    await cluster.sim.run(2_000)
+  })
+  return { cluster, sim: cluster.sim, tea }
+}
+
+t.test('a host without a queue does not wait for hosts with one to take its states, and warns', async (t) => {
+  const { cluster, tea } = await withFirstQueue()
+  t.equal(await cluster.until(tea.read()), 0)
+  const warnings = await warningsOf(() => cluster.until(cluster.at(0).stop()))
+  t.match(warnings, [/drops its states of counter, because they are not copied into a queue/])
+  t.equal(warnings.length, 1)
+})
+
+t.test('a host without a queue keeps its states while it stands by, also through an outage of the queue', async (t) => {
+  const { cluster, sim, tea } = await withFirstQueue()
+  cluster.queue.setFaults({ isAway: true })
+  await sim.run(7_000)
+  await cluster.until(cluster.at(1).stop())
+  t.equal(await cluster.until(tea.read()), 1)
 })

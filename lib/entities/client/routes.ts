@@ -126,8 +126,8 @@ export class Routes {
 
   #whyNoOwner(): string {
     if (this.#placement.hasHost) return `no owner was reached for this entity of ${this.#type}`
-    if (this.#placement.isServed) return `the hosts of ${this.#type} cannot use their queue, or are stopping`
-    return `no live peer hosts ${this.#type}`
+    if (this.#placement.servers.length === 0) return `no live peer hosts ${this.#type}`
+    return `the hosts of ${this.#type} cannot use their queue, stand by, or are stopping`
   }
 
   async #search(lane: number, waiters: Set<Waiter>, delayMs: number): Promise<void> {

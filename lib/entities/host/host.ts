@@ -13,7 +13,7 @@ import type { Handler } from '../../work/types.js'
 import type { Switchboard } from '../../work/wire/switchboard.js'
 import type { Definition } from '../definition.js'
 import type { EntitiesSettings } from '../options.js'
-import { type HostAdvert, hostTags, noQueue, type Placement } from '../placement.js'
+import { type HostAdvert, hostTags, noQueue, type Placement, standingBy } from '../placement.js'
 import { EngineStore } from '../store/engine-store.js'
 import { MemoryStore } from '../store/memory-store.js'
 import type { Store, StoreEvents } from '../store/store.js'
@@ -60,6 +60,8 @@ export class EntityHost {
   /** Undefined until the store is ready for the first time, and from the stop on. */
   #advert: (HostAdvert & { readonly service: LocalService }) | undefined
   #hosts: unknown
+  #servers: unknown
+  #cancelTakeOver: (() => void) | undefined
   #isRebalancing = false
   readonly #ended = new AbortController()
   #stopped: Promise<void> | undefined
@@ -202,9 +204,10 @@ export class EntityHost {
   }
 
   readonly #rosterChanged = (): void => {
-    const { endpoints } = this.#setup.placement
-    if (endpoints === this.#hosts) return
+    const { endpoints, servers } = this.#setup.placement
+    if (endpoints === this.#hosts && servers === this.#servers) return
     this.#hosts = endpoints
+    this.#servers = servers
     // the roster is in the middle of a change
     if (!this.#isRebalancing) outsideHandler(() => this.#clock.soon(() => this.#rebalance()))
     this.#isRebalancing = true
@@ -218,10 +221,28 @@ export class EntityHost {
     this.#keeper.wake()
     const advert = this.#advert
     if (advert === undefined) return
-    const since = placement.since(advert.store)
-    if (advert.store !== noQueue && since < advert.since) this.#advertise({ ...advert, since })
+    if (advert.store !== noQueue) this.#rank(advert)
     if (advert.store === placement.store) return
     const cause = `${name} hosts no entities of ${definition.name}, because their other hosts have another queue`
     warnOnce(cause, `${cause}. Open the same queue on all hosts, or pass { host: false }`, 'ERR_QUEUE')
+  }
+
+  /** Adopts the age of its queue, or stands by. A take-over waits, as the next host may be starting. */
+  #rank(advert: HostAdvert): void {
+    const { placement, settings } = this.#setup
+    const { store } = advert
+    const since = store === placement.store ? Math.min(advert.since, placement.since(store)) : standingBy
+    if (since !== advert.since) this.#advertise({ ...advert, since })
+    if (placement.mayTakeOver(store)) {
+      this.#cancelTakeOver ??= this.#clock.after(settings.leaseMs, () => this.#takeOver())
+    } else {
+      this.#cancelTakeOver?.()
+      this.#cancelTakeOver = undefined
+    }
+  }
+
+  #takeOver(): void {
+    this.#cancelTakeOver = undefined
+    if (this.#advert !== undefined) this.#advertise({ ...this.#advert, since: Math.floor(this.#clock.wall()) })
   }
 }

@@ -39,7 +39,8 @@ export class Requests {
         return shard?.ownership.token === token ? shard.listen(key, call) : undefined
       }
       case Ask.isFree:
-        return this.#memory?.isFree(checkShard(request[1]), call.from, request[2]) ?? true
+        // a host with a queue objects, also before it has reached that queue
+        return this.#memory?.isFree(checkShard(request[1]), call.from, request[2]) ?? false
       case Ask.transfer: {
         const [, shard, token, at, total, states] = request
         const id = `${call.from} ${token}`

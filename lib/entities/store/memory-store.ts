@@ -138,9 +138,12 @@ export class MemoryStore implements Store {
     this.#parts.events.acquired(shard, ownership)
   }
 
-  /** Sends a shard to the proposed host, whichever that is by now. Without any host, the states are lost. */
+  /**
+   * Sends a shard to the proposed host, whichever that is by now. Without any host, the states are lost. Hosts with a
+   * queue take no states, so the shard waits here until they are gone or this host stops.
+   */
   async #send(shard: number, ownership: MemoryOwnership): Promise<void> {
-    const { placement, board, clock } = this.#parts
+    const { placement, board, clock, type } = this.#parts
     ownership.isEnded = true
     const states = [...ownership.states].map(([key, each]): MovedState => [key, each.version, each.isKept, each.bytes])
     for (const beganAt = clock.now(); states.length > 0 && !this.#isEnded;) {
@@ -149,7 +152,13 @@ export class MemoryStore implements Store {
         ownership.clear()
         return this.#begin(shard, states)
       }
-      if (to === undefined || (await this.#transfer(to, shard, ownership.token, states))) break
+      if (placement.store === noQueue) {
+        if (to === undefined || (await this.#transfer(to, shard, ownership.token, states))) break
+      } else if (!placement.has(board.port.name)) {
+        const cause = `${board.port.name} drops its states of ${type}, because they are not copied into a queue`
+        warnOnce(cause, `${cause}. The hosts with a queue have their own states`, 'ERR_QUEUE')
+        break
+      }
       await sleep(clock, pauseMs(clock.now() - beganAt))
     }
     ownership.clear()
