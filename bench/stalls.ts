@@ -50,6 +50,10 @@ async function keys(cluster: StallCluster, count: number, measure: Measure): Pro
     await cluster.writer.call('restart')
     await cluster.untilRead(count - 1)
   })
+  await measure('a reader calls stop() and start(), with half', async () => {
+    await cluster.readers[1]?.call('restart')
+    await cluster.untilRead(count - 1)
+  })
   await measure('the dead owner is forgotten, with half', async () => {
     await killWriter(cluster)
     await cluster.skip(forgetAfterMs, cluster.readers)

@@ -1,6 +1,7 @@
 import { TelepathineError } from '../common/errors.js'
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
 import type { Random } from '../common/pure/random.js'
+import { finish, type Steps } from '../common/pure/slices.js'
 import { crossings, thresholds } from '../common/pure/thresholds.js'
 import { Backpressure } from './backpressure.js'
 import { capabilitiesKey } from './capabilities.js'
@@ -42,6 +43,9 @@ const incarnationSpread = 4_096
 /** The leave message stays in the own log this long, like the other membership messages. */
 const leaveEntryMs = 60_000
 
+/** What a new incarnation does with the events of the one before. */
+type EventPolicy = 'keep events' | 'drop events'
+
 /**
  * The gossip protocol as a state machine without I/O. Its inputs are messages, the time and the user's commands. It
  * collects {@link Effects} until the host drains and performs them.
@@ -79,6 +83,8 @@ export class Gossip {
   #nextForget = Infinity
   /** First heartbeat of the next incarnation. */
   #beat = 0
+  /** The incarnation that {@link Gossip.prepare} has numbered the own log for. */
+  #preparedIncarnation: number | undefined
   /** Time of the latest call, for notices made on the way. */
   #now = 0
 
@@ -117,13 +123,39 @@ export class Gossip {
   // ---- start and stop
 
   /**
+   * Optional, before `start` with the same incarnation: renumbers the own log as a task, so that `start` need not do it
+   * in one step. Signatures cover the name, so with certificates that must be known from an earlier start.
+   */
+  prepare(incarnation: number, now: number): void {
+    if (this.#signatureProvider !== undefined && this.name === '') return
+    this.#now = now
+    this.#preparedIncarnation = incarnation
+    this.#expiry.slices.add(this.#renumber(incarnation, 'drop events'))
+  }
+
+  /** Whether large tasks wait. The host lets them end before `start` and `leave`, and after `leave`. */
+  get hasTasks(): boolean {
+    return !this.#expiry.slices.isIdle || !this.#effects.slices.isIdle
+  }
+
+  /** Runs the next slice of them. Each tick does so too. */
+  runTasks(): void {
+    this.#expiry.slices.run()
+    this.#effects.slices.run()
+  }
+
+  /**
    * Starts the peer and keeps its keys. `incarnation` is usually the time in milliseconds since 1970; it must be higher
    * than in any earlier start under this name.
    */
   start(name: string, incarnation: number, now: number): void {
     this.#now = now
+    const hasOtherSignatures = this.#signatureProvider !== undefined && name !== this.name
     this.#own.name = name
     this.tables.named(name)
+    if (this.#preparedIncarnation !== incarnation || hasOtherSignatures) this.prepare(incarnation, now)
+    this.#preparedIncarnation = undefined
+    this.#expiry.slices.finish()
     const { config } = this
     const mesh = new Mesh(config, this.#expiry, this.#listener, this.#effects, this.#signatureProvider, this.#heard)
     const running = assemble(
@@ -147,7 +179,7 @@ export class Gossip {
       now,
     )
     this.#running = running
-    this.#startIncarnation(incarnation, 'drop events')
+    this.#startIncarnation(incarnation)
     running.liveness.start(now)
     running.antiEntropy.start(now)
     this.#seeds.restart(now)
@@ -155,18 +187,31 @@ export class Gossip {
     this.#nextForget = now + forgetCheckMs
   }
 
-  /** Begins a new incarnation: the own entries are numbered from 1 again. */
-  #startIncarnation(incarnation: number, events: 'keep events' | 'drop events'): void {
-    const { mesh, tables, transfers, broadcast } = this.#runningOrThrow
+  /** Returns the steps that number the own entries from 1 again, and sign them for a new incarnation. */
+  #renumber(incarnation: number, events: EventPolicy): Steps {
     const owner = { cluster: this.config.cluster, name: this.#own.name, incarnation }
+    const provider = this.#signatureProvider
+    this.#own.signature =
+      provider && LogSignature.forSelf(provider, owner, () => this.#running?.mesh.self.beat ?? this.#beat)
+    const former =
+      events === 'keep events' ? [...decodeFormer(this.#valueOf(this.#own, formerKey)), this.incarnation] : undefined
+    return this.#own.restart(this.config, former && encodeFormer(former), this.#now)
+  }
+
+  /** Begins a new incarnation while the peer runs. That is one step, as any message may ask for the own log. */
+  #replaceIncarnation({ mesh }: Components, incarnation: number, events: EventPolicy): void {
+    // Peers that remember a higher incarnation have no heartbeat of this one.
+    this.#beat = mesh.self.beat
+    finish(this.#renumber(incarnation, events))
+    this.#startIncarnation(incarnation)
+  }
+
+  /** Begins a new incarnation with the renumbered log. */
+  #startIncarnation(incarnation: number): void {
+    const { mesh, tables, transfers, broadcast } = this.#runningOrThrow
     const self = new Member(identify(this.#own.name, incarnation), this.#own)
     // Heartbeats continue from the previous incarnation. A higher one refutes suspicions of it.
     self.beat = this.#beat
-    const provider = this.#signatureProvider
-    this.#own.signature = provider && LogSignature.forSelf(provider, owner, () => self.beat)
-    const former =
-      events === 'keep events' ? [...decodeFormer(this.#valueOf(this.#own, formerKey)), this.incarnation] : undefined
-    this.#own.restart(this.config, former && encodeFormer(former), this.#now)
     if (this.#writtenVersion > 0) this.#writtenVersion = this.#own.maxVersion
     mesh.setSelf(self)
     for (const member of mesh.members()) if (member.contact.heldVersion > 0) member.editContact().heldVersion = 0
@@ -219,7 +264,6 @@ export class Gossip {
     transfers.clear()
     tables.close()
     mesh.close(now)
-    this.#expiry.slices.finish()
     this.#own.sent(Infinity)
     this.#leftAt = now
     this.#running = this.#leaving = undefined
@@ -297,9 +341,7 @@ export class Gossip {
     const incarnation = running.sections.higherIncarnation + 1 + this.#random.below(incarnationSpread)
     running.sections.higherIncarnation = 0
     if (incarnation <= this.incarnation || incarnation > counterMax) return
-    // Peers that remember the higher incarnation have no heartbeat of this one.
-    this.#beat = running.mesh.self.beat
-    this.#startIncarnation(incarnation, 'keep events')
+    this.#replaceIncarnation(running, incarnation, 'keep events')
   }
 
   /**
@@ -308,11 +350,11 @@ export class Gossip {
    */
   certificatesChanged(now: number): void {
     const certificate = this.#own.signature?.certificate
+    this.#preparedIncarnation = undefined
     if (this.#running === undefined || certificate === undefined) return
     if (this.#signatureProvider?.trust(certificate, this.name, this.incarnation) !== undefined) return
     this.tick(now)
-    this.#beat = this.#running.mesh.self.beat
-    this.#startIncarnation(this.incarnation + 1, 'drop events')
+    this.#replaceIncarnation(this.#running, this.incarnation + 1, 'drop events')
   }
 
   /** A connection to a peer is open. */
@@ -398,8 +440,7 @@ export class Gossip {
       this.#forget(mesh, now)
     }
     // After the tables, which may have to keep the records that a task would drop.
-    this.#expiry.slices.run()
-    this.#effects.slices.run()
+    this.runTasks()
     this.#backpressure.tick(running)
   }
 
@@ -426,8 +467,7 @@ export class Gossip {
 
   /** Returns the effects collected since the last call. */
   drain(): Effects {
-    // Events that wait must reach the host before the logs are dropped; see `unheard`.
-    if (!this.isMember) this.#effects.slices.finish()
+    if (this.#running === undefined) this.#effects.slices.finish()
     const effects = this.#effects.drain()
     for (const peer of effects.drops) {
       this.#running?.transfers.stop(peer)
@@ -503,7 +543,7 @@ export class Gossip {
     checkSizes(this.config, event, value)
     this.#backpressure.check(this.#running)
     // An event does not outlast its incarnation, so the caller keeps it for the next one.
-    if (this.#leaving !== undefined) return true
+    if (!this.isMember) return true
     this.#write(Kind.event, event, value, now + lifetimeMs, now, mayWait, forNewcomers)
     return this.#backpressure.hasRoom(this.#running)
   }

@@ -134,6 +134,8 @@ export class Host {
     const address = this.#foundAddress ?? this.#parts.address
     const bind = this.#parts.bind === this.#parts.address ? address : this.#parts.bind
     await this.#nextIncarnation()
+    gossip.prepare(this.#incarnation, clock.now())
+    if (gossip.hasTasks) await this.#finishTasks()
     const { cluster, udp, maxDatagramBytes, maxFrameBytes } = gossip.config
     const limits = { maxDatagramBytes, maxFrameBytes }
     const options: OpenOptions = { port, address, bind, addressMap, security, cluster, udp, ...limits }
@@ -216,6 +218,8 @@ export class Host {
     this.#hasLeft = left.resolve
     this.#perform()
     if (gossip.unconfirmed === undefined) await awaited(clock, left.promise)
+    // Events that wait must be delivered before the logs are dropped; see `Gossip.unheard`.
+    if (gossip.hasTasks) await this.#finishTasks()
     const unconfirmed = gossip.unconfirmed ?? []
     this.#hasLeft = undefined
     this.#knownPeers = this.#peersToRejoin()
@@ -234,8 +238,29 @@ export class Host {
     this.#snapshot?.cancel()
     await transport.close(unconfirmed.length > 0 ? lingerMs / 20 : lingerMs)
     this.#connected.clear()
+    if (gossip.hasTasks) await this.#finishTasks()
     log('closed')
     return unconfirmed
+  }
+
+  /** Runs the machine's tasks to their end, a slice in each turn of the event loop. */
+  async #finishTasks(): Promise<void> {
+    const { gossip, clock } = this.#parts
+    const runSlice = (): boolean => {
+      gossip.runTasks()
+      if (this.#running) this.#perform()
+      return gossip.hasTasks
+    }
+    const finished = deferred()
+    const next = (): void => {
+      if (runSlice()) cancel = clock.soon(next)
+      else finished.resolve()
+    }
+    let cancel = clock.soon(next)
+    await awaited(clock, finished.promise)
+    cancel()
+    // The wait ends early if a test drives the clock.
+    while (gossip.hasTasks) runSlice()
   }
 
   /** Applies replaced keys or certificates. */

@@ -1,7 +1,10 @@
 /** Much state goes in slices. A tick of the protocol stands for a turn of the event loop. */
+import { spy } from 'sinon'
 import t, { type Test } from 'tap'
 import { Gossip } from '../../lib/gossip/gossip.js'
 import { Replication } from '../../lib/gossip/tables/replication.js'
+import { OwnKeySpace } from '../../lib/gossip/state/own-keyspace.js'
+import { Expiry } from '../../lib/gossip/state/expiry.js'
 import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
 import { Shared } from '../../lib/maps/shared.js'
 import { portOf } from '../../lib/peer/port.js'
@@ -189,4 +192,67 @@ t.test('entries that have expired leave their room to new ones, also before thei
   writer.once('key:expired', () => fill('new'))
   await sim.run(2_000)
   t.strictSame([writer.keys().length, writer.map('m').size], [100, 100])
+})
+
+/** The most calls of a method in one turn of a peer's clock. */
+function mostCalls(t: Test, peer: Telepathine, method: { readonly callCount: number; restore(): void }): () => number {
+  const { clock } = portOf(peer)
+  const soon = clock.soon.bind(clock)
+  let [last, most] = [method.callCount, 0]
+  const look = (): number => {
+    most = Math.max(most, method.callCount - last)
+    last = method.callCount
+    return most
+  }
+  clock.soon = (run) =>
+    soon(() => {
+      look()
+      run()
+    })
+  t.teardown(() => method.restore())
+  return look
+}
+
+t.test('start() renumbers the own keys in slices, and is ready when it has all', async (t) => {
+  const { sim, reader, writer } = await cluster(t)
+  for (const key of keys) writer.set(key, 'old')
+  void writer.stop()
+  await sim.run(3_000)
+  const most = mostCalls(t, writer, spy(OwnKeySpace.prototype as unknown as { store(): unknown }, 'store'))
+  const heard: unknown[] = []
+  reader.hear('early', (data) => heard.push(data))
+  writer.start()
+  portOf(writer).clock.soon(() => portOf(writer).clock.soon(() => writer.say('early', 1)))
+  await sim.run(3_000)
+  t.ok(most() > 0 && most() <= 2 * sliceSteps, `${most()} keys in a turn`)
+  t.strictSame([keys.filter((key) => reader.getRemote(writer.name, key) !== 'old'), heard.length], [[], 1])
+})
+
+t.test('stop() frees the keys of other peers in slices', async (t) => {
+  const { sim, reader, writer } = await cluster(t)
+  for (const key of keys) writer.set(key, 1, sim.now() + 60_000)
+  await sim.run(1_000)
+  const cancel = spy(Expiry.prototype, 'cancel')
+  const most = mostCalls(t, reader, cancel)
+  const stopped = reader.stop()
+  await sim.run(1_000)
+  await stopped
+  t.ok(cancel.callCount >= keys.length && most() <= 3 * sliceSteps, `${most()} of ${cancel.callCount} in a turn`)
+})
+
+t.test('an event that waits behind deleted keys at stop() is heard once after the next start()', async (t) => {
+  const { sim, reader, writer } = await cluster(t)
+  const many = Array.from({ length: 1_000 }, (_, i) => `key ${i}`)
+  for (const key of many) writer.set(key, 1)
+  await sim.run(1_000)
+  let heard = 0
+  reader.hear('early', () => heard++)
+  reader.once('delete', () => void reader.stop({ timeoutMS: 0 }).catch(() => undefined))
+  sim.crash(1)
+  sim.restart(1).say('early', 1, 60_000)
+  await sim.run(3_000)
+  t.equal(heard, 0)
+  reader.start()
+  await sim.run(3_000)
+  t.equal(heard, 1)
 })

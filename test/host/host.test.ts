@@ -22,6 +22,7 @@ function scripted(snapshot?: string) {
   const gossip = {
     config: defaultConfig,
     name: '127.0.0.1:9000',
+    prepare: () => undefined,
     start: (name: string, incarnation: number) => log.push(`start ${name} ${incarnation}`),
     join: (address: string) => log.push(`join ${address}`) > 0,
     beginLeave: () => log.push('beginLeave'),

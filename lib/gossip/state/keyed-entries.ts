@@ -89,8 +89,6 @@ export class KeyedEntries implements TimerOwner {
     if (before !== undefined) this.#count(before, -1)
     this.#table ??= new KeyTable(this.#expiry, this, this.#limits.hashSeed, this.isSigned)
     this.#table.put(entry, source, start, end)
-    // An entry can take two steps later: it expires, and its tombstone is collected.
-    this.#expiry.enlarge(2)
     this.#count(entry, 1)
   }
 

@@ -26,6 +26,9 @@ import { Resync, type LogPosition } from './resync.js'
 /** Least room of a copy for the records of shared tables. Those beyond it come by a repair of the tables. */
 const sharedBytesMin = 128 << 20
 
+/** A new entry can take two steps later: it expires, and its tombstone is collected. */
+const laterSteps = 2
+
 /** Receives the changes of a key space, in version order. */
 export interface KeySpaceListener {
   /** A key has a new value. */
@@ -201,9 +204,22 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
 
   /** Stores an entry under the next version. A copy does so only for an opening that its member held before. */
   append(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number): Entry {
-    this.#hasBeenComplete = true
     const before = kind <= Kind.tombstone ? this.keyed.get(key) : undefined
     if (before !== undefined) this.keyed.expireIfDue(before, now)
+    if (kind <= Kind.tombstone) this.#expiry.enlarge(laterSteps)
+    return this.store(before, kind, key, value, deadline, now)
+  }
+
+  /** The same in place of the entry `before`, whose end is not reported. */
+  protected store(
+    before: Entry | undefined,
+    kind: Kind,
+    key: string,
+    value: BorrowedBytes,
+    deadline: number,
+    now: number,
+  ): Entry {
+    this.#hasBeenComplete = true
     const version = this.maxVersion + 1
     this.maxVersion = version
     const entry = new Entry(kind, key, version, deadline)
@@ -243,11 +259,17 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
   clear(): void {
     this.#removal?.return()
     this.keyed.clear()
-    this.#clearEvents()
     this.#resync = undefined
     this.highestReported = 0
+    this.unconfirmAll()
+  }
+
+  /** Prepares for versions that begin again. Events are dropped. Values stay readable, but are not sent any more. */
+  protected unconfirmAll(): void {
     this.#omissions = undefined
     this.#sharedFrom = this.#sharedUntil = 0
+    this.keyed.unconfirmAll()
+    this.#clearEvents()
   }
 
   // ---- sending deltas
@@ -315,10 +337,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     const old = { hasEntries: this.holdsEntries, bytes: Math.min(this.valueBytes, 2 * this.limits.maxStateBytes) }
     this.#resync ??= new Resync()
     this.#resync.begin(version, old)
-    this.#omissions = undefined
-    this.#sharedFrom = this.#sharedUntil = 0
-    this.keyed.unconfirmAll()
-    this.#clearEvents()
+    this.unconfirmAll()
     this.gcVersion = gc
     this.maxVersion = 0
   }
@@ -449,6 +468,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     }
     const hasValue = entry.kind === Kind.set || this.signature !== undefined
     this.keyed.replace(before, entry, source, start, hasValue ? end : start)
+    this.#expiry.enlarge(laterSteps)
     if (isRepeated && hadValue) return
     if (entry.key === '') this.listener.aboutPeer(this, entry)
     else if (isShared(entry.key) && entry.kind === Kind.set) this.listener.shared(this, entry)

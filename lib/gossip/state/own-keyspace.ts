@@ -1,15 +1,26 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import type { Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { isOpening, type LogOpening } from '../wire/records.js'
 import { Entry, isForNewcomers, isShared, Kind } from './entry.js'
 import { formerKey } from './heard-events.js'
 import { KeySpace } from './keyspace.js'
-import { copyOfValue } from './value-heap.js'
+import { copyOfValue, valueOf } from './value-heap.js'
+
+/** The events that a new incarnation keeps, and the number of the latest one. */
+interface FormerEvents {
+  readonly kept: readonly { readonly entry: Entry; readonly value: Uint8Array }[]
+  readonly eventSequence: number
+}
 
 /** The log of this peer, the only one that it writes: it numbers the entries, and signs them. */
 export class OwnKeySpace extends KeySpace {
   /** The entries since the last signature. At most `signedBatchMax`. */
   #unsigned: Entry[] = []
+  /** The steps of the latest restart. */
+  #renumbering: Steps | undefined
+  /** While those last: the keys that were written meanwhile, the latest last. */
+  #lateKeys: Set<string> | undefined
 
   /**
    * Appends an entry. The caller has checked the limits. `forNewcomers`: whether an event is also for peers that join
@@ -17,12 +28,21 @@ export class OwnKeySpace extends KeySpace {
    */
   write(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number, forNewcomers = true): Entry {
     this.keyed.collectExcess(now)
+    this.#lateKeys?.delete(key)
+    this.#lateKeys?.add(key)
     if (kind === Kind.event && isForNewcomers(this.maxVersion, this.eventSequence) !== forNewcomers) this.#skipVersion()
     return this.append(kind, key, value, deadline, now)
   }
 
-  override append(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number): Entry {
-    const entry = super.append(kind, key, value, deadline, now)
+  protected override store(
+    before: Entry | undefined,
+    kind: Kind,
+    key: string,
+    value: BorrowedBytes,
+    deadline: number,
+    now: number,
+  ): Entry {
+    const entry = super.store(before, kind, key, value, deadline, now)
     this.#signLater(entry)
     return entry
   }
@@ -60,27 +80,49 @@ export class OwnKeySpace extends KeySpace {
   /**
    * Renumbers the entries in force from version 1, for a new incarnation of the owner. Tombstones are dropped. So are
    * events, unless `former` names the incarnations that have had them: then they keep their numbers.
+   *
+   * Keys can be read and written between the returned steps. The log must not be sent, nor get events, before the last.
    */
-  restart(opening: LogOpening, former: Uint8Array | undefined, now: number): void {
-    const keys: Entry[] = []
-    const next = this.keyed.after(0)
-    for (let entry = next(); entry !== undefined; entry = next()) {
-      if (entry.kind === Kind.set && !isOpening(entry.key) && entry.key !== formerKey) keys.push(entry)
-    }
+  restart(opening: LogOpening, former: Uint8Array | undefined, now: number): Steps {
     const events = former === undefined ? [] : (this.events?.ofKinds(Kind.event, Kind.event) ?? [])
-    const kept = [...keys, ...events].map((entry) => ({ entry, value: copyOfValue(entry) }))
+    const kept = events.map((entry) => ({ entry, value: copyOfValue(entry) }))
     const eventSequence = former === undefined ? 0 : this.eventSequence
-    this.clear()
+    this.#renumbering?.return()
+    this.#lateKeys = undefined
+    this.#unsigned = []
+    this.unconfirmAll()
     this.maxVersion = 0
-    this.gcVersion = 0
     this.eventSequence = 0
     this.writeOpening(opening, now)
     if (former !== undefined && eventSequence > 0) this.write(Kind.set, formerKey, former, Infinity, now)
-    for (const { entry, value } of kept) {
-      if (entry.kind === Kind.event) this.eventSequence = entry.sequence - 1
-      this.write(entry.kind, entry.key, value, entry.deadline, now, entry.isForNewcomers)
+    this.#lateKeys = new Set()
+    return (this.#renumbering = this.#renumber(this.#lateKeys, { kept, eventSequence }, now))
+  }
+
+  *#renumber(lateKeys: Set<string>, events: FormerEvents, now: number): Steps {
+    for (const entry of this.keyed.unconfirmed()) {
+      this.#rewrite(entry, now)
+      yield
     }
-    this.eventSequence = eventSequence
+    // Other peers must get the keys in the order of their writes.
+    for (const key of lateKeys) {
+      const entry = this.keyed.get(key)
+      if (entry !== undefined) this.#rewrite(entry, now)
+      yield
+    }
+    this.#lateKeys = undefined
+    this.gcVersion = 0
+    for (const { entry, value } of events.kept) {
+      this.eventSequence = entry.sequence - 1
+      this.write(Kind.event, entry.key, value, entry.deadline, now, entry.isForNewcomers)
+    }
+    this.eventSequence = events.eventSequence
+  }
+
+  #rewrite(entry: Entry, now: number): void {
+    const { kind, key, deadline } = entry
+    if (kind !== Kind.set || isOpening(key) || key === formerKey) this.keyed.delete(entry)
+    else this.store(entry, kind, key, valueOf(entry), deadline, now)
   }
 
   /** The own log has been sent up to this version; Infinity: there is no peer to send it to. */
@@ -91,6 +133,8 @@ export class OwnKeySpace extends KeySpace {
 
   override clear(): void {
     super.clear()
+    this.#renumbering?.return()
+    this.#lateKeys = undefined
     this.#unsigned = []
   }
 }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
+import { finish } from '../../../lib/common/pure/slices.js'
 import { Malformed, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { defaultConfig, entryOverheadBytes } from '../../../lib/gossip/config.js'
 import { Kind, omittedSet } from '../../../lib/gossip/state/entry.js'
@@ -295,7 +296,7 @@ t.test('a new incarnation numbers its keys from version 1, after the metadata, a
   owner.set('c', '3', start + 5_000)
   owner.delete('b')
   owner.say('e', 'x')
-  owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, undefined, start)
+  finish(owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, undefined, start))
   t.same(owner.state(), { a: '1', c: '3' })
   t.equal(owner.space.maxVersion, 3)
   t.equal(owner.space.eventSequence, 0)
@@ -306,12 +307,46 @@ t.test('a new incarnation numbers its keys from version 1, after the metadata, a
   t.same(kinds(other.reported()), ['aboutPeer', 'changed', 'changed'])
 })
 
+t.test('keys can be read and written between the steps of a restart, and keep the order of their writes', async (t) => {
+  for (let steps = 0; steps <= 6; steps++) {
+    const [owner, other] = [new Held(), new Held()]
+    for (const key of 'abcd') owner.set(key, 'old')
+    const restart = owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, undefined, start)
+    for (let i = 0; i < steps; i++) restart.next()
+    t.same(owner.space.keys(start), ['a', 'b', 'c', 'd'])
+    owner.set('e', 'new')
+    owner.delete('c')
+    restart.next()
+    owner.set('a', 'new')
+    finish(restart)
+    other.follow(owner)
+    t.same(
+      other.reported().flatMap((one) => (one.kind === 'changed' ? [one.key] : [])),
+      ['b', 'd', 'e', 'a'],
+    )
+    t.same(other.state(), { a: 'new', b: 'old', d: 'old', e: 'new' })
+  }
+})
+
+t.test('a restart can begin again, and a key that has ended meanwhile expires once', async (t) => {
+  const owner = new Held()
+  for (const key of 'abc') owner.set(key, 'old', key === 'a' ? start + 100 : Infinity)
+  const restart = () => owner.space.restart({ metadata: bytesOf(''), capabilities: undefined }, undefined, start + 200)
+  const first = restart()
+  first.next()
+  finish(restart())
+  finish(first)
+  owner.expire(start + 200)
+  t.same([owner.state(), owner.space.maxVersion], [{ b: 'old', c: 'old' }, 4])
+  t.same(owner.reported(), [{ kind: 'expired', key: 'a' }])
+})
+
 t.test('a new incarnation can keep events, with their numbers', async (t) => {
   const [owner, other] = [new Held(), new Held()]
   owner.set('a', '1')
   owner.say('e', 'x')
   owner.say('e', 'y')
-  owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, Uint8Array.of(1), start)
+  finish(owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, Uint8Array.of(1), start))
   t.equal(owner.space.eventSequence, 2)
   other.follow(owner)
   t.same(
@@ -677,7 +712,8 @@ t.test('valueCount equals the number of keys after any sequence of changes', asy
       if (what === 'set') space.write(Kind.set, `k${key}`, bytesOf('x'), Infinity, now)
       else if (what === 'brief') space.write(Kind.set, `k${key}`, bytesOf('x'), now + 50, now)
       else if (what === 'delete') space.write(Kind.tombstone, `k${key}`, bytesOf(''), now + graceMs, now)
-      else if (what === 'renew') space.restart({ metadata: bytesOf(''), capabilities: undefined }, undefined, now)
+      else if (what === 'renew')
+        finish(space.restart({ metadata: bytesOf(''), capabilities: undefined }, undefined, now))
       else if (what === 'over') other.space.resync(space.gcVersion)
       else if (what === 'wait') now += 400
       else {
