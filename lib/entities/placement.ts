@@ -12,7 +12,7 @@ export function shardOf(key: string): number {
 /** What a host without a queue advertises as its store. */
 export const noQueue = ''
 
-/** What a host advertises as its `since` while the hosts of another queue have the entities. */
+/** What a host advertises as its `since` once it has seen that the hosts of another queue have the entities. */
 export const standingBy = Number.MAX_SAFE_INTEGER
 
 /**
@@ -48,7 +48,7 @@ export class Placement {
     return this.#roster.endpoints(this.#services.calls)
   }
 
-  /** The store whose hosts get the shards, or are the next to take over. */
+  /** The store whose hosts get the shards, unless they all stand by. */
   get store(): string {
     this.#update()
     return this.#store
@@ -63,11 +63,6 @@ export class Placement {
   /** The earliest time that a live host of a store advertises; Infinity without one. */
   since(store: string): number {
     return Math.min(...this.endpoints.filter((each) => storeOf(each) === store).map(sinceOf))
-  }
-
-  /** Whether the hosts of a store stand by, and no live peer has or may have a queue that is in use. */
-  mayTakeOver(store: string): boolean {
-    return store === this.store && this.since(store) === standingBy && this.servers.every(({ peer }) => this.has(peer))
   }
 
   /** Whether a peer advertises a store, whichever that is. */

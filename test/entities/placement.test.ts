@@ -34,7 +34,7 @@ t.test('a host with another queue or none gets no entities, says so, and can sti
     cluster.add()
     await cluster.sim.run(500)
   })
-  t.match(warnings, [/hosts no entities of counter.*same queue/, /hosts no entities of counter/])
+  t.match(warnings, [/hosts no entities of counter.*their queue/, /hosts no entities of counter/])
   const owners = await cluster.until(
     Promise.all(
       keysOf(12).map((key, i) =>
@@ -73,22 +73,32 @@ async function withStandby(hasQueue = true) {
   })
   const tea = cluster.at(2).get('tea')
   await cluster.until(tea.add())
-  return { cluster, sim: cluster.sim, tea }
+  return { cluster, sim: cluster.sim, tea, other }
 }
 
-t.test(
-  'a host with another queue stands by through a rolling restart, and takes over after the last stop',
-  async (t) => {
-    const { cluster, sim, tea } = await withStandby()
-    for (const index of [0, 1, 0, 1]) {
-      cluster.install(sim.restart(index))
-      await sim.run(500)
-    }
-    t.equal(await cluster.until(tea.add()), 2)
-    await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
-    t.equal(await cluster.until(tea.where()), 2)
-  },
-)
+t.test('a host with another queue stands by through a rolling restart, and after the last stop', async (t) => {
+  const { cluster, sim, tea } = await withStandby()
+  for (const index of [0, 1, 0, 1]) {
+    cluster.install(sim.restart(index))
+    await sim.run(500)
+  }
+  t.equal(await cluster.until(tea.add()), 2)
+  await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
+  await sim.run(30_000)
+  const error = await cluster.failure(cluster.at(2).get('tea', { timeout: 500 }).add())
+  t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /stand by/ })
+  cluster.add()
+  t.equal(await cluster.until(tea.add()), 3)
+})
+
+t.test('hosts that stand by serve again when a host of their queue is the first to start', async (t) => {
+  const { cluster, sim, tea, other } = await withStandby()
+  await cluster.until(Promise.all([cluster.at(0).stop(), cluster.at(1).stop()]))
+  cluster.install(sim.add(), other)
+  await sim.run(2_000)
+  await cluster.until(cluster.at(3).stop())
+  t.equal(await cluster.until(tea.where()), 2)
+})
 
 t.test('a host with another queue stands by while the other hosts cannot reach theirs', async (t) => {
   const { cluster, sim, tea } = await withStandby()

@@ -60,8 +60,6 @@ export class EntityHost {
   /** Undefined until the store is ready for the first time, and from the stop on. */
   #advert: (HostAdvert & { readonly service: LocalService }) | undefined
   #hosts: unknown
-  #servers: unknown
-  #cancelTakeOver: (() => void) | undefined
   #isRebalancing = false
   readonly #ended = new AbortController()
   #stopped: Promise<void> | undefined
@@ -204,10 +202,9 @@ export class EntityHost {
   }
 
   readonly #rosterChanged = (): void => {
-    const { endpoints, servers } = this.#setup.placement
-    if (endpoints === this.#hosts && servers === this.#servers) return
+    const { endpoints } = this.#setup.placement
+    if (endpoints === this.#hosts) return
     this.#hosts = endpoints
-    this.#servers = servers
     // the roster is in the middle of a change
     if (!this.#isRebalancing) outsideHandler(() => this.#clock.soon(() => this.#rebalance()))
     this.#isRebalancing = true
@@ -224,25 +221,14 @@ export class EntityHost {
     if (advert.store !== noQueue) this.#rank(advert)
     if (advert.store === placement.store) return
     const cause = `${name} hosts no entities of ${definition.name}, because their other hosts have another queue`
-    warnOnce(cause, `${cause}. Open the same queue on all hosts, or pass { host: false }`, 'ERR_QUEUE')
+    warnOnce(cause, `${cause}. Restart it with their queue, or with { host: false }`, 'ERR_QUEUE')
   }
 
-  /** Adopts the age of its queue, or stands by. A take-over waits, as the next host may be starting. */
+  /** Adopts the age of its queue, or stands by. It never takes over by itself, because it has other states. */
   #rank(advert: HostAdvert): void {
-    const { placement, settings } = this.#setup
+    const { placement } = this.#setup
     const { store } = advert
     const since = store === placement.store ? Math.min(advert.since, placement.since(store)) : standingBy
     if (since !== advert.since) this.#advertise({ ...advert, since })
-    if (placement.mayTakeOver(store)) {
-      this.#cancelTakeOver ??= this.#clock.after(settings.leaseMs, () => this.#takeOver())
-    } else {
-      this.#cancelTakeOver?.()
-      this.#cancelTakeOver = undefined
-    }
-  }
-
-  #takeOver(): void {
-    this.#cancelTakeOver = undefined
-    if (this.#advert !== undefined) this.#advertise({ ...this.#advert, since: Math.floor(this.#clock.wall()) })
   }
 }
