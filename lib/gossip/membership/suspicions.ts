@@ -101,7 +101,7 @@ export class Suspicions {
   #survey(now: number): void {
     const { mesh, random, watchlist } = this.#parts
     this.#nextSurvey = now + partitionMs
-    const unwatched = mesh.members().filter((member) => member.contact.detector === undefined)
+    const unwatched = mesh.members().filter((member) => member.isLive && member.contact.detector === undefined)
     for (const member of shuffle(random, unwatched).slice(0, watchedInPartition)) watchlist.watchForNow(member, now)
   }
 

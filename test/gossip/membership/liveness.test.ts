@@ -113,6 +113,17 @@ t.test('both sides of a partition find all peers of the other one dead within se
   }
 })
 
+t.test(
+  'the last of 100 peers finds all others dead, and spends no survey on those that are dead already',
+  async (t) => {
+    const cluster = Cluster.formed(100, {}, 3)
+    const [one, ...others] = cluster.peers as [Peer, ...Peer[]]
+    for (const other of others) other.silent = true
+    const ms = cluster.until(() => one.live().length === 0, 60_000)
+    t.ok(ms <= 10_000 + 100 * others.length, `${ms} ms`)
+  },
+)
+
 t.test('observers that take turns notice a silent peer within 2.5 seconds, and do not suspect live ones', async (t) => {
   const cluster = Cluster.formed(12, {}, 3)
   cluster.run(20_000)
