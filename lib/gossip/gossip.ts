@@ -426,6 +426,7 @@ export class Gossip {
     }
     liveness.tick(now)
     broadcast.flush(now)
+    running.transfers.tick(now)
     // A peer that leaves keeps what it may have to send again.
     if (this.#leaving === undefined) this.#own.sent(mesh.liveCount === 0 ? Infinity : broadcast.sentVersion)
     requests.expire(now)
@@ -449,6 +450,7 @@ export class Gossip {
     const running = this.#running
     if (running === undefined) return Infinity
     if (this.#hasNewEntries || !this.#effects.isEmpty || !this.#expiry.slices.isIdle) return this.#now
+    if (!running.transfers.isIdle) return this.#now
     const { liveness, antiEntropy, broadcast, mesh, dialler, joining, waking, tables } = running
     const forget = mesh.stopped.size > 0 ? this.#nextForget : Infinity
     const leaving = this.#leaving?.nextWake ?? Infinity

@@ -38,7 +38,7 @@ export const thresholds = {
 
   /** Size of a message over a connection. Frames up to this size are not split, so batches keep their order. */
   broadcastBatchBytes: 60 << 10,
-  transferBatchBytes: 60 << 10,
+  transferBatchBytes: 16 << 10,
   /** Most bytes that a transfer sends of each unknown log before the others begin. */
   introductionBytes: 512,
   /** Bound on parallel transfers. Further partners ask again later. */

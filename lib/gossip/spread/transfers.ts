@@ -4,7 +4,11 @@ import type { Mesh } from '../membership/mesh.js'
 import { Message } from '../wire/message.js'
 import type { Outbox } from './outbox.js'
 import type { Sections } from '../wire/sections.js'
+import { Slices, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/** Sending so many bytes counts as a step. */
+const bytesPerStep = 48
 
 /** A log that a partner lacks, completely or in part. */
 export interface Need {
@@ -26,6 +30,8 @@ interface Transfer {
   queuedBytes: number
   /** The first log is being sent. */
   readonly needs: LogTransfer[]
+  /** Whether its next batch waits in the slices. */
+  isScheduled: boolean
 }
 
 /**
@@ -40,11 +46,22 @@ export class Transfers {
   readonly #writer = new Writer()
   /** By name of the partner. At most `transfersMax`. */
   readonly #transfers = new Map<string, Transfer>()
+  readonly #slices = new Slices()
+  #now = 0
 
   constructor(mesh: Mesh, outbox: Outbox, sections: Sections) {
     this.#mesh = mesh
     this.#outbox = outbox
     this.#sections = sections
+  }
+
+  get isIdle(): boolean {
+    return this.#slices.isIdle
+  }
+
+  tick(now: number): void {
+    this.#now = now
+    this.#slices.run()
   }
 
   clear(): void {
@@ -56,7 +73,7 @@ export class Transfers {
     if (this.#transfers.has(partner) || needs.length === 0) return
     if (this.#transfers.size >= thresholds.transfersMax) return void crossings.transfersMax++
     const queue = needs.map(({ member, from }) => ({ member, from, gc: member.gcVersion }))
-    this.#transfers.set(partner, { incarnation, queuedBytes: 0, needs: queue })
+    this.#transfers.set(partner, { incarnation, queuedBytes: 0, needs: queue, isScheduled: false })
     this.#introduce(partner, queue, now)
     this.pump(partner, 0, now)
   }
@@ -66,45 +83,70 @@ export class Transfers {
     const transfer = this.#transfers.get(partner)
     if (transfer === undefined) return
     transfer.queuedBytes = queuedBytes
+    this.#now = now
+    this.#schedule(partner, transfer)
+  }
+
+  /** Each batch is a task, so the partners take turns. */
+  #schedule(partner: string, transfer: Transfer): void {
+    if (transfer.isScheduled || !this.#canSend(partner, transfer)) return
+    transfer.isScheduled = true
+    this.#slices.add(this.#proceed(partner, transfer))
+  }
+
+  #canSend(partner: string, transfer: Transfer): boolean {
+    return this.#transfers.get(partner) === transfer && transfer.queuedBytes < thresholds.queuedBytesHigh / 2
+  }
+
+  *#proceed(partner: string, transfer: Transfer): Steps {
+    if (this.#canSend(partner, transfer)) {
+      const bytes = this.#sendBatch(partner, transfer, this.#now)
+      if (transfer.needs.length === 0) this.stop(partner)
+      // A batch is written at once. Its steps are counted afterwards.
+      for (let left = bytes; left >= bytesPerStep; left -= bytesPerStep) yield
+    }
+    transfer.isScheduled = false
+    this.#schedule(partner, transfer)
+  }
+
+  /** Returns the size of the batch. */
+  #sendBatch(partner: string, transfer: Transfer, now: number): number {
     const named = this.#mesh.named(partner)
     const receiver = named?.identity.incarnation === transfer.incarnation ? named : undefined
-    const windowBytes = thresholds.queuedBytesHigh / 2
-    while (transfer.needs.length > 0 && transfer.queuedBytes < windowBytes) {
-      const writer = this.#outbox.begin(Message.delta, this.#writer)
-      writePreamble(writer)
-      let some = false
-      while (transfer.needs.length > 0) {
-        const need = transfer.needs[0] as LogTransfer
-        const { maxVersion, gcVersion, identity } = need.member
-        // The member was forgotten or replaced. There is nothing left to send.
-        if (this.#mesh.withId(identity.id) !== need.member) need.from = Infinity
-        need.releaseTombstones ??= need.member.space?.keyed.holdTombstones(now)
-        // The log's owner collected tombstones that the partner may lack. It must resync.
-        if (gcVersion > need.gc && need.from < gcVersion) {
-          need.from = 0
-          need.gc = gcVersion
-        }
-        if (need.from < maxVersion) {
-          const end = thresholds.transferBatchBytes
-          const to = this.#sections.write(writer, need.member, need.from, end, !some, now, receiver)
-          if (to === need.from && some) break
-          some ||= to > need.from
-          // Not even one record: the next entry was left out here, and the partner needs it from another peer.
-          need.from = to > need.from ? to : Infinity
-        }
-        if (need.from < maxVersion) break
-        need.releaseTombstones?.()
-        transfer.needs.shift()
+    const writer = this.#outbox.begin(Message.delta, this.#writer)
+    writePreamble(writer)
+    let some = false
+    while (transfer.needs.length > 0) {
+      const need = transfer.needs[0] as LogTransfer
+      const { maxVersion, gcVersion, identity } = need.member
+      // The member was forgotten or replaced. There is nothing left to send.
+      if (this.#mesh.withId(identity.id) !== need.member) need.from = Infinity
+      need.releaseTombstones ??= need.member.space?.keyed.holdTombstones(now)
+      // The log's owner collected tombstones that the partner may lack. It must resync.
+      if (gcVersion > need.gc && need.from < gcVersion) {
+        need.from = 0
+        need.gc = gcVersion
       }
-      if (!some) continue
-      if (transfer.needs.length > 0) crossings.transferBatchBytes++
-      this.#sections.end(writer)
-      writer.varint(0)
-      const message = writer.take()
-      transfer.queuedBytes += message.length
-      this.#outbox.stream('repair', partner, [message])
+      if (need.from < maxVersion) {
+        const end = thresholds.transferBatchBytes
+        const to = this.#sections.write(writer, need.member, need.from, end, !some, now, receiver)
+        if (to === need.from && some) break
+        some ||= to > need.from
+        // Not even one record: the next entry was left out here, and the partner needs it from another peer.
+        need.from = to > need.from ? to : Infinity
+      }
+      if (need.from < maxVersion) break
+      need.releaseTombstones?.()
+      transfer.needs.shift()
     }
-    if (transfer.needs.length === 0) this.stop(partner)
+    if (!some) return 0
+    if (transfer.needs.length > 0) crossings.transferBatchBytes++
+    this.#sections.end(writer)
+    writer.varint(0)
+    const message = writer.take()
+    transfer.queuedBytes += message.length
+    this.#outbox.stream('repair', partner, [message])
+    return message.length
   }
 
   /** Ends a transfer: it is complete, or its partner has disconnected. */

@@ -9,8 +9,8 @@ import type { Traffic } from '../transport.js'
 
 /** Handles the events of a {@link Connection}. */
 export interface ConnectionHandlers<Link = unknown> {
-  /** Bytes were read. Must call `handle` at once. */
-  read(connection: Connection<Link>, bytes: number, handle: () => void): void
+  /** Bytes were read. Must pass them to `handle` at once, or return them to the socket. */
+  read(connection: Connection<Link>, bytes: Buffer, handle: (bytes: Buffer) => void): void
   /** The peer sent its hello. */
   identified(connection: Connection<Link>, hello: Hello): void
   /** A frame arrived, after the hello. */
@@ -85,7 +85,7 @@ export class Connection<Link = unknown> {
       (bytes) => this.#frame(bytes),
       () => this.#ended(),
     )
-    socket.on('data', (bytes: Buffer) => handlers.read(this, bytes.length, () => this.#data(bytes)))
+    socket.on('data', (bytes: Buffer) => handlers.read(this, bytes, (piece) => this.#data(piece)))
     socket.on('end', () => this.#ended())
     socket.on('error', (error) => (this.#error = error))
     socket.on('close', () => this.#closed())

@@ -2,10 +2,14 @@
 export interface Pausable {
   pause(): unknown
   resume(): unknown
+  unshift(bytes: Buffer): void
 }
 
 /** A smaller read has emptied the system's buffer, so it needs no limit. TLS delivers up to 16 KiB at a time. */
 export const largeReadBytes = 8 << 10
+
+/** A read of 64 KiB can hold thousands of small entries, so the time is checked after each piece. */
+const pieceBytes = 16 << 10
 
 /** Input may take this share of the time that other work took. So a busy process still keeps up with its peers. */
 const busyShare = 1 / 4
@@ -26,15 +30,19 @@ export class InputLimit {
     this.#now = now
   }
 
-  /** Handles a read. If the time of this turn is then used up, the socket waits for the next one. */
-  run(socket: Pausable, handle: () => void): void {
+  /** Handles a read. If the time of this turn is then used up, the rest waits for the next one. */
+  run(socket: Pausable, bytes: Buffer, handle: (bytes: Buffer) => void): void {
     const turn = (this.#turn ??= this.#beginTurn(0))
-    const before = this.#now()
-    handle()
-    turn.spentMs += this.#now() - before
+    let at = 0
+    do {
+      const before = this.#now()
+      handle(bytes.subarray(at, (at += pieceBytes)))
+      turn.spentMs += this.#now() - before
+    } while (at < bytes.length && turn.spentMs < turn.allowedMs)
     if (turn.spentMs < turn.allowedMs) return
     this.#paused.add(socket)
     socket.pause()
+    if (at < bytes.length) socket.unshift(bytes.subarray(at))
   }
 
   #beginTurn(otherWorkMs: number) {

@@ -194,9 +194,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     for (const link of this.#links.all()) this.#links.remove(link)
   }
 
-  read(connection: PeerConnection, bytes: number, handle: () => void): void {
-    if (bytes < largeReadBytes || this.#hasWaitedInStall(connection)) handle()
-    else this.#input.run(connection.socket, handle)
+  read(connection: PeerConnection, bytes: Buffer, handle: (bytes: Buffer) => void): void {
+    if (bytes.length < largeReadBytes || this.#hasWaitedInStall(connection)) handle(bytes)
+    else this.#input.run(connection.socket, bytes, handle)
   }
 
   /** After a stall, all that has waited is read at once: heartbeats and the end of the connection may be last. */

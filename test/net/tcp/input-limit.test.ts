@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { stub } from 'sinon'
 import t, { type Test } from 'tap'
@@ -12,6 +13,8 @@ class FakeSocket {
   isPaused = false
   pause = () => (this.isPaused = true)
   resume = () => (this.isPaused = false)
+  returned: Buffer[] = []
+  unshift = (bytes: Buffer) => void this.returned.push(bytes)
 }
 
 /** A limit of 5 ms. Each read takes 1 ms. */
@@ -20,7 +23,7 @@ function limited() {
   const limit = new InputLimit(5, () => time.now)
   const readUntilPaused = (socket: FakeSocket): number => {
     const before = time.now
-    while (!socket.isPaused) limit.run(socket, () => void time.now++)
+    while (!socket.isPaused) limit.run(socket, Buffer.alloc(1), () => void time.now++)
     return time.now - before
   }
   return { time, readUntilPaused }
@@ -43,6 +46,13 @@ t.test('input gets more time while other work makes the turns long', async (t) =
   t.equal(readUntilPaused(socket), 50)
   await nextTurn()
   t.equal(readUntilPaused(socket), 5)
+})
+
+t.test('a read that outlasts the time returns its rest to the socket', async (t) => {
+  let now = 0
+  const [socket, bytes, handled] = [new FakeSocket(), randomBytes(64 << 10), [] as Buffer[]]
+  new InputLimit(5, () => now).run(socket, bytes, (piece) => void (now = 3 * handled.push(piece)))
+  t.same([handled.length, Buffer.concat([...handled, ...socket.returned]).equals(bytes)], [2, true])
 })
 
 const texts = Array.from({ length: 1_000 }, (_, i) => `${i}`.padEnd(100))
