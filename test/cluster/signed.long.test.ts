@@ -1,3 +1,4 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { Writer } from '../../lib/gossip/wire/bytes.js'
 import { Kind } from '../../lib/gossip/state/entry.js'
@@ -98,6 +99,32 @@ t.test('a new peer receives 100,000 signed keys from a peer that is not their ow
   await until(() => newcomer.getRemote(owner.name, 'key:99999') === 99_999, 60_000)
   t.equal(newcomer.getRemoteKeys(owner.name).length, 100_000)
   t.equal(newcomer.rejections, 0, `nothing is rejected: ${reasons.join(', ')}`)
+})
+
+t.test('a peer that starts again signs all it holds, also what is written while it starts', async (t) => {
+  const tls = certificatesOf('one')
+  const owner = await peerOn(t, [], { tls })
+  for (let i = 0; i < 5_000; i++) owner.set(`key:${i}`, i)
+  owner.map('m').set('before', 1)
+  await owner.stop()
+  let late = 0
+  let isReady = false
+  const ready = owner
+    .start()
+    .ready()
+    .then(() => (isReady = true))
+  for (; !isReady; late++) {
+    owner.set(`late:${late}`, late)
+    owner.map('m').set(`late:${late}`, late)
+    owner.delete(`key:${late}`)
+    await nextTurn()
+  }
+  await ready
+  const newcomer = await peerOn(t, [owner.name], { tls })
+  await newcomer.joined()
+  t.ok(late > 1, `${late} turns`)
+  t.strictSame(newcomer.getRemoteKeys(owner.name).sort(), owner.keys().sort())
+  t.strictSame([newcomer.map('m').size, newcomer.rejections], [late + 1, 0])
 })
 
 t.test('the authority can be replaced step by step, and peers begin a new incarnation', async (t) => {

@@ -9,7 +9,7 @@ export const thresholds = {
 
   // ---- tables
 
-  /** Smaller columns double when they grow. Larger ones grow by a quarter, which leaves less memory unused. */
+  /** Smaller columns double when they grow. Larger ones grow by up to a quarter, which leaves less memory unused. */
   doublingBytesMax: 2 << 20,
   /** Fewer replaced entries are not worth a sweep of a log. */
   replacedMin: 64,

@@ -45,12 +45,17 @@ export class Column {
   }
 }
 
+/** Large arrays grow by these shares in turn. So the columns of a table are not all copied for the same row. */
+const largeShares = [0.25, 0.24, 0.23, 0.22, 0.21, 0.2, 0.19]
+let largeGrowths = 0
+
 /** The array itself if it has at least this length, otherwise a longer copy. */
 export function grown<T extends Cells>(cells: T, length: number): T {
   if (length <= cells.length) return cells
   const doubles = cells.byteLength < thresholds.doublingBytesMax
   if (!doubles) crossings.doublingBytesMax++
-  const step = doubles ? cells.length : cells.length >>> 2
+  const share = doubles ? 1 : (largeShares[largeGrowths++ % largeShares.length] as number)
+  const step = Math.floor(share * cells.length)
   const longer = new (cells.constructor as new (length: number) => T)(Math.max(length, cells.length + step))
   longer.set(cells)
   return longer

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Column } from '../../../lib/gossip/state/columns.js'
+import { Column, grown } from '../../../lib/gossip/state/columns.js'
 import { tune } from '../../fixtures/checks.js'
 
 t.test('a column keeps every cell that is set, wherever its memory ended', async (t) => {
@@ -29,4 +29,11 @@ t.test('a column keeps its type and grows again after it has freed memory', asyn
   column.truncate(1)
   column.set(2, 2.5)
   t.strictSame(cells(), [0.5, 0, 2.5, 0, 0])
+})
+
+t.test('large columns of one length grow to different lengths', async (t) => {
+  tune(t, true, { doublingBytesMax: 64 })
+  const lengths = Array.from({ length: 5 }, () => grown(new Uint32Array(1_000), 1_001).length)
+  t.equal(new Set(lengths).size, 5)
+  t.ok(lengths.every((length) => length >= 1_150 && length <= 1_250))
 })
