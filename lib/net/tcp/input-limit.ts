@@ -11,7 +11,10 @@ export const largeReadBytes = 8 << 10
 /** A read of 64 KiB can hold thousands of small entries, so the time is checked after each piece. */
 const pieceBytes = 16 << 10
 
-/** Input may take this share of the time that other work took. So a busy process still keeps up with its peers. */
+/**
+ * Input may take this share of the time that other work took in each of the last two turns. So a busy process still
+ * keeps up with its peers, and a single pause changes nothing.
+ */
 const busyShare = 1 / 4
 
 /**
@@ -22,6 +25,8 @@ export class InputLimit {
   readonly #turnMs: number
   readonly #now: () => number
   readonly #paused = new Set<Pausable>()
+  /** The time of other work in the previous turn, if input had to wait in it. */
+  #otherWorkMs = 0
   /** Undefined before the first read of a turn. */
   #turn: { readonly beganAt: number; readonly allowedMs: number; spentMs: number } | undefined
 
@@ -53,7 +58,9 @@ export class InputLimit {
   }
 
   #endTurn(otherWorkMs: number): void {
-    this.#turn = this.#paused.size === 0 ? undefined : this.#beginTurn(otherWorkMs)
+    const hasWaited = this.#paused.size > 0
+    this.#turn = hasWaited ? this.#beginTurn(Math.min(otherWorkMs, this.#otherWorkMs)) : undefined
+    this.#otherWorkMs = hasWaited ? otherWorkMs : 0
     for (const socket of this.#paused) socket.resume()
     this.#paused.clear()
   }

@@ -41,11 +41,13 @@ t.test('input gets more time while other work makes the turns long', async (t) =
   const { time, readUntilPaused } = limited()
   const socket = new FakeSocket()
   readUntilPaused(socket)
-  time.now += 200
-  await nextTurn()
-  t.equal(readUntilPaused(socket), 50)
-  await nextTurn()
-  t.equal(readUntilPaused(socket), 5)
+  const reads = []
+  for (const otherWorkMs of [200, 200, 400, 0]) {
+    time.now += otherWorkMs
+    await nextTurn()
+    reads.push(readUntilPaused(socket))
+  }
+  t.same(reads, [5, 50, 50, 5])
 })
 
 t.test('a read that outlasts the time returns its rest to the socket', async (t) => {
