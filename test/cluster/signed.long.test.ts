@@ -108,12 +108,12 @@ t.test('a peer that starts again signs all it holds, also what is written while 
   owner.map('m').set('before', 1)
   await owner.stop()
   let late = 0
-  let isReady = false
+  const start = { isReady: false }
   const ready = owner
     .start()
     .ready()
-    .then(() => (isReady = true))
-  for (; !isReady; late++) {
+    .then(() => (start.isReady = true))
+  for (; !start.isReady; late++) {
     owner.set(`late:${late}`, late)
     owner.map('m').set(`late:${late}`, late)
     owner.delete(`key:${late}`)
