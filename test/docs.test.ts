@@ -20,6 +20,7 @@ const others = [
   'CONTRIBUTING.md',
   'SECURITY.md',
   'bench/RESULTS.md',
+  'bench/PROFILES.md',
   'simulation/README.md',
 ]
 
