@@ -5,10 +5,13 @@ import { pauseMs } from '../pause.js'
 import { decodeState, encodeOwner, encodeState, encodeText, type groupsOf } from './formats.js'
 import type { Lease } from './lease.js'
 import type { Loaded, Ownership, StoredState, StoreEvents } from './store.js'
+import type { TransferLimit } from './transfer-limit.js'
 
 export interface EngineParts {
   readonly clock: Clock
   readonly values: EngineValues
+  /** Shared by all types of a peer. */
+  readonly writes: TransferLimit
   readonly groups: ReturnType<typeof groupsOf>
   readonly events: StoreEvents
   /** Receives errors of the engine that no caller gets. */
@@ -54,8 +57,7 @@ export class EngineOwnership implements Ownership {
     if (found === undefined) return noState
     const { token, state } = decodeState(found.bytes)
     if (token > this.token && !(await this.#isOwner())) return undefined
-    const bytes = state && encodeState({ token: this.token, state })
-    const revision = await values.replace(groups.states, key, found.revision, bytes)
+    const revision = await this.#write(key, found.revision, state)
     return revision === undefined ? undefined : { revision, state }
   }
 
@@ -65,19 +67,17 @@ export class EngineOwnership implements Ownership {
     if (found === undefined) return true
     const { token, state } = decodeState(found.bytes)
     if (token >= this.token) return true
-    const fenced = state && encodeState({ token: this.token, state })
-    return (await values.replace(groups.states, key, found.revision, fenced)) !== undefined
+    return (await this.#write(key, found.revision, state)) !== undefined
   }
 
   async save(key: string, before: Loaded, state: StoredState | undefined): Promise<number | undefined> {
-    const { values, groups, failed } = this.#parts
+    const { failed } = this.#parts
     const wasKept = before.state?.isKept === true
     const isKept = state?.isKept === true
     if (isKept && !wasKept) await this.#list(key)
     const expected = before.revision === 0 ? await this.#reserve(key) : before.revision
     if (expected === undefined) return undefined
-    const bytes = state && encodeState({ token: this.token, state })
-    const revision = await values.replace(groups.states, key, expected, bytes)
+    const revision = await this.#write(key, expected, state)
     if (revision !== undefined && wasKept && !isKept) await this.unlist(key).catch(failed)
     return revision
   }
@@ -105,6 +105,15 @@ export class EngineOwnership implements Ownership {
         failed(error)
       }
     }
+  }
+
+  /** Writes or removes a state once there is room. A write that has outwaited its lease would only delay the next. */
+  async #write(key: string, expected: number, state: StoredState | undefined): Promise<number | undefined> {
+    const { values, groups, writes } = this.#parts
+    return writes.run('queue', key.length + (state?.bytes.length ?? 0), async () => {
+      if (!this.#lease.isValid()) return undefined
+      return values.replace(groups.states, key, expected, state && encodeState({ token: this.token, state }))
+    })
   }
 
   /** Writes a placeholder. Resolves to its revision; to undefined if the key has a state or another owner. */

@@ -13,6 +13,10 @@ import { Lease } from './lease.js'
 import { OtherLeases } from './other-leases.js'
 import type { Store, StoreEvents } from './store.js'
 import { timelyValues } from './timely-values.js'
+import { TransferLimit } from './transfer-limit.js'
+
+/** Of states that the engine has yet to write. It writes in order, so the renewal of a lease waits behind them. */
+const writingBytesMax = 2 << 20
 
 export interface EngineStoreParts {
   readonly board: Switchboard
@@ -49,8 +53,9 @@ export class EngineStore implements Store {
         remedy: 'check the server or the disk of the queue',
       })
     }
+    const writes = board.port.own(TransferLimit, () => new TransferLimit(writingBytesMax))
     this.#board = board
-    this.#parts = { clock, values, groups, events, failed }
+    this.#parts = { clock, values, writes, groups, events, failed }
     this.#own = { peer: name, host: hostId, leaseMs, waitsForLease, place: board.durable?.place ?? '' }
     this.#others = new OtherLeases({ board, values, group: groups.leases, own: this.#own })
   }

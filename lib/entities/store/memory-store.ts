@@ -16,6 +16,8 @@ const askMs = 5_000
 const settleMs = 100
 /** The states of a shard are sent in parts of about this size. */
 const partBytesMax = 256 << 10
+/** The largest window for pieces; more would only wait. */
+const sendingBytesMax = 1 << 20
 
 export interface MemoryStoreParts {
   readonly board: Switchboard
@@ -49,7 +51,7 @@ export class MemoryStore implements Store {
   /** Also those that are being sent. */
   readonly #shards = new Map<number, MemoryOwnership>()
   readonly #arrivals = new Map<number, Arrival>()
-  readonly #limit = new TransferLimit()
+  readonly #limit = new TransferLimit(sendingBytesMax)
   readonly #settledAt: number
   #token = 0
   #isEnded = false

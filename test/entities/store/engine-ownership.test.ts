@@ -4,6 +4,7 @@ import { EngineOwnership, type EngineParts } from '../../../lib/entities/store/e
 import { decodeState, encodeOwner, encodeState, groupsOf } from '../../../lib/entities/store/formats.js'
 import type { Lease } from '../../../lib/entities/store/lease.js'
 import type { StoredState, StoreEvents } from '../../../lib/entities/store/store.js'
+import { TransferLimit } from '../../../lib/entities/store/transfer-limit.js'
 import { openQueue } from '../../../lib/work/index.js'
 
 const groups = groupsOf('type')
@@ -17,7 +18,8 @@ async function shard() {
   const queue = await openQueue('memory:')
   const values = queue.engine.values!
   const events = { outdated: () => undefined } as Partial<StoreEvents> as StoreEvents
-  const parts: EngineParts = { clock: systemClock, values, groups, events, failed: () => undefined }
+  const writes = new TransferLimit(Infinity)
+  const parts: EngineParts = { clock: systemClock, values, writes, groups, events, failed: () => undefined }
   let [token, revision] = [0, 0]
   const take = async (): Promise<EngineOwnership> => {
     revision = (await values.replace(groups.owners, '0', revision, encodeOwner({ token: ++token, lease: 'any' })))!

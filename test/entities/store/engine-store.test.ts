@@ -1,5 +1,5 @@
 import t from 'tap'
-import type { EntitiesOptions } from '../../../lib/entities/index.js'
+import { defineEntity, type EntitiesOptions } from '../../../lib/entities/index.js'
 import { Cluster, counter, keysOf, openedTwice } from '../fixtures/cluster.js'
 
 /** Three peers with a short lease, an entity that has counted to 1, and the view of a peer that does not own it. */
@@ -111,4 +111,30 @@ t.test('a call that times out names the queue when no host can reach it', async 
   await sim.run(2_000)
   const error = await cluster.failure(cluster.at(other).get('tea', { timeout: 100 }).add())
   t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /hosts of counter cannot use their queue/ })
+})
+
+t.test('large states that take the engine longer than a lease to write do not end the lease', async (t) => {
+  const text = () =>
+    defineEntity('text', {
+      state: () => '',
+      methods: { fill: (entity) => (entity.state += 'x'.repeat(200_000)).length },
+    })
+  const cluster = await Cluster.of(text, { peers: 1, entities: { host: false } })
+  const peer = cluster.sim.peers[0]!
+  const queue = cluster.queue.of(peer)
+  const values = queue.engine.values!
+  const replace = values.replace.bind(values)
+  // one write after the other, at 2 MB/s
+  let written = Promise.resolve()
+  values.replace = async (group, key, revision, bytes) => {
+    await (written = written.then(() => new Promise((resolve) => peer.after((bytes?.length ?? 0) / 2_000, resolve))))
+    return replace(group, key, revision, bytes)
+  }
+  cluster.options = {}
+  const fillAll = (entities: ReturnType<typeof cluster.at>) =>
+    cluster.until(Promise.all(keysOf(60).map((key) => entities.get(key).fill())))
+  const { entities } = cluster.install(peer, queue)
+  t.strictSame(new Set(await fillAll(entities)), new Set([200_000]))
+  await cluster.until(entities.stop())
+  t.strictSame(new Set(await fillAll(cluster.install(peer, queue).entities)), new Set([400_000]), 'opening writes too')
 })
