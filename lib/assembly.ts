@@ -195,6 +195,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   halt(): void {
     this.peerPort.stopping()
     this.agenda.stop()
+    this.gossip.pauseExpiry()
   }
 
   async close(departure: Departure | undefined): Promise<void> {

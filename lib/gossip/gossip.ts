@@ -80,6 +80,7 @@ export class Gossip {
   #writtenVersion = 0
   /** Whether the own log has grown since the last tick. */
   #hasNewEntries = false
+  #isExpiryPaused = false
   #nextForget = Infinity
   /** First heartbeat of the next incarnation. */
   #beat = 0
@@ -179,6 +180,7 @@ export class Gossip {
       now,
     )
     this.#running = running
+    this.#isExpiryPaused = false
     this.#startIncarnation(incarnation)
     running.liveness.start(now)
     running.antiEntropy.start(now)
@@ -230,6 +232,14 @@ export class Gossip {
   get #runningOrThrow(): Components {
     if (this.#running !== undefined) return this.#running
     throw new TelepathineError('ERR_STOPPED', 'the peer is not running: call start() first')
+  }
+
+  /**
+   * Leaves expired entries to the next `start`; reads hide them meanwhile. A peer that stops reports no keys, and the
+   * handlers of its maps cannot write.
+   */
+  pauseExpiry(): void {
+    this.#isExpiryPaused = true
   }
 
   /**
@@ -419,7 +429,7 @@ export class Gossip {
     this.#now = now
     const { mesh, broadcast, liveness, requests, dialler, antiEntropy, joining, waking, tables } = running
     waking.notice(now)
-    this.#expiry.run(now)
+    if (!this.#isExpiryPaused) this.#expiry.run(now)
     if (this.#hasNewEntries) {
       this.#hasNewEntries = false
       mesh.markChanged(mesh.self, now)
@@ -455,7 +465,8 @@ export class Gossip {
     const forget = mesh.stopped.size > 0 ? this.#nextForget : Infinity
     const leaving = this.#leaving?.nextWake ?? Infinity
     const wake = Math.min(liveness.nextWake, antiEntropy.nextWake, broadcast.nextWake(this.#now), tables.nextWake)
-    return Math.min(wake, this.#expiry.nextDue, forget, dialler.nextWake, joining.nextWake, waking.nextWake, leaving)
+    const expiry = this.#isExpiryPaused ? Infinity : this.#expiry.nextDue
+    return Math.min(wake, expiry, forget, dialler.nextWake, joining.nextWake, waking.nextWake, leaving)
   }
 
   #forget(mesh: Mesh, now: number): void {

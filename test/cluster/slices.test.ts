@@ -256,3 +256,22 @@ t.test('an event that waits behind deleted keys at stop() is heard once after th
   await sim.run(3_000)
   t.equal(heard, 1)
 })
+
+t.test('an expiry pauses at stop(), when handlers cannot write, and goes on after the next start()', async (t) => {
+  const { sim, reader, writer } = await cluster(t)
+  const map = writer.map('m')
+  for (const to of [writer, map]) for (const key of keys) to.set(key, 1, sim.now() + 2_000)
+  map.set('lasting', 1)
+  const [expired, errors, timeouts] = [[] as string[], [] as unknown[], [] as unknown[]]
+  writer.on('error', (error) => errors.push(error)).on('key:expired', (_peer, key) => expired.push(key))
+  map.on('change', (_key, value) => value === undefined && writer.counter('expired').add())
+  writer.once('key:expired', () =>
+    portOf(writer).clock.soon(() => void writer.stop({ timeoutMS: 1_000 }).catch((error) => timeouts.push(error))),
+  )
+  await sim.run(5_000)
+  t.ok(expired.length < keys.length, 'the stop has come in the middle')
+  writer.start()
+  await sim.run(3_000)
+  t.strictSame([errors.length, timeouts, expired.toSorted()], [0, [], keys.toSorted()])
+  t.strictSame([reader.counter('expired').value, map.size, [...reader.map('m').keys()]], [100, 1, ['lasting']])
+})
