@@ -14,6 +14,8 @@ import { TransferLimit } from './transfer-limit.js'
 const askMs = 5_000
 /** Time in which hosts that begin together learn of each other. */
 const settleMs = 100
+/** How long the last host waits for a successor, which may have joined by another peer just now. */
+const successorMs = 500
 /** The states of a shard are sent in parts of about this size. */
 const partBytesMax = 256 << 10
 /** The largest window for pieces; more would only wait. */
@@ -154,8 +156,11 @@ export class MemoryStore implements Store {
         ownership.clear()
         return this.#begin(shard, states)
       }
-      if (placement.store === noQueue) {
-        if (to === undefined || (await this.#transfer(to, shard, ownership.token, states))) break
+      if (placement.store === noQueue && to === undefined) {
+        const hasCompany = board.port.state.allPeers().some((peer) => board.roster.isAlive(peer))
+        if (!hasCompany || clock.now() - beganAt >= successorMs) break
+      } else if (placement.store === noQueue && to !== undefined) {
+        if (await this.#transfer(to, shard, ownership.token, states)) break
       } else if (!placement.has(board.port.name)) {
         const cause = `${board.port.name} drops its states of ${type}, because they are not copied into a queue`
         warnOnce(cause, `${cause}. The hosts with a queue have their own states`, 'ERR_QUEUE')

@@ -116,3 +116,15 @@ t.test('peers that begin to host at the same moment agree on one instance', asyn
   const calls = cluster.sim.peers.map((peer) => cluster.install(peer).entities.get('tea').add())
   t.strictSame(new Set(await cluster.until(Promise.all(calls))), new Set([1, 2, 3]))
 })
+
+t.test('a host that stops waits a moment for a successor that has joined by another peer', async (t) => {
+  const cluster = await Cluster.of(counter, { hasQueue: false, peers: 2 })
+  await cluster.until(cluster.at(1).stop())
+  const all = (index: number) => Promise.all(keysOf(20).map((key) => cluster.at(index).get(key).add()))
+  await cluster.until(all(0))
+  const stopped = cluster.at(0).stop()
+  await cluster.sim.run(50)
+  cluster.add()
+  await cluster.until(stopped)
+  t.strictSame(new Set(await cluster.until(all(2))), new Set([2]))
+})
