@@ -14,7 +14,7 @@ import { TransferLimit } from './transfer-limit.js'
 const askMs = 5_000
 /** Time in which hosts that begin together learn of each other. */
 const settleMs = 100
-/** How long the last host waits for a successor, which may have joined by another peer just now. */
+/** How long the last host waits for a successor, whose `joined()` can resolve before any peer knows it. */
 const successorMs = 500
 /** The states of a shard are sent in parts of about this size. */
 const partBytesMax = 256 << 10
@@ -157,8 +157,7 @@ export class MemoryStore implements Store {
         return this.#begin(shard, states)
       }
       if (placement.store === noQueue && to === undefined) {
-        const hasCompany = board.port.state.allPeers().some((peer) => board.roster.isAlive(peer))
-        if (!hasCompany || clock.now() - beganAt >= successorMs) break
+        if (clock.now() - beganAt >= successorMs) break
       } else if (placement.store === noQueue && to !== undefined) {
         if (await this.#transfer(to, shard, ownership.token, states)) break
       } else if (!placement.has(board.port.name)) {

@@ -128,3 +128,14 @@ t.test('a host that stops waits a moment for a successor that has joined by anot
   await cluster.until(stopped)
   t.strictSame(new Set(await cluster.until(all(2))), new Set([2]))
 })
+
+t.test('a host that knows no other peer waits a moment for a successor', async (t) => {
+  const cluster = await Cluster.of(counter, { hasQueue: false, peers: 1 })
+  const all = (index: number) => Promise.all(keysOf(20).map((key) => cluster.at(index).get(key).add()))
+  await cluster.until(all(0))
+  const stopped = cluster.members[0]!.peer.stop()
+  await cluster.sim.run(50)
+  cluster.add()
+  await cluster.until(stopped)
+  t.strictSame(new Set(await cluster.until(all(1))), new Set([2]))
+})
