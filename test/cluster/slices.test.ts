@@ -275,3 +275,19 @@ t.test('an expiry pauses at stop(), when handlers cannot write, and goes on afte
   t.strictSame([errors.length, timeouts, expired.toSorted()], [0, [], keys.toSorted()])
   t.strictSame([reader.counter('expired').value, map.size, [...reader.map('m').keys()]], [100, 1, ['lasting']])
 })
+
+t.test('own keys whose slice a handler cuts short with stop() are reported after the next start()', async (t) => {
+  const { sim, writer } = await cluster(t)
+  for (const key of keys) writer.set(key, 1, sim.now() + 2_000)
+  const expired: string[] = []
+  writer.on('key:expired', (_peer, key) => {
+    if (![2, 97].includes(expired.push(key))) return
+    void writer.stop()
+  })
+  for (const count of [2, 97, 100]) {
+    await sim.run(3_000)
+    t.equal(expired.length, count)
+    if (count < 100) writer.start()
+  }
+  t.strictSame(expired.toSorted(), keys.toSorted())
+})

@@ -39,6 +39,8 @@ export class Delivery {
   readonly knows = new Topics<Handler>()
   readonly beliefs: Beliefs
   readonly #parts: DeliveryParts
+  /** The expiries of own keys that a stop has cut off. They precede the first batch after the next start. */
+  readonly #postponed: Notice[] = []
 
   constructor(parts: DeliveryParts) {
     this.#parts = parts
@@ -58,10 +60,13 @@ export class Delivery {
 
   /** While the peer leaves, it reports only that others leave out its last writes. */
   notices(batch: readonly Notice[]): void {
-    for (const notice of batch) {
-      if (this.#parts.lifecycle.isRunning) this.#deliver(notice)
+    const { lifecycle, gossip } = this.#parts
+    const all = this.#postponed.length > 0 && lifecycle.isRunning ? [...this.#postponed.splice(0), ...batch] : batch
+    for (const notice of all) {
+      if (lifecycle.isRunning) this.#deliver(notice)
+      else if (notice.kind === 'expired' && notice.peer === gossip.name) this.#postponed.push(notice)
       else if (notice.kind === 'incomplete') this.#deliverIncomplete(notice)
-      else if (notice.kind === 'event') this.#parts.gossip.unheard(notice.peer, notice.sequence ?? Infinity)
+      else if (notice.kind === 'event') gossip.unheard(notice.peer, notice.sequence ?? Infinity)
     }
   }
 
