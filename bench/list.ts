@@ -9,7 +9,7 @@ export interface Entry {
 /** All benchmark scripts, in the order of bench/RESULTS.md. */
 export const list: readonly Entry[] = [
   { name: 'spread', about: 'until all know each other, and what one of them sets', seconds: [300, 560] },
-  { name: 'shared', about: 'a value that all can change, until the last knows it', seconds: [700, 750] },
+  { name: 'shared', about: 'a value that all can change, until the last knows it', seconds: [350, 400] },
   { name: 'entries', about: 'shared maps beside release 1.1.0', seconds: [240, 240] },
   { name: 'death', about: 'until a killed or silent process is noticed', seconds: [140, 400] },
   { name: 'idle', about: 'what peers cost that have nothing to say', seconds: [130, 420] },
@@ -24,7 +24,7 @@ export const list: readonly Entry[] = [
   { name: 'join', about: 'a newcomer to 100,000 keys', seconds: [30, 40] },
   { name: 'keyspace', about: 'memory of keys and of peers', seconds: [70, 150] },
   { name: 'growth', about: 'the cost at ten times the schedules, names, jobs and patterns', seconds: [80, 80] },
-  { name: 'stalls', about: 'the longest turn of the event loop beside much state', seconds: [220, 220] },
+  { name: 'stalls', about: 'the longest turn of the event loop beside much state', seconds: [280, 280] },
   { name: 'large', about: 'a megabyte at once', seconds: [10, 10] },
   { name: 'channels', about: 'channels by way of a server', seconds: [40, 40] },
   { name: 'install', about: 'the size of the package, and the time to load it', seconds: [60, 70] },

@@ -63,7 +63,7 @@ async function measureCost(way: 'set' | 'map', writers: number): Promise<{ memor
 async function compareCosts(writers: number): Promise<Figure[]> {
   const ratios = { memory: [] as number[], traffic: [] as number[] }
   const costs = ['memory', 'traffic'] as const
-  for (let round = 0; round < (args.quick ? 1 : 7); round++) {
+  for (let round = 0; round < (args.quick ? 1 : 3); round++) {
     const [keys, entries] = [await measureCost('set', writers), await measureCost('map', writers)]
     for (const cost of costs) ratios[cost].push(entries[cost] / keys[cost])
   }
@@ -132,9 +132,9 @@ for (let round = 0; round < rounds; round++) {
 await endAll(children)
 await redis?.end()
 
-const joined = await measureJoins(61, false)
-const cyrillic = await measureJoins(31, false, 'ключ ')
-const heard = await measureJoins(15, true)
+const joined = await measureJoins(21, false)
+const cyrillic = await measureJoins(11, false, 'ключ ')
+const heard = await measureJoins(11, true)
 report(
   'shared',
   [
