@@ -3,7 +3,7 @@ import type { Threshold } from '../../lib/common/pure/thresholds.js'
 /** Values of the inner thresholds that short runs cross. Peers must keep all guarantees with any mix of them. */
 export const smallValues: Record<Threshold, readonly number[]> = {
   sliceSteps: [1, 3, 32],
-  doublingBytesMax: [64, 128, 512],
+  pageBits: [2, 4, 6],
   replacedMin: [0, 2, 8],
   deletedBytesMin: [0, 64, 256],
   upkeepRows: [8],

@@ -9,8 +9,8 @@ export const thresholds = {
 
   // ---- tables
 
-  /** Smaller columns double when they grow. Larger ones grow by up to a quarter, which leaves less memory unused. */
-  doublingBytesMax: 2 << 20,
+  /** A page of a column has 2 to this power cells; see `columns.ts`. */
+  pageBits: 16,
   /** Fewer replaced entries are not worth a sweep of a log. */
   replacedMin: 64,
   /** Less deleted memory is not worth a compaction of a key index. */

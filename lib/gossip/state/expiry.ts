@@ -153,12 +153,3 @@ export class Expiry {
     heap[(bucket.at = at)] = bucket
   }
 }
-
-/** Moves the timer of a row, if it has one, to a row without one. */
-export function moveTimer(byRow: (Timer | undefined)[], from: number, to: number): void {
-  const timer = byRow[from]
-  if (timer === undefined) return
-  timer.row = to
-  byRow[to] = timer
-  byRow[from] = undefined
-}

@@ -2,8 +2,9 @@ import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { decodeText, writeText, type Writer } from '../wire/bytes.js'
 import { assert } from '../../common/pure/checks.js'
 import { endsStep, type Slices, type Steps } from '../../common/pure/slices.js'
-import { Column, grown } from './columns.js'
+import { Column, placeOf } from './columns.js'
 import { keyBytesMax } from '../config.js'
+import { KeyBytes } from './key-bytes.js'
 import { Numbering } from './numbering.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
@@ -12,6 +13,9 @@ const slotsMin = 16
 const rowBytes = 32
 /** In place of the hash of a deleted row. No key has this hash. */
 const deleted = 0
+
+/** Writing so many adjacent slots costs less than rehashing one row. */
+const slotsPerRow = 16
 
 /** With this share of deleted memory a compaction cannot wait for slices: a turn can delete without end. */
 const urgentShare = 15 / 16
@@ -43,7 +47,7 @@ export class KeyIndex {
   /** Memory of the deleted rows with their keys. */
   #deletedBytes = 0
   /** The keys. Behind them is the key of the latest lookup, ready to be added. */
-  #bytes = new Uint8Array(64)
+  readonly #bytes = new KeyBytes()
   /** For each row: where its key begins, and its hash. Then where the last key ends. */
   #cells = new Column(new Uint32Array(16))
   /**
@@ -51,8 +55,11 @@ export class KeyIndex {
    * hash, so that most mismatches are found without reading the row.
    */
   #slots = new Uint32Array(slotsMin)
-  /** The slots that a rehash fills, and the row that it has reached. Searches use the old ones until it ends. */
-  #rehash: { readonly slots: Uint32Array<ArrayBuffer>; reached: number } | undefined
+  /**
+   * The slots that a rehash fills, how many of them it has prepared, and the row that it has reached. Searches use the
+   * old ones until it ends.
+   */
+  #rehash: { readonly slots: Uint32Array<ArrayBuffer>; prepared: number; reached: number } | undefined
   #numbering = new Numbering()
   /** The compaction that runs, or waits in the slices. */
   #compaction: Steps | undefined
@@ -99,9 +106,9 @@ export class KeyIndex {
   /** Writes a key behind the others, and computes its hash. */
   #encode(key: string): void {
     const start = this.#cells.at(2 * this.#rowCount)
-    if (start + 3 * key.length > this.#bytes.length) this.#bytes = grown(this.#bytes, start + 3 * key.length)
-    const bytes = this.#bytes
-    let end = start
+    const bytes = this.#bytes.room(start, 3 * key.length)
+    const place = placeOf(start)
+    let end = place
     let hash = this.#seed
     let i = 0
     for (; i < key.length; i++) {
@@ -114,15 +121,18 @@ export class KeyIndex {
       for (const last = writeText(key.slice(i), bytes, end); end < last; end++) hash = mixed(hash, bytes[end] as number)
     }
     this.#key = key
-    this.#keyEnd = end
+    this.#keyEnd = start + end - place
     this.#keyHash = finished(hash)
   }
 
   #hasKey(row: number, start: number, end: number): boolean {
-    const bytes = this.#bytes
-    let at = this.#cells.at(2 * row)
-    if (this.#cells.at(2 * row + 2) - at !== end - start) return false
-    for (let i = start; i < end; i++) if (bytes[i] !== bytes[at++]) return false
+    const ownStart = this.#cells.at(2 * row)
+    if (this.#cells.at(2 * row + 2) - ownStart !== end - start) return false
+    const own = this.#bytes.page(ownStart)
+    const bytes = this.#bytes.page(start)
+    const ownPlace = placeOf(ownStart)
+    const place = placeOf(start)
+    for (let i = 0; i < end - start; i++) if (bytes[place + i] !== own[ownPlace + i]) return false
     return true
   }
 
@@ -141,9 +151,9 @@ export class KeyIndex {
   }
 
   #findBytes(source: BorrowedBytes, start: number, end: number): number {
-    let at = this.#cells.at(2 * this.#rowCount)
-    if (at + end - start > this.#bytes.length) this.#bytes = grown(this.#bytes, at + end - start)
-    const bytes = this.#bytes
+    const behind = this.#cells.at(2 * this.#rowCount)
+    const bytes = this.#bytes.room(behind, end - start)
+    let at = placeOf(behind)
     let hash = this.#seed
     for (let i = start; i < end; i++) {
       const byte = source[i] as number
@@ -151,7 +161,7 @@ export class KeyIndex {
       hash = mixed(hash, byte)
     }
     this.#key = undefined
-    this.#keyEnd = at
+    this.#keyEnd = behind + end - start
     this.#keyHash = finished(hash)
     return this.#probeLatest()
   }
@@ -159,9 +169,9 @@ export class KeyIndex {
   /** Gives the key behind the others a row. */
   #append(): number {
     const row = this.#rowCount++
-    assert(this.#keyEnd <= this.#bytes.length, 'a key lies within the memory of its index')
     this.#cells.set(2 * row + 1, this.#keyHash)
     this.#cells.set(2 * row + 2, this.#keyEnd)
+    assert(this.#liesInItsPage(row), 'a key lies within the memory of its index')
     this.size++
     this.#link(row)
     if (this.#rehash === undefined && 2 * this.#rowCount > this.#slots.length) this.#beginRehash()
@@ -205,7 +215,8 @@ export class KeyIndex {
   }
 
   keyAt(row: number): string {
-    return decodeText(this.#bytes, this.#cells.at(2 * row), this.#cells.at(2 * row + 2))
+    const start = this.#cells.at(2 * row)
+    return decodeText(this.#bytes.page(start), placeOf(start), placeOf(start) + this.keyBytesAt(row))
   }
 
   /** Size of a key. */
@@ -215,7 +226,14 @@ export class KeyIndex {
 
   /** Writes a key as a text. */
   writeKey(row: number, writer: Writer): void {
-    writer.bytes(this.#bytes, this.#cells.at(2 * row), this.#cells.at(2 * row + 2))
+    const start = this.#cells.at(2 * row)
+    writer.bytes(this.#bytes.page(start), placeOf(start), placeOf(start) + this.keyBytesAt(row))
+  }
+
+  #liesInItsPage(row: number): boolean {
+    const start = this.#cells.at(2 * row)
+    const length = this.keyBytesAt(row)
+    return length === 0 || (length > 0 && placeOf(start) + length <= this.#bytes.page(start).length)
   }
 
   /**
@@ -244,8 +262,9 @@ export class KeyIndex {
     const rows: number[] = []
     for (let row = 0; row < this.#rowCount; row++) {
       const start = this.#cells.at(2 * row)
+      const bytes = this.#bytes.page(start)
       let same = 0
-      while (same < prefix.length && this.#bytes[start + same] === prefix.charCodeAt(same)) same++
+      while (same < prefix.length && bytes[placeOf(start) + same] === prefix.charCodeAt(same)) same++
       if (same === prefix.length && same <= this.keyBytesAt(row) && this.has(row)) rows.push(row)
     }
     return rows
@@ -281,7 +300,7 @@ export class KeyIndex {
     const hash = cells.at(2 * from + 1)
     const at = cells.at(2 * to)
     const length = this.keyBytesAt(from)
-    this.#bytes.copyWithin(at, cells.at(2 * from), cells.at(2 * from + 2))
+    this.#bytes.move(cells.at(2 * from), at, length)
     cells.set(2 * from + 1, deleted)
     cells.set(2 * to + 1, hash)
     cells.set(2 * to + 2, at + length)
@@ -299,7 +318,7 @@ export class KeyIndex {
   #truncate(count: number): void {
     this.#deletedBytes -= this.#bytesBelow(this.#rowCount) - this.#bytesBelow(count)
     this.#rowCount = count
-    this.#bytes = this.#bytes.slice(0, this.#cells.at(2 * count))
+    this.#bytes.truncate(this.#cells.at(2 * count))
     this.#cells.truncate(2 * count + 1)
     this.#key = undefined
     this.#beginRehash()
@@ -309,7 +328,7 @@ export class KeyIndex {
   #beginRehash(): void {
     let length = slotsMin
     while (length < 2 * this.#rowCount) length *= 2
-    this.#rehash = { slots: new Uint32Array(length), reached: 0 }
+    this.#rehash = { slots: new Uint32Array(length), prepared: 0, reached: 0 }
   }
 
   /** Takes a rehash a few rows on, if one runs. Returns whether it has further rows. */
@@ -317,6 +336,11 @@ export class KeyIndex {
     const rehash = this.#rehash
     if (rehash === undefined) return false
     const { slots } = rehash
+    // The system provides each page of memory at its first use. Rows scatter, so a few would claim all pages at once.
+    if (rehash.prepared < slots.length) {
+      slots.fill(0, rehash.prepared, (rehash.prepared += slotsPerRow * thresholds.upkeepRows))
+      if (rehash.prepared < slots.length) return true
+    }
     const mask = slots.length - 1
     const end = Math.min(this.#rowCount, rehash.reached + thresholds.upkeepRows)
     // Unlike `#link`, this reads no other row, which would miss the cache.
@@ -357,17 +381,15 @@ export class KeyIndex {
       const start = this.#cells.at(2 * row)
       const end = this.#cells.at(2 * row + 2)
       const isInGap = row >= this.#numbering.count && row < this.#numbering.reached
-      assert(
-        isInGap ? !this.has(row) : start <= end && end <= this.#bytes.length,
-        'the keys of an index lie end to end',
-      )
+      assert(isInGap ? !this.has(row) : this.#liesInItsPage(row), 'the keys of an index lie end to end')
       if (!this.has(row)) {
         deletedBytes += rowBytes + end - start
         continue
       }
       size++
       let hash = this.#seed
-      for (let i = start; i < end; i++) hash = mixed(hash, this.#bytes[i] as number)
+      const bytes = this.#bytes.page(start)
+      for (let i = 0; i < end - start; i++) hash = mixed(hash, bytes[placeOf(start) + i] as number)
       assert(this.#probe(start, end, finished(hash)) === row, 'each key is found in its row')
     }
     assert(size === this.size && deletedBytes === this.#deletedBytes, 'the totals of an index match its rows')

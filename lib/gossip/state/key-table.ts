@@ -1,11 +1,12 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { assert, changed } from '../../common/pure/checks.js'
-import type { Steps } from '../../common/pure/slices.js'
+import { endsStep, type Steps } from '../../common/pure/slices.js'
 import { Column } from './columns.js'
 import { Entry, Kind } from './entry.js'
-import { moveTimer, type Expiry, type Timer, type TimerOwner } from './expiry.js'
+import type { Expiry, Timer, TimerOwner } from './expiry.js'
 import { KeyIndex, type RowOwner } from './key-index.js'
 import { RowLog } from './row-log.js'
+import { RowTimers } from './row-timers.js'
 import { ValueHeap } from './value-heap.js'
 
 /**
@@ -22,8 +23,7 @@ export class KeyTable implements RowOwner {
   readonly #owner: TimerOwner
   /** By row: twice the entry's position in the log, plus its kind. */
   readonly #states = new Column(new Uint32Array(8))
-  /** By row, for entries with a deadline. */
-  #timers: (Timer | undefined)[] = []
+  readonly #timers = new RowTimers()
   readonly #log = new RowLog((row, position) => this.#states.set(row, 2 * position + (this.#states.at(row) & 1)))
 
   constructor(expiry: Expiry, owner: TimerOwner, hashSeed: number, isSigned: boolean) {
@@ -47,7 +47,7 @@ export class KeyTable implements RowOwner {
 
   /** The entry that a timer belongs to; undefined for the timer of another table. */
   of(timer: Timer): Entry | undefined {
-    return this.#timers[timer.row] === timer ? this.#at(timer.row) : undefined
+    return this.#timers.at(timer.row) === timer ? this.#at(timer.row) : undefined
   }
 
   /** Calls a function for all entries whose keys have an ASCII prefix, in the order in which their keys first came. */
@@ -78,7 +78,7 @@ export class KeyTable implements RowOwner {
   #at(row: number, key = this.#index.keyAt(row)): Entry {
     const state = this.#states.at(row)
     const version = this.#log.versionAt(state >>> 1)
-    const entry = new Entry((state & 1) as Kind, key, version, this.#timers[row]?.deadline ?? Infinity)
+    const entry = new Entry((state & 1) as Kind, key, version, this.#timers.at(row)?.deadline ?? Infinity)
     this.#heap.point(entry, row)
     return entry
   }
@@ -91,7 +91,7 @@ export class KeyTable implements RowOwner {
     const row = this.#index.add(entry.key)
     if (size === this.#index.size) this.#release(row)
     this.#states.set(row, 2 * this.#log.append(row, entry.version) + entry.kind)
-    if (entry.deadline !== Infinity) this.#timers[row] = this.#expiry.add(this.#owner, entry.deadline, row)
+    if (entry.deadline !== Infinity) this.#timers.put(this.#expiry.add(this.#owner, entry.deadline, row))
     this.#heap.put(row, source, start, end)
     this.#heap.point(entry, row)
     changed(this)
@@ -115,7 +115,7 @@ export class KeyTable implements RowOwner {
 
   /** Gives the entry of a timer that was due a new deadline. */
   postpone({ row }: Timer, deadline: number): void {
-    this.#timers[row] = this.#expiry.add(this.#owner, deadline, row)
+    this.#timers.put(this.#expiry.add(this.#owner, deadline, row))
   }
 
   /** Removes a stored entry. */
@@ -139,24 +139,22 @@ export class KeyTable implements RowOwner {
 
   /** Cancels all timers. Until that is done they can come due. The table may only be read afterwards. */
   close(): void {
-    if (this.#timers.length > 0) this.#expiry.slices.add(this.#cancelTimers())
+    if (this.#timers.mayHaveSome) this.#expiry.slices.add(this.#cancelTimers())
   }
 
   *#cancelTimers(): Steps {
-    for (const timer of this.#timers) {
+    for (const row of this.#index.rows()) {
+      const timer = this.#timers.at(row)
       if (timer !== undefined) this.#expiry.cancel(timer)
-      yield
+      if (timer !== undefined || endsStep(row)) yield
     }
   }
 
   /** Frees the value, the timer and the position of a row. */
   #release(row: number): void {
     this.#heap.release(row)
-    const timer = this.#timers[row]
-    if (timer !== undefined) {
-      this.#timers[row] = undefined
-      this.#expiry.cancel(timer)
-    }
+    const timer = this.#timers.take(row)
+    if (timer !== undefined) this.#expiry.cancel(timer)
     this.#log.remove(this.#states.at(row) >>> 1)
   }
 
@@ -164,14 +162,14 @@ export class KeyTable implements RowOwner {
     this.#states.copyRow(from, to)
     this.#log.setRow(this.#states.at(to) >>> 1, to)
     this.#heap.moveRow(from, to)
-    moveTimer(this.#timers, from, to)
+    this.#timers.move(from, to)
   }
 
   truncateRows(count: number): void {
     this.#log.truncate()
     this.#states.truncate(count)
     this.#heap.truncateRows(count)
-    this.#timers = this.#timers.slice(0, count)
+    this.#timers.truncate(count)
   }
 
   /** See `CheckedTable`. */
@@ -179,7 +177,7 @@ export class KeyTable implements RowOwner {
     const positions = this.#log.check(this.#index.size, (row, position) => {
       assert(this.#index.has(row), 'each entry of a log has a key')
       assert(this.#states.at(row) >>> 1 === position, 'each row knows its position in the log')
-      assert((this.#timers[row]?.row ?? row) === row, 'each timer knows its row')
+      assert((this.#timers.at(row)?.row ?? row) === row, 'each timer knows its row')
     })
     return positions + this.#index.check() + this.#heap.check(this.#index)
   }

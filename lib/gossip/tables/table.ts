@@ -4,10 +4,11 @@ import { assert, changed } from '../../common/pure/checks.js'
 import { Column } from '../state/columns.js'
 import { entryOverheadBytes } from '../config.js'
 import { Entry, Kind } from '../state/entry.js'
-import { moveTimer, type Expiry, type Timer, type TimerOwner } from '../state/expiry.js'
+import type { Expiry, Timer, TimerOwner } from '../state/expiry.js'
 import { hash32, sumBytes } from '../../common/pure/hash.js'
 import { endsStep, type Steps } from '../../common/pure/slices.js'
 import { KeyIndex, type RowOwner } from '../state/key-index.js'
+import { RowTimers } from '../state/row-timers.js'
 import { tailLengthBytes, ValueHeap, valueLength, valueOf } from '../state/value-heap.js'
 import type { Author, Authors } from './authors.js'
 import { endOf, Flag, flagsOf, hashOfStamp, stampOf } from './record.js'
@@ -93,12 +94,11 @@ export class Table implements TimerOwner, RowOwner {
   readonly #seed: number
   readonly #index: KeyIndex
   readonly #heap: ValueHeap
-  // Odd first sizes keep the columns from growing at the same row, which would copy them all in one turn.
   readonly #cells = new Column(new Uint32Array(3 * cell.count))
   /** By row; 0: never. */
   readonly #deadlines = new Column(new Float64Array(7))
   /** By row, for values with a deadline. Deletions are swept instead. */
-  #timers: (Timer | undefined)[] = []
+  readonly #timers = new RowTimers()
 
   constructor(prefix: string, parts: TableParts) {
     this.prefix = prefix
@@ -287,7 +287,7 @@ export class Table implements TimerOwner, RowOwner {
     if (deadline !== Infinity) {
       // 0 stands for never.
       this.#deadlines.set(row, deadline || Number.MIN_VALUE)
-      if (state === State.value) this.#timers[row] = expiry.add(this, deadline, row)
+      if (state === State.value) this.#timers.put(expiry.add(this, deadline, row))
       else this.#sweepBy(deadline)
     }
     changed(this)
@@ -307,10 +307,8 @@ export class Table implements TimerOwner, RowOwner {
     this.#heap.release(row)
     if (this.#deadlines.at(row) === 0) return
     this.#deadlines.set(row, 0)
-    const timer = this.#timers[row]
-    if (timer === undefined) return
-    this.#timers[row] = undefined
-    this.#parts.expiry.cancel(timer)
+    const timer = this.#timers.take(row)
+    if (timer !== undefined) this.#parts.expiry.cancel(timer)
   }
 
   /** The write of a row, to be stored again in another form. */
@@ -362,14 +360,14 @@ export class Table implements TimerOwner, RowOwner {
       this.#deadlines.set(from, 0)
     }
     this.#heap.moveRow(from, to)
-    moveTimer(this.#timers, from, to)
+    this.#timers.move(from, to)
   }
 
   truncateRows(count: number): void {
     this.#cells.truncate(cell.count * count)
     this.#deadlines.truncate(count)
     this.#heap.truncateRows(count)
-    this.#timers = this.#timers.slice(0, count)
+    this.#timers.truncate(count)
   }
 
   /** See `CheckedTable`. */
@@ -377,7 +375,7 @@ export class Table implements TimerOwner, RowOwner {
     let size = 0
     for (const row of this.rows()) {
       assert(this.authorAt(row) !== undefined && this.stampAt(row) > 0, 'each entry has an author and a stamp')
-      assert((this.#timers[row]?.row ?? row) === row, 'each timer knows its row')
+      assert((this.#timers.at(row)?.row ?? row) === row, 'each timer knows its row')
       if (this.stateAt(row) === State.value) size++
       else assert(this.deadlineAt(row) >= this.sweepAt, 'a table knows when its next deletion ends')
     }

@@ -1,9 +1,12 @@
+import assert from 'node:assert/strict'
+import fc from 'fast-check'
 import t from 'tap'
-import { Column, grown } from '../../../lib/gossip/state/columns.js'
+import { Column } from '../../../lib/gossip/state/columns.js'
 import { tune } from '../../fixtures/checks.js'
+import { holds } from '../../fixtures/holds.js'
 
 t.test('a column keeps every cell that is set, wherever its memory ended', async (t) => {
-  tune(t, true, { doublingBytesMax: 64 })
+  tune(t, true, { pageBits: 4 })
   for (const cells of [new Uint32Array(0), new Uint32Array(8), new Float64Array(1)]) {
     const column = new Column(cells)
     const indexes = [...Array.from({ length: 200 }, (_, i) => i), 5_000]
@@ -31,9 +34,34 @@ t.test('a column keeps its type and grows again after it has freed memory', asyn
   t.strictSame(cells(), [0.5, 0, 2.5, 0, 0])
 })
 
-t.test('large columns of one length grow to different lengths', async (t) => {
-  tune(t, true, { doublingBytesMax: 64 })
-  const lengths = Array.from({ length: 5 }, () => grown(new Uint32Array(1_000), 1_001).length)
-  t.equal(new Set(lengths).size, 5)
-  t.ok(lengths.every((length) => length >= 1_150 && length <= 1_250))
+t.test('a column is an array without an end, across the borders of its pages', async (t) => {
+  tune(t, true, { pageBits: 2 })
+  const step = fc.tuple(fc.constantFrom('set', 'set', 'add', 'truncate'), fc.nat(19), fc.integer({ min: 1, max: 9 }))
+  holds(
+    fc.property(fc.nat(11), fc.array(step, { size: 'medium' }), (firstLength, steps) => {
+      const [column, model] = [new Column(new Uint32Array(firstLength)), Array.from({ length: 24 }, () => 0)]
+      for (const [what, index, value] of steps) {
+        column[what](index, value)
+        if (what === 'truncate') model.fill(0, index)
+        else model[index] = value + (what === 'add' ? (model[index] as number) : 0)
+        assert.deepEqual(
+          model.map((_, i) => column.at(i)),
+          model,
+        )
+      }
+    }),
+  )
+})
+
+t.test('a large column never asks for more than a page of memory at once', async (t) => {
+  const lengths: number[] = []
+  class Cells extends Uint32Array {
+    constructor(length: number) {
+      super(length)
+      lengths.push(length)
+    }
+  }
+  const column = new Column(new Cells(8))
+  for (let index = 0; index < 500_000; index++) column.set(index, 1)
+  t.equal(Math.max(...lengths), 65_536)
 })

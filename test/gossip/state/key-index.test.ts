@@ -6,6 +6,7 @@ import { Column } from '../../../lib/gossip/state/columns.js'
 import { Slices } from '../../../lib/common/pure/slices.js'
 import { keyBytesMax } from '../../../lib/gossip/config.js'
 import { KeyIndex } from '../../../lib/gossip/state/key-index.js'
+import { Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { tune } from '../../fixtures/checks.js'
 import { holds } from '../../fixtures/holds.js'
 import { bytesOf } from '../fixtures/members.js'
@@ -70,6 +71,33 @@ t.test('a key is the same from its bytes and from its string, in any script', as
   )
 })
 
+t.test('keys that cross the borders of pages stay whole, also when they move', async (t) => {
+  tune(t, true, { pageBits: 3, deletedBytesMin: 0 })
+  const text = fc.string({ unit: fc.constantFrom('a', 'b', 'é', '😀'), maxLength: 40, size: 'max' })
+  holds(
+    fc.property(fc.uniqueArray(fc.tuple(text, fc.nat(3)), { selector: ([key]) => key, size: 'medium' }), (keys) => {
+      const index = indexOf(7)
+      for (const [key, n] of keys) {
+        if (n % 2 === 0) index.add(key)
+        else index.addBytes(bytesOf(key), 0, bytesOf(key).length)
+      }
+      for (const [key, n] of keys) if (n > 0) index.delete(index.find(key))
+      const kept = keys.filter(([, n]) => n === 0).map(([key]) => key)
+      const written = (row: number): string => {
+        const writer = new Writer()
+        index.writeKey(row, writer)
+        return new Reader(writer.take()).text(keyBytesMax)
+      }
+      index.check()
+      assert.deepEqual(Array.from(index.rows(), written), kept)
+      assert.deepEqual(
+        index.rowsWith('ab').map((row) => index.keyAt(row)),
+        kept.filter((key) => key.startsWith('ab')),
+      )
+    }),
+  )
+})
+
 t.test('an iteration continues like that of a Set while rows are deleted, added and numbered again', async (t) => {
   const visit = (keys: Iterable<string>, add: (key: string) => unknown, remove: (key: string) => unknown): string[] => {
     for (let i = 0; i < 1_000; i++) add(String(i))
@@ -116,7 +144,7 @@ t.test('an iteration without later keys finds its place and its end after compac
 })
 
 t.test('between the slices of a compaction, keys, columns and iterations are those of a Set', async (t) => {
-  tune(t, true, { sliceSteps: 2, deletedBytesMin: 0 })
+  tune(t, true, { sliceSteps: 2, deletedBytesMin: 0, pageBits: 3 })
   const step = fc.tuple(fc.constantFrom('add', 'add', 'delete', 'delete', 'slice', 'next', 'begin'), fc.nat(15))
   let gaps = 0
   holds(
@@ -190,7 +218,7 @@ t.test('no change and no step reads many rows, while an index grows and shrinks'
 })
 
 t.test('keys are found while rehashes and compactions overlap', async (t) => {
-  tune(t, false, { sliceSteps: 1, upkeepRows: 8, deletedBytesMin: 0 })
+  tune(t, false, { sliceSteps: 1, upkeepRows: 8, deletedBytesMin: 0, pageBits: 6 })
   const [random, set, slices] = [seededRandom(1), new Set<string>(), new Slices()]
   const index = new KeyIndex(7, { moveRow: () => {}, truncateRows: () => {} }, slices)
   for (let i = 0; i < 40_000; i++) {

@@ -14,7 +14,7 @@ t.test('fixed seeds break no rule, and the report counts what they hit', async (
   const { code, output } = await search(t, '--seed', '1', '--count', '40')
   t.equal(code, 0, output)
   t.match(output, /^steps: .*\bkill [1-9].*\nfaults: .*\bpeer:forgotten [1-9]/m)
-  t.match(output, /^thresholds: .*\bdoublingBytesMax [1-9].*\nchecks: .*\bkeysAgree [1-9]/m)
+  t.match(output, /^thresholds: .*\bpageBits [1-9].*\nchecks: .*\bkeysAgree [1-9]/m)
   t.match(output, /^40 runs, 0 with findings$/m)
 })
 

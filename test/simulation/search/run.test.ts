@@ -8,7 +8,7 @@ import { run } from '../../../simulation/search/run.js'
 
 const burst = { op: 'set', space: 'keys', key: 'a', shape: 'text', size: 30, count: 200, heedsDrain: true } as const
 const plan: Plan = {
-  world: { ...draw(1).world, features: ['keys'], pace: 'lan', thresholds: { doublingBytesMax: 64 } },
+  world: { ...draw(1).world, features: ['keys'], pace: 'lan', thresholds: { pageBits: 2 } },
   steps: [
     { op: 'start', machine: 0, seeds: [], profile: 0, listens: true, release: 0 },
     { op: 'start', machine: 1, seeds: [0], profile: 0, listens: true },
@@ -36,7 +36,7 @@ t.test('a plan gives the same facts each time, and leaves the thresholds as they
   t.strictSame(findings, [])
   t.strictSame(second, first)
   t.strictSame(thresholds, before)
-  t.ok(tally.count('thresholds', 'doublingBytesMax') > 0)
+  t.ok(tally.count('thresholds', 'pageBits') > 0)
   t.equal(tally.count('checks', 'keyOrder'), burst.count)
   t.equal(tally.count('steps', 'weather'), 1)
 })

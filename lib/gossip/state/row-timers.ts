@@ -1,0 +1,44 @@
+import { pageOf, placeOf } from './columns.js'
+import type { Timer } from './expiry.js'
+
+/** The timers of the rows that have a deadline, in pages like a `Column`. */
+export class RowTimers {
+  readonly #pages: ((Timer | undefined)[] | undefined)[] = []
+
+  /** If false, no row has a timer. */
+  get mayHaveSome(): boolean {
+    return this.#pages.length > 0
+  }
+
+  at(row: number): Timer | undefined {
+    return this.#pages[pageOf(row)]?.[placeOf(row)]
+  }
+
+  /** Stores a timer in its row. */
+  put(timer: Timer): void {
+    ;(this.#pages[pageOf(timer.row)] ??= [])[placeOf(timer.row)] = timer
+  }
+
+  /** Removes and returns the timer of a row. */
+  take(row: number): Timer | undefined {
+    const page = this.#pages[pageOf(row)]
+    const timer = page?.[placeOf(row)]
+    if (page !== undefined && timer !== undefined) page[placeOf(row)] = undefined
+    return timer
+  }
+
+  /** Moves the timer of a row, if it has one, to a row without one. */
+  move(from: number, to: number): void {
+    const timer = this.take(from)
+    if (timer === undefined) return
+    timer.row = to
+    this.put(timer)
+  }
+
+  /** Frees the memory of the rows from `count` on. */
+  truncate(count: number): void {
+    this.#pages.splice(pageOf(count) + 1)
+    const last = this.#pages[pageOf(count)]
+    if (last !== undefined) this.#pages[pageOf(count)] = last.slice(0, placeOf(count))
+  }
+}

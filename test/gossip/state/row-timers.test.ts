@@ -1,0 +1,25 @@
+import t from 'tap'
+import { Expiry } from '../../../lib/gossip/state/expiry.js'
+import { RowTimers } from '../../../lib/gossip/state/row-timers.js'
+import { tune } from '../../fixtures/checks.js'
+
+t.test('timers keep their rows across pages, while they move and memory is freed', async (t) => {
+  tune(t, true, { pageBits: 2 })
+  const [expiry, timers] = [new Expiry(), new RowTimers()]
+  const held = (): number[][] =>
+    Array.from({ length: 30 }, (_, row) => timers.at(row)).flatMap((timer) =>
+      timer ? [[timer.row, timer.deadline]] : [],
+    )
+  t.equal(timers.mayHaveSome, false)
+  for (const row of [3, 4, 5, 6, 21]) timers.put(expiry.add({ expire() {} }, 100 * row, row))
+  t.strictSame([timers.take(4)?.deadline, timers.take(4), timers.take(12)], [400, undefined, undefined])
+  timers.move(21, 1)
+  timers.move(12, 0)
+  timers.put(expiry.add({ expire() {} }, 900, 9))
+  timers.truncate(6)
+  t.strictSame(held(), [
+    [1, 2_100],
+    [3, 300],
+    [5, 500],
+  ])
+})
