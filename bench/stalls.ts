@@ -32,6 +32,9 @@ async function keys(cluster: StallCluster, count: number, measure: Measure): Pro
   await measure('newcomers join', () => cluster.startReaders().then(() => cluster.untilRead(count - 1)))
   await measure('GET /state', () => cluster.get('/state?peer=:writer'))
   await measure('the dashboard', () => cluster.openDashboard())
+  await measure('a reader searches them for believe()', async () => {
+    await cluster.readers[0]?.call('believe', 'believed:*')
+  })
   await measure('the owner returns', () => pauseWriter(cluster))
   await measure('the owner restarts', () => cluster.startWriter().then(() => cluster.untilRead(0, false)))
   await measure('they are broadcast', fill)

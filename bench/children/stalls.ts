@@ -19,7 +19,7 @@ export interface Setup {
 }
 
 /** Writes of the program in one turn. They are its own cost, so they are few. */
-const writesPerTurn = 500
+const writesPerTurn = 100
 
 const turns = new Turns()
 let peer: Telepathine
@@ -72,6 +72,8 @@ const commands = {
     if (holding === 'counters') return peer.counter(keyName(n)).value > 0
     return holding === 'map' ? peer.map('bench').has(keyName(n)) : peer.getRemote(owner, keyName(n)) !== undefined
   },
+
+  believe: (pattern: string) => void peer.believe(pattern),
 
   /** Stops the peer and starts it again. It keeps its keys. */
   async restart(): Promise<void> {

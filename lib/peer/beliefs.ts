@@ -1,11 +1,12 @@
 import { TelepathineError } from '../common/errors.js'
 import type { Gossip } from '../gossip/gossip.js'
 import type { HeldValue } from '../gossip/views.js'
+import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Clock } from '../common/time/clock.js'
 import { warnOnce } from '../common/warnings.js'
 import { storedKey, userKey } from './names.js'
 import { isLater, isSameValue, stampBytes, stampOf } from './stamps.js'
-import { Topics, type Subscription } from './events/topics.js'
+import { compile, Topics, type Subscription } from './events/topics.js'
 
 /** How long the deletion of a believed key holds. */
 export const beliefDeletionMs = 24 * 3_600_000
@@ -17,6 +18,7 @@ type Believed = (...values: never[]) => unknown
 export interface Believer {
   readonly gossip: Gossip
   readonly clock: Clock
+  isRunning(): boolean
   /** The stamp of a key's deletion by a believer; 0: none that is remembered. */
   deletionOf(key: string): number
   /** An own key has changed. */
@@ -41,7 +43,9 @@ export class Beliefs {
   readonly #believer: Believer
   readonly #topics = new Topics<Believed>()
   /** Keys that could not be adopted for lack of room; `settle` tries again. Bounded by the keys of the other peers. */
-  readonly #unsettled = new Set<string>()
+  #unsettled = new Set<string>()
+  #slices = new Slices()
+  #isSliceScheduled = false
 
   constructor(believer: Believer) {
     this.#believer = believer
@@ -51,14 +55,49 @@ export class Beliefs {
   add(pattern: string, handler: Believed): () => void {
     const off = this.#topics.add(pattern, handler)
     // the caller continues before its handler is called
-    queueMicrotask(() => this.#reconsiderAll(this.#believer.gossip.peers('all')))
+    queueMicrotask(() => {
+      if (compile(pattern) === undefined) this.#reconsider(pattern)
+      else this.#reconsiderAll(this.#keysOf(this.#believer.gossip.peers('all')))
+    })
     return off
   }
 
-  #reconsiderAll(peers: readonly string[]): void {
+  /** The believed keys of some peers, each once, and undefined for each other entry. */
+  *#keysOf(peers: readonly string[]): Iterable<string | undefined> {
     const { gossip, clock } = this.#believer
-    const keys = peers.flatMap((peer) => gossip.keys(peer, clock.now())).flatMap((key) => userKey(key) ?? [])
-    for (const key of new Set(keys)) this.#reconsider(key)
+    const seen = new Set<string>()
+    for (const peer of peers) {
+      for (const stored of gossip.walkKeys(peer, clock.now())) {
+        const key = stored === undefined ? undefined : userKey(stored)
+        const isNew = key !== undefined && this.#topics.find(key).length > 0 && !seen.has(key)
+        if (isNew) seen.add(key)
+        yield isNew ? key : undefined
+      }
+    }
+  }
+
+  #reconsiderAll(keys: Iterable<string | undefined>): void {
+    this.#slices.add(this.#reconsiderEach(keys))
+    this.#scheduleSlice()
+  }
+
+  *#reconsiderEach(keys: Iterable<string | undefined>): Steps {
+    for (const key of keys) {
+      if (key !== undefined) this.#reconsider(key)
+      yield
+    }
+  }
+
+  #scheduleSlice(): void {
+    if (this.#isSliceScheduled) return
+    this.#isSliceScheduled = true
+    this.#believer.clock.soon(() => {
+      this.#isSliceScheduled = false
+      // New slices have all their steps. A peer that has stopped receives all keys again after its next start.
+      if (this.#slices.isIdle || !this.#believer.isRunning()) return void (this.#slices = new Slices())
+      this.#scheduleSlice()
+      this.#slices.run()
+    })
   }
 
   /** Another peer set a key. */
@@ -102,7 +141,7 @@ export class Beliefs {
   /** A peer is back after a long time without contact. It may hold values whose deletion has ended meanwhile. */
   reunited(peer: string, apartMs: number): void {
     if (this.#topics.isEmpty) return
-    this.#reconsiderAll([peer])
+    this.#reconsiderAll(this.#keysOf([peer]))
     if (apartMs <= beliefDeletionMs) return
     const [{ name }, hours] = [this.#believer.gossip, Math.floor(apartMs / 3_600_000)]
     const effect = 'believed keys that were deleted meanwhile can return, because a deletion holds for 24 hours'
@@ -119,9 +158,10 @@ export class Beliefs {
 
   /** There is room again: tries the postponed keys. */
   settle(): void {
-    const keys = [...this.#unsettled]
-    this.#unsettled.clear()
-    for (const key of keys) this.#reconsider(key)
+    const keys = this.#unsettled
+    if (keys.size === 0) return
+    this.#unsettled = new Set()
+    this.#reconsiderAll(keys)
   }
 
   /** Adopts the latest known value of a key. */

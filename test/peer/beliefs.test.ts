@@ -4,6 +4,7 @@ import { TelepathineError } from '../../lib/common/errors.js'
 import type { Gossip } from '../../lib/gossip/gossip.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import { Simulation } from '../../simulation/simulation.js'
+import { tune } from '../fixtures/checks.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
 
@@ -168,19 +169,19 @@ t.test('a value without room is adopted when there is room', async (t) => {
   const failed: unknown[] = []
   let refusal: TelepathineError | undefined = new TelepathineError('ERR_OVERLOAD', 'full')
   const held = { value: Uint8Array.of(9), version: 1, deadline: undefined }
-  const gossip: Pick<Gossip, 'name' | 'get' | 'set' | 'keys' | 'peers'> = {
+  const gossip: Pick<Gossip, 'name' | 'get' | 'set' | 'peers'> = {
     name: 'self',
     get: (peer) => (peer === 'self' ? undefined : held),
     set: (key) => {
       if (refusal) throw refusal
       return set.push(key) > 0
     },
-    keys: () => ['x'],
     peers: () => ['other'],
   }
   const beliefs = new Beliefs({
     gossip: gossip as Gossip,
     clock: world.clock,
+    isRunning: () => true,
     deletionOf: () => 0,
     wrote: () => undefined,
     adopted: () => undefined,
@@ -198,6 +199,43 @@ t.test('a value without room is adopted when there is room', async (t) => {
   refusal = new TelepathineError('ERR_TOO_LARGE', 'the key space is full')
   beliefs.take('other', 'x', held.value, undefined)
   t.strictSame(failed, [refusal], 'what will never find room is reported')
+})
+
+t.test('beside many keys a name is adopted at once, and a pattern over several turns', async (t) => {
+  tune(t, true, { sliceSteps: 10 })
+  const world = new World()
+  const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
+  const keys = Array.from({ length: 100 }, (_, i) => `flag:${i}`)
+  for (const key of [...keys, 'mode', 'other']) a.set(key, 'old')
+  await world.run(10)
+  for (const key of keys.slice(50)) c.set(key, 'new')
+  await world.run(1_000)
+  const adopted: string[] = []
+  b.believe('flag:*', (_from, value, key) => adopted.push(`${key} ${String(value)}`))
+  b.believe('mode')
+  await Promise.resolve()
+  t.strictSame([b.get('mode'), adopted.length], ['old', 8], 'two of the ten steps go to keys of the library')
+  await world.run(1_000)
+  t.strictSame(adopted.toSorted(), keys.map((key, i) => `${key} ${i < 50 ? 'old' : 'new'}`).toSorted())
+  t.equal(b.get('other'), undefined)
+  await world.stop()
+})
+
+t.test('a believer that stops amid its search adopts nothing more, and the rest after its next start', async (t) => {
+  tune(t, true, { sliceSteps: 10 })
+  const world = new World()
+  const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
+  for (let i = 0; i < 100; i++) a.set(`flag:${i}`, i)
+  await world.run(1_000)
+  const adopted: string[] = []
+  b.believe('flag:*', (_from, _value, key) => adopted.push(key))
+  await Promise.resolve()
+  await world.settle(b.stop())
+  t.equal(adopted.length, 8)
+  b.start()
+  await world.run(2_000)
+  t.strictSame([adopted.length, new Set(adopted).size, b.keys().length], [100, 100, 100])
+  await world.stop()
 })
 
 t.test('a deletion holds for a day; after a longer separation the sides merge, and both warn', async (t) => {

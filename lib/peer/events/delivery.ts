@@ -48,6 +48,7 @@ export class Delivery {
     this.beliefs = new Beliefs({
       gossip,
       clock,
+      isRunning: () => parts.lifecycle.isRunning,
       deletionOf: (key) => parts.deletionOf(key),
       wrote: () => parts.wrote(),
       adopted: (handlers, peer, key, value, deadline) => {
