@@ -6,7 +6,7 @@ import { toJSON } from './json.js'
 import type { Pieces } from './json-pieces.js'
 
 /** Bounds on what a large answer writes in one turn of the event loop. */
-const slicePiecesMax = 8_192
+const slicePiecesMax = 2_048
 const sliceLengthMax = 64 << 10
 
 /** The parameters in the target of a request. */

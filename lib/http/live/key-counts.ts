@@ -1,8 +1,8 @@
 import type { PeerPort } from '../../peer/port.js'
 
 /** Entries that are read in one tick, and at most of one peer. More would block the event loop. */
-const budget = 40_000
-const peerBudget = 30_000
+const budget = 20_000
+const peerBudget = 15_000
 /** Minimum time between two counts of the same peer, for each thousand keys. */
 const intervalMsPerThousand = 100
 

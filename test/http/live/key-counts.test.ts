@@ -15,23 +15,23 @@ t.test('keys are counted again only after a change of the log', async (t) => {
 })
 
 t.test('large key spaces are counted over several ticks, with pauses', async (t) => {
-  const many = () => Object.fromEntries(Array.from({ length: 15_000 }, (_, i) => [`key:${i}`, i]))
+  const many = () => Object.fromEntries(Array.from({ length: 7_500 }, (_, i) => [`key:${i}`, i]))
   const { port, held, pass } = fakePort({ 'a:1': many(), 'b:1': many(), 'c:1': many() })
   const counts = new KeyCounts(port)
   const all = () => ['a:1', 'b:1', 'c:1'].map((peer) => counts.count(peer, 1, 1))
   counts.begin()
-  t.strictSame(all(), [15_000, 15_000, null])
+  t.strictSame(all(), [7_500, 7_500, null])
   counts.begin()
-  t.strictSame(all(), [15_000, 15_000, 15_000])
+  t.strictSame(all(), [7_500, 7_500, 7_500])
   held.get('a:1')?.set('one more', 1)
   counts.begin()
-  t.equal(counts.count('a:1', 1, 2), 15_000)
+  t.equal(counts.count('a:1', 1, 2), 7_500)
   pass(1_500)
-  t.equal(counts.count('a:1', 1, 2), 15_001)
+  t.equal(counts.count('a:1', 1, 2), 7_501)
 })
 
 t.test('one large key space takes several ticks, and does not hold up a small one', async (t) => {
-  const many = Object.fromEntries(Array.from({ length: 50_000 }, (_, i) => [`key:${i}`, i]))
+  const many = Object.fromEntries(Array.from({ length: 25_000 }, (_, i) => [`key:${i}`, i]))
   const { port, held, pass } = fakePort({ 'a:1': many, 'b:1': { x: 1 } })
   const counts = new KeyCounts(port)
   const tick = (version: number, incarnation = 1): unknown[] => {
@@ -39,14 +39,14 @@ t.test('one large key space takes several ticks, and does not hold up a small on
     return [counts.count('a:1', incarnation, version), counts.count('b:1', 1, 1)]
   }
   t.strictSame(tick(1), [null, 1])
-  t.strictSame(tick(2), [50_000, 1])
+  t.strictSame(tick(2), [25_000, 1])
   held.get('a:1')?.delete('key:0')
   pass(5_000)
   t.strictSame(
     [tick(2), tick(2)],
     [
-      [50_000, 1],
-      [49_999, 1],
+      [25_000, 1],
+      [24_999, 1],
     ],
     'a change during a count causes another one',
   )
