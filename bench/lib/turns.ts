@@ -22,9 +22,9 @@ export class Turns {
   constructor() {
     new PerformanceObserver((list) => this.#pauses.push(...list.getEntries())).observe({ entryTypes: ['gc'] })
     const threadMs = threadClock()
-    let last = { at: performance.now(), cpuMs: threadMs() }
+    let last = readTogether(threadMs)
     setInterval(() => {
-      const next = { at: performance.now(), cpuMs: threadMs() }
+      const next = readTogether(threadMs)
       const turn = { startTime: last.at, duration: next.at - last.at, cpuMs: next.cpuMs - last.cpuMs }
       if (turn.cpuMs > 1) this.#turns.push(turn)
       last = next
@@ -49,6 +49,14 @@ export class Turns {
       const pausedMs = within.reduce((sum, pause) => sum + pause.duration, 0)
       return Math.max(longest, ms * (1 - pausedMs / duration))
     }, 1)
+  }
+}
+
+/** Reads both clocks at one moment. A pause between them would count for one turn, and be subtracted from the next. */
+function readTogether(threadMs: () => number): { at: number; cpuMs: number } {
+  for (;;) {
+    const reading = { at: performance.now(), cpuMs: threadMs() }
+    if (performance.now() < reading.at + 1) return reading
   }
 }
 
