@@ -1,13 +1,13 @@
 /**
  * Compares shared maps with those of release 1.1.0, in turns: how fast an entry spreads, how long a newcomer needs, and
- * how much memory entries take. Both run as packages, so call `npm run build` first.
+ * how much memory entries take. Both run as packages.
  *
  *     node --import tsx bench/entries.ts [--quick] [--json] [--repetitions 100]
  */
 import type { SharedCommands } from './children/shared.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
 import { freePorts } from './lib/peers.js'
-import { entryOf, releaseFolder, top } from './lib/release.js'
+import { entryOf, presentFolder, releaseFolder } from './lib/release.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { sleep, until } from './lib/time.js'
@@ -15,7 +15,7 @@ import { sleep, until } from './lib/time.js'
 type Children = Child<SharedCommands>[]
 
 const args = readArguments()
-const packages = [top, releaseFolder('1.1.0')].map((folder) => entryOf(folder, '.'))
+const packages = [presentFolder(), releaseFolder('1.1.0')].map((folder) => entryOf(folder, '.'))
 
 async function spawn(count: number, side: number): Promise<Children> {
   const children = await spawnChildren<SharedCommands>(count, 'shared', { execArgv: ['--expose-gc'] })

@@ -4,8 +4,13 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { benchFolder } from './folders.js'
 
-/** The folder of this project. */
-export const top = join(benchFolder, '..')
+const top = join(benchFolder, '..')
+
+/** Builds this project as a package, and returns its folder. */
+export function presentFolder(): string {
+  execFileSync('npm', ['run', '--silent', 'build'], { cwd: top, stdio: ['ignore', 'ignore', 'inherit'] })
+  return top
+}
 
 /** The folder of an earlier release as a package, which is built on first use. */
 export function releaseFolder(version: string): string {
