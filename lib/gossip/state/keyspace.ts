@@ -220,6 +220,8 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     now: number,
   ): Entry {
     this.#hasBeenComplete = true
+    // So the first record of a table causes no search through all earlier keys.
+    if (this.sharedBytes === 0) this.#sharedFrom = this.maxVersion
     const version = this.maxVersion + 1
     this.maxVersion = version
     const entry = new Entry(kind, key, version, deadline)
@@ -247,7 +249,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
       if (entry.kind === Kind.set && isShared(entry.key)) this.keyed.delete(entry)
       yield
     }
-    this.#sharedFrom = this.#sharedUntil
+    this.#sharedFrom = Math.max(this.#sharedFrom, this.#sharedUntil)
   }
 
   /** Keeps the records that {@link KeySpace.dropShared} has not reached yet. */
