@@ -1,6 +1,7 @@
 import type { PeerPort } from '../../peer/port.js'
+import { costOf } from './key-owners.js'
 
-/** Entries that are read in one tick, and at most of one peer. More would block the event loop. */
+/** Entries that are read in one tick, and at most of one peer; see {@link costOf}. More would block the event loop. */
 const budget = 20_000
 const peerBudget = 15_000
 /** Minimum time between two counts of the same peer, for each thousand keys. */
@@ -69,9 +70,10 @@ export class KeyCounts {
 
   /** Returns whether the count is complete. */
   #advance(counting: Counting): boolean {
-    for (const end = Math.max(0, this.#left - peerBudget); this.#left > end; this.#left--) {
+    for (const end = Math.max(0, this.#left - peerBudget); this.#left > end;) {
       const { done, value } = counting.entries.next()
       if (done === true) return true
+      this.#left -= costOf(value)
       if (value !== undefined) counting.keys++
     }
     return false

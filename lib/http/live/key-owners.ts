@@ -99,3 +99,8 @@ function partsOf(owner: string): [kind: 'map' | 'presence' | 'counter' | undefin
   const kind = owner.slice(0, Math.max(0, space))
   return kind === 'map' || kind === 'presence' ? [kind, owner.slice(space + 1)] : [undefined, owner]
 }
+
+/** What reading an entry counts towards the budget of a tick. A long key takes as long as several short ones. */
+export function costOf(key: string | undefined): number {
+  return 1 + ((key?.length ?? 0) >> 5)
+}

@@ -1,6 +1,6 @@
 import type { PeerPort } from '../../peer/port.js'
 import { First } from './first.js'
-import { compareOwners, KeyOwners } from './key-owners.js'
+import { compareOwners, costOf, KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
 import type { KeyRow, KeysPatch, KeyWant } from './protocol.js'
 
@@ -95,7 +95,7 @@ export class KeySearch {
         yield
       }
       for (const key of this.#owners.keys(peer)) {
-        if (left-- <= 0) {
+        if ((left -= costOf(key)) < 0) {
           left = budget
           yield
         }

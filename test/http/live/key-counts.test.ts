@@ -55,3 +55,14 @@ t.test('one large key space takes several ticks, and does not hold up a small on
   held.set('a:1', new Map([['new', 1]]))
   t.strictSame(tick(1, 2), [1, 1], 'a restart ends the count')
 })
+
+t.test('long keys take more ticks than as many short ones', async (t) => {
+  const keys = (prefix: string) => Object.fromEntries(Array.from({ length: 3_000 }, (_, i) => [`${prefix}${i}`, i]))
+  const counts = new KeyCounts(fakePort({ 'a:1': keys('x'), 'b:1': keys('x'.repeat(200)) }).port)
+  const tick = (): unknown[] => {
+    counts.begin()
+    return ['a:1', 'b:1'].map((peer) => counts.count(peer, 1, 1))
+  }
+  t.strictSame(tick(), [3_000, null])
+  t.strictSame(tick(), [3_000, 3_000])
+})
