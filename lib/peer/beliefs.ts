@@ -94,9 +94,11 @@ export class Beliefs {
     this.#believer.clock.soon(() => {
       this.#isSliceScheduled = false
       // New slices have all their steps. A peer that has stopped receives all keys again after its next start.
-      if (this.#slices.isIdle || !this.#believer.isRunning()) return void (this.#slices = new Slices())
-      this.#scheduleSlice()
-      this.#slices.run()
+      if (this.#slices.isIdle || !this.#believer.isRunning()) this.#slices = new Slices()
+      else {
+        this.#scheduleSlice()
+        this.#slices.run()
+      }
     })
   }
 
