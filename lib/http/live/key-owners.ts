@@ -102,5 +102,5 @@ function partsOf(owner: string): [kind: 'map' | 'presence' | 'counter' | undefin
 
 /** What reading an entry counts towards the budget of a tick. A long key takes as long as several short ones. */
 export function costOf(key: string | undefined): number {
-  return 1 + ((key?.length ?? 0) >> 5)
+  return 1 + ((key?.length ?? 0) >> 6)
 }

@@ -57,12 +57,12 @@ t.test('one large key space takes several ticks, and does not hold up a small on
 })
 
 t.test('long keys take more ticks than as many short ones', async (t) => {
-  const keys = (prefix: string) => Object.fromEntries(Array.from({ length: 3_000 }, (_, i) => [`${prefix}${i}`, i]))
+  const keys = (prefix: string) => Object.fromEntries(Array.from({ length: 4_000 }, (_, i) => [`${prefix}${i}`, i]))
   const counts = new KeyCounts(fakePort({ 'a:1': keys('x'), 'b:1': keys('x'.repeat(200)) }).port)
   const tick = (): unknown[] => {
     counts.begin()
     return ['a:1', 'b:1'].map((peer) => counts.count(peer, 1, 1))
   }
-  t.strictSame(tick(), [3_000, null])
-  t.strictSame(tick(), [3_000, 3_000])
+  t.strictSame(tick(), [4_000, null])
+  t.strictSame(tick(), [4_000, 4_000])
 })
