@@ -14,6 +14,8 @@ import { skipRecords } from '../../../lib/gossip/wire/records.js'
 import { valueOf } from '../../../lib/gossip/state/value-heap.js'
 import { holds } from '../../fixtures/holds.js'
 import { bytesOf, textOf, Witness, type Told } from '../fixtures/members.js'
+import { KeyIndex } from '../../../lib/gossip/state/key-index.js'
+import { World } from '../../fixtures/world.js'
 
 const graceMs = 1_000
 const start = 1_600
@@ -734,4 +736,21 @@ t.test('valueCount equals the number of keys after any sequence of changes', asy
   // The resync does not name these keys again, so they were deleted.
   const missed = ['set', 'send', 'delete', 'wait', 'wait', 'wait', 'set', 'over', 'send', 'send']
   run(missed.map((what, i) => ({ what, key: what === 'send' ? 5 : i === 6 ? 1 : 0 })))
+})
+
+t.test('the first entries of a map do not read the keys that a lone peer has set before', async (t) => {
+  const world = new World()
+  const peer = world.peer().start()
+  await world.run(10)
+  for (let i = 0; i < 3_000; i++) peer.set(`own:${i}`, i)
+  await world.run(10)
+  const read = t.capture(KeyIndex.prototype, 'keyAt', KeyIndex.prototype.keyAt)
+  for (let i = 0; i < 100; i++) peer.map('m').set(`entry:${i}`, 'x'.repeat(1_000))
+  const keys = read().map(({ returned }) => String(returned))
+  t.ok(
+    keys.some((key) => key.endsWith('entry:0')),
+    'the log has dropped its records',
+  )
+  t.equal(keys.filter((key) => key.includes('own:')).length, 0)
+  await world.stop()
 })
