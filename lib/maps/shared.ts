@@ -79,8 +79,17 @@ export class Shared implements PeerObserver {
     return presence
   }
 
-  counterNames(): string[] {
-    return Array.from(this.#store.ofKind('C'), ({ name }) => name)
+  get counterCount(): number {
+    return this.#store.ofKind('C').size
+  }
+
+  /** The names one by one. It ends although counters are added meanwhile. */
+  *counterNames(): Iterable<string> {
+    let left = this.counterCount
+    for (const { name } of this.#store.ofKind('C')) {
+      if (left-- === 0) return
+      yield name
+    }
   }
 
   /** The counters with their values, and undefined for each step between. It makes no {@link Counter}. */

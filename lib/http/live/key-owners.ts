@@ -34,7 +34,7 @@ export class KeyOwners {
   shared(limit = Infinity): SharedRow[] {
     const shared = this.#shared
     if (shared === undefined) return []
-    const count = shared.counterNames().length
+    const count = shared.counterCount
     const rows = (kind: string, sizes: readonly Sized[]): SharedRow[] =>
       firstByName(sizes, limit).map(({ name, size }) => ({ key: `${kind} ${name}`, size }))
     return [
