@@ -92,6 +92,12 @@ export class Shared implements PeerObserver {
     }
   }
 
+  /** The value of a counter, in steps; undefined if it is unknown. It makes no {@link Counter}. */
+  *counterValue(name: string): Generator<undefined, number | undefined> {
+    const table = this.#store.known('C', name)
+    return table && (yield* sumOfShares(this.tables, table))
+  }
+
   /** The counters with their values, and undefined for each step between. It makes no {@link Counter}. */
   *walkCounters(): Iterable<{ readonly name: string; readonly value: number } | undefined> {
     // A copy, so that the walk ends although counters are added meanwhile.

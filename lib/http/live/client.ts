@@ -1,4 +1,5 @@
 import type { WebSocket } from 'ws'
+import type { Steps } from '../../common/pure/slices.js'
 import type { PeerPort } from '../../peer/port.js'
 import { KeySearch } from './key-search.js'
 import { happeningKinds, LiveClose, liveVersion } from './protocol.js'
@@ -85,8 +86,11 @@ export class LiveClient {
     this.#search?.restart()
   }
 
-  /** Sends the changes since the last call, or a snapshot if the client has missed any. */
-  update(delta: Omit<LiveDelta, 'type' | 'at'>, at: number, snapshot: (mayWrite: boolean) => LiveSnapshot): void {
+  /**
+   * Sends the changes since the last call, or a snapshot if the client has missed any. Yields where a turn of the event
+   * loop must end.
+   */
+  *update(delta: Omit<LiveDelta, 'type' | 'at'>, at: number, snapshot: (mayWrite: boolean) => LiveSnapshot): Steps {
     if (!this.#isOpen) return
     const now = this.#parts.port.clock.now()
     if (this.#socket.bufferedAmount > unsentBytesMax) {
@@ -96,7 +100,6 @@ export class LiveClient {
       return
     }
     this.#behindSince = undefined
-    const stream = this.#filter?.flush()
     if (this.#isBehind) {
       this.#isBehind = false
       this.#search?.restart()
@@ -104,7 +107,12 @@ export class LiveClient {
     } else if (Object.keys(delta).length > 0) {
       this.#send({ type: 'delta', at, ...delta })
     }
-    const keys = this.#search?.flush()
+    const search = this.#search
+    const patch = search && (yield* search.flush())
+    // the client may have left or replaced its search meanwhile
+    if (!this.#isOpen) return
+    const keys = search === this.#search ? patch : undefined
+    const stream = this.#filter?.flush()
     if (keys || stream?.stream) this.#send({ type: 'delta', at, ...(keys && { keys }), ...stream })
   }
 

@@ -2,6 +2,7 @@ import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import { WebSocketServer } from 'ws'
 import { createDebug } from '../../common/debug.js'
+import type { Steps } from '../../common/pure/slices.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { MemberList } from '../member-list.js'
 import type { QueuePoller } from '../queue-poller.js'
@@ -36,8 +37,8 @@ export interface LiveFeedParts {
 }
 
 /**
- * The feed at `/live`; see `protocol.ts`. It reads the state of the peer once per tick for all clients. Without
- * clients, it only takes a sample every two seconds.
+ * The feed at `/live`; see `protocol.ts`. It reads the state of the peer once per tick for all clients, and then
+ * updates each client in its own turns of the event loop. Without clients, it only takes a sample every two seconds.
  */
 export class LiveFeed {
   readonly #parts: LiveFeedParts
@@ -61,6 +62,7 @@ export class LiveFeed {
   #sample: Sample | undefined
   /** The last state that was sent. */
   #queueState: QueueState | null = null
+  /** Cancels the next tick, or the rest of the one that runs. */
   #cancelTick: (() => void) | undefined
   #cancelSample: () => void = () => undefined
   #tickedAt = -Infinity
@@ -107,7 +109,9 @@ export class LiveFeed {
         port: this.#parts.port,
         happenings: this.#happenings,
         check: (token) => checkClient(guard, request, token),
-        ready: () => this.#tickSoon(),
+        ready: () => {
+          if (!this.#cancelTick) this.#tickSoon()
+        },
         closed: (closed) => this.#remove(closed),
       })
       this.#clients.add(client)
@@ -169,10 +173,16 @@ export class LiveFeed {
   #tickSoon(): void {
     const { clock } = this.#parts.port
     this.#cancelTick?.()
-    this.#cancelTick = clock.after(Math.max(0, this.#tickedAt + tickMs - clock.now()), () => this.#tick())
+    this.#cancelTick = clock.after(Math.max(0, this.#tickedAt + tickMs - clock.now()), () => this.#run(this.#tick()))
   }
 
-  #tick(): void {
+  /** Runs a tick, one step in each turn of the event loop. */
+  #run(tick: Steps): void {
+    this.#cancelTick = this.#parts.port.clock.soon(() => this.#run(tick))
+    if (tick.next().done === true && this.#clients.size > 0) this.#tickSoon()
+  }
+
+  *#tick(): Steps {
     const { port } = this.#parts
     this.#tickedAt = port.clock.now()
     this.#queue.update()
@@ -189,25 +199,29 @@ export class LiveFeed {
     }
     this.#sample = undefined
     this.#queueState = queue
-    this.#reportChanges()
-    for (const client of this.#clients) client.update(delta, port.clock.wall(), (mayWrite) => this.#snapshot(mayWrite))
+    yield* this.#updateClients(delta)
     if (this.#tickedAt - this.#probedAt > probeMs) {
       this.#probedAt = this.#tickedAt
       for (const client of this.#clients) client.probe()
     }
-    if (this.#clients.size > 0) this.#tickSoon()
   }
 
-  #reportChanges(): void {
-    for (const client of this.#clients) {
-      if (this.#changeCount > changesMax) client.overrun()
-      else for (const [peer, keys] of this.#changes) for (const key of keys) client.changed(peer, key)
-    }
+  *#updateClients(delta: Omit<LiveDelta, 'type' | 'at'>): Steps {
+    const changes = this.#changeCount > changesMax ? undefined : this.#changes
     this.#changes = new Map()
     this.#changeCount = 0
+    // a sample that is taken during the tick belongs to the next delta
+    const history = [...this.#history.samples]
+    // a copy, so that the tick ends although clients connect meanwhile
+    for (const client of Array.from(this.#clients)) {
+      yield
+      if (!changes) client.overrun()
+      else for (const [peer, keys] of changes) for (const key of keys) client.changed(peer, key)
+      yield* client.update(delta, this.#parts.port.clock.wall(), (mayWrite) => this.#snapshot(mayWrite, history))
+    }
   }
 
-  #snapshot(mayWrite: boolean): LiveSnapshot {
+  #snapshot(mayWrite: boolean, history: readonly Sample[]): LiveSnapshot {
     const { port } = this.#parts
     return {
       type: 'snapshot',
@@ -216,7 +230,7 @@ export class LiveFeed {
       self: this.#self(mayWrite),
       tables: this.#tables.all,
       queue: this.#queueState,
-      history: this.#history.samples,
+      history,
     }
   }
 

@@ -1,13 +1,18 @@
 import type { PeerPort } from '../../peer/port.js'
+import type { Held } from '../../peer/state.js'
 import { First } from './first.js'
 import { compareOwners, costOf, KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
 import type { KeyRow, KeysPatch, KeyWant } from './protocol.js'
 
-/** Keys compared in one tick. A longer search continues in the next. */
-const budget = 20_000
+/** Keys compared in one turn of the event loop. */
+const budget = 5_000
 /** What an owner counts towards that budget: there can be a presence list for each of many rooms. */
 const ownerCost = 8
+/** What a row counts towards it: its value is decoded and formatted. */
+const rowCost = 100
+/** Turns that compare keys in one tick. A longer search continues in the next. */
+const turnsPerTick = 4
 /** Rows in the result of a search. */
 const foundMax = 500
 /** Changes sent in one tick. */
@@ -19,12 +24,20 @@ const textLengthMax = 300
 /** Larger values are not decoded for a preview. */
 const valueBytesMax = 16_384
 
+type OwnedKey = Pick<KeyRow, 'peer' | 'key'>
+
+/** The number of matching keys, and the first of them. */
+interface Matches {
+  readonly count: number
+  readonly first: readonly OwnedKey[]
+}
+
 /** A client's search among the keys of all peers and shared maps: first the result, then its changes. */
 export class KeySearch {
   readonly #owners: KeyOwners
   readonly #want: KeyWant
   readonly #text: string
-  #search: Generator<void, KeysPatch, undefined> | undefined
+  #search: Generator<void, Matches, undefined> | undefined
   /** Matching keys that have changed, by peer. At most `pendingMax` in all. */
   readonly #pending = new Map<string, Set<string>>()
   #pendingCount = 0
@@ -53,26 +66,46 @@ export class KeySearch {
     this.#search = this.#run()
   }
 
-  /** Continues the search. Returns its result, or changes of it, if there are any. */
-  flush(): KeysPatch | undefined {
-    if (this.#search) {
+  /**
+   * Continues the search for one tick, and yields where a turn of the event loop must end. Returns the result, or
+   * changes of it, if there are any.
+   */
+  *flush(): Generator<undefined, KeysPatch | undefined> {
+    for (let turn = 0; this.#search; turn++) {
+      if (turn === turnsPerTick) return undefined
       const { done, value } = this.#search.next()
-      if (done !== true) return undefined
+      yield
+      if (done !== true) continue
       this.#search = undefined
-      return value
+      const { set } = yield* this.#read(value.first)
+      return { found: { want: this.#want, count: value.count }, set }
     }
     if (this.#pendingCount === 0) return undefined
-    const set: KeyRow[] = []
-    const gone: { peer: string; key: string }[] = []
-    for (const { peer, key } of this.#takeChanges()) {
-      const row = this.#row(peer, key)
-      if (row) set.push(row)
-      else gone.push({ peer, key })
-    }
+    const { set, gone } = yield* this.#read([...this.#takeChanges()])
     return { ...(set.length > 0 && { set }), ...(gone.length > 0 && { gone }) }
   }
 
-  *#takeChanges(): Generator<{ peer: string; key: string }> {
+  *#read(keys: readonly OwnedKey[]): Generator<undefined, { set: KeyRow[]; gone: OwnedKey[] }> {
+    const set: KeyRow[] = []
+    const gone: OwnedKey[] = []
+    let left = budget
+    for (const { peer, key } of keys) {
+      const reading = this.#owners.held(peer, key, valueBytesMax)
+      let step
+      do {
+        step = reading.next()
+        if ((left -= step.done === true ? rowCost : 1) <= 0) {
+          left = budget
+          yield
+        }
+      } while (step.done !== true)
+      if (step.value) set.push(rowOf(peer, key, step.value))
+      else gone.push({ peer, key })
+    }
+    return { set, gone }
+  }
+
+  *#takeChanges(): Generator<OwnedKey> {
     let left = changesMax
     for (const [peer, keys] of this.#pending) {
       for (const key of keys) {
@@ -85,8 +118,8 @@ export class KeySearch {
     }
   }
 
-  *#run(): Generator<void, KeysPatch, undefined> {
-    const found = new First<{ peer: string; key: string }>(foundMax, (a, b) => compareOwners(a.peer, b.peer))
+  *#run(): Generator<void, Matches, undefined> {
+    const found = new First<OwnedKey>(foundMax, (a, b) => compareOwners(a.peer, b.peer))
     let count = 0
     let left = budget
     for (const peer of this.#want.peer === undefined ? this.#owners.names() : [this.#want.peer]) {
@@ -104,22 +137,16 @@ export class KeySearch {
         found.add({ peer, key })
       }
     }
-    return {
-      found: { want: this.#want, count },
-      set: found.sorted().flatMap(({ peer, key }) => this.#row(peer, key) ?? []),
-    }
+    return { count, first: found.sorted() }
   }
 
   #matches(peer: string, key: string): boolean {
     if (this.#want.peer !== undefined && peer !== this.#want.peer) return false
     return this.#text === '' || key.toLowerCase().includes(this.#text)
   }
+}
 
-  #row(peer: string, key: string): KeyRow | undefined {
-    const held = this.#owners.held(peer, key, valueBytesMax)
-    if (!held) return undefined
-    const { value, bytes, version, expiresAt = null } = held
-    const text = bytes > valueBytesMax ? `<${bytes} bytes>` : preview(value, textLengthMax)
-    return { peer, key, text, bytes, version, expiresAt }
-  }
+function rowOf(peer: string, key: string, { value, bytes, version, expiresAt }: Held): KeyRow {
+  const text = bytes > valueBytesMax ? `<${bytes} bytes>` : preview(value, textLengthMax)
+  return { peer, key, text, bytes, version, expiresAt: expiresAt ?? null }
 }

@@ -5,6 +5,7 @@ import { LiveClient } from '../../../lib/http/live/client.js'
 import { LiveClose, type LiveMessage, type LiveSnapshot } from '../../../lib/http/live/protocol.js'
 import { Happenings } from '../../../lib/http/live/happenings.js'
 import { fakePort } from './fixtures/port.js'
+import { resultOf } from './fixtures/steps.js'
 
 /** A socket that collects messages. The test sets its backlog. */
 class FakeSocket extends EventEmitter {
@@ -51,7 +52,7 @@ function clientFor() {
     closed: (client) => void closed.push(client),
   })
   const snapshot = (mayWrite: boolean) => ({ type: 'snapshot', self: { mayWrite } }) as unknown as LiveSnapshot
-  const update = (at: number) => client.update({ missed: at }, at, snapshot)
+  const update = (at: number, between?: () => void) => resultOf(client.update({ missed: at }, at, snapshot), between)
   return { socket, client, fake, closed, update }
 }
 
@@ -98,6 +99,22 @@ t.test('overrun() repeats the search for keys', async (t) => {
   client.overrun()
   update(3)
   t.equal(found(), 2)
+})
+
+t.test('a client gets no result of a search that it has ended, or after it has left', async (t) => {
+  const ends = [
+    (socket: FakeSocket) => socket.says({ type: 'want', want: { keys: null } }),
+    (socket: FakeSocket) => socket.terminate(),
+  ]
+  for (const end of ends) {
+    const { socket, update } = clientFor()
+    socket.says({ ...hello, want: { keys: {} } })
+    update(1, () => end(socket))
+    t.strictSame(
+      socket.sent.map(({ type }) => type),
+      ['snapshot'],
+    )
+  }
 })
 
 t.test('a client is closed after 30 s with a large backlog', async (t) => {

@@ -4,10 +4,14 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
-import { LiveClose } from '../../../lib/http/live/protocol.js'
+import { systemClock, type Clock } from '../../../lib/common/time/clock.js'
+import { LiveClose, sampleMs } from '../../../lib/http/live/protocol.js'
+import { Shared } from '../../../lib/maps/shared.js'
+import { portOf } from '../../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { ask, served } from '../fixtures/ask.js'
 import { Stage } from '../../dashboard/fixtures/stage.js'
+import { until } from '../../fixtures/until.js'
 import { FeedClient } from './fixtures/feed-client.js'
 
 t.test('the feed shows peers that join, change and leave', async (t) => {
@@ -220,6 +224,79 @@ t.test('at most 64 clients can use the feed', async (t) => {
   await first?.closed()
   const next = await new FeedClient(t, a).hello()
   await next.until(() => next.mirror.self)
+})
+
+t.test('ten searches compare no more keys in one turn than one does, and all of them end', async (t) => {
+  let compared = 0
+  let most = 0
+  const asTurn = (run: () => void) => () => {
+    compared = 0
+    run()
+    most = Math.max(most, compared)
+  }
+  const clock: Clock = {
+    ...systemClock,
+    after: (ms, run) => systemClock.after(ms, asTurn(run)),
+    soon: (run) => systemClock.soon(asTurn(run)),
+  }
+  const a = await served(t, { clock })
+  ;(portOf(a).owned(Shared) as Shared).counterNames = function* () {
+    for (let i = 0; i < 30_000; i++, compared++) yield `${i}`
+  }
+  const clients = await Promise.all(Array.from({ length: 10 }, () => new FeedClient(t, a).hello({ keys: {} })))
+  const hasResult = ({ messages }: FeedClient) =>
+    messages.some((message) => message.type === 'delta' && message.keys?.found?.count === 30_000)
+  await until(() => clients.every(hasResult))
+  t.ok(most > 0 && most <= 5_001, `${most} keys in one turn`)
+})
+
+t.test('a hello or a sample during a tick neither drops nor repeats a change', async (t) => {
+  let held: (() => void)[] | undefined
+  const samplings: (() => void)[] = []
+  const clock: Clock = {
+    ...systemClock,
+    after: (ms, run) => {
+      if (ms !== sampleMs) return systemClock.after(ms, run)
+      samplings.push(run)
+      return () => undefined
+    },
+    soon: (run) => {
+      let isCancelled = false
+      const turn = (): void => {
+        if (held) held.push(turn)
+        else if (!isCancelled) run()
+      }
+      systemClock.soon(turn)
+      return () => void (isCancelled = true)
+    },
+  }
+  const a = await served(t, { clock })
+  const shared = portOf(a).owned(Shared) as Shared
+  const first = await new FeedClient(t, a).hello()
+  await first.until(() => first.mirror.self)
+  const second = new FeedClient(t, a)
+  await once(second.socket, 'open')
+
+  // the next tick reads the new map, and then waits for its second turn
+  const mapSizes = shared.mapSizes.bind(shared)
+  shared.mapSizes = () => {
+    held ??= []
+    return mapSizes()
+  }
+  a.map('new').set('x', 1)
+  await until(() => held !== undefined)
+  shared.mapSizes = mapSizes
+  second.say({ type: 'hello', version: 1 })
+  await second.read()
+  for (const sample of samplings.splice(0)) sample()
+  const turns = held ?? []
+  held = undefined
+  for (const turn of turns) turn()
+
+  await until(() => second.messages.some((message) => message.type === 'delta' && message.sample !== undefined))
+  await first.read()
+  for (const { mirror } of [first, second])
+    t.strictSame([mirror.shared.has('map new'), mirror.history.length], [true, 1])
 })
 
 t.test('foreign pages cannot open the feed', async (t) => {

@@ -2,14 +2,19 @@ import t from 'tap'
 import { KeyOwners } from '../../../lib/http/live/key-owners.js'
 import { KeySearch } from '../../../lib/http/live/key-search.js'
 import { Telepathine } from '../../../lib/index.js'
+import { Shared } from '../../../lib/maps/shared.js'
 import { portOf } from '../../../lib/peer/port.js'
+import { resultOf } from './fixtures/steps.js'
 
 t.test('keys of shared maps are found beside those of peers', async (t) => {
   const peer = new Telepathine(0)
   const port = portOf(peer)
   peer.map('settings').set('mode', 'night')
   const search = new KeySearch(port, { text: 'mo' })
-  t.match(search.flush(), { found: { count: 1 }, set: [{ peer: 'map settings', key: 'mode', text: '"night"' }] })
+  t.match(resultOf(search.flush()), {
+    found: { count: 1 },
+    set: [{ peer: 'map settings', key: 'mode', text: '"night"' }],
+  })
   const owners = new KeyOwners(port)
   const changed: string[] = []
   const off = owners.watchShared((owner, key) => changed.push(`${owner} ${key}`))
@@ -19,8 +24,8 @@ t.test('keys of shared maps are found beside those of peers', async (t) => {
   peer.map('other').set('x', 2)
   t.strictSame(changed, ['map settings mode', 'map other x'])
   t.strictSame([...owners.keys('map other')], ['x'])
-  t.equal(owners.held('map other', 'y', 100), undefined)
-  t.equal(owners.held('map former', 'y', 100), undefined)
+  t.equal(resultOf(owners.held('map other', 'y', 100)), undefined)
+  t.equal(resultOf(owners.held('map former', 'y', 100)), undefined)
   t.strictSame([...owners.keys('map former')], [])
   t.notOk(
     owners.shared().some(({ key }) => key === 'map former'),
@@ -41,7 +46,7 @@ t.test('presence lists and counters are found too, and their changes are reporte
     { key: 'counters', size: 1 },
     { key: 'presence users', size: 1 },
   ])
-  const found = new KeySearch(port, {}).flush()?.set ?? []
+  const found = resultOf(new KeySearch(port, {}).flush())?.set ?? []
   t.strictSame(
     found.map(({ peer: owner, key, text }) => [owner, key, text]),
     [
@@ -50,7 +55,7 @@ t.test('presence lists and counters are found too, and their changes are reporte
     ],
   )
   gone()
-  t.equal(owners.held('presence users', 'anna', 100), undefined)
+  t.equal(resultOf(owners.held('presence users', 'anna', 100)), undefined)
   t.equal(changed.length, 3)
   off()
 })
@@ -73,11 +78,19 @@ t.test('a search through many lists takes several ticks, and has its rows by own
   peer.map('users').set('anna', 1)
   peer.set('anna', 1)
   const search = new KeySearch(portOf(peer), { text: 'anna' })
-  t.equal(search.flush(), undefined)
-  const { found, set = [] } = search.flush() ?? {}
+  t.equal(resultOf(search.flush()), undefined)
+  const { found, set = [] } = resultOf(search.flush()) ?? {}
   t.strictSame([found?.count, set.length], [2_502, 500])
   t.strictSame(
     set.slice(0, 4).map((row) => row.peer),
     [portOf(peer).name, 'map users', 'presence room 1', 'presence room 10'],
   )
+})
+
+t.test('the row of the counters lists no names', async (t) => {
+  const peer = new Telepathine(0)
+  peer.counter('served').add()
+  const listed = t.capture(portOf(peer).owned(Shared) as Shared, 'counterNames', () => ['served'])
+  t.strictSame(new KeyOwners(portOf(peer)).shared(), [{ key: 'counters', size: 1 }])
+  t.equal(listed().length, 0)
 })

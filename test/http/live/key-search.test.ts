@@ -1,11 +1,17 @@
 import t from 'tap'
+import { encodeValue } from '../../../lib/common/codec/values.js'
+import { headBytes } from '../../../lib/gossip/tables/record.js'
 import { KeySearch } from '../../../lib/http/live/key-search.js'
+import { Telepathine } from '../../../lib/index.js'
+import { Shared } from '../../../lib/maps/shared.js'
+import { portOf } from '../../../lib/peer/port.js'
 import { fakePort } from './fixtures/port.js'
+import { resultOf } from './fixtures/steps.js'
 
 t.test('a search returns matching keys, then their changes', async (t) => {
   const { port, held } = fakePort({ 'a:1': { tea: 1, Teapot: { x: 1 }, milk: 2 }, 'b:1': { tea: 3 } })
   const search = new KeySearch(port, { text: 'TEA' })
-  const { found, set = [] } = search.flush() ?? {}
+  const { found, set = [] } = resultOf(search.flush()) ?? {}
   t.strictSame(found, { want: { text: 'TEA' }, count: 3 })
   t.strictSame(
     set.map(({ peer, key, text }) => [peer, key, text]),
@@ -15,7 +21,7 @@ t.test('a search returns matching keys, then their changes', async (t) => {
       ['b:1', 'tea', '3'],
     ],
   )
-  t.equal(search.flush(), undefined)
+  t.equal(resultOf(search.flush()), undefined)
   held.get('b:1')?.set('tea', 4)
   held.get('a:1')?.delete('tea')
   for (const [peer, key] of [
@@ -26,25 +32,28 @@ t.test('a search returns matching keys, then their changes', async (t) => {
   ] as const) {
     search.changed(peer, key)
   }
-  t.match(search.flush(), { set: [{ peer: 'b:1', key: 'tea', text: '4' }], gone: [{ peer: 'a:1', key: 'tea' }] })
-  t.equal(search.flush(), undefined)
+  t.match(resultOf(search.flush()), {
+    set: [{ peer: 'b:1', key: 'tea', text: '4' }],
+    gone: [{ peer: 'a:1', key: 'tea' }],
+  })
+  t.equal(resultOf(search.flush()), undefined)
 })
 
 t.test('a search can be limited to the keys of one peer', async (t) => {
   const { port } = fakePort({ 'a:1': { x: 1 }, 'b:1': { x: 2 } })
   const search = new KeySearch(port, { peer: 'b:1' })
-  t.match(search.flush(), { found: { count: 1 }, set: [{ peer: 'b:1' }] })
+  t.match(resultOf(search.flush()), { found: { count: 1 }, set: [{ peer: 'b:1' }] })
   search.changed('a:1', 'x')
-  t.equal(search.flush(), undefined)
+  t.equal(resultOf(search.flush()), undefined)
 })
 
 t.test('a large search runs over several ticks, counts all keys and returns some', async (t) => {
   const many = Object.fromEntries(Array.from({ length: 50_000 }, (_, i) => [`key:${i}`, i]))
   const { port } = fakePort({ 'a:1': many })
   const search = new KeySearch(port, {})
-  t.equal(search.flush(), undefined)
-  t.equal(search.flush(), undefined)
-  const { found, set = [] } = search.flush() ?? {}
+  t.equal(resultOf(search.flush()), undefined)
+  t.equal(resultOf(search.flush()), undefined)
+  const { found, set = [] } = resultOf(search.flush()) ?? {}
   t.strictSame([found?.count, set.length], [50_000, 500])
 })
 
@@ -52,12 +61,43 @@ t.test('a search returns 200 changes per tick, and starts again after too many',
   const keys = Object.fromEntries(Array.from({ length: 3_000 }, (_, i) => [`key:${i}`, i]))
   const { port } = fakePort({ 'a:1': keys })
   const search = new KeySearch(port, {})
-  search.flush()
+  resultOf(search.flush())
   for (let i = 0; i < 500; i++) search.changed('a:1', `key:${i}`)
   t.strictSame(
-    [1, 2, 3, 4].map(() => search.flush()?.set?.length),
+    [1, 2, 3, 4].map(() => resultOf(search.flush())?.set?.length),
     [200, 200, 100, undefined],
   )
   for (const key of Object.keys(keys)) search.changed('a:1', key)
-  t.match(search.flush(), { found: { count: 3_000 } })
+  t.match(resultOf(search.flush()), { found: { count: 3_000 } })
+})
+
+/** Runs one tick of a search. Returns its result, and the most of the captured calls in one turn. */
+function tickOf(search: KeySearch, takeCalls: () => readonly unknown[]) {
+  let most = 0
+  const endTurn = (): void => void (most = Math.max(most, takeCalls().length))
+  const patch = resultOf(search.flush(), endTurn)
+  endTurn()
+  return { patch, most }
+}
+
+t.test('a search reads 50 rows per turn, and sends them in the same tick', async (t) => {
+  const keys = Object.fromEntries(Array.from({ length: 600 }, (_, i) => [`key:${i}`, i]))
+  const { port } = fakePort({ 'a:1': keys })
+  const reads = t.capture(port.state, 'held', port.state.held.bind(port.state))
+  const search = new KeySearch(port, {})
+  t.match(tickOf(search, reads), { patch: { set: { length: 500 } }, most: 50 })
+  for (const key of Object.keys(keys)) search.changed('a:1', key)
+  t.match(tickOf(search, reads), { patch: { set: { length: 200 } }, most: 50 })
+})
+
+t.test('a search adds the shares of a counter over several turns, and keeps no counter in memory', async (t) => {
+  const port = portOf(new Telepathine(0))
+  const { tables } = port.owned(Shared) as Shared
+  // like the shares of other peers, these do not ask for the counter
+  const table = tables.peer.gossip.tables.withPrefix('\0Csum\0')
+  for (let i = 0; i < 1_000; i++) tables.write(table, `${i}`, encodeValue(2, 64, headBytes), undefined)
+  const { patch, most } = tickOf(new KeySearch(port, {}), t.capture(tables, 'read', tables.read.bind(tables)))
+  t.match(patch, { set: [{ peer: 'counters', key: 'sum', text: '2000' }] })
+  t.ok(most > 0 && most < 250, `${most} shares in one turn`)
+  t.equal(table.isAsked, false)
 })
