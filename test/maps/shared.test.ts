@@ -1,0 +1,47 @@
+import t from 'tap'
+import { Telepathine } from '../../lib/index.js'
+import { Shared } from '../../lib/maps/shared.js'
+import { portOf } from '../../lib/peer/port.js'
+
+/** A peer with these counters, and their tables. */
+function withCounters(...names: string[]) {
+  const peer = new Telepathine(0)
+  for (const name of names) peer.counter(name).add()
+  const shared = portOf(peer).owned(Shared) as Shared
+  return { peer, shared, tables: [...shared.tables.peer.gossip.tables.ofKind('C')] }
+}
+
+t.test('counters are counted without their names, and listed one by one', async (t) => {
+  const { peer, shared, tables } = withCounters('a', 'b', 'c')
+  peer.map('no counter').set('x', 1)
+  let reads = 0
+  for (const table of tables) {
+    const { name } = table
+    Object.defineProperty(table, 'name', {
+      get() {
+        reads++
+        return name
+      },
+    })
+  }
+  t.strictSame([shared.counterCount, reads], [3, 0])
+  const [first] = shared.counterNames()
+  t.strictSame([first, reads], ['a', 1])
+  t.strictSame([...shared.counterNames()], ['a', 'b', 'c'])
+})
+
+t.test('the list of counter names ends although counters are added meanwhile', async (t) => {
+  const { peer, shared } = withCounters('a', 'b')
+  const names: string[] = []
+  for (const name of shared.counterNames()) {
+    if (names.push(name) > 10) break
+    peer.counter(`after ${name}`).add()
+  }
+  t.strictSame([names, shared.counterCount], [['a', 'b'], 4])
+})
+
+t.test('an unknown counter has no value, and reading does not create it', async (t) => {
+  const { shared } = withCounters('a')
+  t.strictSame(shared.counterValue('b').next(), { done: true, value: undefined })
+  t.equal(shared.counterCount, 1)
+})
