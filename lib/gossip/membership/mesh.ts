@@ -195,7 +195,7 @@ export class Mesh {
   /** Whether one more member fits. A live one can take the place of the member that stopped first. */
   #hasRoomFor(name: string, stopped: StoppedState | undefined, now: number): boolean {
     const { maxPeers } = this.#config
-    if (this.#roster.size <= maxPeers) return true
+    if (!this.isFull) return true
     if (stopped !== undefined) return false
     let first: Member | undefined
     for (const member of this.stopped) {
@@ -366,6 +366,11 @@ export class Mesh {
 
   readonly #counts = (member: Member, now: number): boolean =>
     this.isShared(member, now) && this.#roster.named(member.name) === member
+
+  /** Whether it has `maxPeers` members, and so may lack the logs of others. */
+  get isFull(): boolean {
+    return this.#roster.size > this.#config.maxPeers
+  }
 
   get liveCount(): number {
     return this.rings[0].size - 1

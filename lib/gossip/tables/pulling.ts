@@ -21,6 +21,8 @@ const batchBytesMax = 2 ** 30 + (1 << 20)
 export interface Wish {
   /** Whether deletions are compared too. */
   readonly isDeep: boolean
+  /** Whether it also needs the entries that are still in logs, because those do not bring them. A deep one does. */
+  readonly bypassesLogs?: boolean
   /** Whether the source has offered them. It needs no offer in return. */
   readonly isOffered?: boolean
   /** Whether the source leaves, and waits until this peer holds them. */
@@ -91,6 +93,7 @@ export class Pulling {
     if (before === undefined && wish.isAwaited !== true && this.#waiting.size >= waitingMax) return
     this.#waiting.set(source, {
       isDeep: wish.isDeep || before?.isDeep === true,
+      bypassesLogs: wish.bypassesLogs === true || before?.bypassesLogs === true,
       isOffered: wish.isOffered === true && before?.isOffered !== false,
       isAwaited: wish.isAwaited === true || before?.isAwaited === true,
     })
@@ -184,6 +187,7 @@ export class Pulling {
     const { store, outbox } = this.#parts
     const writer = new Writer()
     writer.raw(buckets.bits)
+    writer.u8(pull.wish.isDeep || pull.wish.bypassesLogs === true ? 1 : 0)
     for (const table of store.all()) {
       for (const row of table.rows()) {
         const keyHash = table.keyHashAt(row)

@@ -14,6 +14,7 @@ import { Serving } from './serving.js'
 import { beginStep, Step } from './steps.js'
 import type { TableStore } from './store.js'
 import type { TableSums } from './stream.js'
+import type { Table } from './table.js'
 
 /** While writes are on their way, sums always differ. They are then looked into this often. */
 const busyRepairMs = 5_000
@@ -71,7 +72,7 @@ export class Replication {
     this.#parts = parts
     this.#store = store
     this.#retention = new Retention(store.slices)
-    this.#serving = new Serving(store, outbox)
+    this.#serving = new Serving(store, outbox, (table, row) => this.#isInLog(table, row))
     this.#copies = new LogCopies(store, mesh, own)
     this.#pulling = new Pulling(
       {
@@ -157,6 +158,17 @@ export class Replication {
     if (this.#copies.strangerUntil > now) this.#keptCheckAt = this.#copies.strangerUntil
   }
 
+  /**
+   * Whether the log of a live writer has the key of an entry, and will soon drop it. A repair that brought it now
+   * could overtake earlier entries. A peer that the log does not reach gets it from a later repair.
+   */
+  #isInLog(table: Table, row: number): boolean {
+    if (this.#areRecordsKept || this.#isLeaving) return false
+    const writer = this.#parts.mesh.named(table.authorAt(row).name)
+    if (writer?.isLive !== true || writer.space === undefined || writer.space.sharedBytes === 0) return false
+    return writer.space.get(table.prefix + table.keyAt(row), this.#now) !== undefined
+  }
+
   // ---- reasons for a repair
 
   /** A log has got a record. */
@@ -167,7 +179,7 @@ export class Replication {
 
   /** A record of a log has not arrived here with its value: it has expired on its way, or exceeds a limit. */
   missed(owner: Member): void {
-    if (owner.isLive && !readsOnlyLogs(owner)) this.#want(owner.name, { isDeep: false })
+    if (owner.isLive && !readsOnlyLogs(owner)) this.#want(owner.name, { isDeep: false, bypassesLogs: true })
   }
 
   /** A digest had this sum. With `knowsTheSame`, no write is on its way between the two peers. */
@@ -177,7 +189,7 @@ export class Replication {
     const isDue = (knowsTheSame || now >= this.#comparedAt + busyRepairMs) && !this.#pulling.isBusy && !this.#isExpiring
     if (!isEqual && !isDue) return
     this.#comparedAt = now
-    if (!isEqual) this.#want(partner.name, { isDeep: false })
+    if (!isEqual) this.#want(partner.name, { isDeep: false, bypassesLogs: this.#parts.mesh.isFull })
   }
 
   /** A member is back that this peer held for dead. Logs no longer hold what was written meanwhile. */

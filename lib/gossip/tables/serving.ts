@@ -5,7 +5,7 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { Fingerprints } from './fingerprints.js'
 import { beginStep, partBytes, PartReceiver, PartSender, Step } from './steps.js'
 import type { TableStore } from './store.js'
-import { EntryWriter } from './stream.js'
+import { EntryWriter, type RowTest } from './stream.js'
 import { bucketCount, Buckets } from './sums.js'
 
 /** Longest accepted list of fingerprints. */
@@ -33,6 +33,7 @@ interface Repair {
 export class Serving {
   readonly #store: TableStore
   readonly #outbox: Outbox
+  readonly #isInLog: RowTest
   /** By name of the receiver. At most `transfersMax`. */
   readonly #repairs = new Map<string, Repair>()
   readonly #writer = new Writer()
@@ -40,7 +41,9 @@ export class Serving {
   readonly #slices = new Slices()
   #now = 0
 
-  constructor(store: TableStore, outbox: Outbox) {
+  /** `isInLog`: whether the log of its writer still brings an entry to the peers that lack it. */
+  constructor(store: TableStore, outbox: Outbox, isInLog: RowTest) {
+    this.#isInLog = isInLog
     this.#store = store
     this.#outbox = outbox
   }
@@ -72,8 +75,9 @@ export class Serving {
     if (request === undefined) return
     const at = request.skip(bucketCount / 8)
     const buckets = new Buckets(request.source.slice(at, request.at))
+    const bypassesLogs = request.u8() === 1
     const pairs = new Reader(request.source, request.at, request.end)
-    this.#slices.add(this.#read(repair, buckets, new Fingerprints(pairs, this.#store.hashSeed)))
+    this.#slices.add(this.#read(repair, buckets, new Fingerprints(pairs, this.#store.hashSeed), bypassesLogs))
   }
 
   #begin(peer: string, number: number, now: number): Repair | undefined {
@@ -95,9 +99,14 @@ export class Serving {
     return repair
   }
 
-  *#read(repair: Repair, buckets: Buckets, held: Fingerprints): Steps {
+  *#read(repair: Repair, buckets: Buckets, held: Fingerprints, bypassesLogs: boolean): Steps {
     yield* held.read()
-    repair.entries = new EntryWriter(this.#store, buckets, held)
+    repair.entries = new EntryWriter(
+      this.#store,
+      buckets,
+      (table, row) =>
+        held.has(table.keyHashAt(row), table.fingerprintAt(row)) || (!bypassesLogs && this.#isInLog(table, row)),
+    )
     this.#schedule(repair)
   }
 

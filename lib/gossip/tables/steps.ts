@@ -11,6 +11,8 @@ import type { Outbox } from '../spread/outbox.js'
  *       held     ──────────────▶     the buckets that differ, and its fingerprints there
  *                ◀──────────────     entries   all others of these buckets; or `busy`
  *
+ * Unless `held` asks for it, the source leaves out what a log still brings: a log keeps the order of its writer.
+ *
  * A receiver without entries begins with `held`. A peer that may have more than another one sends it an `offer` with
  * its sums. If it leaves, it waits for `holds`.
  */

@@ -13,7 +13,6 @@ import { isShared } from '../state/entry.js'
 import { nameBytesMax } from '../identity.js'
 import { lifetimeMsMax } from '../wire/records.js'
 import { Author } from './authors.js'
-import type { Fingerprints } from './fingerprints.js'
 import { Flag, flagsOf, isRecord, proofBytesMax } from './record.js'
 import type { TableStore } from './store.js'
 import { bucketOf, type Buckets } from './sums.js'
@@ -32,20 +31,23 @@ export interface TableSums {
   readonly deep: number
 }
 
+/** A question about an entry. */
+export type RowTest = (table: Table, row: number) => boolean
+
 /** Writes the entries of some buckets that a receiver lacks. The tables may change between two batches. */
 export class EntryWriter {
   isDone = false
   readonly #store: TableStore
   readonly #buckets: Buckets
-  readonly #held: Pick<Fingerprints, 'has'>
+  readonly #leavesOut: RowTest
   readonly #tables: IterableIterator<Table>
   #current: { readonly table: Table; readonly rows: IterableIterator<number>; isNamed: boolean } | undefined
   readonly #authors = new Map<Author, number>()
 
-  constructor(store: TableStore, buckets: Buckets, held: Pick<Fingerprints, 'has'>) {
+  constructor(store: TableStore, buckets: Buckets, leavesOut: RowTest) {
     this.#store = store
     this.#buckets = buckets
-    this.#held = held
+    this.#leavesOut = leavesOut
     this.#tables = store.all()
   }
 
@@ -61,9 +63,7 @@ export class EntryWriter {
         break
       }
       const { table } = this.#current
-      const keyHash = table.keyHashAt(row)
-      if (!this.#buckets.has(bucketOf(keyHash))) continue
-      if (this.#held.has(keyHash, table.fingerprintAt(row))) continue
+      if (!this.#buckets.has(bucketOf(table.keyHashAt(row))) || this.#leavesOut(table, row)) continue
       if (!this.#current.isNamed) {
         writer.u8(Item.table)
         writer.text(table.prefix)

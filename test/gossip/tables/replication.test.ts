@@ -218,3 +218,43 @@ t.test('a source that takes longer than the time limit for each answer still rep
   t.equal(receiver.map('m').get('k'), 7)
   await world.stop()
 })
+
+t.test('a repair does not overtake the log of a writer', async (t) => {
+  for (let seed = 1; seed <= 4; seed++) {
+    const sim = new Simulation({ peers: 3, seed, latencyMs: [5, 40], loss: seed % 2 === 0 ? 0.05 : 0 })
+    await sim.run(3_000)
+    const seen = sim.peers.map((peer) => {
+      const values: unknown[] = []
+      peer.map('m').on('change', (_key, value) => values.push(value))
+      return values
+    })
+    const written = Array.from({ length: 8_000 }, (_, i) => i)
+    for (const i of written) {
+      sim.peers[0]?.map('m').set(`key ${i}`, i)
+      if (i % 20 === 0) await sim.run(2)
+    }
+    await sim.run(3_000)
+    for (const values of seen) t.ok(values.join() === written.join(), `seed ${seed}`)
+  }
+})
+
+for (const [limit, value] of Object.entries({ maxValueBytes: 1_000, maxPeers: 1 })) {
+  t.test(`a key that changes all the time reaches a peer whose ${limit} keeps it from the log`, async (t) => {
+    const world = new World(1)
+    const [seed] = (await world.cluster(1)) as [Telepathine]
+    const reader = await world.settle(
+      world
+        .peer(0, [seed.name], { [limit]: value })
+        .start()
+        .joined(),
+    )
+    const writer = await world.settle(world.peer(0, [seed.name]).start().ready())
+    for (let i = 0; i < 60; i++) {
+      writer.map('m').set('k', { i, text: 'x'.repeat(2_000) })
+      await world.run(200)
+    }
+    const i = reader.map<{ i: number }>('m').get('k')?.i ?? -1
+    t.ok(i > 25, `it has value ${i} of 60`)
+    await world.stop()
+  })
+}

@@ -21,7 +21,7 @@ function peer(isSigned: boolean): Gossip {
 function streamOf(gossip: Gossip): Uint8Array {
   const writer = new Writer()
   const all = new Buckets(new Uint8Array(512).fill(0xff))
-  new EntryWriter(gossip.tables, all, { has: () => false }).write(writer, 1e9, 50)
+  new EntryWriter(gossip.tables, all, () => false).write(writer, 1e9, 50)
   return writer.take()
 }
 
