@@ -3,6 +3,8 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 type Cells = Uint32Array | Float64Array
 
+const noCells = new Uint32Array(0)
+
 /**
  * A column of numbers without an end: it grows when a cell beyond its memory is set, and all other cells are 0. A typed
  * array would ignore such a write in silence.
@@ -10,47 +12,57 @@ type Cells = Uint32Array | Float64Array
  * It doubles up to the size of a page, and then gets further pages. So it never copies much, and leaves little unused.
  */
 export class Column {
-  #first: Cells
-  /** The cells behind the first array, by the number of their page. */
-  #pages: (Cells | undefined)[] | undefined
+  /** Small and large columns take the same path, or V8 would compile all callers again when one gets a second page. */
+  readonly #pages: Cells[]
 
   /** The type of `cells` decides which numbers fit. The column takes over their memory. */
   constructor(cells: Cells) {
-    this.#first = cells
+    this.#pages = [cells]
+    if (cells.length <= pageLength()) return
+    for (let at = 0; at < cells.length; at += pageLength())
+      this.#pages[pageOf(at)] = cells.subarray(at, at + pageLength())
   }
 
   at(index: number): number {
-    return (index < this.#first.length ? this.#first[index] : this.#pages?.[pageOf(index)]?.[placeOf(index)]) ?? 0
+    const page = this.#pageOf(index)
+    const place = placeOf(index)
+    return place < page.length ? (page[place] as number) : 0
   }
 
   set(index: number, value: number): void {
-    if (index >= 0 && index < this.#first.length) this.#first[index] = value
-    else (this.#pages?.[pageOf(index)] ?? this.#grow(index))[placeOf(index)] = value
+    const page = this.#pageOf(index)
+    const place = placeOf(index)
+    if (index >= 0 && place < page.length) page[place] = value
+    else this.#grow(index)[place] = value
   }
 
   add(index: number, term: number): void {
     this.set(index, this.at(index) + term)
   }
 
+  #pageOf(index: number): Cells {
+    const number = pageOf(index)
+    return number < this.#pages.length ? (this.#pages[number] as Cells) : noCells
+  }
+
   /** Returns the new page of a cell. */
   #grow(index: number): Cells {
     assert(index >= 0, 'the index of a cell is not negative')
-    const first = this.#first
-    const Type = first.constructor as new (length: number) => Cells
-    if (pageOf(index) > 0) {
-      crossings.pageBits++
-      return ((this.#pages ??= [])[pageOf(index)] = new Type(pageLength()))
-    }
-    this.#first = new Type(Math.min(pageLength(), Math.max(index + 1, 2 * first.length)))
-    this.#first.set(first)
-    return this.#first
+    const pages = this.#pages
+    const Type = pages[0]?.constructor as new (length: number) => Cells
+    const former = this.#pageOf(index)
+    const page = new Type(Math.min(pageLength(), Math.max(index + 1, 2 * former.length)))
+    page.set(former)
+    if (pageOf(index) > 0) crossings.pageBits++
+    while (pages.length <= pageOf(index)) pages.push(noCells)
+    return (pages[pageOf(index)] = page)
   }
 
   /** Frees the memory of the cells from `length` on. */
   truncate(length: number): void {
-    if (length < this.#first.length) this.#first = this.#first.slice(0, length)
-    this.#pages?.splice(pageOf(length) + 1)
-    this.#pages?.[pageOf(length)]?.fill(0, placeOf(length))
+    const page = this.#pageOf(length)
+    this.#pages.splice(pageOf(length) + 1)
+    if (placeOf(length) < page.length) this.#pages[pageOf(length)] = page.slice(0, placeOf(length))
   }
 
   /** Copies the cells of a row to another one. */

@@ -10,14 +10,18 @@ export class KeyBytes {
 
   /** The page of the key that starts here. */
   page(start: number): Uint8Array {
-    return this.#pages[pageOf(start)] ?? noBytes
+    const number = pageOf(start)
+    return (number < this.#pages.length ? this.#pages[number] : undefined) ?? noBytes
   }
 
   /** The same, with room for a key of this length. */
   room(start: number, length: number): Uint8Array {
     const page = this.page(start)
+    return placeOf(start) + length <= page.length ? page : this.#grow(page, start, length)
+  }
+
+  #grow(page: Uint8Array, start: number, length: number): Uint8Array {
     const end = placeOf(start) + length
-    if (end <= page.length) return page
     const full = pageLength()
     // A little more than a page spares most pages a copy for their last key.
     const larger = new Uint8Array(2 * (start + length) < full ? 2 * end : Math.max(full + (full >>> 8), 2 * end - full))
