@@ -3,8 +3,6 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 type Cells = Uint32Array | Float64Array
 
-const noCells = new Uint32Array(0)
-
 /**
  * A column of numbers without an end: it grows when a cell beyond its memory is set, and all other cells are 0. A typed
  * array would ignore such a write in silence.
@@ -13,7 +11,7 @@ const noCells = new Uint32Array(0)
  */
 export class Column {
   /** Small and large columns take the same path, or V8 would compile all callers again when one gets a second page. */
-  readonly #pages: Cells[]
+  readonly #pages: (Cells | undefined)[]
 
   /** The type of `cells` decides which numbers fit. The column takes over their memory. */
   constructor(cells: Cells) {
@@ -26,13 +24,13 @@ export class Column {
   at(index: number): number {
     const page = this.#pageOf(index)
     const place = placeOf(index)
-    return place < page.length ? (page[place] as number) : 0
+    return page !== undefined && place < page.length ? (page[place] as number) : 0
   }
 
   set(index: number, value: number): void {
     const page = this.#pageOf(index)
     const place = placeOf(index)
-    if (index >= 0 && place < page.length) page[place] = value
+    if (index >= 0 && page !== undefined && place < page.length) page[place] = value
     else this.#grow(index)[place] = value
   }
 
@@ -40,9 +38,9 @@ export class Column {
     this.set(index, this.at(index) + term)
   }
 
-  #pageOf(index: number): Cells {
+  #pageOf(index: number): Cells | undefined {
     const number = pageOf(index)
-    return number < this.#pages.length ? (this.#pages[number] as Cells) : noCells
+    return number < this.#pages.length ? this.#pages[number] : undefined
   }
 
   /** Returns the new page of a cell. */
@@ -50,11 +48,10 @@ export class Column {
     assert(index >= 0, 'the index of a cell is not negative')
     const pages = this.#pages
     const Type = pages[0]?.constructor as new (length: number) => Cells
-    const former = this.#pageOf(index)
+    const former = this.#pageOf(index) ?? []
     const page = new Type(Math.min(pageLength(), Math.max(index + 1, 2 * former.length)))
     page.set(former)
     if (pageOf(index) > 0) crossings.pageBits++
-    while (pages.length <= pageOf(index)) pages.push(noCells)
     return (pages[pageOf(index)] = page)
   }
 
@@ -62,7 +59,8 @@ export class Column {
   truncate(length: number): void {
     const page = this.#pageOf(length)
     this.#pages.splice(pageOf(length) + 1)
-    if (placeOf(length) < page.length) this.#pages[pageOf(length)] = page.slice(0, placeOf(length))
+    if (page !== undefined && placeOf(length) < page.length)
+      this.#pages[pageOf(length)] = page.slice(0, placeOf(length))
   }
 
   /** Copies the cells of a row to another one. */
