@@ -1,7 +1,7 @@
 import type { WebSocket } from 'ws'
 import type { Steps } from '../../common/pure/slices.js'
 import type { PeerPort } from '../../peer/port.js'
-import { KeySearch } from './key-search.js'
+import { KeySearch, type KeyChanges } from './key-search.js'
 import { happeningKinds, LiveClose, liveVersion } from './protocol.js'
 import type { HappeningKind, KeyWant, LiveDelta, LiveMessage, LiveSnapshot, LiveWant, StreamWant } from './protocol.js'
 import { StreamFilter, type Happenings } from './happenings.js'
@@ -76,9 +76,9 @@ export class LiveClient {
     return this.#isOpen
   }
 
-  /** Reports a changed key to the search. */
-  changed(peer: string, key: string): void {
-    this.#search?.changed(peer, key)
+  /** Reports changed keys to the search. Yields where a turn of the event loop must end. */
+  *changed(changes: KeyChanges): Steps {
+    if (this.#search) yield* this.#search.changedAll(changes)
   }
 
   /** Repeats the search, after more changes than the feed could note. */

@@ -216,7 +216,7 @@ export class LiveFeed {
     for (const client of Array.from(this.#clients)) {
       yield
       if (!changes) client.overrun()
-      else for (const [peer, keys] of changes) for (const key of keys) client.changed(peer, key)
+      else yield* client.changed(changes)
       yield* client.update(delta, this.#parts.port.clock.wall(), (mayWrite) => this.#snapshot(mayWrite, history))
     }
   }

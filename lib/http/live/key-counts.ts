@@ -10,6 +10,7 @@ const intervalMsPerThousand = 100
 interface Count {
   readonly incarnation: number
   readonly version: number
+  readonly bytes: number
   readonly keys: number
   readonly at: number
 }
@@ -18,6 +19,7 @@ interface Count {
 interface Counting {
   readonly incarnation: number
   readonly version: number
+  readonly bytes: number
   readonly entries: Iterator<string | undefined>
   keys: number
 }
@@ -50,21 +52,28 @@ export class KeyCounts {
 
   /**
    * The number of keys of a peer, at this version of its log or shortly before. Null if they have not been counted yet.
+   * An expiry changes only `bytes`, the size of its keys.
    */
-  count(peer: string, incarnation: number, version: number): number | null {
+  count(peer: string, incarnation: number, version: number, bytes: number): number | null {
     const known = this.#counts.get(peer)
     const now = this.#port.clock.now()
-    const isSame = known?.incarnation === incarnation && known.version === version
+    const isSame = known?.incarnation === incarnation && known.version === version && known.bytes === bytes
     const isRecent = known !== undefined && now < known.at + (known.keys / 1_000) * intervalMsPerThousand
     if (isSame || isRecent || this.#left <= 0) return known?.keys ?? null
     let counting = this.#countings.get(peer)
     if (counting?.incarnation !== incarnation) {
-      counting = { incarnation, version, entries: this.#port.state.walkKeys(peer)[Symbol.iterator](), keys: 0 }
+      counting = { incarnation, version, bytes, entries: this.#port.state.walkKeys(peer)[Symbol.iterator](), keys: 0 }
       this.#countings.set(peer, counting)
     }
     if (!this.#advance(counting)) return known?.keys ?? null
     this.#countings.delete(peer)
-    this.#counts.set(peer, { incarnation, version: counting.version, keys: counting.keys, at: now })
+    this.#counts.set(peer, {
+      incarnation,
+      version: counting.version,
+      bytes: counting.bytes,
+      keys: counting.keys,
+      at: now,
+    })
     return counting.keys
   }
 

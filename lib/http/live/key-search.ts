@@ -1,3 +1,4 @@
+import type { Steps } from '../../common/pure/slices.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Held } from '../../peer/state.js'
 import { First } from './first.js'
@@ -24,6 +25,9 @@ const textLengthMax = 300
 /** Larger values are not decoded for a preview. */
 const valueBytesMax = 16_384
 
+/** Keys that were set, deleted or expired, by peer. */
+export type KeyChanges = ReadonlyMap<string, ReadonlySet<string>>
+
 type OwnedKey = Pick<KeyRow, 'peer' | 'key'>
 
 /** The number of matching keys, and the first of them. */
@@ -41,12 +45,27 @@ export class KeySearch {
   /** Matching keys that have changed, by peer. At most `pendingMax` in all. */
   readonly #pending = new Map<string, Set<string>>()
   #pendingCount = 0
+  /** After so many more keys have gone, the search is repeated to fill their rows; Infinity: it has left out none. */
+  #goneUntilRefill = Infinity
 
   constructor(port: PeerPort, want: KeyWant) {
     this.#owners = new KeyOwners(port)
     this.#want = want
     this.#text = (want.text ?? '').toLowerCase()
     this.#search = this.#run()
+  }
+
+  /** Notes changed keys, by peer. Yields where a turn of the event loop must end. */
+  *changedAll(changes: KeyChanges): Steps {
+    let left = budget
+    for (const [peer, keys] of changes) {
+      for (const key of keys) {
+        this.changed(peer, key)
+        if ((left -= costOf(key)) > 0) continue
+        left = budget
+        yield
+      }
+    }
   }
 
   /** Notes that a key was set, deleted or expired. */
@@ -77,11 +96,13 @@ export class KeySearch {
       yield
       if (done !== true) continue
       this.#search = undefined
+      this.#goneUntilRefill = value.count > foundMax ? foundMax / 2 : Infinity
       const { set } = yield* this.#read(value.first)
       return { found: { want: this.#want, count: value.count }, set }
     }
     if (this.#pendingCount === 0) return undefined
     const { set, gone } = yield* this.#read([...this.#takeChanges()])
+    if ((this.#goneUntilRefill -= gone.length) <= 0) this.restart()
     return { ...(set.length > 0 && { set }), ...(gone.length > 0 && { gone }) }
   }
 

@@ -129,7 +129,7 @@ export class LiveTables {
         phi: detail.isWatched ? Math.round(Math.min(detail.phi, 99) * 10) / 10 : null,
         muteSince: detail.muteMs === 0 ? null : Math.round((port.clock.wall() - detail.muteMs) / 1_000) * 1_000,
         version: detail.maxVersion,
-        keys: this.#counts.count(name, incarnation, detail.maxVersion),
+        keys: this.#counts.count(name, incarnation, detail.maxVersion, detail.stateBytes),
         bytes: detail.stateBytes,
         metadata: metadata === undefined ? '' : preview(metadata, textLengthMax),
       }

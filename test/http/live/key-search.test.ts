@@ -101,3 +101,26 @@ t.test('a search adds the shares of a counter over several turns, and keeps no c
   t.ok(most > 0 && most < 250, `${most} shares in one turn`)
   t.equal(table.isAsked, false)
 })
+
+t.test('a search that has left out keys is repeated once half of its rows have gone', async (t) => {
+  const { port, held } = fakePort({ 'a:1': Object.fromEntries(Array.from({ length: 2_000 }, (_, i) => [`k${i}`, i])) })
+  const search = new KeySearch(port, {})
+  for (const { key } of resultOf(search.flush())?.set?.slice(0, 250) ?? []) {
+    held.get('a:1')?.delete(key)
+    search.changed('a:1', key)
+  }
+  const patches = [1, 2, 3, 4].map(() => resultOf(search.flush()))
+  t.strictSame(
+    patches.map((patch) => patch?.gone?.length ?? patch?.found?.count),
+    [200, 50, 1_750, undefined],
+  )
+  t.equal(patches[2]?.set?.length, 500)
+})
+
+t.test('many changes of long keys are compared over several turns', async (t) => {
+  const keys = new Set([...Array.from({ length: 3_000 }, (_, i) => `${'x'.repeat(900)}${i}`), 'tea'])
+  const search = new KeySearch(fakePort({ 'a:1': {} }).port, { text: 'tea' })
+  resultOf(search.flush())
+  t.equal([...search.changedAll(new Map([['a:1', keys]]))].length, 8)
+  t.strictSame(resultOf(search.flush()), { gone: [{ peer: 'a:1', key: 'tea' }] })
+})
