@@ -129,17 +129,21 @@ export class Replication {
     const own = mesh.self.space as KeySpace
     const sent = this.#parts.sentVersion()
     // Alone, or in a long burst, the own log would hold a second copy of everything.
-    if (own.sharedBytes > (mesh.liveCount === 0 ? 0 : config.maxBacklogBytes))
-      this.#store.slices.add(own.dropShared(sent))
+    if (own.sharedBytes > (this.#isAlone ? 0 : config.maxBacklogBytes)) this.#store.slices.add(own.dropShared(sent))
     this.#retention.tick(now, (space) => (space === own ? sent : Infinity))
   }
 
   /** This peer has written a record. Alone, it drops them during a burst, which is cheaper than all at its end. */
   wrote(own: KeySpace, now: number): void {
     this.logged(own, now)
-    if (this.#parts.mesh.liveCount > 0 || own.sharedBytes < thresholds.broadcastBatchBytes || this.#isLeaving) return
+    if (!this.#isAlone || own.sharedBytes < thresholds.broadcastBatchBytes || this.#isLeaving) return
     this.#reviewIfDue(now)
     if (!this.#areRecordsKept) finish(own.dropShared(own.maxVersion))
+  }
+
+  /** A peer that still looks for its seeds is not: they will read its log, which must keep the order of its writes. */
+  get #isAlone(): boolean {
+    return this.#parts.mesh.liveCount === 0 && !this.#parts.isJoining()
   }
 
   #reviewIfDue(now: number): void {

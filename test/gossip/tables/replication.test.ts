@@ -258,3 +258,20 @@ for (const [limit, value] of Object.entries({ maxValueBytes: 1_000, maxPeers: 1 
     await world.stop()
   })
 }
+
+t.test('what a newcomer writes before it meets its seed arrives before its later writes', async (t) => {
+  for (let seed = 1; seed <= 4; seed++) {
+    const sim = new Simulation({ peers: 2, seed, latencyMs: [5, 20] })
+    await sim.run(2_000)
+    const seen: unknown[] = []
+    sim.peers[0]?.map('m').on('change', (_key, value) => seen.push(value))
+    const writer = sim.add()
+    const written = Array.from({ length: 60 }, (_, i) => i)
+    for (const i of written) {
+      await sim.run(5)
+      writer.map('m').set(`key ${i}`, i)
+    }
+    await sim.run(3_000)
+    t.strictSame(seen, written, `seed ${seed}`)
+  }
+})
