@@ -30,17 +30,6 @@ t.test('the feed shows peers that join, change and leave', async (t) => {
   t.pass()
 })
 
-t.test('the number of keys of a peer falls when they expire', async (t) => {
-  let ahead = 0
-  const a = await served(t, { clock: { ...systemClock, now: () => systemClock.now() + ahead } })
-  a.set('x', 1, Date.now() + 60_000)
-  const client = await new FeedClient(t, a).hello()
-  await client.until(() => client.mirror.peers.get(a.name)?.keys === 1)
-  ahead = 61_000
-  await until(() => client.mirror.peers.get(a.name)?.keys === 0)
-  t.equal(a.get('x'), undefined)
-})
-
 t.test('the feed searches keys by name and reports their changes', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])

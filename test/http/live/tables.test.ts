@@ -4,6 +4,7 @@ import { LiveTables, type LiveTablesParts } from '../../../lib/http/live/tables.
 import type { Telepathine } from '../../../lib/index.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
+import { Simulation } from '../../../simulation/index.js'
 import { Cluster, counter, keysOf } from '../../entities/fixtures/cluster.js'
 
 /** The table `entities`, as the feed of a peer has it. */
@@ -54,4 +55,21 @@ t.test('idle entities and their listeners add nothing to the log of their host',
   await cluster.sim.run(15_000)
   const open = entitiesAt(cluster.members[0]!.peer).map((row) => row.open)
   t.strictSame(open, [0, 0], 'their closing is reported')
+})
+
+t.test('the number of keys of a peer falls when they expire', async (t) => {
+  const sim = new Simulation({ peers: 1 })
+  await sim.run(1_000)
+  const [peer] = sim.peers as [Telepathine]
+  const port = portOf(peer)
+  const members = { all: () => [{ name: peer.name, state: 'alive', incarnation: 1 }] }
+  const tables = new LiveTables({ port, members, queue: { rows: [] } } as unknown as LiveTablesParts)
+  const count = (): unknown => {
+    tables.update()
+    return tables.all.peers?.[0]?.keys
+  }
+  peer.set('x', 1, port.clock.wall() + 2_000)
+  t.equal(count(), 1)
+  await sim.run(3_000)
+  t.equal(count(), 0)
 })
