@@ -67,12 +67,14 @@ export class Slices {
     for (let task = this.#first; task !== undefined; task = this.#first) {
       if (this.#stepsLeft <= 0) return void crossings.sliceSteps++
       const { work } = task
+      const before = keySteps()
       if (typeof work === 'function') {
         this.#stepsLeft--
         this.#remove(task)
         work()
       } else if (work.next().done === true) this.#remove(task)
       else this.#stepsLeft--
+      this.#stepsLeft -= keySteps() - before
     }
   }
 
@@ -84,6 +86,20 @@ export class Slices {
     if (count > 0) this.#subjects.set(subject, count)
     else this.#subjects.delete(subject)
   }
+}
+
+/** Handling so many bytes of one key counts as a further step. */
+const keyBytesPerStep = 256
+let chargedSteps = 0
+
+/** A key of this size was read or written. A long one makes the step that runs count as several. */
+export function chargeKey(bytes: number): void {
+  if (bytes >= keyBytesPerStep) chargedSteps += Math.floor(bytes / keyBytesPerStep)
+}
+
+/** The further steps of all long keys in this process. Only its rise during a step has a meaning. */
+export function keySteps(): number {
+  return chargedSteps
 }
 
 /** Takes all remaining steps now. */

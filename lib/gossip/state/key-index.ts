@@ -1,7 +1,7 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { decodeText, writeText, type Writer } from '../wire/bytes.js'
 import { assert } from '../../common/pure/checks.js'
-import { endsStep, type Slices, type Steps } from '../../common/pure/slices.js'
+import { chargeKey, endsStep, type Slices, type Steps } from '../../common/pure/slices.js'
 import { Column, placeOf } from './columns.js'
 import { keyBytesMax } from '../config.js'
 import { KeyBytes } from './key-bytes.js'
@@ -120,6 +120,7 @@ export class KeyIndex {
     if (i < key.length) {
       for (const last = writeText(key.slice(i), bytes, end); end < last; end++) hash = mixed(hash, bytes[end] as number)
     }
+    chargeKey(end - place)
     this.#key = key
     this.#keyEnd = start + end - place
     this.#keyHash = finished(hash)
@@ -216,7 +217,9 @@ export class KeyIndex {
 
   keyAt(row: number): string {
     const start = this.#cells.at(2 * row)
-    return decodeText(this.#bytes.page(start), placeOf(start), placeOf(start) + this.keyBytesAt(row))
+    const length = this.keyBytesAt(row)
+    chargeKey(length)
+    return decodeText(this.#bytes.page(start), placeOf(start), placeOf(start) + length)
   }
 
   /** Size of a key. */
@@ -300,6 +303,7 @@ export class KeyIndex {
     const hash = cells.at(2 * from + 1)
     const at = cells.at(2 * to)
     const length = this.keyBytesAt(from)
+    chargeKey(length)
     this.#bytes.move(cells.at(2 * from), at, length)
     cells.set(2 * from + 1, deleted)
     cells.set(2 * to + 1, hash)

@@ -24,6 +24,8 @@ const Item = { table: 1, author: 2, entry: 3, end: 4, done: 5 } as const
 const rowsPerBatch = 8_000
 /** A table counts as so many rows. Its receiver may have to create it. */
 const rowsPerTable = 24
+/** To leave an entry out, its key may have been read. So many bytes of that count as a further row. */
+const keyBytesPerRow = 32
 
 /** The sums of a peer. */
 export interface TableSums {
@@ -63,7 +65,11 @@ export class EntryWriter {
         break
       }
       const { table } = this.#current
-      if (!this.#buckets.has(bucketOf(table.keyHashAt(row))) || this.#leavesOut(table, row)) continue
+      if (!this.#buckets.has(bucketOf(table.keyHashAt(row)))) continue
+      if (this.#leavesOut(table, row)) {
+        looked += Math.floor(table.keyBytesAt(row) / keyBytesPerRow)
+        continue
+      }
       if (!this.#current.isNamed) {
         writer.u8(Item.table)
         writer.text(table.prefix)

@@ -168,6 +168,10 @@ export class Table implements TimerOwner, RowOwner {
     return this.#index.keyAt(row)
   }
 
+  keyBytesAt(row: number): number {
+    return this.#index.keyBytesAt(row)
+  }
+
   writeKey(row: number, writer: Writer): void {
     this.#index.writeKey(row, writer)
   }

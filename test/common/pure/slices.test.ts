@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Slices, type Steps } from '../../../lib/common/pure/slices.js'
+import { chargeKey, Slices, type Steps } from '../../../lib/common/pure/slices.js'
 import { tune } from '../../fixtures/checks.js'
 
 function* counting(done: string[], name: string, count: number): Steps {
@@ -43,4 +43,23 @@ t.test('input from before a task does not enlarge its slices', async (t) => {
   slices.add(counting(done, 'a', 20))
   slices.run()
   t.equal(done.length, 4)
+})
+
+t.test('a step with a long key counts as several, and keys outside a step count for nothing', async (t) => {
+  tune(t, true, { sliceSteps: 8 })
+  const doneInOneSlice = (keyBytes: number): number => {
+    let done = 0
+    const slices = new Slices()
+    chargeKey(1e6)
+    slices.add(
+      (function* () {
+        for (; done < 100; yield) {
+          chargeKey(keyBytes)
+          done++
+        }
+      })(),
+    )
+    return done
+  }
+  t.strictSame([10, 255, 256, 900, 1e6].map(doneInOneSlice), [8, 8, 4, 2, 1])
 })

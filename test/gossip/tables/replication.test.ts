@@ -275,3 +275,23 @@ t.test('what a newcomer writes before it meets its seed arrives before its later
     t.strictSame(seen, written, `seed ${seed}`)
   }
 })
+
+t.test('entries with long keys expire in more turns than as many with short ones', async (t) => {
+  const mostInOneTurn = async (keyLength: number): Promise<number> => {
+    const sim = new Simulation({ peers: 1 })
+    await sim.run(1_000)
+    const [peer] = sim.peers as [Telepathine]
+    const { clock } = portOf(peer)
+    for (let i = 0; i < 1_000; i++) peer.map('m').set(`${i}`.padEnd(keyLength, 'x'), i, clock.wall() + 5_000)
+    let [size, most] = [1_000, 0]
+    peer.map('m').on('change', () => {
+      most = Math.max(most, size - peer.map('m').size)
+      size = peer.map('m').size
+    })
+    await sim.run(6_000)
+    t.equal(size, 0)
+    return most
+  }
+  t.equal(await mostInOneTurn(10), 1_000)
+  t.ok((await mostInOneTurn(900)) <= 500)
+})
