@@ -89,7 +89,7 @@ export class Slices {
 }
 
 /** Handling so many bytes of one key counts as a further step. */
-const keyBytesPerStep = 256
+export const keyBytesPerStep = 256
 let chargedSteps = 0
 
 /** A key of this size was read or written. A long one makes the step that runs count as several. */

@@ -1,9 +1,9 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { finish, type Steps } from '../../common/pure/slices.js'
+import { finish, keyBytesPerStep, type Steps } from '../../common/pure/slices.js'
 import { capabilitiesKey } from '../capabilities.js'
 import { libraryBytes } from '../config.js'
 import { withoutProof, type EntryProofs, type LogSignature } from '../signing/log-signature.js'
-import { noBytes, type Reader, type Writer } from '../wire/bytes.js'
+import { noBytes, textLength, type Reader, type Writer } from '../wire/bytes.js'
 import {
   causeOfOmission,
   endOfRecords,
@@ -206,7 +206,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
   append(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number): Entry {
     const before = kind <= Kind.tombstone ? this.keyed.get(key) : undefined
     if (before !== undefined) this.keyed.expireIfDue(before, now)
-    if (kind <= Kind.tombstone) this.#expiry.enlarge(laterSteps)
+    if (kind <= Kind.tombstone) this.#expiry.enlarge(laterStepsOf(key))
     return this.store(before, kind, key, value, deadline, now)
   }
 
@@ -470,7 +470,7 @@ export class KeySpace implements LogPosition, KeyedOwner, TimerOwner {
     }
     const hasValue = entry.kind === Kind.set || this.signature !== undefined
     this.keyed.replace(before, entry, source, start, hasValue ? end : start)
-    this.#expiry.enlarge(laterSteps)
+    this.#expiry.enlarge(laterStepsOf(entry.key))
     if (isRepeated && hadValue) return
     if (entry.key === '') this.listener.aboutPeer(this, entry)
     else if (isShared(entry.key) && entry.kind === Kind.set) this.listener.shared(this, entry)
@@ -580,4 +580,10 @@ function isListed(entry: Entry, now: number): boolean {
 
 function* listedKeys(entries: Iterable<Entry>, now: number): Iterable<string | undefined> {
   for (const entry of entries) yield isListed(entry, now) ? entry.key : undefined
+}
+
+/** The steps that an entry may cause later. Each of them reads or writes its key up to three times. */
+function laterStepsOf(key: string): number {
+  if (3 * key.length < keyBytesPerStep) return laterSteps
+  return laterSteps * (1 + 3 * Math.floor(textLength(key) / keyBytesPerStep))
 }

@@ -754,3 +754,14 @@ t.test('the first entries of a map do not read the keys that a lone peer has set
   t.equal(keys.filter((key) => key.includes('own:')).length, 0)
   await world.stop()
 })
+
+t.test('expiry keeps up with any rate of new entries, however long their keys are', async (t) => {
+  for (const padding of ['', 'x'.repeat(1_000), '語'.repeat(300)]) {
+    const { space, expiry } = new Held()
+    for (let turn = 0, now = start; turn < 6; turn++, now += 100) {
+      for (let i = 0; i < 1_000; i++) space.write(Kind.set, `${turn} ${i}${padding}`, bytesOf(''), now + 50, now)
+      expiry.run(now)
+    }
+    t.ok(space.valueCount <= 2_000, `${space.valueCount} values with a padding of ${padding.length}`)
+  }
+})
