@@ -113,6 +113,7 @@ export function assemble(core: Core, incarnation: number, now: number): Componen
       isSigned: mesh.signatureProvider !== undefined,
       sentVersion: () => broadcast.sentVersion,
       isJoining: () => !joining.hasJoined,
+      awaitsSeeds: () => joining.awaitsSeeds,
       progressed: (at) => joining.progressed(at),
       pulled: (peer, at) => joining.pulled(peer, at),
       learned: (at) => {

@@ -33,6 +33,8 @@ export interface ReplicationParts {
   sentVersion(): number
   /** Whether the peer still waits for the state of its cluster. It then chooses its sources itself. */
   isJoining(): boolean
+  /** Whether it is joining, and a seed may still turn out to be a peer. */
+  awaitsSeeds(): boolean
   /** Entries have arrived from a source. */
   progressed(now: number): void
   /** This peer holds all that a source held when it was asked. */
@@ -143,7 +145,7 @@ export class Replication {
 
   /** A peer that still looks for its seeds is not: they will read its log, which must keep the order of its writes. */
   get #isAlone(): boolean {
-    return this.#parts.mesh.liveCount === 0 && !this.#parts.isJoining()
+    return this.#parts.mesh.liveCount === 0 && !this.#parts.awaitsSeeds()
   }
 
   #reviewIfDue(now: number): void {

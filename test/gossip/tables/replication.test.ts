@@ -1,7 +1,7 @@
 import t from 'tap'
 import { wholeWrite } from '../../../lib/gossip/tables/table.js'
 import { kindName } from '../../../lib/gossip/wire/message.js'
-import type { Telepathine } from '../../../lib/index.js'
+import { Telepathine } from '../../../lib/index.js'
 import { Shared } from '../../../lib/maps/shared.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
@@ -25,6 +25,13 @@ async function atJoined(sim: Simulation, peer: Telepathine): Promise<unknown> {
     if (held !== undefined) break
   }
   return held
+}
+
+/** How many of the first entries of the map `m` a peer has in its own log. */
+function loggedOf(peer: Telepathine, count: number): number {
+  const { gossip } = (portOf(peer).owned(Shared) as Shared).tables.peer
+  const now = portOf(peer).clock.now()
+  return Array.from({ length: count }, (_, i) => gossip.get(peer.name, `\0Mm\0key ${i}`, now)).filter(Boolean).length
 }
 
 /** Bytes that all peers send during a step. */
@@ -145,8 +152,7 @@ t.test('a peer that is alone keeps no second copy of a burst in its log', async 
   const world = new World(1)
   const [writer] = (await world.cluster(1)) as [Telepathine]
   for (let i = 0; i < 3_000; i++) writer.map('m').set(`key ${i}`, 'x'.repeat(100))
-  const logBytes = portOf(writer).state.detail(writer.name)?.stateBytes ?? NaN
-  t.ok(logBytes < 100_000, `${logBytes} bytes`)
+  t.ok(loggedOf(writer, 3_000) < 1_000)
   const late = await world.settle(world.peer(0, [writer.name]).start().joined())
   t.equal(late.map('m').size, 3_000)
   await world.stop()
@@ -294,4 +300,11 @@ t.test('entries with long keys expire in more turns than as many with short ones
   }
   t.equal(await mostInOneTurn(10), 1_000)
   t.ok((await mostInOneTurn(900)) <= 500)
+})
+
+t.test('a peer without seeds keeps no second copy of a burst right after ready()', async (t) => {
+  const writer = await new Telepathine(0).start().ready()
+  t.teardown(() => writer.stop())
+  for (let i = 0; i < 3_000; i++) writer.map('m').set(`key ${i}`, 'x'.repeat(100))
+  t.ok(loggedOf(writer, 3_000) < 1_000)
 })
