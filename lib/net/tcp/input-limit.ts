@@ -17,6 +17,9 @@ const pieceBytes = 16 << 10
  */
 const busyShare = 1 / 4
 
+/** Input that took this multiple of its time waits a whole turn. Code that runs for the first time is that slow. */
+const overrun = 2
+
 /**
  * Limits the time that input takes in one turn of the event loop. Node.js would read up to 2 MiB of each connection.
  * Each connection is still read in each turn, so a flood on one does not delay the heartbeats on another.
@@ -53,7 +56,12 @@ export class InputLimit {
   #beginTurn(otherWorkMs: number) {
     const allowedMs = Math.max(this.#turnMs, otherWorkMs * busyShare)
     const turn = { beganAt: this.#now(), allowedMs, spentMs: 0 }
-    setImmediate(() => this.#endTurn(this.#now() - turn.beganAt - turn.spentMs))
+    setImmediate(() => {
+      const restMs = this.#now() - turn.beganAt - turn.spentMs
+      // A socket that resumes now is read before any timer runs, which would lengthen the same turn.
+      if (turn.spentMs > overrun * allowedMs) setImmediate(() => this.#endTurn(restMs))
+      else this.#endTurn(restMs)
+    })
     return turn
   }
 

@@ -57,6 +57,16 @@ t.test('a read that outlasts the time returns its rest to the socket', async (t)
   t.same([handled.length, Buffer.concat([...handled, ...socket.returned]).equals(bytes)], [2, true])
 })
 
+t.test('after a read that took far too long, timers run before the rest is read', async (t) => {
+  let now = 0
+  const socket = new FakeSocket()
+  new InputLimit(5, () => now).run(socket, Buffer.alloc(64 << 10), () => void (now += 25))
+  await nextTurn()
+  t.ok(socket.isPaused, 'at the end of that turn')
+  await nextTurn()
+  t.notOk(socket.isPaused, 'at the end of the next')
+})
+
 const texts = Array.from({ length: 1_000 }, (_, i) => `${i}`.padEnd(100))
 
 /** Sends 1,000 frames of 1 KiB to a receiver without time for input, and closes. Returns the most frames of a turn. */
