@@ -1,9 +1,9 @@
 /**
  * Measures the longest turn of the event loop while peers hold, receive and drop much state; see `lib/turns.ts`. Each
  * case has a writer and two readers, one of them with listeners. Its figure is the longest turn of the three. All peers
- * keep a snapshot. `STALLS=map:500000` selects one kind and size.
+ * keep a snapshot. Each repetition has new processes. `STALLS=map:500000` selects one kind and size.
  *
- *     node --import tsx bench/stalls.ts [--quick] [--json]
+ *     node --import tsx bench/stalls.ts [--repetitions N] [--quick] [--json]
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -132,28 +132,42 @@ const kinds = [
 const folder = mkdtempSync(join(tmpdir(), 'stalls-'))
 process.on('exit', () => rmSync(folder, { recursive: true, force: true }))
 
-async function measureKind({ holding, what, cases }: (typeof kinds)[number], count: number): Promise<Figure[]> {
-  if (!`${holding}:${count}:`.startsWith(`${process.env['STALLS'] ?? holding}:`)) return []
-  const taken: Figure[] = []
-  const cluster = new StallCluster(holding, folder)
+/** By the name of a case: the longest turn of each role, in each repetition. */
+type Taken = Map<string, Map<string, number>[]>
+
+async function measureKind({ holding, what, cases }: (typeof kinds)[number], count: number, taken: Taken) {
+  if (!`${holding}:${count}:`.startsWith(`${process.env['STALLS'] ?? holding}:`)) return
+  const cluster = new StallCluster(holding, mkdtempSync(join(folder, 'cluster-')))
   await cluster.startWriter()
   await cases(cluster, count, async (title, run) => {
     await run()
     const turns = await cluster.longestTurns()
     const name = `${count.toLocaleString('en')} ${what}: ${title}`
-    const note = [...turns].map(([role, ms]) => `${role} ${ms.toFixed(0)} ms`).join(', ')
-    log(`${name}: ${note}`)
-    taken.push({ name, unit: 'ms', target: { atMost: 50 }, ours: sample([Math.max(...turns.values())]), note })
+    log(`${name}: ${byRole(turns)}`)
+    taken.set(name, [...(taken.get(name) ?? []), turns])
   })
   await cluster.end()
-  return taken
 }
 
+function byRole(turns: Map<string, number>): string {
+  return [...turns].map(([role, ms]) => `${role} ${ms.toFixed(0)} ms`).join(', ')
+}
+
+function figureOf([name, repetitions]: [string, Map<string, number>[]]): Figure {
+  const longest = repetitions.map((turns) => Math.max(...turns.values()))
+  const worst = repetitions[longest.indexOf(Math.max(...longest))] as Map<string, number>
+  return { name, unit: 'ms', target: { atMost: 50 }, ours: sample(longest), note: `at worst: ${byRole(worst)}` }
+}
+
+const repetitions = args.quick ? 1 : (args.repetitions ?? 3)
 const figures: Figure[] = []
 for (const kind of kinds) {
-  // Both sizes run side by side: the usual one mostly waits.
   const counts = args.quick ? [kind.usual / 10] : [kind.usual, 10 * kind.usual]
-  figures.push(...(await Promise.all(counts.map((count) => measureKind(kind, count)))).flat())
+  const sizes = counts.map((count) => ({ count, taken: new Map() as Taken }))
+  // Both sizes run side by side: the usual one mostly waits.
+  for (let i = 0; i < repetitions; i++)
+    await Promise.all(sizes.map((size) => measureKind(kind, size.count, size.taken)))
+  figures.push(...sizes.flatMap(({ taken }) => [...taken].map(figureOf)))
 }
 report('stalls', figures, args)
 process.exit()

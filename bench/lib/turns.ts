@@ -2,8 +2,18 @@ import { openSync, readSync } from 'node:fs'
 import { PerformanceObserver } from 'node:perf_hooks'
 import { cpuMs, sleep } from './time.js'
 
-/** With these flags the main thread collects garbage alone, and only in pauses that Node.js reports. */
-export const turnFlags = ['--single-threaded-gc', '--no-incremental-marking']
+/**
+ * With these flags the main thread marks and moves garbage alone, and only in pauses that Node.js reports. Sweeping
+ * stays on its own threads, as in any program. Otherwise the main thread does it much later, and nothing reports that.
+ */
+export const turnFlags = [
+  '--no-incremental-marking',
+  '--no-concurrent-marking',
+  '--no-parallel-marking',
+  '--no-parallel-scavenge',
+  '--no-parallel-compaction',
+  '--no-parallel-pointer-update',
+]
 
 /** A time on the clock of `performance`. */
 interface Span {
@@ -14,6 +24,7 @@ interface Span {
 /**
  * Measures the turns of the event loop in CPU time of the main thread, so other load on the machine hardly matters. A
  * turn is what runs between two calls of a timer. Garbage collection is subtracted by its share of the elapsed time.
+ * That is an estimate: beside a long pause, waiting for a core can move it by tens of ms in either direction.
  */
 export class Turns {
   #turns: (Span & { readonly cpuMs: number })[] = []
@@ -44,9 +55,13 @@ export class Turns {
   async longest(): Promise<number> {
     await this.idle()
     const pauses = this.#pauses.splice(0)
+    let next = 0
+    // Both lists are in order. A search for each turn would itself be the longest turn of the next case.
     return this.#turns.splice(0).reduce((longest, { startTime, duration, cpuMs: ms }) => {
-      const within = pauses.filter((pause) => pause.startTime >= startTime && pause.startTime < startTime + duration)
-      const pausedMs = within.reduce((sum, pause) => sum + pause.duration, 0)
+      let pausedMs = 0
+      for (let pause; (pause = pauses[next]) !== undefined && pause.startTime < startTime + duration; next++) {
+        if (pause.startTime >= startTime) pausedMs += pause.duration
+      }
       return Math.max(longest, ms * (1 - pausedMs / duration))
     }, 1)
   }
