@@ -12,6 +12,12 @@ import { SharedMap, type SharedMapOptions } from './map.js'
 import { Presence, Tracked } from './presence.js'
 import { SharedTables, type SharingPeer } from './shared-tables.js'
 
+/** A map or a presence list, with its number of keys. */
+export interface Sized {
+  readonly name: string
+  readonly size: number
+}
+
 /** What all peers share and can change. */
 export class Shared implements PeerObserver {
   readonly tables: SharedTables
@@ -108,13 +114,13 @@ export class Shared implements PeerObserver {
   }
 
   /** The maps with their numbers of keys. */
-  mapSizes(): { readonly name: string; readonly size: number }[] {
-    return Array.from(this.#store.ofKind('M'), ({ name, size }) => ({ name, size }))
+  mapSizes(): Iterable<Sized> {
+    return sizesOf([...this.#store.ofKind('M')])
   }
 
   /** The presence lists with their numbers of names. */
-  presenceSizes(): { readonly name: string; readonly size: number }[] {
-    return [...this.#presences.values()].map(({ name, size }) => ({ name, size }))
+  presenceSizes(): Iterable<Sized> {
+    return sizesOf([...this.#presences.values()])
   }
 
   /** A presence list, if the program has asked for it or any peer has entries there. */
@@ -182,4 +188,9 @@ export class Shared implements PeerObserver {
 function checked(name: unknown): string {
   if (typeof name === 'string' && name !== '' && !name.includes('\0')) return name
   throw refuse('name', name, 'a string that is not empty and has no NUL', 'ERR_KEY')
+}
+
+/** Reads each size when it is asked for. The list is a copy, so a walk ends although more are added meanwhile. */
+function* sizesOf(all: readonly Sized[]): Iterable<Sized> {
+  for (const { name, size } of all) yield { name, size }
 }

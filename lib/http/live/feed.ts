@@ -147,7 +147,7 @@ export class LiveFeed {
       () => peer.off('key:expired', changed).off('delete', changed),
     ]
     // without this, old suspicions would appear as new happenings
-    this.#tables.update()
+    this.#tables.skipRumours()
     this.#probedAt = port.clock.now()
   }
 
@@ -176,17 +176,19 @@ export class LiveFeed {
     this.#cancelTick = clock.after(Math.max(0, this.#tickedAt + tickMs - clock.now()), () => this.#run(this.#tick()))
   }
 
-  /** Runs a tick, one step in each turn of the event loop. */
+  /** Runs a tick, one step in each turn of the event loop. A step in the timer would share its turn with the next. */
   #run(tick: Steps): void {
-    this.#cancelTick = this.#parts.port.clock.soon(() => this.#run(tick))
-    if (tick.next().done === true && this.#clients.size > 0) this.#tickSoon()
+    this.#cancelTick = this.#parts.port.clock.soon(() => {
+      this.#run(tick)
+      if (tick.next().done === true && this.#clients.size > 0) this.#tickSoon()
+    })
   }
 
   *#tick(): Steps {
     const { port } = this.#parts
     this.#tickedAt = port.clock.now()
     this.#queue.update()
-    const tables = this.#tables.update()
+    const tables = yield* this.#tables.update()
     const { state: queue } = this.#queue
     for (const { key, verdict } of tables.rumours?.set ?? []) {
       const rumour = verdict === undefined ? undefined : this.#tables.rumour(key)

@@ -1,16 +1,14 @@
 import type { Held } from '../../peer/state.js'
 import type { PeerPort } from '../../peer/port.js'
-import { Shared } from '../../maps/shared.js'
+import { Shared, type Sized } from '../../maps/shared.js'
 import { First } from './first.js'
 import type { SharedRow } from './protocol.js'
 
 /** Owner of the keys that are the names of counters. */
 const counters = 'counters'
 
-interface Sized {
-  readonly name: string
-  readonly size: number
-}
+/** Maps or presence lists that are compared in one step. */
+const namesPerStep = 5_000
 
 /** Everything that has keys: all known peers, and what they share; see {@link SharedRow}. */
 export class KeyOwners {
@@ -31,16 +29,14 @@ export class KeyOwners {
   }
 
   /** What is shared, with its size: the first rows, by kind and name. */
-  shared(limit = Infinity): SharedRow[] {
+  *shared(limit = Infinity): Generator<undefined, SharedRow[]> {
     const shared = this.#shared
     if (shared === undefined) return []
     const count = shared.counterCount
-    const rows = (kind: string, sizes: readonly Sized[]): SharedRow[] =>
-      firstByName(sizes, limit).map(({ name, size }) => ({ key: `${kind} ${name}`, size }))
     return [
       ...(count > 0 ? [{ key: counters, size: count }] : []),
-      ...rows('map', shared.mapSizes()),
-      ...rows('presence', shared.presenceSizes()),
+      ...(yield* firstRows('map', shared.mapSizes(), limit)),
+      ...(yield* firstRows('presence', shared.presenceSizes(), limit)),
     ].slice(0, limit)
   }
 
@@ -86,10 +82,14 @@ function isShared(owner: string): boolean {
   return owner === counters || owner.includes(' ')
 }
 
-function firstByName(all: readonly Sized[], limit: number): readonly Sized[] {
+function* firstRows(kind: string, all: Iterable<Sized>, limit: number): Generator<undefined, SharedRow[]> {
   const first = new First<Sized>(limit, (a, b) => (a.name < b.name ? -1 : 1))
-  for (const each of all) first.add(each)
-  return first.sorted()
+  let count = 0
+  for (const each of all) {
+    first.add(each)
+    if (++count % namesPerStep === 0) yield
+  }
+  return first.sorted().map(({ name, size }) => ({ key: `${kind} ${name}`, size }))
 }
 
 /** The kind and name of something shared; no kind: a peer, whose name has no space. */

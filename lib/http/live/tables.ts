@@ -83,8 +83,14 @@ export class LiveTables {
     return this.#rumours.row(key)
   }
 
-  /** Reads the state of the peer. Returns the changes since the last update. */
-  update(): NonNullable<LiveDelta['tables']> {
+  /** Reads the suspicions that stand, so that the next update does not report them as changes. */
+  skipRumours(): void {
+    this.#rumours.update(this.#rumourRows())
+  }
+
+  /** Reads the state of the peer, in steps. The tables change in the last one. Returns their changes. */
+  *update(): Generator<undefined, NonNullable<LiveDelta['tables']>> {
+    const shared = this.#shared.update(yield* this.#owners.shared(sharedMax))
     const members = this.#parts.members.all()
     const peers = this.#peers.update(this.#peerRows(members))
     const problems = this.#problems.update(problemRows(members))
@@ -95,7 +101,6 @@ export class LiveTables {
     const queues = this.#queues.update(this.#parts.queue.rows)
     const refusing = this.#parts.port.state.refusals.standing
     const refusals = this.#refusals.update(refusing.map(({ address, reason }) => ({ key: address, reason })))
-    const shared = this.#shared.update(this.#owners.shared(sharedMax))
     return {
       ...(peers && { peers }),
       ...(rumours && { rumours }),

@@ -28,7 +28,7 @@ t.test('keys of shared maps are found beside those of peers', async (t) => {
   t.equal(resultOf(owners.held('map former', 'y', 100)), undefined)
   t.strictSame([...owners.keys('map former')], [])
   t.notOk(
-    owners.shared().some(({ key }) => key === 'map former'),
+    resultOf(owners.shared()).some(({ key }) => key === 'map former'),
     'reading creates no map',
   )
 })
@@ -42,7 +42,7 @@ t.test('presence lists and counters are found too, and their changes are reporte
   const gone = peer.presence('users').track('anna', { tab: 1 })
   peer.counter('served').add(3)
   t.strictSame(changed, ['presence users anna', 'counters served'])
-  t.strictSame(owners.shared(), [
+  t.strictSame(resultOf(owners.shared()), [
     { key: 'counters', size: 1 },
     { key: 'presence users', size: 1 },
   ])
@@ -65,11 +65,21 @@ t.test('the first rows of what is shared are those of the whole list', async (t)
   for (let i = 0; i < 50; i++) peer.presence(`room ${(i * 37) % 50}`).track('anna')
   peer.map('settings').set('mode', 'night')
   const owners = new KeyOwners(portOf(peer))
-  t.strictSame(owners.shared(5), owners.shared().slice(0, 5))
+  t.strictSame(resultOf(owners.shared(5)), resultOf(owners.shared()).slice(0, 5))
   t.strictSame(
-    owners.shared(3).map(({ key }) => key),
+    resultOf(owners.shared(3)).map(({ key }) => key),
     ['map settings', 'presence room 0', 'presence room 1'],
   )
+})
+
+t.test('many lists are compared in steps, and those that are added meanwhile do not prolong that', async (t) => {
+  const peer = new Telepathine(0)
+  for (let i = 12_000; i > 0; i--) peer.presence(`room ${i}`)
+  let steps = 0
+  const rows = resultOf(new KeyOwners(portOf(peer)).shared(2), () => {
+    if (steps++ === 0) for (let i = 0; i < 5_000; i++) peer.presence(`wing ${i}`)
+  })
+  t.strictSame([steps, rows.map(({ key }) => key)], [2, ['presence room 1', 'presence room 10']])
 })
 
 t.test('a search through many lists takes several ticks, and has its rows by owner', async (t) => {
@@ -91,6 +101,6 @@ t.test('the row of the counters lists no names', async (t) => {
   const peer = new Telepathine(0)
   peer.counter('served').add()
   const listed = t.capture(portOf(peer).owned(Shared) as Shared, 'counterNames', () => ['served'])
-  t.strictSame(new KeyOwners(portOf(peer)).shared(), [{ key: 'counters', size: 1 }])
+  t.strictSame(resultOf(new KeyOwners(portOf(peer)).shared()), [{ key: 'counters', size: 1 }])
   t.equal(listed().length, 0)
 })

@@ -6,12 +6,13 @@ import { portOf } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
 import { Cluster, counter, keysOf } from '../../entities/fixtures/cluster.js'
+import { resultOf } from './fixtures/steps.js'
 
 /** The table `entities`, as the feed of a peer has it. */
 function entitiesAt(peer: Telepathine): readonly EntityRow[] {
   const parts = { port: portOf(peer), members: { all: () => [] }, queue: { rows: [] } }
   const tables = new LiveTables(parts as unknown as LiveTablesParts)
-  tables.update()
+  resultOf(tables.update())
   return tables.all.entities ?? []
 }
 
@@ -65,7 +66,7 @@ t.test('the number of keys of a peer falls when they expire', async (t) => {
   const members = { all: () => [{ name: peer.name, state: 'alive', incarnation: 1 }] }
   const tables = new LiveTables({ port, members, queue: { rows: [] } } as unknown as LiveTablesParts)
   const count = (): unknown => {
-    tables.update()
+    resultOf(tables.update())
     return tables.all.peers?.[0]?.keys
   }
   peer.set('x', 1, port.clock.wall() + 2_000)

@@ -51,7 +51,7 @@ t.test('a presence list that was read goes with its last entry', async (t) => {
   // like an entry of another peer, this does not ask for the list
   const end = shared.tracked.track('room', 'anna', encodeValue(1, 100))
   t.match((await ask(peer, '/presence/room')).json, { names: { anna: [{ meta: 1 }] } })
-  t.strictSame(shared.presenceSizes(), [{ name: 'room', size: 1 }])
+  t.strictSame([...shared.presenceSizes()], [{ name: 'room', size: 1 }])
   end()
-  t.strictSame(shared.presenceSizes(), [])
+  t.strictSame([...shared.presenceSizes()], [])
 })
