@@ -1,5 +1,10 @@
+import { setTimeout as later } from 'node:timers/promises'
+import type * as Exposition from '../../metrics/exposition.js'
 import type { Families } from '../../metrics/families.js'
+import { loadApi } from '../../peer/health/opentelemetry.js'
 import type { Route } from '../routes.js'
+
+let exposition: typeof Exposition | undefined
 
 /** The route that Prometheus scrapes. */
 export function metricRoutes(families: Families, withProcess: boolean): Route[] {
@@ -11,11 +16,19 @@ export function metricRoutes(families: Families, withProcess: boolean): Route[] 
       summary: 'The metrics of this peer, in the text format of Prometheus.',
       gives: { 200: { type: 'text/plain', schema: { type: 'string' } } },
       answer: async (exchange) => {
-        // prom-client is loaded with the first scrape
-        const { expose } = await import('../../metrics/exposition.js')
+        const { expose } = (exposition ??= await loadExposition())
         const { mediaType, text } = await expose(families, withProcess)
         exchange.send(200, mediaType, text)
       },
     },
   ]
+}
+
+/** prom-client is loaded with the first scrape. Half of its files are OpenTelemetry's, which get their own turn. */
+async function loadExposition(): Promise<typeof Exposition> {
+  loadApi()
+  await later()
+  const loaded = await import('../../metrics/exposition.js')
+  await later()
+  return loaded
 }

@@ -63,7 +63,11 @@ export function spanOfServing(message: ServeMessage): CallSpan | undefined {
  * tracer would cost every call. All copies of it share what was registered.
  */
 function apiNow(): Api | undefined {
-  if (!isTraced()) return undefined
+  return isTraced() ? loadApi() : undefined
+}
+
+/** Loads the API once; undefined if it cannot be loaded from here. That registers nothing. */
+export function loadApi(): Api | undefined {
   if (found === undefined) {
     try {
       found = createRequire(import.meta.url)('@opentelemetry/api') as Api
