@@ -5,7 +5,7 @@
  */
 export const thresholds = {
   /** Entries that expire, are removed or are reported as removed in one turn of the event loop; see `slices.ts`. */
-  sliceSteps: 2_000,
+  sliceSteps: 1_000,
 
   // ---- tables
 
