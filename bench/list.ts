@@ -24,7 +24,7 @@ export const list: readonly Entry[] = [
   { name: 'join', about: 'a newcomer to 100,000 keys', seconds: [30, 40] },
   { name: 'keyspace', about: 'memory of keys and of peers', seconds: [70, 150] },
   { name: 'growth', about: 'the cost at ten times the schedules, names, jobs and patterns', seconds: [80, 80] },
-  { name: 'stalls', about: 'the longest turn of the event loop beside much state', seconds: [520, 520] },
+  { name: 'stalls', about: 'the longest turn of the event loop beside much state', seconds: [580, 580] },
   { name: 'large', about: 'a megabyte at once', seconds: [10, 10] },
   { name: 'channels', about: 'channels by way of a server', seconds: [40, 40] },
   { name: 'install', about: 'the size of the package, and the time to load it', seconds: [60, 70] },

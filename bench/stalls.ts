@@ -102,7 +102,16 @@ async function counters(cluster: StallCluster, count: number, measure: Measure):
   await measure('they are written', () => cluster.writer.call('fill', 'counters', 0, count, 0))
   await measure('newcomers join', () => cluster.startReaders().then(() => cluster.untilRead(count - 1)))
   await measure('GET /counters', () => cluster.get('/counters'))
+  await measure('the first GET /metrics', () => cluster.get('/metrics'))
   await measure('the dashboard', () => cluster.openDashboard())
+}
+
+async function rooms(cluster: StallCluster, count: number, measure: Measure): Promise<void> {
+  await measure('they are written', () => cluster.writer.call('fill', 'rooms', 0, count, 0))
+  await measure('newcomers join', () => cluster.startReaders().then(() => cluster.untilRead(count - 1)))
+  await measure('GET /maps', () => cluster.get('/maps'))
+  await measure('the dashboard', () => cluster.openDashboard())
+  await measure('their peer dies', () => killWriter(cluster))
 }
 
 async function pauseWriter(cluster: StallCluster): Promise<void> {
@@ -127,6 +136,7 @@ const kinds = [
   { holding: 'map', what: 'map entries', usual: 50_000, cases: map },
   { holding: 'presence', what: 'presence entries', usual: 5_000, cases: presence },
   { holding: 'counters', what: 'counters', usual: 5_000, cases: counters },
+  { holding: 'rooms', what: 'maps and presence lists', usual: 5_000, cases: rooms },
 ] as const satisfies readonly { holding: Holding; [more: string]: unknown }[]
 
 const folder = mkdtempSync(join(tmpdir(), 'stalls-'))

@@ -6,8 +6,8 @@ import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { Turns } from '../lib/turns.js'
 
-/** What a peer holds. */
-export type Holding = 'keys' | 'map' | 'presence' | 'counters'
+/** What a peer holds. Rooms are maps and presence lists in turns, with one entry each. */
+export type Holding = 'keys' | 'map' | 'presence' | 'counters' | 'rooms'
 
 /** Settings of a peer. */
 export interface Setup {
@@ -38,6 +38,10 @@ async function write(first: number, end: number, one: (n: number) => unknown): P
   }
 }
 
+function enterRoom(n: number): unknown {
+  return n % 2 === 0 ? peer.presence(keyName(n)).track('user', { n }) : peer.map(keyName(n)).set('topic', payload(n))
+}
+
 const commands = {
   /** Starts a peer, and waits until it has joined. */
   async start({ port, seeds, listens, ...options }: Setup): Promise<void> {
@@ -57,6 +61,7 @@ const commands = {
     const expiresAt = clock.wall() + lifetimeMs
     if (holding === 'presence') return write(first, end, (n) => peer.presence('bench').track(keyName(n), { n }))
     if (holding === 'counters') return write(first, end, (n) => peer.counter(keyName(n)).add(n + 1))
+    if (holding === 'rooms') return write(first, end, enterRoom)
     const to = holding === 'map' ? peer.map('bench') : peer
     return write(first, end, (n) => to.set(keyName(n), payload(n), expiresAt))
   },
@@ -70,6 +75,7 @@ const commands = {
   has(holding: Holding, owner: string, n: number): boolean {
     if (holding === 'presence') return peer.presence('bench').get(keyName(n)).length > 0
     if (holding === 'counters') return peer.counter(keyName(n)).value > 0
+    if (holding === 'rooms') return peer.map(keyName(n)).has('topic')
     return holding === 'map' ? peer.map('bench').has(keyName(n)) : peer.getRemote(owner, keyName(n)) !== undefined
   },
 

@@ -1,6 +1,6 @@
-import { openSync, readSync } from 'node:fs'
 import { PerformanceObserver } from 'node:perf_hooks'
-import { cpuMs, sleep } from './time.js'
+import { mainThreadClock, Onlooker, readTogether } from './thread-time.js'
+import { sleep } from './time.js'
 
 /**
  * With these flags the main thread marks and moves garbage alone, and only in pauses that Node.js reports. Sweeping
@@ -15,24 +15,32 @@ export const turnFlags = [
   '--no-parallel-pointer-update',
 ]
 
+/** Another thread reads the CPU time of a longer pause. For a shorter one, the kernel's ticks are too coarse. */
+const longPauseMs = 20
+
 /** A time on the clock of `performance`. */
 interface Span {
   readonly startTime: number
   readonly duration: number
 }
 
+/** A turn or a pause, with its CPU time; NaN if that is unknown. */
+export interface Timed extends Span {
+  readonly cpuMs: number
+}
+
 /**
  * Measures the turns of the event loop in CPU time of the main thread, so other load on the machine hardly matters. A
- * turn is what runs between two calls of a timer. Garbage collection is subtracted by its share of the elapsed time.
- * That is an estimate: beside a long pause, waiting for a core can move it by tens of ms in either direction.
+ * turn is what runs between two calls of a timer. Garbage collection is subtracted.
  */
 export class Turns {
-  #turns: (Span & { readonly cpuMs: number })[] = []
-  #pauses: Span[] = []
+  readonly #onlooker = new Onlooker()
+  readonly #turns: Timed[] = []
+  readonly #pauses: Span[] = []
 
   constructor() {
     new PerformanceObserver((list) => this.#pauses.push(...list.getEntries())).observe({ entryTypes: ['gc'] })
-    const threadMs = threadClock()
+    const threadMs = mainThreadClock()
     let last = readTogether(threadMs)
     setInterval(() => {
       const next = readTogether(threadMs)
@@ -54,35 +62,39 @@ export class Turns {
   /** Once the process is idle, returns the longest turn since the last call, in ms; at least 1. */
   async longest(): Promise<number> {
     await this.idle()
-    const pauses = this.#pauses.splice(0)
-    let next = 0
-    // Both lists are in order. A search for each turn would itself be the longest turn of the next case.
-    return this.#turns.splice(0).reduce((longest, { startTime, duration, cpuMs: ms }) => {
-      let pausedMs = 0
-      for (let pause; (pause = pauses[next]) !== undefined && pause.startTime < startTime + duration; next++) {
-        if (pause.startTime >= startTime) pausedMs += pause.duration
-      }
-      return Math.max(longest, ms * (1 - pausedMs / duration))
-    }, 1)
+    const turns = this.#turns.splice(0)
+    return longestTurn(turns, await this.#timed(this.#pauses.splice(0)))
+  }
+
+  async #timed(pauses: readonly Span[]): Promise<Timed[]> {
+    const long = pauses.filter(({ duration }) => duration > longPauseMs)
+    const ends = await this.#onlooker.cpuMsAt(
+      long.flatMap(({ startTime, duration }) => [startTime, startTime + duration]),
+    )
+    const cpuMs = new Map(long.map((pause, i) => [pause, (ends[2 * i + 1] as number) - (ends[2 * i] as number)]))
+    return pauses.map((pause) => ({
+      startTime: pause.startTime,
+      duration: pause.duration,
+      cpuMs: cpuMs.get(pause) ?? NaN,
+    }))
   }
 }
 
-/** Reads both clocks at one moment. A pause between them would count for one turn, and be subtracted from the next. */
-function readTogether(threadMs: () => number): { at: number; cpuMs: number } {
-  for (;;) {
-    const reading = { at: performance.now(), cpuMs: threadMs() }
-    if (performance.now() < reading.at + 1) return reading
-  }
-}
-
-/** Reads the CPU time of this thread. Without /proc it is that of the process, with the compiler's threads. */
-function threadClock(): () => number {
-  if (process.platform !== 'linux') return cpuMs
-  const file = openSync('/proc/thread-self/schedstat', 'r')
-  const text = Buffer.alloc(64)
-  return () => {
-    // This call makes the kernel bring the figure up to date.
-    process.cpuUsage()
-    return Number.parseInt(text.toString('latin1', 0, readSync(file, text, 0, text.length, 0))) / 1e6
-  }
+/**
+ * The most CPU time of a turn without its pauses; at least 1. Both lists are in order. A pause of unknown CPU time is
+ * subtracted by its share of the elapsed time.
+ */
+export function longestTurn(turns: readonly Timed[], pauses: readonly Timed[]): number {
+  let next = 0
+  return turns.reduce((longest, turn) => {
+    let { cpuMs, duration } = turn
+    let unknownMs = 0
+    for (let pause; (pause = pauses[next]) !== undefined && pause.startTime < turn.startTime + turn.duration; next++) {
+      if (pause.startTime < turn.startTime) continue
+      if (Number.isNaN(pause.cpuMs)) unknownMs += pause.duration
+      else [cpuMs, duration] = [cpuMs - pause.cpuMs, duration - pause.duration]
+    }
+    const ownMs = cpuMs * (1 - unknownMs / duration)
+    return Math.max(longest, ownMs)
+  }, 1)
 }
