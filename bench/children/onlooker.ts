@@ -9,6 +9,7 @@ const read = (): number => readings.push(readTogether(threadMs))
 setInterval(read, 4)
 parentPort?.on('message', (moments: number[]) => {
   read()
-  parentPort?.postMessage(moments.map((at) => cpuMsAt(readings, at)))
+  const answer = moments.map((at) => cpuMsAt(readings, at))
+  parentPort?.postMessage(answer, [])
   readings.splice(0, readings.length - 1)
 })

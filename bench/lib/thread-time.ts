@@ -48,7 +48,7 @@ export class Onlooker {
 
   /** The CPU time at some moments since the last call; see {@link cpuMsAt}. */
   async cpuMsAt(moments: readonly number[]): Promise<number[]> {
-    this.#worker.postMessage(moments)
+    this.#worker.postMessage(moments, [])
     const [answer] = (await once(this.#worker, 'message')) as [number[]]
     return answer
   }

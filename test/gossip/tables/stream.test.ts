@@ -61,3 +61,18 @@ for (const isSigned of [false, true]) {
     )
   })
 }
+
+t.test('long keys that are left out fill a batch sooner than short ones', async (t) => {
+  const leftOutInBatch = (keyLength: number): number => {
+    const source = peer(false)
+    const table = source.tables.open('M', 'map')
+    const record = Uint8Array.from([0, 0, 0, 0, 0, 0, 1, 0, 1])
+    for (let i = 0; i < 1_000; i++) source.share(table, `${i}`.padEnd(keyLength), record, undefined, 0)
+    let count = 0
+    const all = new Buckets(new Uint8Array(512).fill(0xff))
+    new EntryWriter(source.tables, all, () => ++count > 0).write(new Writer(), 1e9, 0)
+    return count
+  }
+  t.equal(leftOutInBatch(8), 1_000)
+  t.ok(leftOutInBatch(1_000) < 300)
+})

@@ -184,6 +184,18 @@ t.test('the feed shows suspicions and their outcome', async (t) => {
   )
 })
 
+t.test('suspicions from before the first client are rows, but no happenings', async (t) => {
+  const a = await served(t)
+  const suspicion = (about: string) => ({ by: a.name, about, verdict: 'suspect' as const, at: 1, stands: true })
+  const suspicions = [suspicion('old:1')]
+  t.capture(portOf(a).state, 'membershipMessages', () => suspicions)
+  const client = await new FeedClient(t, a).hello({ stream: { kinds: ['rumour'] } })
+  await client.until(() => client.mirror.rumours.size === 1)
+  suspicions.push(suspicion('new:1'))
+  await client.until(() => client.happenings.some(({ peer }) => peer === 'new:1'))
+  t.equal(client.happenings.length, 1)
+})
+
 t.test('an invalid hello closes the connection', async (t) => {
   const a = await served(t)
   const rude = new FeedClient(t, a)
