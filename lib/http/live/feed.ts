@@ -67,6 +67,8 @@ export class LiveFeed {
   #cancelSample: () => void = () => undefined
   #tickedAt = -Infinity
   #probedAt = 0
+  /** When the first of the clients came. */
+  #startedAt = 0
   #isClosed = false
   #guard: Guard | undefined
 
@@ -146,9 +148,7 @@ export class LiveFeed {
       new KeyOwners(port).watchShared(changed),
       () => peer.off('key:expired', changed).off('delete', changed),
     ]
-    // without this, old suspicions would appear as new happenings
-    this.#tables.skipRumours()
-    this.#probedAt = port.clock.now()
+    this.#startedAt = this.#probedAt = port.clock.now()
   }
 
   /** Stops observing the peer, after the last client. */
@@ -190,9 +190,11 @@ export class LiveFeed {
     this.#queue.update()
     const tables = yield* this.#tables.update()
     const { state: queue } = this.#queue
+    // a peer that joins also learns of suspicions from before, which are no happenings
+    const since = port.clock.wall() - (port.clock.now() - this.#startedAt)
     for (const { key, verdict } of tables.rumours?.set ?? []) {
       const rumour = verdict === undefined ? undefined : this.#tables.rumour(key)
-      if (rumour) this.#happenings.rumour(rumour)
+      if (rumour !== undefined && rumour.at >= since) this.#happenings.rumour(rumour)
     }
     const delta: Omit<LiveDelta, 'type' | 'at'> = {
       ...(Object.keys(tables).length > 0 && { tables }),

@@ -83,11 +83,6 @@ export class LiveTables {
     return this.#rumours.row(key)
   }
 
-  /** Reads the suspicions that stand, so that the next update does not report them as changes. */
-  skipRumours(): void {
-    this.#rumours.update(this.#rumourRows())
-  }
-
   /** Reads the state of the peer, in steps. The tables change in the last one. Returns their changes. */
   *update(): Generator<undefined, NonNullable<LiveDelta['tables']>> {
     const shared = this.#shared.update(yield* this.#owners.shared(sharedMax))

@@ -184,16 +184,18 @@ t.test('the feed shows suspicions and their outcome', async (t) => {
   )
 })
 
-t.test('suspicions from before the first client are rows, but no happenings', async (t) => {
+t.test('suspicions from before the first client are rows, but no happenings, however late they arrive', async (t) => {
   const a = await served(t)
-  const suspicion = (about: string) => ({ by: a.name, about, verdict: 'suspect' as const, at: 1, stands: true })
-  const suspicions = [suspicion('old:1')]
+  const suspicion = (about: string, ageMs: number) => {
+    return { by: a.name, about, verdict: 'suspect' as const, at: Date.now() - ageMs, stands: true }
+  }
+  const suspicions = [suspicion('old:1', 100)]
   t.capture(portOf(a).state, 'membershipMessages', () => suspicions)
   const client = await new FeedClient(t, a).hello({ stream: { kinds: ['rumour'] } })
   await client.until(() => client.mirror.rumours.size === 1)
-  suspicions.push(suspicion('new:1'))
+  suspicions.push(suspicion('late:1', 50_000), suspicion('new:1', 0))
   await client.until(() => client.happenings.some(({ peer }) => peer === 'new:1'))
-  t.equal(client.happenings.length, 1)
+  t.strictSame([client.happenings.length, client.mirror.rumours.size], [1, 3])
 })
 
 t.test('an invalid hello closes the connection', async (t) => {
