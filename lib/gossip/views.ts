@@ -28,6 +28,8 @@ export interface PeerView {
 
 /** A suspicion, a death or a refutation, from the log of the peer `by`. */
 export interface MembershipMessage {
+  /** Differs between two messages, even if they say the same. */
+  readonly id: string
   readonly by: string
   readonly about: string
   readonly verdict: 'suspect' | 'dead' | 'alive'
@@ -74,7 +76,7 @@ const verdicts: ReadonlyMap<Kind, MembershipMessage['verdict']> = new Map([
 
 export function membershipMessagesIn(mesh: Mesh, now: number): MembershipMessage[] {
   const messages: MembershipMessage[] = []
-  for (const { name: by, space } of mesh.members()) {
+  for (const { name: by, identity, space } of mesh.members()) {
     for (const entry of space?.membershipEntries(now) ?? []) {
       const verdict = verdicts.get(entry.kind)
       const named = verdict && readSubject(entry)
@@ -82,7 +84,8 @@ export function membershipMessagesIn(mesh: Mesh, now: number): MembershipMessage
       const { name: about, incarnation, beat } = named
       const subject = mesh.named(about)
       const stands = subject?.identity.incarnation === incarnation && subject.beat <= beat
-      messages.push({ by, about, verdict, at: entry.deadline - membershipEntryMs, stands })
+      const id = `${by} ${identity.incarnation} ${entry.version}`
+      messages.push({ id, by, about, verdict, at: entry.deadline - membershipEntryMs, stands })
     }
   }
   return messages

@@ -67,8 +67,6 @@ export class LiveFeed {
   #cancelSample: () => void = () => undefined
   #tickedAt = -Infinity
   #probedAt = 0
-  /** When the first of the clients came. */
-  #startedAt = 0
   #isClosed = false
   #guard: Guard | undefined
 
@@ -148,7 +146,7 @@ export class LiveFeed {
       new KeyOwners(port).watchShared(changed),
       () => peer.off('key:expired', changed).off('delete', changed),
     ]
-    this.#startedAt = this.#probedAt = port.clock.now()
+    this.#probedAt = port.clock.now()
   }
 
   /** Stops observing the peer, after the last client. */
@@ -188,14 +186,10 @@ export class LiveFeed {
     const { port } = this.#parts
     this.#tickedAt = port.clock.now()
     this.#queue.update()
+    this.#happenings.update()
+    yield
     const tables = yield* this.#tables.update()
     const { state: queue } = this.#queue
-    // a peer that joins also learns of suspicions from before, which are no happenings
-    const since = port.clock.wall() - (port.clock.now() - this.#startedAt)
-    for (const { key, verdict } of tables.rumours?.set ?? []) {
-      const rumour = verdict === undefined ? undefined : this.#tables.rumour(key)
-      if (rumour !== undefined && rumour.at >= since) this.#happenings.rumour(rumour)
-    }
     const delta: Omit<LiveDelta, 'type' | 'at'> = {
       ...(Object.keys(tables).length > 0 && { tables }),
       ...(queue !== this.#queueState && { queue }),

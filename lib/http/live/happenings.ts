@@ -1,6 +1,6 @@
 import type { PeerPort } from '../../peer/port.js'
 import { preview } from './preview.js'
-import { happeningKinds, type Happening, type HappeningKind, type RumourRow, type StreamWant } from './protocol.js'
+import { happeningKinds, type Happening, type HappeningKind, type StreamWant } from './protocol.js'
 
 const nameLengthMax = 300
 const textLengthMax = 300
@@ -15,6 +15,10 @@ export class Happenings {
   readonly #listeners = new Set<Listener>()
   #offs: (() => void)[] = []
   #id = 0
+  /** When the first of the listeners came. */
+  #startedAt = 0
+  /** Ids of the messages about membership at the last update. */
+  #rumours = new Set<string>()
 
   constructor(port: PeerPort) {
     this.#port = port
@@ -31,15 +35,23 @@ export class Happenings {
     }
   }
 
-  /** Publishes a message about membership, which the peer does not emit as an event. */
-  rumour({ by, about, verdict }: Pick<RumourRow, 'by' | 'about' | 'verdict'>): void {
-    this.#publish('rumour', about, verdict, () => by)
+  /** Publishes the new messages about membership, oldest first. The peer does not emit them as events. */
+  update(): void {
+    if (this.#listeners.size === 0) return
+    const { clock, state } = this.#port
+    const messages = state.membershipMessages()
+    // a peer that joins also learns of suspicions from before
+    const since = clock.wall() - (clock.now() - this.#startedAt)
+    const news = messages.filter(({ id, at }) => at >= since && !this.#rumours.has(id)).sort((a, b) => a.at - b.at)
+    this.#rumours = new Set(messages.map(({ id }) => id))
+    for (const { by, about, verdict } of news) this.#publish('rumour', about, verdict, () => by)
   }
 
   #observe(): void {
     const publish = this.#publish.bind(this)
     const port = this.#port
     const { peer } = port
+    this.#startedAt = port.clock.now()
     const valued = (kind: HappeningKind, from: string, name: string, value: unknown): void => {
       publish(kind, from, name, () => (value === undefined ? '' : preview(value, textLengthMax)))
     }

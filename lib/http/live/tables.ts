@@ -78,11 +78,6 @@ export class LiveTables {
     }
   }
 
-  /** A row of `rumours` at the last update. */
-  rumour(key: string): RumourRow | undefined {
-    return this.#rumours.row(key)
-  }
-
   /** Reads the state of the peer, in steps. The tables change in the last one. Returns their changes. */
   *update(): Generator<undefined, NonNullable<LiveDelta['tables']>> {
     const shared = this.#shared.update(yield* this.#owners.shared(sharedMax))

@@ -187,7 +187,7 @@ t.test('the feed shows suspicions and their outcome', async (t) => {
 t.test('suspicions from before the first client are rows, but no happenings, however late they arrive', async (t) => {
   const a = await served(t)
   const suspicion = (about: string, ageMs: number) => {
-    return { by: a.name, about, verdict: 'suspect' as const, at: Date.now() - ageMs, stands: true }
+    return { id: about, by: a.name, about, verdict: 'suspect' as const, at: Date.now() - ageMs, stands: true }
   }
   const suspicions = [suspicion('old:1', 100)]
   t.capture(portOf(a).state, 'membershipMessages', () => suspicions)
@@ -197,6 +197,25 @@ t.test('suspicions from before the first client are rows, but no happenings, how
   await client.until(() => client.happenings.some(({ peer }) => peer === 'new:1'))
   t.strictSame([client.happenings.length, client.mirror.rumours.size], [1, 3])
 })
+
+t.test(
+  'each message about a peer is one happening, in the order of writing, even if it repeats a verdict',
+  async (t) => {
+    const a = await served(t)
+    const messages = []
+    t.capture(portOf(a).state, 'membershipMessages', () => messages)
+    const client = await new FeedClient(t, a).hello({ stream: { kinds: ['rumour'] } })
+    for (const round of [1, 2]) {
+      const at = Date.now() + 10
+      const message = (by: string, verdict: string, laterMs: number) => {
+        return { id: `${round} ${verdict}`, by, about: 'b:1', verdict, at: at + laterMs, stands: false }
+      }
+      messages.push(message('b:1', 'alive', 2), message('c:1', 'suspect', 0), message('c:1', 'dead', 1))
+      await client.until(() => client.happenings.length >= round * 3)
+    }
+    t.equal(client.happenings.map(({ name }) => name).join(), 'suspect,dead,alive,suspect,dead,alive')
+  },
+)
 
 t.test('an invalid hello closes the connection', async (t) => {
   const a = await served(t)
