@@ -28,12 +28,15 @@ export interface PeerView {
 
 /** A suspicion, a death or a refutation, from the log of the peer `by`. */
 export interface MembershipMessage {
-  /** Differs between two messages, even if they say the same. */
+  /** The same for each copy of a message, also in the log of a later incarnation. */
   readonly id: string
   readonly by: string
   readonly about: string
   readonly verdict: 'suspect' | 'dead' | 'alive'
-  /** When it was written, on the clock of `now`. */
+  /** The incarnation and the heartbeat of the peer `about` that it refers to. */
+  readonly incarnation: number
+  readonly beat: number
+  /** When it was written, on the clock of `now`. Too late by the time that it took to get here. */
   readonly at: number
   /** False once the peer `about` has sent a higher heartbeat. */
   readonly stands: boolean
@@ -76,7 +79,7 @@ const verdicts: ReadonlyMap<Kind, MembershipMessage['verdict']> = new Map([
 
 export function membershipMessagesIn(mesh: Mesh, now: number): MembershipMessage[] {
   const messages: MembershipMessage[] = []
-  for (const { name: by, identity, space } of mesh.members()) {
+  for (const { name: by, space } of mesh.members()) {
     for (const entry of space?.membershipEntries(now) ?? []) {
       const verdict = verdicts.get(entry.kind)
       const named = verdict && readSubject(entry)
@@ -84,8 +87,8 @@ export function membershipMessagesIn(mesh: Mesh, now: number): MembershipMessage
       const { name: about, incarnation, beat } = named
       const subject = mesh.named(about)
       const stands = subject?.identity.incarnation === incarnation && subject.beat <= beat
-      const id = `${by} ${identity.incarnation} ${entry.version}`
-      messages.push({ id, by, about, verdict, at: entry.deadline - membershipEntryMs, stands })
+      const id = `${by} ${verdict} ${about} ${incarnation} ${beat}`
+      messages.push({ id, by, about, verdict, incarnation, beat, at: entry.deadline - membershipEntryMs, stands })
     }
   }
   return messages

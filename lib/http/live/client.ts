@@ -177,6 +177,7 @@ export class LiveClient {
     const { port, happenings } = this.#parts
     if (keys !== undefined) this.#search = keys ? new KeySearch(port, keys) : undefined
     if (stream === undefined) return
+    if (stream && this.#filter) return this.#filter.change(stream)
     this.#unlisten()
     this.#unlisten = () => undefined
     this.#filter = stream ? new StreamFilter(stream) : undefined

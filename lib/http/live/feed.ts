@@ -16,6 +16,7 @@ import type { LiveDelta, LiveSnapshot, QueueState, Sample, SelfInfo } from './pr
 import { QueueStatus } from './queue-status.js'
 import { Happenings } from './happenings.js'
 import { KeyOwners } from './key-owners.js'
+import { Rumours } from './rumours.js'
 import { LiveTables } from './tables.js'
 
 const log = createDebug('telepathine:http')
@@ -45,6 +46,7 @@ export class LiveFeed {
   readonly #queue: QueueStatus
   readonly #tables: LiveTables
   readonly #history: History
+  readonly #rumours = new Rumours()
   readonly #happenings: Happenings
   readonly #clients = new Set<LiveClient>()
   readonly #server = new WebSocketServer({
@@ -74,7 +76,7 @@ export class LiveFeed {
     this.#parts = parts
     const { port, members } = parts
     this.#queue = new QueueStatus(parts.queue, () => port.clock.wall())
-    this.#tables = new LiveTables({ port, members, queue: this.#queue })
+    this.#tables = new LiveTables({ port, members, queue: this.#queue, rumours: this.#rumours })
     this.#history = new History({ port, firstSeen: (name) => members.firstSeen(name) })
     this.#happenings = new Happenings(port)
     this.#unobserve = port.observe(this.#history)
@@ -155,6 +157,7 @@ export class LiveFeed {
     this.#cancelTick?.()
     this.#cancelTick = undefined
     this.#tables.pause()
+    this.#rumours.clear()
     this.#changes.clear()
     this.#changeCount = 0
   }
@@ -186,7 +189,7 @@ export class LiveFeed {
     const { port } = this.#parts
     this.#tickedAt = port.clock.now()
     this.#queue.update()
-    this.#happenings.update()
+    this.#happenings.rumours(this.#rumours.update(port.state.membershipMessages(), this.#tickedAt))
     yield
     const tables = yield* this.#tables.update()
     const { state: queue } = this.#queue

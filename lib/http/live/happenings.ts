@@ -1,3 +1,4 @@
+import type { MembershipMessage } from '../../gossip/views.js'
 import type { PeerPort } from '../../peer/port.js'
 import { preview } from './preview.js'
 import { happeningKinds, type Happening, type HappeningKind, type StreamWant } from './protocol.js'
@@ -17,8 +18,6 @@ export class Happenings {
   #id = 0
   /** When the first of the listeners came. */
   #startedAt = 0
-  /** Ids of the messages about membership at the last update. */
-  #rumours = new Set<string>()
 
   constructor(port: PeerPort) {
     this.#port = port
@@ -35,16 +34,13 @@ export class Happenings {
     }
   }
 
-  /** Publishes the new messages about membership, oldest first. The peer does not emit them as events. */
-  update(): void {
-    if (this.#listeners.size === 0) return
-    const { clock, state } = this.#port
-    const messages = state.membershipMessages()
-    // a peer that joins also learns of suspicions from before
-    const since = clock.wall() - (clock.now() - this.#startedAt)
-    const news = messages.filter(({ id, at }) => at >= since && !this.#rumours.has(id)).sort((a, b) => a.at - b.at)
-    this.#rumours = new Set(messages.map(({ id }) => id))
-    for (const { by, about, verdict } of news) this.#publish('rumour', about, verdict, () => by)
+  /** Publishes new messages about membership, which the peer does not emit as events. */
+  rumours(messages: readonly MembershipMessage[]): void {
+    for (const { by, about, verdict, at } of messages) {
+      // a peer that joins also learns of suspicions from before
+      if (this.#port.clock.wall() - at > this.#port.clock.now() - this.#startedAt) continue
+      this.#publish('rumour', about, verdict, () => by)
+    }
   }
 
   #observe(): void {
@@ -122,15 +118,21 @@ class LazyHappening implements Happening {
 
 /** Selects the happenings for one client, and limits their number per tick. */
 export class StreamFilter {
-  readonly #text: string
-  readonly #kinds: ReadonlySet<HappeningKind>
+  #text = ''
+  #kinds: ReadonlySet<HappeningKind> = new Set()
   /** Matching happenings since the last tick. Fewer than twice `happeningsMax`. */
   #pending: Happening[] = []
   #missed = 0
 
-  constructor({ text = '', kinds = happeningKinds }: StreamWant) {
+  constructor(want: StreamWant) {
+    this.change(want)
+  }
+
+  /** Replaces the filter. The happenings that wait for the next tick stay, if they match the new one. */
+  change({ text = '', kinds = happeningKinds }: StreamWant): void {
     this.#text = text.toLowerCase()
     this.#kinds = new Set(kinds)
+    for (const happening of this.#pending.splice(0)) this.add(happening)
   }
 
   /** Adds a happening if it matches the filter. */
@@ -146,7 +148,7 @@ export class StreamFilter {
 
   /** Returns the happenings since the last call, and the number of omitted ones. */
   flush(): { stream?: readonly Happening[]; missed?: number } {
-    if (this.#pending.length === 0) return {}
+    if (this.#pending.length === 0 && this.#missed === 0) return {}
     const stream = this.#pending.slice(-happeningsMax)
     const missed = this.#missed + this.#pending.length - stream.length
     this.#pending = []

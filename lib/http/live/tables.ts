@@ -19,13 +19,11 @@ import type {
   WorkerRow,
 } from './protocol.js'
 import type { QueueStatus } from './queue-status.js'
+import type { Rumours } from './rumours.js'
 import { Table } from './table.js'
 
 /** Longest text that a peer provides about itself. */
 const textLengthMax = 300
-
-/** Tolerance for the time of a suspicion, which is calculated anew for each update. */
-const toleranceMs = 2_000
 
 /** Most rows of the table `shared`: there can be a presence list for each of many rooms. */
 const sharedMax = 500
@@ -40,6 +38,7 @@ export interface LiveTablesParts {
   readonly port: PeerPort
   readonly members: MemberList
   readonly queue: QueueStatus
+  readonly rumours: Rumours
 }
 
 /** The tables of the feed. Each update returns the changes since the previous one. */
@@ -84,7 +83,7 @@ export class LiveTables {
     const members = this.#parts.members.all()
     const peers = this.#peers.update(this.#peerRows(members))
     const problems = this.#problems.update(problemRows(members))
-    const rumours = this.#rumours.update(this.#rumourRows())
+    const rumours = this.#rumours.update(this.#parts.rumours.rows)
     const workers = this.#workers.update(this.#workerRows())
     const entities = this.#entities.update(this.#entityRows())
     const apps = this.#apps.update(this.#appRows())
@@ -129,19 +128,6 @@ export class LiveTables {
         metadata: metadata === undefined ? '' : preview(metadata, textLengthMax),
       }
     })
-  }
-
-  #rumourRows(): RumourRow[] {
-    const rows = new Map<string, RumourRow>()
-    for (const { by, about, verdict, at, stands } of this.#parts.port.state.membershipMessages()) {
-      // one row for each observer and peer, with the latest message
-      const key = `${by} ${about}`
-      const previous = this.#rumours.row(key)
-      // the time is calculated from the remaining lifetime, so it varies slightly
-      const isSame = previous?.verdict === verdict && Math.abs(previous.at - at) < toleranceMs
-      rows.set(key, { key, by, about, verdict, at: isSame ? previous.at : at, stands })
-    }
-    return [...rows.values()]
   }
 
   #workerRows(): WorkerRow[] {

@@ -198,24 +198,19 @@ t.test('suspicions from before the first client are rows, but no happenings, how
   t.strictSame([client.happenings.length, client.mirror.rumours.size], [1, 3])
 })
 
-t.test(
-  'each message about a peer is one happening, in the order of writing, even if it repeats a verdict',
-  async (t) => {
-    const a = await served(t)
-    const messages = []
-    t.capture(portOf(a).state, 'membershipMessages', () => messages)
-    const client = await new FeedClient(t, a).hello({ stream: { kinds: ['rumour'] } })
-    for (const round of [1, 2]) {
-      const at = Date.now() + 10
-      const message = (by: string, verdict: string, laterMs: number) => {
-        return { id: `${round} ${verdict}`, by, about: 'b:1', verdict, at: at + laterMs, stands: false }
-      }
-      messages.push(message('b:1', 'alive', 2), message('c:1', 'suspect', 0), message('c:1', 'dead', 1))
-      await client.until(() => client.happenings.length >= round * 3)
-    }
-    t.equal(client.happenings.map(({ name }) => name).join(), 'suspect,dead,alive,suspect,dead,alive')
-  },
-)
+t.test('a new want keeps the waiting happenings that it matches', async (t) => {
+  const a = await served(t)
+  const client = await new FeedClient(t, a).hello({ stream: {} })
+  await client.read()
+  a.say('first')
+  await client.until(() => client.happenings.length === 1)
+  a.say('order')
+  client.say({ type: 'want', want: { stream: { kinds: ['say'] } } })
+  await client.read()
+  a.say('last')
+  await client.until(() => client.happenings.at(-1)?.name === 'last')
+  t.equal(client.happenings.map(({ name }) => name).join(), 'first,order,last')
+})
 
 t.test('an invalid hello closes the connection', async (t) => {
   const a = await served(t)

@@ -31,3 +31,10 @@ t.test('a filter returns the latest 200 happenings and the number of omitted one
   filter.add(happening(1))
   t.equal(filter.flush().missed, undefined)
 })
+
+t.test('a changed filter drops the waiting happenings that no longer match', async (t) => {
+  const filter = new StreamFilter({})
+  for (const name of ['order', 'other']) filter.add({ id: 1, at: 0, kind: 'say', peer: 'a:1', name, text: '' })
+  filter.change({ text: 'order' })
+  t.match(filter.flush().stream, { length: 1, 0: { name: 'order' } })
+})

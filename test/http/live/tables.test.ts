@@ -10,7 +10,7 @@ import { resultOf } from './fixtures/steps.js'
 
 /** The table `entities`, as the feed of a peer has it. */
 function entitiesAt(peer: Telepathine): readonly EntityRow[] {
-  const parts = { port: portOf(peer), members: { all: () => [] }, queue: { rows: [] } }
+  const parts = { port: portOf(peer), members: { all: () => [] }, queue: { rows: [] }, rumours: { rows: [] } }
   const tables = new LiveTables(parts as unknown as LiveTablesParts)
   resultOf(tables.update())
   return tables.all.entities ?? []
@@ -64,7 +64,12 @@ t.test('the number of keys of a peer falls when they expire', async (t) => {
   const [peer] = sim.peers as [Telepathine]
   const port = portOf(peer)
   const members = { all: () => [{ name: peer.name, state: 'alive', incarnation: 1 }] }
-  const tables = new LiveTables({ port, members, queue: { rows: [] } } as unknown as LiveTablesParts)
+  const tables = new LiveTables({
+    port,
+    members,
+    queue: { rows: [] },
+    rumours: { rows: [] },
+  } as unknown as LiveTablesParts)
   const count = (): unknown => {
     resultOf(tables.update())
     return tables.all.peers?.[0]?.keys
