@@ -14,10 +14,18 @@ async function cpuMsOf(act: () => Promise<unknown>): Promise<number> {
   return (user + system) / 1_000
 }
 
-/** Measures several times, after one more for the compiler. */
-async function repeated(repetitions: number, act: (round: number) => Promise<unknown>): Promise<number[]> {
+/**
+ * Measures several rounds, after one more for the compiler. Each result is the mean of `steps` steps: the first dozens
+ * of a short step cost up to ten times as much as later ones, at any size.
+ */
+async function repeated(rounds: number, steps: number, act: (at: number) => Promise<unknown>): Promise<number[]> {
   const taken: number[] = []
-  for (let round = 0; round <= repetitions; round++) taken.push(await cpuMsOf(() => act(round)))
+  for (let round = 0; round <= rounds; round++) {
+    const ms = await cpuMsOf(async () => {
+      for (let step = 0; step < steps; step++) await act(round * steps + step)
+    })
+    taken.push(ms / steps)
+  }
   return taken.slice(1)
 }
 
@@ -53,7 +61,7 @@ const commands = {
     const work = await dispatcher(url)
     await inBatches(count, (at) => schedule(work, at))
     await sleep(lookMs)
-    return repeated(Math.min(repetitions, 3), () => sleep(lookMs))
+    return repeated(Math.min(repetitions, 3), 1, () => sleep(lookMs))
   },
 
   async delayed(url: string, names: number, repetitions: number): Promise<number[]> {
@@ -61,7 +69,7 @@ const commands = {
     for (let at = 0; at < names; at++) work.serve(`job-${at}`, () => 1, { durable: true })
     await work.outcome(await work.enqueue(`job-${names - 1}`, 0))
     await sleep(1_000)
-    return repeated(repetitions, async () => work.outcome(await work.enqueue('job-0', 0, { delay: 100 })))
+    return repeated(repetitions, 5, async () => work.outcome(await work.enqueue('job-0', 0, { delay: 100 })))
   },
 
   /** The cancelled jobs wait for their second attempts, behind all others. */
@@ -69,13 +77,15 @@ const commands = {
     const work = await dispatcher(url)
     await inBatches(jobs, () => work.enqueue('other', 0, { delay: 120_000 }))
     work.serve('failing', () => Promise.reject(new Error('as planned')), { durable: true })
-    const tokens: string[] = []
-    while (tokens.length <= repetitions) tokens.push(await work.enqueue('failing', 0, { backoff: 300_000 }))
+    const steps = 20
+    const tokens = await Promise.all(
+      Array.from({ length: (repetitions + 1) * steps }, () => work.enqueue('failing', 0, { backoff: 300_000 })),
+    )
     const isDelayed = async (): Promise<boolean> =>
       (await work.queues()).some(({ name, delayed }) => name === 'failing' && delayed === tokens.length)
     await until('the jobs have failed once', isDelayed, 20_000, 50)
-    return repeated(repetitions, async (round) => {
-      if (!(await work.cancel(tokens[round] as string))) throw new Error('the job was not cancelled')
+    return repeated(repetitions, steps, async (at) => {
+      if (!(await work.cancel(tokens[at] as string))) throw new Error('the job was not cancelled')
     })
   },
 
@@ -85,7 +95,7 @@ const commands = {
     const receiver = await new Telepathine(0, [sender.name]).start().joined()
     let heard = (): void => undefined
     for (let at = 0; at < count; at++) receiver.hear(`room:${at}:*`, () => heard())
-    return repeated(repetitions, async () => {
+    return repeated(repetitions, 5, async () => {
       let left = 500
       for (let at = 0; at < left; at++) sender.say(`room:${at % count}:message`, at, 600_000)
       await new Promise<void>((resolve) => (heard = () => void (--left === 0 && resolve())))
