@@ -14,19 +14,26 @@ export interface Identity {
   readonly places: readonly [number, number]
 }
 
-/** Cache of recent identities, shared by messages and by the peers of one process. Cleared when full. */
-const known = new Map<string, Identity>()
+/** Identities of members, by name, so that the peers of one process hold each only once. Cleared when full. */
+const shared = new Map<string, Identity>()
 
 export function identify(name: string, incarnation: number): Identity {
-  const before = known.get(name)
-  if (before !== undefined && before.incarnation === incarnation) return before
-  if (known.size >= thresholds.identitiesMax) {
+  const before = shared.get(name)
+  return before?.incarnation === incarnation ? before : create(name, incarnation)
+}
+
+/** Makes {@link identify} return this object. Only for members: other names would stay for good. */
+export function share(identity: Identity): void {
+  if (shared.size >= thresholds.identitiesMax && !shared.has(identity.name)) {
     crossings.identitiesMax++
-    known.clear()
+    shared.clear()
   }
-  const identity = create(name, incarnation)
-  known.set(name, identity)
-  return identity
+  shared.set(identity.name, identity)
+}
+
+/** Ends {@link share} for a member that is forgotten or replaced. */
+export function unshare({ name, incarnation }: Identity): void {
+  if (shared.get(name)?.incarnation === incarnation) shared.delete(name)
 }
 
 function create(name: string, incarnation: number): Identity {
@@ -50,7 +57,7 @@ const namePattern = new RegExp(`^(?:\\[([0-9a-f:]+)(?:%[0-9a-f]+)?\\]|(${host}))
  * anything that `parseAddress` rejects.
  */
 export function isName(name: string): boolean {
-  if (known.has(name)) return true
+  if (shared.has(name)) return true
   const [, v6, dns = '', port] = (name.length <= nameBytesMax && namePattern.exec(name)) || []
   return port !== undefined && Number(port) <= 65_535 && !/^0\d/.test(port) && dns.length <= 253 && isV6(v6 ?? '::')
 }

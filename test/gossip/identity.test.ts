@@ -10,7 +10,6 @@ t.test('each pair of name and incarnation has its own 48-bit id', async (t) => {
   }
   t.equal(ids.size, 1_000)
   for (const id of ids) if (!Number.isSafeInteger(id) || id < 0 || id >= 2 ** 48) t.fail(String(id))
-  t.equal(identify(nameOf(1), 5), identify(nameOf(1), 5), 'messages of one peer share its identity')
 })
 
 t.test('the position on the rings depends only on the name', async (t) => {

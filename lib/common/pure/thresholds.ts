@@ -31,7 +31,7 @@ export const thresholds = {
   lentBytesMax: 64 << 10,
   /** Above this size the encoder's buffer is released after use. */
   scratchBytesMax: 1 << 20,
-  /** Identities that are cached. */
+  /** Identities of members that the peers of one process share. */
   identitiesMax: 1 << 15,
 
   // ---- sending

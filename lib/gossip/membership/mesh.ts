@@ -4,7 +4,7 @@ import type { GossipConfig } from '../config.js'
 import type { Expiry } from '../state/expiry.js'
 import { HeardEvents } from '../state/heard-events.js'
 import { areEqual } from '../signing/merkle.js'
-import { identify } from '../identity.js'
+import { identify, share, unshare } from '../identity.js'
 import { KeySpace } from '../state/keyspace.js'
 import type { KeySpaceListener } from '../state/keyspace.js'
 import { Member } from './member.js'
@@ -178,6 +178,7 @@ export class Mesh {
     this.#forgotten.delete(name)
     this.#pastIds.delete(identity.id)
     if (known !== undefined) this.#supersede(known, now)
+    share(identity)
     const member = new Member(identity)
     member.beat = beat
     if (now < this.backlog.until) member.editContact().unheardSince = this.backlog.from
@@ -402,6 +403,7 @@ export class Mesh {
     }
     this.#leaveRings(member)
     this.#roster.remove(member)
+    unshare(member.identity)
     this.#recent.delete(member)
     this.stopped.delete(member)
     this.#addPast(member.identity.id)

@@ -44,6 +44,27 @@ t.test('getOrAdd returns a known member', async (t) => {
   t.equal(home.mesh.named(nameOf(1))?.state, 'alive')
 })
 
+t.test('the peers of one process hold an identity once, and only while it is that of a member', async (t) => {
+  const isHeld = (name: string, incarnation: number): boolean => {
+    const [first, second] = [identify(name, incarnation), identify(name, incarnation)]
+    return first === second
+  }
+  const [home, other] = [new Home(), new Home()]
+  const member = met(home, 7)
+  t.equal(met(other, 7).identity, member.identity)
+  home.mesh.getOrAdd(nameOf(1), 6, 0, undefined, 1_000)
+  t.ok(isHeld(nameOf(1), 7), 'a rumour of an older incarnation changes nothing')
+
+  const newer = met(home, 8)
+  other.mesh.forget(other.mesh.named(nameOf(1)) as Member, 2_000)
+  t.ok(isHeld(nameOf(1), 8), 'nor does the end of an older one')
+  home.mesh.forget(newer, 2_000)
+  t.notOk(isHeld(nameOf(1), 8), 'forgotten')
+
+  t.equal(home.mesh.getOrAdd('gone.example:1', 1, 0, { how: 'dead', agoMs: 1e12 }, 2_000), undefined)
+  t.notOk(isHeld('gone.example:1', 1), 'dead for too long to become a member')
+})
+
 t.test('a newer incarnation replaces the older one and its keys at once', async (t) => {
   const home = new Home()
   const older = met(home)
