@@ -1,5 +1,6 @@
 import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
+import { describe } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 
 /** The address of a socket. */
@@ -117,6 +118,6 @@ function nameOrV4(text: string): string | undefined {
 }
 
 function invalid(what: string, rule: string, value: unknown): TelepathineError {
-  const got = typeof value === 'string' ? JSON.stringify(value.slice(0, 300)) : String(value)
+  const got = typeof value === 'string' ? JSON.stringify(value.slice(0, 300)) : describe(value)
   return new TelepathineError('ERR_ADDRESS', `${what} must be ${rule}, got ${got}`)
 }

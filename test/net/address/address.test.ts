@@ -98,6 +98,8 @@ t.test('malformed addresses are refused with the rule and the value', async (t) 
   }
   const message = 'address must be host:port, :port or [v6]:port with a port from 0 to 65535, got ":"'
   t.throws(() => parseAddress(':'), { message })
+  t.throws(() => parseAddress([':9000']), { message: /got an array$/ })
+  t.throws(() => parseAddress(Object.create(null)), { code: 'ERR_ADDRESS', message: /got an object$/ })
 })
 
 t.test('port 0 cannot be dialled', async (t) => {
