@@ -194,7 +194,8 @@ export class Caller {
   #nameBytes(name: string): Uint8Array {
     let bytes = this.#names.get(name)
     if (bytes === undefined) {
-      bytes = nameBytes('name', name, 'ERR_KEY')
+      // a copy, because a small Buffer keeps 8 KiB of the pool of Node.js alive
+      bytes = new Uint8Array(nameBytes('name', name, 'ERR_KEY'))
       if (this.#names.size >= thresholds.serviceNamesMax) {
         crossings.serviceNamesMax++
         this.#names.clear()
