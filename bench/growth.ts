@@ -24,6 +24,7 @@ const cases: readonly [command: keyof GrowthCommands, size: number, step: string
   ['delayed', 100, 'a delayed job', 'durable names'],
   ['cancel', 20_000, 'cancelling a job between two attempts', 'delayed jobs'],
   ['patterns', 1_000, '500 events', 'wildcard patterns'],
+  ['listeners', 1_000, '500 events, each for a new `once`', 'other listeners'],
 ]
 
 async function measure(command: keyof GrowthCommands, size: number): Promise<Sample | undefined> {

@@ -101,6 +101,19 @@ const commands = {
       await new Promise<void>((resolve) => (heard = () => void (--left === 0 && resolve())))
     })
   },
+
+  /** Sender and receiver together. Each event removes its listener. */
+  async listeners(_: string, count: number, repetitions: number): Promise<number[]> {
+    const sender = await new Telepathine(0).start().ready()
+    const receiver = await new Telepathine(0, [sender.name]).start().joined()
+    for (let at = 0; at < count; at++) receiver.on(`say:reply:open-${at}`, () => undefined)
+    return repeated(repetitions, 5, (step) =>
+      inBatches(500, (at) => {
+        sender.say(`reply:${step}-${at}`, at, 600_000)
+        return new Promise((resolve) => receiver.once(`say:reply:${step}-${at}`, resolve))
+      }),
+    )
+  },
 }
 
 /** Commands for the parent process. */

@@ -14,6 +14,7 @@ import { toError } from '../../common/thrown.js'
 import { createDebug } from '../../common/debug.js'
 import { isThenable } from '../../common/arguments.js'
 import { warnUnheard } from '../../common/warnings.js'
+import { ListenerTree, literalSegments, safe } from './listener-tree.js'
 
 const log = createDebug('telepathine:peer')
 
@@ -42,8 +43,9 @@ export interface Announcer {
 export class Emitter extends Base {
   /** Inside a handler: the name of the event. */
   declare event: string
-  /** The names with listeners, computed on demand; undefined after any change. */
-  #interest: Interest | undefined
+  readonly #tree = new ListenerTree(this)
+  /** The listeners of one-segment names, until the next change. Bounded: only this library's own names are looked up. */
+  readonly #cached = new Map<string, readonly ListenerFn[]>()
 
   constructor() {
     super({ wildcard: true, delimiter: ':' })
@@ -56,9 +58,7 @@ export class Emitter extends Base {
 
   /** Whether `family:name`, or any name in the family, may have a listener. May be true without one. */
   protected isWanted(family: string, name?: string): boolean {
-    const { families, all } = (this.#interest ??= this.#survey())
-    const names = families.get(family)
-    return all || (names !== undefined && (name === undefined || names === 'patterns' || names.has(name)))
+    return this.listenersAny().length > 0 || this.#tree.mayMatch(family, name)
   }
 
   /** Whether a name of one segment has a listener. */
@@ -74,8 +74,7 @@ export class Emitter extends Base {
   /** Calls the listeners of `family:name`, with any characters in the name. */
   protected announceIn(family: string, name: string, ...values: readonly unknown[]): boolean {
     if (!this.isWanted(family, name)) return false
-    const segments = name.split(':').map((segment) => (isWildcard(segment) ? `${mark}${segment}` : segment))
-    return this.#callAll(this.listeners([family, ...segments]), `${family}:${name}`, values)
+    return this.#callAll(this.listeners([family, ...literalSegments(name)]), `${family}:${name}`, values)
   }
 
   /** Calls a handler, and reports its error. */
@@ -109,35 +108,22 @@ export class Emitter extends Base {
   }
 
   #listening(name: string): readonly ListenerFn[] {
-    const { listeners } = (this.#interest ??= this.#survey())
-    let found = listeners.get(name)
-    if (!found) listeners.set(name, (found = this.listeners([name])))
+    let found = this.#cached.get(name)
+    if (!found) this.#cached.set(name, (found = this.listeners([name])))
     return found
-  }
-
-  #survey(): Interest {
-    const families = new Map<string, Set<string> | 'patterns'>()
-    for (const name of this.eventNames(true)) {
-      const [family = '', ...rest] = (Array.isArray(name) ? name : [name]).map(String)
-      const names = families.get(family) ?? new Set<string>()
-      if (names === 'patterns' || rest.some(isWildcard)) families.set(family, 'patterns')
-      else families.set(family, names.add(rest.map(unmarked).join(':')))
-    }
-    const all = this.listenersAny().length > 0 || [...families.keys()].some(isWildcard)
-    return { families, all, listeners: new Map() }
   }
 
   // EventEmitter2 has no public hook that can change a name, so each method that adds a listener is overridden.
 
   /** Adds a listener. */
   override on(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.on(safe(name), listener, options)
   }
 
   /** The same as `on`. */
   override addListener(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.on(safe(name), listener, options)
   }
 
@@ -147,13 +133,13 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.prependListener(safe(name), listener, options)
   }
 
   /** Adds a listener for the next time only. */
   override once(name: event | eventNS, listener: ListenerFn, options?: true | OnOptions): this | Listener {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.once(safe(name), listener, options)
   }
 
@@ -163,7 +149,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.prependOnceListener(safe(name), listener, options)
   }
 
@@ -174,7 +160,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.many(safe(name), times, listener, options)
   }
 
@@ -185,7 +171,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.prependMany(safe(name), times, listener, options)
   }
 
@@ -194,19 +180,19 @@ export class Emitter extends Base {
     name: event | eventNS,
     options?: number | WaitForFilter | WaitForOptions,
   ): ReturnType<EventEmitter2['waitFor']> {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.waitFor(safe(name), options as WaitForOptions)
   }
 
   /** Adds a listener for all events. It receives the name first. */
   override onAny(listener: EventAndListener): this {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.onAny(listener)
   }
 
   /** As `onAny`, before the other listeners. */
   override prependAny(listener: EventAndListener): this {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.prependAny(listener)
   }
 
@@ -217,8 +203,9 @@ export class Emitter extends Base {
 
   /** Removes a listener. */
   override off(name: event | eventNS, listener: ListenerFn): this {
-    this.#interest = undefined
-    return super.off(safe(name), listener)
+    this.#cached.clear()
+    this.#tree.remove(name, (path) => super.off(path, listener))
+    return this
   }
 
   /** The same as `off`. */
@@ -228,58 +215,20 @@ export class Emitter extends Base {
 
   /** Removes a listener of `onAny`. */
   override offAny(listener: ListenerFn): this {
-    this.#interest = undefined
+    this.#cached.clear()
     return super.offAny(listener)
   }
 
   /** Removes all listeners, or those of one event. Handlers of `hear`, `know` and `believe` stay. */
   override removeAllListeners(name?: event | eventNS): this {
-    this.#interest = undefined
-    return name === undefined ? super.removeAllListeners() : super.removeAllListeners(safe(name))
+    this.#cached.clear()
+    if (name === undefined) return super.removeAllListeners()
+    this.#tree.remove(name, (path) => super.removeAllListeners(path))
+    return this
   }
 
   /** The listeners of an event, including those with wildcards. */
   override listeners(name?: event | eventNS): ListenerFn[] {
     return super.listeners(name === undefined ? undefined : safe(name))
   }
-}
-
-interface Interest {
-  /**
-   * First segments of all names and patterns with listeners, each with the rests of its names, or the mark for
-   * patterns.
-   */
-  readonly families: ReadonlyMap<string, ReadonlySet<string> | 'patterns'>
-  /** Some listener is for everything, or for a pattern that begins with a wildcard. */
-  readonly all: boolean
-  /** Cache of the listeners of one-segment names. Bounded: only this library's own names are looked up. */
-  readonly listeners: Map<string, readonly ListenerFn[]>
-}
-
-/** Marks a segment that EventEmitter2 would misread. */
-const mark = '\0'
-
-function isWildcard(segment: string): boolean {
-  return segment === '*' || segment === '**'
-}
-
-/** The segment without the mark. */
-function unmarked(segment: string): string {
-  const rest = segment.slice(mark.length)
-  return segment.startsWith(mark) && isTreacherous(rest) ? rest : segment
-}
-
-/**
- * `_listeners` is a private name in EventEmitter2's tree of listeners, which no public interface reports. A test fails
- * if that name changes.
- */
-function isTreacherous(segment: unknown): segment is string {
-  return typeof segment === 'string' && (segment === '_listeners' || segment in Object.prototype)
-}
-
-function safe(name: event | eventNS): event | eventNS {
-  if (typeof name === 'symbol') return name
-  const segments = typeof name === 'string' ? name.split(':') : name
-  if (!segments.some(isTreacherous)) return name
-  return segments.map((segment) => (isTreacherous(segment) ? `${mark}${segment}` : segment))
 }

@@ -1,3 +1,5 @@
+import eventemitter2 from 'eventemitter2'
+import fc from 'fast-check'
 import t from 'tap'
 import { Emitter } from '../../../lib/peer/events/emitter.js'
 
@@ -199,4 +201,78 @@ t.test('EventEmitter2 has no method that the emitter does not know, and reserves
   const listener = (): void => undefined
   emitter.on('a', listener)
   t.strictSame(Object.keys((Reflect.get(emitter, 'listenerTree') as { a: object }).a), ['_listeners'])
+})
+
+t.test('removing all listeners of a name leaves those of longer names working', async (t) => {
+  const emitter = new Speaker()
+  emitter.on('set', () => t.fail('removed'))
+  emitter.on('set:a', () => undefined)
+  emitter.removeAllListeners('set')
+  t.notOk(emitter.say('set'))
+  t.ok(emitter.sayIn('set', 'a'))
+  t.strictSame(emitter.eventNames(), ['set:a'])
+})
+
+t.test('a listener of a symbol can be removed', async (t) => {
+  const emitter = new Speaker()
+  const name = [Symbol('own')]
+  let calls = 0
+  emitter.once(name, () => calls++)
+  emitter.emit(name)
+  emitter.emit(name)
+  t.equal(calls, 1)
+})
+
+t.test('listeners that come and go rarely list the others, and leave no branches behind', async (t) => {
+  const emitter = new Speaker()
+  const listener = (): void => undefined
+  for (let i = 0; i < 1_000; i++) emitter.on(`say:stays-${i}`, listener)
+  const tree = Reflect.get(emitter, 'listenerTree') as { say: object }
+  let lists = 0
+  tree.say = new Proxy(tree.say, {
+    ownKeys(branch) {
+      lists++
+      return Reflect.ownKeys(branch)
+    },
+  })
+  for (let i = 0; i < 1_000; i++) {
+    emitter.once(`say:goes-${i}:*`, listener)
+    if (i % 2 === 0) emitter.removeAllListeners(`say:goes-${i}:*`)
+    emitter.sayIn('say', `goes-${i}:now`)
+  }
+  t.equal(Object.keys(tree.say).length, 1_000)
+  for (let i = 999; i >= 0; i--) emitter.off(`say:stays-${i}`, listener)
+  t.strictSame(tree, {})
+  t.equal(lists, 3, 'at the first removal, by this test, and at the last removal')
+})
+
+t.test('after any additions and removals, a name reaches the same listeners as in EventEmitter2', async (t) => {
+  const nameOf = (...segments: string[]) =>
+    fc.array(fc.constantFrom(...segments), { minLength: 1, maxLength: 3 }).map((each) => each.join(':'))
+  const step = fc.tuple(
+    fc.constantFrom('on', 'on', 'off', 'removeAllListeners'),
+    nameOf('a', 'a', 'a', 'tree', '', '*', '**'),
+    fc.boolean(),
+    nameOf('a', 'tree', ''),
+  )
+  const property = fc.property(fc.array(step, { size: 'medium' }), (steps) => {
+    const ours = new Speaker()
+    const theirs = new eventemitter2.EventEmitter2({ wildcard: true, delimiter: ':' })
+    for (const emitter of [ours, theirs]) emitter.setMaxListeners(0)
+    const heard: number[] = []
+    const [first, second] = [() => heard.push(1), () => heard.push(2)]
+    const take = (): string => heard.splice(0).join()
+    return steps.every(([method, pattern, isFirst, name]) => {
+      ours[method](pattern, isFirst ? first : second)
+      // as a list, because its `removeAllListeners` misreads a string that begins with `**:`
+      theirs[method](pattern.split(':'), isFirst ? first : second)
+      // Each of its removals sweeps one level of empty branches. Leftovers would change the order of a wildcard's matches.
+      for (let level = 0; level < 3; level++) (theirs.on('other', first) as typeof theirs).off('other', first)
+      theirs.emit(`a:${name}`)
+      const expected = take()
+      ours.sayIn('a', name)
+      return take() === expected
+    })
+  })
+  t.doesNotThrow(() => fc.assert(property, { seed: 1, numRuns: 300 }))
 })
