@@ -44,7 +44,7 @@ export class Emitter extends Base {
   /** Inside a handler: the name of the event. */
   declare event: string
   readonly #tree = new ListenerTree(this)
-  /** The listeners of one-segment names, until the next change. Bounded: only this library's own names are looked up. */
+  /** Cache of the listeners of one-segment names. Bounded: only this library's own names are looked up. */
   readonly #cached = new Map<string, readonly ListenerFn[]>()
 
   constructor() {
@@ -225,6 +225,12 @@ export class Emitter extends Base {
     if (name === undefined) return super.removeAllListeners()
     this.#tree.remove(name, (path) => super.removeAllListeners(path))
     return this
+  }
+
+  /** The names and patterns with listeners. Each is a list of segments with `nsAsArray`, or if it has a symbol. */
+  override eventNames(nsAsArray?: boolean): (event | eventNS)[] {
+    const isText = (path: event[]): boolean => !nsAsArray && path.every((segment) => typeof segment === 'string')
+    return this.#tree.names().map((path) => (isText(path) ? path.join(':') : path))
   }
 
   /** The listeners of an event, including those with wildcards. */

@@ -9,6 +9,8 @@ interface Branch {
   [segment: event]: Branch | null | undefined
 }
 
+type Removal = (path: event[]) => void
+
 /** A private name in EventEmitter2's tree. A test fails if it changes. */
 const listenersKey = '_listeners'
 /** Marks a segment that EventEmitter2 would misread. */
@@ -41,25 +43,40 @@ export class ListenerTree {
     return false
   }
 
-  /**
-   * Runs one of EventEmitter2's removals, without its sweep of the whole tree. It follows a name through inherited
-   * properties, but sweeps only own ones. So it gets a root that inherits the tree as its only branch.
-   */
-  remove(name: event | eventNS, removeAt: (path: event[]) => void): void {
+  /** The segments of each name with listeners. EventEmitter2's own list has duplicates, and names without any. */
+  names(): event[][] {
+    return namesIn(this.#owner.listenerTree, [])
+  }
+
+  /** Runs one of EventEmitter2's removals. With a pattern, it also applies to the names that match. */
+  remove(name: event | eventNS, removal: Removal): void {
     const path = segmentsOf(name).map(safeSegment)
-    const tree = this.#owner.listenerTree
+    const root = this.#owner.listenerTree
+    const own = path.reduce<Branch[string]>((branch, segment) => branch?.[segment], root)
+    const before = own && listenerCount(own)
+    this.#removeBelow(root, path, removal)
+    // EventEmitter2 stops at the first match with several listeners, which can come before the pattern's own.
+    if (own && listenerCount(own) === before) this.#removeBelow(own, [], removal)
+    this.#prune(root, path, 0)
+  }
+
+  /**
+   * Avoids EventEmitter2's sweep of the whole tree. It follows a name through inherited properties, but sweeps only own
+   * ones. So it gets a root that inherits its only branch.
+   */
+  #removeBelow(tree: Branch, path: readonly event[], removal: Removal): void {
+    const root = this.#owner.listenerTree
     this.#owner.listenerTree = Object.create({ tree }) as Branch
     try {
-      removeAt(['tree', ...path])
+      removal(['tree', ...path])
     } finally {
-      this.#owner.listenerTree = tree
+      this.#owner.listenerTree = root
     }
-    this.#prune(tree, path, 0)
   }
 
   /** Drops the empty branches that a path reaches. */
   #prune(branch: Branch, path: readonly event[], at: number): void {
-    // `removeAllListeners` leaves a null, on which `eventNames` throws
+    // `removeAllListeners` leaves a null
     if (branch[listenersKey] === null) Reflect.deleteProperty(branch, listenersKey)
     const segment = path[at]
     if (segment === undefined) return
@@ -82,6 +99,18 @@ export class ListenerTree {
   }
 }
 
+function listenerCount(branch: Branch): number {
+  const listeners = branch[listenersKey] ?? []
+  return Array.isArray(listeners) ? listeners.length : 1
+}
+
+/** The newest first, as in EventEmitter2. */
+function namesIn(branch: Branch, path: event[]): event[][] {
+  return Reflect.ownKeys(branch)
+    .reverse()
+    .flatMap((key) => (key === listenersKey ? [path] : namesIn(branch[key] as Branch, [...path, unmarked(key)])))
+}
+
 function isWildcard(segment: event): boolean {
   return segment === '*' || segment === '**'
 }
@@ -96,6 +125,11 @@ function isTreacherous(segment: unknown): segment is string {
 
 function safeSegment(segment: event): event {
   return isTreacherous(segment) ? `${mark}${segment}` : segment
+}
+
+function unmarked(segment: event): event {
+  const rest = typeof segment === 'string' && segment.startsWith(mark) && segment.slice(mark.length)
+  return isTreacherous(rest) ? rest : segment
 }
 
 function segmentsOf(name: event | eventNS): event[] {

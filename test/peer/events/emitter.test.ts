@@ -192,7 +192,7 @@ t.test('each way to add a listener takes a reserved name, and takes effect at on
 
 t.test('EventEmitter2 has no method that the emitter does not know, and reserves only _listeners', async (t) => {
   const inherited = Object.keys(Object.getPrototypeOf(Emitter.prototype) as object)
-  const addNoListener = 'delimiter emitAsync event eventNames getMaxListeners hasListeners listenTo listenerCount'
+  const addNoListener = 'delimiter emitAsync event getMaxListeners hasListeners listenTo listenerCount'
   t.strictSame(
     inherited.filter((name) => !name.startsWith('_') && !Object.hasOwn(Emitter.prototype, name)).sort(),
     `${addNoListener} listenersAny setMaxListeners stopListeningTo`.split(' '),
@@ -211,6 +211,24 @@ t.test('removing all listeners of a name leaves those of longer names working', 
   t.notOk(emitter.say('set'))
   t.ok(emitter.sayIn('set', 'a'))
   t.strictSame(emitter.eventNames(), ['set:a'])
+})
+
+t.test('off removes one listener of a pattern, also if a matching name has the same listener', async (t) => {
+  for (const pattern of ['say:*', 'say:**', '*:*', '**']) {
+    const emitter = new Speaker()
+    const listener = (): void => undefined
+    for (const name of [pattern, pattern, 'say:b', 'say:b']) emitter.on(name, listener)
+    t.ok(emitter.off(pattern, listener).sayIn('say', 'a'), pattern)
+    t.notOk(emitter.off(pattern, listener).sayIn('say', 'a'), pattern)
+  }
+})
+
+t.test('eventNames lists each name with listeners once, as it was given', async (t) => {
+  const emitter = new Speaker()
+  const names = ['say:a', 'say:a:b', 'say:a:c:d', 'say:constructor', 'say:*', ['own', Symbol('own')]]
+  for (const name of [...names, ...names]) emitter.on(name, () => undefined)
+  t.strictSame(emitter.eventNames().reverse(), names)
+  t.strictSame(emitter.eventNames(true).at(-1), ['say', 'a'])
 })
 
 t.test('a listener of a symbol can be removed', async (t) => {
@@ -263,10 +281,18 @@ t.test('after any additions and removals, a name reaches the same listeners as i
     const [first, second] = [() => heard.push(1), () => heard.push(2)]
     const take = (): string => heard.splice(0).join()
     return steps.every(([method, pattern, isFirst, name]) => {
+      const own = pattern.split(':').reduce((branch, key) => branch?.[key], Reflect.get(theirs, 'listenerTree'))
+      const ownCount = (): number => [own?.['_listeners'] ?? []].flat().length
+      const before = ownCount()
       ours[method](pattern, isFirst ? first : second)
       // as a list, because its `removeAllListeners` misreads a string that begins with `**:`
       theirs[method](pattern.split(':'), isFirst ? first : second)
-      // Each of its removals sweeps one level of empty branches. Leftovers would change the order of a wildcard's matches.
+      // the intended difference: a removal never misses the pattern's own listener
+      if (method !== 'on' && before > 0 && ownCount() === before) {
+        const plain = new eventemitter2.EventEmitter2({ wildcard: true })
+        Object.assign(plain, { listenerTree: { own } })[method]('own', isFirst ? first : second)
+      }
+      // Each removal sweeps one level of empty branches. Leftovers would change the order of a wildcard's matches.
       for (let level = 0; level < 3; level++) (theirs.on('other', first) as typeof theirs).off('other', first)
       theirs.emit(`a:${name}`)
       const expected = take()
