@@ -113,18 +113,54 @@ export class Emitter extends Base {
     return found
   }
 
+  /** Counts and defers calls itself: EventEmitter2 never removes a deferred `once`, and skips some deferred calls. */
+  #add(
+    way: 'on' | 'prependListener',
+    name: event | eventNS,
+    times: number,
+    listener: ListenerFn,
+    options: boolean | OnOptions | undefined,
+  ): this | Listener {
+    this.#cached.clear()
+    // EventEmitter2 reads `false` as `async`
+    const given = options === true ? { promisify: true } : options === false ? { async: true } : (options ?? {})
+    const isDeferred = given.async || given.nextTick || given.promisify
+    const isPlain = times === Infinity && !isDeferred
+    if (isPlain || typeof listener !== 'function') return super[way](safe(name), listener, options)
+    const call = isDeferred ? this.#deferred(listener, given) : listener
+    let left = times
+    const counted = (...values: unknown[]): unknown => {
+      if (--left === 0) this.off(name, counted)
+      return call.apply(this, values)
+    }
+    // `off` finds a wrapper by this property
+    Object.assign(counted, { _origin: listener })
+    return super[way](safe(name), counted, isDeferred ? { objectify: given.objectify ?? false } : options)
+  }
+
+  #deferred(listener: ListenerFn, options: OnOptions): (...values: unknown[]) => unknown {
+    const { nextTick, promisify = listener.constructor.name === 'AsyncFunction' } = options
+    const later = (act: () => void): void => void (nextTick ? process.nextTick(act) : setImmediate(act))
+    return (...values) => {
+      const name = this.event
+      if (!promisify) return later(() => this.call(listener, name, values))
+      return new Promise<void>(later).then(() => {
+        this.event = name
+        return listener.apply(this, values)
+      })
+    }
+  }
+
   // EventEmitter2 has no public hook that can change a name, so each method that adds a listener is overridden.
 
   /** Adds a listener. */
   override on(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
-    this.#cached.clear()
-    return super.on(safe(name), listener, options)
+    return this.#add('on', name, Infinity, listener, options)
   }
 
   /** The same as `on`. */
   override addListener(name: event | eventNS, listener: ListenerFn, options?: boolean | OnOptions): this | Listener {
-    this.#cached.clear()
-    return super.on(safe(name), listener, options)
+    return this.#add('on', name, Infinity, listener, options)
   }
 
   /** Adds a listener before the others. */
@@ -133,14 +169,12 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    this.#cached.clear()
-    return super.prependListener(safe(name), listener, options)
+    return this.#add('prependListener', name, Infinity, listener, options)
   }
 
   /** Adds a listener for the next time only. */
   override once(name: event | eventNS, listener: ListenerFn, options?: true | OnOptions): this | Listener {
-    this.#cached.clear()
-    return super.once(safe(name), listener, options)
+    return this.#add('on', name, 1, listener, options)
   }
 
   /** As `once`, before the other listeners. */
@@ -149,8 +183,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    this.#cached.clear()
-    return super.prependOnceListener(safe(name), listener, options)
+    return this.#add('prependListener', name, 1, listener, options)
   }
 
   /** Adds a listener for a number of times. */
@@ -160,8 +193,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    this.#cached.clear()
-    return super.many(safe(name), times, listener, options)
+    return this.#add('on', name, times, listener, options)
   }
 
   /** As `many`, before the other listeners. */
@@ -171,8 +203,7 @@ export class Emitter extends Base {
     listener: ListenerFn,
     options?: boolean | OnOptions,
   ): this | Listener {
-    this.#cached.clear()
-    return super.prependMany(safe(name), times, listener, options)
+    return this.#add('prependListener', name, times, listener, options)
   }
 
   /** Resolves with the arguments of the next event of that name. */

@@ -302,3 +302,32 @@ t.test('after any additions and removals, a name reaches the same listeners as i
   })
   t.doesNotThrow(() => fc.assert(property, { seed: 1, numRuns: 300 }))
 })
+
+for (const options of [true, { async: true }, { nextTick: true }, { nextTick: true, promisify: true }] as const) {
+  t.test(`listeners with ${JSON.stringify(options)} run later, as often as asked, and report errors`, async (t) => {
+    const emitter = new Speaker()
+    const heard: string[] = []
+    const hearing = (who: string) => () => heard.push(`${who} ${emitter.event}`)
+    const removed = hearing('removed')
+    emitter.once('say:*', hearing('once'), options)
+    emitter.prependMany('say:*', 2, hearing('many'), options)
+    emitter.on('say:c', async () => hearing('async')(), options)
+    emitter.once('say:a', removed, options)
+    emitter.off('say:a', removed)
+    emitter.once('say:a', () => JSON.parse('{'), options)
+    emitter.on('error', (error: Error) => heard.push(error.name))
+    for (const name of 'abc') emitter.sayIn('say', name)
+    t.strictSame(heard, [])
+    t.strictSame(emitter.eventNames(), ['error', 'say:c'])
+    await new Promise(setImmediate)
+    t.strictSame(heard.sort(), ['SyntaxError', 'async say:c', 'many say:a', 'many say:b', 'once say:a'])
+  })
+}
+
+t.test('a deferred listener gives its result to emitAsync, and ends through its object', async (t) => {
+  const emitter = new Speaker()
+  const handle = emitter.on('own', (n: number) => n + 1, { promisify: true, objectify: true }) as { off(): void }
+  t.strictSame(await emitter.emitAsync('own', 1), [2])
+  handle.off()
+  t.strictSame(emitter.eventNames(), [])
+})
