@@ -1,10 +1,11 @@
 import { happens, pick, type Random } from '../../lib/common/pure/random.js'
+import { CallCommands } from './calls/draw.js'
 import { handlers, paces, type Command, type Feature, type Space, type World } from './plan.js'
 import { flatShapes, nestedShapes, type Payload } from './values.js'
 
 const keys = ['a', '鍵', 'b', 'größe', 'c']
 
-type Habit = 'burst' | 'large' | 'nested' | 'lifetime' | 'delete' | 'react' | 'fail' | 'select'
+type Habit = 'burst' | 'large' | 'nested' | 'lifetime' | 'delete' | 'react'
 
 /** Draws what programs do. */
 export class Commands {
@@ -14,6 +15,7 @@ export class Commands {
   /** Entries and bytes that bursts may still write. Each costs CPU time on every peer. */
   readonly #left: { entries: number; bytes: number }
   readonly #lifetimesMs: readonly number[]
+  readonly #calls: CallCommands
   #fills = 0
   /** What this run's programs do at all, and how often. */
   readonly #chances: Record<Habit, number>
@@ -35,9 +37,8 @@ export class Commands {
       lifetime: chance(0.2, 0.7),
       delete: chance(0.2, 0.4),
       react: chance(0, 0.15),
-      fail: chance(0.1, 0.6),
-      select: chance(0.3, 1),
     }
+    this.#calls = new CallCommands(random)
   }
 
   next(): Command {
@@ -85,16 +86,7 @@ export class Commands {
         return { op: 'say', ...writing, durationMS, newcomers, buffer }
       }
       case 'calls':
-        return {
-          op: 'call',
-          ...payload,
-          count: Math.min(count, 300),
-          takesMs: this.#oneOf(0, 0, 20, 8_000),
-          fails: this.#happens('fail'),
-          timeout: this.#oneOf(50, 2_000, 30_000),
-          idempotent: happens(this.#random, 0.3),
-          ...(this.#happens('select') && { key: this.#oneOf('a', 'b') }),
-        }
+        return this.#calls.next(payload, count)
       case 'presence':
         if (this.#happens('delete')) return { op: 'untrack', count }
         return { op: 'track', name: this.#oneOf(...this.#keys), count }

@@ -4,6 +4,7 @@
  */
 import { happens, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
+import { drawCallLimits } from './calls/draw.js'
 import { defaultLimits, features, type Limits, type Plan, type World } from './plan.js'
 import { Script, type Size } from './script.js'
 import { smallValues } from './thresholds.js'
@@ -52,7 +53,7 @@ function drawWorld(seed: number, size: Size, random: Random): World {
     latencyMs: pace === 'wan' ? [20, 60] : oneOf([0.5, 1.5], [0.05, 0.1], [1, 8]),
     profiles: size === 'huge' ? [defaultLimits] : Array.from({ length: oneOf(1, 1, 2, 3) }, limits),
     deletionMS: pace === 'slow' ? 86_400_000 : oneOf(86_400_000, 86_400_000, 600_000, 60_000),
-    calls: { concurrency: oneOf(256, 4, 1), queue: oneOf(1_024, 1_024, 4, 0), maxPending: oneOf(10_000, 10_000, 40) },
+    calls: drawCallLimits(random),
     thresholds,
   }
 }

@@ -1,3 +1,4 @@
+import type { CallHappening } from './calls/facts.js'
 import type { Feature, Limits, Space } from './plan.js'
 
 /** What a program or the operator did or saw. The model knows a run by its facts alone. */
@@ -10,7 +11,7 @@ export type Fact = Happening & {
 
 export type FactOf<Kind extends Fact['is']> = Extract<Fact, { readonly is: Kind }>
 
-export type Happening = Operating | Membership | Data | Calls
+export type Happening = Operating | Membership | Data | CallHappening
 
 /** What the release of a process can do. */
 export interface Abilities {
@@ -96,20 +97,6 @@ type Data =
   | { readonly is: 'tracked' | 'untracked'; readonly id: number }
   | { readonly is: 'entered' | 'left'; readonly peer: string; readonly id: number }
   | { readonly is: 'added'; readonly amount: number }
-
-type Calls =
-  | {
-      readonly is: 'called'
-      readonly id: number
-      readonly timeoutMs: number
-      readonly idempotent: boolean
-      readonly key: string | undefined
-      /** A small call to a peer of a settled cluster. */
-      readonly isProbe: boolean
-    }
-  | { readonly is: 'executed'; readonly id: number; readonly input: number }
-  | { readonly is: 'answered'; readonly id: number; readonly result: number }
-  | { readonly is: 'failed'; readonly id: number; readonly code: string; readonly maybeExecuted: boolean }
 
 /** All that a program can read, with the numbers of the values in place of the values. */
 export interface View {

@@ -62,6 +62,9 @@ export class Operator {
     if (process === undefined) return
     if (fact.is === 'joined' || fact.is === 'stopping' || fact.is === 'stopped') process.phase = fact.is
     if (fact.is === 'stopping' || fact.is === 'held') this.#wasEventful = true
+    // the operator stalls processes, and so do handlers that block
+    if (fact.is === 'stalled') process.stalledUntil = Math.max(process.stalledUntil, fact.at + fact.ms)
+    if (fact.is === 'stalled' && fact.ms > hiccupMs) this.#wasEventful = true
     if (fact.is === 'summed') this.#sum += fact.sum
     if (fact.is === 'summed' || fact.is === 'viewed' || fact.is === 'stopping') process.isAsked = false
   }
@@ -168,8 +171,6 @@ export class Operator {
   #stall(machine: number, ms: number): void {
     const process = this.#processes.get(machine)
     if (process === undefined) return
-    process.stalledUntil = Math.max(process.stalledUntil, this.#stage.now() + ms)
-    if (ms > hiccupMs) this.#wasEventful = true
     this.#report(process.number, { is: 'stalled', ms })
     this.#stage.stall(machine, ms)
   }

@@ -1,5 +1,6 @@
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
 import type { Conditions } from '../world/conditions.js'
+import type { CallCommand, CallLimits } from './calls/plan.js'
 import type { Payload } from './values.js'
 
 /** One run of the search, as plain JSON. Any step can be left out, and the rest is still a plan. */
@@ -19,8 +20,7 @@ export interface World {
   /** Each process takes one of these. */
   readonly profiles: readonly Limits[]
   readonly deletionMS: number
-  /** Limits of the dispatcher and its service. */
-  readonly calls: { readonly concurrency: number; readonly queue: number; readonly maxPending: number }
+  readonly calls: CallLimits
   /** Inner thresholds that differ from the real ones. */
   readonly thresholds: Readonly<Partial<Record<Threshold, number>>>
 }
@@ -129,17 +129,6 @@ export type Command =
   | { readonly op: 'react'; readonly on: Handler; readonly command: Command }
   | { readonly op: 'throw' }
   | { readonly op: 'stop' }
-
-export interface CallCommand extends Payload {
-  readonly op: 'call'
-  readonly count: number
-  readonly takesMs: number
-  readonly fails: boolean
-  readonly timeout: number
-  readonly idempotent: boolean
-  /** For `select: { key }`. */
-  readonly key?: string
-}
 
 interface Writing extends Payload {
   readonly count: number

@@ -1,19 +1,10 @@
 import type { TelepathineOptions } from '../../lib/peer/options.js'
 import type { SharedMap } from '../../lib/maps/map.js'
 import type { Telepathine } from '../../lib/telepathine.js'
-import type { Dispatcher } from '../../lib/work/index.js'
 import type { Release } from '../release.js'
+import { CallProgram } from './calls/program.js'
 import type { Abilities, Happening, View } from './facts.js'
-import {
-  paces,
-  stopMs,
-  type CallCommand,
-  type Command,
-  type Feature,
-  type Handler,
-  type Limits,
-  type World,
-} from './plan.js'
+import { paces, stopMs, type Command, type Feature, type Handler, type Limits, type World } from './plan.js'
 import { bytesOf, idOf, idsPerProcess, isNested, makeValue, spoil, type Payload } from './values.js'
 import { believed, readView, sumOf } from './view.js'
 
@@ -34,6 +25,8 @@ export interface Surroundings {
   readonly options: TelepathineOptions
   wall(): number
   after(ms: number, run: () => void): void
+  /** Keeps the process from running anything else, as a long computation does. */
+  block(ms: number): void
   report(happening: Happening): void
 }
 
@@ -45,8 +38,6 @@ export type Order =
   | { readonly op: 'probe'; readonly targets: readonly string[]; readonly timeout: number }
 
 const keptMax = 2_000
-/** Larger buffers of a call are sent without a copy, and must stay as they are. */
-const copiedBytesMax = 48 << 10
 
 /** What a handler throws on purpose. */
 class Planned extends Error {}
@@ -57,7 +48,7 @@ export class Program {
   readonly #around: Surroundings
   readonly #peer: Telepathine
   readonly #maps: readonly SharedMap[] = []
-  #work: Dispatcher | undefined
+  readonly #calls: CallProgram | undefined
   #lastId: number
   /** Rises with each stop, which ends the loops that wait for `drain`. */
   #stops = 0
@@ -78,7 +69,7 @@ export class Program {
     if (this.#has('maps')) this.#maps = ['even', 'odd'].map((name) => peer.map(name, { deletionMS: world.deletionMS }))
     this.#followPeers()
     this.#followData()
-    if (this.#has('calls')) this.#serve()
+    if (this.#has('calls')) this.#calls = this.#serve()
   }
 
   obey(order: Order): void {
@@ -94,7 +85,7 @@ export class Program {
       case 'say':
         return this.#has('events') ? this.#repeat(order, () => this.#say(order)) : undefined
       case 'call':
-        return this.#has('calls') ? this.#repeat(order, () => this.#call(order)) : undefined
+        return this.#calls?.call(order)
       case 'track':
         return this.#has('presence') ? this.#repeat(order, () => this.#track(order.name)) : undefined
       case 'untrack':
@@ -102,12 +93,12 @@ export class Program {
       case 'add':
         return this.#has('counters') ? this.#repeat(order, () => this.#add(order.amount)) : undefined
       case 'probe':
-        for (const target of order.targets) this.#call({ ...probe, timeout: order.timeout }, target)
-        return
+        return this.#calls?.probe(order.targets, order.timeout)
       case 'react':
         return void this.#reactions.set(order.on, order.command)
       case 'disarm':
         this.#reactions.clear()
+        this.#calls?.disarm()
         return report({ is: 'summed', sum: 0 })
       case 'throw':
         report({ is: 'threw' })
@@ -118,9 +109,10 @@ export class Program {
       case 'addPeer':
         return void peer.addPeer(order.address)
       case 'view':
+        this.#calls?.rest()
         return report({ is: 'viewed', view: this.#view() })
       case 'sum':
-        return report({ is: 'summed', sum: sumOf(this.#view()) })
+        return report({ is: 'summed', sum: sumOf(this.#view()) + (this.#calls?.sum() ?? 0) })
     }
   }
 
@@ -147,7 +139,7 @@ export class Program {
     this.#stops++
     this.#reactions.clear()
     this.#around.report({ is: 'stopping', view: this.#view() })
-    if (drains) await this.#work?.stop()
+    if (drains) await this.#calls?.drain()
     await this.#peer.stop({ timeoutMS: stopMs * paces[this.#setup.world.pace].slowness }).catch((error: unknown) => {
       if (codeOf(error) !== 'ERR_TIMEOUT') throw error
       this.#around.report({ is: 'unconfirmed', message: String(error) })
@@ -202,17 +194,14 @@ export class Program {
     }
   }
 
-  #serve(): void {
-    const { concurrency, queue, maxPending } = this.#setup.world.calls
-    const work = (this.#work = new this.#around.release.Dispatcher(this.#peer, { maxPending }))
-    const echo = async ([id, takesMs, fails, value]: [number, number, boolean, unknown]): Promise<unknown> => {
-      this.#handle('serve', { is: 'executed', id, input: this.#keep(value) })
-      if (takesMs > 0) await new Promise<void>((resolve) => this.#around.after(takesMs, resolve))
-      if (fails) throw new Planned('failed on purpose')
-      return value
-    }
-    work.serve('echo', echo, { concurrency, queue })
-    work.serve('probe', echo)
+  #serve(): CallProgram {
+    return new CallProgram(this.#peer, this.#setup.world.calls, {
+      ...this.#around,
+      isReleased: this.#setup.isReleased,
+      nextId: () => ++this.#lastId,
+      keep: (value) => this.#keep(value),
+      handle: (happening) => this.#handle('serve', happening),
+    })
   }
 
   #handle(handler: Handler, happening: Happening): void {
@@ -296,30 +285,6 @@ export class Program {
     return hasRoom
   }
 
-  #call(order: CallCommand, target?: string): boolean {
-    const { takesMs, fails, timeout, idempotent, key } = order
-    const { report } = this.#around
-    const id = ++this.#lastId
-    const value = makeValue(id, order)
-    const choice = target === undefined ? key !== undefined && { select: { key } } : { target }
-    report({ is: 'called', id, timeoutMs: timeout, idempotent, key, isProbe: target !== undefined })
-    this.#work
-      ?.request(target === undefined ? 'echo' : 'probe', [id, takesMs, fails, value], {
-        timeout,
-        idempotent,
-        ...choice,
-      })
-      .then(
-        (result) => report({ is: 'answered', id, result: this.#keep(result) }),
-        (error: unknown) => {
-          const { maybeExecuted = false } = error as { maybeExecuted?: boolean }
-          report({ is: 'failed', id, code: codeOf(error), maybeExecuted })
-        },
-      )
-    if (order.size <= copiedBytesMax) spoil(value)
-    return true
-  }
-
   #track(name: string): boolean {
     const id = ++this.#lastId
     const meta = makeValue(id, { shape: 'record', size: 0 })
@@ -350,8 +315,6 @@ export class Program {
 type Repeated = Partial<Payload & { key: string; space: string; count: number; heedsDrain: boolean }> & {
   readonly op: string
 }
-
-const probe = { op: 'call', shape: 'number', size: 0, count: 1, takesMs: 0, fails: false, idempotent: false } as const
 
 function readId(value: unknown): number | undefined {
   return value === undefined ? undefined : idOf(value)

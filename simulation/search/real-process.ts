@@ -17,6 +17,7 @@ process.once('message', ({ setup, address, port }: Launch) => {
     options: { address },
     wall: () => Date.now(),
     after: (ms, run) => void setTimeout(run, ms),
+    block: (ms) => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms),
     report,
   })
   process.on('message', (order: Order) => {

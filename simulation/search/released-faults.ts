@@ -2,6 +2,7 @@
  * Faults that are mended here, and that an earlier release has. Their switches apply only to runs beside releases, in
  * this order and before those of `open-faults.ts`.
  */
+import { mayFail } from './calls/plan.js'
 import type { Plan, Step } from './plan.js'
 import {
   commands,
@@ -23,7 +24,6 @@ import {
   isEnd,
   isStart,
   isStop,
-  mayFail,
   noStopInHandlers,
   roomy,
   settleBeforeSleep,
@@ -132,7 +132,10 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
     steps((step) => (step.op === 'suspend' || step.op === 'skew' ? { ...step, ms: step.ms % dayMs } : step)),
   ),
   /** Five failures in a row move the keys of a worker. */
-  'key-moves-after-errors': when(does(mayFail), noCallKeys),
+  'key-moves-after-errors': when(
+    does((command) => command.op === 'call' && mayFail(command)),
+    noCallKeys,
+  ),
   /** A call overtakes an earlier one of its key. */
   'key-order-lost': 'callOrder',
   /** A full queue moves a key too. */

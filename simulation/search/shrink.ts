@@ -1,3 +1,4 @@
+import { defaultCallLimits } from './calls/plan.js'
 import { defaultLimits, type Command, type Plan, type Step, type World } from './plan.js'
 
 /**
@@ -58,7 +59,7 @@ function simplifications({ features, thresholds }: World): ((world: World) => Wo
     (world) => ({ ...world, pace: world.pace === 'slow' ? 'slow' : 'lan', latencyMs: [0.5, 1.5] }),
     (world) => ({ ...world, udp: true }),
     (world) => ({ ...world, deletionMS: 86_400_000 }),
-    (world) => ({ ...world, calls: { concurrency: 256, queue: 1_024, maxPending: 10_000 } }),
+    (world) => ({ ...world, calls: defaultCallLimits }),
     ...Object.entries(defaultLimits).map(([name, value]) => withLimit(name, value)),
     ...features.map((name) => (world: World) => ({ ...world, features: world.features.filter((f) => f !== name) })),
     ...Object.keys(thresholds).map(without),

@@ -79,6 +79,9 @@ export class SimulatedStage implements Stage {
         options: { address, clock, transport, random: this.#random.fork(`process ${setup.number}`) },
         wall: () => clock.wall(),
         after: (ms, run) => void clock.after(ms, run),
+        block: (ms) => {
+          if (machine.epoch === epoch) machine.pause(ms)
+        },
         report: (happening) => {
           // promises of a killed process still settle
           if (machine.epoch === epoch) this.#record({ at: this.now(), by: setup.number, ...happening })

@@ -18,10 +18,6 @@ export function isBulky(command: Command): boolean {
   return 'count' in command && command.count * (100 + ('shape' in command ? bytesOf(command) : 0)) > 2_000
 }
 
-export function mayFail(command: Command): boolean {
-  return command.op === 'call' && (command.fails || command.timeout < 1_000 + command.takesMs)
-}
-
 export function isStart({ op }: Step): boolean {
   return op === 'start' || op === 'cycle'
 }

@@ -1,6 +1,6 @@
+import { Calls } from '../calls/model.js'
 import type { Fact, View } from '../facts.js'
 import type { World } from '../plan.js'
-import { Calls } from './calls.js'
 import { Counters } from './counters.js'
 import { Events } from './events.js'
 import { Health } from './health.js'

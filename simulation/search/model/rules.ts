@@ -1,3 +1,5 @@
+import { callRules } from '../calls/rules.js'
+
 /** The promises that the model checks. Their source is docs/guarantees.md and the pages that it links. */
 export const rules = {
   crash: 'the library does not end the process, and emits no error of its own',
@@ -24,11 +26,7 @@ export const rules = {
   eventOrder: 'events of one sender arrive in order',
   eventArrives: 'an event reaches all peers that can be reached while it lasts, or the gap is reported',
   eventEnds: 'an event is not heard after its time, nor by newcomers if it is not for them',
-  callOnce: 'a call is begun at most once, and not at all if its error says so',
-  callEnds: 'a call has its outcome by its deadline',
-  callSucceeds: 'a call in a settled cluster succeeds',
-  callKey: 'calls with one key go to one worker while the membership stays the same',
-  callOrder: 'calls of one caller with one key begin in order while the membership stays the same',
+  ...callRules,
   sharedAgrees: 'the peers of a settled cluster hold the same shared data',
   sharedSurvives: 'shared data survives its writers',
   lastWrite: 'the last write wins, deletions included',

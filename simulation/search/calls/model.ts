@@ -1,6 +1,6 @@
 import type { Fact, FactOf } from '../facts.js'
-import type { Check } from './rules.js'
-import type { Part, Process, Truth } from './truth.js'
+import type { Check } from '../model/rules.js'
+import type { Part, Process, Truth } from '../model/truth.js'
 
 /** Deadlines are kept in spans of time, and can be late by one. */
 const lateMs = 300
