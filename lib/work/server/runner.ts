@@ -1,3 +1,4 @@
+import { outsideRequest } from '../../common/async/context.js'
 import { createDebug } from '../../common/debug.js'
 import { isThenable } from '../../common/arguments.js'
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
@@ -47,7 +48,8 @@ export class HandlerRunner {
     this.#startQueue.push(call)
     if (this.#isStarting) return
     this.#isStarting = true
-    for (let next = this.#startQueue.shift(); next !== undefined; next = this.#startQueue.shift()) this.#run(next)
+    for (let next = this.#startQueue.shift(); next !== undefined; next = this.#startQueue.shift())
+      this.#runOutside(next)
     this.#isStarting = false
   }
 
@@ -65,6 +67,11 @@ export class HandlerRunner {
   leaveJob(service: LocalService): void {
     this.#parts.counts.inflight--
     this.#startNext(service, undefined)
+  }
+
+  /** The socket, the batch or the call that frees a slot belongs to another request. */
+  #runOutside(call: IncomingCall): void {
+    outsideRequest(() => this.#run(call))
   }
 
   #run(call: IncomingCall): void {

@@ -1,0 +1,23 @@
+import { AsyncResource } from 'node:async_hooks'
+
+const type = 'telepathine'
+
+const root = new AsyncResource(type)
+// A request may have loaded this module, and Node.js has no public way to leave the stores of other code.
+for (const key of Object.getOwnPropertySymbols(root)) {
+  if (key.description === 'kResourceStore' || key.description === 'context_frame') Reflect.set(root, key, undefined)
+}
+
+/**
+ * Runs code in an empty async context: each `AsyncLocalStorage` has no store there, and neither has the code that it
+ * starts. A shared timer, batch or socket keeps the context of the request that created it. User code that runs from
+ * one would see the tenant, trace or transaction of that request.
+ */
+export function outsideRequest<R>(run: () => R): R {
+  // Each run gets its own resource, because `enterWith` writes to the current one.
+  return root.runInAsyncScope(newResource).runInAsyncScope(run)
+}
+
+function newResource(): AsyncResource {
+  return new AsyncResource(type)
+}

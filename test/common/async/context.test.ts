@@ -1,0 +1,25 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { setImmediate as turn } from 'node:timers/promises'
+import t from 'tap'
+import { outsideRequest } from '../../../lib/common/async/context.js'
+
+const tenant = new AsyncLocalStorage<string>()
+const read = (): string | undefined => tenant.getStore()
+
+t.test('code outside a request sees no store, also after an await, and the request keeps its own', async (t) => {
+  await tenant.run('red', async () => {
+    t.strictSame(await outsideRequest(async () => [read(), await turn().then(read)]), [undefined, undefined])
+    t.equal(read(), 'red')
+  })
+})
+
+t.test('a store that one run enters does not reach the next', async (t) => {
+  outsideRequest(() => tenant.enterWith('red'))
+  t.strictSame([outsideRequest(read), read()], [undefined, undefined])
+})
+
+t.test('the request that loads the module leaves no store in it', async (t) => {
+  const url = new URL('../../../lib/common/async/context.ts?again', import.meta.url).href
+  const loaded = (await tenant.run('red', () => import(url))) as { outsideRequest: typeof outsideRequest }
+  t.equal(loaded.outsideRequest(read), undefined)
+})
