@@ -19,6 +19,8 @@ export interface Abilities {
   readonly features: readonly Feature[]
   /** That one has no `joined()`, does not know newcomers, and emits no `delete` for a peer that it forgets. */
   readonly isFirstRelease: boolean
+  /** Whether it is 1.0.0 or 1.1.0. These keep shared data in logs, and their `stop()` waits for no receipts. */
+  readonly isEarlyRelease: boolean
   /** Whether it is any earlier release. */
   readonly isReleased: boolean
 }

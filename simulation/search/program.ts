@@ -63,7 +63,7 @@ export class Program {
     this.#lastId = setup.number * idsPerProcess
     const { world, seeds } = setup
     const { maxSharedBytes: _, ...released } = setup.limits
-    const limits = setup.isReleased ? released : setup.limits
+    const limits = setup.isEarlyRelease ? released : setup.limits
     const options = { ...paces[world.pace].options, udp: world.udp, ...limits, ...around.options }
     const peer = (this.#peer = new around.release.Telepathine(around.port, seeds, options))
     if (this.#has('maps')) this.#maps = ['even', 'odd'].map((name) => peer.map(name, { deletionMS: world.deletionMS }))

@@ -43,7 +43,11 @@ const noCallKeys = commands((command) => {
   return rest
 })
 
-export const releasedFaults: Readonly<Record<string, Switch>> = {
+/** Faults of all releases, up to 1.2.0. */
+export const releasedFaults: Readonly<Record<string, Switch>> = {}
+
+/** Faults of 1.0.0 and 1.1.0 alone. */
+export const earlyFaults: Readonly<Record<string, Switch>> = {
   'long-log-stops': commands((command) =>
     'count' in command ? { ...command, count: Math.min(command.count, 50_000) } : command,
   ),

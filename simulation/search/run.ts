@@ -8,6 +8,7 @@ import type { Plan, Step, World } from './plan.js'
 import { prepare, takeCrossings } from './prepare.js'
 import { freePort, RealStage } from './real-stage.js'
 import { SimulatedStage } from './simulated-stage.js'
+import { isEarlyRelease } from './switches.js'
 import { Tally } from './tally.js'
 
 const realRoundsMax = 5
@@ -71,6 +72,7 @@ export async function run({ world, steps }: Plan, options: RunOptions = {}): Pro
   judge()
   tally.addAll('thresholds', takeCrossings())
   tally.addAll('checks', model.checks)
+  tally.addAll('excused', model.excused)
   return { findings: model.findings, tally }
 }
 
@@ -80,10 +82,11 @@ function firstRounds(steps: readonly Step[]): readonly Step[] {
   return steps.slice(0, ends[realRoundsMax - 1])
 }
 
-function abilities(world: World, { Telepathine }: Release): Abilities {
-  const isReleased = Telepathine !== present.Telepathine
-  if ('joined' in Telepathine.prototype) return { isFirstRelease: false, isReleased, features: world.features }
+function abilities(world: World, release: Release): Abilities {
+  const isReleased = release.Telepathine !== present.Telepathine
+  const age = { isReleased, isEarlyRelease: isEarlyRelease(release) }
+  if ('joined' in release.Telepathine.prototype) return { ...age, isFirstRelease: false, features: world.features }
   // It has no shared data, and does not pass on the deletion of a believed key.
   const features = world.features.filter((name) => /keys|events|calls/.test(name))
-  return { isFirstRelease: true, isReleased, features }
+  return { ...age, isFirstRelease: true, features }
 }

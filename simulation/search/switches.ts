@@ -1,14 +1,24 @@
+import type { Release } from '../release.js'
 import type { Rule } from './model/rules.js'
 import { openFaults } from './open-faults.js'
 import type { Plan } from './plan.js'
-import { releasedFaults } from './released-faults.js'
+import { earlyFaults, releasedFaults } from './released-faults.js'
 import type { Switch } from './rewrite.js'
 
-const switches = { ...releasedFaults, ...openFaults }
+const switches = { ...earlyFaults, ...releasedFaults, ...openFaults }
+
+/** Whether a release is 1.0.0 or 1.1.0. */
+export function isEarlyRelease({ Telepathine }: Release): boolean {
+  return !('isComplete' in Telepathine.prototype)
+}
 
 /** The names of the faults that a run must avoid. */
-export function switchesFor(isBesideRelease: boolean): string[] {
-  return Object.keys(isBesideRelease ? switches : openFaults)
+export function switchesFor(isBesideRelease: boolean, isBesideEarlyRelease = isBesideRelease): string[] {
+  return Object.keys({
+    ...(isBesideEarlyRelease && earlyFaults),
+    ...(isBesideRelease && releasedFaults),
+    ...openFaults,
+  })
 }
 
 /** The plan without the triggers of these faults, and the rules that cannot be checked. */

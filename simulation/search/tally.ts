@@ -1,13 +1,19 @@
 import type { Fact } from './facts.js'
 import type { Step } from './plan.js'
 
-const groups = ['steps', 'faults', 'thresholds', 'checks'] as const
+const groups = ['steps', 'faults', 'thresholds', 'checks', 'excused'] as const
 
 type Group = (typeof groups)[number]
 
 /** How often runs hit each step, fault, threshold and rule. A zero shows what they did not test. */
 export class Tally {
-  readonly #counts: Record<Group, Record<string, number>> = { steps: {}, faults: {}, thresholds: {}, checks: {} }
+  readonly #counts: Record<Group, Record<string, number>> = {
+    steps: {},
+    faults: {},
+    thresholds: {},
+    checks: {},
+    excused: {},
+  }
 
   count(group: Group, name: string): number {
     return this.#counts[group][name] ?? 0

@@ -17,6 +17,8 @@ export class Model {
   readonly findings: Finding[] = []
   /** How often each rule had something to check. */
   readonly checks: Partial<Record<Rule, number>> = {}
+  /** How often each rule met a case in which it promises nothing. */
+  readonly excused: Partial<Record<Rule, number>> = {}
   readonly #truth: Truth
   readonly #parts: readonly Part[]
   readonly #unchecked: readonly Rule[]
@@ -49,10 +51,16 @@ export class Model {
     truth.take(fact)
   }
 
-  readonly #check: Check = (rule, holds, message) => {
-    if (this.#unchecked.includes(rule)) return
+  readonly #check: Check = Object.assign(this.#judge.bind(this), { excuse: this.#excuse.bind(this) })
+
+  #judge(rule: Rule, holds: boolean, message: () => string): void {
+    if (this.#unchecked.includes(rule)) return this.#excuse(rule)
     this.checks[rule] = (this.checks[rule] ?? 0) + 1
     if (holds || this.findings.some((finding) => finding.rule === rule)) return
     this.findings.push({ rule, at: this.#truth.now, message: message() })
+  }
+
+  #excuse(rule: Rule): void {
+    this.excused[rule] = (this.excused[rule] ?? 0) + 1
   }
 }

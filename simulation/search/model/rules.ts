@@ -44,5 +44,9 @@ export interface Finding {
   readonly message: string
 }
 
-/** Counts a check of a rule, and reports a finding unless it holds. */
-export type Check = (rule: Rule, holds: boolean, message: () => string) => void
+export interface Check {
+  /** Counts a check of a rule, and reports a finding unless it holds. */
+  (rule: Rule, holds: boolean, message: () => string): void
+  /** Counts a case that the rule is about, but in which it promises nothing. */
+  excuse(rule: Rule): void
+}
