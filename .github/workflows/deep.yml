@@ -9,7 +9,25 @@ permissions:
   contents: read
 
 jobs:
+  parts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: |
+          names=$(.ci/deep --json)
+          echo "names=$names" >> "$GITHUB_OUTPUT"
+
   deep:
+    name: ${{ matrix.part }}
+    needs: parts
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     # The script installs its servers from Debian 12, as root.
@@ -30,10 +48,10 @@ jobs:
       # The checkout belongs to another user than the container's.
       - run: git config --global --add safe.directory '*'
       - run: npm install --global npm@11.19.1
-      - run: .ci/deep
+      - run: .ci/deep ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: test-output
+          name: test-output-${{ matrix.part }}
           path: .tap/logs
           include-hidden-files: true

@@ -1,10 +1,10 @@
 import t from 'tap'
-import { releases } from '../fixtures/release.js'
+import { besideReleases } from '../fixtures/release.js'
 import { upgradeAndGoBack } from './fixtures/upgrade.js'
 
 t.setTimeout(390_000)
 
-for (const release of releases) {
+for (const release of besideReleases) {
   t.test(`three peers of ${release.version} are upgraded under load, one by one, and go back`, async (t) => {
     await upgradeAndGoBack(t, release, { size: 3, victims: [2], tickMs: 100 })
   })

@@ -5,7 +5,7 @@ import { isDeepStrictEqual } from 'node:util'
 import t, { type Test } from 'tap'
 import * as present from '../../lib/files/index.js'
 import * as core from '../../lib/index.js'
-import { releasedPackage, releases } from '../fixtures/release.js'
+import { besideReleases, releasedPackage } from '../fixtures/release.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
@@ -180,7 +180,7 @@ t.test('copies stay when a peer that syncs hands over its files', async (t) => {
   t.strictSame(removed, [])
 })
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   t.test(`shares with and receives from release ${version}`, { timeout: 90_000 }, async (t) => {
     const built = join(await releasedPackage(commit), 'dist/lib')
     const library = { ...(await import(`${built}/index.js`)), ...(await import(`${built}/files/index.js`)) } as Library

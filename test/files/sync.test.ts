@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { FileSync, type FileSyncOptions } from '../../lib/files/index.js'
-import { releasedPackage, releases } from '../fixtures/release.js'
+import { besideReleases, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
 import { Peers, type LocalPeer } from './fixtures/peers.js'
@@ -265,7 +265,7 @@ t.test('syncs the execute permission on its own', { skip: process.platform === '
   t.strictSame(await shareCounts(sides), [2, 2, 1], 'without an echo')
 })
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   t.test(`syncs with release ${version}, and keeps the execute permission`, { timeout: 60_000 }, async (t) => {
     const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
     const before = (await import(file)) as { FileSync: typeof FileSync }

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { seededRandom, shuffle } from '../../lib/common/pure/random.js'
 import { Program } from '../fixtures/program.js'
-import { presentPackage, releasedPackage, releases } from '../fixtures/release.js'
+import { besideReleases, presentPackage, releasedPackage } from '../fixtures/release.js'
 import { freePorts } from '../fixtures/script.js'
 
 const present = await presentPackage(t)
@@ -107,7 +107,7 @@ void t.test(
 )
 
 void t.test('a servent exchanges events with each release, and delivers its last ones at close', async (t) => {
-  for (const { version, commit } of releases) {
+  for (const { version, commit } of besideReleases) {
     const port = await freePorts(2)
     const old = await start(port, new Map(), await releasedPackage(commit))
     const own = await start(port + 1, new Map([[port, old]]))

@@ -6,7 +6,7 @@ import { Cluster } from '../../simulation/scenarios/cluster.js'
 import { dispatch } from '../../simulation/scenarios/dispatch.js'
 import type { Scenario } from '../../simulation/scenarios/scenario.js'
 import { isWell, replay } from '../../simulation/scenarios/shrink.js'
-import { releasedPackage, releases } from '../fixtures/release.js'
+import { besideReleases, releasedPackage } from '../fixtures/release.js'
 import { defaultSettings } from './fixtures/settings.js'
 
 // slow on a busy machine
@@ -17,7 +17,7 @@ const runs: readonly (readonly [Scenario, readonly number[]])[] = [
   [signed, [23]],
   [dispatch, [2, 3]],
 ]
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   for (const [scenario, seeds] of runs) {
     for (const seed of seeds) {
       t.test(`${scenario.name} with seed ${seed} succeeds beside peers of ${version}`, async (t) => {

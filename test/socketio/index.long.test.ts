@@ -7,7 +7,7 @@ import type * as library from '../../lib/index.js'
 import type { TelepathineAdapter } from '../../lib/socketio/adapter.js'
 import type * as socketio from '../../lib/socketio/index.js'
 import * as work from '../../lib/work/index.js'
-import { releasedPackage, releases } from '../fixtures/release.js'
+import { besideReleases, releasedPackage, releases } from '../fixtures/release.js'
 import { Script } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { warningsOf } from '../fixtures/warnings.js'
@@ -43,7 +43,7 @@ t.test('a server that stood still misses nothing, and one that was killed is not
   t.equal((await server.fetchSockets()).length, 2)
 })
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   t.test(`a peer of ${version} takes part beside servers and gets none of their frames`, async (t) => {
     const members = await cluster(t, 2)
     const folder = await releasedPackage(commit)

@@ -6,7 +6,7 @@ import { AppHost, type AppHostOptions, type Standing } from '../../../lib/apps/i
 import { rankedPeers } from '../../../lib/apps/rollout/wants.js'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
-import { presentPackage, releasedPackage, releases } from '../../fixtures/release.js'
+import { besideReleases, presentPackage, releasedPackage } from '../../fixtures/release.js'
 import { childEnv } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { tempFolder } from '../fixtures/archive.js'
@@ -198,7 +198,7 @@ t.test('an order and a status that the peer refuses are published later', async 
   t.equal(b.host.app(app)?.want.order, given)
 })
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   t.test(`hosts of release ${version} exchange versions with present ones, whichever is chosen`, async (t) => {
     const lib = join(await releasedPackage(commit), 'dist/lib')
     const old = {

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { packApp } from '../../../lib/apps/bundle/pack.js'
 import { unpack } from '../../../lib/apps/bundle/unpack.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
+import { besideReleases, releasedModule } from '../../fixtures/release.js'
 import { tempFolder } from '../fixtures/archive.js'
 
 async function write(folder: string, files: Readonly<Record<string, string>>): Promise<void> {
@@ -130,10 +130,9 @@ t.test('packs and unpacks files of any name', { skip: process.platform !== 'linu
   t.equal((await roundTrip(t, folder)).packed.files, portable.length + local.length + 1)
 })
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   t.test(`release ${version} unpacks every portable file name`, { timeout: 60_000 }, async (t) => {
-    const file = join(await releasedPackage(commit), 'dist/lib/apps/unpack.js')
-    const before = (await import(file)) as { unpack: typeof unpack }
+    const before = await releasedModule<{ unpack: typeof unpack }>(commit, 'apps', 'unpack.js')
     const folder = await tempFolder(t)
     await write(folder, Object.fromEntries([...portable, 'worker.js'].map((name) => [name, name])))
     const { to, read } = await roundTrip(t, folder, before.unpack)

@@ -7,16 +7,21 @@ import { x as extract } from 'tar'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
 import { Orders } from '../../../lib/apps/rollout/orders.js'
 import { Store } from '../../../lib/apps/bundle/store.js'
+import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { Snapshot } from '../../../lib/host/snapshot.js'
 import * as telepathine from '../../../lib/index.js'
 import * as telepathineWork from '../../../lib/work/index.js'
 import { signedApp } from '../../apps/fixtures/hosts.js'
 import { deployKeys } from '../../apps/fixtures/keys.js'
-import { firstRelease, releasedPackage, releases } from '../../fixtures/release.js'
+import { firstRelease, releasedModule, releasedPackage, releases } from '../../fixtures/release.js'
 import { childEnv, tsx } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { World } from '../../fixtures/world.js'
+import { noPostgres, postgres, runClient } from '../../queue/fixtures/postgres.js'
 import { copyOf, unwritten, written } from '../fixtures/written.js'
+
+/** Whether a release is 1.2.0 or later: it has PostgreSQL, entities and schedules with ids. */
+const isLater = ({ commit }: { commit: string }): boolean => releases.slice(2).some((each) => each.commit === commit)
 
 type Verifier = typeof ManifestVerifier
 
@@ -30,11 +35,12 @@ async function finishJobs(
   { Telepathine }: typeof telepathine,
   { Dispatcher, openQueue }: typeof telepathineWork,
   additions: Additions,
-): Promise<void> {
+  url = `file://${folder}`,
+): Promise<telepathineWork.Dispatcher> {
   const tokens = JSON.parse(await readFile(join(folder, 'tokens.json'), 'utf8')) as Record<string, string>
   const token = (name: string): string => tokens[name] as string
   const large = 'x'.repeat(300_000)
-  const queue = await openQueue(`file://${folder}`)
+  const queue = await openQueue(url)
   const peer = await new Telepathine(0).start().ready()
   const work = new Dispatcher(peer, { queue })
   t.teardown(async () => {
@@ -61,6 +67,15 @@ async function finishJobs(
   if (additions === 'used') await useAdditions(t, work, queue, token)
   const left = additions === 'ignored' ? ['after', 'before', 'limited', 'paused', 'timed'] : []
   t.strictSame((await work.queues()).map(({ name }) => name).sort(), left, 'nothing else is left')
+  return work
+}
+
+/** Finds the formats that 1.2.0 added: the state of an entity, and a schedule with an id. */
+async function findEntityAndSchedule(t: Test, work: telepathineWork.Dispatcher): Promise<void> {
+  const Room = defineEntity('room', { state: (): string[] => [], methods: { posts: (room) => room.state } })
+  t.strictSame(await new Entities(work, Room).get('tea').posts(), ['hello'])
+  const schedule = (await work.schedules()).find(({ id }) => id === 'sales')
+  t.match(schedule, { name: 'weekly', when: '0 8 * * MON', isPaused: true })
 }
 
 /** Finds the locks, schedules, pauses, rate limits and jobs of version 2 in a queue, and removes them. */
@@ -129,7 +144,21 @@ for (const { version, commit } of releases) {
   t.test(`jobs that ${version} stored in a folder run, and their outcomes are found`, async (t) => {
     const folder = t.testdir()
     await extract({ file: join(written, commit.slice(0, 7), 'queue.tar.gz'), cwd: folder })
-    await finishJobs(t, folder, telepathine, telepathineWork, commit === firstRelease.commit ? 'absent' : 'used')
+    const additions = commit === firstRelease.commit ? 'absent' : 'used'
+    const work = await finishJobs(t, folder, telepathine, telepathineWork, additions)
+    if (isLater({ commit })) await findEntityAndSchedule(t, work)
+  })
+}
+
+for (const { version, commit } of releases.filter(isLater)) {
+  const options = { skip: noPostgres ?? false, timeout: 120_000 }
+  t.test(`a restored dump of a queue that ${version} stored on PostgreSQL opens whole`, options, async (t) => {
+    const folder = t.testdir()
+    await extract({ file: join(written, commit.slice(0, 7), 'postgres.tar.gz'), cwd: folder })
+    const server = await postgres()
+    t.teardown(() => server.remove())
+    await runClient('psql', ['--set=ON_ERROR_STOP=1', `--file=${join(folder, 'dump.sql')}`, server.url])
+    await findEntityAndSchedule(t, await finishJobs(t, folder, telepathine, telepathineWork, 'used', server.url))
   })
 }
 
@@ -149,12 +178,11 @@ for (const { version, commit } of releases) {
 
 for (const { version, commit } of releases) {
   t.test(`release ${version} reads the files that the sources write`, { timeout: 60_000 }, async (t) => {
-    const before = join(await releasedPackage(commit), 'dist/lib')
     const old = {
-      ...((await import(join(before, 'host/snapshot.js'))) as { Snapshot: typeof Snapshot }),
-      ...((await import(join(before, 'apps/manifest.js'))) as Record<'Trust' | 'ManifestVerifier', Verifier>),
-      ...((await import(join(before, 'apps/store.js'))) as { Store: typeof Store }),
-      ...((await import(join(before, 'apps/orders.js'))) as { Orders: typeof Orders }),
+      ...(await releasedModule<{ Snapshot: typeof Snapshot }>(commit, 'host', 'snapshot.js')),
+      ...(await releasedModule<Record<'Trust' | 'ManifestVerifier', Verifier>>(commit, 'apps', 'manifest.js')),
+      ...(await releasedModule<{ Store: typeof Store }>(commit, 'apps', 'store.js')),
+      ...(await releasedModule<{ Orders: typeof Orders }>(commit, 'apps', 'orders.js')),
     }
     const folder = t.testdir()
     const memory = { incarnation: 1_800_000_000_000, peers: ['127.0.0.1:9000', '[::1]:9001'] }
@@ -185,6 +213,7 @@ for (const { version, commit } of releases) {
     await orders.close()
     const oldOrders = new old.Orders(join(folder, 'orders.json'))
     await oldOrders.load(1)
-    t.strictSame([...oldOrders.all], [['zoo/w', { want, isProven: true }]])
+    const added = isLater({ commit }) ? { ran: [] } : {}
+    t.strictSame([...oldOrders.all], [['zoo/w', { want, isProven: true, ...added }]])
   })
 }

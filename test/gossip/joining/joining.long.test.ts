@@ -1,12 +1,12 @@
 import t from 'tap'
 import { releaseIn } from '../../../simulation/release.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
+import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { Cluster, Peer } from '../fixtures/cluster.js'
 
 // the first run builds the released package
 t.setTimeout(390_000)
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   t.test(`a new peer has joined a cluster of ${version} when it holds all keys`, async (t) => {
     const { Gossip, defaultConfig } = await releaseIn(await releasedPackage(commit))
     for (const streamBytesPerMs of [100_000, 20]) {

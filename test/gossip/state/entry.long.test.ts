@@ -2,7 +2,7 @@ import t, { type Test } from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { mixedReleases, releaseIn } from '../../../simulation/release.js'
 import { Simulation } from '../../../simulation/simulation.js'
-import { firstRelease, type PublishedRelease, releasedPackage, releases } from '../../fixtures/release.js'
+import { besideReleases, firstRelease, type PublishedRelease, releasedPackage } from '../../fixtures/release.js'
 
 // slow on a busy machine
 t.setTimeout(390_000)
@@ -65,6 +65,6 @@ async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<vo
   }
 }
 
-for (const release of releases) {
+for (const release of besideReleases) {
   t.test(`events for present peers reach them beside peers of ${release.version}`, (t) => sayToPresentPeers(t, release))
 }

@@ -6,7 +6,7 @@ import t, { type Test } from 'tap'
 import { seededRandom, shuffle } from '../../../lib/common/pure/random.js'
 import type * as netcluster from '../../../lib/netcluster/index.js'
 import { Program } from '../../fixtures/program.js'
-import { presentPackage, releasedPackage, releases } from '../../fixtures/release.js'
+import { besideReleases, presentPackage, releasedPackage } from '../../fixtures/release.js'
 import { freePorts } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { socketFolder, TestAgent } from '../fixtures/channels.js'
@@ -142,7 +142,7 @@ for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
   })
 }
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   void t.test(`messages pass between agents and servers of ${version} and of the sources`, async (t) => {
     const folders = [await releasedPackage(commit), present]
     const [old, own] = await Promise.all(folders.map((folder) => import(join(folder, 'dist/lib/netcluster/index.js'))))

@@ -5,7 +5,7 @@ import { promisify } from 'node:util'
 import t from 'tap'
 import { need } from '../../../lib/queue/capabilities.js'
 import { openQueue } from '../../../lib/work/index.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
+import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { folder } from '../../work/fixtures/queued.js'
 
 /** Runs a job through the folder, and prints its result and how many names still have jobs. */
@@ -22,7 +22,7 @@ await work.stop()
 await queue.close()
 await peer.stop()`
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   t.test(`a process of ${version} works on a folder with values, and leaves them alone`, async (t) => {
     const url = `file://${await folder(t)}`
     await using queue = await openQueue(url)

@@ -1,7 +1,7 @@
 /** Workers of earlier releases share a queue with these sources. */
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
-import { releases } from '../../fixtures/release.js'
+import { besideReleases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../../queue/fixtures/servers.js'
 import { folder, peerWith } from '../fixtures/queued.js'
@@ -10,7 +10,7 @@ import { releasedWorker } from '../fixtures/released.js'
 t.setTimeout(300_000)
 t.jobs = 2
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   for (const engine of ['file', 'nats'] as const) {
     const skip = engine === 'nats' && (missing('nats-server') ?? false)
     t.test(`a worker of ${version} does predecessors and other jobs of a ${engine} queue`, { skip }, async (t) => {

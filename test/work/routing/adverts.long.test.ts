@@ -4,10 +4,10 @@ import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import * as present from '../../../lib/index.js'
 import * as presentWork from '../../../lib/work/index.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
+import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   t.test(`a peer of ${version} reads the load of a host of entities`, { timeout: 120_000 }, async (t) => {
     const lib = pathToFileURL(join(await releasedPackage(commit), 'dist/lib')).href
     const released = (await import(`${lib}/index.js`)) as typeof present

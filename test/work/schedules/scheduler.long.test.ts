@@ -1,6 +1,6 @@
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
-import { releases } from '../../fixtures/release.js'
+import { besideReleases, releases } from '../../fixtures/release.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../../queue/fixtures/servers.js'
 import { folder, peerWith } from '../fixtures/queued.js'
@@ -15,7 +15,7 @@ t.test('each of 300 seconds has one job while processes come and go', async (t) 
   t.match(result, { missing: 0, doubled: 0 })
 })
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   for (const engine of ['file', 'nats'] as const) {
     const skip = engine === 'nats' && (missing('nats-server') ?? false)
     t.test(`a worker of ${version} does scheduled jobs of a ${engine} queue beside locks`, { skip }, async (t) => {
