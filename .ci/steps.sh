@@ -139,6 +139,11 @@ quick_tests_on() {
   use_node "$1" && suites quick
 }
 
+# cost [WORKLOAD]…: compares counts of instructions and traffic with their ceilings.
+cost() {
+  debian valgrind && timeout 1800 npm run --silent cost -- "$@"
+}
+
 # Packs what has been built into $work/telepathine.tgz.
 pack() {
   local name

@@ -1,0 +1,66 @@
+import { execFile } from 'node:child_process'
+import { once } from 'node:events'
+import { createServer } from 'node:net'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { until } from '../lib/time.js'
+import type { Builds } from './build.js'
+import { cachegrind, instructionsBetweenReadings } from './cachegrind.js'
+import type { Measurement } from './rows.js'
+import type { Counts, Workload } from './workload.js'
+import { workloads } from './workloads.js'
+
+/** Ports are fixed, because names decide the peers' order. They lie between the tests' and ephemeral ones. */
+const portMin = 32_000
+const portsOfWorkload = 40
+const timeoutMs = 900_000
+/** One more random number changes whom peers choose. The mean of several seeds moves much less. */
+const trafficSeeds = 4
+
+/** One thread, and no full collection: that would fall into some runs only, and discards optimized code. */
+const steadyV8 = [
+  '--predictable',
+  '--min-semi-space-size=4',
+  '--max-semi-space-size=4',
+  '--initial-old-space-size=1024',
+  '--no-incremental-marking',
+  '--no-short-builtin-calls',
+]
+
+/** Runs a workload with both packages, on the same ports and with the same seeds. */
+export async function measure(name: string, { probe, released, present }: Builds): Promise<Measurement> {
+  const workload = workloads[name] as Workload
+  const lockPort = portMin + portsOfWorkload * Object.keys(workloads).indexOf(name)
+
+  async function runsWith(folder: string): Promise<Counts[]> {
+    const readings = join(folder, name)
+    const args = [probe, name, folder, String(lockPort + 1), readings]
+    if (workload.kind === 'instructions') {
+      const flags = [...steadyV8, ...(workload.v8Flags ?? [])]
+      const { operations = NaN } = await run([...cachegrind(readings), ...seededNode(1), ...flags, ...args])
+      return [{ instructions: instructionsBetweenReadings(readings) / operations }]
+    }
+    const runs: Counts[] = []
+    const seeds = workload.kind === 'traffic' ? trafficSeeds : 1
+    for (let seed = 1; seed <= seeds; seed++) runs.push(await run([...seededNode(seed), ...args]))
+    return runs
+  }
+
+  // Another run on this machine may be using the ports.
+  await using lock = createServer()
+  const acquire = (): Promise<boolean> =>
+    once(lock.listen(lockPort, '127.0.0.1'), 'listening').then(Boolean, () => false)
+  await until(`port ${lockPort} is free`, acquire, timeoutMs, 500)
+  return { released: await runsWith(released), present: await runsWith(present) }
+}
+
+function seededNode(seed: number): string[] {
+  return [process.execPath, `--random-seed=${seed}`, '--hash-seed=1']
+}
+
+async function run([command = '', ...args]: readonly string[]): Promise<Counts> {
+  // TELEPATHINE_CHECKS, DEBUG and NODE_OPTIONS would change the counts.
+  const env = { PATH: process.env['PATH'] }
+  const { stdout } = await promisify(execFile)(command, args, { env, timeout: timeoutMs })
+  return JSON.parse(stdout) as Counts
+}

@@ -1,0 +1,52 @@
+import dgram from 'node:dgram'
+import net from 'node:net'
+
+/** `connections` includes failed dials. `bytes` are those received, without the headers of IP, TCP and UDP. */
+export type Totals = Record<'connections' | 'bytes' | 'reads' | 'timers', number>
+
+type Method = (this: unknown, ...values: unknown[]) => unknown
+
+/** Counts the work of all sockets and timers of this process. */
+export class Activity {
+  /** Turns of the event loop since a socket or timer did something. */
+  quietTurns = 0
+  #totals = zeros()
+
+  watchSockets(): void {
+    const onRead = (data: unknown): void => {
+      if (!(data instanceof Uint8Array)) return
+      this.add('reads')
+      this.add('bytes', data.length)
+    }
+    const onOutput = (): void => void (this.quietTurns = 0)
+    observe(net.Socket.prototype, 'connect', () => this.add('connections'))
+    observe(net.Socket.prototype, 'push', onRead)
+    observe(dgram.Socket.prototype, 'emit', (_event, message) => onRead(message))
+    observe(dgram.Socket.prototype, 'send', onOutput)
+    for (const name of ['_write', '_writev', '_final', '_destroy']) observe(net.Socket.prototype, name, onOutput)
+  }
+
+  add(quantity: keyof Totals, amount = 1): void {
+    this.#totals[quantity] += amount
+    this.quietTurns = 0
+  }
+
+  async during(run: () => Promise<unknown>): Promise<Totals> {
+    this.#totals = zeros()
+    await run()
+    return { ...this.#totals }
+  }
+}
+
+function zeros(): Totals {
+  return { connections: 0, bytes: 0, reads: 0, timers: 0 }
+}
+
+function observe(prototype: object, name: string, observer: (first: unknown, second: unknown) => void): void {
+  const original = Reflect.get(prototype, name) as Method
+  const observed: Method = function (...values) {
+    observer(values[0], values[1])
+    return original.apply(this, values)
+  }
+  Reflect.set(prototype, name, observed)
+}

@@ -1,0 +1,48 @@
+/** The measured process: `main.js <workload> <package folder> <first port> <cachegrind's file>`. Prints its counts. */
+import crypto from 'node:crypto'
+import { syncBuiltinESMExports } from 'node:module'
+import os from 'node:os'
+import { entryOf } from '../../lib/release.js'
+import { takeReading } from '../cachegrind.js'
+import type { Counts, Round, Workload } from '../workload.js'
+import { workloads } from '../workloads.js'
+import { Activity } from './activity.js'
+import { type Library, Stage } from './stage.js'
+import { TurnTime } from './turn-time.js'
+
+const warmUpRounds = 3
+const countedRounds = 3
+
+const [name = '', folder = '', firstPort = '', readings = ''] = process.argv.slice(2)
+const workload = workloads[name] as Workload
+const activity = new Activity()
+const time = new TurnTime(activity)
+const isVirtual = workload.kind !== 'database'
+if (isVirtual) {
+  removeChance()
+  activity.watchSockets()
+  time.install()
+}
+const library = { ...(await import(entryOf(folder, '.'))), ...(await import(entryOf(folder, './work'))) } as Library
+// Only now, because loading takes a varying number of turns.
+if (isVirtual) time.start()
+const stage = new Stage(library, time, activity, Number(firstPort))
+const counts = workload.kind === 'instructions' ? runRounds(await workload.prepare(stage)) : workload.count(stage)
+console.log(JSON.stringify(await counts))
+process.exit()
+
+/** A flag of V8 seeds `Math.random`. */
+function removeChance(): void {
+  Object.assign(crypto, { randomBytes: (size: number) => Buffer.alloc(size).map(() => Math.random() * 256) })
+  os.loadavg = () => [0.5, 0.5, 0.5]
+  syncBuiltinESMExports()
+}
+
+async function runRounds(round: Round): Promise<Counts> {
+  for (let i = 0; i < warmUpRounds; i++) await round()
+  let operations = 0
+  takeReading(readings, 'first')
+  for (let i = 0; i < countedRounds; i++) operations += await round()
+  takeReading(readings, 'last')
+  return { operations }
+}

@@ -1,0 +1,107 @@
+import type { Activity } from './activity.js'
+
+const epochMs = 1_800_000_000_000
+const patienceMs = 30_000
+/** Loopback has delivered all messages after so many turns without activity. */
+const deliveryTurns = 3
+
+/** The part of a timer of Node.js that peers use, and its schedule. */
+interface TurnTimer {
+  dueAt: number
+  fire(): void
+  refresh(): TurnTimer
+  ref(): TurnTimer
+  unref(): TurnTimer
+}
+
+/** Virtual time beside real sockets. It advances with each turn of the event loop, however slow the machine is. */
+export class TurnTime {
+  turnMs = 1
+  readonly #activity: Activity
+  readonly #timers = new Set<TurnTimer>()
+  /** A fraction, as real times are: V8 compiles other code for integers. */
+  #now = 1_000.5
+  #nextDueAt = Infinity
+  #skipsQuiet = false
+
+  constructor(activity: Activity) {
+    this.#activity = activity
+  }
+
+  /** Replaces the global clocks and timers. The time stands still until {@link start}. */
+  install(): void {
+    const [monotonic, wall] = [performance.now.bind(performance), Date.now]
+    // The real clocks are still read, so that a reading keeps its cost.
+    performance.now = () => (monotonic(), this.#now)
+    Date.now = () => (wall(), epochMs + Math.floor(this.#now))
+    const setter =
+      (repeats: boolean) =>
+      (run: (...values: unknown[]) => void, ms = 1, ...values: unknown[]) =>
+        this.#schedule(() => run(...values), Math.max(1, ms), repeats)
+    const clear = (timer: TurnTimer): void => void this.#timers.delete(timer)
+    Object.assign(globalThis, {
+      setTimeout: setter(false),
+      setInterval: setter(true),
+      clearTimeout: clear,
+      clearInterval: clear,
+    })
+  }
+
+  start(): void {
+    const turn = (): void => {
+      setImmediate(turn)
+      this.#advance()
+    }
+    turn()
+  }
+
+  async until(holds: () => boolean): Promise<void> {
+    const deadline = this.#now + patienceMs
+    while (!holds()) {
+      if (this.#now > deadline) throw new Error(`not true within ${patienceMs} virtual ms: ${String(holds)}`)
+      await new Promise((resolve) => setImmediate(resolve))
+    }
+  }
+
+  /** Lets time pass, and jumps to the next timer whenever the sockets are quiet. */
+  async pass(ms: number): Promise<void> {
+    this.#skipsQuiet = true
+    await new Promise<void>((resolve) => this.#schedule(resolve, ms, false))
+    this.#skipsQuiet = false
+  }
+
+  #schedule(run: () => void, ms: number, repeats: boolean): TurnTimer {
+    const timer: TurnTimer = {
+      dueAt: Infinity,
+      fire: () => {
+        if (repeats) timer.refresh()
+        else this.#timers.delete(timer)
+        run()
+      },
+      refresh: () => {
+        timer.dueAt = this.#now + ms
+        this.#nextDueAt = Math.min(this.#nextDueAt, timer.dueAt)
+        this.#timers.add(timer)
+        return timer
+      },
+      ref: () => timer,
+      unref: () => timer,
+    }
+    return timer.refresh()
+  }
+
+  #advance(): void {
+    const skips = ++this.#activity.quietTurns >= deliveryTurns && this.#skipsQuiet
+    this.#now = skips ? Math.max(this.#now, this.#nextDueAt) : this.#now + this.turnMs
+    if (this.#now < this.#nextDueAt) return
+    this.#nextDueAt = Infinity
+    for (const timer of this.#timers) {
+      if (timer.dueAt > this.#now) {
+        this.#nextDueAt = Math.min(this.#nextDueAt, timer.dueAt)
+      } else {
+        this.#activity.add('timers')
+        timer.fire()
+      }
+    }
+  }
+}

@@ -1,0 +1,31 @@
+import type { Stage } from './probe/stage.js'
+
+/** The cost of one operation by quantity, such as `{ connections: 8, bytes: 9_000 }`. */
+export type Counts = Readonly<Record<string, number>>
+
+/** Runs some operations, and resolves to their number. */
+export type Round = () => Promise<number>
+
+export type Workload = InstructionWorkload | TrafficWorkload | DatabaseWorkload
+
+/** Runs under valgrind, on virtual time. */
+export interface InstructionWorkload {
+  readonly kind: 'instructions'
+  readonly about: string
+  readonly v8Flags?: readonly string[]
+  prepare(stage: Stage): Promise<Round>
+}
+
+/** Runs on virtual time, once for each of several seeds. */
+export interface TrafficWorkload {
+  readonly kind: 'traffic'
+  readonly about: string
+  count(stage: Stage): Promise<Counts>
+}
+
+/** Runs on real time with a private PostgreSQL, so its counts vary a little. */
+export interface DatabaseWorkload {
+  readonly kind: 'database'
+  readonly about: string
+  count(stage: Stage): Promise<Counts>
+}

@@ -1,0 +1,150 @@
+/** The workloads use only the public interface, so that they run with each release. */
+import type { Telepathine } from '../../lib/index.js'
+import type { Stage } from './probe/stage.js'
+import type { Counts, Round, Workload } from './workload.js'
+
+const burstSize = 500
+const heldKeys = 20_000
+/** Connections that follow `joined()` within this time are a cost of joining too. */
+const aftermathMs = 5_000
+/** The connections of joining have closed after this time. */
+const settleMs = 90_000
+
+/** Decoded from bytes, so that V8 need not flatten them during a measurement. */
+const texts = Array.from({ length: 1_000 }, (_, i) => Buffer.from(String(i).padEnd(100, 'v')).toString())
+const text = (i: number): string => texts[i % texts.length] as string
+
+/** Add new workloads at the end: the position decides the ports, and ports move the counts. */
+export const workloads: Readonly<Record<string, Workload>> = {
+  events: { kind: 'instructions', about: 'say to hear, 100 bytes', prepare: (stage) => events(stage, 10_000, text) },
+  objects: {
+    kind: 'instructions',
+    about: 'say to hear, a small object',
+    prepare: (stage) => events(stage, 6_000, (i) => ({ i, user: 'ada', room: 'lobby', text: 'how are you today?' })),
+  },
+  sets: { kind: 'instructions', about: 'set to know, over 2,000 keys', prepare: sets },
+  map: { kind: 'instructions', about: 'a map write reaches the other peer', prepare: mapWrites },
+  newcomer: { kind: 'instructions', about: 'one of 20,000 keys reaches a newcomer', prepare: newcomer },
+  listing: { kind: 'instructions', about: 'one of 20,000 keys in getRemoteKeys', prepare: listing },
+  calls: { kind: 'instructions', about: 'a call, 64 at a time', prepare: (stage) => echoes(stage, 64, 64) },
+  call: { kind: 'instructions', about: 'a call, one at a time', prepare: (stage) => echoes(stage, 1, 1_200) },
+  // The optimizing compiler would outweigh idle peers.
+  idle: { kind: 'instructions', about: 'a second of one of 8 idle peers', v8Flags: ['--no-opt'], prepare: idle },
+  joining: { kind: 'traffic', about: 'a newcomer joins 24 settled peers', count: joining },
+  forming: { kind: 'traffic', about: '32 peers start together', count: forming },
+  resting: { kind: 'traffic', about: 'a second of one of 8 idle peers', count: resting },
+  job: { kind: 'database', about: 'a job on PostgreSQL, one at a time', count: job },
+}
+
+async function events(stage: Stage, count: number, valueOf: (i: number) => unknown): Promise<Round> {
+  const [sender, receiver] = await stage.pair()
+  let heard = 0
+  receiver.hear('n', () => void heard++)
+  return bursts(stage, count, { write: (i) => sender.say('n', valueOf(i)), arrived: () => heard })
+}
+
+async function sets(stage: Stage): Promise<Round> {
+  const [sender, receiver] = await stage.pair()
+  let known = 0
+  receiver.know('*', () => void known++)
+  return bursts(stage, 6_000, { write: (i) => sender.set(`key${i % 2_000}`, text(i)), arrived: () => known })
+}
+
+async function mapWrites(stage: Stage): Promise<Round> {
+  const [sender, receiver] = await stage.pair()
+  const [original, copy] = [sender.map('m'), receiver.map('m')]
+  let written = 0
+  const write = (i: number): void => {
+    original.set(`key${i % 2_000}`, text(i))
+    if (++written % burstSize === 0) original.set('written', written)
+  }
+  return bursts(stage, 4_000, { write, arrived: () => Number(copy.get('written') ?? 0) })
+}
+
+/** Writes one burst in a turn, and waits for its arrival before the next. */
+function bursts(stage: Stage, count: number, flow: { write(i: number): unknown; arrived(): number }): Round {
+  return async () => {
+    for (let first = 0; first < count; first += burstSize) {
+      const expected = flow.arrived() + burstSize
+      for (let i = first; i < first + burstSize; i++) flow.write(i)
+      await stage.time.until(() => flow.arrived() === expected)
+    }
+    return count
+  }
+}
+
+async function holderOfKeys(stage: Stage): Promise<Telepathine> {
+  const holder = await stage.start().joined()
+  for (let i = 0; i < heldKeys; i++) holder.set(`key${i}`, text(i))
+  return holder
+}
+
+async function newcomer(stage: Stage): Promise<Round> {
+  const { name } = await holderOfKeys(stage)
+  return async () => {
+    const peer = await stage.start().ready()
+    await stage.time.until(() => peer.getRemote(name, `key${heldKeys - 1}`) !== undefined)
+    await peer.stop()
+    return heldKeys
+  }
+}
+
+async function listing(stage: Stage): Promise<Round> {
+  const holder = await holderOfKeys(stage)
+  const list = (): number => holder.getRemoteKeys(holder.name).length
+  return () => Promise.resolve(list() + list())
+}
+
+async function echoes(stage: Stage, lanes: number, callsOfLane: number): Promise<Round> {
+  const [first, second] = await stage.pair()
+  const [caller, worker] = [new stage.library.Dispatcher(first), new stage.library.Dispatcher(second)]
+  worker.serve('echo', (value) => value, { concurrency: 256 })
+  await stage.time.pass(1_000)
+  // With longer turns, heartbeats would have a larger share than they have beside real calls.
+  stage.time.turnMs = 0.05
+  const lane = async (): Promise<void> => {
+    for (let i = 0; i < callsOfLane; i++) {
+      if ((await caller.request('echo', text(0))) !== text(0)) throw new Error('echo must return its input')
+    }
+  }
+  return () => Promise.all(Array.from({ length: lanes }, lane)).then(() => lanes * callsOfLane)
+}
+
+async function idle(stage: Stage): Promise<Round> {
+  const [size, seconds] = [8, 15]
+  await stage.grow(size, settleMs)
+  return () => stage.time.pass(seconds * 1_000).then(() => size * seconds)
+}
+
+async function joining(stage: Stage): Promise<Counts> {
+  await stage.grow(24, settleMs)
+  const { connections, bytes } = await stage.activity.during(() => stage.grow(1, aftermathMs))
+  return { connections, bytes }
+}
+
+async function forming(stage: Stage): Promise<Counts> {
+  const { connections, bytes } = await stage.activity.during(() => stage.grow(32, aftermathMs))
+  return { connections, bytes }
+}
+
+async function resting(stage: Stage): Promise<Counts> {
+  const [size, seconds] = [8, 60]
+  await stage.grow(size, settleMs)
+  const { timers, reads, bytes } = await stage.activity.during(() => stage.time.pass(seconds * 1_000))
+  return { wakeups: (timers + reads) / size / seconds, bytes: bytes / size / seconds }
+}
+
+async function job(stage: Stage): Promise<Counts> {
+  const jobs = 500
+  // The driver would take seconds to load in each run under valgrind.
+  const { ask, startPostgres } = await import('../lib/postgres-server.js')
+  const server = await startPostgres()
+  const queue = await stage.library.openQueue(server.url)
+  const work = new stage.library.Dispatcher(await stage.start().joined(), { queue })
+  work.serve('echo', (value) => value, { durable: true })
+  await work.outcome(await work.enqueue('echo', 'warm-up'))
+  await ask(server.url, 'SELECT pg_stat_statements_reset()')
+  for (let i = 0; i < jobs; i++) await work.outcome(await work.enqueue('echo', text(i)))
+  const total = await ask(server.url, 'SELECT sum(calls) FROM pg_stat_statements')
+  return { statements: Number(total?.['sum']) / jobs }
+}
