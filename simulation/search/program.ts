@@ -197,7 +197,6 @@ export class Program {
   #serve(): CallProgram {
     return new CallProgram(this.#peer, this.#setup.world.calls, {
       ...this.#around,
-      isReleased: this.#setup.isReleased,
       nextId: () => ++this.#lastId,
       keep: (value) => this.#keep(value),
       handle: (happening) => this.#handle('serve', happening),

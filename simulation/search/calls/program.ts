@@ -1,24 +1,14 @@
 import type { Telepathine } from '../../../lib/telepathine.js'
-import type { Dispatcher } from '../../../lib/work/index.js'
-import type { Release } from '../../release.js'
-import type { Happening } from '../facts.js'
+import type { CallOptions, Dispatcher } from '../../../lib/work/index.js'
 import { makeValue, spoil } from '../values.js'
+import { Handlers, type Chunk, type Input } from './handlers.js'
+import type { CallHost } from './host.js'
 import type { CallCommand, CallLimits } from './plan.js'
 
-/** What the calls need of their program and process. */
-export interface CallHost {
-  readonly release: Pick<Release, 'Dispatcher'>
-  readonly isReleased: boolean
-  after(ms: number, run: () => void): void
-  block(ms: number): void
-  report(happening: Happening): void
-  /** Reports from a handler, and runs the command that waits for one. */
-  handle(happening: Happening): void
-  nextId(): number
-  /** Holds on to a value, and returns its number. */
-  keep(value: unknown): number
-}
-
+/** While the cluster settles, handlers stay slow for this long. Then the overload ends. */
+const overloadMs = 40_000
+/** More than the workers of any run. */
+const answersMax = 100
 /** Larger buffers of a call are sent without a copy, and must stay as they are. */
 const copiedBytesMax = 48 << 10
 const probe = { op: 'call', shape: 'number', size: 0, count: 1, takesMs: 0, fails: false, idempotent: false } as const
@@ -27,29 +17,35 @@ const probe = { op: 'call', shape: 'number', size: 0, count: 1, takesMs: 0, fail
 export class CallProgram {
   readonly #host: CallHost
   readonly #work: Dispatcher
-  #isSettling = false
-  #begunWhileSettling = 0
+  readonly #handlers: Handlers
+  #openCalls = 0
+  #sum = 0
+  #rests = 0
+  #dropped = 0
 
   constructor(peer: Telepathine, { concurrency, queue, maxPending }: CallLimits, host: CallHost) {
     this.#host = host
-    const work = (this.#work = new host.release.Dispatcher(peer, { maxPending }))
-    const echo = async ([id, takesMs, fails, value]: [number, number, boolean, unknown]): Promise<unknown> => {
-      if (this.#isSettling) this.#begunWhileSettling++
-      host.handle({ is: 'executed', id, input: host.keep(value) })
-      if (takesMs > 0) await new Promise<void>((resolve) => host.after(takesMs, resolve))
-      if (fails) throw new Error('failed on purpose')
-      return value
-    }
-    work.serve('echo', echo, { concurrency, queue })
-    work.serve('probe', echo)
+    this.#handlers = new Handlers(host)
+    this.#work = new host.release.Dispatcher(peer, { maxPending })
+    this.#work.serve('echo', this.#handlers.echo, { concurrency, queue })
+    this.#work.serve('probe', this.#handlers.echo)
+    peer.on('stop', () => this.#reportDropped())
   }
 
   call(order: CallCommand): void {
-    for (let i = 0; i < order.count; i++) this.#call(order)
+    const { count, abortMs, key, waits } = order
+    const controller = new AbortController()
+    if (abortMs !== undefined) this.#host.after(abortMs, () => controller.abort())
+    const options = {
+      ...(abortMs !== undefined && { signal: controller.signal }),
+      ...(key !== undefined && { select: { key } }),
+      ...(waits === true && { wait: true }),
+    }
+    for (let i = 0; i < count; i++) void this.#call(order, options)
   }
 
   probe(targets: readonly string[], timeout: number): void {
-    for (const target of targets) this.#call({ ...probe, timeout }, target)
+    for (const target of targets) void this.#call({ ...probe, timeout }, { target })
   }
 
   drain(): Promise<void> {
@@ -58,39 +54,91 @@ export class CallProgram {
 
   /** The cluster begins to settle. */
   disarm(): void {
-    this.#isSettling = true
+    const rests = this.#rests
+    this.#handlers.mayBlock = false
+    this.#host.after(overloadMs, () => {
+      if (rests === this.#rests) this.#handlers.maySleep = false
+    })
   }
 
   /** A number that changes while calls go on. */
   sum(): number {
-    return this.#begunWhileSettling
+    if (this.#openCalls + this.#handlers.sleeping > 0) this.#sum++
+    return this.#sum + this.#work.stats.served
   }
 
   /** The cluster has settled. */
   rest(): void {
-    this.#isSettling = false
+    const handlers = this.#handlers
+    const { pending, waiting, inflight, heldBytes } = this.#work.stats
+    this.#rests++
+    handlers.mayBlock = handlers.maySleep = true
+    this.#reportDropped()
+    const held = { pending, waiting, inflight, heldBytes, calls: this.#openCalls, sources: handlers.openSources }
+    this.#host.report({ is: 'rested', held })
   }
 
-  #call(order: CallCommand, target?: string): void {
-    const { takesMs, fails, timeout, idempotent, key } = order
+  #reportDropped(): void {
+    // earlier releases do not count them
+    const { dropped = 0 } = this.#work.stats as { dropped?: number }
+    if (dropped > this.#dropped) this.#host.report({ is: 'dropped', count: dropped - this.#dropped })
+    this.#dropped = dropped
+  }
+
+  async #call(order: CallCommand, options: CallOptions): Promise<void> {
+    const { kind = 'request', timeout, abortMs, idempotent, key, waits = false, readMs = 0, chunks = 1 } = order
     const { report } = this.#host
     const id = this.#host.nextId()
     const value = makeValue(id, order)
-    const choice = target === undefined ? key !== undefined && { select: { key } } : { target }
-    report({ is: 'called', id, timeoutMs: timeout, idempotent, key, isProbe: target !== undefined })
-    this.#work
-      .request(target === undefined ? 'echo' : 'probe', [id, takesMs, fails, value], {
-        timeout,
-        idempotent,
-        ...choice,
-      })
-      .then(
-        (result) => report({ is: 'answered', id, result: this.#host.keep(result) }),
-        (error: unknown) => {
-          const { code, maybeExecuted = false } = error as { code?: unknown; maybeExecuted?: boolean }
-          report({ is: 'failed', id, code: String(code), maybeExecuted })
-        },
-      )
-    if (order.size <= copiedBytesMax) spoil(value)
+    const times = { timeoutMs: timeout, abortMs, pausesMs: readMs * (kind === 'gather' ? answersMax : chunks) }
+    report({ is: 'called', id, kind, ...times, idempotent, key, waits, isProbe: options.target !== undefined })
+    this.#openCalls++
+    const outcome = this.#results(order, [id, order, value], { ...options, timeout, idempotent })
+    // a call that waits for room encodes its input later
+    if (order.size <= copiedBytesMax && !waits) spoil(value)
+    try {
+      const results = await outcome
+      const values =
+        order.source === undefined
+          ? results
+          : results.flatMap((each) => (each === undefined ? [] : [(each as Chunk).value]))
+      report({ is: 'answered', id, result: values.map(this.#host.keep).find((each) => each !== id) ?? id })
+    } catch (error) {
+      const { code, maybeExecuted = false } = error as { code?: unknown; maybeExecuted?: boolean }
+      report({ is: 'failed', id, code: String(code), maybeExecuted })
+    }
+    this.#openCalls--
+  }
+
+  /** Makes a call, and resolves to all values that it gave. */
+  async #results(order: CallCommand, input: Input, options: CallOptions): Promise<unknown[]> {
+    const work = this.#work
+    const { kind = 'request', source, chunks } = order
+    const { target, timeout, signal } = options
+    if (kind === 'request') return [await work.request(target === undefined ? 'echo' : 'probe', input, options)]
+    if (kind === 'push') return work.push('echo', input, options).then(() => [])
+    if (kind === 'gather') {
+      const outcomes: { value?: unknown; error?: unknown }[] = []
+      await this.#read(order, work.gather('echo', input, { ttl: timeout, signal }), outcomes)
+      return outcomes.filter(({ error }) => error === undefined).map(({ value }) => value)
+    }
+    const values: Chunk[] = []
+    let expected: number | undefined
+    try {
+      if (await this.#read(order, work.stream<Chunk>('echo', input, options), values)) expected = chunks
+      return values
+    } finally {
+      if (source !== undefined)
+        this.#host.report({ is: 'streamed', id: input[0], places: values.map(({ place }) => place), expected })
+    }
+  }
+
+  /** Resolves to whether the reader stayed until the end. */
+  async #read<T>({ readMs = 0, reads }: CallCommand, from: AsyncIterable<T>, into: T[]): Promise<boolean> {
+    for await (const value of from) {
+      if (into.push(value) === reads) return false
+      if (readMs > 0) await new Promise<void>((resolve) => this.#host.after(readMs, resolve))
+    }
+    return true
   }
 }

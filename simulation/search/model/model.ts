@@ -20,6 +20,7 @@ export class Model {
   /** How often each rule met a case in which it promises nothing. */
   readonly excused: Partial<Record<Rule, number>> = {}
   readonly #truth: Truth
+  readonly #calls: Calls
   readonly #parts: readonly Part[]
   readonly #unchecked: readonly Rule[]
   #views = new Map<Process, View>()
@@ -27,8 +28,10 @@ export class Model {
   constructor(world: World, isExact: boolean, unchecked: readonly Rule[] = []) {
     this.#unchecked = unchecked
     const truth = (this.#truth = new Truth(world, isExact))
+    this.#calls = new Calls(truth, this.#check)
     this.#parts = [
-      ...[Membership, Health, Keys, Events, Calls, Presence, Counters].map((Kind) => new Kind(truth, this.#check)),
+      ...[Membership, Health, Keys, Events, Presence, Counters].map((Kind) => new Kind(truth, this.#check)),
+      this.#calls,
       new Registers(truth, this.#check, 'maps'),
       new Registers(truth, this.#check, 'beliefs'),
     ]
@@ -40,6 +43,7 @@ export class Model {
     truth.now = fact.at
     const process = truth.processes[fact.by - 1]
     if (fact.is === 'broke') this.#check(fact.how, false, () => fact.message)
+    if (fact.is === 'disturbed') this.#calls.disturbed()
     if (process !== undefined) {
       for (const part of this.#parts) part.take(fact, process)
       if (fact.is === 'viewed') this.#views.set(process, fact.view)

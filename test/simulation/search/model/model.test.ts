@@ -158,6 +158,14 @@ const planted: Record<Rule, Plant[]> = {
   callSucceeds: [edit('answered', (fact) => [{ ...fact, is: 'failed', code: 'ERR_TIMEOUT', maybeExecuted: true }])],
   callKey: [edit('executed', (fact) => [{ ...fact, by: (fact.by % 4) + 1 }], isOwn)],
   callOrder: [edit('executed', later(75), isOwn)],
+  callSurvives: [
+    edit('answered', (fact) => [{ ...fact, is: 'failed', code: 'ERR_PEER_LOST', maybeExecuted: true }], isOwn),
+  ],
+  callFrees: [edit('rested', (fact) => [{ ...fact, held: { heldBytes: 1 } }])],
+  pushRuns: [
+    edit('called', (fact) => [fact, { ...fact, id: 1, kind: 'push' }, { ...fact, is: 'answered', id: 1, result: 1 }]),
+  ],
+  streamWhole: [[1, 2], [0]].map((places) => edit('called', beside({ is: 'streamed', id: 1, places, expected: 2 }))),
   sharedAgrees: [{ maps: new Map() }, { counter: 3 + 1e-12 }].map((part) => views('viewed', 2, () => part, 2)),
   sharedSurvives: [{ maps: new Map() }, { counter: 0 }].map((part) => views('viewed', undefined, () => part, 4)),
   lastWrite: [views('viewed', undefined, entry('b', written('maps', 'b')), 2)],

@@ -1,0 +1,95 @@
+import { once } from 'node:events'
+import { Readable } from 'node:stream'
+import type { Call } from '../../../lib/work/index.js'
+import type { CallHost } from './host.js'
+import type { Behaviour } from './plan.js'
+
+export type Input = readonly [id: number, behaviour: Behaviour, value: unknown]
+
+/** A value of a source. */
+export interface Chunk {
+  readonly place: number
+  readonly value: unknown
+}
+
+/** The handlers of a program. Each does what its input says, and returns the value in it. */
+export class Handlers {
+  /** Handlers that wait for a timer. */
+  sleeping = 0
+  /** Sources that have neither ended nor been told to. */
+  openSources = 0
+  mayBlock = true
+  maySleep = true
+  readonly #host: CallHost
+
+  constructor(host: CallHost) {
+    this.#host = host
+  }
+
+  readonly echo = async ([id, behaviour, value]: Input, call: Call): Promise<unknown> => {
+    const { takesMs, fails, blocksMs, source } = behaviour
+    const host = this.#host
+    host.handle({ is: 'executed', id, input: host.keep(value) })
+    if (blocksMs !== undefined && this.mayBlock) {
+      host.report({ is: 'stalled', ms: blocksMs })
+      host.block(blocksMs)
+      // a simulated block holds back only timers and input
+      await this.#sleep(1)
+    }
+    if (takesMs > 0 && this.maySleep) await this.#sleep(takesMs)
+    if (source !== undefined) return this.#send(behaviour, value, call)
+    if (fails) throw new Error('failed on purpose')
+    return value
+  }
+
+  async #send(behaviour: Behaviour, value: unknown, call: Call): Promise<unknown> {
+    const { source, hangs } = behaviour
+    if (source === 'emit') {
+      for await (const chunk of generate({ ...behaviour, hangs: false }, value)) await call.emit(chunk)
+      if (hangs === true && !call.signal.aborted) await once(call.signal, 'abort')
+      return undefined
+    }
+    const chunks = generate(behaviour, value)
+    if (source === 'generator') return chunks
+    const close = this.#open()
+    const next = async (): Promise<IteratorResult<Chunk>> => {
+      const step = await chunks.next().catch((error: unknown) => {
+        close()
+        throw error
+      })
+      if (step.done === true) close()
+      return step
+    }
+    if (source === 'iterator') return { [Symbol.asyncIterator]: () => ({ next, return: close }) }
+    const read = (): void => {
+      next().then(
+        (step) => readable.push(step.value ?? null),
+        (error: Error) => readable.destroy(error),
+      )
+    }
+    const readable: Readable = new Readable({ objectMode: true, read }).on('close', close)
+    return readable
+  }
+
+  /** Counts a source, and returns a function that closes it. */
+  #open(): () => void {
+    let isOpen = true
+    this.openSources++
+    return () => {
+      if (isOpen) this.openSources--
+      isOpen = false
+    }
+  }
+
+  async #sleep(ms: number): Promise<void> {
+    this.sleeping++
+    await new Promise<void>((resolve) => this.#host.after(ms, resolve))
+    this.sleeping--
+  }
+}
+
+async function* generate({ chunks = 0, hangs, fails }: Behaviour, value: unknown): AsyncGenerator<Chunk> {
+  for (let place = 0; place < chunks; place++) yield { place, value }
+  if (hangs === true) await new Promise(() => undefined)
+  if (fails) throw new Error('failed on purpose')
+}
