@@ -8,6 +8,7 @@ import { channels, subscribe, traces, type DiagnosticMessages } from '../lib/dia
 import { Telepathine } from '../lib/index.js'
 import { Simulation } from '../simulation/index.js'
 import { until } from './fixtures/until.js'
+import { long } from './fixtures/long.js'
 
 type Name = keyof DiagnosticMessages
 
@@ -43,7 +44,7 @@ t.test('subscribe receives the messages of its channel until the subscription en
   for (const [name, { hasSubscribers }] of Object.entries(channels)) t.equal(hasSubscribers, false, name)
 })
 
-t.test('the channels report each change of a peer', async (t) => {
+long('the channels report each change of a peer', async (t) => {
   const sim = new Simulation({ peers: 4, seed: 3 })
   const all = (['new', 'start', 'suspect', 'trust', 'stop', 'forgotten'] as const).map((kind) => {
     return [kind, said(t, `telepathine:peer:${kind}`)] as const

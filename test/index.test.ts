@@ -1,6 +1,7 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import t from 'tap'
+import { long } from './fixtures/long.js'
 
 const run = promisify(execFile)
 
@@ -32,7 +33,7 @@ function asURL(module: string): string {
   return `data:text/javascript,${encodeURIComponent(module)}`
 }
 
-t.test('a peer loads only the packages that it uses', async (t) => {
+long('a peer loads only the packages that it uses', async (t) => {
   const always = ['eventemitter2', 'ipaddr.js', 'msgpackr']
   t.strictSame(await packagesOf(), always)
   const start = (options: string): string => `await (await new Telepathine(0, [], ${options}).start().ready()).stop()`

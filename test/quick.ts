@@ -1,23 +1,37 @@
 /**
- * Runs the quick tests of one folder in this process, because most files take less time than a process takes to start.
+ * Runs the quick tests of some folders in this process, because most files take less time than a process takes to
+ * start. With `--long` it runs the long cases of those files instead.
  *
- *     node --import tsx test/quick.ts gossip
+ *     node --import tsx test/quick.ts [--long] gossip maps
  */
 import { pathToFileURL } from 'node:url'
-import t from 'tap'
+import { parseArgs } from 'node:util'
 import { applyChecksVariable } from '../lib/common/self-check.js'
+import { forgetWarnings } from '../lib/common/warnings.js'
 import { fileMark } from './runner/report.js'
-import { folderOf, quickFiles, testEnv, top } from './runner/suites.js'
+import { folderOf, hasLongCases, quickFiles, testEnv, top } from './runner/suites.js'
+import { t } from './runner/tap.js'
 
-const folder = process.argv[2]
-const files = quickFiles().filter((file) => folderOf(file) === folder)
-if (files.length === 0) throw new Error(`the argument must be a folder of test/ that has quick tests, got ${folder}`)
+const { values, positionals } = parseArgs({
+  allowPositionals: true,
+  options: { long: { type: 'boolean', default: false } },
+})
+const candidates = values.long ? quickFiles().filter(hasLongCases) : quickFiles()
+const files = (positionals.length > 0 ? positionals : ['nothing']).flatMap((folder) => {
+  const found = candidates.filter((file) => folderOf(file) === folder)
+  if (found.length === 0) throw new Error(`an argument must be a folder of test/ that has such tests, got ${folder}`)
+  return found
+})
+// A static import would load tap before `runner/tap.ts` does.
+const { longCases } = await import('./fixtures/long.js')
+longCases.areOn = t.runOnly = values.long
 Object.assign(process.env, testEnv)
 applyChecksVariable()
 
 for (const file of files) {
   // The limit applies to each file, and leaves room for a busy machine.
   t.setTimeout(400_000)
+  forgetWarnings()
   t.comment(`${fileMark}${file}`)
   await import(new URL(file, pathToFileURL(`${top}/`)).href).catch((error: unknown) => t.error(error, 'the file loads'))
   while (!t.idle) await new Promise((resolve) => t.once('idle', resolve))

@@ -4,6 +4,7 @@ import t from 'tap'
 import { warnUnheard } from '../../lib/common/warnings.js'
 import { Telepathine } from '../../lib/index.js'
 import { childEnv } from '../fixtures/script.js'
+import { long } from '../fixtures/long.js'
 
 /** The warnings of the process while something runs, and until all that it started is over. */
 async function warnings(run: () => unknown): Promise<Error[]> {
@@ -47,7 +48,7 @@ t.test('an error of a handler becomes a warning unless error has a listener', as
   t.match(errors, [{ name: 'TypeError' }])
 })
 
-t.test('a process that ends while ready() waits for start() prints a warning', async (t) => {
+long('a process that ends while ready() waits for start() prints a warning', async (t) => {
   const source = `
     import { Telepathine } from ${JSON.stringify(new URL('../../lib/index.ts', import.meta.url).href)}
     void new Telepathine(4711).ready()

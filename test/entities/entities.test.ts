@@ -3,6 +3,7 @@ import { defineEntity, Entities } from '../../lib/entities/index.js'
 import type { Engine } from '../../lib/queue/engine.js'
 import { Dispatcher, openQueue, Queue } from '../../lib/work/index.js'
 import { Cluster, counter, keysOf, openedTwice } from './fixtures/cluster.js'
+import { long } from '../fixtures/long.js'
 
 for (const hasQueue of [true, false]) {
   const mode = hasQueue ? 'with a queue' : 'without a queue'
@@ -34,7 +35,7 @@ for (const hasQueue of [true, false]) {
     t.strictSame(cluster.log, ['open tea 0', 'close tea 0', 'open tea 0'])
   })
 
-  t.test(`${mode}, replacing all peers under load fails no call and loses no change`, async (t) => {
+  long(`${mode}, replacing all peers under load fails no call and loses no change`, async (t) => {
     const cluster = await Cluster.of(counter, { hasQueue, peers: 3 })
     cluster.options = { hasQueue, entities: { host: false } }
     const { entities } = cluster.add()

@@ -15,6 +15,7 @@ import type { OpenOptions, TransportHandlers } from '../../lib/net/transport.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { MemoryTransport, World } from '../fixtures/world.js'
 import { mutate } from './mutate.js'
+import { long } from '../fixtures/long.js'
 
 const seed = Number(process.env['FC_SEED'] ?? 1)
 const times = Number(process.env['FUZZ_TIMES'] ?? 1)
@@ -67,7 +68,7 @@ async function victimFor(t: Test): Promise<Victim> {
   return { peer, transport, world, port: (server.address() as AddressInfo).port }
 }
 
-t.test('a peer takes any datagram and any frame, while a dashboard shows what it knows', async (t) => {
+long('a peer takes any datagram and any frame, while a dashboard shows what it knows', async (t) => {
   const { peer, transport, world, port } = await victimFor(t)
   const other = world.peer(9_001, [peer.name], { metadata: { a: 1 } }).start()
   const caller = new Dispatcher(other)
@@ -138,7 +139,7 @@ const requests = [
   `POST /hello HTTP/1.1\r\n${host}Content-Length: 20\r\n\r\nhost=127.0.0.1&port=`,
 ].map((text) => Buffer.from(text, 'latin1'))
 
-t.test('HTTP takes any request, and any number of them in a row', async (t) => {
+long('HTTP takes any request, and any number of them in a row', async (t) => {
   const { world, port } = await victimFor(t)
   const random = seededRandom(seed)
   const pick = (): Buffer => requests[random.below(requests.length)]!

@@ -9,6 +9,7 @@ import { seededRandom } from '../../lib/common/pure/random.js'
 import { VirtualSignatureProvider } from '../../simulation/peers/signature-provider.js'
 import { Cluster, type Peer } from './fixtures/cluster.js'
 import { bytesOf, nameOf, textOf } from './fixtures/members.js'
+import { long } from '../fixtures/long.js'
 
 /** The peers of a cluster, typed so that the first two exist. */
 const first = (cluster: Cluster): [Peer, Peer, ...Peer[]] => cluster.peers as [Peer, Peer, ...Peer[]]
@@ -738,7 +739,7 @@ t.test('limits', async (t) => {
   })
 })
 
-t.test('invalid messages', async (t) => {
+long('invalid messages', async (t) => {
   t.test('on identified connections, a peer cannot send in the name of another', async (t) => {
     const cluster = new Cluster({ identified: true, udp: false })
     for (let i = 0; i < 3; i++) cluster.add().start(1, cluster.peers.slice(0, 1))
@@ -858,7 +859,7 @@ t.test('a stopped peer ignores input, and leave throws', async (t) => {
   t.throws(() => gossip.leave(1_000), { code: 'ERR_STOPPED' })
 })
 
-t.test('the same seed gives the same bytes at the same times', async (t) => {
+long('the same seed gives the same bytes at the same times', async (t) => {
   const trace = (seed: number): string => {
     const cluster = Cluster.formed(6, {}, seed)
     cluster.keepsMessages = true

@@ -6,6 +6,7 @@ import { Gateway } from '../../lib/http/gateway.js'
 import { Routes, type Route } from '../../lib/http/routes.js'
 import { until } from '../fixtures/until.js'
 import { ask } from './fixtures/ask.js'
+import { long } from '../fixtures/long.js'
 
 /** Starts a gateway with one route. */
 async function gatewayFor(
@@ -161,7 +162,7 @@ t.test('a client that is refused while it sends receives the answer', async (t) 
   }
 })
 
-t.test('a client that does not read its answer is closed', async (t) => {
+long('a client that does not read its answer is closed', async (t) => {
   const answer: Route['answer'] = (exchange) => exchange.send(200, 'text/plain', 'x'.repeat(64 << 20))
   const { server, port } = await gatewayFor(t, { answer }, { idleMs: 50 })
   const closed = once(server, 'connection').then(([accepted]) => once(accepted as Socket, 'close'))

@@ -6,6 +6,7 @@ import { encodeValue } from '../../lib/common/codec/values.js'
 import { sharesMax } from '../../lib/maps/counter.js'
 import { headBytes, setFlags } from '../../lib/gossip/tables/record.js'
 import { World } from '../fixtures/world.js'
+import { long } from '../fixtures/long.js'
 
 t.test('a counter adds up what all peers added, those that are gone included', async (t) => {
   const world = new World(1)
@@ -38,7 +39,7 @@ t.test('a counter adds up what all peers added, those that are gone included', a
   await world.stop()
 })
 
-t.test('after 100,000 processes, a counter refuses new ones and goes on for the others', async (t) => {
+long('after 100,000 processes, a counter refuses new ones and goes on for the others', async (t) => {
   const world = new World(1)
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   a.counter('served').add()

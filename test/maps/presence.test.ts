@@ -2,6 +2,7 @@ import t from 'tap'
 import type { Presence, Telepathine } from '../../lib/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { World } from '../fixtures/world.js'
+import { long } from '../fixtures/long.js'
 
 /** The joins and leaves that a list reports, in order. */
 function reported(presence: Presence): string[] {
@@ -67,7 +68,7 @@ t.test('entries of a peer end with it, and return when it starts again', async (
   await world.stop()
 })
 
-t.test('an entry leaves without a look at the others of its name', async (t) => {
+long('an entry leaves without a look at the others of its name', async (t) => {
   const list = new World(1).peer().presence('room')
   const ends = Array.from({ length: 50_000 }, (_, i) => list.track('everyone', i))
   for (const end of ends.slice(0, -1)) end()

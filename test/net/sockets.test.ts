@@ -19,6 +19,7 @@ import { transportContract } from '../contract/transport.js'
 import { certificatesOf } from '../fixtures/tls.js'
 import { Relay } from '../fixtures/relay.js'
 import { localOptions, message, RecordingTransport } from './fixtures/recording-transport.js'
+import { long } from '../fixtures/long.js'
 
 await transportContract(() => new SocketTransport())
 
@@ -244,7 +245,7 @@ t.test('of two connections dialled at the same time, both peers keep the same on
   }
 })
 
-t.test('random dials under several addresses leave one connection, and each frame arrives once', async (t) => {
+long('random dials under several addresses leave one connection, and each frame arrives once', async (t) => {
   const random = seededRandom(1)
   for (let round = 0; round < 40; round++) {
     const pair = [await openTransport(t), await openTransport(t)]
@@ -275,7 +276,7 @@ t.test('random dials under several addresses leave one connection, and each fram
   }
 })
 
-t.test('a small frame overtakes an earlier frame of 20 MB', async (t) => {
+long('a small frame overtakes an earlier frame of 20 MB', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.sendFrame(b.name, [Buffer.alloc(20 << 20, 7)])
@@ -459,7 +460,7 @@ t.test('a kept link that breaks is restored without linkDown if the peer still r
   t.strictSame(a.all('linkDown'), [])
 })
 
-t.test('a partly sent bulk frame is sent again on the next connection', async (t) => {
+long('a partly sent bulk frame is sent again on the next connection', async (t) => {
   const a = await openTransport(t)
   const b = await openTransport(t)
   a.transport.keep([b.name])

@@ -7,8 +7,9 @@ import { Simulation } from '../../simulation/simulation.js'
 import { tune } from '../fixtures/checks.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
+import { long } from '../fixtures/long.js'
 
-t.test('concurrent writers settle on one value everywhere, and traffic ends', async (t) => {
+long('concurrent writers settle on one value everywhere, and traffic ends', async (t) => {
   for (let seed = 1; seed <= 12; seed++) {
     const world = new World(seed, 40)
     const peers = await world.cluster(5)
@@ -238,7 +239,7 @@ t.test('a believer that stops amid its search adopts nothing more, and the rest 
   await world.stop()
 })
 
-t.test('a deletion holds for a day; after a longer separation the sides merge, and both warn', async (t) => {
+long('a deletion holds for a day; after a longer separation the sides merge, and both warn', async (t) => {
   for (const [hours, value, count] of [
     [23, undefined, 0],
     [25, 'day', 2],

@@ -73,3 +73,8 @@ t.test('a process fails if it ends early or badly, although no assertion failed'
     'test/folder > a > the process ended with SIGSEGV before its tests had ended',
   ])
 })
+
+t.test('a test that tap refuses after its end is a failure', async (t) => {
+  const error = 'Error: cannot create subtest after parent test ends'
+  t.strictSame(namesOf(reportOf(`ok 1\n1..1\n# file: test/b.test.ts\n${error}`, 0)), [`test/b.test.ts > ${error}`])
+})

@@ -55,6 +55,10 @@ export class Report {
       this.#open.splice(depth, Infinity, { name: text.replace(/^# Subtest:? ?/, ''), failures: this.failures.length })
     } else if (/^1\.\.[1-9]/.test(line)) {
       this.#hasPlan = true
+    } else if (this.#hasPlan && /^\w*Error\b/.test(line)) {
+      // A teardown of the root test ends tap at its next pause. Later tests do not run, and the exit code stays 0.
+      this.#lastFailure = { name: this.#nameOf(line), details: [] }
+      this.failures.push(this.#lastFailure)
     } else if (/^(not )?ok \d/.test(text)) {
       this.#result(text, depth)
     }
@@ -75,7 +79,8 @@ export class Report {
     const [, reason] = /(?:^| )# SKIP\b ?(.*)/.exec(message) ?? []
     this.#lastFailure = undefined
     if (reason !== undefined) {
-      this.skipped++
+      // A run of the long cases filters out the quick tests of their files.
+      if (reason !== 'filter: only') this.skipped++
       if (reason.startsWith(leftOutMark)) this.leftOut.push(this.#nameOf(message))
     } else if (text.startsWith('ok')) {
       if (closed === undefined) this.passed++

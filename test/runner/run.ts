@@ -3,6 +3,7 @@
  *
  *     node --import tsx test/runner/run.ts [--jobs 3] [--complete] <suite or file>…
  *
+ * The suite `cases` has the long cases in files of quick tests; `gate` and `long` include it.
  * With `--complete`, a test that is left out for want of a program fails. All output stays in `.tap/logs`.
  */
 import { spawn } from 'node:child_process'
@@ -13,7 +14,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
 import { Report } from './report.js'
-import { filesOf, folderOf, quickFiles, testEnv, top } from './suites.js'
+import { filesOf, groupsOf, hasLongCases, quickFiles, testEnv, top } from './suites.js'
 
 /** The tests of one process. */
 interface Job {
@@ -21,8 +22,8 @@ interface Job {
   readonly args: readonly string[]
 }
 
-/** These start first, so that no core is idle at the end. */
-const slowFolders = ['simulation', 'gossip', 'apps', 'work', 'peer', 'net', 'http', 'files', 'queue', 'shared']
+/** Quick tests end before inlining pays for its compilation, and the other jobs leave no core to the collector. */
+const briefRuns = ['--no-turbo-inlining', '--min-semi-space-size=32', '--single-threaded-gc']
 /** Tests have their own time limits, which a busy loop defeats. The longest is ten minutes. */
 const silenceMs = 660_000
 /** The failures of a process that are printed with their diagnostics. */
@@ -52,16 +53,16 @@ await Promise.all(
 process.exitCode = summarize() ? 0 : 1
 
 function jobsOf(name: string): Job[] {
-  if (name === 'quick') {
-    const folders = new Set(quickFiles().map(folderOf))
-    return [...new Set([...slowFolders.filter((folder) => folders.has(folder)), ...folders])].map((folder) => ({
-      name: `test/${folder}`,
-      args: ['test/quick.ts', folder],
-    }))
-  }
+  if (name === 'quick') return sharedJobs(name, quickFiles(), ...briefRuns, 'test/quick.ts')
+  if (name === 'cases') return sharedJobs(name, quickFiles().filter(hasLongCases), 'test/quick.ts', '--long')
   const files = name.endsWith('.ts') && existsSync(name) ? [name] : filesOf(name)
   if (files.length === 0) throw new Error(`an argument must be a suite or a test file, got ${name}`)
-  return files.map((file) => ({ name: file, args: [file] }))
+  const jobs = files.map((file) => ({ name: file, args: [file] }))
+  return name === 'gate' || name === 'long' ? [...jobsOf('cases'), ...jobs] : jobs
+}
+
+function sharedJobs(suite: string, files: readonly string[], ...command: string[]): Job[] {
+  return groupsOf(files).map(([group, folders]) => ({ name: `${suite}/${group}`, args: [...command, ...folders] }))
 }
 
 async function run({ name, args }: Job, slot: number): Promise<Report> {

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { deepSuites, filesOf, testEnv, testFiles, top } from './suites.js'
+import { deepSuites, filesOf, folderOf, groupsOf, hasLongCases, quickFiles, testEnv, testFiles, top } from './suites.js'
 
 const read = (path: string): string => readFileSync(join(top, path), 'utf8')
 const captures = (text: string, pattern: RegExp): string[] => Array.from(text.matchAll(pattern), ([, x = '']) => x)
@@ -12,6 +12,18 @@ t.test('each test file is in exactly one suite that .ci/run or .ci/deep runs', a
   const inDeep = captures(read('.ci/deep'), /^ +later (\w+)$/gm)
   t.strictSame(['quick', ...inGate, ...inDeep].flatMap(filesOf).sort(), testFiles())
   t.match(read('.ci/run'), /^step .* 'npm install && npm test'$/m)
+})
+
+t.test('each folder of quick tests runs in exactly one process', async (t) => {
+  const folders = groupsOf(quickFiles()).flatMap(([, folders]) => folders)
+  t.strictSame(folders.sort(), [...new Set(quickFiles().map(folderOf))].sort())
+})
+
+t.test('the runner finds each file with long cases', async (t) => {
+  t.strictSame(
+    quickFiles().filter(hasLongCases),
+    quickFiles().filter((file) => /^ *long\(/m.test(read(file))),
+  )
 })
 
 t.test('each entry of a deep suite selects a file', async (t) => {

@@ -1,5 +1,5 @@
 /** Assigns each test file to one suite. */
-import { readdirSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { join, sep } from 'node:path'
 
 export const top = join(import.meta.dirname, '../..')
@@ -29,6 +29,29 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
 
 /** These start first in the suite `gate`, so that no core is idle at the end. */
 const slowInGate = ['test/queue/', 'test/simulation/', 'test/work/', 'test/cluster/']
+
+/**
+ * The folders whose quick tests share a process; all other folders share one more. Each process loads and optimises
+ * the library anew, which takes seconds. Slow groups come first, so that no core is idle at the end.
+ */
+const groups: Readonly<Record<string, readonly string[]>> = {
+  sockets: ['net', 'http', 'files', 'apps', 'netcluster'],
+  calls: ['queue', 'work', 'entities', 'servent', 'nanite', 'socketio'],
+  protocol: ['gossip', 'simulation', 'host', 'peer', 'maps', 'cluster', 'fuzz'],
+}
+
+/** The folders of some files, by the process that runs them. */
+export function groupsOf(files: readonly string[]): [name: string, folders: string[]][] {
+  const left = new Set(files.map(folderOf))
+  return Object.entries({ ...groups, others: [...left] })
+    .map(([name, folders]): [string, string[]] => [name, folders.filter((folder) => left.delete(folder))])
+    .filter(([, folders]) => folders.length > 0)
+}
+
+/** Whether a file of quick tests imports `test/fixtures/long.ts`. */
+export function hasLongCases(file: string): boolean {
+  return /^import .*\/long\.js'$/m.test(readFileSync(join(top, file), 'utf8'))
+}
 
 /** The paths of all test files, from the top of the project. */
 export function testFiles(): string[] {

@@ -6,6 +6,7 @@ import { encodeEvent } from '../../lib/servent/event.js'
 import { Dispatcher, RemoteError } from '../../lib/work/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { Nodes } from './fixtures/nodes.js'
+import { long } from '../fixtures/long.js'
 
 /** Returns its parameter. */
 const echo = (value: unknown, callback: WorkerCallback): void => callback(null, value)
@@ -40,7 +41,7 @@ t.test('a job in a peer listener reaches that peer', async (t) => {
   for (const { names, data } of outcomes as { names: string[]; data: string[] }[]) t.strictSame(data, names)
 })
 
-t.test('an event from an undiscovered peer is delivered once it is discovered', async (t) => {
+long('an event from an undiscovered peer is delivered once it is discovered', async (t) => {
   for (let seed = 1; seed <= 5; seed++) {
     const sim = new Simulation({ peers: 6, seed, latencyMs: [0.5, 60] })
     const heard = new Set<string>()
@@ -480,7 +481,7 @@ t.test('peers find each other again after a partition', async (t) => {
   t.strictSame((await nodes.run(worker, 1_000)).data.sort(), [0, 1, 2, 3])
 })
 
-t.test('every job ends once with at most one answer per node, through crashes and partitions', async (t) => {
+long('every job ends once with at most one answer per node, through crashes and partitions', async (t) => {
   for (let seed = 1; seed <= 3; seed++) {
     const nodes = await Nodes.of(6, { seed, loss: 0.05, latencyMs: [0.2, 20] })
     const worker = nodes.workers<[n: number]>('slow', (index) => (n, callback) => {

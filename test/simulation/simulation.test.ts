@@ -5,6 +5,7 @@ import t from 'tap'
 import { Simulation } from '../../simulation/index.js'
 import type { PeerView } from '../../lib/gossip/views.js'
 import { Telepathine } from '../../lib/index.js'
+import { long } from '../fixtures/long.js'
 
 t.test('the first run starts real peers, which exchange keys and events', async (t) => {
   const sim = new Simulation({ peers: 5, seed: 1 })
@@ -35,7 +36,7 @@ t.test('the first run starts real peers, which exchange keys and events', async 
   t.strictSame(sim.violations, [])
 })
 
-t.test('timers, expiry and promises follow virtual time', async (t) => {
+long('timers, expiry and promises follow virtual time', async (t) => {
   const sim = new Simulation({ peers: 2, seed: 1 })
   const [a, b] = sim.peers as [Telepathine, Telepathine]
   await sim.run(1_000)
@@ -191,7 +192,7 @@ t.test('run refuses to overlap, and the simulation refuses invalid arguments', a
   t.throws(() => sim.crash(7), { message: 'index must be an integer from 0 to 1, got 7' })
 })
 
-t.test('the same seed gives the same run, also in another process', async (t) => {
+long('the same seed gives the same run, also in another process', async (t) => {
   const script = join(import.meta.dirname, 'fixtures', 'scripted-run.ts')
   const runElsewhere = async (seed: number): Promise<string> => {
     const { stdout } = await promisify(execFile)(process.execPath, ['--import', 'tsx', script, String(seed)])
@@ -204,7 +205,7 @@ t.test('the same seed gives the same run, also in another process', async (t) =>
   t.not(other, here)
 })
 
-t.test('a peer that leaves is never reported as failed', async (t) => {
+long('a peer that leaves is never reported as failed', async (t) => {
   for (const seed of [3, 4, 10, 18, 22]) {
     const sim = new Simulation({ peers: 20, seed, latencyMs: [0.5, 50] })
     const [leaver, ...others] = sim.peers as [Telepathine, ...Telepathine[]]

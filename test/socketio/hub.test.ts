@@ -5,6 +5,7 @@ import { AdapterHub, type LocalServer } from '../../lib/socketio/hub.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { Simulation, type SimulationOptions } from '../../simulation/index.js'
 import { warningsOf } from '../fixtures/warnings.js'
+import { long } from '../fixtures/long.js'
 
 /** A server that keeps what it gets. */
 class Listener implements LocalServer {
@@ -50,7 +51,7 @@ async function setup(peers: number, options: SimulationOptions = {}): Promise<[S
 
 const upTo = (count: number, from = 0): number[] => Array.from({ length: count - from }, (_, i) => i + from)
 
-t.test('messages arrive once and in order, although connections end and event loops stall', async (t) => {
+long('messages arrive once and in order, although connections end and event loops stall', async (t) => {
   for (const seed of [1, 2, 3]) {
     const [sim, servers] = await setup(4, { seed, loss: 0.05 })
     const rounds = 600

@@ -11,6 +11,7 @@ import { tempFolder } from '../fixtures/archive.js'
 import { clock } from '../fixtures/clock.js'
 import { signedApp } from '../fixtures/hosts.js'
 import { deployKeys } from '../fixtures/keys.js'
+import { long } from '../../fixtures/long.js'
 
 const keys = deployKeys()
 
@@ -49,7 +50,7 @@ async function stocked(
 
 const never = new AbortController().signal
 
-t.test('eight peers receive an archive, and the first one sends only two copies', async (t) => {
+long('eight peers receive an archive, and the first one sends only two copies', async (t) => {
   // nobody gives again while this lasts, however busy the machine is
   const restMs = 600_000
   const { first, kept, archive } = await stocked(t, 2 << 20, restMs)

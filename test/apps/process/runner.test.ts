@@ -6,6 +6,7 @@ import { findApp } from '../../../lib/apps/bundle/spec.js'
 import { isAlive } from '../../cli/fixtures/demo.js'
 import { until } from '../../fixtures/until.js'
 import { clock as realClock } from '../fixtures/clock.js'
+import { long } from '../../fixtures/long.js'
 
 const folder = join(import.meta.dirname, '../fixtures/apps/zoo')
 
@@ -227,7 +228,7 @@ t.test('processes that an app forks exchange messages with the app alone', async
   t.match(await runner.run(7, task()), { n: 7, square: 49, args: [/^--max-old-space-size/] })
 })
 
-t.test('an app that is stuck after a cancelled task is replaced, which is no crash', async (t) => {
+long('an app that is stuck after a cancelled task is replaced, which is no crash', async (t) => {
   const { runner, states } = await zoo(t, 'odd')
   await runner.start()
   const { pid } = (await runner.run({}, task())) as { pid: number }
@@ -273,7 +274,7 @@ t.test(
   },
 )
 
-t.test('limits the length of a line, and passes on a burst of news', async (t) => {
+long('limits the length of a line, and passes on a burst of news', async (t) => {
   const { runner, printed, news } = await zoo(t, 'odd')
   await runner.start()
   await runner.run({ prints: 64 }, task())

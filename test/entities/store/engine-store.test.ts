@@ -1,6 +1,7 @@
 import t from 'tap'
 import { defineEntity, type EntitiesOptions } from '../../../lib/entities/index.js'
 import { Cluster, counter, keysOf, openedTwice } from '../fixtures/cluster.js'
+import { long } from '../../fixtures/long.js'
 
 /** Three peers with a short lease, an entity that has counted to 1, and the view of a peer that does not own it. */
 async function owned(entities: EntitiesOptions = { leaseMS: 1_000 }) {
@@ -113,7 +114,7 @@ t.test('a call that times out names the queue when no host can reach it', async 
   t.match(error, { code: 'ERR_TIMEOUT', maybeExecuted: false, message: /hosts of counter cannot use their queue/ })
 })
 
-t.test('large states that take the engine longer than a lease to write do not end the lease', async (t) => {
+long('large states that take the engine longer than a lease to write do not end the lease', async (t) => {
   const text = () =>
     defineEntity('text', {
       state: () => '',

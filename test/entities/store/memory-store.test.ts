@@ -3,6 +3,7 @@ import { defineEntity } from '../../../lib/entities/index.js'
 import { shardOf } from '../../../lib/entities/placement.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
+import { long } from '../../fixtures/long.js'
 
 const text = () =>
   defineEntity('text', {
@@ -46,7 +47,7 @@ async function slowCluster() {
   return cluster
 }
 
-t.test('states move although all of them together take longer than one request may', async (t) => {
+long('states move although all of them together take longer than one request may', async (t) => {
   const cluster = await slowCluster()
   const { entities, peer } = cluster.add()
   await cluster.until(peer.joined())

@@ -4,6 +4,7 @@ import { Reader } from '../../../lib/gossip/wire/bytes.js'
 import { clusterTag, Message, readHeader } from '../../../lib/gossip/wire/message.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { ringOf } from '../fixtures/failures.js'
+import { long } from '../../fixtures/long.js'
 
 function kindOf(bytes: Uint8Array): number | undefined {
   const header = readHeader(new Reader(bytes), clusterTag(defaultConfig.cluster))
@@ -52,7 +53,7 @@ t.test('observers take turns, even if peers learn late what a newcomer understan
   for (const peer of cluster.peers) t.equal(recipients(cluster, peer), 2, peer.name)
 })
 
-t.test('observers keep their turns while others join', async (t) => {
+long('observers keep their turns while others join', async (t) => {
   const cluster = Cluster.formed(12)
   const first = [...cluster.peers]
   let late = 0
@@ -103,7 +104,7 @@ t.test('unanswered bytes on a connection count as lag until the peer answers', a
   t.strictSame(mute(), [0, 0], 'the connection was replaced')
 })
 
-t.test('both sides of a partition find all peers of the other one dead within seconds', async (t) => {
+long('both sides of a partition find all peers of the other one dead within seconds', async (t) => {
   const cluster = Cluster.formed(50, {}, 3)
   const sides = [0, 1].map((side) => cluster.peers.filter((_, i) => i % 2 === side)) as [Peer[], Peer[]]
   for (const one of sides[0]) for (const other of sides[1]) cluster.cut(one, other)
@@ -113,16 +114,13 @@ t.test('both sides of a partition find all peers of the other one dead within se
   }
 })
 
-t.test(
-  'the last of 100 peers finds all others dead, and spends no survey on those that are dead already',
-  async (t) => {
-    const cluster = Cluster.formed(100, {}, 3)
-    const [one, ...others] = cluster.peers as [Peer, ...Peer[]]
-    for (const other of others) other.silent = true
-    const ms = cluster.until(() => one.live().length === 0, 60_000)
-    t.ok(ms <= 10_000 + 100 * others.length, `${ms} ms`)
-  },
-)
+long('the last of 100 peers finds all others dead, and spends no survey on those that are dead already', async (t) => {
+  const cluster = Cluster.formed(100, {}, 3)
+  const [one, ...others] = cluster.peers as [Peer, ...Peer[]]
+  for (const other of others) other.silent = true
+  const ms = cluster.until(() => one.live().length === 0, 60_000)
+  t.ok(ms <= 10_000 + 100 * others.length, `${ms} ms`)
+})
 
 t.test('observers that take turns notice a silent peer within 2.5 seconds, and do not suspect live ones', async (t) => {
   const cluster = Cluster.formed(12, {}, 3)
@@ -134,7 +132,7 @@ t.test('observers that take turns notice a silent peer within 2.5 seconds, and d
   t.ok(cluster.until(isNoticed, 5_000) <= 2_500)
 })
 
-t.test('a peer survives a stall of 1.75 seconds, whenever it begins', async (t) => {
+long('a peer survives a stall of 1.75 seconds, whenever it begins', async (t) => {
   const cluster = Cluster.formed(12, {}, 3)
   for (let i = 0; i < 48; i++) {
     cluster.peers[i % 12]!.stalledUntil = cluster.now + 1_750

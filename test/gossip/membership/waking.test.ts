@@ -1,10 +1,11 @@
 import t from 'tap'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { Simulation } from '../../../simulation/simulation.js'
+import { long } from '../../fixtures/long.js'
 
 const options = { forgetAfterMS: 20_000 }
 
-t.test('sleepers do not pass on the keys of an owner that the others have forgotten', async (t) => {
+long('sleepers do not pass on the keys of an owner that the others have forgotten', async (t) => {
   for (const [sleepers, silent] of [
     [[3], false],
     [[3], true],

@@ -12,6 +12,7 @@ import { VirtualSignatureProvider } from '../../../simulation/peers/signature-pr
 import { holds } from '../../fixtures/holds.js'
 import { bytesOf, nameOf, textOf } from '../fixtures/members.js'
 import { graceMs, Holder, Owner } from '../fixtures/relay.js'
+import { long } from '../../fixtures/long.js'
 
 const now = 1_600
 const [nameOfOwner, nameOfHostile] = [nameOf(0), nameOf(1)]
@@ -252,7 +253,7 @@ t.test('a report of a higher own incarnation counts only if it is signed', async
   t.equal(scene.owner.sections.higherIncarnation, 9)
 })
 
-t.test('entries in any batches and pieces survive any number of relays', async () => {
+long('entries in any batches and pieces survive any number of relays', async () => {
   const write = fc.record({ key: fc.nat(30), what: fc.constantFrom('set', 'delete', 'say', 'timed', 'many') })
   holds(
     fc.property(fc.array(write, { maxLength: 60 }), fc.infiniteStream(fc.nat(9)), (writes, dice) => {
@@ -303,7 +304,7 @@ function repaired(
   return { ...(picture(holder) as object), beat: 0, position: holder.position.max }
 }
 
-t.test('damage to any bit does not change the final state', async () => {
+long('damage to any bit does not change the final state', async () => {
   const { owner } = new Scene(true)
   const bytes = owner.delta(0, 10_000, true, now) as Uint8Array
   const right = repaired(owner, bytes)

@@ -4,6 +4,7 @@ import { clusterTag, Message, readHeader } from '../../../lib/gossip/wire/messag
 import { defaultConfig } from '../../../lib/gossip/config.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { fail } from '../fixtures/failures.js'
+import { long } from '../../fixtures/long.js'
 
 /** The first byte after the header of each broadcast: ring 0 or 1, or 2 for a message that is not relayed. */
 function routes(cluster: Cluster): number[] {
@@ -16,7 +17,7 @@ function routes(cluster: Cluster): number[] {
 
 const times = (count: number, value: number): number[] => Array.from({ length: count }, () => value)
 
-t.test('up to 64 others, the origin sends a key to each peer itself, and the second ring repeats it', async (t) => {
+long('up to 64 others, the origin sends a key to each peer itself, and the second ring repeats it', async (t) => {
   const cluster = Cluster.formed(8)
   const one = cluster.peers[0]!
   const others = cluster.peers.slice(1)
@@ -84,7 +85,7 @@ function burst(cluster: Cluster, origin: Peer): void {
 }
 
 for (const size of [20, 100]) {
-  t.test(`a burst reaches each of ${size} peers by broadcast alone`, async (t) => {
+  long(`a burst reaches each of ${size} peers by broadcast alone`, async (t) => {
     const cluster = Cluster.formed(size)
     const [origin, ...others] = cluster.peers as [Peer, ...Peer[]]
     // relays read many batches in one turn
@@ -99,7 +100,7 @@ for (const size of [20, 100]) {
   })
 }
 
-t.test('a burst waits 100 ms for a congested connection, and then goes around it', async (t) => {
+long('a burst waits 100 ms for a congested connection, and then goes around it', async (t) => {
   for (let i = 1; i < 20; i += 3) {
     const cluster = Cluster.formed(20)
     const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]
@@ -113,7 +114,7 @@ t.test('a burst waits 100 ms for a congested connection, and then goes around it
   }
 })
 
-t.test('a slow connection that keeps draining does not set the pace for the others', async (t) => {
+long('a slow connection that keeps draining does not set the pace for the others', async (t) => {
   for (let i = 1; i < 20; i += 3) {
     const cluster = Cluster.formed(20)
     const [origin, slow] = [cluster.peers[0]!, cluster.peers[i]!]

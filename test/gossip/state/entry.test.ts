@@ -2,6 +2,7 @@ import t from 'tap'
 import { VirtualSignatureProvider } from '../../../simulation/peers/signature-provider.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { nameOf } from '../fixtures/members.js'
+import { long } from '../../fixtures/long.js'
 
 /** Sends an event that newcomers do not hear. */
 function sayToPresent(peer: Peer, event: string): void {
@@ -17,7 +18,7 @@ function join(cluster: Cluster, ...seeds: readonly Peer[]): Peer {
   return cluster.add().start(cluster.now, seeds)
 }
 
-t.test('an event for present peers reaches them, and no newcomer', async (t) => {
+long('an event for present peers reaches them, and no newcomer', async (t) => {
   for (const size of [2, 60]) {
     const cluster = Cluster.formed(size)
     const [a, b] = cluster.peers as [Peer, Peer]

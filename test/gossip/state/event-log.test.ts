@@ -7,6 +7,7 @@ import { EventLog } from '../../../lib/gossip/state/event-log.js'
 import { copyOfValue, valueOf } from '../../../lib/gossip/state/value-heap.js'
 import { holds } from '../../fixtures/holds.js'
 import '../../fixtures/checks.js'
+import { long } from '../../fixtures/long.js'
 
 interface Event {
   readonly version: number
@@ -82,7 +83,7 @@ class Model {
   }
 }
 
-t.test('events are read in order with their values after others were dropped, expired or replaced', async () => {
+long('events are read in order with their values after others were dropped, expired or replaced', async () => {
   const step = fc.record({
     what: fc.constantFrom('append', 'receive', 'drop', 'expire', 'replace'),
     count: fc.oneof(fc.nat(5), fc.nat(700)),

@@ -10,6 +10,7 @@ import { Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { tune } from '../../fixtures/checks.js'
 import { holds } from '../../fixtures/holds.js'
 import { bytesOf } from '../fixtures/members.js'
+import { long } from '../../fixtures/long.js'
 
 const indexOf = (seed: number, truncateRows = (): unknown => 0): KeyIndex =>
   new KeyIndex(seed, { moveRow: () => {}, truncateRows }, new Slices())
@@ -143,7 +144,7 @@ t.test('an iteration without later keys finds its place and its end after compac
   t.strictSame(seen, keys)
 })
 
-t.test('between the slices of a compaction, keys, columns and iterations are those of a Set', async (t) => {
+long('between the slices of a compaction, keys, columns and iterations are those of a Set', async (t) => {
   tune(t, true, { sliceSteps: 2, deletedBytesMin: 0, pageBits: 3 })
   const step = fc.tuple(fc.constantFrom('add', 'add', 'delete', 'delete', 'slice', 'next', 'begin'), fc.nat(15))
   let gaps = 0

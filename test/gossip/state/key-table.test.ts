@@ -6,6 +6,7 @@ import { KeyTable } from '../../../lib/gossip/state/key-table.js'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { valueOf } from '../../../lib/gossip/state/value-heap.js'
 import { bytesOf, textOf } from '../fixtures/members.js'
+import { long } from '../../fixtures/long.js'
 
 const fieldsOf = (entry: Entry) => {
   const { kind, key, version, deadline } = entry
@@ -59,7 +60,7 @@ class Model {
   }
 }
 
-t.test('a table holds the same as a Map while it grows and shrinks', async (t) => {
+long('a table holds the same as a Map while it grows and shrinks', async (t) => {
   for (const keys of [3, 100, 600]) {
     const random = seededRandom(keys)
     const model = new Model()

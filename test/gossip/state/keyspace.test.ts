@@ -16,6 +16,7 @@ import { holds } from '../../fixtures/holds.js'
 import { bytesOf, textOf, Witness, type Told } from '../fixtures/members.js'
 import { KeyIndex } from '../../../lib/gossip/state/key-index.js'
 import { World } from '../../fixtures/world.js'
+import { long } from '../../fixtures/long.js'
 
 const graceMs = 1_000
 const start = 1_600
@@ -755,7 +756,7 @@ t.test('the first entries of a map do not read the keys that a lone peer has set
   await world.stop()
 })
 
-t.test('expiry keeps up with any rate of new entries, however long their keys are', async (t) => {
+long('expiry keeps up with any rate of new entries, however long their keys are', async (t) => {
   for (const padding of ['', 'x'.repeat(1_000), '語'.repeat(300)]) {
     const { space, expiry } = new Held()
     for (let turn = 0, now = start; turn < 6; turn++, now += 100) {

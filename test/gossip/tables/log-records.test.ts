@@ -6,6 +6,7 @@ import { encodeValue } from '../../../lib/common/codec/values.js'
 import { headBytes, setFlags, writeCopy } from '../../../lib/gossip/tables/record.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { MemoryTransport, World } from '../../fixtures/world.js'
+import { long } from '../../fixtures/long.js'
 
 for (const secured of [false, true]) {
   const network = secured ? 'with tls' : 'without tls'
@@ -42,7 +43,7 @@ for (const secured of [false, true]) {
   })
 }
 
-t.test('a newcomer merges the same entries with and without a listener', async (t) => {
+long('a newcomer merges the same entries with and without a listener', async (t) => {
   const world = new World(1)
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const count = 6_000

@@ -6,6 +6,7 @@ import { Shared } from '../../../lib/maps/shared.js'
 import { portOf } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
 import { type MemoryTransport, World } from '../../fixtures/world.js'
+import { long } from '../../fixtures/long.js'
 
 async function filled(count: number, peers = 3): Promise<Simulation> {
   const sim = new Simulation({ peers })
@@ -168,7 +169,7 @@ t.test('seeds that restart while all seeds are down get the entries from the oth
   t.strictSame(await atJoined(sim, sim.restart(1)), [6, 12], 'the second')
 })
 
-t.test('newcomers whose sources have all died are complete once one of them is', async (t) => {
+long('newcomers whose sources have all died are complete once one of them is', async (t) => {
   for (const seed of [7, 16, 25]) {
     const sim = new Simulation({ peers: 3, seed, latencyMs: [20, 150] })
     await sim.run(3_000)
@@ -225,7 +226,7 @@ t.test('a source that takes longer than the time limit for each answer still rep
   await world.stop()
 })
 
-t.test('a repair does not overtake the log of a writer', async (t) => {
+long('a repair does not overtake the log of a writer', async (t) => {
   for (let seed = 1; seed <= 4; seed++) {
     const sim = new Simulation({ peers: 3, seed, latencyMs: [5, 40], loss: seed % 2 === 0 ? 0.05 : 0 })
     await sim.run(3_000)

@@ -8,6 +8,7 @@ import { portOf } from '../../../lib/peer/port.js'
 import { Shared } from '../../../lib/maps/shared.js'
 import { Simulation } from '../../../simulation/index.js'
 import { warningsOf } from '../../fixtures/warnings.js'
+import { long } from '../../fixtures/long.js'
 
 const statsOf = (peer: Telepathine) => (portOf(peer).owned(Shared) as Shared).stats
 
@@ -37,7 +38,7 @@ t.test('its default admits maxStateBytes for each peer that was alive', async (t
   t.equal(statsOf(sim.peers[1] as Telepathine).limitBytes, 3 * 2 ** 30)
 })
 
-t.test('beyond their budget the oldest deletions go early, with a warning', async (t) => {
+long('beyond their budget the oldest deletions go early, with a warning', async (t) => {
   const sim = new Simulation({ peers: 2, options: { maxSharedBytes: 400_000 } })
   const [a, b] = sim.peers.map((peer) => peer.map('m')) as [SharedMap, SharedMap]
   await sim.run(1_000)

@@ -9,6 +9,7 @@ import { Buckets } from '../../../lib/gossip/tables/sums.js'
 import { VirtualSignatureProvider } from '../../../simulation/peers/signature-provider.js'
 import { holds } from '../../fixtures/holds.js'
 import '../../fixtures/checks.js'
+import { long } from '../../fixtures/long.js'
 
 const name = '10.0.0.1:9000'
 
@@ -43,7 +44,7 @@ for (const isSigned of [false, true]) {
     t.strictSame([reader.merged, reader.sums?.deep], [11, tables.sums.deep], 'one deletion has ended')
   })
 
-  t.test(`damaged entries are merged or refused, and can be passed on${signed}`, async () => {
+  long(`damaged entries are merged or refused, and can be passed on${signed}`, async () => {
     holds(
       fc.property(fc.array(fc.tuple(fc.nat(stream.length - 1), fc.nat(255)), { maxLength: 4 }), (changes) => {
         const [bytes, receiver] = [stream.slice(), peer(isSigned)]

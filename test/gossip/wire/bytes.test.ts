@@ -6,6 +6,7 @@ import { copyBytes, Malformed, Reader, textLength, varintBytesMax, Writer } from
 import { tune } from '../../fixtures/checks.js'
 import { holds } from '../../fixtures/holds.js'
 import { varintLength } from '../fixtures/varint.js'
+import { long } from '../../fixtures/long.js'
 
 const written = (write: (writer: Writer) => void): Uint8Array => {
   const writer = new Writer(1)
@@ -81,7 +82,7 @@ t.test('values written in sequence are read in sequence', async () => {
   )
 })
 
-t.test('valid text is encoded as UTF-8', async () => {
+long('valid text is encoded as UTF-8', async () => {
   holds(
     fc.property(fc.string({ unit: 'binary', maxLength: 300 }), (text) => {
       const encoded = new TextEncoder().encode(text)

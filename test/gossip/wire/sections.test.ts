@@ -11,6 +11,7 @@ import { VirtualSignatureProvider } from '../../../simulation/peers/signature-pr
 import { holds } from '../../fixtures/holds.js'
 import { nameOf, type Told } from '../fixtures/members.js'
 import { graceMs, Holder, Owner, stepMs, type Position, type WrittenEntry } from '../fixtures/relay.js'
+import { long } from '../../fixtures/long.js'
 
 /** One step of a random run. Numbers are reduced to the available choices. */
 type Step =
@@ -259,7 +260,7 @@ function mirror(reported: readonly Told[]): Map<string, string> {
 
 const steps = (count: number): fc.Arbitrary<Step[]> => fc.array(step, { maxLength: count, size: 'max' })
 
-t.test("all copies converge to the owner's log, despite losses, repetitions and reordering", async () => {
+long("all copies converge to the owner's log, despite losses, repetitions and reordering", async () => {
   holds(
     fc.property(steps(120), (steps) => {
       const story = new Story(steps)
@@ -300,7 +301,7 @@ t.test('each change of a key is reported once, and never after a newer one', asy
   )
 })
 
-t.test('events are delivered once and in order, and lost events are counted as missed', async () => {
+long('events are delivered once and in order, and lost events are counted as missed', async () => {
   holds(
     fc.property(steps(120), (steps) => {
       const story = new Story(steps)

@@ -13,6 +13,7 @@ import { ask, served } from '../fixtures/ask.js'
 import { Stage } from '../../dashboard/fixtures/stage.js'
 import { until } from '../../fixtures/until.js'
 import { FeedClient } from './fixtures/feed-client.js'
+import { long } from '../../fixtures/long.js'
 
 t.test('the feed shows peers that join, change and leave', async (t) => {
   const a = await served(t, { metadata: { role: 'db' } })
@@ -352,7 +353,7 @@ t.test('requests without a WebSocket get an ordinary answer', async (t) => {
   await once(garbage, 'close')
 })
 
-t.test('a client that does not read takes bounded memory, and then gets the present state', async (t) => {
+long('a client that does not read takes bounded memory, and then gets the present state', async (t) => {
   const a = await served(t)
   const client = await new FeedClient(t, a).hello({ keys: {}, stream: {} })
   await client.until(() => client.mirror.self)

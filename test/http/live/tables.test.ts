@@ -7,6 +7,7 @@ import { Dispatcher } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
 import { Cluster, counter, keysOf } from '../../entities/fixtures/cluster.js'
 import { resultOf } from './fixtures/steps.js'
+import { long } from '../../fixtures/long.js'
 
 /** The table `entities`, as the feed of a peer has it. */
 function entitiesAt(peer: Telepathine): readonly EntityRow[] {
@@ -22,7 +23,7 @@ function rowsOf({ members }: Pick<Cluster<unknown>, 'members'>): EntityRow[] {
   })
 }
 
-t.test('each peer lists the counts of all hosts, until a host stops', async (t) => {
+long('each peer lists the counts of all hosts, until a host stops', async (t) => {
   const cluster = await Cluster.of(counter)
   await cluster.until(Promise.all(keysOf(30).map((key) => cluster.at(0).get(key).add())))
   await cluster.listen(0, 'key 1')

@@ -3,8 +3,9 @@ import { OpenAPIClientAxios, type Document } from 'openapi-client-axios'
 import t from 'tap'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { ask, served } from '../fixtures/ask.js'
+import { long } from '../../fixtures/long.js'
 
-t.test('the OpenAPI description is valid, and a generated client works', async (t) => {
+long('the OpenAPI description is valid, and a generated client works', async (t) => {
   const peer = await served(t, { http: { legacy: true } })
   const work = new Dispatcher(peer)
   t.teardown(() => work.stop())

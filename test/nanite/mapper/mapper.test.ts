@@ -5,58 +5,53 @@ import { Agent, Mapper } from '../../../lib/nanite/index.js'
 import { Simulation } from '../../../simulation/index.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { Mock, SimulatedAgents } from '../fixtures/simulated-agents.js'
+import { long } from '../../fixtures/long.js'
 
-t.test(
-  'each request has one outcome in time, while agents are killed and return under load',
-  {
-    timeout: 180_000,
-  },
-  async (t) => {
-    const agents = 20
-    const seconds = 6
-    const sim = new Simulation({ peers: agents + 2 })
-    const begin = (i: number): void =>
-      void new Agent(sim.peers[i] as Telepathine, { ping_time: 1 }).register(new Mock())
-    for (let i = 0; i < agents; i++) begin(i)
-    const mappers = [agents, agents + 1].map((i) => new Mapper(sim.peers[i] as Telepathine, { timeout: 2_000 }))
-    await sim.run(3_000)
-    const outcomes: number[] = []
-    const codes = new Map<string, number>()
-    let answered = 0
-    let latestMs = 0
-    const ask = (i: number): void => {
-      const n = outcomes.push(0) - 1
-      const askedMs = sim.now()
-      const selector = (['least_loaded', 'random', 'rr'] as const)[i % 3]
-      const token = mappers[i % 2]?.request('/mock/echo', n, selector, (results, { missing }) => {
-        outcomes[n] = (outcomes[n] ?? 0) + 1
-        latestMs = Math.max(latestMs, sim.now() - askedMs)
-        for (const result of Object.values(results)) if (result === n) answered++
-        for (const { reason } of missing) codes.set(reason, (codes.get(reason) ?? 0) + 1)
-      })
-      if (token === false) t.fail('an agent is always available')
-    }
-    for (let second = 0; second < seconds; second++) {
-      for (let ms = 0; ms < 1_000; ms += 10) {
-        if (ms === 100) sim.crash(second % agents)
-        if (ms === 600) {
-          sim.restart(second % agents)
-          begin(second % agents)
-        }
-        for (let i = 0; i < 10; i++) ask(i)
-        await sim.run(10)
+long('each request has one outcome in time, while agents are killed and return under load', async (t) => {
+  t.setTimeout(180_000)
+  const agents = 20
+  const seconds = 6
+  const sim = new Simulation({ peers: agents + 2 })
+  const begin = (i: number): void => void new Agent(sim.peers[i] as Telepathine, { ping_time: 1 }).register(new Mock())
+  for (let i = 0; i < agents; i++) begin(i)
+  const mappers = [agents, agents + 1].map((i) => new Mapper(sim.peers[i] as Telepathine, { timeout: 2_000 }))
+  await sim.run(3_000)
+  const outcomes: number[] = []
+  const codes = new Map<string, number>()
+  let answered = 0
+  let latestMs = 0
+  const ask = (i: number): void => {
+    const n = outcomes.push(0) - 1
+    const askedMs = sim.now()
+    const selector = (['least_loaded', 'random', 'rr'] as const)[i % 3]
+    const token = mappers[i % 2]?.request('/mock/echo', n, selector, (results, { missing }) => {
+      outcomes[n] = (outcomes[n] ?? 0) + 1
+      latestMs = Math.max(latestMs, sim.now() - askedMs)
+      for (const result of Object.values(results)) if (result === n) answered++
+      for (const { reason } of missing) codes.set(reason, (codes.get(reason) ?? 0) + 1)
+    })
+    if (token === false) t.fail('an agent is always available')
+  }
+  for (let second = 0; second < seconds; second++) {
+    for (let ms = 0; ms < 1_000; ms += 10) {
+      if (ms === 100) sim.crash(second % agents)
+      if (ms === 600) {
+        sim.restart(second % agents)
+        begin(second % agents)
       }
+      for (let i = 0; i < 10; i++) ask(i)
+      await sim.run(10)
     }
-    await sim.run(3_000)
-    t.equal(outcomes.length, seconds * 1_000)
-    t.strictSame([...new Set(outcomes)], [1], 'each request has exactly one outcome')
-    t.equal(answered + [...codes.values()].reduce((sum, count) => sum + count, 0), outcomes.length)
-    t.ok(latestMs <= 2_010, `${latestMs} ms`)
-    t.ok(answered > outcomes.length * 0.99, `${answered} answered, ${JSON.stringify([...codes])}`)
-    t.comment(`${answered} of ${outcomes.length} answered`, [...codes])
-    for (const mapper of mappers) t.equal(mapper.pending, 0)
-  },
-)
+  }
+  await sim.run(3_000)
+  t.equal(outcomes.length, seconds * 1_000)
+  t.strictSame([...new Set(outcomes)], [1], 'each request has exactly one outcome')
+  t.equal(answered + [...codes.values()].reduce((sum, count) => sum + count, 0), outcomes.length)
+  t.ok(latestMs <= 2_010, `${latestMs} ms`)
+  t.ok(answered > outcomes.length * 0.99, `${answered} answered, ${JSON.stringify([...codes])}`)
+  t.comment(`${answered} of ${outcomes.length} answered`, [...codes])
+  for (const mapper of mappers) t.equal(mapper.pending, 0)
+})
 
 t.test('stop calls back all pending requests, and later ones are refused', async (t) => {
   const cluster = await SimulatedAgents.of(1, undefined, { offline_failsafe: true })

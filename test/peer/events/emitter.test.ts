@@ -2,6 +2,7 @@ import eventemitter2 from 'eventemitter2'
 import fc from 'fast-check'
 import t from 'tap'
 import { Emitter } from '../../../lib/peer/events/emitter.js'
+import { long } from '../../fixtures/long.js'
 
 /** Opens what only the peer may do. */
 class Speaker extends Emitter {
@@ -264,7 +265,7 @@ t.test('listeners that come and go rarely list the others, and leave no branches
   t.equal(lists, 3, 'at the first removal, by this test, and at the last removal')
 })
 
-t.test('after any additions and removals, a name reaches the same listeners as in EventEmitter2', async (t) => {
+long('after any additions and removals, a name reaches the same listeners as in EventEmitter2', async (t) => {
   const nameOf = (...segments: string[]) =>
     fc.array(fc.constantFrom(...segments), { minLength: 1, maxLength: 3 }).map((each) => each.join(':'))
   const step = fc.tuple(

@@ -12,6 +12,7 @@ import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
 import type { SharedServer } from '../../../lib/peer/serving/user-server.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { until } from '../../fixtures/until.js'
+import { long } from '../../fixtures/long.js'
 
 const network = 'the key of this cluster'
 const { ca } = certificatesOf('one')
@@ -185,7 +186,7 @@ t.test('close waits for requests under way, closes idle connections, and leaves 
   t.equal(peer.livePeers().length, 1)
 })
 
-t.test('requests of any size arrive whole, in one piece or many', async (t) => {
+long('requests of any size arrive whole, in one piece or many', async (t) => {
   const digest = (bytes: Iterable<Uint8Array>) => {
     const hash = createHash('sha256')
     for (const each of bytes) hash.update(each)

@@ -1,8 +1,9 @@
 import t from 'tap'
 import { chaos } from '../../../simulation/scenarios/chaos.js'
 import { defaultSettings } from '../fixtures/settings.js'
+import { long } from '../../fixtures/long.js'
 
-t.test('the run depends on the seed alone', async (t) => {
+long('the run depends on the seed alone', async (t) => {
   const run = async (seed: number): Promise<string> => {
     const { trace } = await chaos.run({ ...defaultSettings, seed, steps: 40 }, () => {})
     return trace

@@ -5,6 +5,7 @@ import { standardChecks } from '../../../simulation/checks/standard.js'
 import { nameOf } from '../../../simulation/world/machine.js'
 import { MessageFuzzer } from '../../../simulation/world/message-fuzzer.js'
 import { World } from '../../../simulation/world/world.js'
+import { long } from '../../fixtures/long.js'
 
 /** Length of the header: magic, version, kind, cluster tag, and the sender with its incarnation. */
 const headBytes = 32
@@ -35,7 +36,7 @@ t.test('peers reject noise, damaged messages and other clusters, and ignore repe
   t.strictSame(world.checker.violations, [])
 })
 
-t.test('random bytes after a valid header cause no exception and no large allocation', async (t) => {
+long('random bytes after a valid header cause no exception and no large allocation', async (t) => {
   const world = new World({ seed: 3 })
   const peers = Array.from({ length: 3 }, (_, i) => new BarePeer(world, i === 0 ? [] : [nameOf(0)]))
   for (const peer of peers) peer.start()

@@ -4,6 +4,7 @@ import { portOf } from '../../../lib/peer/port.js'
 import type { QueueNotice } from '../../../lib/queue/engine.js'
 import { QueueNotices } from '../../../lib/work/queues/queue-notices.js'
 import { Simulation } from '../../../simulation/index.js'
+import { long } from '../../fixtures/long.js'
 
 const nothing: QueueNotice = { services: [], tokens: [], locks: [], hasCancelled: false }
 
@@ -43,7 +44,7 @@ t.test('notices of any size reach the peers with such an engine, and no others',
   t.equal(portOf(without).counters.frames.received.messages, 0, 'an earlier release would reject them')
 })
 
-t.test('each engine learns of a process whose port refuses, and of none that is silent or has left', async (t) => {
+long('each engine learns of a process whose port refuses, and of none that is silent or has left', async (t) => {
   const sim = new Simulation({ peers: 12 })
   const engines = sim.peers.map((peer, at) => engineOn(peer, `p${at}`))
   await sim.run(5_000)

@@ -1,4 +1,4 @@
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
 import { deferred } from '../../../lib/common/async/wait.js'
 import { need } from '../../../lib/queue/capabilities.js'
@@ -17,7 +17,7 @@ function record(lastMs: number): ScheduleRecord {
 }
 
 /** Two stores on one queue. The reader counts the records that it gets, and its answers can be held back. */
-async function opened(count: number, { reportsChanges = true } = {}) {
+async function opened(t: Test, count: number, { reportsChanges = true } = {}) {
   const queue = await openQueue('memory:')
   t.teardown(() => queue.close())
   const records = need(queue.engine, 'records', '')
@@ -46,7 +46,7 @@ async function opened(count: number, { reportsChanges = true } = {}) {
 }
 
 t.test('an update reads only the identity and what has changed', async (t) => {
-  const { reader, reads, advance } = await opened(300)
+  const { reader, reads, advance } = await opened(t, 300)
   await reader.update()
   t.strictSame([reads.count, reader.known.size], [1, 300])
   await advance('s7', 2)
@@ -56,7 +56,7 @@ t.test('an update reads only the identity and what has changed', async (t) => {
 
 t.test('an update finds new, changed and removed schedules, also if the engine reports no changes', async (t) => {
   for (const reportsChanges of [true, false]) {
-    const { writer, reader, advance, seen } = await opened(3, { reportsChanges })
+    const { writer, reader, advance, seen } = await opened(t, 3, { reportsChanges })
     await Promise.all([advance('s0', 2), writer.remove('s1'), advance('s3', 3)])
     await reader.update()
     t.strictSame(seen(), ['s0=2', 's2=1', 's3=3'])
@@ -64,7 +64,7 @@ t.test('an update finds new, changed and removed schedules, also if the engine r
 })
 
 t.test('an update corrects a late answer that has overwritten a newer one', async (t) => {
-  const { reader, reads, advance, seen } = await opened(1)
+  const { reader, reads, advance, seen } = await opened(t, 1)
   const { promise, resolve } = deferred()
   reads.gate = promise
   const late = reader.read('s0')
@@ -79,7 +79,7 @@ t.test('an update corrects a late answer that has overwritten a newer one', asyn
 })
 
 t.test('an update after a failed one misses nothing', async (t) => {
-  const { reader, reads, advance, seen } = await opened(1)
+  const { reader, reads, advance, seen } = await opened(t, 1)
   await advance('s0', 2)
   reads.gate = Promise.reject(new Error('as planned'))
   reads.gate.catch(() => undefined)
