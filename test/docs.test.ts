@@ -28,6 +28,16 @@ t.test('all links of the pages lead somewhere', async (t) => {
   for (const path of [...guides, ...others]) t.strictSame(brokenLinks(path), [], path)
 })
 
+t.test("no page leads to the registry's package, which is another project", async (t) => {
+  const { version } = JSON.parse(readFileSync(join(top, 'package.json'), 'utf8')) as { version: string }
+  for (const path of ['README.md', ...guides, ...others]) {
+    const { text } = readPage(path)
+    t.notMatch(text, /\b(npm|pnpm|yarn|bun) (install|i|add)( [\w.@/-]+)* telepathine(?![\w/-])/, path)
+    for (const packed of captured(text, /telepathine-([\d.]+)\.tgz/g)) t.equal(packed, version, `tarball in ${path}`)
+    if (text.includes('npx telepathine')) t.match(text, /start\.md#install|^## Install$/m, `installation in ${path}`)
+  }
+})
+
 t.test('README.md links to every guide', async (t) => {
   const { links } = readPage('README.md')
   for (const path of guides) t.ok(links.includes(path), path)

@@ -1,0 +1,46 @@
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { cp, mkdir, mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import t from 'tap'
+import { readPage } from './fixtures/markdown.js'
+import { Newcomer } from './fixtures/newcomer.js'
+import { top } from './fixtures/script.js'
+
+const run = promisify(execFile)
+const git = async (...args: string[]): Promise<string> => (await run('git', args, { cwd: top })).stdout.trim()
+
+// an installation of all tools, and a build
+t.setTimeout(600_000)
+
+t.test(
+  "README.md's first screen leads from an empty folder to a call between peers",
+  { timeout: 600_000 },
+  async (t) => {
+    const [installation, program, start] = readPage('README.md').blocks
+    const parent = await mkdtemp(join(tmpdir(), 'telepathine-readme-'))
+    t.teardown(() => rm(parent, { recursive: true, force: true }))
+    // as a clone, but with the changes that are not committed yet
+    for (const file of (await git('ls-files', '-z', '--cached', '--others', '--exclude-standard')).split('\0')) {
+      if (file !== '' && existsSync(join(top, file))) await cp(join(top, file), join(parent, 'telepathine', file))
+    }
+    const project = join(parent, 'my-app')
+    await mkdir(project)
+    const env = {
+      ...process.env,
+      // Later versions of dependencies must not change the result of this commit.
+      npm_config_before: await git('log', '-1', '--format=%cI'),
+      npm_config_prefer_offline: 'true',
+      npm_config_audit: 'false',
+    }
+    await run('bash', ['-euc', installation!.code], { cwd: project, env })
+
+    process.env['TELEPATHINE_INSTALLED'] = project
+    const newcomer = await Newcomer.create(t)
+    t.match(start!.prints, 'has pid', 'the expected output has the result of a call')
+    await newcomer.follow(program!)
+    await newcomer.follow(start!)
+  },
+)
