@@ -25,6 +25,7 @@ import {
   checkSayOptions,
   checkStopOptions,
   eventDurationMs,
+  warnOfDefect,
 } from './peer/option-checks.js'
 import type { TelepathineOptions } from './peer/options.js'
 import { stampBytes } from './peer/stamps.js'
@@ -513,6 +514,7 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   /**
    * Replaces the keys of a running peer with the option `network`, or the certificates of one with `tls`. Connections
    * that used a removed key or authority are closed in good order and opened again. Nothing is lost.
+   * A certificate of another authority begins a new incarnation. One that peers will refuse causes a process warning.
    *
    * To change a cluster's key, go from `old` to `[old, new]` on all peers, then to `[new, old]` on all, then to `new`.
    * @throws TelepathineError `ERR_OPTION`, also without those options. Nothing has changed then.
@@ -526,7 +528,10 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
       )
     }
     if (security instanceof Keyring) security.replace(checkKeys(secret))
-    else checkCertificates(secret, (checked) => security.replace(checked))
+    else {
+      checkCertificates(secret, (checked) => security.replace(checked))
+      warnOfDefect(security, this.#parts.name)
+    }
     this.#parts.host.renew()
   }
 

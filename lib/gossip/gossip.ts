@@ -86,6 +86,8 @@ export class Gossip {
   #beat = 0
   /** The incarnation that {@link Gossip.prepare} has numbered the own log for. */
   #preparedIncarnation: number | undefined
+  /** Unix time at which the certificates were last replaced. */
+  #rekeyedAt = 0
   /** Time of the latest call, for notices made on the way. */
   #now = 0
 
@@ -201,7 +203,9 @@ export class Gossip {
   }
 
   /** Begins a new incarnation while the peer runs. That is one step, as any message may ask for the own log. */
-  #replaceIncarnation({ mesh }: Components, incarnation: number, events: EventPolicy): void {
+  #replaceIncarnation({ mesh }: Components, atLeast: number, events: EventPolicy): void {
+    // Verifiers read the incarnation as a time, and refuse a certificate that was issued long after it.
+    const incarnation = Math.max(atLeast, this.#rekeyedAt)
     // Peers that remember a higher incarnation have no heartbeat of this one.
     this.#beat = mesh.self.beat
     finish(this.#renumber(incarnation, events))
@@ -356,13 +360,16 @@ export class Gossip {
 
   /**
    * Called when the certificates were replaced. The current incarnation keeps its first certificate. If that one is no
-   * longer trusted, a new incarnation begins, so that new peers accept this one.
+   * longer trusted, or is of the former authority, a new incarnation begins, so that new peers accept this one.
    */
-  certificatesChanged(now: number): void {
+  certificatesChanged(now: number, wallMs: number): void {
+    const provider = this.#signatureProvider
     const certificate = this.#own.signature?.certificate
     this.#preparedIncarnation = undefined
-    if (this.#running === undefined || certificate === undefined) return
-    if (this.#signatureProvider?.trust(certificate, this.name, this.incarnation) !== undefined) return
+    if (this.#running === undefined || provider === undefined || certificate === undefined) return
+    this.#rekeyedAt = Math.floor(wallMs)
+    const isTrusted = provider.trust(certificate, this.name, this.incarnation) !== undefined
+    if (isTrusted && provider.hasNewAuthority?.(certificate, wallMs) !== true) return
     this.tick(now)
     this.#replaceIncarnation(this.#running, this.incarnation + 1, 'drop events')
   }

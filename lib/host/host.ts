@@ -265,8 +265,9 @@ export class Host {
 
   /** Applies replaced keys or certificates. */
   renew(): void {
-    this.#parts.gossip.certificatesChanged(this.#parts.clock.now())
-    this.#parts.transport.renew?.()
+    const { gossip, clock, transport } = this.#parts
+    gossip.certificatesChanged(clock.now(), clock.wall())
+    transport.renew?.()
     this.kick()
   }
 

@@ -21,6 +21,7 @@ import {
 } from '../common/options.js'
 import { otherRuntime } from '../common/runtime.js'
 import { messageOf } from '../common/thrown.js'
+import { warnOnce } from '../common/warnings.js'
 import { checkDuration, tolerateDuration } from '../common/time/times.js'
 import { addressLookup, familyOf, isLoopback, isUnspecified, parseHost } from '../net/address/address.js'
 import { type CertificateOptions, Certificates } from '../net/auth/certificates.js'
@@ -284,6 +285,14 @@ export function checkCertificates<T>(tls: unknown, use: (options: CertificateOpt
   } catch (error) {
     throw new TelepathineError('ERR_OPTION', `option tls: ${messageOf(error)}`, { cause: error })
   }
+}
+
+/** Only warns, because other peers may have another `ca` or another time. TLS uses the clock of the system. */
+export function warnOfDefect(certificates: Certificates, peer: string): void {
+  const defect = certificates.defect(Date.now())
+  if (defect === undefined) return
+  const message = `rekey: ${defect}. Peers will refuse new connections of ${peer}; call rekey with valid certificates`
+  warnOnce(message, message)
 }
 
 /** @param address undefined if the peer finds it at its start */

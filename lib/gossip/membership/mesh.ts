@@ -55,7 +55,7 @@ export class Mesh {
   readonly #recent = new Map<Member, number>()
   /** The last incarnation of each forgotten member, by name. Bounded by `forgottenMax`. */
   readonly #forgotten = new Map<string, Forgotten>()
-  /** Ids of forgotten and replaced incarnations, whose logs are not requested any more. Bounded by `forgottenMax`. */
+  /** Ids of forgotten, replaced and untrusted incarnations, whose logs are not requested. Bounded by `forgottenMax`. */
   readonly #pastIds = new Set<number>()
   /** Recent capability announcements, the own one first. At most `announcementsMax`. */
   readonly #announcements: Capabilities[] = []
@@ -140,7 +140,7 @@ export class Mesh {
     if (this.isBelowForgotten(name, incarnation)) this.#forgotten.delete(name)
   }
 
-  /** Whether this incarnation was forgotten or replaced. If it is alive after all, it will contact this peer itself. */
+  /** Whether this incarnation was forgotten, replaced or not trusted. If it is alive, it will contact this peer. */
   isPast(id: number): boolean {
     return this.#pastIds.has(id)
   }
@@ -161,7 +161,7 @@ export class Mesh {
     if (known !== undefined) {
       if (known.identity.incarnation === incarnation) return known
       if (known.identity.incarnation > incarnation || known === this.self) {
-        this.#addPast(identify(name, incarnation).id)
+        this.addPast(identify(name, incarnation).id)
         return undefined
       }
     }
@@ -170,7 +170,7 @@ export class Mesh {
     const isTooOld = stopped !== undefined && stopped.agoMs >= this.#config.forgetAfterMs / 2
     if (isTooOld || (known === undefined && !this.#hasRoomFor(name, stopped, now))) {
       // Other peers can share a stopped member for longer. It must not be requested, nor waited for, all that time.
-      if (stopped !== undefined) this.#addPast(identity.id)
+      if (stopped !== undefined) this.addPast(identity.id)
       return undefined
     }
     const forgotten = this.#forgotten.get(name)
@@ -406,12 +406,13 @@ export class Mesh {
     unshare(member.identity)
     this.#recent.delete(member)
     this.stopped.delete(member)
-    this.#addPast(member.identity.id)
+    this.addPast(member.identity.id)
     this.summary.touch(member)
     this.#dropLog(member, now)
   }
 
-  #addPast(id: number): void {
+  /** Ends the requests for a log, and the wait for it. The log is still accepted if it arrives and is trusted. */
+  addPast(id: number): void {
     this.#pastIds.add(id)
     if (dropOldest(this.#pastIds, thresholds.forgottenMax)) crossings.forgottenMax++
   }

@@ -152,6 +152,8 @@ export class Sections {
       this.higherIncarnation = Math.max(this.higherIncarnation, incarnation)
     }
     if (gc > section.versionMax) throw new Malformed('beyond what its owner signed')
+    // Other peers go on listing a log of a former authority. A newcomer that waited for it would stay unready.
+    if (!section.isVerified && from === 0 && !section.isFromOwner) this.#mesh.addPast(identify(name, incarnation).id)
     // A new member must come with the beginning of its log, which holds its metadata.
     if (!section.isVerified || !(isKnown || section.startsWithMetadata())) return this.#ignore(section, known)
     const pastVersion = !isKnown && this.#isFromThePast(section, known) ? section.peek() : undefined

@@ -9,15 +9,12 @@ import {
 } from '../../gossip/signing/signature-provider.js'
 import { parseAddress } from '../address/address.js'
 import { type Certificates, covers } from './certificates.js'
+import { intermediatesMax, isValidAt, pathOf, tlsRolesOf } from './chain.js'
 
-/** Most intermediate certificates between a peer and the authority. */
-const intermediatesMax = 3
 /** How long before the start of its certificate an incarnation may have begun, since clocks differ. */
 const earlyMs = 24 * 3_600_000
 /** Up to this length, copying two parts together is cheaper than hashing them one after the other. */
 const copiedBytesMax = 4_096
-/** Extended key usages that are accepted: TLS server and client. A certificate without any is accepted, too. */
-const keyUsages = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2']
 
 /** Signs logs with the key of the peer's certificate, and verifies signers by the cluster's authority. */
 export class CertificateSignatures implements SignatureProvider {
@@ -39,14 +36,20 @@ export class CertificateSignatures implements SignatureProvider {
       const chain = unpack(certificate)
       const [own] = chain
       if (own === undefined || !covers(own, parseAddress(name).host)) return undefined
-      const allowed = own.keyUsage as readonly string[] | undefined
-      if (allowed !== undefined && !allowed.some((usage) => keyUsages.includes(usage))) return undefined
-      if (!this.#isIssuedByAuthority(chain, incarnation)) return undefined
+      if (tlsRolesOf(own) === 0) return undefined
+      const path = pathOf(chain, this.#certificates.authorities)
+      if (path?.certificates.every((each) => isValidAt(each, incarnation, earlyMs)) !== true) return undefined
       const key = own.publicKey
       return (statement, signature) => verify(digestFor(key), statement, key, signature)
     } catch {
       return undefined
     }
+  }
+
+  hasNewAuthority(certificate: Uint8Array, wallMs: number): boolean {
+    if (this.#certificates.defect(wallMs) !== undefined) return false
+    const { chain, authorities } = this.#certificates
+    return pathOf(unpack(certificate), pathOf(unpack(chain), authorities)?.issuers ?? []) === undefined
   }
 
   /** The first 16 bytes of SHA-256. */
@@ -62,20 +65,6 @@ export class CertificateSignatures implements SignatureProvider {
 
   salt(): Uint8Array {
     return randomBytes(saltBytes)
-  }
-
-  #isIssuedByAuthority(chain: readonly X509Certificate[], atMs: number): boolean {
-    for (const [i, certificate] of chain.entries()) {
-      if (i > 0 && !certificate.ca) return false
-      const { validFrom, validTo } = certificate
-      if (!(atMs >= Date.parse(validFrom) - earlyMs && atMs <= Date.parse(validTo))) return false
-      const isIssuer = (issuer: X509Certificate): boolean =>
-        issuer.ca && certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey)
-      if (this.#certificates.authorities.some(isIssuer)) return true
-      const next = chain[i + 1]
-      if (next === undefined || !isIssuer(next)) return false
-    }
-    return false
   }
 }
 

@@ -3,6 +3,7 @@ import { createSecureContext, type SecureContextOptions } from 'node:tls'
 import { TelepathineError } from '../../common/errors.js'
 import { certificateBytesMax } from '../../gossip/signing/signature-provider.js'
 import { familyOf } from '../address/address.js'
+import { defectOf } from './chain.js'
 
 /** A peer's certificate and key, and the authority that it trusts, in PEM. */
 export interface CertificateOptions {
@@ -64,6 +65,15 @@ export class Certificates {
     this.#authorities = authorities
     this.#chain = chain
     this.#key = createPrivateKey(key!)
+  }
+
+  /**
+   * Why peers with the same authorities refuse the certificate at this unix time; undefined if no reason is known.
+   *
+   * @internal
+   */
+  defect(atMs: number): string | undefined {
+    return defectOf(split(this.#context.cert as Buffer), this.#authorities, atMs)
   }
 
   /** Options for `node:tls`. */

@@ -1,0 +1,136 @@
+import t, { type Test } from 'tap'
+import { systemClock } from '../../lib/common/time/clock.js'
+import { Telepathine } from '../../lib/index.js'
+import { authority, certificate, dayMs, type Issued, noOpenssl } from '../fixtures/issuer.js'
+import { besideReleases, releasedPackage } from '../fixtures/release.js'
+import { until } from '../fixtures/until.js'
+import { warningsOf } from '../fixtures/warnings.js'
+
+t.setTimeout(300_000)
+const options = { skip: noOpenssl, timeout: 90_000 }
+
+/** The option `tls` before a change of the authority, and after each of its three steps. */
+function rotation(): Record<'old' | 'trusting' | 'switched' | 'next', Issued> {
+  const [old, next] = [certificate(authority('old'), [-50, 50]), certificate(authority('next'))]
+  const ca = old.ca + next.ca
+  return { old, trusting: { ...old, ca }, switched: { ...next, ca }, next }
+}
+
+/** Starts a peer as if it had been running for `days`. */
+async function start(t: Test, tls: Issued, seed?: Telepathine, days = 0, Peer = Telepathine): Promise<Telepathine> {
+  let behindMs = days * dayMs
+  const clock = { ...systemClock, wall: () => Date.now() - behindMs }
+  const peer = new Peer(0, seed === undefined ? [] : [seed.name], { tls, preset: 'local', ...(days > 0 && { clock }) })
+  t.teardown(() => peer.stop())
+  await peer.start().ready()
+  behindMs = 0
+  return peer
+}
+
+let writes = 0
+
+/** Waits until each peer has read a fresh write of every other. */
+async function allConverse(...peers: Telepathine[]): Promise<void> {
+  const value = ++writes
+  for (const peer of peers) peer.set('fresh', value)
+  await until(() => peers.every((reader) => peers.every(({ name }) => reader.getRemote(name, 'fresh') === value)))
+}
+
+t.test('peers that are older than their new certificates stay one cluster after each step', options, async (t) => {
+  const { old, trusting, switched, next } = rotation()
+  const a = await start(t, old, undefined, 30)
+  const b = await start(t, old, a, 2)
+  a.set('kept', 1)
+  for (const tls of [trusting, switched, next]) {
+    for (const peer of [a, b]) {
+      peer.rekey(tls)
+      await allConverse(a, b)
+    }
+  }
+  t.strictSame([b.livePeers(), b.getRemote(a.name, 'kept')], [[a.name], 1])
+})
+
+for (const { version, commit } of besideReleases) {
+  t.test(`a peer of ${version} accepts an old peer with a new authority`, options, async (t) => {
+    const released = (await import(`${await releasedPackage(commit)}/dist/lib/index.js`)) as {
+      Telepathine: typeof Telepathine
+    }
+    const { old, switched, next } = rotation()
+    const own = await start(t, old, undefined, 30)
+    own.rekey(next)
+    const other = await start(t, switched, own, 0, released.Telepathine)
+    await allConverse(own, other)
+    t.strictSame(other.livePeers(), [own.name])
+  })
+}
+
+t.test('a newcomer that trusts only the new authority joins peers that still trust both', options, async (t) => {
+  const { trusting, switched, next } = rotation()
+  const seed = await start(t, trusting, undefined, 30)
+  seed.set('kept', 1)
+  seed.rekey(switched)
+  const newcomer = await start(t, next, seed)
+  await until(() => newcomer.isComplete)
+  t.equal(newcomer.getRemote(seed.name, 'kept'), 1)
+})
+
+for (const fate of ['has left', 'is cut off', 'still reaches the seed'] as const) {
+  t.test(`a newcomer is complete without the log of an excluded peer that ${fate}`, options, async (t) => {
+    const { trusting, switched, next } = rotation()
+    const seed = await start(t, trusting)
+    const excluded = await start(t, trusting, seed)
+    excluded.map('m').set('shared', 1)
+    await allConverse(seed, excluded)
+    if (fate === 'has left') await excluded.stop()
+    seed.rekey(fate === 'still reaches the seed' ? switched : next)
+    const newcomer = await start(t, next, seed)
+    await until(() => newcomer.isComplete)
+    t.equal(newcomer.map('m').get('shared'), 1)
+    t.strictSame([newcomer.livePeers(), newcomer.getRemote(excluded.name, 'fresh')], [[seed.name], undefined])
+    if (fate !== 'still reaches the seed') return
+    newcomer.rekey(switched)
+    await t.resolves(allConverse(seed, excluded, newcomer), 'the log arrives once its authority is trusted')
+  })
+}
+
+t.test('a renewed or defective certificate begins no new incarnation', options, async (t) => {
+  const [first, second] = [authority('first'), authority('second')]
+  const ca = first.cert + second.cert
+  const tls = { ...certificate(first, [-50, 50]), ca }
+  const a = await start(t, tls, undefined, 30)
+  const b = await start(t, tls, a)
+  await allConverse(a, b)
+  let incarnations = 0
+  b.on('peer:new', () => void incarnations++)
+  await warningsOf(() => a.rekey({ ...certificate(second, [-9, -1]), ca }))
+  a.rekey({ ...certificate(first), ca })
+  await allConverse(a, b, await start(t, tls, b))
+  t.equal(incarnations, 1, 'only the newcomer')
+})
+
+t.test('rekey warns of each certificate that peers refuse, and of no other', options, async (t) => {
+  const root = authority('root')
+  const middle = authority('middle', undefined, root)
+  const [plain, below] = [certificate(root), certificate(middle)]
+  const through = (issuer: Issued, leaf = certificate(issuer)) => ({
+    ...leaf,
+    cert: leaf.cert + issuer.cert,
+    ca: root.cert,
+  })
+  const expired = authority('expired', [-9, -1])
+  const peer = await start(t, plain)
+  const defective: [Issued, RegExp][] = [
+    [certificate(root, [-9, -1]), /cert must be valid now, got "CN=peer", valid from/],
+    [certificate(root, [0.1, 9]), /cert must be valid now/],
+    [through(authority('late', [-9, -1], root)), /cert must be valid now, got "CN=late"/],
+    [{ ...plain, ca: authority('root').cert }, /cert must lead to an authority in ca.*"CN=root"/],
+    [{ ...below, ca: root.cert }, /cert must lead to an authority in ca.*"CN=middle"/],
+    [below, /ca must lead to a root.*"CN=middle"/],
+    [certificate(expired), /ca must .* be valid now, got "CN=expired"/],
+    [certificate(root, undefined, 'extendedKeyUsage=serverAuth'), /cert must allow serverAuth and clientAuth/],
+  ]
+  for (const [tls, warning] of defective) t.match(await warningsOf(() => peer.rekey(tls)), [warning])
+  const sound = [through(middle), { ...below, ca: middle.cert + root.cert }, { ...plain, ca: expired.cert + root.cert }]
+  for (const tls of sound) t.strictSame(await warningsOf(() => peer.rekey(tls)), [])
+  await t.resolves(allConverse(peer, await start(t, plain, peer)), 'a sound certificate ends the trouble')
+})
