@@ -20,6 +20,9 @@ import { World } from '../../fixtures/world.js'
 import { noPostgres, postgres, runClient } from '../../queue/fixtures/postgres.js'
 import { copyOf, unwritten, written } from '../fixtures/written.js'
 
+// builds of three releases, and a PostgreSQL
+t.setTimeout(300_000)
+
 /** Whether a release is 1.2.0 or later: it has PostgreSQL, entities and schedules with ids. */
 const isLater = ({ commit }: { commit: string }): boolean => releases.slice(2).some((each) => each.commit === commit)
 
