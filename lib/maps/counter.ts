@@ -4,6 +4,7 @@ import { headBytes } from '../gossip/tables/record.js'
 import type { Table } from '../gossip/tables/table.js'
 import { encodeValue } from '../common/codec/values.js'
 import { ExactSum } from './exact-sum.js'
+import { afterListenerChange, type Handle, type Handles } from './handles.js'
 import type { SharedTables } from './shared-tables.js'
 
 /**
@@ -28,25 +29,46 @@ export class Counter extends EventEmitter<CounterEvents> {
   /** Name of the counter. */
   readonly name: string
   readonly #shared: SharedTables
-  readonly #table: Table
+  readonly #handles: Pick<Handles<Handle>, 'review'>
+  /** Undefined while the name has no entries. */
+  #table: Table | undefined
   /** The sum of the shares of all other processes; undefined after one has changed. */
   #others: ExactSum | undefined
   /** The sum that listeners know. */
   #reported: number | undefined
   #isReporting = false
 
+  static {
+    afterListenerChange(this.prototype, (handle) => handle.#handles.review(handle))
+  }
+
   /** @internal */
-  constructor(shared: SharedTables, table: Table, name: string) {
+  constructor(shared: SharedTables, handles: Pick<Handles<Handle>, 'review'>, name: string) {
     super()
     this.name = name
     this.#shared = shared
+    this.#handles = handles
+    this.#table = shared.peer.gossip.tables.known('C', name)
+  }
+
+  /** @internal */
+  get isInUse(): boolean {
+    return this.#table !== undefined
+  }
+
+  /** @internal */
+  attach(table: Table | undefined): void {
     this.#table = table
-    shared.observe(table, (row) => {
-      if (table.keyAt(row) !== shared.origin) this.#others = undefined
-      if (this.listenerCount('change') === 0) this.#reported = undefined
-      else if (!this.#isReporting) shared.later(() => this.#report())
-      this.#isReporting = this.listenerCount('change') > 0
-    })
+    this.#handles.review(this)
+  }
+
+  /** @internal */
+  changed(table: Table, row: number): void {
+    const shared = this.#shared
+    if (table.keyAt(row) !== shared.origin) this.#others = undefined
+    if (this.listenerCount('change') === 0) this.#reported = undefined
+    else if (!this.#isReporting) shared.later(() => this.#report())
+    this.#isReporting = this.listenerCount('change') > 0
   }
 
   /** What all peers have added, as far as this one knows. Peers that know the same read the same number. */
@@ -81,7 +103,7 @@ export class Counter extends EventEmitter<CounterEvents> {
     if (!Number.isFinite(amount)) throw refuse('amount', amount, 'a finite number', 'ERR_VALUE')
     const table = this.#table
     const { origin } = this.#shared
-    if (table.size >= sharesMax && this.#shared.read(table, origin) === undefined) {
+    if (table !== undefined && table.size >= sharesMax && this.#shared.read(table, origin) === undefined) {
       throw refuse(`number of processes that added to ${this.name}`, table.size, `below ${sharesMax}`, 'ERR_TOO_LARGE')
     }
     const share = this.#shareOf(origin) + amount
@@ -89,7 +111,7 @@ export class Counter extends EventEmitter<CounterEvents> {
     if (!Number.isFinite(share) || (Math.abs(amount) > 1e290 && !Number.isFinite(this.#sumWith(share)))) {
       throw refuse('amount', amount, `a number that keeps ${this.name} finite`, 'ERR_VALUE')
     }
-    return this.#shared.write(table, origin, encodeValue(share, 64, headBytes), undefined)
+    return this.#shared.write(this.#writable(), origin, encodeValue(share, 64, headBytes), undefined)
   }
 
   /**
@@ -102,8 +124,12 @@ export class Counter extends EventEmitter<CounterEvents> {
   delete(): boolean {
     this.#shared.peer.checkName(this.name, 'name')
     const origins = [...this.#shared.keys(this.#table)]
-    for (const origin of origins) this.#shared.delete(this.#table, origin)
+    for (const origin of origins) this.#shared.delete(this.#writable(), origin)
     return origins.length > 0
+  }
+
+  #writable(): Table {
+    return this.#table ?? this.#shared.create('C', this.name)
   }
 
   #report(): void {
@@ -129,7 +155,7 @@ export function* sumOfShares(shared: SharedTables, table: Table): Generator<unde
   return finite(sum.value)
 }
 
-function shareOf(shared: SharedTables, table: Table, origin: string): number {
+function shareOf(shared: SharedTables, table: Table | undefined, origin: string): number {
   const reading = shared.read(table, origin)
   const share = reading && shared.decode(reading.record, headBytes)
   return Number.isFinite(share) ? (share as number) : 0

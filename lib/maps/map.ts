@@ -13,6 +13,7 @@ import { type Stream, streamOptions, type StreamOptions } from '../peer/events/s
 import { stampBytes } from '../peer/stamps.js'
 import { compile } from '../peer/events/topics.js'
 import { encodeValue } from '../common/codec/values.js'
+import { afterListenerChange, type Handle, type Handles } from './handles.js'
 import type { SharedTables } from './shared-tables.js'
 
 const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
@@ -58,32 +59,52 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   /** Name of the map. */
   readonly name: string
   readonly #shared: SharedTables
-  readonly #table: Table
+  readonly #handles: Pick<Handles<Handle>, 'review'>
+  /** Undefined while the name has no entries. */
+  #table: Table | undefined
   readonly #watchers = new Set<(change: SharedChange<V>) => void>()
 
+  static {
+    afterListenerChange(this.prototype, (handle) => handle.#handles.review(handle))
+  }
+
   /** @internal */
-  constructor(shared: SharedTables, table: Table, name: string) {
+  constructor(shared: SharedTables, handles: Pick<Handles<Handle>, 'review'>, name: string) {
     super()
     this.name = name
     this.#shared = shared
+    this.#handles = handles
+    this.#table = shared.peer.gossip.tables.known('M', name)
+  }
+
+  /** @internal */
+  get isInUse(): boolean {
+    return this.#table !== undefined || this.#watchers.size > 0
+  }
+
+  /** @internal */
+  attach(table: Table | undefined): void {
     this.#table = table
-    shared.observe(table, (row) => {
-      if (this.#watchers.size === 0 && this.listenerCount('change') === 0) return
-      const [key, reading] = [table.keyAt(row), table.at(row)]
-      shared.later(() => this.#deliver(key, reading))
-    })
+    this.#handles.review(this)
+  }
+
+  /** @internal */
+  changed(table: Table, row: number): void {
+    if (this.#watchers.size === 0 && this.listenerCount('change') === 0) return
+    const [key, reading] = [table.keyAt(row), table.at(row)]
+    this.#shared.later(() => this.#deliver(table, key, reading))
   }
 
   /** @internal */
   configure(options: SharedMapOptions): void {
     const { deletionMS } = mapOptions.read(options)
     if (deletionMS === undefined) return
-    this.#shared.setDeletionMs(this.#table, checkDuration('option deletionMS', deletionMS, 'ERR_OPTION'))
+    this.#shared.setDeletionMs(this.name, checkDuration('option deletionMS', deletionMS, 'ERR_OPTION'))
   }
 
   /** Number of keys. */
   get size(): number {
-    return this.#table.size
+    return this.#table?.size ?? 0
   }
 
   /** The value of a key, or undefined. */
@@ -99,7 +120,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    */
   entry(key: string): SharedChange<V> | undefined {
     const reading = this.#shared.read(this.#table, key)
-    if (reading === undefined) return undefined
+    if (this.#table === undefined || reading === undefined) return undefined
     const by = this.#shared.writerOf(this.#table, key, reading)
     return { key, value: this.#decode(reading), by, expiresAt: this.#shared.unixTime(reading.deadline) }
   }
@@ -125,7 +146,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
       ttlMs = checkMoment('expiresAt', expiresAt, wall, 'ERR_VALUE') - wall
     }
     const record = encodeValue(value, Math.max(0, shared.peer.settings.maxValueBytes - takenOverBytes), headBytes)
-    if (ttlMs === undefined || ttlMs > 0) return shared.write(this.#table, key, record, ttlMs)
+    if (ttlMs === undefined || ttlMs > 0) return shared.write(this.#writable(), key, record, ttlMs)
     this.delete(key)
     return true
   }
@@ -137,7 +158,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    */
   delete(key: string): boolean {
     this.#shared.peer.checkName(key, 'key')
-    return this.#shared.delete(this.#table, key)
+    return this.#shared.delete(this.#writable(), key)
   }
 
   /**
@@ -147,12 +168,17 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    */
   clear(): void {
     this.#shared.peer.checkName(this.name, 'name')
-    for (const key of this.keys()) this.#shared.delete(this.#table, key)
+    for (const key of this.keys()) this.#shared.delete(this.#writable(), key)
   }
 
   /** The keys, in no particular order. */
   keys(): IterableIterator<string> {
-    return this.#shared.keys(this.#table)
+    return this.#table === undefined ? this.#laterKeys() : this.#shared.keys(this.#table)
+  }
+
+  /** As with a Map, an iterator yields the keys that are set before its first step. */
+  *#laterKeys(): IterableIterator<string> {
+    yield* this.#shared.keys(this.#table)
   }
 
   /** All keys with their values. */
@@ -195,17 +221,25 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
         if (matches(change.key)) push(change)
       }
       this.#watchers.add(watcher)
-      return () => this.#watchers.delete(watcher)
+      this.#handles.review(this)
+      return () => {
+        this.#watchers.delete(watcher)
+        this.#handles.review(this)
+      }
     })
+  }
+
+  #writable(): Table {
+    return this.#table ?? this.#shared.create('M', this.name)
   }
 
   #decode({ record }: Reading): V | undefined {
     return this.#shared.decode(record, headBytes) as V | undefined
   }
 
-  #deliver(key: string, reading: Reading): void {
+  #deliver(table: Table, key: string, reading: Reading): void {
     const listeners = this.rawListeners('change')
-    const by = this.#shared.writerOf(this.#table, key, reading)
+    const by = this.#shared.writerOf(table, key, reading)
     const hasValue = reading.state === State.value
     const value = hasValue ? this.#decode(reading) : undefined
     const expiresAt = hasValue ? this.#shared.unixTime(reading.deadline) : undefined

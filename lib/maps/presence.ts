@@ -5,6 +5,7 @@ import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Notice } from '../gossip/effects.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { encodeValue } from '../common/codec/values.js'
+import { afterListenerChange, type Handle, type Handles } from './handles.js'
 import type { SharedTables } from './shared-tables.js'
 import { disposable } from '../common/disposable.js'
 
@@ -44,23 +45,28 @@ export interface Stay {
 export class Presence<M = unknown, End = () => void> extends EventEmitter<PresenceEvents<M>> {
   /** Name of this list. */
   readonly name: string
-  /**
-   * Whether the program has this object. Others can go when they are empty.
-   *
-   * @internal
-   */
-  isAsked = false
+  readonly #handles: Pick<Handles<Handle>, 'review'>
   readonly #shared: SharedTables
   readonly #tracked: Tracked
   /** Entries whose stay is over are hidden, until they are removed and reported. */
   readonly #listed = new Map<string, Map<PresenceEntry<M>, Stay>>()
 
+  static {
+    afterListenerChange(this.prototype, (handle) => handle.#handles.review(handle))
+  }
+
   /** @internal */
-  constructor(shared: SharedTables, tracked: Tracked, name: string) {
+  constructor(shared: SharedTables, handles: Pick<Handles<Handle>, 'review'>, tracked: Tracked, name: string) {
     super()
     this.name = name
     this.#shared = shared
+    this.#handles = handles
     this.#tracked = tracked
+  }
+
+  /** @internal */
+  get isInUse(): boolean {
+    return this.#listed.size > 0
   }
 
   /**
@@ -116,6 +122,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
     let entries = this.#listed.get(name)
     if (entries === undefined) this.#listed.set(name, (entries = new Map()))
     entries.set(entry as PresenceEntry<M>, stay)
+    if (this.#listed.size === 1) this.#handles.review(this)
     this.#report('join', name, entry)
   }
 
@@ -124,6 +131,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
     const entries = this.#listed.get(name)
     entries?.delete(entry as PresenceEntry<M>)
     if (entries?.size === 0) this.#listed.delete(name)
+    if (this.#listed.size === 0) this.#handles.review(this)
     this.#report('leave', name, entry)
   }
 
@@ -154,8 +162,6 @@ export interface TrackedParts {
   after(ms: number, run: () => void): () => void
   /** The list of that name. */
   list(name: string): Presence
-  /** No peer has entries in a list, and the program never asked for it. */
-  unused(list: string): void
   decode(peer: string, value: BorrowedBytes): unknown
 }
 
@@ -321,9 +327,7 @@ export class Tracked {
     if (entry === undefined) return
     entries.delete(key)
     const { list, name } = placeOf(key) as Place
-    const presence = this.#parts.list(list)
-    presence.left(name, entry)
-    if (!presence.isAsked && presence.size === 0) this.#parts.unused(list)
+    this.#parts.list(list).left(name, entry)
   }
 }
 

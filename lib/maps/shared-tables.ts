@@ -9,10 +9,11 @@ import type { Clock } from '../common/time/clock.js'
 import { warnOnce } from '../common/warnings.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { deletion, Flag, flagsOf, setFlags } from '../gossip/tables/record.js'
+import { prefixOf, type TableKind } from '../gossip/tables/store.js'
 import { State, type Reading, type Table } from '../gossip/tables/table.js'
 import type { Announcer } from '../peer/events/emitter.js'
 import type { Streams } from '../peer/events/stream.js'
-import type { Stamps } from '../peer/stamps.js'
+import { stampBytes, stampOf, type Stamps } from '../peer/stamps.js'
 import { type ClusterState, undecodable } from '../peer/state.js'
 
 /** What maps, counters and presence use of their peer. */
@@ -40,7 +41,11 @@ export interface SharingPeer {
 export type SharedWatcher = (kind: 'map' | 'presence' | 'counter', name: string, key: string) => void
 
 /** Receives the changes of one table. It must not call the protocol. */
-export type TableObserver = (row: number) => void
+export interface TableObserver {
+  /** The name has a table now, or no longer has one. */
+  attach?(table: Table | undefined): void
+  changed(table: Table, row: number): void
+}
 
 /** A deletion must hold at least until all peers have it. Otherwise a repair would bring its value back. */
 const deletionMsMin = 10_000
@@ -48,14 +53,21 @@ const deletionMsMin = 10_000
 /** The shared tables of one peer. */
 export class SharedTables {
   readonly peer: SharingPeer
-  readonly #observers = new Map<Table, TableObserver>()
+  readonly #observerOf: (table: Table) => TableObserver | undefined
+  /** The option `deletionMS` by prefix. A program gives it once, so it outlasts the table. */
+  readonly #deletionMs = new Map<string, number>()
+  /** By prefix, the floors of forgotten tables that a wrong clock has put ahead of the own stamps. */
+  readonly #floors = new Map<string, number>()
   readonly #watchers = new Set<SharedWatcher>()
   #origin: string | undefined
   #deliveries: (() => void)[] = []
 
-  constructor(peer: SharingPeer) {
+  constructor(peer: SharingPeer, observerOf: (table: Table) => TableObserver | undefined) {
     this.peer = peer
+    this.#observerOf = observerOf
     peer.gossip.tables.listener = {
+      created: (table) => this.#created(table),
+      forgotten: (table) => this.#forgotten(table),
       changed: (table, row) => this.#changed(table, row),
       evicted: (_, budgetBytes) => warnOnce('deletions', evictionWarning(budgetBytes), 'ERR_TOO_LARGE'),
     }
@@ -73,13 +85,31 @@ export class SharedTables {
     return () => void this.#watchers.delete(changed)
   }
 
-  /** Sets the observer of a table. */
-  observe(table: Table, observer: TableObserver): void {
-    this.#observers.set(table, observer)
+  /** Creates a table. A write must follow at once: no sweep looks for a table that never had an entry. */
+  create(kind: TableKind, name: string): Table {
+    return this.peer.gossip.tables.withPrefix(prefixOf(kind, name))
+  }
+
+  #created(table: Table): void {
+    table.deletionMs = this.#deletionMs.get(table.prefix) ?? table.deletionMs
+    table.floor = this.#floors.get(table.prefix) ?? 0
+    this.#floors.delete(table.prefix)
+    this.#observerOf(table)?.attach?.(table)
+  }
+
+  #forgotten(table: Table): void {
+    if (table.floor > this.#nextStamp()) this.#floors.set(table.prefix, table.floor)
+    this.#observerOf(table)?.attach?.(undefined)
+  }
+
+  #nextStamp(): number {
+    const record = new Uint8Array(stampBytes)
+    this.peer.stamps.write(record)
+    return stampOf(record)
   }
 
   #changed(table: Table, row: number): void {
-    this.#observers.get(table)?.(row)
+    this.#observerOf(table)?.changed(table, row)
     if (this.#watchers.size === 0) return
     if (table.prefix[1] === 'M') this.changed('map', table.name, table.keyAt(row))
     else if (table.prefix[1] === 'C') this.changed('counter', table.name, table.name)
@@ -90,12 +120,12 @@ export class SharedTables {
     for (const watcher of this.#watchers) watcher(...change)
   }
 
-  read(table: Table, key: string): Reading | undefined {
-    return typeof key === 'string' ? table.get(key, this.peer.clock.now()) : undefined
+  read(table: Table | undefined, key: string): Reading | undefined {
+    return typeof key === 'string' ? table?.get(key, this.peer.clock.now()) : undefined
   }
 
-  keys(table: Table): IterableIterator<string> {
-    return table.keys(this.peer.clock.now())
+  keys(table: Table | undefined): IterableIterator<string> {
+    return table?.keys(this.peer.clock.now()) ?? [].values()
   }
 
   /** Writes a value. The record has `headBytes` free bytes at its beginning. Returns and throws like `Gossip.share`. */
@@ -122,8 +152,11 @@ export class SharedTables {
     this.#write(table, key, deletion(), ms, stamp)
   }
 
-  setDeletionMs(table: Table, ms: number): void {
-    table.deletionMs = Math.max(deletionMsMin, ms)
+  setDeletionMs(map: string, ms: number): void {
+    const deletionMs = Math.max(deletionMsMin, ms)
+    this.#deletionMs.set(prefixOf('M', map), deletionMs)
+    const table = this.peer.gossip.tables.known('M', map)
+    if (table !== undefined) table.deletionMs = deletionMs
   }
 
   /** A write gets a stamp above that of the one that it replaces. So it wins, even if a clock is wrong. */
@@ -133,9 +166,14 @@ export class SharedTables {
     // The step differs by peer, so that two concurrent writes rarely get the same stamp.
     const known = (row < 0 ? table.floor : table.stampAt(row)) + (hash32(gossip.name, 0) & 0x3ff)
     stamps.write(record, Math.max(above, known))
-    const hasRoom = gossip.share(table, key, record, ttlMs, this.peer.clock.now())
-    this.peer.host.kick()
-    return hasRoom
+    try {
+      const hasRoom = gossip.share(table, key, record, ttlMs, this.peer.clock.now())
+      this.peer.host.kick()
+      return hasRoom
+    } catch (error) {
+      gossip.tables.forgetIfEmpty(table)
+      throw error
+    }
   }
 
   /** The peer that made a write. */

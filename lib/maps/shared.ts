@@ -8,9 +8,10 @@ import { beliefDeletionMs } from '../peer/beliefs.js'
 import type { PeerObserver } from '../peer/port.js'
 import type { Held } from '../peer/state.js'
 import { Counter, sumOfShares } from './counter.js'
+import { Handles } from './handles.js'
 import { SharedMap, type SharedMapOptions } from './map.js'
 import { Presence, Tracked } from './presence.js'
-import { SharedTables, type SharingPeer } from './shared-tables.js'
+import { SharedTables, type SharingPeer, type TableObserver } from './shared-tables.js'
 
 /** A map or a presence list, with its number of keys. */
 export interface Sized {
@@ -26,63 +27,53 @@ export class Shared implements PeerObserver {
   readonly #store: TableStore
   /** Deletions of keys that peers believe; see `Beliefs`. */
   readonly #beliefDeletions: Table
-  readonly #maps = new Map<string, SharedMap>()
-  readonly #counters = new Map<string, Counter>()
-  readonly #presences = new Map<string, Presence>()
+  readonly #maps: Handles<SharedMap> = new Handles((name) => new SharedMap(this.tables, this.#maps, name))
+  readonly #counters: Handles<Counter> = new Handles((name) => new Counter(this.tables, this.#counters, name))
+  readonly #presences: Handles<Presence> = new Handles(
+    (name) => new Presence(this.tables, this.#presences, this.tracked, name),
+  )
 
   /** @param deleted called when another peer has deleted a key that it believed */
   constructor(peer: SharingPeer, deleted: (key: string) => void) {
-    this.tables = new SharedTables(peer)
+    const beliefs: TableObserver = {
+      changed: (table, row) => {
+        const key = table.keyAt(row)
+        this.tables.later(() => deleted(key))
+      },
+    }
+    this.tables = new SharedTables(peer, (table) => {
+      if (table.prefix[1] === 'M') return this.#maps.find(table.name)
+      if (table.prefix[1] === 'C') return this.#counters.find(table.name)
+      return table === this.#beliefDeletions ? beliefs : undefined
+    })
     this.tracked = new Tracked({
       gossip: peer.gossip,
       name: () => peer.name,
       now: () => peer.clock.now(),
       wrote: () => peer.host.kick(),
       after: (ms, run) => peer.clock.after(ms, run),
-      list: (name) => this.#presence(name),
-      unused: (name) => void this.#presences.delete(name),
+      list: (name) => this.#presences.open(name),
       decode: (from, value) => this.tables.decode(value, 0, from),
     })
     this.#store = peer.gossip.tables
     this.#beliefDeletions = this.#store.open('B', '')
-    this.tables.observe(this.#beliefDeletions, (row) => {
-      const key = this.#beliefDeletions.keyAt(row)
-      this.tables.later(() => deleted(key))
-    })
   }
 
   /** The map of this name. */
   map(name: string, options: SharedMapOptions = {}): SharedMap {
-    let map = this.#maps.get(checked(name))
-    if (map === undefined) {
-      map = new SharedMap(this.tables, this.#store.open('M', name), name)
-      this.#maps.set(name, map)
-    }
+    const map = this.#maps.open(checked(name))
     map.configure(options)
     return map
   }
 
   /** The counter of this name. */
   counter(name: string): Counter {
-    let counter = this.#counters.get(checked(name))
-    if (counter === undefined) {
-      counter = new Counter(this.tables, this.#store.open('C', name), name)
-      this.#counters.set(name, counter)
-    }
-    return counter
+    return this.#counters.open(checked(name))
   }
 
   /** The list of who is where of this name. */
   presence(name: string): Presence {
-    const presence = this.#presence(checked(name))
-    presence.isAsked = true
-    return presence
-  }
-
-  #presence(name: string): Presence {
-    let presence = this.#presences.get(name)
-    if (presence === undefined) this.#presences.set(name, (presence = new Presence(this.tables, this.tracked, name)))
-    return presence
+    return this.#presences.open(checked(name))
   }
 
   get counterCount(): number {
@@ -120,15 +111,15 @@ export class Shared implements PeerObserver {
 
   /** The presence lists with their numbers of names. */
   presenceSizes(): Iterable<Sized> {
-    return sizesOf([...this.#presences.values()])
+    return sizesOf([...this.#presences.kept.values()])
   }
 
-  /** A presence list, if the program has asked for it or any peer has entries there. */
+  /** A presence list, if it has entries or listeners. */
   listed(name: string): Presence | undefined {
-    return this.#presences.get(name)
+    return this.#presences.kept.get(name)
   }
 
-  /** Whether a map has entries or was asked for. */
+  /** Whether a map has values or deletions. */
   hasMap(name: string): boolean {
     return this.#store.known('M', name) !== undefined
   }

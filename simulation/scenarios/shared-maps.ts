@@ -201,7 +201,7 @@ export class SharedMaps {
         if (change === 'join') listed.add(`${entry.peer} ${name}`)
         else listed.delete(`${entry.peer} ${name}`)
       }
-    const list = { joined: report('join'), left: report('leave'), isAsked: true }
+    const list = { joined: report('join'), left: report('leave') }
     const shared: Shared = {
       epoch: peer.epoch,
       gossip,
@@ -225,7 +225,6 @@ export class SharedMaps {
           return () => void (isCancelled = true)
         },
         list: () => list as unknown as Presence,
-        unused: () => {},
         decode: () => undefined,
       }),
     }

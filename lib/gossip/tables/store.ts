@@ -11,6 +11,11 @@ import { State, Table, type Reading, type TableParts, type Write } from './table
 /** What tables are for: maps, counters, and the deletions of believed keys. */
 export type TableKind = 'M' | 'C' | 'B'
 
+/** What the keys of a table begin with in a log. The name must not contain a NUL. */
+export function prefixOf(kind: TableKind, name: string): string {
+  return `\0${kind}${name}\0`
+}
+
 /** Least default of `maxSharedBytes`. */
 const sharedBytesDefault = 256 << 20
 /** The budgets for deletions, as shares of that limit. */
@@ -27,6 +32,9 @@ const sweepEveryMs = 10_000
 
 /** Hears of the changes of all tables. It must not call the protocol. */
 export interface TableListener {
+  created(table: Table): void
+  /** An empty table has left the store. The next write to its name creates another one. */
+  forgotten(table: Table): void
   /** A key has a new value, or no longer has one. */
   changed(table: Table, row: number): void
   /** Deletions were forgotten before their time. */
@@ -116,16 +124,16 @@ export class TableStore {
 
   // ---- tables
 
-  /** Finds or creates a table for the program. The name must not contain a NUL. */
+  /** Finds or creates a table that stays when it is empty, so the caller may keep it. */
   open(kind: TableKind, name: string): Table {
-    const table = this.withPrefix(`\0${kind}${name}\0`)
-    table.isAsked = true
+    const table = this.withPrefix(prefixOf(kind, name))
+    table.isPermanent = true
     return table
   }
 
-  /** A table that has entries or was opened. */
+  /** A table that has entries or is permanent. */
   known(kind: TableKind, name: string): Table | undefined {
-    return this.#tables.get(`\0${kind}${name}\0`)
+    return this.#tables.get(prefixOf(kind, name))
   }
 
   withPrefix(prefix: string): Table {
@@ -133,6 +141,7 @@ export class TableStore {
     if (table !== undefined) return table
     this.#tables.set(prefix, (table = new Table(prefix, this.#parts)))
     this.#byKind[prefix.charAt(1)]?.add(table)
+    this.listener?.created(table)
     return table
   }
 
@@ -214,15 +223,17 @@ export class TableStore {
     for (const table of this.all()) {
       if (table.sweepAt <= now) yield* table.sweep(now)
       this.#sweepAt = Math.min(this.#sweepAt, table.sweepAt)
-      if (table.isEmpty && !table.isAsked) this.#forget(table)
+      this.forgetIfEmpty(table)
       yield
     }
   }
 
-  #forget(table: Table): void {
+  forgetIfEmpty(table: Table): void {
+    if (!table.isEmpty || table.isPermanent || this.#tables.get(table.prefix) !== table) return
     this.#tables.delete(table.prefix)
     this.#byKind[table.prefix.charAt(1)]?.delete(table)
     this.#latest = undefined
+    this.listener?.forgotten(table)
   }
 
   /** Begins to forget the oldest deletions if they exceed their budget. */
@@ -264,6 +275,7 @@ export class TableStore {
         if (isPicked) count++
         return isPicked
       })
+      this.forgetIfEmpty(table)
       yield
     }
     if (state === State.ended || count === 0) return

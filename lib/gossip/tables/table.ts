@@ -73,14 +73,15 @@ export class Table implements TimerOwner, RowOwner {
   /** What its keys begin with in a log: a NUL, a letter for its kind, its name, a NUL. */
   readonly prefix: string
   readonly prefixBytes: Uint8Array
+  readonly name: string
   /** Number of keys with a value. */
   size = 0
   /** Rises with each change, so that a result computed from all keys can be kept. */
   changes = 0
   /** How long the deletions hold that are made here. */
   deletionMs = deletionMsDefault
-  /** Whether the program uses it. Others can go when they are empty. */
-  isAsked = false
+  /** Whether the store keeps it when it is empty. */
+  isPermanent = false
   /** Highest stamp of the deletions that were forgotten. Later writes must be above it. */
   floor = 0
   /** No deletion ends before this time. */
@@ -103,15 +104,12 @@ export class Table implements TimerOwner, RowOwner {
   constructor(prefix: string, parts: TableParts) {
     this.prefix = prefix
     this.prefixBytes = encodeText(prefix)
+    this.name = prefix.slice(2, -1)
     this.#holdsMarks = prefix[1] === 'B'
     this.#parts = parts
     this.#seed = hash32(prefix, 6) | 0
     this.#index = new KeyIndex(parts.hashSeed, this, parts.expiry.slices)
     this.#heap = new ValueHeap(parts.isSigned)
-  }
-
-  get name(): string {
-    return this.prefix.slice(2, -1)
   }
 
   /** Number of values and deletions. */

@@ -99,7 +99,7 @@ t.test('a search adds the shares of a counter over several turns, and keeps no c
   const { patch, most } = tickOf(new KeySearch(port, {}), t.capture(tables, 'read', tables.read.bind(tables)))
   t.match(patch, { set: [{ peer: 'counters', key: 'sum', text: '2000' }] })
   t.ok(most > 0 && most < 250, `${most} shares in one turn`)
-  t.equal(table.isAsked, false)
+  t.equal(table.isPermanent, false)
 })
 
 t.test('a search that has left out keys is repeated once half of its rows have gone', async (t) => {

@@ -42,7 +42,7 @@ t.test('the list of counters comes in steps, and keeps no counter in memory', as
   for (const [i, share] of shares.entries()) shared.tables.write(table, `${i}`, encodeValue(share, 64, 8), undefined)
   t.strictSame((await ask(peer, '/counters')).json, { counters: [{ name: 'sum', value: 2.5 }] })
   t.ok([...shared.walkCounters()].length > shares.length)
-  t.equal(table.isAsked, false)
+  t.equal(table.isPermanent, false)
 })
 
 t.test('a presence list that was read goes with its last entry', async (t) => {

@@ -1,0 +1,82 @@
+import { EventEmitter } from 'node:events'
+
+/** A map, a counter or a presence list, as the program holds it. */
+export interface Handle {
+  readonly name: string
+  /** Whether it has entries or watchers. */
+  readonly isInUse: boolean
+  eventNames(): readonly unknown[]
+  getMaxListeners(): number
+}
+
+/**
+ * The handles of one kind, by name. A name has one handle for as long as the program can tell. A handle without entries
+ * and listeners is held weakly, so a program that reads ever new names does not fill the memory.
+ */
+export class Handles<T extends Handle> {
+  readonly #create: (name: string) => T
+  readonly #kept = new Map<string, T>()
+  readonly #all = new Map<string, WeakRef<T>>()
+  readonly #collected = new FinalizationRegistry<string>((name) => {
+    // The name may have a new handle by now.
+    if (this.find(name) === undefined) this.#all.delete(name)
+  })
+
+  constructor(create: (name: string) => T) {
+    this.#create = create
+  }
+
+  /** Finds or creates the handle of a name. */
+  open(name: string): T {
+    let handle = this.find(name)
+    if (handle !== undefined) return handle
+    handle = this.#create(name)
+    this.#all.set(name, new WeakRef(handle))
+    this.#collected.register(handle, name)
+    this.review(handle)
+    return handle
+  }
+
+  find(name: string): T | undefined {
+    return this.#kept.get(name) ?? this.#all.get(name)?.deref()
+  }
+
+  /** The handles with entries or listeners. */
+  get kept(): ReadonlyMap<string, T> {
+    return this.#kept
+  }
+
+  /** Holds a handle strongly while a new one would differ from it. */
+  review(handle: T): void {
+    const isNeeded =
+      handle.isInUse || handle.eventNames().length > 0 || handle.getMaxListeners() !== EventEmitter.defaultMaxListeners
+    if (isNeeded) this.#kept.set(handle.name, handle)
+    else this.#kept.delete(handle.name)
+  }
+}
+
+/** `once` and `prependOnceListener` call these. */
+const listenerMethods = [
+  'on',
+  'addListener',
+  'prependListener',
+  'off',
+  'removeListener',
+  'removeAllListeners',
+  'setMaxListeners',
+] as const
+
+/**
+ * Makes the emitters of a class report each change of their listeners. Listeners of `newListener` cannot do that:
+ * `removeAllListeners()` removes them too.
+ */
+export function afterListenerChange<T extends Handle>(prototype: T, changed: (handle: T) => void): void {
+  for (const method of listenerMethods) {
+    function value(this: T, ...values: unknown[]): T {
+      Reflect.apply(EventEmitter.prototype[method], this, values)
+      changed(this)
+      return this
+    }
+    Object.defineProperty(prototype, method, { value, writable: true, configurable: true })
+  }
+}
