@@ -224,6 +224,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
         if (channel.linkDown.hasSubscribers) channel.linkDown.publish({ self: this.#name, peer, how })
         this.peerPort.linkDown(peer, how)
       },
+      keepsLink: (peer) => this.peerPort.keepsLink(peer),
       drained: (peer) => this.peerPort.drained(peer),
       rejected: (from, reason) => this.#rejected(from, reason),
       failed: (error) => this.announcer.report(error),

@@ -20,6 +20,11 @@ export function warnOnce(place: string, message: string, code: ErrorCode = 'ERR_
   if (isFirst(place)) process.emitWarning(message, { code })
 }
 
+/** Prints a process warning. The caller bounds their rate. */
+export function warn(message: string, code: ErrorCode, detail: string): void {
+  process.emitWarning(message, { code, detail })
+}
+
 /** Lets all warnings be printed again. For tests, which share a process. */
 export function forgetWarnings(): void {
   places.clear()

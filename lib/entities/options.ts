@@ -18,7 +18,7 @@ const entitiesOptions = new OptionReader<EntitiesOptions>([
   'maxStateBytes',
   'maxMemoryBytes',
 ])
-const callOptions = new OptionReader<EntityCallOptions>(['timeout', 'signal'])
+const callOptions = new OptionReader<EntityCallOptions>(['timeout', 'signal', 'detached'])
 const listenOptions = new OptionReader<ListenOptions>(['signal', 'onMissed'])
 
 export type EntitiesSettings = ReturnType<typeof entitiesSettings>
@@ -40,14 +40,19 @@ export interface CallLimits {
   /** Infinity for no limit. */
   readonly timeoutMs: number
   readonly signal: AbortSignal | undefined
+  readonly detached: boolean
 }
 
-const defaultLimits: CallLimits = { timeoutMs: timeoutMsDefault, signal: undefined }
+const defaultLimits: CallLimits = { timeoutMs: timeoutMsDefault, signal: undefined, detached: false }
 
 export function callLimits(given: EntityCallOptions | undefined): CallLimits {
   if (given === undefined) return defaultLimits
-  const { timeout = timeoutMsDefault, signal } = callOptions.read(given)
-  return { timeoutMs: checkDuration('timeout', timeout, 'ERR_OPTION') || Infinity, signal: checkSignal(signal) }
+  const { timeout = timeoutMsDefault, signal, detached = false } = callOptions.read(given)
+  return {
+    timeoutMs: checkDuration('timeout', timeout, 'ERR_OPTION') || Infinity,
+    signal: checkSignal(signal),
+    detached: checkFlag('detached', detached),
+  }
 }
 
 export function listenSettings(given: ListenOptions): ListenOptions {

@@ -118,6 +118,8 @@ export interface EntityCallOptions {
    * method or handler makes ends at the latest with the call that it serves.
    */
   timeout?: number | undefined
+  /** Whether the calls inherit no deadline, abort or chain of callers from the running method; default false. */
+  detached?: boolean | undefined
   /** Cancels the calls when it aborts. */
   signal?: AbortSignal | undefined
 }

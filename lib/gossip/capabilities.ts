@@ -19,7 +19,16 @@ export const versions = { gossip: [1, 1], hello: [1, 1], calls: [1, 1], datagram
  * Additions that this release understands: fields, messages and entries that came after version 1 of their protocol. An
  * addition is sent only to peers that announced it. Broadcasts use it only if all live peers did.
  */
-const additions: readonly string[] = ['causes', 'newcomers', 'direct', 'observers', 'omissions', 'receipts', 'tables']
+const additions: readonly string[] = [
+  'causes',
+  'newcomers',
+  'direct',
+  'observers',
+  'omissions',
+  'positions',
+  'receipts',
+  'tables',
+]
 
 /** What a peer accepts. One with the addition `omissions` announces those that differ from these, as `name=bytes`. */
 export interface AnnouncedLimits {

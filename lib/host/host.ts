@@ -48,6 +48,8 @@ export interface HostHandlers {
   linkUp(peer: string): void
   linkDown(peer: string, how: LinkDown): void
   drained(peer: string): void
+  /** Whether the connection to a dead peer stays open, until {@link Host.drop}. */
+  keepsLink?(peer: string): boolean
   /** Data or a connection was refused, and counted. */
   rejected(from: string, reason: string): void
   /** A socket, the snapshot file or the seed function failed, and the operator must act. */
@@ -286,6 +288,18 @@ export class Host {
     return this.#connected.has(to)
   }
 
+  /** Closes the connections to a peer. */
+  drop(peer: string): void {
+    this.#parts.transport.drop(peer)
+    this.#connected.delete(peer)
+  }
+
+  /** Whether the process of a silent peer may still run. False if the transport cannot find out. */
+  async mayRun(peer: string): Promise<boolean> {
+    const { transport } = this.#parts
+    return (await (transport.mayRun?.(peer) ?? transport.reaches?.(peer))?.catch(() => false)) === true
+  }
+
   /** Ticks the machine soon, after a command or a timer. Several calls in one turn of the event loop cause one tick. */
   kick(): void {
     if (!this.#running) return
@@ -374,10 +388,7 @@ export class Host {
     try {
       const { links, drops, sends, notices } = gossip.drain()
       if (links) transport.keep(links)
-      for (const peer of drops) {
-        transport.drop(peer)
-        this.#connected.delete(peer)
-      }
+      for (const peer of drops) if (!this.#connected.has(peer) || owner.keepsLink?.(peer) !== true) this.drop(peer)
       for (const { to, via, parts } of sends) {
         if (sent.hasSubscribers) this.#publish(sent, to, via, parts)
         if (via === 'datagram') transport.sendDatagram(to, parts)

@@ -37,6 +37,9 @@ export function workFamilies(board: () => Switchboard | undefined): Family[] {
       ['service', 'outcome'],
       () => outcomes(served()),
     ),
+    counter('pushes_dropped_total', 'Pushes that this peer accepted and never began.', [], () =>
+      only(board()?.server.counts.dropped ?? 0),
+    ),
     histogram('serve_duration_seconds', 'Duration of handlers.', ['service'], () => durations(served())),
     gauge('serve_running', 'Running handlers.', ['service'], () => perService(board(), ({ running }) => running)),
     gauge('serve_queued', 'Calls to this peer that wait for a handler.', ['service'], () =>

@@ -1,3 +1,4 @@
+import { outsideRequest } from '../common/async/context.js'
 import { createDebug } from '../common/debug.js'
 import { warnUnheard } from '../common/warnings.js'
 import type { Clock } from '../common/time/clock.js'
@@ -57,7 +58,7 @@ export class Reporter {
       return
     }
     try {
-      this.#peer.emit('error', error)
+      outsideRequest(() => this.#peer.emit('error', error))
     } catch (inListener) {
       warnUnheard(asError(inListener))
     }

@@ -23,6 +23,9 @@ import {
   type TransportHandlers,
 } from './transport.js'
 import { DatagramSocket } from './udp.js'
+import { readUnacknowledged } from './tcp/dead-connections.js'
+
+type Knock = 'accepted' | 'failed' | 'unanswered'
 
 /** Errors from binding to `::` where IPv6 is disabled. */
 const noIPv6: ReadonlySet<string> = new Set(['EAFNOSUPPORT', 'EADDRNOTAVAIL'])
@@ -99,19 +102,34 @@ export class SocketTransport implements Transport {
     return addressesOf(host)
   }
 
-  reaches(name: string): Promise<boolean> {
+  async reaches(name: string): Promise<boolean> {
+    return (await this.#knock(name)) === 'accepted'
+  }
+
+  async mayRun(name: string): Promise<boolean> {
+    const connection = this.#pool?.connectionTo(name)
+    connection?.excuseSilence()
+    const answer = await this.#knock(name)
+    if (answer !== 'unanswered' || connection === undefined) return answer === 'accepted'
+    // The accept queue of a blocked process fills up. Its machine then ignores dials, but still acknowledges bytes.
+    return connection.wantsAnswer && (await readUnacknowledged())(connection.socket)?.retransmits === 0
+  }
+
+  /** Opens a connection, and closes it without a byte. */
+  #knock(name: string): Promise<Knock> {
     const destination = this.#addresses?.find(name)
-    if (destination === undefined) return Promise.resolve(false)
+    if (destination === undefined) return Promise.resolve('failed')
     return new Promise((resolve) => {
       const socket = connect({ host: destination.host, port: destination.port, timeout: this.#limits.dialMs }).unref()
-      const end = (isReached: boolean): void => {
+      const end = (answer: Knock): void => {
         socket.destroy()
-        resolve(isReached)
+        resolve(answer)
       }
       socket
-        .on('connect', () => end(true))
-        .on('error', () => end(false))
-        .on('timeout', () => end(false))
+        .on('connect', () => end('accepted'))
+        .on('error', () => end('failed'))
+        // After a stall of this process, an answer that came in time is still unread.
+        .on('timeout', () => setImmediate(end, 'unanswered'))
     })
   }
 

@@ -49,6 +49,13 @@ export interface Transport {
    * the peer does not report addresses that it cannot reach.
    */
   reaches?(name: string): Promise<boolean>
+  /**
+   * Whether the process of a silent peer may still run: its machine accepts connections for it. The connection to that
+   * peer then does not count as dead. Without this method, `reaches` decides.
+   *
+   * @internal
+   */
+  mayRun?(name: string): Promise<boolean>
   /** Traffic since `open`. */
   readonly traffic: Readonly<Traffic>
   /** Open connections, including those still being established. */

@@ -43,6 +43,8 @@ export interface PeerObserver {
   linkUp?(peer: string): void
   /** A connection ended or did not come about; see {@link LinkDown}. */
   linkDown?(peer: string, how: LinkDown): void
+  /** The connection to a dead peer is about to be closed. True keeps it open, until {@link PeerPort.drop}. */
+  keepsLink?(peer: string): boolean
   /** Fewer bytes wait for a peer than did. */
   drained?(peer: string): void
 }
@@ -89,6 +91,8 @@ export interface PortParts {
     send(to: string, parts: readonly Uint8Array[]): number
     backlog(to: string): number
     isConnected(to: string): boolean
+    mayRun(peer: string): Promise<boolean>
+    drop(peer: string): void
     refreshSeeds(): void
   }
   rejected(from: string, reason: string): void
@@ -235,6 +239,16 @@ export class PeerPort {
     return this.#parts.host.isConnected(to)
   }
 
+  /** Whether the process of a silent peer may still run; see {@link Transport.mayRun}. Never rejects. */
+  mayRun(peer: string): Promise<boolean> {
+    return this.#parts.host.mayRun(peer)
+  }
+
+  /** Closes the connection to a dead peer, without a `linkDown`. */
+  drop(peer: string): void {
+    this.#parts.host.drop(peer)
+  }
+
   /** Whether a peer announced that it understands an addition to the protocols; without a peer, whether all did. */
   understands(addition: string, peer?: string): boolean {
     const { gossip } = this.#parts
@@ -312,6 +326,10 @@ export class PeerPort {
 
   linkDown(peer: string, how: LinkDown): void {
     for (const observer of this.#observers) observer.linkDown?.(peer, how)
+  }
+
+  keepsLink(peer: string): boolean {
+    return this.#observers.some((observer) => observer.keepsLink?.(peer))
   }
 
   drained(peer: string): void {

@@ -1,4 +1,5 @@
 import { isIP } from 'node:net'
+import { outsideRequest } from '../common/async/context.js'
 import { toError } from '../common/thrown.js'
 import { createDebug } from '../common/debug.js'
 import { describe, refuse } from '../common/arguments.js'
@@ -7,7 +8,6 @@ import { TelepathineError } from '../common/errors.js'
 import { parseAddress } from '../net/address/address.js'
 import { type PeerPort, portOf } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
-import { runHandler } from '../work/server/handler.js'
 import { type Call, Dispatcher, type Missing } from '../work/index.js'
 import { readEvent } from './event.js'
 import { EventQueue } from './event-queue.js'
@@ -27,8 +27,6 @@ const idKey = 'servent:id'
 const concurrency = 65_536
 /** How long an event waits for its sender to be discovered. It can arrive before the gossip about the sender. */
 const discoveryMs = 5_000
-/** Events outlive the handler of a call in which they are emitted, and do not inherit its deadline. */
-const noHandler = { dueAt: Infinity, isFinished: true, nestedCalls: undefined }
 
 /** Handles the events of a {@link ServentMesh}, and answers its calls. */
 export interface MeshHandlers {
@@ -233,17 +231,16 @@ export class ServentMesh {
   }
 
   #createQueue(peer: Peer): EventQueue {
-    const options = { target: peer.name, timeout: 0 }
+    // A batch can outlast a false death of the peer. The key keeps the first batch of the next queue behind it.
+    const options = { target: peer.name, select: { key: 'events' }, timeout: 0, detached: true }
     return new EventQueue({
       name: peer.name,
       clock: this.#port.clock,
       stalls: this.stalls,
       // Not a push: that is confirmed before the receiver knows the sender, and may drop the events.
-      send: (batch) =>
-        runHandler(noHandler, () => {
-          return this.#work.request(service, ['events', this.#handlers.id, batch], options)
-        }),
-      failed: (error, events) => this.#handlers.lost(peer, undeliveredError(error, peer.name, events)),
+      send: (batch) => this.#work.request(service, ['events', this.#handlers.id, batch], options),
+      failed: (error, events) =>
+        outsideRequest(() => this.#handlers.lost(peer, undeliveredError(error, peer.name, events))),
     })
   }
 

@@ -1,5 +1,5 @@
-import { AsyncLocalStorage } from 'node:async_hooks'
 import { EventEmitter } from 'node:events'
+import { outsideRequest } from '../common/async/context.js'
 import { toError } from '../common/thrown.js'
 import { createDebug } from '../common/debug.js'
 import { describe } from '../common/arguments.js'
@@ -51,11 +51,6 @@ export class Servent extends EventEmitter {
   readonly #methods = new Methods<Method>()
   /** Addresses to join through. */
   readonly #seeds = new Set<string>()
-  /**
-   * Runs user code in the asynchronous context of this constructor. In the context of a remote call, the call's
-   * deadline would also end everything that the code starts.
-   */
-  readonly #inOwnContext = AsyncLocalStorage.snapshot()
   readonly #meshHandlers: MeshHandlers
   #mesh: ServentMesh | undefined
   #isListening = false
@@ -367,19 +362,20 @@ export class Servent extends EventEmitter {
       peerParts,
       discovered: (peer) => void this.#emit('peer', peer),
       gone: (peer) => void emitSafely(peer, 'end', [], (error) => this.#report(error)),
-      event: (peer, event, args) => void this.#inOwnContext(() => this.#emit(event, peer, ...args)),
+      // User code runs outside the call, whose deadline would also end everything that the code starts.
+      event: (peer, event, args) => void outsideRequest(() => this.#emit(event, peer, ...args)),
       perform: async (name, params) => {
         // A node without the worker answers as well. If only workers were asked, a job would miss a worker that was
         // created a moment ago, and is not known here yet.
         const worker = this.#workers.get(name as string)
         if (worker === undefined || !Array.isArray(params)) return []
-        return this.#inOwnContext(() => worker.perform(params, snapshot))
+        return outsideRequest(() => worker.perform(params, snapshot))
       },
       invoked: (peer, request) => {
         const methods = peer === undefined ? [this.#methods] : [peer.methods, this.#methods]
         const broadcast = this.broadcastInvoke.bind(this)
         const failed = (error: unknown): void => this.#report(error)
-        return this.#inOwnContext(() => serveInvocation(request, { methods, peer, broadcast, failed }))
+        return outsideRequest(() => serveInvocation(request, { methods, peer, broadcast, failed }))
       },
       lost: (peer, error) => {
         if (!emitSafely(peer, 'error', [error], (thrown) => this.#report(thrown))) this.#report(error)

@@ -163,7 +163,8 @@ export class Dispatcher<S extends Schema = Unchecked> {
 
   /**
    * Calls one worker, or with `select: 'all'` every worker, without waiting for a result. Resolves once the call is
-   * admitted; `timeout` limits that time. Errors of the handler are not reported.
+   * admitted. It then runs, unless a given `timeout` or a stop drops it. The worker reports that, and errors of the
+   * handler.
    *
    * @throws TelepathineError as {@link Dispatcher.request}
    */

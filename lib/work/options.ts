@@ -14,7 +14,6 @@ import {
 import { tolerateDuration, tolerateMoment } from '../common/time/times.js'
 import { missedChoices, overlapChoices } from './schedules/schedule.js'
 import type { TagFilter } from './routing/selection.js'
-import type { ServerLimits } from './server/server.js'
 import type { ServiceSettings } from './server/service.js'
 import type {
   CallOptions,
@@ -74,6 +73,7 @@ const gatherOptions = new OptionReader<GatherOptions>([
   'signal',
   'need',
   'allowEmpty',
+  'detached',
 ])
 const enqueueOptions = new OptionReader<EnqueueOptions>([
   'key',
@@ -110,9 +110,17 @@ const callOptions = new OptionReader<CallOptions>([
   'key',
   'probe',
   'wait',
+  'detached',
 ])
 const tagOptions = new OptionReader<{ any?: unknown; all?: unknown }>(['any', 'all'], { path: 'tags' })
 const beginOptions = new OptionReader<{ isPaused?: unknown; perSecond?: unknown }>(['isPaused', 'perSecond'])
+
+export interface ServerLimits {
+  readonly maxPayloadBytes: number
+  readonly maxHeldBytes: number
+  /** Whether callers receive the stacks of errors. */
+  readonly stacks: boolean
+}
 
 export interface DispatcherSettings extends ServerLimits {
   readonly maxPending: number
@@ -177,6 +185,7 @@ export interface CallSettings {
   /** Number of workers to probe; 0 for none. */
   readonly probe: number
   readonly wait: boolean
+  readonly detached: boolean
 }
 
 const defaultCallSettings: CallSettings = {
@@ -190,6 +199,7 @@ const defaultCallSettings: CallSettings = {
   keyText: undefined,
   probe: 0,
   wait: false,
+  detached: false,
 }
 
 export function callSettings(options: CallOptions | undefined): CallSettings {
@@ -204,6 +214,7 @@ export function callSettings(options: CallOptions | undefined): CallSettings {
     key,
     probe,
     wait = false,
+    detached = false,
   } = callOptions.read(options)
   if (probe !== undefined && (target ?? key ?? (select === 'p2c' ? undefined : select)) !== undefined) {
     throw new TelepathineError('ERR_OPTION', 'probe must be without target, key, and select other than p2c')
@@ -221,6 +232,7 @@ export function callSettings(options: CallOptions | undefined): CallSettings {
     keyText: key,
     probe: probe === undefined ? 0 : checkInteger('probe', probe, 2, probesMax),
     wait: checkFlag('wait', wait),
+    detached: checkFlag('detached', detached),
   }
 }
 

@@ -131,6 +131,9 @@ export interface CallOptions {
   /**
    * Milliseconds until the call fails with `ERR_TIMEOUT`; default 30,000, and no limit for a stream. 0 and Infinity set
    * no limit. A call that a handler makes ends at the latest with the call that the handler serves.
+   *
+   * For a push, a given timeout includes the wait at the worker. The default limits the admission, and starts anew
+   * when the handler begins.
    */
   timeout?: number | undefined
   /** Cancels the call, also at the worker, when it aborts. */
@@ -158,6 +161,8 @@ export interface CallOptions {
    * to one worker.
    */
   wait?: boolean | undefined
+  /** Whether the call inherits neither deadline nor abort from the handler that makes it; default false. */
+  detached?: boolean | undefined
 }
 
 /** Options of {@link Dispatcher.gather}. */
@@ -492,6 +497,8 @@ export interface WorkStats {
   readonly served: number
   /** Calls refused here because a service was full. */
   readonly busy: number
+  /** Pushes that were accepted here and never begun, because of their `timeout` or a stop. */
+  readonly dropped: number
   /** Messages about calls that were settled or unknown. */
   readonly late: number
   /** Calls of this peer that are under way. */

@@ -44,7 +44,16 @@ const noCallKeys = commands((command) => {
 })
 
 /** Faults of all releases, up to 1.2.0. */
-export const releasedFaults: Readonly<Record<string, Switch>> = {}
+export const releasedFaults: Readonly<Record<string, Switch>> = {
+  /** A handler hangs with its slot and its source if the call ends while it waits for either. */
+  'cancelled-download-leaks-slot': 'callFrees',
+  /** A push that waits beyond its deadline, or until a stop, is dropped without a report. */
+  'accepted-pushes-vanish': 'pushRuns',
+  /** A call is lost if its worker or its caller blocks for some seconds. */
+  'slow-handler-loses-its-result': 'callSurvives',
+  /** Chunks that are lost with a connection leave a gap, and the stream goes on. */
+  'stream-has-gap': 'streamWhole',
+}
 
 /** Faults of 1.0.0 and 1.1.0 alone. */
 export const earlyFaults: Readonly<Record<string, Switch>> = {

@@ -16,8 +16,8 @@ export interface LinkOwner extends Socket {
 }
 
 /** Without an answer, a dial is repeated after this wait, which doubles each time, until the timeout. */
-const dialRetryMs = 1_000
-const dialTimeoutMs = 3_000
+export const dialRetryMs = 1_000
+export const dialTimeoutMs = 3_000
 
 /** Retransmission timeout of a stream. */
 const retransmitMs = 200

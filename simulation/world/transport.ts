@@ -6,7 +6,7 @@ import {
   type Transport,
   type TransportHandlers,
 } from '../../lib/net/transport.js'
-import { Link, type LinkOwner } from './link.js'
+import { dialRetryMs, dialTimeoutMs, Link, type LinkOwner } from './link.js'
 import type { Machine } from './machine.js'
 import type { Network } from './network.js'
 import type { ScheduledEvent } from './queue.js'
@@ -97,6 +97,19 @@ export class VirtualTransport implements Transport, LinkOwner {
         else reject(systemError('ENOTFOUND', `${host} has no address`))
       })
     })
+  }
+
+  /** The machine of a stalled process accepts connections. An unanswered dial is repeated each second. */
+  async mayRun(name: string): Promise<boolean> {
+    const network = this.#network
+    const [from, to] = [this.machine, network.machine(name)]
+    if (to === undefined) return false
+    for (let waitedMs = 0; waitedMs < dialTimeoutMs; waitedMs += dialRetryMs) {
+      const answers = !to.isSilent && network.passes(from, to, 'stream') && network.passes(to, from, 'stream')
+      await new Promise<void>((resolve) => this.#answerLocally(resolve, answers ? localAnswerUs : dialRetryMs * 1_000))
+      if (answers) return to.socket !== undefined && !network.refuses(from, to)
+    }
+    return false
   }
 
   keep(names: readonly string[]): void {
@@ -218,7 +231,7 @@ export class VirtualTransport implements Transport, LinkOwner {
   }
 
   /** Runs a function soon, as input of the process. */
-  #answerLocally(run: () => void): void {
+  #answerLocally(run: () => void, afterUs = localAnswerUs): void {
     const event: ScheduledEvent = {
       run: () => {
         if (this.machine.epoch !== this.#epoch || this.machine.defers('input', event)) return
@@ -226,7 +239,7 @@ export class VirtualTransport implements Transport, LinkOwner {
         run()
       },
     }
-    this.#network.time.after(localAnswerUs, event)
+    this.#network.time.after(afterUs, event)
   }
 
   #dial(name: string): Link {

@@ -8,6 +8,10 @@ for (const key of Object.getOwnPropertySymbols(root)) {
   if (key.description === 'kResourceStore' || key.description === 'context_frame') Reflect.set(root, key, undefined)
 }
 
+/** Resources are made in batches, as entering the root costs as much as making one. */
+const unused: AsyncResource[] = []
+const unusedMax = 32
+
 /**
  * Runs code in an empty async context: each `AsyncLocalStorage` has no store there, and neither has the code that it
  * starts. A shared timer, batch or socket keeps the context of the request that created it. User code that runs from
@@ -15,9 +19,10 @@ for (const key of Object.getOwnPropertySymbols(root)) {
  */
 export function outsideRequest<R>(run: () => R): R {
   // Each run gets its own resource, because `enterWith` writes to the current one.
-  return root.runInAsyncScope(newResource).runInAsyncScope(run)
+  if (unused.length === 0) root.runInAsyncScope(refill)
+  return (unused.pop() as AsyncResource).runInAsyncScope(run)
 }
 
-function newResource(): AsyncResource {
-  return new AsyncResource(type)
+function refill(): void {
+  while (unused.length < unusedMax) unused.push(new AsyncResource(type))
 }

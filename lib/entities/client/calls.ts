@@ -59,7 +59,8 @@ export class Calls {
     return `the entities of ${this.#parts.type} were stopped on ${this.#parts.work.board.port.peer.name}`
   }
 
-  async call(key: string, method: string, args: unknown[], { timeoutMs, signal }: CallLimits): Promise<unknown> {
+  async call(key: string, method: string, args: unknown[], limits: CallLimits): Promise<unknown> {
+    const { timeoutMs, signal, detached } = limits
     const { work, caller, routes } = this.#parts
     const { maxPending, maxPayloadBytes } = work.settings
     const { clock } = work.board.port
@@ -67,7 +68,7 @@ export class Calls {
     if (this.#pending >= maxPending) {
       throw new TelepathineError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.#pending} calls under way`)
     }
-    const parent = currentHandler()
+    const parent = detached ? undefined : currentHandler()
     const chain = parent instanceof Turn ? [...parent.chain, (parent.id ??= this.#parts.newId())] : undefined
     const beganAt = clock.now()
     const dueAt = Math.min(beganAt + timeoutMs, parent?.dueAt ?? Infinity)
@@ -87,7 +88,7 @@ export class Calls {
       for (let attempt = 1, delayMs = 0; ; attempt++) {
         let now = beganAt
         if (route === undefined || attempt > 1) {
-          route = routes.known(lane) ?? (await routes.find(lane, { serial, dueAt, signal, delayMs }))
+          route = routes.known(lane) ?? (await routes.find(lane, { serial, dueAt, signal, delayMs, parent }))
           now = clock.now()
         }
         if (route.token !== token) {
@@ -99,7 +100,13 @@ export class Calls {
         if (timeout <= 0) throw new CallError('ERR_TIMEOUT', 'the call timed out before it was begun')
         let reply: Reply
         try {
-          reply = await caller.request<Reply>(this.service, request, { target: route.peer, select, timeout, signal })
+          reply = await caller.request<Reply>(this.service, request, {
+            target: route.peer,
+            select,
+            timeout,
+            signal,
+            detached,
+          })
         } catch (error) {
           if (!isUnreached(error)) throw this.#named(error, key, method)
           reply = moved

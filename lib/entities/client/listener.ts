@@ -1,3 +1,4 @@
+import { offAbort, onAbort } from '../../common/async/abort.js'
 import { iteratorEnd } from '../../common/async/iterator-queue.js'
 import { deferred, sleep } from '../../common/async/wait.js'
 import { decodeValue } from '../../common/codec/values.js'
@@ -38,7 +39,7 @@ export class Listener<Event> implements EntityEvents<Event> {
     this.#options = options
     parts.listeners.add(this.#end)
     if (options.signal?.aborted === true) this.#abort()
-    else options.signal?.addEventListener('abort', this.#abort)
+    else onAbort(options.signal, this.#abort)
     const first = this.#connect()
     const ready = deferred()
     void first.then((stream) => {
@@ -100,7 +101,8 @@ export class Listener<Event> implements EntityEvents<Event> {
           return undefined
         }
         const request: Request = [Ask.listen, this.#key, route.token]
-        const stream = caller.stream(calls.service, request, { target: route.peer, signal })
+        // the entity of a silent host moves, and its listeners must follow
+        const stream = caller.stream(calls.service, request, { target: route.peer, signal }, true)
         if ((await nextOf(stream)) === true) return stream
         routes.forget(lane, route)
       }
@@ -115,7 +117,7 @@ export class Listener<Event> implements EntityEvents<Event> {
 
   readonly #end = (): void => {
     this.#parts.listeners.delete(this.#end)
-    this.#options.signal?.removeEventListener('abort', this.#abort)
+    offAbort(this.#options.signal, this.#abort)
     this.#ended.abort()
   }
 }

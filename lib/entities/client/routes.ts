@@ -1,9 +1,10 @@
+import { offAbort, onAbort } from '../../common/async/abort.js'
 import type { ErrorCode } from '../../common/errors.js'
 import { Deadlines, type Timed } from '../../common/time/deadlines.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Caller } from '../../work/client/caller.js'
 import { CallError } from '../../work/errors.js'
-import { currentHandler, outsideHandler } from '../../work/server/handler.js'
+import { type HandlerContext, outsideHandler } from '../../work/server/handler.js'
 import { pauseMs } from '../pause.js'
 import { type Placement, shardCount, shardOf } from '../placement.js'
 import { Ask, type Request, servicesOf } from '../wire.js'
@@ -28,6 +29,8 @@ export interface Traveller {
   readonly serial: number
   readonly dueAt: number
   readonly signal: AbortSignal | undefined
+  /** The handler that it ends with. */
+  readonly parent?: HandlerContext | undefined
   /** Pause before a search that begins for it. */
   readonly delayMs: number
 }
@@ -78,17 +81,16 @@ export class Routes {
   }
 
   /** @throws CallError by rejection `ERR_TIMEOUT`, `ERR_ABORTED`, `ERR_STOPPED` */
-  find(lane: number, { serial, dueAt, signal, delayMs }: Traveller): Promise<Route> {
+  find(lane: number, { serial, dueAt, signal, delayMs, parent }: Traveller): Promise<Route> {
     return new Promise((resolve, reject) => {
       const isFirst = !this.#waiters.has(lane)
       const waiters = this.#waiters.get(lane) ?? new Set()
-      const parent = currentHandler()
       const nested = { abort: (reason: unknown) => waiter.fail('ERR_ABORTED', 'the call was aborted', reason) }
-      const onAbort = (): void => nested.abort(signal?.reason)
+      const aborted = (): void => nested.abort(signal?.reason)
       const leave = (): void => {
         waiters.delete(waiter)
         this.#deadlines.remove(waiter)
-        signal?.removeEventListener('abort', onAbort)
+        offAbort(signal, aborted)
         parent?.nestedCalls?.delete(nested)
       }
       const waiter: Waiter = {
@@ -105,10 +107,10 @@ export class Routes {
           reject(new CallError(code, why, { cause }))
         },
       }
-      if (signal?.aborted === true) return onAbort()
+      if (signal?.aborted === true) return aborted()
       waiters.add(waiter)
       this.#deadlines.add(waiter)
-      signal?.addEventListener('abort', onAbort)
+      onAbort(signal, aborted)
       if (parent !== undefined) (parent.nestedCalls ??= new Set()).add(nested)
       this.#waiters.set(lane, waiters)
       if (isFirst) void outsideHandler(() => this.#search(lane, waiters, delayMs))

@@ -5,6 +5,7 @@ import { type PeerPort, portOf } from '../../peer/port.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Telepathine } from '../../telepathine.js'
 import { Dispatcher, type Call, type Withdraw } from '../../work/index.js'
+import { emitSource, sourceOf } from '../../work/server/sources.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { attach, type Actor } from './actor.js'
 import type { Advert } from '../mapper/agent-registry.js'
@@ -68,7 +69,7 @@ export class Agent {
     const { queue } = this.#settings
     this.#work = new Dispatcher(peer, queue === undefined ? {} : { queue })
     this.#files = new FileExchange(peer, this.#work, this.#settings)
-    const serve = (input: unknown, call: Call): AsyncGenerator => this.#serve(input, call)
+    const serve = (input: unknown, call: Call): Promise<unknown> => this.#serve(input, call)
     this.#withdraw = this.#work.serve(serviceName, serve, { concurrency: this.#settings.prefetch })
     const run = (deliverable: Deliverable): Promise<PushOutcome> => this.#servePush(deliverable)
     this.#inbox = new PushInbox({ port: this.#port, work: this.#work, reporter: new Reporter(peer), run })
@@ -213,7 +214,8 @@ export class Agent {
     await this.#work.stop()
   }
 
-  async *#serve(input: unknown, call: Call): AsyncGenerator<unknown, unknown> {
+  /** Not a generator: that would lose its slot with its call, while the action still runs. */
+  async #serve(input: unknown, call: Call): Promise<unknown> {
     const request = decodeRequest(input)
     if (request === undefined) throw new TelepathineError('ERR_VALUE', 'not a request')
     const action = this.#routes.find(request.type)
@@ -225,11 +227,16 @@ export class Agent {
       deadline: call.deadline,
       signal: call.signal,
     })
-    if (!(await this.#isAllowed(deliverable))) return sealResult(this.#security?.deny)
+    if (this.#security !== undefined && !(await this.#isAllowed(deliverable))) return sealResult(this.#security?.deny)
     try {
-      return yield* this.#run(action, deliverable, sealResult)
+      return await this.#run(
+        action,
+        deliverable,
+        sealResult,
+        (value) => call.streams && call.emit(encodeIntermediate(value)),
+      )
     } catch (error) {
-      this.#handleException(action, deliverable, error)
+      if (error !== call.signal.reason) this.#handleException(action, deliverable, error)
       throw error
     }
   }
@@ -238,10 +245,9 @@ export class Agent {
   async #servePush(deliverable: Deliverable): Promise<PushOutcome> {
     const action = this.#routes.find(deliverable.type)
     if (action === undefined) return 'ERR_NO_WORKER'
-    if (!(await this.#isAllowed(deliverable))) return 'ERR_DENIED'
+    if (this.#security !== undefined && !(await this.#isAllowed(deliverable))) return 'ERR_DENIED'
     try {
-      const steps = this.#run(action, deliverable, () => undefined)
-      for await (const _ of steps) deliverable.signal.throwIfAborted()
+      await this.#run(action, deliverable, ignore, ignore)
     } catch (error) {
       log('%s, pushed by %s: %O', deliverable.type, deliverable.from, error)
       this.#handleException(action, deliverable, error)
@@ -270,14 +276,9 @@ export class Agent {
   /** Serves a queued request. An exception in the action is an answer, too; other errors lead to a retry. */
   async #serveQueued(input: unknown, call: Call): Promise<unknown> {
     const { identity } = this
-    const replies = this.#serve(input, call)
     try {
-      for (;;) {
-        const { done, value } = await replies.next()
-        if (done !== true) continue
-        const [result] = unseal(value)
-        return encodeOutcome({ identity, result, error: undefined })
-      }
+      const [result] = unseal(await this.#serve(input, call))
+      return encodeOutcome({ identity, result, error: undefined })
     } catch (error) {
       if (error instanceof TelepathineError) throw error
       const { name, message } = error instanceof Error ? error : new Error(String(error))
@@ -285,23 +286,18 @@ export class Agent {
     }
   }
 
-  /** Runs an action: yields its intermediate results, and returns what `seal` makes of its result. */
-  async *#run(action: Action, deliverable: Deliverable, seal: (result: unknown) => unknown): AsyncGenerator {
+  /** Runs an action: emits its intermediate results, and returns what `seal` makes of its result. */
+  async #run(
+    action: Action,
+    deliverable: Deliverable,
+    seal: (result: unknown) => unknown,
+    emit: (value: unknown) => unknown,
+  ): Promise<unknown> {
     const returned = perform(action, deliverable)
     const outcome: unknown = isThenable(returned) ? await returned : returned
-    const iterator = iteratorOf(outcome)
-    if (iterator === undefined) return seal(outcome)
-    let isDone = false
-    try {
-      for (;;) {
-        const step = await iterator.next()
-        isDone = step.done === true
-        if (isDone) return seal(step.value)
-        yield encodeIntermediate(step.value)
-      }
-    } finally {
-      if (!isDone) await iterator.return?.()
-    }
+    const source = isGenerator(outcome) ? sourceOf(outcome) : undefined
+    if (source === undefined) return seal(outcome)
+    return emitSource({ signal: deliverable.signal, emit, seal }, source, this.#port.clock)
   }
 
   async #isAllowed(deliverable: Deliverable): Promise<boolean> {
@@ -338,9 +334,9 @@ function unseal(reply: unknown): readonly unknown[] {
   return (reply instanceof EncodedValue ? reply.decode() : reply) as readonly unknown[]
 }
 
-/** Returns a value as an iterator if it is a generator; otherwise undefined. */
-function iteratorOf(value: unknown): Iterator<unknown> | AsyncIterator<unknown> | undefined {
+function isGenerator(value: unknown): boolean {
   const kind = Object.prototype.toString.call(value)
-  const isGenerator = kind === '[object Generator]' || kind === '[object AsyncGenerator]'
-  return isGenerator ? (value as Iterator<unknown> | AsyncIterator<unknown>) : undefined
+  return kind === '[object Generator]' || kind === '[object AsyncGenerator]'
 }
+
+function ignore(): void {}

@@ -1,4 +1,5 @@
 import { AsyncResource } from 'node:async_hooks'
+import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
 import { afterLong } from '../../common/time/clock.js'
 import type { PeerPort } from '../../peer/port.js'
@@ -56,7 +57,7 @@ class AcceptedPush implements HandlerContext {
   }
 
   abort(reason: TelepathineError): void {
-    this.controller.abort(reason)
+    outsideRequest(() => this.controller.abort(reason))
     for (const nested of this.nestedCalls ?? []) nested.abort(reason)
   }
 }

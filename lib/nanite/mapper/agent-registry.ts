@@ -9,6 +9,8 @@ import type { Candidate } from '../types.js'
 const checkMs = 1_000
 /** Delay of a ping that is tolerated, in ms. */
 const graceMs = 1_000
+/** An agent may block just before its ping. Its peer is declared dead within this time, and its silence counts anew. */
+const detectionMs = 5_000
 /** Most services and tags of an agent. An advert with more is ignored. */
 const servicesMax = 10_000
 const tagsMax = 1_000
@@ -80,8 +82,12 @@ export class KnownAgent implements Candidate, Choosable {
     this.#heardAt = Math.min(now, this.#heardAt + ms)
   }
 
+  silentMs(now: number): number {
+    return now - this.#heardAt
+  }
+
   isSilent(now: number, timeoutMs: number): boolean {
-    return now - this.#heardAt > Math.max(timeoutMs, this.#pingMs) + graceMs
+    return this.silentMs(now) > Math.max(timeoutMs, this.#pingMs + Math.min(timeoutMs, detectionMs)) + graceMs
   }
 }
 
@@ -109,6 +115,8 @@ export class AgentRegistry implements AnnouncementHandlers {
   /** Available agents by route, sorted by name. */
   readonly #byService = new Map<string, KnownAgent[]>()
   readonly #live = new Set<string>()
+  /** Agents whose peers are declared dead, but may only compute. They get no requests, and have not timed out. */
+  readonly #silent = new Set<KnownAgent>()
   #unsubscribe: () => void = () => undefined
   #cancelCheck: (() => void) | undefined
 
@@ -143,8 +151,9 @@ export class AgentRegistry implements AnnouncementHandlers {
   retracted(name: string, key: string): void {
     const agent = key === agentKey ? this.agents.get(name) : undefined
     if (agent === undefined) return
+    const wasRegistered = this.#silent.delete(agent) || agent.isAvailable
     this.forgotten(name)
-    if (agent.isAvailable) this.#handlers.unregistered(agent)
+    if (wasRegistered) this.#handlers.unregistered(agent)
     agent.isAvailable = false
   }
 
@@ -158,13 +167,19 @@ export class AgentRegistry implements AnnouncementHandlers {
     this.#live.delete(name)
     const agent = this.agents.get(name)
     if (agent === undefined || !agent.isAvailable) return
-    if (reason === 'left') this.retracted(name, agentKey)
-    else this.#timedOut(agent)
+    if (reason === 'left') return this.retracted(name, agentKey)
+    this.#unlist(agent)
+    agent.isAvailable = false
+    // its peer was heard until a moment ago, however old its last ping is
+    agent.heard(this.#port.clock.now(), agent.timestamp)
+    this.#silent.add(agent)
+    void this.#checkProcess(agent)
   }
 
   forgotten(name: string): void {
     const agent = this.agents.get(name)
     if (agent === undefined) return
+    if (this.#silent.has(agent)) this.#timedOut(agent)
     this.#unlist(agent)
     this.agents.delete(name)
   }
@@ -184,6 +199,7 @@ export class AgentRegistry implements AnnouncementHandlers {
     this.agents.clear()
     this.#byService.clear()
     this.#live.clear()
+    this.#silent.clear()
   }
 
   #readAdvert(name: string): void {
@@ -218,19 +234,24 @@ export class AgentRegistry implements AnnouncementHandlers {
   #heard(agent: KnownAgent): void {
     agent.heard(this.#port.clock.now(), this.#port.clock.wall())
     if (!this.#live.has(agent.identity)) return
-    const isNew = !agent.isAvailable
+    const isNew = !this.#silent.delete(agent) && !agent.isAvailable
     agent.isAvailable = true
     this.#list(agent)
     if (isNew) this.#handlers.registered(agent)
   }
 
+  async #checkProcess(agent: KnownAgent): Promise<void> {
+    if (!(await this.#port.mayRun(agent.identity)) && this.#silent.has(agent)) this.#timedOut(agent)
+  }
+
   #timedOut(agent: KnownAgent): void {
+    this.#silent.delete(agent)
     this.#unlist(agent)
     agent.isAvailable = false
     if (this.#handlers.timedOut(agent)) this.forgotten(agent.identity)
   }
 
-  /** Checks periodically for agents that are silent although their peer is alive. */
+  /** Checks periodically for agents that are silent for too long, or whose process has ended. */
   #scheduleCheck(): void {
     const { clock } = this.#port
     const dueAt = clock.now() + checkMs
@@ -239,6 +260,9 @@ export class AgentRegistry implements AnnouncementHandlers {
       for (const agent of this.agents.values()) {
         agent.forgive(now - dueAt, now)
         if (agent.isAvailable && agent.isSilent(now, this.#timeoutMs)) this.#timedOut(agent)
+        else if (!this.#silent.has(agent)) continue
+        else if (agent.silentMs(now) > this.#timeoutMs) this.#timedOut(agent)
+        else void this.#checkProcess(agent)
       }
       this.#scheduleCheck()
     })

@@ -1,7 +1,6 @@
 import { TelepathineError } from '../../common/errors.js'
 import type { Dispatcher } from '../../work/index.js'
 import { CallError } from '../../work/errors.js'
-import { outsideHandler } from '../../work/server/handler.js'
 import type { EncodedValue } from '../../work/wire/payload.js'
 import type { Job } from './job.js'
 import { decodeReply, pushFailures, pushServiceName, serviceName, type PushFailure } from '../wire.js'
@@ -27,7 +26,7 @@ export async function ask({ work, request, to }: Attempt, job: Job): Promise<voi
 /** Sends a push, and resolves when its action has ended. @throws CallError by rejection */
 export async function pushAndFollow({ work, request, to }: Attempt, accepted: () => void): Promise<void> {
   // A push outlives the action that makes it.
-  for await (const reply of outsideHandler(() => work.stream(pushServiceName, request.bytes, to))) {
+  for await (const reply of work.stream(pushServiceName, request.bytes, { ...to, detached: true })) {
     if (reply === 'done') return
     if (reply === 'accepted') {
       accepted()

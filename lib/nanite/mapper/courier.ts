@@ -1,6 +1,6 @@
 import { afterLong, type Clock } from '../../common/time/clock.js'
 import type { StallWatch } from '../../common/time/stall-watch.js'
-import { outsideHandler } from '../../work/server/handler.js'
+import { outsideRequest } from '../../common/async/context.js'
 import type { CallError, Dispatcher } from '../../work/index.js'
 import type { AgentRegistry, KnownAgent } from './agent-registry.js'
 import { Backlog } from './backlog.js'
@@ -58,7 +58,7 @@ export class Courier {
   constructor(parts: CourierParts) {
     this.#parts = parts
     // A retry must not become part of the action whose push or request has caused it.
-    this.#backlog = new Backlog(parts.clock, (delivery) => outsideHandler(() => this.#proceed(delivery)))
+    this.#backlog = new Backlog(parts.clock, (delivery) => outsideRequest(() => this.#proceed(delivery)))
   }
 
   /** The agents that a request would go to now. */

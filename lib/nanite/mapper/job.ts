@@ -1,3 +1,5 @@
+import { AsyncResource } from 'node:async_hooks'
+
 /** Most intermediate results that a job keeps. */
 const statesMax = 10_000
 
@@ -58,6 +60,8 @@ export class Job<T = unknown> {
    */
   readonly intermediate_state: Record<string, Record<string, unknown[]>> = {}
   readonly #parts: JobParts<T>
+  /** Callbacks run in the context of their request, also from the timers that all requests share. */
+  readonly #context = new AsyncResource('telepathine:job')
   #intermediateResults = 0
   #isCompleted = false
 
@@ -137,7 +141,7 @@ export class Job<T = unknown> {
 
   #call(run: (...values: never[]) => unknown, values: readonly unknown[]): void {
     try {
-      Promise.resolve(run(...(values as never[]))).catch(this.#parts.failed)
+      Promise.resolve(this.#context.runInAsyncScope(() => run(...(values as never[])))).catch(this.#parts.failed)
     } catch (error) {
       this.#parts.failed(error)
     }

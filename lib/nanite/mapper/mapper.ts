@@ -7,7 +7,7 @@ import { TelepathineError } from '../../common/errors.js'
 import type { Random } from '../../common/pure/random.js'
 import type { Telepathine } from '../../telepathine.js'
 import type { Queue } from '../../work/index.js'
-import { outsideHandler } from '../../work/server/handler.js'
+import { outsideRequest } from '../../common/async/context.js'
 import { Dispatcher } from '../../work/index.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { AgentRegistry, type KnownAgent } from './agent-registry.js'
@@ -109,7 +109,7 @@ export class Mapper {
     this.#reporter = new Reporter(peer)
     this.#pending = new PendingOrders(clock)
     this.#queued = new QueuedOrders({ clock, work, pending: this.#pending, failed })
-    this.#offline = new OfflineQueue(clock, redeliveryMs, (order) => outsideHandler(() => this.#redeliver(order)))
+    this.#offline = new OfflineQueue(clock, redeliveryMs, (order) => outsideRequest(() => this.#redeliver(order)))
     this.#registry = new AgentRegistry(peer, this.#port, agentTimeoutMs, {
       registered: (agent) => this.#registered(agent),
       unregistered: ({ identity }) => this.#notify('unregister', identity),
@@ -357,7 +357,7 @@ export class Mapper {
 
   #notify(what: 'register' | 'unregister' | 'timeout', identity: string): unknown {
     try {
-      return this.#settings.callbacks[what]?.(identity, this)
+      return outsideRequest(() => this.#settings.callbacks[what]?.(identity, this))
     } catch (error) {
       this.#reporter.report(error)
       return undefined

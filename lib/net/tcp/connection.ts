@@ -157,6 +157,12 @@ export class Connection<Link = unknown> {
     else this.socket.destroy()
   }
 
+  /** The remote process may be blocked. Replacing or closing the connection would lose its next answers. */
+  excuseSilence(): void {
+    this.unansweredMs = Math.min(this.unansweredMs, this.#limits.answerMs)
+    this.#stalledMs = 0
+  }
+
   /**
    * Updates the idle times and rejects a frame that has stalled. Called every `sweepMs`.
    * @returns time without any traffic, in ms

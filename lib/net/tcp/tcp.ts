@@ -147,6 +147,11 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     }
   }
 
+  /** The connection in use for a peer. */
+  connectionTo(name: string): PeerConnection | undefined {
+    return this.#links.find(name)?.connection
+  }
+
   /** Unsent bytes for a peer. */
   backlog(to: string): number {
     return this.#links.find(to)?.backlogBytes ?? 0

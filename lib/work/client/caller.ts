@@ -1,10 +1,11 @@
+import { AsyncResource } from 'node:async_hooks'
 import { TelepathineError } from '../../common/errors.js'
 import { ownBytes } from '../../common/codec/values.js'
 import { PendingLimit } from './pending-limit.js'
 import { CallFlag, callFormShift } from '../wire/call-message.js'
 import { type Routing, workerInfo } from '../routing/chooser.js'
 import { CallError, noWorker } from '../errors.js'
-import { currentHandler } from '../server/handler.js'
+import { currentHandler, type HandlerContext } from '../server/handler.js'
 import {
   type CallSettings,
   callSettings,
@@ -17,7 +18,7 @@ import type { CallSpec, OutgoingCall, ResultSink } from './outgoing.js'
 import { encodePayload, type Form, formOf } from '../wire/payload.js'
 import type { Switchboard } from '../wire/switchboard.js'
 import { callKind, CallTrace } from '../tracing.js'
-import type { CallOptions, Gathered, GatherOptions, ValueStream, WorkerInfo } from '../types.js'
+import type { CallOptions, Gathered, GatherOptions, Selector, ValueStream, WorkerInfo } from '../types.js'
 import { ChunkStream } from './chunks.js'
 import { Gathering } from './gather.js'
 import { codeOf } from '../../common/thrown.js'
@@ -62,13 +63,15 @@ export class Caller {
     await Promise.all(peers.map((target) => pushOne({ ...settings, select: undefined, target }, encoded)))
   }
 
-  stream<T>(name: string, input: unknown, options: CallOptions | undefined): ValueStream<T> {
+  /** @param endsWithSilence see {@link ResultSink.endsWithSilence} */
+  stream<T>(name: string, input: unknown, options: CallOptions | undefined, endsWithSilence = false): ValueStream<T> {
     const settings = callSettings(options)
     if (settings.select === 'all') {
       throw new TelepathineError('ERR_OPTION', 'select must choose one worker; gather() calls all')
     }
     if (settings.wait) throw new TelepathineError('ERR_OPTION', 'wait must be false for a stream, got true')
     const chunks = new ChunkStream<T>()
+    chunks.endsWithSilence = endsWithSilence
     const call = this.#call(name, input, CallFlag.stream, settings, Infinity, chunks)
     const { client } = this.#board
     chunks.begin({
@@ -101,8 +104,15 @@ export class Caller {
     if (!settings.wait) return void this.#call(name, input, flags, settings, timeoutMsDefault, sink)
     const { timeoutMs = timeoutMsDefault, signal } = settings
     const start = (leftMs: number): void =>
-      void this.#call(name, input, flags, { ...settings, timeoutMs: leftMs }, timeoutMsDefault, sink)
-    this.limit.wait(timeoutMs, signal, start, sink.failed)
+      void this.#call(
+        name,
+        input,
+        flags,
+        settings.timeoutMs === undefined ? settings : { ...settings, timeoutMs: leftMs },
+        leftMs,
+        sink,
+      )
+    this.limit.wait(timeoutMs, signal, start, sink.failed, parentOf(currentHandler(), flags, settings))
   }
 
   /**
@@ -162,8 +172,7 @@ export class Caller {
     if (signal?.aborted === true) throw new CallError('ERR_ABORTED', 'the call was aborted', { cause: signal.reason })
     const beganAt = port.clock.now()
     const dueAt = beganAt + timeoutMs
-    // a push outlives the handler that makes it
-    const parent = (flags & CallFlag.push) === 0 ? handler : undefined
+    const parent = parentOf(handler, flags, settings)
     const form = input instanceof EncodedInput ? input.form : formOf(input)
     const trace = CallTrace.of(port.name, name, callKind(flags))
     const spec: CallSpec = {
@@ -174,6 +183,7 @@ export class Caller {
       flags: (key === undefined ? flags : flags | CallFlag.keyed) | (form << callFormShift),
       beganAt,
       dueAt: parent === undefined ? dueAt : Math.min(dueAt, parent.dueAt),
+      limitsOnlyAdmission: (flags & CallFlag.push) !== 0 && settings.timeoutMs === undefined,
       idempotent: settings.idempotent,
       routing: routingOf(settings),
       sink,
@@ -236,5 +246,20 @@ function routingOf({ select, target, tags, keyText, probe }: CallSettings): Rout
     return defaultRouting
   }
   const policy = select === undefined || select === 'all' ? (keyText === undefined ? 'p2c' : { key: keyText }) : select
-  return { policy, target, tags, probe }
+  return { policy: typeof policy === 'function' ? inOwnContext(policy) : policy, target, tags, probe }
+}
+
+/** A retry calls the selector from a socket or a timer, which may belong to another request. */
+function inOwnContext(selector: Selector): Selector {
+  const context = new AsyncResource('telepathine:select')
+  return (workers) => context.runInAsyncScope(selector, undefined, workers)
+}
+
+/** The handler that a call ends with. A push outlives the handler that makes it. */
+function parentOf(
+  handler: HandlerContext | undefined,
+  flags: number,
+  { detached }: CallSettings,
+): HandlerContext | undefined {
+  return detached || (flags & CallFlag.push) !== 0 ? undefined : handler
 }

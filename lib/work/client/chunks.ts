@@ -12,6 +12,7 @@ export interface ChunkSource {
 
 /** The values of a streamed call as an async iterator. The credit of the call bounds the unread chunks. */
 export class ChunkStream<T> implements ValueStream<T>, ResultSink {
+  endsWithSilence = false
   readonly #queue = new IteratorQueue<T>()
   /** The credit that each unread chunk holds. */
   readonly #costs: number[] = []

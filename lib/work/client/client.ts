@@ -1,3 +1,4 @@
+import { offAbort, onAbort } from '../../common/async/abort.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import type { ErrorCode, TelepathineError } from '../../common/errors.js'
@@ -20,7 +21,7 @@ import {
   replyPieces,
   serialsMessages,
 } from '../wire/frame.js'
-import { chunkCost } from '../server/incoming.js'
+import { chunkCost, creditBytes } from '../server/incoming.js'
 import { KeyLanes } from './key-lanes.js'
 import { LoadProbes } from '../routing/load.js'
 import { type CallOwner, type CallSpec, type Lane, OutgoingCall, type WorkerSession } from './outgoing.js'
@@ -63,7 +64,8 @@ export interface ClientParts {
  * Makes calls and settles each exactly once, with replies that are late, repeated or missing.
  *
  * An unsettled call is in one place: in the session of its current attempt, among the pausing calls, or held in the
- * lane of its key. Settling it removes it from there, so that a late reply finds nothing.
+ * lane of its key. Settling it removes it from there, so that a late reply finds nothing. `#settle` is the only place
+ * that ends a call, and frees all that it holds.
  */
 export class Client {
   readonly chooser: EndpointChooser
@@ -93,7 +95,7 @@ export class Client {
       chooser: this.chooser,
       sessions: parts.sessions,
       send: (call, endpoint) => this.#send(call, endpoint),
-      giveUp: (call) => this.#fail(call, call.lastError?.() ?? noWorker(call.spec.service, call.spec.routing)),
+      giveUp: (call) => this.#giveUp(call, call.lastError?.() ?? noWorker(call.spec.service, call.spec.routing)),
     })
     this.#deadlines = new Deadlines(clock, (call) => this.#timedOut(call))
   }
@@ -120,6 +122,7 @@ export class Client {
 
   /** Fails a call that is not settled, and cancels it at the worker. */
   cancel(call: OutgoingCall, code: ErrorCode, why: string, cause?: unknown): void {
+    if (call.original !== undefined) return this.cancel(call.original, code, why, cause)
     if (call.isSettled) return
     const maybeExecuted = call.session !== undefined
     const error = new CallError(code, why, { peer: call.endpoint?.peer, maybeExecuted, cause })
@@ -155,7 +158,7 @@ export class Client {
   accepted(session: WorkerSession, message: Message): boolean {
     const call = this.#replied(session, message)
     if (call === 'malformed') return false
-    if (call !== undefined) this.#succeed(call, undefined)
+    if (call !== undefined) this.#succeed(this.#answered(call), undefined)
     return true
   }
 
@@ -185,7 +188,7 @@ export class Client {
       call.outputKind = kind
       call.outputForm = flags >>> replyFormShift
     } else {
-      this.#take(call, kind, flags >>> replyFormShift, frame, at + replyHeadBytes, end)
+      this.#take(this.#answered(call), kind, flags >>> replyFormShift, frame, at + replyHeadBytes, end)
     }
     return true
   }
@@ -199,8 +202,7 @@ export class Client {
       return true
     }
     if (!output.take(readU32(frame, at + 1), frame[at] === 1, frame.subarray(at + 5, end))) {
-      this.#sendCancel(call)
-      this.#attemptFailed(call, { kind: 'lost' })
+      this.#lose(call)
       return true
     }
     const { maxPayloadBytes } = this.#parts
@@ -213,12 +215,20 @@ export class Client {
     if (acked > 0) session.post(countMessage(MessageKind.outputAck, serial, acked))
     if (!output.isComplete) return true
     output.assemble(this.#parts.port.clock, (value) => {
-      if (call.output !== output) return
-      call.output = undefined
+      // the attempt may have passed to a standby, or back
+      const holder = session.outgoing.get(serial)
+      if (holder?.output !== output) return
+      holder.output = undefined
       session.post(countMessage(MessageKind.outputAck, serial, output.lastAck()))
-      this.#take(call, call.outputKind, call.outputForm, value, 0, value.length)
+      this.#take(this.#answered(holder), holder.outputKind, holder.outputForm, value, 0, value.length)
     })
     return true
+  }
+
+  /** The worker has sent so many chunks of a stream. Missing ones were lost with a connection. */
+  position(session: WorkerSession, serial: number, chunks: number): void {
+    const call = session.outgoing.get(serial)
+    if (call !== undefined && call.chunks >>> 0 !== chunks) this.#lose(call)
   }
 
   /** A worker answers a probe. */
@@ -239,22 +249,42 @@ export class Client {
 
   // ---- lost connections and workers
 
-  /** Pieces of inputs may have been lost with the connection. */
+  /** Pieces of inputs and the credit of streams may have been lost with the connection. */
   connectionLost(session: WorkerSession): void {
     for (const serial of session.pieces.cancelAll(MessageKind.inputPiece)) {
       const call = session.outgoing.get(serial)
       if (call === undefined) continue
-      this.#sendCancel(call)
-      this.#attemptFailed(call, { kind: 'lost' })
+      this.#lose(call)
+    }
+    for (const { serial, spec } of session.outgoing.values()) {
+      if ((spec.flags & CallFlag.stream) !== 0) session.post(countMessage(MessageKind.credit, serial, creditBytes))
     }
     session.probesLost()
   }
 
+  /** A worker is declared dead, but may still run. Its calls wait, and idempotent ones also begin elsewhere. */
+  workerSilent(session: WorkerSession): void {
+    for (const call of session.outgoing.values()) {
+      if (call.session !== session || call.original !== undefined) continue
+      const { service, routing, sink } = call.spec
+      if (sink.endsWithSilence === true) this.#lose(call)
+      else if (call.idempotent && !call.hasOutput && this.chooser.candidates(service, routing).length > 0) {
+        const standby = new OutgoingCall(call.spec, call.message, call.input)
+        standby.original = call
+        standby.takeAttempt(call)
+        ;(call.standbys ??= new Set()).add(standby)
+        this.#attemptFailed(call, { kind: 'lost' })
+      }
+    }
+    this.#probes.answered(session.name)
+  }
+
   workerLost(session: WorkerSession, loss: WorkerLoss): void {
     session.pieces.cancelAll(MessageKind.inputPiece)
-    for (const call of session.outgoing.values()) {
-      // a subscriber of the trace of one call may have aborted another
-      if (call.isSettled) continue
+    for (const { serial } of session.outgoing.values()) {
+      // the end of one attempt may have ended another, or resumed it
+      const call = session.outgoing.get(serial)
+      if (call === undefined) continue
       this.#attemptFailed(call, { kind: loss === 'unreached' && !call.mayHaveLeft ? 'unsent' : 'lost' })
     }
     // last, as calls that this starts are not among the lost ones
@@ -327,9 +357,9 @@ export class Client {
   /** Aborts the call when its signal aborts, or when the handler that made it ends. */
   #abortWith(call: OutgoingCall): void {
     const { signal, parent } = call.spec
-    const abort = (reason: unknown): void => this.cancel(call, 'ERR_ABORTED', 'the call was aborted', reason)
-    call.abort = signal === undefined ? abort : () => abort(signal.reason)
-    signal?.addEventListener('abort', call.abort)
+    const abort = (reason?: unknown): void => this.cancel(call, 'ERR_ABORTED', 'the call was aborted', reason)
+    call.abort = signal === undefined ? abort : (reason = signal.reason) => abort(reason)
+    onAbort(signal, call.abort)
     if (parent !== undefined) (parent.nestedCalls ??= new Set()).add(call)
   }
 
@@ -352,7 +382,7 @@ export class Client {
     if (budgetMs === Infinity) this.#verifyLater()
     // the message of the previous attempt may still be unsent
     if (call.attempt > 1) call.message = Buffer.from(call.message)
-    addressAttempt(call.message, serial, call.attempt, budgetMs)
+    addressAttempt(call.message, serial, call.attempt, call.spec.limitsOnlyAdmission ? 'default' : budgetMs)
     session.post(call.message)
     if (call.input === undefined) return
     session.pieces.add(MessageKind.inputPiece, serial, call.input, () => call.lane?.uploaded(call))
@@ -362,6 +392,7 @@ export class Client {
     const { endpoint, spec } = call
     const peer = endpoint?.peer ?? ''
     this.#endAttempt(call)
+    if (call.original !== undefined) return void call.original.standbys?.delete(call)
     if (failure.kind === 'lost' && endpoint !== undefined) this.chooser.failed(spec.service, endpoint)
     const error = (): TelepathineError => {
       if (failure.kind === 'refused') return refusalError(failure.why, spec.service, peer, failure.retryAfterMs)
@@ -371,11 +402,11 @@ export class Client {
     }
     if (call.lane !== undefined) return this.#retryInLane(call, call.lane, failure, error)
     const step = nextStep(failure, call, this.#budget)
-    if (step === 'settle') return this.#fail(call, error())
+    if (step === 'settle') return this.#giveUp(call, error())
     ;(call.tried ??= new Set()).add(peer)
     if (step === 'later') return this.#retryLater(call, error)
     const next = this.chooser.choose(call)
-    if (next === undefined) return this.#fail(call, call.selectorError ?? error())
+    if (next === undefined) return this.#giveUp(call, call.selectorError ?? error())
     this.#countRetry(failure)
     this.#send(call, next)
   }
@@ -387,10 +418,10 @@ export class Client {
   #retryInLane(call: OutgoingCall, lane: Lane, failure: AttemptFailure, error: () => TelepathineError): void {
     if (isUnavailable(failure)) {
       const isStillChosen = this.chooser.choose(call)?.peer === call.endpoint?.peer
-      if (isStillChosen && !this.chooser.hasChoice(call)) return this.#fail(call, error())
+      if (isStillChosen && !this.chooser.hasChoice(call)) return this.#giveUp(call, error())
     } else {
       const step = nextStep(failure, call, this.#budget)
-      if (step === 'settle') return this.#fail(call, error())
+      if (step === 'settle') return this.#giveUp(call, error())
       if (step === 'elsewhere') (call.tried ??= new Set()).add(call.endpoint?.peer ?? '')
     }
     call.lastError = error
@@ -415,10 +446,58 @@ export class Client {
         call.tried = undefined
         endpoint = this.chooser.choose(call)
       }
-      if (endpoint === undefined) return this.#fail(call, call.selectorError ?? error())
+      if (endpoint === undefined) return this.#giveUp(call, call.selectorError ?? error())
       this.counts.retried++
       this.#send(call, endpoint)
     })
+  }
+
+  /** No further attempt is possible. The call waits for a silent worker that has it, or else fails. */
+  #giveUp(call: OutgoingCall, error: TelepathineError): void {
+    const [standby] = call.standbys ?? []
+    if (standby === undefined) this.#fail(call, error)
+    else this.#resume(call, standby)
+  }
+
+  /** The first answer counts, and cancels the other attempts. Returns the call that it belongs to. */
+  #answered(attempt: OutgoingCall): OutgoingCall {
+    const call = attempt.original ?? attempt
+    if (call !== attempt) this.#resume(call, attempt)
+    this.#endStandbys(call)
+    return call
+  }
+
+  /** Makes a standby the current attempt again. */
+  #resume(call: OutgoingCall, standby: OutgoingCall): void {
+    this.#sendCancel(call)
+    this.#endAttempt(call)
+    this.#endPause(call)
+    call.standbys?.delete(standby)
+    call.takeAttempt(standby)
+    call.isHeld = false
+    call.lane?.uploaded(call)
+  }
+
+  #endStandbys(call: OutgoingCall): void {
+    if (call.standbys === undefined) return
+    for (const standby of call.standbys) {
+      this.#sendCancel(standby)
+      this.#endAttempt(standby)
+    }
+    call.standbys = undefined
+  }
+
+  #endPause(call: OutgoingCall): void {
+    if (call.cancelPause === undefined) return
+    call.cancelPause()
+    call.cancelPause = undefined
+    this.#pausing.delete(call)
+  }
+
+  /** Gives up an attempt that the worker may still have. */
+  #lose(call: OutgoingCall): void {
+    this.#sendCancel(call)
+    this.#attemptFailed(call, { kind: 'lost' })
   }
 
   #sendCancel(call: OutgoingCall): void {
@@ -459,7 +538,7 @@ export class Client {
       return
     }
     if (kind === MessageKind.chunk) {
-      call.hasOutput = true
+      call.chunks++
       call.spec.sink.chunk?.(value, chunkCost(end - at))
       return
     }
@@ -508,15 +587,13 @@ export class Client {
     const { service, beganAt, owner, signal, parent } = call.spec
     this.outcomes?.add(service, code, this.#parts.port.clock.now() - beganAt)
     this.#endAttempt(call)
-    if (call.cancelPause !== undefined) {
-      call.cancelPause()
-      this.#pausing.delete(call)
-    }
+    this.#endStandbys(call)
+    this.#endPause(call)
     call.lane?.remove(call)
     this.pending--
     owner.pending--
     owner.freed()
-    signal?.removeEventListener('abort', call.abort)
+    offAbort(signal, call.abort)
     parent?.nestedCalls?.delete(call)
     this.#deadlines.remove(call)
   }

@@ -11,6 +11,8 @@ import type { CallTrace } from '../tracing.js'
 
 /** Receives the outcome of a call: either `done` or `failed`, once and last. */
 export interface ResultSink {
+  /** Whether the call is lost as soon as its worker is declared dead, instead of waiting for it. */
+  readonly endsWithSilence?: boolean
   done(value: unknown): void
   failed(error: TelepathineError): void
   /** One of several values; `cost` is the credit that it holds until {@link Client.consumed}. */
@@ -47,6 +49,8 @@ export interface CallSpec {
   /** These times are on the peer's clock. */
   readonly beganAt: number
   readonly dueAt: number
+  /** For a push without a timeout: the worker sets a new deadline when the handler begins. */
+  readonly limitsOnlyAdmission: boolean
   readonly idempotent: boolean
   readonly routing: Routing
   readonly sink: ResultSink
@@ -64,7 +68,8 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   nextTimed: Timed | undefined
   readonly idempotent: boolean
   isSettled = false
-  hasOutput = false
+  /** Chunks that have arrived. */
+  chunks = 0
   bounces = 0
   moves = 0
   losses = 0
@@ -92,9 +97,15 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   /** Creates the error of the last attempt of a held call. */
   lastError: (() => TelepathineError) | undefined
   /** Called when the signal aborts or the handler that made the call ends. */
-  abort: (reason: unknown) => void = ignore
+  abort: (reason?: unknown) => void = ignore
   /** Cancels the pause before the next attempt, or the probes. */
   cancelPause: (() => void) | undefined
+  /**
+   * Earlier attempts at silent workers, whose answers still count. Each **standby** takes the call's place in that
+   * worker's session, and has the call as its `original`.
+   */
+  standbys: Set<OutgoingCall> | undefined
+  original: OutgoingCall | undefined
 
   constructor(spec: CallSpec, message: Buffer, input: Uint8Array | undefined) {
     this.spec = spec
@@ -102,6 +113,24 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
     this.input = input
     this.dueAt = spec.dueAt
     this.idempotent = spec.idempotent
+  }
+
+  get hasOutput(): boolean {
+    return this.chunks > 0
+  }
+
+  /** Takes over the current attempt of another. This one must have none. */
+  takeAttempt(from: OutgoingCall): void {
+    this.session = from.session
+    this.endpoint = from.endpoint
+    this.serial = from.serial
+    this.mayHaveLeft = from.mayHaveLeft
+    this.output = from.output
+    this.outputKind = from.outputKind
+    this.outputForm = from.outputForm
+    from.session = from.output = undefined
+    this.session?.outgoing.delete(from)
+    this.session?.outgoing.add(this)
   }
 }
 

@@ -1,10 +1,13 @@
 import { AsyncResource } from 'node:async_hooks'
+import { offAbort, onAbort } from '../../common/async/abort.js'
 import { TelepathineError } from '../../common/errors.js'
 import { afterLong, type Clock } from '../../common/time/clock.js'
 import type { Problems } from '../../peer/health/problems.js'
+import type { HandlerContext } from '../server/handler.js'
 
 interface QueuedCall {
   start(): void
+  abort(reason: unknown): void
   fail(error: TelepathineError): void
 }
 
@@ -41,13 +44,14 @@ export class PendingLimit {
 
   /**
    * Calls `start` once there is room, with the rest of `timeoutMs`. Calls `fail` when the time is over, the signal
-   * aborts, or the queue is full.
+   * or the `parent` aborts, or the queue is full.
    */
   wait(
     timeoutMs: number,
     signal: AbortSignal | undefined,
     start: (leftMs: number) => void,
     fail: (error: TelepathineError) => void,
+    parent?: HandlerContext,
   ): void {
     if (this.pending < this.#pendingMax && this.#queue.size === 0) return start(timeoutMs)
     if (this.#queue.size >= this.#pendingMax) return fail(this.#full(`${this.#queue.size} calls waiting`))
@@ -57,12 +61,12 @@ export class PendingLimit {
     const leave = (): void => {
       this.#queue.delete(call)
       cancelTimer()
-      signal?.removeEventListener('abort', onAbort)
+      parent?.nestedCalls?.delete(call)
+      offAbort(signal, aborted)
     }
-    const onAbort = (): void => {
-      call.fail(new TelepathineError('ERR_ABORTED', 'the call was aborted', { cause: signal?.reason }))
-    }
+    const aborted = (): void => call.abort(signal?.reason)
     const call: QueuedCall = {
+      abort: (cause) => call.fail(new TelepathineError('ERR_ABORTED', 'the call was aborted', { cause })),
       start: () => {
         leave()
         startHere(Math.max(1, dueAt - this.#clock.now()))
@@ -76,7 +80,9 @@ export class PendingLimit {
       call.fail(new TelepathineError('ERR_TIMEOUT', `the call waited ${timeoutMs} ms for room`))
     }
     const cancelTimer = afterLong(this.#clock, timeoutMs, onTimeout)
-    signal?.addEventListener('abort', onAbort)
+    if (signal?.aborted === true) return aborted()
+    onAbort(signal, aborted)
+    if (parent !== undefined) (parent.nestedCalls ??= new Set()).add(call)
     this.#queue.add(call)
   }
 

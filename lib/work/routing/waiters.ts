@@ -1,3 +1,4 @@
+import { offAbort, onAbort } from '../../common/async/abort.js'
 import { afterLong, type Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
 
@@ -30,7 +31,7 @@ export class Waiters {
     if (signal?.aborted === true) return Promise.reject(abortedBy(signal))
     if (isMet()) return Promise.resolve()
     return new Promise((resolve, reject) => {
-      const onAbort = (): void => waiter.settle(abortedBy(signal))
+      const aborted = (): void => waiter.settle(abortedBy(signal))
       const onTimeout = (): void => {
         waiter.settle(new TelepathineError('ERR_TIMEOUT', `${what} took longer than ${timeoutMs} ms`))
       }
@@ -41,12 +42,12 @@ export class Waiters {
         settle: (error) => {
           this.#waiters.delete(waiter)
           cancelTimer()
-          signal?.removeEventListener('abort', onAbort)
+          offAbort(signal, aborted)
           if (error === undefined) resolve()
           else reject(error)
         },
       }
-      signal?.addEventListener('abort', onAbort)
+      onAbort(signal, aborted)
       this.#waiters.add(waiter)
     })
   }

@@ -2,7 +2,9 @@ import { TelepathineError } from '../../common/errors.js'
 import type { PeerPort } from '../../peer/port.js'
 import { Deadlines } from '../../common/time/deadlines.js'
 import { MessageKind, Refusal } from '../wire/frame.js'
-import type { IncomingCall } from './incoming.js'
+import type { IncomingCall, LocalService } from './incoming.js'
+import type { PushReports } from './push-reports.js'
+import { timeoutMsDefault } from '../options.js'
 import type { Replies } from './replies.js'
 
 /** Counters of the calls to this peer, and current numbers. */
@@ -11,6 +13,8 @@ export interface ServerCounts {
   served: number
   /** Calls refused because a service was full. */
   busy: number
+  /** Accepted pushes that ended before their handler began. */
+  dropped: number
   /** Messages about calls that are unknown or over. */
   late: number
   /** Calls and jobs that run or wait. */
@@ -19,77 +23,116 @@ export interface ServerCounts {
   heldBytes: number
 }
 
-/** The calls to this peer that are not over: their deadlines, and the ways in which they end. */
+export interface ActiveCallsParts {
+  readonly port: PeerPort
+  readonly counts: ServerCounts
+  readonly replies: Replies
+  readonly pushes: PushReports
+  /** Passes a slot on. `tookMs` is undefined if no handler ran in it. */
+  freeSlot(service: LocalService, tookMs: number | undefined): void
+}
+
+/**
+ * Accounts for all that the calls to this peer hold, and is the only place that frees it.
+ *
+ * Each call goes through {@link end} once, whatever the cause. Only a handler can outlast that: it keeps its slot until
+ * {@link release}.
+ */
 export class ActiveCalls {
-  readonly #counts: ServerCounts
-  readonly #replies: Replies
+  readonly #parts: ActiveCallsParts
   readonly #deadlines: Deadlines<IncomingCall>
 
-  constructor(port: PeerPort, counts: ServerCounts, replies: Replies) {
-    this.#counts = counts
-    this.#replies = replies
-    this.#deadlines = new Deadlines(port.clock, (call) => this.#expire(call))
+  constructor(parts: ActiveCallsParts) {
+    this.#parts = parts
+    this.#deadlines = new Deadlines(parts.port.clock, (call) => this.#expire(call))
   }
 
-  /** Drops the call when its deadline has passed. */
-  watchDeadline(call: IncomingCall): void {
+  /** Takes a call that has arrived. Returns false if its session has no room. */
+  add(call: IncomingCall): boolean {
+    if (!call.session.incoming.add(call)) return false
+    call.service.calls.add(call)
     this.#deadlines.add(call)
+    return true
+  }
+
+  /** Sets the bytes of input that a call holds. */
+  hold(call: IncomingCall, bytes: number): void {
+    this.#parts.counts.heldBytes += bytes - call.heldBytes
+    call.heldBytes = bytes
+  }
+
+  /** The handler begins, for this call and for those that have joined it. */
+  begin(call: IncomingCall, now: number): void {
+    call.hasBegun = true
+    this.hold(call, 0)
+    if (call.hasDefaultDeadline) {
+      call.dueAt = now + timeoutMsDefault
+      this.#deadlines.add(call)
+    }
+    if (call.followers !== undefined) for (const follower of call.followers) this.begin(follower, now)
+  }
+
+  /** No further message goes to the caller, but the call goes on: it is an accepted push, or outlasts its caller. */
+  detach(call: IncomingCall): void {
+    if (!call.isAwaited) return
+    call.isAwaited = false
+    call.session.incoming.delete(call)
+    call.session.pieces.cancel(MessageKind.outputPiece, call.serial)
+  }
+
+  /** The caller is lost, and the handler may finish. A source keeps the deadline, as it may never end by itself. */
+  orphan(call: IncomingCall): void {
+    if (!call.isStream && !call.hasSource) this.#deadlines.remove(call)
+    this.detach(call)
+    call.discardChunks()
+  }
+
+  /**
+   * Ends a call, and frees all that it holds.
+   *
+   * @param reason aborts the handler; undefined if the call has had its answer
+   */
+  end(call: IncomingCall, reason?: TelepathineError): void {
+    if (call.isOver) return
+    call.isOver = true
+    const isLostPush = reason !== undefined && call.isPush && !call.isAwaited
+    this.detach(call)
+    this.#deadlines.remove(call)
+    const { leader } = call
+    if (leader?.followers?.delete(call) === true && leader.isOver) this.#endWork(leader, reason)
+    this.#endWork(call, reason)
+    if (isLostPush) this.#parts.pushes.lost(call, reason)
+  }
+
+  /** Frees the slot, the place in the queue and the input of a call. Its handler has finished, or will never begin. */
+  release(call: IncomingCall): void {
+    const { state, service, key } = call
+    const hasSlot = state === 'starting' || state === 'running'
+    call.state = 'done'
+    call.input = call.pieces = call.lastChunk = undefined
+    this.hold(call, 0)
+    if (key !== undefined) service.idempotent.failed(key, call)
+    if (state === 'waiting') service.slots.leave(call)
+    if (state === 'waiting' || state === 'starting') this.#parts.counts.inflight--
+    if (hasSlot) this.#parts.freeSlot(service, state === 'running' ? call.tookMs : undefined)
+    if (call.isOver && service.calls.delete(call) && service.calls.size === 0) service.onEmpty()
+  }
+
+  /** The caller notices by its own clock that the deadline has passed. */
+  #expire(call: IncomingCall): void {
+    const willNeverRun = call.isQueued && !call.hasFollowers
+    if (willNeverRun && call.isAwaited) this.#parts.replies.refuse(call.session, call.serial, Refusal.expired)
+    this.end(call, new TelepathineError('ERR_TIMEOUT', 'the deadline of the call has passed'))
   }
 
   stop(): void {
     this.#deadlines.stop()
   }
 
-  /** The caller no longer waits. Aborts the call, unless others have joined it. */
-  drop(call: IncomingCall, reason: TelepathineError): void {
-    const { state, service } = call
-    this.leave(call)
-    if (state === 'joined') {
-      const { leader } = call
-      leader?.followers?.delete(call)
-      if (leader?.isOver === true && leader.followers?.size === 0) leader.abort(reason)
-      return
-    }
-    if (state === 'arriving') {
-      this.#counts.heldBytes -= call.pieces?.bytes ?? 0
-    } else if (call.followers !== undefined && call.followers.size > 0) {
-      return
-    } else if (state === 'waiting') {
-      service.slots.leave(call)
-      this.#counts.inflight--
-      this.#counts.heldBytes -= call.input?.length ?? 0
-      if (call.key !== undefined) service.idempotent.failed(call.key, call)
-      call.state = 'done'
-      this.removeFinished(call)
-    }
-    call.abort(reason)
-  }
-
-  /** The outcome was sent, or no caller waits for it. */
-  leave(call: IncomingCall): void {
-    const { session, serial } = call
-    if (session.incoming.get(serial) === call) {
-      session.incoming.delete(call)
-      session.pieces.cancel(MessageKind.outputPiece, serial)
-    }
-    if (call.isPush && call.state !== 'done') return
-    if (!call.isOver) {
-      call.isOver = true
-      this.#deadlines.remove(call)
-    }
-    this.removeFinished(call)
-  }
-
-  /** Removes a call from its service when the handler has finished and no caller waits. */
-  removeFinished(call: IncomingCall): void {
-    if (call.state !== 'done' || !(call.isOver || call.isPush)) return
-    const { service } = call
-    if (service.calls.delete(call) && service.calls.size === 0) service.onEmpty()
-  }
-
-  /** The caller notices by its own clock that the deadline has passed. */
-  #expire(call: IncomingCall): void {
-    if (call.state === 'waiting') this.#replies.refuse(call.session, call.serial, Refusal.expired)
-    this.drop(call, new TelepathineError('ERR_TIMEOUT', 'the deadline of the call has passed'))
+  /** Ends the work of a call that is over, unless other calls have joined it. */
+  #endWork(call: IncomingCall, reason: TelepathineError | undefined): void {
+    if (call.hasFollowers) return
+    if (call.state !== 'running') this.release(call)
+    if (reason !== undefined) call.abort(reason)
   }
 }

@@ -39,8 +39,11 @@ export class AdmissionQueue<T> {
    * @param mayWait false while the waiting inputs of all services exceed `maxHeldBytes`
    */
   admit(item: T, mayWait = true): Admission {
-    const hasRoom = this.running < this.concurrency || (mayWait && this.#queue.size < this.queueMax)
-    return hasRoom ? this.enter(item) : 'full'
+    return this.hasRoom(mayWait) ? this.enter(item) : 'full'
+  }
+
+  hasRoom(mayWait: boolean): boolean {
+    return this.running < this.concurrency || (mayWait && this.#queue.size < this.queueMax)
   }
 
   /**
@@ -66,9 +69,9 @@ export class AdmissionQueue<T> {
   release(tookMs: number | undefined): T | undefined {
     if (tookMs !== undefined) this.#meanMs += (tookMs - this.#meanMs) * newWeight
     this.#wasUrgent = this.#urgent.size > 0 && !this.#wasUrgent
+    if (this.#queue.size === 0) return void this.running--
     const [next] = this.#wasUrgent ? this.#urgent : this.#queue
-    if (next === undefined) this.running--
-    else this.leave(next)
+    this.leave(next as T)
     return next
   }
 

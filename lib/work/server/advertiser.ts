@@ -1,3 +1,4 @@
+import { outsideRequest } from '../../common/async/context.js'
 import { isSystems } from '../../peer/names.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Roster } from '../routing/roster.js'
@@ -159,7 +160,7 @@ export class Advertiser {
   #currentStatus(): unknown {
     if (this.#status === undefined) return this.#port.isReal ? loadAverage() : 0
     try {
-      const status = this.#status()
+      const status = outsideRequest(this.#status)
       encodeLoad(0, 0, status)
       return status
     } catch {

@@ -1,5 +1,6 @@
+import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
-import { CallFlag, type CallHead } from '../wire/call-message.js'
+import { CallFlag, type CallHead, defaultBudget } from '../wire/call-message.js'
 import type { Timed } from '../../common/time/deadlines.js'
 import type { HandlerContext } from './handler.js'
 import { type Form, formOf } from '../wire/payload.js'
@@ -16,6 +17,8 @@ export const creditBytes = 256 * 1024
 const chunkOverheadBytes = 512
 /** Bytes of chunks that may wait here for a slow caller. */
 const queuedBytesMax = 16 << 20
+/** Values without a reader after which other work gets a turn. An endless source would block its own deadline. */
+const unreadMax = 4_096
 
 /** The credit that a chunk takes. */
 export function chunkCost(bytes: number): number {
@@ -36,6 +39,8 @@ export interface IncomingParts {
   encode(value: unknown, form: Form): Uint8Array
   /** Converts a time on the peer's clock to Unix time. */
   wall(at: number): number
+  /** Resolves in a later turn of the event loop. */
+  pause(): Promise<void>
 }
 
 interface QueuedChunk {
@@ -56,7 +61,9 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   /** The caller's encoded trace context. */
   readonly traceBytes: Uint8Array | undefined
   trace: ServeTrace | undefined
-  readonly dueAt: number
+  dueAt: number
+  /** Whether it is a push without a timeout. Its deadline is set when the handler begins. */
+  readonly hasDefaultDeadline: boolean
   previousTimed: Timed | undefined
   nextTimed: Timed | undefined
   index = -1
@@ -66,10 +73,20 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   inputBytes = 0
   /** Collects an input that arrives in pieces. */
   pieces: PieceReceiver | undefined
-  /** `joined`: gets the result of another call with the same idempotency key. */
-  state: 'arriving' | 'waiting' | 'running' | 'joined' | 'done' = 'arriving'
-  /** Whether no caller waits for the outcome any more. */
+  /** Its share of `heldBytes`. */
+  heldBytes = 0
+  /** `starting`: has a slot. `joined`: gets the result of another call with the same idempotency key. */
+  state: 'arriving' | 'waiting' | 'starting' | 'running' | 'joined' | 'done' = 'arriving'
+  /** Whether the caller waits for messages about it. */
+  isAwaited = true
+  /** Whether it has ended. Its handler may still run. */
   isOver = false
+  /** Whether a handler has begun for it, has returned a source of values, and has finished. */
+  hasBegun = false
+  hasSource = false
+  isFinished = false
+  /** The values that have gone to the caller. Without a stream: those that were emitted. */
+  chunks = 0
   /** When the handler began, on the peer's clock, and how long it ran. */
   beganAt = 0
   tookMs = 0
@@ -83,9 +100,11 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   #controller: AbortController | undefined
   #abortReason: unknown
   #credit = creditBytes
-  #queue: QueuedChunk[] = []
+  #unread = 0
+  readonly #queue: QueuedChunk[] = []
   #queuedBytes = 0
-  #isSending = false
+  /** The chunk that is on its way in pieces. */
+  #sending: QueuedChunk | undefined
   #onFlushed: (() => void) | undefined
 
   constructor(
@@ -93,7 +112,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     session: CallerSession,
     serial: number,
     head: CallHead,
-    dueAt: number,
+    now: number,
     parts: IncomingParts,
   ) {
     this.service = service
@@ -103,13 +122,18 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     this.attempt = head.attempt
     this.key = head.key
     this.traceBytes = head.trace
-    this.dueAt = dueAt
+    this.hasDefaultDeadline = head.budgetMs === defaultBudget && this.isPush
+    this.dueAt = head.budgetMs === 0 || this.hasDefaultDeadline ? Infinity : now + head.budgetMs
     this.#parts = parts
     if ((head.flags & CallFlag.pieces) !== 0) this.pieces = new PieceReceiver()
   }
 
-  get isFinished(): boolean {
-    return this.state === 'done'
+  get isQueued(): boolean {
+    return this.state === 'waiting' || this.state === 'starting'
+  }
+
+  get hasFollowers(): boolean {
+    return this.followers !== undefined && this.followers.size > 0
   }
 
   get isPush(): boolean {
@@ -138,22 +162,33 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   abort(reason: TelepathineError): void {
     if (this.#abortReason !== undefined) return
     this.#abortReason = reason
-    this.isOver = true
-    const queue = this.#queue
-    this.#queue = []
+    this.discardChunks()
+    outsideRequest(() => {
+      this.#controller?.abort(reason)
+      for (const call of this.nestedCalls ?? []) call.abort(reason)
+    })
+  }
+
+  /** Ends each wait of `emit`, as no further chunk goes to the caller. */
+  discardChunks(): void {
+    this.#sending?.sent()
+    for (const { sent } of this.#queue.splice(0)) sent()
+    this.#sending = this.#onFlushed = undefined
     this.#queuedBytes = 0
-    for (const { sent } of queue) sent()
-    this.#controller?.abort(reason)
-    for (const call of this.nestedCalls ?? []) call.abort(reason)
-    this.#onFlushed = undefined
   }
 
   async emit(chunk: unknown): Promise<void> {
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
-    if (this.state === 'done') throw new TelepathineError('ERR_ABORTED', 'the call is over')
+    if (this.isFinished) throw new TelepathineError('ERR_ABORTED', 'the call is over')
     if (!this.isStream) {
       this.lastChunk = chunk
+      if (++this.chunks % unreadMax === 0) await this.#parts.pause()
       return
+    }
+    if (!this.isAwaited) {
+      // a handler may finish without its caller, but an endless one must not keep its slot
+      if (++this.#unread <= unreadMax) return
+      throw new TelepathineError('ERR_PEER_LOST', `the caller ${this.session.name} was lost`)
     }
     const form = formOf(chunk)
     const bytes = this.#parts.encode(chunk, form)
@@ -177,27 +212,27 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
 
   /** Calls `run` once all chunks have left; never when the call is aborted first. */
   whenFlushed(run: () => void): void {
-    if (this.#queue.length === 0 && !this.#isSending) run()
+    if (this.#queue.length === 0 && this.#sending === undefined) run()
     else this.#onFlushed = run
   }
 
   #pump(): void {
-    while (!this.#isSending && this.#credit > 0) {
+    while (this.#sending === undefined && this.#credit > 0) {
       const next = this.#queue.shift()
       if (next === undefined) break
       this.#queuedBytes -= next.bytes.length
       this.#credit -= chunkCost(next.bytes.length)
-      this.#isSending = true
+      this.#sending = next
       let isSynchronous = true
       this.#parts.sendChunk(this, next.bytes, next.form, () => {
-        this.#isSending = false
+        this.#sending = undefined
         next.sent()
         // a small chunk leaves at once, and this loop continues by itself
         if (!isSynchronous) this.#pump()
       })
       isSynchronous = false
     }
-    if (this.#queue.length > 0 || this.#isSending) return
+    if (this.#queue.length > 0 || this.#sending !== undefined) return
     const run = this.#onFlushed
     this.#onFlushed = undefined
     run?.()
@@ -237,6 +272,12 @@ export class ServedCall implements Call {
   }
 
   emit(chunk: unknown): Promise<void> {
-    return this.#call.emit(chunk)
+    const call = this.#call
+    const sent: Promise<void> = call.emit(chunk).catch((error: unknown) => {
+      // a caller that leaves must not end the process of a handler that does not await its values
+      if (!call.isAwaited) sent.catch(() => undefined)
+      throw error
+    })
+    return sent
   }
 }

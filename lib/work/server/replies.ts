@@ -2,6 +2,7 @@ import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import type { PeerPort } from '../../peer/port.js'
 import { encodeValue } from '../../common/codec/values.js'
 import {
+  countMessage,
   type LoadReport,
   messageHeadBytes,
   MessageKind,
@@ -56,16 +57,25 @@ export class Replies {
       this.smallValue(call, kind, bytes, form)
       sent()
     } else {
-      session.post(replyMessage(kind, serial, this.load(), replyPieces | (form << replyFormShift), 0))
+      this.#postOutput(call, replyMessage(kind, serial, this.load(), replyPieces | (form << replyFormShift), 0))
       session.pieces.add(MessageKind.outputPiece, serial, bytes, sent)
     }
   }
 
   /** Posts a copy of a value of at most `pieceBytesMax`. */
-  smallValue({ session, serial }: IncomingCall, kind: MessageKind, bytes: BorrowedBytes, form: Form): void {
-    const message = replyMessage(kind, serial, this.load(), form << replyFormShift, bytes.length)
+  smallValue(call: IncomingCall, kind: MessageKind, bytes: BorrowedBytes, form: Form): void {
+    const message = replyMessage(kind, call.serial, this.load(), form << replyFormShift, bytes.length)
     message.set(bytes, messageHeadBytes + replyHeadBytes)
-    session.post(message)
+    this.#postOutput(call, message)
+  }
+
+  /** In a stream, a position goes with each output. It shows the caller if chunks were lost with a connection. */
+  #postOutput(call: IncomingCall, message: Buffer): void {
+    const { session, serial } = call
+    if (!call.isStream) return session.post(message)
+    const position = call.chunks++
+    if (!this.#port.understands('positions', session.name)) return session.post(message)
+    session.post(countMessage(MessageKind.position, serial, position), message)
   }
 
   /** Encodes what a handler threw, for the caller and the calls that joined its own. */

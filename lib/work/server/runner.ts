@@ -4,16 +4,18 @@ import { isThenable } from '../../common/arguments.js'
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import type { ErrorCode } from '../../common/errors.js'
 import type { PeerPort } from '../../peer/port.js'
-import { shortMessageOf } from '../../peer/health/problems.js'
 import { ownBytes } from '../../common/codec/values.js'
 import type { ActiveCalls, ServerCounts } from './active-calls.js'
 import { callFormShift } from '../wire/call-message.js'
 import { refusalCode } from '../errors.js'
 import { MessageKind, pieceBytesMax, Refusal } from '../wire/frame.js'
-import { emitAll, iteratorOf, refusalOf, runHandler } from './handler.js'
+import { refusalOf, runHandler } from './handler.js'
 import { type IncomingCall, type LocalService, ServedCall } from './incoming.js'
 import { decodePayload, encodePayload, Form, formOf } from '../wire/payload.js'
 import type { Replies } from './replies.js'
+import type { PushReports } from './push-reports.js'
+import { emitSource, type Source, sourceOf, warnOfLastChunk } from './sources.js'
+import { StartQueue } from './start-queue.js'
 import { JobTurn } from './service.js'
 import type { OutcomeCounts } from '../stats.js'
 import { callKind, ServeTrace } from '../tracing.js'
@@ -28,6 +30,7 @@ export interface RunnerParts {
   readonly stacks: boolean
   readonly counts: ServerCounts
   readonly replies: Replies
+  readonly pushes: PushReports
   readonly calls: ActiveCalls
 }
 
@@ -36,21 +39,23 @@ export class HandlerRunner {
   /** Undefined until metrics are collected. */
   outcomes: OutcomeCounts | undefined
   readonly #parts: RunnerParts
-  readonly #startQueue: IncomingCall[] = []
-  #isStarting = false
+  readonly #starts: StartQueue<IncomingCall>
 
   constructor(parts: RunnerParts) {
     this.#parts = parts
+    // The socket, the batch or the call that frees a slot belongs to another request.
+    this.#starts = new StartQueue(parts.port, (call, now) => outsideRequest(() => this.#run(call, now)))
   }
 
-  /** Runs a call after those that started before it, so that synchronous handlers do not nest on the stack. */
+  /** Runs a call that has a slot, after those that got theirs before it. */
   start(call: IncomingCall): void {
-    this.#startQueue.push(call)
-    if (this.#isStarting) return
-    this.#isStarting = true
-    for (let next = this.#startQueue.shift(); next !== undefined; next = this.#startQueue.shift())
-      this.#runOutside(next)
-    this.#isStarting = false
+    call.state = 'starting'
+    this.#starts.add(call)
+  }
+
+  /** Begins the handlers of all calls that have a slot. */
+  catchUp(): void {
+    this.#starts.catchUp()
   }
 
   /** A durable job takes a slot of its service. Calls `begin` once one is free. Returns a function that gives up. */
@@ -66,16 +71,20 @@ export class HandlerRunner {
 
   leaveJob(service: LocalService): void {
     this.#parts.counts.inflight--
-    this.#startNext(service, undefined)
+    this.freeSlot(service, undefined)
   }
 
-  /** The socket, the batch or the call that frees a slot belongs to another request. */
-  #runOutside(call: IncomingCall): void {
-    outsideRequest(() => this.#run(call))
+  /** Passes a slot to the next call or job. */
+  freeSlot({ slots }: LocalService, tookMs: number | undefined): void {
+    const next = slots.release(tookMs)
+    if (next instanceof JobTurn) next.begin()
+    else if (next !== undefined) this.start(next)
   }
 
-  #run(call: IncomingCall): void {
-    const { port, counts } = this.#parts
+  #run(call: IncomingCall, now: number): void {
+    const { port, counts, calls } = this.#parts
+    // it has ended during a pause
+    if (call.state !== 'starting') return
     const {
       service,
       session: { name: caller },
@@ -83,15 +92,15 @@ export class HandlerRunner {
     } = call
     call.state = 'running'
     counts.served++
-    call.beganAt = port.clock.now()
+    call.beganAt = now
+    calls.begin(call, now)
     let input: unknown
     try {
       const bytes = call.input as Uint8Array
       call.inputBytes = bytes.length
       input = decodePayload(bytes, flags >>> callFormShift, 0, bytes.length)
-    } catch {
-      if (call.key !== undefined) service.idempotent.failed(call.key, call)
-      return this.#refuse(call, Refusal.malformed)
+    } catch (error) {
+      return this.#refuse(call, Refusal.malformed, error)
     }
     call.input = undefined
     const trace = ServeTrace.of(port.name, service.name, caller, callKind(flags), call.attempt, call.traceBytes)
@@ -114,9 +123,17 @@ export class HandlerRunner {
   }
 
   #returned(call: IncomingCall, value: unknown): void {
-    const iterator = iteratorOf(value)
-    if (iterator === undefined) return this.#succeeded(call, value)
-    const emit = (): Promise<unknown> => runHandler(call, () => emitAll(call, iterator))
+    let source: Source | undefined
+    try {
+      source = sourceOf(value)
+    } catch (error) {
+      // such as a stream that has another reader
+      return this.#threw(call, error)
+    }
+    if (source === undefined) return this.#succeeded(call, value)
+    call.hasSource = true
+    if (source.isReadable && !call.isStream && !call.isPush) warnOfLastChunk(call.service.name)
+    const emit = (): Promise<unknown> => runHandler(call, () => emitSource(call, source, this.#parts.port.clock))
     const emitted = call.trace === undefined ? emit() : call.trace.resume(emit)
     emitted.then(
       (last) => this.#succeeded(call, last),
@@ -144,95 +161,66 @@ export class HandlerRunner {
       bytes = kept
     }
     this.#answer(call, MessageKind.result, bytes, form)
-    this.#freeSlot(call)
+    this.#parts.calls.release(call)
   }
 
   #threw(call: IncomingCall, thrown: unknown): void {
     const { replies, stacks, maxPayloadBytes } = this.#parts
-    if (call.isPush) log('%s, pushed by %s: %O', call.service.name, call.session.name, thrown)
-    if (call.key !== undefined) call.service.idempotent.failed(call.key, call)
     const refusal = refusalOf(thrown)
     if (refusal !== undefined) return this.#refuse(call, refusal, thrown)
-    if (call.isPush) this.#reportPush(call, thrown)
     this.#finished(call, isInvalidInput(thrown) ? 'ERR_VALUE' : 'ERR_HANDLER', thrown ?? 'nothing')
     const error = replies.encodeError(call, thrown, stacks, maxPayloadBytes)
     this.#answer(call, MessageKind.failure, error, Form.encoded)
-    this.#freeSlot(call)
-  }
-
-  /** The caller of a push does not hear of an error. */
-  #reportPush({ service, session }: IncomingCall, thrown: unknown): void {
-    const name = JSON.stringify(service.name)
-    const isInvalid = isInvalidInput(thrown)
-    const mend = isInvalid ? 'correct the sender' : 'catch errors in the handler'
-    this.#parts.port.problems.report({
-      kind: 'push',
-      subject: service.name,
-      cause: isInvalid
-        ? `${name} refused the input of a push from ${session.name}`
-        : `the handler of ${name} threw for a push from ${session.name}`,
-      detail: shortMessageOf(thrown),
-      remedy: `a push is not repeated: ${mend}, or use request() or enqueue()`,
-    })
+    this.#parts.calls.release(call)
   }
 
   /** The handler refused the call, or its input cannot be decoded. */
-  #refuse(call: IncomingCall, why: Refusal, thrown?: unknown): void {
+  #refuse(call: IncomingCall, why: Refusal, thrown: unknown): void {
     const { replies, calls } = this.#parts
     this.#finished(call, refusalCode(why), thrown)
-    for (const each of takeAwaited(call)) {
-      replies.refuse(each.session, each.serial, why, call.service.name)
-      calls.leave(each)
+    for (const each of takeGroup(call)) {
+      if (each.isAwaited) replies.refuse(each.session, each.serial, why, call.service.name)
+      calls.end(each)
     }
-    this.#freeSlot(call)
+    this.#parts.calls.release(call)
   }
 
   /** @param code undefined on success */
   #finished(call: IncomingCall, code?: ErrorCode, thrown?: unknown): void {
     const { port, counts } = this.#parts
     const { service } = call
-    call.state = 'done'
+    call.isFinished = true
     counts.inflight--
     call.tookMs = port.clock.now() - call.beganAt
     service.stats.finished(call.tookMs, code !== undefined)
     this.outcomes?.add(service.name, code, call.tookMs)
     call.trace?.ended(thrown)
+    if (code === undefined) return
+    const push = [call, ...(call.followers ?? [])].find(({ isPush }) => isPush)
+    if (push === undefined) return
+    log('%s, pushed by %s: %O', service.name, push.session.name, thrown)
+    this.#parts.pushes.threw(push, thrown)
   }
 
   /** Sends the outcome to all callers that wait for it. */
   #answer(call: IncomingCall, kind: MessageKind, bytes: BorrowedBytes, form: Form): void {
     const { replies, calls } = this.#parts
     if (call.followers === undefined && !call.isStream && bytes.length <= pieceBytesMax) {
-      if (call.isOver || call.isPush) return
-      replies.smallValue(call, kind, bytes, form)
-      calls.leave(call)
+      if (call.isAwaited) replies.smallValue(call, kind, bytes, form)
+      calls.end(call)
       return
     }
     const own = ownBytes(bytes)
-    for (const each of takeAwaited(call)) {
-      each.whenFlushed(() => replies.value(each, kind, own, form, () => calls.leave(each)))
-    }
-  }
-
-  #freeSlot(call: IncomingCall): void {
-    this.#startNext(call.service, call.tookMs)
-    this.#parts.calls.removeFinished(call)
-  }
-
-  #startNext({ slots }: LocalService, tookMs: number | undefined): void {
-    const next = slots.release(tookMs)
-    if (next instanceof JobTurn) {
-      next.begin()
-    } else if (next !== undefined) {
-      this.#parts.counts.heldBytes -= next.input?.length ?? 0
-      this.start(next)
+    for (const each of takeGroup(call)) {
+      if (!each.isAwaited) calls.end(each)
+      else each.whenFlushed(() => replies.value(each, kind, own, form, () => calls.end(each)))
     }
   }
 }
 
-/** A call and those that joined it, if their callers wait for the outcome. The joined calls are independent then. */
-function takeAwaited(call: IncomingCall): IncomingCall[] {
+/** A call and those that joined it. The joined calls are independent then. */
+function takeGroup(call: IncomingCall): IncomingCall[] {
   const all = call.followers === undefined ? [call] : [call, ...call.followers]
   call.followers = undefined
-  return all.filter((each) => !each.isOver && !each.isPush)
+  return all
 }

@@ -9,6 +9,9 @@ import { refusalCode } from '../errors.js'
 import { countMessage, type Message, MessageKind, readU32, Refusal } from '../wire/frame.js'
 import { type CallerSession, IncomingCall, type IncomingParts, type LocalService } from './incoming.js'
 import { encodePayload } from '../wire/payload.js'
+import { sleep } from '../../common/async/wait.js'
+import { PushReports } from './push-reports.js'
+import type { ServerLimits } from '../options.js'
 import { Replies } from './replies.js'
 import { HandlerRunner } from './runner.js'
 import { abandonment } from '../tracing.js'
@@ -17,19 +20,12 @@ import { abandonment } from '../tracing.js'
 const quietMs = 100
 export const quietMsMax = 1_000
 
-export interface ServerLimits {
-  readonly maxPayloadBytes: number
-  readonly maxHeldBytes: number
-  /** Whether callers receive the stacks of errors. */
-  readonly stacks: boolean
-}
-
 /**
  * Serves calls: admits or refuses them, and has the handlers run. Callers choose workers by hints; `admission.ts`
  * decides what runs.
  */
 export class Server {
-  readonly counts: ServerCounts = { served: 0, busy: 0, late: 0, inflight: 0, heldBytes: 0 }
+  readonly counts: ServerCounts = { served: 0, busy: 0, dropped: 0, late: 0, inflight: 0, heldBytes: 0 }
   readonly services = new Map<string, LocalService>()
   readonly replies: Replies
   readonly runner: HandlerRunner
@@ -46,15 +42,23 @@ export class Server {
     const { counts } = this
     const { maxPayloadBytes, stacks } = limits
     const replies = new Replies(port, counts)
-    const calls = new ActiveCalls(port, counts, replies)
+    const pushes = new PushReports(port, counts)
+    const calls = new ActiveCalls({
+      port,
+      counts,
+      replies,
+      pushes,
+      freeSlot: (service, tookMs) => this.runner.freeSlot(service, tookMs),
+    })
     this.#port = port
     this.#limits = limits
     this.#calls = calls
     this.replies = replies
-    this.runner = new HandlerRunner({ port, maxPayloadBytes, stacks, counts, replies, calls })
+    this.runner = new HandlerRunner({ port, maxPayloadBytes, stacks, counts, replies, pushes, calls })
     this.#incomingParts = {
       sendChunk: (call, chunk, form, sent) => replies.value(call, MessageKind.chunk, chunk, form, sent),
       encode: (value, form) => ownBytes(encodePayload(value, form, maxPayloadBytes)),
+      pause: () => sleep(port.clock, 1),
       wall: (at) => port.clock.wall() + at - port.clock.now(),
     }
   }
@@ -72,11 +76,9 @@ export class Server {
       else this.#refuse(service, session, serial, Refusal.draining)
       return true
     }
-    const dueAt = head.budgetMs === 0 ? Infinity : this.#port.clock.now() + head.budgetMs
-    const call = new IncomingCall(service, session, serial, head, dueAt, this.#incomingParts)
-    if (!session.incoming.add(call)) this.#refuse(service, session, serial, Refusal.busy)
+    const call = new IncomingCall(service, session, serial, head, this.#port.clock.now(), this.#incomingParts)
+    if (!this.#calls.add(call)) this.#refuse(service, session, serial, Refusal.busy)
     else if (call.pieces === undefined) this.#admit(call, frame.subarray(head.inputAt, end), 'frame')
-    else this.#calls.watchDeadline(call)
     return true
   }
 
@@ -93,7 +95,7 @@ export class Server {
       this.#reject(call, Refusal.lost)
       return true
     }
-    this.counts.heldBytes += piece.length
+    this.#calls.hold(call, pieces.bytes)
     const isTooLarge = pieces.bytes > this.#limits.maxPayloadBytes
     if (isTooLarge || this.counts.heldBytes > this.#limits.maxHeldBytes) {
       this.#reject(call, isTooLarge ? Refusal.tooLarge : Refusal.busy)
@@ -105,7 +107,7 @@ export class Server {
     pieces.assemble(this.#port.clock, (value) => {
       if (call.isOver) return
       session.post(countMessage(MessageKind.inputAck, serial, pieces.lastAck()))
-      this.counts.heldBytes -= pieces.bytes
+      this.#calls.hold(call, 0)
       call.pieces = undefined
       this.#admit(call, value, 'pieces')
     })
@@ -115,7 +117,7 @@ export class Server {
   cancel(session: CallerSession, serial: number): void {
     const call = session.incoming.get(serial)
     if (call === undefined) this.counts.late++
-    else this.#calls.drop(call, abandonment(`${session.name} cancelled the call`))
+    else this.#calls.end(call, abandonment(`${session.name} cancelled the call`))
   }
 
   /** After a lost connection, the caller lists the calls that it waits for. Refuses those that are unknown here. */
@@ -133,7 +135,7 @@ export class Server {
       const call = session.incoming.get(serial)
       if (call === undefined) continue
       this.replies.refuse(session, serial, Refusal.lost)
-      this.#calls.drop(call, callerLostError(session))
+      this.#calls.end(call, callerLostError(session))
     }
   }
 
@@ -141,8 +143,8 @@ export class Server {
     session.pieces.cancelAll(MessageKind.outputPiece)
     for (const call of session.incoming.values()) {
       const isCancelled = call.service.settings.onCallerLost === 'cancel' || call.state !== 'running'
-      if (isCancelled) this.#calls.drop(call, callerLostError(session))
-      else this.#calls.leave(call)
+      if (isCancelled) this.#calls.end(call, callerLostError(session))
+      else this.#calls.orphan(call)
     }
   }
 
@@ -186,15 +188,13 @@ export class Server {
 
   /** Aborts the calls of a service and refuses their callers. */
   abort(service: LocalService): void {
+    this.runner.catchUp()
+    const reason = new TelepathineError('ERR_STOPPED', `${service.name} was withdrawn`)
     for (const call of service.calls.values()) {
-      const isWaiting = call.state === 'waiting'
-      for (const { session, serial } of unanswered(call)) {
-        if (isWaiting) this.#refuse(service, session, serial, Refusal.draining)
-        else this.replies.refuse(session, serial, Refusal.lost, service.name)
-      }
-      for (const follower of call.followers ?? []) this.#calls.leave(follower)
-      call.followers = undefined
-      this.#calls.drop(call, new TelepathineError('ERR_STOPPED', `${service.name} was withdrawn`))
+      const { session, serial, isAwaited, hasBegun } = call
+      if (isAwaited && hasBegun) this.replies.refuse(session, serial, Refusal.lost, service.name)
+      else if (isAwaited) this.#refuse(service, session, serial, Refusal.draining)
+      this.#calls.end(call, reason)
     }
   }
 
@@ -215,20 +215,20 @@ export class Server {
    * @param source the bytes of a `frame` are copied if the call has to wait
    */
   #admit(call: IncomingCall, input: Uint8Array, source: 'frame' | 'pieces'): void {
-    const { service, session, serial, key } = call
+    const { service, key } = call
     const hash = key === undefined || call.isStream ? undefined : hashOf(input)
     if (key !== undefined && hash !== undefined && this.#isRepeated(call, key, hash)) return
-    const admission = service.slots.admit(call, this.counts.heldBytes <= this.#limits.maxHeldBytes)
+    // a pause between handlers must not cause refusals
+    if (!service.slots.hasRoom(this.#mayHoldMore)) this.runner.catchUp()
+    if (call.isOver) return
+    const admission = service.slots.admit(call, this.#mayHoldMore)
     if (admission === 'full') {
       this.counts.busy++
       service.stats.refused()
-      session.incoming.delete(call)
-      return this.#refuse(service, session, serial, Refusal.busy)
+      return this.#reject(call, Refusal.busy)
     }
     this.counts.inflight++
-    service.calls.add(call)
     if (key !== undefined && hash !== undefined) service.idempotent.begin(key, hash, call)
-    this.#calls.watchDeadline(call)
     if (call.isPush) this.#accept(call)
     if (admission === 'run') {
       call.input = input
@@ -236,34 +236,44 @@ export class Server {
     } else {
       call.input = source === 'pieces' ? input : Buffer.from(input)
       call.state = 'waiting'
-      this.counts.heldBytes += input.length
+      this.#calls.hold(call, input.length)
     }
+  }
+
+  get #mayHoldMore(): boolean {
+    return this.counts.heldBytes <= this.#limits.maxHeldBytes
   }
 
   /** Answers a call whose idempotency key is known; false when it is not. */
   #isRepeated(call: IncomingCall, key: string, hash: string): boolean {
-    const known = call.service.idempotent.find(key, hash, this.#port.clock.now())
+    const now = this.#port.clock.now()
+    const known = call.service.idempotent.find(key, hash, now)
     if (known.kind === 'new') return false
     if (known.kind === 'other') {
       this.#reject(call, Refusal.keyReused)
-    } else if (known.kind === 'done') {
-      call.state = 'done'
-      if (call.isPush) this.#accept(call)
-      else this.replies.value(call, MessageKind.result, known.result, known.form, () => this.#calls.leave(call))
-    } else if (call.isPush) {
-      this.#accept(call)
-    } else {
-      call.state = 'joined'
-      call.leader = known.call
-      ;(known.call.followers ??= new Set()).add(call)
-      this.#calls.watchDeadline(call)
+      return true
     }
+    if (call.isPush) this.#accept(call)
+    if (known.kind === 'done' || known.call.hasBegun) this.#calls.begin(call, now)
+    if (known.kind === 'running') this.#join(call, known.call)
+    else if (call.isPush) this.#calls.end(call)
+    else this.replies.value(call, MessageKind.result, known.result, known.form, () => this.#calls.end(call))
     return true
+  }
+
+  /** The leader goes on while any call has joined it. Of repeated pushes, the one that lasts longest stays. */
+  #join(call: IncomingCall, leader: IncomingCall): void {
+    const followers = (leader.followers ??= new Set())
+    const twin = call.isPush ? [...followers].find(({ isPush }) => isPush) : undefined
+    call.state = 'joined'
+    call.leader = leader
+    followers.add(call)
+    if (twin !== undefined) this.#calls.end(twin.dueAt < call.dueAt ? twin : call)
   }
 
   #accept(call: IncomingCall): void {
     this.replies.accept(call)
-    this.#calls.leave(call)
+    this.#calls.detach(call)
   }
 
   #refuse(service: LocalService, session: CallerSession, serial: number, why: Refusal): void {
@@ -274,13 +284,8 @@ export class Server {
   /** Refuses a call that has an entry in its session. */
   #reject(call: IncomingCall, why: Refusal): void {
     this.#refuse(call.service, call.session, call.serial, why)
-    this.#calls.drop(call, callerLostError(call.session))
+    this.#calls.end(call)
   }
-}
-
-/** A call and those that joined it whose callers have not been answered. */
-function unanswered(call: IncomingCall): IncomingCall[] {
-  return [call, ...(call.followers ?? [])].filter(({ session, serial }) => session.incoming.get(serial) === call)
 }
 
 function hashOf(input: Uint8Array): string {

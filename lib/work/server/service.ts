@@ -22,7 +22,7 @@ export class Service<C extends Indexed = Indexed> {
   readonly slots: AdmissionQueue<C | JobTurn>
   readonly idempotent = new IdempotencyCache<C>()
   readonly stats = new StatsWindow()
-  /** Admitted calls whose handlers have not finished. Bounded by concurrency and queue. */
+  /** Calls that are not over, or whose handlers still run. Bounded by concurrency, queue and the sessions. */
   readonly calls = new UnorderedList<C>()
   /** Whether it is being withdrawn and refuses new calls. */
   isDraining = false

@@ -19,7 +19,9 @@ export const traceBytesMax = 537
 
 const fixedBytes = 7
 /** Some 49 days. A longer budget is sent as no limit, and the caller cancels the call at its deadline. */
-const budgetMsMax = 2 ** 32 - 1
+const budgetMsMax = 2 ** 32 - 2
+/** The budget of a push without a timeout. Earlier releases read it as 49 days, so they do not drop the push either. */
+export const defaultBudget = budgetMsMax + 1
 
 /** A call message without its input. */
 export interface CallHead {
@@ -67,10 +69,11 @@ export function callMessage(
 }
 
 /** Writes into a call message what differs between attempts. `budgetMs` is Infinity for no limit. */
-export function addressAttempt(message: Buffer, serial: number, attempt: number, budgetMs: number): void {
+export function addressAttempt(message: Buffer, serial: number, attempt: number, budgetMs: number | 'default'): void {
   writeU32(message, 4, serial)
   message[messageHeadBytes + 1] = Math.min(attempt, 255)
-  writeU32(message, messageHeadBytes + 2, budgetMs > budgetMsMax ? 0 : Math.max(1, budgetMs))
+  if (budgetMs === 'default') writeU32(message, messageHeadBytes + 2, defaultBudget)
+  else writeU32(message, messageHeadBytes + 2, budgetMs > budgetMsMax ? 0 : Math.max(1, budgetMs))
 }
 
 /** Reads a call message that lies between `at` and `end`; undefined when it is malformed. */
@@ -82,7 +85,7 @@ export function readCall(frame: Buffer, at: number, end: number): CallHead | und
   const serviceAt = at + fixedBytes
   const serviceEnd = serviceAt + frame[at + 6]!
   if (serviceEnd > end || serviceEnd === serviceAt) return undefined
-  const service = frame.toString('utf8', serviceAt, serviceEnd)
+  const service = readService(frame, serviceAt, serviceEnd)
   const isPlain = (flags & (CallFlag.keyed | CallFlag.traced)) === 0
   if (isPlain) return { flags, attempt, budgetMs, service, key: undefined, trace: undefined, inputAt: serviceEnd }
   let inputAt = serviceEnd
@@ -103,4 +106,14 @@ export function readCall(frame: Buffer, at: number, end: number): CallHead | und
     trace = Uint8Array.from(frame.subarray(traceAt, inputAt))
   }
   return { flags, attempt, budgetMs, service, key, trace, inputAt }
+}
+
+/** The name that was read last. Most calls repeat it, and a comparison costs less than decoding and hashing it. */
+let lastService = ''
+
+function readService(frame: Buffer, at: number, end: number): string {
+  let isSame = lastService.length === end - at
+  for (let i = at; isSame && i < end; i++) isSame = frame[i]! < 0x80 && frame[i] === lastService.charCodeAt(i - at)
+  if (!isSame) lastService = frame.toString('utf8', at, end)
+  return lastService
 }

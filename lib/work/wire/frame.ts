@@ -56,6 +56,8 @@ export const MessageKind = {
   verifyAwaited: 23,
   /** Answers a probe. */
   load: 24,
+  /** So many chunks of a stream were sent before the output that follows. */
+  position: 25,
 } as const
 
 export type MessageKind = (typeof MessageKind)[keyof typeof MessageKind]

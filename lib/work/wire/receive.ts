@@ -68,6 +68,9 @@ function takeFromWorker({ port, client }: MessageReceivers, session: Session, me
     case MessageKind.verifyAwaited:
       client.verifyAwaited(session, readSerials(frame, at, end))
       return true
+    case MessageKind.position:
+      if (end - at === 4) client.position(session, serial, readU32(frame, at))
+      return end - at === 4
     case MessageKind.load:
       return client.probed(session, message)
     default:

@@ -6,11 +6,11 @@ import { Advertiser } from '../server/advertiser.js'
 import { Client } from '../client/client.js'
 import type { DurableJobs } from '../jobs/durable.js'
 import { readFrameHead } from './frame.js'
-import type { waitSettings } from '../options.js'
+import type { ServerLimits, waitSettings } from '../options.js'
 import { receiveMessages } from './receive.js'
 import type { EntityStats } from '../routing/entity-stats.js'
 import { Roster } from '../routing/roster.js'
-import { quietMsMax, Server, type ServerLimits } from '../server/server.js'
+import { quietMsMax, Server } from '../server/server.js'
 import { PeerSessions } from './session.js'
 import { OutcomeCounts } from '../stats.js'
 import { Waiters } from '../routing/waiters.js'
@@ -195,6 +195,12 @@ export class Switchboard implements PeerObserver {
   }
 
   frame(bytes: Uint8Array, from: string): void {
+    const silence = this.#losses.silenceOf(from)
+    if (silence === undefined) this.#receive(bytes, from)
+    else silence.heard(() => this.#receive(bytes, from))
+  }
+
+  #receive(bytes: Uint8Array, from: string): void {
     if (!this.#isOpen) return
     const head = readFrameHead(bytes)
     if (head === undefined) return this.port.rejected(from, 'not a frame of work')
@@ -208,6 +214,10 @@ export class Switchboard implements PeerObserver {
     const frame = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     const isWellFormed = receiveMessages(this, session, frame)
     if (!isWellFormed) this.port.rejected(from, 'malformed frame of work')
+  }
+
+  keepsLink(peer: string): boolean {
+    return this.#isOpen && this.#users.size > 0 && this.#losses.keepsLink(peer)
   }
 
   linkUp(peer: string): void {

@@ -1,5 +1,5 @@
 import type { Telepathine } from '../../../lib/telepathine.js'
-import type { CallOptions, Dispatcher } from '../../../lib/work/index.js'
+import type { CallOptions, Dispatcher, WorkStats } from '../../../lib/work/index.js'
 import { makeValue, spoil } from '../values.js'
 import { Handlers, type Chunk, type Input } from './handlers.js'
 import type { CallHost } from './host.js'
@@ -80,7 +80,7 @@ export class CallProgram {
 
   #reportDropped(): void {
     // earlier releases do not count them
-    const { dropped = 0 } = this.#work.stats as { dropped?: number }
+    const { dropped = 0 } = this.#work.stats as Partial<WorkStats>
     if (dropped > this.#dropped) this.#host.report({ is: 'dropped', count: dropped - this.#dropped })
     this.#dropped = dropped
   }
@@ -108,6 +108,8 @@ export class CallProgram {
       report({ is: 'failed', id, code: String(code), maybeExecuted })
     }
     this.#openCalls--
+    // the worker learns of the end a moment later
+    this.#sum++
   }
 
   /** Makes a call, and resolves to all values that it gave. */

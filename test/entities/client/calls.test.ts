@@ -24,3 +24,21 @@ t.test('a small call does not overtake one with large arguments', async (t) => {
     }
   }
 })
+
+t.test('a detached call may lead back to its entity, and outlasts the deadline of the method', async (t) => {
+  let later: Promise<unknown> | undefined
+  const cluster = await Cluster.of(({ sleep }) =>
+    defineEntity('room', {
+      methods: {
+        begin() {
+          later = callBack()
+          return sleep(50)
+        },
+        slow: () => sleep(2_000).then(() => 'done'),
+      },
+    }),
+  )
+  const callBack = (): Promise<unknown> => cluster.at(0).get('a', { detached: true }).slow()
+  await cluster.until(cluster.at(0).get('a', { timeout: 1_000 }).begin())
+  t.equal(await cluster.until(later!), 'done')
+})

@@ -237,3 +237,19 @@ t.test('a register callback can send a request to its agent', async (t) => {
   const byName = (a: unknown, b: unknown): number => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1)
   t.strictSame(outcomes.sort(byName), [...all, ...all].sort(byName))
 })
+
+t.test('a blocked agent times out only after agent_timeout, whenever its ping is due', async (t) => {
+  const told: string[] = []
+  const callbacks = { register: () => void told.push('register'), timeout: () => void told.push('timeout') }
+  const { sim } = await SimulatedAgents.of(1, undefined, { callbacks })
+  for (let ms = 10_000; ms <= 16_000; ms += 450) {
+    await sim.run(ms)
+    sim.pause(0, 10_000)
+    await sim.run(10_000)
+  }
+  await sim.run(5_000)
+  t.strictSame(told.splice(0), ['register'])
+  sim.pause(0, 25_000)
+  await sim.run(30_000)
+  t.strictSame(told, ['timeout', 'register'])
+})

@@ -1,0 +1,23 @@
+/** The callbacks of each signal. One listener serves them all, as Node.js warns of a leak from eleven listeners on. */
+const callbacks = new WeakMap<AbortSignal, { readonly all: Set<() => void>; readonly listener: () => void }>()
+
+/** Calls `run` when the signal aborts, unless {@link offAbort} comes first. */
+export function onAbort(signal: AbortSignal | undefined, run: () => void): void {
+  if (signal === undefined) return
+  const known = callbacks.get(signal)
+  if (known !== undefined) return void known.all.add(run)
+  const all = new Set([run])
+  const listener = (): void => {
+    for (const each of all) each()
+  }
+  callbacks.set(signal, { all, listener })
+  signal.addEventListener('abort', listener)
+}
+
+export function offAbort(signal: AbortSignal | undefined, run: () => void): void {
+  if (signal === undefined) return
+  const known = callbacks.get(signal)
+  if (known?.all.delete(run) !== true || known.all.size > 0) return
+  callbacks.delete(signal)
+  signal.removeEventListener('abort', known.listener)
+}

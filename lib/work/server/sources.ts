@@ -1,0 +1,86 @@
+/** Sends the values of a generator, stream or other iterable that a handler has returned. */
+import type { Readable } from 'node:stream'
+import type { Timers } from '../../common/async/timers.js'
+import { within } from '../../common/async/wait.js'
+import { warnOnce } from '../../common/warnings.js'
+import { iteratorOf } from './handler.js'
+
+/** How long a source that is told to end keeps its slot for its clean-up, and how long for a pending read. */
+const closeMs = 1_000
+const readMs = 50
+
+/** The values of a handler. */
+export interface Source {
+  /** Whether it is a stream of Node.js or of the web, whose chunks are parts of one result. */
+  readonly isReadable: boolean
+  next(): Step | Promise<Step>
+  close(): unknown
+}
+
+/** The call that the values are for. */
+export interface SourceSink {
+  readonly signal: AbortSignal
+  emit(value: unknown): unknown
+  /** Copies the return value before other code can change it. */
+  seal?(value: unknown): unknown
+}
+
+interface Step {
+  readonly done?: boolean | undefined
+  readonly value?: unknown
+}
+
+/** The source that a handler returned; undefined for a plain value. */
+export function sourceOf(value: unknown): Source | undefined {
+  if (typeof value !== 'object' || value === null) return undefined
+  // The `return` of a stream's iterator waits for the pending read, which may never end.
+  if (Symbol.asyncIterator in value && value instanceof ReadableStream) {
+    const reader = value.getReader()
+    return { isReadable: true, next: () => reader.read(), close: () => reader.cancel() }
+  }
+  const iterator = iteratorOf(value)
+  if (iterator === undefined) return undefined
+  const next = (): Step | Promise<Step> => iterator.next()
+  if (!isReadable(value)) return { isReadable: false, next, close: () => iterator.return?.() }
+  // a stream that was never read has no listener for its errors
+  return { isReadable: true, next, close: () => value.on('error', ignore).destroy() }
+}
+
+function isReadable(value: Partial<Readable>): value is Readable {
+  return typeof value.pipe === 'function' && typeof value.destroy === 'function' && typeof value.on === 'function'
+}
+
+/** Emits the values of a source, and resolves to its return value. Rejects when the call ends, even amid a read. */
+export async function emitSource(call: SourceSink, source: Source, timers: Timers): Promise<unknown> {
+  const { signal } = call
+  let read: Promise<Step> | undefined
+  let endRead: ((reason: unknown) => void) | undefined
+  signal.addEventListener('abort', () => endRead?.(signal.reason))
+  try {
+    for (;;) {
+      signal.throwIfAborted()
+      const { done, value } = await new Promise<Step>((resolve, reject) => {
+        endRead = reject
+        read = Promise.resolve(source.next())
+        read.then(resolve, reject)
+      })
+      read = undefined
+      if (done === true) return call.seal === undefined ? value : call.seal(value)
+      await call.emit(value)
+    }
+  } catch (error) {
+    const closed = new Promise((resolve) => resolve(source.close()))
+    closed.catch(ignore)
+    // a generator does not begin to close before its pending read has ended
+    const isClosing = read === undefined || source.isReadable || (await within(timers, readMs, read)) !== undefined
+    if (isClosing) await within(timers, closeMs, closed)
+    throw error
+  }
+}
+
+export function warnOfLastChunk(service: string): void {
+  const what = `${JSON.stringify(service)} returned a stream, and request() or gather() gets only its last chunk`
+  warnOnce(`last chunk of ${service}`, `${what}: read it with stream(), or return one Buffer`, 'ERR_VALUE')
+}
+
+function ignore(): void {}

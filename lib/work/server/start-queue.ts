@@ -1,0 +1,66 @@
+import type { PeerPort } from '../../peer/port.js'
+
+/** Handlers may keep the event loop for this long before it gets some turns. A timer shows that it has turned. */
+const busyMsMax = 100
+const watchMs = 20
+/** Turns in which a result passes the session and the connection, also after a stall. */
+const pauseTurns = 8
+
+/**
+ * Begins handlers one after another, so that synchronous ones do not nest on the stack.
+ *
+ * It pauses after handlers have blocked the event loop. Otherwise the first result of a batch would wait for its last
+ * handler, and so would heartbeats, cancellations and deadlines.
+ */
+export class StartQueue<T> {
+  readonly #port: Pick<PeerPort, 'clock' | 'isReal'>
+  readonly #run: (item: T, now: number) => void
+  readonly #items: T[] = []
+  #isRunning = false
+  #isPaused = false
+  /** When the pending timer was set; Infinity without one. */
+  #watchedAt = Infinity
+
+  constructor(port: Pick<PeerPort, 'clock' | 'isReal'>, run: (item: T, now: number) => void) {
+    this.#port = port
+    this.#run = run
+  }
+
+  add(item: T): void {
+    this.#items.push(item)
+    this.#runItems(true)
+  }
+
+  /** Begins all that wait, without a pause. */
+  catchUp(): void {
+    this.#runItems(false)
+  }
+
+  #runItems(mayPause: boolean): void {
+    if (this.#isRunning) return
+    this.#isRunning = true
+    while (this.#items.length > 0) {
+      const now = this.#port.clock.now()
+      if (mayPause && (this.#isPaused || now - this.#watchedAt > busyMsMax)) break
+      // virtual time stands still while a handler runs
+      if (this.#watchedAt === Infinity && this.#port.isReal) this.#watch(now)
+      this.#run(this.#items.shift() as T, now)
+    }
+    this.#isRunning = false
+  }
+
+  #watch(now: number): void {
+    const { clock } = this.#port
+    this.#watchedAt = now
+    clock.after(watchMs, () => {
+      this.#watchedAt = Infinity
+      if (clock.now() - now > busyMsMax) this.#pause(pauseTurns)
+    })
+  }
+
+  #pause(turns: number): void {
+    this.#isPaused = turns > 0
+    if (turns > 0) this.#port.clock.soon(() => this.#pause(turns - 1))
+    else this.#runItems(true)
+  }
+}

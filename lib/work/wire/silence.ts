@@ -1,0 +1,79 @@
+import type { PeerPort } from '../../peer/port.js'
+
+/** Longest unbroken silence of a peer that calls wait for. */
+export const silenceMsMax = 300_000
+/** The same without calls. A blocked peer may not have read its last results, or not have sent its first call. */
+const idleMsMax = 15_000
+/** Pause between two checks. It grows, as each leaves a connection in the accept queue of a blocked process. */
+const pauseMsMin = 1_000
+const pauseMsMax = 5_000
+/** Frames wait so long for the membership to list their sender as alive, and at most so many. */
+const revivalMs = 250
+const heldFramesMax = 256
+
+export interface SilenceHandlers {
+  /** Sends the peer a frame. Its machine shows that it is there by acknowledging the bytes. */
+  greet(): void
+  hasCalls(): boolean
+  /** The process has ended, its machine is out of reach, or the silence has lasted too long. */
+  lost(): void
+}
+
+/**
+ * Watches a peer that is declared dead while its connection is open. A process that computes sends no heartbeats, but
+ * its machine still accepts connections for it.
+ */
+export class Silence {
+  readonly #port: PeerPort
+  readonly #peer: string
+  readonly #handlers: SilenceHandlers
+  /** The sum of the pauses, so that a stall of this process does not count. */
+  #silentMs = 0
+  #isOver = false
+  #cancelCheck: () => void
+  readonly #held: (() => void)[] = []
+  #cancelRelease: (() => void) | undefined
+
+  constructor(port: PeerPort, peer: string, handlers: SilenceHandlers) {
+    this.#port = port
+    this.#peer = peer
+    this.#handlers = handlers
+    this.#cancelCheck = port.clock.soon(() => void this.#check())
+  }
+
+  /**
+   * A frame has broken the silence. `take` waits for the heartbeat that follows it. Otherwise a program would get its
+   * result, call again, and find no worker.
+   */
+  heard(take: () => void): void {
+    this.#silentMs = 0
+    this.#cancelRelease ??= this.#port.clock.after(revivalMs, () => this.release())
+    if (this.#held.push(take) >= heldFramesMax) this.release()
+  }
+
+  /** Takes the frames that wait. */
+  release(): void {
+    this.#cancelRelease?.()
+    this.#cancelRelease = undefined
+    for (const take of this.#held.splice(0)) take()
+  }
+
+  end(): void {
+    this.#isOver = true
+    this.#cancelCheck()
+    this.release()
+  }
+
+  async #check(): Promise<void> {
+    const handlers = this.#handlers
+    const leftMs = (handlers.hasCalls() ? silenceMsMax : idleMsMax) - this.#silentMs
+    if (leftMs <= 0) return handlers.lost()
+    handlers.greet()
+    const mayRun = await this.#port.mayRun(this.#peer)
+    if (this.#isOver) return
+    if (!mayRun) return handlers.lost()
+    const pauseMs = Math.min(Math.max(pauseMsMin, this.#silentMs / 4), pauseMsMax, leftMs)
+    this.#silentMs += pauseMs
+    this.#cancelCheck = this.#port.clock.after(pauseMs, () => void this.#check())
+  }
+}

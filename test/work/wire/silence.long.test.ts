@@ -1,0 +1,123 @@
+import { once } from 'node:events'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import t, { type Test } from 'tap'
+import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
+import { Mapper } from '../../../lib/nanite/index.js'
+import { Servent } from '../../../lib/servent/index.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { releasedPackage, releases } from '../../fixtures/release.js'
+import { Script, scriptFile, sourceOf } from '../../fixtures/script.js'
+import { until } from '../../fixtures/until.js'
+
+const blockMs = 10_000
+const serves = `new Dispatcher(peer).serve('block', block)`
+// the processes sleep most of the time
+t.jobs = 5
+
+/** Starts a peer here, and a process that joins it and runs `code`. */
+async function pair(t: Test, code: string, options: TelepathineOptions = {}, commit?: string) {
+  const lib = commit && pathToFileURL(join(await releasedPackage(commit), 'dist/lib')).href
+  const peer = await new Telepathine(0, [], options).start().ready()
+  const program = `
+    import { Telepathine } from '${lib === undefined ? sourceOf('telepathine') : `${lib}/index.js`}'
+    import { Dispatcher } from '${lib === undefined ? sourceOf('telepathine/work') : `${lib}/work/index.js`}'
+    const block = (ms) => (Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms), 'done')
+    const peer = await new Telepathine(0, ['${peer.name}'], ${JSON.stringify(options)}).start().ready()
+    ${code}`
+  t.teardown(() => peer.stop())
+  const script = new Script(t, await scriptFile(t, program))
+  await until(() => peer.livePeers().length > 0, 60_000)
+  return { peer, script, work: new Dispatcher(peer) }
+}
+
+t.test('a request outlasts a block beyond the time limits of its connection', async (t) => {
+  const { work } = await pair(t, serves, { udp: false })
+  await work.waitFor('block')
+  t.equal(await work.request('block', 35_000, { timeout: 0 }), 'done')
+})
+
+for (const { version, commit } of [{ version: 'the sources', commit: undefined }, ...releases]) {
+  t.test(`a blocked worker of ${version} delivers its result`, async (t) => {
+    const { work } = await pair(t, serves, {}, commit)
+    await work.waitFor('block')
+    t.equal(await work.request('block', blockMs), 'done')
+    t.equal(await work.request('block', 0), 'done')
+  })
+
+  t.test(`a blocked caller of ${version} gets its result`, async (t) => {
+    const calls = `
+      const work = new Dispatcher(peer)
+      await work.waitFor('large')
+      process.stdin.once('data', () => block(${blockMs}))
+      console.log(await work.request('large').then(({ length }) => length, String))`
+    const { peer, script, work } = await pair(t, calls, {}, commit)
+    work.serve('large', async () => {
+      script.child.stdin?.write('now')
+      await until(() => peer.livePeers().length === 0)
+      return Buffer.alloc(1_000_000)
+    })
+    await script.prints((lines) => lines.length > 0, 60_000)
+    t.strictSame(script.lines, ['1000000'])
+  })
+}
+
+t.test('a gather gets the result of a blocked worker in a closed cluster', async (t) => {
+  const { work } = await pair(t, serves, { network: 'a secret that only this test knows' })
+  await work.waitFor('block')
+  t.strictSame([...(await work.gather('block', blockMs).result()).results.values()], ['done'])
+})
+
+t.test('an HTTP client gets the result, from another peer and from the blocked one', async (t) => {
+  const { peer, work } = await pair(t, serves, { http: true })
+  await work.waitFor('block')
+  for (const name of [peer.name, ...peer.livePeers()]) {
+    const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: String(blockMs) }
+    const response = await fetch(`http://${name}/jobs/block`, request)
+    t.match([response.status, await response.text()], [200, 'done'])
+  }
+})
+
+t.test('a job of a servent gets the answer of a blocked node', async (t) => {
+  const code = `
+    const { Servent } = await import('${sourceOf('telepathine/servent')}')
+    const servent = new Servent({ peer })
+    servent.createWorker('block', block)
+    servent.listen()`
+  const servent = new Servent({ peer: (await pair(t, code)).peer })
+  const worker = servent.createWorker('block')
+  await once(servent.listen(), 'peer')
+  const answers: unknown[] = []
+  for (const ms of [blockMs, 0])
+    await once(
+      worker
+        .distribute()
+        .setTTL(30_000)
+        .on('data', (data) => answers.push(data))
+        .run(ms),
+      'end',
+    )
+  t.strictSame(answers, ['done', 'done'])
+})
+
+t.test('a mapper gets the result of a blocked agent', async (t) => {
+  const code = `
+    const { Actor, Agent } = await import('${sourceOf('telepathine/nanite')}')
+    class Slow extends Actor { static expose = ['block']; block(ms) { return block(ms) } }
+    new Agent(peer).register(new Slow())`
+  const mapper = new Mapper((await pair(t, code)).peer)
+  await until(() => mapper.agents().some(({ services }) => services.length > 0))
+  for (const ms of [blockMs, 0]) {
+    const results = await new Promise<object>((resolve) => t.ok(mapper.request('/slow/block', ms, resolve)))
+    t.strictSame(Object.values(results), ['done'])
+  }
+})
+
+t.test('a worker that is killed while it blocks ends its calls', async (t) => {
+  const { peer, script, work } = await pair(t, serves)
+  await work.waitFor('block')
+  const call = work.request('block', 60_000)
+  await until(() => peer.livePeers().length === 0)
+  script.child.kill('SIGKILL')
+  await t.rejects(call, { code: 'ERR_PEER_LOST', maybeExecuted: true })
+})
