@@ -40,7 +40,9 @@ export interface IncomingParts {
   /** Converts a time on the peer's clock to Unix time. */
   wall(at: number): number
   /** Resolves in a later turn of the event loop. */
-  pause(): Promise<void>
+  nextTurn(): Promise<void>
+  /** Lets values leave and cancellations arrive, if handlers have blocked the event loop. */
+  pause(): Promise<void> | undefined
 }
 
 interface QueuedChunk {
@@ -182,8 +184,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     if (this.isFinished) throw new TelepathineError('ERR_ABORTED', 'the call is over')
     if (!this.isStream) {
       this.lastChunk = chunk
-      if (++this.chunks % unreadMax === 0) await this.#parts.pause()
-      return
+      return ++this.chunks % unreadMax === 0 ? this.#parts.nextTurn() : this.#parts.pause()
     }
     if (!this.isAwaited) {
       // a handler may finish without its caller, but an endless one must not keep its slot
@@ -201,6 +202,8 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
       this.#queuedBytes += bytes.length
       this.#pump()
     })
+    const pause = this.#parts.pause()
+    if (pause !== undefined) await pause
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
   }
 

@@ -58,6 +58,11 @@ export class HandlerRunner {
     this.#starts.catchUp()
   }
 
+  /** See {@link StartQueue.pause}. */
+  pause(): Promise<void> | undefined {
+    return this.#starts.pause()
+  }
+
   /** A durable job takes a slot of its service. Calls `begin` once one is free. Returns a function that gives up. */
   enterJob({ slots }: LocalService, isUrgent: boolean, begin: () => void): () => void {
     const turn = new JobTurn(() => {

@@ -58,7 +58,8 @@ export class Server {
     this.#incomingParts = {
       sendChunk: (call, chunk, form, sent) => replies.value(call, MessageKind.chunk, chunk, form, sent),
       encode: (value, form) => ownBytes(encodePayload(value, form, maxPayloadBytes)),
-      pause: () => sleep(port.clock, 1),
+      pause: () => this.runner.pause(),
+      nextTurn: () => sleep(port.clock, 1),
       wall: (at) => port.clock.wall() + at - port.clock.now(),
     }
   }

@@ -1,3 +1,4 @@
+import { type Deferred, deferred } from '../../common/async/wait.js'
 import type { PeerPort } from '../../peer/port.js'
 
 /** Handlers may keep the event loop for this long before it gets some turns. A timer shows that it has turned. */
@@ -18,6 +19,7 @@ export class StartQueue<T> {
   readonly #items: T[] = []
   #isRunning = false
   #isPaused = false
+  #resumed: Deferred<void> | undefined
   /** When the pending timer was set; Infinity without one. */
   #watchedAt = Infinity
 
@@ -36,14 +38,24 @@ export class StartQueue<T> {
     this.#runItems(false)
   }
 
+  /** For a handler between two values: resolves after the pause; undefined if none is due. */
+  pause(): Promise<void> | undefined {
+    return this.#mustPause(this.#port.clock.now()) ? (this.#resumed ??= deferred()).promise : undefined
+  }
+
+  #mustPause(now: number): boolean {
+    if (this.#isPaused) return true
+    // virtual time stands still while a handler runs
+    if (this.#watchedAt === Infinity && this.#port.isReal) this.#watch(now)
+    return now - this.#watchedAt > busyMsMax
+  }
+
   #runItems(mayPause: boolean): void {
     if (this.#isRunning) return
     this.#isRunning = true
     while (this.#items.length > 0) {
       const now = this.#port.clock.now()
-      if (mayPause && (this.#isPaused || now - this.#watchedAt > busyMsMax)) break
-      // virtual time stands still while a handler runs
-      if (this.#watchedAt === Infinity && this.#port.isReal) this.#watch(now)
+      if (this.#mustPause(now) && mayPause) break
       this.#run(this.#items.shift() as T, now)
     }
     this.#isRunning = false
@@ -60,7 +72,10 @@ export class StartQueue<T> {
 
   #pause(turns: number): void {
     this.#isPaused = turns > 0
-    if (turns > 0) this.#port.clock.soon(() => this.#pause(turns - 1))
-    else this.#runItems(true)
+    if (turns > 0) return void this.#port.clock.soon(() => this.#pause(turns - 1))
+    this.#watch(this.#port.clock.now())
+    this.#resumed?.resolve()
+    this.#resumed = undefined
+    this.#runItems(true)
   }
 }

@@ -3,7 +3,7 @@ import type { PeerPort } from '../../peer/port.js'
 /** Longest unbroken silence of a peer that calls wait for. */
 export const silenceMsMax = 300_000
 /** The same without calls. A blocked peer may not have read its last results, or not have sent its first call. */
-const idleMsMax = 15_000
+const idleMsMax = 60_000
 /** Pause between two checks. It grows, as each leaves a connection in the accept queue of a blocked process. */
 const pauseMsMin = 1_000
 const pauseMsMax = 5_000

@@ -175,6 +175,19 @@ t.test('on the real event loop', async (t) => {
     t.strictSame(seen, [undefined, undefined])
   })
 
+  await t.test('a generator that computes sends each value before it computes the next', async (t) => {
+    let made = 0
+    work.serve('steps', function* () {
+      while (made < 3) {
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 110)
+        yield ++made
+      }
+    })
+    const seen: number[] = []
+    for await (const _ of work.stream('steps')) seen.push(made)
+    t.strictSame(seen, [1, 2, 3])
+  })
+
   await t.test('a result does not wait for the next blocking handler, and the pause refuses no call', async (t) => {
     let begun = 0
     const block = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 110 + begun++)
