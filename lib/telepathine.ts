@@ -345,8 +345,8 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   }
 
   /**
-   * Calls a handler with `(data, fromPeer)` for each event of that name from another peer. In the name, the segment `*`
-   * matches any one segment and `**` any number. `this.event` is the event's name.
+   * Calls a handler with `(data, fromPeer, event)` for each event of that name from another peer. In the name, the
+   * segment `*` matches any one segment and `**` any number.
    *
    * @returns a function that removes the handler
    */
@@ -365,9 +365,9 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   ): Off<S>
   hearOnce(event: string, heard: HearHandler<never, S>): () => void {
     handler(heard)
-    const off = (this as Telepathine).hear<never>(event, function (data, fromPeer) {
+    const off = (this as Telepathine).hear<never>(event, function (data, fromPeer, name) {
       off()
-      return heard.call(this, data, fromPeer)
+      return heard.call(this, data, fromPeer, name)
     })
     return off
   }
@@ -566,11 +566,13 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   }
 }
 
-/** Handles an event of another peer. `this.event` is its name. */
+/** Handles an event of another peer. The third argument is its name. */
 export type HearHandler<T = unknown, S extends Schema = Unchecked> = (
   this: Telepathine<S>,
   data: T,
   fromPeer: string,
+  // A rest parameter, so that a program can still call a handler with two arguments.
+  ...event: string[]
 ) => unknown
 
 /** Handles a key that another peer set. `this.event` is the key. `expiresAt` is unix time in milliseconds. */

@@ -1,4 +1,5 @@
 import type { Socket } from 'node:net'
+import { outsideRequest } from '../common/async/context.js'
 import { deferred } from '../common/async/wait.js'
 import { createDebug } from '../common/debug.js'
 import { channels } from '../diagnostics.js'
@@ -95,9 +96,9 @@ export class Host {
   #timerAt = Infinity
 
   constructor(parts: HostParts) {
-    this.#parts = parts
+    this.#parts = { ...parts, owner: outsideRequests(parts) }
     this.#seeds = new SeedAddresses(parts.addressMap)
-    const { snapshot, clock, owner } = parts
+    const { snapshot, clock, owner } = this.#parts
     const content = () => ({ incarnation: this.#incarnation, peers: this.#peersToRejoin() })
     this.#snapshot =
       snapshot === undefined ? undefined : new Snapshot(snapshot, clock, content, (error) => owner.failed(error))
@@ -141,7 +142,7 @@ export class Host {
     const { cluster, udp, maxDatagramBytes, maxFrameBytes } = gossip.config
     const limits = { maxDatagramBytes, maxFrameBytes }
     const options: OpenOptions = { port, address, bind, addressMap, security, cluster, udp, ...limits }
-    const bound = await transport.open(options, this.#handlers()).catch((error: unknown) => {
+    const bound = await outsideRequest(() => transport.open(options, this.#handlers())).catch((error: unknown) => {
       this.#snapshot?.cancel()
       throw error
     })
@@ -426,5 +427,21 @@ export class Host {
         this.kick()
       })
     }
+  }
+}
+
+/** A socket or a tick keeps the async context of the request that caused it. Listeners must not run in that context. */
+function outsideRequests({ owner, copiesFrames: isForeignTransport }: HostParts): HostHandlers {
+  return {
+    ...owner,
+    notices: (batch) => outsideRequest(() => owner.notices(batch)),
+    // The own transport opens its sockets outside requests, which saves this step for each call.
+    frame: (bytes, from) =>
+      isForeignTransport ? outsideRequest(() => owner.frame(bytes, from)) : owner.frame(bytes, from),
+    linkUp: (peer) => outsideRequest(() => owner.linkUp(peer)),
+    linkDown: (peer, how) => outsideRequest(() => owner.linkDown(peer, how)),
+    drained: (peer) => outsideRequest(() => owner.drained(peer)),
+    rejected: (from, reason) => outsideRequest(() => owner.rejected(from, reason)),
+    failed: (error) => outsideRequest(() => owner.failed(error)),
   }
 }

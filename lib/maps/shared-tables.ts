@@ -2,6 +2,7 @@
  * Reads and writes the tables behind maps and counters, and reports their changes. A write gets its stamp here.
  * `gossip/tables/table.ts` decides which write wins.
  */
+import { outsideRequest } from '../common/async/context.js'
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
 import { hash32 } from '../common/pure/hash.js'
 import type { Random } from '../common/pure/random.js'
@@ -199,7 +200,10 @@ export class SharedTables {
     void Promise.resolve().then(() => {
       const deliveries = this.#deliveries
       this.#deliveries = []
-      for (const each of deliveries) each()
+      // The batch has the writes of several requests.
+      outsideRequest(() => {
+        for (const each of deliveries) each()
+      })
     })
   }
 }

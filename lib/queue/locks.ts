@@ -1,3 +1,4 @@
+import { outsideRequest } from '../common/async/context.js'
 import { describe, refuse } from '../common/arguments.js'
 import { keepAlive, keepingAlive } from '../common/async/timers.js'
 import { deferred, settledWithin } from '../common/async/wait.js'
@@ -58,7 +59,7 @@ export class Locks {
     const held = new AbortController()
     const wait = new AbortController()
     const abort = (why: unknown): void => {
-      held.abort(why)
+      outsideRequest(() => held.abort(why))
       wait.abort()
     }
     const onAbort = (): void => {

@@ -1,8 +1,9 @@
+import { outsideRequest } from '../../common/async/context.js'
 import { isThenable } from '../../common/arguments.js'
 import { deferred, type Deferred, sleep } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
-import { outsideHandler, runHandler } from '../../work/server/handler.js'
+import { runHandler } from '../../work/server/handler.js'
 import type { Act } from '../definition.js'
 import { pauseMs } from '../pause.js'
 import type { Loaded } from '../store/store.js'
@@ -87,7 +88,7 @@ export class Instance implements Idler, EntityOwner {
   lose(): Promise<void> {
     if (this.#cell !== undefined) this.#cell.isLost = true
     this.#end('lost')
-    ;(this.running ?? this.#holder)?.abort(this.#reason())
+    outsideRequest(() => (this.running ?? this.#holder)?.abort(this.#reason()))
     return this.close()
   }
 
@@ -226,7 +227,7 @@ export class Instance implements Idler, EntityOwner {
   /** Aborts the signal. The first reason counts. */
   #end(ending: CloseReason): CloseReason {
     this.#ending ??= ending
-    if (this.#controller !== undefined) outsideHandler(() => this.#controller?.abort(this.#reason()))
+    if (this.#controller !== undefined) outsideRequest(() => this.#controller?.abort(this.#reason()))
     return this.#ending
   }
 
@@ -246,7 +247,10 @@ export class Instance implements Idler, EntityOwner {
   /** Resolves to the failure, if there is one. */
   async #runHook(turn: Turn, act: Act, report: Invocation['report']): Promise<Outcome | undefined> {
     const cancel = this.#home.host.clock.after(graceMsDefault, () => this.abandon())
-    const outcome = await this.#execute({ turn, act, args: [], bytes: 0, ...(report && { report }) })
+    // A hook belongs to the entity, and its timers outlast the call that opens or closes it.
+    const outcome = await outsideRequest(() =>
+      this.#execute({ turn, act, args: [], bytes: 0, ...(report && { report }) }),
+    )
     cancel()
     return outcome === noResult ? undefined : outcome
   }

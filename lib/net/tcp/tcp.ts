@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
+import { outsideRequest } from '../../common/async/context.js'
 import { deferred } from '../../common/async/wait.js'
 import { systemClock } from '../../common/time/clock.js'
 import { StallWatch } from '../../common/time/stall-watch.js'
@@ -323,7 +324,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   #connect(link: PeerLink, { host, port }: Destination): void {
     const { maxFrameBytes, authenticator, limits, traffic } = this.#options
     const where = { host, port, lookup }
-    const socket = authenticator === undefined ? connect(where) : authenticator.dial(where)
+    // The connection outlasts the request that needs it first.
+    const socket = outsideRequest(() => (authenticator === undefined ? connect(where) : authenticator.dial(where)))
     socket.once('connect', () => socket.setNoDelay().setKeepAlive(true, limits.idleMs))
     const connection = new Connection<PeerLink>(socket, link.name, maxFrameBytes, limits, traffic, this)
     socket.once(authenticator === undefined ? 'connect' : 'secureConnect', () => {

@@ -1,3 +1,4 @@
+import { outsideRequest } from '../../common/async/context.js'
 import { type BackpressureMessage, channels } from '../../diagnostics.js'
 import type { Clock } from '../../common/time/clock.js'
 import { warnOnce } from '../../common/warnings.js'
@@ -33,7 +34,7 @@ export interface DeliveryParts {
 
 /** Delivers what other peers did to the user's handlers, to the listeners of the emitter, and to observers. */
 export class Delivery {
-  /** Handlers of `hear`, called with `(data, fromPeer)`. */
+  /** Handlers of `hear`, called with `(data, fromPeer, event)`. */
   readonly hears = new Topics<Handler>()
   /** Handlers of `know`, called with `(peer, value, key, expiresAt)`. */
   readonly knows = new Topics<Handler>()
@@ -53,7 +54,9 @@ export class Delivery {
       wrote: () => parts.wrote(),
       adopted: (handlers, peer, key, value, deadline) => {
         const decoded = state.decode(peer, value, stampBytes)
-        if (decoded !== undecodable) this.#call(handlers, key, [peer, decoded, key, state.unixTime(deadline)])
+        if (decoded === undecodable) return
+        // The `believe` or `set` of one request can run the handlers of others.
+        outsideRequest(() => this.#call(handlers, key, [peer, decoded, key, state.unixTime(deadline)]))
       },
       failed: (error) => parts.announcer.report(error),
     })
@@ -160,7 +163,7 @@ export class Delivery {
     if (heard.length === 0 && !announcer.isWanted('say')) return
     const data = state.decode(peer, value, 0)
     if (data === undecodable) return
-    this.#call(heard, event, [data, peer])
+    this.#call(heard, event, [data, peer, event])
     announcer.announceIn('say', event, data, peer)
   }
 

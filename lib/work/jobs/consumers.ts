@@ -1,3 +1,4 @@
+import { outsideRequest } from '../../common/async/context.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { hasAttemptsLeft } from '../../queue/attempts.js'
@@ -281,7 +282,10 @@ export class Consumers {
     const { claims, runner, settlement } = this.#parts
     const { service, token } = call.delivery
     try {
-      const settle = await this.#jobRunner.run(consumer.service, call, consumer.parked.get(call.delivery))
+      // The delivery or the free slot comes from another request.
+      const settle = await outsideRequest(() =>
+        this.#jobRunner.run(consumer.service, call, consumer.parked.get(call.delivery)),
+      )
       call.finish()
       if (!call.isGivenBack) await settle()
     } catch (error) {

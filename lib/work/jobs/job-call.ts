@@ -1,3 +1,4 @@
+import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Delivery } from '../../queue/engine.js'
 import type { HandlerContext } from '../server/handler.js'
@@ -76,7 +77,7 @@ export class JobCall implements Call, HandlerContext {
   /** Aborts the handler and the calls that it made. This peer keeps the job, and settles it. */
   end(reason: TelepathineError): void {
     this.finish()
-    this.#controller.abort(reason)
+    outsideRequest(() => this.#controller.abort(reason))
     for (const call of this.nestedCalls ?? []) call.abort(reason)
   }
 }

@@ -1,3 +1,4 @@
+import { outsideRequest } from '../../common/async/context.js'
 import { createDebug } from '../../common/debug.js'
 import type { Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
@@ -93,7 +94,7 @@ class Leader {
     const { name, locks, clock } = this.#parts
     while (!signal.aborted) {
       try {
-        await locks.hold(`lead ${name}`, (hold) => this.#lead(hold), { waitMs: Infinity, signal })
+        await locks.hold(`lead ${name}`, (hold) => outsideRequest(() => this.#lead(hold)), { waitMs: Infinity, signal })
       } catch (error) {
         log('%s: %O', name, error)
       }

@@ -1,0 +1,135 @@
+/** User code never runs in the async context of another request. Each step here is a request of its own. */
+import { AsyncLocalStorage } from 'node:async_hooks'
+import t, { type Test } from 'tap'
+import { defineEntity, Entities } from '../../lib/entities/index.js'
+import { Telepathine } from '../../lib/index.js'
+import { portOf } from '../../lib/peer/port.js'
+import { Dispatcher, openQueue } from '../../lib/work/index.js'
+import { until } from '../fixtures/until.js'
+import { folder } from '../work/fixtures/queued.js'
+
+const tenant = new AsyncLocalStorage<string>()
+
+/** Records the stores that callbacks see. */
+class Sightings {
+  readonly leaks: string[] = []
+  readonly #missing = new Set<string>()
+
+  of(name: string): () => void {
+    this.#missing.add(name)
+    return () => {
+      this.#missing.delete(name)
+      if (tenant.getStore() !== undefined) this.leaks.push(`${name} ran as ${tenant.getStore()}`)
+    }
+  }
+
+  /** Resolves when the signal aborts. */
+  aborted(name: string, signal: AbortSignal): Promise<void> {
+    const see = this.of(name)
+    return new Promise((resolve) => signal.addEventListener('abort', () => resolve(see())))
+  }
+
+  /** Waits until each callback has run. */
+  async check(t: Test): Promise<void> {
+    await until(() => this.#missing.size === 0).catch(() => t.fail(`never ran: ${[...this.#missing].join(', ')}`))
+    t.strictSame(this.leaks, [])
+  }
+}
+
+function started(t: Test, ...seeds: string[]): Promise<Telepathine> {
+  const peer = new Telepathine(0, seeds)
+  t.teardown(() => peer.stop())
+  return tenant.run('starter', () => peer.start().joined())
+}
+
+t.test('listeners run outside the requests that started the peer or wrote first', async (t) => {
+  const seen = new Sightings()
+  const a = await started(t)
+  for (const event of ['peer:new', 'peer:start', 'peer:stop', 'set', 'key:expired']) a.on(event, seen.of(event))
+  const b = await started(t, a.name)
+  a.know('key', seen.of('know'))
+  a.hear('event', seen.of('hear'))
+  for (const [name, peer] of Object.entries({ a, b })) {
+    peer.map('m').on('change', seen.of(`map of ${name}`))
+    peer.counter('c').on('change', seen.of(`counter of ${name}`))
+    peer.presence('p').on('join', seen.of(`presence of ${name}`))
+  }
+  tenant.run('writer', () => {
+    a.set('brief', 1, Date.now() + 200)
+    b.map('m').set('k', 1)
+    b.counter('c').add()
+    b.presence('p').track('anna')
+    b.say('event', 1)
+    b.set('key', 1)
+  })
+  await until(() => a.getRemote(b.name, 'key') === 1)
+  tenant.run('believer', () => a.believe('key', seen.of('believe')))
+  await tenant.run('stopper', () => b.stop())
+  await seen.check(t)
+})
+
+for (const options of [{}, { network: 'a key that only this test uses, 5f3a9c' }]) {
+  t.test(
+    `frames arrive outside the request that dialled, ${'network' in options ? 'with' : 'without'} a key`,
+    async (t) => {
+      const seen = new Sightings()
+      const [a, b] = [new Telepathine(0, [], options), new Telepathine(0, [], options)]
+      for (const [name, peer] of Object.entries({ a, b })) {
+        t.teardown(() => peer.stop())
+        await tenant.run('starter', () => peer.start().joined())
+        portOf(peer).frame = seen.of(`frame at ${name}`)
+      }
+      tenant.run('dialler', () => b.addPeer(a.name))
+      await until(() => a.livePeers().length + b.livePeers().length === 2)
+      portOf(a).send(b.name, [Uint8Array.of(0xff)])
+      portOf(b).send(a.name, [Uint8Array.of(0xff)])
+      await seen.check(t)
+    },
+  )
+}
+
+for (const engine of ['memory', 'file']) {
+  t.test(`jobs, schedules, leaders and aborts run outside requests, and a lock in its own: ${engine}`, async (t) => {
+    const seen = new Sightings()
+    const url = engine === 'file' ? `file://${await folder(t)}` : 'memory:'
+    const queue = await tenant.run('opener', () => openQueue(url))
+    const work = new Dispatcher(await started(t), { queue })
+    let waiting = 0
+    const wait = (name: string, signal: AbortSignal) => (waiting++, seen.aborted(`abort of ${name}`, signal))
+    tenant.run('server', () => {
+      for (const name of ['job', 'scheduled']) work.serve(name, seen.of(name), { durable: true, concurrency: 1 })
+      work.serve('endless', (_, { signal }) => wait('job', signal), { durable: true })
+    })
+    const names = ['red', 'blue']
+    await Promise.all(names.map((name) => tenant.run(name, () => work.enqueue('job', 1))))
+    await tenant.run('planner', () => work.schedule('scheduled', 1_000))
+    const locked = names.map((name) => tenant.run(name, () => queue.lock('l', () => tenant.getStore())))
+    t.strictSame(await Promise.all(locked), names)
+    await seen.check(t)
+    tenant.run('candidate', () => work.lead('leader', ({ signal }) => (seen.of('leader')(), wait('leader', signal))))
+    const token = await work.enqueue('endless', 1)
+    const held = queue.lock('l', ({ signal }) => wait('lock', signal))
+    await until(() => waiting === 3)
+    await tenant.run('canceller', () => work.cancel(token))
+    await tenant.run('closer', () => queue.close())
+    await held
+    await seen.check(t)
+  })
+}
+
+t.test('an entity runs outside its callers, and a store that one call enters reaches no other', async (t) => {
+  const seen = new Sightings()
+  const [method, open] = [seen.of('method'), seen.of('open')]
+  const cart = defineEntity('cart', {
+    open: ({ signal }) => (open(), void seen.aborted('signal', signal)),
+    close: seen.of('close'),
+    methods: { enter: async (_, name: string) => (method(), tenant.enterWith(name)) },
+  })
+  const work = new Dispatcher(await started(t))
+  const carts = tenant.run('host', () => new Entities(work, cart))
+  for (const key of ['a', 'a', 'b']) {
+    await Promise.all(['red', 'blue', 'green'].map((name) => tenant.run(name, () => carts.get(key).enter(name))))
+  }
+  await tenant.run('stopper', () => carts.stop())
+  await seen.check(t)
+})
