@@ -1,6 +1,5 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import t from 'tap'
 import { long } from './fixtures/long.js'
 
 const run = promisify(execFile)

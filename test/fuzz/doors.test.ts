@@ -4,7 +4,7 @@
  */
 import { once } from 'node:events'
 import { connect, createServer, type AddressInfo } from 'node:net'
-import t, { type Test } from 'tap'
+import type { Test } from 'tap'
 import { WebSocket } from 'ws'
 import { sumBytes, sumStart } from '../../lib/common/pure/hash.js'
 import { seededRandom } from '../../lib/common/pure/random.js'

@@ -9,12 +9,14 @@ import { World } from '../fixtures/world.js'
 const kinds = ['map', 'counter', 'presence'] as const
 const eventOf = { map: 'change', counter: 'change', presence: 'join' }
 const ignore = (): void => undefined
+const open = (peer: Telepathine, kind: (typeof kinds)[number], name: string) =>
+  (peer[kind] as (name: string) => EventEmitter & { name: string })(name)
 const storeOf = (peer: Telepathine) => (portOf(peer).owned(Shared) as Shared).tables.peer.gossip.tables
 const tablesOf = (peer: Telepathine): string[] => [...storeOf(peer).all()].map(({ name }) => name).filter(Boolean)
 
 /** Uses a handle, and keeps no reference to it. */
-function used<T extends object>(open: () => T, use: (handle: T) => unknown): WeakRef<T> {
-  const handle = open()
+function used<T extends object>(get: () => T, use: (handle: T) => unknown): WeakRef<T> {
+  const handle = get()
   use(handle)
   return new WeakRef(handle)
 }
@@ -56,7 +58,7 @@ t.test('reads, refused writes and removed listeners leave nothing behind', async
     ...kinds.flatMap((kind) =>
       removals.map((remove, i) =>
         used(
-          () => peer[kind](`${kind} ${i}`),
+          () => open(peer, kind, `${kind} ${i}`),
           (handle) => remove(handle, eventOf[kind]),
         ),
       ),
@@ -72,7 +74,10 @@ t.test('listeners, watchers, entries and settings stay when the program drops th
   const ways = ['on', 'addListener', 'prependListener', 'once', 'prependOnceListener'] as const
   let calls = 0
   for (const way of ways) {
-    for (const kind of kinds) (b[kind](way) as EventEmitter).removeAllListeners()[way](eventOf[kind], () => calls++)
+    for (const kind of kinds) {
+      const handle = open(b, kind, way).removeAllListeners()
+      handle[way](eventOf[kind], () => calls++)
+    }
   }
   const change = b.map('watched').watch().next()
   b.presence('tracked').track('anna')

@@ -1,6 +1,5 @@
 import { Validator } from '@seriousme/openapi-schema-validator'
 import { OpenAPIClientAxios, type Document } from 'openapi-client-axios'
-import t from 'tap'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { ask, served } from '../fixtures/ask.js'
 import { long } from '../../fixtures/long.js'

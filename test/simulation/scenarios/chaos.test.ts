@@ -1,4 +1,3 @@
-import t from 'tap'
 import { chaos } from '../../../simulation/scenarios/chaos.js'
 import { defaultSettings } from '../fixtures/settings.js'
 import { long } from '../../fixtures/long.js'
