@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { join, resolve } from 'node:path'
+import { outsideRequest } from '../common/async/context.js'
 import { every } from '../common/async/timers.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../common/errors.js'
@@ -215,7 +216,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
       isProven: (app, want) => this.#isProven(app, want),
       publish: (app, standing) => this.#publishStanding(app, standing),
       news: (app, value) => this.#news.send(app, value),
-      printed: (app, line) => this.emit('output', app, line),
+      printed: (app, line) => outsideRequest(() => this.emit('output', app, line)),
       refused: (app, error) => this.#refused(app, error),
     }
   }
@@ -508,7 +509,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     // other peers may wait for this status
     this.#peer.gossipNow()
     if (standing.state === 'running') this.#orders.prove(app, standing.order)
-    this.emit('state', app, standing)
+    outsideRequest(() => this.emit('state', app, standing))
   }
 
   /** Counts and reports a status whose state differs from the one before. */
@@ -523,7 +524,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   #refused(app: string, error: Error): void {
     log('refused: %s', error.message)
     this.#news.refused({ app, reason: error.message })
-    this.emit('refused', { app, reason: error.message })
+    outsideRequest(() => this.emit('refused', { app, reason: error.message }))
   }
 
   async #stop(ms: number): Promise<void> {

@@ -1,3 +1,4 @@
+import { outsideRequest } from '../common/async/context.js'
 import type { HandlerContext } from '../work/server/handler.js'
 import type { Call } from '../work/types.js'
 import type { EntityCall } from './types.js'
@@ -63,7 +64,7 @@ export class Turn implements HandlerContext, Changes {
     if (this.isAborted || this.isFinished) return
     this.isAborted = true
     this.#reason = reason
-    this.#controller?.abort(reason)
+    outsideRequest(() => this.#controller?.abort(reason))
     for (const call of this.nestedCalls ?? []) call.abort(reason)
     this.onAbort?.()
   }

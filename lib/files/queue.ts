@@ -1,4 +1,5 @@
 /** Names in a batch. Most of the cost of a small file is to wake a thread for each call, and a batch shares that. */
+import { outsideRequest } from '../common/async/context.js'
 const batchSize = 32
 
 /**
@@ -25,7 +26,7 @@ export class NameQueue {
   add(name: string): void {
     if (this.#closed) return
     this.#waiting.add(name)
-    this.#running ??= this.#run()
+    this.#running ??= outsideRequest(() => this.#run())
   }
 
   /** Whether a name waits. */

@@ -1,4 +1,5 @@
 import { EventEmitter } from 'node:events'
+import { outsideRequest } from '../common/async/context.js'
 import { systemClock } from '../common/time/clock.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../common/errors.js'
@@ -128,7 +129,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Must be the last call in the constructor of a subclass. */
   protected begin(): void {
-    this.#opening = this.#open()
+    this.#opening = outsideRequest(() => this.#open())
     this.#opening.catch((error: unknown) => this.report(error))
   }
 

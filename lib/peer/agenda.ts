@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks'
 import type { Clock } from '../common/time/clock.js'
 
 /** A timer, single or repeated. */
@@ -22,7 +23,8 @@ export class Agenda {
   }
 
   add(ms: number, run: () => void, repeats: boolean): void {
-    const job: Job = { ms, run, repeats, cancel: undefined }
+    // As with setTimeout, the function keeps the async context of its caller.
+    const job: Job = { ms, run: AsyncResource.bind(run), repeats, cancel: undefined }
     this.#jobs.add(job)
     if (this.#running) this.#arm(job)
   }

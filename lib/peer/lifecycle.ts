@@ -1,4 +1,5 @@
 /** Starts and stops a peer: its one state, and the promises of `ready()`, `joined()` and `stop()`. */
+import { outsideRequest } from '../common/async/context.js'
 import { sleep } from '../common/async/wait.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../common/errors.js'
@@ -143,7 +144,7 @@ export class PeerLifecycle {
   #runCallbacks(): void {
     const callbacks = [...this.#callbacks]
     this.#callbacks.clear()
-    for (const callback of callbacks) this.#announcer.call(callback, 'start', [this.#peer])
+    for (const callback of callbacks) outsideRequest(() => this.#announcer.call(callback, 'start', [this.#peer]))
   }
 
   stop({ drainMS, timeoutMS, isTimeoutGiven }: StopSettings): Promise<void> {

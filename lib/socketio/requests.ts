@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { MessageType } from 'socket.io-adapter'
+import { outsideRequest } from '../common/async/context.js'
 import { afterLong, systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import type { AdapterHub, LocalServer } from './hub.js'
@@ -153,7 +154,7 @@ export class Requests {
     open.isSettled = true
     open.cancelSearch?.()
     if (open.clients === 0) this.#remove(id, open)
-    open.request.settled(error, open.responses)
+    outsideRequest(() => open.request.settled(error, open.responses))
   }
 
   #remove(id: string, open: OpenRequest): void {

@@ -1,7 +1,11 @@
 /** User code never runs in the async context of another request. Each step here is a request of its own. */
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { systemClock } from '../../lib/common/time/clock.js'
 import { defineEntity, Entities } from '../../lib/entities/index.js'
+import { FileInput, FileOutput } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/index.js'
 import { portOf } from '../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
@@ -132,4 +136,32 @@ t.test('an entity runs outside its callers, and a store that one call enters rea
   }
   await tenant.run('stopper', () => carts.stop())
   await seen.check(t)
+})
+
+t.test('shared timers and start callbacks run outside requests, and after() in its own', async (t) => {
+  const seen = new Sightings()
+  const peer = new Telepathine(0)
+  t.teardown(() => peer.stop())
+  const own = tenant.run('red', () => new Promise((resolve) => peer.after(1, () => resolve(tenant.getStore()))))
+  tenant.run('blue', () => {
+    systemClock.after(1, seen.of('after'))
+    peer.start()
+  })
+  peer.start(seen.of('start'))
+  t.equal(await own, 'red')
+  await seen.check(t)
+})
+
+t.test('listeners of files run outside the request that began to share', async (t) => {
+  const seen = new Sightings()
+  const a = await started(t)
+  const b = await started(t, a.name)
+  const [from, to] = [await folder(t), await folder(t)]
+  await writeFile(join(from, 'file'), 'text')
+  const shares = tenant.run('red', () => [
+    new FileInput(a, from).on('shared', seen.of('shared')),
+    new FileOutput(b, to).on('written', seen.of('written')),
+  ])
+  await seen.check(t)
+  for (const share of shares) await share.close()
 })

@@ -1,4 +1,5 @@
 import { uptime } from 'node:os'
+import { outsideRequest } from '../async/context.js'
 
 /** The time and timers of a peer. The protocol itself never reads a clock: it receives `now` as an argument. */
 export interface Clock {
@@ -139,12 +140,12 @@ const time = new SuspendAwareTime({
   sinceBoot: () => uptime() * 1_000,
 })
 
-/** The clock of the system. */
+/** The clock of the system. A timer of `after` may serve many requests, so it keeps the async context of none. */
 export const systemClock: Clock = {
   now: () => time.now(),
   wall: () => Date.now(),
   after(ms, run) {
-    const timer = setTimeout(run, ms)
+    const timer = setTimeout(outsideRequest, ms, run)
     timer.unref()
     return () => clearTimeout(timer)
   },

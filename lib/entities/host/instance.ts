@@ -88,7 +88,7 @@ export class Instance implements Idler, EntityOwner {
   lose(): Promise<void> {
     if (this.#cell !== undefined) this.#cell.isLost = true
     this.#end('lost')
-    outsideRequest(() => (this.running ?? this.#holder)?.abort(this.#reason()))
+    ;(this.running ?? this.#holder)?.abort(this.#reason())
     return this.close()
   }
 

@@ -1,4 +1,5 @@
 import { EventEmitter } from 'node:events'
+import { outsideRequest } from '../../common/async/context.js'
 import { describe, refuse } from '../../common/arguments.js'
 import { checkInteger, checkText, OptionReader, givenOptions } from '../../common/options.js'
 import { dropOldest } from '../../common/pure/bounded.js'
@@ -261,7 +262,7 @@ export class NCAgent {
   }
 
   #notify<E extends keyof NCAgentEvents>(event: E, ...values: NCAgentEvents[E]): void {
-    this.#guard(() => (this.events as EventEmitter).emit(event, ...values))
+    this.#guard(() => outsideRequest(() => (this.events as EventEmitter).emit(event, ...values)))
   }
 
   #warnIfUnheard(event: 'undelivered' | 'missed', message: string): void {

@@ -1,4 +1,5 @@
 import { Socket } from 'node:net'
+import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
 import { FrameDecoder } from '../../net/tcp/frame.js'
 import { protocol } from '../agent/agent-connection.js'
@@ -68,7 +69,7 @@ export class ServerConnection {
     signal: AbortSignal,
   ): Promise<ServerConnection> {
     return new Promise((opened, failed) => {
-      const socket = new ReadToEndSocket().connect(path)
+      const socket = outsideRequest(() => new ReadToEndSocket().connect(path))
       let connection: ServerConnection | undefined
       const fail = (error: Error): void => {
         clearTimeout(timer)

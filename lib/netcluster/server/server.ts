@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { resolve } from 'node:path'
+import { outsideRequest } from '../../common/async/context.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import { warnUnheard } from '../../common/warnings.js'
@@ -116,7 +117,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 
   #enqueue(change: () => Promise<void>): Promise<void> {
-    const changed = this.#lastChange.then(change)
+    const changed = outsideRequest(() => this.#lastChange.then(change))
     this.#lastChange = changed.catch(() => undefined)
     return changed
   }
