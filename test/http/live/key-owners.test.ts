@@ -74,10 +74,10 @@ t.test('the first rows of what is shared are those of the whole list', async (t)
 
 t.test('many lists are compared in steps, and those that are added meanwhile do not prolong that', async (t) => {
   const peer = new Telepathine(0)
-  for (let i = 12_000; i > 0; i--) peer.presence(`room ${i}`)
+  for (let i = 12_000; i > 0; i--) peer.presence(`room ${i}`).track('anna')
   let steps = 0
   const rows = resultOf(new KeyOwners(portOf(peer)).shared(2), () => {
-    if (steps++ === 0) for (let i = 0; i < 5_000; i++) peer.presence(`wing ${i}`)
+    if (steps++ === 0) for (let i = 0; i < 5_000; i++) peer.presence(`wing ${i}`).track('anna')
   })
   t.strictSame([steps, rows.map(({ key }) => key)], [2, ['presence room 1', 'presence room 10']])
 })
