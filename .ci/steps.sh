@@ -136,7 +136,7 @@ use_node() {
 }
 
 quick_tests_on() {
-  use_node "$1" && suites quick
+  use_node "$1" && suites quick cases test/gossip/joining/leaving.long.test.ts
 }
 
 # cost [WORKLOAD]…: compares counts of instructions and traffic with their ceilings.
