@@ -1,5 +1,5 @@
 import type { CallHappening } from './calls/facts.js'
-import type { Feature, Limits, Space } from './plan.js'
+import type { Feature, Limits, NetworkStep, Space } from './plan.js'
 
 /** What a program or the operator did or saw. The model knows a run by its facts alone. */
 export type Fact = Happening & {
@@ -27,12 +27,23 @@ export interface Abilities {
 
 type Operating =
   | (Abilities & { readonly is: 'launched'; readonly name: string; readonly limits: Limits; readonly listens: boolean })
-  /** `seeds`: the addresses that the seeds stand for now. */
-  | { readonly is: 'started'; readonly seeds: readonly string[] }
+  /** `seeds`: the addresses that the seeds stand for now. `looksUp`: by a name. `wasSilent`: its host was down. */
+  | {
+      readonly is: 'started'
+      readonly seeds: readonly string[]
+      readonly looksUp: boolean
+      readonly wasSilent: boolean
+    }
+  /** The operator has called `addPeer`. */
+  | { readonly is: 'seeded' }
   | { readonly is: 'killed'; readonly silently: boolean }
   | { readonly is: 'stalled'; readonly ms: number }
-  /** The network has a fault from now until the cluster settles. */
-  | { readonly is: 'disturbed' }
+  /** The network has a fault. `names`: one side of a partition, or both ends of a link. */
+  | { readonly is: 'disturbed'; readonly how: NetworkStep['op']; readonly names: readonly string[] }
+  /** `from`: when the last message arrives that a clog has held back. */
+  | { readonly is: 'healed'; readonly from: number }
+  /** A dial of this process was rejected. */
+  | { readonly is: 'turned away' }
   | { readonly is: 'skewed' }
   /** The cluster has been free of faults and quiet, and all processes have reported a view. */
   | { readonly is: 'settled' }
@@ -42,7 +53,14 @@ type Operating =
   | { readonly is: 'broke'; readonly how: 'crash' | 'hang'; readonly message: string }
 
 type Membership =
-  | { readonly is: 'joined' | 'stopping' | 'stopped' | 'viewed'; readonly view: View }
+  /** Earlier releases have no `isFounder`. */
+  | {
+      readonly is: 'joined'
+      readonly view: View
+      readonly isComplete: boolean
+      readonly isFounder: boolean | undefined
+    }
+  | { readonly is: 'stopping' | 'stopped' | 'viewed'; readonly view: View }
   /** A sum of the view, which shows whether that still changes. */
   | { readonly is: 'summed'; readonly sum: number }
   | { readonly is: 'peer:new' | 'peer:start' | 'peer:forgotten'; readonly peer: string }
@@ -50,6 +68,8 @@ type Membership =
   | { readonly is: 'peer:rejected'; readonly reason: string }
   /** `stop()` has rejected, because some peers did not confirm the last writes. */
   | { readonly is: 'unconfirmed'; readonly message: string }
+  /** `stop()` has warned that writes reached no peer. */
+  | { readonly is: 'unshared' }
   /** A handler threw on purpose. */
   | { readonly is: 'threw' }
   /** The peer emitted `error`. `isOwn`: with an error that a handler threw on purpose. */

@@ -1,5 +1,5 @@
 import type { Abilities, Fact, Happening } from './facts.js'
-import { defaultLimits, paces, type StartStep, type Step, type World } from './plan.js'
+import { defaultLimits, paces, type NetworkStep, type StartStep, type Step, type World } from './plan.js'
 import type { Order } from './program.js'
 import type { Stage } from './stage.js'
 
@@ -38,6 +38,8 @@ export class Operator {
   /** By machine. */
   readonly #processes = new Map<number, Process>()
   readonly #byNumber: Process[] = []
+  /** Machines whose host is down. */
+  readonly #silent = new Set<number>()
   /** Whether more than small writes have happened since the cluster settled. */
   #wasEventful = true
   #cloggedUntil = 0
@@ -94,11 +96,21 @@ export class Operator {
         for (const machine of this.#processes.keys()) this.#stall(machine, step.ms)
         return stage.wait(step.ms)
       default:
-        if (step.op === 'clog') this.#cloggedUntil = Math.max(this.#cloggedUntil, stage.now() + step.ms)
-        if (step.op !== 'heal') this.#report(0, { is: step.op === 'skew' ? 'skewed' : 'disturbed' })
-        if (step.op !== 'heal' && step.op !== 'skew') this.#wasEventful = true
-        return stage.disturb(step)
+        return this.#disturb(step)
     }
+  }
+
+  #disturb(step: NetworkStep): void {
+    const stage = this.#stage
+    if (step.op === 'clog') this.#cloggedUntil = Math.max(this.#cloggedUntil, stage.now() + step.ms)
+    if (step.op === 'heal') this.#report(0, { is: 'healed', from: Math.max(stage.now(), this.#cloggedUntil) })
+    else if (step.op === 'skew') this.#report(0, { is: 'skewed' })
+    else {
+      const machines = 'machines' in step ? step.machines : 'from' in step ? [step.from, step.to] : []
+      this.#report(0, { is: 'disturbed', how: step.op, names: machines.map((each) => stage.addressOf(each)) })
+      this.#wasEventful = true
+    }
+    stage.disturb(step)
   }
 
   #start({ machine, seeds, profile, listens, release }: StartStep): Promise<void> | undefined | void {
@@ -133,7 +145,8 @@ export class Operator {
     this.#wasEventful = true
     this.#publish()
     const seeds = this.#seedsOf(process).map((seed) => this.#stage.addressOf(seed))
-    this.#report(process.number, { is: 'started', seeds })
+    const looksUp = process.seeds === 'name' && this.#stage.isExact
+    this.#report(process.number, { is: 'started', seeds, looksUp, wasSilent: this.#silent.delete(process.machine) })
     this.#stage.send(process.machine, { op: 'start' })
   }
 
@@ -156,6 +169,7 @@ export class Operator {
 
   #remove({ machine }: Process, silently: boolean): void {
     this.#processes.delete(machine)
+    if (silently) this.#silent.add(machine)
     this.#stage.kill(machine, silently)
     this.#publish()
   }
@@ -182,7 +196,7 @@ export class Operator {
 
   async #settle(): Promise<void> {
     const stage = this.#stage
-    stage.disturb({ op: 'heal' })
+    this.#disturb({ op: 'heal' })
     const faultsEnd = Math.max(this.#cloggedUntil, ...[...this.#processes.values()].map((each) => each.stalledUntil))
     await stage.wait(Math.max(0, faultsEnd - stage.now()) + 1)
     await this.#ask('disarm')
@@ -225,6 +239,7 @@ export class Operator {
       if (reached.has(process)) continue
       const [first] = reached
       if (first !== undefined) {
+        this.#report(process.number, { is: 'seeded' })
         this.#stage.send(process.machine, { op: 'addPeer', address: this.#stage.addressOf(first.machine) })
       }
       const group = new Set([process])

@@ -94,7 +94,10 @@ export interface StartStep {
 
 /** Faults that only a simulation has. */
 export type NetworkStep =
-  | { readonly op: 'partition'; readonly machines: readonly number[] }
+  /** With `reject`, each side rejects the dials of the other, as if it had another key. */
+  | { readonly op: 'partition' | 'reject'; readonly machines: readonly number[] }
+  /** Look-ups of the seed name fail. */
+  | { readonly op: 'lookups' }
   | { readonly op: 'link'; readonly from: number; readonly to: number; readonly changes: Partial<Conditions> }
   | { readonly op: 'clog'; readonly from: number; readonly to: number; readonly ms: number }
   | { readonly op: 'weather'; readonly changes: Partial<Conditions> }

@@ -2,6 +2,9 @@ import { checks } from '../../lib/common/pure/checks.js'
 import { crossings, thresholds, type Threshold } from '../../lib/common/pure/thresholds.js'
 import type { World } from './plan.js'
 
+/** Names of the peers that have warned that their writes reached no peer. */
+const warners = new Set<string>()
+
 /** Sets what is global to the process. Returns a function that undoes it. */
 export function prepare(world: World, crashed: (error: unknown) => void): () => void {
   const before = { thresholds: { ...thresholds }, checks: { ...checks } }
@@ -12,12 +15,27 @@ export function prepare(world: World, crashed: (error: unknown) => void): () => 
   // Peers warn of what the plans do on purpose.
   const printers = process.listeners('warning')
   process.removeAllListeners('warning')
+  process.on('warning', noteWarning)
   return () => {
+    warners.clear()
+    process.off('warning', noteWarning)
     for (const printer of printers) process.on('warning', printer)
     process.off('uncaughtException', crashed)
     Object.assign(thresholds, before.thresholds)
     Object.assign(checks, before.checks)
   }
+}
+
+function noteWarning({ message }: Error): void {
+  const [, name] = /^(\S+) has stopped, .* reached no peer/.exec(message) ?? []
+  if (name !== undefined) warners.add(name)
+}
+
+/** Whether a peer has warned since the last call that its writes reached no peer. */
+export async function hasWarnedOfWrites(name: string): Promise<boolean> {
+  // Node.js emits a warning in the next tick
+  await new Promise((resolve) => process.nextTick(resolve))
+  return warners.delete(name)
 }
 
 /** How often each threshold was crossed since the last call. */

@@ -5,6 +5,7 @@ import type { Release } from '../release.js'
 import { CallProgram } from './calls/program.js'
 import type { Abilities, Happening, View } from './facts.js'
 import { paces, stopMs, type Command, type Feature, type Handler, type Limits, type World } from './plan.js'
+import { hasWarnedOfWrites } from './prepare.js'
 import { bytesOf, idOf, idsPerProcess, isNested, makeValue, spoil, type Payload } from './values.js'
 import { believed, readView, sumOf } from './view.js'
 
@@ -126,7 +127,14 @@ export class Program {
     const joined = this.#setup.isFirstRelease ? peer.ready() : peer.joined()
     const { report } = this.#around
     joined.then(
-      () => this.#isRunning && report({ is: 'joined', view: this.#view() }),
+      () =>
+        this.#isRunning &&
+        report({
+          is: 'joined',
+          view: this.#view(),
+          isComplete: peer.isComplete,
+          isFounder: (peer as { isFounder?: boolean }).isFounder,
+        }),
       (error: unknown) => {
         if (codeOf(error) !== 'ERR_STOPPED')
           report({ is: 'broke', how: 'crash', message: `joined(): ${String(error)}` })
@@ -144,6 +152,7 @@ export class Program {
       if (codeOf(error) !== 'ERR_TIMEOUT') throw error
       this.#around.report({ is: 'unconfirmed', message: String(error) })
     })
+    if (await hasWarnedOfWrites(this.#peer.name)) this.#around.report({ is: 'unshared' })
     this.#around.report({ is: 'stopped', view: this.#view() })
   }
 

@@ -30,8 +30,8 @@ export class Script {
   #machines = 0
   #starts = 0
   #latest = 0
-  /** How processes find each other: by one name, by the first three addresses, or by any one process. */
-  readonly #seeding: 'name' | 'list' | 'one'
+  /** How processes find each other: by one name, by the first three addresses, by the first alone, or by any one process. */
+  readonly #seeding: 'name' | 'list' | 'first' | 'one'
   readonly #ends: readonly Extract<Step, { op: 'end' }>['how'][]
   readonly #listeningShare: number
   /** Pauses between two commands. */
@@ -43,7 +43,7 @@ export class Script {
     this.#setting = setting
     this.#random = random
     this.#commands = new Commands(setting.world, setting.peers, random.fork('commands'))
-    this.#seeding = this.#oneOf('name', 'list', 'one')
+    this.#seeding = this.#oneOf('name', 'list', 'first', 'one')
     this.#ends = this.#some(['stop', 'stop', 'drain', 'kill', 'vanish'])
     this.#listeningShare = this.#oneOf(1, 1, 0.5, 0)
     this.#gapsMs = this.#oneOf([0, 0, 1], [30, 1_500], [0, 0, 0, 1, 30, 1_500])
@@ -81,6 +81,8 @@ export class Script {
       () => this.#stopAfterBurst(),
       () => this.#add({ op: 'cycle', machine: this.#any(), ms: this.#afford(this.#oneOf(0, 50, 5_000, this.#long())) }),
       () => this.#restartAll(),
+      () => this.#restartSeeds(),
+      () => this.#runScriptAlone(),
       () => this.#fillLimits(),
       () => this.#add({ op: 'stall', machine: this.#any(), ms: this.#oneOf(10, 50, 100, 1_000, 6_000) }),
     ]
@@ -92,6 +94,7 @@ export class Script {
       () => this.#add({ op: 'wait', ms: this.#afford(this.#long()) }),
       () => this.#sleep(),
       () => this.#add({ op: 'skew', machine: this.#any(), ms: this.#oneOf(1, -1) * this.#oneOf(5_000, 30 * dayMs) }),
+      () => this.#startInVain(),
       () => this.#breakNetwork(),
       () => this.#breakNetwork(),
     ]
@@ -113,6 +116,45 @@ export class Script {
   #restartAll(): void {
     for (const machine of this.#up) this.#end(machine)
     this.#startAll()
+  }
+
+  /** Restarts the first machines, one or several together. At times the others follow as soon as those have joined. */
+  #restartSeeds(): void {
+    const count = this.#seeding === 'list' ? this.#oneOf(1, 3, 3) : this.#oneOf(1, 1, 2)
+    const seeds = this.#up.filter((machine) => machine < count)
+    const others = this.#up.filter((machine) => machine >= count)
+    if (happens(this.#random, 0.7)) this.#add({ op: 'settle' })
+    for (const machine of seeds) this.#end(machine)
+    this.#wait(this.#oneOf(0, 300, 2_500, 8_000))
+    for (const machine of seeds) {
+      this.#start(machine)
+      this.#wait(this.#oneOf(0, 1, 700))
+    }
+    if (happens(this.#random, 0.7)) this.#add({ op: 'ready' })
+    else this.#wait(5)
+    if (happens(this.#random, 0.6)) for (const machine of others.slice(0, 4)) this.#replace(machine, 0, true)
+  }
+
+  /** A process writes and stops while the cluster is down. */
+  #runScriptAlone(): void {
+    const [machine, seed] = [this.#machines++, this.#up[0]]
+    for (const each of this.#up) this.#end(each)
+    this.#wait(1)
+    this.#start(machine, seed)
+    this.#wait(this.#oneOf(0, 100, 6_000))
+    this.#use(2)
+    this.#end(machine, 'stop')
+    this.#startAll()
+  }
+
+  /** A process starts while its look-ups fail, or while the others reject it. */
+  #startInVain(): void {
+    const machine = this.#machines++
+    const failsToLookUp = this.#seeding === 'name' && happens(this.#random, 0.7)
+    this.#add(failsToLookUp ? { op: 'lookups' } : { op: 'reject', machines: [machine] })
+    this.#start(machine)
+    this.#wait(this.#oneOf(100, 3_000, 7_000, 7_000))
+    this.#add({ op: 'heal' })
   }
 
   /** Replaces every process, in any order and at any speed. */
@@ -179,10 +221,16 @@ export class Script {
   #start(machine: number, through = pick(this.#random, this.#up)): void {
     const { world, releases } = this.#setting
     const one = through === undefined ? [] : [through]
+    const seeds = {
+      name: 'name',
+      one,
+      first: machine === 0 ? [] : [0],
+      list: [0, 1, 2, ...(machine > 2 ? one : [])],
+    } as const
     const step: StartStep = {
       op: 'start',
       machine,
-      seeds: this.#seeding === 'name' ? 'name' : this.#seeding === 'one' ? one : [0, 1, 2, ...(machine > 2 ? one : [])],
+      seeds: seeds[this.#seeding],
       profile: this.#random.below(world.profiles.length),
       listens: happens(this.#random, this.#listeningShare),
     }

@@ -4,13 +4,15 @@ import { Machine } from '../world/machine.js'
 import { Network } from '../world/network.js'
 import { present, type Release } from '../release.js'
 import { VirtualTime } from '../world/time.js'
-import { VirtualTransport } from '../world/transport.js'
 import type { Fact } from './facts.js'
 import type { NetworkStep, World } from './plan.js'
 import { Program, type Order, type Setup } from './program.js'
+import { RejectedTransport } from './rejected-transport.js'
 import type { Stage } from './stage.js'
 
 const host = 'peers.test'
+/** Time for a handshake that fails. */
+const rejectMs = 20
 /** So many events at one instant mean that time no longer advances. */
 const eventsAtOnceMax = 2_000_000
 
@@ -27,6 +29,11 @@ export class SimulatedStage implements Stage {
   readonly #programs = new Map<number, Program>()
   /** Whether code has run since promises last had a chance to settle. */
   #hasRun = false
+  /** The machines that the host name stands for, unless look-ups fail. */
+  #published: readonly number[] = []
+  #doLookupsFail = false
+  /** Whether the sides of the partition reject each other. */
+  #isRejecting = false
 
   constructor(world: World, releases: readonly Release[], record: (fact: Fact) => void) {
     this.#world = world
@@ -59,10 +66,8 @@ export class SimulatedStage implements Stage {
   }
 
   publish(machines: readonly number[]): readonly string[] {
-    this.#network.setName(
-      host,
-      machines.map((index) => this.#machine(index).index),
-    )
+    this.#published = machines.map((index) => this.#machine(index).index)
+    this.#network.setName(host, this.#doLookupsFail ? [] : this.#published)
     return [`${host}:${this.#machine(0).port}`]
   }
 
@@ -70,7 +75,17 @@ export class SimulatedStage implements Stage {
     const machine = this.#machine(index)
     const clock = machine.boot()
     const { epoch, host: address, port } = machine
-    const transport = new VirtualTransport(machine, this.#network)
+    const transport = new RejectedTransport(machine, this.#network)
+    transport.rejects = (to, reject) => {
+      const other = this.#isRejecting ? this.#network.machine(to) : undefined
+      if (other?.socket === undefined || other.group === machine.group) return false
+      clock.after(rejectMs, () => {
+        if (transport.isClosed) return
+        this.#record({ at: this.now(), by: setup.number, is: 'turned away' })
+        reject()
+      })
+      return true
+    }
     this.#programs.set(
       index,
       new Program(setup, {
@@ -107,7 +122,12 @@ export class SimulatedStage implements Stage {
     const network = this.#network
     const indexOf = (machine: number): number => this.#machine(machine).index
     switch (step.op) {
+      case 'lookups':
+        this.#doLookupsFail = true
+        return void this.publish(this.#published)
       case 'partition':
+      case 'reject':
+        this.#isRejecting = step.op === 'reject'
         return network.partition(step.machines.map(indexOf))
       case 'link':
         return network.link(indexOf(step.from), indexOf(step.to), step.changes)
@@ -116,6 +136,8 @@ export class SimulatedStage implements Stage {
       case 'weather':
         return network.set(step.changes)
       case 'heal':
+        this.#doLookupsFail = this.#isRejecting = false
+        this.publish(this.#published)
         network.set({ ...localNetwork, latencyMs: this.#world.latencyMs })
         return network.heal()
       case 'skew':

@@ -35,5 +35,5 @@ export function isStop(step: Step): boolean {
 }
 
 export function isAbsence(step: Step): boolean {
-  return step.op === 'partition' || step.op === 'link' || (step.op === 'stall' && step.ms > 1_000)
+  return /partition|reject|link/.test(step.op) || (step.op === 'stall' && step.ms > 1_000)
 }

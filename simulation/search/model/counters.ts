@@ -36,15 +36,20 @@ export class Counters implements Part {
       share.sum += fact.amount
       for (const range of [share.held, share.ever]) widen(range, exactly(share.sum))
     }
-    if (!process.features.includes('counters') || !this.#truth.isCalm) return
-    if (fact.is === 'joined') this.#compare('joinedShared', process, fact.view)
+    if (!process.features.includes('counters')) return
+    if (fact.is === 'joined' && this.#shares.size > 0) {
+      if (this.#truth.holders.mustHold(process, fact)) this.#compare('joinedShared', process, fact.view)
+      else this.#check.excuse('joinedShared')
+    }
     if (fact.is === 'stopped' && this.#truth.isSettled(process)) this.#compare('afterStop', process, fact.view)
   }
 
   settled(allViews: ReadonlyMap<Process, View>): void {
+    const { holders } = this.#truth
+    if (holders.wasEmptied && this.#shares.size > 0) this.#check.excuse('sharedSurvives')
     for (const [process, { sum, held, ever }] of this.#shares) {
-      if (process.isRunning || process.hasHandedOver) Object.assign(held, exactly(sum))
-      else if (this.#truth.wasEmptied) widen(held, ever)
+      if (holders.keepsEntriesOf(process)) Object.assign(held, exactly(sum))
+      else if (holders.wasEmptied) widen(held, ever)
     }
     const views = [...allViews].filter(([{ features }]) => features.includes('counters'))
     for (const [process, view] of views) {

@@ -3,7 +3,7 @@ import { isInForce, isOver, type Timed } from './lifetime.js'
 import type { Check } from './rules.js'
 import { entryOf, type Part, type Process, type Truth } from './truth.js'
 
-/** In a calm cluster, an event that lasts so long reaches all peers. */
+/** An event that lasts so long reaches all peers that no fault touches. */
 const repairMs = 10_000
 /** What an event counts towards `maxEventBytes` beside its data. */
 const eventBytes = 110
@@ -59,8 +59,12 @@ export class Events implements Part {
     const isSameSender = this.#said.get(heard.lastId)?.sender === said.sender
     this.#check('eventOrder', id >= heard.lastId || !isSameSender, () => `${seen} after ${heard.lastId}`)
     this.#check('eventEnds', !isOver(truth, said), () => `${seen}, which ended at ${said.expiresAt}`)
-    if (!said.newcomers && truth.isCalm && said.at < truth.settledAt) {
-      this.#check('eventEnds', receiver.startedAt < truth.settledAt, () => `${seen}, which is not for newcomers`)
+    if (!said.newcomers && said.at < truth.settledAt && !truth.isSettled(receiver)) {
+      // a log that arrives after the join counts as one from the other side of a partition
+      const isInsider = receiver.joinedAt === Infinity || truth.holders.isInsider(receiver)
+      const isDue = truth.isCalm || (isInsider && !receiver.isReleased && !truth.mayBeForgotten(said.sender))
+      if (isDue) this.#check('eventEnds', false, () => `${seen}, which is not for newcomers`)
+      else this.#check.excuse('eventEnds')
     }
     heard.ids.add(id)
     heard.lastId = id
@@ -93,15 +97,21 @@ export class Events implements Part {
   #isDue(said: Said, receiver: Process): boolean {
     const truth = this.#truth
     const { sender, at } = said
-    if (sender === receiver || sender.startedAt > at || !(sender.isRunning || sender.hasHandedOver)) return false
+    const isHeir = sender.hasHandedOver || truth.holders.heirsOf(sender).includes(receiver)
+    if (sender === receiver || sender.startedAt > at || !(sender.isRunning || isHeir)) return false
     if (receiver.omissions.own.size > 0 && receiver.mayLeaveOut(sender, '', said.bytes)) return false
     const areMembers = truth.isSettled(sender) && truth.isSettled(receiver) && at >= truth.settledAt
     const lasts = said.expiresAt - at >= repairMs * truth.slowness
     // A gap can be reported only while the sender's log is there.
     const isRoomy = (this.#bytes.get(sender) ?? 0) < this.#eventBytesMin() / 2
-    if (truth.isCalm && areMembers && lasts && (sender.isRunning || isRoomy)) return true
+    const isInReach =
+      truth.isCalm ||
+      (truth.reach.isUntouched(sender, truth.settledAt) && truth.reach.isUntouched(receiver, truth.settledAt))
+    if (isInReach && areMembers && lasts && (sender.isRunning || isRoomy)) return true
     // A newcomer is not informed of events that were dropped before its time.
-    return sender.isRunning && said.newcomers && isInForce(truth, said) && isRoomy
+    if (sender.isRunning && said.newcomers && isInForce(truth, said) && isRoomy) return true
+    if (areMembers && lasts) this.#check.excuse('eventArrives')
+    return false
   }
 
   #eventBytesMin(): number {

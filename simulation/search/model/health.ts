@@ -48,8 +48,8 @@ export class Health implements Part {
         () => `${process.label} kept value ${altered[0]}, and that has changed`,
       )
     }
-    // Earlier releases count shared entries towards the limit of their writer.
-    const isMixed = this.#truth.processes.some(({ isReleased }) => isReleased)
+    // Early releases count shared entries towards the limit of their writer.
+    const isMixed = this.#truth.processes.some(({ isEarlyRelease }) => isEarlyRelease)
     switch (fact.is) {
       case 'set':
         if (fact.space === 'maps') this.#sharedBytes += entryBytes + fact.key.length + fact.bytes
@@ -81,19 +81,15 @@ export class Health implements Part {
         if (fact.isOwn) account.unreported--
         return this.#check('crash', fact.isOwn, () => `${process.label} emitted ${fact.message}`)
       case 'peer:rejected':
-        // the report of a blocked link is right if the network has had a fault
-        if (!this.#truth.isCalm && fact.reason.includes('does not get through')) return
+        if (this.#isRightRejection(fact.reason, process)) return this.#check.excuse('rejection')
         return this.#check(
           'rejection',
           fact.reason.includes('leaves out') && this.#hasOtherLimits(process),
           () => `${process.label} rejected: ${fact.reason}`,
         )
       case 'unconfirmed':
-        return this.#check(
-          'lastKeys',
-          !this.#truth.isCalm || this.#isTooMuch(account),
-          () => `stop() of ${process.label} threw ${fact.message}`,
-        )
+        if (this.#mayLackReceipts(process) || this.#isTooMuch(account)) return this.#check.excuse('lastKeys')
+        return this.#check('lastKeys', false, () => `stop() of ${process.label} threw ${fact.message}`)
       default:
     }
   }
@@ -104,6 +100,21 @@ export class Health implements Part {
       this.#check('hang', !isHeld, () => `a write of ${process.label} returned false, and no drain followed`)
       this.#check('errors', unreported === 0, () => `${process.label} threw ${unreported} errors more than it emitted`)
     }
+  }
+
+  /** Whether the network has had the fault that a peer reports. */
+  #isRightRejection(reason: string, process: Process): boolean {
+    const { reach, settledAt } = this.#truth
+    if (reason.includes('another key')) return reach.rejectsUntil >= settledAt
+    return reason.includes('does not get through') && !reach.isUntouched(process, settledAt)
+  }
+
+  /** Whether a peer that stops may have been unable to reach another one. */
+  #mayLackReceipts(process: Process): boolean {
+    const { isCalm, reach, processes } = this.#truth
+    if (isCalm) return false
+    const hasEndedUnseen = ({ end, isConfirmed }: Process): boolean => end === 'vanish' || !isConfirmed
+    return process.isReleased || !reach.isFaultless(process.endedAt) || processes.some(hasEndedUnseen)
   }
 
   /** Whether a lowered threshold leaves so small a window that sending takes a good part of the time of `stop()`. */

@@ -91,7 +91,8 @@ export class Keys implements Part {
     return isTrue ? write : undefined
   }
 
-  #viewed({ is, view }: Extract<Fact, { view: View }>, observer: Process): void {
+  #viewed(fact: Extract<Fact, { view: View }>, observer: Process): void {
+    const { view } = fact
     const truth = this.#truth
     for (const [owner, ids] of view.keys) {
       for (const [key, id] of ids) {
@@ -102,20 +103,32 @@ export class Keys implements Part {
       }
     }
     this.#compare('ownKeys', observer, view, observer)
-    if (is !== 'joined' || !truth.isCalm) return
+    if (fact.is !== 'joined') return
+    const mustHold = truth.holders.mustHold(observer, fact)
     for (const owner of truth.running()) {
-      if (truth.isSettled(owner)) this.#compare('joinedKeys', observer, view, owner, truth.settledAt)
+      if (!truth.isSettled(owner)) continue
+      if (!mustHold || truth.mayBeForgotten(owner)) {
+        this.#check.excuse('joinedKeys')
+        continue
+      }
+      this.#check('joinedKeys', view.keys.has(owner.name), () => `${observer.label} does not know ${owner.label}`)
+      this.#compare('joinedKeys', observer, view, owner, truth.settledAt)
     }
   }
 
   settled(views: ReadonlyMap<Process, View>): void {
     const truth = this.#truth
-    const leavers = truth.processes.filter((owner) => owner.hasHandedOver && truth.named(owner.name) === owner)
+    const leavers = truth.processes.filter(
+      (owner) => owner.end === 'stop' && owner.endedAt >= truth.settledAt && truth.named(owner.name) === owner,
+    )
     for (const [observer, view] of views) {
       for (const owner of views.keys()) this.#compare('keysAgree', observer, view, owner)
       for (const owner of leavers) {
         const wasThere = observer.joinedAt < owner.startedAt || (truth.isSettled(observer) && truth.isSettled(owner))
-        if (wasThere && view.keys.has(owner.name)) this.#compare('lastKeys', observer, view, owner)
+        const isHeir = truth.holders.heirsOf(owner).includes(observer) && owner.knew(observer)
+        const isDue = isHeir || (wasThere && owner.hasHandedOver)
+        if (isDue && view.keys.has(owner.name)) this.#compare('lastKeys', observer, view, owner)
+        else if (wasThere) this.#check.excuse('lastKeys')
       }
       if (observer.listens && !observer.isFirstRelease) this.#compareCopies(observer, view)
     }

@@ -2,14 +2,13 @@ import type { Fact, View } from '../facts.js'
 import type { Check } from './rules.js'
 import type { Part, Process, Truth } from './truth.js'
 
-/** Longest times in a calm cluster: until all know of a crash and of silence, and until a peer has joined. */
+/** Longest times until all know of a crash, and of silence. */
 const crashMs = 200
 const silenceMs = 5_000
-const joinMs = 7_000
 /** Silence if most peers fall silent. Too few remain to confirm a suspicion, and a peer may be the one cut off. */
 const unconfirmedMs = 10_000
 
-/** Who is alive, how soon the others know, and how long joining takes. */
+/** Who is alive, and how soon the others know. */
 export class Membership implements Part {
   readonly #truth: Truth
   readonly #check: Check
@@ -20,7 +19,6 @@ export class Membership implements Part {
   }
 
   take(fact: Fact, process: Process): void {
-    const truth = this.#truth
     if (fact.is === 'stopped') {
       const { live } = fact.view
       this.#check(
@@ -29,23 +27,19 @@ export class Membership implements Part {
         () => `${process.label} has stopped, and lists ${live.join(', ')} as alive`,
       )
     }
-    if (!truth.isCalm || !truth.isExact) return
-    if (fact.is === 'peer:stop') this.#stopReported(process, fact.peer, fact.reason)
-    if (fact.is === 'joined') {
-      const ms = fact.at - process.startedAt
-      this.#check(
-        'joinTime',
-        ms <= joinMs + truth.delaySince(process.startedAt),
-        () => `${process.label} took ${ms} ms`,
-      )
-    }
+    if (fact.is === 'peer:stop' && this.#truth.isExact) this.#stopReported(process, fact.peer, fact.reason)
   }
 
   #stopReported(observer: Process, name: string, reason: string): void {
     const truth = this.#truth
     // With two incarnations in a round, the report could mean either.
     const [peer, other] = truth.processes.filter((each) => each.name === name && each.endedAt > truth.settledAt)
-    if (peer === undefined || other !== undefined || !truth.isSettled(peer) || !truth.isSettled(observer)) return
+    if (peer === undefined) return
+    const rule = peer.end === undefined ? 'falseDeath' : peer.end === 'stop' ? 'leave' : 'detection'
+    const { reach, settledAt } = truth
+    const areSettled = other === undefined && truth.isSettled(peer) && truth.isSettled(observer)
+    const areUntouched = reach.isUntouched(peer, settledAt) && reach.isUntouched(observer, settledAt)
+    if (!areSettled || !areUntouched || !peer.isConfirmed) return this.#check.excuse(rule)
     const report = `${observer.label} reports ${peer.label} as ${reason}`
     this.#check('falseDeath', !peer.isRunning, () => report)
     if (peer.end === 'stop') return this.#check('leave', reason === 'left', () => report)
@@ -60,7 +54,6 @@ export class Membership implements Part {
   settled(views: ReadonlyMap<Process, View>): void {
     const running = this.#truth.running()
     for (const [process, { live }] of views) {
-      this.#check('joinTime', process.joinedAt !== Infinity, () => `joined() of ${process.label} has not resolved`)
       const expected = running
         .filter((other) => other !== process)
         .map(({ name }) => name)

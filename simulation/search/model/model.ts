@@ -4,6 +4,7 @@ import type { World } from '../plan.js'
 import { Counters } from './counters.js'
 import { Events } from './events.js'
 import { Health } from './health.js'
+import { Joining } from './joining.js'
 import { Keys } from './keys.js'
 import { Membership } from './membership.js'
 import { Presence } from './presence.js'
@@ -30,7 +31,7 @@ export class Model {
     const truth = (this.#truth = new Truth(world, isExact))
     this.#calls = new Calls(truth, this.#check)
     this.#parts = [
-      ...[Membership, Health, Keys, Events, Presence, Counters].map((Kind) => new Kind(truth, this.#check)),
+      ...[Membership, Joining, Health, Keys, Events, Presence, Counters].map((Kind) => new Kind(truth, this.#check)),
       this.#calls,
       new Registers(truth, this.#check, 'maps'),
       new Registers(truth, this.#check, 'beliefs'),

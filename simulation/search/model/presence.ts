@@ -1,4 +1,4 @@
-import type { Fact, View } from '../facts.js'
+import type { Fact, FactOf, View } from '../facts.js'
 import type { Check } from './rules.js'
 import { entryOf, writerOf, type Part, type Process, type Truth } from './truth.js'
 
@@ -19,9 +19,7 @@ export class Presence implements Part {
   take(fact: Fact, process: Process): void {
     if (fact.is === 'tracked') this.#tracked.set(fact.id, fact.at)
     if (fact.is === 'untracked') this.#tracked.delete(fact.id)
-    if (fact.is === 'joined' && this.#truth.isCalm && process.features.includes('presence')) {
-      this.#joined(process, fact.view)
-    }
+    if (fact.is === 'joined' && process.features.includes('presence')) this.#joined(process, fact)
     if (fact.is !== 'entered' && fact.is !== 'left') return
     const { is, id, peer } = fact
     const copy = entryOf(this.#copies, process, () => new Set())
@@ -31,13 +29,17 @@ export class Presence implements Part {
     else copy.add(id)
   }
 
-  #joined(process: Process, view: View): void {
+  #joined(process: Process, fact: FactOf<'joined'>): void {
     const truth = this.#truth
+    const { view } = fact
+    const mustHold = truth.holders.mustHold(process, fact)
     const listed = new Set(view.presence.map(([id]) => id))
     for (const [id, at] of this.#tracked) {
       const owner = writerOf(truth, id)
       if (at >= truth.settledAt || !owner?.isRunning || !truth.isSettled(owner) || this.#mayLack(process, id)) continue
-      this.#check('joinedShared', listed.has(id), () => `${process.label} lacks presence entry ${id}`)
+      const isListed = truth.isCalm || (view.live.includes(owner.name) && !truth.mayBeForgotten(owner))
+      if (!mustHold || !isListed) this.#check.excuse('joinedShared')
+      else this.#check('joinedShared', listed.has(id), () => `${process.label} lacks presence entry ${id}`)
     }
   }
 

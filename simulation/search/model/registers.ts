@@ -61,7 +61,7 @@ export class Registers implements Part {
     if (!process.features.includes(this.#space)) return
     if (fact.is === 'stopping') this.#lastViews.set(process, fact.view)
     if (fact.is === 'stopped') this.#stopped(process, fact.view)
-    if (fact.is === 'joined' && this.#truth.isCalm) this.#joined(process, fact.view)
+    if (fact.is === 'joined') this.#joined(process, fact)
     if (!('space' in fact) || fact.space !== this.#space) return
     if (fact.is === 'saw') return this.#saw(fact, process)
     const { key, at, over } = fact
@@ -85,11 +85,14 @@ export class Registers implements Part {
     write?.readers.add(reader)
   }
 
-  #joined(process: Process, view: View): void {
+  #joined(process: Process, fact: FactOf<'joined'>): void {
+    const mustHold = this.#truth.holders.mustHold(process, fact)
     for (const [key, { winner, writes }] of this.#registers) {
       if (writes.length > 0 || winner?.id === undefined || !isInForce(this.#truth, winner)) continue
-      const id = view[this.#space].get(key)
-      this.#check('joinedShared', id === winner.id, () => `${this.#reads(process, key, id)} instead of ${winner.id}`)
+      const id = fact.view[this.#space].get(key)
+      if (!mustHold) this.#check.excuse('joinedShared')
+      else
+        this.#check('joinedShared', id === winner.id, () => `${this.#reads(process, key, id)} instead of ${winner.id}`)
     }
   }
 
@@ -113,7 +116,7 @@ export class Registers implements Part {
       const [id] = ids
       // Peers expire a value at different times. Judge it when all have.
       if (this.#isEnding(register)) {
-        register.isDoubtful ||= this.#truth.wasEmptied || this.#wasLongApart()
+        register.isDoubtful ||= this.#wasEmptied || this.#wasLongApart()
         continue
       }
       views.forEach(([process], i) => {
@@ -154,28 +157,36 @@ export class Registers implements Part {
     const truth = this.#truth
     const { winner, writes } = register
     const all = winner === undefined ? writes : [winner, ...writes]
-    const isKept = (write: Write): boolean => (write === winner ? !truth.wasEmptied : this.#isKept(write))
+    const isKept = (write: Write): boolean => (write === winner ? !this.#wasEmptied : this.#isKept(write))
     const kept = register.isDoubtful ? [] : all.filter(isKept)
     const isBeaten = (write: Write): boolean => kept.some((other) => this.#beats(other, write, winner))
     const isAbsent = (write: Write): boolean => write.id === undefined || !isInForce(truth, write)
+    const last = kept.at(-1)
+    if (last === undefined) this.#check.excuse('sharedSurvives')
+    else if (!all.some(isAbsent))
+      this.#check('sharedSurvives', id !== undefined, () => `${reads()} instead of ${last.id}`)
     let won: Write | undefined
     if (id === undefined) {
       won = all.findLast((write) => isAbsent(write) && !isBeaten(write))
-      const last = kept.at(-1)
-      const rule = all.some(isAbsent) ? 'lastWrite' : 'sharedSurvives'
-      this.#check(rule, won !== undefined || last === undefined, () => `${reads()} instead of ${last?.id}`)
+      if (last !== undefined && all.some(isAbsent)) {
+        this.#check('lastWrite', won !== undefined, () => `${reads()} instead of ${last.id}`)
+      }
     } else {
       won = this.#values.get(id)
       if (won === undefined) return
       const mayReturn = register.isDoubtful || (all.some(isAbsent) && this.#wasLongApart())
+      if (mayReturn) this.#check.excuse('sharedReturns')
       const isCandidate = all.includes(won)
       this.#check('sharedReturns', !isOver(truth, won) && (isCandidate || mayReturn), () => `${reads()} again`)
-      const last = kept.at(-1)
       this.#check('lastWrite', !isCandidate || !isBeaten(won) || mayReturn, () => `${reads()} instead of ${last?.id}`)
     }
     register.winner = won
     register.writes = []
     register.isDoubtful = false
+  }
+
+  get #wasEmptied(): boolean {
+    return this.#space === 'maps' ? this.#truth.holders.wasEmptied : this.#truth.wasDeserted
   }
 
   /** Whether a peer was away for longer than a deletion holds, or it went early. The guide lets the key return then. */
@@ -189,6 +200,7 @@ export class Registers implements Part {
   /** Whether the cluster must still have a write of this round, unless a later one has replaced it. */
   #isKept({ writer, readers, at }: Write): boolean {
     if (writer.isRunning || writer.hasHandedOver) return true
+    if (this.#space === 'maps' && this.#truth.holders.keepsEntriesOf(writer)) return true
     return [...readers].some((reader) => reader.isRunning && reader.startedAt <= at && this.#truth.isSettled(reader))
   }
 

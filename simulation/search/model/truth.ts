@@ -1,64 +1,15 @@
 import type { Fact, FactOf, View } from '../facts.js'
 import { hiccupMs } from '../operator.js'
-import { paces, type defaultLimits, type Feature, type Limits, type World } from '../plan.js'
+import { paces, type World } from '../plan.js'
 import { idsPerProcess } from '../values.js'
+import { Holders } from './holders.js'
+import { Process } from './process.js'
+import { Reach } from './reach.js'
+
+export type { Process }
 
 /** How long a faulty network can hold a message back: a stream breaks before, and clogs are shorter. */
 const heldBackMs = 30_000
-
-/** What the library can add to a key, and to a value. */
-const keyHeadBytes = 16
-const valueHeadBytes = 310
-
-/** What is true of a process. */
-export class Process {
-  readonly number: number
-  readonly name: string
-  readonly limits: Limits
-  readonly listens: boolean
-  readonly features: readonly Feature[]
-  readonly isFirstRelease: boolean
-  readonly isReleased: boolean
-  /** Times of its current incarnation. */
-  startedAt = Infinity
-  joinedAt = Infinity
-  endedAt = Infinity
-  end: 'stop' | 'kill' | 'vanish' | undefined
-  /** Whether it must hold all that the cluster held when it last settled. */
-  isHolder = false
-  /** Whether it has stopped in order while other peers could take its last writes, and nothing went wrong since. */
-  hasHandedOver = false
-  /** The running processes that its seeds led to. */
-  seeds: readonly Process[] = []
-  /** What it has reported about entries that it leaves out, and about its own that others leave out. */
-  readonly omissions = { own: new Set<string>(), others: new Set<string>() }
-
-  constructor({ by, name, limits, listens, features, isFirstRelease, isReleased }: FactOf<'launched'>) {
-    this.number = by
-    this.name = name
-    this.limits = limits
-    this.listens = listens
-    this.features = features
-    this.isFirstRelease = isFirstRelease
-    this.isReleased = isReleased
-  }
-
-  get isRunning(): boolean {
-    return this.startedAt !== Infinity && this.end === undefined
-  }
-
-  /** Whether it may leave out an entry of a writer with higher limits. `bytes` is the size before encoding. */
-  mayLeaveOut(writer: Process, key: string, bytes: number): boolean {
-    const isLower = (limit: keyof typeof defaultLimits): boolean => this.limits[limit] < writer.limits[limit]
-    if (isLower('maxStateBytes') && this.omissions.own.has('maxStateBytes')) return true
-    if (isLower('maxKeyBytes') && Buffer.byteLength(key) + keyHeadBytes > this.limits.maxKeyBytes) return true
-    return isLower('maxValueBytes') && bytes + valueHeadBytes > this.limits.maxValueBytes
-  }
-
-  get label(): string {
-    return `process ${this.number} (${this.name})`
-  }
-}
 
 /** One part of the model. */
 export interface Part {
@@ -69,7 +20,7 @@ export interface Part {
 
 /**
  * What really happened in a run: which processes ran, and which faults there were. A **round** lasts from one settled
- * state to the next. Most promises about time hold only while it is **calm**: without a fault since the round began.
+ * state to the next. It is **calm** until its first fault. After that, `reach` and `holders` show what still must hold.
  */
 export class Truth {
   readonly world: World
@@ -77,13 +28,17 @@ export class Truth {
   readonly isExact: boolean
   readonly slowness: number
   readonly processes: Process[] = []
+  readonly reach: Reach
+  readonly holders = new Holders(this)
   now = 0
+  /** When the operator last called `addPeer`. */
+  addedSeedAt = -Infinity
   settledAt = -Infinity
   isCalm = false
   /** Whether it is calm, and no process has started or ended in this round. */
   isSteady = false
-  /** Whether at some time in this round no process had to hold the shared data. */
-  wasEmptied = false
+  /** Whether at some time in this round no insider ran. Believed keys are not handed over, so they may be lost. */
+  wasDeserted = false
   areClocksWrong = false
   /** When a peer was first cut off or away in this round. */
   #separatedAt = Infinity
@@ -93,6 +48,19 @@ export class Truth {
     this.world = world
     this.isExact = isExact
     this.slowness = paces[world.pace].slowness
+    this.reach = new Reach(this.slowness)
+  }
+
+  get findsSilentSeeds(): boolean {
+    return this.world.udp && this.slowness === 1
+  }
+
+  /** Whether a peer may have been taken for dead for so long that others no longer pass on its log. */
+  mayBeForgotten(process: Process): boolean {
+    const forgetMs = Math.min(...this.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
+    const isBounded = this.world.profiles.some(({ maxPeers }) => maxPeers < this.processes.length)
+    const isSafe = process.isRunning && this.reach.isFaultless(this.settledAt)
+    return !this.isCalm && !isSafe && (isBounded || this.now - this.settledAt >= forgetMs / 2)
   }
 
   /** The longest time for which a peer may have been cut off in this round. */
@@ -122,31 +90,46 @@ export class Truth {
 
   take(fact: Fact): void {
     const process = this.processes[fact.by - 1] as Process
+    if (process !== undefined) this.holders.take(fact, process)
     switch (fact.is) {
       case 'launched':
         return void this.processes.push(new Process(fact))
       case 'started':
-        return this.#started(process, fact.seeds)
+        return this.#started(process, fact)
       case 'joined':
         process.joinedAt = fact.at
-        process.isHolder ||= this.isCalm && this.#canHold(process)
+        process.hasEverJoined = true
         return
+      case 'peer:new':
+        return void process.metAt.set(fact.peer, fact.at)
+      case 'seeded':
+        return void (this.addedSeedAt = fact.at)
       case 'peer:rejected': {
         const [, by, limit] = /^(\S+) leaves out entries .* its (\w+) is/.exec(fact.reason) ?? []
         if (limit !== undefined) process.omissions[by === process.name ? 'own' : 'others'].add(limit)
         return
       }
       case 'stopping':
+        process.lastLive = fact.view.live
         return this.#ended(process, 'stop')
+      case 'stopped':
+        return void (process.goneAt = process.lastStopAt = fact.at)
       case 'killed':
+        process.goneAt = fact.at
         return this.#ended(process, fact.silently ? 'vanish' : 'kill')
       case 'stalled':
         this.#delays.push({ until: fact.at + fact.ms, ms: fact.ms })
-        return fact.ms > hiccupMs ? this.#disturbed() : undefined
-      case 'disturbed':
-        this.#delays.push({ until: Infinity, ms: heldBackMs })
+        if (fact.ms <= hiccupMs) return
+        this.reach.stalled(process, fact.at + fact.ms)
         return this.#disturbed()
+      case 'disturbed':
+        if (fact.how !== 'lookups') this.#delays.push({ until: Infinity, ms: heldBackMs })
+        this.reach.disturbed(fact)
+        return this.#disturbed()
+      case 'healed':
+        return this.reach.healed(fact.from)
       case 'unconfirmed':
+        process.isConfirmed = false
         return this.#disturbed()
       case 'skewed':
         this.areClocksWrong = true
@@ -157,11 +140,17 @@ export class Truth {
     }
   }
 
-  #started(process: Process, seeds: readonly string[]): void {
+  #started(process: Process, { seeds, looksUp, wasSilent }: FactOf<'started'>): void {
     if (process.end !== undefined) this.#separatedAt = Math.min(this.#separatedAt, process.endedAt)
     process.seeds = this.running().filter(({ name }) => seeds.includes(name))
     process.startedAt = this.now
-    process.joinedAt = process.endedAt = Infinity
+    process.addresses = seeds.filter((address) => address !== process.name)
+    process.looksUp = looksUp
+    process.startedWithoutLookups = this.reach.lookupsFailUntil === Infinity
+    process.wasSilent = wasSilent
+    process.isConfirmed = true
+    process.metAt.clear()
+    process.joinedAt = process.endedAt = process.goneAt = Infinity
     process.end = undefined
     this.isSteady = false
     // the first release sends a newcomer no list of what it must wait for
@@ -172,13 +161,13 @@ export class Truth {
     const hadJoined = process.joinedAt !== Infinity
     process.end = end
     process.endedAt = this.now
-    process.isHolder = false
+    process.endings++
     this.isSteady = false
     const running = this.running()
     const joining = running.filter(({ joinedAt }) => joinedAt === Infinity)
     if (joining.some(({ seeds }) => end !== 'stop' || seeds.includes(process))) this.#disturbed()
-    if (!running.some(({ isHolder }) => isHolder)) {
-      this.wasEmptied = true
+    if (!running.some((each) => this.holders.isInsider(each) && this.#canHold(each))) {
+      this.wasDeserted = true
       this.#disturbed()
     }
     if (end === 'stop') process.hasHandedOver = this.isCalm && hadJoined
@@ -201,12 +190,13 @@ export class Truth {
 
   #settled(): void {
     const running = this.running()
-    for (const process of running) process.isHolder = this.#canHold(process)
+    this.reach.settled()
+    this.holders.settled()
     for (const delay of this.#delays) delay.until = Math.min(delay.until, this.now)
     this.#doubtHandovers()
     this.settledAt = this.now
     this.isCalm = this.isSteady = running.length > 0
-    this.wasEmptied = !running.some(({ isHolder }) => isHolder)
+    this.wasDeserted = !running.some((each) => this.#canHold(each))
     this.#separatedAt = Infinity
   }
 }

@@ -1,0 +1,120 @@
+import type { Fact, FactOf, View } from '../facts.js'
+import type { Check } from './rules.js'
+import type { Part, Process, Truth } from './truth.js'
+
+/** Longest time for `joined()` in a calm cluster, and if seeds or donors come and go. */
+const joinMs = 7_000
+const troubledJoinMs = 16_000
+/** A founder waits at most so long for peers that dial it, and so long for seeds that do not answer. */
+const graceMs = 1_500
+const patienceMs = 5_000
+/** Longest stop of the last peer. */
+const lastStopMs = 1_100
+
+/** The results of `joined()`, and the `stop()` of a peer that is alone. `holders.ts` knows what a peer must hold then. */
+export class Joining implements Part {
+  readonly #truth: Truth
+  readonly #check: Check
+  /** Processes that have written anything, and those that have set a value since their start. */
+  readonly #writers = new Set<Process>()
+  readonly #setters = new Set<Process>()
+  readonly #warned = new Set<Process>()
+  /** When a seed last rejected each process. */
+  readonly #rejectedAt = new Map<Process, number>()
+
+  constructor(truth: Truth, check: Check) {
+    this.#truth = truth
+    this.#check = check
+  }
+
+  take(fact: Fact, process: Process): void {
+    if (/^(set|deleted|added|said|saw)$/.test(fact.is)) this.#writers.add(process)
+    if (fact.is === 'set' || fact.is === 'added') this.#setters.add(process)
+    else if (fact.is === 'started') for (const set of [this.#setters, this.#warned]) set.delete(process)
+    else if (fact.is === 'unshared') this.#warned.add(process)
+    else if (fact.is === 'turned away') this.#rejectedAt.set(process, fact.at)
+    else if (fact.is === 'stopped' && !process.isReleased) this.#stopped(process)
+    else if (fact.is === 'joined') {
+      this.#checkTime(process)
+      if (!process.isReleased) this.#checkResult(process, fact)
+    }
+  }
+
+  #checkTime(process: Process): void {
+    const truth = this.#truth
+    if (!truth.isExact || (process.isReleased && !truth.isCalm)) return this.#check.excuse('joinTime')
+    const ms = truth.now - process.startedAt
+    const limit = (truth.isCalm ? joinMs : troubledJoinMs) + truth.delaySince(process.startedAt)
+    this.#check('joinTime', ms <= limit, () => `${process.label} took ${ms} ms`)
+  }
+
+  #checkResult(process: Process, { isComplete, isFounder }: FactOf<'joined'>): void {
+    const truth = this.#truth
+    const { label, startedAt } = process
+    const others = truth.processes.filter((other) => other !== process && other.goneAt >= startedAt)
+    const rejectedAt = this.#rejectedAt.get(process) ?? -Infinity
+    if (process.metAt.size === 0 && rejectedAt >= Math.max(startedAt, truth.now - graceMs)) {
+      this.#check('rejected', !isComplete, () => `${label} is complete, although its seeds reject it`)
+    }
+    if (!isComplete) {
+      const hadTrouble = !truth.reach.isFaultless(startedAt) || others.some(({ endings }) => endings > 0)
+      return this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
+    }
+    if (isFounder === true) return this.#founded(process, others)
+    const donors = others.filter((other) => other.hasEverJoined || other.isReleased || !other.isRunning)
+    if (truth.isExact) this.#check('founding', donors.length > 0, () => `${label} is no founder, and had no donor`)
+    // a peer that stops reports no further peers, and a full or slow one is not waited for to the end
+    const isWatched = others.every((other) => other.lastStopAt < startedAt && (other.isRunning || other.end !== 'stop'))
+    if (!isWatched || !truth.isExact || truth.now - startedAt >= patienceMs) return this.#check.excuse('donorKnows')
+    const isKnown = donors.some(({ metAt }) => (metAt.get(process.name) ?? -Infinity) >= startedAt)
+    this.#check('donorKnows', isKnown, () => `${label} has joined, and no complete peer knows it`)
+  }
+
+  #founded(process: Process, others: readonly Process[]): void {
+    const truth = this.#truth
+    const { label, startedAt } = process
+    // `addPeer` makes a lone peer join again
+    const insider = truth.addedSeedAt < startedAt ? truth.holders.insiderFor(process) : undefined
+    this.#check('founding', insider === undefined, () => `${label} has founded a cluster beside ${insider?.label}`)
+    const ms = truth.now - startedAt
+    const founded = (): string => `${label} has founded a cluster after ${ms} ms`
+    const isClosed = (address: string): boolean => !others.some(({ name }) => name === address)
+    const { lookupsFailUntil } = truth.reach
+    const isUnanswered = process.looksUp
+      ? process.startedWithoutLookups && lookupsFailUntil === Infinity
+      : process.addresses.some(isClosed)
+    if (isUnanswered) return this.#check('patience', ms >= patienceMs, founded)
+    const hasNoSeed = process.looksUp
+      ? others.length === 0 && lookupsFailUntil < startedAt
+      : process.addresses.length === 0
+    const isUndisturbed = truth.reach.isFaultless(startedAt) && truth.addedSeedAt < startedAt
+    if (!hasNoSeed || process.endings > 0) return
+    if (!truth.isExact || !isUndisturbed || process.metAt.size > 0) return this.#check.excuse('founding')
+    this.#check('founding', ms <= graceMs + truth.delaySince(startedAt), founded)
+  }
+
+  #stopped(process: Process): void {
+    const truth = this.#truth
+    const { label, startedAt, endedAt } = process
+    const hasWarned = this.#warned.has(process)
+    if (hasWarned)
+      this.#check('lastStop', this.#writers.has(process), () => `${label} warns of writes that it never made`)
+    const ranSince = (at: number): boolean => truth.processes.some((other) => other !== process && other.goneAt >= at)
+    if (this.#setters.has(process) && !process.looksUp && process.addresses.length > 0 && !ranSince(startedAt)) {
+      this.#check('lastStop', hasWarned, () => `the writes of ${label} reached no peer, and stop() did not warn`)
+    }
+    if (ranSince(endedAt) || process.lastLive.length > 0) return
+    // a peer that still joins waits for its seeds, and a dispatcher for its calls
+    if (!truth.isExact || process.joinedAt === Infinity || process.features.includes('calls')) {
+      return this.#check.excuse('lastStop')
+    }
+    const ms = truth.now - endedAt
+    this.#check('lastStop', ms <= lastStopMs + truth.delaySince(endedAt), () => `stop() of ${label} took ${ms} ms`)
+  }
+
+  settled(views: ReadonlyMap<Process, View>): void {
+    for (const process of views.keys()) {
+      this.#check('joinTime', process.joinedAt !== Infinity, () => `joined() of ${process.label} has not resolved`)
+    }
+  }
+}

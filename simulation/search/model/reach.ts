@@ -1,0 +1,72 @@
+import type { FactOf } from '../facts.js'
+
+/** After a fault of the network, dials time out and are repeated for so long. */
+const redialMs = 10_000
+/** After a stall, a peer refutes its death within this time. */
+const refuteMs = 2_000
+
+interface Fault {
+  /** When its effects are over. */
+  until: number
+  /** The machines that it can make look dead; undefined: all. */
+  readonly names: readonly string[] | undefined
+  /** Whether it hinders messages between two machines. */
+  hinders(a: string, b: string): boolean
+}
+
+interface Named {
+  readonly name: string
+}
+
+/** Which machines could reach each other in this round, and when. */
+export class Reach {
+  /** Until when look-ups of the seed name have failed, and until when some peers have rejected others. */
+  lookupsFailUntil = -Infinity
+  rejectsUntil = -Infinity
+  readonly #slowness: number
+  #faults: Fault[] = []
+
+  constructor(slowness: number) {
+    this.#slowness = slowness
+  }
+
+  /** Whether two machines have run and reached each other without a fault since a time. */
+  isClear(a: Named, b: Named, since: number): boolean {
+    return !this.#faults.some((fault) => fault.until >= since && fault.hinders(a.name, b.name))
+  }
+
+  /** Whether no fault since a time can have made any peer take this machine for dead. */
+  isUntouched({ name }: Named, since: number): boolean {
+    return !this.#faults.some(({ until, names }) => until >= since && names?.includes(name) !== false)
+  }
+
+  /** Whether there has been no fault anywhere since a time. */
+  isFaultless(since: number): boolean {
+    return this.#faults.every(({ until }) => until < since)
+  }
+
+  stalled({ name }: Named, until: number): void {
+    const hinders = (a: string, b: string): boolean => a === name || b === name
+    this.#faults.push({ until: until + refuteMs * this.#slowness, names: [name], hinders })
+  }
+
+  disturbed({ how, names }: FactOf<'disturbed'>): void {
+    if (how === 'lookups') return void (this.lookupsFailUntil = Infinity)
+    if (how === 'reject') this.rejectsUntil = Infinity
+    const isLink = how === 'link' || how === 'clog'
+    const hinders = (a: string, b: string): boolean =>
+      isLink ? names.includes(a) && names.includes(b) : how === 'weather' || names.includes(a) !== names.includes(b)
+    this.#faults.push({ until: Infinity, names: isLink ? names : undefined, hinders })
+  }
+
+  /** The network has no faults from `at` on. */
+  healed(at: number): void {
+    for (const fault of this.#faults) if (fault.until === Infinity) fault.until = at + redialMs * this.#slowness
+    this.lookupsFailUntil = Math.min(this.lookupsFailUntil, at)
+    this.rejectsUntil = Math.min(this.rejectsUntil, at)
+  }
+
+  settled(): void {
+    this.#faults = []
+  }
+}
