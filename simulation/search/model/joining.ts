@@ -60,7 +60,8 @@ export class Joining implements Part {
       const hadTrouble = !truth.reach.isFaultless(startedAt) || others.some(({ endings }) => endings > 0)
       return this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
     }
-    if (isFounder === true) return this.#founded(process, others)
+    if (isFounder === true || process.metAt.size === 0) this.#founded(process, others)
+    if (isFounder === true) return
     const donors = others.filter((other) => other.hasEverJoined || other.isReleased || !other.isRunning)
     if (truth.isExact) this.#check('founding', donors.length > 0, () => `${label} is no founder, and had no donor`)
     // a peer that stops reports no further peers, and a full or slow one is not waited for to the end

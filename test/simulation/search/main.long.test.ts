@@ -1,8 +1,10 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { rules, type Rule } from '../../../simulation/search/model/rules.js'
+import { openFaults } from '../../../simulation/search/open-faults.js'
 import { formatPlan, readPlan } from '../../../simulation/search/plan-file.js'
-import { releasedPackage, releases } from '../../fixtures/release.js'
+import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { Script, top } from '../../fixtures/script.js'
 
 async function search(t: Test, ...args: string[]): Promise<{ code: number | null; output: string }> {
@@ -10,12 +12,23 @@ async function search(t: Test, ...args: string[]): Promise<{ code: number | null
   return { code: await script.ended, output: script.stdout + script.stderr }
 }
 
+/** How often the fixed seeds must check a rule. Those that are listed count only rare errors, reports and waits. */
+const checksMin = 20
+const rareChecksMin: Partial<Record<Rule, number>> = { crash: 1, rejection: 1, refusal: 5, patience: 5 }
+
 t.test('fixed seeds break no rule, and the report counts what they hit', async (t) => {
-  const { code, output } = await search(t, '--seed', '1', '--count', '40')
+  const { code, output } = await search(t, '--seed', '1', '--count', '80')
   t.equal(code, 0, output)
   t.match(output, /^steps: .*\bkill [1-9].*\nfaults: .*\bpeer:forgotten [1-9]/m)
   t.match(output, /^thresholds: .*\bpageBits [1-9].*\nchecks: .*\bkeysAgree [1-9]/m)
-  t.match(output, /^40 runs, 0 with findings$/m)
+  t.match(output, /^80 runs, 0 with findings$/m)
+  for (const rule of Object.keys(rules) as Rule[]) {
+    // a rule that an open fault switches off must still be reached
+    const group = Object.values(openFaults).includes(rule) ? 'excused' : 'checks'
+    const count = Number(new RegExp(`^${group}: .*\\b${rule} (\\d+)`, 'm').exec(output)?.[1] ?? 0)
+    const least = group === 'excused' ? 1 : (rareChecksMin[rule] ?? checksMin)
+    t.ok(count >= least, `${group} of ${rule}: ${count}, at least ${least}`)
+  }
 })
 
 t.test('fixed seeds of durable work break no rule', async (t) => {
@@ -30,7 +43,7 @@ t.test('fixed seeds of entities break no rule', async (t) => {
   t.match(output, /^faults: .*\bstop [1-9].*\btwo:refuse [1-9].*\nchecks: .*\bgap [1-9].*\blinearizable [1-9]/m)
 })
 
-for (const { version, commit } of releases) {
+for (const { version, commit } of besideReleases) {
   t.test(`fixed seeds break no rule beside ${version}`, async (t) => {
     const { code, output } = await search(t, '--seed', '1', '--count', '10', '--beside', await releasedPackage(commit))
     t.equal(code, 0, output)

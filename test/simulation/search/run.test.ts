@@ -5,6 +5,7 @@ import { draw } from '../../../simulation/search/draw.js'
 import type { Fact } from '../../../simulation/search/facts.js'
 import type { Plan } from '../../../simulation/search/plan.js'
 import { run } from '../../../simulation/search/run.js'
+import { applySwitches, switchesFor } from '../../../simulation/search/switches.js'
 
 const burst = { op: 'set', space: 'keys', key: 'a', shape: 'text', size: 30, count: 200, heedsDrain: true } as const
 const plan: Plan = {
@@ -18,6 +19,8 @@ const plan: Plan = {
   ],
 }
 
+const { unchecked } = applySwitches(plan, switchesFor(false))
+
 /** These sources, with another `set`. */
 function withSet(set: (peer: InstanceType<Release['Telepathine']>, key: string, write: () => boolean) => boolean) {
   class Faulty extends present.Telepathine {
@@ -25,14 +28,14 @@ function withSet(set: (peer: InstanceType<Release['Telepathine']>, key: string, 
       return set(this, key, () => super.set(key, value))
     }
   }
-  return { releases: [{ ...present, Telepathine: Faulty }] }
+  return { unchecked, releases: [{ ...present, Telepathine: Faulty }] }
 }
 
 t.test('a plan gives the same facts each time, and leaves the thresholds as they were', async (t) => {
   const before = { ...thresholds }
   const [first, second]: [Fact[], Fact[]] = [[], []]
-  const { findings, tally } = await run(plan, { trace: (fact) => first.push(fact) })
-  await run(plan, { trace: (fact) => second.push(fact) })
+  const { findings, tally } = await run(plan, { unchecked, trace: (fact) => first.push(fact) })
+  await run(plan, { unchecked, trace: (fact) => second.push(fact) })
   t.strictSame(findings, [])
   t.strictSame(second, first)
   t.strictSame(thresholds, before)

@@ -4,6 +4,7 @@ import { Model } from '../../../../simulation/search/model/model.js'
 import { rules, type Rule } from '../../../../simulation/search/model/rules.js'
 import { defaultLimits, features, type Command, type Step, type World } from '../../../../simulation/search/plan.js'
 import { run } from '../../../../simulation/search/run.js'
+import { applySwitches, switchesFor } from '../../../../simulation/search/switches.js'
 
 const world: World = {
   seed: 1,
@@ -52,7 +53,12 @@ const steps: Step[] = [
 ]
 
 const right: Fact[] = []
-await run({ world, steps }, { trace: (fact) => right.push(fact) })
+const { unchecked } = applySwitches({ world, steps }, switchesFor(false))
+// The results of joined() are corrected for the open faults: a founder says so, and a newcomer waits for its donor.
+const corrected = (fact: Fact): Fact =>
+  fact.is === 'joined' ? { ...fact, isFounder: fact.by === 1, at: fact.at + (fact.by === 1 ? 0 : 5) } : fact
+await run({ world, steps }, { unchecked, trace: (fact) => right.push(corrected(fact)) })
+right.sort((a, b) => a.at - b.at)
 
 type Plant = (facts: Fact[]) => Fact[]
 
@@ -130,6 +136,20 @@ const planted: Record<Rule, Plant[]> = {
       () => [],
       ({ by }) => by === 5,
     ),
+  ],
+  founding: [1, 5].map((number) =>
+    edit(
+      'joined',
+      (fact) => [{ ...fact, isFounder: !fact.isFounder }],
+      ({ by }) => by === number,
+    ),
+  ),
+  patience: [edit('started', (fact) => [{ ...fact, seeds: ['10.0.0.9:9000'] }])],
+  rejected: [edit('started', beside({ is: 'turned away' }))],
+  donorKnows: [(facts) => facts.filter((fact) => fact.is !== 'peer:new' || fact.peer !== '10.0.0.4:9000')],
+  lastStop: [
+    (facts) =>
+      edit('stopping', beside({ is: 'unshared' }))(facts).filter((fact) => fact.by !== 3 || !('space' in fact)),
   ],
   joinedKeys: [views('joined', 5, noKeysOf(0))],
   joinedShared: [{ maps: new Map() }, { presence: [] }, { counter: 0 }].map((part) => views('joined', 5, () => part)),
