@@ -30,7 +30,7 @@ export class Script {
   #machines = 0
   #starts = 0
   #latest = 0
-  /** How processes find each other: by one name, by the first three addresses, by the first alone, or by any one process. */
+  /** How processes find each other: by one name, the first three addresses, the first alone, or any one process. */
   readonly #seeding: 'name' | 'list' | 'first' | 'one'
   readonly #ends: readonly Extract<Step, { op: 'end' }>['how'][]
   readonly #listeningShare: number

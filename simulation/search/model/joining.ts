@@ -11,7 +11,7 @@ const patienceMs = 5_000
 /** Longest stop of the last peer. */
 const lastStopMs = 1_100
 
-/** The results of `joined()`, and the `stop()` of a peer that is alone. `holders.ts` knows what a peer must hold then. */
+/** The results of `joined()`, and the `stop()` of a lone peer. `holders.ts` knows what a peer must hold then. */
 export class Joining implements Part {
   readonly #truth: Truth
   readonly #check: Check
