@@ -115,12 +115,13 @@ function searchHistories<P extends AnyPlan>(
 
 async function search<P extends AnyPlan>(kind: Search<P>): Promise<void> {
   const tally = new Tally()
+  for (const rule of Object.keys(kind.rules)) tally.addAll('checks', { [rule]: 0 })
   const { count = options.seconds === undefined ? 1 : Infinity, seconds = Infinity } = options
   const until = performance.now() + seconds * 1_000
   let [runs, failed] = [0, 0]
   for (; runs < count && performance.now() < until && !(failed > 0 && options.shrink !== undefined); runs++) {
     const seed = options.seed + runs
-    const plan = options.plan === undefined ? kind.draw(seed) : await readPlan<P>(options.plan)
+    const plan = options.plan === undefined ? kind.draw(seed) : await readPlan<P>(options.plan).catch(refusePlan)
     const outcome = await kind.run(plan, options.trace === true)
     tally.merge(outcome.tally)
     const [first] = outcome.findings
@@ -133,6 +134,7 @@ async function search<P extends AnyPlan>(kind: Search<P>): Promise<void> {
     console.log(`  again: ${again(seed)}`)
     if (options.shrink !== undefined) await keep(kind, plan, first.rule, options.shrink)
   }
+  if (failed === 0 && options.shrink !== undefined) console.log(`no finding, so ${options.shrink} was not written`)
   console.log(`${String(tally)}\n${runs} runs, ${failed} with findings`)
   process.exitCode = failed > 0 ? 1 : 0
 }
@@ -144,14 +146,21 @@ async function keep<P extends AnyPlan>(kind: Search<P>, plan: P, rule: string, f
   console.log(`  shrunk to ${smallest.steps.length} steps in ${file}: ${(await firstFinding(smallest))?.message}`)
 }
 
+function refusePlan(error: unknown): never {
+  return command.error(
+    `error: --plan must name a file that --shrink has written, got ${options.plan}: ${String(error)}`,
+  )
+}
+
 function again(seed: number): string {
+  const allowed = switchesFor(true).every((name) => options.allow.includes(name)) ? 'all' : options.allow.join(',')
   return [
     'npm run search --',
     options.plan === undefined ? `--seed ${seed}` : `--plan ${options.plan}`,
     ...options.beside.map((folder) => `--beside ${folder}`),
     ...(isReal ? ['--real'] : []),
     ...(subject === undefined ? [] : [`--${subject}`]),
-    ...(options.allow.length > 0 ? [`--allow ${options.allow.join(',')}`] : []),
+    ...(options.allow.length > 0 ? [`--allow ${allowed}`] : []),
   ].join(' ')
 }
 

@@ -2,8 +2,8 @@ import { does, steps, when, type Switch } from './rewrite.js'
 
 /**
  * Faults that the search has found and that are not mended yet. Each has a switch that takes its trigger out of all
- * plans, so that the search can go on to others, and a shrunk plan in `test/simulation/search/kept`. The mend of a
- * fault moves its switch to `released-faults.ts`.
+ * plans or excuses its rule, so that the search can go on to others. Each has a plan in `test/simulation/search/kept`.
+ * The mend of a fault moves its switch to `released-faults.ts`.
  */
 export const openFaults: Readonly<Record<string, Switch>> = {
   /** A restarted seed does not wait for the members that dial it. It is complete and empty, and a deploy loses all. */

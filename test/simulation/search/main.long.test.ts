@@ -66,3 +66,7 @@ t.test('a finding ends with 1 and a command that repeats it, and shrinks to a pl
 t.test('an unknown switch is refused with the names of the known ones', async (t) => {
   t.match(await search(t, '--allow', 'nothing'), { code: 1, output: /a list of .*counter-peers-disagree/ })
 })
+
+t.test('a plan that cannot be read is refused with its name', async (t) => {
+  t.match(await search(t, '--plan', 'absent.json'), { code: 1, output: /^error: --plan must .* got absent\.json/ })
+})
