@@ -25,7 +25,7 @@ const additions: readonly string[] = [
   'direct',
   'observers',
   'omissions',
-  'positions',
+  'gaps',
   'receipts',
   'tables',
 ]

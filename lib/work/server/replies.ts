@@ -74,7 +74,7 @@ export class Replies {
     const { session, serial } = call
     if (!call.isStream) return session.post(message)
     const position = call.chunks++
-    if (!this.#port.understands('positions', session.name)) return session.post(message)
+    if (!this.#port.understands('gaps', session.name)) return session.post(message)
     session.post(countMessage(MessageKind.position, serial, position), message)
   }
 
