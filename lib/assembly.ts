@@ -3,6 +3,7 @@ import { refuse } from './common/arguments.js'
 import { createDebug } from './common/debug.js'
 import type { Random } from './common/pure/random.js'
 import { systemClock, type Clock } from './common/time/clock.js'
+import { hearProcess, Reporter } from './common/warnings.js'
 import { channels } from './diagnostics.js'
 import { Gossip } from './gossip/gossip.js'
 import { systemRandom } from './host/entropy.js'
@@ -62,11 +63,13 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   readonly counters: Counters
   readonly streams = new Streams()
   readonly announcer: Announcer
+  readonly reporter: Reporter
   readonly #refusals: SeedRefusals
   /** The user's server that shares the port, with the option `server`. */
   readonly #server: UserServer | undefined
   /** HTTP server of this incarnation, with the option `http`. */
   #http: HTTPService | undefined
+  #stopHearing: (() => void) | undefined
   #name: string
   #port: number
 
@@ -89,6 +92,9 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     const seeds = (): string[] => this.host.seeds()
     const rejected = (from: string, reason: string): void => this.#rejected(from, reason)
 
+    const problems = new Problems(clock, () => this.#name, settings.logger)
+    const reporter = (this.reporter = new Reporter(clock, problems))
+    announcer.reportTo(reporter)
     this.lifecycle = new PeerLifecycle(peer, this, announcer, clock)
     this.agenda = new Agenda(clock)
     this.earlyEvents = new EarlyEvents(settings.gossip.maxEventBytes)
@@ -113,6 +119,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     }))
     this.delivery = new Delivery({
       announcer,
+      reporter,
       gossip,
       clock,
       state,
@@ -130,7 +137,8 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       isReal: settings.clock === undefined,
       state,
       counters: this.counters,
-      problems: new Problems(clock, () => this.#name, settings.logger),
+      problems,
+      reporter,
       user: this.delivery,
       host: this.host,
       rejected,
@@ -175,9 +183,12 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   }
 
   run(): void {
-    warnIfOpen(this.settings)
+    this.reporter.started()
     this.agenda.start()
     this.peerPort.started()
+    // a simulated peer must not depend on what else its process does
+    if (this.peerPort.isReal) this.#stopHearing = hearProcess(this.peerPort.problems)
+    warnIfOpen(this.settings, this.reporter)
   }
 
   drain(): void {
@@ -202,7 +213,9 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     // HTTP answers with a refusal until the port is closed
     await this.#http?.close()
     const unconfirmed = await this.host.stop(departure?.timeoutMs ?? 0)
-    departure?.ended(this.#name, unconfirmed)
+    departure?.ended(this.#name, unconfirmed, this.reporter)
+    this.reporter.stopped()
+    this.#stopHearing?.()
     this.#http = undefined
   }
 

@@ -8,6 +8,7 @@ import { newest, toRecord, type FileRecord } from './record.js'
 import type { Telepathine } from '../telepathine.js'
 import { warnUnheard } from '../common/warnings.js'
 import type { Watch } from './watch.js'
+import { portOf } from '../peer/port.js'
 
 const debug = createDebug('telepathine:files')
 
@@ -205,7 +206,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     const known = error instanceof Error ? error : new Error(String(error))
     debug('%s', known.message)
     if (this.listenerCount('error') > 0) this.emit('error', known)
-    else warnUnheard(known)
+    else warnUnheard(known, portOf(this.peer).reporter)
   }
 
   /** Schedules the files for which something was in the way. Call it after a removal. */

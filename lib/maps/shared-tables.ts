@@ -7,7 +7,7 @@ import type { BorrowedBytes } from '../common/pure/borrowed.js'
 import { hash32 } from '../common/pure/hash.js'
 import type { Random } from '../common/pure/random.js'
 import type { Clock } from '../common/time/clock.js'
-import { warnOnce } from '../common/warnings.js'
+import type { Report, Reporter } from '../common/warnings.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { deletion, Flag, flagsOf, setFlags } from '../gossip/tables/record.js'
 import { prefixOf, type TableKind } from '../gossip/tables/store.js'
@@ -27,6 +27,7 @@ export interface SharingPeer {
   readonly stamps: Stamps
   readonly state: ClusterState
   readonly announcer: Announcer
+  readonly reporter: Reporter
   readonly streams: Streams
   readonly settings: { readonly maxValueBytes: number }
   /** `kick` sends the changes of the own log. */
@@ -70,7 +71,7 @@ export class SharedTables {
       created: (table) => this.#created(table),
       forgotten: (table) => this.#forgotten(table),
       changed: (table, row) => this.#changed(table, row),
-      evicted: (_, budgetBytes) => warnOnce('deletions', evictionWarning(budgetBytes), 'ERR_TOO_LARGE'),
+      evicted: (_, budgetBytes) => peer.reporter.report(evictionWarning(budgetBytes)),
     }
   }
 
@@ -208,7 +209,12 @@ export class SharedTables {
   }
 }
 
-function evictionWarning(budgetBytes: number): string {
+function evictionWarning(budgetBytes: number): Report {
   const cause = `deletions of shared maps exceed their budget of ${budgetBytes} bytes, so the oldest go early`
-  return `${cause}: a peer that was cut off can bring those keys back; lower deletionMS, or raise maxSharedBytes`
+  return {
+    code: 'ERR_TOO_LARGE',
+    subject: 'deletions',
+    cause: `${cause}: a peer that was cut off can bring those keys back`,
+    remedy: 'lower deletionMS, or raise maxSharedBytes',
+  }
 }

@@ -8,5 +8,11 @@ export function problemFamilies(problems: Problems): Family[] {
     counter('problems_total', 'Problems of this peer that have begun, by kind.', ['kind'], () =>
       each('kind', problems.begun),
     ),
+    counter('losses_total', 'Things that this peer has reported as lost.', ['what', 'code'], () =>
+      Array.from(problems.losses.values(), ({ what, code, count }) => [{ what, code }, count] as const),
+    ),
+    counter('warnings_total', 'Warnings of this peer and its process, by code.', ['code'], () =>
+      Array.from(problems.warnings, ([code, count]) => [{ code }, count] as const),
+    ),
   ]
 }

@@ -1,17 +1,14 @@
 import { outsideRequest } from '../common/async/context.js'
 import { createDebug } from '../common/debug.js'
-import { warnUnheard } from '../common/warnings.js'
-import type { Clock } from '../common/time/clock.js'
+import { type Reporter, warnUnheard } from '../common/warnings.js'
 import type { ErrorCode } from '../common/errors.js'
 import { portOf } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
 import { CallError, type CallErrorDetails } from '../work/errors.js'
 import type { WireRequest } from './wire.js'
+import { toError } from '../common/thrown.js'
 
 const log = createDebug('telepathine:nanite')
-
-/** Losses within this time share a warning, unless their number has grown tenfold. */
-const quietMs = 10_000
 
 /**
  * A push, or a request without a callback, that did not run or may not have finished. It is an `error` event of the
@@ -35,46 +32,30 @@ export class LostPushError extends CallError {
   }
 }
 
-/** Reports errors as `error` events of a peer, and without a listener as process warnings. */
-export class Reporter {
+/** Passes errors to the listeners of a peer's `error`, and reports losses and errors without a listener. */
+export class ErrorEvents {
   readonly #peer: Telepathine
-  readonly #clock: Clock
-  #unheardLosses = 0
-  #warnedLosses = 0
-  #warnedAt = -Infinity
+  readonly #reporter: Reporter
 
   constructor(peer: Telepathine) {
     this.#peer = peer
-    this.#clock = portOf(peer).clock
+    this.#reporter = portOf(peer).reporter
   }
 
   /** Reports a loss, or an exception in user code. Never throws. */
   report(thrown: unknown): void {
-    const error = asError(thrown)
+    const error = toError(thrown)
     log('error: %O', error)
-    if (this.#peer.listeners('error').length === 0) {
-      if (error instanceof LostPushError) this.#warnOfLoss(error)
-      else warnUnheard(error)
-      return
-    }
+    const isHeard = this.#peer.listeners('error').length > 0
+    if (error instanceof LostPushError) {
+      const { code, type: subject, message: cause } = error
+      const remedy = 'a listener for the event error receives each one, and can push it again'
+      this.#reporter.report({ code, subject, cause, remedy, lost: 'pushes', isHeard })
+    } else if (!isHeard) warnUnheard(error, this.#reporter)
     try {
-      outsideRequest(() => this.#peer.emit('error', error))
+      if (isHeard) outsideRequest(() => this.#peer.emit('error', error))
     } catch (inListener) {
-      warnUnheard(asError(inListener))
+      warnUnheard(toError(inListener), this.#reporter)
     }
   }
-
-  #warnOfLoss({ message, code }: LostPushError): void {
-    const count = ++this.#unheardLosses
-    const now = this.#clock.now()
-    if (now - this.#warnedAt < quietMs && count < 10 * this.#warnedLosses) return
-    this.#warnedAt = now
-    this.#warnedLosses = count
-    const detail = `(${count} so far; a listener for the event error receives each one)`
-    process.emitWarning(message, { code, detail })
-  }
-}
-
-function asError(thrown: unknown): Error {
-  return thrown instanceof Error ? thrown : new Error(String(thrown), { cause: thrown })
 }

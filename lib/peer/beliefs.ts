@@ -3,7 +3,7 @@ import type { Gossip } from '../gossip/gossip.js'
 import type { HeldValue } from '../gossip/views.js'
 import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Clock } from '../common/time/clock.js'
-import { warnOnce } from '../common/warnings.js'
+import type { Reporter } from '../common/warnings.js'
 import { storedKey, userKey } from './names.js'
 import { isLater, isSameValue, stampBytes, stampOf } from './stamps.js'
 import { compile, Topics, type Subscription } from './events/topics.js'
@@ -18,6 +18,7 @@ type Believed = (...values: never[]) => unknown
 export interface Believer {
   readonly gossip: Gossip
   readonly clock: Clock
+  readonly reporter: Reporter
   isRunning(): boolean
   /** The stamp of a key's deletion by a believer; 0: none that is remembered. */
   deletionOf(key: string): number
@@ -147,7 +148,12 @@ export class Beliefs {
     if (apartMs <= beliefDeletionMs) return
     const [{ name }, hours] = [this.#believer.gossip, Math.floor(apartMs / 3_600_000)]
     const effect = 'believed keys that were deleted meanwhile can return, because a deletion holds for 24 hours'
-    warnOnce(`${name} apart ${hours}`, `${name} was apart from ${peer} for ${hours} hours: ${effect}`, 'ERR_PEER_LOST')
+    this.#believer.reporter.report({
+      code: 'ERR_PEER_LOST',
+      subject: `${name} apart ${hours}`,
+      cause: `${name} was apart from ${peer} for ${hours} hours: ${effect}`,
+      remedy: 'delete them again',
+    })
   }
 
   /** The stamp of the own value of a key that this peer believes; otherwise 0. */

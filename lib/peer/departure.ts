@@ -1,6 +1,7 @@
 import { deferred } from '../common/async/wait.js'
 import { afterLong, awaited, type Clock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
+import type { Reporter } from '../common/warnings.js'
 
 /** Most peers that an error names. */
 const namedMax = 5
@@ -74,14 +75,16 @@ export class Departure {
   }
 
   /** The peer has stopped. `unconfirmed` are the peers that may lack some of its writes. */
-  ended(name: string, unconfirmed: readonly string[]): void {
+  ended(name: string, unconfirmed: readonly string[], reporter: Reporter): void {
     if (unconfirmed.length === 0) return
     const others = unconfirmed.length > namedMax ? ` and ${unconfirmed.length - namedMax} others` : ''
     const peers = unconfirmed.slice(0, namedMax).join(', ') + others
-    const remedy = 'they may lack some; raise the option timeoutMS of stop()'
-    const message = `${name} has stopped, but ${peers} did not confirm its last writes in time: ${remedy}`
-    this.#error = new TelepathineError('ERR_TIMEOUT', message)
-    if (!this.#isChecked) process.emitWarning(message, { code: 'ERR_TIMEOUT' })
+    const cause = `${name} has stopped, but ${peers} did not confirm its last writes in time: they may lack some`
+    const remedy = 'raise the option timeoutMS of stop()'
+    const code = 'ERR_TIMEOUT'
+    this.#error = new TelepathineError(code, `${cause}; ${remedy}`)
+    const count = unconfirmed.length
+    reporter.report({ code, subject: 'stop', cause, remedy, lost: 'writes', count, isHeard: this.#isChecked })
   }
 
   /** @throws TelepathineError `ERR_TIMEOUT` */

@@ -5,6 +5,7 @@ import { TelepathineError } from '../common/errors.js'
 import type { Gossip } from '../gossip/gossip.js'
 import type { Random } from '../common/pure/random.js'
 import type { Clock } from '../common/time/clock.js'
+import type { Reporter } from '../common/warnings.js'
 import { systemKey, userKey } from './names.js'
 import { defaultLimits } from '../net/limits.js'
 import type { LinkDown } from '../net/transport.js'
@@ -82,6 +83,7 @@ export interface PortParts {
   readonly state: ClusterState
   readonly counters: Counters
   readonly problems: Problems
+  readonly reporter: Reporter
   /** Calls the user's handlers: called last with each batch. */
   readonly user: PeerObserver
   /** The `Host` of the peer, which this folder cannot import. */
@@ -134,6 +136,8 @@ export class PeerPort {
   readonly counters: Counters
   /** What is wrong with this peer. Layers report what they find. */
   readonly problems: Problems
+  /** Takes the losses and warnings of this peer. */
+  readonly reporter: Reporter
   /** Observers of what this peer sets, deletes and says, by key or event. */
   readonly ownWrites = new Topics<(write: OwnWrite) => void>()
   readonly #parts: PortParts
@@ -151,6 +155,7 @@ export class PeerPort {
     this.state = parts.state
     this.counters = parts.counters
     this.problems = parts.problems
+    this.reporter = parts.reporter
     this.#observers = [parts.counters, parts.user]
     ports.set(parts.peer, this)
   }

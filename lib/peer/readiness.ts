@@ -1,4 +1,5 @@
 import { deferred } from '../common/async/wait.js'
+import { warnOnce } from '../common/warnings.js'
 
 /** A promise that is settled from outside, and can be renewed. */
 export class Readiness<T> {
@@ -57,6 +58,6 @@ function warnUnstarted(): void {
   const waiting = [...unstarted]
   unstarted.clear()
   for (const { name } of waiting) {
-    process.emitWarning(`ready() of ${name} waits for start(), which was never called`, { code: 'ERR_STOPPED' })
+    warnOnce(`unstarted ${name}`, `ready() of ${name} waits for start(), which was never called`, 'ERR_STOPPED')
   }
 }

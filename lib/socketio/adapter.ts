@@ -9,7 +9,7 @@ import {
   MessageType,
   type Session,
 } from 'socket.io-adapter'
-import { warnOnce } from '../common/warnings.js'
+import { warnOnce, warnUnheard } from '../common/warnings.js'
 import type { AdapterHub, LocalServer } from './hub.js'
 import { dataOf, type Payload, toPayload } from './payload.js'
 import { RecoveryChannel, recoveryType } from './recovery/channel.js'
@@ -350,5 +350,5 @@ function safely(run: () => void): void {
 }
 
 function warn(error: unknown): void {
-  process.emitWarning(error instanceof Error ? error : inspect(error))
+  warnUnheard(error instanceof Error ? error : new Error(inspect(error)))
 }

@@ -212,8 +212,8 @@ export class AdapterHub implements PeerObserver {
       if (peer.isAlive) for (const group of peer.servers.values()) this.#leftGroups.add(group)
       if (peer.flushLast() && !(this.#isStopWaiting && peer.hasPackets)) continue
       const remedy = peer.isAlive ? 'raise the option timeoutMS of stop()' : 'that peer does not answer'
-      const message = `Socket.IO servers at ${peer.name} may lack the last packets of this stopped peer: ${remedy}`
-      process.emitWarning(message, { code: 'ERR_STOPPED' })
+      const cause = `Socket.IO servers at ${peer.name} may lack the last packets of this stopped peer`
+      this.#port.reporter.report({ code: 'ERR_STOPPED', subject: peer.name, cause, remedy, lost: 'packets' })
     }
     this.#cancelAcknowledge?.()
     this.#cancelCheck?.()
@@ -429,7 +429,13 @@ export class AdapterHub implements PeerObserver {
 
   #post(peer: RemotePeer, parts: readonly Uint8Array[], isPacket = true): void {
     if (!peer.add(parts, isPacket)) {
-      process.emitWarning(`Socket.IO servers at ${peer.name} are too slow: messages to them were dropped`)
+      this.#port.reporter.report({
+        code: 'ERR_OVERLOAD',
+        subject: peer.name,
+        cause: `Socket.IO servers at ${peer.name} are too slow: messages to them were dropped`,
+        remedy: 'send less, or look for a stall of that peer',
+        lost: 'packets',
+      })
       peer.close()
       this.#startIfClosed(peer)
     }

@@ -504,6 +504,6 @@ export class Dispatcher<S extends Schema = Unchecked> {
   #report(thrown: unknown): void {
     const error = toError(thrown)
     if (this.#peer.listeners('error').length > 0) this.#peer.emit('error', error)
-    else warnUnheard(error)
+    else warnUnheard(error, this.#board.port.reporter)
   }
 }

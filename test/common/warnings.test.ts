@@ -1,10 +1,13 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { warnUnheard } from '../../lib/common/warnings.js'
+import { forgetWarnings, quietMs, type Report, warnOnce, warnUnheard } from '../../lib/common/warnings.js'
 import { Telepathine } from '../../lib/index.js'
 import { childEnv } from '../fixtures/script.js'
 import { long } from '../fixtures/long.js'
+import { warningsOf } from '../fixtures/warnings.js'
+import { portOf } from '../../lib/peer/port.js'
+import { Simulation } from '../../simulation/index.js'
 
 /** The warnings of the process while something runs, and until all that it started is over. */
 async function warnings(run: () => unknown): Promise<Error[]> {
@@ -46,6 +49,43 @@ t.test('an error of a handler becomes a warning unless error has a listener', as
   peer.on('error', (error) => errors.push(error))
   t.strictSame(await warnings(start), [])
   t.match(errors, [{ name: 'TypeError' }])
+})
+
+const lostJob: Report = { code: 'ERR_STOPPED', subject: 'mail', cause: 'gone', remedy: 'wait', lost: 'jobs' }
+const sumOf = (lines: string[]): number => lines.reduce((sum, line) => sum + Number(/(\d+)\)$/.exec(line)?.[1]), 0)
+
+t.test('the lines of losses have a bounded rate, and their counts add up by the end of the stop', async (t) => {
+  const lines: string[] = []
+  const sim = new Simulation({ peers: 1, options: { logger: { warn: (line) => lines.push(line), info() {} } } })
+  await sim.run(100)
+  const { reporter, problems } = portOf(sim.peers[0])
+  const printed = await warningsOf(async () => {
+    for (let i = 0; i < 1_000; i++) reporter.report(lostJob)
+    t.match(lines, { length: 1, 0: /: gone; wait \(ERR_STOPPED, lost jobs: 1\)$/ })
+    t.match(problems.standing, [{ kind: 'loss', cause: 'gone', remedy: 'wait' }])
+    await sim.run(quietMs)
+    t.strictSame([lines.length, sumOf(lines)], [2, 1_000])
+    for (let i = 0; i < 1_000; i++) reporter.report({ ...lostJob, subject: `name ${i}`, count: 2 })
+    await sim.peers[0]?.stop()
+  })
+  t.equal(sumOf(lines), 3_000)
+  t.ok(lines.length < 110, 'many subjects share lines')
+  t.equal(printed.length, lines.length)
+  t.strictSame([...problems.losses.values()], [{ what: 'jobs', code: 'ERR_STOPPED', count: 3_000 }])
+})
+
+t.test('a warning without a peer reaches the logger once, also from before the start', async (t) => {
+  const lines: string[] = []
+  const peer = new Telepathine(0, [], { logger: { warn: (line) => lines.push(line), info() {} } })
+  t.teardown(forgetWarnings)
+  await warningsOf(async () => {
+    warnOnce('early', 'a is ignored')
+    await peer.start().ready()
+    for (let i = 0; i < 3; i++) warnOnce('late', 'b is ignored')
+    await peer.stop()
+  })
+  t.match(lines, { length: 2, 0: /: a is ignored \(ERR_OPTION\)$/, 1: /: b is ignored/ })
+  t.equal(portOf(peer).problems.warnings.get('ERR_OPTION'), 4)
 })
 
 long('a process that ends while ready() waits for start() prints a warning', async (t) => {

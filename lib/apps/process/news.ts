@@ -1,6 +1,6 @@
 import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
-import { warnOnce } from '../../common/warnings.js'
+import { reportToAll } from '../../common/warnings.js'
 import type { TelepathineError } from '../../common/errors.js'
 import type { Telepathine } from '../../telepathine.js'
 
@@ -51,7 +51,8 @@ export class News {
     for (const [app, { count, error }] of this.#lost) {
       this.#lost.delete(app)
       const loss = `${count} ${count === 1 ? 'message' : 'messages'} without a task could not be sent: ${error.message}`
-      warnOnce(`news of ${app}`, `${app}: ${loss}`, error.code)
+      const remedy = 'send fewer or smaller messages'
+      reportToAll({ code: error.code, subject: app, cause: `${app}: ${loss}`, remedy, lost: 'messages', count })
       this.#print(app, `… ${loss}`)
     }
   }

@@ -4,6 +4,7 @@ import { createDebug } from '../../common/debug.js'
 import { checkFormat, formatOf, StoredFile } from '../../common/disk/stored.js'
 import { isAppName } from '../bundle/spec.js'
 import { isLater, readVersions, readWant, type VersionName, type Want } from './wants.js'
+import { warnUnheard } from '../../common/warnings.js'
 
 const log = createDebug('telepathine:apps')
 
@@ -42,7 +43,7 @@ export class Orders {
     const text = (): string => {
       return JSON.stringify([formatOf('orders'), ...Array.from(this.#orders, ([app, order]) => ({ app, ...order }))])
     }
-    this.#file = new StoredFile({ kind: 'orders', path, text, clock, failed: (error) => process.emitWarning(error) })
+    this.#file = new StoredFile({ kind: 'orders', path, text, clock, failed: (error) => warnUnheard(error) })
   }
 
   /**

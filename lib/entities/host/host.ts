@@ -1,6 +1,5 @@
 import { sleep, within } from '../../common/async/wait.js'
 import { afterLong } from '../../common/time/clock.js'
-import { warnOnce } from '../../common/warnings.js'
 import type { EngineValues } from '../../queue/engine.js'
 import type { Caller } from '../../work/client/caller.js'
 import type { DispatcherParts } from '../../work/dispatcher.js'
@@ -221,7 +220,8 @@ export class EntityHost {
     if (advert.store !== noQueue) this.#rank(advert)
     if (advert.store === placement.store) return
     const cause = `${name} hosts no entities of ${definition.name}, because their other hosts have another queue`
-    warnOnce(cause, `${cause}. Restart it with their queue, or with { host: false }`, 'ERR_QUEUE')
+    const remedy = 'restart it with their queue, or with { host: false }'
+    this.#board.port.reporter.report({ code: 'ERR_QUEUE', subject: cause, cause, remedy })
   }
 
   /** Adopts the age of its queue, or stands by. It never takes over by itself, because it has other states. */

@@ -1,7 +1,6 @@
 import { sleep } from '../../common/async/wait.js'
 import { hash32 } from '../../common/pure/hash.js'
 import type { Clock } from '../../common/time/clock.js'
-import { warnOnce } from '../../common/warnings.js'
 import type { Caller } from '../../work/client/caller.js'
 import type { Switchboard } from '../../work/wire/switchboard.js'
 import { pauseMs } from '../pause.js'
@@ -100,7 +99,8 @@ export class MemoryStore implements Store {
     if (unsent === 0) return
     const { board, type } = this.#parts
     const cause = `${board.port.name} stopped before it had handed over ${unsent} states of ${type}`
-    warnOnce(cause, `${cause}. Raise the grace or timeoutMS of the stop, or use a queue`, 'ERR_TIMEOUT')
+    const remedy = 'raise the grace or timeoutMS of the stop, or use a queue'
+    board.port.reporter.report({ code: 'ERR_TIMEOUT', subject: type, cause, remedy, lost: 'states', count: unsent })
   }
 
   /** Answers {@link Ask.isFree}. */
@@ -162,7 +162,9 @@ export class MemoryStore implements Store {
         if (await this.#transfer(to, shard, ownership.token, states)) break
       } else if (!placement.has(board.port.name)) {
         const cause = `${board.port.name} drops its states of ${type}, because they are not copied into a queue`
-        warnOnce(cause, `${cause}. The hosts with a queue have their own states`, 'ERR_QUEUE')
+        const remedy = 'the hosts with a queue have their own states'
+        const count = states.length
+        board.port.reporter.report({ code: 'ERR_QUEUE', subject: type, cause, remedy, lost: 'states', count })
         break
       }
       await sleep(clock, pauseMs(clock.now() - beganAt))

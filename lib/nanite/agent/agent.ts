@@ -11,7 +11,7 @@ import { attach, type Actor } from './actor.js'
 import type { Advert } from '../mapper/agent-registry.js'
 import { FileExchange, type BroadcastOptions, type FileDelivery, type FileReader } from '../files.js'
 import { PushInbox, type PushOutcome } from './inbox.js'
-import { Reporter } from '../losses.js'
+import { ErrorEvents } from '../losses.js'
 import { Mapper } from '../mapper/mapper.js'
 import { agentSettings, checkStatus, graceMsDefault, stopSettings, type AgentSettings } from '../options.js'
 import { exceptionHandlerOf, perform, Routes, type Action } from './routes.js'
@@ -72,7 +72,7 @@ export class Agent {
     const serve = (input: unknown, call: Call): Promise<unknown> => this.#serve(input, call)
     this.#withdraw = this.#work.serve(serviceName, serve, { concurrency: this.#settings.prefetch })
     const run = (deliverable: Deliverable): Promise<PushOutcome> => this.#servePush(deliverable)
-    this.#inbox = new PushInbox({ port: this.#port, work: this.#work, reporter: new Reporter(peer), run })
+    this.#inbox = new PushInbox({ port: this.#port, work: this.#work, reporter: new ErrorEvents(peer), run })
     const { pingMs } = this.#settings
     const advert = (): Advert => ({ services: this.services, tags: this.tags, pingMs, capacity: this.#inbox.capacity })
     this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#status)

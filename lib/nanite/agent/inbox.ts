@@ -9,7 +9,7 @@ import type { Call, Dispatcher, Withdraw } from '../../work/index.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import type { LocalService } from '../../work/server/incoming.js'
 import { Switchboard } from '../../work/wire/switchboard.js'
-import { LostPushError, type Reporter } from '../losses.js'
+import { LostPushError, type ErrorEvents } from '../losses.js'
 import type { Deliverable } from '../types.js'
 import {
   decodeRequest,
@@ -67,7 +67,7 @@ export interface InboxParts {
   readonly port: PeerPort
   /** It serves the requests already. */
   readonly work: Dispatcher
-  readonly reporter: Reporter
+  readonly reporter: ErrorEvents
   /** Runs the action. Never rejects. */
   readonly run: (deliverable: Deliverable) => Promise<PushOutcome>
 }

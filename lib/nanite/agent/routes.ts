@@ -3,6 +3,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { Actor, isActor, type ActorClass } from './actor.js'
 import { checkPrefix, prefixOf, routeOf } from '../names.js'
 import type { Deliverable, ExceptionHandler } from '../types.js'
+import { warnOnce } from '../../common/warnings.js'
 
 /** A method of an actor that can be called by a route. */
 export interface Action {
@@ -75,7 +76,10 @@ function actionsOf(actor: Actor): ReadonlyMap<string, Action> {
     const run: unknown = methodsOf(actor)[method]
     const isOwn = typeof run === 'function' && run !== methodsOf(Actor.prototype)[method]
     if (isOwn && !method.includes('/')) actions.set(method, { actor, method })
-    else process.emitWarning(`${name} exposes ${JSON.stringify(method)}, which is none of its methods; it is ignored`)
+    else {
+      const cause = `${name} exposes ${JSON.stringify(method)}, which is none of its methods; it is ignored`
+      warnOnce(cause, cause)
+    }
   }
   return actions
 }

@@ -1,7 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { awaited } from '../../common/time/clock.js'
 import { StallWatch } from '../../common/time/stall-watch.js'
-import { warnOnce } from '../../common/warnings.js'
 import { type PeerPort, portOf } from '../../peer/port.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Random } from '../../common/pure/random.js'
@@ -13,7 +12,7 @@ import { EncodedValue } from '../../work/wire/payload.js'
 import { AgentRegistry, type KnownAgent } from './agent-registry.js'
 import { Courier, outOfReach } from './courier.js'
 import { Job, type Callback } from './job.js'
-import { Reporter } from '../losses.js'
+import { ErrorEvents } from '../losses.js'
 import { checkRoute } from '../names.js'
 import { OfflineQueue } from './offline.js'
 import {
@@ -86,7 +85,7 @@ export class Mapper {
   readonly #settings: MapperSettings
   readonly #registry: AgentRegistry
   readonly #random: Random
-  readonly #reporter: Reporter
+  readonly #reporter: ErrorEvents
   readonly #pending: PendingOrders
   readonly #stalls: StallWatch
   readonly #courier: Courier
@@ -106,7 +105,7 @@ export class Mapper {
     const failed = (order: Order, agent: string, failure: Failure): void => this.#fail(order, agent, failure)
     const work = new Dispatcher(peer, queue === undefined ? {} : { queue })
     this.#random = random.fork('nanite')
-    this.#reporter = new Reporter(peer)
+    this.#reporter = new ErrorEvents(peer)
     this.#pending = new PendingOrders(clock)
     this.#queued = new QueuedOrders({ clock, work, pending: this.#pending, failed })
     this.#offline = new OfflineQueue(clock, redeliveryMs, (order) => outsideRequest(() => this.#redeliver(order)))
@@ -283,7 +282,8 @@ export class Mapper {
     this.#offline.add(order, dueAt - this.#port.clock.now(), () => {
       if (settings.timeoutMs === undefined && this.#settings.timeoutMs === undefined) {
         const remedy = 'pass the option timeout, or timeout: 0 to wait without a limit'
-        warnOnce('offline timeout', `no agent served ${job.type} within the default timeout; ${remedy}`, 'ERR_TIMEOUT')
+        const cause = `no agent served ${job.type} within the default timeout`
+        this.#port.reporter.report({ code: 'ERR_TIMEOUT', subject: 'offline timeout', cause, remedy })
       }
       this.#fail(order, settings.target ?? '', { code: 'ERR_TIMEOUT', message: 'no agent served the route in time' })
     })

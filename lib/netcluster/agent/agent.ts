@@ -5,7 +5,7 @@ import { checkInteger, checkText, OptionReader, givenOptions } from '../../commo
 import { dropOldest } from '../../common/pure/bounded.js'
 import { TelepathineError } from '../../common/errors.js'
 import { encodeValue } from '../../common/codec/values.js'
-import { warnOnce, warnUnheard } from '../../common/warnings.js'
+import { reportToAll, warnUnheard } from '../../common/warnings.js'
 import { Listeners, type NCListener } from './listeners.js'
 import { channelNameFault, eventBytesMax, isText } from '../names.js'
 import {
@@ -201,11 +201,11 @@ export class NCAgent {
       message: (frame) => this.#receive(frame),
       disconnected: () => this.#notify('disconnect'),
       undelivered: (frames) => {
-        this.#warnIfUnheard('undelivered', `${frames.length} messages on channel ${channel} may not have arrived`)
+        this.#lost('undelivered', frames.length, `${frames.length} messages on channel ${channel} may not have arrived`)
         this.#notify('undelivered', frames.map(decodePacket))
       },
       missed: (messages) => {
-        this.#warnIfUnheard('missed', `an agent on channel ${channel} was too slow, and missed ${messages} messages`)
+        this.#lost('missed', messages, `an agent on channel ${channel} was too slow, and missed ${messages} messages`)
         this.#notify('missed', messages)
       },
       drained: () => this.#notify('drain'),
@@ -265,10 +265,11 @@ export class NCAgent {
     this.#guard(() => outsideRequest(() => (this.events as EventEmitter).emit(event, ...values)))
   }
 
-  #warnIfUnheard(event: 'undelivered' | 'missed', message: string): void {
-    if (this.events.listenerCount(event) > 0) return
+  #lost(event: 'undelivered' | 'missed', count: number, cause: string): void {
+    const isHeard = this.events.listenerCount(event) > 0
     const code = event === 'missed' ? 'ERR_OVERLOAD' : 'ERR_PEER_LOST'
-    warnOnce(`netcluster ${event}`, `${message}; listen to the event ${event} of agent.events`, code)
+    const remedy = `listen to the event ${event} of agent.events`
+    reportToAll({ code, subject: 'netcluster', cause, remedy, lost: 'messages', count, isHeard })
   }
 
   #report(thrown: unknown): void {

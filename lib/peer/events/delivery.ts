@@ -1,7 +1,7 @@
 import { outsideRequest } from '../../common/async/context.js'
 import { type BackpressureMessage, channels } from '../../diagnostics.js'
 import type { Clock } from '../../common/time/clock.js'
-import { warnOnce } from '../../common/warnings.js'
+import type { Reporter } from '../../common/warnings.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { Gossip } from '../../gossip/gossip.js'
 import { parseAddress } from '../../net/address/address.js'
@@ -19,6 +19,7 @@ type Handler = (...values: never[]) => unknown
 /** What {@link Delivery} uses of its peer. */
 export interface DeliveryParts {
   readonly announcer: Announcer
+  readonly reporter: Reporter
   readonly gossip: Gossip
   readonly clock: Clock
   readonly state: ClusterState
@@ -47,6 +48,7 @@ export class Delivery {
     this.#parts = parts
     const { gossip, clock, state } = parts
     this.beliefs = new Beliefs({
+      reporter: parts.reporter,
       gossip,
       clock,
       isRunning: () => parts.lifecycle.isRunning,
@@ -145,7 +147,8 @@ export class Delivery {
     const why = cause === 'source' ? 'that of the peer that passed them on' : `its ${cause} is ${bytes}`
     const reason = `${by} leaves out entries of ${owner} that are over the limit: ${why}`
     this.#parts.rejected(by === this.#parts.gossip.name ? owner : by, reason)
-    warnOnce(reason, `${reason}; give all peers the same limits`, 'ERR_TOO_LARGE')
+    const remedy = 'give all peers the same limits'
+    this.#parts.reporter.report({ code: 'ERR_TOO_LARGE', subject: reason, cause: reason, remedy })
   }
 
   #deliverSet(peer: string, key: string, value: Uint8Array, deadline: number | undefined): void {

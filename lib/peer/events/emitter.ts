@@ -13,7 +13,7 @@ import type {
 import { toError } from '../../common/thrown.js'
 import { createDebug } from '../../common/debug.js'
 import { isThenable } from '../../common/arguments.js'
-import { warnUnheard } from '../../common/warnings.js'
+import { type Reporter, warnUnheard } from '../../common/warnings.js'
 import { ListenerTree, literalSegments, safe } from './listener-tree.js'
 
 const log = createDebug('telepathine:peer')
@@ -27,6 +27,8 @@ export interface Announcer {
   readonly announceIn: Emitter['announceIn']
   readonly call: Emitter['call']
   readonly report: Emitter['report']
+  /** @internal */
+  readonly reportTo: Emitter['reportTo']
   readonly isHeard: Emitter['isHeard']
   readonly isWanted: Emitter['isWanted']
 }
@@ -46,6 +48,7 @@ export class Emitter extends Base {
   readonly #tree = new ListenerTree(this)
   /** Cache of the listeners of one-segment names. Bounded: only this library's own names are looked up. */
   readonly #cached = new Map<string, readonly ListenerFn[]>()
+  #reporter: Reporter | undefined
 
   constructor() {
     super({ wildcard: true, delimiter: ':' })
@@ -54,6 +57,11 @@ export class Emitter extends Base {
   /** @internal This object, with the methods below made public. */
   protected get announcer(): Announcer {
     return this as unknown as Announcer
+  }
+
+  /** @internal Sets the reporter of errors without a listener. */
+  protected reportTo(reporter: Reporter): void {
+    this.#reporter = reporter
   }
 
   /** Whether `family:name`, or any name in the family, may have a listener. May be true without one. */
@@ -92,11 +100,11 @@ export class Emitter extends Base {
   protected report(cause: unknown): void {
     const error = toError(cause)
     log('error: %O', error)
-    if (!this.announce('error', error)) warnUnheard(error)
+    if (!this.announce('error', error)) warnUnheard(error, this.#reporter)
   }
 
   #reportFrom(name: string, error: unknown): void {
-    if (name === 'error') warnUnheard(toError(error))
+    if (name === 'error') warnUnheard(toError(error), this.#reporter)
     else this.report(error)
   }
 

@@ -1,11 +1,11 @@
 import { messageOf } from '../../common/thrown.js'
 import type { Clock } from '../../common/time/clock.js'
 import { escaped } from '../../common/escapes.js'
-import { warnOnce } from '../../common/warnings.js'
+import { countOf, type Report, type ReportSink, textOf, warnOnce } from '../../common/warnings.js'
 
 /** Receives a line when a problem begins, and one when it is over. `console`, pino and winston fit. */
 export interface Logger {
-  /** A problem has begun. The line names cause and remedy. */
+  /** A problem has begun, or something was lost. The line names cause and remedy. */
   warn(line: string): unknown
   /** A problem is over. */
   info(line: string): unknown
@@ -24,6 +24,8 @@ export const problemKinds = [
   'limit',
   'queue',
   'push',
+  'loss',
+  'warning',
 ] as const
 
 /** See {@link problemKinds}. */
@@ -58,13 +60,17 @@ export const textLengthMax = 400
  * The problems of one peer. A problem begins with the first report of a finding, and ends when the reports have ceased.
  * The logger, the metrics and the other peers all read this one list.
  */
-export class Problems {
-  /** Whether the peer looks for problems. Reports are ignored otherwise. */
+export class Problems implements ReportSink {
+  /** Whether the peer looks for problems. Findings are ignored otherwise. */
   isWatching = false
   /** Rises when a problem begins or ends. */
   revision = 0
   /** How many problems of each kind have begun. */
   readonly begun = zeroes()
+  /** Sums of the reported losses, by thing and code. Bounded by both lists. */
+  readonly losses = new Map<string, { readonly what: string; readonly code: string; count: number }>()
+  /** How many warnings were reported, by code. */
+  readonly warnings = new Map<string, number>()
   readonly #clock: Clock
   readonly #name: () => string
   readonly #logger: Logger | undefined
@@ -88,20 +94,43 @@ export class Problems {
   }
 
   /** Begins a problem, or prolongs it. It ends after `lastsMs` without a further report. */
-  report({ kind, subject, cause, remedy, detail }: Finding, lastsMs = eventLastsMs): void {
-    if (!this.isWatching) return
+  report(finding: Finding, lastsMs = eventLastsMs): void {
+    if (this.#begin(finding, lastsMs)) this.#log('warn', lineOf(finding))
+  }
+
+  /** Counts a loss or a warning, and shows it as a problem. */
+  count({ code, subject, cause, remedy = 'correct the call', lost, count = 1, error }: Report): void {
+    if (lost === undefined) this.warnings.set(code, (this.warnings.get(code) ?? 0) + count)
+    else {
+      const sum = this.losses.get(`${lost} ${code}`) ?? { what: lost, code, count: 0 }
+      sum.count += count
+      this.losses.set(`${lost} ${code}`, sum)
+    }
+    const kind = lost === undefined ? 'warning' : lost === 'pushes' ? 'push' : 'loss'
+    // the subject of an error is its stack, which other peers must not get
+    this.#begin({ kind, subject: error === undefined ? subject : code, cause, remedy }, eventLastsMs)
+  }
+
+  /** Writes the line of a loss or a warning, also after a stop. */
+  log(report: Report): void {
+    this.#log('warn', `${lineOf(report)} ${countOf(report)}`)
+  }
+
+  /** Returns whether the problem is new. */
+  #begin({ kind, subject, cause, remedy }: Finding, lastsMs: number): boolean {
+    if (!this.isWatching) return false
     const now = this.#clock.now()
     const key = `${kind} ${subject}`
     const known = this.#standing.get(key)
     if (known !== undefined) known.endsAt = Math.max(known.endsAt, now + lastsMs)
-    if (known !== undefined || this.#counts[kind] >= perKindMax) return
+    if (known !== undefined || this.#counts[kind] >= perKindMax) return false
     const since = Math.round(this.#clock.wall())
     const problem = { kind, subject: oneLine(subject), cause: oneLine(cause), remedy: oneLine(remedy), since }
     this.#standing.set(key, { problem, beganAt: now, endsAt: now + lastsMs })
     this.#counts[kind]++
     this.begun[kind]++
     this.revision++
-    this.#log('warn', `${problem.cause}${detail === undefined ? '' : `: ${oneLine(detail)}`}; ${problem.remedy}`)
+    return true
   }
 
   /** Ends the problems whose reports have ceased. */
@@ -112,6 +141,8 @@ export class Problems {
       this.#standing.delete(key)
       this.#counts[problem.kind as ProblemKind]--
       this.revision++
+      // time does not undo a loss or a mistake
+      if (problem.kind === 'loss' || problem.kind === 'warning') continue
       this.#log('info', `over, ${Math.round((now - beganAt) / 1_000)} s after it was reported: ${problem.cause}`)
     }
   }
@@ -144,6 +175,10 @@ export class Problems {
 /** The message of anything that was thrown, short enough for a line. Never throws. */
 export function shortMessageOf(thrown: unknown): string {
   return messageOf(thrown).slice(0, textLengthMax / 2)
+}
+
+function lineOf({ cause, detail, remedy }: Pick<Report, 'cause' | 'detail' | 'remedy'>): string {
+  return textOf({ cause: oneLine(cause), detail: detail && oneLine(detail), remedy: remedy && oneLine(remedy) })
 }
 
 function oneLine(text: string): string {

@@ -5,6 +5,7 @@ import { startWatch } from '../watch.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
 import { claimPrefix, OutcomeCache } from './outcomes.js'
+import { reportToAll } from '../../common/warnings.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -54,7 +55,8 @@ export class OutcomeStream {
     const seconds = typeof kept === 'number' ? kept / 1_000 : Number.parseInt(kept, 10)
     if (seconds * 1_000 >= this.#keepMs) return
     const dropped = `RabbitMQ drops outcomes after ${seconds}s, with which ${this.#queue} was created`
-    process.emitWarning(`keep is ${this.#keepMs} ms, but ${dropped}`)
+    const cause = `keep is ${this.#keepMs} ms, but ${dropped}`
+    reportToAll({ code: 'ERR_OPTION', subject: cause, cause, remedy: 'lower keep, or delete that stream' })
   }
 
   /** Stores an outcome. An empty one revokes the outcome before it. */

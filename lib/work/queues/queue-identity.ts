@@ -1,6 +1,5 @@
 import { createHash } from 'node:crypto'
 import { describe } from '../../common/arguments.js'
-import { warnOnce } from '../../common/warnings.js'
 import type { Notice } from '../../gossip/effects.js'
 import { systemKey } from '../../peer/names.js'
 import type { PeerObserver, PeerPort } from '../../peer/port.js'
@@ -187,11 +186,12 @@ export class QueueIdentity implements PeerObserver {
       [...this.#roster.offersOf(peer)].find(([name, { offer }]) => offer.durable && own.get(name)?.offer.durable) ?? []
     const name = served ?? this.#led.find((each) => led.includes(each))
     if (name === undefined) return
-    const message =
+    const cause =
       `${peer} ${served === undefined ? 'leads' : 'serves'} ${describe(name)} from another queue than ` +
-      `${this.#port.name} (${this.#queue.url}). Each queue has its own jobs, schedules, locks and leaders. ` +
-      'Open the same queue on all peers: one folder on one machine, or a server for several machines'
-    warnOnce(`another queue ${this.#port.name} ${name}`, message, 'ERR_QUEUE')
+      `${this.#port.name} (${this.#queue.url}). Each queue has its own jobs, schedules, locks and leaders`
+    const remedy = 'open the same queue on all peers: one folder on one machine, or a server for several machines'
+    const subject = `another queue ${this.#port.name} ${name}`
+    this.#port.reporter.report({ code: 'ERR_QUEUE', subject, cause, remedy })
   }
 }
 

@@ -1,6 +1,6 @@
 import { describe } from '../../common/arguments.js'
 import { timeText } from '../../common/time/timetable.js'
-import { warnOnce } from '../../common/warnings.js'
+import type { Report } from '../../common/warnings.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
 import { dueTimes, isAhead, type Moment } from './due-times.js'
@@ -40,7 +40,7 @@ export class Issuer {
       timetable,
     } = schedule
     if (schedule.isPaused) return false
-    if (isAhead(schedule, moment.nowMs)) warnAhead(schedule, moment.nowMs)
+    if (isAhead(schedule, moment.nowMs)) this.#port.reporter.report(aheadWarning(schedule, moment.nowMs))
     const fitting = Math.max(1, Math.min(jobsMax, Math.floor(jobsBytesMax / (input.length + 1))))
     const limit = overlap === 'skip' ? undefined : fitting
     const due = dueTimes(timetable, schedule, moment, { missed, sinceMs: moment.nowMs - expiresAfterMs + 1, limit })
@@ -90,9 +90,10 @@ function keyOf({ id, service }: Schedule, atMs: number): string {
   return `schedule:${service === undefined ? '' : `${id}:`}${timeText(atMs)}`
 }
 
-function warnAhead({ id, lastMs }: Schedule, nowMs: number): void {
-  const message =
+function aheadWarning({ id, lastMs }: Schedule, nowMs: number): Report {
+  const cause =
     `the schedule ${describe(id)} has reached ${timeText(lastMs)}, but it is ${timeText(nowMs)} here: ` +
-    'a clock is or was wrong. No time gets a second job, unless you unschedule it and define it again'
-  warnOnce('schedule ahead', message, 'ERR_QUEUE')
+    'a clock is or was wrong'
+  const remedy = 'no time gets a second job, unless you unschedule it and define it again'
+  return { code: 'ERR_QUEUE', subject: 'schedule ahead', cause, remedy }
 }

@@ -1,7 +1,6 @@
 import { describe, refuse } from '../../common/arguments.js'
 import { createDebug } from '../../common/debug.js'
 import { type Timetable, timetableOf, timeText, type When, whenOf } from '../../common/time/timetable.js'
-import { warnOnce } from '../../common/warnings.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
 import { inBatches } from './batches.js'
@@ -289,10 +288,11 @@ export class Scheduler {
   /** The queue has lost its records: stores the schedules of this process again. */
   async #restore(): Promise<void> {
     this.#store.forgetMark()
-    const message =
+    const cause =
       `the queue has lost its data. This process defines its ${this.#own.size} schedules again; ` +
       'jobs, pauses, limits and the schedules of processes that have ended are gone'
-    warnOnce(`lost queue ${this.#ownIdentity}`, message, 'ERR_QUEUE')
+    const remedy = 'keep the queue on storage that outlasts a restart'
+    this.#parts.port.reporter.report({ code: 'ERR_QUEUE', subject: `lost queue ${this.#ownIdentity}`, cause, remedy })
     const { nowMs } = this.#clock.read()
     await inBatches(this.#parts.port.clock, [...this.#own.values()], (schedule) => {
       // another peer may have issued later times than this one has seen. A last time is rather repeated than lost

@@ -1,6 +1,5 @@
 import type { TelepathineError } from '../../common/errors.js'
-import { warn } from '../../common/warnings.js'
-import { eventLastsMs, shortMessageOf } from '../../peer/health/problems.js'
+import { shortMessageOf } from '../../peer/health/problems.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { IncomingCall } from './incoming.js'
 import { isInvalidInput } from './validation.js'
@@ -9,8 +8,6 @@ import { isInvalidInput } from './validation.js'
 export class PushReports {
   readonly #port: PeerPort
   readonly #counts: { dropped: number }
-  /** When the last warning was printed, by its cause. Bounded by the error codes. */
-  readonly #warnedAt = new Map<string, number>()
 
   constructor(port: PeerPort, counts: { dropped: number }) {
     this.#port = port
@@ -19,18 +16,13 @@ export class PushReports {
 
   /** A deadline or a stop has ended a push, before its handler began or while it ran. */
   lost({ service, session, hasBegun }: IncomingCall, { code, message }: TelepathineError): void {
-    const { clock, problems } = this.#port
     if (!hasBegun) this.#counts.dropped++
     const fate = hasBegun ? 'aborted in its handler' : 'dropped before it ran'
     const cause = `a push of ${JSON.stringify(service.name)} from ${session.name} was ${fate}: ${message}`
     const mend = code === 'ERR_TIMEOUT' ? 'raise its timeout' : 'await work.stop({ grace }) with enough time first'
     const remedy = `${mend}, or use enqueue()`
-    problems.report({ kind: 'push', subject: `${service.name} ${hasBegun ? 'aborted' : 'dropped'}`, cause, remedy })
-    const now = clock.now()
-    if (now - (this.#warnedAt.get(code + fate) ?? -Infinity) < eventLastsMs) return
-    this.#warnedAt.set(code + fate, now)
-    const detail = '(printed at most once a minute; work.stats.dropped counts the pushes that never ran)'
-    warn(`${cause}; ${remedy}`, code, detail)
+    const subject = `${service.name} ${hasBegun ? 'aborted' : 'dropped'}`
+    this.#port.reporter.report({ code, subject, cause, remedy, lost: 'pushes' })
   }
 
   threw({ service, session }: IncomingCall, thrown: unknown): void {

@@ -47,9 +47,9 @@ t.test('the pushes of a killed agent are reported, and without a listener counte
     for (const i of numbers(12)) mapper.push('/mail/send', i)
     await sim.run(100)
     sim.crash(1)
-    await sim.run(2_000)
+    await sim.run(12_000)
   })
-  t.match(warnings, { length: 2, 0: /may be lost/ }, 'the first and the tenth')
+  t.match(warnings, { length: 2, 0: /may be lost/ }, 'the first, and the sum of the others')
 })
 
 t.test('an agent that stops returns its waiting pushes, and another agent runs them', async (t) => {

@@ -4,6 +4,7 @@ import { checkOptions } from '../../../lib/peer/option-checks.js'
 import type { TelepathineOptions } from '../../../lib/peer/options.js'
 import { Telepathine } from '../../../lib/index.js'
 import { warnIfOpen } from '../../../lib/peer/health/open-cluster.js'
+import { portOf } from '../../../lib/peer/port.js'
 
 t.test('a peer that other machines reach warns, once, if its cluster has neither name nor key', async (t) => {
   const warnings: Error[] = []
@@ -16,12 +17,13 @@ t.test('a peer that other machines reach warns, once, if its cluster has neither
     { bind: '0.0.0.0', cluster: 'mine' },
     { bind: '::', network: 'a key of its own' },
   ]
-  for (const options of harmless) warnIfOpen(checkOptions(options))
+  const { reporter } = portOf(new Telepathine(0))
+  for (const options of harmless) warnIfOpen(checkOptions(options), reporter)
   const warned = once(process, 'warning')
   const peer = await new Telepathine(0, [], { bind: '0.0.0.0' }).start().ready()
   t.teardown(() => peer.stop())
   await warned
-  warnIfOpen(checkOptions({ bind: '0.0.0.0' }))
+  warnIfOpen(checkOptions({ bind: '0.0.0.0' }), reporter)
   await new Promise((resolve) => setImmediate(resolve))
   t.match(warnings, [{ code: 'ERR_OPTION', message: /^cluster should be a name of your own .* "telepathine"/ }])
   t.equal(warnings.length, 1)
