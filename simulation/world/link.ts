@@ -82,7 +82,9 @@ export class Link {
     if (this.#bytes > 0 && this.#bytes + frame.length > linkBytesMax) return false
     this.#bytes += frame.length
     this.#wasHigh ||= this.backlogBytes >= highWaterBytes()
-    if (this.#state === 'up' && this.#stalledAtUs === undefined && this.#passes()) this.#transmit(frame)
+    // a frame that the handler of `opened` sends must not overtake those that waited for the dial
+    const isNext = this.#state === 'up' && this.#stalledAtUs === undefined && this.#waiting.length === 0
+    if (isNext && this.#passes()) this.#transmit(frame)
     else this.#wait(frame)
     return true
   }
