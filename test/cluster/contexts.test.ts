@@ -9,6 +9,9 @@ import { FileInput, FileOutput } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/index.js'
 import { portOf } from '../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
+import { hosted, writeFiles } from '../apps/fixtures/hosts.js'
+import { on, serve } from '../netcluster/fixtures/channels.js'
+import { cluster, type Member } from '../socketio/fixtures/cluster.js'
 import { until } from '../fixtures/until.js'
 import { folder } from '../work/fixtures/queued.js'
 
@@ -164,4 +167,41 @@ t.test('listeners of files run outside the request that began to share', async (
   ])
   await seen.check(t)
   for (const share of shares) await share.close()
+})
+
+t.test('listeners of netcluster run outside the requests that connected or sent', async (t) => {
+  const seen = new Sightings()
+  const server = await tenant.run('starter', () => serve(t, { A: {} }))
+  const [red, blue] = await Promise.all(['red', 'blue'].map((name) => tenant.run(name, () => on(t, server, 'A'))))
+  red?.agent.on('to red', seen.of('red'))
+  blue?.agent.on('to blue', seen.of('blue'))
+  tenant.run('sender', () => {
+    red?.agent.emit('to blue')
+    blue?.agent.emit('to red')
+  })
+  await seen.check(t)
+})
+
+t.test('listeners and acknowledgements of Socket.IO see no store of another request', async (t) => {
+  const seen = new Sightings()
+  const [a, b] = (await tenant.run('starter', () => cluster(t, 2))) as [Member, Member]
+  const asked = seen.of('serverSideEmit')
+  b.server.on('question', (answer: () => void) => (asked(), answer()))
+  b.server.of('/').adapter.on('join-room', seen.of('join-room'))
+  for (const name of ['red', 'blue']) {
+    tenant.run(name, () => {
+      a.server.serverSideEmit('question', seen.of(`answer for ${name}`))
+      a.server.in(b.socket.id).socketsJoin(name)
+    })
+  }
+  await seen.check(t)
+})
+
+t.test('listeners of apps run outside the requests that started the host or gave the order', async (t) => {
+  const seen = new Sightings()
+  const { host, folder } = await tenant.run('starter', () => hosted(t))
+  await writeFiles(folder, { 'apps/zoo/loud.js': `console.log('here'); process.on('message', () => undefined)` })
+  host.on('state', seen.of('state')).on('output', seen.of('output'))
+  tenant.run('operator', () => host.run('zoo/loud'))
+  await seen.check(t)
 })
