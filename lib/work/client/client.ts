@@ -49,8 +49,14 @@ export interface ClientCounts {
   late: number
 }
 
-/** `unreached`: no connection came about, so calls that were sent meanwhile cannot have arrived. */
-export type WorkerLoss = 'unreached' | 'gone'
+/**
+ * Which calls end with a worker, and how.
+ * - `gone`: all, and each may have been executed
+ * - `unreached`: all. No connection came about, so calls that were sent meanwhile cannot have arrived
+ * - `unsent`: only those that cannot have arrived
+ * - `sent`: only the others
+ */
+export type WorkerLoss = 'gone' | 'unreached' | 'unsent' | 'sent'
 
 /** What a client needs of the switchboard. */
 export interface ClientParts {
@@ -72,6 +78,8 @@ export class Client {
   readonly counts: ClientCounts = { called: 0, bounced: 0, retried: 0, late: 0 }
   /** Calls that are not settled. */
   pending = 0
+  /** The next client of the peer continues here, so that it takes no late or repeated answer for its own. */
+  lastSerial = 0
   /** Undefined until metrics are collected. */
   outcomes: OutcomeCounts | undefined
   readonly #parts: ClientParts
@@ -81,7 +89,6 @@ export class Client {
   readonly #lanes: KeyLanes
   /** Calls between two attempts, or waiting for answers to probes. */
   readonly #pausing = new Set<OutgoingCall>()
-  #lastSerial = 0
   #cancelVerify: (() => void) | undefined
 
   constructor(parts: ClientParts) {
@@ -183,11 +190,14 @@ export class Client {
     if (call === 'malformed') return false
     if (call === undefined) return true
     const flags = frame[at]!
+    // only streams have positions; any other output begins anew
+    if (call.order !== 'next' && (call.spec.flags & CallFlag.stream) === 0) call.order = 'next'
+    if (call.order === 'behind') return true
     if ((flags & replyPieces) !== 0) {
       call.output = new PieceReceiver()
-      call.outputKind = kind
+      call.outputKind = call.order === 'next' ? kind : undefined
       call.outputForm = flags >>> replyFormShift
-    } else {
+    } else if (call.order === 'next') {
       this.#take(this.#answered(call), kind, flags >>> replyFormShift, frame, at + replyHeadBytes, end)
     }
     return true
@@ -202,7 +212,7 @@ export class Client {
       return true
     }
     if (!output.take(readU32(frame, at + 1), frame[at] === 1, frame.subarray(at + 5, end))) {
-      this.#lose(call)
+      this.#fellBehind(session, call)
       return true
     }
     const { maxPayloadBytes } = this.#parts
@@ -220,6 +230,7 @@ export class Client {
       if (holder?.output !== output) return
       holder.output = undefined
       session.post(countMessage(MessageKind.outputAck, serial, output.lastAck()))
+      if (holder.outputKind === undefined) return
       this.#take(this.#answered(holder), holder.outputKind, holder.outputForm, value, 0, value.length)
     })
     return true
@@ -228,7 +239,25 @@ export class Client {
   /** The worker has sent so many chunks of a stream. Missing ones were lost with a connection. */
   position(session: WorkerSession, serial: number, chunks: number): void {
     const call = session.outgoing.get(serial)
-    if (call !== undefined && call.chunks >>> 0 !== chunks) this.#lose(call)
+    if (call === undefined) return
+    const missing = (chunks - call.chunks) | 0
+    if (missing > 0) this.#fellBehind(session, call)
+    else call.order = missing === 0 ? 'next' : 'repeated'
+  }
+
+  /** Output was lost with a connection. The worker repeats what it has kept before it answers a probe. */
+  #fellBehind(session: WorkerSession, call: OutgoingCall): void {
+    call.output = undefined
+    if (call.order === 'behind') return
+    call.order = 'behind'
+    const { serial } = call
+    const check = (isAnswered: boolean): void => {
+      const holder = session.outgoing.get(serial)
+      if (holder?.order !== 'behind') return
+      if (isAnswered) this.#lose(holder)
+      else session.probe(check)
+    }
+    session.probe(check)
   }
 
   /** A worker answers a probe. */
@@ -249,17 +278,24 @@ export class Client {
 
   // ---- lost connections and workers
 
-  /** Pieces of inputs and the credit of streams may have been lost with the connection. */
+  /** Pieces of inputs may have been lost with the connection. */
   connectionLost(session: WorkerSession): void {
-    for (const serial of session.pieces.cancelAll(MessageKind.inputPiece)) {
+    const refusesHalves = this.#parts.port.understands('gaps', session.name)
+    for (const { serial, isPosted } of session.pieces.underWay(MessageKind.inputPiece)) {
       const call = session.outgoing.get(serial)
-      if (call === undefined) continue
-      this.#lose(call)
+      if (call?.mayHaveLeft !== true) continue
+      // a handler that blocks at once holds up the last acknowledgement of its input
+      if (isPosted && refusesHalves) session.pieces.acked(MessageKind.inputPiece, serial, Infinity)
+      else this.#lose(call)
     }
+    session.probesLost()
+  }
+
+  /** The credit of streams may have been lost with the last connection. */
+  reconnected(session: WorkerSession): void {
     for (const { serial, spec } of session.outgoing.values()) {
       if ((spec.flags & CallFlag.stream) !== 0) session.post(countMessage(MessageKind.credit, serial, creditBytes))
     }
-    session.probesLost()
   }
 
   /** A worker is declared dead, but may still run. Its calls wait, and idempotent ones also begin elsewhere. */
@@ -280,15 +316,16 @@ export class Client {
   }
 
   workerLost(session: WorkerSession, loss: WorkerLoss): void {
-    session.pieces.cancelAll(MessageKind.inputPiece)
+    const isTotal = loss === 'gone' || loss === 'unreached'
+    if (isTotal) session.pieces.cancelAll(MessageKind.inputPiece)
     for (const { serial } of session.outgoing.values()) {
       // the end of one attempt may have ended another, or resumed it
       const call = session.outgoing.get(serial)
-      if (call === undefined) continue
-      this.#attemptFailed(call, { kind: loss === 'unreached' && !call.mayHaveLeft ? 'unsent' : 'lost' })
+      if (call === undefined || loss === (call.mayHaveLeft ? 'unsent' : 'sent')) continue
+      this.#attemptFailed(call, { kind: loss === 'gone' || call.mayHaveLeft ? 'lost' : 'unsent' })
     }
     // last, as calls that this starts are not among the lost ones
-    session.probesLost()
+    if (isTotal) session.probesLost()
     this.#probes.answered(session.name)
   }
 
@@ -367,9 +404,10 @@ export class Client {
     const { peer } = endpoint
     const { port } = this.#parts
     const session = this.#parts.sessions.open(peer)
-    const serial = session.outgoing.next(this.#lastSerial)
-    this.#lastSerial = serial
+    const serial = session.outgoing.next(this.lastSerial)
+    this.lastSerial = serial
     call.serial = serial
+    call.order = 'next'
     call.session = session
     call.endpoint = endpoint
     call.attempt++

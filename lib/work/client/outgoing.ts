@@ -70,6 +70,8 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   isSettled = false
   /** Chunks that have arrived. */
   chunks = 0
+  /** How the next output fits: it follows a gap, or repeats a chunk. `behind` lasts until the gap is filled. */
+  order: 'next' | 'repeated' | 'behind' = 'next'
   bounces = 0
   moves = 0
   losses = 0
@@ -85,9 +87,9 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   /** An input that is sent in pieces; undefined when the message contains it. */
   readonly input: Uint8Array | undefined
   tried: Set<string> | undefined
-  /** Collects a large output, of this kind and form. */
+  /** Collects a large output, of this kind and form. A repeated one has no kind. */
   output: PieceReceiver | undefined
-  outputKind: number = MessageKind.result
+  outputKind: number | undefined = MessageKind.result
   outputForm = 0
   selectorError: TelepathineError | undefined
   /** For a call with a key: its lane, its place there, and whether the lane holds it back. */
@@ -125,6 +127,7 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
     this.endpoint = from.endpoint
     this.serial = from.serial
     this.mayHaveLeft = from.mayHaveLeft
+    this.order = from.order
     this.output = from.output
     this.outputKind = from.outputKind
     this.outputForm = from.outputForm

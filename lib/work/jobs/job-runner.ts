@@ -5,11 +5,13 @@ import type { HandlerRunner } from '../server/runner.js'
 import type { JobCall } from './job-call.js'
 import { decodeStoredValue, type JobRecord, type StoredValue } from './job.js'
 import type { JobStore } from './job-store.js'
-import type { LocalService } from '../server/incoming.js'
+import { type LocalService, unreadMax } from '../server/incoming.js'
 import type { PeerPort } from '../../peer/port.js'
 import { ServeTrace } from '../tracing.js'
 import type { Settlement } from './settlement.js'
-import { emitAll, iteratorOf, refusalOf, runHandler } from '../server/handler.js'
+import { refusalOf, runHandler } from '../server/handler.js'
+import { emitSource, type Source, sourceOf } from '../server/sources.js'
+import { sleep } from '../../common/async/wait.js'
 import { isInvalidInput } from '../server/validation.js'
 import { isThenable } from '../../common/arguments.js'
 import { need } from '../../queue/capabilities.js'
@@ -92,9 +94,9 @@ export class JobRunner {
     try {
       let value = trace === undefined ? handle() : trace.run(handle)
       if (isThenable(value)) value = await value
-      const iterator = iteratorOf(value)
-      if (iterator !== undefined) {
-        const emit = (): Promise<unknown> => runHandler(call, () => emitAll(call, iterator))
+      const source = sourceOf(value)
+      if (source !== undefined) {
+        const emit = (): Promise<unknown> => runHandler(call, () => this.#emitAll(call, source))
         value = await (trace === undefined ? emit() : trace.resume(emit))
       }
       ended(undefined, undefined)
@@ -105,6 +107,17 @@ export class JobRunner {
       ended(refusal === undefined ? code : refusalCode(refusal), thrown ?? 'nothing')
       throw thrown
     }
+  }
+
+  /** Reads a source until it ends, or the attempt does. It pauses, or an endless one would block its own timeout. */
+  #emitAll(call: JobCall, source: Source): Promise<unknown> {
+    const { port, runner } = this.#parts
+    let values = 0
+    const emit = async (value: unknown): Promise<void> => {
+      await call.emit(value)
+      await (++values % unreadMax === 0 ? sleep(port.clock, 1) : runner.pause())
+    }
+    return emitSource({ signal: call.signal, emit }, source, port.clock)
   }
 
   /** Resolves to whether a parked job may begin. Otherwise the engine has taken it back. */

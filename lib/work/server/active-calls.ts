@@ -2,6 +2,7 @@ import { TelepathineError } from '../../common/errors.js'
 import type { PeerPort } from '../../peer/port.js'
 import { Deadlines } from '../../common/time/deadlines.js'
 import { MessageKind, Refusal } from '../wire/frame.js'
+import { silenceMsMax } from '../wire/silence.js'
 import type { IncomingCall, LocalService } from './incoming.js'
 import type { PushReports } from './push-reports.js'
 import { timeoutMsDefault } from '../options.js'
@@ -41,6 +42,8 @@ export interface ActiveCallsParts {
 export class ActiveCalls {
   readonly #parts: ActiveCallsParts
   readonly #deadlines: Deadlines<IncomingCall>
+  /** Functions that cancel the timers of {@link watchSource}. */
+  readonly #sourceTimers = new Map<IncomingCall, () => void>()
 
   constructor(parts: ActiveCallsParts) {
     this.#parts = parts
@@ -85,6 +88,16 @@ export class ActiveCalls {
     if (!call.isStream && !call.hasSource) this.#deadlines.remove(call)
     this.detach(call)
     call.discardChunks()
+    this.watchSource(call)
+  }
+
+  /** Limits the wait for the next value of a source whose caller is lost, as no cancellation can free its slot. */
+  watchSource(call: IncomingCall): void {
+    if (!call.hasSource || call.isAwaited || call.isPush || call.isOver) return
+    const why = `the caller ${call.session.name} was lost, and the source gave no value for ${silenceMsMax} ms`
+    const end = (): void => this.end(call, new TelepathineError('ERR_PEER_LOST', why))
+    this.#sourceTimers.get(call)?.()
+    this.#sourceTimers.set(call, this.#parts.port.clock.after(silenceMsMax, end))
   }
 
   /**
@@ -98,6 +111,10 @@ export class ActiveCalls {
     const isLostPush = reason !== undefined && call.isPush && !call.isAwaited
     this.detach(call)
     this.#deadlines.remove(call)
+    if (call.hasSource) {
+      this.#sourceTimers.get(call)?.()
+      this.#sourceTimers.delete(call)
+    }
     const { leader } = call
     if (leader?.followers?.delete(call) === true && leader.isOver) this.#endWork(leader, reason)
     this.#endWork(call, reason)

@@ -2,7 +2,6 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { TelepathineError } from '../../common/errors.js'
 import { CallError } from '../errors.js'
 import { Refusal } from '../wire/frame.js'
-import type { Call } from '../types.js'
 
 /** The call or job that a handler serves. Calls that the handler makes are nested in it. */
 export interface HandlerContext {
@@ -32,30 +31,6 @@ const noHandler: HandlerContext = { dueAt: Infinity, isFinished: true, nestedCal
 /** Runs code whose calls are independent of the handler that runs now. */
 export function outsideHandler<R>(run: () => R): R {
   return currentHandler() === undefined ? run() : storage.run(noHandler, run)
-}
-
-/** The iterator of a generator or an async iterable that a handler returned; undefined for other values. */
-export function iteratorOf(value: unknown): Iterator<unknown> | AsyncIterator<unknown> | undefined {
-  if (typeof value !== 'object' || value === null) return undefined
-  if (Symbol.asyncIterator in value) return (value as AsyncIterable<unknown>)[Symbol.asyncIterator]()
-  return Object.prototype.toString.call(value) === '[object Generator]' ? (value as Iterator<unknown>) : undefined
-}
-
-/** Emits the values of an iterator; resolves to its return value. Closes the iterator when the call is over. */
-export async function emitAll(
-  call: Pick<Call, 'emit'>,
-  iterator: Iterator<unknown> | AsyncIterator<unknown>,
-): Promise<unknown> {
-  try {
-    for (;;) {
-      const { done, value } = await iterator.next()
-      if (done === true) return value
-      await call.emit(value)
-    }
-  } catch (error) {
-    await iterator.return?.()
-    throw error
-  }
 }
 
 /**

@@ -6,6 +6,7 @@ import type { HandlerContext } from './handler.js'
 import { type Form, formOf } from '../wire/payload.js'
 import { PieceReceiver } from '../wire/pieces.js'
 import type { Indexed } from './unordered-list.js'
+import type { Gate } from './start-queue.js'
 import type { Service } from './service.js'
 import type { PeerSession } from '../wire/session.js'
 import type { ServeTrace } from '../tracing.js'
@@ -18,7 +19,7 @@ const chunkOverheadBytes = 512
 /** Bytes of chunks that may wait here for a slow caller. */
 const queuedBytesMax = 16 << 20
 /** Values without a reader after which other work gets a turn. An endless source would block its own deadline. */
-const unreadMax = 4_096
+export const unreadMax = 4_096
 
 /** The credit that a chunk takes. */
 export function chunkCost(bytes: number): number {
@@ -39,6 +40,8 @@ export interface IncomingParts {
   encode(value: unknown, form: Form): Uint8Array
   /** Converts a time on the peer's clock to Unix time. */
   wall(at: number): number
+  /** A handler has emitted a value that no caller waits for. */
+  unread(call: IncomingCall): void
   /** Resolves in a later turn of the event loop. */
   nextTurn(): Promise<void>
   /** Lets values leave and cancellations arrive, if handlers have blocked the event loop. */
@@ -79,6 +82,8 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   heldBytes = 0
   /** `starting`: has a slot. `joined`: gets the result of another call with the same idempotency key. */
   state: 'arriving' | 'waiting' | 'starting' | 'running' | 'joined' | 'done' = 'arriving'
+  /** Holds the handler of a push back until its accept has left. */
+  gate: Gate | undefined
   /** Whether the caller waits for messages about it. */
   isAwaited = true
   /** Whether it has ended. Its handler may still run. */
@@ -182,6 +187,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   async emit(chunk: unknown): Promise<void> {
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
     if (this.isFinished) throw new TelepathineError('ERR_ABORTED', 'the call is over')
+    if (!this.isAwaited) this.#parts.unread(this)
     if (!this.isStream) {
       this.lastChunk = chunk
       return ++this.chunks % unreadMax === 0 ? this.#parts.nextTurn() : this.#parts.pause()

@@ -41,12 +41,12 @@ export class Replies {
   }
 
   accept({ session, serial }: IncomingCall): void {
-    session.post(replyMessage(MessageKind.accept, serial, this.load(), 0, 0))
+    session.answer(replyMessage(MessageKind.accept, serial, this.load(), 0, 0))
   }
 
   /** @param service empty when the caller named none that is known here */
   refuse(session: PeerSession, serial: number, why: Refusal, service = '', retryAfterMs = 0): void {
-    session.post(refusalMessage(serial, this.load(), why, retryAfterMs))
+    session.answer(refusalMessage(serial, this.load(), why, retryAfterMs))
     publishRefusal(this.#port.name, session.name, service, why)
   }
 
@@ -57,8 +57,10 @@ export class Replies {
       this.smallValue(call, kind, bytes, form)
       sent()
     } else {
-      this.#postOutput(call, replyMessage(kind, serial, this.load(), replyPieces | (form << replyFormShift), 0))
-      session.pieces.add(MessageKind.outputPiece, serial, bytes, sent)
+      const head = replyMessage(kind, serial, this.load(), replyPieces | (form << replyFormShift), 0)
+      const position = this.#nextPosition(call)
+      const announce = (): void => (position === undefined ? session.post(head) : session.post(position, head))
+      session.pieces.add(MessageKind.outputPiece, serial, bytes, sent, announce)
     }
   }
 
@@ -66,16 +68,19 @@ export class Replies {
   smallValue(call: IncomingCall, kind: MessageKind, bytes: BorrowedBytes, form: Form): void {
     const message = replyMessage(kind, call.serial, this.load(), form << replyFormShift, bytes.length)
     message.set(bytes, messageHeadBytes + replyHeadBytes)
-    this.#postOutput(call, message)
+    if (!call.isStream) return call.session.answer(message)
+    const position = this.#nextPosition(call)
+    // a caller of an earlier release would take a repeated value for a new one
+    if (position === undefined) call.session.post(message)
+    else call.session.answer(position, message)
   }
 
-  /** In a stream, a position goes with each output. It shows the caller if chunks were lost with a connection. */
-  #postOutput(call: IncomingCall, message: Buffer): void {
-    const { session, serial } = call
-    if (!call.isStream) return session.post(message)
+  /** In a stream, a position goes with each output. It shows the caller if chunks were lost or repeated. */
+  #nextPosition(call: IncomingCall): Buffer | undefined {
+    if (!call.isStream) return undefined
     const position = call.chunks++
-    if (!this.#port.understands('gaps', session.name)) return session.post(message)
-    session.post(countMessage(MessageKind.position, serial, position), message)
+    const isUnderstood = this.#port.understands('gaps', call.session.name)
+    return isUnderstood ? countMessage(MessageKind.position, call.serial, position) : undefined
   }
 
   /** Encodes what a handler threw, for the caller and the calls that joined its own. */

@@ -53,6 +53,11 @@ export class HandlerRunner {
     this.#starts.add(call)
   }
 
+  /** The handler waits until the posted messages have left. If it blocked, it would hold up the accept of its push. */
+  startAfterSending(call: IncomingCall): void {
+    call.gate = this.#starts.gate()
+  }
+
   /** Begins the handlers of all calls that have a slot. */
   catchUp(): void {
     this.#starts.catchUp()
@@ -137,6 +142,7 @@ export class HandlerRunner {
     }
     if (source === undefined) return this.#succeeded(call, value)
     call.hasSource = true
+    this.#parts.calls.watchSource(call)
     if (source.isReadable && !call.isStream && !call.isPush) warnOfLastChunk(call.service.name)
     const emit = (): Promise<unknown> => runHandler(call, () => emitSource(call, source, this.#parts.port.clock))
     const emitted = call.trace === undefined ? emit() : call.trace.resume(emit)

@@ -58,6 +58,7 @@ export class Server {
     this.#incomingParts = {
       sendChunk: (call, chunk, form, sent) => replies.value(call, MessageKind.chunk, chunk, form, sent),
       encode: (value, form) => ownBytes(encodePayload(value, form, maxPayloadBytes)),
+      unread: (call) => calls.watchSource(call),
       pause: () => this.runner.pause(),
       nextTurn: () => sleep(port.clock, 1),
       wall: (at) => port.clock.wall() + at - port.clock.now(),
@@ -130,8 +131,12 @@ export class Server {
 
   // ---- lost connections and callers
 
-  /** Pieces of outputs may have been lost with the connection. */
+  /** Pieces may have been lost with the connection. A caller of an earlier release cannot take an output twice. */
   connectionLost(session: CallerSession): void {
+    for (const call of session.incoming.values()) {
+      if (call.pieces?.isComplete === false) this.#reject(call, Refusal.lost)
+    }
+    if (this.#port.understands('gaps', session.name)) return
     for (const serial of session.pieces.cancelAll(MessageKind.outputPiece)) {
       const call = session.incoming.get(serial)
       if (call === undefined) continue
@@ -140,7 +145,14 @@ export class Server {
     }
   }
 
+  /** Repeats all that the caller may have missed. */
+  reconnected(session: CallerSession): void {
+    session.answers?.repeat()
+    if (this.#port.understands('gaps', session.name)) session.pieces.restartAll(MessageKind.outputPiece)
+  }
+
   callerLost(session: CallerSession): void {
+    session.answers?.clear()
     session.pieces.cancelAll(MessageKind.outputPiece)
     for (const call of session.incoming.values()) {
       const isCancelled = call.service.settings.onCallerLost === 'cancel' || call.state !== 'running'
@@ -275,6 +287,7 @@ export class Server {
   #accept(call: IncomingCall): void {
     this.replies.accept(call)
     this.#calls.detach(call)
+    if (call.session.name !== this.#port.name) this.runner.startAfterSending(call)
   }
 
   #refuse(service: LocalService, session: CallerSession, serial: number, why: Refusal): void {

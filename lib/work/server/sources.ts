@@ -3,7 +3,6 @@ import type { Readable } from 'node:stream'
 import type { Timers } from '../../common/async/timers.js'
 import { within } from '../../common/async/wait.js'
 import { warnOnce } from '../../common/warnings.js'
-import { iteratorOf } from './handler.js'
 
 /** How long a source that is told to end keeps its slot for its clean-up, and how long for a pending read. */
 const closeMs = 1_000
@@ -44,6 +43,11 @@ export function sourceOf(value: unknown): Source | undefined {
   if (!isReadable(value)) return { isReadable: false, next, close: () => iterator.return?.() }
   // a stream that was never read has no listener for its errors
   return { isReadable: true, next, close: () => value.on('error', ignore).destroy() }
+}
+
+function iteratorOf(value: object): Iterator<unknown> | AsyncIterator<unknown> | undefined {
+  if (Symbol.asyncIterator in value) return (value as AsyncIterable<unknown>)[Symbol.asyncIterator]()
+  return Object.prototype.toString.call(value) === '[object Generator]' ? (value as Iterator<unknown>) : undefined
 }
 
 function isReadable(value: Partial<Readable>): value is Readable {

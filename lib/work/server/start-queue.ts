@@ -7,16 +7,23 @@ const watchMs = 20
 /** Turns in which a result passes the session and the connection, also after a stall. */
 const pauseTurns = 8
 
+/** Opens when the messages of one turn of the event loop have been written. */
+export interface Gate {
+  isOpen: boolean
+}
+
 /**
  * Begins handlers one after another, so that synchronous ones do not nest on the stack.
  *
  * It pauses after handlers have blocked the event loop. Otherwise the first result of a batch would wait for its last
  * handler, and so would heartbeats, cancellations and deadlines.
  */
-export class StartQueue<T> {
+export class StartQueue<T extends { readonly gate: Gate | undefined }> {
   readonly #port: Pick<PeerPort, 'clock' | 'isReal'>
   readonly #run: (item: T, now: number) => void
   readonly #items: T[] = []
+  /** The gate of this turn. */
+  #gate: Gate | undefined
   #isRunning = false
   #isPaused = false
   #resumed: Deferred<void> | undefined
@@ -31,6 +38,21 @@ export class StartQueue<T> {
   add(item: T): void {
     this.#items.push(item)
     this.#runItems(true)
+  }
+
+  /** An item with this gate waits for the posted messages: one turn in the session, and one in the connection. */
+  gate(): Gate {
+    if (this.#gate !== undefined) return this.#gate
+    const { clock } = this.#port
+    const gate = (this.#gate = { isOpen: false as boolean })
+    clock.soon(() => {
+      this.#gate = undefined
+      clock.soon(() => {
+        gate.isOpen = true
+        this.#runItems(true)
+      })
+    })
+    return gate
   }
 
   /** Begins all that wait, without a pause. */
@@ -54,6 +76,7 @@ export class StartQueue<T> {
     if (this.#isRunning) return
     this.#isRunning = true
     while (this.#items.length > 0) {
+      if (mayPause && this.#items[0]?.gate?.isOpen === false) break
       const now = this.#port.clock.now()
       if (this.#mustPause(now) && mayPause) break
       this.#run(this.#items.shift() as T, now)

@@ -24,7 +24,7 @@ export class Losses {
   readonly #server: Server
   /** Sessions with peers that have left, while results may still arrive, and functions that cancel their timers. */
   readonly #parting = new Map<Session, () => void>()
-  /** Dead peers that may still run, by name. Bounded by the connections. */
+  /** Dead or unreachable peers that may still run, by name. Bounded by the sessions. */
   readonly #silences = new Map<string, Silence>()
   /** The incarnation of each member that stopped last, which outlives its session. Bounded by the members. */
   readonly #endedIncarnations = new Map<string, number>()
@@ -64,19 +64,29 @@ export class Losses {
     const port = this.#port
     const mayHaveCalls = this.#sessions.find(peer) !== undefined || this.#server.services.size > 0
     if (!mayHaveCalls || port.state.standing(peer)?.state === 'left') return false
-    if (this.#silences.has(peer)) return true
-    const session = this.#sessions.open(peer)
+    this.#watch(this.#sessions.open(peer))
+    return true
+  }
+
+  /** Lets the calls of a session wait for as long as the other process may run. */
+  #watch(session: Session): void {
+    const port = this.#port
+    const peer = session.name
+    if (this.#silences.has(peer)) return
     const silence = new Silence(port, peer, {
       // a peer without a dispatcher would reject the frame
       greet: () => !session.isIdle && session.greet(),
       hasCalls: () => !session.isIdle || port.backlog(peer) > 0,
       lost: () => {
         this.#endSilence(peer)
-        if (!port.isConnected(peer)) this.#ended(session)
+        if (port.isConnected(peer)) return
+        if (!this.#isLive(peer)) return this.#ended(session)
+        // newer calls wait for a dial, and go elsewhere if it fails
+        this.#server.callerLost(session)
+        this.#client.workerLost(session, 'sent')
       },
     })
     this.#silences.set(peer, silence)
-    return true
   }
 
   /** Ends the watch over a peer, and closes its connection unless it is alive again. */
@@ -85,17 +95,24 @@ export class Losses {
     if (silence === undefined) return
     this.#silences.delete(peer)
     silence.end()
+    if (!this.#isLive(peer)) this.#port.drop(peer)
+  }
+
+  #isLive(peer: string): boolean {
     const state = this.#port.state.standing(peer)?.state
-    if (state !== 'alive' && state !== 'suspect') this.#port.drop(peer)
+    return state === 'alive' || state === 'suspect'
   }
 
   linkUp(peer: string): void {
-    this.silenceOf(peer)?.release()
+    if (this.#isLive(peer)) this.#endSilence(peer)
+    else this.silenceOf(peer)?.release()
     const session = this.#sessions.find(peer)
     if (session === undefined) return
     for (const call of session.outgoing.values()) call.mayHaveLeft = true
-    if (session.isConnected) this.#connectionLost(session)
+    const wasConnected = session.isConnected
     session.isConnected = true
+    if (wasConnected) this.#connectionLost(session)
+    if (session.isInterrupted) this.#reconnected(session)
     session.drained()
   }
 
@@ -105,10 +122,23 @@ export class Losses {
     if (session === undefined) return
     session.isConnected = false
     if (this.#parted(session)) return
-    if (how === 'closed') this.#connectionLost(session)
-    else this.#peerLost(session, 'unreached')
+    if (how === 'refused') this.#peerLost(session, 'unreached')
+    else if (how === 'unreachable') this.#unreached(session)
+    else {
+      this.#connectionLost(session)
+      if (!session.isIdle) session.greet()
+    }
     if (session.isIdle) this.#endSilence(peer)
     this.#sessions.endIdle(session)
+  }
+
+  /** A dial has had no answer. The calls that waited for it go elsewhere. The others may be at a peer that blocks. */
+  #unreached(session: Session): void {
+    session.discard()
+    const hasBegunCalls = session.outgoing.values().some(({ mayHaveLeft }) => mayHaveLeft) || session.incoming.size > 0
+    if (hasBegunCalls || session.answers?.isEmpty === false) this.#watch(session)
+    this.#client.workerLost(session, 'unsent')
+    this.#connectionLost(session)
   }
 
   peerUp(peer: string): void {
@@ -129,12 +159,12 @@ export class Losses {
     const session = this.#sessions.find(peer)
     if (session === undefined) return
     this.#endedIncarnations.set(peer, session.incarnation)
-    if (!hasLeft && this.#silences.has(peer)) return this.#client.workerSilent(session)
-    if (!hasLeft && session.outgoing.values().some(({ mayHaveLeft }) => !mayHaveLeft)) {
-      // A blocked peer has not answered the dial. Once that is given up, these calls can safely go elsewhere.
+    if (!hasLeft && !session.isConnected) {
+      // Once the dial is given up, the calls that waited for it can safely go elsewhere.
       this.#port.drop(peer)
-      this.#peerLost(session, 'unreached')
+      this.#unreached(session)
     }
+    if (!hasLeft && this.#silences.has(peer)) return this.#client.workerSilent(session)
     if (!hasLeft || !session.isConnected || session.isIdle) return this.#ended(session)
     // Its leave can overtake its last results.
     this.#parting.set(
@@ -154,17 +184,23 @@ export class Losses {
   }
 
   #ended(session: Session): void {
+    this.#endSilence(session.name)
     this.#peerLost(session, 'gone')
     this.#sessions.endIdle(session)
   }
 
-  /**
-   * The connection was lost or replaced, and messages with it. Both sides list their calls, so that lost ones fail at
-   * once and running ones go on.
-   */
+  /** The connection was lost or replaced, and messages with it. */
   #connectionLost(session: Session): void {
+    session.isInterrupted = true
     this.#client.connectionLost(session)
     this.#server.connectionLost(session)
+  }
+
+  /** Both sides repeat their answers and list their calls, so that lost ones fail at once and running ones go on. */
+  #reconnected(session: Session): void {
+    session.isInterrupted = false
+    this.#server.reconnected(session)
+    this.#client.reconnected(session)
     this.#verify(session)
   }
 
@@ -208,6 +244,10 @@ export class Losses {
   followOwnIncarnation(): void {
     if (this.#incarnation === this.#port.incarnation) return
     this.#incarnation = this.#port.incarnation
-    for (const session of this.#sessions.values()) if (session.name !== this.#port.name) this.#connectionLost(session)
+    for (const session of this.#sessions.values()) {
+      if (session.name === this.#port.name) continue
+      this.#connectionLost(session)
+      this.#reconnected(session)
+    }
   }
 }

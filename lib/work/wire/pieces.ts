@@ -17,6 +17,7 @@ interface Transfer {
   readonly serial: number
   readonly value: Uint8Array
   readonly onSent: () => void
+  readonly announce: (() => void) | undefined
   sentBytes: number
   ackedBytes: number
 }
@@ -36,9 +37,14 @@ export class PieceSender {
     this.#send = send
   }
 
-  /** Begins to send a value. Calls `onSent` when all of it has arrived. */
-  add(kind: MessageKind, serial: number, value: Uint8Array, onSent: () => void): void {
-    this.#transfers.push({ kind, serial, value, onSent, sentBytes: 0, ackedBytes: 0 })
+  /**
+   * Begins to send a value. Calls `onSent` when all of it has arrived.
+   *
+   * @param announce posts the message that precedes the pieces, also for each {@link restartAll}
+   */
+  add(kind: MessageKind, serial: number, value: Uint8Array, onSent: () => void, announce?: () => void): void {
+    this.#transfers.push({ kind, serial, value, onSent, announce, sentBytes: 0, ackedBytes: 0 })
+    announce?.()
     this.#pump()
   }
 
@@ -71,6 +77,23 @@ export class PieceSender {
     const cancelled = this.#transfers.filter((transfer) => transfer.kind === kind)
     for (const transfer of cancelled) this.#remove(transfer)
     return cancelled.map(({ serial }) => serial)
+  }
+
+  /** Sends all values of a kind again from their beginning. */
+  restartAll(kind: MessageKind): void {
+    for (const transfer of this.#transfers) {
+      if (transfer.kind !== kind) continue
+      if (transfer.sentBytes > transfer.ackedBytes) this.#window.forget(transfer.sentBytes - transfer.ackedBytes)
+      transfer.sentBytes = transfer.ackedBytes = 0
+      transfer.announce?.()
+    }
+    this.#pump()
+  }
+
+  /** The values of a kind that are on their way, and whether all their pieces were posted. */
+  underWay(kind: MessageKind): { serial: number; isPosted: boolean }[] {
+    const transfers = this.#transfers.filter((transfer) => transfer.kind === kind)
+    return transfers.map(({ serial, sentBytes, value }) => ({ serial, isPosted: sentBytes === value.length }))
   }
 
   #find(kind: MessageKind, serial: number): Transfer | undefined {

@@ -1,5 +1,6 @@
 import { highWaterBytes, type PeerPort } from '../../peer/port.js'
 import { frameBytesMax, frameHead, frameHeadBytes, incarnation32, MessageKind, newMessage, pieceHead } from './frame.js'
+import { KeptAnswers } from './kept-answers.js'
 import { PieceSender } from './pieces.js'
 import { type Numbered, SerialTable } from './serials.js'
 
@@ -15,11 +16,15 @@ export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends 
   formerIncarnation = 0
   /** Whether a connection is open, as far as the port has reported. */
   isConnected: boolean
+  /** Whether a connection was lost, and no new one has come about since. */
+  isInterrupted = false
   /** Calls from here to the other peer. Bounded by `maxPending`. */
   readonly outgoing = new SerialTable<Outgoing>()
   /** Calls from the other peer to here. Bounded by the slots and queues of the services. */
   readonly incoming = new SerialTable<Incoming>()
   readonly pieces: PieceSender
+  /** Undefined in the session of a peer with itself, which loses nothing. */
+  readonly answers: KeptAnswers | undefined
   readonly #owner: PeerSessions<Outgoing, Incoming>
   readonly #isSelf: boolean
   /** The frame of this turn; its head comes first. */
@@ -29,7 +34,7 @@ export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends 
   #unsentFrames: Uint8Array[][] = []
   #isCongested = false
   /** A callback for each unanswered probe. The other peer answers in order. */
-  readonly #probes: (() => void)[] = []
+  readonly #probes: ((isAnswered: boolean) => void)[] = []
 
   constructor(name: string, isSelf: boolean, owner: PeerSessions<Outgoing, Incoming>) {
     this.name = name
@@ -37,6 +42,7 @@ export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends 
     this.#owner = owner
     // the peers are mostly connected before their first call
     this.isConnected = isSelf || owner.port.isConnected(name)
+    this.answers = isSelf ? undefined : new KeptAnswers(owner.port.clock, this)
     this.pieces = new PieceSender(owner.port.clock, (kind, serial, offset, isLast, bytes) => {
       this.post(pieceHead(kind, serial, offset, isLast, bytes.length), bytes)
     })
@@ -44,7 +50,7 @@ export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends 
 
   /** Whether there are neither calls nor messages. */
   get isIdle(): boolean {
-    const hasMessages = this.#frame.length > 0 || this.#unsentFrames.length > 0
+    const hasMessages = this.#frame.length > 0 || this.#unsentFrames.length > 0 || this.answers?.isEmpty === false
     return this.outgoing.size === 0 && this.incoming.size === 0 && !hasMessages
   }
 
@@ -58,18 +64,24 @@ export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends 
     this.#frameBytes += bytes
   }
 
+  /** Posts a message that is repeated if it may have been lost with its connection. */
+  answer(message: Uint8Array, rest?: Uint8Array): void {
+    if (this.answers === undefined) this.post(message, rest)
+    else this.answers.post(message, rest)
+  }
+
   /** Asks for the other peer's load. Calls `ended` when the answer has arrived or is lost. */
-  probe(ended: () => void = ignore): void {
+  probe(ended: (isAnswered: boolean) => void = ignore): void {
     this.#probes.push(ended)
     this.post(newMessage(MessageKind.probe, 0, 0))
   }
 
   probeAnswered(): void {
-    this.#probes.shift()?.()
+    this.#probes.shift()?.(true)
   }
 
   probesLost(): void {
-    for (const ended of this.#probes.splice(0)) ended()
+    for (const ended of this.#probes.splice(0)) ended(false)
   }
 
   /** Sends a frame at the end of the turn even without messages, as its head carries the incarnations. */
@@ -111,7 +123,7 @@ export class PeerSession<Outgoing extends Numbered = Numbered, Incoming extends 
     }
   }
 
-  /** Drops all unsent messages, as the other peer is lost. */
+  /** Drops all unsent messages, as the other peer is lost or out of reach. */
   discard(): void {
     this.#frame = []
     this.#frameBytes = frameHeadBytes
@@ -186,6 +198,7 @@ export class PeerSessions<Outgoing extends Numbered = Numbered, Incoming extends
   }
 
   clear(): void {
+    for (const session of this.#sessions.values()) session.answers?.clear()
     this.#sessions.clear()
   }
 }

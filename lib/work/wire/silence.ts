@@ -12,7 +12,7 @@ const revivalMs = 250
 const heldFramesMax = 256
 
 export interface SilenceHandlers {
-  /** Sends the peer a frame. Its machine shows that it is there by acknowledging the bytes. */
+  /** Sends the peer a frame, and dials if need be. Its machine shows that it is there by acknowledging the bytes. */
   greet(): void
   hasCalls(): boolean
   /** The process has ended, its machine is out of reach, or the silence has lasted too long. */
@@ -20,8 +20,8 @@ export interface SilenceHandlers {
 }
 
 /**
- * Watches a peer that is declared dead while its connection is open. A process that computes sends no heartbeats, but
- * its machine still accepts connections for it.
+ * Watches a peer that is declared dead, or that answers no new connection. A process that computes sends neither
+ * heartbeats nor a hello, but its machine still accepts connections for it.
  */
 export class Silence {
   readonly #port: PeerPort

@@ -58,12 +58,13 @@ export class Switchboard implements PeerObserver {
     const last = port.owned(Switchboard)
     if (last !== undefined && last.#users.size === 0) {
       last.#unobserve()
+      last.#sessions.clear()
       port.disown(Switchboard)
     }
-    return port.own(Switchboard, () => new Switchboard(port, limits))
+    return port.own(Switchboard, () => new Switchboard(port, limits, last?.client.lastSerial ?? 0))
   }
 
-  private constructor(port: PeerPort, limits: ServerLimits) {
+  private constructor(port: PeerPort, limits: ServerLimits, lastSerial: number) {
     const { maxPayloadBytes } = limits
     this.port = port
     this.#sessions = new PeerSessions(port, (frame, from) => this.frame(frame, from))
@@ -74,6 +75,7 @@ export class Switchboard implements PeerObserver {
     })
     this.server = new Server(port, limits)
     this.client = new Client({ port, roster: this.roster, sessions: this.#sessions, maxPayloadBytes })
+    this.client.lastSerial = lastSerial
     this.#losses = new Losses(this.#sessions, this.roster, this.client, this.server)
     this.#adverts = new Advertiser(port, this.server, this.roster, this.entities)
     this.#unobserve = port.observe(this)

@@ -13,6 +13,32 @@ t.test('a cancelled job stays cancelled when its worker dies', async (t) => {
   t.strictSame(await crew.work(0).queues(), [])
 })
 
+t.test('the source of a job is closed and its slot freed, whether it is silent or endless', async (t) => {
+  const { crew, sim } = await queuedCrew(2)
+  let closed = 0
+  const silent = { [Symbol.asyncIterator]: () => ({ next: forEver, return: () => closed++ }) }
+  function* endless() {
+    try {
+      for (;;) yield 1
+    } finally {
+      closed++
+    }
+  }
+  const work = crew.work(0)
+  crew.work(1).serve('it', (isSilent) => (isSilent ? silent : endless()), { durable: true, concurrency: 1 })
+  for (const isSilent of [true, false]) {
+    for (const code of ['ERR_ABORTED', 'ERR_TIMEOUT']) {
+      closed = 0
+      const token = await work.enqueue('it', isSilent, code === 'ERR_TIMEOUT' ? { timeout: 3, attempts: 1 } : {})
+      while (crew.work(1).stats.inflight === 0) await sim.run(1)
+      if (code === 'ERR_ABORTED') await crew.value(work.cancel(token))
+      await crew.error(work.outcome(token))
+      await sim.run(100)
+      t.has({ ...crew.work(1).stats, closed }, { inflight: 0, closed: 1 }, `${code}, silent: ${isSilent}`)
+    }
+  }
+})
+
 t.test('the outcome of a cancelled job is reported when its handler has ended', async (t) => {
   const { crew, sim } = await queuedCrew(2)
   const events: string[] = []

@@ -1,9 +1,10 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { getEventListeners } from 'node:events'
+import { EventEmitter, getEventListeners, once } from 'node:events'
 import { PassThrough, Readable } from 'node:stream'
 import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher, type Handler, type ServeOptions } from '../../../lib/work/index.js'
+import { silenceMsMax } from '../../../lib/work/wire/silence.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { Crew, type Watched } from '../fixtures/crew.js'
 import { forEver } from '../fixtures/simulated.js'
@@ -73,6 +74,30 @@ t.test('a stream that may finish without its caller does not wait for credit', a
   sim.crash(0)
   await sim.run(100)
   t.has({ ...worker.stats, sent }, { ...free, sent: 1_000 })
+})
+
+t.test('a source that may finish without its caller is closed when it falls silent', async (t) => {
+  for (const kind of ['stream', 'request'] as const) {
+    // the handler returns its source before the caller is lost, or afterwards
+    for (const returnsMs of [1, 1_000]) {
+      const source = new EventEmitter()
+      let isClosed = false
+      const iterator = { next: () => once(source, 'value'), return: () => (isClosed = true) }
+      const { sim, caller, worker } = await serving(
+        (crew) => () => crew.sleep(1, returnsMs).then(() => ({ [Symbol.asyncIterator]: () => iterator })),
+        { onCallerLost: 'finish' },
+      )
+      void caller[kind]('it', 0, { timeout: 0 })
+      await sim.run(100)
+      sim.crash(0)
+      await sim.run(0.9 * silenceMsMax)
+      source.emit('value')
+      await sim.run(0.9 * silenceMsMax)
+      t.has({ ...worker.stats, isClosed }, { inflight: 1, isClosed: false })
+      await sim.run(0.2 * silenceMsMax)
+      t.has({ ...worker.stats, isClosed }, { ...free, isClosed: true })
+    }
+  }
 })
 
 t.test('pushes wait without a limit, and each handler gets the whole default deadline', async (t) => {

@@ -7,6 +7,7 @@ import { Mapper } from '../../../lib/nanite/index.js'
 import { Servent } from '../../../lib/servent/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { releasedPackage, releases } from '../../fixtures/release.js'
+import { Relay } from '../../fixtures/relay.js'
 import { Script, scriptFile, sourceOf } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 
@@ -30,6 +31,69 @@ async function pair(t: Test, code: string, options: TelepathineOptions = {}, com
   await until(() => peer.livePeers().length > 0, 60_000)
   return { peer, script, work: new Dispatcher(peer) }
 }
+
+/** Starts a worker in a process, and a caller here that reaches it through a proxy. */
+async function behindProxy(t: Test, options: TelepathineOptions = {}) {
+  const program = `
+    import { Telepathine } from '${sourceOf('telepathine')}'
+    import { Dispatcher } from '${sourceOf('telepathine/work')}'
+    const peer = await new Telepathine(0, [], ${JSON.stringify(options)}).start().ready()
+    const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
+    const work = new Dispatcher(peer)
+    work.serve('block', ([ms, bytes]) => (console.log('began'), block(ms), Buffer.alloc(bytes)))
+    work.serve('values', function* (ms) { console.log('began'); for (const i of [1, 2, 3]) yield (block(ms), i) })
+    console.log(peer.name)`
+  const script = new Script(t, await scriptFile(t, program))
+  await script.prints((lines) => lines.length > 0, 60_000)
+  const [name = ''] = script.lines
+  const proxy = await Relay.open(t)
+  proxy.target = Number(name.split(':')[1])
+  const peer = new Telepathine(0, [name], { ...options, addressMap: { [name]: `127.0.0.1:${proxy.port}` } })
+  t.teardown(() => peer.stop())
+  const work = new Dispatcher(await peer.start().ready())
+  await work.waitFor('values')
+  return { peer, script, proxy, work, began: () => script.prints((lines) => lines.length > 1) }
+}
+
+for (const [what, ms, bytes, options] of [
+  ['a short block', 1_000, 1, {}],
+  ['a long block', blockMs, 1, {}],
+  ['large values in a closed cluster', blockMs, 3_000_000, { network: 'a secret that only this test knows' }],
+] as const) {
+  t.test(`a request outlasts a proxy that resets its connection: ${what}`, async (t) => {
+    const { script, proxy, work, began } = await behindProxy(t, options)
+    const call = work.request<Buffer>('block', [ms, bytes, Buffer.alloc(bytes)])
+    await began()
+    proxy.reset()
+    t.equal((await call).length, bytes)
+    t.strictSame(script.lines.slice(1), ['began'])
+  })
+}
+
+t.test('a stream that computes outlasts a proxy that resets its connection', async (t) => {
+  const { proxy, work, began } = await behindProxy(t)
+  const stream = work.stream('values', 1_500)
+  await began()
+  proxy.reset()
+  const values: unknown[] = []
+  for await (const value of stream) values.push(value)
+  t.strictSame(values, [1, 2, 3])
+})
+
+t.test('behind a proxy that accepts for a killed worker, a call ends at its deadline', async (t) => {
+  const { script, work, began } = await behindProxy(t)
+  const call = work.request('block', [60_000, 1], { timeout: blockMs })
+  await began()
+  script.child.kill('SIGKILL')
+  await t.rejects(call, { code: 'ERR_TIMEOUT', maybeExecuted: true })
+  await t.rejects(work.request('block', [0, 1]), { code: 'ERR_NO_WORKER' })
+})
+
+t.test('a push resolves although its handler blocks at once', async (t) => {
+  const { work } = await pair(t, serves)
+  await work.waitFor('block')
+  await t.resolves(work.push('block', 60_000))
+})
 
 t.test('a request outlasts a block beyond the time limits of its connection', async (t) => {
   const { work } = await pair(t, serves, { udp: false })

@@ -1,0 +1,90 @@
+import type { Clock } from '../../common/time/clock.js'
+
+/** The caller is asked for a confirmation after this time, or at once for so many bytes. */
+const confirmMs = 1_000
+const confirmBytes = 32 * 1024
+/** Beyond this, the answers are given up. A broken connection then ends their calls as lost. */
+const keptBytesMax = 16 << 20
+
+/** A message, or two that must share a frame. */
+type Answer = Uint8Array | readonly [Uint8Array, Uint8Array]
+
+interface AnswerSession {
+  post(message: Uint8Array, rest?: Uint8Array): void
+  probe(ended: (isAnswered: boolean) => void): void
+}
+
+/**
+ * Keeps the answers to one caller until they have arrived, and repeats them on a new connection. A process that has
+ * blocked writes its results before it can notice that the connection has broken.
+ *
+ * The caller reads in order, so its answer to a probe confirms all that was posted before.
+ */
+export class KeptAnswers {
+  readonly #clock: Clock
+  readonly #session: AnswerSession
+  #recent: Answer[] = []
+  #recentBytes = 0
+  /** The answers before the probe that is on its way. */
+  #probed: Answer[] | undefined
+  #cancelTimer: (() => void) | undefined
+
+  constructor(clock: Clock, session: AnswerSession) {
+    this.#clock = clock
+    this.#session = session
+  }
+
+  get isEmpty(): boolean {
+    return this.#recent.length === 0 && this.#probed === undefined
+  }
+
+  /** Posts an answer, and keeps it. */
+  post(message: Uint8Array, rest?: Uint8Array): void {
+    this.#session.post(message, rest)
+    this.#recent.push(rest === undefined ? message : [message, rest])
+    this.#recentBytes += message.length + (rest?.length ?? 0)
+    if (this.#recentBytes > keptBytesMax) this.clear()
+    else if (this.#probed === undefined) this.#confirmSoon()
+  }
+
+  repeat(): void {
+    const answers = [...(this.#probed ?? []), ...this.#recent]
+    this.clear()
+    for (const answer of answers) {
+      if (answer instanceof Uint8Array) this.post(answer)
+      else this.post(...answer)
+    }
+  }
+
+  clear(): void {
+    this.#takeRecent()
+    this.#probed = undefined
+  }
+
+  #confirmSoon(): void {
+    if (this.#recentBytes >= confirmBytes) this.#confirm()
+    else if (this.#cancelTimer === undefined) this.#confirmLater()
+  }
+
+  #confirmLater(): void {
+    this.#cancelTimer = this.#clock.after(confirmMs, () => this.#confirm())
+  }
+
+  #confirm(): void {
+    const probed = (this.#probed = this.#takeRecent())
+    this.#session.probe((isAnswered) => {
+      if (!isAnswered || this.#probed !== probed) return
+      this.#probed = undefined
+      if (this.#recent.length > 0) this.#confirmSoon()
+    })
+  }
+
+  #takeRecent(): Answer[] {
+    const recent = this.#recent
+    this.#recent = []
+    this.#recentBytes = 0
+    this.#cancelTimer?.()
+    this.#cancelTimer = undefined
+    return recent
+  }
+}
