@@ -72,9 +72,9 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   previousTimed: Timed | undefined
   nextTimed: Timed | undefined
   index = -1
-  /** The encoded input; undefined once the handler runs. */
+  /** Holds the encoded input from `inputAt` on; undefined once the handler runs. A view of it would cost more. */
   input: Uint8Array | undefined
-  /** Its size, once the handler runs. */
+  inputAt = 0
   inputBytes = 0
   /** Collects an input that arrives in pieces. */
   pieces: PieceReceiver | undefined

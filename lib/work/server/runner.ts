@@ -106,9 +106,8 @@ export class HandlerRunner {
     calls.begin(call, now)
     let input: unknown
     try {
-      const bytes = call.input as Uint8Array
-      call.inputBytes = bytes.length
-      input = decodePayload(bytes, flags >>> callFormShift, 0, bytes.length)
+      const { inputAt, inputBytes } = call
+      input = decodePayload(call.input as Uint8Array, flags >>> callFormShift, inputAt, inputAt + inputBytes)
     } catch (error) {
       return this.#refuse(call, Refusal.malformed, error)
     }

@@ -80,7 +80,7 @@ export class Server {
     }
     const call = new IncomingCall(service, session, serial, head, this.#port.clock.now(), this.#incomingParts)
     if (!this.#calls.add(call)) this.#refuse(service, session, serial, Refusal.busy)
-    else if (call.pieces === undefined) this.#admit(call, frame.subarray(head.inputAt, end), 'frame')
+    else if (call.pieces === undefined) this.#admit(call, frame, head.inputAt, end)
     return true
   }
 
@@ -111,7 +111,7 @@ export class Server {
       session.post(countMessage(MessageKind.inputAck, serial, pieces.lastAck()))
       this.#calls.hold(call, 0)
       call.pieces = undefined
-      this.#admit(call, value, 'pieces')
+      this.#admit(call, value, 0, value.length)
     })
     return true
   }
@@ -225,11 +225,11 @@ export class Server {
   /**
    * The input is complete: runs the call, queues it, joins it to another, or refuses it.
    *
-   * @param source the bytes of a `frame` are copied if the call has to wait
+   * @param bytes hold the input between `at` and `end`. A call that has to wait copies its part of a frame
    */
-  #admit(call: IncomingCall, input: Uint8Array, source: 'frame' | 'pieces'): void {
+  #admit(call: IncomingCall, bytes: Uint8Array, at: number, end: number): void {
     const { service, key } = call
-    const hash = key === undefined || call.isStream ? undefined : hashOf(input)
+    const hash = key === undefined || call.isStream ? undefined : hashOf(bytes.subarray(at, end))
     if (key !== undefined && hash !== undefined && this.#isRepeated(call, key, hash)) return
     // a pause between handlers must not cause refusals
     if (!service.slots.hasRoom(this.#mayHoldMore)) this.runner.catchUp()
@@ -243,13 +243,15 @@ export class Server {
     this.counts.inflight++
     if (key !== undefined && hash !== undefined) service.idempotent.begin(key, hash, call)
     if (call.isPush) this.#accept(call)
+    call.inputBytes = end - at
     if (admission === 'run') {
-      call.input = input
+      call.input = bytes
+      call.inputAt = at
       this.runner.start(call)
     } else {
-      call.input = source === 'pieces' ? input : Buffer.from(input)
+      call.input = call.inputBytes === bytes.length ? bytes : Buffer.from(bytes.subarray(at, end))
       call.state = 'waiting'
-      this.#calls.hold(call, input.length)
+      this.#calls.hold(call, call.inputBytes)
     }
   }
 
