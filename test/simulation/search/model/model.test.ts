@@ -128,7 +128,13 @@ const planted: Record<Rule, Plant[]> = {
   refusal: [edit('said', beside({ is: 'refused', op: 'set', code: 'ERR_OVERLOAD', bytes: 9, keyBytes: 1 }))],
   members: [views('viewed', 2, () => ({ live: [] }))],
   falseDeath: [edit('said', beside({ is: 'peer:stop', peer: '10.0.0.1:9000', reason: 'failed' }))],
-  leave: [edit('peer:stop', (fact) => [{ ...fact, reason: 'failed' }])],
+  leave: [
+    edit(
+      'peer:stop',
+      (fact) => [{ ...fact, reason: 'failed' }],
+      ({ by }) => by === 1,
+    ),
+  ],
   detection: [edit('peer:stop', later(1_000), ({ reason }) => reason === 'failed')],
   joinTime: [
     edit(
