@@ -122,8 +122,8 @@ const stopOptions = new OptionReader<WithdrawOptions>(['grace'], { warnsIn: 'App
 const runOptions = new OptionReader<StartOptions>(['peers', 'hash'], { warnsIn: 'AppHost.run()' })
 
 /**
- * Runs worker apps on a peer, one process each. An app receives tasks with `process.on('message')` and answers with
- * `process.send()`.
+ * Runs worker apps on a peer, one process each. An app exports its handler, or receives tasks with
+ * `process.on('message')` and answers with `process.send()`.
  *
  * The set of running apps is shared state that every host follows. An app that is started on one peer therefore runs on
  * all of them, including peers that join later. Any peer accepts tasks for it: as the service

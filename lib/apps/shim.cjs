@@ -1,631 +1,477 @@
 // @ts-check
 /**
- * Preloaded into an app's process (`node --require`). An app receives messages with `process.on('message')` and answers
- * with `process.send()`. Neither says which answer belongs to which message.
- *
- * The shim therefore delivers each message in an asynchronous context of its own, and {@link Answers} assigns what the
- * app sends. It is one file, because the package copies it as it is.
+ * Preloaded into an app's process (`node --require`). Reports the start-up to the peer, and passes tasks to the app:
+ * to the handler that it exports, or to its listener for messages. It is one file, because the package copies it.
  */
 'use strict'
 
 const { AsyncLocalStorage, AsyncResource, createHook } = require('node:async_hooks')
-const { Socket } = require('node:net')
-const { pathToFileURL } = require('node:url')
+const { fileURLToPath, pathToFileURL } = require('node:url')
 const { Worker } = require('node:worker_threads')
 
 /**
- * @typedef {{ $telepathine: 'task', id: number, streams: boolean, input: unknown }
- *   | { $telepathine: 'cancel' | 'forget', id: number }
- *   | { $telepathine: 'flush' }} Order
- * @typedef {{ peer: number, isSerial: boolean, isJSON: boolean }} Settings
- * @typedef {{ hasRef(): boolean, _destroyed?: boolean }} Handle
- * @typedef {object} Doubt the messages of a task that are held back
- * @property {unknown[]} values copies of its answers
- * @property {{ value: unknown }} [end] the end of its stream
- * @property {boolean} isWhole whether they can be all that one task receives: a single answer, or a stream and its end
- * @property {() => boolean} hasFinished whether the context has finished its work since the last message
- * @property {number} until
- * @typedef {(message: object, ...rest: any[]) => boolean} Transmit
+ * @typedef {{ $telepathine: 'task', id: number, streams: boolean, input: unknown }} TaskOrder
+ * @typedef {TaskOrder | { $telepathine: 'cancel' | 'forget' | 'more' | 'flush' | 'sources', id: number }} Order
+ * @typedef {object} Task a task of a listener
+ * @property {number} id
+ * @property {boolean} streams
+ * @property {'open' | 'done' | 'cancelled'} state
+ * @property {AbortController} gone
+ * @property {boolean} [isNamed] whether the app answers it through `forTask()`
+ * @property {boolean} [hasSent] whether the app has sent a message in its context
+ * @property {boolean} [usesThread]
+ * @typedef {{ writers: Set<Task>, last: Task }} Channel a thread, socket or child process to which tasks write
+ * @typedef {{ task: Task | undefined, channel?: Channel }} Origin the context of a message, and the input that began it
+ * @typedef {{ value: unknown, isEnd: boolean }} Message
  */
 
-/** An app without a listener for messages counts as started after this time: it may still send some. */
+/** An app without a handler or listener counts as started after this time. */
 const settleMs = 1_000
+/** A module that listens may await for ever at its top level. It receives tasks after this time. */
+const evaluateMs = 10_000
 /** Time for the app to end after its peer has closed the channel, or has died. */
 const endMs = 2_000
-/** Longest wait for a doubtful answer to become certain, and the interval of the checks. */
-const doubtMs = 2_000
-const checkMs = 5
-/** Longest wait for the end of a doubtful stream, and the most answers that are held back. */
-const heldMs = 10_000
-const heldMax = 10_000
-/** Operations that are followed for each task. A task with more of them counts as able to answer. */
-const operationsMax = 10_000
+/** Values that a generator may be ahead of its caller. */
+const aheadMax = 16
+/** With one task at a time: the time that a task has to answer by itself, after a message from another context. */
+const holdMs = 2_000
+/** Limit for the messages that are held back, and for the operations that are followed, for each task. */
+const countMax = 10_000
 /** Kinds of asynchronous resources that call back once. */
 const singleUse = /^(PROMISE|TickObject|Microtask|FSREQCALLBACK|(?!HTTP).*REQUEST|.*(REQ|WRITE|CONNECT|QUERY)WRAP)$/
-/**
- * Service managers send these signals to all processes of a service at once. The app receives them only after its peer
- * has closed the channel, so that it can finish its tasks.
- *
- * @type {readonly NodeJS.Signals[]}
- */
+/** Service managers send these to all processes at once. The app receives them only after its tasks. */
 const heldSignals = ['SIGTERM', 'SIGINT']
 
-/** @type {AsyncLocalStorage<Task | SharedChannel | undefined>} */
+/** @type {{ peer: number, isSerial: boolean, isJSON: boolean }} */
+const settings = JSON.parse(process.env['TELEPATHINE_SHIM'] ?? '{}')
+const sendRaw = /** @type {(...values: any[]) => boolean} */ (process.send?.bind(process))
+/** @type {AsyncLocalStorage<Origin | undefined>} */
 const current = new AsyncLocalStorage()
+const emit = process.emit
+/** The exported handler. @type {Function | undefined} */
+let handler
+/** The uncaught error that was reported last. @type {unknown} */
+let reported
 
-/** @param {(...values: any[]) => boolean} sendRaw @param {Settings} settings */
-function install(sendRaw, settings) {
-  /** @type {Transmit} */
-  const transmit = (message, ...rest) => outside(() => sendRaw(message, ...rest))
-  const post = (/** @type {object} */ message) => process.connected && transmit(message, ignore)
-  const answers = new Answers(settings, transmit, post)
-  const emit = process.emit
-  /** The error that was reported last. @type {unknown} */
-  let reported
-
+function install() {
   /** @param {any} name @param {any[]} values */
-  process.emit = function emitInContext(name, ...values) {
-    if ((name === 'message' || name === 'internalMessage') && isOrder(values[0])) return receive(values[0], values[1])
+  process.emit = function emitOrReceive(name, ...values) {
+    if (name === 'internalMessage' && values[0]?.$telepathine) return receive(values[0]), true
     if (heldSignals.includes(name) && process.connected) return true
     const hadListeners = Reflect.apply(emit, process, [name, ...values])
     if (name === 'disconnect') endGroup()
     return hadListeners
   }
-
-  post({ $telepathine: 'loading' })
-  endWithPeer(settings.peer)
-  Activity.follow()
-  SharedChannel.follow()
-  // The peer counts the app as started once it listens. This adds no listener that would keep the app alive.
-  process.on('newListener', (name) => {
-    if (name === 'message') post({ $telepathine: 'ready' })
-  })
-  // a module that fails while it loads rejects: its error ends the process
-  setTimeout(() => loaded().then(() => post({ $telepathine: 'ready' }), () => undefined), settleMs).unref()
+  post('loading')
+  endWithPeer()
   // without a listener the signal would end the process
   for (const signal of heldSignals) process.on(signal, ignore)
-  process.on('uncaughtExceptionMonitor', (error) => report(currentTask(), error))
-
-  process.send = Object.defineProperties(sender((value, rest) => answers.send(value, rest)), {
-    end: { value: (/** @type {unknown} */ value) => answers.end(value) },
-    signal: { get: () => answers.signal },
-    news: { value: sender((value, rest) => answers.publish(value, rest)) },
+  process.on('uncaughtExceptionMonitor', (error) => report(current.getStore(), error))
+  const send = sender((value, rest) => route({ value, isEnd: false }, rest))
+  process.send = Object.defineProperties(send, {
+    end: { value: (/** @type {unknown} */ value) => void route({ value, isEnd: true }, [ignore]) },
+    signal: { get: () => current.getStore()?.task?.gone.signal },
+    news: { value: sender((value, rest) => publish({ value, isEnd: false }, rest)) },
     forTask: { value: forTask },
   })
+  setImmediate(startUp)
+}
 
-  /** Returns a function like `process.send` that answers the present task, wherever it is called. */
-  function forTask() {
-    const task = currentTask()
-    if (!task) throw new Error('process.send.forTask() must be called in the listener of the event message')
-    task.isNamed = true
-    return Object.assign(sender((value, rest) => answers.answer(task, value, rest)), {
-      end: (/** @type {unknown} */ value) => answers.complete(task, value),
-      signal: task.gone.signal,
-    })
+/** Reports `ready` once the main module has run and the app takes tasks, and `started` if it takes none so far. */
+function startUp() {
+  const readyAt = performance.now() + evaluateMs
+  let hasLoaded = false
+  const check = () => {
+    if (!isListening()) return
+    // with only its pipes left, a module can await nothing but a message
+    const isLoading = () => process.getActiveResourcesInfo().some((type) => type !== 'PipeWrap')
+    if (!hasLoaded && performance.now() < readyAt && isLoading()) setTimeout(check, 50).unref()
+    else serve(false)
   }
+  process.on('newListener', (name) => name === 'message' && current.run(undefined, () => setImmediate(check)))
+  const file = process.mainModule?.filename ?? process.argv[1] ?? ''
+  const loading = process.mainModule ? Promise.resolve([process.mainModule.exports]) : importDefault(file)
+  // a module that fails while it loads rejects, and its error ends the process
+  loading.then(([exported]) => {
+    hasLoaded = true
+    setTimeout(() => post('started'), settleMs).unref()
+    handler = [exported, exported?.default].find((each) => typeof each === 'function' && !/^class\b/.test(`${each}`))
+    if (isListening() || !handler) check()
+    else if (listensLater(file)) process.once('beforeExit', () => isListening() || serve(true))
+    else serve(true)
+  }, ignore)
+  setImmediate(check)
+}
 
-  /** @param {(value: unknown, rest: any[]) => boolean} send */
-  function sender(send) {
-    return (/** @type {any} */ message, /** @type {any[]} */ ...rest) => {
-      // the original function throws its own error for a missing message
-      if (message === undefined) return sendRaw(message, ...rest)
-      return send(message, rest.map((each) => (typeof each === 'function' ? AsyncResource.bind(each) : each)))
-    }
-  }
+/** @param {string} file */
+async function importDefault(file) {
+  return [(await import(pathToFileURL(file).href)).default]
+}
 
-  /** @param {Order} order @param {unknown} handle */
-  function receive(order, handle) {
-    if (order.$telepathine === 'flush') return post({ $telepathine: 'flushed' })
-    if (order.$telepathine === 'forget') return answers.forget(order.id)
-    if (order.$telepathine !== 'task') return answers.cancel(order.id)
-    const task = answers.open(order.id, order.streams)
-    return current.run(task, () => {
-      try {
-        return Reflect.apply(emit, process, ['message', order.input, handle])
-      } catch (error) {
-        report(task, error)
-        throw error
-      } finally {
-        task.isInListener = false
-        task.activity.leaveListener()
+/** A module may export a function for another purpose, and listen after its start-up. @param {string} file */
+function listensLater(file) {
+  const code = require('node:fs').readFileSync(file, 'utf8').replace(/^\s*(\/\/|\/?\*).*|\s\/\/.*/gm, '')
+  return /\bprocess\s*\.\s*(on|once|addListener)\(\s*['"`]message\b/.test(code)
+}
+
+/** @param {boolean} isExported a listener keeps the process alive, but a handler does not */
+function serve(isExported) {
+  if (isExported) process.channel?.ref()
+  post('ready')
+  for (const order of unheard.values()) deliver(order)
+}
+
+function isListening() {
+  return process.listenerCount('message') > 0
+}
+
+/** @param {Order} order */
+function receive(order) {
+  const { $telepathine: kind, id } = order
+  if (kind === 'task') return isListening() || !handler || hasTracking ? deliver(order) : void call(handler, order)
+  if (kind === 'flush') return post('flushed')
+  if (kind === 'sources') return post('sources', { files: loadedFiles() })
+  const running = calls.get(id)
+  if (kind === 'more') return running?.more()
+  if (!running) return cancel(id, kind === 'forget')
+  running.gone.abort()
+  running.more()
+  // with one task at a time, the next one waits until the handler has returned
+  return settings.isSerial || post('dropped', { id })
+}
+
+// ---- An exported handler: the answer is its return value.
+
+/** @type {Map<number, { gone: AbortController, more: () => void }>} */
+const calls = new Map()
+
+/** @param {Function} run @param {TaskOrder} order */
+async function call(run, { id, streams, input }) {
+  const gone = new AbortController()
+  let [ahead, resume] = [0, ignore]
+  calls.set(id, { gone, more: () => (ahead--, resume()) })
+  try {
+    const result = await run(input, { signal: gone.signal })
+    const isStream = result?.[Symbol.asyncIterator] || result?.[Symbol.toStringTag] === 'Generator'
+    const values = isStream ? (result[Symbol.asyncIterator]?.() ?? result) : [result].filter(isDefined).values()
+    let step = await values.next()
+    try {
+      for (; !step.done && !gone.signal.aborted; step = await values.next()) {
+        if (!streams) break
+        post('yielded', { id, value: step.value })
+        if (++ahead >= aheadMax) await new Promise((resolve) => (resume = () => resolve(undefined)))
       }
-    })
-  }
-
-  /** @param {Task | undefined} task @param {unknown} error */
-  function report(task, error) {
-    // an error that leaves the handler arrives a second time, without its task
-    if (error === reported) return
-    reported = error
-    const { name, message } = error instanceof Error ? error : { name: 'Error', message: String(error) }
-    post({ $telepathine: 'threw', id: task?.id, name, message })
-  }
-}
-
-/** A task in the app's process. */
-class Task {
-  /** @type {'open' | 'done' | 'cancelled'} */
-  state = 'open'
-  gone = new AbortController()
-  isInListener = true
-  /** Whether the app answers it through `forTask()`. */
-  isNamed = false
-  /** Whether the app has sent something in its context. */
-  hasSent = false
-  usesThread = false
-
-  /** @param {number} id @param {boolean} streams @param {() => void} resting called when no operation is left */
-  constructor(id, streams, resting) {
-    this.id = id
-    this.streams = streams
-    this.activity = new Activity(resting)
-  }
-
-  /** Whether its answer can only come from another context: no callback or promise of its own is left. */
-  get isAdrift() {
-    return !this.hasSent && !this.isNamed && !this.isInListener && !this.activity.canContinue
-  }
-}
-
-/**
- * Assigns the app's messages to tasks. A message in the context of an open task is its answer. Others are news.
- *
- * A thread, connection or queue that serves several tasks keeps the context of the task that started it. Two signs show
- * that: another task is adrift, or the message comes from a {@link SharedChannel}. The tasks then fail. A serial app
- * has one task at a time, so that task receives the message instead.
- *
- * A task that the app ignores is adrift as well. Beside such a task, messages are therefore held back first. They are
- * delivered if their context finishes with the answer for one task.
- */
-class Answers {
-  /** Bounded by the app's concurrency. @type {Map<number, Task>} */
-  #open = new Map()
-  /** Contains every open task that is adrift, so that no message needs a search of all tasks. @type {Set<Task>} */
-  #resting = new Set()
-  /** The newest task. Identifiers rise. */
-  #lastId = 0
-  /** Tasks up to this one were open when a task ended adrift. Its answer may still come in their context. */
-  #lostRivalUpTo = 0
-  /** @type {Map<Task, Doubt>} */
-  #doubtful = new Map()
-  /** Serial: copies of messages from other contexts, while the task may still answer in its own. @type {unknown[]} */
-  #deferred = []
-  /** Serial: a cancelled task whose late answer would count for the next one. @type {Task | undefined} */
-  #owed
-  /** Whether all answers so far came in the context of their task; undefined: none came. @type {boolean | undefined} */
-  #keepsContext
-  #isChecking = false
-  #hasReportedLate = false
-  #settings
-  #transmit
-  #post
-
-  /** @param {Settings} settings @param {Transmit} transmit @param {(message: object) => unknown} post */
-  constructor(settings, transmit, post) {
-    this.#settings = settings
-    this.#transmit = transmit
-    this.#post = post
-  }
-
-  /** @param {number} id @param {boolean} streams */
-  open(id, streams) {
-    const task = new Task(id, streams, () => void this.#resting.add(task))
-    this.#lastId = id
-    this.#open.set(id, task)
-    return task
-  }
-
-  get signal() {
-    const origin = current.getStore()
-    return (origin instanceof SharedChannel ? origin.owner : origin)?.gone.signal
-  }
-
-  /** Handles `process.send`. @param {unknown} value @param {any[]} rest */
-  send(value, rest) {
-    const origin = current.getStore()
-    if (origin instanceof Task && origin.state === 'open') return this.#sendInContext(origin, value, rest)
-    if (this.#owed) return this.answer(this.#owed, value, rest)
-    if (origin instanceof Task && origin.state === 'cancelled') return this.answer(origin, value, rest)
-    if (this.#settings.isSerial) return this.#sendSerial(origin, value, rest)
-    if (origin instanceof SharedChannel && origin.owner?.isNamed === false) this.#fail(origin.owner)
-    this.#failAdrift()
-    return this.publish(value, rest)
-  }
-
-  /** Handles `process.send.end`. @param {unknown} value */
-  end(value) {
-    const origin = current.getStore()
-    if (origin instanceof Task && origin.state === 'open') {
-      this.#endInContext(origin, value)
-    } else if (this.#owed) {
-      this.complete(this.#owed, value)
-    } else if (this.#settings.isSerial) {
-      const [task] = this.#open.values()
-      if (!task || !this.#isFor(task, origin)) return
-      this.#answerDeferred(task)
-      this.complete(task, value)
+    } finally {
+      if (!step.done) await values.return?.()
     }
+    if (!gone.signal.aborted) post('end', { id, value: step.value })
+  } catch (error) {
+    if (!gone.signal.aborted) post('failed', { id, ...describe(error) })
   }
+  calls.delete(id)
+  if (gone.signal.aborted && settings.isSerial) post('dropped', { id })
+}
 
-  /** Sends an answer whose task is certain. @param {Task} task @param {unknown} value @param {any[]} rest */
-  answer(task, value, rest) {
-    if (task.state === 'done') return this.publish(value, rest)
-    if (task.state === 'cancelled') return this.#dropLate(task, rest)
-    const result = this.#transmit({ $telepathine: 'answer', id: task.id, value }, ...rest)
-    if (!task.streams) this.#close(task, 'done')
-    return result
+// ---- A listener: a message answers the task in whose asynchronous context it is sent.
+
+/** Bounded by the app's concurrency. @type {Map<number, Task>} */
+const open = new Map()
+/** Tasks that arrived while the app had no listener. @type {Map<number, TaskOrder>} */
+const unheard = new Map()
+/** Messages that may not be the answers of a task, and the rivals that may own them. */
+const held = /** @type {Map<Task, { messages: Message[], rivals: Set<Task>, since: number }>} */ (new Map())
+let hasTracking = false
+/** What an app with one task at a time has shown. `owed`: a cancelled task whose answer may still come. */
+/** @type {{ sendsNews?: boolean, answersElsewhere?: boolean, keepsContext?: boolean, owed?: Task | undefined }} */
+const serial = {}
+
+/** @param {TaskOrder} order */
+function deliver(order) {
+  const { id, streams, input } = order
+  unheard.set(id, order)
+  if (!isListening()) return
+  unheard.delete(id)
+  if (!hasTracking) followChannels()
+  hasTracking = true
+  /** @type {Task} */
+  const task = { id, streams, state: 'open', gone: new AbortController() }
+  open.set(id, task)
+  if (settings.isSerial) operations.follow(task)
+  try {
+    current.run({ task }, () => Reflect.apply(emit, process, ['message', input, undefined]))
+  } catch (error) {
+    report({ task }, error)
+    throw error
   }
+}
 
-  /** @param {Task} task @param {unknown} value */
-  complete(task, value) {
-    if (task.state === 'open') this.#post({ $telepathine: 'end', id: task.id, value })
-    this.#close(task, 'done')
-    if (task === this.#owed) this.#acknowledge(task.id)
-  }
+/** Returns a function like `process.send` that answers the present task, wherever it is called. */
+function forTask() {
+  const { task } = current.getStore() ?? {}
+  if (!task) throw new Error('process.send.forTask() must be called in the listener of the event message')
+  task.isNamed = true
+  const reply = sender((value, rest) => answer(task, { value, isEnd: false }, rest))
+  const end = (/** @type {unknown} */ value) => void answer(task, { value, isEnd: true })
+  return Object.assign(reply, { end, signal: task.gone.signal })
+}
 
-  /** @param {unknown} value @param {any[]} rest */
-  publish(value, rest) {
-    return this.#transmit({ $telepathine: 'news', value }, ...rest)
-  }
-
-  /** A pause has ended a stream. @param {number} id */
-  forget(id) {
-    const task = this.#open.get(id)
-    if (!task) return
-    this.#close(task, 'done')
-    task.gone.abort()
-  }
-
-  /** The caller no longer needs a task. @param {number} id */
-  cancel(id) {
-    const task = this.#open.get(id)
-    if (!task) return this.#acknowledge(id)
-    const mayAnswerElsewhere = this.#keepsContext !== true || task.isAdrift || task.usesThread
-    if (this.#settings.isSerial && !task.isNamed && mayAnswerElsewhere) this.#owed = task
-    else this.#acknowledge(id)
-    this.#close(task, 'cancelled')
-    task.gone.abort()
-  }
-
-  /** Also shows the peer that the app is not stuck in a loop. @param {number} id */
-  #acknowledge(id) {
-    if (this.#owed?.id === id) this.#owed = undefined
-    this.#post({ $telepathine: 'dropped', id })
-  }
-
-  /** @param {Task} task @param {unknown} value @param {any[]} rest */
-  #sendInContext(task, value, rest) {
-    this.#keepsContext ??= true
-    const isWhole = !task.hasSent
+/** Finds the task of a message from `process.send`. @param {Message} message @param {any[]} rest */
+function route(message, rest) {
+  const { task, channel } = current.getStore() ?? {}
+  if (task?.state === 'open' && !(channel && task.isNamed)) {
     task.hasSent = true
-    if (this.#isCertain(task)) return this.answer(task, value, rest)
-    const doubt = this.#doubtOf(task)
-    // a message beyond one task's answer shows that the context works for several
-    const isSurplus = task.streams ? doubt.end !== undefined : !isWhole
-    if (isSurplus || doubt.values.length >= heldMax) {
-      this.#failWithRivals(task)
-    } else {
-      doubt.values.push(this.#copy(value))
-      doubt.isWhole = isWhole
-      if (isWhole) doubt.hasFinished = task.activity.watch()
-    }
-    return accepted(rest)
+    serial.keepsContext = true
+    if (settings.isSerial) return publishHeld(task), answer(task, message, rest)
+    // the input of a shared channel has the context of the task that opened it, whichever task it is for
+    const rivals = [...(channel?.writers ?? [])].filter((each) => each !== task && mayOwn(each))
+    return rivals.length > 0 || held.has(task) ? hold(task, message, rest, rivals) : answer(task, message, rest)
   }
-
-  /** @param {Task} task @param {unknown} value */
-  #endInContext(task, value) {
-    if (!task.streams) {
-      if (this.#doubtful.has(task)) return
-      if (value === undefined) this.complete(task, value)
-      else this.#sendInContext(task, value, [ignore])
-    } else if (this.#isCertain(task)) {
-      this.complete(task, value)
-    } else if (this.#doubtOf(task).end) {
-      this.#failWithRivals(task)
-    } else {
-      task.hasSent = true
-      const [end, until] = [{ value: this.#copy(value) }, performance.now() + doubtMs]
-      Object.assign(this.#doubtOf(task), { end, until, isWhole: true, hasFinished: task.activity.watch() })
-    }
+  const late = serial.owed ?? (task?.state === 'cancelled' && !channel ? task : undefined)
+  if (late) return answer(late, message, rest)
+  const [only] = settings.isSerial ? open.values() : []
+  if (!only || only.isNamed || (task && !channel && only.hasSent)) {
+    serial.sendsNews ||= hasTracking && !message.isEnd
+    return publish(message, rest)
   }
+  const isCertain = channel?.last === only || (serial.answersElsewhere && !serial.sendsNews) || !operations.isBusy()
+  if (isCertain) return release(only), answer(only, message, rest)
+  if (!held.has(only)) current.run(undefined, () => setImmediate(() => awaitOwnAnswer(only)))
+  else if (!only.streams && !message.isEnd) serial.sendsNews = true
+  return hold(only, message, rest, [])
+}
 
+/** Sends a message whose task is known. @param {Task} task @param {Message} message @param {any[]} rest */
+function answer(task, message, rest = [ignore]) {
+  if (task.state === 'done') return publish(message, rest)
+  const { value, isEnd } = message
+  const isOpen = task.state === 'open'
+  if (!isOpen && task.streams && !isEnd) post('late')
+  const result = isOpen ? transmit(isEnd ? 'end' : 'answer', { id: task.id, value }, rest) : accepted(rest)
+  if (task.streams && !isEnd) return result
+  if (task === serial.owed) acknowledge(task.id)
+  close(task, 'done')
+  return result
+}
+
+/** @param {Message} message @param {any[]} rest */
+function publish({ value, isEnd }, rest = [ignore]) {
+  return isEnd || transmit('news', { value }, rest)
+}
+
+/** Whether a task that wrote to a channel may be waiting for its input. @param {Task} task */
+function mayOwn(task) {
+  return task.state !== 'done' && !task.isNamed && !task.hasSent
+}
+
+/** @param {Task} task @param {Message} message @param {any[]} rest @param {Task[]} rivals */
+function hold(task, { value, isEnd }, rest, rivals) {
+  const doubt = held.get(task) ?? { messages: [], rivals: new Set(), since: performance.now() }
+  if (!held.has(task) && task.streams) post('held', { id: task.id })
+  held.set(task, doubt)
+  for (const rival of rivals) doubt.rivals.add(rival)
+  // more than one task's answer, while a rival has none, shows that the context works for both
+  const isSurplus = task.streams ? doubt.messages.at(-1)?.isEnd : doubt.messages.length > 0 && !isEnd
+  // the app may change the value once `send` has returned
+  const copy = settings.isJSON ? JSON.parse(JSON.stringify({ value })) : cloneOf({ value })
+  if (doubt.messages.push({ value: copy.value, isEnd }) > countMax && settings.isSerial) publishHeld(task)
+  else if (!settings.isSerial && (isSurplus || doubt.messages.length > countMax)) fail([task, ...doubt.rivals])
+  else if (rivals.some(({ state }) => state === 'cancelled')) fail([task])
+  return accepted(rest)
+}
+
+/** With one task at a time: held messages are the answers, unless the task answers by itself. @param {Task} task */
+function awaitOwnAnswer(task) {
+  const { since } = held.get(task) ?? {}
+  if (since === undefined) return
+  const isOverdue = !serial.sendsNews && performance.now() - since > holdMs
+  serial.answersElsewhere ||= isOverdue
+  if (operations.isBusy() && !isOverdue) setTimeout(() => awaitOwnAnswer(task), 5)
+  else release(task)
+}
+
+/** Sends the held messages of a task as its answers. @param {Task} task */
+function release(task) {
+  const { messages = [] } = held.get(task) ?? {}
+  held.delete(task)
+  for (const message of messages) answer(task, message)
+}
+
+/** @param {Task} task */
+function publishHeld(task) {
+  serial.sendsNews ||= held.has(task)
+  for (const message of held.get(task)?.messages ?? []) publish(message)
+  held.delete(task)
+}
+
+/** @param {Task[]} tasks */
+function fail(tasks) {
+  const failed = tasks.filter(({ state }) => state === 'open')
+  for (const { id } of failed) post('uncertain', { id })
+  // the input of the channel for these tasks may still come, so they remain rivals
+  for (const task of failed) close(task, 'cancelled')
+}
+
+/** @param {number} id @param {boolean} isIdle whether a pause has ended the task's stream */
+function cancel(id, isIdle) {
+  const task = open.get(id)
+  unheard.delete(id)
+  const mayAnswerElsewhere = !serial.keepsContext || task?.usesThread || !operations.isBusy()
+  if (task && settings.isSerial && !isIdle && !task.isNamed && mayAnswerElsewhere) serial.owed = task
+  else if (!isIdle) acknowledge(id)
+  if (task) close(task, isIdle ? 'done' : 'cancelled')
+  task?.gone.abort()
+}
+
+/** Also shows the peer that the app is not stuck in a loop. @param {number} id */
+function acknowledge(id) {
+  if (serial.owed?.id === id) serial.owed = undefined
+  post('dropped', { id })
+}
+
+/** @param {Task} task @param {'done' | 'cancelled'} state */
+function close(task, state) {
+  task.state = state
+  open.delete(task.id)
+  held.delete(task)
+  for (const [other, { rivals }] of held) {
+    if (!rivals.delete(task)) continue
+    if (state === 'cancelled' && !task.hasSent) fail([other])
+    else if (rivals.size === 0) release(other)
+  }
+}
+
+/** With one task at a time: the asynchronous operations that the running task has begun. */
+const operations = {
+  /** A timer or handle, or undefined for an operation that calls back once. @type {Map<number, any>} */
+  pending: new Map(),
+  count: 0,
+  /** @type {Task | undefined} */
+  task: undefined,
+  hook: createHook({
+    init(id, type, _, resource) {
+      if (!operations.task || current.getStore()?.task !== operations.task) return
+      if (type === 'FSREQPROMISE' || type.startsWith('FILEHANDLE')) return
+      operations.pending.set(id, singleUse.test(type) ? undefined : resource)
+      // following every promise of a long task would triple its cost
+      if (++operations.count === countMax) operations.hook.disable()
+    },
+    after: (id) => void (operations.pending.get(id) ?? operations.pending.delete(id)),
+    promiseResolve: (id) => void operations.pending.delete(id),
+  }),
   /** @param {Task} task */
-  #isCertain(task) {
-    return !this.#doubtful.has(task) && ((task.streams && task.isInListener) || !this.#hasRival(task))
-  }
-
-  /** Begins to hold back the messages of a task, unless it has begun. @param {Task} task @returns {Doubt} */
-  #doubtOf(task) {
-    const known = this.#doubtful.get(task)
-    if (known) return known
-    const until = performance.now() + (task.streams ? heldMs : doubtMs)
-    const doubt = { values: [], isWhole: false, hasFinished: () => false, until }
-    this.#doubtful.set(task, doubt)
-    if (task.streams) this.#post({ $telepathine: 'held', id: task.id })
-    this.#checkSoon()
-    return doubt
-  }
-
-  /** @param {Task | SharedChannel | undefined} origin @param {unknown} value @param {any[]} rest */
-  #sendSerial(origin, value, rest) {
-    const [task] = this.#open.values()
-    if (!task || task.isNamed || (origin instanceof Task && task.hasSent)) return this.publish(value, rest)
-    if (this.#isFor(task, origin)) {
-      this.#answerDeferred(task)
-      return this.answer(task, value, rest)
-    }
-    this.#deferred.push(this.#copy(value))
-    this.#checkSoon()
-    return accepted(rest)
-  }
-
-  /** Serial: whether another context speaks for the task. @param {Task} task @param {unknown} origin */
-  #isFor(task, origin) {
-    return !task.activity.canContinue || (origin instanceof SharedChannel && origin.writer === task)
-  }
-
-  /** @param {Task} task */
-  #answerDeferred(task) {
-    this.#keepsContext = false
-    for (const value of this.#deferred.splice(0)) this.answer(task, value, [ignore])
-  }
-
-  /** The caller has been given an error, so the answer has no receiver. @param {Task} task @param {any[]} rest */
-  #dropLate(task, rest) {
-    if (task.streams) {
-      if (!this.#hasReportedLate) this.#post({ $telepathine: 'late' })
-      this.#hasReportedLate = true
-    } else {
-      this.complete(task, undefined)
-    }
-    return accepted(rest)
-  }
-
-  #checkSoon() {
-    if (this.#isChecking) return
-    this.#isChecking = true
-    outside(() => setImmediate(() => this.#check()))
-  }
-
-  #check() {
-    for (const [task, { values, end, isWhole, hasFinished, until }] of this.#doubtful) {
-      if ((isWhole && hasFinished()) || !this.#hasRival(task)) {
-        this.#doubtful.delete(task)
-        for (const value of values) this.answer(task, value, [ignore])
-        if (end) this.complete(task, end.value)
-      } else if (!task.activity.canContinue || performance.now() > until) {
-        this.#failWithRivals(task)
-      }
-    }
-    const [only] = this.#open.values()
-    if (only && this.#deferred.length > 0 && !only.activity.canContinue) this.#answerDeferred(only)
-    this.#isChecking = this.#doubtful.size + this.#deferred.length > 0
-    if (this.#isChecking) setTimeout(() => this.#check(), checkMs)
-  }
-
-  /** Whether a message in this task's context may be the answer to another. @param {Task} task */
-  #hasRival(task) {
-    if (task.id <= this.#lostRivalUpTo) return true
-    for (const other of this.#resting) {
-      if (!other.isAdrift) this.#resting.delete(other)
-      else if (other !== task) return true
-    }
-    return false
-  }
-
-  /** @param {Task} task */
-  #failWithRivals(task) {
-    this.#fail(task)
-    this.#failAdrift()
-  }
-
-  #failAdrift() {
-    for (const task of this.#resting) if (task.isAdrift) this.#fail(task)
-    this.#resting.clear()
-  }
-
-  /** @param {Task} task */
-  #fail(task) {
-    if (task.state !== 'open') return
-    this.#post({ $telepathine: 'uncertain', id: task.id })
-    this.#close(task, 'done')
-  }
-
-  /** @param {Task} task @param {'done' | 'cancelled'} state */
-  #close(task, state) {
-    task.state = state
-    if (!this.#open.delete(task.id)) return
-    if (task.isAdrift) this.#lostRivalUpTo = this.#lastId
-    this.#resting.delete(task)
-    this.#doubtful.delete(task)
-    task.activity.close()
-    for (const value of this.#deferred.splice(0)) this.#post({ $telepathine: 'news', value })
-  }
-
-  /** The app may change a value once `send` has returned. @param {unknown} value */
-  #copy(value) {
-    const { deserialize, serialize } = require('node:v8')
-    return this.#settings.isJSON ? JSON.parse(JSON.stringify({ value })).value : deserialize(serialize(value))
-  }
+  follow(task) {
+    Object.assign(this, { task, count: 0, pending: new Map() }).hook.enable()
+  },
+  isBusy() {
+    return this.count >= countMax || [...this.pending.values()].some((each) => each?._destroyed !== true)
+  },
 }
 
-/** The asynchronous operations that began in the context of an open task. */
-class Activity {
-  /** By the id of an operation that calls back once. @type {Map<number, Activity>} */
-  static #owners = new Map()
-  /** Whether each of those operations is a promise. @type {Map<number, boolean>} */
-  #pending = new Map()
-  /** Timers, sockets, threads and the like, with their ids. @type {Map<Handle, number>} */
-  #handles = new Map()
-  /** Ids rise: the newest operation, and the newest that the listener began. */
-  #lastId = 0
-  #listenerId = 0
-  /** Whether an operation has begun whose end cannot be seen. */
-  #isOpaque = false
-  #isClosed = false
-  #resting
-
-  /** @param {() => void} resting called whenever {@link canContinue} turns out false */
-  constructor(resting) {
-    this.#resting = resting
-  }
-
-  static follow() {
-    const ended = (/** @type {number} */ id) => {
-      const owner = Activity.#owners.get(id)
-      if (!owner) return
-      Activity.#owners.delete(id)
-      owner.#pending.delete(id)
-      owner.#noteRest()
+/** Notes which tasks write to a thread, socket or child process, and marks the context of its input. */
+function followChannels() {
+  /** @type {WeakMap<object, Channel>} */
+  const channels = new WeakMap()
+  /** The output of a child process, by its input. @type {WeakMap<object, object>} */
+  const outputs = new WeakMap()
+  /** @param {any} source @param {Task} task */
+  const wrote = (source, task) => {
+    const channel = channels.get(source) ?? { writers: new Set(), last: task }
+    for (const each of channel.writers) {
+      if (mayOwn(each) && channel.writers.size <= countMax) break
+      channel.writers.delete(each)
     }
-    // created on first use, they would belong to the first task that prints
-    void [process.stdout, process.stderr]
-    const init = (/** @type {number} */ id, /** @type {string} */ type, /** @type {any[]} */ ...[, resource]) => {
-      const activity = currentTask()?.activity
-      if (activity && !activity.#isClosed) activity.#add(id, type, resource)
-    }
-    createHook({ init, after: ended, promiseResolve: ended }).enable()
-  }
-
-  /** Whether code may still run in this context. True in case of doubt. */
-  get canContinue() {
-    return this.#isOpaque || this.#pending.size + this.#handles.size > 0
-  }
-
-  leaveListener() {
-    this.#listenerId = this.#lastId
-    this.#noteRest()
-  }
-
-  /**
-   * Returns a test of whether the work that sends a message now has finished. It has if nothing is under way that would
-   * keep a process alive. It also has if the listener's promise has settled since, and no later operation is left:
-   * earlier ones are then leftovers, such as a time limit or a connection in a pool.
-   */
-  watch() {
-    const sentAt = this.#lastId
-    const [oldest = Infinity] = this.#pending.keys()
-    const isAwaited = oldest <= this.#listenerId && this.#pending.get(oldest) === true
-    return () => {
-      const active = [...this.#handles].filter(([handle]) => isActive(handle)).map(([, id]) => id)
-      if (active.length === 0 && ![...this.#pending.values()].includes(false)) return true
-      return isAwaited && !this.#pending.has(oldest) && [...active, ...this.#pending.keys()].every((id) => id <= sentAt)
+    channel.writers.add((channel.last = task))
+    if (channels.has(source)) return
+    channels.set(source, channel)
+    const { emit: original } = source
+    source.emit = (/** @type {string} */ name, /** @type {any[]} */ ...values) => {
+      const run = () => Reflect.apply(original, source, [name, ...values])
+      const owner = current.getStore()?.task
+      const isShared = owner !== channel.last || channel.writers.size > 1
+      return isShared && /^(message|data|readable)$/.test(name) ? current.run({ task: owner, channel }, run) : run()
     }
   }
-
-  close() {
-    this.#isClosed = true
-    for (const id of this.#pending.keys()) Activity.#owners.delete(id)
-    this.#pending.clear()
-    this.#handles.clear()
-  }
-
-  /** @param {number} id @param {string} type @param {any} resource */
-  #add(id, type, resource) {
-    this.#lastId = id
-    if (type === 'PROMISE' || singleUse.test(type)) {
-      if (this.#pending.size >= operationsMax) return void (this.#isOpaque = true)
-      this.#pending.set(id, type === 'PROMISE')
-      return void Activity.#owners.set(id, this)
+  /** @param {any} target @param {string} method @param {(self: any) => void} noted */
+  const after = (target, method, noted) => {
+    const original = target[method]
+    target[method] = function followed(/** @type {any[]} */ ...values) {
+      const result = Reflect.apply(original, this, values)
+      return noted(this), result
     }
-    // the promise of such a request is followed already
-    if (type === 'FSREQPROMISE' || type.startsWith('FILEHANDLE')) return undefined
-    if (type === 'Timeout' || type === 'Immediate') this.#followTimer(resource)
-    else this.#isOpaque = true
-    if (this.#handles.size >= operationsMax) {
-      this.#isOpaque = true
-      this.#handles = new Map([...this.#handles].filter(([handle]) => isActive(handle)).slice(0, operationsMax / 2))
-    }
-    // a message port gets its methods after this hook
-    return void (('hasRef' in resource || type === 'MESSAGEPORT') && this.#handles.set(resource, id))
   }
-
-  /** Only the hook `destroy` reports a cleared timer, and it slows every promise down. @param {Handle} timer */
-  #followTimer(timer) {
-    let isDestroyed = false
-    const set = (/** @type {boolean} */ value) => {
-      isDestroyed = value
-      if (value && this.#handles.delete(timer)) this.#noteRest()
-    }
-    Object.defineProperty(timer, '_destroyed', { get: () => isDestroyed, set, configurable: true })
+  const note = (/** @type {any} */ source) => {
+    const { task } = current.getStore() ?? {}
+    // Node.js gives a reused HTTP connection the context of its new request
+    if (task?.state !== 'open' || source._httpMessage || source._isStdio) return
+    task.usesThread ||= source instanceof Worker
+    wrote(outputs.get(source) ?? source, task)
   }
-
-  #noteRest() {
-    if (!this.#isClosed && !this.canContinue) this.#resting()
-  }
+  after(Worker.prototype, 'postMessage', note)
+  after(require('node:net').Socket.prototype, 'write', note)
+  after(require('node:child_process').ChildProcess.prototype, 'spawn', (child) => {
+    if (child.send) after(child, 'send', note)
+    if (child.stdin && child.stdout) outputs.set(child.stdin, child.stdout)
+  })
+  // created on first use, they would count as operations of the first task that prints
+  void [process.stdout, process.stderr]
 }
 
-/** @param {Handle} handle */
-function isActive(handle) {
-  return handle._destroyed !== true && handle.hasRef()
+// ---- The process and its peer.
+
+/** @param {string} kind @param {object} fields @param {any[]} rest further arguments of `process.send` */
+function transmit(kind, fields, rest) {
+  return current.run(undefined, () => sendRaw({ $telepathine: kind, ...fields }, ...rest))
 }
 
-/** The context of input from a thread or socket to which other tasks have written than the one that opened it. */
-class SharedChannel {
-  /** @param {Task | undefined} owner the task that opened it @param {Task} writer the task that wrote last */
-  constructor(owner, writer) {
-    this.owner = owner
-    this.writer = writer
+/** @param {string} kind */
+function post(kind, fields = {}) {
+  return process.connected && transmit(kind, fields, [ignore])
+}
+
+/** Returns a function with the arguments of `process.send`. @param {(value: unknown, rest: any[]) => boolean} send */
+function sender(send) {
+  return (/** @type {any} */ message, /** @type {any[]} */ ...rest) => {
+    // the original function throws its own error for a missing message
+    if (message === undefined) return sendRaw(message, ...rest)
+    return send(message, rest.map((each) => (typeof each === 'function' ? AsyncResource.bind(each) : each)))
   }
-
-  static follow() {
-    /** @type {WeakMap<object, { first: Task, last: Task, isShared: boolean }>} */
-    const writers = new WeakMap()
-    /** @param {any} channel @param {Task} task */
-    const wrote = (channel, task) => {
-      const known = writers.get(channel)
-      if (known) return void Object.assign(known, { last: task, isShared: known.isShared || task !== known.first })
-      const use = { first: task, last: task, isShared: false }
-      writers.set(channel, use)
-      const emit = channel.emit
-      channel.emit = (/** @type {string} */ name, /** @type {any[]} */ ...values) => {
-        const run = () => Reflect.apply(emit, channel, [name, ...values])
-        const owner = currentTask()
-        const isInput = name === 'message' || name === 'data' || name === 'readable'
-        if (!isInput || (owner === use.first && !use.isShared)) return run()
-        return current.run(new SharedChannel(owner, use.last), run)
-      }
-      return undefined
-    }
-    /** @param {any} prototype @param {string} method */
-    const watch = (prototype, method) => {
-      const original = prototype[method]
-      prototype[method] = function write(/** @type {any[]} */ ...values) {
-        const task = currentTask()
-        // Node.js gives a reused HTTP connection the context of its new request
-        if (task?.state === 'open' && !this._httpMessage) {
-          task.usesThread ||= this instanceof Worker
-          wrote(this, task)
-        }
-        return Reflect.apply(original, this, values)
-      }
-    }
-    watch(Worker.prototype, 'postMessage')
-    watch(Socket.prototype, 'write')
-  }
-}
-
-function currentTask() {
-  const origin = current.getStore()
-  return origin instanceof Task ? origin : undefined
-}
-
-/** Runs code of the shim, which must not count as activity of a task. @template T @param {() => T} run */
-function outside(run) {
-  return current.run(undefined, run)
 }
 
 /** Reports success to the app for a message that is not sent now. @param {any[]} rest */
 function accepted(rest) {
   const callback = rest.at(-1)
-  if (typeof callback === 'function') outside(() => setImmediate(() => callback(null)))
+  if (typeof callback === 'function') current.run(undefined, () => setImmediate(() => callback(null)))
   return true
 }
 
-/** Resolves once the app's main module has run. Unlike a CommonJS module, an ES module loads while timers fire. */
-async function loaded() {
-  const isESModule = process.mainModule === undefined
-  if (isESModule) await import(pathToFileURL(process.argv[1] ?? '').href)
+/** @param {Origin | undefined} origin @param {unknown} error */
+function report(origin, error) {
+  // an error that leaves the listener arrives a second time, without its task
+  if (error !== reported) post('threw', { id: origin?.channel ? undefined : origin?.task?.id, ...describe(error) })
+  reported = error
+}
+
+/** @param {any} error */
+function describe(error) {
+  const { name = 'Error', message = error, code } = Object(error)
+  return { name: String(name), message: String(message), code: typeof code === 'string' ? code : undefined }
+}
+
+/** The modules that the app has loaded. Only the inspector lists ES modules. */
+function loadedFiles() {
+  const files = Object.keys(require.cache)
+  try {
+    const session = new (require('node:inspector').Session)()
+    session.connect()
+    session.on('Debugger.scriptParsed', ({ params: { url } }) => {
+      if (url.startsWith('file:')) files.push(fileURLToPath(url))
+    })
+    session.post('Debugger.enable')
+    session.disconnect()
+    return files
+  } catch {
+    return undefined
+  }
 }
 
 /** Ends the app together with its children after the peer has closed the channel. */
@@ -636,31 +482,20 @@ function endGroup() {
   return process.kill(-process.pid, 'SIGTERM')
 }
 
-/**
- * An app that computes never sees its channel close, so a thread watches the peer. Windows ends the app by itself.
- *
- * @param {number} peer
- */
-function endWithPeer(peer) {
+/** An app that computes never sees its channel close, so a thread watches the peer. Windows ends the app by itself. */
+function endWithPeer() {
   // without --allow-worker, only the closed channel ends the app
   if (process.platform === 'win32' || process.permission?.has('worker') === false) return
   const kill = `setTimeout(() => process.kill(-process.pid, 'SIGKILL'), ${endMs})`
-  const code = `setInterval(() => process.ppid === ${peer} || ${kill}, 500)`
+  const code = `setInterval(() => process.ppid === ${settings.peer} || ${kill}, 500)`
   new Worker(code, { eval: true, execArgv: [], env: {} }).on('error', ignore).unref()
 }
 
+const cloneOf = (/** @type {object} */ value) => require('node:v8').deserialize(require('node:v8').serialize(value))
+const isDefined = (/** @type {unknown} */ value) => value !== undefined
 function ignore() {}
-
-/** @param {unknown} message @returns {message is Order} */
-function isOrder(message) {
-  return typeof message === 'object' && message !== null && '$telepathine' in message
-}
 
 // processes that the app forks must not load the shim: their parent is the app, which cannot read its messages
 process.execArgv.splice(0, 2)
-
-if (process.send) {
-  const settings = JSON.parse(process.env['TELEPATHINE_SHIM'] ?? '{}')
-  delete process.env['TELEPATHINE_SHIM']
-  install(process.send.bind(process), settings)
-}
+delete process.env['TELEPATHINE_SHIM']
+if (process.send) install()

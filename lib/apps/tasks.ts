@@ -49,6 +49,10 @@ export class Tasks {
     return [...this.#tasks.keys()]
   }
 
+  get isBusy(): boolean {
+    return this.#tasks.size > 0
+  }
+
   has(id: number): boolean {
     return this.#tasks.has(id)
   }
@@ -83,6 +87,15 @@ export class Tasks {
     task.cancelIdle?.()
     if (this.#idleMs > 0) task.cancelIdle = this.#clock.after(this.#idleMs, () => this.#endIfIdle(task))
     task.emitted = (task.emitted ?? Promise.resolve()).then(() => this.#emit(task, value))
+  }
+
+  /** Handles a value of a generator, which waits for its caller. Silence does not end such a stream. */
+  yielded(id: number, value: unknown, accepted: () => void): void {
+    const task = this.#tasks.get(id)
+    if (!task) return
+    task.emitted = (task.emitted ?? Promise.resolve())
+      .then(() => (task.isCancelled ? undefined : task.options.emit(value).then(accepted)))
+      .catch((error: unknown) => this.#cancel(task, error))
   }
 
   /** Keeps silence from ending a stream before its next answer. */

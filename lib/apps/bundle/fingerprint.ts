@@ -1,14 +1,25 @@
 import { createHash, randomUUID } from 'node:crypto'
-import { readdir, stat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { readdir, realpath, stat } from 'node:fs/promises'
+import { dirname, join, sep } from 'node:path'
 import { archiveLimits } from './manifest.js'
 
 /** Names that change while the app stays the same. */
 const ignored = /^\.(git|telepathine)$|\.log$/
 
-/** A text that changes with any file below a folder, also behind links. With too many files it always differs. */
+/** Whether one of the files outside a folder has changed or vanished since a time, unix ms. */
+export async function hasChangedSince(files: readonly string[], folder: string, time: number): Promise<boolean> {
+  const outside = [...new Set(files)].filter((file) => !file.startsWith(folder + sep))
+  const found = await Promise.all(outside.map((file) => stat(file).catch(() => undefined)))
+  return found.some((entry) => entry === undefined || entry.ctimeMs > time)
+}
+
+/**
+ * A text that changes with any file below a folder, also behind links, and with the place of each package above it.
+ * With too many files it always differs.
+ */
 export async function fingerprint(folder: string): Promise<string> {
   const hash = createHash('sha256')
+  for (const place of await packagesAbove(folder)) hash.update(`${place}\0`)
   const seen = new Set<string>()
   const folders = [folder]
   let count = 0
@@ -29,4 +40,17 @@ export async function fingerprint(folder: string): Promise<string> {
     }
   }
   return hash.digest('hex')
+}
+
+/** The real paths of the packages above a folder. An update by pnpm moves a link, and leaves the old files alone. */
+async function packagesAbove(folder: string): Promise<string[]> {
+  const above = dirname(folder)
+  if (above === folder) return []
+  const within = async (path: string): Promise<string[]> => {
+    const names = (await readdir(path).catch(() => [])).filter((name) => !name.startsWith('.')).sort()
+    const place = (name: string) =>
+      name.startsWith('@') ? within(join(path, name)) : realpath(join(path, name)).catch(() => '')
+    return (await Promise.all(names.map(place))).flat()
+  }
+  return [...(await within(join(above, 'node_modules'))), ...(await packagesAbove(above))]
 }

@@ -6,6 +6,7 @@ import { Transform, type TransformCallback } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { tmpdir } from 'node:os'
 import { createGzip } from 'node:zlib'
+import { keyMark } from './secrets.js'
 import { stage } from './stage.js'
 
 /** A packed app. */
@@ -22,7 +23,9 @@ export interface PackedApp {
   readonly unpackedBytes: number
   /** Number of files in the archive. */
   readonly files: number
-  /** Paths that were left out because they may be secret. */
+  /** Paths of the files that contain a private Ed25519 key, by its hash. `deployApp` refuses to ship its own key. */
+  readonly keyFiles?: Readonly<Record<string, string>>
+  /** Paths that were left out: possible secrets, and `node_modules/.bin`. */
   readonly leftOut: readonly string[]
   /** Removes the archive and the copy. */
   [Symbol.asyncDispose](): Promise<void>
@@ -31,24 +34,29 @@ export interface PackedApp {
 /**
  * Packs an app's folder with `node_modules`. Links are replaced by their targets, and secrets are left out (`.env`,
  * `.npmrc`, `.git` and similar). The same contents make the same archive, byte for byte. No code of the app runs.
- * If `signal` aborts, the unfinished files are removed.
+ * Files that contain `privateKey`, the signing key in PEM, are left out too. If `signal` aborts, the unfinished
+ * files are removed.
  *
  * @throws TelepathineError `ERR_VALUE` for files that cannot be packed, `ERR_TOO_LARGE`
  */
-export async function packApp(folder: string, { signal }: { readonly signal?: AbortSignal } = {}): Promise<PackedApp> {
+export async function packApp(
+  folder: string,
+  { signal, privateKey }: { readonly signal?: AbortSignal; readonly privateKey?: string } = {},
+): Promise<PackedApp> {
   const place = await mkdtemp(join(tmpdir(), 'telepathine-app-'))
   const remove = (): Promise<void> => rm(place, { recursive: true, force: true })
   try {
     const copy = join(place, 'app')
     const archive = join(place, 'app.tgz')
-    const { files, leftOut } = await stage(folder, copy, signal)
+    const secretKey = privateKey === undefined ? undefined : keyMark(privateKey)
+    const { files, emptyFolders, keyFiles, leftOut } = await stage(folder, copy, signal, secretKey)
     const unpacked = new Counter()
     const packed = new Counter()
     // times and owners would make equal apps differ
     const settings = { portable: true, noMtime: true, strict: true, noDirRecurse: true, preservePaths: true }
     const { Pack } = await import('tar')
     const tar = new Pack({ cwd: copy, ...settings })
-    for (const path of ordered(files)) tar.add(path)
+    for (const path of [...ordered(files), ...emptyFolders]) tar.add(path)
     tar.end()
     await pipeline(tar, unpacked, createGzip({ level: 6 }), packed, createWriteStream(archive), {
       ...(signal && { signal }),
@@ -60,6 +68,7 @@ export async function packApp(folder: string, { signal }: { readonly signal?: Ab
       bytes: packed.bytes,
       unpackedBytes: unpacked.bytes,
       files: files.length,
+      keyFiles,
       leftOut,
       [Symbol.asyncDispose]: remove,
     }

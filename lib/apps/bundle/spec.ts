@@ -8,8 +8,8 @@ import { readSettings } from '../../common/disk/settings.js'
 /** Settings of an app: the field `telepathine` in the package.json of its folder. */
 export interface AppConfig {
   /**
-   * Tasks at a time; 1 to 10,000, default 32. With 1, a message from a shared thread, connection or queue answers the
-   * running task. Use that for programs that lose track of what they answer.
+   * Tasks at a time; 1 to 10,000, default 32. With 1, a message that a listening app sends outside a task's context
+   * answers the running task.
    */
   readonly concurrency: number
   /** Tasks that may wait on each peer; 0 to 100,000, default 1,024. */

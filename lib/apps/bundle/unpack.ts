@@ -89,8 +89,9 @@ class Unpacking extends Writable {
     const fault = this.#failure ? undefined : this.#faultOf(entry)
     const name = JSON.stringify(entry.path.slice(0, 200))
     if (fault !== undefined) this.#failure = new Error(`${name} ${fault}`)
-    if (this.#failure || entry.type === 'Directory') return entry.resume()
-    this.#last = entry
+    if (this.#failure || entry.type === 'Directory') entry.resume()
+    else this.#last = entry
+    if (this.#failure) return
     this.#written = this.#written
       .then(() => this.#write(entry))
       .catch((error: NodeJS.ErrnoException) => {
@@ -110,6 +111,7 @@ class Unpacking extends Writable {
 
   async #write(entry: ReadEntry): Promise<void> {
     const path = join(this.#folder, entry.path)
+    if (entry.type === 'Directory') return void (await mkdir(path, { recursive: true, mode: 0o755 }))
     await mkdir(dirname(path), { recursive: true, mode: 0o755 })
     const isProgram = ((entry.mode ?? 0) & 0o111) !== 0
     const file = await open(path, 'wx', isProgram ? 0o755 : 0o644)

@@ -29,12 +29,27 @@ const environment = [
   'SystemRoot',
 ]
 
+/** An error in an app's process. */
+export interface AppError {
+  readonly name: string
+  readonly message: string
+  readonly code?: string
+}
+
 /** A message from an app's process. */
 export type ChildMessage =
   /** The process is up, and loads the app. */
   | { readonly $telepathine: 'loading' }
-  /** The app has started. */
+  /** The app has loaded, but may take no tasks. */
+  | { readonly $telepathine: 'started' }
+  /** The app takes tasks. */
   | { readonly $telepathine: 'ready' }
+  /** A value of an exported handler. The order `more` confirms it. */
+  | { readonly $telepathine: 'yielded'; readonly id: number; readonly value: unknown }
+  /** An exported handler threw. The process goes on. */
+  | ({ readonly $telepathine: 'failed'; readonly id: number } & AppError)
+  /** The modules that the app has loaded; undefined if they are not known. */
+  | { readonly $telepathine: 'sources'; readonly files?: readonly string[] }
   | { readonly $telepathine: 'answer'; readonly id: number; readonly value: unknown }
   | { readonly $telepathine: 'end'; readonly id: number; readonly value?: unknown }
   | { readonly $telepathine: 'dropped'; readonly id: number }
@@ -42,9 +57,9 @@ export type ChildMessage =
   | { readonly $telepathine: 'uncertain'; readonly id: number }
   /** The shim holds answers of this stream back, so its silence is no pause. */
   | { readonly $telepathine: 'held'; readonly id: number }
-  /** The app goes on with a stream that was cancelled. Sent once. */
+  /** The app goes on with a stream that was cancelled. */
   | { readonly $telepathine: 'late' }
-  | { readonly $telepathine: 'threw'; readonly id?: number; readonly name: string; readonly message: string }
+  | ({ readonly $telepathine: 'threw'; readonly id?: number } & AppError)
   | { readonly $telepathine: 'news'; readonly value: unknown }
 
 /** A message to an app's process. */
@@ -54,6 +69,9 @@ export type ChildOrder =
   | { readonly $telepathine: 'cancel'; readonly id: number }
   /** A pause has ended the task's stream. */
   | { readonly $telepathine: 'forget'; readonly id: number }
+  /** The caller has accepted a value of a generator. */
+  | { readonly $telepathine: 'more'; readonly id: number }
+  | { readonly $telepathine: 'sources' }
 
 /** Receives what happens in a child. */
 export interface ChildOwner {
@@ -67,8 +85,10 @@ export interface ChildOwner {
 /** Time after the exit for the last messages and output to arrive. */
 const drainMs = 1_000
 
-/** The shim confirms this behind all earlier messages. With this `cmd` it also reaches an app that does not listen. */
-const flush = { $telepathine: 'flush', cmd: 'NODE_TELEPATHINE' }
+/** With this `cmd`, Node.js passes an order to the shim at once, also while the app has no listener. */
+const cmd = 'NODE_TELEPATHINE'
+/** The shim confirms this behind all earlier messages. */
+const flush = { $telepathine: 'flush', cmd }
 
 /** One process of an app. It leads a process group, which ends with it. It ends by itself when this peer is gone. */
 export class AppChild {
@@ -138,7 +158,7 @@ export class AppChild {
    * @throws Error if the message cannot be serialized
    */
   send(order: ChildOrder, failed: (error: Error) => void): void {
-    if (this.#process.connected) this.#process.send(order, (error) => error && failed(error))
+    if (this.#process.connected) this.#process.send({ cmd, ...order }, (error) => error && failed(error))
     else failed(new Error('its process has ended'))
   }
 

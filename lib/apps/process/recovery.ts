@@ -1,5 +1,5 @@
 import { TelepathineError } from '../../common/errors.js'
-import { type AppRunner, type Crash, ProcessLost } from './runner.js'
+import { type AppRunner, type Crash, ProcessLost, Uncaught } from './runner.js'
 import type { TaskOptions } from '../tasks.js'
 
 /** Number of jobs whose crashes are remembered. Beyond, the oldest are forgotten. */
@@ -117,8 +117,7 @@ export class Recovery {
   /** Records a failure, and returns whether to repeat the job. */
   #isToRepeat(token: string, error: unknown, hadOwn: boolean): boolean {
     if (!(error instanceof ProcessLost)) {
-      // an error of the app itself: the uncaught error ended the process
-      if (!(error instanceof TelepathineError)) this.#remember(token, { isExplained: true }, true)
+      if (error instanceof Uncaught) this.#remember(token, { isExplained: true }, true)
       return false
     }
     const { crash, isAlone } = error

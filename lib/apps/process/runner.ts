@@ -1,8 +1,10 @@
 import { every } from '../../common/async/timers.js'
+import { within } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { AppChild, type ChildMessage } from './child.js'
+import { AppChild, type AppError, type ChildMessage } from './child.js'
+import { hasChangedSince } from '../bundle/fingerprint.js'
 import { findNode } from './node.js'
 import { RestartBackoff } from './restart-backoff.js'
 import type { AppSpec } from '../bundle/spec.js'
@@ -43,6 +45,9 @@ export class ProcessLost extends TelepathineError {
   }
 }
 
+/** The error of a task that ended its process by throwing. */
+export class Uncaught extends Error {}
+
 /** Options of a runner. */
 export interface RunnerOptions {
   /** Names of environment variables that the app receives, in addition to the harmless ones. */
@@ -59,10 +64,17 @@ const settleMs = 10_000
 const stopMs = 5_000
 /** Time for an app to acknowledge a cancelled task. After that it is stuck, and is replaced once no task runs. */
 const reactMs = 2_000
+/** A stuck process is replaced after this time although tasks run. Until then one of them may just be computing. */
+const stuckMsMax = 30_000
+/** Errors of an app whose port or lock another process holds. */
+const takenPattern =
+  /\b(EADDRINUSE|ELOCKED|SQLITE_BUSY|LEVEL_LOCKED)\b|EEXIST.*(lock|pid)|already (in use|running)|is locked/i
 /** Tasks wait this long for the restart of a crashed app. If it takes longer, other peers do them. */
 const restartWaitMsMax = 2_000
 /** The error of a task that never reached the process. It is sent again. */
 const undelivered = Symbol('undelivered')
+
+const mixRemedy = 'export the handler, or call process.send.forTask() in the listener and answer with its result'
 
 type Thrown = Extract<ChildMessage, { $telepathine: 'threw' }>
 
@@ -96,15 +108,24 @@ export class AppRunner {
   readonly #undelivered = new Set<number>()
   /** Whether this peer killed the process because it was stuck. That is no crash. */
   #isReplaced = false
-  /** Set while {@link AppRunner.staysUp} waits. */
-  #crashed: ((why: string) => void) | undefined
+  /** Set while {@link AppRunner.staysUp} waits. Called when the app ends, or begins to take tasks. */
+  #watch: ((crash?: string) => void) | undefined
+  /** Whether the present process takes tasks, and whether any has. */
+  #takesTasks = false
+  #hasTakenTasks = false
+  #isPlaceTaken = false
+  /** Start of the present process, unix ms. */
+  #launchedAt = 0
+  #sources: ((files: readonly string[] | undefined) => void) | undefined
   /** Time of the next restart. */
   #restartAt = 0
   /** Time at which the last process was up; undefined if none ever was. */
   #upAt: number | undefined
   /** Whether the process has answered a task. */
   #isUseful = false
-  #hasReportedUncertain = false
+  /** Whether the app has sent news during the running tasks. */
+  #hasStrayed = false
+  readonly #hints = new Set<string>()
   #stopped: Promise<void> | undefined
 
   /** @throws TelepathineError `ERR_OPTION` if the runtime of this peer cannot run the app */
@@ -128,7 +149,22 @@ export class AppRunner {
 
   /** Whether a task runs. */
   get isBusy(): boolean {
-    return this.#tasks.ids.length > 0
+    return this.#tasks.isBusy
+  }
+
+  /** Whether the present process has finished its start-up, and has a handler or a listener. */
+  get takesTasks(): boolean {
+    return this.#takesTasks
+  }
+
+  /** Whether the present process or an earlier one has taken tasks. */
+  get hasTakenTasks(): boolean {
+    return this.#hasTakenTasks
+  }
+
+  /** Whether the last words of the app say that another process holds its port or lock. */
+  get isPlaceTaken(): boolean {
+    return this.#isPlaceTaken
   }
 
   /** Whether the next restart is so far away that other peers should do the tasks. */
@@ -141,10 +177,19 @@ export class AppRunner {
     return this.#child?.pid
   }
 
-  /** Starts the app. Resolves once it has started; rejects if its process ends before that. */
+  /** Starts the app. Resolves once it has started, even if it takes no tasks; rejects if its process ends first. */
   start(): Promise<void> {
     this.#launch()
-    return this.#ready()
+    return this.#until(() => this.#state === 'running')
+  }
+
+  /** Whether a module that the process has loaded from outside its folder has changed since. True if unknown. */
+  async isOutdated(): Promise<boolean> {
+    if (!this.#child) return false
+    const asked = new Promise<readonly string[] | undefined>((resolve) => (this.#sources = resolve))
+    this.#child.send({ $telepathine: 'sources' }, () => undefined)
+    const files = await within(this.#clock, settleMs, asked)
+    return files === undefined || hasChangedSince(files, this.spec.folder, this.#launchedAt)
   }
 
   /**
@@ -158,7 +203,7 @@ export class AppRunner {
     for (;;) {
       while (!this.#isReady) {
         if (this.isAway) throw this.#down(this.#restartNotice)
-        await this.#ready(options.signal)
+        await this.#until(() => this.#isReady, options.signal)
       }
       try {
         return await this.#tasks.add(options, (id) => this.#send(id, input, options.streams))
@@ -178,18 +223,18 @@ export class AppRunner {
     }
   }
 
-  /** Resolves after `ms`; rejects if the app crashes before that. */
-  staysUp(ms: number): Promise<void> {
+  /** Resolves after `ms`, or with `untilReady` once the app takes tasks. Rejects if the app ends before that. */
+  staysUp(ms: number, untilReady = false): Promise<void> {
     return new Promise((resolve, reject) => {
-      const cancel = this.#clock.after(ms, () => {
-        this.#crashed = undefined
-        resolve()
-      })
-      this.#crashed = (why) => {
+      const end = (crash?: string): void => {
         cancel()
-        reject(new TelepathineError('ERR_DRAINING', `${this.spec.name} did not stay up: ${why}`))
+        this.#watch = undefined
+        if (crash === undefined) resolve()
+        else reject(new TelepathineError('ERR_DRAINING', `${this.spec.name} did not stay up: ${crash}`))
       }
-      if (this.#state !== 'running') this.#crashed(this.#why ?? this.#state)
+      const cancel = this.#clock.after(ms, () => end())
+      this.#watch = (crash) => void ((crash !== undefined || (untilReady && this.#takesTasks)) && end(crash))
+      this.#watch(this.#state === 'running' ? undefined : (this.#why ?? this.#state))
     })
   }
 
@@ -209,6 +254,7 @@ export class AppRunner {
     this.#clearUnacknowledged()
     this.#change('stopped')
     this.#wake(this.#down('it is stopped'))
+    this.#watch?.('it is stopped')
     await this.#child?.stop(stopMs)
     for (const id of this.#tasks.ids) this.#tasks.fail(id, this.#lost('it was stopped', undefined))
   }
@@ -217,10 +263,15 @@ export class AppRunner {
     this.#threw = undefined
     this.#isReplaced = false
     this.#isUseful = false
+    this.#isPlaceTaken = false
+    this.#launchedAt = this.#clock.wall()
     this.#change('starting')
     const child: AppChild = new AppChild(this.#node, this.spec, this.#variables, this.#clock, {
       message: (message) => this.#receive(message),
-      printed: (line) => this.#owner.printed(line),
+      printed: (line) => {
+        this.#isPlaceTaken ||= !this.#takesTasks && takenPattern.test(line)
+        this.#owner.printed(line)
+      },
       ended: (how) => this.#ended(how),
     })
     this.#child = child
@@ -234,13 +285,33 @@ export class AppRunner {
     this.#wake()
   }
 
+  #beginTasks(): void {
+    if (this.#takesTasks || (this.#state !== 'starting' && this.#state !== 'running')) return
+    this.#takesTasks = this.#hasTakenTasks = true
+    if (this.#state === 'starting') this.#started()
+    else this.#change('running')
+    this.#wake()
+    this.#watch?.()
+  }
+
   #receive(message: ChildMessage): void {
     switch (message.$telepathine) {
       case 'loading':
         this.#cancelTimer = this.#clock.after(settleMs, () => this.#child?.hasExited === false && this.#started())
         return
-      case 'ready':
+      case 'started':
         return this.#started()
+      case 'ready':
+        return this.#beginTasks()
+      case 'yielded':
+        this.#isUseful = true
+        return this.#tasks.yielded(message.id, message.value, () => {
+          this.#child?.send({ $telepathine: 'more', id: message.id }, () => undefined)
+        })
+      case 'failed':
+        return this.#tasks.fail(message.id, errorOf(message, Error))
+      case 'sources':
+        return this.#sources?.(message.files)
       case 'answer':
         this.#isUseful = true
         return this.#tasks.answer(message.id, message.value)
@@ -254,13 +325,15 @@ export class AppRunner {
       case 'held':
         return this.#tasks.hold(message.id)
       case 'late':
-        return this.#owner.printed('… answers to a cancelled stream are dropped: stop when process.send.signal aborts')
+        return this.#hint('answers to a cancelled stream are dropped: stop when process.send.signal aborts')
       case 'threw':
         this.#threw = message
+        this.#isPlaceTaken = takenPattern.test(`${message.code} ${message.message}`)
         // the process is about to end, which may take a while
         if (this.#state === 'starting') this.#cancelTimer?.()
         return
       case 'news':
+        this.#hasStrayed = this.#tasks.isBusy
         return this.#owner.news(message.value)
       default:
         message satisfies never
@@ -269,12 +342,14 @@ export class AppRunner {
 
   #failUncertain(id: number): void {
     const fault = `${this.spec.name} sent a message whose task is uncertain`
-    const remedy =
-      'call process.send.forTask() in the listener and answer with its result, or set concurrency to 1; ' +
-      'call process.send.end() for a task that has no answer'
-    if (!this.#hasReportedUncertain) this.#owner.printed(`… ${fault}: ${remedy}`)
-    this.#hasReportedUncertain = true
-    this.#tasks.fail(id, new TelepathineError('ERR_VALUE', `${fault}: ${remedy}`))
+    this.#hint(`${fault}: ${mixRemedy}`)
+    this.#tasks.fail(id, new TelepathineError('ERR_VALUE', `${fault}: ${mixRemedy}`))
+  }
+
+  /** Adds a line to the app's output, once. */
+  #hint(text: string): void {
+    if (!this.#hints.has(text)) this.#owner.printed(`… ${text}`)
+    this.#hints.add(text)
   }
 
   /** Cancels a task in the app. An idle stream sends nothing more, so it needs no acknowledgement. */
@@ -282,14 +357,16 @@ export class AppRunner {
     if (!this.#child) return
     if (!isIdle) {
       this.#unacknowledged.add(id)
-      this.#cancelStuckCheck ??= every(this.#clock, reactMs, () => this.#replaceIfStuck())
+      let stuckMs = 0
+      this.#cancelStuckCheck ??= every(this.#clock, reactMs, () => this.#replaceIfStuck((stuckMs += reactMs)))
+      if (this.#hasStrayed) this.#hint(`a message outside its task is news; if it was an answer, ${mixRemedy}`)
     }
     this.#child.send({ $telepathine: isIdle ? 'forget' : 'cancel', id }, () => undefined)
   }
 
   /** Replacing a stuck process is no crash: callers with short timeouts could otherwise make the app restart late. */
-  #replaceIfStuck(): void {
-    if (this.#tasks.ids.length > 0) return
+  #replaceIfStuck(stuckMs: number): void {
+    if (this.#tasks.isBusy && stuckMs < stuckMsMax) return
     this.#isReplaced = true
     this.#child?.kill('it did not react to a cancelled task')
   }
@@ -310,12 +387,14 @@ export class AppRunner {
   #ended(how: string): void {
     this.#cancelTimer?.()
     this.#child = undefined
+    this.#takesTasks = false
+    this.#sources?.([])
     const threw = this.#threw
     const why = threw ? `${how}: ${threw.name}: ${threw.message}` : how
     this.#failTasks(threw, why)
     if (this.#state === 'stopped') return
     log('%s ended: %s', this.spec.name, why)
-    this.#crashed?.(why)
+    this.#watch?.(why)
     if (this.#isReplaced) return this.#launch()
     if (this.#upAt === undefined) {
       const reason = `it ended before it listened to messages (${why})`
@@ -336,11 +415,7 @@ export class AppRunner {
     this.#undelivered.clear()
     const isAlone = this.#tasks.ids.length + this.#unacknowledged.size === 1
     this.#clearUnacknowledged()
-    if (threw?.id !== undefined) {
-      const error = new Error(threw.message)
-      error.name = threw.name
-      this.#tasks.fail(threw.id, error)
-    }
+    if (threw?.id !== undefined) this.#tasks.fail(threw.id, errorOf(threw, Uncaught))
     const crash: Crash | undefined = this.#state === 'stopped' ? undefined : { isExplained: threw?.id !== undefined }
     for (const id of this.#tasks.ids) this.#tasks.fail(id, this.#lost(why, crash, isAlone))
   }
@@ -366,12 +441,12 @@ export class AppRunner {
 
   /** Whether the app can take a task. */
   get #isReady(): boolean {
-    return this.#state === 'running' && this.#unacknowledged.size === 0
+    return this.#state === 'running' && this.#takesTasks && this.#unacknowledged.size === 0
   }
 
-  /** Resolves once the app can take a task. */
-  #ready(signal?: AbortSignal): Promise<void> {
-    if (this.#isReady) return Promise.resolve()
+  /** Resolves once the condition holds. Rejects if the app is down before that. */
+  #until(holds: () => boolean, signal?: AbortSignal): Promise<void> {
+    if (holds()) return Promise.resolve()
     const isDown = this.#state === 'failed' || this.#state === 'stopped'
     if (isDown) return Promise.reject(this.#down(this.#why ?? this.#state))
     return new Promise((resolve, reject) => {
@@ -381,7 +456,7 @@ export class AppRunner {
         signal?.removeEventListener('abort', abort)
       }
       const waiter = {
-        up: () => (settle(), resolve()),
+        up: () => void (holds() && (settle(), resolve())),
         down: (error: Error) => (settle(), reject(error)),
       }
       this.#waiting.add(waiter)
@@ -396,4 +471,8 @@ export class AppRunner {
       else waiter.up()
     }
   }
+}
+
+function errorOf({ name, message, code }: AppError, Kind: new (message: string) => Error): Error {
+  return Object.assign(new Kind(message), { name }, code !== undefined && { code })
 }

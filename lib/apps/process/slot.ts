@@ -8,6 +8,7 @@ import { Recovery } from './recovery.js'
 import { RestartBackoff } from './restart-backoff.js'
 import { AppRunner, type RunnerOptions, type RunnerOwner } from './runner.js'
 import type { TaskOptions } from '../tasks.js'
+import { handOverMs } from '../rollout/rollout.js'
 import { errorLengthMax, type Standing, type Want } from '../rollout/wants.js'
 
 const log = createDebug('telepathine:apps')
@@ -39,6 +40,13 @@ const probationMs = 1_000
 /** Earlier versions that are tried after an order has failed. */
 const fallbacksMax = 3
 
+/** What a new process must show before it counts as running. */
+interface Trial {
+  /** This peer is the first to try the version, so it must stay up for a moment. */
+  readonly isFirst: boolean
+  readonly awaitsTasks: boolean
+}
+
 /** Name of the service through which an app receives its tasks. */
 export function serviceOf(app: string): string {
   return `apps/${app}`
@@ -46,8 +54,8 @@ export function serviceOf(app: string): string {
 
 /**
  * One app on this peer. Follows the latest order one step at a time, and publishes the status. A new version starts
- * before the old one stops. If it fails to start, the old one continues. If none runs, the last version that ran is
- * started.
+ * before the old one stops. If it fails before it takes tasks, the old one continues. If none runs, the last version
+ * that ran is started.
  */
 export class Slot {
   readonly app: string
@@ -206,7 +214,7 @@ export class Slot {
       try {
         const code = await catalog.earlier(this.app, name, signal)
         signal.throwIfAborted()
-        this.#adopt(await this.#launch(code, false, signal), code)
+        this.#adopt(await this.#launch(code, { isFirst: false, awaitsTasks: false }, signal), code)
         return this.#publish({ version: code.spec.version })
       } catch (error) {
         log('version %d of %s does not run either: %s', name.version, this.app, error)
@@ -223,8 +231,11 @@ export class Slot {
     if (want.hash !== undefined && !catalog.has(want.hash)) this.#publish({ state: 'fetching' })
     const code = await catalog.ordered(this.app, want, this.#owner.isProven(this.app, want), signal)
     signal.throwIfAborted()
+    const isSame =
+      code.identity === this.#code?.identity && (code.archive !== undefined || !(await this.#runner?.isOutdated()))
+    signal.throwIfAborted()
     const { state = 'stopped' } = this.#runner ?? {}
-    if (code.identity === this.#code?.identity && state !== 'failed' && state !== 'stopped') {
+    if (isSame && state !== 'failed' && state !== 'stopped') {
       this.#isCurrent = true
       return this.#publish({ state, holds: this.#held() })
     }
@@ -234,30 +245,45 @@ export class Slot {
       isFirst = await this.#owner.waitForTurn(this.app, want, signal)
     }
     this.#publish({ state: 'starting', tried: true })
-    const runner = await this.#launch(code, isFirst, signal)
+    const runner = await this.#launch(code, { isFirst, awaitsTasks: this.#awaitsTasks(want, isFirst) }, signal)
     this.#adopt(runner, code)
     this.#isCurrent = want === this.#want
     this.#publish({ version: code.spec.version })
     this.#changed(runner.state, runner.why)
   }
 
-  async #launch({ spec }: AppCode, isOnProbation: boolean, signal: AbortSignal): Promise<AppRunner> {
+  /** Whether a new version must take tasks before it counts as running: it ends one that may take them. */
+  #awaitsTasks({ hash }: Want, isFirst: boolean): boolean {
+    if (this.#runner) return this.#runner.hasTakenTasks
+    return isFirst && this.#owner.catalog.ran(this.app).some((name) => name.hash !== hash)
+  }
+
+  async #launch(code: AppCode, trial: Trial, signal: AbortSignal): Promise<AppRunner> {
     const runner: AppRunner = new AppRunner(
-      spec,
+      code.spec,
       this.#owner,
       this.#listener((state, why) => {
         if (this.#runner === runner) this.#changed(state, why)
       }),
     )
+    const stop = (): void => void runner.stop()
+    signal.addEventListener('abort', stop)
     try {
       await runner.start()
-      if (isOnProbation) await runner.staysUp(probationMs)
+      if (trial.awaitsTasks) await runner.staysUp(handOverMs, true)
+      if (trial.isFirst) await runner.staysUp(probationMs)
       signal.throwIfAborted()
       return runner
     } catch (error) {
       await runner.stop()
-      throw error
+      if (signal.aborted || !runner.isPlaceTaken || !this.#runner) throw error
+    } finally {
+      signal.removeEventListener('abort', stop)
     }
+    // The app cannot run twice. If the new version also fails alone, the old one is started again.
+    await this.#end(this.#owner.graceMs, signal)
+    signal.throwIfAborted()
+    return this.#launch(code, trial, signal)
   }
 
   /** Gives all new tasks to a runner. The one before finishes its own. */
@@ -301,7 +327,8 @@ export class Slot {
 
   #serve(): void {
     this.#isOffered = true
-    const { concurrency, queue } = this.#runner?.spec.config ?? {}
+    if (this.#runner?.takesTasks !== true) return this.#withdrawService()
+    const { concurrency, queue } = this.#runner.spec.config
     const { work } = this.#owner
     this.#withdraw ??= work.serve(
       serviceOf(this.app),
@@ -311,8 +338,8 @@ export class Slot {
         return this.#perform(input, options, call instanceof JobCall ? call.delivery.token : undefined)
       },
       {
-        ...(concurrency !== undefined && { concurrency }),
-        ...(queue !== undefined && { queue }),
+        concurrency,
+        queue,
         // on a peer with a queue the app also does its jobs
         durable: work.hasQueue,
       },

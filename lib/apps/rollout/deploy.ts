@@ -1,9 +1,11 @@
 import { createReadStream } from 'node:fs'
 import { Readable } from 'node:stream'
 import { systemClock } from '../../common/time/clock.js'
+import { TelepathineError } from '../../common/errors.js'
 import { OptionReader } from '../../common/options.js'
 import { manifestHash, type Manifest, signManifest, type SignedManifest } from '../bundle/manifest.js'
 import type { PackedApp } from '../bundle/pack.js'
+import { keyMark } from '../bundle/secrets.js'
 import { AppRunner } from '../process/runner.js'
 import { findApp } from '../bundle/spec.js'
 
@@ -43,10 +45,11 @@ const deployOptions = new OptionReader<DeployOptions>(['app', 'version', 'cluste
 /**
  * Signs a packed app. For a rollback, `packed` comes from an earlier manifest and has no archive: peers still have it.
  *
- * @throws TelepathineError `ERR_OPTION` if the key is not an Ed25519 key
+ * @throws TelepathineError `ERR_OPTION` if the key is not an Ed25519 key, `ERR_DENIED` if the archive contains it
  */
 export function deployApp(
-  packed: Pick<Manifest, 'sha256' | 'bytes' | 'unpackedBytes' | 'files'> & Partial<Pick<PackedApp, 'archive'>>,
+  packed: Pick<Manifest, 'sha256' | 'bytes' | 'unpackedBytes' | 'files'> &
+    Partial<Pick<PackedApp, 'archive' | 'keyFiles'>>,
   options: DeployOptions,
 ): Deployment {
   const { app, version, cluster, privateKey, expires } = deployOptions.read(options)
@@ -62,6 +65,11 @@ export function deployApp(
     ...(expires !== undefined && { expires }),
   }
   const signed = signManifest(manifest, privateKey)
+  const keyFile = packed.keyFiles?.[keyMark(privateKey)]
+  if (keyFile !== undefined) {
+    const remedy = 'move it out of the folder, or pass it to packApp() as privateKey'
+    throw new TelepathineError('ERR_DENIED', `the app must not contain its signing key, got ${keyFile}: ${remedy}`)
+  }
   const head = Buffer.from(`${JSON.stringify(signed)}\n`)
   async function* body(): AsyncGenerator<Buffer> {
     yield head
@@ -91,6 +99,9 @@ export async function tryApp(name: string, folder: string): Promise<void> {
   try {
     await runner.start()
     await runner.staysUp(trialMs)
+  } catch (error) {
+    // the running version may hold the app's port or lock on this machine
+    if (!runner.isPlaceTaken) throw error
   } finally {
     await runner.stop()
   }

@@ -1,5 +1,8 @@
 import type { Standing } from './wants.js'
 
+/** Time that a new version has to take tasks, before it replaces one that does. It may not be meant to take any. */
+export const handOverMs = 60_000
+
 /**
  * Whether a peer may start a deployed version. One peer tries it first. If the version stays up there, the others
  * start it as well; if it fails, they keep the old one.

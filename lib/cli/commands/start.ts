@@ -3,10 +3,11 @@ import { dirname, resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import type { Command } from 'commander'
 import type { Deployment, Manifest, SignedManifest } from '../../apps/index.js'
+import { handOverMs } from '../../apps/rollout/rollout.js'
 import { appName, type PeerAddress, integer } from '../common/arguments.js'
 import { type AskOptions, peerCommand, clientFor, examples, interruption } from '../common/ask.js'
 import type { PeerClient } from '../common/client.js'
-import { plain, print, printJSON, Progress } from '../common/output.js'
+import { plain, print, printJSON, Progress, warn } from '../common/output.js'
 import { follow, summarize } from '../common/rollout.js'
 
 interface StartOptions extends AskOptions {
@@ -38,11 +39,12 @@ export function start(program: Command): void {
     .option('--json', 'print JSON')
     .addHelpText(
       'after',
-      `\nWithout --sign, peers start the version deployed last, or the app in their own folders.\n${examples(
-        'start :1111 apps/wordcount/counter',
-        'start :1111 apps/wordcount/counter --sign deploy.pem --peers 3',
-        'start :1111 apps/wordcount/counter --sign deploy.pem --rollback',
-      )}`,
+      `\nWithout --sign, peers start the version deployed last, or the app in their own folders.\n` +
+        `Without --timeout, a new version has two further minutes to take tasks.\n${examples(
+          'start :1111 apps/wordcount/counter',
+          'start :1111 apps/wordcount/counter --sign deploy.pem --peers 3',
+          'start :1111 apps/wordcount/counter --sign deploy.pem --rollback',
+        )}`,
     )
     .action(async (address: PeerAddress, path: string, options: StartOptions, command: Command) => {
       const app = appName(path)
@@ -59,7 +61,9 @@ export function start(program: Command): void {
       const { peers } = options
       const json = { ...(hash !== undefined && { hash }), ...(peers !== undefined && { peers }) }
       const { order } = (await client.ask(`/apps/${app}`, { method: 'PUT', json })) as { order: string }
-      const rollout = await follow(client, app, order, 'running', options.timeout * 1_000, progress, signal)
+      // the first peer, and then the others, may each wait for the new version to take tasks
+      const extraMs = command.getOptionValueSource('timeout') === 'default' ? 2 * handOverMs : 0
+      const rollout = await follow(client, app, order, 'running', options.timeout * 1_000 + extraMs, progress, signal)
       if (options.json) printJSON(rollout)
       else summarize(rollout, 'running')
       if (!rollout.complete) throw new Error(`${app} does not run everywhere`)
@@ -96,11 +100,11 @@ async function deploy(
   progress.show(`packing ${source}`)
   // an error then names the source folder, not the copy
   await findApp(app, source)
-  await using packed = await packApp(source, { signal })
+  await using packed = await packApp(source, { signal, privateKey })
   progress.clear()
-  const leftOut = packed.leftOut.length === 0 ? '' : `, without ${packed.leftOut.slice(0, 5).join(', ')}`
-  const more = packed.leftOut.length > 5 ? ` and ${packed.leftOut.length - 5} more` : ''
-  tell(`packed ${packed.files} files, ${size(packed.bytes)}, as version ${version}${leftOut}${more}`)
+  const leftOut = packed.leftOut.length === 0 ? '' : `, without ${packed.leftOut.join(', ')}`
+  tell(`packed ${packed.files} files, ${size(packed.bytes)}, as version ${version}${leftOut}`)
+  if (options.json && leftOut !== '') warn(`packed${leftOut.slice(1)}`)
   if (options.trial) {
     progress.show(`trying ${app} here`)
     await tryApp(app, packed.folder)

@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import { appName, type PeerAddress, integer } from '../common/arguments.js'
 import { type AskOptions, peerCommand, clientFor, examples, interruption } from '../common/ask.js'
-import { printJSON, Progress } from '../common/output.js'
+import { printJSON, Progress, warn } from '../common/output.js'
 import { follow, summarize } from '../common/rollout.js'
 
 /** Adds the command `stop`: stops a worker app on every peer. */
@@ -15,6 +15,9 @@ export function stop(program: Command): void {
     .action(async (address: PeerAddress, path: string, options: AskOptions & { timeout: number }) => {
       const app = appName(path)
       const client = clientFor(address, options)
+      const { apps } = (await client.ask('/apps')) as { apps: readonly { name: string }[] }
+      const names = apps.map(({ name }) => name)
+      if (!names.includes(app)) warn(`${app} is unknown to ${client.name}, which has ${names.join(', ') || 'no apps'}`)
       const { order } = (await client.ask(`/apps/${app}`, { method: 'DELETE' })) as { order: string }
       const timeoutMs = options.timeout * 1_000
       const rollout = await follow(client, app, order, 'stopped', timeoutMs, new Progress(), interruption())

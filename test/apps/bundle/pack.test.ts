@@ -1,9 +1,11 @@
+import { generateKeyPairSync } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { chmod, mkdir, readFile, stat, symlink, utimes, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { packApp } from '../../../lib/apps/bundle/pack.js'
 import { unpack } from '../../../lib/apps/bundle/unpack.js'
+import { deployApp } from '../../../lib/apps/rollout/deploy.js'
 import { besideReleases, releasedModule } from '../../fixtures/release.js'
 import { tempFolder } from '../fixtures/archive.js'
 
@@ -49,6 +51,42 @@ t.test('packs an app with its packages and without secrets', async (t) => {
   t.equal((await stat(join(to, 'run.sh'))).mode & 0o100, 0o100)
   await packed[Symbol.asyncDispose]()
   t.notOk(existsSync(packed.archive))
+})
+
+t.test('packs generated packages, empty folders and declared packages from above, and names the rest', async (t) => {
+  const root = await tempFolder(t)
+  await write(root, {
+    'app/w.js': 'code',
+    'app/package.json': '{ "dependencies": { "a": "1" } }',
+    'app/node_modules/.prisma/client/index.js': 'generated',
+    'app/node_modules/single.js': 'single',
+    'app/node_modules/.bin/tool': 'no',
+    'node_modules/a/package.json': '{ "dependencies": { "b": "1" } }',
+    'node_modules/b/package.json': '{ "dependencies": { "a": "1" } }',
+    'node_modules/unrelated/index.js': 'no',
+  })
+  await mkdir(join(root, 'app/data/uploads'), { recursive: true })
+  const { packed, to, read } = await roundTrip(t, join(root, 'app'))
+  t.equal(await read('node_modules/.prisma/client/index.js'), 'generated')
+  t.equal(await read('node_modules/single.js'), 'single')
+  t.match(await read('node_modules/b/package.json'), /"a"/)
+  t.ok((await stat(join(to, 'data/uploads'))).isDirectory())
+  t.strictSame([packed.files, packed.leftOut], [6, ['node_modules/.bin']])
+})
+
+t.test('never ships the signing key, in any file, and keeps other keys', async (t) => {
+  const [privateKey = '', other = ''] = [1, 2].map(() =>
+    String(generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' })),
+  )
+  const folder = await tempFolder(t)
+  await write(folder, { 'w.js': 'code', copy: privateKey, 'ci.json': JSON.stringify({ privateKey }), 'jwt.pem': other })
+  await writeFile(join(folder, 'wide'), privateKey, 'utf16le')
+  const signing = { app: 'zoo', version: 1, cluster: 'x', privateKey }
+  await using told = await packApp(folder, { privateKey })
+  t.strictSame([told.files, told.leftOut], [2, ['ci.json', 'copy', 'wide']])
+  t.ok(deployApp(told, signing))
+  await using untold = await packApp(folder)
+  t.throws(() => deployApp(untold, signing), { code: 'ERR_DENIED', message: /must not contain its signing key/ })
 })
 
 t.test('equal contents make equal archives', async (t) => {

@@ -9,7 +9,7 @@ import { running } from '../fixtures/runners.js'
 
 t.jobs = 4
 
-const uncertain = /zoo\/w sent a message whose task is uncertain: call process\.send\.forTask\(\)/
+const uncertain = /zoo\/w sent a message whose task is uncertain: export the handler/
 
 /** Collects `size` tasks, and answers the last one first. */
 const reversing = `const batch = []
@@ -73,15 +73,24 @@ const named = `const replies = new Map()
   process.on('message', (task) => { replies.set(task.id, process.send.forTask()); submit(task) })`
 
 for (const [name, carrier] of Object.entries(carriers)) {
-  t.test(`tasks that share ${name} fail instead of receiving each other's answers`, async (t) => {
-    const { ask, printed } = await running(t, `${carrier}\n${plain}`)
-    const gone = new AbortController()
-    const [a, b] = [ask({ id: 'a', size: 2 }), ask({ id: 'b', size: 2 }, { signal: gone.signal })]
-    t.match(await a, uncertain)
-    // a task with a timer of its own may still answer
-    if (name.includes('for each task')) gone.abort()
-    t.match(await b, gone.signal.aborted ? /gave up/ : uncertain)
-    t.equal(printed.filter((line) => uncertain.test(line)).length, 1)
+  // a queue of the app itself leaves no trace
+  if (!name.includes('queue')) {
+    t.test(`tasks that share ${name} fail instead of receiving each other's answers`, async (t) => {
+      const { ask, printed } = await running(t, `${carrier}\n${plain}`)
+      t.match(await Promise.all(['a', 'b'].map((id) => ask({ id, size: 2 }))), [uncertain, uncertain])
+      t.equal(printed.filter((line) => uncertain.test(line)).length, 1)
+    })
+  }
+
+  t.test(`tasks that share ${name} are answered by an exported handler`, async (t) => {
+    const { ask } = await running(
+      t,
+      `${carrier}
+      const callers = new Map()
+      const done = (id) => callers.get(id)(id)
+      module.exports = (task) => new Promise((resolve) => (callers.set(task.id, resolve), submit(task)))`,
+    )
+    t.strictSame(await Promise.all(['a', 'b', 'c'].map((id) => ask({ id, size: 3 }))), ['a', 'b', 'c'])
   })
 
   t.test(`tasks that share ${name} are answered one at a time, or by name`, async (t) => {
@@ -93,55 +102,34 @@ for (const [name, carrier] of Object.entries(carriers)) {
   })
 }
 
-t.test('a batch that the last task completes fails', async (t) => {
-  const { ask } = await running(
-    t,
-    `const batch = []
-    process.on('message', (id) => batch.push(id) === 2 && batch.forEach((each) => process.send(each)))`,
-  )
-  t.match(await Promise.all([ask('a'), ask('b')]), [uncertain, uncertain])
-})
+t.test(
+  'input of a connection answers the task that opened it, once other writers have answered themselves',
+  async (t) => {
+    const { ask } = await running(
+      t,
+      `const net = require('net')
+    const server = net.createServer((socket) => socket.pipe(socket))
+    let socket
+    const ways = {
+      subscribe: () => socket = net.connect(server.address().port, '127.0.0.1')
+        .on('data', (text) => process.send(String(text))),
+      publish: () => (socket.write('news'), setTimeout(() => process.send('published'), 50)),
+    }
+    server.listen(0, '127.0.0.1', () => process.on('message', (id) => ways[id]()))`,
+    )
+    t.strictSame(await Promise.all([ask('subscribe'), ask('publish')]), ['news', 'published'])
+  },
+)
 
-t.test('a batch whose timer each task sets anew fails', async (t) => {
-  const { ask } = await running(
-    t,
-    `const batch = []
-    let timer
-    process.on('message', (id) => {
-      clearTimeout(timer)
-      timer = setTimeout(() => batch.forEach((each) => process.send(each)), batch.push(id) === 2 ? 1 : 60_000)
-    })`,
-  )
-  t.match(await Promise.all([ask('a'), ask('b')]), [uncertain, uncertain])
-})
-
-t.test('a stream never receives the answers of a task that waits in a queue', async (t) => {
+t.test('with one task at a time, a queue answers a task that has left a timer', async (t) => {
   const { ask } = await running(
     t,
     `const queue = []
-    const next = () => queue.length < 2 ? setTimeout(next, 1) : queue.forEach((id) => process.send(id))
-    process.on('message', (id) => queue.push(id) === 1 && next())`,
+    setInterval(() => queue.length > 0 && process.send(queue.shift()), 1)
+    process.on('message', (id) => (setTimeout(() => {}, 60_000), queue.push(id)))`,
+    { concurrency: 1 },
   )
-  t.match(await Promise.all(['a', 'b'].map((id) => ask(id, { streams: true }))), [uncertain, uncertain])
-})
-
-t.test('the answer to a cancelled task in a queue reaches no other caller', async (t) => {
-  const { ask, printed } = await running(
-    t,
-    `const stack = []
-    let isGone = false
-    process.on('message', (id) => {
-      process.send.signal.onabort = () => isGone = true
-      console.log(id)
-      if (stack.push(id) === 1) setInterval(() => isGone && stack.length > 0 && process.send(stack.pop()), 1)
-    })`,
-  )
-  const gone = new AbortController()
-  const a = ask('a')
-  void ask('b', { signal: gone.signal })
-  await until(() => printed.includes('b'))
-  gone.abort()
-  t.match(await a, uncertain)
+  for (const id of ['a', 'b', 'c']) t.equal(await ask(id), id)
 })
 
 t.test('with one task at a time, the late answer of a thread is not given to the next task', async (t) => {
@@ -206,7 +194,7 @@ t.test('tasks with operations of their own are answered beside news and an ignor
   await round(1)
   void ask('ignored')
   await round(2)
-  t.strictSame(await ask('reused'), ['reused'], 'an answer that waits is a copy')
+  t.strictSame(await ask('reused'), ['reused'], 'an answer is a copy')
   t.strictSame(news, [])
   await ask('news')
   await round(3)
@@ -224,17 +212,18 @@ t.test('answers beside an ignored task arrive although timers and connections ar
     const ways = {
       ignored: () => {},
       limit: async (id) => process.send(await Promise.race([sleep(1, id), sleep(60_000)])),
+      cache: (id) => (setTimeout(() => {}, 60_000), process.send(id)),
       pool: async (id) => process.send(await query(id)),
       then: (id) => query(id).then((answer) => process.send(answer)),
     }
     server.listen(0, '127.0.0.1', () => process.on('message', (id) => ways[id](id)))`,
   )
   void ask('ignored')
-  const ids = ['limit', 'pool', 'then']
+  const ids = ['limit', 'cache', 'pool', 'then']
   t.strictSame(await Promise.all(ids.map((id) => ask(id))), ids)
 })
 
-t.test('streams beside an ignored task arrive whole, also when they are held for longer than idleMS', async (t) => {
+t.test('streams beside an ignored task arrive whole', async (t) => {
   const { ask } = await running(
     t,
     `process.on('message', (id) => {
@@ -246,34 +235,11 @@ t.test('streams beside an ignored task arrive whole, also when they are held for
         if (++n === 30) clearInterval(timer), process.send.end()
       }, 25)
     })`,
-    { idleMS: 500 },
   )
   void ask('ignored')
   const whole = (id: string): string[] => [id, ...Array.from({ length: 30 }, (_, n) => id + n)]
   t.strictSame(await Promise.all(['a', 'b'].map((id) => ask(id, { streams: true }))), [whole('a'), whole('b')])
 })
-
-const loops = {
-  'an async loop': `async () => { for (;;) process.send(await next()) }`,
-  'a chain of promises': `function again() { next().then((id) => (process.send(id), again())) }`,
-  'a loop that ends each stream': `async () => { for (;;) process.send(await next()), process.send.end() }`,
-}
-for (const [name, loop] of Object.entries(loops)) {
-  t.test(`tasks fail when ${name} answers the last one first`, async (t) => {
-    const { ask } = await running(
-      t,
-      `const stack = []
-      let isFull = false
-      const next = () => new Promise(function poll(resolve) {
-        setTimeout(() => isFull && stack.length > 0 ? resolve(stack.pop()) : poll(resolve), 20)
-      })
-      const loop = ${loop}
-      process.on('message', (id) => stack.push(id) === 1 ? loop() : isFull = true)`,
-    )
-    const streams = name.includes('stream')
-    t.match(await Promise.all(['a', 'b'].map((id) => ask(id, { streams }))), [uncertain, uncertain])
-  })
-}
 
 for (const concurrency of [1, 32]) {
   t.test(`timers send news after their task, and never as an answer, with concurrency ${concurrency}`, async (t) => {

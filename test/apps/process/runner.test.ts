@@ -288,3 +288,17 @@ long('limits the length of a line, and passes on a burst of news', async (t) => 
   t.equal(printed[0]?.length, 1_000)
   t.equal(news.length, 300)
 })
+
+long('a process that stays stuck is replaced although it holds another task', async (t) => {
+  const { runner } = await zoo(t, 'odd')
+  await runner.start()
+  const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
+  const gone = new AbortController()
+  const stuck = t.rejects(runner.run({ blocks: true }, task({ signal: gone.signal })), { code: 'ERR_ABORTED' })
+  const other = t.rejects(runner.run({}, task()), { code: 'ERR_PEER_LOST', isAlone: false })
+  gone.abort()
+  clock.tick(30_000)
+  clock.restore()
+  await Promise.all([stuck, other])
+  t.match(await runner.run({}, task()), { pid: /\d+/ })
+})

@@ -1,0 +1,102 @@
+/** Exported handlers, and when an app takes tasks. */
+import t from 'tap'
+import { until } from '../../fixtures/until.js'
+import { running } from '../fixtures/runners.js'
+
+t.jobs = 2
+
+const double = 'async (n) => 2 * n'
+for (const [form, program, file] of [
+  ['export default', `await 0; export default ${double}`, 'w.mjs'],
+  ['module.exports', `// was process.on('message')\nmodule.exports = ${double}`, 'w.cjs'],
+  ['exports.default', `exports.__esModule = true; exports.default = ${double}`, 'w.cjs'],
+] as const) {
+  t.test(`a handler in ${form} answers calls and streams`, async (t) => {
+    const { ask } = await running(t, program, {}, file)
+    t.strictSame(await Promise.all([ask(1), ask(2, { streams: true })]), [2, [4]])
+  })
+}
+
+t.test('a handler runs without patches, and its errors fail only their task', async (t) => {
+  const { ask, runner } = await running(
+    t,
+    `const { write } = require('net').Socket.prototype
+    const ways = {
+      throws: () => Promise.reject(Object.assign(new RangeError('too far'), { code: 'FAR' })),
+      bigint: () => 1n,
+      nothing: () => {},
+      isPlain: async () => write === require('net').Socket.prototype.write &&
+        Reflect.ownKeys(Promise.resolve()).length === 0,
+    }
+    module.exports = (way) => ways[way]()`,
+  )
+  const { pid } = runner
+  const options = { streams: false, signal: new AbortController().signal, emit: async () => undefined }
+  await t.rejects(runner.run('throws', options), { name: 'RangeError', message: 'too far', code: 'FAR' })
+  t.match(await ask('bigint'), /BigInt/)
+  t.equal(await ask('nothing'), undefined)
+  t.equal(await ask('isPlain'), true)
+  t.equal(runner.pid, pid)
+})
+
+t.test('a generator streams at the pace of its caller, and ends when the caller is gone', async (t) => {
+  const { ask, runner, printed } = await running(
+    t,
+    `let count = 0
+    function* counting(to) {
+      try { for (count = 0; count < to;) yield ++count } finally { console.log('ended', to) }
+    }
+    module.exports = (to) => to === 'count' ? count : counting(to)`,
+  )
+  t.equal(((await ask(100, { streams: true })) as unknown[]).length, 100)
+  t.equal(await ask(7), 1, 'a call receives the first value')
+  const gone = new AbortController()
+  let isAsked = false
+  const emit = () => new Promise<void>(() => (isAsked = true))
+  const stream = runner.run(1e9, { streams: true, signal: gone.signal, emit })
+  await until(() => isAsked)
+  t.equal(await ask('count'), 16)
+  gone.abort()
+  await t.rejects(stream, { code: 'ERR_ABORTED' })
+  await until(() => printed.length === 3)
+  t.strictSame(printed, ['ended 100', 'ended 7', 'ended 1000000000'])
+})
+
+for (const [when, listen] of [
+  ['at once', 'listen()'],
+  ['later', 'setTimeout(listen, 100)'],
+]) {
+  t.test(`a module that exports a function and listens ${when} answers by its listener`, async (t) => {
+    const program = `const listen = () => process.on('message', () => process.send('listener'))
+      module.exports = () => 'export'
+      ${listen}`
+    t.equal(await (await running(t, program)).ask(0), 'listener')
+  })
+}
+
+t.test('a listener receives tasks only after its module has finished', async (t) => {
+  const program = `let state = 'early'
+    process.on('message', () => process.send(state))
+    state = await new Promise((resolve) => setTimeout(resolve, 300, 'connected'))`
+  t.equal(await (await running(t, program, {}, 'w.mjs')).ask(0), 'connected')
+})
+
+t.test('a module that awaits its messages at the top level receives them', async (t) => {
+  const program = `import { once } from 'node:events'
+    for (;;) process.send((await once(process, 'message'))[0])`
+  const { ask } = await running(t, program, { concurrency: 1 }, 'w.mjs')
+  t.strictSame([await ask('a'), await ask('b')], ['a', 'b'])
+})
+
+t.test('a task that is cancelled during a slow start does not replace the process', async (t) => {
+  const { ask, runner } = await running(
+    t,
+    `setInterval(() => {}, 1000)
+    process.on('SIGUSR2', () => process.on('message', () => process.send(process.pid)))`,
+  )
+  t.notOk(runner.takesTasks)
+  const { pid = 0 } = runner
+  t.match(await ask(0, { signal: AbortSignal.timeout(1) }), /gave up/)
+  process.kill(pid, 'SIGUSR2')
+  t.equal(await ask(0), pid)
+})

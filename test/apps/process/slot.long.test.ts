@@ -1,0 +1,72 @@
+/** When a new version ends the old one. */
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import t from 'tap'
+import { handOverMs } from '../../../lib/apps/rollout/rollout.js'
+import { clock } from '../fixtures/clock.js'
+import { writeFiles } from '../fixtures/hosts.js'
+import { echo, order, running, slotFor } from '../fixtures/slots.js'
+
+t.jobs = 3
+
+t.test('a version that fails before it listens does not end the old one', async (t) => {
+  const late = 'setTimeout(() => { throw new Error("no database") }, 2500)'
+  const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: late })
+  const good = order({ hash: '1' })
+  slot.follow(good, true)
+  await stands(running(good))
+  slot.follow(order({ hash: '2' }), true)
+  await stands(({ state }) => state !== 'starting' && state !== 'ready')
+  t.match(slot.standing, { state: 'failed', error: /no database/, version: 1 })
+  t.match(await ask(), { tag: '1' })
+})
+
+t.test('a version that never takes tasks ends the old one after the time for the hand-over', async (t) => {
+  let waits = 0
+  const hasty = Object.create(clock, {
+    after: { value: (ms: number, run: () => void) => clock.after(ms === handOverMs ? ++waits : ms, run) },
+  }) as typeof clock
+  const quiet = 'setInterval(() => {}, 1000)'
+  const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: quiet, 3: quiet }, { clock: hasty })
+  for (const hash of ['1', '2', '3']) {
+    const want = order({ hash })
+    slot.follow(want, true)
+    await stands(running(want))
+  }
+  t.equal(waits, 1, 'a version that takes no tasks is replaced at once')
+  t.equal(await ask(), undefined, 'the service is withdrawn')
+})
+
+t.test('an app that listens on a port is replaced', async (t) => {
+  const probe = createServer().listen(0, '127.0.0.1')
+  await once(probe, 'listening')
+  const { port } = probe.address() as AddressInfo
+  await once(probe.close(), 'close')
+  const serving = (tag: string) => `require('net').createServer().listen(${port}, '127.0.0.1', () => { ${echo(tag)} })`
+  const { slot, stands, ask } = await slotFor(t, { 1: serving('1'), 2: serving('2') })
+  for (const hash of ['1', '2']) {
+    const want = order({ hash })
+    slot.follow(want, true)
+    await stands(running(want))
+    t.match(await ask(), { tag: hash })
+  }
+})
+
+for (const type of ['commonjs', 'module']) {
+  t.test(`a process of type ${type} is replaced only if a module outside its folder has changed`, async (t) => {
+    const head = type === 'module' ? "import tag from '../tag.js'" : "const tag = require('../tag.js')"
+    const program = `${head}; process.on('message', () => process.send({ tag, pid: process.pid }))`
+    const { slot, stands, ask, folder } = await slotFor(t, { own: program })
+    const start = async (tag?: string) => {
+      const text = `${type === 'module' ? 'export default' : 'module.exports ='} '${tag}'`
+      if (tag) await writeFiles(folder, { 'package.json': JSON.stringify({ type }), 'tag.js': text })
+      const want = order()
+      slot.follow(want, true)
+      await stands(running(want))
+      return ask()
+    }
+    const first = await start('old')
+    t.strictSame(await start(), first)
+    t.match(await start('new'), { tag: 'new' })
+  })
+}
