@@ -170,8 +170,9 @@ export class AgentRegistry implements AnnouncementHandlers {
     if (reason === 'left') return this.retracted(name, agentKey)
     this.#unlist(agent)
     agent.isAvailable = false
-    // its peer was heard until a moment ago, however old its last ping is
-    agent.heard(this.#port.clock.now(), agent.timestamp)
+    // However old its last ping is, its peer was heard until the silence began. Detection takes at least this long.
+    const { heartbeatIntervalMs, acceptablePauseMs, suspicionMinMs } = this.#port.state.config
+    agent.heard(this.#port.clock.now() - heartbeatIntervalMs - acceptablePauseMs - suspicionMinMs, agent.timestamp)
     this.#silent.add(agent)
     void this.#checkProcess(agent)
   }

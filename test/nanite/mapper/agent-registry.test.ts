@@ -253,3 +253,20 @@ t.test('a blocked agent times out only after agent_timeout, whenever its ping is
   await sim.run(30_000)
   t.strictSame(told, ['timeout', 'register'])
 })
+
+t.test('agent_timeout counts from the beginning of a silence', async (t) => {
+  let timeouts = 0
+  const { sim } = await SimulatedAgents.of(1, undefined, {
+    agent_timeout: 6,
+    callbacks: { timeout: () => void timeouts++ },
+  })
+  for (let round = 0; round < 8; round++) {
+    await sim.run(5_130)
+    sim.pause(0, 10_000)
+    await sim.run(6_000)
+    t.equal(timeouts, round)
+    await sim.run(2_000)
+    t.equal(timeouts, round + 1)
+    await sim.run(2_000)
+  }
+})
