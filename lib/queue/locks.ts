@@ -1,3 +1,4 @@
+import { offAbort, onAbort } from '../common/async/abort.js'
 import { outsideRequest } from '../common/async/context.js'
 import { describe, refuse } from '../common/arguments.js'
 import { keepAlive, keepingAlive } from '../common/async/timers.js'
@@ -62,13 +63,13 @@ export class Locks {
       outsideRequest(() => held.abort(why))
       wait.abort()
     }
-    const onAbort = (): void => {
+    const giveUp = (): void => {
       const { reason } = signal as { reason: unknown }
       const isOwn = reason instanceof TelepathineError
       abort(isOwn ? reason : new TelepathineError('ERR_ABORTED', 'the lock was aborted', { cause: reason }))
     }
-    if (signal?.aborted === true) onAbort()
-    signal?.addEventListener('abort', onAbort)
+    if (signal?.aborted === true) giveUp()
+    onAbort(signal, giveUp)
     const ended = deferred()
     this.#uses.set(abort, ended.promise)
     try {
@@ -85,7 +86,7 @@ export class Locks {
         if (lock !== undefined) await settledWithin(keepingAlive(this.#clock), endMs, [lock.release()])
       }
     } finally {
-      signal?.removeEventListener('abort', onAbort)
+      offAbort(signal, giveUp)
       this.#uses.delete(abort)
       ended.resolve()
     }

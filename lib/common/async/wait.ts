@@ -1,4 +1,5 @@
 /** Waiting for a time or a promise. Any duration is valid, and no timer or listener stays behind. */
+import { offAbort, onAbort } from './abort.js'
 import { afterLong } from '../time/clock.js'
 import type { Timers } from './timers.js'
 
@@ -17,7 +18,7 @@ export function within<T>(
   return new Promise((resolve, reject) => {
     const end = (): void => {
       cancelTimer()
-      signal?.removeEventListener('abort', giveUp)
+      offAbort(signal, giveUp)
     }
     const giveUp = (): void => {
       end()
@@ -27,7 +28,7 @@ export function within<T>(
     void promise.then(resolve, reject)
     void promise.then(end, end)
     if (signal?.aborted === true) giveUp()
-    else signal?.addEventListener('abort', giveUp)
+    else onAbort(signal, giveUp)
   })
 }
 

@@ -1,3 +1,4 @@
+import { offAbort, onAbort } from '../../common/async/abort.js'
 import { checkInteger, checkSignal, OptionReader } from '../../common/options.js'
 import { iteratorEnd, IteratorQueue } from '../../common/async/iterator-queue.js'
 
@@ -49,12 +50,12 @@ export class Stream<T> implements AsyncIterableIterator<T> {
     const abort = (): void => void this.return()
     const unsubscribe = subscribe((item) => this.#push(item))
     this.#close = () => {
-      signal?.removeEventListener('abort', abort)
+      offAbort(signal, abort)
       unsubscribe()
       closed(this)
     }
     if (signal?.aborted) abort()
-    else signal?.addEventListener('abort', abort)
+    else onAbort(signal, abort)
   }
 
   /** Whether the stream has ended; waiting items can still be read. */

@@ -1,3 +1,4 @@
+import { offAbort, onAbort } from '../../common/async/abort.js'
 import { CallError } from '../errors.js'
 import type { Cancellations } from './cancellations.js'
 import { afterLong, type Clock } from '../../common/time/clock.js'
@@ -37,9 +38,9 @@ export class Outcomes {
           () => resolve(stored),
         )
     }
-    const onAbort = (): void => reject(new CallError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason }))
-    if (signal?.aborted === true) onAbort()
-    signal?.addEventListener('abort', onAbort)
+    const giveUp = (): void => reject(new CallError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason }))
+    if (signal?.aborted === true) giveUp()
+    onAbort(signal, giveUp)
     const cancelTimer = afterLong(this.#clock, timeoutMs, () => {
       reject(new CallError('ERR_TIMEOUT', `job ${token} had no outcome within ${timeoutMs} ms; it goes on`))
     })
@@ -64,7 +65,7 @@ export class Outcomes {
       this.#waits.delete(reject)
       unwatch()
       cancelTimer()
-      signal?.removeEventListener('abort', onAbort)
+      offAbort(signal, giveUp)
     }
   }
 
