@@ -64,12 +64,7 @@ await peer.start().joined()
 console.log(`${peer.name} is up`)
 
 async function stop() {
-  // requests under way still need the peer, and a busy connection must not bring new ones for ever
-  server.prependListener('request', (request, response) => response.setHeader('connection', 'close'))
-  await Promise.race([new Promise((closed) => server.close(closed)), sleep(5_000)])
-  server.closeAllConnections()
-  await work.stop({ grace: 5_000 })
-  await peer.stop()
+  await peer.stop({ grace: 5_000 })
   process.exit()
 }
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)

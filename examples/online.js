@@ -75,4 +75,5 @@ function send(receivers, names) {
   }
 }
 
-for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => peer.stop().then(() => process.exit()))
+const stop = () => peer.stop({ grace: 2_000 }).then(() => process.exit())
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)

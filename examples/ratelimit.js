@@ -5,7 +5,6 @@
 //   node examples/ratelimit.js 9001 :9000
 import { createHash } from 'node:crypto'
 import { createServer } from 'node:http'
-import { setTimeout as sleep } from 'node:timers/promises'
 import express from 'express'
 import { rateLimit } from 'express-rate-limit'
 import { Telepathine } from 'telepathine'
@@ -69,12 +68,7 @@ await joined
 console.log(`${peer.name} is up`)
 
 async function stop() {
-  // requests under way still need the peer, and a busy connection must not bring new ones for ever
-  server.prependListener('request', (request, response) => response.setHeader('connection', 'close'))
-  await Promise.race([new Promise((closed) => server.close(closed)), sleep(5_000)])
-  server.closeAllConnections()
-  await work.stop({ grace: 5_000 })
-  await peer.stop()
+  await peer.stop({ grace: 5_000 })
   process.exit()
 }
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)

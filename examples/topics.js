@@ -75,4 +75,5 @@ const joined = peer.start().joined()
 await joined
 console.log(`${peer.name} is up`)
 
-for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => peer.stop().then(() => process.exit()))
+const stop = () => peer.stop({ grace: 2_000 }).then(() => process.exit())
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)

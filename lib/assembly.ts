@@ -34,6 +34,7 @@ import { serveHTTP, type HTTPService } from './peer/serving/http.js'
 import { UserServer } from './peer/serving/user-server.js'
 import { Stamps } from './peer/stamps.js'
 import { ClusterState } from './peer/state.js'
+import type { StopRegistry } from './peer/stop-registry.js'
 
 const log = createDebug('telepathine:peer')
 
@@ -139,6 +140,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       counters: this.counters,
       problems,
       reporter,
+      announcer,
       user: this.delivery,
       host: this.host,
       rejected,
@@ -146,6 +148,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     this.shared = new Shared(this, (key) => this.delivery.beliefs.deleted(key))
     this.peerPort.observe(this.peerPort.own(Shared, () => this.shared))
     this.#addDiagnosis(transport)
+    if (this.#server !== undefined) this.stops.add(this.#server.stopSteps(this.peerPort))
   }
 
   /** Name of the peer. With port 0 or `auto` it changes at the first start. */
@@ -195,8 +198,8 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     this.#http?.drain()
   }
 
-  beforeStop(limitMs: number): readonly Promise<unknown>[] {
-    return this.peerPort.beforeStop(limitMs)
+  get stops(): StopRegistry {
+    return this.peerPort.stops
   }
 
   endStreams(): void {

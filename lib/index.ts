@@ -4,7 +4,7 @@
  * @packageDocumentation
  */
 import { registerHTTP } from './peer/serving/http.js'
-import type { Heard, Known, PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
+import type { FailedJob, Heard, Known, PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
 import type { HearHandler, KnowHandler, TelepathineEvents } from './telepathine.js'
 
 export { Telepathine, Telepathine as default } from './telepathine.js'
@@ -53,7 +53,18 @@ export type { Presence, PresenceEntry, PresenceEvents } from './maps/presence.js
 export type { SharedChange, SharedMap, SharedMapEvents, SharedMapOptions } from './maps/map.js'
 export type { Stream, StreamOptions } from './peer/events/stream.js'
 export type { SharedServer } from './peer/serving/user-server.js'
-export type { Heard, HearHandler, Known, KnowHandler, PeerInfo, Rejection, SayOptions, StopOptions, TelepathineEvents }
+export type {
+  FailedJob,
+  Heard,
+  HearHandler,
+  Known,
+  KnowHandler,
+  PeerInfo,
+  Rejection,
+  SayOptions,
+  StopOptions,
+  TelepathineEvents,
+}
 
 registerHTTP(async () => {
   const { HTTPServer } = await import('./http/server.js')

@@ -29,7 +29,7 @@ import {
 } from './peer/option-checks.js'
 import type { TelepathineOptions } from './peer/options.js'
 import { stampBytes } from './peer/stamps.js'
-import type { PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
+import type { FailedJob, PeerInfo, Rejection, SayOptions, StopOptions } from './peer/types.js'
 import { disposable } from './common/disposable.js'
 import type {
   HeardOf,
@@ -170,8 +170,10 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
    * Leaves the cluster, waits until the live peers have confirmed all own writes, and closes everything: sockets,
    * timers, streams. Emits `stop` and resolves when done. Other peers see `peer:stop` right after the last write.
    *
-   * Unconfirmed messages of Socket.IO servers, servents and mappers go out first, within the same time limit. The peer
-   * runs until then.
+   * With `grace`, it first stops all that was built on it; see {@link StopOptions}. Without it, only entities and the
+   * unconfirmed messages of Socket.IO servers, servents and mappers go out first. The peer runs until then.
+   *
+   * A further call joins the stop. Without `drainMS` it ends the drain, and with a shorter `grace` it shortens that.
    *
    * Own keys stay readable, and no other peer is known. `set`, `delete` and `say` throw `ERR_STOPPED` until the next
    * `start`. Handlers, own keys, seeds and repeated timers are kept for that.
@@ -613,6 +615,10 @@ export interface TelepathineEvents {
    * each host and reason, and at most 16 times in all; {@link Telepathine.rejections} counts everything.
    */
   'peer:rejected': [rejection: Rejection]
+  /** An attempt of a durable job has failed on this peer, also the last one. */
+  'job:failed': [job: FailedJob]
+  /** A worker of this peer has made a job a dead letter. */
+  'job:dead': [job: FailedJob]
   /** Events of a peer were lost to a limit before they arrived. */
   'events:missed': [peer: string, count: number]
   /** Most of the backlog has been sent: `set` and `say` return true again. */

@@ -54,8 +54,7 @@ console.log(`${peer.name} is up`)
 
 async function stop() {
   await service.close()
-  await work.stop()
-  await peer.stop()
+  await peer.stop({ grace: 20_000 })
   process.exit()
 }
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, stop)

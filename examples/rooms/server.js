@@ -73,10 +73,8 @@ const started = peer.start().ready()
 let stopped
 async function stop() {
   await started
-  void io.close() // not awaited: a browser may hold a connection open without a request
-  await work.stop() // hands the rooms over
+  await peer.stop({ grace: 5_000 }) // hands the clients and the rooms over
   await queue.close()
-  await peer.stop()
   process.exit()
 }
 // `disconnect`: start.js has ended

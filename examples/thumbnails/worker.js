@@ -16,8 +16,7 @@ work.serve('thumbnail', ({ picture, size }) => {
 }, { concurrency: 1 })
 
 async function stop() {
-  await work.stop()
-  await peer.stop()
+  await peer.stop({ grace: 20_000 })
   process.exit()
 }
 // a worker that farm.js has started also ends with it: then its channel to the farm disconnects

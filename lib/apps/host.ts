@@ -190,6 +190,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     this.#legacy = legacy ?? false
     this.#graceMs = graceMs(grace === undefined ? {} : { grace })
     this.#work = new Dispatcher(peer)
+    // the dispatcher finishes the tasks, so the processes end without a grace
+    this.#offs.push(this.#port.stops.add({ handOver: () => this.stop({ grace: 0 }) }))
     const verifier = new ManifestVerifier(deployKeys, peer.cluster)
     this.#orders = new Orders(join(resolve(data), 'orders.json'), clock)
     this.#store = new Store(resolve(data), verifier, (sha256) => this.#runs(sha256), {

@@ -11,6 +11,7 @@ export type LostThing =
   | 'calls'
   | 'pushes'
   | 'jobs'
+  | 'dead_letters'
   | 'leaders'
   | 'states'
   | 'packets'
@@ -111,6 +112,12 @@ export class Reporter {
     this.#quiet.clear()
   }
 
+  /** Drops the sums, and lets all warnings have a line again. */
+  forget(): void {
+    this.#quiet.clear()
+    this.#warned.clear()
+  }
+
   #beginQuietTime(): void {
     this.#cancel?.()
     this.#cancel = undefined
@@ -145,7 +152,7 @@ const allPeers: ReportSink = {
   },
 }
 
-let ofProcess = new Reporter(systemClock, allPeers)
+const ofProcess = new Reporter(systemClock, allPeers)
 
 /** Reports to all running peers of the process. A report about one peer goes to its `port.reporter`. Never throws. */
 export function reportToAll(report: Report): void {
@@ -183,7 +190,7 @@ export function warnUnheard(error: Error, reporter = ofProcess): void {
 export function forgetWarnings(): void {
   printed.clear()
   early.clear()
-  ofProcess = new Reporter(systemClock, allPeers)
+  ofProcess.forget()
 }
 
 /** Cause, detail and remedy in one sentence. */

@@ -5,7 +5,6 @@ import type { Schema } from '../peer/schema.js'
 import { need } from '../queue/capabilities.js'
 import { Caller } from '../work/client/caller.js'
 import { type Dispatcher, type DispatcherParts, partsOf } from '../work/dispatcher.js'
-import type { DispatcherLayer } from '../work/lifecycle.js'
 import { graceMs } from '../work/options.js'
 import { outsideHandler } from '../work/server/handler.js'
 import type { WithdrawOptions } from '../work/types.js'
@@ -42,7 +41,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   readonly #work: DispatcherParts
   readonly #definition: Definition
   readonly #client: ListenerParts
-  readonly #layer: DispatcherLayer
+  readonly #unregister: () => void
   readonly #unobserve: () => void
   /** Undefined while the peer does not run. */
   #host: EntityHost | undefined
@@ -74,20 +73,26 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     const placement = new Placement(board.roster, name)
     const routes = new Routes(port, caller, name, placement)
     const ids = port.own(Ids, () => new Ids(port))
-    const calls = new Calls({ work: parts, caller, routes, type: name, newId: () => ids.next() })
+    const calls = new Calls({ work: parts, caller, routes, placement, type: name, newId: () => ids.next() })
     this.#work = parts
     this.#definition = definition
     this.#client = { clock: port.clock, caller, calls, routes, listeners: new Set() }
     this.#isHosting = settings.isHost
-    this.#layer = { withdraw: (grace) => this.#withdraw(grace), end: () => this.#end() }
-    lifecycle.layers.add(this.#layer)
+    this.#unregister = port.stops.add({
+      base: lifecycle,
+      refuse: () => this.#host?.retire(),
+      isBusy: () => calls.pending > 0 || this.#host?.isBusy === true,
+      abort: () => this.#host?.abort(),
+      handOver: (limitMs) => this.#handOver(limitMs),
+      flush: (limitMs) => (port.stops.isFinishing ? undefined : this.#handOver(limitMs)),
+      stopBefore: (grace) => this.#withdraw(grace),
+      close: () => {
+        this.#end()
+      },
+    })
     if (settings.isHost) board.entities.set(name, () => this.stats)
     this.#unobserve = port.observe({
       started: () => this.#start({ work: parts, caller, definition, settings, placement, values, id: ids.next() }),
-      beforeStop: (limitMs) => {
-        routes.isLeaving = true
-        return this.#host?.stopWithin(limitMs)
-      },
       stopping: () => {
         this.#host?.halt()
         this.#host = undefined
@@ -153,6 +158,11 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     if (this.#isHosting) this.#host = outsideHandler(() => new EntityHost(setup))
   }
 
+  #handOver(limitMs: number): Promise<void> | undefined {
+    this.#client.routes.isLeaving = true
+    return this.#host?.stopWithin(limitMs)
+  }
+
   #withdraw(grace: number): Promise<void> {
     const { board } = this.#work
     this.#client.routes.isLeaving = true
@@ -169,7 +179,11 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     const { caller, calls } = this.#client
     caller.state = 'stopped'
     this.#unobserve()
-    this.#work.lifecycle.layers.delete(this.#layer)
+    this.#unregister()
+    if (this.#isHosting) this.#work.board.entities.delete(this.#definition.name)
+    this.#isHosting = false
+    this.#host?.halt()
+    this.#host = undefined
     this.#failCalls(calls.stoppedMessage)
   }
 

@@ -23,6 +23,8 @@ export const standingBy = Number.MAX_SAFE_INTEGER
  * A queue whose hosts stand by is not in use, so it cannot outrank the successor of a host that has just stopped.
  */
 export class Placement {
+  /** While this peer finishes its work: its name. It keeps the shards if no other host takes them. */
+  lastResort: string | undefined
   readonly #roster: Roster
   readonly #services: ReturnType<typeof servicesOf>
   readonly #seed: number
@@ -72,13 +74,13 @@ export class Placement {
 
   isHost(peer: string): boolean {
     this.#update()
-    return this.#hosts.has(peer)
+    return this.#hosts.size === 0 ? peer === this.lastResort : this.#hosts.has(peer)
   }
 
   /** Undefined while there is no host. */
   proposed(shard: number): string | undefined {
     this.#update()
-    return (this.#proposed[shard] ??= this.#choose(shard))
+    return this.#hosts.size === 0 ? this.lastResort : (this.#proposed[shard] ??= this.#choose(shard))
   }
 
   #choose(shard: number): string | undefined {

@@ -45,6 +45,11 @@ export class Turn implements HandlerContext, Changes {
     this.#served = served
   }
 
+  /** False for a hook. */
+  get isCall(): boolean {
+    return this.#served !== undefined
+  }
+
   get call(): EntityCall | undefined {
     if (this.#served === undefined) return undefined
     this.#controller ??= new AbortController()

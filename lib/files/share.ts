@@ -130,6 +130,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Must be the last call in the constructor of a subclass. */
   protected begin(): void {
+    this.atClose(portOf(this.peer).stops.add({ handOver: () => this.close() }))
     this.#opening = outsideRequest(() => this.#open())
     this.#opening.catch((error: unknown) => this.report(error))
   }
@@ -295,6 +296,15 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     if (first === undefined) return
     const what = `${JSON.stringify(first)}${others.length > 0 ? ` and ${others.length} more files` : ''}`
     const remedy = 'await close() before the peer stops'
+    portOf(this.peer).reporter.report({
+      code: 'ERR_STOPPED',
+      subject: this.keyPrefix,
+      cause: `the last change of ${what} was not shared`,
+      remedy,
+      lost: 'files',
+      count: others.length + 1,
+      isHeard: true,
+    })
     this.report(new TelepathineError('ERR_STOPPED', `the last change of ${what} was not shared: ${remedy}`))
   }
 

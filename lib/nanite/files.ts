@@ -157,6 +157,10 @@ export class FileExchange {
     }
   }
 
+  get isSending(): boolean {
+    return this.#pending.size > 0
+  }
+
   /** Ends all subscriptions, and resolves when pending transfers are complete, or after `grace` ms. */
   async stop(grace: number): Promise<void> {
     const sent = grace > 0 ? settledWithin(portOf(this.#peer).clock, grace, [...this.#pending]) : undefined

@@ -2,24 +2,31 @@ import { deferred } from '../common/async/wait.js'
 import { afterLong, awaited, type Clock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import type { Reporter } from '../common/warnings.js'
+import type { StopRegistry } from './stop-registry.js'
 
 /** Most peers that an error names. */
 const namedMax = 5
 /** The end of a stop's time that layers cannot use up, so that the leave can be confirmed. At most half of it. */
 const leaveMs = 1_000
 
-/** One stop of a peer: how long it waits for confirmations, and how the program learns that some are missing. */
+/** One stop of a peer: its time limits, and how the program learns that confirmations are missing. */
 export class Departure {
+  readonly #clock: Clock
   #timeoutMs: number
+  /** Undefined: the layers are only flushed. */
+  #graceMs: number | undefined
+  /** Undefined until the drain is over. */
+  #layersBeganAt: number | undefined
   /** Whether a caller has set the limit. It then gets an error in place of a warning. */
   #isChecked = false
   #error: TelepathineError | undefined
-  /** Time spent waiting for the layers. */
+  /** The part of the timeout that the layers have spent. */
   #spentMs = 0
   #endWait: (() => void) | undefined
   #stopped: Promise<void> | undefined
 
-  constructor(timeoutMs: number) {
+  constructor(clock: Clock, timeoutMs: number) {
+    this.#clock = clock
     this.#timeoutMs = timeoutMs
   }
 
@@ -42,21 +49,64 @@ export class Departure {
     return this.#endWait && this.#stopped
   }
 
-  /** Calls `stop` when the promises of the layers have settled or their time is over; without any, at once. */
-  waitFor(pending: readonly Promise<unknown>[], clock: Clock, stop: () => Promise<void>): Promise<void> {
-    if (pending.length === 0) return stop()
-    const startedAt = clock.now()
+  /** Whether this stop ends the layers for good. */
+  get closesLayers(): boolean {
+    return this.#graceMs !== undefined
+  }
+
+  /** A caller gives running work a grace. A later caller can only shorten it, counted from its call. */
+  allow(graceMs: number): void {
+    if (this.#layersBeganAt === undefined) this.#graceMs = Math.min(this.#graceMs ?? Infinity, graceMs)
+    else if (this.#graceMs !== undefined) {
+      this.#graceMs = Math.min(this.#graceMs, this.#clock.now() - this.#layersBeganAt + graceMs)
+    }
+  }
+
+  /** Runs the steps of the layers, and calls `stop` when they are done or their time is over; without any, at once. */
+  stopLayers(layers: StopRegistry, stop: () => Promise<void>): Promise<void> {
+    const clock = this.#clock
+    const beganAt = (this.#layersBeganAt = clock.now())
+    const flushed = this.closesLayers ? undefined : layers.flush(this.layersMs)
+    if (flushed?.length === 0) return stop()
     let stopped: Promise<void> | undefined
+    let limitBeganAt: number | undefined
+    let cancel: (() => void) | undefined
+    let isInStep = false
+    const isOver = (): boolean => this.#endWait === undefined
+    const isGraceOver = (): boolean => isOver() || clock.now() - beganAt >= (this.#graceMs ?? 0)
+    const spentMs = (): number => clock.now() - (limitBeganAt ?? clock.now())
+    const leftMs = (): number => (isOver() ? 0 : Math.max(0, this.layersMs - spentMs()))
+    const beginLimit = (): void => {
+      limitBeganAt = clock.now()
+      if (!isOver()) cancel = afterLong(clock, this.layersMs, () => this.endWait())
+    }
+    const waits = (function* () {
+      if (flushed === undefined) yield* layers.finish(isGraceOver)
+      beginLimit()
+      yield* flushed === undefined ? layers.leave(leftMs) : [Promise.allSettled(flushed)]
+    })()
     const waited = deferred()
-    const cancel = afterLong(clock, this.layersMs, () => this.endWait())
     this.#endWait = () => {
-      cancel()
+      cancel?.()
       this.#endWait = undefined
-      this.#spentMs = clock.now() - startedAt
+      // the remaining steps run without their waits
+      if (!isInStep) void Promise.all(waits)
+      this.#spentMs = spentMs()
       stopped = stop()
       waited.resolve()
     }
-    void Promise.allSettled(pending).then(() => this.endWait())
+    const run = async (): Promise<void> => {
+      // the user's code may call `stop()` again from a step, and must find this stop under way
+      if (flushed === undefined) await Promise.resolve()
+      for (;;) {
+        isInStep = true
+        const { done, value } = waits.next()
+        isInStep = false
+        if (done === true) return
+        await value
+      }
+    }
+    void run().finally(() => this.endWait())
     return (this.#stopped = awaited(clock, waited.promise).then(() => {
       this.endWait()
       return stopped

@@ -8,6 +8,7 @@ import { Departure } from './departure.js'
 import type { Announcer } from './events/emitter.js'
 import type { StopSettings } from './option-checks.js'
 import { cancelUnstartedWarning, Readiness, warnIfUnstarted } from './readiness.js'
+import type { StopRegistry } from './stop-registry.js'
 
 const log = createDebug('telepathine:peer')
 
@@ -20,8 +21,7 @@ export interface LifecycleSteps {
   run(): void
   /** Reports the peer as not ready, while it still runs. */
   drain(): void
-  /** Returns the promises of the layers that have unconfirmed messages. */
-  beforeStop(limitMs: number): readonly Promise<unknown>[]
+  readonly stops: StopRegistry
   endStreams(): void
   /** Stops layers and timers. Their last writes still go out. */
   halt(): void
@@ -106,6 +106,7 @@ export class PeerLifecycle {
   start(callback?: (peer: never) => unknown): void {
     if (callback !== undefined) this.#callbacks.add(callback)
     this.#departure?.endWait()
+    this.#steps.stops.isFinishing = false
     if (this.isRunning) return queueMicrotask(() => this.#runCallbacks())
     if (this.#state.kind === 'starting') return
     cancelUnstartedWarning(this.#peer)
@@ -147,12 +148,14 @@ export class PeerLifecycle {
     for (const callback of callbacks) outsideRequest(() => this.#announcer.call(callback, 'start', [this.#peer]))
   }
 
-  stop({ drainMS, timeoutMS, isTimeoutGiven }: StopSettings): Promise<void> {
+  stop({ drainMS, grace, timeoutMS, isTimeoutGiven }: StopSettings): Promise<void> {
     const waiting = this.#departure?.waiting
-    if (this.#state.kind === 'running' && waiting === undefined) this.#departure = new Departure(timeoutMS)
+    if (this.#state.kind === 'running' && waiting === undefined) this.#departure = new Departure(this.#clock, timeoutMS)
     const departure = this.isRunning || this.#state.kind === 'stopping' ? this.#departure : undefined
     if (isTimeoutGiven) departure?.limit(timeoutMS)
-    const stopped = waiting ?? (drainMS > 0 && this.isRunning ? this.#drain(drainMS) : this.#stopAfterLayers())
+    if (grace !== undefined) departure?.allow(grace)
+    let stopped = waiting ?? (drainMS > 0 && this.isRunning ? this.#drain(drainMS) : this.#stopAfterLayers())
+    if (grace !== undefined && departure?.closesLayers !== true) stopped = this.#closeLayersAfter(stopped, timeoutMS)
     return isTimeoutGiven && departure !== undefined ? stopped.then(() => departure.check()) : stopped
   }
 
@@ -173,9 +176,20 @@ export class PeerLifecycle {
       this.#state.cancel.abort()
       this.#state = { kind: 'running' }
     }
-    const pending = this.isRunning ? this.#steps.beforeStop(this.#departure?.layersMs ?? 0) : []
-    if (pending.length > 0) this.#steps.drain()
-    return this.#departure?.waitFor(pending, this.#clock, () => this.#stopNow()) ?? this.#stopNow()
+    const stopNow = (): Promise<void> => this.#stopNow()
+    if (!this.isRunning || this.#departure === undefined) return stopNow()
+    this.#steps.drain()
+    return this.#departure.stopLayers(this.#steps.stops, stopNow)
+  }
+
+  /** A stop with `grace` has come too early or too late for the sequence: no work runs, but the layers must end. */
+  async #closeLayersAfter(stopped: Promise<void>, timeoutMs: number): Promise<void> {
+    await stopped
+    if (this.#state.kind !== 'idle' && this.#state.kind !== 'stopped') return
+    const departure = new Departure(this.#clock, timeoutMs)
+    departure.allow(0)
+    await departure.stopLayers(this.#steps.stops, () => Promise.resolve())
+    this.#steps.stops.isFinishing = false
   }
 
   #stopNow(): Promise<void> {
@@ -204,6 +218,7 @@ export class PeerLifecycle {
 
   async #close(): Promise<void> {
     await this.#steps.close(this.#departure)
+    this.#steps.stops.isFinishing = false
     // a peer that has never run has not left a cluster
     if (this.#state.kind === 'stopping') this.#state = { kind: this.#departure === undefined ? 'idle' : 'stopped' }
   }

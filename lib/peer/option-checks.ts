@@ -60,7 +60,9 @@ export interface Settings {
 }
 
 /** The checked options of `stop()`. */
-export interface StopSettings extends Filled<StopOptions> {
+export interface StopSettings extends Filled<Omit<StopOptions, 'grace'>> {
+  /** Undefined: the layers are only flushed. */
+  readonly grace: number | undefined
   /** Whether missing confirmations are an error for the caller. */
   readonly isTimeoutGiven: boolean
 }
@@ -209,7 +211,7 @@ const httpOptions = new OptionReader<HTTPOptions>(
 const certificateNames = ['cert', 'key', 'ca'] as const
 const tlsOptions = new OptionReader<CertificateOptions>(certificateNames, { path: 'tls', refusesArrays: true })
 const sayOptions = new OptionReader<SayOptions>(['durationMS', 'buffer', 'newcomers'], { refusesArrays: true })
-const stopOptions = new OptionReader<StopOptions>(['drainMS', 'timeoutMS'], { warnsIn: 'stop()' })
+const stopOptions = new OptionReader<StopOptions>(['drainMS', 'grace', 'timeoutMS'], { warnsIn: 'stop()' })
 
 function checkPhi(phi: number | PhiOptions, heartbeatIntervalMs: number, pauseMs: number | undefined) {
   const {
@@ -386,12 +388,13 @@ export function checkSayOptions(options: SayOptions): Filled<SayOptions> {
  * @throws TelepathineError `ERR_OPTION`
  */
 export function checkStopOptions(options?: StopOptions): StopSettings {
-  const { drainMS = 0, timeoutMS: given } = stopOptions.read(options ?? {})
+  const { drainMS = 0, grace, timeoutMS: given } = stopOptions.read(options ?? {})
   const timeoutMS = given === undefined ? stopTimeoutMs : given
   if (timeoutMS === Infinity) throw refuse('option timeoutMS', timeoutMS, 'a finite duration in milliseconds')
   return {
     drainMS: checkDuration('option drainMS', drainMS, 'ERR_OPTION'),
     timeoutMS: checkDuration('option timeoutMS', timeoutMS, 'ERR_OPTION'),
+    grace: grace === undefined || grace === Infinity ? grace : checkDuration('option grace', grace, 'ERR_OPTION'),
     isTimeoutGiven: given !== undefined,
   }
 }

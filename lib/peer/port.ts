@@ -9,10 +9,12 @@ import type { Reporter } from '../common/warnings.js'
 import { systemKey, userKey } from './names.js'
 import { defaultLimits } from '../net/limits.js'
 import type { LinkDown } from '../net/transport.js'
+import type { Announcer } from './events/emitter.js'
 import { Topics } from './events/topics.js'
 import type { Counters } from './health/counters.js'
 import type { Problems } from './health/problems.js'
 import type { ClusterState } from './state.js'
+import { StopRegistry } from './stop-registry.js'
 import type { SayOptions } from './types.js'
 
 /** Bytes waiting for a peer beyond which senders hold back until `drained`. */
@@ -22,13 +24,6 @@ export const highWaterBytes = defaultLimits.highWaterBytes
 export interface PeerObserver {
   /** The peer runs: its name and incarnation are known. */
   started?(): void
-  /**
-   * `stop()` was called. A layer with unconfirmed messages returns a promise. The peer then runs on, with all links and
-   * layers, until the promise settles or the time of the stop runs out. Called once for each stop.
-   *
-   * @param limitMs how long the peer waits at most
-   */
-  beforeStop?(limitMs: number): Promise<unknown> | undefined
   /** The peer is about to stop: frames sent now still go out. */
   stopping?(): void
   /**
@@ -84,6 +79,7 @@ export interface PortParts {
   readonly counters: Counters
   readonly problems: Problems
   readonly reporter: Reporter
+  readonly announcer: Announcer
   /** Calls the user's handlers: called last with each batch. */
   readonly user: PeerObserver
   /** The `Host` of the peer, which this folder cannot import. */
@@ -138,6 +134,10 @@ export class PeerPort {
   readonly problems: Problems
   /** Takes the losses and warnings of this peer. */
   readonly reporter: Reporter
+  /** The steps of all layers for a stop. */
+  readonly stops: StopRegistry
+  /** Emits the events of the peer. */
+  readonly announcer: Announcer
   /** Observers of what this peer sets, deletes and says, by key or event. */
   readonly ownWrites = new Topics<(write: OwnWrite) => void>()
   readonly #parts: PortParts
@@ -156,6 +156,8 @@ export class PeerPort {
     this.counters = parts.counters
     this.problems = parts.problems
     this.reporter = parts.reporter
+    this.announcer = parts.announcer
+    this.stops = new StopRegistry(parts.clock)
     this.#observers = [parts.counters, parts.user]
     ports.set(parts.peer, this)
   }
@@ -294,11 +296,6 @@ export class PeerPort {
   started(): void {
     this.#isRunning = true
     for (const observer of this.#observers) observer.started?.()
-  }
-
-  /** Returns the promises that the stop waits for. */
-  beforeStop(limitMs: number): Promise<unknown>[] {
-    return this.#observers.flatMap((observer) => observer.beforeStop?.(limitMs) ?? [])
   }
 
   stopping(): void {

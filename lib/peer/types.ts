@@ -55,10 +55,29 @@ export interface StopOptions {
    */
   readonly drainMS?: number | undefined
   /**
-   * How long `stop()` waits for the other peers to confirm the last writes, in milliseconds; not Infinity. With this
-   * option, `stop()` rejects with `ERR_TIMEOUT` if some have not. Without it, it waits 10 seconds and prints a warning.
+   * Then take no more work, and give the running work this time to finish, in milliseconds. With this option the peer
+   * stops all that was built on it, for good: the requests of its `server`, dispatchers, leaders, entities, Socket.IO
+   * servers, servents, agents, mappers, apps and files. Without it, running handlers are aborted at once.
+   */
+  readonly grace?: number | undefined
+  /**
+   * Then hand over, flush and leave within this time, in milliseconds; not Infinity. With this option, `stop()` rejects
+   * with `ERR_TIMEOUT` if some peers have not confirmed the last writes. Without it, it waits 10 seconds and reports
+   * the loss.
    */
   readonly timeoutMS?: number | undefined
+}
+
+/** A failed attempt of a durable job, or a job that has become a dead letter. */
+export interface FailedJob {
+  /** The name that the job was enqueued under. */
+  readonly name: string
+  /** The token that `enqueue` has returned. */
+  readonly token: string
+  /** The number of attempts so far. */
+  readonly attempt: number
+  /** What the handler threw, or a `TelepathineError` if no handler ran. */
+  readonly error: Error
 }
 
 /** A message or connection that this peer refused. */

@@ -55,8 +55,8 @@ export class EventQueue {
   }
 
   /** Resolves when the present events are confirmed or reported, after 10 s at most. Undefined if there are none. */
-  flushed(): Promise<void> | undefined {
-    return this.#buffer.isEmpty ? undefined : this.#buffer.flushed(this.#parts.clock, closeMs)
+  flushed(ms = closeMs): Promise<void> | undefined {
+    return this.#buffer.isEmpty ? undefined : this.#buffer.flushed(this.#parts.clock, ms)
   }
 
   /** Resolves when each event is confirmed or reported, after 10 s at most. */

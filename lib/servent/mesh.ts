@@ -1,6 +1,6 @@
 import { isIP } from 'node:net'
 import { outsideRequest } from '../common/async/context.js'
-import { toError } from '../common/thrown.js'
+import { messageOf, toError } from '../common/thrown.js'
 import { createDebug } from '../common/debug.js'
 import { describe, refuse } from '../common/arguments.js'
 import { StallWatch } from '../common/time/stall-watch.js'
@@ -17,6 +17,7 @@ import { JoinWait } from './join-wait.js'
 import { snapshot } from './snapshot.js'
 import type { UndeliveredError } from './types.js'
 import { isUid } from './uid.js'
+import { partsOf } from '../work/dispatcher.js'
 
 const log = createDebug('telepathine:servent')
 
@@ -42,8 +43,8 @@ export interface MeshHandlers {
   invoked(peer: Peer | undefined, request: readonly unknown[]): Promise<unknown>
   /** Events for a peer may be lost. */
   lost(peer: Peer, error: UndeliveredError): void
-  /** The peer of the cluster has stopped. */
-  stopped(): void
+  /** The peer of the cluster stops, or has stopped. Resolves when the servent has closed. */
+  stopped(): Promise<void> | undefined
 }
 
 /**
@@ -69,6 +70,8 @@ export class ServentMesh {
   /** Callbacks that wait for a peer to be discovered, by its name. Bounded by the concurrent calls. */
   readonly #awaited = new Map<string, Set<(peer: Peer) => void>>()
   readonly #off: (() => void)[] = []
+  /** Workers and methods that run here. */
+  #running = 0
   #isStopped = false
 
   constructor(telepathine: Telepathine, handlers: MeshHandlers) {
@@ -76,6 +79,20 @@ export class ServentMesh {
     this.#handlers = handlers
     this.#work = new Dispatcher(telepathine, { maxPending: 1_000_000 })
     this.#port = portOf(telepathine)
+    partsOf(this.#work).lifecycle.detach()
+    this.#off.push(
+      this.#port.stops.add({
+        needsCalls: () => this.#running > 0,
+        isBusy: () => partsOf(this.#work).caller.limit.pending > 0,
+        abort: () => this.#abort(),
+        flush: (limitMs) => {
+          const ms = this.#port.stops.isFinishing ? limitMs : undefined
+          const pending = [...this.#queues.values()].flatMap((queue) => queue.flushed(ms) ?? [])
+          return pending.length === 0 ? undefined : Promise.all(pending)
+        },
+        close: () => handlers.stopped(),
+      }),
+    )
     this.stalls = new StallWatch(this.#port.clock)
     this.joinWait = new JoinWait(this.#port, () => this.#isDiscovering())
   }
@@ -96,10 +113,6 @@ export class ServentMesh {
     this.#off.push(
       this.#port.observe({
         started: () => this.stalls.start(),
-        beforeStop: () => {
-          const pending = [...this.#queues.values()].flatMap((queue) => queue.flushed() ?? [])
-          return pending.length === 0 ? undefined : Promise.all(pending)
-        },
         stopping: () => this.stalls.stop(),
       }),
     )
@@ -111,7 +124,7 @@ export class ServentMesh {
     this.#listen('peer:stop', (name: string) => this.#update(name))
     this.#listen('peer:forgotten', (name: string) => this.#removed.delete(name))
     this.#listen('delete', (name: string, key: string) => key === idKey && this.#update(name))
-    this.#listen('stop', () => this.#handlers.stopped())
+    this.#listen('stop', () => void this.#handlers.stopped())
     this.#off.push(telepathine.know(idKey, (name) => this.#update(name)))
     telepathine.set(idKey, this.#handlers.id)
     for (const name of telepathine.livePeers()) this.#update(name)
@@ -239,8 +252,19 @@ export class ServentMesh {
       stalls: this.stalls,
       // Not a push: that is confirmed before the receiver knows the sender, and may drop the events.
       send: (batch) => this.#work.request(service, ['events', this.#handlers.id, batch], options),
-      failed: (error, events) =>
-        outsideRequest(() => this.#handlers.lost(peer, undeliveredError(error, peer.name, events))),
+      failed: (error, events) => {
+        this.#port.reporter.report({
+          code: 'ERR_PEER_LOST',
+          subject: `servent ${peer.name}`,
+          cause: `events for the servent at ${peer.name} may be lost`,
+          detail: messageOf(error),
+          remedy: 'the event error lists them',
+          lost: 'messages',
+          count: events.length,
+          isHeard: true,
+        })
+        outsideRequest(() => this.#handlers.lost(peer, undeliveredError(error, peer.name, events)))
+      },
     })
   }
 
@@ -289,16 +313,30 @@ export class ServentMesh {
     const [kind, ...rest] = Array.isArray(message) ? (message as unknown[]) : []
     const isRemoved = kind === 'events' ? this.#removed.get(from) === rest[0] : this.#removed.has(from)
     if (isRemoved) throw new TelepathineError('ERR_DENIED', `${from} was removed`)
+    if (kind !== 'events' && from !== this.#port.name && this.#port.stops.isFinishing) {
+      throw new TelepathineError('ERR_DRAINING', `${this.#port.name} stops`)
+    }
     switch (kind) {
       case 'work':
-        return this.#handlers.perform(rest[0], rest[1]).catch(rethrow)
+        return this.#run(this.#handlers.perform(rest[0], rest[1]))
       case 'invoke':
-        return this.#handlers.invoked(this.#peers.get(from), rest).catch(rethrow)
+        return this.#run(this.#handlers.invoked(this.#peers.get(from), rest))
       case 'events':
         return this.#withPeer(from, rest[0], (peer) => this.#receiveEvents(peer, rest[1]))
       default:
         throw refuse('message', kind, 'work, invoke or events', 'ERR_VALUE')
     }
+  }
+
+  #run(work: Promise<unknown>): Promise<unknown> {
+    this.#running++
+    return work.catch(rethrow).finally(() => this.#running--)
+  }
+
+  #abort(): void {
+    const { server } = partsOf(this.#work).board
+    const served = server.services.get(service)
+    if (served !== undefined && this.#running > 0) server.abort(served)
   }
 
   #receiveEvents(peer: Peer, batch: unknown): void {

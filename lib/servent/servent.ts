@@ -380,7 +380,7 @@ export class Servent extends EventEmitter {
       lost: (peer, error) => {
         if (!emitSafely(peer, 'error', [error], (thrown) => this.#report(thrown))) this.#report(error)
       },
-      stopped: () => this.#mesh !== undefined && void this.close(),
+      stopped: () => (this.#mesh === undefined ? undefined : this.close()),
     }
   }
 

@@ -13,11 +13,12 @@ import { warnOnce, warnUnheard } from '../common/warnings.js'
 import type { AdapterHub, LocalServer } from './hub.js'
 import { dataOf, type Payload, toPayload } from './payload.js'
 import { RecoveryChannel, recoveryType } from './recovery/channel.js'
-import { Positions } from './recovery/positions.js'
+import { Positions, uncounted } from './recovery/positions.js'
 import type { SocketsChange } from './recovery/recorder.js'
 import { type ClosedSession, eventType, Recovery, type RecoveryOptions } from './recovery/recovery.js'
 import { failedResponse, Requests, type Response, responseMs } from './requests.js'
 import { sendable, type SocketDetails } from './socket-details.js'
+import { type StoppableServer, stopStepsOf } from './stop-steps.js'
 
 interface Packet {
   readonly type: number
@@ -66,6 +67,7 @@ export class TelepathineAdapter extends ClusterAdapter {
   readonly #recovery: Recovery | undefined
   readonly #positions: Positions
   readonly #channel: RecoveryChannel
+  #unregister: (() => void) | undefined
 
   /** @param cluster name of the Socket.IO cluster */
   constructor(namespace: Namespace, hub: AdapterHub, cluster: string) {
@@ -79,7 +81,7 @@ export class TelepathineAdapter extends ClusterAdapter {
       lost: (uid) => this.#lost(uid),
       met: (uid) => this.#recovery && this.#channel.greet(uid),
       rejoined: () => this.#recovery?.rejoined(),
-      beforeStop: () => this.#recovery?.beforeStop(),
+      handOver: () => this.#recovery?.beforeStop(),
     }
     this.#requests = new Requests(hub, this.#server)
     this.#isJSON = !namespace.server.opts.parser
@@ -91,10 +93,13 @@ export class TelepathineAdapter extends ClusterAdapter {
 
   override init(): void {
     this.#hub.open(this.#server)
+    // each server has this namespace
+    if (this.nsp.name === '/') this.#unregister ??= this.#hub.stops.add(stopStepsOf(this.nsp.server as StoppableServer))
   }
 
   /** Resolves when the other servers have the packets and the sessions of this one. */
   override async close(): Promise<void> {
+    this.#unregister?.()
     const handover = this.#recovery?.close()
     if (handover !== undefined) await handover
     this.#hub.close(this.#server)
@@ -141,12 +146,21 @@ export class TelepathineAdapter extends ClusterAdapter {
   override broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
     const { rooms, except = [], flags = {} } = opts
     const { type, data, id } = packet
-    const number = isRecoverable(packet, flags) && !flags.local ? this.#positions.next : undefined
+    const isCounted = isRecoverable(packet, flags) && !flags.local
+    const isForOwnSockets = isCounted && rooms.size > 0 && [...rooms].every((room) => this.nsp.sockets.has(room))
+    const number = isCounted && !isForOwnSockets ? this.#positions.next : undefined
     // only a client of this server can acknowledge a packet with an id
     if (!flags.local && id === undefined) {
       if (this.#hub.hasReceivers(this.#server)) {
         const payload = toPayload(data, flags, this.#isJSON)
-        const content: Broadcast = [type, payload.data, [...rooms], [...except], payload.flags, number]
+        const content: Broadcast = [
+          type,
+          payload.data,
+          [...rooms],
+          [...except],
+          payload.flags,
+          isForOwnSockets ? uncounted : number,
+        ]
         this.#hub.publish(this.#server, content, flags.volatile)
       }
       if (number !== undefined) this.#positions.sent()

@@ -7,6 +7,7 @@ import { Discovery, type Searcher } from './discovery.js'
 import { magic, partHeadBytes, readHead, toParts, version } from './frame.js'
 import { decodeMessage, encodeMessage, Kind } from './message.js'
 import { RemotePeer } from './remote-peer.js'
+import type { StopRegistry } from '../peer/stop-registry.js'
 
 /** Name of the advert of a peer with Socket.IO servers. Its value is the version of their frames. */
 const advertName = 'io'
@@ -33,7 +34,7 @@ export interface LocalServer {
   /** The peer runs again after a stop that left servers of the group behind. Their packets since then are lost. */
   rejoined?(): void
   /** The peer is about to stop, and waits for the result. */
-  beforeStop?(): Promise<void> | undefined
+  handOver?(): Promise<void> | undefined
 }
 
 interface Group {
@@ -78,6 +79,11 @@ export class AdapterHub implements PeerObserver {
     this.#port = port
     this.#discovery = new Discovery(port)
     port.observe(this)
+    port.stops.add({ flush: () => this.#handOverAndDeliver() })
+  }
+
+  get stops(): StopRegistry {
+    return this.#port.stops
   }
 
   get clock(): Clock {
@@ -196,8 +202,8 @@ export class AdapterHub implements PeerObserver {
     this.#check()
   }
 
-  beforeStop(): Promise<void> | undefined {
-    const steps = [...this.#local.values()].map((server) => server.beforeStop?.())
+  #handOverAndDeliver(): Promise<void> | undefined {
+    const steps = [...this.#local.values()].map((server) => server.handOver?.())
     const first = [...steps, this.#discovery.joined()].filter((step) => step !== undefined)
     const isPending = [...this.#remotes.values()].some((peer) => peer.isAlive && peer.hasPackets)
     if (first.length === 0 && !isPending) return undefined

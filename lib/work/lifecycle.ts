@@ -10,24 +10,21 @@ import { graceMs, nameBytes, serviceSettings } from './options.js'
 import { refuse } from '../common/arguments.js'
 import { settledWithin } from '../common/async/wait.js'
 import type { LocalService } from './server/incoming.js'
-
-/** A layer on top of a dispatcher, which stops with it. */
-export interface DispatcherLayer {
-  /** Ends its work, after the handlers and jobs that may need it. Never rejects. */
-  withdraw(graceMs: number): Promise<void>
-  /** Fails its calls. The last handler has ended. */
-  end(): void
-}
+import { reportAborted } from '../peer/health/aborted.js'
 
 /** The services and leaders that one dispatcher has begun, and the order in which the dispatcher stops. */
 export class Lifecycle {
-  readonly layers = new Set<DispatcherLayer>()
   readonly #board: Switchboard
   readonly #caller: Caller
   readonly #queue: QueueBinding
   readonly #services = new Set<LocalService>()
   /** Functions that end what {@link lead} began. */
   readonly #leading = new Set<() => Promise<void>>()
+  /** Leaders that were aborted, and have not ended. */
+  readonly #resigning = new Set<Promise<void>>()
+  /** The leader functions that run. */
+  readonly #acting = new Set<{ readonly name: string }>()
+  readonly #unregister: () => void
   #stopped: Promise<void> | undefined
 
   constructor(board: Switchboard, caller: Caller, queue: QueueBinding) {
@@ -35,6 +32,21 @@ export class Lifecycle {
     this.#caller = caller
     this.#queue = queue
     board.join(caller.limit)
+    caller.isAwaited = true
+    this.#unregister = board.port.stops.add({
+      refuse: () => this.#refuse(),
+      isBusy: () => this.#isBusy(),
+      needsCalls: () => this.#resigning.size > 0,
+      abort: () => this.#abort(),
+      handOver: () => board.durable?.consumers.withdrawn(),
+      close: () => this.stop({ grace: 0 }),
+    })
+  }
+
+  /** Leaves the stop of this dispatcher to the layer that has created it. */
+  detach(): void {
+    this.#caller.isAwaited = false
+    this.#unregister()
   }
 
   /** @throws TelepathineError `ERR_STOPPED` once {@link stop} was called */
@@ -57,6 +69,7 @@ export class Lifecycle {
     const service: LocalService = new Service(name, handler, settings)
     this.#board.offer(service)
     this.#services.add(service)
+    if (this.#board.port.stops.isFinishing && this.#caller.isAwaited) this.#board.retire(service)
     let withdrawn: Promise<void> | undefined
     return (withdrawal) => (withdrawn ??= this.#withdraw(service, graceMs(withdrawal)))
   }
@@ -66,7 +79,17 @@ export class Lifecycle {
     nameBytes('name', name, 'ERR_KEY')
     if (typeof act !== 'function') throw refuse('leader function', act, 'a function')
     this.checkOpen()
-    const remove = this.#queue.openJobs().leaders.add(name, act, failed)
+    if (this.#board.port.stops.isFinishing) throw stoppedError()
+    const run = async (hold: LockHold): Promise<void> => {
+      const acting = { name }
+      this.#acting.add(acting)
+      try {
+        await act(hold)
+      } finally {
+        this.#acting.delete(acting)
+      }
+    }
+    const remove = this.#queue.openJobs().leaders.add(name, run, failed)
     this.#leading.add(remove)
     return () => {
       this.#leading.delete(remove)
@@ -82,23 +105,58 @@ export class Lifecycle {
     return this.#stopped
   }
 
+  /** Aborts the leaders. Returns the promises of their ends. */
+  #resign(): Promise<void>[] {
+    const leading = [...this.#leading]
+    this.#leading.clear()
+    return leading.map((remove) => {
+      const ended = remove()
+      this.#resigning.add(ended)
+      return ended.finally(() => this.#resigning.delete(ended))
+    })
+  }
+
+  #refuse(): void {
+    void Promise.all(this.#resign())
+    for (const service of this.#services) this.#board.retire(service)
+    this.#board.durable?.consumers.retire()
+  }
+
+  #isBusy(): boolean {
+    const { server, durable } = this.#board
+    const { pending, waiting } = this.#caller.limit
+    return (
+      pending + waiting > 0 || server.ofUsers.some(({ calls }) => calls.size > 0) || durable?.consumers.isBusy === true
+    )
+  }
+
+  #abort(): void {
+    const { server, durable, port } = this.#board
+    // jobs first: one that fails because its call was aborted would lose an attempt
+    durable?.consumers.abort()
+    for (const service of server.ofUsers) server.abort(service)
+    for (const { name } of this.#acting) reportAborted(port, 'leaders', name, 1)
+    this.#resigning.clear()
+  }
+
   /** Ends leaders and jobs, then services, then layers, and last the calls made here, which the others may need. */
   async #stop(grace: number): Promise<void> {
     const board = this.#board
     const { limit } = this.#caller
-    const leaders = [...this.#leading].map((remove) => remove())
-    this.#leading.clear()
+    const leaders = this.#resign()
     const ledLast = leaders.length === 0 ? undefined : settledWithin(board.port.clock, grace, leaders)
     const released = this.#queue.release(grace)
     // otherwise the services are withdrawn before stop() returns
     if (released !== undefined) await released
     const services = [...this.#services]
     await Promise.all([...services.map((service) => this.#withdraw(service, grace)), ledLast])
-    if (this.layers.size > 0) await Promise.all([...this.layers].map((layer) => layer.withdraw(grace)))
+    const layers = board.port.stops.on(this)
+    if (layers.length > 0) await Promise.all(layers.map((layer) => layer.stopBefore(grace)))
     const { clock, isRunning } = board.port
     if (services.length > 0 && isRunning) await awaited(clock, board.callersRedirected())
     this.#caller.state = 'stopped'
-    for (const layer of this.layers) layer.end()
+    this.#unregister()
+    for (const layer of layers) layer.close()
     board.durable?.outcomes.stop(limit, stoppedError())
     limit.stop(stoppedMessage)
     board.client.stop(limit, stoppedMessage)

@@ -109,16 +109,16 @@ async function withLayer(ms: number | undefined): Promise<{ sim: Simulation; pee
   const peer = sim.peers[0]!
   const port = portOf(peer)
   const seen: string[] = []
-  port.observe({
-    beforeStop: () => {
+  port.stops.add({
+    flush: () => {
       seen.push('before')
       if (ms === undefined) return undefined
       return new Promise<void>((resolve) => port.clock.after(ms, resolve)).then(() =>
         seen.push(port.isRunning ? 'done' : 'too late'),
       )
     },
-    stopping: () => seen.push('stopping'),
   })
+  port.observe({ stopping: () => seen.push('stopping') })
   peer.on('stop', () => seen.push('stop'))
   return { sim, peer, seen }
 }

@@ -21,7 +21,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   ],
   postgres: ['test/cluster/postgres.deep.', 'test/cluster/entities.deep.'],
   simulation: ['test/simulation/scenarios/cluster.'],
-  upgrade: ['test/cluster/upgrade.deep.', 'test/cluster/restarts.'],
+  upgrade: ['test/cluster/upgrade.deep.', 'test/cluster/restarts.', 'test/cluster/deploy.deep.'],
   network: ['test/cluster/namespaces.', 'test/cluster/proxies.', 'test/socketio/recovery/recovery.deep.'],
   browser: ['test/dashboard/', 'test/cluster/chat.'],
   programs: ['test/docs.', 'test/examples.', 'test/cluster/apps.', 'test/cli/'],

@@ -1,9 +1,8 @@
 import { join as path } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { addJoinOptions, join, type JoinOptions } from '../nanite/join.js'
 import { integer, repeatable } from '../common/arguments.js'
-import { aborted, listenForSignals } from '../common/shutdown.js'
+import { aborted, exit, listenForSignals, stopPeer } from '../common/shutdown.js'
 import { print, printJSON } from '../common/output.js'
 
 interface Options extends JoinOptions {
@@ -13,8 +12,8 @@ interface Options extends JoinOptions {
   readonly json?: boolean
 }
 
-/** Time after the stop in which the agent still answers late requests with an error. */
-const lingerMs = 500
+/** Time for running requests to finish. */
+const graceMs = 30_000
 
 /** Adds the command `agent`: a nanite agent that serves the actors of a folder. */
 export function agent(program: Command): void {
@@ -46,14 +45,13 @@ async function run(dir: string, options: Options): Promise<void> {
       ...(pingTime !== undefined && { pingTime }),
       ...(prefetch !== undefined && { prefetch }),
     })
-    await loadActors(dir, self)
+    await Promise.race([loadActors(dir, self), aborted(requested)])
     const { name } = peer
     if (options.json) printJSON({ type: 'up', name, services: self.services, pid: process.pid })
     else print(`${name} serves ${self.services.join(' ')}\n  ask it:  telepathine mapper --seed ${name}`)
     await aborted(requested)
-    await Promise.race([self.stop(), aborted(forced)])
-    await delay(lingerMs)
   } finally {
-    await peer.stop()
+    await stopPeer(peer, { grace: graceMs }, forced)
   }
+  await exit()
 }

@@ -4,6 +4,8 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { Command } from 'commander'
 import type { Mapper } from '../../nanite/index.js'
 import { addJoinOptions, join, type JoinOptions } from '../nanite/join.js'
+import { warn } from '../common/output.js'
+import { aborted, exit, listenForSignals, stopPeer } from '../common/shutdown.js'
 
 interface Options extends JoinOptions {
   readonly history: string
@@ -38,6 +40,7 @@ async function run(options: Options): Promise<void> {
     import('../../nanite/index.js'),
     import('../nanite/shell.js'),
   ])
+  const { requested, forced } = listenForSignals()
   const peer = await join(options)
   const self = new nanite.Mapper(peer)
   const { stdin: input, stdout: output } = process
@@ -45,14 +48,21 @@ async function run(options: Options): Promise<void> {
   peer.on('error', (error) => {
     if (error instanceof nanite.LostPushError && !isTerminal) process.exitCode = 1
   })
+  const unserved = (route: string): void => {
+    if (isTerminal) return
+    warn(`no agent serves ${route}: start one, or pass { offline_failsafe: true } to wait for it`)
+    process.exitCode = 1
+  }
   try {
     await waitForAgents(self)
     if (isTerminal) output.write(`${peer.name}, agents in reach:\n${tableOf(self)}`)
-    await runShell(self, { input, output, isTerminal, history: options.history })
-    await self.stop(isTerminal ? {} : { grace: answersMs })
+    const shell = runShell(self, { input, output, isTerminal, history: options.history, unserved })
+    await Promise.race([shell, aborted(requested)])
+    if (isTerminal) await self.stop()
   } finally {
-    await peer.stop()
+    await stopPeer(peer, { grace: answersMs }, forced)
   }
+  await exit()
 }
 
 /** Waits until the set of agents is complete. Requests from a pipe would otherwise find none. */

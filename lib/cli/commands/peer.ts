@@ -5,12 +5,12 @@ import { type Command, Option } from 'commander'
 import type { AppHost } from '../../apps/index.js'
 import { whyUnwritable } from '../../common/disk/unwritable.js'
 import type { Telepathine, TelepathineOptions } from '../../index.js'
-import type { Dispatcher } from '../../work/index.js'
+import type { Dispatcher, Queue } from '../../work/index.js'
 import { jsonOrText, peerAddress, type PeerAddress, integer, repeatable } from '../common/arguments.js'
 import { examples } from '../common/ask.js'
 import { configurable } from '../common/config.js'
-import { aborted, type Shutdown, listenForSignals } from '../common/shutdown.js'
-import { logger, plain, print, printJSON, warn } from '../common/output.js'
+import { aborted, exit, listenForSignals, type Shutdown, stopPeer } from '../common/shutdown.js'
+import { logger, plain, print, printJSON, printLossesOnce, warn } from '../common/output.js'
 
 interface PeerOptions {
   readonly bind?: string
@@ -42,11 +42,6 @@ const appStates: Readonly<Record<string, string>> = {
   failed: 'does not run',
   stopped: 'is stopped',
 }
-
-/** Time for the peer to leave after its tasks are done. It is longer than the time after which apps are killed. */
-const stopMs = 10_000
-/** Interval at which the peer checks for pending calls. */
-const pollMs = 20
 
 /** Adds the command `peer`: runs a peer until Ctrl-C. */
 export function peer(program: Command): void {
@@ -82,22 +77,44 @@ export function peer(program: Command): void {
   configurable(command)
 }
 
+/** Time for the queue to close after the peer has stopped. */
+const closeMs = 3_000
+
 async function run(address: PeerAddress, seeds: readonly string[], options: PeerOptions): Promise<void> {
   const leaving = listenForSignals()
-  /** Functions that stop the started parts. */
-  const ends: (() => unknown)[] = []
-  let isUp = false
-  const up = start(address, seeds, options, leaving, ends).then(() => (isUp = true))
+  const parts: Started = {}
   try {
-    await Promise.race([up, aborted(leaving.requested)])
+    await Promise.race([start(address, seeds, options, parts), aborted(leaving.requested)])
     await aborted(leaving.requested)
   } finally {
-    const late = setTimeout(() => process.exit(1), leaveMs(options)).unref()
-    for (const end of ends.toReversed()) await end()
-    clearTimeout(late)
+    await stop(parts, options, leaving)
   }
-  // an unfinished start would keep the process running
-  if (!isUp) process.exit()
+  await exit()
+}
+
+/** The parts that exist so far. A signal can come during the start. */
+interface Started {
+  temporary?: string
+  peer?: Telepathine
+  queue?: Queue | undefined
+  work?: Dispatcher
+}
+
+async function stop(
+  { temporary, peer: self, queue, work }: Started,
+  options: PeerOptions,
+  { forced }: Shutdown,
+): Promise<void> {
+  const { drain, grace, json } = options
+  const announcement = setTimeout(() => {
+    const count = Math.max(work?.stats.inflight ?? 0, work?.stats.pending ?? 0)
+    if (!json && count > 0) print(`${count} running: they have ${grace} s to finish; press Ctrl-C again to end them`)
+  }, drain * 1_000)
+  if (self !== undefined) await stopPeer(self, { drainMS: drain * 1_000, grace: grace * 1_000 }, forced)
+  clearTimeout(announcement)
+  // a queue that does not answer must not hold the process
+  await Promise.race([queue?.close(), delay(closeMs)])
+  if (temporary !== undefined) await rm(temporary, { recursive: true, force: true })
 }
 
 /** Starts a peer with all its parts. Keys and queue are checked before other peers can see it. */
@@ -105,8 +122,7 @@ async function start(
   address: PeerAddress,
   seeds: readonly string[],
   options: PeerOptions,
-  leaving: Shutdown,
-  ends: (() => unknown)[],
+  parts: Started,
 ): Promise<void> {
   const { Telepathine: Peer } = await import('../../index.js')
   const { Dispatcher: Work, openQueue } = await import('../../work/index.js')
@@ -115,13 +131,13 @@ async function start(
     const remedy = 'set --data or TELEPATHINE_DATA to a writable folder'
     throw new Error(`cannot write to the data folder ${data}: ${whyUnwritable(cause)}; ${remedy}`, { cause })
   })
-  if (address.port === 0) ends.push(() => rm(folder, { recursive: true, force: true }))
+  if (address.port === 0) parts.temporary = folder
   const listed = async (): Promise<string[]> => (await queue?.peers()) ?? []
   const self = new Peer(address.port, meetsInQueue(seeds, options) ? listed : seeds, settings(address, folder, options))
-  ends.push(() => self.stop())
+  parts.peer = self
   const host = options.apps === false ? undefined : await hostFor(self, folder, options.apps, options)
   const queue = options.queue === undefined ? undefined : await openQueue(options.queue, { name: options.queueName })
-  ends.push(() => queue?.close())
+  parts.queue = queue
   // events of other peers are printed after the name of this one
   let introduced: () => void = () => undefined
   const introduction = new Promise<void>((done) => (introduced = done))
@@ -132,13 +148,10 @@ async function start(
     warn(`rejected ${from}: ${reason}${count > 1 ? ` (and ${count - 1} more)` : ''}`)
   })
   await self.start().ready()
+  printLossesOnce()
   // `ready()` rejects if the peer cannot bind, so only later errors are printed
   self.on('error', (error) => warn(error.message))
-  const work = new Work(self, queue && { queue })
-  ends.push(
-    () => work.stop({ grace: 0 }),
-    () => finish(self, work, host, options, leaving),
-  )
+  parts.work = new Work(self, queue && { queue })
   await host?.start()
   introduce(self, seeds, options)
   introduced()
@@ -147,31 +160,6 @@ async function start(
 /** Without seeds, a peer joins the others that use its database. */
 function meetsInQueue(seeds: readonly string[], { queue = '' }: PeerOptions): boolean {
   return seeds.length === 0 && /^postgres(ql)?:/.test(queue)
-}
-
-/** Time for the whole shutdown. */
-function leaveMs({ drain, grace }: PeerOptions): number {
-  return (drain + grace) * 1_000 + stopMs
-}
-
-/** Waits for tasks that run on this peer or were sent through it. */
-async function finish(
-  self: Telepathine,
-  work: Dispatcher,
-  host: AppHost | undefined,
-  options: PeerOptions,
-  { forced }: Shutdown,
-): Promise<void> {
-  const { drain, grace, json } = options
-  // reports itself as not ready until it is finally stopped
-  void self.stop({ drainMS: leaveMs(options) })
-  await Promise.race([delay(drain * 1_000, undefined, { ref: false }), aborted(forced)])
-  const endsAt = performance.now() + grace * 1_000
-  const count = (): number => Math.max(work.stats.inflight, work.stats.pending)
-  if (!json && count() > 0) print(`${count()} running: they have ${grace} s to finish; press Ctrl-C again to end them`)
-  void aborted(forced).then(() => host?.stop({ grace: 0 }))
-  await host?.stop({ grace: grace * 1_000 })
-  while (work.stats.pending > 0 && !forced.aborted && performance.now() < endsAt) await delay(pollMs)
 }
 
 async function hostFor(self: Telepathine, folder: string, apps: string, options: PeerOptions): Promise<AppHost> {

@@ -45,6 +45,15 @@ export function withoutLogins(message: string): string {
   }, message)
 }
 
+/** Keeps Node.js from printing the losses that {@link logger} prints too. */
+export function printLossesOnce(): void {
+  const printers = process.listeners('warning')
+  process.removeAllListeners('warning')
+  process.on('warning', (warning: Error & { detail?: string }) => {
+    if (!/^\(ERR_\w+, lost /.test(warning.detail ?? '')) for (const printer of printers) printer(warning)
+  })
+}
+
 /** The logger for the peer of a command: it writes to stderr. */
 export const logger = { warn: logLine, info: logLine }
 

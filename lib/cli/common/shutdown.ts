@@ -1,3 +1,5 @@
+import type { Telepathine } from '../../telepathine.js'
+
 /** Signals for a process that runs until it is stopped. */
 export interface Shutdown {
   /** Aborts at the first SIGINT or SIGTERM: the process should finish its tasks and end. */
@@ -24,4 +26,39 @@ export function aborted(signal: AbortSignal): Promise<void> {
     if (signal.aborted) resolve()
     else signal.addEventListener('abort', () => resolve(), { once: true })
   })
+}
+
+/** The times of a stop, in milliseconds. */
+export interface StopTimes {
+  readonly drainMS?: number
+  readonly grace: number
+}
+
+/**
+ * Stops the peer of a command with all that was built on it. The exit code becomes 1 if that loses work.
+ *
+ * @param forced ends the drain and the grace
+ */
+export async function stopPeer(peer: Telepathine, times: StopTimes, forced?: AbortSignal): Promise<void> {
+  const before = await countLosses(peer)
+  const stopped = peer.stop(times)
+  if (forced !== undefined) void aborted(forced).then(() => peer.stop({ grace: 0 }))
+  await stopped
+  if ((await countLosses(peer)) > before) process.exitCode = 1
+}
+
+/** Dead letters are left out: the queue keeps them, and a stop does not cause them. */
+async function countLosses(peer: Telepathine): Promise<number> {
+  const { portOf } = await import('../../peer/port.js')
+  const losses = [...portOf(peer).problems.losses.values()]
+  return losses.reduce((sum, { what, count }) => (what === 'dead_letters' ? sum : sum + count), 0)
+}
+
+/** Ends the process once its output is written, even if users' code holds a timer or a connection. */
+export async function exit(): Promise<never> {
+  const written = (stream: NodeJS.WriteStream): Promise<unknown> => new Promise((resolve) => stream.write('', resolve))
+  // process warnings are printed in the next tick
+  await new Promise((resolve) => setImmediate(resolve))
+  await Promise.all([written(process.stdout), written(process.stderr)])
+  process.exit()
 }

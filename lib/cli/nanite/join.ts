@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import type { Telepathine, TelepathineOptions } from '../../index.js'
 import { integer, repeatable } from '../common/arguments.js'
 import { configurable } from '../common/config.js'
-import { logger, warn } from '../common/output.js'
+import { logger, printLossesOnce, warn } from '../common/output.js'
 
 /** Options for the peer of a command. */
 export interface JoinOptions {
@@ -33,6 +33,7 @@ export async function join({ seed, address, port, cluster, network }: JoinOption
   }
   const { Telepathine: Peer } = await import('../../index.js')
   const peer = await new Peer(port, seed, options).start().ready()
+  printLossesOnce()
   peer.on('error', ({ message }) => warn(message))
   return peer
 }

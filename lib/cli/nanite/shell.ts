@@ -12,6 +12,8 @@ export interface ShellStreams {
   readonly isTerminal: boolean
   /** File for the history of a terminal. */
   readonly history: string
+  /** Called for a request or push that no agent serves. */
+  readonly unserved?: (route: string) => void
 }
 
 type Completer = (line: string, done: (error: Error | null, found?: [string[], string]) => void) => void
@@ -26,7 +28,15 @@ interface Changeable {
  * Runs a JavaScript shell with a mapper as `Nanite`: `Nanite.request('/mock/list', (res) => p(res))`. Resolves at the
  * end of the input or at `.exit`.
  */
-export async function runShell(mapper: Mapper, { input, output, isTerminal, history }: ShellStreams): Promise<void> {
+export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<void> {
+  const { input, output, isTerminal, history, unserved } = streams
+  const checked =
+    (send: 'request' | 'push') =>
+    (route: string, ...rest: never[]): unknown => {
+      const sent = (mapper[send] as (route: string, ...rest: never[]) => unknown)(route, ...rest)
+      if (sent === false) unserved?.(route)
+      return sent
+    }
   const repl = start({
     input,
     output,
@@ -41,8 +51,8 @@ export async function runShell(mapper: Mapper, { input, output, isTerminal, hist
     if (isTerminal) repl.displayPrompt(true)
   }
   const nanite = {
-    request: mapper.request.bind(mapper),
-    push: mapper.push.bind(mapper),
+    request: checked('request'),
+    push: checked('push'),
     agents: mapper.agents.bind(mapper),
     mapper,
   }

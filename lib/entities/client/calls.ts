@@ -11,6 +11,7 @@ import { pauseMs } from '../pause.js'
 import { Turn } from '../turn.js'
 import { Answer, Ask, type CallRequest, labelOf, moved, type Reply, servicesOf } from '../wire.js'
 import { laneOf, type Routes } from './routes.js'
+import type { Placement } from '../placement.js'
 
 /** A request of this size fits into one message, also with another token. */
 const smallBytesMax = pieceBytesMax - 16
@@ -19,6 +20,7 @@ export interface CallsParts {
   readonly work: DispatcherParts
   readonly caller: Caller
   readonly routes: Routes
+  readonly placement: Placement
   readonly type: string
   /** Returns an id that is unique in the cluster. */
   readonly newId: () => string
@@ -38,6 +40,10 @@ export class Calls {
     this.#parts = parts
   }
 
+  get pending(): number {
+    return this.#pending
+  }
+
   nextSerial(): number {
     return ++this.#serial
   }
@@ -46,8 +52,8 @@ export class Calls {
   checkRunning(isUnderWay = false): void {
     const { work, caller } = this.#parts
     const { port } = work.board
-    const { state } = work.caller
-    if (state === 'stopped' || (state === 'stopping' && !isUnderWay && currentHandler() === undefined)) {
+    const isStray = !isUnderWay && work.caller.refusesStrayCalls && currentHandler() === undefined
+    if (work.caller.state === 'stopped' || isStray) {
       throw stoppedError()
     }
     if (caller.state === 'stopped') throw new TelepathineError('ERR_STOPPED', this.stoppedMessage)
@@ -61,10 +67,19 @@ export class Calls {
 
   async call(key: string, method: string, args: unknown[], limits: CallLimits): Promise<unknown> {
     const { timeoutMs, signal, detached } = limits
-    const { work, caller, routes } = this.#parts
+    const { work, caller, routes, placement } = this.#parts
     const { maxPending, maxPayloadBytes } = work.settings
     const { clock } = work.board.port
     this.checkRunning()
+    // the last host stays only for the methods that run; other callers could keep it for ever
+    if (
+      routes.isLeaving &&
+      placement.lastResort !== undefined &&
+      !placement.hasHost &&
+      !(currentHandler() instanceof Turn)
+    ) {
+      throw new CallError('ERR_STOPPED', `${placement.lastResort} stops, and no other peer hosts ${this.#parts.type}`)
+    }
     if (this.#pending >= maxPending) {
       throw new TelepathineError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.#pending} calls under way`)
     }

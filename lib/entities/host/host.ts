@@ -24,6 +24,8 @@ import { Pacer } from './pacer.js'
 import { graceMsDefault, type HostParts } from './parts.js'
 import { Requests } from './requests.js'
 import { Shards } from './shards.js'
+import { reportAborted } from '../../peer/health/aborted.js'
+import { finished } from '../../peer/stop-registry.js'
 
 /** How long a stop waits for hooks and for the hand-over, after the grace of the running calls. */
 const handOverMs = 10_000
@@ -46,6 +48,8 @@ export interface HostSetup {
   readonly id: string
 }
 
+class RetiredHosts extends Set<EntityHost> {}
+
 /** Hosts the entities of one type from one start of the peer to its stop: connects the parts, and advertises them. */
 export class EntityHost {
   readonly #setup: HostSetup
@@ -61,6 +65,10 @@ export class EntityHost {
   #hosts: unknown
   #isRebalancing = false
   readonly #ended = new AbortController()
+  /** The hosts of all types on this peer that stop. */
+  readonly #retired: Set<EntityHost>
+  #isRetired = false
+  #graceEndsAt = Infinity
   #stopped: Promise<void> | undefined
 
   constructor(setup: HostSetup) {
@@ -72,8 +80,21 @@ export class EntityHost {
     const type = definition.name
     const pacer = new Pacer(clock)
     const idlers = new Idlers(clock, pacer, definition.idleMs)
+    const aborted = (): void => reportAborted(port, 'calls', type, 1)
     const counts = { open: 0, waiting: 0, waitingBytes: 0, listeners: 0 }
-    const host = { clock, definition, settings, maxPayloadBytes, maxHeldBytes, stacks, counts, idlers, pacer, report }
+    const host = {
+      clock,
+      definition,
+      settings,
+      maxPayloadBytes,
+      maxHeldBytes,
+      stacks,
+      counts,
+      idlers,
+      pacer,
+      report,
+      aborted,
+    }
     const events = this.#storeEvents()
     const bytesMax = settings.memoryBytesMax
     const store =
@@ -81,6 +102,7 @@ export class EntityHost {
         ? new MemoryStore({ board, clock, caller, type, placement, bytesMax, maxPayloadBytes, events })
         : new EngineStore({ board, clock, type, hostId: id, settings, events }, values)
     this.#setup = setup
+    this.#retired = port.own(RetiredHosts, () => new RetiredHosts())
     this.#board = board
     this.#clock = clock
     this.#parts = host
@@ -98,35 +120,79 @@ export class EntityHost {
     return { open, waiting, listeners, shards: this.#shards.size }
   }
 
-  /** Hands all entities over. */
-  stop(graceMs: number, hooksMs = lateHooksMs): Promise<void> {
+  /** Whether a method runs, or a call waits for one. */
+  get isBusy(): boolean {
+    return this.#parts.counts.waiting > 0 || this.#shards.isBusy
+  }
+
+  /** Passes the shards to other hosts as their methods finish. Without any, it keeps them for the work of this peer. */
+  retire(): void {
+    if (this.#isRetired) return
+    const { placement } = this.#setup
+    const isHosting = this.#advert?.store === placement.store && this.#advert.since !== standingBy
+    this.#isRetired = true
+    if (isHosting) placement.lastResort = this.#board.port.name
+    this.#retired.add(this)
+    outsideHandler(() => {
+      this.#keeper.end()
+      this.#shards.graceMs = Infinity
+      this.#withdrawAdvert()
+      this.#shards.rebalance()
+    })
+  }
+
+  /** Gives up the methods that run. The shards close first, so that no waiting call begins. */
+  abort(): void {
+    this.#setup.placement.lastResort = undefined
+    this.#shards.rebalance()
+    this.#shards.abortMethods()
+  }
+
+  /**
+   * Hands all entities over.
+   *
+   * @param storeMs time for the hand-over after the grace
+   */
+  stop(graceMs: number, hooksMs = lateHooksMs, storeMs = handOverMs): Promise<void> {
+    this.retire()
     return outsideHandler(() => {
+      this.#graceEndsAt = Math.min(this.#graceEndsAt, this.#clock.now() + graceMs)
+      this.#shards.limit(graceMs)
       // a shard leaves only when all its entities have closed, and without a queue its states would be lost
       afterLong(this.#clock, graceMs + hooksMs, () => void this.#shards.releaseAll(0))
-      if (this.#stopped !== undefined) void this.#shards.releaseAll(graceMs)
-      return (this.#stopped ??= this.#stop(graceMs))
+      return (this.#stopped ??= this.#stop(storeMs))
     })
   }
 
   /** Like {@link EntityHost.stop}, and gives up methods and hooks early enough for a hand-over within `limitMs`. */
   stopWithin(limitMs: number): Promise<void> {
-    return this.stop(Math.min(graceMsDefault, (limitMs * 2) / 3), Math.min(lateHooksMs, limitMs / 9))
+    const graceMs = Math.min(graceMsDefault, (limitMs * 2) / 3)
+    return this.stop(graceMs, Math.min(lateHooksMs, limitMs / 9), Math.max(handOverMs, limitMs))
   }
 
   /** The peer stops now. */
   halt(): void {
+    if (this.#ended.signal.aborted) return
+    this.#isRetired = true
     this.#stopped ??= Promise.resolve()
     void this.#giveUp()
     this.#end()
   }
 
-  async #stop(graceMs: number): Promise<void> {
+  async #stop(storeMs: number): Promise<void> {
     const { server, port } = this.#board
+    const { placement } = this.#setup
     const { signal } = this.#ended
     const hadShards = this.#shards.size > 0
-    this.#withdrawAdvert()
-    this.#keeper.end()
-    await within(this.#clock, graceMs + handOverMs, this.#shards.releaseAll(graceMs), signal)
+    const leftMs = (): number => Math.max(0, this.#graceEndsAt - this.#clock.now())
+    // A method may call entities of other types that stop in this turn. So the last hosts go together.
+    await Promise.resolve()
+    const isNeeded = (): boolean => !placement.hasHost && [...this.#retired].some(({ isBusy }) => isBusy)
+    await finished(port.clock, isNeeded, () => signal.aborted || leftMs() === 0)
+    if (signal.aborted) return
+    placement.lastResort = undefined
+    const graceMs = leftMs()
+    await within(this.#clock, graceMs + storeMs, this.#shards.releaseAll(graceMs), signal)
     if (this.#setup.values === undefined && hadShards) await sleep(this.#clock, lingerMs, signal)
     if (signal.aborted) return
     await within(this.#clock, partingMs, Promise.all([this.#giveUp(), server.drain(this.#calls, partingMs)]), signal)
@@ -136,6 +202,7 @@ export class EntityHost {
 
   /** Ends all entities that are left, and the lease. */
   #giveUp(): Promise<void> {
+    this.#setup.placement.lastResort = undefined
     this.#withdrawAdvert()
     if (!this.#calls.isDraining) this.#board.withdraw(this.#calls)
     const ended = this.#store.end()
@@ -144,6 +211,7 @@ export class EntityHost {
   }
 
   #end(): void {
+    this.#retired.delete(this)
     this.#board.rosterListeners.delete(this.#rosterChanged)
     this.#remove(this.#calls)
     this.#clock.end()
@@ -160,7 +228,7 @@ export class EntityHost {
   #storeEvents(): StoreEvents {
     return {
       ready: (store) => {
-        if (this.#stopped !== undefined) return
+        if (this.#isRetired) return
         this.#advertise({ store, since: this.#advert?.since ?? Math.floor(this.#clock.wall()), isReady: true })
       },
       lost: () => {
@@ -183,6 +251,7 @@ export class EntityHost {
   /** The entities have limits of their own, so the service admits all calls. */
   #offer(name: string, handler: Handler, tags: string[] = []): LocalService {
     const service: LocalService = new Service(name, handler, serviceSettings({ concurrency: 1_000_000, tags }))
+    service.isOfLayer = true
     this.#board.offer(service)
     return service
   }

@@ -60,6 +60,11 @@ export class Instance implements Idler, EntityOwner {
     return this.#cell?.isKept === true
   }
 
+  /** Whether a call has it, also while its state is loaded or stored. */
+  get hasCall(): boolean {
+    return this.#holder?.isCall === true
+  }
+
   get signal(): AbortSignal {
     this.#controller ??= new AbortController()
     if (this.#ending !== undefined) this.#controller.abort(this.#reason())

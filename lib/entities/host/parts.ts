@@ -22,6 +22,8 @@ export interface HostParts {
   readonly pacer: Pacer
   /** Receives errors of hooks that no caller gets. */
   readonly report: (thrown: unknown) => void
+  /** A method or hook was given up because its shard had to leave. */
+  readonly aborted: () => void
 }
 
 /** A shard, as its entities see it. */

@@ -96,13 +96,29 @@ export class Shard implements Home {
     }
   }
 
+  /** Whether a call has an entity. */
+  get isBusy(): boolean {
+    for (const instance of this.#instances.values()) if (instance.hasCall) return true
+    return false
+  }
+
+  /** Gives up the methods that run. Hooks and writes go on. */
+  abortMethods(): void {
+    for (const instance of this.#instances.values()) if (instance.running?.isCall === true) this.#abandon(instance)
+  }
+
+  #abandon(instance: Instance): void {
+    if (instance.running !== undefined) this.host.aborted()
+    instance.abandon()
+  }
+
   /** Closes all entities, and gives up those that still run after `graceMs`. Resolves when they have closed. */
   close(graceMs: number): Promise<void> {
     if (this.#closed === undefined) {
       this.#closed = deferred()
       this.#forEach((instance) => void instance.close())
     }
-    const abandon = (): void => this.#forEach((instance) => instance.abandon())
+    const abandon = (): void => this.#forEach((instance) => this.#abandon(instance))
     if (this.#instances.size === 0) this.#finish()
     else this.#cancelTimers.push(afterLong(this.host.clock, graceMs, abandon))
     return this.#closed.promise
@@ -113,7 +129,7 @@ export class Shard implements Home {
     this.listeners.endAll()
     if (!isAtOnce) this.#forEach((instance) => void instance.lose())
     const closed = this.close(graceMs)
-    if (isAtOnce) for (const instance of this.#instances.values()) instance.abandon()
+    if (isAtOnce) for (const instance of this.#instances.values()) this.#abandon(instance)
     return closed
   }
 

@@ -15,12 +15,13 @@ export interface ShardsParts {
 
 /** The shards of one host. It claims a proposed shard when that is needed, and releases those of other hosts. */
 export class Shards {
+  /** How long the methods of a shard may run once it is released. */
+  graceMs = graceMsDefault
   readonly #parts: ShardsParts
   /** Also those that close. */
   readonly #owned = new Map<number, Shard>()
   readonly #claims = new Map<number, Promise<string | undefined>>()
   readonly #releases = new Map<Shard, Promise<void>>()
-  #graceMs = graceMsDefault
 
   constructor(parts: ShardsParts) {
     this.#parts = parts
@@ -58,10 +59,25 @@ export class Shards {
     for (const [index, shard] of this.#owned) this.#releaseIfForeign(index, shard)
   }
 
+  /** Whether a method runs. */
+  get isBusy(): boolean {
+    for (const shard of this.#owned.values()) if (shard.isBusy) return true
+    return false
+  }
+
+  abortMethods(): void {
+    for (const shard of this.#owned.values()) shard.abortMethods()
+  }
+
+  /** Sets the grace, also for the releases under way. */
+  limit(graceMs: number): void {
+    this.graceMs = graceMs
+    for (const shard of this.#releases.keys()) void shard.close(graceMs)
+  }
+
   /** Releases all shards, after this peer has withdrawn as a host. */
   async releaseAll(graceMs: number): Promise<void> {
-    this.#graceMs = graceMs
-    for (const shard of this.#releases.keys()) void shard.close(graceMs)
+    this.limit(graceMs)
     this.rebalance()
     while (this.#releases.size + this.#claims.size > 0) {
       await Promise.all([...this.#releases.values(), ...this.#claims.values()])
@@ -96,7 +112,7 @@ export class Shards {
     const { port, placement } = this.#parts
     if (shard.isClosing || placement.proposed(index) === port.name) return
     const release = async (): Promise<void> => {
-      await shard.close(this.#graceMs)
+      await shard.close(this.graceMs)
       await shard.ownership.release()
       this.#releases.delete(shard)
       this.#remove(index, shard)

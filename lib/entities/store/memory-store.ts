@@ -157,7 +157,13 @@ export class MemoryStore implements Store {
         return this.#begin(shard, states)
       }
       if (placement.store === noQueue && to === undefined) {
-        if (clock.now() - beganAt >= successorMs) break
+        if (clock.now() - beganAt >= successorMs) {
+          const cause = `${board.port.name} drops its states of ${type}, because no other peer hosts that type`
+          const remedy = 'start the next host before the last one stops, or use a queue'
+          const count = states.length
+          board.port.reporter.report({ code: 'ERR_NO_WORKER', subject: type, cause, remedy, lost: 'states', count })
+          break
+        }
       } else if (placement.store === noQueue && to !== undefined) {
         if (await this.#transfer(to, shard, ownership.token, states)) break
       } else if (!placement.has(board.port.name)) {

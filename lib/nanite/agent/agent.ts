@@ -18,6 +18,8 @@ import { exceptionHandlerOf, perform, Routes, type Action } from './routes.js'
 import { StatusPublisher } from './status-publisher.js'
 import type { AgentOptions, Authorize, Deliverable, StopOptions } from '../types.js'
 import { decodeRequest, encodeIntermediate, encodeOutcome, encodeResult, queuedName, serviceName } from '../wire.js'
+import { awaited } from '../../common/time/clock.js'
+import { partsOf } from '../../work/dispatcher.js'
 
 const log = createDebug('telepathine:nanite')
 
@@ -52,6 +54,7 @@ export class Agent {
   readonly #tags: Set<string>
   readonly #files: FileExchange
   readonly #inbox: PushInbox
+  readonly #unregister: () => void
   #status: (() => unknown) | undefined
   #security: Security | undefined
   #mapper: Mapper | undefined
@@ -76,6 +79,18 @@ export class Agent {
     const { pingMs } = this.#settings
     const advert = (): Advert => ({ services: this.services, tags: this.tags, pingMs, capacity: this.#inbox.capacity })
     this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#status)
+    this.#unregister = this.#port.stops.add({
+      refuse: () => {
+        // a mapper that a finishing action creates later would not find this agent
+        this.#mapper ??= new Mapper(peer)
+        this.#publisher.stop()
+      },
+      isBusy: () => this.#inbox.isBusy,
+      needsCalls: () => this.#files.isSending,
+      abort: () => this.#inbox.abandon(),
+      flush: () => this.#inbox.returnWaiting(),
+      close: () => this.stop({ grace: 0 }),
+    })
   }
 
   /** The name of the agent's peer. */
@@ -211,7 +226,11 @@ export class Agent {
     const consumers = Array.from(this.#consumers.values(), (withdraw) => withdraw({ grace }))
     await Promise.all([this.#withdraw({ grace }), this.#inbox.stop(grace), this.#files.stop(grace), ...consumers])
     await this.#mapper?.stopWithin(endAt - clock.now())
+    // A push on its way must be refused: its mapper would take the end of the connection for a possible run.
+    const { board } = partsOf(this.#work)
+    if (this.#port.isRunning) await awaited(clock, board.callersRedirected())
     await this.#work.stop()
+    this.#unregister()
   }
 
   /** Not a generator: that would lose its slot with its call, while the action still runs. */

@@ -3,7 +3,7 @@ import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
 import { afterLong } from '../../common/time/clock.js'
 import type { PeerPort } from '../../peer/port.js'
-import { settledWithin } from '../../common/async/wait.js'
+import { settledWithin, sleep } from '../../common/async/wait.js'
 import { type HandlerContext, runHandler } from '../../work/server/handler.js'
 import type { Call, Dispatcher, Withdraw } from '../../work/index.js'
 import { EncodedValue } from '../../work/wire/payload.js'
@@ -85,6 +85,7 @@ export class PushInbox {
   readonly #withdraw: Withdraw
   readonly #unobserve: () => void
   #waitingBytes = 0
+  #isLeaving = false
 
   constructor(parts: InboxParts) {
     const { port, work } = parts
@@ -93,7 +94,20 @@ export class PushInbox {
     this.#requests = this.#board.server.services.get(serviceName) as LocalService
     // The slots of the requests are the limit.
     this.#withdraw = work.serve(pushServiceName, (input, call) => this.#accept(input, call), { concurrency: 1_000_000 })
-    this.#unobserve = port.observe({ stopping: () => this.#abandon() })
+    ;(this.#board.server.services.get(pushServiceName) as LocalService).isOfLayer = true
+    this.#unobserve = port.observe({ started: () => (this.#isLeaving = false), stopping: () => this.abandon() })
+  }
+
+  get isBusy(): boolean {
+    return this.#pushes.size > 0
+  }
+
+  /** The peer is about to stop: returns the waiting pushes, while their mappers can still be reached. */
+  returnWaiting(): Promise<void> | undefined {
+    const waiting = [...this.#pushes].filter(({ isRunning }) => !isRunning)
+    this.#isLeaving = true
+    for (const push of waiting) this.#end(push, 'ERR_DRAINING')
+    return waiting.length === 0 ? undefined : sleep(this.#parts.port.clock, 0)
   }
 
   /** Requests and pushes that the agent holds at most. */
@@ -107,13 +121,14 @@ export class PushInbox {
     const withdrawn = this.#withdraw({ grace: Infinity })
     const outcomes = Array.from(this.#pushes, ({ outcome }) => outcome)
     if (graceMs > 0) await settledWithin(this.#parts.port.clock, graceMs, outcomes)
-    this.#abandon()
+    this.abandon()
     this.#unobserve()
     await withdrawn
   }
 
   #accept(input: unknown, call: Call): PushOutcome | Promise<PushOutcome> {
     if (!(input instanceof Uint8Array)) return 'ERR_VALUE'
+    if (this.#isLeaving) return 'ERR_DRAINING'
     const { running, concurrency, waiting, queueMax } = this.#requests.slots
     if (running >= concurrency && (waiting >= queueMax || this.#waitingBytes > waitingBytesMax)) return 'ERR_BUSY'
     const { clock } = this.#parts.port
@@ -150,7 +165,8 @@ export class PushInbox {
     else this.#end(push, 'ERR_TIMEOUT')
   }
 
-  #abandon(): void {
+  /** Aborts the pushes that run, and returns those that wait. */
+  abandon(): void {
     for (const push of this.#pushes) {
       this.#end(push, push.isRunning ? 'ERR_PEER_LOST' : 'ERR_DRAINING')
       if (push.isRunning) push.abort(new TelepathineError('ERR_STOPPED', 'the agent was stopped'))
@@ -165,7 +181,9 @@ export class PushInbox {
       this.#waitingBytes -= push.request.bytes.length
     }
     push.answer(outcome)
-    if (outcome !== 'done') this.#report(push, outcome)
+    // a mapper that still waits sends a returned push again, or reports it
+    const isReturned = outcome === 'ERR_DRAINING' && !push.call.signal.aborted
+    if (outcome !== 'done' && !isReturned) this.#report(push, outcome)
   }
 
   /** The agent reports a loss even if the mapper still listens, because the mapper may end before the reply arrives. */

@@ -150,7 +150,7 @@ export class AgentRegistry implements AnnouncementHandlers {
 
   retracted(name: string, key: string): void {
     const agent = key === agentKey ? this.agents.get(name) : undefined
-    if (agent === undefined) return
+    if (agent === undefined || this.#isFinishing(name)) return
     const wasRegistered = this.#silent.delete(agent) || agent.isAvailable
     this.forgotten(name)
     if (wasRegistered) this.#handlers.unregistered(agent)
@@ -201,6 +201,11 @@ export class AgentRegistry implements AnnouncementHandlers {
     this.#byService.clear()
     this.#live.clear()
     this.#silent.clear()
+  }
+
+  /** While this peer finishes its work, its own agent serves that work without an advert. */
+  #isFinishing(name: string): boolean {
+    return name === this.#port.name && this.#port.stops.isFinishing
   }
 
   #readAdvert(name: string): void {
@@ -260,7 +265,8 @@ export class AgentRegistry implements AnnouncementHandlers {
       const now = clock.now()
       for (const agent of this.agents.values()) {
         agent.forgive(now - dueAt, now)
-        if (agent.isAvailable && agent.isSilent(now, this.#timeoutMs)) this.#timedOut(agent)
+        if (agent.isAvailable && agent.isSilent(now, this.#timeoutMs) && !this.#isFinishing(agent.identity))
+          this.#timedOut(agent)
         else if (!this.#silent.has(agent)) continue
         else if (agent.silentMs(now) > this.#timeoutMs) this.#timedOut(agent)
         else void this.#checkProcess(agent)

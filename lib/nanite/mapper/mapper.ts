@@ -30,6 +30,8 @@ import { QueuedOrders } from './queued.js'
 import { AgentSelector } from './selectors.js'
 import type { Candidate, How, PushOptions, RequestOptions, StopOptions } from '../types.js'
 import { encodeRequest } from '../wire.js'
+import { partsOf } from '../../work/dispatcher.js'
+import { reportAborted } from '../../peer/health/aborted.js'
 
 /** Callbacks for agents that appear or disappear. */
 export interface MapperCallbacks {
@@ -92,6 +94,7 @@ export class Mapper {
   readonly #offline: OfflineQueue<Order>
   readonly #queued: QueuedOrders
   readonly #unobserve: () => void
+  readonly #unregister: () => void
   #isOpen = false
   #stopped: Promise<void> | undefined
 
@@ -104,6 +107,9 @@ export class Mapper {
     const { clock, random } = this.#port
     const failed = (order: Order, agent: string, failure: Failure): void => this.#fail(order, agent, failure)
     const work = new Dispatcher(peer, queue === undefined ? {} : { queue })
+    // The room of the agents bounds these calls.
+    const pushes = new Dispatcher(peer, { maxPending: 10_000_000 })
+    for (const each of [work, pushes]) partsOf(each).lifecycle.detach()
     this.#random = random.fork('nanite')
     this.#reporter = new ErrorEvents(peer)
     this.#pending = new PendingOrders(clock)
@@ -122,18 +128,25 @@ export class Mapper {
       registry: this.#registry,
       selector: new AgentSelector(this.#random),
       requests: work,
-      // The room of the agents bounds these calls.
-      pushes: new Dispatcher(peer, { maxPending: 10_000_000 }),
+      pushes,
       failed,
       stranded: (order, agent, failure) => this.#stranded(order, agent, failure),
       reopen: (order) => this.#reopen(order),
     })
     this.#unobserve = this.#port.observe({
       started: () => this.#stalls.start(),
-      beforeStop: () => (this.#pending.are('handed over') ? undefined : this.#pending.until('handed over', Infinity)),
       stopping: () => {
         this.#stalls.stop()
         queueMicrotask(() => this.#peerStopped())
+      },
+    })
+    this.#unregister = this.#port.stops.add({
+      // callbacks run outside handlers
+      needsCalls: () => this.#pending.size > 0,
+      flush: () => (this.#pending.are('handed over') ? undefined : this.#pending.until('handed over', Infinity)),
+      close: () => {
+        this.#pending.endWaits()
+        return this.stop({ grace: 0 })
       },
     })
     this.#registry.open()
@@ -220,6 +233,7 @@ export class Mapper {
     // A callback below may try to send another request, which must find the mapper stopped.
     await Promise.resolve()
     this.#unobserve()
+    this.#unregister()
     this.#stalls.stop()
     this.#registry.close()
     this.#queued.stop()
@@ -328,6 +342,7 @@ export class Mapper {
   #fail(order: Order, agent: string, failure: Failure): void {
     if (!order.hasCallback) this.#reporter.report(lossOf(order, agent, failure))
     else if (failure.code === 'ERR_HANDLER') this.#reporter.report(failure.cause)
+    if (order.hasCallback && failure.code === 'ERR_STOPPED') reportAborted(this.#port, 'calls', order.job.type, 1)
     order.job.addMissing(agent, failure.code)
   }
 

@@ -14,11 +14,14 @@ export class Mount {
   /** What clients of the server send their requests on: `connection`, or `secureConnection` with TLS. */
   readonly #connection: string
   readonly #emit: (name: string, ...values: unknown[]) => boolean
+  readonly #taken: (response: ServerResponse) => void
   #path = ''
   #service: HTTPService | undefined
   #shouldUpgrade: UpgradeCallback | undefined
 
-  constructor(server: Server, isSecure: boolean) {
+  /** @param taken called for each request that the server does not emit */
+  constructor(server: Server, isSecure: boolean, taken: (response: ServerResponse) => void) {
+    this.#taken = taken
     this.#server = server
     this.#connection = isSecure ? 'secureConnection' : 'connection'
     this.#emit = server.emit.bind(server)
@@ -46,6 +49,7 @@ export class Mount {
     if (!isOwn) return false
     // Node.js has answered it already, unless the server has a listener for `checkContinue`.
     if (name === 'request') delete request.headers.expect
+    this.#taken(response)
     service.handle(request, response)
     return true
   }

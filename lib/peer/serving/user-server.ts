@@ -11,6 +11,9 @@ import { FastifyApp } from './fastify.js'
 import type { HTTPService } from './http.js'
 import { Mount } from './mount.js'
 import { ServerClients } from './server-clients.js'
+import { ServerRequests } from './server-requests.js'
+import type { PeerPort } from '../port.js'
+import type { StopSteps } from '../stop-registry.js'
 
 /** A server that can share the port of a peer; see `TelepathineOptions.server`. */
 export type SharedServer = HTTPServer | HTTPSServer | Http2SecureServer
@@ -27,6 +30,7 @@ export class UserServer implements PortServer {
   readonly #isSecure: boolean
   readonly #server: SharedServer
   readonly #clients: ServerClients
+  readonly #requests: ServerRequests
   /** Sessions of HTTP/2. They stay open while idle, so `close` must end them. */
   readonly #sessions = new Set<Http2Session>()
   readonly #fastify: FastifyApp | undefined
@@ -47,6 +51,7 @@ export class UserServer implements PortServer {
     this.#server = server
     this.#isSecure = server instanceof TLSServer
     this.#clients = new ServerClients(server as HTTPServer)
+    this.#requests = new ServerRequests(server as HTTPServer, this.#isSecure)
     this.#fastify = FastifyApp.attach(server as HTTPServer, () => this.#address)
     if ('updateSettings' in server) server.on('session', (session) => this.#addSession(session))
     this.#replaceMethods()
@@ -62,7 +67,9 @@ export class UserServer implements PortServer {
     if (this.#isTaken) throw alreadyListening('option server')
     this.#isTaken = true
     if (routes === undefined) return
-    this.#mount ??= new Mount(this.#server as HTTPServer, this.#isSecure)
+    this.#mount ??= new Mount(this.#server as HTTPServer, this.#isSecure, (response) =>
+      this.#requests.addOfPeer(response),
+    )
     this.#mount.serve(path, routes)
   }
 
@@ -70,6 +77,7 @@ export class UserServer implements PortServer {
     this.#address = address
     this.#isTaken = true
     this.#clients.open()
+    this.#requests.open()
     // Node.js also needs this event to enforce the time limits of requests.
     process.nextTick(() => this.#address === address && this.#server.emit('listening'))
     this.#fastify?.listen()
@@ -105,11 +113,31 @@ export class UserServer implements PortServer {
     return new TelepathineError('ERR_OPTION', `${rule}: add cluster.worker.id to it`, { cause: error })
   }
 
+  /** The steps for a stop of a peer. A later peer may have the server by then, so a stopped one leaves it alone. */
+  stopSteps(port: PeerPort): StopSteps {
+    const server = this.#server as HTTPServer
+    const requests = this.#requests
+    return {
+      refuse: () => {
+        if (!port.isRunning) return
+        if (this.#clients.isOpen) this.#close(() => (Object.getPrototypeOf(server) as HTTPServer).close.call(server))
+        requests.close()
+      },
+      needsCalls: () => port.isRunning && requests.count > 0,
+      abort: () => {
+        if (!port.isRunning) return
+        const { count } = requests
+        const cause = `${port.name} stopped before its server had answered all requests`
+        const remedy = 'raise the option grace of stop(), and end endless responses before it'
+        port.reporter.report({ code: 'ERR_STOPPED', subject: 'server', cause, remedy, lost: 'requests', count })
+        requests.abort()
+      },
+    }
+  }
+
   /** Closes the server without the port, which belongs to the peer. */
-  #close(close: () => void, done: unknown): void {
+  #close(close: () => void): void {
     this.#address = undefined
-    if (typeof done === 'function') this.#server.once('close', done as () => void)
-    if ('closeIdleConnections' in this.#server) this.#server.closeIdleConnections()
     for (const session of this.#sessions) session.close()
     this.#clients.close(close)
   }
@@ -128,10 +156,14 @@ export class UserServer implements PortServer {
     const replaced: Replaced = {
       address: () => this.#address ?? address.call(server),
       close: (done) => {
-        if (this.#clients.isOpen && !isListening()) this.#close(() => close.call(server), done)
-        // A second call: Node.js would emit `close` at once, because it does not count these connections.
-        else if (this.#clients.isClosing && !isListening()) server.once('close', done ?? (() => undefined))
-        else close.call(server, done)
+        if (this.#clients.isOpen && !isListening()) {
+          if (typeof done === 'function') server.once('close', done)
+          if ('closeIdleConnections' in server) server.closeIdleConnections()
+          this.#close(() => close.call(server))
+        } else if (this.#clients.isClosing && !isListening()) {
+          // A second call: Node.js would emit `close` at once, because it does not count these connections.
+          server.once('close', done ?? (() => undefined))
+        } else close.call(server, done)
         return server
       },
       getConnections: (report) => {

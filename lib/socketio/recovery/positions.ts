@@ -13,6 +13,12 @@ export interface Gap {
   readonly isFirstContact: boolean
 }
 
+/**
+ * The number of a packet that is addressed to sockets of its sender. Its loss is no gap for other servers, which get it
+ * only because any socket may join the room of another. Release 1.2.0 delivers it if it lies between 0 and 1.
+ */
+export const uncounted = 0.5
+
 /** Beyond this number of senders, the one that has been silent longest is forgotten. */
 const sendersMax = 4_096
 

@@ -3,7 +3,7 @@ import type { Clock } from '../../common/time/clock.js'
 import { partHeadBytes } from '../frame.js'
 import { decodeMessage, encodeMessage } from '../message.js'
 import { dataOf, type Payload, toPayload } from '../payload.js'
-import type { Gap, Positions } from './positions.js'
+import { type Gap, type Positions, uncounted } from './positions.js'
 import { type Audience, type ClientSession, isFor, type StoredPacket } from './session.js'
 import type { SessionTable } from './sessions.js'
 import type { Transfers } from './transfers.js'
@@ -67,8 +67,8 @@ export class Recorder {
     data: readonly unknown[],
     opts: BroadcastOptions,
   ): [data: readonly unknown[], opts: BroadcastOptions] {
-    if (number !== undefined) this.#counted(uid, number, opts)
-    else if (uid !== this.#uid) this.#transfers.noteUnnumbered()
+    if (number !== undefined && number !== uncounted) this.#counted(uid, number, opts)
+    else if (number === undefined && uid !== this.#uid) this.#transfers.noteUnnumbered()
     const offset = `${this.#uid.slice(0, uidLength)}-${(++this.#count).toString(36)}`
     const sessions = this.#sessions.absent(opts)
     for (const sid of this.#members(opts)) {
@@ -76,7 +76,7 @@ export class Recorder {
       if (session?.state !== 'connected') continue
       if (!opts.except?.size || isFor(opts, this.#adapter.sids.get(sid) ?? [])) sessions.push(session)
     }
-    const isAwaited = this.#transfers.isFetching && number !== undefined
+    const isAwaited = this.#transfers.isFetching && number !== undefined && number !== uncounted
     const packet = sessions.length > 0 || isAwaited ? this.#store(offset, data) : undefined
     const add = (session: ClientSession): void => {
       if (packet === undefined) this.#sessions.delete(session)
@@ -84,7 +84,8 @@ export class Recorder {
     }
     const served: string[] = []
     for (const session of sessions) {
-      if (session.hasHandled(uid, number)) served.push(session.sid)
+      // a session that has moved here since has got an uncounted packet from its sender
+      if (number === uncounted ? opts.rooms.has(session.sid) : session.hasHandled(uid, number)) served.push(session.sid)
       else add(session)
     }
     if (isAwaited) {

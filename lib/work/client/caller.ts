@@ -30,6 +30,8 @@ export class Caller {
   readonly limit: PendingLimit
   /** While the dispatcher is `stopping`, only running handlers may make calls. */
   state: 'open' | 'stopping' | 'stopped' = 'open'
+  /** Whether the stop of the peer waits for these calls, and refuses those that would hold it up. */
+  isAwaited = false
   readonly #board: Switchboard
   readonly #maxPayloadBytes: number
   readonly #names = new Map<string, Uint8Array>()
@@ -38,6 +40,11 @@ export class Caller {
     this.#board = board
     this.#maxPayloadBytes = maxPayloadBytes
     this.limit = new PendingLimit(board.port.clock, maxPending, board.port.problems)
+  }
+
+  /** Whether only handlers may make calls. */
+  get refusesStrayCalls(): boolean {
+    return this.state === 'stopping' || (this.isAwaited && this.#board.port.stops.refusesStrayCalls)
   }
 
   request<T>(name: string, input: unknown, options: CallOptions | undefined): Promise<T> {
@@ -166,7 +173,7 @@ export class Caller {
     const serviceBytes = this.#nameBytes(name)
     this.#checkRunning()
     const handler = currentHandler()
-    if (this.state === 'stopping' && handler === undefined) throw stoppedError()
+    if (handler === undefined && this.refusesStrayCalls) throw stoppedError()
     this.limit.check()
     const { signal, timeoutMs = defaultMs, key } = settings
     if (signal?.aborted === true) throw new CallError('ERR_ABORTED', 'the call was aborted', { cause: signal.reason })

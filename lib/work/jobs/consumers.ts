@@ -11,6 +11,7 @@ import { JobCall } from './job-call.js'
 import { isEngineFailure } from './job-store.js'
 import { isExpired, JobRunner, type JobRunnerParts } from './job-runner.js'
 import type { LocalService } from '../server/incoming.js'
+import { reportAborted } from '../../peer/health/aborted.js'
 
 const log = createDebug('telepathine:work')
 
@@ -35,6 +36,8 @@ interface Consumer {
   readonly parked: WeakMap<Delivery, Promise<void>>
   cancelParking: (() => void) | undefined
   isClosed: boolean
+  /** When its running jobs are aborted, once it is withdrawn. */
+  graceEndsAt: number
   /** Called when {@link running} becomes empty. */
   onIdle: () => void
 }
@@ -50,6 +53,8 @@ export class Consumers {
   readonly #consumers = new Map<LocalService, Consumer>()
   /** Consumers that were withdrawn, and whose jobs have time to finish. */
   readonly #draining = new Set<Consumer>()
+  /** The withdrawals of {@link retire}, and the jobs that {@link abort} gives back. */
+  readonly #retirements: Promise<void>[] = []
 
   constructor(parts: ConsumerParts) {
     this.#parts = parts
@@ -77,6 +82,7 @@ export class Consumers {
       parked: new WeakMap(),
       cancelParking: undefined,
       isClosed: false,
+      graceEndsAt: Infinity,
       onIdle: () => undefined,
     }
     this.#consumers.set(service, consumer)
@@ -85,9 +91,9 @@ export class Consumers {
 
   /**
    * Stops to consume jobs for a service. Running jobs have `graceMs` to finish; then they are aborted and given back.
-   * Resolves at most five seconds later, even if the engine does not answer.
+   * Resolves at most `storeMs` later, even if the engine does not answer.
    */
-  async withdraw(service: LocalService, graceMs: number): Promise<void> {
+  async withdraw(service: LocalService, graceMs: number, storeMs = settleMs): Promise<void> {
     const consumer = this.#consumers.get(service)
     if (consumer === undefined) return
     this.#consumers.delete(service)
@@ -97,24 +103,75 @@ export class Consumers {
       claims,
       settlement,
     } = this.#parts
-    const graceEndsAt = clock.now() + graceMs
+    consumer.graceEndsAt = clock.now() + graceMs
     const waiting = this.#close(consumer)
     // without grace abort at once, before calls that the handlers make fail and count against the jobs
-    const aborted = abortJobs(consumer, graceMs > 0 ? 'unparking' : 'unfinished')
+    const aborted = this.#abortJobs(consumer, graceMs > 0 ? 'unparking' : 'unfinished')
     // the engine puts back what it still delivers
-    await settledWithin(clock, settleMs, [consumer.engineConsumer.then((ended) => ended.stop())])
+    await settledWithin(clock, storeMs, [consumer.engineConsumer.then((ended) => ended.stop())])
     const released = waiting.map((delivery) =>
       settlement.release(delivery).finally(() => claims.release(delivery.token)),
     )
     if (consumer.running.size > 0) {
       const idle = deferred()
       consumer.onIdle = idle.resolve
-      await within(clock, graceEndsAt - clock.now(), idle.promise)
+      await within(clock, consumer.graceEndsAt - clock.now(), idle.promise)
     }
-    const returned = [...aborted, ...abortJobs(consumer, 'unfinished')].map((delivery) => settlement.release(delivery))
+    const returned = [...aborted, ...this.#abortJobs(consumer, 'unfinished')].map((delivery) =>
+      settlement.release(delivery),
+    )
     const settling = [...consumer.running].flatMap(({ isGivenBack, settled }) => (isGivenBack ? [] : (settled ?? [])))
-    await settledWithin(clock, graceEndsAt + settleMs - clock.now(), [...released, ...returned, ...settling])
+    await settledWithin(clock, consumer.graceEndsAt + storeMs - clock.now(), [...released, ...returned, ...settling])
+    this.#reportUnstored(consumer)
     this.#draining.delete(consumer)
+  }
+
+  /** Withdraws all consumers for a stop of the peer, which has the time limits. */
+  retire(): void {
+    for (const service of this.#consumers.keys()) this.#retirements.push(this.withdraw(service, Infinity, Infinity))
+  }
+
+  /** Whether a job of a withdrawn consumer runs. */
+  get isBusy(): boolean {
+    return [...this.#draining].some(({ running }) => [...running].some(({ isFinished }) => !isFinished))
+  }
+
+  /** Ends the grace of all withdrawn consumers. */
+  abort(): void {
+    const { port, settlement } = this.#parts
+    for (const consumer of this.#draining) {
+      consumer.graceEndsAt = Math.min(consumer.graceEndsAt, port.clock.now())
+      for (const delivery of this.#abortJobs(consumer, 'unfinished'))
+        this.#retirements.push(settlement.release(delivery))
+      consumer.onIdle()
+    }
+  }
+
+  /** Resolves when the engine has the outcomes, and the jobs that were given back. */
+  withdrawn(): Promise<unknown> {
+    return Promise.all(this.#retirements)
+  }
+
+  /** Aborts the jobs that have a slot, or only those whose handlers have not begun. Returns their deliveries. */
+  #abortJobs({ service, running }: Consumer, which: 'unfinished' | 'unparking'): Delivery[] {
+    const unfinished = [...running].filter((call) => (which === 'unfinished' ? !call.isFinished : call.phase === which))
+    reportAborted(this.#parts.port, 'jobs', service.name, unfinished.filter(({ phase }) => phase === 'running').length)
+    for (const call of unfinished) call.giveBack(`${service.name} was withdrawn`)
+    return unfinished.map(({ delivery }) => delivery)
+  }
+
+  /** Reports the jobs that have succeeded, and whose outcomes the engine has not confirmed. */
+  #reportUnstored({ service, running }: Consumer): void {
+    const unstored = [...running].filter(({ phase, isGivenBack }) => phase === 'succeeded' && !isGivenBack)
+    for (const call of unstored) running.delete(call)
+    this.#parts.port.reporter.report({
+      code: 'ERR_QUEUE',
+      subject: service.name,
+      cause: `the queue did not confirm the outcomes of jobs of ${JSON.stringify(service.name)} before a stop`,
+      remedy: 'they may run again: check the queue, or raise the option timeoutMS of stop()',
+      lost: 'jobs',
+      count: unstored.length,
+    })
   }
 
   /** The job that runs here, if it does. */
@@ -161,6 +218,7 @@ export class Consumers {
       this.#close(consumer)
       for (const call of consumer.running) call.giveBack(why)
     }
+    for (const consumer of this.#draining) this.#reportUnstored(consumer)
     this.#parts.claims.clear()
   }
 
@@ -299,11 +357,4 @@ export class Consumers {
       if (consumer.running.size === 0) consumer.onIdle()
     }
   }
-}
-
-/** Aborts the jobs that have a slot, or only those whose handlers have not begun. Returns their deliveries. */
-function abortJobs({ service, running }: Consumer, which: 'unfinished' | 'unparking'): Delivery[] {
-  const unfinished = [...running].filter((call) => (which === 'unfinished' ? !call.isFinished : call.phase === which))
-  for (const call of unfinished) call.giveBack(`${service.name} was withdrawn`)
-  return unfinished.map(({ delivery }) => delivery)
 }

@@ -10,6 +10,10 @@ import { cancelledMessage, type JobCall } from './job-call.js'
 import type { JobStore } from './job-store.js'
 import { recordOf } from '../wire/error-record.js'
 import { isInvalidInput } from '../server/validation.js'
+import { outsideRequest } from '../../common/async/context.js'
+import { TelepathineError } from '../../common/errors.js'
+import { toError } from '../../common/thrown.js'
+import type { FailedJob } from '../../peer/types.js'
 
 const log = createDebug('telepathine:work')
 
@@ -40,6 +44,14 @@ export class Settlement {
   }
 
   expired(delivery: Delivery, job: JobRecord): Promise<void> {
+    this.#port.reporter.report({
+      code: 'ERR_TIMEOUT',
+      subject: delivery.service,
+      cause: `the job ${delivery.token} of ${JSON.stringify(delivery.service)} expired before it was begun`,
+      remedy: 'add workers, or let it expire later',
+      lost: 'jobs',
+      isHeard: true,
+    })
     return this.#finish(delivery, job, this.#failure(delivery, 'ERR_TIMEOUT', 'the job expired before it was begun'))
   }
 
@@ -58,16 +70,18 @@ export class Settlement {
   async threw(service: string, delivery: Delivery, job: JobRecord, thrown: unknown): Promise<void> {
     const refusal = refusalOf(thrown)
     if (refusal === Refusal.draining) return this.notBegun(delivery)
+    const error = toError(thrown)
+    this.#announce('failed', delivery, attemptsMade(delivery.attempt, true), error)
     if (refusal === Refusal.denied) {
       const message = `${service} denied the job: ${recordOf(thrown, false).message}`
-      return this.#bury(delivery, this.#failure(delivery, 'ERR_DENIED', message))
+      return this.#bury(delivery, this.#failure(delivery, 'ERR_DENIED', message), error)
     }
     if (isInvalidInput(thrown)) {
       const record = recordOf(thrown, false)
-      return this.#bury(delivery, { ...this.#failure(delivery, 'ERR_VALUE', record.message), record })
+      return this.#bury(delivery, { ...this.#failure(delivery, 'ERR_VALUE', record.message), record }, error)
     }
     const failure = this.#handlerFailure(delivery, thrown)
-    if (!hasAttemptsLeft(delivery.attempt, true, job.attempts)) return this.#bury(delivery, failure)
+    if (!hasAttemptsLeft(delivery.attempt, true, job.attempts)) return this.#bury(delivery, failure, error)
     await this.#putBack(delivery, backoffAfter(delivery.attempt, job.backoffMs, this.#port.random.unit()), 'counted')
   }
 
@@ -85,7 +99,7 @@ export class Settlement {
     } catch (finishError) {
       log('%s %s: %O', delivery.service, delivery.token, finishError)
     }
-    await this.#bury(delivery, failure).catch((buryError: unknown) => log('%O', buryError))
+    await this.#bury(delivery, failure, error).catch((buryError: unknown) => log('%O', buryError))
   }
 
   /** A later release stored the job. Leaves it to a worker that can read it. */
@@ -124,8 +138,25 @@ export class Settlement {
     return input.blob === undefined ? finished : finished.then(() => store.dropBlob(input))
   }
 
-  #bury(delivery: Delivery, failure: JobFailure): Promise<void> {
-    return this.#store.persist(() => this.#store.engine.bury(delivery, encodeOutcome(failure)))
+  async #bury(delivery: Delivery, failure: JobFailure, thrown?: Error): Promise<void> {
+    await this.#store.persist(() => this.#store.engine.bury(delivery, encodeOutcome(failure)))
+    const { service, token } = delivery
+    const { code, message, attempt } = failure
+    this.#port.reporter.report({
+      code,
+      subject: service,
+      cause: `the job ${token} of ${JSON.stringify(service)} is a dead letter`,
+      detail: message,
+      remedy: 'remove the cause, and call retry() with its token',
+      lost: 'dead_letters',
+      isHeard: this.#announce('dead', delivery, attempt, thrown ?? new TelepathineError(code, message)),
+    })
+  }
+
+  /** Returns whether the event has a listener. */
+  #announce(event: 'failed' | 'dead', { service: name, token }: Delivery, attempt: number, error: Error): boolean {
+    const job: FailedJob = { name, token, attempt, error }
+    return outsideRequest(() => this.#port.announcer.announceIn('job', event, job))
   }
 
   #putBack(delivery: Delivery, delayMs: number, attempt: Counting): Promise<void> {

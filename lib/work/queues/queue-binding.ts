@@ -8,6 +8,7 @@ import { Service } from '../server/service.js'
 import type { Switchboard } from '../wire/switchboard.js'
 import { TelepathineError } from '../../common/errors.js'
 import { sleep } from '../../common/async/wait.js'
+import type { LocalService } from '../server/incoming.js'
 
 /**
  * Binds one dispatcher to the queue of its peer. All dispatchers of the peer use that queue. Those that were given it
@@ -74,7 +75,9 @@ export class QueueBinding {
       await sleep(port.clock, 0)
       return jobs.answer(question)
     }
-    board.offer(new Service(holdersName, answer, serviceSettings({})))
+    const service: LocalService = new Service(holdersName, answer, serviceSettings({}))
+    service.isOfLayer = true
+    board.offer(service)
     return jobs
   }
 

@@ -3,6 +3,7 @@ import { shortMessageOf } from '../../peer/health/problems.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { IncomingCall } from './incoming.js'
 import { isInvalidInput } from './validation.js'
+import { remedyOfStop } from '../../peer/health/aborted.js'
 
 /** Reports accepted pushes that did not succeed. Their callers cannot learn of it. */
 export class PushReports {
@@ -19,7 +20,7 @@ export class PushReports {
     if (!hasBegun) this.#counts.dropped++
     const fate = hasBegun ? 'aborted in its handler' : 'dropped before it ran'
     const cause = `a push of ${JSON.stringify(service.name)} from ${session.name} was ${fate}: ${message}`
-    const mend = code === 'ERR_TIMEOUT' ? 'raise its timeout' : 'await work.stop({ grace }) with enough time first'
+    const mend = code === 'ERR_TIMEOUT' ? 'raise its timeout' : remedyOfStop(this.#port)
     const remedy = `${mend}, or use enqueue()`
     const subject = `${service.name} ${hasBegun ? 'aborted' : 'dropped'}`
     this.#port.reporter.report({ code, subject, cause, remedy, lost: 'pushes' })

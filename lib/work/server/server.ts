@@ -15,6 +15,7 @@ import type { ServerLimits } from '../options.js'
 import { Replies } from './replies.js'
 import { HandlerRunner } from './runner.js'
 import { abandonment } from '../tracing.js'
+import { reportAborted } from '../../peer/health/aborted.js'
 
 /** Time without calls for withdrawn services after which callers count as redirected, and longest wait for it. */
 const quietMs = 100
@@ -72,7 +73,7 @@ export class Server {
     if (head === undefined) return false
     if (session.incoming.get(serial) !== undefined) return true
     const service = this.services.get(head.service)
-    if (service === undefined || service.isDraining) {
+    if (service === undefined || service.isDraining || (service.isRetired && session.name !== this.#port.name)) {
       this.#missedAt = this.#port.clock.now()
       if (service === undefined) this.replies.refuse(session, serial, Refusal.unknown)
       else this.#refuse(service, session, serial, Refusal.draining)
@@ -203,12 +204,20 @@ export class Server {
   abort(service: LocalService): void {
     this.runner.catchUp()
     const reason = new TelepathineError('ERR_STOPPED', `${service.name} was withdrawn`)
+    let count = 0
     for (const call of service.calls.values()) {
       const { session, serial, isAwaited, hasBegun } = call
+      if (hasBegun && !call.isOver && !call.isPush && !service.isOfLayer) count++
       if (isAwaited && hasBegun) this.replies.refuse(session, serial, Refusal.lost, service.name)
       else if (isAwaited) this.#refuse(service, session, serial, Refusal.draining)
       this.#calls.end(call, reason)
     }
+    reportAborted(this.#port, 'calls', service.name, count)
+  }
+
+  /** The services that users' handlers serve, also those being withdrawn. */
+  get ofUsers(): LocalService[] {
+    return [...this.services.values(), ...this.#draining].filter(({ isOfLayer }) => !isOfLayer)
   }
 
   /** Aborts all calls, and waits for no handler. */

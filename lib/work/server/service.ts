@@ -26,6 +26,10 @@ export class Service<C extends Indexed = Indexed> {
   readonly calls = new UnorderedList<C>()
   /** Whether it is being withdrawn and refuses new calls. */
   isDraining = false
+  /** Whether its peer stops, so that it takes only the calls of that peer. */
+  isRetired = false
+  /** Whether a layer waits for its calls in a stop, and reports their loss. */
+  isOfLayer = false
   /** Called when {@link calls} becomes empty. */
   onEmpty: () => void = () => undefined
 

@@ -129,7 +129,14 @@ export class Switchboard implements PeerObserver {
     const { port } = this
     this.server.services.set(name, service)
     if (port.isRunning) this.roster.offer(port.name, name, offer)
-    if (settings.durable && port.isRunning && this.durable?.isStopping === false) this.durable.consumers.serve(service)
+    if (settings.durable && port.isRunning && !port.stops.isFinishing && this.durable?.isStopping === false)
+      this.durable.consumers.serve(service)
+  }
+
+  /** Withdraws a service from the other peers only. */
+  retire(service: LocalService): void {
+    service.isRetired = true
+    if (this.#isOpen) this.#adverts.withdraw(service)
   }
 
   withdraw(service: LocalService): void {

@@ -102,7 +102,7 @@ class Operator {
       default:
         // a stalled process does nothing
         if (this.#endings.has(`stall ${machine}`)) return
-        if (step.op === 'stop') void program.stop(step.grace)
+        if (step.op === 'stop') void program.stop(step)
         else program.run(step)
     }
   }

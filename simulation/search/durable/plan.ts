@@ -58,7 +58,7 @@ export type Command =
 export type Fault =
   | { readonly op: 'start' }
   | { readonly op: 'crash' }
-  | { readonly op: 'stop'; readonly grace: number }
+  | { readonly op: 'stop'; readonly grace: number; readonly drainMS?: number | undefined }
   | { readonly op: 'stall' | 'cut' | 'away'; readonly ms: number }
   | { readonly op: 'fail'; readonly ms: number; readonly failures: number }
   /** Its clock is wrong for `ms`. */

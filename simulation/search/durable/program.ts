@@ -164,11 +164,11 @@ export class Program {
     })
   }
 
-  /** Stops as the guide does. */
-  async stop(grace: number): Promise<void> {
+  /** Stops by one call of the peer if the step has `drainMS`, and else layer by layer. */
+  async stop({ grace, drainMS }: { readonly grace: number; readonly drainMS?: number | undefined }): Promise<void> {
     this.life.leavesAt = this.#setting.now()
     try {
-      await this.#work.stop({ grace })
+      await (drainMS === undefined ? this.#work.stop({ grace }) : this.#peer.stop({ drainMS, grace }))
       await this.queue.close()
       await this.#peer.stop()
     } catch (error) {

@@ -216,6 +216,8 @@ class EntityScript {
   }
 
   #add(machine: number, step: Command | Fault): void {
-    this.#steps.push({ ...step, machine })
+    // two of three stops are those of the whole peer
+    const drainMS = step.op === 'stop' ? [undefined, 0, 100][this.#steps.length % 3] : undefined
+    this.#steps.push({ ...step, machine, ...(drainMS !== undefined && { drainMS }) })
   }
 }

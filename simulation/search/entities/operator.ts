@@ -101,7 +101,7 @@ class EntityOperator {
       // a stalled process does nothing
       if (this.#endings.has(`stall ${machine}`)) return
       if (step.op !== 'stop') return program.perform(step)
-      void program.stop(step.grace)
+      void program.stop(step)
       if (step.waits) await this.#until(() => program.process.to < Infinity)
       return
     }

@@ -71,7 +71,7 @@ export type Fault =
   | { readonly op: 'start' }
   | { readonly op: 'crash'; readonly isSilent: boolean }
   /** With `waits`, the next step follows the end of the process. */
-  | { readonly op: 'stop'; readonly grace: number; readonly waits: boolean }
+  | { readonly op: 'stop'; readonly grace: number; readonly drainMS?: number | undefined; readonly waits: boolean }
   | TimedFault
 
 export type Step = ((Command | Fault) & { readonly machine: number }) | { readonly op: 'wait'; readonly ms: number }

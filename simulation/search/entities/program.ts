@@ -195,11 +195,11 @@ export class EntityProgram {
     return run
   }
 
-  /** Stops as the guide does. The process then exits, whatever its methods still do. */
-  async stop(grace: number): Promise<void> {
+  /** Stops by one call of the peer if the step has `drainMS`, and else layer by layer. Then exits. */
+  async stop({ grace, drainMS }: { readonly grace: number; readonly drainMS?: number | undefined }): Promise<void> {
     Object.assign(this.process, { leavesAt: this.#setting.now(), grace })
     try {
-      await this.#work.stop({ grace })
+      await (drainMS === undefined ? this.#work.stop({ grace }) : this.#peer.stop({ drainMS, grace }))
       await this.queue?.close()
       await this.#peer.stop()
     } catch (error) {

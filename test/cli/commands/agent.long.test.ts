@@ -95,7 +95,6 @@ export default class extends Nanite.Actor {
     '.agents',
     `Nanite.request('/rack_worker/call', { path: '/' }, { tags: ['web'] }, (res, job) => p(res, job.missing))`,
     `Nanite.request('/rack_worker/steps', '', { intermediate_handler: (key, agent, state) => p([key, state]) }, p)`,
-    `Nanite.push('/nobody/knows')`,
     'this is ( no sense ]',
     'Nanite.agents().map(({ tags }) => tags)',
   )
@@ -103,9 +102,35 @@ export default class extends Nanite.Actor {
   t.match(stdout, `{ '${up.name}': { status: 200, env: { path: '/' } } }\n[]`)
   t.match(stdout, `[ 'half', 0.5 ]`)
   t.match(stdout, `{ '${up.name}': 'done' }`)
-  t.match(stdout, /^false$/m)
   t.match(stdout, 'SyntaxError')
   t.match(stdout, `[ [ 'web', 'fast' ] ]`)
+})
+
+t.test('the commands exit although a timer runs, and with 1 after a loss', async (t) => {
+  const path = await folder(t, {
+    'actors/slow.js': `
+      setInterval(() => {}, 1000)
+      export class Slow extends Nanite.Actor {
+        static expose = ['first', 'hang']
+        first() {}
+        hang() { console.log('began'); return new Promise(() => {}) }
+      }`,
+  })
+  const script = await agent(t, path)
+  const { up } = script
+  await shell(
+    t,
+    up.name,
+    'setInterval(() => {}, 1000)',
+    `Nanite.request('/slow/first', () => Nanite.push('/slow/hang'))`,
+  )
+  t.ok(await script.prints((lines) => lines.includes('began'), 20_000), 'the push of a callback arrives')
+  const unserved = new Script(t, 'lib/cli/main.ts', ['mapper', '--seed', up.name])
+  unserved.child.stdin?.end(`Nanite.push('/nobody/knows')\n`)
+  t.match([await unserved.ended, unserved.stdout, unserved.stderr], [1, /^false$/m, /no agent serves \/nobody\/knows/])
+  script.child.kill('SIGTERM')
+  script.child.kill('SIGINT')
+  t.match([await script.ended, script.stderr], [1, /lost pushes: 1/])
 })
 
 t.test('an agent joins by a seed, and leaves on SIGTERM with what runs done', async (t) => {

@@ -52,7 +52,7 @@ t.test('kept entities open again after all processes were killed, and the others
   t.equal(await cluster.until(cluster.at(0).get('key 0').read()), 1)
 })
 
-t.test('the last host stops after the handlers that call it, and its methods wait for no other host', async (t) => {
+t.test('the last host stops after the handlers that call it, and the methods that call each other', async (t) => {
   const cluster = await Cluster.of(counter, { peers: 1 })
   const { work, entities, peer } = cluster.members[0]!
   work.serve('tick', async () => {
@@ -63,7 +63,7 @@ t.test('the last host stops after the handlers that call it, and its methods wai
   await cluster.sim.run(10)
   const beganAt = cluster.sim.now()
   await cluster.until(work.stop())
-  t.match(await calls, [{ value: 1 }, { reason: { cause: { code: 'ERR_STOPPED' } } }])
+  t.match(await calls, [{ value: 1 }, { status: 'fulfilled' }])
   t.ok(cluster.sim.now() - beganAt < 1_000)
   await t.rejects(entities.get('tea').add(), { code: 'ERR_STOPPED' })
 })

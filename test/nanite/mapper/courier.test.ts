@@ -74,7 +74,7 @@ for (const part of ['agent', 'peer'] as const) {
     void (part === 'agent' ? cluster.agent(0).stop({ grace: 0 }) : cluster.peer(0).stop())
     await sim.run(1_000)
     t.strictSame([sent(), lost], [[0, 1], []])
-    t.match(facts(errors[0]), [
+    t.match(facts(errors[0]).sort(), [
       [2, 'ERR_PEER_LOST'],
       [3, 'ERR_DRAINING'],
     ])

@@ -191,6 +191,26 @@ t.test('a server that has lost packets ends the sessions and connections that ne
   t.strictSame(outcome(await cluster.connect(a, other)), [0, 1], 'another holder has the packet')
 })
 
+t.test('a lost packet for a socket of its sender is no gap for other servers', async (t) => {
+  const [cluster, staying, a, b] = await setup()
+  const own = await cluster.connect(b)
+  b.io.emit('news', 1)
+  await cluster.sim.run(100)
+  cluster.sim.pause(0, 40_000)
+  await cluster.sim.run(39_000)
+  own.socket.emit('news', 'private')
+  await cluster.sim.run(2_000)
+  b.io.emit('news', 2)
+  await cluster.sim.run(1_000)
+  t.ok(staying.isOpen)
+  await cluster.drop(staying)
+  t.strictSame(outcome(await cluster.connect(a, staying)), [0, 1, 2])
+  await staying.socket.join(own.id)
+  b.io.to(own.id).emit('news', 3)
+  await cluster.sim.run(100)
+  t.equal(staying.read().got.at(-1), 3, 'a socket in the room of another still gets its packets')
+})
+
 t.test('a server that has missed a whole sender does not grant a recovery', async (t) => {
   const [cluster, client, a] = await setup()
   await cluster.drop(client)

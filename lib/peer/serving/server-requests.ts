@@ -1,0 +1,113 @@
+import type { Server, ServerResponse } from 'node:http'
+import type { Http2Stream } from 'node:http2'
+import type { Socket } from 'node:net'
+import type { TLSSocket } from 'node:tls'
+
+const requestEvents = new Set(['request', 'checkContinue', 'checkExpectation'])
+
+/**
+ * The open requests of a user's server, so that a stop can wait for them.
+ *
+ * It wraps `emit`, because frameworks remove and count listeners. It closes idle connections itself: Node.js takes one
+ * for idle once `end()` was called, and would cut off a large answer.
+ */
+export class ServerRequests {
+  /** The open responses on each connection of HTTP/1. An idle or upgraded one has none. */
+  readonly #responses = new Map<Socket, Set<ServerResponse>>()
+  /** Responses of the peer's own routes, which a stop does not wait for. */
+  readonly #ofPeer = new WeakSet<ServerResponse>()
+  readonly #streams = new Set<Http2Stream>()
+  #isClosing = false
+
+  constructor(server: Server, isSecure: boolean) {
+    const connection = isSecure ? 'secureConnection' : 'connection'
+    const emit: (name: string, ...values: unknown[]) => boolean = server.emit.bind(server)
+    server.emit = (name: string, ...values: unknown[]) => {
+      if (requestEvents.has(name)) this.#addResponse(values[1] as ServerResponse)
+      else if (name === connection) this.#addConnection(values[0] as Socket)
+      else if (name === 'stream') this.#addStream(values[0] as Http2Stream)
+      return emit(name, ...values)
+    }
+  }
+
+  /** The number of open requests. */
+  get count(): number {
+    let count = this.#streams.size
+    for (const responses of this.#responses.values()) count += this.#countOfUser(responses)
+    return count
+  }
+
+  /** Keeps the connection open for a response of the peer's own routes. */
+  addOfPeer(response: ServerResponse): void {
+    this.#ofPeer.add(response)
+    this.#addResponse(response)
+  }
+
+  open(): void {
+    this.#isClosing = false
+  }
+
+  /** Closes the idle and upgraded connections, and each other one after its last response. */
+  close(): void {
+    this.#isClosing = true
+    for (const responses of this.#responses.values()) announceClose([...responses].at(-1))
+    // requests that have arrived are read first, and other layers send their last packets
+    setImmediate(() =>
+      setImmediate(() => {
+        for (const socket of this.#responses.keys()) this.#closeIfIdle(socket)
+      }),
+    )
+  }
+
+  /** Cuts off the open requests, and the connections whose clients do not read. */
+  abort(): void {
+    for (const stream of this.#streams) stream.destroy()
+    for (const [socket, responses] of this.#responses) {
+      if (this.#countOfUser(responses) > 0) socket.destroy()
+      else if (responses.size === 0) setImmediate(() => socket.destroy())
+    }
+  }
+
+  #addConnection(socket: Socket): void {
+    // a session of HTTP/2 closes its connection itself
+    if ((socket as TLSSocket).alpnProtocol === 'h2' || this.#responses.has(socket)) return
+    this.#responses.set(socket, new Set())
+    socket.once('close', () => this.#responses.delete(socket))
+  }
+
+  #addResponse(response: ServerResponse): void {
+    // test tools emit requests that have no connection
+    const socket = (response as Partial<ServerResponse> | undefined)?.req?.socket
+    const responses = socket && this.#responses.get(socket)
+    if (socket === undefined || responses === undefined || isOfEventSource(response)) return
+    responses.add(response)
+    if (this.#isClosing) announceClose(response)
+    response.on('close', () => {
+      responses.delete(response)
+      this.#closeIfIdle(socket)
+    })
+  }
+
+  #addStream(stream: Http2Stream): void {
+    this.#streams.add(stream)
+    stream.once('close', () => this.#streams.delete(stream))
+  }
+
+  #closeIfIdle(socket: Socket): void {
+    if (this.#isClosing && this.#responses.get(socket)?.size === 0) socket.destroySoon()
+  }
+
+  #countOfUser(responses: ReadonlySet<ServerResponse>): number {
+    return responses.size === 0 ? 0 : [...responses].filter((response) => !this.#ofPeer.has(response)).length
+  }
+}
+
+/** Such a response never ends, and its client reconnects by itself. So it counts as an upgraded connection. */
+function isOfEventSource({ req }: ServerResponse): boolean {
+  return req.method === 'GET' && req.headers.accept === 'text/event-stream'
+}
+
+/** Keeps the client from sending a further request on the connection. */
+function announceClose(response: ServerResponse | undefined): void {
+  if (response?.headersSent === false) response.shouldKeepAlive = false
+}

@@ -1,0 +1,111 @@
+/** The one registry of what a stop has to do, and the order in which it does that. */
+import { sleep } from '../common/async/wait.js'
+import type { Clock } from '../common/time/clock.js'
+
+/**
+ * The steps of one layer, in their order. None may throw or reject, and each reports what it loses.
+ *
+ * A stop without `grace` runs only `flush`, and the layer works again after the next start.
+ */
+export interface StopSteps {
+  /** The drain is over: takes no more work from outside, but still serves the work of this peer. */
+  refuse?(): void
+  /** Whether it has unfinished work. The grace ends early when no layer has any. */
+  isBusy?(): boolean
+  /** Whether it has unfinished work that runs outside a handler, such as a web request, and so may make any call. */
+  needsCalls?(): boolean
+  /** The grace is over: aborts the work that runs, and returns the rest to its senders. */
+  abort?(): void
+  /** Passes on what outlives this peer. @param limitMs how long the peer waits at most */
+  handOver?(limitMs: number): Promise<unknown> | undefined
+  /** Waits until the other peers have its messages. */
+  flush?(limitMs: number): Promise<unknown> | undefined
+  /** Ends the layer for good. */
+  close?(): Promise<unknown> | undefined
+}
+
+/** A layer that is built on another one, whose own stop ends it too. */
+export interface DependentSteps extends StopSteps {
+  readonly base: object
+  /** Runs its steps up to `handOver`, after the work of its base has ended. */
+  stopBefore(graceMs: number): Promise<void>
+  close(): undefined
+}
+
+/** How often a stop asks its layers whether they are busy. Work passes between them, so no single one can know. */
+const pollMs = 10
+/** Work that no layer knows of, such as a listener for a closed connection, has so long to make its calls. */
+const strayCallsMs = 1_000
+
+/** The layers of one peer. */
+export class StopRegistry {
+  /** From the end of the drain of a stop with `grace`, until the peer has stopped its layers. */
+  isFinishing = false
+  readonly #clock: Clock
+  readonly #layers = new Set<StopSteps>()
+  #neededCallsAt = 0
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Whether code outside handlers must make no more calls. A loop of them would use up the grace. */
+  get refusesStrayCalls(): boolean {
+    return this.isFinishing && this.#clock.now() - this.#neededCallsAt > strayCallsMs && !this.#needsCalls()
+  }
+
+  /** Adds a layer. Returns a function that removes it. */
+  add(steps: StopSteps | DependentSteps): () => void {
+    this.#layers.add(steps)
+    if (this.isFinishing) queueMicrotask(() => this.#layers.has(steps) && steps.refuse?.())
+    return () => void this.#layers.delete(steps)
+  }
+
+  /** The layers that are built on `base`. */
+  on(base: object): DependentSteps[] {
+    return [...this.#layers].filter((layer): layer is DependentSteps => 'base' in layer && layer.base === base)
+  }
+
+  /** The stop without `grace`. Returns the promises that it waits for. */
+  flush(limitMs: number): Promise<unknown>[] {
+    return this.#each((layer) => layer.flush?.(limitMs))
+  }
+
+  /**
+   * Refuses further work, and yields pauses until the rest has finished or `isOver`. Aborts what remains.
+   *
+   * This and {@link StopRegistry.leave} are generators, so that a stop without time can run all steps in one turn.
+   */
+  *finish(isOver: () => boolean): Generator<Promise<unknown>> {
+    this.isFinishing = true
+    this.#neededCallsAt = this.#clock.now()
+    for (const layer of this.#layers) layer.refuse?.()
+    while (!isOver()) {
+      yield sleep(this.#clock, pollMs)
+      if (this.#needsCalls()) this.#neededCallsAt = this.#clock.now()
+      else if (![...this.#layers].some((layer) => layer.isBusy?.())) break
+    }
+    for (const layer of this.#layers) layer.abort?.()
+  }
+
+  /** Hands over, flushes and closes. Each step may need the later ones of other layers. */
+  *leave(leftMs: () => number): Generator<Promise<unknown>> {
+    yield Promise.allSettled(this.#each((layer) => layer.handOver?.(leftMs())))
+    yield Promise.allSettled(this.flush(leftMs()))
+    yield Promise.allSettled(this.#each((layer) => layer.close?.()))
+  }
+
+  #needsCalls(): boolean {
+    for (const layer of this.#layers) if (layer.needsCalls?.() === true) return true
+    return false
+  }
+
+  #each(step: (layer: StopSteps) => Promise<unknown> | undefined): Promise<unknown>[] {
+    return [...this.#layers].flatMap((layer) => step(layer) ?? [])
+  }
+}
+
+/** Resolves when `isBusy` returns false, at the latest when `isOver`. For a layer that stops by itself. */
+export async function finished(clock: Clock, isBusy: () => boolean, isOver: () => boolean): Promise<void> {
+  while (isBusy() && !isOver()) await sleep(clock, pollMs)
+}

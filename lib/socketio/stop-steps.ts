@@ -1,0 +1,37 @@
+import type { StopSteps } from '../peer/stop-registry.js'
+
+/** A connection of Engine.IO. */
+interface Connection {
+  readonly transport: { readonly name: string }
+  close(discard?: boolean): void
+}
+
+/** The part of a Socket.IO server that a stop uses. */
+export interface StoppableServer {
+  /** Undefined for a server that only emits. */
+  readonly engine?: {
+    readonly clients: Readonly<Record<string, Connection>>
+    on(event: 'connection', listener: (connection: Connection) => void): unknown
+  }
+  close(): unknown
+}
+
+/**
+ * The steps of a Socket.IO server for a stop of its peer. The clients go first: they reconnect to other servers, and
+ * the listeners for `disconnect` can still make calls.
+ */
+export function stopStepsOf(io: StoppableServer): StopSteps {
+  const connections = (): Connection[] => Object.values(io.engine?.clients ?? {})
+  return {
+    refuse: () => {
+      io.engine?.on('connection', (connection) => connection.close(true))
+      // without `discard`, a polling connection would wait for a request that the server no longer takes
+      for (const connection of connections()) connection.close(connection.transport.name === 'polling')
+    },
+    abort: () => {
+      for (const connection of connections()) connection.close(true)
+    },
+    // its promise waits for the requests of a web server on another port
+    close: () => void Promise.resolve(io.close()).catch(() => undefined),
+  }
+}
