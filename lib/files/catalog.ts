@@ -91,20 +91,31 @@ export class Catalog {
    *
    * @param only the peer whose listings count; by default all do
    */
-  isDeleted(name: string, { peer, origin: text }: Sharer, live: ReadonlySet<string>, only?: string): boolean {
-    const origin = toOrigin(text)
+  isDeleted(name: string, sharer: Sharer, live: ReadonlySet<string>, only?: string): boolean {
     const runs = [...this.#runs.values()].filter((run) => only === undefined || run.peer === only)
-    if (!live.has(peer) && runs.some((run) => run.entries.get(name) === Listed.deleted)) return true
-    if (!origin) return false
-    const related = runs.filter(
-      ({ peer: other, origin: { source, place } }) =>
-        source === origin.source || (other === peer && place === origin.place),
-    )
-    const latest = Math.max(origin.since, ...related.map((run) => run.origin.since))
-    const running = related.filter((run) => live.has(run.peer))
-    const current = running.length > 0 ? running : related.filter((run) => run.origin.since === latest)
+    if (!live.has(sharer.peer) && runs.some((run) => run.entries.get(name) === Listed.deleted)) return true
+    const current = currentRuns(runs, sharer, live)
     return current.length > 0 && current.every((run) => run.isComplete && !mayHave(run, name))
   }
+
+  /** The live peer that has succeeded a sharer, if its whole folder is empty or cannot be read. */
+  blindSuccessor(sharer: Sharer, live: ReadonlySet<string>): string | undefined {
+    const current = currentRuns([...this.#runs.values()], sharer, live)
+    return current.find((run) => live.has(run.peer) && run.isComplete && run.entries.has('/'))?.peer
+  }
+}
+
+/** The runs that speak for the files of a sharer now. */
+function currentRuns(runs: readonly Run[], { peer, origin: text }: Sharer, live: ReadonlySet<string>): Run[] {
+  const origin = toOrigin(text)
+  if (!origin) return []
+  const related = runs.filter(
+    ({ peer: other, origin: { source, place } }) =>
+      source === origin.source || (other === peer && place === origin.place),
+  )
+  const latest = Math.max(origin.since, ...related.map((run) => run.origin.since))
+  const running = related.filter((run) => live.has(run.peer))
+  return running.length > 0 ? running : related.filter((run) => run.origin.since === latest)
 }
 
 /** Whether a run lists a file, or a folder above it that it cannot read. */

@@ -1,9 +1,10 @@
 import { randomBytes } from 'node:crypto'
-import { constants, existsSync, lstatSync, renameSync, unlinkSync, type Stats } from 'node:fs'
+import { constants, existsSync, lstatSync, mkdirSync, renameSync, unlinkSync, type Stats } from 'node:fs'
 import { chmod, lstat, mkdir, open, readdir, realpath, rmdir, stat, unlink, utimes } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { createDurable } from '../common/disk/durable-file.js'
 import { TelepathineError } from '../common/errors.js'
+import { FolderModes } from './folder-modes.js'
 import { nameFault, partialPrefix } from './name.js'
 
 const partialName = new RegExp(`^\\${partialPrefix}[\\w-]{12}$`)
@@ -36,6 +37,8 @@ export type Permissions = Pick<FileOnDisk, 'executable' | 'mode'>
 export interface Expected {
   /** Modification time, unix ms; undefined for a missing file. */
   readonly time: number | undefined
+  /** See {@link Folder.changeTimeOf}. It shows an edit that has restored the modification time. */
+  readonly changedAt?: number | undefined
 }
 
 /** Options of {@link Folder.write}. */
@@ -44,6 +47,8 @@ export interface WriteOptions {
   readonly executable?: boolean | undefined
   /** Permission bits. By default a file keeps those of the one that it replaces, except for `executable`. */
   readonly mode?: number | undefined
+  /** See {@link FolderModes.apply}. */
+  readonly folders?: { readonly wanted: readonly number[] | undefined; readonly before: readonly number[] | undefined }
   /**
    * Called with the time of the new file on disk, before it replaces the old one. Resolves to false if the old one must
    * stay.
@@ -58,6 +63,7 @@ export interface WriteOptions {
  * links are neither followed nor replaced. A file appears complete, with its name and modification time, or not at all.
  */
 export class Folder {
+  readonly modes: FolderModes
   readonly #root: string
   readonly #limits: FolderLimits
   /** Sizes of the written files. Bounded by `maxTotalSize`. */
@@ -70,14 +76,17 @@ export class Folder {
 
   private constructor(root: string, opened: Stats, limits: FolderLimits) {
     this.#root = root
+    this.modes = new FolderModes(root)
     this.#opened = opened
     this.#limits = limits
   }
 
   /** Opens a folder, and creates it if necessary. */
   static async open(path: string, limits: FolderLimits): Promise<Folder> {
-    await mkdir(path, { recursive: true })
-    return new Folder(await realpath(path), await stat(path), limits)
+    const isNew = (await mkdir(path, { recursive: true })) !== undefined
+    const folder = new Folder(await realpath(path), await stat(path), limits)
+    if (isNew) folder.modes.made(folder.root)
+    return folder
   }
 
   /** Real path of the folder. */
@@ -119,8 +128,9 @@ export class Folder {
   }
 
   /** Sets the permissions that are given. Resolves to those that the disk shows then. */
-  async setPermissions(name: string, { executable, mode }: WriteOptions): Promise<Permissions> {
+  async setPermissions(name: string, { executable, mode, folders }: WriteOptions): Promise<Permissions> {
     const path = this.#path(name)
+    if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
     const before = (await lstat(path)).mode & 0o7777
     const wanted = mode ?? (executable === undefined ? before : withExecutable(before, executable))
     if (wanted !== before) await chmod(path, writable(wanted))
@@ -178,10 +188,11 @@ export class Folder {
     name: string,
     data: Uint8Array,
     time: number,
-    { executable = false, mode, mayReplace, expected }: WriteOptions,
+    { executable = false, mode, folders, mayReplace, expected }: WriteOptions,
   ): Promise<Permissions | undefined> {
     const path = this.#path(name)
     await this.#makeParents(name)
+    if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
     const stats = await this.#stat(path)
     if (stats?.isDirectory() && !(await removeEmpty(path))) throw inTheWay(name, 'a folder')
     if (stats && !stats.isFile() && !stats.isDirectory()) throw inTheWay(name, 'a link or a device')
@@ -259,7 +270,8 @@ export class Folder {
       const stats = await this.#stat(path)
       if (stats?.isDirectory()) continue
       if (stats) throw inTheWay(name, stats.isFile() ? `the file "${parent}"` : `"${parent}", a link or a device,`)
-      await mkdir(path, { recursive: true })
+      mkdirSync(path, { recursive: true })
+      this.modes.made(path)
     }
     await this.#mustBeInside(join(this.#root, ...parts))
   }
@@ -313,6 +325,8 @@ export async function readWhole(path: string, name: string, maxFileSize: number)
 function hasChanged(path: string, expected: Expected | undefined): boolean {
   if (!expected) return false
   const stats = lstatSync(path, { throwIfNoEntry: false })
+  const { changedAt } = expected
+  if (stats?.isFile() && changedAt !== undefined && Math.round(stats.ctimeMs) !== changedAt) return true
   return (stats?.isFile() ? Math.round(stats.mtimeMs) : undefined) !== expected.time
 }
 
@@ -324,7 +338,7 @@ function removeUnchanged(path: string, expected: Expected | undefined): boolean 
   if (hasChanged(path, expected)) return false
   const aside = partialBeside(path)
   renameSync(path, aside)
-  const isChanged = hasChanged(aside, expected)
+  const isChanged = hasChanged(aside, expected && { time: expected.time })
   if (isChanged && !existsSync(path)) renameSync(aside, path)
   else unlinkSync(aside)
   return !isChanged

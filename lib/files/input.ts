@@ -1,7 +1,9 @@
+import { relative, sep } from 'node:path'
 import type { Telepathine } from '../telepathine.js'
 import { TelepathineError } from '../common/errors.js'
 import { portOf, type PeerPort } from '../peer/port.js'
-import { readWhole, type FileOnDisk } from './folder.js'
+import { readWhole, usualMode, type FileOnDisk } from './folder.js'
+import { modesAbove } from './folder-modes.js'
 import { Listed, Listing } from './listing.js'
 import { nameFault } from './name.js'
 import { absolutePath, fileConfig, type FileConfig, type FileInputOptions } from './options.js'
@@ -17,6 +19,8 @@ const mark = `${taskPrefix}list`
  *
  * Each file is a key of the peer: `file:` and the path within the folder, with `/` on every system. The value is a
  * {@link SharedFile}. When a file is deleted, its key is deleted.
+ *
+ * A folder that is empty at the start, or vanishes as a whole, may be a missing volume. It deletes nothing.
  *
  * A link is shared under its own name, if it is the path itself or leads to a file in the folder. Files above
  * `maxFileSize`, and names that some systems do not allow, are left out and reported by an `error` event. The last
@@ -36,6 +40,8 @@ export class FileInput extends FileShare {
   readonly #shared = new Map<string, FileVersion>()
   /** Folders that are listed as a whole, because they could not be read. */
   #unreadable: readonly string[] = []
+  /** Missing files that count as deleted only once the folder shows a file. Defined while it shows none. */
+  #doubted: Set<string> | undefined
   #watch: Watch | undefined
 
   /**
@@ -59,12 +65,17 @@ export class FileInput extends FileShare {
       this.#path,
       this.#config.settleMS,
       {
-        settled: (name) => (this.#watch ? this.queue.add(name) : found.add(name)),
+        settled: (name) => {
+          if (!this.#watch) return void found.add(name)
+          // the mode of a folder travels with its files
+          for (const each of [name, ...this.#watch.filesBelow(name)]) this.queue.add(each)
+        },
         failed: (error) => this.report(error),
       },
       true,
     )
     this.#watch = watch
+    if (watch.isEmpty) this.#doubt()
     for (const name of [mark, ...found]) this.queue.add(name)
     this.listen('delete', (_: string, key: string) => {
       const name = key.slice(this.keyPrefix.length)
@@ -93,11 +104,12 @@ export class FileInput extends FileShare {
       throw error
     }
     if (!file) return this.#withdraw(name, watch)
+    this.#endDoubt()
     const before = this.#shared.get(name)
-    const record = { ...recordOf(file, before), origin: this.#listing.origin }
+    const record = { ...recordOf(file, before, modesAbove(watch.root, name)), origin: this.#listing.origin }
     const version = versionOf(record)
     const isSame = before?.hash === version.hash && before.executable === version.executable
-    if (isSame && before.mode === version.mode) return
+    if (isSame && before.mode === version.mode && before.folders?.join() === version.folders?.join()) return
     this.#list(name, Listed.present)
     if (!watch.confirms(name, file)) return
     await this.share(name, record)
@@ -111,11 +123,31 @@ export class FileInput extends FileShare {
     const file = path === undefined ? undefined : await readWhole(path, name, this.#config.maxFileSize)
     const fault = file && nameFault(name)
     if (fault) throw new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not shared: the name ${fault}`)
-    return file
+    if (!file || path === undefined) return undefined
+    const real = relative(watch.root, path).split(sep).join('/')
+    return real === name ? file : behindFolders(file, modesAbove(watch.root, real).slice(1))
+  }
+
+  /** The folder shows no file, so its copies stay. */
+  #doubt(): void {
+    this.#doubted = new Set()
+    const cause = `${this.#path} shows no file, so nothing is deleted until it has one`
+    const hadFiles = [...this.#listing.entries].some(([name, listed]) => listed === Listed.present && name !== '/')
+    if (hadFiles) this.report(new TelepathineError('ERR_STOPPED', cause))
+    // an input often starts before its first file; a receiver that has copies reports an error
+    else this.#port.reporter.report({ code: 'ERR_STOPPED', subject: this.#path, cause, isHeard: true })
+  }
+
+  #endDoubt(): void {
+    if (!this.#doubted) return
+    for (const name of [mark, ...this.#doubted]) this.queue.add(name)
+    this.#doubted = undefined
   }
 
   #withdraw(name: string, watch: Watch): void {
     if (!this.#listing.entries.has(name) || !watch.confirms(name, undefined)) return
+    if (!this.#doubted && watch.isOutOfSight(name) && watch.isEmpty) this.#doubt()
+    if (this.#doubted) return void this.#doubted.add(name)
     const key = this.keyPrefix + name
     const isInEnded = this.peer.deadPeers().some((peer) => this.remote(peer, name) !== undefined)
     this.#list(name, isInEnded ? Listed.deleted : undefined)
@@ -134,7 +166,7 @@ export class FileInput extends FileShare {
   /** Lists all files, also those that are not shared yet. */
   #complete(watch: Watch): void {
     this.#mustRun()
-    const folders = Array.from(watch.unreadable, (folder) => `${folder}/`)
+    const folders = [...watch.unreadable, ...(this.#doubted ? [''] : [])].map((folder) => `${folder}/`)
     for (const name of [...watch.existing, ...folders]) this.#listing.set(name, Listed.present)
     for (const name of this.#listing.entries.keys()) {
       if (name.endsWith('/') && !folders.includes(name)) this.#listing.set(name, undefined)
@@ -146,4 +178,12 @@ export class FileInput extends FileShare {
   #mustRun(): void {
     if (!this.#port.isRunning) throw new TelepathineError('ERR_STOPPED', `${this.peer.name} is stopped`)
   }
+}
+
+/** The copy of a link lies outside the folders of its target, so its own mode must keep out the users that they do. */
+function behindFolders(file: FileOnDisk, folders: readonly number[]): FileOnDisk {
+  const entering = folders.reduce((all, mode) => all & mode, 0o011)
+  return entering === 0o011
+    ? file
+    : { ...file, mode: (file.mode ?? usualMode(file.executable === true)) & (0o700 | (entering * 7)) }
 }

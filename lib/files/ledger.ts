@@ -1,13 +1,14 @@
 import { constants, existsSync } from 'node:fs'
-import { appendFile, mkdir, readdir, readFile, rm, stat } from 'node:fs/promises'
+import { appendFile, mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { dirname, isAbsolute, join } from 'node:path'
+import { basename, dirname, isAbsolute, join } from 'node:path'
 import { writeWhole } from '../common/disk/stored.js'
 import { warnOnce } from '../common/warnings.js'
 import { TelepathineError } from '../common/errors.js'
 import { isMissing } from './folder.js'
 import { digest } from './listing.js'
 import { ledgerPrefix } from './name.js'
+import { hashOf } from './record.js'
 
 const format = 1
 /** The ledger of a missing folder is removed after this time without a change. */
@@ -72,6 +73,21 @@ export class Ledger<Entry extends object> {
     }
     if (self.#file !== '') await removeAbandoned(dirname(self.#file))
     return self
+  }
+
+  /**
+   * Stores contents that have lost a conflict, beside the ledger or else hidden in the folder. Resolves to their path.
+   * Rejects with the system's error if neither place takes them.
+   */
+  async keep(name: string, data: Uint8Array): Promise<string> {
+    const file = `${digest(hashOf(data) + name)}-${basename(name).slice(-50).toWellFormed()}`
+    const keepIn = async (directory: string): Promise<string> => {
+      await mkdir(directory, { recursive: true, mode: 0o700 })
+      await writeFile(join(directory, file), data, { mode: 0o600, flush: true })
+      return join(directory, file)
+    }
+    const inFolder = (): Promise<string> => keepIn(join(this.#folder, `${ledgerPrefix}conflicts`))
+    return this.#file === '' ? inFolder() : keepIn(`${this.#file}.conflicts`).catch(inFolder)
   }
 
   /** All entries by name. */

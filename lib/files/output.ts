@@ -25,6 +25,7 @@ interface Copy extends Sharer {
   readonly prints: readonly Print[]
   readonly executable?: boolean | undefined
   readonly mode?: number | undefined
+  readonly folders?: readonly number[] | undefined
 }
 
 /** A record with the peer that shares it. */
@@ -66,6 +67,8 @@ export class FileOutput extends FileShare {
   readonly #graces = new Map<string, () => void>()
   /** Peers whose listings are not known, because they counted as dead when this object was made. */
   readonly #unread = new Set<string>()
+  /** Peers whose empty folder was reported. Bounded by the known peers. */
+  readonly #blind = new Set<string>()
   #folder: Folder | undefined
   #copies: Ledger<Copy> | undefined
 
@@ -87,7 +90,7 @@ export class FileOutput extends FileShare {
     this.#config = config
     this.#port = portOf(peer)
     this.#catalog = new Catalog(config.keyPrefix, {
-      unlisted: (name, from) => this.#schedule(name, from),
+      unlisted: (name, from) => (name.endsWith('/') ? this.#scheduleCopies() : this.#schedule(name, from)),
       completed: () => this.#scheduleCopies(),
     })
     this.#observe()
@@ -133,10 +136,20 @@ export class FileOutput extends FileShare {
       return this.#write(target, { name, peer: chosen.peer }, chosen.record, folder, copies)
     }
     if (!copy) return void (offers.length === 0 && this.#targets.delete(target))
-    if (!chosen && deleter !== copy.peer && !this.#catalog.isDeleted(name, copy, live, only)) return
+    if (!chosen && deleter !== copy.peer && !this.#catalog.isDeleted(name, copy, live, only)) {
+      return this.#reportIfBlind(copy, live)
+    }
     if (deleter !== undefined) this.#deleted.set(target, deleter)
     await this.#remove(target, copy, folder, copies)
     if (offers.length === 0 && !this.queue.has(target)) this.#targets.delete(target)
+  }
+
+  #reportIfBlind(copy: Copy, live: ReadonlySet<string>): void {
+    const peer = this.#catalog.blindSuccessor(copy, live)
+    if (peer === undefined || this.#blind.has(peer)) return
+    this.#blind.add(peer)
+    const message = `the shared folder of ${peer} is empty or cannot be read: the copies in ${this.#path} stay`
+    this.report(new TelepathineError('ERR_STOPPED', message))
   }
 
   /** Of the ended peers that nothing has overruled, the one that started last counts. */
@@ -166,9 +179,12 @@ export class FileOutput extends FileShare {
     // after a restart, an input does not know that the file had a special mode
     const isReset = origin !== undefined && before?.mode !== undefined && before.origin !== origin
     const { mode = isReset ? usualMode(executable === true) : undefined } = record
-    const copy = { name, peer, origin, executable, mode: record.mode }
+    // with `peerSubdirectory`, the subfolder stands for the shared folder
+    const modes = record.folders ?? (origin !== undefined && before?.folders ? [] : undefined)
+    const wanted = modes && target !== name ? [0o755, ...modes] : modes
+    const copy = { name, peer, origin, executable, mode: record.mode, folders: wanted }
     const isSame = written?.hash === hash && written.time === time && written.executable === executable
-    if (before && isSame && written.mode === mode) {
+    if (before && isSame && written.mode === mode && before.folders?.join() === wanted?.join()) {
       if (before.peer !== peer || before.origin !== origin) await copies.set(target, { ...before, ...copy })
       return
     }
@@ -180,7 +196,12 @@ export class FileOutput extends FileShare {
       await copies.set(target, { ...copy, prints: [[hash, timeOnDisk], ...old] })
       return true
     }
-    await folder.write(target, record.data, time, { executable, mode, mayReplace })
+    await folder.write(target, record.data, record.modified ?? time, {
+      executable,
+      mode,
+      folders: { wanted, before: before?.folders },
+      mayReplace,
+    })
     this.#written.set(target, { hash, time, executable, mode })
     this.emit('written', target, record.data.length)
   }
@@ -242,6 +263,7 @@ export class FileOutput extends FileShare {
   #peerChanged(peer: string, kind: 'peer:start' | 'peer:stop' | 'peer:forgotten'): void {
     this.#graces.get(peer)?.()
     this.#graces.delete(peer)
+    this.#blind.delete(peer)
     if (kind !== 'peer:stop') this.#outranked.delete(peer)
     if (kind === 'peer:start')
       this.#graces.set(

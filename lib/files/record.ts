@@ -7,12 +7,27 @@ import { sharedMode, usualMode, type FileOnDisk } from './folder.js'
  */
 export type FileRecord = SharedFile | DeletedFile
 
+/** For each run of a {@link FileSync} that has changed a file, the time of its last change that a version includes. */
+export type Lineage = Readonly<Record<string, number>>
+
+/** The ancestors of a version. {@link FileInput} and releases up to 1.2.0 leave them out. */
+export interface Ancestry {
+  /** The changes that this version includes, its own among them. */
+  readonly seen?: Lineage
+  /** Hash of the contents that this version has replaced. */
+  readonly replaced?: string
+}
+
 /** A file with its contents. */
-export interface SharedFile {
+export interface SharedFile extends Ancestry {
   /** The contents. */
   readonly data: Uint8Array
-  /** Modification time, unix ms. */
+  /** Modification time, unix ms; with `modified`, the time of the change. */
   readonly time: number
+  /** Modification time of a file that has replaced a later one, unix ms. */
+  readonly modified?: number
+  /** Permission bits of the shared folder and of each folder down to the file, if one is or was stricter than 755. */
+  readonly folders?: readonly number[]
   /**
    * Whether the file can be executed. Undefined: as the version that it replaces, or false for a new file. Earlier
    * releases and systems without this permission leave the field out.
@@ -28,7 +43,7 @@ export interface SharedFile {
 }
 
 /** A deleted file. */
-export interface DeletedFile {
+export interface DeletedFile extends Ancestry {
   /** Always true. */
   readonly deleted: true
   /** Time of the deletion, unix ms. */
@@ -39,24 +54,31 @@ export interface DeletedFile {
  * Identifies a version of a file. The later `time` wins, then the higher `hash`, then the executable one. A deleted
  * file has the hash `''`.
  */
-export interface FileVersion {
+export interface FileVersion extends Ancestry {
   readonly time: number
   readonly hash: string
   readonly executable?: boolean | undefined
   /** Travels with a version, but does not order versions. */
   readonly mode?: number | undefined
+  readonly folders?: readonly number[] | undefined
 }
 
 const timeMax = 8.64e15
 const originMax = 64
+/** Most entries of a lineage, and most folders of a name. */
+const listMax = 1_024
 
 /** Reads a file record that a peer published; undefined if it is malformed. A string as `data` counts as UTF-8. */
 export function toRecord(value: unknown): FileRecord | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  const { data, time = 0, deleted, executable, mode, origin } = value as Record<keyof SharedFile | 'deleted', unknown>
-  if (typeof time !== 'number' || !Number.isSafeInteger(time) || Math.abs(time) > timeMax) return undefined
-  if (deleted === true) return { deleted, time }
+  const fields = value as Record<keyof SharedFile | 'deleted', unknown>
+  const { data, time = 0, deleted, executable, mode, origin, modified, folders } = fields
+  if (!isTime(time)) return undefined
+  if (deleted === true) return { deleted, time, ...ancestryOf(fields) }
   const mark = {
+    ...ancestryOf(fields),
+    ...(isTime(modified) && { modified }),
+    ...(isListOf(folders, Number.isInteger) && { folders: folders.map((bits) => bits & 0o755) }),
     ...(typeof executable === 'boolean' && { executable }),
     ...(typeof mode === 'number' && { mode: sharedMode(mode) }),
     ...(typeof origin === 'string' && origin.length <= originMax && { origin }),
@@ -65,18 +87,40 @@ export function toRecord(value: unknown): FileRecord | undefined {
   return data instanceof Uint8Array ? { data, time, ...mark } : undefined
 }
 
+/** Returns the well-formed fields about ancestors. */
+export function ancestryOf({ seen, replaced }: { readonly seen?: unknown; readonly replaced?: unknown }): Ancestry {
+  const isLineage = typeof seen === 'object' && seen !== null && isListOf(Object.values(seen), isTime)
+  return {
+    ...(isLineage && { seen: seen as Lineage }),
+    ...(typeof replaced === 'string' && replaced.length <= originMax && { replaced }),
+  }
+}
+
+function isTime(value: unknown): value is number {
+  return Number.isSafeInteger(value) && Math.abs(value as number) <= timeMax
+}
+
+function isListOf(value: unknown, fits: (item: unknown) => boolean): value is number[] {
+  return Array.isArray(value) && value.length <= listMax && value.every((item) => fits(item))
+}
+
 /** Returns the version of a record. Hashes the data. */
 export function versionOf(record: FileRecord): FileVersion {
-  if ('deleted' in record) return { time: record.time, hash: '' }
-  return { time: record.time, hash: hashOf(record.data), ...permissionsOf(record) }
+  if ('deleted' in record) return { time: record.time, hash: '', ...ancestryOf(record) }
+  return { time: record.time, hash: hashOf(record.data), ...permissionsOf(record), ...ancestryOf(record) }
 }
 
 /** Returns the fields about permissions that have a value. */
 export function permissionsOf({
   executable,
   mode,
-}: Pick<FileVersion, 'executable' | 'mode'>): Pick<SharedFile, 'executable' | 'mode'> {
-  return { ...(executable !== undefined && { executable }), ...(mode !== undefined && { mode }) }
+  folders,
+}: Pick<FileVersion, 'executable' | 'mode' | 'folders'>): Pick<SharedFile, 'executable' | 'mode' | 'folders'> {
+  return {
+    ...(executable !== undefined && { executable }),
+    ...(mode !== undefined && { mode }),
+    ...(folders !== undefined && { folders }),
+  }
 }
 
 /** Returns the origin of a record, if it has one. */
@@ -86,12 +130,21 @@ export function originOf(record: FileRecord | undefined): string | undefined {
 
 /**
  * Returns the record of a file whose last version was `before`. Only files that are or were executable have that field,
- * and the same holds for a restricted mode. Receivers otherwise keep the permissions of their copies.
+ * and the same holds for restricted modes. Receivers otherwise keep the permissions of their copies.
  */
-export function recordOf({ data, time, executable, mode }: FileOnDisk, before: FileVersion | undefined): SharedFile {
+export function recordOf(
+  { data, time, executable, mode }: FileOnDisk,
+  before: FileVersion | undefined,
+  above: readonly number[] = [],
+): SharedFile {
+  const folders = before?.folders || above.some((bits) => bits !== 0o755) ? above : undefined
   const hasField = executable === true || before?.executable !== undefined
   const bits = mode ?? (before?.mode === undefined ? undefined : usualMode(executable === true))
-  return { data, time, ...permissionsOf({ executable: hasField ? executable === true : undefined, mode: bits }) }
+  return {
+    data,
+    time,
+    ...permissionsOf({ executable: hasField ? executable === true : undefined, mode: bits, folders }),
+  }
 }
 
 /** Returns the hash of a file's contents. */
@@ -117,7 +170,13 @@ export function newest(records: Iterable<FileRecord>): FileRecord | undefined {
   let best: FileRecord | undefined
   for (const record of records) {
     if (!best || record.time > best.time) best = record
-    else if (record.time === best.time && isNewer(versionOf(record), versionOf(best))) best = record
+    else if (record.time === best.time && outranks(record, best)) best = record
   }
   return best
+}
+
+/** A peer of an earlier release shares a version without its ancestors, so of two equal records the fuller one counts. */
+function outranks(record: FileRecord, other: FileRecord): boolean {
+  const [a, b] = [versionOf(record), versionOf(other)]
+  return isNewer(a, b) || (!isNewer(b, a) && a.seen !== undefined && b.seen === undefined)
 }

@@ -32,8 +32,9 @@ export interface FileEvents {
   removed: [name: string]
   /**
    * A file was left out: `ERR_TOO_LARGE`, `ERR_KEY` for an invalid name, `ERR_DENIED` if something is in the way,
-   * `ERR_BUSY` if it keeps changing, `ERR_STOPPED` if a change was lost to a stop, or a code of the system. Other files
-   * are not affected. Without a listener the error becomes a process warning.
+   * `ERR_BUSY` if it keeps changing, `ERR_STOPPED` if a change was lost to a stop, or a code of the system.
+   * After a conflict, `ERR_DENIED` has the `path` of the losing contents. Other files are not affected.
+   * Without a listener the error becomes a process warning.
    */
   error: [error: Error]
 }

@@ -1,47 +1,50 @@
-import { systemClock } from '../common/time/clock.js'
+import { randomBytes } from 'node:crypto'
 import type { Telepathine } from '../telepathine.js'
 import { TelepathineError } from '../common/errors.js'
-import { type FileOnDisk, Folder, type Permissions } from './folder.js'
-import { Ledger } from './ledger.js'
+import { portOf } from '../peer/port.js'
+import { type Base, Bases } from './bases.js'
+import { type Action, decide, lineageOf, type OnDisk } from './decide.js'
+import { type Expected, type FileOnDisk, Folder, type Permissions } from './folder.js'
 import { nameFault } from './name.js'
 import { absolutePath, fileConfig, type FileConfig, type FileSyncOptions } from './options.js'
 import {
+  ancestryOf,
   hashOf,
-  isNewer,
   isVersion,
   permissionsOf,
   recordOf,
-  toRecord,
   versionOf,
   type FileRecord,
   type FileVersion,
 } from './record.js'
 import { FileShare, isStopped, taskPrefix } from './share.js'
+import { Sharers } from './sharers.js'
 import { Watch } from './watch.js'
 
-/** Time that each peer before this one gets to take over a file. It may not have the file. */
-const takeOverMs = 2_000
-/** A record stays shared for so long after `close`, if it is younger. It may not have reached other peers yet. */
-const lingerMs = 60_000
-
-/** A file in the ledger. */
-interface Entry {
-  /** Time of its deletion, unix ms; undefined while it exists. */
-  readonly deletedAt?: number
-  /** Time of the latest version that this folder has had, unix ms. */
-  readonly latest?: number
+/** All that is known about a file at one moment. */
+interface Sighting {
+  readonly name: string
+  readonly folder: Folder
+  readonly bases: Bases
+  readonly base: Base | undefined
+  readonly file: FileOnDisk | undefined
+  readonly expected: Expected
+  /** The modes of the folders above the file. */
+  readonly above: readonly number[]
+  readonly disk: OnDisk | undefined
+  /** The newest record of other peers, and its version. */
+  readonly record: FileRecord | undefined
+  readonly remote: FileVersion | undefined
 }
 
 /**
  * Keeps a folder equal on all peers that sync it.
  *
- * The version of a file is its modification time, which is set on every copy. The file system thus stores the versions,
- * also for a peer that was away. The later change wins on every peer, so of two simultaneous changes one is lost. The
- * clocks of the peers should agree. Received files are recognised by their contents, and are not shared again as
- * changes.
+ * A ledger holds the last synced version of each file, so a change on one side wins whatever its modification time. If
+ * two peers change a file without seeing each other's change, the later one wins. The losing contents are kept beside
+ * the ledger, and an `error` event with the code `ERR_DENIED` names their path.
  *
- * One peer shares each file: the one that changed it last, or after its departure the first of the others by name. The
- * others have the file only on disk. Folders are created and removed with their files; empty ones are not kept.
+ * Folders are created and removed with their files; empty ones are not kept.
  *
  * A missing file counts as deleted only if this object sees it vanish. After a restart, or in a replaced folder, it is
  * restored and reported by an `error` event, because the folder may be a new, empty volume.
@@ -54,23 +57,16 @@ interface Entry {
 export class FileSync extends FileShare {
   readonly #path: string
   readonly #config: FileConfig
-  /** Version of each file, including remembered deletions. Bounded by the number of local and shared files. */
-  readonly #versions = new Map<string, FileVersion>()
-  /** Permissions of each file on this disk. Some file systems do not store what they are given. */
-  readonly #permissions = new Map<string, Permissions>()
-  /** Versions that this peer shares, with the time of their publication. */
-  readonly #shared = new Map<string, FileVersion & { readonly at: number }>()
-  /** Files without a sharer that another peer should take over, and whether it has had the time. */
-  readonly #orphans = new Map<string, boolean>()
-  #cancelTakeOver: (() => void) | undefined
-  /** The files and the remembered deletions, for the next start. */
-  #ledger: Ledger<Entry> | undefined
-  /** Files that were known when the folder was replaced. If they are missing, they are fetched again. */
-  readonly #displaced = new Set<string>()
-  /** Times of the local deletions that wait in the queue, unix ms. Bounded by the number of known files. */
-  readonly #deletedAt = new Map<string, number>()
-  /** Times of the local changes that have kept an older modification time, such as renames, unix ms. */
-  readonly #movedAt = new Map<string, number>()
+  readonly #sharers: Sharers
+  /** Names this run in lineages. A new folder gets a new name, because it may lack what the old one had seen. */
+  #editor = newEditor()
+  #bases: Bases | undefined
+  /** Files that were seen in this folder, with the time at which the watch noticed their deletion, unix ms. */
+  readonly #present = new Map<string, number | undefined>()
+  /** Hashes of the files that were changed before the start, until they are synced. */
+  readonly #found = new Map<string, string>()
+  /** Whether the folder had lost all its files at the start. That is reported once, and not for each file. */
+  #wasEmptied = false
   #isReplaced = false
   #folder: Folder | undefined
   #watch: Watch | undefined
@@ -95,35 +91,43 @@ export class FileSync extends FileShare {
     super(peer, config.keyPrefix)
     this.#path = absolutePath(path)
     this.#config = config
+    const syncs = (other: string): boolean => peer.getRemote(other, this.syncMark) !== undefined
+    this.#sharers = new Sharers(peer, config.keyPrefix, {
+      syncs,
+      shares: (other, name, version) =>
+        (syncs(other) || !this.hasSynced(other)) && isVersion(this.remote(other, name), version),
+      waited: (name) => this.queue.add(taskPrefix + name),
+    })
     this.begin()
   }
 
   protected async open(): Promise<void> {
     const { keyPrefix, stateDirectory, settleMS } = this.#config
     this.#folder = await Folder.open(this.#path, this.#config)
-    const isEntry = ({ deletedAt, latest }: Entry) => Number.isSafeInteger(deletedAt ?? latest)
-    this.#ledger = await Ledger.open<Entry>(this.#path, `sync ${keyPrefix}`, stateDirectory, isEntry)
-    for (const [name, { deletedAt }] of this.#ledger.entries) {
-      if (deletedAt !== undefined) this.#versions.set(name, { time: deletedAt, hash: '' })
-    }
+    const bases = (this.#bases = await Bases.open(this.#path, keyPrefix, stateDirectory))
     this.#watch = await Watch.open(this.#path, settleMS, {
       settled: (name, deletedAt) => this.#settled(name, deletedAt),
       failed: (error) => this.report(error),
       replaced: () => this.#replaced(),
     })
     await this.queue.passed()
-    await this.#folder.removePartials(this.#versions.keys())
+    await this.#folder.removePartials(bases.names)
+    this.#wasEmptied = this.#watch.isEmpty && bases.names.some((name) => bases.get(name)?.hash !== '')
+    if (this.#wasEmptied) {
+      const message = `${this.#path} is empty or cannot be read: nothing is deleted, and other peers restore its files`
+      this.report(new TelepathineError('ERR_STOPPED', message))
+    }
     // local changes are known before remote ones are applied, so neither hides the other
     this.#scanned = true
     this.peer.set(this.syncMark, true)
     this.listenForFiles((name) => this.queue.add(name))
     const handOver = () => {
-      for (const name of this.#versions.keys()) this.queue.add(taskPrefix + name)
+      for (const name of bases.names) this.queue.add(taskPrefix + name)
     }
     this.listen('peer:stop', handOver)
     this.listen('peer:start', handOver)
     this.listen('delete', (_: string, key: string) => key === this.syncMark && handOver())
-    for (const [name, { hash }] of this.#versions) if (hash === '') this.queue.add(name)
+    for (const name of bases.names) if (bases.get(name)?.hash === '') this.queue.add(name)
     await this.queue.passed()
   }
 
@@ -133,47 +137,31 @@ export class FileSync extends FileShare {
   }
 
   protected override finish(): void {
-    this.#cancelTakeOver?.()
+    this.#sharers.stop()
     try {
       // the other peers then share the files of this one
       if (this.#scanned) this.peer.delete(this.syncMark)
-      // a record that is set again moves to the end of the log, so those that may be unsent come first
-      for (const [name, { hash, at }] of [...this.#shared].sort(([, a], [, b]) => b.at - a.at)) {
-        // a deletion expires by itself
-        if (hash === '') continue
-        if (systemClock.now() - at < lingerMs) this.#linger(name)
-        else this.#withdraw(name)
-      }
+      this.#sharers.handOver()
     } catch (error) {
       if (!isStopped(error)) throw error
     }
   }
 
-  /** Gives a shared record a short lifetime. If the peer is overloaded, the record stays as it is. */
-  #linger(name: string): void {
-    const key = this.keyPrefix + name
-    const record = toRecord(this.peer.get(key))
-    try {
-      if (record) this.peer.set(key, record, Date.now() + lingerMs)
-    } catch (error) {
-      if (isStopped(error)) throw error
-    }
-  }
-
   /** Notes the time of a deletion. Its turn in a backlog may come after a later edit on another peer. */
   #settled(name: string, deletedAt: number | undefined): void {
-    if (deletedAt === undefined) this.#deletedAt.delete(name)
-    else if (this.#versions.get(name)?.hash && !this.#deletedAt.has(name)) this.#deletedAt.set(name, deletedAt)
+    if (this.#present.has(name)) this.#present.set(name, deletedAt && (this.#present.get(name) ?? deletedAt))
     this.queue.add(name)
+    // the mode of a folder travels with its files
+    if (this.#scanned) for (const below of this.#watch?.filesBelow(name) ?? []) this.queue.add(below)
   }
 
   /** Handles a new folder at the path. It may be an empty volume, so its missing files do not count as deleted. */
   #replaced(): void {
     this.#isReplaced = true
-    for (const [name, { hash }] of this.#versions) {
-      if (hash !== '') this.#displaced.add(name)
-      this.queue.add(name)
-    }
+    this.#wasEmptied = false
+    this.#editor = newEditor()
+    this.#present.clear()
+    for (const name of this.#bases?.names ?? []) this.queue.add(name)
   }
 
   /** @internal A removal runs alone: it also removes empty folders, and makes way for the files after it. */
@@ -183,203 +171,186 @@ export class FileSync extends FileShare {
     return !record || !('deleted' in record)
   }
 
-  /** Reconciles the file on disk, the shared records and the known version. */
+  /** Looks at a file, and does what {@link decide} says. */
   protected async update(name: string): Promise<void> {
     if (this.#isReplaced) {
       this.#isReplaced = false
       this.#folder = await Folder.open(this.#path, this.#config)
     }
-    const folder = this.#folder
-    if (!folder) return
+    const [folder, bases] = [this.#folder, this.#bases]
+    if (!folder || !bases) return
     // a change of the membership does not read every file again
-    if (name.startsWith(taskPrefix)) return this.#chooseSharer(name.slice(taskPrefix.length), folder)
+    if (name.startsWith(taskPrefix)) return this.#chooseSharer(name.slice(taskPrefix.length), folder, bases)
     const fault = nameFault(name)
     if (fault) throw new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not synced: the name ${fault}`)
-    const file = await folder.read(name)
-    if (!this.#isReplaced && this.#displaced.delete(name) && !file) {
-      this.#versions.delete(name)
-      this.#deletedAt.delete(name)
-      this.#withdraw(name)
-    }
-    const isSettled = await this.#publishLocalChange(name, file, folder)
-    if (!isSettled || !this.#scanned) return
-    const isCurrent = await this.#applyRemoteChange(name, file, folder)
-    if (!isCurrent) return this.queue.add(name)
-    await this.#chooseSharer(name, folder)
+    const sighting = await this.#look(name, folder, bases)
+    if (!sighting) return
+    const { base, disk, file, remote } = sighting
+    const action = decide(base, disk, remote)
+    // a file that is still being written is reported again
+    if (disk && (disk.hash !== base?.hash || disk.hasNewMode) && this.#watch?.confirms(name, file) === false) return
+    if (action.kind === 'share') await this.#share(sighting, action)
+    else if (action.kind === 'take' && !this.#scanned) return
+    else if (action.kind === 'take' && !(await this.#take(sighting, action.isConflict))) return this.queue.add(name)
+    this.#found.delete(name)
+    await this.#chooseSharer(name, folder, bases)
   }
 
-  /**
-   * Publishes a change that was made on this disk. Resolves to false if the file is incomplete, or has just received
-   * another time. It is then updated again.
-   */
-  async #publishLocalChange(name: string, file: FileOnDisk | undefined, folder: Folder): Promise<boolean> {
-    const known = this.#versions.get(name)
-    const before = this.#permissions.get(name)
-    const hasSameMode = !file || (file.executable === before?.executable && file.mode === before?.mode)
-    const hasSameData = (file ? hashOf(file.data) : '') === (known?.hash ?? '')
-    if (hasSameData && hasSameMode) return true
-    if (this.#watch?.confirms(name, file) === false) return false
-    if (!file) {
+  /** Undefined if the folder was replaced meanwhile. The file is then updated again. */
+  async #look(name: string, folder: Folder, bases: Bases): Promise<Sighting | undefined> {
+    const changedAt = await folder.changeTimeOf(name)
+    const file = await folder.read(name)
+    if (file) await bases.upgrade(name, file)
+    if (!file && this.#present.has(name)) {
       await this.#watch?.checkRoot()
       await folder.mustExist()
-      if (this.#displaced.has(name)) return false
-      const deletedAt = this.#deletedAt.get(name) ?? Date.now()
-      await this.#publish(name, { deleted: true, time: Math.max(deletedAt, (known?.time ?? 0) + 1) })
-      return true
     }
-    // files that are there at the start may come from a backup, so only their modification time counts
-    const changedAt = (this.#scanned && !hasSameData ? await folder.changeTimeOf(name) : undefined) ?? file.time
-    // copying an old file over a newer one is a later change
-    const time = known && file.time <= known.time ? Math.max(known.time + 1, changedAt) : file.time
-    if (time !== file.time) await folder.touch(name, time)
-    const { mode, ...record } = recordOf({ ...file, time }, known)
-    // a mode that only comes from the umask of this process does not travel
-    await this.#publish(name, { ...record, ...permissionsOf({ mode: before && hasSameMode ? known?.mode : mode }) })
-    this.#permissions.set(name, permissionsOf(file) as Permissions)
-    if (changedAt > time) this.#movedAt.set(name, changedAt)
-    if (time === file.time) return true
-    this.queue.add(name)
-    return false
+    if (this.#isReplaced) return void this.queue.add(name)
+    const base = bases.get(name)
+    const record = this.newestOf(this.peer.allPeers(), name)
+    const remote = record && versionOf(record)
+    const above = file ? folder.modes.toShare(name, base?.hash ? (base.folders ?? []) : undefined) : []
+    let disk: OnDisk | undefined
+    if (file) {
+      const hash = hashOf(file.data)
+      const hasNewMode = base?.hash ? hasOtherMode(file, above, base) : isMoreSpecial(file, remote)
+      // a rename keeps an old modification time; a file that is there at the start may come from a backup
+      if (!this.#scanned && hash !== base?.hash) this.#found.set(name, hash)
+      const isFresh = hash !== base?.hash && hash !== this.#found.get(name)
+      const time = isFresh ? Math.max(file.time, changedAt ?? 0) : file.time
+      disk = { hash, time, hasNewMode }
+      this.#present.set(name, undefined)
+    } else if (this.#present.has(name) && base?.hash) {
+      disk = { hash: '', time: this.#present.get(name) ?? Date.now(), hasNewMode: false }
+    } else {
+      this.#present.delete(name)
+    }
+    return { name, folder, bases, base, file, expected: { time: file?.time, changedAt }, above, disk, record, remote }
   }
 
-  /**
-   * Writes the newest version of other peers to disk if it is newer than the local one. Resolves to false if the file
-   * on disk has changed since it was read, or has just received another time. It then stays.
-   */
-  async #applyRemoteChange(name: string, file: FileOnDisk | undefined, folder: Folder): Promise<boolean> {
-    const known = this.#versions.get(name)
-    const record = this.#newestRemote(name, known)
-    if (!record) return true
-    const version = versionOf(record)
-    if (!isNewer(version, known)) return true
-    const movedAt = this.#movedAt.get(name)
-    if (file && known && movedAt !== undefined && movedAt > record.time) {
-      // the local change is the later one; only such a conflict costs the file its modification time
-      await folder.touch(name, movedAt)
-      await this.#publish(name, { data: file.data, time: movedAt, ...permissionsOf(known) })
-      return false
+  /** Publishes the state on disk as a new version. */
+  async #share(sighting: Sighting, { time, remote: role }: Extract<Action, { kind: 'share' }>): Promise<void> {
+    const { name, bases, base, file, above, disk, record: other, remote } = sighting
+    if (role === 'lost' && other && 'data' in other)
+      this.#reportConflict(name, await bases.ledger.keep(name, other.data))
+    const seen = lineageOf(this.#editor, time, [base?.seen, role && remote?.seen])
+    const ancestry = ancestryOf({ seen, replaced: base?.hash })
+    let record: FileRecord = { deleted: true, time, ...ancestry }
+    if (file) {
+      const { mode, ...fields } = recordOf(file, base, above)
+      // a mode that only comes from the umask of this process does not travel
+      const shared = permissionsOf({ mode: base?.hash && !disk?.hasNewMode ? base.mode : mode })
+      record = { ...fields, ...shared, time, ...(time !== file.time && { modified: file.time }), ...ancestry }
     }
-    const readTime = file?.time
-    const expected = { time: readTime }
+    // stored first, so the next start shares a deletion that a stop or a kill has cut off
+    await bases.set(name, { ...versionOf(record), onDisk: file && (permissionsOf(file) as Permissions) })
+    if (!file) this.#present.delete(name)
+    await this.#publish(name, record)
+  }
+
+  /** Makes the disk equal to the remote version. Resolves to false if the file has changed since it was read. */
+  async #take(sighting: Sighting, isConflict: boolean): Promise<boolean> {
+    const { name, folder, bases, base, file, expected, disk, record, remote } = sighting
+    if (!record || !remote) return true
+    const keptAt = isConflict && file ? await bases.ledger.keep(name, file.data) : undefined
+    // a record of an earlier release continues the lineage of this peer
+    const version = { ...ancestryOf({ seen: base?.seen }), ...remote }
+    const isNew = remote.hash !== disk?.hash
+    let taken: Base = version
     if ('deleted' in record) {
-      const isRemoved = readTime !== undefined
-      if (isRemoved && !(await folder.remove(name, expected))) return false
+      if (file && !(await folder.remove(name, expected))) return false
+      this.#present.delete(name)
       this.retryBlocked()
-      await this.#remember(name, version)
-      if (isRemoved) this.emit('removed', name)
-      return true
+    } else {
+      const { executable = base?.executable, modified = record.time } = record
+      // an unchanged mode leaves that of the file on disk
+      const mode = !file || record.mode !== base?.mode ? record.mode : undefined
+      const options = { executable, mode, expected, folders: { wanted: record.folders, before: base?.folders } }
+      if (!isNew && modified > (file?.time ?? 0)) await folder.touch(name, modified)
+      const onDisk = await (isNew
+        ? folder.write(name, record.data, modified, options)
+        : folder.setPermissions(name, options))
+      if (!onDisk) return false
+      const kept = { executable, mode: record.mode ?? base?.mode, folders: record.folders ?? base?.folders }
+      taken = { ...version, ...permissionsOf(kept), onDisk }
+      if (!this.#isReplaced) this.#present.set(name, undefined)
+      // a new subfolder is not watched yet, so a deletion right now would go unnoticed
+      this.#watch?.expect(name)
+      if (!disk && base?.hash && !this.#wasEmptied) this.#reportRestored(name)
     }
-    const { executable = known?.executable } = record
-    // an unchanged mode leaves that of the file on disk
-    const mode = readTime === undefined || record.mode !== known?.mode ? record.mode : undefined
-    if (!known && readTime === undefined) this.#reportIfRestored(name)
-    const isNew = known?.hash !== version.hash
-    if (!isNew) await folder.touch(name, record.time)
-    const permissions = isNew
-      ? await folder.write(name, record.data, record.time, { executable, mode, expected })
-      : await folder.setPermissions(name, { executable, mode })
-    if (!permissions) return false
-    this.#permissions.set(name, permissions)
-    await this.#remember(name, { ...version, ...permissionsOf({ executable, mode: record.mode ?? known?.mode }) })
-    // a new subfolder is not watched yet, so a deletion right now would go unnoticed
-    this.#watch?.expect(name)
-    if (isNew) this.emit('written', name, record.data.length)
+    await bases.set(name, taken)
+    if (keptAt !== undefined) this.#reportConflict(name, keptAt)
+    if ('data' in record && isNew) this.emit('written', name, record.data.length)
+    else if ('deleted' in record && file) this.emit('removed', name)
     return true
   }
 
-  /** The newest record of other peers. An ended peer cannot undo a rollback with a version that this folder had. */
-  #newestRemote(name: string, known: FileVersion | undefined): FileRecord | undefined {
-    const record = this.newestOf(this.peer.allPeers(), name)
-    const { latest = -Infinity } = this.#ledger?.entries.get(name) ?? {}
-    const isRolledBack = record && known && known.time < record.time && record.time <= latest
-    return isRolledBack ? this.newestOf(this.peer.livePeers(), name) : record
-  }
-
-  /** Makes exactly one live peer share the local version. Withdraws any other version that this peer shares. */
-  async #chooseSharer(name: string, folder: Folder): Promise<void> {
-    const version = this.#versions.get(name)
-    const hasWaited = this.#orphans.get(name)
-    this.#orphans.delete(name)
-    if (!version) return
-    if (version.hash === '' && this.#forgetsAt(version) <= Date.now()) {
+  /** Makes exactly one live peer share the synced version. */
+  async #chooseSharer(name: string, folder: Folder, bases: Bases): Promise<void> {
+    const base = bases.get(name)
+    if (!base) return
+    const { time, hash } = base
+    if (hash === '' && this.#forgetsAt(base) <= Date.now()) {
       // the deletion must outlast the older version of an ended peer
       if (this.newestOf(this.peer.deadPeers(), name)) return
-      await this.#remember(name, undefined)
-      return this.#withdraw(name)
+      await bases.set(name, undefined)
+      return this.#sharers.withdraw(name)
     }
-    const live = this.peer.livePeers()
-    const syncs = (peer: string): boolean => this.peer.getRemote(peer, this.syncMark) !== undefined
-    const hasClosed = (peer: string): boolean => this.hasSynced(peer) && !syncs(peer)
-    const sharers = live.filter((peer) => !hasClosed(peer) && isVersion(this.remote(peer, name), version))
-    const shared = this.#shared.get(name)
-    const isOurs = shared !== undefined && !isNewer(shared, version) && !isNewer(version, shared)
-    if (isOurs ? sharers.some((peer) => peer < this.peer.name) : shared !== undefined) this.#withdraw(name)
-    if (isOurs || sharers.length > 0 || this.closed) return
-    const rank = live.filter((peer) => peer < this.peer.name && syncs(peer)).length
-    if (rank > 0 && !hasWaited) return this.#awaitTakeOver(name, rank)
-    if (version.hash === '') return this.#publish(name, { deleted: true, time: version.time })
+    if (hash !== '' && !this.#present.has(name)) return this.#sharers.withdraw(name)
+    if (!this.#sharers.choose(name, base, this.#scanned) || (this.closed && this.#scanned)) return
+    if (hash === '') return this.#publish(name, { deleted: true, time, ...ancestryOf(base) })
     const file = await folder.read(name)
-    if (!file || hashOf(file.data) !== version.hash) return
-    await this.#publish(name, { data: file.data, time: version.time, ...permissionsOf(version) })
-  }
-
-  #awaitTakeOver(name: string, rank: number): void {
-    this.#orphans.set(name, false)
-    this.#cancelTakeOver ??= systemClock.after(rank * takeOverMs, () => {
-      this.#cancelTakeOver = undefined
-      for (const orphan of this.#orphans.keys()) {
-        this.#orphans.set(orphan, true)
-        this.queue.add(taskPrefix + orphan)
-      }
-    })
+    if (!file || hashOf(file.data) !== hash) return
+    const modified = file.time !== time && { modified: file.time }
+    await this.#publish(name, { data: file.data, time, ...modified, ...permissionsOf(base), ...ancestryOf(base) })
   }
 
   async #publish(name: string, record: FileRecord): Promise<void> {
     const version = versionOf(record)
     const isDeleted = 'deleted' in record
-    // stored first, so the next start shares a deletion that a stop or a kill has cut off
-    await this.#store(name, version)
     await this.share(name, record, isDeleted ? this.#forgetsAt(version) : undefined)
-    await this.#remember(name, version)
-    this.#shared.set(name, { ...version, at: systemClock.now() })
+    this.#sharers.published(name, version)
     if (isDeleted) this.emit('withdrawn', name)
     else this.emit('shared', name, record.data.length)
   }
 
-  /** Sets the known version of a file, or forgets it. */
-  async #remember(name: string, version: FileVersion | undefined): Promise<void> {
-    if (version) this.#versions.set(name, version)
-    else this.#versions.delete(name)
-    this.#deletedAt.delete(name)
-    this.#movedAt.delete(name)
-    if (version?.hash === '') this.#permissions.delete(name)
-    await this.#store(name, version)
+  #reportConflict(name: string, keptAt: string): void {
+    const cause = 'a synced file was changed on two peers'
+    const detail = `the losing contents of ${JSON.stringify(name)} are kept in ${keptAt}`
+    const isHeard = this.listenerCount('error') > 0
+    portOf(this.peer).reporter.report({
+      code: 'ERR_DENIED',
+      subject: this.#path,
+      cause,
+      detail,
+      lost: 'files',
+      isHeard,
+    })
+    if (isHeard) this.report(Object.assign(new TelepathineError('ERR_DENIED', `${cause}: ${detail}`), { path: keptAt }))
   }
 
-  async #store(name: string, version: FileVersion | undefined): Promise<void> {
-    if (!version) return this.#ledger?.set(name, undefined)
-    const before = this.#ledger?.entries.get(name)
-    const { hash, time } = version
-    const entry: Entry = hash === '' ? { deletedAt: time } : { latest: Math.max(time, before?.latest ?? time) }
-    if (entry.deletedAt !== before?.deletedAt || entry.latest !== before?.latest) await this.#ledger?.set(name, entry)
-  }
-
-  /** Reports a file that comes back although it was in this folder, and was not seen being deleted. */
-  #reportIfRestored(name: string): void {
-    const entry = this.#ledger?.entries.get(name)
-    if (!entry || entry.deletedAt !== undefined) return
+  #reportRestored(name: string): void {
     const reason = 'it vanished while the folder was not synced; delete it again to delete it everywhere'
     this.report(new TelepathineError('ERR_STOPPED', `${JSON.stringify(name)} is restored: ${reason}`))
-  }
-
-  #withdraw(name: string): void {
-    if (!this.#shared.has(name)) return
-    this.unshare(name)
-    this.#shared.delete(name)
   }
 
   /** Time at which a deletion is forgotten, unix ms. */
   #forgetsAt(version: FileVersion): number {
     return version.time + this.#config.rememberDeletedMS
   }
+}
+
+function newEditor(): string {
+  return randomBytes(6).toString('hex')
+}
+
+/** Whether the permissions of a file or of its subfolders have changed. Each peer has a root of its own. */
+function hasOtherMode(file: FileOnDisk, above: readonly number[], { onDisk, folders = [] }: Base): boolean {
+  if (file.executable !== onDisk?.executable || file.mode !== onDisk?.mode) return true
+  return above.some((mode, depth) => depth > 0 && mode !== (folders[depth] ?? 0o755))
+}
+
+/** Whether a file that was never synced has permissions that the remote version lacks. */
+function isMoreSpecial({ executable, mode }: FileOnDisk, remote: FileVersion | undefined): boolean {
+  return (executable === true && remote?.executable === undefined) || (mode !== undefined && remote?.mode === undefined)
 }

@@ -42,6 +42,8 @@ interface Unsettled {
   changedAt: number
   /** Whether an event came during the check, which may then have read the state before it. */
   isStale: boolean
+  /** Whether the system has reported a change of this very name. */
+  isNoticed: boolean
   cancel: (() => void) | undefined
 }
 
@@ -62,6 +64,8 @@ export class Watch {
   readonly #settled = new Map<string, FileState>()
   /** Names for which `open` or `close` waits. */
   readonly #awaited = new Set<string>()
+  /** Files that were there when the root vanished or was replaced. No event has shown their deletion. */
+  readonly #outOfSight = new Set<string>()
   #onQuiet: () => void = () => undefined
   #phase: 'opening' | 'running' | 'closing' | 'closed' = 'opening'
   #isScanning = false
@@ -99,6 +103,27 @@ export class Watch {
   /** Names that are files, or will be reported. */
   get existing(): string[] {
     return [...[...this.#settled].flatMap(([name, { isFile }]) => (isFile ? name : [])), ...this.#unsettled.keys()]
+  }
+
+  /** Whether the folder shows no file. */
+  get isEmpty(): boolean {
+    for (const [name, { isFile }] of this.#settled) if (isFile && !this.#outOfSight.has(name)) return false
+    return ![...this.#unsettled.values()].some(({ state }) => state?.isFile)
+  }
+
+  /** Whether a file has vanished together with the root, as by an unmount, and was not seen being deleted. */
+  isOutOfSight(name: string): boolean {
+    return this.#outOfSight.has(name)
+  }
+
+  /** The reported files below a name; none unless it is a folder. */
+  filesBelow(name: string): string[] {
+    return [...this.#tree.namesBelow(name)].filter((below) => this.#settled.has(below))
+  }
+
+  /** Real path of the root; for a single file, of its folder. */
+  get root(): string {
+    return this.#tree.base
   }
 
   /** See {@link Tree.unreadable}. */
@@ -144,9 +169,9 @@ export class Watch {
     this.#phase = 'closing'
     this.#tree.close()
     this.#settleMs = Math.min(this.#settleMs, closingMs)
-    for (const [name, { cancel, changedAt }] of this.#unsettled) {
+    for (const [name, { cancel, changedAt, isNoticed = false }] of this.#unsettled) {
       cancel?.()
-      this.#begin(name, false, changedAt)
+      this.#begin(name, false, changedAt, isNoticed)
     }
     await this.#scanAndSettle()
     this.#phase = 'closed'
@@ -197,7 +222,7 @@ export class Watch {
         if (isKnown && !mustScan) return
         if (!isKnown) {
           if (tree.base !== '') this.#handlers.replaced?.()
-          tree.drop('')
+          this.#loseSight()
           tree.base = base
           this.#root = root
         }
@@ -205,11 +230,16 @@ export class Watch {
       } catch (error) {
         if (!before) return
         this.#root = undefined
-        tree.drop('')
+        this.#loseSight()
         if (this.#phase !== 'closing') this.#handlers.failed(error as Error)
       }
       await this.#compareAll([...this.#settled.keys()])
     }))
+  }
+
+  #loseSight(): void {
+    for (const name of this.#settled.keys()) if (!this.#unsettled.get(name)?.isNoticed) this.#outOfSight.add(name)
+    this.#tree.drop('')
   }
 
   #noticed(name: string, isCertain: boolean): void {
@@ -220,6 +250,8 @@ export class Watch {
     if (unsettled) unsettled.isStale ||= isCertain
     // known files are compared after the scan
     else if (isCertain || !this.#settled.has(name)) this.#begin(name, !isCertain)
+    const noticed = this.#unsettled.get(name)
+    if (noticed) noticed.isNoticed ||= isCertain
   }
 
   async #compareAll(names: readonly string[]): Promise<void> {
@@ -229,12 +261,13 @@ export class Watch {
   async #compare(name: string): Promise<void> {
     if (this.#unsettled.has(name)) return
     const state = await this.#stateOf(name)
+    if (state) this.#outOfSight.delete(name)
     const isLost = state?.isFolder === true && !this.#tree.hasFolder(name)
     if (isLost || !isSame(state, this.#settled.get(name))) this.expect(name)
   }
 
-  #begin(name: string, isFound = false, changedAt = Date.now()): void {
-    const unsettled: Unsettled = { state: null, checks: 0, changedAt, isStale: false, cancel: undefined }
+  #begin(name: string, isFound = false, changedAt = Date.now(), isNoticed = false): void {
+    const unsettled: Unsettled = { state: null, checks: 0, changedAt, isStale: false, isNoticed, cancel: undefined }
     this.#unsettled.set(name, unsettled)
     if (this.#isScanning || (isFound && this.#phase !== 'running')) this.#awaited.add(name)
     void this.#check(name, unsettled, isFound && this.#phase === 'opening')
@@ -271,6 +304,7 @@ export class Watch {
   #report(name: string, state: FileState | undefined, changedAt: number): void {
     this.#unsettled.delete(name)
     this.#release(name)
+    if (state) this.#outOfSight.delete(name)
     if (!state && this.#atClose.has(name)) return
     if (state && (!state.isFolder || this.#tree.links.has(name))) this.#settled.set(name, state)
     else this.#settled.delete(name)
@@ -290,9 +324,9 @@ export class Watch {
   async #stateOf(name: string): Promise<FileState | undefined> {
     const stats = await this.#tree.stat(name).catch(() => undefined)
     if (!stats) return undefined
-    const { size, mtimeMs, ino, mode } = stats
+    const { size, mtimeMs, ctimeMs, ino, mode } = stats
     const kind = { isFile: stats.isFile(), isFolder: stats.isDirectory() }
-    return { size, time: Math.round(mtimeMs), exactTime: mtimeMs, inode: ino, mode, ...kind }
+    return { size, time: Math.round(mtimeMs), exactTime: mtimeMs, changeTime: ctimeMs, inode: ino, mode, ...kind }
   }
 }
 
@@ -303,6 +337,8 @@ interface FileState {
   readonly time: number
   /** Modification time in the precision of the system. */
   readonly exactTime: number
+  /** Shows an edit that has restored the modification time. */
+  readonly changeTime: number
   readonly inode: number
   readonly mode: number
   readonly isFile: boolean
@@ -312,5 +348,6 @@ interface FileState {
 /** Whether two states are equal. `null` stands for an unknown state. */
 function isSame(a: FileState | undefined, b: FileState | undefined | null): boolean {
   if (!a || !b) return a === b
+  if (a.isFile && a.changeTime !== b.changeTime) return false
   return a.size === b.size && a.exactTime === b.exactTime && a.inode === b.inode && a.mode === b.mode
 }

@@ -47,7 +47,7 @@ t.test('shares the files of a folder byte for byte', async (t) => {
   const { peer } = await sharing(t, folder)
   t.strictSame(peer.keys().sort(), ['file:empty', 'file:sub/ü/all.bin'])
   const { origin, ...record } = peer.get('file:sub/ü/all.bin') as SharedFile
-  t.strictSame(record, { data: all, time: 1_700_000_000_250 })
+  t.strictSame(record, { data: all, time: 1_700_000_000_250, folders: [0o700, 0o755, 0o755] })
   t.type(origin, 'string')
   t.match(peer.get('file:empty'), { data: { length: 0 } })
 })
@@ -144,7 +144,7 @@ t.test('publishes changes of the execute permission', { skip: process.platform =
   const { peer } = await sharing(t, folder)
   const markOf = (name: string): unknown => (peer.get(`file:${name}`) as SharedFile).executable
   t.equal(markOf('run'), true)
-  t.strictSame(Object.keys(peer.get('file:text') as object), ['data', 'time', 'origin'], 'others have no such field')
+  t.notOk('executable' in (peer.get('file:text') as object), 'others have no such field')
   await chmod(join(folder, 'text'), 0o755)
   await chmod(join(folder, 'run'), 0o644)
   await until(() => markOf('text') === true && markOf('run') === false)
@@ -296,4 +296,20 @@ t.test('withdraws a file that was deleted between two inputs of one peer', async
   rmSync(join(folder, 'a'))
   await (await new FileInput(peer.peer, folder, { settleMS: 5 }).ready()).close()
   t.strictSame(peer.keys(), ['file:b'])
+})
+
+t.test('a folder that vanishes as a whole deletes nothing until it shows a file', async (t) => {
+  const home = await emptyFolder(t)
+  const folder = join(home, 'volume')
+  mkdirSync(folder)
+  writeFileSync(join(folder, 'x'), 'x')
+  const { peer, errors } = await sharing(t, folder)
+  renameSync(folder, join(home, 'unmounted'))
+  mkdirSync(folder)
+  await until(() => errors.includes('ERR_STOPPED'))
+  t.strictSame(peer.keys(), ['file:x'])
+  writeFileSync(join(folder, 'y'), 'y')
+  await shares(peer, { y: 'y' })
+  rmSync(folder, { recursive: true })
+  await shares(peer, {})
 })

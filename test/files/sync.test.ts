@@ -1,5 +1,5 @@
 // Files are written synchronously: a peer must not get the time to share a half-written one.
-import { appendFileSync, mkdirSync, renameSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
+import { appendFileSync, mkdirSync, readFileSync, renameSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { chmod, mkdir, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
@@ -430,6 +430,69 @@ t.test('a rollback during a restart wins over the version of the ended peer', as
   const again = await begin(t, peers, 'b', a.folder)
   t.strictSame(await filesOf(again.folder), { x: 'good' })
 })
+
+t.test('a change on one side wins after a restart, whatever its modification time', async (t) => {
+  const peers = new Peers()
+  const unpack = (folder: string, text: string, time: number) => {
+    writeFileSync(join(folder, 'x'), text)
+    utimesSync(join(folder, 'x'), time, time)
+  }
+  let a = await side(t, peers, 'a', (folder) => unpack(folder, 'z', 5_000))
+  const b = await side(t, peers, 'b')
+  for (const [text, time] of [
+    ['y', 5_000],
+    ['x', 5_000],
+    ['w', 1_000],
+  ] as const) {
+    await a.sync.close()
+    unpack(a.folder, text, time)
+    a = await begin(t, peers, 'a', a.folder)
+    await allHave([a, b], { x: text })
+    t.equal((await stat(join(b.folder, 'x'))).mtimeMs, time * 1_000)
+  }
+  t.strictSame([...a.errors, ...b.errors], [])
+})
+
+t.test('the loser of a conflict is kept and reported', async (t) => {
+  const peers = new Peers()
+  const [a, b] = [await side(t, peers, 'a'), await side(t, peers, 'b')]
+  writeFileSync(join(a.folder, 'x'), 'base')
+  await allHave([a, b], { x: 'base' })
+  await b.sync.close()
+  writeFileSync(join(b.folder, 'x'), 'loser')
+  utimesSync(join(b.folder, 'x'), 1_000, 1_000)
+  writeFileSync(join(a.folder, 'x'), 'winner')
+  await until(() => a.shared.length === 2)
+  await using again = new FileSync(b.peer.peer, b.folder)
+  const error = await new Promise<NodeJS.ErrnoException>((resolve) => again.on('error', resolve))
+  t.match(error, { code: 'ERR_DENIED', message: /changed on two peers/ })
+  t.equal(readFileSync(error.path ?? '', 'utf8'), 'loser')
+  await allHave([a, b], { x: 'winner' })
+})
+
+for (const { version, commit } of besideReleases) {
+  t.test(`a folder goes from release ${version} and back without a conflict`, { timeout: 60_000 }, async (t) => {
+    const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
+    const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
+    const peers = new Peers()
+    const a = await side(t, peers, 'a')
+    let b = await side(t, peers, 'b', undefined, {}, Earlier)
+    for (const [text, Kind] of [
+      ['1', Earlier],
+      ['2', FileSync],
+      ['3', Earlier],
+      ['4', FileSync],
+    ] as const) {
+      await b.sync.close()
+      writeFileSync(join(a.folder, 'x'), text)
+      await until(() => a.shared.length >= Number(text))
+      b = await begin(t, peers, 'b', b.folder, {}, Kind)
+      await allHave([a, b], { x: text })
+      // 1.1.0 has no ledger, so its copy may be an edit
+      if (version === '1.2.0') t.strictSame(b.errors, [])
+    }
+  })
+}
 
 t.test('a ledger inside the folder is neither shared nor overwritten', async (t) => {
   const peers = new Peers()

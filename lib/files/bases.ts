@@ -1,0 +1,62 @@
+import type { FileOnDisk, Permissions } from './folder.js'
+import { Ledger } from './ledger.js'
+import { ancestryOf, type FileVersion, hashOf, permissionsOf } from './record.js'
+
+/** The version of a file that was synced last. */
+export interface Base extends FileVersion {
+  /** The permissions that this disk showed for it. Some file systems do not store what they are given. */
+  readonly onDisk?: Permissions | undefined
+}
+
+/** A file in the ledger. Release 1.2.0 writes only `deletedAt` or `latest`, and ignores the other fields. */
+interface Entry extends Partial<Omit<Base, 'time'>> {
+  /** Time of its deletion, unix ms; undefined while it exists. */
+  readonly deletedAt?: number
+  /** Time of its version, unix ms. */
+  readonly latest?: number
+}
+
+/** Stands for contents that a ledger of 1.2.0 does not name. No file has this hash. */
+const unknown = '?'
+
+/** The last synced version of each file of a {@link FileSync}, including remembered deletions. */
+export class Bases {
+  readonly ledger: Ledger<Entry>
+
+  private constructor(ledger: Ledger<Entry>) {
+    this.ledger = ledger
+  }
+
+  /** Rejects as {@link Ledger.open} does. */
+  static async open(folder: string, keyPrefix: string, stateDirectory: string | undefined): Promise<Bases> {
+    const isEntry = ({ deletedAt, latest }: Entry) => Number.isSafeInteger(deletedAt ?? latest)
+    return new Bases(await Ledger.open<Entry>(folder, `sync ${keyPrefix}`, stateDirectory, isEntry))
+  }
+
+  get names(): string[] {
+    return [...this.ledger.entries.keys()]
+  }
+
+  get(name: string): Base | undefined {
+    const entry = this.ledger.entries.get(name)
+    if (!entry) return undefined
+    const { deletedAt, latest = 0, hash = unknown, onDisk } = entry
+    if (deletedAt !== undefined) return { time: deletedAt, hash: '', ...ancestryOf(entry) }
+    return { time: latest, hash, onDisk, ...permissionsOf(entry), ...ancestryOf(entry) }
+  }
+
+  /** Completes an entry of 1.2.0. That release gave each synced file the time of its version. */
+  async upgrade(name: string, file: FileOnDisk): Promise<void> {
+    const base = this.get(name)
+    if (base?.hash !== unknown || base.time !== file.time) return
+    const onDisk = permissionsOf(file) as Permissions
+    await this.set(name, { time: file.time, hash: hashOf(file.data), ...onDisk, onDisk })
+  }
+
+  /** Stores a version, or forgets the file. Never rejects. */
+  async set(name: string, base: Base | undefined): Promise<void> {
+    if (!base) return this.ledger.set(name, undefined)
+    const { time, hash, ...rest } = base
+    await this.ledger.set(name, hash === '' ? { deletedAt: time, ...rest } : { latest: time, hash, ...rest })
+  }
+}

@@ -1,0 +1,86 @@
+/** What a {@link FileSync} does with one file. */
+import { type FileVersion, isNewer, type Lineage } from './record.js'
+
+/** A file as it is on disk. */
+export interface OnDisk {
+  /** Hash of the contents; `''` for a file that was seen being deleted. */
+  readonly hash: string
+  /** Time of the change, if it is one, unix ms. */
+  readonly time: number
+  /** Whether the permissions differ from those of the last synced version. */
+  readonly hasNewMode: boolean
+}
+
+/** The step that brings a file closer to agreement. */
+export type Action =
+  | { readonly kind: 'rest' }
+  /** Make the disk equal to the remote version. In a conflict, keep the contents of the disk first. */
+  | { readonly kind: 'take'; readonly isConflict: boolean }
+  /**
+   * Share the disk as a new version with this time. `remote` is `included` if that version counts as an ancestor. It is
+   * `lost` if it loses a conflict that its own peer cannot see, so that this peer must keep it.
+   */
+  | { readonly kind: 'share'; readonly time: number; readonly remote?: 'included' | 'lost' }
+
+/**
+ * Decides from the last synced version, the disk, and the newest version of other peers.
+ *
+ * A version always gets a later time than its ancestors. So the latest time wins everywhere, also on peers of earlier
+ * releases, and ancestry only has to show whether the loser was ever seen by the winner.
+ *
+ * @param disk undefined for a missing file that was not seen being deleted
+ */
+export function decide(
+  base: FileVersion | undefined,
+  disk: OnDisk | undefined,
+  remote: FileVersion | undefined,
+): Action {
+  const news = remote && isNewer(remote, base) ? remote : undefined
+  if (!disk) return news || (remote && base?.hash) ? take(false) : rest
+  const isEdited = disk.hash !== base?.hash
+  const after = (version: FileVersion | undefined): number => Math.max(disk.time, (version?.time ?? -Infinity) + 1)
+  if (!news) return isEdited || disk.hasNewMode ? { kind: 'share', time: after(base) } : rest
+  if (news.hash === disk.hash && !disk.hasNewMode) return take(false)
+  // the other side has the contents from which this side began, so only this side has changed
+  const isOneSided = news.hash === base?.hash || (!isEdited && isPassedBy(news, base))
+  if (isOneSided) return { kind: 'share', time: after(news), remote: 'included' }
+  const time = after(base)
+  if (isEdited && isNewer({ time, hash: disk.hash }, news)) {
+    const isLost = news.seen === undefined && news.hash !== '' && news.hash !== disk.hash && base !== undefined
+    return { kind: 'share', time, ...(isLost && { remote: 'lost' }) }
+  }
+  const isKept = disk.hash === '' || disk.hash === news.hash || disk.hash === news.replaced
+  return take(!isKept && (isEdited || !descends(news, base)))
+}
+
+/** Editors that a lineage names. Beyond, the oldest are dropped, which can only show a conflict too many. */
+export const editorsMax = 32
+
+/** The lineage of a new version by `editor`. */
+export function lineageOf(editor: string, time: number, parents: readonly (Lineage | undefined)[]): Lineage {
+  const times = new Map([[editor, time]])
+  for (const [name, at] of parents.flatMap((parent) => Object.entries(parent ?? {}))) {
+    times.set(name, Math.max(at, times.get(name) ?? at))
+  }
+  return Object.fromEntries([...times].sort(([, a], [, b]) => b - a).slice(0, editorsMax))
+}
+
+/** Whether a later version descends from `base`. A record of an earlier release has only its time, so it does. */
+function descends({ seen, replaced }: FileVersion, base: FileVersion | undefined): boolean {
+  if (seen === undefined || replaced === base?.hash) return true
+  const [editor, at = 0] = Object.entries(base?.seen ?? {}).sort(([, a], [, b]) => b - a)[0] ?? []
+  return editor === undefined || (seen[editor] ?? -Infinity) >= at
+}
+
+/** Whether `base` has replaced the contents of a version that only has a later time. */
+function isPassedBy(news: FileVersion, base: FileVersion | undefined): boolean {
+  return (
+    base !== undefined && base.hash !== '' && news.hash !== '' && news.hash === base.replaced && !descends(news, base)
+  )
+}
+
+const rest: Action = { kind: 'rest' }
+
+function take(isConflict: boolean): Action {
+  return { kind: 'take', isConflict }
+}
