@@ -76,7 +76,7 @@ export class FolderModes {
 }
 
 function warnOfOpen(path: string, mode: number): void {
-  const cause = `${path} is more readable than the shared folder: run chmod ${mode.toString(8)} on it, or open the original`
+  const cause = `${path} is more readable than the shared folder: run chmod ${mode.toString(8)} on it`
   warnOnce(`open folder ${path}`, cause, 'ERR_DENIED')
 }
 

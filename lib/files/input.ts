@@ -66,9 +66,9 @@ export class FileInput extends FileShare {
       this.#config.settleMS,
       {
         settled: (name) => {
-          if (!this.#watch) return void found.add(name)
+          if (!this.#watch) found.add(name)
           // the mode of a folder travels with its files
-          for (const each of [name, ...this.#watch.filesBelow(name)]) this.queue.add(each)
+          else for (const each of [name, ...this.#watch.filesBelow(name)]) this.queue.add(each)
         },
         failed: (error) => this.report(error),
       },

@@ -175,7 +175,7 @@ export function newest(records: Iterable<FileRecord>): FileRecord | undefined {
   return best
 }
 
-/** A peer of an earlier release shares a version without its ancestors, so of two equal records the fuller one counts. */
+/** A peer of an earlier release shares a version without its ancestors, so the fuller of two records counts. */
 function outranks(record: FileRecord, other: FileRecord): boolean {
   const [a, b] = [versionOf(record), versionOf(other)]
   return isNewer(a, b) || (!isNewer(b, a) && a.seen !== undefined && b.seen === undefined)

@@ -184,7 +184,7 @@ export class FileSync extends FileShare {
     const fault = nameFault(name)
     if (fault) throw new TelepathineError('ERR_KEY', `${JSON.stringify(name)} is not synced: the name ${fault}`)
     const sighting = await this.#look(name, folder, bases)
-    if (!sighting) return
+    if (!sighting) return this.queue.add(name)
     const { base, disk, file, remote } = sighting
     const action = decide(base, disk, remote)
     // a file that is still being written is reported again
@@ -196,7 +196,7 @@ export class FileSync extends FileShare {
     await this.#chooseSharer(name, folder, bases)
   }
 
-  /** Undefined if the folder was replaced meanwhile. The file is then updated again. */
+  /** Undefined if the folder was replaced meanwhile. */
   async #look(name: string, folder: Folder, bases: Bases): Promise<Sighting | undefined> {
     const changedAt = await folder.changeTimeOf(name)
     const file = await folder.read(name)
@@ -205,7 +205,7 @@ export class FileSync extends FileShare {
       await this.#watch?.checkRoot()
       await folder.mustExist()
     }
-    if (this.#isReplaced) return void this.queue.add(name)
+    if (this.#isReplaced) return undefined
     const base = bases.get(name)
     const record = this.newestOf(this.peer.allPeers(), name)
     const remote = record && versionOf(record)

@@ -8,11 +8,15 @@ const script = /\.[cm]?js$/
 
 /**
  * Loads `actors/*.js` and then `init.js` of a folder, with `Nanite` as a global. Registers exported actors and classes
- * of actors that the files have not registered themselves.
+ * of actors that the files have not registered themselves. The agent serves only when all files have run.
  *
  * @throws Error if the folder has no actors
  */
-export async function loadActors(folder: string, agent: Agent): Promise<void> {
+export function loadActors(folder: string, agent: Agent): Promise<void> {
+  return agent.startUp(() => registerActors(folder, agent))
+}
+
+async function registerActors(folder: string, agent: Agent): Promise<void> {
   const registered = new Set<unknown>()
   const namespace = namespaceOf(agent)
   const register = (actor: Actor, prefix?: string): Agent => {
@@ -25,17 +29,25 @@ export async function loadActors(folder: string, agent: Agent): Promise<void> {
   const files = (await scripts(top, 'init')).filter((path) => basename(path, extname(path)) === 'init')
   const exported = new Map<unknown, string>()
   for (const path of await scripts(join(top, 'actors'))) {
-    for (const value of Object.values(await load(path))) if (!exported.has(value)) exported.set(value, path)
+    for (const value of exportsOf(await load(path))) if (!exported.has(value)) exported.set(value, path)
   }
   for (const path of files) await load(path)
   for (const [value, path] of exported) {
     if (registered.has(value)) continue
     // an anonymous default class is named after its file
-    if (isActorClass(value)) register(new value(), value.name === 'default' ? basename(path, extname(path)) : undefined)
+    if (isActorClass(value))
+      register(new value(), /^_?default(_1)?$|^$/.test(value.name) ? basename(path, extname(path)) : undefined)
     else if (isActor(value) && !registered.has(value)) register(value)
   }
   if (agent.services.length > 0) return
   throw new Error(`${folder} has no actors: actors/*.js must export classes that extend Actor, with static expose`)
+}
+
+/** The exports of a module. Those of CommonJS, including `exports.default`, are in its default export. */
+function exportsOf(module: Record<string, unknown>): unknown[] {
+  const { default: inner } = module
+  const isExports = typeof inner === 'object' && inner !== null && !isActor(inner)
+  return [...Object.values(module), ...(isExports ? Object.values<unknown>({ ...inner }) : [])]
 }
 
 /** Returns the paths of the scripts in a folder, sorted by name. */

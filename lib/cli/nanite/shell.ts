@@ -56,7 +56,10 @@ export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<v
     agents: mapper.agents.bind(mapper),
     mapper,
   }
-  Object.assign(repl.context, { Nanite: nanite, p })
+  const define = (context: object): void => void Object.assign(context, { Nanite: nanite, p })
+  define(repl.context)
+  // `.clear` makes a new context
+  repl.on('reset', define)
   const changeable = repl as unknown as Changeable
   const evaluate = changeable.eval
   changeable.eval = (code, ...rest) => evaluate.call(repl, fromRuby(code), ...rest)

@@ -1,5 +1,6 @@
 import { describe } from '../arguments.js'
 import { TelepathineError } from '../errors.js'
+import { localOf } from './realms.js'
 
 /**
  * Most levels of MessagePack around a value. The readers of all releases have this limit. An array or object is one
@@ -104,8 +105,9 @@ class Preparation {
     return prepared
   }
 
-  #compound(value: object, depth: number): unknown {
-    if (Array.isArray(value)) return this.#array(value, depth)
+  #compound(given: object, depth: number): unknown {
+    if (Array.isArray(given)) return this.#array(given, depth)
+    const value = (given as unknown) instanceof Object ? given : (localOf(given) ?? given)
     if (value instanceof Map) return new Pairs(this.#array([...value], depth + 1))
     const isBuiltIn =
       value instanceof Set ||

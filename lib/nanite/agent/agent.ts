@@ -58,6 +58,8 @@ export class Agent {
   #status: (() => unknown) | undefined
   #security: Security | undefined
   #mapper: Mapper | undefined
+  /** Whether {@link Agent.startUp} has begun and not succeeded. */
+  #isStarting = false
   #stopped: Promise<void> | undefined
 
   /**
@@ -77,7 +79,12 @@ export class Agent {
     const run = (deliverable: Deliverable): Promise<PushOutcome> => this.#servePush(deliverable)
     this.#inbox = new PushInbox({ port: this.#port, work: this.#work, reporter: new ErrorEvents(peer), run })
     const { pingMs } = this.#settings
-    const advert = (): Advert => ({ services: this.services, tags: this.tags, pingMs, capacity: this.#inbox.capacity })
+    const advert = (): Advert => ({
+      services: this.#isStarting ? [] : this.services,
+      tags: this.tags,
+      pingMs,
+      capacity: this.#inbox.capacity,
+    })
     this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#status)
     this.#unregister = this.#port.stops.add({
       refuse: () => {
@@ -146,6 +153,15 @@ export class Agent {
     this.#updateConsumers()
     this.#publisher.advertise()
     return this
+  }
+
+  /** @internal Offers no route until `load` has succeeded. It may still have to connect, or to add security. */
+  async startUp(load: () => Promise<void>): Promise<void> {
+    this.#isStarting = true
+    await load()
+    this.#isStarting = false
+    this.#updateConsumers()
+    this.#publisher.advertise()
   }
 
   /** Adds tags. */
@@ -237,7 +253,7 @@ export class Agent {
   async #serve(input: unknown, call: Call): Promise<unknown> {
     const request = decodeRequest(input)
     if (request === undefined) throw new TelepathineError('ERR_VALUE', 'not a request')
-    const action = this.#routes.find(request.type)
+    const action = this.#isStarting ? undefined : this.#routes.find(request.type)
     // The mapper may know the routes of an earlier incarnation. This refusal sends it to another agent.
     if (action === undefined) throw new TelepathineError('ERR_DRAINING', `${request.type} is not served here`)
     const deliverable: Deliverable = Object.freeze({
@@ -262,7 +278,7 @@ export class Agent {
 
   /** An action that throws has run, too. */
   async #servePush(deliverable: Deliverable): Promise<PushOutcome> {
-    const action = this.#routes.find(deliverable.type)
+    const action = this.#isStarting ? undefined : this.#routes.find(deliverable.type)
     if (action === undefined) return 'ERR_NO_WORKER'
     if (this.#security !== undefined && !(await this.#isAllowed(deliverable))) return 'ERR_DENIED'
     try {
@@ -276,7 +292,7 @@ export class Agent {
 
   /** Consumes the queue for all routes that are served now, and for no others. */
   #updateConsumers(): void {
-    if (!this.#work.hasQueue) return
+    if (!this.#work.hasQueue || this.#isStarting) return
     const { services } = this
     const { prefetch: concurrency } = this.#settings
     for (const [type, withdraw] of this.#consumers) {

@@ -4,6 +4,7 @@ import { createDebug } from '../../common/debug.js'
 import { SendBuffer } from '../../common/send-buffer.js'
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { TelepathineError } from '../../common/errors.js'
+import { reportToAll } from '../../common/warnings.js'
 import { SocketFolder } from '../folder.js'
 import { socketPath } from '../names.js'
 import { ServerConnection } from '../server/server-connection.js'
@@ -19,6 +20,8 @@ const retryMsMax = 250
  * messages that are sent earlier.
  */
 const regroupMs = 2 * retryMsMax
+/** A server that is away for longer is not just restarting. */
+const absentMs = 3_000
 /** Most unacknowledged bytes. They are in doubt if the server dies. */
 const windowBytes = 1024 * 1024
 /** Backlog from which the sender should pause, in bytes. */
@@ -197,6 +200,7 @@ export class PersistentConnection {
 
   async #reconnect(): Promise<void> {
     const { signal } = this.#ending
+    let reportAt = systemClock.now() + absentMs
     for (let pauseMs = retryMsMin; !signal.aborted; pauseMs = Math.min(retryMsMax, 2 * pauseMs)) {
       await sleep(pauseMs * (0.75 + Math.random() / 4), undefined, { signal }).catch(() => undefined)
       if (signal.aborted) return
@@ -209,6 +213,15 @@ export class PersistentConnection {
         return
       } catch (error) {
         log('%s', error)
+        if (signal.aborted || systemClock.now() < reportAt) continue
+        reportAt = Infinity
+        reportToAll({
+          code: 'ERR_PEER_LOST',
+          subject: `netcluster ${this.channel} ${Date.now()}`,
+          cause: `an agent on channel ${this.channel} has no server, and its messages wait`,
+          detail: (error as Error).message,
+          remedy: 'start ncserver with this channel',
+        })
       }
     }
   }

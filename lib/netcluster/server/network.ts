@@ -82,7 +82,8 @@ export class ServerNetwork implements BatchTarget {
 
   private constructor(settings: ServerSettings, handlers: NetworkHandlers) {
     const { listen } = settings
-    const { host, port } = listen === undefined ? { host: firstAddress(), port: 0 } : parseAddress(listen)
+    const { host, port } =
+      listen === undefined ? { host: firstAddress() ?? '127.0.0.1', port: 0 } : parseAddress(listen)
     this.#settings = settings
     this.#handlers = handlers
     this.#peer = new Telepathine(port, settings.seeds, {
@@ -277,10 +278,10 @@ function keyPart(name: string): string {
   return encodeURIComponent(name)
 }
 
-/** The first IPv4 address of this machine in a network, or else loopback. */
-function firstAddress(): string {
+/** The first IPv4 address of this machine in a network; undefined while it has none. */
+export function firstAddress(): string | undefined {
   const all = Object.values(networkInterfaces()).flatMap((entries) => entries ?? [])
-  return all.find(({ family, internal }) => family === 'IPv4' && !internal)?.address ?? '127.0.0.1'
+  return all.find(({ family, internal }) => family === 'IPv4' && !internal)?.address
 }
 
 function canonical(seed: string): string {

@@ -11,11 +11,14 @@ import { Control } from './control.js'
 import { SocketFolder } from '../folder.js'
 import { type BatchTarget, MessageBatch } from './message-batch.js'
 import { controlChannel, defaultSocketDir } from '../names.js'
-import { ServerNetwork } from './network.js'
+import { firstAddress, ServerNetwork } from './network.js'
 import { channelOf, decodePacket, formatPacket, messageParts } from '../packet.js'
 import { routesOf } from '../routes.js'
 
 const log = createDebug('telepathine:netcluster')
+
+/** Interval at which a server on loopback looks for an address of its machine. */
+const addressCheckMs = 1_000
 
 /** The events of an {@link NCServer}. */
 export interface NCServerEvents {
@@ -47,6 +50,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   readonly #channels = new Map<string, Channel>()
   #settings: ServerSettings | undefined
   #network: ServerNetwork | undefined
+  #addressCheck: NodeJS.Timeout | undefined
   /** The receivers of the messages of each channel. */
   #routes = new Map<string, { readonly channels: readonly Channel[]; readonly network: BatchTarget | undefined }>()
   /** The last start, reload or stop. The next one waits for it. */
@@ -93,6 +97,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   stop(): Promise<void> {
     return this.#enqueue(async () => {
       this.#settings = undefined
+      clearInterval(this.#addressCheck)
       this.#routes.clear()
       const channels = [...this.#channels.values()]
       this.#channels.clear()
@@ -142,6 +147,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     this.config = config
     this.#settings = settings
     this.#updateRoutes(settings)
+    this.#awaitAddress(settings)
     for (const channel of opened) channel.activate()
     await Promise.all(removed.map((channel) => channel.close()))
     log('serves %s', [...this.#channels.keys()].join(', '))
@@ -180,6 +186,29 @@ export class NCServer extends EventEmitter<NCServerEvents> {
       if (before !== undefined) this.#updateRoutes(before)
       throw error
     }
+  }
+
+  /** A server that starts before its machine has an address is on loopback, where no other machine can reach it. */
+  #awaitAddress(settings: ServerSettings): void {
+    clearInterval(this.#addressCheck)
+    if (!settings.connecttonet || settings.listen !== undefined) return
+    if (this.address !== undefined && !this.address.startsWith('127.0.0.1:')) return
+    const move = async (): Promise<void> => {
+      if (this.#settings !== settings) return
+      try {
+        await this.#network?.close()
+        this.#network = undefined
+        this.#network = await this.#join(settings)
+      } finally {
+        this.#updateRoutes(settings)
+        this.#awaitAddress(settings)
+      }
+    }
+    this.#addressCheck = setInterval(() => {
+      if (firstAddress() === undefined) return
+      clearInterval(this.#addressCheck)
+      this.#enqueue(move).catch((error: Error) => this.#report(error))
+    }, addressCheckMs).unref()
   }
 
   async #join(settings: ServerSettings): Promise<ServerNetwork | undefined> {

@@ -1,0 +1,19 @@
+/** Values from another realm, such as a `vm` context or Jest, for which `instanceof` fails. */
+import { types } from 'node:util'
+
+/** Returns an equal value of this realm for a built-in type of another; undefined for all other values. */
+export function localOf(value: object): object | undefined {
+  if (types.isMap(value)) return new Map(value)
+  // a subclass may have a form of its own
+  const { toJSON, constructor } = value as { toJSON?: unknown; constructor?: unknown }
+  const hasOwnForm = typeof toJSON === 'function' && !/\[native code\]/.test(Function.prototype.toString.call(toJSON))
+  if (hasOwnForm || constructor === undefined) return undefined
+  if (types.isDate(value)) return new Date(value.getTime())
+  if (types.isSet(value)) return new Set(value)
+  if (types.isRegExp(value)) return new RegExp(value.source, value.flags)
+  if (types.isArrayBuffer(value)) return new Uint8Array(new Uint8Array(value)).buffer
+  if (types.isDataView(value)) return new DataView(value.buffer, value.byteOffset, value.byteLength)
+  if (!types.isNativeError(value)) return undefined
+  const { name, message, cause } = value
+  return Object.assign(Object.create(Error.prototype) as Error, { name, message, cause })
+}
