@@ -29,6 +29,8 @@ const { Worker } = require('node:worker_threads')
 const settleMs = 1_000
 /** A module that listens may await for ever at its top level. It receives tasks after this time. */
 const evaluateMs = 10_000
+/** Time that an app whose code has a listener gets to add it, before its export counts as the handler. */
+const listenMs = 50_000
 /** Time for the app to end after its peer has closed the channel, or has died. */
 const endMs = 2_000
 /** Values that a generator may be ahead of its caller. */
@@ -83,12 +85,11 @@ function startUp() {
   let hasLoaded = false
   const check = () => {
     if (!isListening()) return
-    // with only its pipes left, a module can await nothing but a message
-    const isLoading = () => process.getActiveResourcesInfo().some((type) => type !== 'PipeWrap')
     if (!hasLoaded && performance.now() < readyAt && isLoading()) setTimeout(check, 50).unref()
     else serve(false)
   }
   process.on('newListener', (name) => name === 'message' && current.run(undefined, () => setImmediate(check)))
+  const serveExport = () => isListening() || serve(true)
   const file = process.mainModule?.filename ?? process.argv[1] ?? ''
   const loading = process.mainModule ? Promise.resolve([process.mainModule.exports]) : importDefault(file)
   // a module that fails while it loads rejects, and its error ends the process
@@ -97,8 +98,11 @@ function startUp() {
     setTimeout(() => post('started'), settleMs).unref()
     handler = [exported, exported?.default].find((each) => typeof each === 'function' && !/^class\b/.test(`${each}`))
     if (isListening() || !handler) check()
-    else if (listensLater(file)) process.once('beforeExit', () => isListening() || serve(true))
-    else serve(true)
+    else if (!(loadedFiles() ?? [file]).some(mayListen)) serve(true)
+    else {
+      process.once('beforeExit', serveExport)
+      setTimeout(serveExport, listenMs).unref()
+    }
   }, ignore)
   setImmediate(check)
 }
@@ -108,9 +112,17 @@ async function importDefault(file) {
   return [(await import(pathToFileURL(file).href)).default]
 }
 
-/** A module may export a function for another purpose, and listen after its start-up. @param {string} file */
-function listensLater(file) {
-  const code = require('node:fs').readFileSync(file, 'utf8').replace(/^\s*(\/\/|\/?\*).*|\s\/\/.*/gm, '')
+/** With only its three pipes left, a module can await nothing but a message. */
+function isLoading() {
+  void [process.stdout, process.stderr]
+  return process.getActiveResourcesInfo().some((type, index) => type !== 'PipeWrap' || index >= 3)
+}
+
+/** An app may export a function for another purpose, and listen after its start-up. @param {string} file */
+function mayListen(file) {
+  const { existsSync, readFileSync } = require('node:fs')
+  if (file === __filename || file.replace(process.cwd(), '').includes('node_modules') || !existsSync(file)) return false
+  const code = readFileSync(file, 'utf8').replace(/^[ \t]*(\/\/|\/?\*).*|[ \t]\/\/.*/gm, '')
   return /\bprocess\s*\.\s*(on|once|addListener)\(\s*['"`]message\b/.test(code)
 }
 

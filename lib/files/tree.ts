@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer'
-import { watch, type FSWatcher, type Stats } from 'node:fs'
+import { lstatSync, watch, type FSWatcher, type Stats } from 'node:fs'
 import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
 import { otherRuntime } from '../common/runtime.js'
@@ -38,8 +38,11 @@ export class Tree {
   readonly #single: string | undefined
   readonly #followsLinks: boolean
   readonly #handlers: TreeHandlers
-  /** The watcher of each folder, and the names that were seen in it. */
-  readonly #folders = new Map<string, { watcher: FSWatcher | undefined; readonly names: Set<string> }>()
+  /** The watcher of each folder, the names that were seen in it, and its file system. */
+  readonly #folders = new Map<
+    string,
+    { watcher: FSWatcher | undefined; readonly names: Set<string>; readonly device: number | undefined }
+  >()
   /** Failures that were reported, so that the next scan does not repeat them. */
   readonly #reported = new Set<string>()
   #closed = false
@@ -59,6 +62,27 @@ export class Tree {
   /** Whether a name was a folder at the last scan. */
   hasFolder(name: string): boolean {
     return this.#folders.has(name)
+  }
+
+  /** The file system of a name's folder at the last scan. */
+  deviceAround(name: string): number | undefined {
+    return this.#folders.get(parentOf(name))?.device
+  }
+
+  /** Whether the nearest subfolder above a missing name is on another file system than the name was. */
+  isUnmounted(name: string, device: number | undefined): boolean {
+    const parent = parentOf(name)
+    if (parent === '' || device === undefined) return false
+    const now = this.#deviceOf(parent)
+    return now === undefined ? this.isUnmounted(parent, device) : now !== device
+  }
+
+  #deviceOf(folder: string): number | undefined {
+    try {
+      return lstatSync(join(this.base, folder)).dev
+    } catch {
+      return undefined
+    }
   }
 
   /** The names that were seen below a folder. */
@@ -154,7 +178,7 @@ export class Tree {
     }
     watcher?.on('error', () => this.#handlers.noticed(folder, true))
     old?.close()
-    this.#folders.set(folder, { watcher, names })
+    this.#folders.set(folder, { watcher, names, device: this.#deviceOf(folder) })
     if (folder !== '') this.#folders.get(parentOf(folder))?.names.add(folder)
   }
 

@@ -66,6 +66,8 @@ export class Watch {
   readonly #awaited = new Set<string>()
   /** Files that were there when the root vanished or was replaced. No event has shown their deletion. */
   readonly #outOfSight = new Set<string>()
+  /** Files that have vanished with the volume of a subfolder. */
+  readonly #unmounted = new Set<string>()
   #onQuiet: () => void = () => undefined
   #phase: 'opening' | 'running' | 'closing' | 'closed' = 'opening'
   #isScanning = false
@@ -114,6 +116,12 @@ export class Watch {
   /** Whether a file has vanished together with the root, as by an unmount, and was not seen being deleted. */
   isOutOfSight(name: string): boolean {
     return this.#outOfSight.has(name)
+  }
+
+  /** @throws TelepathineError `ERR_DENIED` for a missing file that has vanished with the volume of a subfolder */
+  mustBeMounted(name: string): void {
+    if (!this.#unmounted.has(name)) return
+    throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not deleted: its volume is not mounted`)
   }
 
   /** The reported files below a name; none unless it is a folder. */
@@ -306,6 +314,9 @@ export class Watch {
     this.#release(name)
     if (state) this.#outOfSight.delete(name)
     if (!state && this.#atClose.has(name)) return
+    const device = this.#outOfSight.has(name) ? undefined : this.#settled.get(name)?.device
+    if (state) this.#unmounted.delete(name)
+    else if (this.#tree.isUnmounted(name, device)) this.#unmounted.add(name)
     if (state && (!state.isFolder || this.#tree.links.has(name))) this.#settled.set(name, state)
     else this.#settled.delete(name)
     this.#handlers.settled(name, state ? undefined : changedAt)
@@ -326,7 +337,16 @@ export class Watch {
     if (!stats) return undefined
     const { size, mtimeMs, ctimeMs, ino, mode } = stats
     const kind = { isFile: stats.isFile(), isFolder: stats.isDirectory() }
-    return { size, time: Math.round(mtimeMs), exactTime: mtimeMs, changeTime: ctimeMs, inode: ino, mode, ...kind }
+    return {
+      size,
+      time: Math.round(mtimeMs),
+      exactTime: mtimeMs,
+      changeTime: ctimeMs,
+      inode: ino,
+      device: this.#tree.deviceAround(name),
+      mode,
+      ...kind,
+    }
   }
 }
 
@@ -340,6 +360,8 @@ interface FileState {
   /** Shows an edit that has restored the modification time. */
   readonly changeTime: number
   readonly inode: number
+  /** The file system of its folder. An overlay gives files another number than folders. */
+  readonly device: number | undefined
   readonly mode: number
   readonly isFile: boolean
   readonly isFolder: boolean

@@ -8,6 +8,7 @@ t.jobs = 2
 const double = 'async (n) => 2 * n'
 for (const [form, program, file] of [
   ['export default', `await 0; export default ${double}`, 'w.mjs'],
+  ['a module without a type', `await 0; export default ${double}`, 'w.js'],
   ['module.exports', `// was process.on('message')\nmodule.exports = ${double}`, 'w.cjs'],
   ['exports.default', `exports.__esModule = true; exports.default = ${double}`, 'w.cjs'],
 ] as const) {
@@ -73,6 +74,12 @@ for (const [when, listen] of [
     t.equal(await (await running(t, program)).ask(0), 'listener')
   })
 }
+
+t.test('a module that exports a function answers by a listener that another of its files adds later', async (t) => {
+  const others = { 'tasks.cjs': `setTimeout(() => process.on('message', () => process.send('listener')), 100)` }
+  const { ask } = await running(t, `import './tasks.cjs'; export default () => 'export'`, {}, 'w.mjs', others)
+  t.equal(await ask(0), 'listener')
+})
 
 t.test('a listener receives tasks only after its module has finished', async (t) => {
   const program = `let state = 'early'
