@@ -17,6 +17,7 @@
 
 export const firstAttempt = 1
 
+/** Doubling stops here. A longer backoff stays as it is. */
 const backoffMsMax = 300_000
 
 /** The attempt of a job's next delivery. */
@@ -51,5 +52,6 @@ export function attemptOf(deliveries: number, hops: number, failed: number): num
 
 /** The delay after a failed attempt: doubled each time, and between half of that and all of it by `unit` (0 to 1). */
 export function backoffAfter(attempt: number, backoffMs: number, unit: number): number {
-  return Math.round(Math.min(backoffMs * 2 ** (attempt - firstAttempt), backoffMsMax) * (0.5 + unit / 2))
+  const doubledMs = Math.min(backoffMs * 2 ** (attempt - firstAttempt), backoffMsMax)
+  return Math.round(Math.max(backoffMs, doubledMs) * (0.5 + unit / 2))
 }

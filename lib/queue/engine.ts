@@ -30,8 +30,9 @@ export interface NewJob {
  * - `stored`: the queue has it.
  * - `dropped`: its token is known. The job was not stored and never will be.
  * - `known`: its token is known, perhaps from an earlier try of the same call. The job may be stored.
+ * - `unknown`: the queue has it, and did not know this predecessor in the step that stored it.
  */
-export type AddResult = 'stored' | 'dropped' | 'known'
+export type AddResult = 'stored' | 'dropped' | 'known' | { readonly unknown: string }
 
 /** `bytes`: those of the job, if the engine is certain that no copy of it is left. */
 export type DiscardResult = { readonly kind: 'missing' } | { readonly kind: 'discarded'; readonly bytes?: Uint8Array }
@@ -213,6 +214,11 @@ export interface EngineValues {
   all(group: string): Promise<Map<string, EngineValue>>
 }
 
+/** Whether a group of values has leases. On PostgreSQL, their reads and writes never wait behind other work. */
+export function isLeaseGroup(group: string): boolean {
+  return group.endsWith('/leases')
+}
+
 /**
  * Cancellations, pauses, rate limits and dependencies. The engine stores them, and applies them itself: it delivers no
  * job of a paused service, none beyond a limit, and none that is known to wait for others.
@@ -289,6 +295,8 @@ export interface QueueNotice {
   readonly hasCancelled: boolean
   /** Whether a transaction of this process may have added jobs. It is not sent to other peers. */
   readonly hasStaged?: boolean
+  /** Jobs of users' transactions that this process has stored despite an unknown predecessor. Not sent either. */
+  readonly orphans?: readonly { readonly service: string; readonly unknown: string }[]
 }
 
 /** For an engine whose server reports no changes. The peers carry its notices: `lib/work/queues/queue-notices.ts`. */
@@ -302,7 +310,7 @@ export interface EngineNotices {
   refused(process: string): void
 }
 
-/** A connection to PostgreSQL, such as a `Client` or `PoolClient` of `pg`. */
+/** A connection to PostgreSQL, such as a `Client` or `PoolClient` of `pg`, or an adapter for another driver. */
 export interface DatabaseClient {
   /** Runs a statement with parameters. */
   query(text: string, values: unknown[]): Promise<unknown>
@@ -312,13 +320,13 @@ export interface DatabaseClient {
 export interface EngineTransactions {
   /**
    * Stores a job and its blob if and only if the client's transaction commits. Sends its one statement before it
-   * returns, and blocks no other transaction. Resolves to the predecessors that this transaction may not have added.
+   * returns, and blocks no other transaction. `unknown` are the predecessors that this transaction may not see.
    */
   add(
     client: DatabaseClient,
     job: NewJob,
     blob: { readonly id: string; readonly bytes: Uint8Array } | undefined,
-  ): Promise<string[]>
+  ): Promise<{ readonly isInTransaction: boolean; readonly unknown: readonly string[] }>
 }
 
 /** What only some engines can do. An engine has a capability whole or not at all; see `capabilities.ts`. */
@@ -343,6 +351,8 @@ export type Capability = keyof Capabilities
 export interface Engine extends Capabilities {
   /** The highest priority; 0 if the engine has no priorities. */
   readonly priorityMax: number
+  /** What the engine has found out while it opened, for the code that opened it. It can be copied between threads. */
+  readonly setup?: unknown
   /** In a simulation, the source of tokens, so that a seed repeats the run. */
   readonly random?: Random | undefined
   /** Publishes for which peer this engine holds jobs. Called before the first {@link Engine.consume}. */

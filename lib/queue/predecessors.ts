@@ -1,7 +1,18 @@
 /** What the engines share about jobs that wait for others. */
+import { describe } from '../common/arguments.js'
+import { warnOnce } from '../common/warnings.js'
 
-/** `open`: it waits or runs. `done`: also if it is unknown. */
-export type Fate = 'open' | 'dead' | 'done' | 'failed'
+/** `open`: it waits or runs. `unknown` counts as done. */
+export type Fate = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
+
+/** Reports a job that will run although its predecessor may have failed. */
+export function warnOfUnknown(service: string, token: string): void {
+  const why = 'it is of another queue, or its outcome is older than keep'
+  warnOnce(
+    `after ${service} ${token}`,
+    `after of ${describe(service)} has the unknown job ${token}, which counts as done: ${why}`,
+  )
+}
 
 /** Shortest and longest time until a waiting job's predecessors are looked at again. */
 const recheckMsMin = 200

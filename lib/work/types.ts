@@ -273,7 +273,7 @@ export interface EnqueueOptions {
   attempts?: number | undefined
   /**
    * Longest pause after the first failed attempt, in milliseconds; default 1,000. It doubles with each further failure,
-   * up to five minutes. The pause is random, from half of that time.
+   * up to five minutes; a longer one stays as it is. The pause is random, from half of that time.
    */
   backoff?: number | undefined
   /** 0, the default, to 10; higher priorities go first. Engines without priorities refuse others with `ERR_OPTION`. */
@@ -291,8 +291,8 @@ export interface EnqueueOptions {
    */
   after?: readonly string[] | undefined
   /**
-   * A client of `pg` with an open transaction in the queue's database. The job is stored if and only if that
-   * transaction commits. Only with PostgreSQL (`ERR_OPTION`).
+   * A client of `pg`, or any object with `query(text, values)`, with an open transaction in the queue's database. The
+   * job is stored if and only if that transaction commits. Only with PostgreSQL (`ERR_OPTION`).
    */
   client?: DatabaseClient | undefined
 }

@@ -7,7 +7,7 @@ t.setTimeout(900_000)
 t.jobs = 2
 const options = { skip: noPgbouncer ?? false, timeout: 600_000 }
 
-for (const engine of ['postgres', 'pgbouncer'] as const) {
+for (const engine of ['postgres', 'pgbouncer', 'distant'] as const) {
   t.test(`${engine}: each job has one outcome, though workers die and servers restart`, options, async (t) => {
     for await (const { seed, stored, violations } of chaos(engine, 2, 3)) {
       t.ok(stored > 0, `seed ${seed}: ${stored} jobs`)

@@ -19,7 +19,12 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
     'test/queue/jetstream/',
     'test/work/schedules/scheduler.',
   ],
-  postgres: ['test/cluster/postgres.deep.', 'test/cluster/entities.deep.'],
+  postgres: [
+    'test/cluster/postgres.deep.',
+    'test/cluster/entities.deep.',
+    'test/cluster/postgres-upgrade.',
+    'test/queue/postgres/transactions.deep.',
+  ],
   simulation: ['test/simulation/scenarios/cluster.'],
   upgrade: ['test/cluster/upgrade.deep.', 'test/cluster/restarts.', 'test/cluster/deploy.deep.'],
   network: ['test/cluster/namespaces.', 'test/cluster/proxies.', 'test/socketio/recovery/recovery.deep.'],

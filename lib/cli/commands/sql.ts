@@ -2,11 +2,11 @@ import type { Command } from 'commander'
 import { examples } from '../common/ask.js'
 import { print } from '../common/output.js'
 
-/** Adds the command `sql`: prints the statements that create a queue on PostgreSQL. It connects to nothing. */
+/** Adds the command `sql`: prints what creates or upgrades a queue on PostgreSQL. It connects to nothing. */
 export function sql(program: Command): void {
   program
     .command('sql')
-    .description('print the SQL that creates a queue on PostgreSQL, for your own migrations')
+    .description('print the SQL that creates or upgrades a queue on PostgreSQL, for your own migrations')
     .argument('[name]', 'name of the queue', 'telepathine')
     .addHelpText('after', examples('sql app > create-queue.sql'))
     .action(async (name: string) => {

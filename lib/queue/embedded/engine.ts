@@ -169,7 +169,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
         const result = await this.#writer.write((ledger, now) => {
           const added = ledger.add(job, now)
           // others may finish the job before this process knows that it is stored
-          if (added === 'stored') this.#newTokens.add(token)
+          if (added !== 'dropped' && added !== 'again') this.#newTokens.add(token)
           return added
         })
         if (result !== 'again') return result

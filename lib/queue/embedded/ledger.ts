@@ -9,7 +9,17 @@
 import { TelepathineError } from '../../common/errors.js'
 import { formatFault, formatOf } from '../../common/disk/stored.js'
 import { firstAttempt, nextAttempt, parkedAttempt } from '../attempts.js'
-import type { Counting, DeadLetter, Depth, JobPage, ListedJob, NewJob, Predecessors, Readiness } from '../engine.js'
+import type {
+  AddResult,
+  Counting,
+  DeadLetter,
+  Depth,
+  JobPage,
+  ListedJob,
+  NewJob,
+  Predecessors,
+  Readiness,
+} from '../engine.js'
 import { type Fate, isSuccess, recheckMs } from '../predecessors.js'
 import { CountTable, JobState } from './count-table.js'
 import { ExpiryTable } from './expiry-table.js'
@@ -48,7 +58,7 @@ export class Ledger {
    * Adds a job. `dropped` if a job with its key is known. `again` if only an outcome is known that may have expired:
    * the next transaction removes more of those, so the caller tries again in it.
    */
-  add(added: NewJob, now: number): 'stored' | 'dropped' | 'again' {
+  add(added: NewJob, now: number): Exclude<AddResult, 'known'> | 'again' {
     const { token, service, bytes, delayMs, priority, isKeyed, after } = added
     if (isKeyed) {
       let known = this.#row(token)
@@ -58,6 +68,7 @@ export class Ledger {
       }
       if (known !== undefined) return isOutcome(known) && this.#expiries.isBehind(now) ? 'again' : 'dropped'
     }
+    const unknown = after?.tokens.find((predecessor) => !this.has(predecessor))
     const rank = priorityMax - priority
     const seq = this.#nextSeq()
     const job: JobRow = delayMs > 0 ? [service, rank, seq, bytes, now + delayMs] : [service, rank, seq, bytes]
@@ -65,7 +76,7 @@ export class Ledger {
     const wait = after && this.#waits.add(token, seq, after, now)
     if (wait === undefined || delayMs > 0) this.#wait(token, job, firstAttempt, delayMs, now)
     else this.#waitForOthers(token, job, firstAttempt, wait, now)
-    return 'stored'
+    return unknown === undefined ? 'stored' : { unknown }
   }
 
   /** Takes up to `limit` jobs of a service for a process. */
@@ -322,7 +333,8 @@ export class Ledger {
 
   #fateOf(token: string): Fate {
     const row = this.#row(token)
-    if (row === undefined || isOutcome(row)) return row === undefined || isSuccess(row[0]) ? 'done' : 'failed'
+    if (row === undefined) return 'unknown'
+    if (isOutcome(row)) return isSuccess(row[0]) ? 'done' : 'failed'
     return this.#table.has(['dead', row[0], row[2]]) ? 'dead' : 'open'
   }
 

@@ -92,7 +92,7 @@ export class WaitTable {
     for (const predecessor of this.#needs(token)) {
       const fate = this.#fateOf(predecessor)
       if (fate === 'dead') readiness = { failed: predecessor }
-      else if (fate !== 'open') this.#pass(token, predecessor, fate === 'done')
+      else if (fate !== 'open') this.#pass(token, predecessor, fate !== 'failed')
       else if (readiness === 'ready') readiness = 'waits'
     }
     const failed = this.#get(token)?.failed

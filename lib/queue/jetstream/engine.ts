@@ -208,11 +208,16 @@ export class JetStreamEngine implements Engine {
     return this.#leases.join(peer)
   }
 
-  async add({ token, service, bytes, delayMs, isKeyed, after }: NewJob): Promise<AddResult> {
+  async add(job: NewJob): Promise<AddResult> {
+    const { token, service, bytes, isKeyed, after } = job
     await this.#streams.consumer(service)
-    if (after !== undefined && !(isKeyed && (await this.#has(token)))) {
-      await this.#waits.link({ token, bytes }, after.tokens)
-    }
+    const isLinked = after !== undefined && !(isKeyed && (await this.#has(token)))
+    const unknown = isLinked ? await this.#waits.link({ token, bytes }, after.tokens) : undefined
+    const result = await this.#publishJob(job)
+    return unknown === undefined ? result : { unknown }
+  }
+
+  async #publishJob({ token, service, bytes, delayMs, isKeyed, after }: NewJob): Promise<AddResult> {
     const headers = {
       ...(isKeyed && { Keyed: '1' }),
       ...(after !== undefined && { Waits: String(after.expiresAt) }),

@@ -36,9 +36,10 @@ export class StreamWaits {
     this.#parts = parts
   }
 
-  /** Links a job to those of its predecessors that are not done, and stores a failure that one has already. */
-  async link(waiter: Waiter, tokens: readonly string[]): Promise<void> {
+  /** Links a job to its open predecessors, and stores a failure that one has already. Resolves to an unknown one. */
+  async link(waiter: Waiter, tokens: readonly string[]): Promise<string | undefined> {
     const id = idOf(waiter)
+    let unknown = tokens.find((token) => token === waiter.token)
     await inBatches(
       tokens.filter((token) => token !== waiter.token),
       async (token) => {
@@ -48,8 +49,10 @@ export class StreamWaits {
           fate = (await this.#finalFateOf(token)) ?? fate
         }
         if (fate === 'failed') await this.#store('failed', id, Buffer.from(token))
+        if (fate === 'unknown') unknown ??= token
       },
     )
+    return unknown
   }
 
   /** Looks at the predecessors of a linked job. `wasWaiting`: whether it cannot have begun before. */
@@ -92,7 +95,7 @@ export class StreamWaits {
     const fate = await this.#fateOf(token)
     if (fate === 'open') return 'waits'
     if (fate === 'failed') await this.#store('failed', id, Buffer.from(token))
-    if (fate !== 'done') return { failed: token }
+    if (fate === 'failed' || fate === 'dead') return { failed: token }
     await messages.purge('after', messages.subject('after', token, id))
     return 'ready'
   }
@@ -102,7 +105,9 @@ export class StreamWaits {
     const { messages, isOpen } = this.#parts
     if (await isOpen(token)) return 'open'
     const letter = await messages.last('dead', 'dead', '*', token)
-    return (await this.#finalFateOf(token)) ?? (letter !== undefined ? 'dead' : (await isOpen(token)) ? 'open' : 'done')
+    return (
+      (await this.#finalFateOf(token)) ?? (letter !== undefined ? 'dead' : (await isOpen(token)) ? 'open' : 'unknown')
+    )
   }
 
   async #finalFateOf(token: string): Promise<Fate | undefined> {

@@ -1,50 +1,34 @@
-import { type Deferred, deferred } from '../../common/async/wait.js'
 import type { AddResult, NewJob } from '../engine.js'
 import { type Call, Calls } from './calls.js'
+import { linkBytes } from './sql/define.js'
 import type { StepPart } from './steps.js'
-import { type JobArgument, jobArgument, type StepArguments, type StepEvents } from './wire.js'
+import { jobArgument, type StepArguments, type StepEvents } from './wire.js'
 
-/** New jobs, and new names of this process's peers, on their way into a step. */
+/** New jobs on their way into a step. */
 export class Additions implements StepPart {
-  readonly #jobs = new Calls<JobArgument, AddResult>()
-  readonly #peers = new Set<string>()
-  #sentJobs: readonly Call<JobArgument, AddResult>[] = []
-  /** Settled by the next look, and by the one under way. */
-  #look: Deferred<void> | undefined
-  #sentLook: Deferred<void> | undefined
+  readonly #jobs = new Calls<NewJob, AddResult>()
+  #sent: readonly Call<NewJob, AddResult>[] = []
 
   get isDue(): boolean {
-    return !this.#jobs.isEmpty || this.#look !== undefined
+    return !this.#jobs.isEmpty
   }
 
   add(job: NewJob): Promise<AddResult> {
-    return this.#jobs.add(jobArgument(job), job.bytes.length + 30 * (job.after?.tokens.length ?? 0))
+    return this.#jobs.add(job, job.bytes.length + linkBytes * (job.after?.tokens.length ?? 0))
   }
 
-  /** Resolves when the next look has stored the name, or only the lease. The caller MUST request that look. */
-  announce(peer?: string): Promise<void> {
-    if (peer !== undefined) this.#peers.add(peer)
-    return (this.#look ??= deferred()).promise
-  }
-
-  contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void {
-    this.#sentJobs = this.#jobs.take(({ token }) => token)
-    args.jobs = this.#sentJobs.map(({ item }) => item)
-    if (isLook) {
-      args.peers = [...this.#peers]
-      this.#sentLook = this.#look
-      this.#look = undefined
-    }
-    return ({ dropped = [], added: [[firstId] = [Infinity]] = [] }) => {
-      const known = new Set(dropped.flatMap(([token, id]) => (id >= firstId ? token : [])))
-      for (const { item, resolve } of this.#sentJobs) resolve(known.has(item.token) ? 'dropped' : 'stored')
-      this.#sentLook?.resolve()
+  contribute(args: StepArguments): (events: StepEvents) => void {
+    this.#sent = this.#jobs.take(({ token }) => token)
+    args.jobs = this.#sent.map(({ item }) => jobArgument(item))
+    return ({ dropped = [], orphan = [], added: [[firstId] = [Infinity]] = [] }) => {
+      const results = new Map<string, AddResult>()
+      for (const [token, id] of dropped) if (id >= firstId) results.set(token, 'dropped')
+      for (const [token, id, , unknown] of orphan) if (id >= firstId) results.set(token, { unknown })
+      for (const { item, resolve } of this.#sent) resolve(results.get(item.token) ?? 'stored')
     }
   }
 
   failed(error: unknown): void {
-    this.#jobs.fail(this.#sentJobs, error)
-    for (const look of [this.#sentLook, this.#look]) look?.reject(error)
-    this.#look = undefined
+    this.#jobs.fail(this.#sent, error)
   }
 }

@@ -1,4 +1,5 @@
 /** Where a database is. This file does not load `pg`. */
+import { createRequire } from 'node:module'
 import { TelepathineError } from '../../common/errors.js'
 
 /** A `Pool` of `pg`. */
@@ -49,7 +50,14 @@ export function poolUrl({ options }: DatabasePool): string {
 
 /** Options by which a pool reaches its database. A client shows the first ones with the defaults of `pg` applied. */
 const resolvedOptions = ['host', 'port', 'database', 'user', 'password', 'ssl']
-const otherOptions = ['connectionString', 'options', 'application_name', 'sslnegotiation', 'enableChannelBinding']
+const otherOptions = [
+  'connectionString',
+  'options',
+  'application_name',
+  'sslnegotiation',
+  'enableChannelBinding',
+  'connectionTimeoutMillis',
+]
 
 /** What another thread needs to connect like a pool; undefined if that includes a function or a class. */
 export function configOf(pool: DatabasePool): object | undefined {
@@ -58,10 +66,38 @@ export function configOf(pool: DatabasePool): object | undefined {
   // the pools of other drivers, such as Neon's, bring a client of their own
   if (Client?.name !== 'Client' || ['Client', 'stream', 'onConnect'].some((name) => options[name])) return undefined
   const client = new Client(options)
-  const config = Object.fromEntries([
+  return copyOf([
     ...resolvedOptions.map((name) => [name, client[name]]),
     ...otherOptions.map((name) => [name, options[name]]),
-  ]) as { ssl?: boolean | { readonly key?: unknown; readonly secureContext?: unknown } }
+  ])
+}
+
+/** The module `pg`, as far as this thread needs it. */
+export interface Driver {
+  readonly defaults: Readonly<Record<string, unknown>>
+  readonly Pool: new (options: object) => DatabasePool
+}
+
+/** `pg` if the program has loaded it. Otherwise the program cannot have changed its defaults. */
+export function loadedDriver(): Driver | undefined {
+  try {
+    const load = createRequire(import.meta.url)
+    // a bundler would look for a literal name, and refuse the package without it
+    return load.cache[load.resolve(['p', 'g'].join(''))]?.exports as Driver | undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** The defaults of `pg` for another thread; undefined if they include a function. */
+export function defaultsOf({ defaults }: Driver): object | undefined {
+  return copyOf([...resolvedOptions, 'options', 'application_name'].map((name) => [name, defaults[name]]))
+}
+
+function copyOf(options: readonly unknown[][]): object | undefined {
+  const config = Object.fromEntries(options) as {
+    ssl?: boolean | { readonly key?: unknown; readonly secureContext?: unknown }
+  }
   const { ssl } = config
   if (typeof ssl === 'object' && ssl?.secureContext !== undefined) return undefined
   // `pg` hides the key from copies

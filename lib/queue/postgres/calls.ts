@@ -52,6 +52,13 @@ export class Calls<Item, Result> {
   }
 }
 
+/** The first items, without a look at the others. */
+export function firstOf<Item>(items: Iterable<Item>, count: number): Item[] {
+  const first: Item[] = []
+  for (const item of items) if (first.push(item) === count) break
+  return first
+}
+
 /**
  * Makes a function whose calls share statements, one statement at a time.
  *

@@ -3,8 +3,12 @@ import { TelepathineError } from '../../common/errors.js'
 import { systemClock } from '../../common/time/clock.js'
 import type { CancelListener, Delivery, EngineConsumer, Readiness } from '../engine.js'
 import { type Call, Calls } from './calls.js'
+import { linkBytes, rowsMax } from './sql/define.js'
 import { lookMs, type StepPart, type Steps } from './steps.js'
 import { bytesOf, type Change, type DeliveryKey, type Hex, type StepArguments, type StepEvents, toHex } from './wire.js'
+
+/** A long search is repeated after a millisecond for this many index entries, so it takes a small share of the time. */
+const passedPerMs = 50
 
 interface Consumer {
   readonly name: string
@@ -17,6 +21,8 @@ interface Consumer {
   readonly pacedParked: Set<HeldJob>
   isStopped: boolean
   cancelTimer?: () => void
+  /** While an old snapshot makes a search from the start long: where searches begin, and until when. */
+  shortcut?: { readonly floors: readonly number[]; readonly until: number }
 }
 
 interface HeldJob {
@@ -93,13 +99,13 @@ export class Consumers implements StepPart {
     for (const consumer of this.#all()) this.#wake(consumer)
   }
 
-  /** Changes a held job. Does nothing if its delivery has ended. */
-  async change({ id }: Delivery, change: Change): Promise<Answer> {
+  /** Changes a held job. Does nothing if its delivery has ended. @param links the most that it reads */
+  async change({ id }: Delivery, change: Change, links = 0): Promise<Answer> {
     const job = this.#held.get(id)
     if (job === undefined) return undefined
     if (change.kind === 'park' && job.isPaced) job.consumer.pacedParked.add(job)
     this.#steps.request()
-    return this.#changes.add({ job, change }, 'outcome' in change ? change.outcome.length / 2 : 0)
+    return this.#changes.add({ job, change }, 'outcome' in change ? change.outcome.length / 2 : links * linkBytes)
   }
 
   /** Whether a delivery has used a start of a rate limit. True only once. */
@@ -113,17 +119,29 @@ export class Consumers implements StepPart {
   contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void {
     const sent = (this.#sent = this.#changes.take(({ job }) => job.key.token))
     if (sent.length > 0) args.changes = sent.map(({ item: { job, change } }) => ({ ...job.key, ...change }))
-    if (isLook) args.held = [...this.#held.values()].map(({ key }) => key.token)
+    if (isLook) {
+      const [divisor, remainder] = (args.held_share = this.#steps.shareOf(this.#held.size))
+      args.held = [...this.#held.values()].flatMap(({ key }) => (key.id % divisor === remainder ? key.token : []))
+    }
 
     const freed = new Map<Consumer, number>()
     for (const { job, change } of sent.map(({ item }) => item)) {
       if (isEnding(change) && this.#held.has(job.id)) freed.set(job.consumer, (freed.get(job.consumer) ?? 0) + 1)
     }
     const countOf = (consumer: Consumer): number => roomOf(consumer) + (freed.get(consumer) ?? 0)
-    const takers = [...this.#woken].filter((consumer) => countOf(consumer) > 0)
+    const takers = [...this.#woken].filter((consumer) => countOf(consumer) > 0).slice(0, rowsMax)
     for (const consumer of takers) this.#woken.delete(consumer)
     if (takers.length > 0) {
-      args.wants = takers.map((consumer, at) => ({ at, service: consumer.service, count: countOf(consumer) }))
+      const now = systemClock.now()
+      args.wants = takers.map((consumer, at) => {
+        const { service, shortcut } = consumer
+        return {
+          at,
+          service,
+          count: countOf(consumer),
+          floors: shortcut && now < shortcut.until ? shortcut.floors : undefined,
+        }
+      })
       this.#taking = deferred()
     }
     return (events) => {
@@ -156,13 +174,21 @@ export class Consumers implements StepPart {
     }
   }
 
-  #deliver(takers: readonly Consumer[], { job: jobs = [], later = [], ready = [] }: StepEvents): void {
+  #deliver(takers: readonly Consumer[], { job: jobs = [], later = [], ready = [], floors = [] }: StepEvents): void {
     // the takers have looked after all that this step made ready
     const served = new Set(takers)
     for (const [service] of ready) {
       for (const consumer of this.#byService.get(service) ?? []) if (!served.has(consumer)) this.#woken.add(consumer)
     }
     const pauses = new Map<number, number>()
+    for (const [at, found, passed] of floors) {
+      const consumer = takers[at] as Consumer
+      const now = systemClock.now()
+      const until = passed === null ? (consumer.shortcut?.until ?? now) : now + Math.min(passed / passedPerMs, lookMs)
+      consumer.shortcut = { floors: found, until }
+      // a job that came back may wait below the floors
+      if (passed === null) pauses.set(at, Math.max(0, Math.ceil(until - now)))
+    }
     for (const [at, ms] of later) pauses.set(at, Math.min(ms, pauses.get(at) ?? ms))
     // those that got no jobs come first in the next step
     const fed = new Set(jobs.map(([at]) => at))

@@ -1,143 +1,100 @@
-import type { Socket } from 'node:net'
-import type { Pool, PoolClient, QueryArrayResult } from 'pg'
-import { aliveTimers } from '../../common/async/timers.js'
-import { type Deferred, deferred, within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
-import { TelepathineError } from '../../common/errors.js'
-import { codeOf, messageOf } from '../../common/thrown.js'
-import { callOf } from './wire.js'
+import { codeOf } from '../../common/thrown.js'
+import { type Lane, type Query, statementMs } from './lane.js'
+import { renewal } from './sql/leasing.js'
+import type { Installed } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Time that a statement has, with the time to connect. */
-export const statementMs = 5_000
-/** Time of a statement whose result has no fixed size. */
-export const longStatementMs = 30_000
+/** Time of a statement of version 1 that returns all pages at once. */
+const longStatementMs = 30_000
 /** A statement has another millisecond for this many bytes of arguments. */
 const bytesPerMs = 1_000
-
-/** Most connections that one {@link Database} uses at a time. */
-export const connectionsMax = 2
-/** After a failure that took this long, the statements that wait fail too. Each would take as long. */
-const slowFailureMs = 1_000
 
 const deadlock = '40P01'
 const serializationFailure = '40001'
 /** The second setting frees the rows of a process that stands still before its commit. */
 const begin = `begin isolation level read committed; set local idle_in_transaction_session_timeout = ${statementMs}`
 
-const ignore = (): void => undefined
-
-export interface CallOptions {
-  readonly payload?: Uint8Array | undefined
-  readonly limitMs?: number
+/** The last row of a page that is not the last one. */
+interface NextPage {
+  readonly next: object
 }
 
-/** Runs statements on a pool within a time limit. Every failure is `ERR_QUEUE`. */
-export class Database {
-  /** Whether transactions have a stricter isolation by default. The functions need `read committed`. */
-  isStrict = false
-  readonly #pool: Pool
-  readonly #schema: string
-  /** Statements that wait for one of the connections. Bounded by what the callers request at a time. */
-  readonly #waiting: Deferred<void>[] = []
-  #running = 0
+/** The methods of a {@link Database}, which need no `this`. */
+export interface Functions {
+  readonly call: Database['call']
+  readonly pages: Database['pages']
+}
 
-  constructor(pool: Pool, schema: string) {
-    this.#pool = pool
-    this.#schema = schema
+/** Calls the functions of the schema on one lane. Every failure is `ERR_QUEUE`. */
+export class Database {
+  readonly #lane: Lane
+  readonly #installed: Installed
+  /** Whether transactions have a stricter isolation by default. The functions need `read committed`. */
+  #isStrict: boolean
+
+  constructor(lane: Lane, installed: Installed, isStrict: boolean) {
+    this.#lane = lane
+    this.#installed = installed
+    this.#isStrict = isStrict
   }
 
-  /** Calls a function of the schema, and resolves to its rows. */
-  async call<Row>(name: string, args: unknown, { payload, limitMs = statementMs }: CallOptions = {}): Promise<Row[]> {
+  /** Resolves to the rows of a function. */
+  call<Row>(name: string, args: unknown, payload?: Uint8Array): Promise<Row[]> {
+    return this.#call(name, args, payload, statementMs)
+  }
+
+  /** Resolves to the rows of all pages. Other calls have their turns in between. */
+  async pages<Row>(name: string, args: object): Promise<Row[]> {
+    const limitMs = this.#installed.version === 1 ? longStatementMs : statementMs
+    const rows: Row[] = []
+    for (let next: object | undefined = { ...args, is_paged: true }; next !== undefined;) {
+      const page: (Row | NextPage)[] = await this.#call(name, next, undefined, limitMs)
+      next = page.find(isNextPage)?.next
+      for (const row of page) if (!isNextPage(row)) rows.push(row)
+    }
+    return rows
+  }
+
+  async #call<Row>(name: string, args: unknown, payload: Uint8Array | undefined, limitMs: number): Promise<Row[]> {
+    const { schema, version } = this.#installed
     const json = JSON.stringify(args)
     const values = [json, payload && Buffer.from(payload.buffer, payload.byteOffset, payload.length)]
-    const run = async (client: PoolClient): Promise<QueryArrayResult<[string]>> => {
-      const { isStrict } = this
-      if (isStrict) await client.query(begin)
+    const run = async (query: Query): Promise<string> => {
       try {
-        const result = await client.query<[string]>({ text: callOf(this.#schema, name), values, rowMode: 'array' })
-        if (isStrict) await client.query('commit')
-        return result
+        if (version === 1) return await this.#callFirstVersion(query, name, values)
+        return String((await query(`call ${schema}.call_${version}('${name}', $1, $2, null)`, values))[0]?.[0])
       } catch (error) {
         // both have rolled the statement back
-        if (codeOf(error) === serializationFailure && !isStrict) this.isStrict = true
+        if (codeOf(error) === serializationFailure && !this.#isStrict) this.#isStrict = true
         else if (codeOf(error) !== deadlock) throw error
         log('repeating %s: %O', name, error)
-        if (isStrict) await client.query('rollback')
-        return run(client)
+        return run(query)
       }
     }
-    const { rows } = await this.use(limitMs + (json.length + (payload?.length ?? 0)) / bytesPerMs, run)
-    return rows.map(([text]) => JSON.parse(text) as Row)
+    const sendingMs = (json.length + (payload?.length ?? 0)) / bytesPerMs
+    return JSON.parse(await this.#lane.use(name, limitMs + sendingMs, run)) as Row[]
   }
 
-  localAddress(): Promise<string | undefined> {
-    return this.use(statementMs, async (client) => {
-      return (client as unknown as { readonly connection?: { readonly stream: Partial<Socket> } }).connection?.stream
-        .localAddress
-    })
-  }
-
-  /** Lends a connection. The time limit begins with the caller's turn, so a burst of calls is only slow. */
-  async use<T>(limitMs: number, act: (client: PoolClient) => Promise<T>): Promise<T> {
-    if (this.#running < connectionsMax) {
-      this.#running++
-    } else {
-      const turn = deferred()
-      this.#waiting.push(turn)
-      await turn.promise
-    }
-    const beganAt = performance.now()
+  /** The schema of release 1.2.0 has no procedure that sets the isolation, and no function that only renews. */
+  async #callFirstVersion(query: Query, name: string, values: unknown[]): Promise<string> {
+    const { schema } = this.#installed
+    const isStrict = this.#isStrict
+    if (isStrict) await query(begin)
     try {
-      return await this.#lend(limitMs, act)
+      const rows = await (name === 'renew'
+        ? query(renewal('$1::jsonb').replaceAll('@', schema), values.slice(0, 1))
+        : query(`select it::text from ${schema}.${name}($1, $2) it`, values))
+      if (isStrict) await query('commit')
+      return `[${rows.join()}]`
     } catch (error) {
-      if (performance.now() - beganAt > slowFailureMs) for (const { reject } of this.#waiting.splice(0)) reject(error)
+      if (isStrict && codeOf(error) === deadlock) await query('rollback')
       throw error
-    } finally {
-      const next = this.#waiting.shift()
-      if (next === undefined) this.#running--
-      else next.resolve()
     }
-  }
-
-  /** Any failure closes the connection: after a failover, only a new one finds the new primary. */
-  async #lend<T>(limitMs: number, act: (client: PoolClient) => Promise<T>): Promise<T> {
-    let client: PoolClient | undefined
-    let isOver = false
-    const run = async (): Promise<[T] | undefined> => {
-      const connected = await this.#connect()
-      if (isOver) {
-        connected.off('error', ignore).release()
-        return undefined
-      }
-      client = connected
-      return [await act(client)]
-    }
-    try {
-      const done = await within(aliveTimers, limitMs, run())
-      if (done === undefined) throw new Error(`no answer within ${Math.round(limitMs / 1_000)} s`)
-      client?.off('error', ignore).release()
-      return done[0]
-    } catch (error) {
-      client?.release(true)
-      throw queueError(error)
-    } finally {
-      isOver = true
-    }
-  }
-
-  /** A lent connection that breaks emits an error, perhaps before a promise could resolve. */
-  #connect(): Promise<PoolClient> {
-    return new Promise((resolve, reject) => {
-      this.#pool.connect((error, client) => (client ? resolve(client.on('error', ignore)) : reject(error)))
-    })
   }
 }
 
-/** The error of a failed statement. A host with several addresses fails with an error for each, and no message. */
-export function queueError(cause: unknown): TelepathineError {
-  if (cause instanceof TelepathineError) return cause
-  const message = cause instanceof AggregateError ? cause.errors.map(messageOf).join(', ') : messageOf(cause)
-  return new TelepathineError('ERR_QUEUE', `PostgreSQL: ${message}`, { cause })
+function isNextPage(row: unknown): row is NextPage {
+  return typeof row === 'object' && row !== null && 'next' in row
 }

@@ -3,6 +3,8 @@
  *
  * - `schema.ts` and `sql/` have the tables and the functions that change them; `wire.ts` has their arguments
  * - `steps.ts` sends the work of `additions.ts`, `consumers.ts`, `outcomes.ts` and `locks.ts` in one statement
+ * - `lease.ts` renews the lease of this process
+ * - `database.ts` calls a function, and `lane.ts` has the connection for that
  * - `entries.ts` has values and records, `lists.ts` the lists and counts
  * - `open.ts` chooses the thread, and `transactions.ts` adds jobs in the user's transactions
  */
@@ -31,6 +33,7 @@ import type {
   EngineValues,
   NewJob,
   OutcomeListener,
+  Predecessors,
   QueueNotice,
   Readiness,
   RuleChange,
@@ -41,26 +44,32 @@ import { startWatch } from '../watch.js'
 import { Additions } from './additions.js'
 import { batched } from './calls.js'
 import { Consumers } from './consumers.js'
-import { Database, longStatementMs, statementMs } from './database.js'
+import { Database, type Functions } from './database.js'
 import { entriesOf } from './entries.js'
+import { Lane, statementMs } from './lane.js'
+import { Lease } from './lease.js'
 import { depthsOf, listsOf } from './lists.js'
 import { Locks } from './locks.js'
 import { Outcomes } from './outcomes.js'
 import { setUp } from './setup.js'
 import { Steps } from './steps.js'
-import { bytesOf, eventsOf, type Hex, priorityMax, schemaOf, type StepEvents, textOf, toHex } from './wire.js'
+import { bytesOf, eventsOf, type Hex, type Installed, priorityMax, type StepEvents, textOf, toHex } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Steps have a pool of their own, so that no long statement delays the lease. */
+/** Each lane takes one connection at a time from its pool. */
 export interface Pools {
+  readonly forLeases: Pool
   readonly forSteps: Pool
   readonly forOthers: Pool
   end(): Promise<void>
 }
 
+type Lanes = Readonly<Record<'forLeases' | 'forSteps' | 'forOthers', Lane>>
+
 export class PostgresEngine implements Engine {
   readonly priorityMax = priorityMax
+  readonly setup: Installed
   readonly locks: EngineLocks = { lock: async (request) => this.#ifOpen(this.#locks).lock(request) }
   readonly records: EngineRecords
   readonly values: EngineValues
@@ -77,18 +86,20 @@ export class PostgresEngine implements Engine {
     park: async (delivery) => void (await this.#ifOpen(this.#consumers).change(delivery, { kind: 'park' })),
     begin: (delivery) => this.#begin(delivery),
     refund: async (delivery) => (this.#consumers.unpace(delivery) ? this.#refund(delivery.service) : undefined),
-    readiness: (delivery) => this.#readiness(delivery),
+    readiness: (delivery, after) => this.#readiness(delivery, after),
   }
   readonly directory: EngineDirectory = {
     announce: (peer) => this.#announce(peer),
     peers: () => this.#call('peers', {}),
-    localAddress: async () => this.#ifOpen(this.#database).localAddress(),
+    localAddress: async () => this.#ifOpen(this.#lanes).forOthers.localAddress(),
   }
   readonly notices: EngineNotices
   readonly #pools: Pools
   readonly #keepMs: number
-  readonly #database: Database
+  readonly #lanes: Lanes
+  readonly #functions: Functions
   readonly #stepDatabase: Database
+  readonly #lease: Lease
   readonly #steps: Steps
   readonly #additions = new Additions()
   readonly #consumers: Consumers
@@ -102,13 +113,14 @@ export class PostgresEngine implements Engine {
 
   static async open(pools: Pools, settings: EngineSettings): Promise<PostgresEngine> {
     try {
-      const schema = schemaOf(settings.name)
-      const [forSteps, forOthers] = [new Database(pools.forSteps, schema), new Database(pools.forOthers, schema)]
-      const isStrict = await forSteps.use(2 * statementMs, (client) => setUp(client, settings.name))
-      forSteps.isStrict = forOthers.isStrict = isStrict
-      const engine = new PostgresEngine(pools, forSteps, forOthers, settings.keepMs)
-      await engine.#announce(undefined).catch(async (error: Error) => {
-        await engine.#steps.close(error)
+      const { forLeases, forSteps, forOthers } = pools
+      const lanes = { forLeases: new Lane(forLeases), forSteps: new Lane(forSteps), forOthers: new Lane(forOthers) }
+      const [installed, isStrict] = await lanes.forSteps.use('setup', 2 * statementMs, (query) =>
+        setUp(query, settings.name),
+      )
+      const engine = new PostgresEngine(pools, lanes, installed, isStrict, settings.keepMs)
+      await engine.#lease.renew().catch(async (error: unknown) => {
+        await engine.#lease.close()
         throw error
       })
       engine.#steps.start()
@@ -119,39 +131,46 @@ export class PostgresEngine implements Engine {
     }
   }
 
-  private constructor(pools: Pools, forSteps: Database, forOthers: Database, keepMs: number) {
+  private constructor(pools: Pools, lanes: Lanes, installed: Installed, isStrict: boolean, keepMs: number) {
+    const forLeases = new Database(lanes.forLeases, installed, isStrict)
+    const forSteps = new Database(lanes.forSteps, installed, isStrict)
+    const lease = new Lease(forLeases, () => this.#locks.loseAll('the lease of the lock could not be renewed'))
     const steps = new Steps({
       database: forSteps,
+      lease,
       keepMs,
+      hasShares: installed.version > 1,
       tick: () => {
         this.#consumers.wakeAll()
         this.#outcomes.wakeAll()
       },
       stepped: (events) => this.#publish(events),
       expired: (process) => this.#evict(process, 'expired'),
-      endangered: () => this.#locks.loseAll('the lease of the lock could not be renewed'),
     })
     this.#pools = pools
     this.#keepMs = keepMs
-    this.#database = forOthers
+    this.setup = installed
+    this.#lanes = lanes
+    this.#functions = this.#functionsOf(new Database(lanes.forOthers, installed, isStrict))
+    this.#lease = lease
     this.#stepDatabase = forSteps
     this.#steps = steps
     this.#consumers = new Consumers(steps)
     this.#outcomes = new Outcomes(steps)
-    this.#locks = new Locks(steps)
+    this.#locks = new Locks(steps, lease)
     steps.parts.push(this.#additions, this.#consumers, this.#outcomes, this.#locks)
-    const { records, values } = entriesOf(this.#call, () => steps.request())
+    const { records, values } = entriesOf(this.#functions, this.#functionsOf(forLeases), () => steps.request())
     this.records = records
     this.values = values
-    this.lists = listsOf(this.#call)
+    this.lists = listsOf(this.#jobPages)
     this.notices = {
-      process: steps.process,
+      process: lease.process,
       listen: (listener) => {
         this.#listeners.add(listener)
         return () => void this.#listeners.delete(listener)
       },
       receive: (notice) => this.#receive(notice),
-      refused: (process) => void (process !== steps.process && this.#evict(process, 'refused')),
+      refused: (process) => void (process !== lease.process && this.#evict(process, 'refused')),
     }
   }
 
@@ -161,6 +180,15 @@ export class PostgresEngine implements Engine {
   }
 
   async add(job: NewJob): Promise<AddResult> {
+    if (job.after === undefined || this.setup.version > 1) return this.#add(job)
+    // the functions of release 1.2.0 report no unknown predecessor
+    const { tokens } = job.after
+    const known = await Promise.all(tokens.map((token) => this.#has(token)))
+    const [result, unknown] = [await this.#add(job), tokens[known.indexOf(false)]]
+    return result === 'stored' && unknown !== undefined ? { unknown } : result
+  }
+
+  #add(job: NewJob): Promise<AddResult> {
     this.#ifOpen(this.#steps).request()
     // a consumer of this process takes the job in the same step
     this.#consumers.wake(toHex(job.service))
@@ -216,12 +244,12 @@ export class PostgresEngine implements Engine {
   }
 
   async putBlob(id: string, payload: Uint8Array, expires: boolean): Promise<void> {
-    await this.#call('put_blob', { id, keep: expires ? this.#keepMs : undefined }, { payload })
+    await this.#call('put_blob', { id, keep: expires ? this.#keepMs : undefined }, payload)
   }
 
   async blob(id: string): Promise<Uint8Array | undefined> {
-    const pieces = await this.#call<Hex>('blob', { id }, { limitMs: longStatementMs })
-    return pieces.length === 0 ? undefined : Buffer.concat(pieces.map(bytesOf))
+    const pieces = await this.#functions.pages<Hex | null>('blob', { id })
+    return pieces.length > 0 && pieces.every((piece) => piece !== null) ? Buffer.concat(pieces.map(bytesOf)) : undefined
   }
 
   async dropBlob(id: string): Promise<void> {
@@ -240,8 +268,9 @@ export class PostgresEngine implements Engine {
     this.#consumers.stopAll()
     this.#locks.close(closedError())
     await Promise.all([this.#steps.close(closedError()), settledWithin(aliveTimers, statementMs, [...this.#calls])])
+    await this.#lease.close()
     // if this fails, the end of the lease does the same
-    await this.#stepDatabase.call('evict', { process: this.#steps.process, why: 'closed' }).then(
+    await this.#stepDatabase.pages('evict', { process: this.#lease.process, why: 'closed' }).then(
       (rows) => this.#publish(eventsOf(rows)),
       (error: unknown) => log('%O', error),
     )
@@ -257,7 +286,7 @@ export class PostgresEngine implements Engine {
 
   /** Counting takes long in a large queue, so callers share it. */
   readonly #depths = batched(async (callers: undefined[]) => {
-    const depths = await depthsOf(this.#call)
+    const depths = await depthsOf(this.#jobPages)
     return callers.map(() => depths)
   })
 
@@ -289,38 +318,48 @@ export class PostgresEngine implements Engine {
     return false
   }
 
-  async #readiness(delivery: Delivery): Promise<Readiness> {
-    const readiness = (await this.#ifOpen(this.#consumers).change(delivery, { kind: 'check' })) ?? 'waits'
+  async #readiness(delivery: Delivery, { tokens }: Predecessors): Promise<Readiness> {
+    const readiness =
+      (await this.#ifOpen(this.#consumers).change(delivery, { kind: 'check' }, tokens.length)) ?? 'waits'
     if (readiness === 'waits' && delivery.isPaced === true) await this.#refund(delivery.service)
     return readiness
   }
 
   async #refund(name: string): Promise<void> {
     const service = toHex(name)
-    await this.#call('refund', { service, process: this.#steps.process })
+    await this.#call('refund', { service, process: this.#lease.process })
     this.#consumers.wake(service)
   }
 
   // ---- other processes
 
-  async #announce(peer: string | undefined): Promise<void> {
-    this.#ifOpen(this.#steps).look()
-    return this.#additions.announce(peer)
+  async #announce(peer: string): Promise<void> {
+    this.#ifOpen(this.#lease).peers.add(peer)
+    return this.#lease.renew()
   }
 
   #evict(process: string, why: 'expired' | 'refused'): void {
-    this.#change('evict', { process, why }).catch((error: unknown) => log('%O', error))
+    this.#functions.pages('evict', { process, why }).then(
+      (rows) => this.#receive(this.#publish(eventsOf(rows))),
+      (error: unknown) => log('%O', error),
+    )
   }
 
   /** Passes the events of a statement on to other processes. Returns them as a notice. */
-  #publish({ ready = [], settled = [], freed = [], aborted = [], again }: StepEvents): QueueNotice {
+  #publish({ ready = [], settled = [], freed = [], aborted = [], orphan = [], added, again }: StepEvents): QueueNotice {
+    // the callers of this step's own jobs get the result of `add`
+    const orphans = orphan.filter(([, id]) => id < (added?.[0]?.[0] ?? Infinity))
     const notice = {
       services: [...new Set(ready.map(([service]) => textOf(service)))],
       tokens: settled.map(([token]) => token),
       locks: freed.map(([name]) => textOf(name)),
       hasCancelled: aborted.some(([, wasHeld]) => wasHeld),
+      ...(orphans.length > 0 && {
+        orphans: orphans.map(([, , service, unknown]) => ({ service: textOf(service), unknown })),
+      }),
     }
-    if (ready.length + settled.length + freed.length > 0) for (const listener of this.#listeners) listener(notice)
+    if (ready.length + settled.length + freed.length + orphans.length > 0)
+      for (const listener of this.#listeners) listener(notice)
     for (const [name] of freed) this.#locks.wake(name)
     if (again !== undefined) this.#steps.request()
     return notice
@@ -338,15 +377,32 @@ export class PostgresEngine implements Engine {
 
   /** Calls a function that returns events. */
   async #change(name: string, args: unknown, payload?: Uint8Array): Promise<StepEvents> {
-    const events = eventsOf(await this.#call(name, args, { payload }))
+    const events = eventsOf(await this.#call(name, args, payload))
     this.#receive(this.#publish(events))
     return events
   }
 
-  readonly #call: Database['call'] = async <Row>(...args: Parameters<Database['call']>) => {
-    const called = this.#ifOpen(this.#database).call<Row>(...args)
-    this.#calls.add(called)
-    return called.finally(() => this.#calls.delete(called))
+  /** Reads jobs, including those that other transactions have just committed. */
+  readonly #jobPages: Database['pages'] = async (name, args) => {
+    if (this.setup.version > 1) await this.#change('empty_inbox', {})
+    return this.#functions.pages(name, args)
+  }
+
+  #call<Row>(name: string, args: unknown, payload?: Uint8Array): Promise<Row[]> {
+    return this.#functions.call(name, args, payload)
+  }
+
+  /** Functions that fail once the engine is closed, and for which `close` waits. */
+  #functionsOf(database: Database): Functions {
+    const follow = async <Rows>(begin: () => Promise<Rows>): Promise<Rows> => {
+      const called = this.#ifOpen(begin)()
+      this.#calls.add(called)
+      return called.finally(() => this.#calls.delete(called))
+    }
+    return {
+      call: (name, args, payload) => follow(() => database.call(name, args, payload)),
+      pages: (name, args) => follow(() => database.pages(name, args)),
+    }
   }
 
   #ifOpen<T>(part: T): T {

@@ -1,7 +1,7 @@
 /** Values and records, which share a table. The records are the group without a name. */
-import type { EngineRecords, EngineValue, EngineValues, NewJob } from '../engine.js'
+import { type EngineRecords, type EngineValue, type EngineValues, isLeaseGroup, type NewJob } from '../engine.js'
 import { batched } from './calls.js'
-import { type Database, longStatementMs } from './database.js'
+import type { Functions } from './database.js'
 import { bytesOf, type Hex, type JobArgument, jobArgument, textOf, toHex } from './wire.js'
 
 interface Place {
@@ -15,11 +15,8 @@ interface Replacement extends Place {
   readonly jobs: readonly JobArgument[] | undefined
 }
 
-/** @param staged called when jobs were added to the inbox */
-export function entriesOf(
-  call: Database['call'],
-  staged: () => void,
-): { readonly values: EngineValues; readonly records: EngineRecords } {
+/** Reads and writes single entries. Calls that overlap share a statement. */
+function accessOf({ call }: Functions, staged: () => void) {
   const read = batched(async (places: Place[]) => {
     const rows = await call<[revision: number, bytes: Hex] | [null, null]>('read', places)
     return rows.map(([revision, bytes]) => (revision === null ? undefined : { revision, bytes: bytesOf(bytes) }))
@@ -30,16 +27,34 @@ export function entriesOf(
     if (replacements.some(({ jobs }) => jobs !== undefined)) staged()
     return replacements.map((_, at) => revisions.get(at))
   })
+  return { read, write }
+}
+
+/**
+ * @param forLeases on the lane of the leases
+ * @param staged called when jobs were added to the inbox
+ */
+export function entriesOf(
+  functions: Functions,
+  forLeases: Functions,
+  staged: () => void,
+): { readonly values: EngineValues; readonly records: EngineRecords } {
+  const { call, pages } = functions
+  const [plain, urgent] = [accessOf(functions, staged), accessOf(forLeases, staged)]
+  const accessTo = (group: string): typeof plain => (isLeaseGroup(group) ? urgent : plain)
 
   const get = (group: string, key: string): Promise<EngineValue | undefined> =>
-    read({ grp: toHex(group), key: toHex(key) })
+    accessTo(group).read({ grp: toHex(group), key: toHex(key) })
   const replace = (group: string, key: string, revision: number, bytes?: Uint8Array, jobs: readonly NewJob[] = []) => {
     const size = jobs.reduce((sum, job) => sum + job.bytes.length, bytes?.length ?? 0)
     const added = jobs.length === 0 ? undefined : jobs.map((job) => jobArgument(job))
-    return write({ grp: toHex(group), key: toHex(key), revision, bytes: bytes && toHex(bytes), jobs: added }, size)
+    return accessTo(group).write(
+      { grp: toHex(group), key: toHex(key), revision, bytes: bytes && toHex(bytes), jobs: added },
+      size,
+    )
   }
   const all = async (group: string): Promise<Map<string, EngineValue>> => {
-    const rows = await call<[Hex, number, Hex]>('read_group', { grp: toHex(group) }, { limitMs: longStatementMs })
+    const rows = await pages<[Hex, number, Hex]>('read_group', { grp: toHex(group) })
     return new Map(rows.map(([key, revision, bytes]) => [textOf(key), { revision, bytes: bytesOf(bytes) }]))
   }
 

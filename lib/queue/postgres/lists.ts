@@ -1,27 +1,30 @@
 /** Reads the jobs of a queue by state. */
 import type { Depth, EngineLists, ListedJob } from '../engine.js'
-import { type Database, longStatementMs } from './database.js'
+import type { Database } from './database.js'
 import { bytesOf, type Hex, textOf, toHex } from './wire.js'
 
 type ListedRow = [token: string, bytes: Hex, position?: string, attempt?: number | null, due?: number | null, Hex?]
 
-const long = { limitMs: longStatementMs }
-
-export function listsOf(call: Database['call']): EngineLists {
+export function listsOf(pages: Database['pages']): EngineLists {
   return {
     page: async (service, state, limit, from) => {
       const args = { service: toHex(service), state, limit: limit + 1, from: from?.split('-').map(Number) }
-      const rows = await call<ListedRow>('list', args, long)
+      const rows = await pages<ListedRow>('list', args)
       return { jobs: rows.slice(0, limit).map(jobOf), next: rows.length > limit ? rows[limit - 1]?.[2] : undefined }
     },
-    held: async (service) =>
-      (await call<ListedRow>('list', { service: toHex(service), state: 'held' }, long)).map(jobOf),
+    held: async (service) => (await pages<ListedRow>('list', { service: toHex(service), state: 'held' })).map(jobOf),
   }
 }
 
-export async function depthsOf(call: Database['call']): Promise<Depth[]> {
-  const rows = await call<[Hex, number, number, number, number]>('depths', {}, long)
-  return rows.map(([name, waiting, delayed, running, dead]) => ({
+export async function depthsOf(pages: Database['pages']): Promise<Depth[]> {
+  const rows = await pages<[Hex, number, number, number, number]>('depths', {})
+  const sums = new Map<Hex, number[]>()
+  for (const [name, ...counts] of rows)
+    sums.set(
+      name,
+      counts.map((count, at) => count + (sums.get(name)?.[at] ?? 0)),
+    )
+  return [...sums].map(([name, [waiting = 0, delayed, running, dead]]) => ({
     service: textOf(name),
     waiting,
     delayed,

@@ -1,11 +1,15 @@
 import { type Deferred, deferred } from '../../common/async/wait.js'
 import { systemClock } from '../../common/time/clock.js'
 import type { EngineLock, LockRequest } from '../engine.js'
+import { firstOf } from './calls.js'
+import type { Lease } from './lease.js'
 import { lookMs, type StepPart, type Steps } from './steps.js'
 import { type Hex, type StepArguments, type StepEvents, toHex } from './wire.js'
 
 /** Processes without a cluster get no notices. So a waiter tries again after a quarter of its wait, or this pause. */
 const tryAgainMsMin = 10
+/** Most requests that a step tries, and most that it ends. Each grant rewrites one counter, which gets dearer. */
+const requestsMax = 200
 
 interface Waiter {
   readonly id: number
@@ -25,6 +29,7 @@ interface Waiter {
  */
 export class Locks implements StepPart {
   readonly #steps: Steps
+  readonly #lease: Lease
   /** By id. */
   readonly #waiters = new Map<number, Waiter>()
   /** The waiters for each lock, oldest first. */
@@ -33,14 +38,15 @@ export class Locks implements StepPart {
   /** By id. A lost lock stays, without its callback, until it is released. */
   readonly #held = new Map<number, LockRequest['lost'] | undefined>()
   /** Requests to remove, by id. Each promise resolves after one try: a look removes all that this process forgot. */
-  #ended = new Map<number, Deferred<void>>()
-  #sentEnded = this.#ended
+  readonly #ended = new Map<number, Deferred<void>>()
+  #sentEnded: readonly Deferred<void>[] = []
   /** Why the last step has failed. */
   #failure: unknown
   #ids = 0
 
-  constructor(steps: Steps) {
+  constructor(steps: Steps, lease: Lease) {
     this.#steps = steps
+    this.#lease = lease
   }
 
   get isDue(): boolean {
@@ -81,23 +87,31 @@ export class Locks implements StepPart {
   }
 
   contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void {
+    if (isLook) for (const [first] of this.#lines.values()) this.#toTry.add(first as Waiter)
+    const tried = firstOf(this.#toTry, requestsMax).sort((one, other) => one.id - other.id)
+    const ended = firstOf(this.#ended, requestsMax)
+    for (const waiter of tried) this.#toTry.delete(waiter)
+    for (const [id] of ended) this.#ended.delete(id)
+    this.#sentEnded = ended.map(([, removed]) => removed)
+    args.ended_locks = ended.map(([id]) => id)
     if (isLook) {
-      args.known_locks = [...this.#held.keys(), ...this.#waiters.keys()]
-      for (const [first] of this.#lines.values()) this.#toTry.add(first as Waiter)
+      const inLine = [...this.#waiters.values()].flatMap(({ id, isTried }) => (isTried ? id : []))
+      const known = [...this.#held.keys(), ...inLine, ...this.#ended.keys()]
+      const [divisor, remainder] = (args.locks_share = this.#steps.shareOf(known.length))
+      args.known_locks = known.filter((id) => id % divisor === remainder)
     }
-    const tried = [...this.#toTry].sort((one, other) => one.id - other.id)
-    const ended = (this.#sentEnded = this.#ended)
-    this.#toTry.clear()
-    this.#ended = new Map()
-    args.ended_locks = [...ended.keys()]
+    const { term } = this.#lease
     const tries = tried.map(({ id, name, request }) => ({ id, name, is_once: request.signal.aborted }))
     if (tries.length > 0) args.tried_locks = tries
     return ({ granted = [], unknown = [] }) => {
       this.#failure = undefined
       for (const [id] of unknown) this.#lose(id, 'the lease of the lock has ended')
-      for (const [id, token] of granted) this.#grant(id, token)
-      for (const waiter of tried) if (this.#waiters.has(waiter.id)) this.#keepWaiting(waiter)
-      for (const { resolve } of ended.values()) resolve()
+      // if the lease was in doubt meanwhile, a granted lock may have passed on
+      const doubted = new Set(term !== undefined && term === this.#lease.term ? [] : granted.map(([id]) => id))
+      if (doubted.size > 0) this.#tryAfterRenewal(doubted)
+      else for (const [id, token] of granted) this.#grant(id, token)
+      for (const waiter of tried) if (this.#waiters.has(waiter.id) && !doubted.has(waiter.id)) this.#keepWaiting(waiter)
+      for (const { resolve } of this.#sentEnded) resolve()
     }
   }
 
@@ -106,17 +120,29 @@ export class Locks implements StepPart {
     this.#failure = error
     for (const waiter of this.#waiters.values())
       if (!waiter.isTried && this.#leaveLine(waiter)) waiter.granted.reject(error)
-    for (const { resolve } of [...this.#sentEnded.values(), ...this.#ended.values()]) resolve()
+    for (const { resolve } of [...this.#sentEnded, ...this.#ended.values()]) resolve()
     this.#ended.clear()
   }
 
   #grant(id: number, token: number): void {
     const waiter = this.#waiters.get(id)
-    // a look follows if the lease is in doubt, and grants the lock again
-    if (waiter === undefined || !this.#steps.isLeased) return
+    if (waiter === undefined) return
     this.#leaveLine(waiter)
     this.#held.set(id, waiter.request.lost)
     waiter.granted.resolve(token)
+  }
+
+  #tryAfterRenewal(ids: ReadonlySet<number>): void {
+    const waiters = (): Waiter[] => [...ids].flatMap((id) => this.#waiters.get(id) ?? [])
+    this.#lease.renew().then(
+      () => {
+        for (const waiter of waiters()) this.#toTry.add(waiter)
+        this.#steps.request()
+      },
+      (error: unknown) => {
+        for (const waiter of waiters()) if (!waiter.isTried && this.#leaveLine(waiter)) waiter.granted.reject(error)
+      },
+    )
   }
 
   #keepWaiting(waiter: Waiter): void {

@@ -1,31 +1,53 @@
 import type { Pool } from 'pg'
+import { warnOnce } from '../../common/warnings.js'
 import type { Engine, EngineNotices, EngineSettings } from '../engine.js'
+import { warnOfUnknown } from '../predecessors.js'
 import { openThread } from '../thread/client.js'
-import { configOf, type DatabasePool } from './address.js'
+import { configOf, type DatabasePool, defaultsOf, loadedDriver } from './address.js'
 import { transactionsOf } from './transactions.js'
-import { schemaOf } from './wire.js'
+import type { Installed } from './wire.js'
 
 /**
  * Opens a queue on PostgreSQL. The engine runs in a thread with connections of its own, so neither a blocked event loop
- * nor an exhausted pool ends its lease. A pool that connects by functions cannot be copied to a thread. The engine then
- * runs in this one, and borrows the pool's connections.
+ * nor an exhausted pool ends its lease. Settings with functions cannot be copied to a thread. The engine then runs in
+ * this one, and borrows the connections of a pool.
  */
 export async function openPostgres(source: string | DatabasePool, settings: EngineSettings): Promise<Engine> {
-  const config = typeof source === 'string' ? { connectionString: source } : configOf(source)
-  const engine = await (config === undefined
-    ? openOnPool(source as Pool, settings)
-    : openThread({ kind: 'postgres', config, settings }))
-  const transactions = transactionsOf(schemaOf(settings.name), engine.notices as EngineNotices)
-  return Object.assign(engine, { transactions })
+  const engine = await (typeof source === 'string' ? openUrl(source, settings) : openPool(source, settings))
+  const [installed, notices] = [engine.setup as Installed, engine.notices as EngineNotices]
+  if (installed.obstacle !== undefined) {
+    const message =
+      `the schema ${installed.schema} cannot be upgraded (${installed.obstacle}), so the queue keeps the faults ` +
+      `of 1.2.0: let its owner run the SQL that "telepathine sql ${settings.name}" prints, and restart`
+    warnOnce(`upgrade ${installed.schema}`, message, 'ERR_QUEUE')
+  }
+  notices.listen(({ orphans = [] }) => orphans.forEach(({ service, unknown }) => warnOfUnknown(service, unknown)))
+  return Object.assign(engine, { transactions: transactionsOf(installed, notices) })
 }
 
-async function openOnPool(pool: Pool, settings: EngineSettings): Promise<Engine> {
+function openUrl(connectionString: string, settings: EngineSettings): Promise<Engine> {
+  const driver = loadedDriver()
+  const defaults = driver && defaultsOf(driver)
+  if (driver === undefined || defaults !== undefined) {
+    return openThread({ kind: 'postgres', config: { connectionString, defaults }, settings })
+  }
+  const pool = new driver.Pool({ connectionString, max: 3, allowExitOnIdle: true }) as Pool
+  return openHere(pool, settings, () => void pool.end())
+}
+
+function openPool(pool: DatabasePool, settings: EngineSettings): Promise<Engine> {
+  const config = configOf(pool)
+  if (config !== undefined) return openThread({ kind: 'postgres', config, settings })
+  return openHere(pool as Pool, settings, () => void (pool as Pool).off('error', ignore))
+}
+
+async function openHere(pool: Pool, settings: EngineSettings, end: () => void): Promise<Engine> {
   const { PostgresEngine } = await import('./engine.js')
   // without a listener, an idle connection of the queue that breaks would end the process
-  const ignore = (): void => undefined
   pool.on('error', ignore)
-  return PostgresEngine.open(
-    { forSteps: pool, forOthers: pool, end: async () => void pool.off('error', ignore) },
-    settings,
-  )
+  return PostgresEngine.open({ forLeases: pool, forSteps: pool, forOthers: pool, end: async () => end() }, settings)
+}
+
+function ignore(): void {
+  // the next statement takes another connection
 }

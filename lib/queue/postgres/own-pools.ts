@@ -4,19 +4,31 @@ import { aliveTimers } from '../../common/async/timers.js'
 import { settledWithin } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import type { EngineSettings } from '../engine.js'
-import { connectionsMax, statementMs } from './database.js'
 import { PostgresEngine } from './engine.js'
+import { connectMsOf, statementMs } from './lane.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Opens an engine with up to three connections of its own. */
-export async function open(config: PoolConfig, settings: EngineSettings): Promise<PostgresEngine> {
+/** Opens an engine with up to three connections of its own. @param config `defaults` are the main thread's of `pg` */
+export async function open(
+  { defaults, ...config }: PoolConfig & { readonly defaults?: object },
+  settings: EngineSettings,
+): Promise<PostgresEngine> {
   const { default: pg } = await import('pg')
-  const own = { fallback_application_name: 'telepathine', connectionTimeoutMillis: statementMs, keepAlive: true }
+  Object.assign(pg.defaults, defaults)
+  const own = {
+    fallback_application_name: 'telepathine',
+    connectionTimeoutMillis: connectMsOf(config),
+    keepAlive: true,
+  }
   // an idle connection that breaks is replaced by the next statement
-  const poolOf = (max: number): Pool =>
-    new pg.Pool({ ...config, ...own, max }).on('error', ({ message }) => log(message))
-  const [forSteps, forOthers] = [poolOf(1), poolOf(connectionsMax)]
-  const end = (): Promise<void> => settledWithin(aliveTimers, statementMs, [forSteps.end(), forOthers.end()])
-  return PostgresEngine.open({ forSteps, forOthers, end }, settings)
+  const poolOf = (): Pool => new pg.Pool({ ...config, ...own, max: 1 }).on('error', ({ message }) => log(message))
+  const pools = { forLeases: poolOf(), forSteps: poolOf(), forOthers: poolOf() }
+  const end = (): Promise<void> =>
+    settledWithin(
+      aliveTimers,
+      statementMs,
+      Object.values(pools).map((pool) => pool.end()),
+    )
+  return PostgresEngine.open({ ...pools, end }, settings)
 }

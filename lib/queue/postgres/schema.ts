@@ -1,40 +1,124 @@
-/** The schema of a queue on PostgreSQL, as SQL. This file does not load `pg`. */
-import { formatOf } from '../../common/disk/stored.js'
+/**
+ * The SQL that creates or upgrades the schema of a queue. This file does not load `pg`.
+ *
+ * Earlier releases go on working in an upgraded schema, and this one works in a schema that it may not upgrade:
+ *
+ * - **To change or add a function**, raise `functionsVersion` in `wire.ts`. An upgrade installs all functions under
+ *   their new names, and leaves the old ones. Arguments and results only gain fields, which the other side may ignore.
+ *   So a new schema needs no old code: `forwarders` gives the present functions their earlier names.
+ * - **To add a table or an index**, append to `tableChanges` in `sql/tables.ts`, and raise `functionsVersion`. Earlier
+ *   functions insert without naming columns, so prefer a new table to a new column. That also takes no lock.
+ * - **If earlier functions would do harm**, raise the format `database`. Earlier releases then refuse the queue.
+ *
+ * The catalog shows what is installed. Rows cannot, as a truncation removes them.
+ */
 import { addingFunctions } from './sql/adding.js'
+import { callingFunctions } from './sql/calling.js'
 import { holdingFunctions } from './sql/holding.js'
+import { leasingFunctions } from './sql/leasing.js'
+import { firstRows, restoringFunctions } from './sql/restoring.js'
 import { steeringFunctions } from './sql/steering.js'
 import { stepFunctions } from './sql/step.js'
 import { storageFunctions } from './sql/storage.js'
-import { tables } from './sql/tables.js'
+import { tableChanges } from './sql/tables.js'
 import { waitFunctions } from './sql/waits.js'
-import { schemaOf } from './wire.js'
+import { functionsVersion, schemaOf } from './wire.js'
+
+const logic = [
+  ...restoringFunctions,
+  ...waitFunctions,
+  ...addingFunctions,
+  ...holdingFunctions,
+  ...leasingFunctions,
+  ...stepFunctions,
+  ...steeringFunctions,
+  ...storageFunctions,
+].join('')
+const entries = [...logic.matchAll(/(\w+)#\(args jsonb, payload bytea\)/g)].map(([, name]) => name as string)
+
+/** The functions that release 1.2.0 calls. Its names have no version. */
+const firstEntries = `step evict peers stage has abort revive rules set_rule refund depths list read read_group replace
+  record_changes put_blob blob`.split(/\s+/)
+
+const forwarders = firstEntries.map(
+  (name) => `
+create function @.${name}(args jsonb, payload bytea) returns setof json language sql
+as $$select * from @.${name}#(args, payload)$$;`,
+)
+
+const inSchema = (catalog: 'class' | 'proc', prefix: string): string =>
+  `pg_catalog.pg_${catalog} where ${prefix}namespace = schema_id`
+const relations = inSchema('class', 'rel')
+const routines = inSchema('proc', 'pro')
 
 /**
- * The statements that create the schema of a queue. They belong in one transaction. The schema may exist already, but
- * must not have the tables.
+ * Gives new objects the owner and the rights of the first ones, so that no role loses the queue by an upgrade. Only the
+ * owner and its members get past this. Procedures only call functions, with the caller's rights. All roles get them,
+ * as `grant … on all functions` leaves them out.
+ */
+const copyRights = `
+select relowner::regrole::text into owner_name from ${relations} and relname = 'jobs';
+for added in
+  select case kind when 'S' then 'sequence ' else 'table ' end || id::regclass as name, false as is_procedure,
+    (select relacl from ${relations} and relname = case kind when 'S' then 'serials' else 'jobs' end) as rights
+  from (select oid, relkind from ${relations} and relkind in ('r', 'S') and oid <> all(earlier)) made(id, kind)
+  union all select 'routine ' || oid::regprocedure, prokind = 'p',
+    (select coalesce(proacl, acldefault('f', proowner)) from ${routines} and proname = 'step')
+  from ${routines} and oid <> all(earlier)
+loop
+  execute 'alter ' || added.name || ' owner to ' || owner_name;
+  if not is_new then
+    execute 'revoke all on ' || added.name || ' from public';
+    for granted in select * from aclexplode(added.rights) loop
+      execute 'grant ' || granted.privilege_type || ' on ' || added.name || ' to '
+        || case granted.grantee when 0 then 'public' else granted.grantee::regrole::text end;
+    end loop;
+  end if;
+  if added.is_procedure then execute 'grant execute on ' || added.name || ' to public'; end if;
+end loop;
+`
+
+/**
+ * One statement, so it is atomic whatever a tool does about transactions. It has no character that tools take for a
+ * placeholder or an escape. It locks no existing table against the queue or its users.
  *
  * @param name a valid name of a queue; see `settingsOf`
  */
 export function schemaSql(name: string): string {
   const schema = schemaOf(name)
-  const { format, release } = formatOf('database')
-  const statements = [
-    `-- The queue ${name} of telepathine, format ${format}. Run this in one transaction, as the owner.
--- Another role that uses the queue needs these rights:
+  const header = `-- Creates or upgrades the queue ${name} of telepathine; functions: ${functionsVersion}.
+-- Run this as the owner. It is one statement, and a second run changes nothing.
+-- Another role that uses the queue needs these rights, which an upgrade extends to what it adds:
 --   grant usage on schema @ to <role>;
 --   grant select, insert, update, delete on all tables in schema @ to <role>;
 --   grant usage on all sequences in schema @ to <role>;
 --   grant execute on all functions in schema @ to <role>;
-do $$ begin if to_regnamespace('@') is null then create schema @; end if; end $$;
-`,
-    tables,
-    ...waitFunctions,
-    ...addingFunctions,
-    ...holdingFunctions,
-    ...stepFunctions,
-    ...steeringFunctions,
-    ...storageFunctions,
-    `\ninsert into @.format values (${format}, '${release}');\n`,
-  ]
-  return statements.join('').replaceAll('@', schema)
+`
+  const changes = tableChanges.map(
+    ({ creates, sql }) => `if not exists(select from ${relations} and relname = '${creates}') then${sql}end if;\n`,
+  )
+  const statement = `do $migration$
+declare
+  schema_name text := '${schema.slice(1, -1)}';
+  schema_id oid;
+  is_new boolean;
+  earlier oid[];
+  owner_name text;
+  added record;
+  granted record;
+begin
+perform pg_advisory_xact_lock(hashtext('telepathine'), hashtext(schema_name));
+if not exists(select from pg_catalog.pg_namespace where nspname = schema_name) then create schema @; end if;
+schema_id := (select oid from pg_catalog.pg_namespace where nspname = schema_name);
+if exists(select from ${routines} and proname = 'call#') then return; end if;
+is_new := not exists(select from ${relations} and relname = 'format');
+earlier := array(select oid from ${relations} union all select oid from ${routines});
+${changes.join('')}${logic}${callingFunctions(entries).join('')}
+if is_new then${forwarders.join('')}${firstRows}end if;
+${copyRights}end
+$migration$;
+`
+  // tools that split statements misread the apostrophes in comments
+  const bare = statement.replaceAll(/^ *--.*\n| -- .*/gm, '')
+  return `${header}${bare}`.replaceAll('@', schema).replaceAll('#', `_${functionsVersion}`)
 }

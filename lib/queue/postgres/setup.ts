@@ -1,44 +1,70 @@
-import type { PoolClient } from 'pg'
 import { formatFault } from '../../common/disk/stored.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
+import { insufficientPrivilege, type Query } from './lane.js'
 import { schemaSql } from './schema.js'
-import { schemaOf } from './wire.js'
+import { firstRows } from './sql/restoring.js'
+import { functionsVersion, type Installed, schemaOf } from './wire.js'
 
 const serverVersionMin = 13
-const insufficientPrivilege = '42501'
+/** Release 1.2.0 creates a schema without taking turns. If it wins, the second try upgrades its schema. */
+const triesMax = 2
 
 /**
- * Creates the schema of a queue unless it exists, and checks its format. Of several processes that create it at once,
- * one succeeds. The others wait for its commit, fail, and find the schema. Resolves to `Database.isStrict`.
+ * Creates or upgrades the schema of a queue. If the upgrade fails, the process uses the functions that are there.
+ * Also resolves to whether transactions have a stricter isolation than `read committed` by default.
  */
-export async function setUp(client: PoolClient, name: string): Promise<boolean> {
+export async function setUp(query: Query, name: string): Promise<[Installed, isStrict: boolean]> {
   const schema = schemaOf(name)
-  const rowOf = async (text: string, values: unknown[] = []): Promise<readonly (string | null)[]> =>
-    (await client.query<string[]>({ text, values, rowMode: 'array' })).rows[0] ?? []
-  // `to_regclass` may answer from a cache that lacks the newest tables
-  const exists = async (): Promise<boolean> => {
-    const text = `select tablename::text from pg_catalog.pg_tables where schemaname = $1 and tablename = 'format'`
-    return (await rowOf(text, [schema.slice(1, -1)])).length > 0
-  }
-
-  const [version, isolation] = await rowOf(
+  const [[server, isolation] = []] = await query(
     `select current_setting('server_version'), current_setting('transaction_isolation')`,
   )
-  if (Number.parseInt(String(version), 10) < serverVersionMin) {
-    throw new TelepathineError('ERR_QUEUE', `PostgreSQL must have version ${serverVersionMin} or later, got ${version}`)
+  if (Number.parseInt(String(server), 10) < serverVersionMin) {
+    throw new TelepathineError('ERR_QUEUE', `PostgreSQL must have version ${serverVersionMin} or later, got ${server}`)
   }
-  try {
-    // statements in one message are one transaction
-    if (!(await exists())) await client.query(schemaSql(name))
-  } catch (error) {
-    if (codeOf(error) === insufficientPrivilege) throw notCreated(name, error)
-    if (!(await exists().catch(() => false))) throw error
+  const isStrict = isolation !== 'read committed'
+
+  let version = await versionOf(query, schema)
+  const hasRows = version === 0 || (await checkFormat(query, schema))
+  let failure: unknown
+  for (let tries = 0; version < functionsVersion && tries < triesMax; tries++) {
+    failure = await query(schemaSql(name)).then(
+      () => undefined,
+      (error: unknown) => error,
+    )
+    version = await versionOf(query, schema).catch((error: unknown) => Promise.reject(failure ?? error))
+    if (codeOf(failure) === insufficientPrivilege) break
   }
-  const [format, release] = await rowOf(`select format::text, release from ${schema}.format order by 1 desc`)
-  const fault = formatFault('database', { format: format === undefined ? null : Number(format), release })
+  if (version === 0) throw codeOf(failure) === insufficientPrivilege ? notCreated(name, failure) : failure
+  if (!hasRows) await query(`set transaction isolation level read committed; ${firstRows.replaceAll('@', schema)}`)
+
+  const obstacle = version < functionsVersion ? { obstacle: messageOf(failure) } : {}
+  if (version === 1) return [{ schema, version, ...obstacle }, isStrict]
+  const [[place] = []] = await query(`select it #>> '{}' from ${schema}.place_${version}(null, null) it`)
+  return [{ schema, version, place: place ?? undefined, ...obstacle }, isStrict]
+}
+
+/** The newest installed functions that this release can call; 0 without a schema. */
+async function versionOf(query: Query, schema: string): Promise<number> {
+  // `to_regproc` may answer from a cache that lacks the newest functions
+  const rows = await query(
+    `select proname::text from pg_catalog.pg_proc join pg_catalog.pg_namespace it on it.oid = pronamespace
+    where nspname = $1 and proname ~ '^(step|call_[0-9]+)$'`,
+    [schema.slice(1, -1)],
+  )
+  const versions = rows.map(([name]) => (name === 'step' ? 1 : Number(name?.slice('call_'.length))))
+  return Math.max(0, ...versions.filter((version) => version <= functionsVersion))
+}
+
+/** Refuses the tables of a later release. Resolves to false if they have lost their rows. */
+async function checkFormat(query: Query, schema: string): Promise<boolean> {
+  const [[format, release] = []] = await query(
+    `select format::text, release from ${schema}.format it order by it.format desc`,
+  )
+  if (format === undefined) return false
+  const fault = formatFault('database', { format: Number(format), release })
   if (fault !== undefined) throw new TelepathineError('ERR_QUEUE', `the schema ${schema} ${fault}`)
-  return isolation !== 'read committed'
+  return true
 }
 
 function notCreated(name: string, cause: unknown): TelepathineError {

@@ -1,9 +1,9 @@
-import { randomUUID } from 'node:crypto'
 import { createDebug } from '../../common/debug.js'
 import { systemClock } from '../../common/time/clock.js'
 import type { Database } from './database.js'
+import type { Lease } from './lease.js'
 import { leaseMs } from './sql/define.js'
-import { eventsOf, type StepArguments, type StepEvents } from './wire.js'
+import { eventsOf, type Share, type StepArguments, type StepEvents } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -11,8 +11,9 @@ const log = createDebug('telepathine:queue')
 export const lookMs = 1_000
 /** Pause after a failed step, unless a call comes. */
 const againMs = 250
-/** This process gives up its locks before its lease ends, so that their functions have some time to end. */
-const holdMs = leaseMs - 2_000
+
+/** A look compares about this many jobs and as many locks. If the process holds more, the looks take turns. */
+const comparedMax = 10_000
 
 /** A part of the engine that works by steps. It receives the end of each step. */
 export interface StepPart {
@@ -26,49 +27,48 @@ export interface StepPart {
 
 export interface StepsParts {
   readonly database: Database
+  readonly lease: Lease
   readonly keepMs: number
+  /** Whether the functions can compare a {@link Share}. */
+  readonly hasShares: boolean
   /** Called once a second, before a look. */
   readonly tick: () => void
   /** Called after the parts have received the events of a step. */
   readonly stepped: (events: StepEvents) => void
   /** The lease of another process has ended. */
   readonly expired: (process: string) => void
-  /** The lease of this process ends soon. */
-  readonly endangered: () => void
 }
 
 /**
  * Runs the steps of this process, one at a time. A step is one statement with all work that has come up since the last
  * one: new jobs, outcomes, wanted jobs, locks. So the cost of a job falls as the load rises.
  *
- * A look is a step that also renews the lease, and compares what this process holds with the database. It runs once a
+ * A look is a step that also finds ended leases, and compares what this process holds with the database. It runs once a
  * second and after each failure, so a lost answer or a lost notice only causes a delay.
  */
 export class Steps {
-  /** The id of this process in the database. */
-  readonly process = randomUUID()
   readonly parts: StepPart[] = []
   readonly #given: StepsParts
   #number = 0
+  #looks = 0
   #running: Promise<void> | undefined
   #isDue = false
   #isLookDue = true
   #isSweepDue = false
   #isClosed = false
-  /** On the monotonic clock, as the following. */
-  #holdsUntil = -Infinity
+  /** On the monotonic clock. */
   #failedAt = -Infinity
   #cancelTick: (() => void) | undefined
   #cancelLook: (() => void) | undefined
-  #cancelDanger: (() => void) | undefined
 
   constructor(given: StepsParts) {
     this.#given = given
   }
 
-  /** Whether the lease is certain to last for a while. */
-  get isLeased(): boolean {
-    return systemClock.now() < this.#holdsUntil
+  /** The part of so many jobs or locks that the present look compares. */
+  shareOf(count: number): Share {
+    const divisor = this.#given.hasShares ? Math.max(1, Math.ceil(count / comparedMax)) : 1
+    return [divisor, this.#looks % divisor]
   }
 
   start(): void {
@@ -98,7 +98,6 @@ export class Steps {
     await this.#running
     for (const part of this.parts) part.failed(why)
     this.#cancelLook?.()
-    this.#cancelDanger?.()
   }
 
   async #run(): Promise<void> {
@@ -111,13 +110,13 @@ export class Steps {
 
   /** Resolves to whether it has succeeded. */
   async #step(): Promise<boolean> {
-    const { database, keepMs } = this.#given
-    const isLook = this.#isLookDue || !this.isLeased
+    const { database, lease, keepMs } = this.#given
+    const isLook = this.#isLookDue || lease.term === undefined
     const sweeps = this.#isSweepDue || undefined
-    const args = { process: this.process, number: ++this.#number, keep: keepMs, is_look: isLook, sweeps }
+    const look = isLook && { peers: [...lease.peers], is_renewed: true }
+    const args = { process: lease.process, number: ++this.#number, keep: keepMs, is_look: isLook, sweeps, ...look }
     this.#isDue = this.#isLookDue = this.#isSweepDue = false
     const receivers = this.parts.map((part) => part.contribute(args as StepArguments, isLook))
-    const sentAt = systemClock.now()
     let events: StepEvents
     try {
       events = eventsOf(await database.call('step', args))
@@ -129,7 +128,10 @@ export class Steps {
       for (const part of this.parts) part.failed(error)
       return false
     }
-    if (isLook) this.#renewed(sentAt, events)
+    if (isLook) {
+      this.#looks++
+      this.#heedLeases(events)
+    }
     this.#isSweepDue ||= events.unswept !== undefined
     this.#isDue ||= this.#isSweepDue
     for (const receive of receivers) receive(events)
@@ -137,19 +139,10 @@ export class Steps {
     return true
   }
 
-  /** The database has counted the lease from a later moment than `sentAt`, so this process gives up first. */
-  #renewed(sentAt: number, { lease = [] }: StepEvents): void {
-    const { endangered, expired } = this.#given
-    const now = systemClock.now()
-    this.#cancelDanger?.()
-    // the timer is late if this process has stood still
-    if (!this.isLeased) endangered()
-    this.#holdsUntil = sentAt + holdMs
-    this.#cancelDanger = systemClock.after(Math.max(0, this.#holdsUntil - now), endangered)
-
+  #heedLeases({ lease = [] }: StepEvents): void {
     // after an outage, the others have a lease's time to come back
-    const isSteady = now - this.#failedAt > leaseMs
-    for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) expired(process)
+    const isSteady = systemClock.now() - this.#failedAt > leaseMs
+    for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) this.#given.expired(process)
     const nextEndMs = Math.min(...lease.map(([, leftMs]) => (leftMs > 0 ? leftMs : Infinity)))
     if (nextEndMs < lookMs) this.#lookIn(nextEndMs + 1)
   }

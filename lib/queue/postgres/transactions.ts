@@ -2,15 +2,25 @@ import { refuse } from '../../common/arguments.js'
 import { systemClock } from '../../common/time/clock.js'
 import type { EngineNotices, EngineTransactions } from '../engine.js'
 import { isPool } from './address.js'
-import { queueError } from './database.js'
-import { callOf, jobArgument } from './wire.js'
+import { queueError } from './lane.js'
+import { type Installed, jobArgument, type Staged } from './wire.js'
 
 /** Nothing reports the user's commit. So steps follow a job at doubling intervals, up to the next look. */
 const firstStepMs = 10
 const lastStepMs = 640
 
-/** Adds jobs in the user's transactions. It runs in the user's thread, as their client cannot leave that. */
-export function transactionsOf(schema: string, notices: EngineNotices): EngineTransactions {
+/**
+ * Adds jobs in the user's transactions. It runs in the user's thread, as their client cannot leave that.
+ *
+ * The statement suits any driver. `$1` and `$2` appear once and in order, so an adapter can put its own placeholders
+ * there. The JSON travels as text, as some drivers would encode it a second time.
+ */
+export function transactionsOf({ schema, version, place }: Installed, notices: EngineNotices): EngineTransactions {
+  const statement =
+    version === 1
+      ? `select json_build_object('isInTransaction', true, 'unknown',
+          array(select * from ${schema}.stage($1::text::jsonb, $2::bytea)))::text as it`
+      : `call ${schema}.enqueue_${version}($1::text, $2::bytea, null)`
   let pauseMs = Infinity
   let cancelTimer: (() => void) | undefined
   const stepIn = (ms: number): void => {
@@ -25,19 +35,31 @@ export function transactionsOf(schema: string, notices: EngineNotices): EngineTr
   return {
     async add(client, job, blob) {
       if (isPool(client) || typeof client?.query !== 'function') {
-        throw refuse('client', client, 'the client of pg that runs the transaction, such as one of pool.connect()')
+        throw refuse(
+          'client',
+          client,
+          'what runs the transaction, with query(text, values), such as pool.connect() gives',
+        )
       }
-      const args = JSON.stringify({ process: notices.process, jobs: [jobArgument(job, blob?.id)] })
+      const args = JSON.stringify({ process: notices.process, place, jobs: [jobArgument(job, blob?.id)] })
       const payload =
         blob === undefined ? null : Buffer.from(blob.bytes.buffer, blob.bytes.byteOffset, blob.bytes.length)
       try {
-        const result = await client.query(callOf(schema, 'stage'), [args, payload])
+        const result = await client.query(statement, [args, payload])
         if (pauseMs > firstStepMs) stepIn(firstStepMs)
-        const { rows = [] } = (result ?? {}) as { readonly rows?: readonly { readonly it: string }[] }
-        return rows.map(({ it }) => JSON.parse(it) as string)
+        return stagedIn(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
       } catch (error) {
         throw queueError(error)
       }
     },
   }
+}
+
+/** Drivers return `{ rows }`, the rows, or a list that begins with them. A row is an object or a list. */
+function stagedIn(result: unknown): Staged | undefined {
+  if (typeof result === 'string')
+    return result.startsWith('{"isInTransaction"') ? (JSON.parse(result) as Staged) : undefined
+  if (typeof result !== 'object' || result === null) return undefined
+  const { rows, it, 0: first } = result as { readonly rows?: unknown; readonly it?: unknown; readonly 0?: unknown }
+  return stagedIn(rows ?? it ?? first)
 }

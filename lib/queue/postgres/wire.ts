@@ -8,9 +8,26 @@ export function schemaOf(name: string): string {
   return name === 'telepathine' ? '"telepathine"' : `"telepathine_${name}"`
 }
 
-/** The statement that calls a function. Its result is text, as users may have changed how `pg` parses other types. */
-export function callOf(schema: string, name: string): string {
-  return `select it::text from ${schema}.${name}($1, $2) it`
+/** The end of each function's name; see `schema.ts`. The functions of release 1.2.0 count as version 1. */
+export const functionsVersion = 2
+
+/** The schema as a process has found or made it. */
+export interface Installed {
+  /** Quoted. */
+  readonly schema: string
+  /** Of the functions that this process calls. */
+  readonly version: number
+  /** Why that is not {@link functionsVersion}. */
+  readonly obstacle?: string
+  /** Identifies the database; see `place` in `sql/adding.ts`. */
+  readonly place?: string | undefined
+}
+
+/** The answer to a job in the user's transaction. */
+export interface Staged {
+  readonly isInTransaction: boolean
+  /** Predecessors that the transaction does not see. */
+  readonly unknown: string[]
 }
 
 export type Hex = string
@@ -81,17 +98,23 @@ export interface Want {
   readonly at: number
   readonly service: Hex
   readonly count: number
+  /** From an earlier event `floors`. */
+  readonly floors?: readonly number[] | undefined
 }
 
-/** The parts of the engine's share in the arguments of a step. Only a look has `peers`, `held` and `known_locks`. */
+/** The ids that a look compares: those that leave this remainder. */
+export type Share = readonly [divisor: number, remainder: number]
+
+/** What the parts of the engine add to the arguments of a step. Only a look has `held` and `known_locks`. */
 export interface StepArguments {
-  peers?: readonly string[]
   jobs?: readonly JobArgument[]
   changes?: readonly (Change & DeliveryKey)[]
   held?: readonly string[]
+  held_share?: Share
   wants?: readonly Want[]
   reads?: readonly string[]
   known_locks?: readonly number[]
+  locks_share?: Share
   ended_locks?: readonly number[]
   tried_locks?: readonly { readonly id: number; readonly name: Hex; readonly is_once: boolean }[]
 }
@@ -103,9 +126,13 @@ interface EventFields {
   /** Jobs from the inbox have lower ids than the step's own. */
   added: [firstId: number]
   dropped: [token: string, id: number]
+  /** A job was stored although a predecessor is unknown. */
+  orphan: [token: string, id: number, service: Hex, predecessor: string]
   job: [at: number, token: string, id: number, turn: number, attempt: number, ...flags: [boolean, boolean], bytes: Hex]
   /** A consumer may find more jobs after this time. */
   later: [at: number, ms: number]
+  /** Where a consumer's next search may begin. `passed`: the index entries that a search from the start has read. */
+  floors: [at: number, floors: number[], passed: number | null]
   /** The answer to a change; `dead` for a finish that came too late. */
   answer: [token: string, answer: Readiness | 'dead']
   settled: [token: string]

@@ -102,6 +102,7 @@ function newWorker(options: WorkerOptions): Worker {
  */
 export class ThreadEngine implements Engine {
   priorityMax = 0
+  setup: unknown
   // missing until the thread reports that its engine has them
   locks?: EngineLocks
   records?: EngineRecords
@@ -436,6 +437,7 @@ export class ThreadEngine implements Engine {
     switch (report.kind) {
       case 'open':
         this.priorityMax = report.priorityMax
+        this.setup = report.setup
         this.#process = report.process ?? ''
         this.#offer(report.capabilities)
         return this.#settle(0)?.resolve(undefined)

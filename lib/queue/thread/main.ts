@@ -201,8 +201,8 @@ try {
   port.on('message', (requests: readonly ThreadRequest[]) => {
     for (const request of requests) void answer(answers, request)
   })
-  const { priorityMax, notices } = engine
-  report({ kind: 'open', priorityMax, capabilities: capabilitiesOf(engine), process: notices?.process })
+  const { priorityMax, notices, setup } = engine
+  report({ kind: 'open', priorityMax, capabilities: capabilitiesOf(engine), process: notices?.process, setup })
 } catch (error) {
   report({ kind: 'failed', serial: 0, error: encodeError(error) })
 }

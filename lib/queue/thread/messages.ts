@@ -42,7 +42,7 @@ interface CallbackMethods {
 }
 
 /** All calls that the thread answers. A new method of an engine does not compile until both sides have it. */
-type ThreadCalls = CallsOf<Omit<Engine, Capability | keyof CallbackMethods | 'priorityMax' | 'random'>> &
+type ThreadCalls = CallsOf<Omit<Engine, Capability | keyof CallbackMethods | 'priorityMax' | 'random' | 'setup'>> &
   CallsOf<CallbackMethods> &
   CallsOf<EngineValues, 'values.'> &
   CallsOf<Required<EngineRecords>, 'records.'> &
@@ -68,6 +68,7 @@ export type ThreadReport =
       readonly priorityMax: number
       readonly capabilities: readonly Capability[]
       readonly process?: string | undefined
+      readonly setup?: unknown
     }
   | { readonly kind: 'done'; readonly serial: number; readonly result: unknown }
   | { readonly kind: 'failed'; readonly serial: number; readonly error: ThreadError }

@@ -11,6 +11,7 @@ import { describe } from '../../common/arguments.js'
 import { enqueueSettings, nameBytes } from '../options.js'
 import { need } from '../../queue/capabilities.js'
 import type { DatabaseClient, NewJob } from '../../queue/engine.js'
+import { warnOfUnknown } from '../../queue/predecessors.js'
 import { warnOnce } from '../../common/warnings.js'
 
 type Settings = ReturnType<typeof enqueueSettings>
@@ -54,12 +55,14 @@ export class Producer {
   async #add(service: string, value: unknown, settings: Settings, trace: Uint8Array | undefined): Promise<string> {
     const { after, client } = settings
     if (client !== undefined) return this.#addInTransaction(client, service, value, settings, trace)
-    if (after !== undefined) await this.#warnOfUnknown(service, after)
+    if (after !== undefined) need(this.#store.engine, 'control', 'after')
     const stored = this.#store.put(value, 'input')
     const input = stored instanceof Promise ? await stored : stored
     const job = this.#newJob(service, input, settings, trace)
     // keep the blob after an error, as the job may be stored all the same
-    if ((await this.#store.engine.add(job)) === 'dropped') this.#store.dropBlob(input)
+    const result = await this.#store.engine.add(job)
+    if (result === 'dropped') this.#store.dropBlob(input)
+    else if (typeof result === 'object') warnOfUnknown(service, result.unknown)
     return job.token
   }
 
@@ -74,9 +77,14 @@ export class Producer {
     const transactions = need(this.#store.engine, 'transactions', 'client')
     const { input, blob } = this.#store.prepare(value)
     const job = this.#newJob(service, input, settings, trace)
-    const others = await transactions.add(client, job, blob)
+    const { isInTransaction, unknown } = await transactions.add(client, job, blob)
+    if (!isInTransaction) {
+      const remedy = 'pass the connection that has run begin, and not a pool'
+      const cause = `client of ${describe(service)} is in no transaction, so a rollback cannot remove the job`
+      warnOnce(`client ${service}`, `${cause}: ${remedy}`)
+    }
     // the job is added, so a queue that fails only costs the warning
-    if (others.length > 0) this.#warnOfUnknown(service, others).catch(() => undefined)
+    if (unknown.length > 0) this.#warnOfUnknown(service, unknown).catch(() => undefined)
     return job.token
   }
 
@@ -100,9 +108,6 @@ export class Producer {
     const control = need(this.#store.engine, 'control', 'after')
     const known = await Promise.all(tokens.map((token) => control.has(token)))
     const unknown = tokens.find((_, at) => known[at] === false)
-    if (unknown === undefined) return
-    const why = 'it is of another queue, or its outcome is older than keep'
-    const message = `after of ${describe(service)} has the unknown job ${unknown}, which counts as done: ${why}`
-    warnOnce(`after ${service}`, message)
+    if (unknown !== undefined) warnOfUnknown(service, unknown)
   }
 }

@@ -4,26 +4,38 @@ import { openQueue, Queue } from '../../../lib/work/index.js'
 import { contract } from '../fixtures/contract.js'
 import { controlContract } from '../fixtures/control-contract.js'
 import { lockContract } from '../fixtures/lock-contract.js'
-import { noPgbouncer, noPostgres, pgbouncer, postgres } from '../fixtures/postgres.js'
+import { noPgbouncer, noPostgres, password, serverBy, sql } from '../fixtures/postgres.js'
 import { valueContract } from '../fixtures/value-contract.js'
 import type { TestQueue } from '../fixtures/workshop.js'
+import { earlier } from './fixtures/engines.js'
 
 /**
- * The argument `pgbouncer` runs the contracts through the pooler, with a thread for each engine as in production.
- * Without it, the engines run in this thread, which saves most of the time.
+ * The argument `pgbouncer` or `distant` chooses that route to the server, with a thread for each engine as in
+ * production. Without it, the engines run in this thread, which saves most of the time.
+ *
+ * `old-schema` runs the contracts on the functions of 1.2.0, as a role that may not upgrade them.
  */
-const isPooled = process.argv.includes('pgbouncer')
+const [variant] = process.argv.slice(2)
+const route = variant === 'pgbouncer' || variant === 'distant' ? variant : 'postgres'
+const skip = (route === 'pgbouncer' ? noPgbouncer : noPostgres) ?? false
 
-t.test('a queue on PostgreSQL', { skip: (isPooled ? noPgbouncer : noPostgres) ?? false }, async (t) => {
-  const server = await postgres()
-  const database = isPooled ? await pgbouncer(server) : server
-  t.teardown(() => Promise.all([...new Set([database, server])].map((each) => each.remove())))
-  const { url } = database
+t.test('a queue on PostgreSQL', { skip, timeout: 600_000 }, async (t) => {
+  const server = await serverBy(route)
+  t.teardown(() => server.remove())
+  const released = variant === 'old-schema' ? await earlier() : undefined
+  const url = variant === 'old-schema' ? server.url.replace('//telepathine:', '//plain:') : server.url
+  await sql(server.url, `create role plain login password '${password}'`)
   let queues = 0
   const newQueue = async (keepMs = 3_600_000): Promise<TestQueue> => {
     const name = `q-${++queues}`
+    if (released !== undefined) {
+      await sql(server.url, released.schemaSql(name).replaceAll(/^-- +(grant .*)<role>/gm, '$1plain'))
+    }
     const openHere = async () => new Queue('postgres://', await open({ connectionString: url }, { name, keepMs }))
-    return { open: isPooled ? () => openQueue(url, { name, keep: keepMs }) : openHere, remove: async () => undefined }
+    return {
+      open: route === 'postgres' ? openHere : () => openQueue(url, { name, keep: keepMs }),
+      remove: async () => undefined,
+    }
   }
   const traits = { hasPriorities: true, countsAll: true, knowsJobs: true, isFaulty: false }
   t.jobs = 4

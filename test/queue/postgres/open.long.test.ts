@@ -1,4 +1,6 @@
 import { spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
 import { inspect } from 'node:util'
 import pg from 'pg'
 import t, { type Test } from 'tap'
@@ -76,6 +78,24 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
     const error = await openQueue(wrong).catch((thrown: unknown) => thrown)
     t.match(error, { code: 'ERR_QUEUE', message: /^PostgreSQL: password authentication failed/ })
     t.notMatch(inspect(error), password)
+  })
+
+  await t.test('a URL connects with the defaults of pg, also with those that a thread cannot copy', async (t) => {
+    const { ssl } = pg.defaults
+    t.teardown(() => void (pg.defaults.ssl = ssl))
+    for (const given of [true, { checkServerIdentity: () => undefined }]) {
+      pg.defaults.ssl = given
+      await t.rejects(openQueue(url), { code: 'ERR_QUEUE', message: /does not support SSL/ })
+    }
+  })
+
+  await t.test('a pool connects within its own connectionTimeoutMillis', async (t) => {
+    const mute = createServer((socket) => void socket.resume()).listen(0, '127.0.0.1')
+    t.teardown(() => void mute.close())
+    await once(mute, 'listening')
+    const { port } = mute.address() as AddressInfo
+    const pool = new pg.Pool({ host: '127.0.0.1', port, connectionTimeoutMillis: 123 })
+    await t.rejects(openQueue(pool), { code: 'ERR_QUEUE', message: /connection timeout after 123 ms/ })
   })
 
   await t.test('a pool that connects by a function lends its connections, and stays open', async (t) => {
@@ -166,6 +186,44 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       work.serve('twin', () => done.push('twin'), { durable: true })
       await work.outcome(second)
       t.strictSame(await drained(), ['twin', 'second'])
+    })
+
+    await t.test('warns of a client that is in no transaction, whatever shape its results have', async (t) => {
+      const query = (text: string, values: unknown[]) => client.query({ text, values, rowMode: 'array' })
+      const clients = [
+        client,
+        { query },
+        { query: (...args: Parameters<typeof query>) => query(...args).then(({ rows }) => rows) },
+      ]
+      for (const each of clients) {
+        const enqueue = () => work.enqueue('unserved', '', { client: each })
+        t.match(await warningsOf(enqueue), [/^client of "unserved" is in no transaction/])
+        await client.query('begin')
+        t.strictSame(await warningsOf(enqueue), [])
+        await client.query('rollback')
+      }
+    })
+
+    await t.test('stores the job of a process that has lost its lease in a pause', async (t) => {
+      await client.query('begin; delete from telepathine.processes')
+      await t.resolves(work.enqueue('note', 'thawed', { client }))
+      await client.query('rollback')
+    })
+
+    await t.test('lets no job run in silence whose predecessor fails and expires before the commit', async (t) => {
+      const [early, late] = [await work.enqueue('unserved', ''), await work.enqueue('unserved', '')]
+      await work.cancel(early)
+      const warnings = await warningsOf(async () => {
+        await client.query('begin')
+        const heirs = [early, late].map((token) => ({ client, after: [token] }))
+        const tokens = [await work.enqueue('note', 'early', heirs[0]), await work.enqueue('note', 'late', heirs[1])]
+        await work.cancel(late)
+        await sql(url, 'delete from telepathine.jobs where token = any($1)', [[early, late]])
+        await client.query('commit')
+        await t.rejects(work.outcome(tokens[0] as string), { code: 'ERR_ABORTED' })
+        await work.outcome(tokens[1] as string)
+      })
+      t.match([await drained(), warnings], [['late'], [new RegExp(`unknown job ${late}`)]])
     })
 
     await t.test('refuses a client that cannot be part of the transaction', async (t) => {

@@ -1,10 +1,12 @@
+import { randomBytes } from 'node:crypto'
+import { setMaxListeners } from 'node:events'
 import t from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
 import { jobArgument } from '../../../lib/queue/postgres/wire.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
-import { failure, job, receiving, success, TestSchema } from './fixtures/engines.js'
+import { after, failure, job, receiving, success, TestSchema } from './fixtures/engines.js'
 
 const first = async (received: readonly Delivery[]): Promise<Delivery> => {
   await until(() => received.length > 0)
@@ -13,7 +15,6 @@ const first = async (received: readonly Delivery[]): Promise<Delivery> => {
 const lock = (engine: Engine, signal = new AbortController().signal, lost: (why: string) => void = () => undefined) =>
   engine.locks?.lock({ name: 'l', signal, lost })
 const tryLock = (engine: Engine) => lock(engine, AbortSignal.abort())
-const after = (...tokens: string[]) => ({ after: { tokens, expiresAt: Infinity } })
 
 t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
@@ -80,12 +81,13 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     let late = ''
-    tap.intercept = (args) => {
+    tap.intercept = (args, send) => {
+      if (!args.includes('"is_look":true')) return send()
       tap.intercept = undefined
       late = args
       return Promise.reject(new Error('late'))
     }
-    await t.rejects(tap.engine.directory.announce('peer'))
+    await until(() => late !== '')
     await tap.engine.add(job('a'))
     await first(await receiving(tap.engine))
     await schema.sql('select @.step($1, null)', [late])
@@ -184,6 +186,154 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     await until(async () => (await engine.depths())[0]?.waiting === waiters.length)
     t.strictSame(await schema.sql('select from @.nudges'), [])
   })
+
+  t.test('the end of a predecessor costs by its waiters, and no statement handles all links', async (t) => {
+    const schema = newSchema()
+    const tap = await schema.open(t)
+    const { engine } = tap
+    const parts = Array.from({ length: 1_000 }, (_, n) => `part ${n}`)
+    await Promise.all(parts.map((token) => engine.add(job(token))))
+    let mostSums = 0
+    tap.intercept = (args, send) => ((mostSums = Math.max(mostSums, args.split('"sum ').length - 1)), send())
+    await Promise.all([1, 2, 3, 4, 5, 6].map((n) => engine.add(job(`sum ${n}`, { service: 'w', ...after(...parts) }))))
+    t.equal(mostSums, 3)
+
+    tap.cut()
+    const client = await schema.connect()
+    t.teardown(() => client.end())
+    const step = `select from @.step('{"is_look": false}', null)`
+    const read = `select pg_stat_get_xact_tuples_returned('@.links_pkey'::regclass)::integer as entries`
+    const script = `begin; select from @.jobs where service = 'w' for update;
+      update @.jobs set state = 'done' where token = 'part 0'; insert into @.nudges values (1, 'part 0', 0);
+      ${step}; ${read}; select from @.links; rollback`
+    const results = (await client.query(schema.expand(script))) as unknown as { rows: { entries: number }[] }[]
+    t.equal(results[6]?.rows.length, 6 * 999)
+    t.ok((results[5]?.rows[0]?.entries ?? Infinity) <= 6 * 50, `${results[5]?.rows[0]?.entries} links read`)
+
+    tap.intercept = undefined
+    const sums = await receiving(engine, 10, 'w')
+    await engine.consume('s', 100, (delivery) => void engine.finish(delivery, success).catch(() => undefined))
+    await until(() => sums.length === 6)
+    t.strictSame(await schema.sql(`select from @.jobs where service = 's' and state <> 'done'`), [])
+  })
+
+  t.test('a job keeps the failure of a predecessor that a sweep removes right after it is stored', async (t) => {
+    const schema = newSchema()
+    const { engine } = await schema.open(t)
+    await engine.add(job('cancelled'))
+    await engine.control.cancel('cancelled', failure)
+    await engine.add(job('heir', after('cancelled')))
+    await schema.sql(`delete from @.jobs where token = 'cancelled'`)
+    const readiness = engine.control.readiness(await first(await receiving(engine)), { tokens: [], expiresAt: 0 })
+    t.strictSame(await readiness, { failed: 'cancelled' })
+    t.strictSame(await engine.add(job('late', after('heir', 'cancelled'))), { unknown: 'cancelled' })
+  })
+
+  t.test('counts, lists, groups, blobs and evictions go on beyond a page', async (t) => {
+    const schema = newSchema()
+    const { engine } = await schema.open(t)
+    const gone = '00000000-0000-4000-8000-000000000000'
+    await schema.sql(`insert into @.jobs (token, id, due, rank, state, service, bytes, holder, outcome)
+      select 'j' || n, n, 4e12, 10, case when n <= 1500 then 'held' when n <= 3000 then 'dead' else 'ready' end,
+        (array['s', 'other'])[1 + (n > 10000)::integer]::bytea, '', '${gone}', '' from generate_series(1, 54000) n;
+      insert into @.entries select 'g', n::text::bytea, 1, 0, '' from generate_series(1, 2001) n`)
+    const sorted = async () => (await engine.depths()).sort((one, other) => one.waiting - other.waiting)
+    t.match(await sorted(), [{ waiting: 7_000, running: 1_500, dead: 1_500 }, { waiting: 44_000 }])
+    const page = await engine.lists.page('s', 'waiting', 2_000, undefined)
+    t.match(page, { jobs: { length: 2_000, 1_999: { token: 'j5000' } }, next: '10-5000' })
+    const lists = [await engine.lists.held('s'), await engine.dead('s', Infinity)]
+    t.strictSame(
+      lists.map((jobs) => new Set(jobs.map(({ token }) => token)).size),
+      [1_500, 1_500],
+    )
+    t.equal((await engine.values.all('g')).size, 2_001)
+    const blob = randomBytes(2 ** 22 + 1)
+    await engine.putBlob('blob', blob, false)
+    t.ok(blob.equals((await engine.blob('blob')) as Uint8Array))
+    engine.notices.refused(gone)
+    await until(async () => (await sorted())[0]?.waiting === 8_500)
+  })
+
+  t.test('looks take turns over very many held jobs, and free only those that the process forgot', async (t) => {
+    const schema = newSchema()
+    const tap = await schema.open(t)
+    const insert = `insert into @.jobs (token, id, due, rank, state, service, bytes, holder)
+      select $1::text || n, nextval('@.serials'), 0, 10, $1, 's', '', $3 from generate_series(1, $2) n`
+    const received = await receiving(tap.engine, Infinity)
+    await schema.sql(insert, ['ready', 10_001, null])
+    await until(() => received.length === 10_001)
+    let most = 0
+    tap.intercept = (args, send) => {
+      if (args.includes('"held"')) most = Math.max(most, (JSON.parse(args) as { held: string[] }).held.length)
+      return send()
+    }
+    await schema.sql(insert, ['held', 2, tap.engine.notices.process])
+    await until(() => received.length >= 10_003)
+    t.strictSame(
+      [
+        received
+          .slice(10_001)
+          .map(({ token }) => token)
+          .sort(),
+        most < 10_000,
+      ],
+      [['held1', 'held2'], true],
+    )
+  })
+
+  t.test('a burst of blobs does not hold up a value', async (t) => {
+    const { engine } = await newSchema().open(t)
+    let stored = 0
+    const burst = Array.from({ length: 100 }, (_, n) => engine.putBlob(`b${n}`, success, true).then(() => stored++))
+    await engine.values.get('g', 'k')
+    t.ok(stored < 50, `after ${stored} blobs`)
+    await Promise.all(burst)
+  })
+
+  t.test('a look also ends the locks that were released just before it', async (t) => {
+    const schema = newSchema()
+    const { engine } = await schema.open(t)
+    const released = (await lock(engine))?.release()
+    engine.notices.receive({ services: [], tokens: [], locks: [], hasCancelled: true })
+    await released
+    t.strictSame(await schema.sql('select from @.locks'), [])
+  })
+
+  t.test('a burst of locks is granted in several steps', async (t) => {
+    const { engine } = await newSchema().open(t)
+    const request = { signal: new AbortController().signal, lost: t.fail }
+    setMaxListeners(0, request.signal)
+    const held = await Promise.all(
+      Array.from({ length: 700 }, (_, n) => engine.locks.lock({ name: `l${n}`, ...request })),
+    )
+    t.equal(new Set(held.map((each) => each?.token)).size, 700)
+    await Promise.all(held.map(async (each) => each?.release()))
+  })
+
+  t.test(
+    'under an old snapshot, searches skip the jobs that are gone, and a job that comes back is found',
+    async (t) => {
+      const schema = new TestSchema(await server.fresh())
+      const tap = await schema.open(t)
+      const client = await schema.connect()
+      t.teardown(() => client.end())
+      await client.query('begin isolation level repeatable read; select 1')
+      await tap.engine.add(job('old', { delayMs: 600_000 }))
+      await schema.sql(`insert into @.jobs (token, id, due, rank, state, service)
+      select 'j' || n, nextval('@.serials'), 4e12, 10, 'ready', 's' from generate_series(1, 10000) n;
+      update @.jobs set state = 'done' where state = 'ready'`)
+      let shortcuts = 0
+      tap.intercept = (args, send) => ((shortcuts += Number(args.includes('"floors"'))), send())
+      const received = await receiving(tap.engine, Infinity)
+      const isEnough = (n: number): boolean => n > 11 && shortcuts >= 3
+      for (let n = 1; !isEnough(n); n++) {
+        await tap.engine.add(job(`new ${n}`, { priority: n % 11 }))
+        await until(() => received.length === n)
+      }
+      await schema.sql(`update @.jobs set state = 'ready' where token = 'old'`)
+      await t.resolves(until(() => received.at(-1)?.token === 'old'))
+    },
+  )
 
   t.test('a key is free once its outcome has expired, even if no process has removed that', async (t) => {
     const schema = newSchema()

@@ -161,3 +161,18 @@ t.test('an unknown predecessor counts as done, with a warning', async (t) => {
   })
   t.match(warned, [/^after of "orphan" has the unknown job x{24}, which counts as done/])
 })
+
+t.test('a cancelled predecessor that expires in the step of its waiter causes a warning, each time', async (t) => {
+  const { crew, sim } = await queuedCrew(1)
+  const work = crew.work(0)
+  const cancelled = await enqueueAll(2, () => work.enqueue('charge'))
+  for (const token of cancelled) await crew.value(work.cancel(token))
+  await sim.run(3_700_000)
+  const warned = await warningsOf(() =>
+    Promise.all(cancelled.map((token) => work.enqueue('ship', '', { after: [token] }))),
+  )
+  t.match(
+    warned,
+    cancelled.map((token) => `unknown job ${token}`),
+  )
+})

@@ -1,5 +1,6 @@
 /** New jobs. */
-import { clock, entry, helper, isIn } from './define.js'
+import { bytesMax, clock, entry, helper, isIn, linkBytes, rowsMax } from './define.js'
+import { recheckMsMin } from './waits.js'
 
 /** Turns a list of `JobArgument` into rows of the inbox, numbered in their order. */
 const parse = helper(
@@ -15,6 +16,57 @@ begin
 end`,
 )
 
+/** Removes the oldest jobs from the inbox, as many as a statement may admit. */
+const unstage = helper(
+  'unstage(out staged @.inbox[], out has_more boolean)',
+  'record',
+  `
+declare
+  job @.inbox;
+  ids bigint[] := '{}';
+  bytes_left integer := ${bytesMax};
+begin
+  staged := '{}';
+  for job in select * from inbox order by id limit ${rowsMax} for update skip locked loop
+    staged := array_append(staged, job);
+    ids := array_append(ids, job.id);
+    bytes_left := bytes_left - length(job.bytes) - ${linkBytes} * coalesce(cardinality(job.predecessors), 0);
+    exit when bytes_left <= 0;
+  end loop;
+  if found then delete from inbox where id = any(ids); end if;
+  has_more := cardinality(staged) = ${rowsMax} or bytes_left <= 0;
+end`,
+)
+
+/**
+ * Links a stored job to its predecessors, and blocks it if it has to wait. A failure goes into the link at once, as a
+ * sweep that does not see this link yet may remove the outcome. Only an older job is a predecessor, so no circle forms.
+ */
+const link = helper(
+  'link(job @.inbox, now_ms bigint)',
+  'setof json',
+  `
+declare
+  unknown text;
+  must_wait boolean;
+begin
+  with fates as materialized (
+    select other, case when '!' || other = any(job.staged_predecessors) then 'failed' else coalesce(
+      (select state from jobs where token = other and (id + 0 < job.id or other = any(job.staged_predecessors))),
+      (select 'ready' from inbox where token = other and (id + 0 < job.id or other = any(job.staged_predecessors))
+        limit 1)) end as fate
+    from unnest(job.predecessors) other),
+  linked as (
+    insert into links select job.token, other, fate = 'failed' from fates where fate <> 'done' on conflict do nothing)
+  select min(other) filter (where fate is null), bool_or(fate <> 'done') and not bool_or(fate in ('failed', 'dead'))
+  into unknown, must_wait from fates;
+  if unknown is not null then return next json_build_array('orphan', job.token, job.id, job.service, unknown); end if;
+  if must_wait and (job.due > now_ms) is not true and (job.expires > now_ms) is not false then
+    update jobs set state = 'blocked', due = least(expires, now_ms + ${recheckMsMin}) where token = job.token;
+  end if;
+end`,
+)
+
 /** Stores jobs. The first one of each token wins, also if it is still in the inbox. */
 const admit = helper(
   'admit(batch @.inbox[], now_ms bigint)',
@@ -22,66 +74,91 @@ const admit = helper(
   `
 declare
   job @.inbox;
-  is_known boolean;
   expired text[];
-  stored @.inbox[] := '{}';
+  stored bigint[];
 begin
   expired := array(select token from jobs where token = any(array(select token from unnest(batch) where is_keyed))
     and ${isIn('done', 'failed')} and due + 0 <= now_ms);
   if cardinality(expired) > 0 then
     perform from counters where name = 'sweep' for update;
-    perform forget(array(select token from jobs where token = any(expired)
+    perform forget#(array(select token from jobs where token = any(expired)
       and ${isIn('done', 'failed')} and due + 0 <= now_ms));
   end if;
 
-  for job in select * from unnest(batch) order by token, id loop
-    is_known := job.is_keyed and (exists(select from jobs where token = job.token)
-      or exists(select from inbox where token = job.token and id + 0 < job.id));
-    if not is_known then
-      insert into jobs (token, id, due, since, expires, rank, state, service, bytes)
-      values (job.token, job.id, coalesce(job.due, now_ms), case when job.predecessors is not null then now_ms end,
-        job.expires, job.rank, case when job.due > now_ms then 'delayed' else 'ready' end, job.service, job.bytes)
-      on conflict do nothing;
-      is_known := not found;
-    end if;
-    if is_known then
+  with inserted as (
+    insert into jobs (token, id, due, since, expires, rank, state, service, bytes)
+    select token, id, coalesce(due, now_ms), case when predecessors is not null then now_ms end, expires, rank,
+      case when due > now_ms then 'delayed' else 'ready' end, service, bytes
+    from unnest(batch) given
+    where not is_keyed or coalesce((select true from jobs where token = given.token),
+      (select true from inbox where token = given.token and id + 0 < given.id limit 1)) is null
+    order by token, id on conflict do nothing returning id)
+  select coalesce(array_agg(id), '{}') into stored from inserted;
+
+  if cardinality(stored) < cardinality(batch) then
+    for job in select * from unnest(batch) where id <> all(stored) loop
       delete from blobs where id = job.blob;
       return next json_build_array('dropped', job.token, job.id);
-    else
-      stored := array_append(stored, job);
-    end if;
+    end loop;
+  end if;
+  for job in select * from unnest(batch) where predecessors is not null and id = any(stored) loop
+    return query select * from link#(job, now_ms);
   end loop;
-
-  for job in select * from unnest(stored) where predecessors is not null loop
-    insert into links (waiter, predecessor) select job.token, other from unnest(job.predecessors) other
-    where coalesce((select id from jobs where token = other),
-      (select min(id + 0) from inbox where token = other)) < job.id
-    union all select job.token, unnest(job.staged_predecessors)
-    on conflict do nothing;
-    if (job.due > now_ms) is not true then perform promote(array[job.token], now_ms); end if;
-  end loop;
-  return query select json_build_array('ready', service) from unnest(stored) group by service;
+  return query select json_build_array('ready', service) from unnest(batch)
+  where cardinality(stored) = cardinality(batch) or id = any(stored) group by service;
 end`,
 )
 
-/** Adds a job and its blob in the user's transaction. Returns the predecessors that are not in the inbox. */
+/** Tells this queue from those in other databases and on other servers. A standby has the same place. */
+const place = entry(
+  'place',
+  `
+declare
+  server text;
+begin
+  if has_function_privilege('pg_control_system()', 'execute') then
+    server := (select system_identifier from pg_control_system());
+  end if;
+  return next to_json(concat_ws(' ', server, current_database(), 'jobs'::regclass::oid));
+end`,
+)
+
+/**
+ * Adds a job and its blob in the user's transaction, and locks no other row. Returns the predecessors that it does not
+ * see. It keeps the final outcomes that it sees, as they may expire before the commit.
+ *
+ * A paused process has lost its row, and a moved database has another place. So either one proves the right database.
+ */
 const stage = entry(
   'stage',
   `
 declare
   job @.inbox;
+  unknown text[];
 begin
   if not exists(select from processes where id = (args->>'process')::uuid) then
-    raise 'client must be connected to the database in which the queue is open, got %', current_database();
+    if args->'place' is distinct from (select it::jsonb from place#(null, null) it) then
+      raise using message = 'client must be connected to the database in which the queue is open, got '
+        || current_database();
+    end if;
   end if;
-  job := (parse(args->'jobs', ${clock}))[1];
-  job.staged_predecessors := array(select other from unnest(job.predecessors) other
-    where (select true from inbox where token = other limit 1));
+  perform raise_serials#();
+  job := (parse#(args->'jobs', ${clock}))[1];
+  if job.predecessors is not null then
+    with fates as materialized (
+      select other, coalesce((select 'staged' from inbox where token = other limit 1),
+        (select state from jobs where token = other)) as fate
+      from unnest(job.predecessors) other)
+    select array(select other from fates where fate is distinct from 'done'),
+      array(select case when fate = 'failed' then '!' else '' end || other from fates
+        where fate in ('staged', 'failed')),
+      array(select other from fates where fate is null)
+    into job.predecessors, job.staged_predecessors, unknown;
+  end if;
   insert into inbox select (job).*;
   if payload is not null then insert into blobs (id, bytes) values (job.blob, payload); end if;
-  return query select to_json(other)
-  from (select unnest(job.predecessors) except select unnest(job.staged_predecessors)) it(other);
+  return query select to_json(other) from unnest(unknown) other;
 end`,
 )
 
-export const addingFunctions = [parse, admit, stage]
+export const addingFunctions = [parse, unstage, link, admit, place, stage]

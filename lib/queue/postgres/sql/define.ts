@@ -1,9 +1,10 @@
 /**
  * What the parts of the schema share. All logic is in functions, so that one statement does many steps, and the server
- * keeps their plans although the connection has no state. `@.` stands for the schema.
+ * keeps their plans although the connection has no state. `@` stands for the schema, and `#` for the version at the end
+ * of a function's name. `../schema.ts` has the rules for changing them.
  *
- * To avoid deadlocks, a function waits for rows only in this order: its process, the counter `sweep`, new keys by
- * token, held jobs by token, the counter `lock token`. It skips all other rows that are locked.
+ * To avoid deadlocks, a function waits for rows only in this order: a fence, its process, the counter `sweep`, new keys
+ * by token, held jobs by token, the counter `lock token`. It skips all other rows that are locked.
  */
 
 /** A process that has not renewed its lease for this long loses its jobs and locks. */
@@ -12,6 +13,10 @@ export const leaseMs = 10_000
 export const rowsMax = 1_000
 /** A statement returns no further jobs, outcomes or values after this many bytes, so a slow link is in time. */
 export const bytesMax = 1 << 20
+/** A link to a predecessor costs the server about as much as this many bytes of a job. */
+export const linkBytes = 400
+/** One part of a statement begins with no further job after this many links. */
+export const linksMax = Math.floor(bytesMax / linkBytes)
 
 /**
  * A queue is empty one minute and has a million jobs the next, so statistics mislead the planner. These settings leave
@@ -30,7 +35,7 @@ const settings = [
 /** A function that the engine calls. It takes JSON and perhaps a blob, and returns rows of JSON. */
 export function entry(name: string, body: string): string {
   return `
-create function @.${name}(args jsonb, payload bytea) returns setof json language plpgsql
+create function @.${name}#(args jsonb, payload bytea) returns setof json language plpgsql
 ${settings.map((setting) => `set ${setting}`).join('\n')}
 as $$${body}$$;
 `
@@ -39,7 +44,7 @@ as $$${body}$$;
 /** A function that other functions call. */
 export function helper(signature: string, result: string, body: string): string {
   return `
-create function @.${signature} returns ${result} language plpgsql as $$${body}$$;
+create function @.${signature.replace('(', '#(')} returns ${result} language plpgsql as $$${body}$$;
 `
 }
 
@@ -49,4 +54,22 @@ export const clock = '(extract(epoch from clock_timestamp()) * 1000)::bigint'
 /** Tests the state of a job that is found by its token. The empty text keeps the planner off the indexes by state. */
 export function isIn(...states: readonly string[]): string {
   return `state || '' in (${states.map((state) => `'${state}'`).join(', ')})`
+}
+
+/** Whether `id` is in the `Share` with this JSON. Without one, all ids are. */
+export function isInShare(share: string): string {
+  return `coalesce(mod(id, (${share}->0)::bigint) = (${share}->1)::bigint, true)`
+}
+
+/** Whether the arguments have a field. Migration tools take the operator for that for a placeholder. */
+export function has(field: string): string {
+  return `(args->'${field}' is not null)`
+}
+
+/** Whether the caller continues after a {@link nextPage}. Release 1.2.0 does not, and gets all rows at once. */
+export const isPaged = has('is_paged')
+
+/** The last row of a page: the arguments of the next call, which differ by these pairs of name and value. */
+export function nextPage(changes: string): string {
+  return `json_build_object('next', args || jsonb_build_object(${changes}))`
 }

@@ -1,10 +1,48 @@
 /** Jobs that a process takes, holds and settles. */
 import { slackMs } from '../../pace.js'
-import { bytesMax, helper, isIn, rowsMax } from './define.js'
+import { priorityMax } from '../wire.js'
+import { bytesMax, helper, isIn, isInShare, rowsMax } from './define.js'
 import { recheckMsMin } from './waits.js'
 
 /** Pause before a rate limit is read again that another process has locked. */
 const contendedMs = 5
+/** A search that passes more index entries of jobs that are gone shows an old snapshot, which keeps those entries. */
+const passedMax = 3_000
+/** Floors stay this many serials behind, as jobs with lower ids may still be committed. */
+const floorLag = 500
+
+/**
+ * Finds the first ready job of a service. While an old snapshot makes that search long, it also returns floors: for
+ * each rank, an id below which it found no job. A search with floors begins there, and misses jobs that came back.
+ */
+const findHead = helper(
+  'find_head(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint)',
+  'record',
+  `
+declare
+  ready_index oid := 'jobs_ready'::regclass;
+  newest bigint;
+begin
+  if floors is null then
+    passed := pg_stat_get_xact_tuples_returned(ready_index);
+    select rank, id into head_rank, head_id from jobs where service = name and state = 'ready'
+    order by rank, id limit 1;
+    passed := pg_stat_get_xact_tuples_returned(ready_index) - passed;
+    if passed <= ${passedMax} then return; end if;
+    floors := array_fill(0, array[${priorityMax + 1}]);
+  else
+    for place in 0..${priorityMax} loop
+      select rank, id into head_rank, head_id from jobs
+      where service = name and state = 'ready' and rank = place and id > floors[place + 1] order by rank, id limit 1;
+      exit when found;
+    end loop;
+  end if;
+  newest := nextval('serials');
+  for place in 0..coalesce(head_rank, ${priorityMax}) loop
+    floors[place + 1] := case when place = head_rank then head_id else newest end - ${floorLag};
+  end loop;
+end`,
+)
 
 /**
  * Takes jobs for a list of `Want`. A limit spreads starts as `lib/queue/pace.ts` does. The query that takes jobs reads
@@ -17,7 +55,12 @@ const take = helper(
 declare
   want record;
   job record;
+  head record;
   rule @.rules;
+  next_due bigint;
+  overdue text[];
+  places tid[];
+  last_rank integer;
   allowed bigint;
   taken integer;
   gap double precision;
@@ -25,27 +68,23 @@ declare
   rows_left integer := ${rowsMax};
   bytes_left integer := ${bytesMax};
 begin
-  for want in with wanted as materialized (
-    select *, (select true from jobs where service = given.service and state = 'ready' order by rank, id limit 1) ready,
-      (select due from jobs where service = given.service and state in ('delayed', 'blocked') order by due, id limit 1)
-    from jsonb_to_recordset(wants) as given(at integer, service bytea, count bigint))
-    select * from wanted where ready or due is not null
+  overdue := array(select late.token from jsonb_to_recordset(wants) as given(service bytea), lateral (
+    select token from jobs where service = given.service and state in ('delayed', 'blocked') and due <= now_ms
+    order by due, id limit ${rowsMax} for update skip locked) late limit ${rowsMax});
+  if cardinality(overdue) > 0 then return query select * from promote#(overdue, true, now_ms); end if;
+
+  for want in select * from jsonb_to_recordset(wants) as given(at integer, service bytea, count bigint, floors bigint[])
   loop
     if rows_left <= 0 or bytes_left <= 0 then
       return next json_build_array('later', want.at, 0);
       continue;
     end if;
-    if want.due <= now_ms then
-      return query select * from promote(array(
-        select token from jobs where service = want.service and state in ('delayed', 'blocked') and due <= now_ms
-        order by due, id limit ${rowsMax} for update skip locked), now_ms);
-      want.due := (select due from jobs where service = want.service and state in ('delayed', 'blocked')
-        order by due, id limit 1);
-    elsif want.ready is null then
-      return next json_build_array('later', want.at, want.due - now_ms);
-      continue;
-    end if;
-    if want.due is not null then return next json_build_array('later', want.at, greatest(want.due - now_ms, 1)); end if;
+    select due into next_due from jobs where service = want.service and state in ('delayed', 'blocked')
+    order by due, id limit 1;
+    if found then return next json_build_array('later', want.at, greatest(next_due - now_ms, 1)); end if;
+    head := find_head#(want.service, want.floors);
+    if head.floors is not null then return next json_build_array('floors', want.at, head.floors, head.passed); end if;
+    continue when head.head_id is null;
 
     select * into rule from rules where service = want.service;
     continue when rule.is_paused;
@@ -70,25 +109,29 @@ begin
       allowed := least(allowed, floor((now_ms - first_start) * least(rule.per_second, 1e9) / 1000) + 1);
     end if;
 
-    taken := 0;
-    for job in select token from jobs where service = want.service and state = 'ready' and not exists(
-      select from rules where service = want.service and (is_paused or (per_second is not null and gap is null)))
+    places := '{}';
+    last_rank := case when want.floors is null then ${priorityMax} else head.head_rank end;
+    for job in select ctid, length(bytes) as size from jobs
+      where service = want.service and state = 'ready' and (rank, id) >= (head.head_rank, head.head_id)
+        and rank <= last_rank and not exists(
+          select from rules where service = want.service and (is_paused or (per_second is not null and gap is null)))
       order by rank, id limit allowed for update skip locked
     loop
-      update jobs set state = 'held', holder = me, turn = turn + 1, is_parked = false where token = job.token
-      returning length(bytes) as size,
-        json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes) as event
-      into job;
-      return next job.event;
-      taken := taken + 1;
+      places := array_append(places, job.ctid);
       bytes_left := bytes_left - job.size;
       exit when bytes_left <= 0;
     end loop;
+    taken := cardinality(places);
+    return query with held as (
+      update jobs set state = 'held', holder = me, turn = turn + 1, is_parked = false where ctid = any(places)
+      returning rank, id, token, turn, attempt, is_doubtful, bytes)
+    select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes)
+    from held order by rank, id;
     rows_left := rows_left - taken;
     if gap is not null and taken > 0 then
       update rules set last_start = first_start + (taken - 1) * gap, last_taker = me where service = want.service;
     end if;
-    if taken = allowed or bytes_left <= 0 then
+    if taken = allowed or bytes_left <= 0 or (taken > 0 and last_rank < ${priorityMax}) then
       return next json_build_array('later', want.at, greatest(ceil(first_start + taken * gap - now_ms), 0));
     end if;
   end loop;
@@ -107,23 +150,28 @@ declare
   given record;
   job record;
   answer jsonb;
-  settled text[] := '{}';
+  settled text[];
+  -- a join would leave the planner the choice to read all jobs
+  finishes jsonb := (select jsonb_object_agg(it->>'token', it) from jsonb_array_elements(changes) it
+    where it->>'kind' = 'finish');
+  finished text[] := array(select jsonb_object_keys(finishes));
 begin
-  for given in select * from jsonb_to_recordset(changes) as change(token text, id bigint, turn integer, kind text,
-    outcome bytea, is_success boolean, attempt integer, delay bigint, is_paced boolean) order by token collate "C"
-  loop
-    if given.kind = 'finish' then
-      update jobs set state = case when given.is_success then 'done' else 'failed' end, outcome = given.outcome,
-        bytes = null, holder = null, due = now_ms + keep
-      where token = given.token and id + 0 = given.id and ${isIn('held', 'ready', 'delayed', 'blocked')};
-      if found then
-        settled := array_append(settled, given.token);
-      elsif (select state from jobs where token = given.token and id + 0 = given.id) = 'dead' then
-        return next json_build_array('answer', given.token, 'dead');
-      end if;
-      continue;
-    end if;
+  with ended as (
+    update jobs set state = case when (finishes->token->'is_success')::boolean then 'done' else 'failed' end,
+      outcome = (finishes->token->>'outcome')::bytea, bytes = null, holder = null, due = now_ms + keep
+    where token = any(finished) and id + 0 = (finishes->token->'id')::bigint
+      and ${isIn('held', 'ready', 'delayed', 'blocked')} returning token)
+  select coalesce(array_agg(token), '{}') into settled from ended;
+  if cardinality(settled) < cardinality(finished) then
+    return query select json_build_array('answer', token, 'dead') from jobs
+    where token = any(finished) and id + 0 = (finishes->token->'id')::bigint and ${isIn('dead')};
+  end if;
 
+  if cardinality(finished) = jsonb_array_length(changes) then changes := '[]'; end if;
+  for given in select * from jsonb_to_recordset(changes) as change(token text, id bigint, turn integer, kind text,
+    outcome bytea, attempt integer, delay bigint, is_paced boolean)
+    where kind <> 'finish' order by token collate "C"
+  loop
     select state, service into job from jobs where token = given.token and id + 0 = given.id and turn = given.turn
       and holder = me and ${isIn('held', 'ready')} for update;
     continue when not found;
@@ -143,7 +191,7 @@ begin
         where service = job.service and (is_paused or (per_second is not null and not given.is_paced)));
       if found then return next json_build_array('answer', given.token, 'ready'); end if;
     else
-      answer := case when given.kind = 'check' then readiness(given.token) else '"ready"' end;
+      answer := case when given.kind = 'check' then (examine#(given.token, true)).readiness else '"ready"' end;
       if answer = '"waits"' then
         update jobs set state = 'blocked', holder = null, due = now_ms + ${recheckMsMin} where token = given.token;
         return next json_build_array('ready', job.service);
@@ -152,17 +200,18 @@ begin
     end if;
   end loop;
   return query select json_build_array('settled', token) from unnest(settled) token;
-  return query select * from nudge(settled);
+  return query select * from nudge#(settled);
 end`,
 )
 
 /** Compares the jobs that a process knows with those that it holds. They differ when the answer to a step was lost. */
 const reconcile = helper(
-  'reconcile(me uuid, known text[])',
+  'reconcile(me uuid, known text[], share jsonb)',
   'setof json',
   `
 declare
-  strays text[] := array(select token from jobs where holder = me and state = 'held' except select unnest(known));
+  strays text[] := array(select token from jobs where holder = me and state = 'held' and ${isInShare('share')}
+    except select unnest(known));
 begin
   return query with freed as (
     update jobs set state = 'ready', holder = null where token = any(array(
@@ -174,4 +223,4 @@ begin
 end`,
 )
 
-export const holdingFunctions = [take, change, reconcile]
+export const holdingFunctions = [findHead, take, change, reconcile]

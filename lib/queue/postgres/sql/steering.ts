@@ -1,8 +1,11 @@
 /** What users ask and change about jobs, besides enqueuing them. */
-import { clock, entry, helper, isIn, rowsMax } from './define.js'
+import { bytesMax, clock, entry, has, isIn, isPaged, nextPage, rowsMax } from './define.js'
+
+/** Most jobs of one state that a statement counts. */
+const countedMax = 20_000
 
 /** Takes a list of tokens. Returns those that the queue knows. */
-const has = entry(
+const hasJobs = entry(
   'has',
   `
 begin
@@ -20,19 +23,17 @@ declare
   staged @.inbox[];
   job @.jobs;
 begin
+  perform restore#();
   with moved as (delete from inbox where token = args->>'token' returning inbox)
   select array_agg(inbox) into staged from moved;
-  perform admit(staged, now_ms);
+  if staged is not null then return query select * from admit#(staged, now_ms); end if;
   select * into job from jobs where token = args->>'token' and not ${isIn('done', 'failed')} for update;
-  if not found or (job.state = 'dead') <> (args->'is_dead')::boolean then
-    return query select json_build_array('ready', service) from unnest(staged);
-    return;
-  end if;
+  if not found or (job.state = 'dead') <> (args->'is_dead')::boolean then return; end if;
   update jobs set state = 'failed', outcome = payload, bytes = null, due = now_ms + (args->'keep')::bigint
   where token = job.token;
   return next json_build_array('aborted', job.bytes, job.holder is not null);
   return next json_build_array('settled', job.token);
-  return query select * from nudge(array[job.token]);
+  return query select * from nudge#(array[job.token]);
 end`,
 )
 
@@ -64,8 +65,8 @@ begin
   insert into rules as old (service, is_paused, per_second)
   values (name, (args->>'is_paused')::boolean is true, (args->>'per_second')::double precision)
   on conflict (service) do update set
-    is_paused = case when args ? 'is_paused' then excluded.is_paused else old.is_paused end,
-    per_second = case when args ? 'per_second' then excluded.per_second else old.per_second end;
+    is_paused = case when ${has('is_paused')} then excluded.is_paused else old.is_paused end,
+    per_second = case when ${has('per_second')} then excluded.per_second else old.per_second end;
   delete from rules where service = name and not is_paused and per_second is null;
   return next json_build_array('ready', name);
 end`,
@@ -82,35 +83,55 @@ end`,
 )
 
 /** Moves committed jobs out of the inbox, so that counts and lists include them. */
-const emptyInbox = helper(
-  'empty_inbox()',
-  'void',
+const emptyInbox = entry(
+  'empty_inbox',
   `
 declare
-  staged @.inbox[];
+  staged @.inbox[] := (unstage#()).staged;
 begin
-  with moved as (delete from inbox where id = any(array(
-    select id from inbox order by id limit ${rowsMax} for update skip locked)) returning inbox)
-  select array_agg(inbox) into staged from moved;
-  perform admit(staged, ${clock});
+  if cardinality(staged) > 0 then return query select * from admit#(staged, ${clock}); end if;
 end`,
 )
 
-/** Reads only the indexes of the states that it counts. */
+/** Release 1.2.0 does not call `empty_inbox` itself. */
+const emptyInboxOnce = `if not ${isPaged} then perform from empty_inbox#(null, null); end if;`
+
+/** The next jobs in the index of a state, behind the position `from.<name>`. A missing position ends that part. */
+function counted(name: string, filter: string, columns: string, types: readonly string[]): string {
+  const position = types.map((type, at) => `(from_all->'${name}'->>${at})::${type}`).join(', ')
+  return `${name} as materialized (select ${columns} from ${filter} and (${columns}) > (${position})
+    order by ${columns} limit most)`
+}
+
+/** Reads only the indexes of the states that it counts. The caller adds up the pages. */
 const depths = entry(
   'depths',
   `
+declare
+  most bigint := case when ${isPaged} then ${countedMax} else 2 ^ 62 end;
+  from_all jsonb := coalesce(args->'from',
+    '{"ready": ["", -1, -1], "later": ["", -1, -1], "dead": ["", -1], "inbox": -1}');
 begin
-  perform empty_inbox();
-  return query
+  ${emptyInboxOnce}
+  return query with
+  ${counted('ready', "jobs where state = 'ready'", 'service, rank, id', ['bytea', 'smallint', 'bigint'])},
+  ${counted('later', "jobs where state in ('delayed', 'blocked')", 'service, due, id', ['bytea', 'bigint', 'bigint'])},
+  ${counted('dead', "jobs where state = 'dead'", 'service, id', ['bytea', 'bigint'])},
+  staged as materialized (select id, service, (due is null and predecessors is null)::integer as is_ready from inbox
+    where id > (from_all->>'inbox')::bigint order by id limit most),
+  rest as (select jsonb_strip_nulls(jsonb_build_object(
+    'ready', (select jsonb_build_array(service, rank, id) from ready offset most - 1),
+    'later', (select jsonb_build_array(service, due, id) from later offset most - 1),
+    'dead', (select jsonb_build_array(service, id) from dead offset most - 1),
+    'inbox', (select id from staged offset most - 1))) as positions)
   select json_build_array(service, sum(waiting), sum(delayed), sum(running), sum(dead)) from (
-    select service, count(*), 0, 0, 0 from jobs where state = 'ready' group by service
-    union all select service, 0, count(*), 0, 0 from jobs where state in ('delayed', 'blocked') group by service
-    union all select service, 0, 0, count(*), 0 from jobs where state = 'held' group by service
-    union all select service, 0, 0, 0, count(*) from jobs where state = 'dead' group by service
-    union all select service, 1, 0, 0, 0 from inbox where due is null and predecessors is null
-    union all select service, 0, 1, 0, 0 from inbox where due is not null or predecessors is not null
-  ) counts(service, waiting, delayed, running, dead) group by service;
+    select service, count(*), 0, 0, 0 from ready group by service
+    union all select service, 0, count(*), 0, 0 from later group by service
+    union all select service, 0, 0, count(*), 0 from jobs where state = 'held' and not ${has('from')} group by service
+    union all select service, 0, 0, 0, count(*) from dead group by service
+    union all select service, is_ready, 1 - is_ready, 0, 0 from staged
+  ) counts(service, waiting, delayed, running, dead) group by service
+  union all select ${nextPage("'from', positions")} from rest where positions <> '{}';
 end`,
 )
 
@@ -120,26 +141,47 @@ const list = entry(
   `
 declare
   name bytea := args->>'service';
-  most integer := args->'limit';
+  most integer := args->>'limit';
   from_first bigint := coalesce((args->'from'->0)::bigint, -1);
   from_second bigint := coalesce((args->'from'->1)::bigint, -1);
+  listed refcursor;
+  job record;
+  sent integer := 0;
+  bytes_left integer := ${bytesMax};
 begin
-  perform empty_inbox();
+  ${emptyInboxOnce}
   case args->>'state'
   when 'waiting' then
-    return query select json_build_array(token, bytes, rank || '-' || id, attempt) from jobs
+    open listed for select json_build_array(token, bytes, rank || '-' || id, attempt) as it,
+      jsonb_build_array(rank, id) as place from jobs
     where service = name and state = 'ready' and (rank, id) > (from_first, from_second) order by rank, id limit most;
   when 'delayed' then
-    return query select json_build_array(token, bytes, due || '-' || id, attempt, due) from jobs
+    open listed for select json_build_array(token, bytes, due || '-' || id, attempt, due) as it,
+      jsonb_build_array(due, id) as place from jobs
     where service = name and state in ('delayed', 'blocked') and (due, id) > (from_first, from_second)
     order by due, id limit most;
   when 'dead' then
-    return query select json_build_array(token, bytes, id::text, null, null, outcome) from jobs
+    open listed for select json_build_array(token, bytes, id::text, null, null, outcome) as it,
+      jsonb_build_array(id) as place from jobs
     where service = name and state = 'dead' and id > from_first order by id limit most;
   else
-    return query select json_build_array(token, bytes) from jobs where state = 'held' and service = name;
+    open listed for select json_build_array(token, bytes) as it, jsonb_build_array(id) as place from (
+      select token, bytes, id from jobs where state = 'held' and service = name and id > from_first
+      order by id offset 0) held;
   end case;
+  loop
+    fetch listed into job;
+    exit when not found;
+    return next job.it;
+    sent := sent + 1;
+    bytes_left := greatest(bytes_left - octet_length(job.it::text) / 2, 0);
+    if ${isPaged} and (sent = ${rowsMax} or bytes_left = 0) then
+      return next ${nextPage("'from', job.place, 'limit', most - sent")};
+      exit;
+    end if;
+  end loop;
+  close listed;
 end`,
 )
 
-export const steeringFunctions = [has, abort, revive, rules, setRule, refund, emptyInbox, depths, list]
+export const steeringFunctions = [hasJobs, abort, revive, rules, setRule, refund, emptyInbox, depths, list]

@@ -1,10 +1,12 @@
-/** The statement by which a process does its work, and the one that removes a process. */
-import { bytesMax, clock, entry, helper, isIn, leaseMs, rowsMax } from './define.js'
+/** The statement by which a process does its work. */
+import { bytesMax, clock, entry, has, helper, isInShare, leaseMs, rowsMax } from './define.js'
 
 /** Outcomes stay this much longer than `keep`, so that a process that only looks once a second finds them. */
 const lingerMs = 1_500
-const sweptMax = 5_000
+const sweptMax = 2_000
 const sweptBlobsMax = 20
+/** The counter `serials` follows the sequence at this distance, so that its row changes rarely. */
+const serialsLag = 1_000
 
 /** Removes what has expired, and ends the delays of jobs that have no free consumer. One process does it at a time. */
 const sweep = helper(
@@ -18,15 +20,16 @@ declare
 begin
   perform from counters where name = 'sweep' for update skip locked;
   if not found then return; end if;
+  update counters set value = nextval('serials') where name = 'serials' and value < nextval('serials') - ${serialsLag};
   expired := array(select token from jobs where state in ('done', 'failed') and due <= now_ms - ${lingerMs}
     order by due limit ${sweptMax} for update skip locked);
-  perform forget(expired);
+  if cardinality(expired) > 0 then return query select * from forget_some#(expired); end if;
   delete from blobs where id = any(array(select id from blobs where expires <= now_ms - 2 * ${lingerMs}
     order by expires limit ${sweptBlobsMax} for update skip locked));
   get diagnostics blobs_removed = row_count;
   overdue := array(select token from jobs where state in ('delayed', 'blocked') and due <= now_ms
     order by due limit ${rowsMax} for update skip locked);
-  return query select * from promote(overdue, now_ms);
+  if cardinality(overdue) > 0 then return query select * from promote#(overdue, true, now_ms); end if;
   if cardinality(expired) = ${sweptMax} or blobs_removed = ${sweptBlobsMax} or cardinality(overdue) = ${rowsMax} then
     return next '["unswept"]';
   end if;
@@ -61,7 +64,7 @@ begin
     loop
       select * into head from locks where name = request.name order by turn limit 1;
       exit when head.process = me or (select expires from processes where id = head.process) > now_ms;
-      delete from locks where process = head.process and id = head.id;
+      delete from locks where name = request.name and process || '' = head.process || '';
     end loop;
     if head.process = me and head.token is null then
       update counters set value = greatest(value + 1, now_ms) where name = 'lock token' returning value into head.token;
@@ -81,54 +84,65 @@ const step = entry(
   `
 declare
   me uuid := args->>'process';
-  number bigint := args->'number';
+  own_number bigint := args->'number';
   is_look boolean := args->'is_look';
   now_ms bigint;
-  staged @.inbox[] := '{}';
+  fence bigint;
+  unstaged record;
+  staged @.inbox[];
   added @.inbox[];
-  job @.inbox;
   watched record;
   bytes_left integer := ${bytesMax};
   ended bigint[] := array(select jsonb_array_elements_text(args->'ended_locks')::bigint);
   known bigint[];
   owned bigint[];
 begin
-  if is_look then
-    insert into processes as old
-    values (me, array(select jsonb_array_elements_text(args->'peers')), ${clock} + ${leaseMs}, number)
-    on conflict (id) do update set peers = excluded.peers, expires = excluded.expires, fence = number
-    where old.fence < number;
-    if not found then return; end if;
-  elsif args ?| '{wants, changes, tried_locks}' then -- a step that only reads need not wait for the disk
-    perform from processes where id = me and fence < number for update;
-    if not found then raise 'the lease of this process has ended'; end if;
+  -- A step that only reads need not wait for the disk. All others write the fence, so their commits wait for the
+  -- standby even if they find their work done by a commit whose wait was cancelled.
+  if is_look or args->'jobs'->0 is not null or cardinality(ended) > 0
+    or ${['wants', 'changes', 'tried_locks'].map(has).join(' or ')}
+  then
+    select number into fence from fences where process = me for update;
+    if fence >= own_number then return; end if;
+    if is_look or fence is null then
+      insert into fences as old values (me, own_number)
+      on conflict (process) do update set number = excluded.number where old.number < excluded.number;
+      if not found then return; end if;
+    end if;
+    perform restore#();
+    -- Release 1.2.0 renews by its looks. A lease that is about to end is locked, so that no eviction overlaps the step.
+    if (is_look and not ${has('is_renewed')})
+      or not exists(select from processes where id = me and expires > ${clock} + ${leaseMs / 5})
+    then
+      perform from renew#(args, null);
+    end if;
   end if;
   now_ms := ${clock};
 
-  for job in select * from inbox order by id limit ${rowsMax} for update skip locked loop
-    staged := array_append(staged, job);
-    delete from inbox where id = job.id;
-    bytes_left := bytes_left - length(job.bytes);
-    exit when bytes_left <= 0;
-  end loop;
-  if cardinality(staged) = ${rowsMax} or bytes_left <= 0 then return next '["again"]'; end if;
-  added := parse(args->'jobs', now_ms);
+  unstaged := unstage#();
+  staged := unstaged.staged;
+  if unstaged.has_more then return next '["again"]'; end if;
+  added := parse#(args->'jobs', now_ms);
   if cardinality(added) > 0 then return next json_build_array('added', added[1].id); end if;
   staged := staged || added;
-  if cardinality(staged) > 0 then return query select * from admit(staged, now_ms); end if;
-  if args ? 'changes' then
-    return query select * from change(me, args->'changes', (args->'keep')::bigint, now_ms);
+  if cardinality(staged) > 0 then return query select * from admit#(staged, now_ms); end if;
+  if ${has('changes')} then
+    return query select * from change#(me, args->'changes', (args->'keep')::bigint, now_ms);
   end if;
 
   if is_look then
-    return query select * from reconcile(me, array(select jsonb_array_elements_text(args->'held')));
+    return query select * from reconcile#(me, array(select jsonb_array_elements_text(args->'held')),
+      args->'held_share');
     -- after a restart of the server, all processes have a lease's time to come back
     return query select json_build_array('lease', id, expires - now_ms) from processes
     where expires < now_ms + ${leaseMs / 5} and pg_postmaster_start_time() < now() - interval '${leaseMs} ms';
+    -- release 1.2.0 leaves the fence when it evicts a process
+    return query select json_build_array('lease', process, 0) from fences
+    where (select true from processes where id = process) is null;
   end if;
-  if args ? 'sweeps' then return query select * from sweep(now_ms); end if;
-  return query select * from follow_nudges(now_ms);
-  if args ? 'wants' then return query select * from take(me, args->'wants', now_ms); end if;
+  if ${has('sweeps')} then return query select * from sweep#(now_ms); end if;
+  return query select * from follow_nudges#(now_ms);
+  if ${has('wants')} then return query select * from take#(me, args->'wants', now_ms); end if;
 
   bytes_left := ${bytesMax};
   for watched in select token, outcome from jobs
@@ -140,51 +154,14 @@ begin
 
   if is_look then
     known := array(select jsonb_array_elements_text(args->'known_locks')::bigint);
-    owned := array(select id from locks where process = me);
-    ended := array(select unnest(owned) except select unnest(known));
+    owned := array(select id from locks where process = me and ${isInShare("args->'locks_share'")});
+    ended := ended || array(select unnest(owned) except select unnest(known));
     return query select json_build_array('unknown', id) from (select unnest(known) except select unnest(owned)) it(id);
   end if;
-  if cardinality(ended) > 0 or args ? 'tried_locks' then
-    return query select * from lock(me, ended, args->'tried_locks', now_ms);
+  if cardinality(ended) > 0 or ${has('tried_locks')} then
+    return query select * from lock#(me, ended, args->'tried_locks', now_ms);
   end if;
 end`,
 )
 
-/**
- * Returns the jobs of a process to the queue. `why` is `closed`, `expired` or `refused`. A process whose port refuses
- * may be alive behind a firewall, so it keeps its lease and the locks that it holds.
- */
-const evict = entry(
-  'evict',
-  `
-declare
-  gone uuid := args->>'process';
-  why text := args->>'why';
-begin
-  update processes set peers = '{}' where id = gone and (why <> 'expired' or expires <= ${clock});
-  if not found then return; end if;
-  return query with freed as (
-    update jobs set state = 'ready', is_doubtful = is_doubtful or why = 'expired',
-      attempt = attempt + (why <> 'closed' and not is_parked)::integer
-    where token = any(array(
-      select token from jobs where token = any(array(select token from jobs where holder = gone and state = 'held'))
-        and ${isIn('held')} order by token for update))
-    returning service)
-  select json_build_array('ready', service) from freed group by service;
-  perform from counters where name = 'lock token' for update;
-  return query with freed as (
-    delete from locks where process = gone and (why <> 'refused' or token is null) returning name)
-  select json_build_array('freed', name) from freed group by name;
-  if why <> 'refused' then delete from processes where id = gone; end if;
-end`,
-)
-
-const peers = entry(
-  'peers',
-  `
-begin
-  return query select to_json(peer) from processes, unnest(peers) peer where expires > ${clock} group by peer;
-end`,
-)
-
-export const stepFunctions = [sweep, lock, step, evict, peers]
+export const stepFunctions = [sweep, lock, step]

@@ -1,5 +1,8 @@
 /** Values, records and blobs. */
-import { bytesMax, clock, entry } from './define.js'
+import { bytesMax, clock, entry, has, isPaged, nextPage, rowsMax } from './define.js'
+
+/** Most bytes of a blob that one statement returns. */
+const blobPageBytes = 2 * bytesMax
 
 /** Takes a list of groups and keys. Returns the revision and bytes of each, until it has returned many bytes. */
 const read = entry(
@@ -22,8 +25,22 @@ end`,
 const readGroup = entry(
   'read_group',
   `
+declare
+  stored record;
+  sent integer := 0;
+  bytes_left integer := ${bytesMax};
 begin
-  return query select json_build_array(key, revision, bytes) from entries where grp = (args->>'grp')::bytea;
+  for stored in select key, revision, bytes from entries
+    where grp = (args->>'grp')::bytea and key >= coalesce((args->>'from')::bytea, '') order by grp, key
+  loop
+    if ${isPaged} and (sent = ${rowsMax} or bytes_left = 0) then
+      return next ${nextPage("'from', stored.key")};
+      return;
+    end if;
+    return next json_build_array(stored.key, stored.revision, stored.bytes);
+    sent := sent + 1;
+    bytes_left := greatest(bytes_left - length(stored.bytes), 0);
+  end loop;
 end`,
 )
 
@@ -39,6 +56,7 @@ declare
   next_revision bigint;
   removed_records integer := 0;
 begin
+  perform restore#();
   for given in select * from jsonb_to_recordset(args) as replacement(at integer, grp bytea, key bytea, revision bigint,
     bytes bytea, jobs jsonb) order by grp, key, at
   loop
@@ -57,7 +75,7 @@ begin
       where grp = given.grp and key = given.key and revision = given.revision returning revision into next_revision;
       continue when not found;
     end if;
-    if given.jobs is not null then insert into inbox select * from unnest(parse(given.jobs, ${clock})); end if;
+    if given.jobs is not null then insert into inbox select * from unnest(parse#(given.jobs, ${clock})); end if;
     return next json_build_array(given.at, next_revision);
   end loop;
   if removed_records > 0 then
@@ -96,13 +114,22 @@ begin
 end`,
 )
 
-/** Returns a blob in pieces, as the text of a large one would exceed the longest string. */
+/** Returns a blob in pieces, as the text of a large one would exceed the longest string. Null: it is gone. */
 const blob = entry(
   'blob',
   `
+declare
+  size integer := (select greatest(length(bytes), 1) from blobs where id = args->>'id');
+  first_byte integer := coalesce((args->'from')::integer, 1);
+  last_byte integer := case when ${isPaged} then least(first_byte + ${blobPageBytes - 1}, size) else size end;
 begin
   return query select to_json(substr(bytes, start, ${bytesMax}))
-  from blobs, generate_series(1, greatest(length(bytes), 1), ${bytesMax}) start where id = args->>'id';
+  from blobs, generate_series(first_byte, last_byte, ${bytesMax}) start where id = args->>'id' and size is not null;
+  if not found then
+    if ${has('from')} then return next 'null'; end if;
+  elsif last_byte < size then
+    return next ${nextPage("'from', last_byte + 1")};
+  end if;
 end`,
 )
 

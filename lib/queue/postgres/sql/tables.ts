@@ -2,13 +2,12 @@
 const vacuumed = 'with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000)'
 
 /** Times are unix milliseconds. Names are UTF-8 in `bytea`, as `text` cannot hold NUL. */
-export const tables = `
+const firstTables = `
 create table @.format (format integer primary key, release text not null);
 create sequence @.serials;
 create table @.counters (name text primary key, value bigint not null);
-insert into @.counters values ('lock token', 0), ('removed records', 0), ('sweep', 0);
 
--- One row for each open queue. The database ignores its steps up to the fence.
+-- The lease of each open queue. Only the functions of release 1.2.0 use this fence.
 create table @.processes (
   id uuid primary key,
   peers text[] not null default '{}',
@@ -45,6 +44,7 @@ create index jobs_final on @.jobs (due) where state in ('done', 'failed');
 
 -- Jobs of other transactions, until a step moves them. Tokens may repeat, so that no transaction waits for another.
 -- staged_predecessors were in the inbox with the job. A later job with the same key may take the place of each.
+-- A predecessor that had failed by then is among them too, behind an exclamation mark.
 create table @.inbox (
   id bigint primary key,
   token text collate "C" not null,
@@ -110,3 +110,21 @@ create table @.blobs (id text collate "C" primary key, expires bigint, bytes byt
 alter table @.blobs alter bytes set storage external;
 create index blobs_expiry on @.blobs (expires) where expires is not null;
 `
+
+/** A step locks its fence and not its lease, so that a renewal never waits for a step. */
+const fences = `
+-- The database ignores the steps of a process up to this number.
+create table @.fences (process uuid primary key, number bigint not null) with (fillfactor = 50);
+`
+
+/** A change of the tables. It runs unless the table or index exists that it creates. */
+export interface TableChange {
+  readonly creates: string
+  readonly sql: string
+}
+
+/** All changes, oldest first. A released one is never edited. */
+export const tableChanges: readonly TableChange[] = [
+  { creates: 'format', sql: firstTables },
+  { creates: 'fences', sql: fences },
+]

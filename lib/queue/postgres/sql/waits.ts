@@ -1,46 +1,93 @@
-/** Jobs that wait for a time or for other jobs. */
-import { helper, isIn, rowsMax } from './define.js'
+/**
+ * Jobs that wait for a time or for other jobs. A success removes the links to its job, and a failure marks them. So the
+ * first remaining link shows that a job still waits. Processes of release 1.2.0 leave links of successes behind.
+ */
+import { helper, isIn, linksMax, rowsMax } from './define.js'
 
 /** Nudges end a wait. Two transactions can miss each other, so waiters are checked again, ever more rarely. */
 export const recheckMsMin = 200
 const recheckMsMax = 3_600_000
 
-/** Returns a `Readiness`. One query reads all predecessors, so none is missed on its way out of the inbox. */
-const readiness = helper(
-  'readiness(job text)',
-  'jsonb',
+/**
+ * Returns the `Readiness` of a locked job, and the number of links that it has read. Removes the links of successes.
+ * One query reads all predecessors, so none is missed on its way out of the inbox.
+ *
+ * Without `is_thorough` it stops at the first open predecessor. It begins with the newest, which usually ends last.
+ */
+const examine = helper(
+  'examine(job text, is_thorough boolean, out readiness jsonb, out cost integer)',
+  'record',
   `
 declare
-  failed text;
-  is_open boolean;
+  link record;
+  done text[] := '{}';
 begin
-  with fates as materialized (
-    select predecessor, case when is_failed then 'failed' else coalesce(
+  readiness := '"ready"';
+  cost := 1;
+  for link in select predecessor, case when is_failed then 'failed' else coalesce(
       (select state from jobs where token = predecessor),
       (select 'ready' from inbox where token = predecessor limit 1),
       'done') end as fate
-    from links where waiter = job)
-  select min(predecessor) filter (where fate in ('failed', 'dead')), bool_or(fate <> 'done')
-  into failed, is_open from fates;
-  if failed is not null then return jsonb_build_object('failed', failed); end if;
-  return case when is_open then '"waits"' else '"ready"' end;
+    from links where waiter = job order by predecessor desc
+  loop
+    cost := cost + 1;
+    if link.fate = 'done' then
+      done := array_append(done, link.predecessor::text);
+    elsif link.fate in ('failed', 'dead') then
+      readiness := jsonb_build_object('failed', link.predecessor);
+      exit;
+    else
+      readiness := '"waits"';
+      exit when not is_thorough;
+    end if;
+  end loop;
+  if cardinality(done) > 0 then
+    delete from links where ctid = any(array(select (select ctid from links
+      where waiter = job and predecessor = other and not is_failed for update skip locked) from unnest(done) other));
+  end if;
 end`,
 )
 
-/** Makes locked jobs ready, unless they wait for predecessors. */
+/**
+ * Makes locked jobs ready, unless they wait for predecessors. `is_due`: their time has come, and no nudge. Jobs beyond
+ * the limit of links are due for a later step.
+ */
 const promote = helper(
-  'promote(tokens text[], now_ms bigint)',
+  'promote(tokens text[], is_due boolean, now_ms bigint)',
   'setof json',
   `
+declare
+  job record;
+  examined record;
+  freed text[] := '{}';
+  postponed text[] := '{}';
+  room integer := ${linksMax};
 begin
-  return query with promoted as (
-    update jobs set (state, due) = (
-      select case when waits then 'blocked' else 'ready' end,
-        least(expires, now_ms + least(greatest(now_ms - since, ${recheckMsMin}), ${recheckMsMax}))
-      from (select since is not null and (expires > now_ms) is not false and readiness(token) = '"waits"' as waits
-        offset 0) checked)
-    where token = any(tokens) returning service, state)
-  select json_build_array('ready', service) from promoted where state = 'ready' group by service;
+  for job in select token, since, expires from jobs where token = any(tokens) loop
+    if job.since is not null and (job.expires > now_ms) is not false then
+      if room <= 0 then
+        postponed := array_append(postponed, job.token::text);
+        continue;
+      end if;
+      examined := examine#(job.token, is_due);
+      room := room - examined.cost;
+      if examined.readiness = '"waits"' then
+        if is_due then
+          update jobs set state = 'blocked',
+            due = least(expires, now_ms + least(greatest(4 * (now_ms - since), ${recheckMsMin}), ${recheckMsMax}))
+          where token = job.token;
+        end if;
+        continue;
+      end if;
+    end if;
+    freed := array_append(freed, job.token::text);
+  end loop;
+  if cardinality(postponed) > 0 then
+    update jobs set due = now_ms where token = any(postponed) and due + 0 > now_ms;
+    return next '["unswept"]';
+  end if;
+  return query with promoted as (update jobs set state = 'ready' where token = any(freed) returning service)
+  select json_build_array('ready', service) from promoted group by service;
 end`,
 )
 
@@ -56,36 +103,63 @@ begin
 end`,
 )
 
-/** Checks the waiters of committed outcomes. Predecessors that finish together do not see each other before that. */
+/** Passes committed outcomes on to their waiters. Predecessors that finish together do not see each other before. */
 const followNudges = helper(
   'follow_nudges(now_ms bigint)',
   'setof json',
   `
 declare
   nudge @.nudges;
+  fate text;
   waiters text[];
   locked text[];
+  busy text[];
+  relieved text[] := '{}';
+  doomed text[] := '{}';
   room integer := ${rowsMax};
 begin
   for nudge in select * from nudges where made_by <> txid_current() order by id for update skip locked loop
+    fate := (select state from jobs where token = nudge.token);
     waiters := array(select waiter from links where predecessor = nudge.token and waiter > nudge.last_waiter
       order by waiter limit room);
     locked := array(select token from jobs where token = any(waiters) for update skip locked);
-    return query select * from promote(
-      array(select token from jobs where token = any(locked) and ${isIn('blocked')}), now_ms);
-    if cardinality(locked) < (select count(*) from jobs where token = any(waiters)) then
+    busy := array(select token from jobs where token = any(array(select unnest(waiters) except select unnest(locked))));
+    if fate in ('failed', 'dead') then doomed := doomed || locked; else relieved := relieved || locked; end if;
+    if fate in ('done', 'failed') then
+      declare
+        places tid[] := array(select (select ctid from links where waiter = other and predecessor = nudge.token
+          and not is_failed for update skip locked) from (select unnest(waiters) except select unnest(busy)) it(other));
+      begin
+        if fate = 'done' then
+          delete from links where ctid = any(places);
+        else
+          update links set is_failed = true where ctid = any(places);
+        end if;
+      end;
+    end if;
+    if cardinality(busy) > 0 then
       return next '["again"]';
     elsif cardinality(waiters) = room then
       update nudges set last_waiter = waiters[room] where id = nudge.id;
     else
       delete from nudges where id = nudge.id;
     end if;
-    room := room - greatest(cardinality(waiters), 1);
+    room := room - least(greatest(cardinality(waiters), 4), room);
     if room = 0 then
       return next '["again"]';
-      return;
+      exit;
     end if;
   end loop;
+  if cardinality(doomed) > 0 then
+    -- the worker that takes such a job makes it a dead letter
+    return query with promoted as (
+      update jobs set state = 'ready' where token = any(doomed) and ${isIn('blocked')} returning service)
+    select json_build_array('ready', service) from promoted group by service;
+  end if;
+  if cardinality(relieved) > 0 then
+    return query select * from promote#(
+      array(select token from jobs where token = any(relieved) and ${isIn('blocked')}), false, now_ms);
+  end if;
 end`,
 )
 
@@ -101,16 +175,41 @@ declare
   job record;
 begin
   for job in delete from jobs where token = any(tokens) returning token, state, since,
-    (select true from links where predecessor = token order by waiter limit 1) as has_waiters
+    (select true from links where predecessor = token and not is_failed order by waiter limit 1) as has_waiters
   loop
     if job.since is not null then delete from links where waiter = job.token; end if;
     if job.has_waiters and job.state = 'done' then
       delete from links where predecessor = job.token and not is_failed;
     elsif job.has_waiters then
-      update links set is_failed = true where predecessor = job.token;
+      update links set is_failed = true where predecessor = job.token and not is_failed;
     end if;
   end loop;
 end`,
 )
 
-export const waitFunctions = [readiness, promote, nudge, followNudges, forget]
+/**
+ * Forgets those of these jobs that cost little, and brings the others closer to that. An outcome stays until nudges
+ * have passed it on to all waiters.
+ */
+const forgetSome = helper(
+  'forget_some(tokens text[])',
+  'setof json',
+  `
+declare
+  needed text[] := array(select job from unnest(tokens) job
+    where (select true from links where predecessor = job and not is_failed order by waiter limit 1));
+  removed integer;
+begin
+  if cardinality(needed) > 0 and not exists(select from nudges) then return query select * from nudge#(needed); end if;
+  delete from links where ctid = any(array(select link.ctid from unnest(tokens) job,
+    lateral (select ctid from links where waiter = job order by predecessor offset 0) link limit ${linksMax}));
+  get diagnostics removed = row_count;
+  if removed = ${linksMax} then
+    return next '["unswept"]';
+  else
+    delete from jobs where token = any(array(select unnest(tokens) except select unnest(needed)));
+  end if;
+end`,
+)
+
+export const waitFunctions = [examine, promote, nudge, followNudges, forget, forgetSome]

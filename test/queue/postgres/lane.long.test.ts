@@ -1,9 +1,77 @@
 import t from 'tap'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
+import { Relay } from '../../fixtures/relay.js'
 import { until } from '../../fixtures/until.js'
-import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
+import { noPgbouncer, noPostgres, password, pgbouncer, postgres, sql } from '../fixtures/postgres.js'
 import { job, receiving, success, TestSchema } from './fixtures/engines.js'
+
+t.setTimeout(120_000)
+t.jobs = 4
+
+const backends = `select pid from pg_stat_activity where strpos(query, '/* telepathine') = 1`
+
+for (const route of ['directly', 'through PgBouncer']) {
+  t.test(`a standby that is away, ${route}`, { skip: noPgbouncer ?? false }, async (t) => {
+    const server = await postgres()
+    const database = route === 'directly' ? server : await pgbouncer(server)
+    const engine = await open({ connectionString: database.url }, { name: 'q', keepMs: 60_000 })
+    t.teardown(async () => {
+      await engine.close()
+      for (const each of new Set([database, server])) await each.remove()
+    })
+    const alter = async (how: string): Promise<void> => {
+      await sql(server.url, `alter system ${how}`)
+      await sql(server.url, 'select pg_reload_conf()')
+    }
+    const waiters = async (): Promise<number[]> =>
+      (await sql<{ pid: number }>(server.url, `${backends} and wait_event = 'SyncRep'`)).map(({ pid }) => pid)
+    await alter(`set client_min_messages = error`)
+    await alter(`set synchronous_standby_names = 'standby'`)
+    await until(async () => (await waiters()).length > 0)
+
+    // the second try finds the job of the first, which no standby has either
+    for (const attempt of ['first', 'second']) {
+      let result: unknown
+      void engine.add(job('k', { isKeyed: true })).then(
+        (added) => (result = added),
+        (error: unknown) => (result = error),
+      )
+      await until(async () => {
+        await sql(server.url, 'select pg_cancel_backend(pid) from unnest($1::integer[]) pid', [await waiters()])
+        return result !== undefined
+      })
+      t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ }, `${attempt} try`)
+    }
+
+    await until(async () => (await waiters()).length === 2)
+    const abandoned = await waiters()
+    await t.resolves(
+      until(async () => !(await waiters()).some((pid) => abandoned.includes(pid))),
+      'abandoned ones end',
+    )
+    await alter('reset synchronous_standby_names')
+    await until(async () => (await engine.add(job('k', { isKeyed: true })).catch(() => undefined)) !== undefined)
+  })
+}
+
+t.test(
+  'connections that a firewall has forgotten are replaced, and ended',
+  { skip: noPostgres ?? false },
+  async (t) => {
+    const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
+    relay.target = server.port
+    const connectionString = server.url.replace(`:${server.port}/`, `:${relay.port}/`)
+    const engine = await open({ connectionString }, { name: 'q', keepMs: 60_000 })
+    t.teardown(() => engine.close().then(() => server.remove()))
+    await engine.add(job('a'))
+    const pids = async (): Promise<number[]> => (await sql<{ pid: number }>(server.url, backends)).map(({ pid }) => pid)
+    const forgotten = await pids()
+    relay.forget()
+    await until(async () => !(await pids()).some((pid) => forgotten.includes(pid)))
+    t.strictSame([forgotten.length, await engine.add(job('b'))], [2, 'stored'])
+  },
+)
 
 t.test('a database that fails', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()

@@ -1,0 +1,81 @@
+import { randomUUID } from 'node:crypto'
+import { createDebug } from '../../common/debug.js'
+import { systemClock } from '../../common/time/clock.js'
+import { batched } from './calls.js'
+import type { Database } from './database.js'
+import { leaseMs } from './sql/define.js'
+
+const log = createDebug('telepathine:queue')
+
+const renewMs = 1_000
+/** Pause after a failed renewal. */
+const againMs = 250
+/** This process gives up its locks before its lease ends, so that their functions have some time to end. */
+const holdMs = leaseMs - 2_000
+
+/** The lease of this process, with the names of its peers. Renewals have a lane that carries no other work. */
+export class Lease {
+  /** The id of this process in the database. */
+  readonly process = randomUUID()
+  readonly peers = new Set<string>()
+  readonly #database: Database
+  readonly #endangered: () => void
+  #term = 0
+  /** On the monotonic clock. */
+  #holdsUntil = -Infinity
+  #renewing: Promise<unknown> | undefined
+  #isClosed = false
+  #cancelRenewal: (() => void) | undefined
+  #cancelDanger: (() => void) | undefined
+
+  /** @param endangered called when the lease ends soon */
+  constructor(database: Database, endangered: () => void) {
+    this.#database = database
+    this.#endangered = endangered
+  }
+
+  /** The same number at two moments proves that the lease has lasted between them. Undefined while it is in doubt. */
+  get term(): number | undefined {
+    return systemClock.now() < this.#holdsUntil ? this.#term : undefined
+  }
+
+  /** Resolves when the database has the lease and all peers. Renewals then go on by themselves. */
+  readonly renew = batched(async (callers: void[]) => {
+    if (!this.#isClosed) await (this.#renewing = this.#renew())
+    return callers
+  })
+
+  /** Resolves when the last renewal has ended. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    await this.#renewing?.catch(() => undefined)
+    this.#cancelRenewal?.()
+    this.#cancelDanger?.()
+  }
+
+  /** The database counts the lease from a later moment than `sentAt`, so this process gives up first. */
+  async #renew(): Promise<void> {
+    const sentAt = systemClock.now()
+    try {
+      await this.#database.call('renew', { process: this.process, peers: [...this.peers] })
+    } catch (error) {
+      this.#renewIn(againMs)
+      throw error
+    }
+    this.#cancelDanger?.()
+    // the timer is late if this process has stood still
+    if (this.term === undefined) {
+      this.#term++
+      this.#endangered()
+    }
+    const now = systemClock.now()
+    this.#holdsUntil = sentAt + holdMs
+    this.#cancelDanger = systemClock.after(Math.max(0, this.#holdsUntil - now), this.#endangered)
+    this.#renewIn(Math.max(0, sentAt + renewMs - now))
+  }
+
+  #renewIn(ms: number): void {
+    this.#cancelRenewal?.()
+    this.#cancelRenewal = systemClock.after(ms, () => void this.renew().catch((error: unknown) => log('%O', error)))
+  }
+}

@@ -1,0 +1,71 @@
+/** The procedures through which clients call the functions. A procedure can commit, which a function cannot. */
+import { helper, leaseMs } from './define.js'
+
+/** An answer of this size may not fit into the buffers of a socket. */
+const bufferedBytes = 16_384
+
+/**
+ * Calls a function, commits, and only then sends the rows as one list. The server sends the rows of a plain query
+ * before its commit, so a client that stopped reading would keep all its row locks.
+ */
+function call(entries: readonly string[]): string {
+  const cases = entries
+    .map(
+      (name) =>
+        `  when '${name}' then select string_agg(r::text, ',') into it from @.${name}#(args::jsonb, payload) r;`,
+    )
+    .join('\n')
+  return `
+create procedure @.call#(name text, args text, payload bytea, inout it text) language plpgsql as $$
+begin
+  if current_setting('transaction_isolation') <> 'read committed' then
+    commit;
+    set transaction isolation level read committed;
+  end if;
+  case name
+${cases}
+  end case;
+  -- only a warning shows that the wait for a standby was cancelled
+  perform set_config('client_min_messages', 'warning', true);
+  commit;
+  it := '[' || coalesce(it, '') || ']';
+  if octet_length(it) > ${bufferedBytes} then perform set_config('tcp_user_timeout', '${leaseMs}', true); end if;
+end$$;
+`
+}
+
+/** Tries a commit that always fails, and puts the message into `refusal`. */
+const tryCommit = 'begin commit; exception when invalid_transaction_termination then refusal := sqlerrm; end;'
+
+/** The message, in the server's language, that refuses a commit within a transaction block. */
+const blockRefusal = helper(
+  'block_refusal()',
+  'text',
+  `
+declare
+  refusal text;
+begin
+  ${tryCommit}
+  return refusal;
+end`,
+)
+
+/**
+ * Calls `stage` on the user's connection, and returns a `Staged`. No function of PostgreSQL shows whether a transaction
+ * block is open. But outside of one, a procedure's commit is refused for another reason: its exception handler.
+ */
+const enqueue = `
+create procedure @.enqueue#(args text, payload bytea, inout it text) language plpgsql as $$
+declare
+  refusal text;
+begin
+  ${tryCommit}
+  it := json_build_object('isInTransaction', refusal = @.block_refusal#(),
+    'unknown', array(select * from @.stage#(args::jsonb, payload)));
+end$$;
+`
+
+/** @param entries the names of the functions that the engine calls */
+export function callingFunctions(entries: readonly string[]): string[] {
+  return [blockRefusal, enqueue, call(entries)]
+}

@@ -1,0 +1,69 @@
+/** The leases of processes, and what happens at their end. */
+import { clock, entry, isIn, isPaged, leaseMs, nextPage, rowsMax } from './define.js'
+
+/** Prolongs or creates a lease, from the JSON `args`. Without `peers` the listed ones stay. */
+export function renewal(args: string): string {
+  return `insert into @.processes as old (id, peers, expires)
+  values ((${args}->>'process')::uuid, array(select jsonb_array_elements_text(${args}->'peers')), ${clock} + ${leaseMs})
+  on conflict (id) do update
+  set expires = excluded.expires, peers = case when ${args}->'peers' is null then old.peers else excluded.peers end`
+}
+
+const renew = entry(
+  'renew',
+  `
+begin
+  ${renewal('args')};
+  perform restore#();
+end`,
+)
+
+/**
+ * Returns the jobs of a process to the queue. `why` is `closed`, `expired` or `refused`. A process whose port refuses
+ * may be alive behind a firewall, so it keeps its lease and the locks that it holds.
+ */
+const evict = entry(
+  'evict',
+  `
+declare
+  gone uuid := args->>'process';
+  why text := args->>'why';
+  most integer := case when ${isPaged} then ${rowsMax} end;
+  held text[];
+  requests bigint[];
+begin
+  perform from fences where process = gone for update;
+  update processes set peers = '{}' where id = gone and (why <> 'expired' or expires <= ${clock});
+  if not found and exists(select from processes where id = gone) then return; end if;
+  held := array(select token from jobs where holder = gone and state = 'held' limit most);
+  return query with freed as (
+    update jobs set state = 'ready', is_doubtful = is_doubtful or why = 'expired',
+      attempt = attempt + (why <> 'closed' and not is_parked)::integer
+    where token = any(array(
+      select token from jobs where token = any(held) and ${isIn('held')} order by token for update))
+    returning service)
+  select json_build_array('ready', service) from freed group by service;
+  requests := array(select id from locks where process = gone and (why <> 'refused' or token is null) limit most);
+  if cardinality(requests) > 0 then
+    perform from counters where name = 'lock token' for update;
+    return query with freed as (delete from locks where process = gone and id = any(requests) returning name)
+    select json_build_array('freed', name) from freed group by name;
+  end if;
+  if most in (cardinality(held), cardinality(requests)) then
+    return next ${nextPage('')};
+  elsif why <> 'refused' then
+    delete from processes where id = gone;
+    delete from fences where process = gone;
+  end if;
+end`,
+)
+
+const peers = entry(
+  'peers',
+  `
+begin
+  return query select to_json(peer) from processes, unnest(peers) peer where expires > ${clock} group by peer;
+end`,
+)
+
+export const leasingFunctions = [renew, evict, peers]

@@ -1,0 +1,78 @@
+import pg from 'pg'
+import t from 'tap'
+import { deferred } from '../../../lib/common/async/wait.js'
+import { until } from '../../fixtures/until.js'
+import { noPostgres, postgres } from '../fixtures/postgres.js'
+import { job, success, TestSchema } from './fixtures/engines.js'
+
+t.test('a lease', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+  t.jobs = 3
+
+  t.test('is renewed while a step and a value wait for rows, and so is that of an entity', async (t) => {
+    const schema = new TestSchema(server.url)
+    const { engine } = await schema.open(t)
+    const revision = (await engine.values.replace('states', 'k', 0, success)) as number
+    const client = await schema.connect()
+    t.teardown(() => client.end())
+    await client.query(schema.expand(`begin; select from @.counters, @.entries where name = 'lock token' for update`))
+    let ended = 0
+    const stuck = [
+      engine.locks.lock({ name: 'l', signal: new AbortController().signal, lost: () => undefined }),
+      engine.values.replace('states', 'k', revision, success),
+    ].map((call) => call.finally(() => ended++))
+    const waiting = `select from pg_stat_activity where wait_event_type = 'Lock' and strpos(query, '@"') > 0`
+    await until(async () => (await schema.sql(waiting)).length === 2)
+    const expiry = async () => (await schema.sql<{ expires: string }>('select expires from @.processes'))[0]?.expires
+    const before = Number(await expiry())
+    await engine.directory.announce('peer')
+    t.ok(await engine.values.replace('entities/t/leases', 'id', 0, success))
+    t.ok(await engine.values.get('entities/t/leases', 'id'))
+    t.strictSame([Number(await expiry()) > before, ended], [true, 0])
+    await client.query('rollback')
+    await Promise.all(stuck)
+  })
+
+  t.test('ends with all row locks of a process that stops reading an answer', async (t) => {
+    const schema = new TestSchema(server.url)
+    const tap = await schema.open(t)
+    await Promise.all([1, 2, 3, 4].map((n) => tap.engine.add(job(`j${n}`, { bytes: Buffer.alloc(250_000) }))))
+    // the buffers of a Unix socket are as small as those of a real network
+    const silent = new pg.Client({ connectionString: `${server.url}?host=${server.folder}/..` })
+    await silent.on('error', () => undefined).connect()
+    const { stream } = silent.connection
+    t.teardown(() => void stream.destroy())
+    const [sent, released] = [deferred(), deferred()]
+    tap.intercept = async (args, send, statement) => {
+      if (!args.includes('wants')) return send()
+      stream.pause()
+      silent.query(statement).catch(() => undefined)
+      sent.resolve()
+      return released.promise.then(() => Promise.reject(new Error('silent')))
+    }
+    await tap.engine.consume('s', 4, () => undefined)
+    await sent.promise
+    await until(
+      async () => (await schema.sql(`select from pg_stat_activity where wait_event = 'ClientWrite'`)).length > 0,
+    )
+    t.equal((await schema.sql(`select from @.jobs, @.fences where state = 'held' for update nowait`)).length, 4)
+    tap.intercept = undefined
+    released.resolve()
+  })
+
+  t.test('that 1.2.0 has removed during a step leaves no job held', async (t) => {
+    const schema = new TestSchema(server.url)
+    const [gone, heir] = await schema.pair(t)
+    const taken = deferred<unknown>()
+    await gone.engine.add(job('a'))
+    await gone.engine.consume('s', 1, taken.resolve)
+    await taken.promise
+    gone.cut()
+    const again = deferred<unknown>()
+    await heir.engine.consume('s', 1, again.resolve)
+    await schema.sql('delete from @.processes where id = $1', [gone.engine.notices.process])
+    await schema.sql('select @.evict($1, null)', [{ process: gone.engine.notices.process, why: 'expired' }])
+    t.match(await again.promise, { token: 'a', attempt: 2 })
+  })
+})

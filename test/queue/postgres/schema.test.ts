@@ -1,0 +1,20 @@
+import { createHash } from 'node:crypto'
+import t from 'tap'
+import { schemaSql } from '../../../lib/queue/postgres/schema.js'
+import { functionsVersion } from '../../../lib/queue/postgres/wire.js'
+
+const statement = schemaSql('My-app').replaceAll(/^--.*\n/gm, '')
+
+t.test('the SQL is one statement, without what tools take for a placeholder, an escape or a comment', async (t) => {
+  t.match(statement.split('$migration$'), { length: 3, 0: /^do $/, 2: /^;\n$/ })
+  t.equal(/[?%\\`@#]|\$[{\d]|(?<!:):\w|\{\{|--|\/\*|[^\n -~]/.exec(statement)?.[0], undefined)
+})
+
+t.test('the SQL changes only together with the version of the functions', async (t) => {
+  const hash = createHash('sha256').update(statement.replaceAll(/\s/g, '')).digest('hex').slice(0, 16)
+  t.strictSame(
+    [functionsVersion, hash],
+    [2, '01e961920d585edd'],
+    'a change reaches existing databases only under a new version',
+  )
+})

@@ -1,0 +1,136 @@
+import t, { type Test } from 'tap'
+import type { Delivery, Engine } from '../../../lib/queue/engine.js'
+import { open } from '../../../lib/queue/postgres/own-pools.js'
+import { schemaSql } from '../../../lib/queue/postgres/schema.js'
+import { functionsVersion } from '../../../lib/queue/postgres/wire.js'
+import { openQueue } from '../../../lib/work/index.js'
+import { until } from '../../fixtures/until.js'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
+import { after, earlier, job, receiving, success, TestSchema } from './fixtures/engines.js'
+
+t.setTimeout(120_000)
+
+const tokenOf = async (engine: Engine): Promise<number> => {
+  const lock = await engine.locks?.lock({ name: 'l', signal: new AbortController().signal, lost: () => undefined })
+  await lock?.release()
+  return lock?.token ?? 0
+}
+
+t.test('the schema of a queue', { skip: noPostgres ?? false }, async (t) => {
+  const [server, released] = await Promise.all([postgres(), earlier()])
+  t.teardown(() => server.remove())
+  const openAs = async (t: Test, release: typeof open, { name }: TestSchema, role = 'telepathine') => {
+    const connectionString = server.url.replace('//telepathine:', `//${role}:`)
+    const engine = await release({ connectionString }, { name, keepMs: 60_000 })
+    t.teardown(() => engine.close())
+    return engine
+  }
+  /** Runs a job and one that waits for it. */
+  const runChain = async (producer: Engine, worker: Engine, service: string): Promise<void> => {
+    await producer.add(job(`${service} 1`, { service }))
+    await producer.add(job(`${service} 2`, { service, ...after(`${service} 1`) }))
+    await worker.consume(service, 2, (delivery) => void worker.finish(delivery, success))
+    await until(async () => (await producer.outcome(`${service} 2`)) !== undefined)
+  }
+
+  await t.test('is upgraded by ten processes at once, beside 1.2.0 and an open transaction', async (t) => {
+    const schema = new TestSchema(server.url)
+    const old = await openAs(t, released.open, schema)
+    const client = await schema.connect()
+    t.teardown(() => client.end())
+    await client.query(
+      schema.expand(`begin; insert into @.inbox values (nextval('@.serials'), 'a', 's', '', 0, false)`),
+    )
+    await old.consume('s', 10, (delivery) => void old.finish(delivery, success))
+    const opening = Promise.all(Array.from({ length: 10 }, () => openAs(t, open, schema)))
+    const opened = new AbortController()
+    void opening.finally(() => opened.abort())
+    for (let n = 0; !opened.signal.aborted; n++) await old.add(job(`load ${n}`))
+    const engines = await opening
+    t.strictSame(new Set(engines.map(({ setup }) => setup.version)), new Set([functionsVersion]))
+    await client.query('commit')
+    await until(async () => (await engines[0]?.outcome('a')) !== undefined)
+    await runChain(engines[0] as Engine, await openAs(t, released.open, schema), 'to old')
+    await runChain(old, engines[1] as Engine, 'to new')
+  })
+
+  await t.test('serves 1.2.0 if this release has created it', async (t) => {
+    const schema = new TestSchema(server.url)
+    const present = await openAs(t, open, schema)
+    const old = await openAs(t, released.open, schema)
+    await runChain(present, old, 'to old')
+    await runChain(old, present, 'to new')
+    t.ok((await tokenOf(old)) < (await tokenOf(present)))
+  })
+
+  await t.test('stays usable for a role that may not upgrade it, before and after its owner does', async (t) => {
+    const schema = new TestSchema(server.url)
+    await schema.sql(`create role keeper login password '${password}'; create role plain login password '${password}';
+      grant create on database postgres to keeper`)
+    await (await openAs(t, released.open, schema, 'keeper')).close()
+    const grants = [...released.schemaSql(schema.name).matchAll(/^-- +(grant .*)<role>;$/gm)]
+    await schema.sql(`revoke all on all functions in schema @ from public;
+      ${grants.map(([, grant]) => `${grant}plain;`).join('')}`)
+    const url = server.url.replace('//telepathine:', '//plain:')
+    const opening = async (): Promise<void> => (await openQueue(url, { name: schema.name })).close()
+    t.match(await warningsOf(opening), [new RegExp(`permission denied.*"telepathine sql ${schema.name}"`)])
+    const before = await openAs(t, open, schema, 'plain')
+    await runChain(before, before, 'before')
+
+    for (const run of [1, 2]) await t.resolves(sql(server.url, schemaSql(schema.name)), `run ${run}`)
+    t.strictSame(await warningsOf(opening), [])
+    for (const role of ['plain', 'keeper']) await runChain(before, await openAs(t, open, schema, role), role)
+    const owners = `select relowner::regrole::text as owner from pg_class where relnamespace = '@'::regnamespace
+      union select proowner::regrole::text from pg_proc where pronamespace = '@'::regnamespace`
+    t.strictSame(await schema.sql(owners), [{ owner: 'keeper' }])
+    const forPublic = `select from pg_proc where pronamespace = '@'::regnamespace and prokind = 'f'
+      and has_function_privilege('public', oid, 'execute')`
+    t.strictSame(await schema.sql(forPublic), [], 'no other role gains a function')
+  })
+
+  await t.test('is an empty queue after a truncation, for open processes and for new ones', async (t) => {
+    const schema = new TestSchema(server.url)
+    const engine = await openAs(t, open, schema)
+    const tables = await schema.sql<{ it: string }>(`select '@.' || tablename it from pg_tables where schemaname = '@'`)
+    const truncate = () => schema.sql(`truncate ${tables.map(({ it }) => it).join()} restart identity`)
+    await engine.records.replace({ name: 'r', revision: 0, bytes: success }, [])
+    const [before, changes] = [await tokenOf(engine), await engine.records.changes?.(undefined)]
+    await truncate()
+    await runChain(engine, engine, 'open')
+    t.ok((await tokenOf(engine)) > before)
+    t.equal((await engine.records.changes?.(changes?.mark))?.names, undefined, 'any record may have changed')
+    await engine.close()
+    await truncate()
+    const reopened = await openAs(t, open, schema)
+    await runChain(reopened, await openAs(t, released.open, schema), 'new')
+  })
+
+  for (const [writer, release] of Object.entries({ 'this release': open, '1.2.0': released.open })) {
+    await t.test(`keeps predecessors and revisions of ${writer} if its sequence stays behind in a move`, async (t) => {
+      const schema = new TestSchema(server.url)
+      const source = await openAs(t, release, schema)
+      for (const token of ['a', 'b', 'c', 'first']) await source.add(job(token, { service: 'other' }))
+      let revision = (await source.values.replace('g', 'k', 0, success)) as number
+      await source.close()
+      let engine: Engine | undefined
+      // the second move happens under an open process
+      for (const move of ['first', 'second']) {
+        await schema.sql('alter sequence @.serials restart')
+        engine ??= await openAs(t, open, schema)
+        t.equal(await engine.add(job(`after ${move}`, after('first'))), 'stored')
+        const next = (await engine.values?.replace('g', 'k', revision, success)) as number
+        t.ok(next > revision)
+        revision = next
+        await until(async () => {
+          const recent = `select from @.counters where name = 'serials' and value > $1::bigint - 2000`
+          return (await schema.sql(recent, [next])).length > 0
+        })
+      }
+      const received: Delivery[] = await receiving(engine as Engine)
+      await engine?.add(job('free'))
+      await until(() => received.length > 0)
+      t.match(received, { length: 1, 0: { token: 'free' } })
+    })
+  }
+})
