@@ -291,9 +291,18 @@ export class PostgresEngine implements Engine {
   })
 
   async #abort(token: string, outcome: Uint8Array, isDead: boolean): Promise<Uint8Array | undefined> {
-    const { aborted: [job] = [] } = await this.#change('abort', { token, is_dead: isDead, keep: this.#keepMs }, outcome)
-    return job && bytesOf(job[0])
+    const args = { token, is_dead: isDead, keep: this.#keepMs }
+    const bytes = await (this.setup.version > 1
+      ? this.#abortWithOthers({ ...args, outcome: toHex(outcome) })
+      : this.#change('abort', args, outcome).then(({ aborted }) => aborted?.[0]?.[0]))
+    return bytes === undefined ? undefined : bytesOf(bytes)
   }
+
+  readonly #abortWithOthers = batched(async (jobs: object[]) => {
+    const { tried = [], aborted = [] } = await this.#change('abort_some', jobs)
+    const bytesAt = new Map(aborted.map(([bytes, , at]) => [at, bytes]))
+    return tried.map((_, at) => bytesAt.get(at))
+  })
 
   async #rules(): Promise<Rules> {
     const rows = await this.#call<[service: Hex, isPaused: boolean, perSecond: number | null]>('rules', {})

@@ -136,7 +136,9 @@ interface EventFields {
   /** The answer to a change; `dead` for a finish that came too late. */
   answer: [token: string, answer: Readiness | 'dead']
   settled: [token: string]
-  aborted: [bytes: Hex, wasHeld: boolean]
+  /** `at` is the position in the list of `abort_some`. */
+  aborted: [bytes: Hex, wasHeld: boolean, at?: number | null]
+  tried: [at: number]
   cancelled: [token: string, id: number]
   /** Null if the outcome did not fit into the result. */
   outcome: [token: string, outcome: Hex | null]

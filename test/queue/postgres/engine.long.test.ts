@@ -19,7 +19,9 @@ const [variant] = process.argv.slice(2)
 const route = variant === 'pgbouncer' || variant === 'distant' ? variant : 'postgres'
 const skip = (route === 'pgbouncer' ? noPgbouncer : noPostgres) ?? false
 
-t.test('a queue on PostgreSQL', { skip, timeout: 600_000 }, async (t) => {
+t.setTimeout(600_000)
+
+t.test('a queue on PostgreSQL', { skip }, async (t) => {
   const server = await serverBy(route)
   t.teardown(() => server.remove())
   const released = variant === 'old-schema' ? await earlier() : undefined
@@ -29,7 +31,9 @@ t.test('a queue on PostgreSQL', { skip, timeout: 600_000 }, async (t) => {
   const newQueue = async (keepMs = 3_600_000): Promise<TestQueue> => {
     const name = `q-${++queues}`
     if (released !== undefined) {
-      await sql(server.url, released.schemaSql(name).replaceAll(/^-- +(grant .*)<role>/gm, '$1plain'))
+      const text = released.schemaSql(name)
+      const grants = [...text.matchAll(/^-- +(grant .*)<role>;$/gm)].map(([, grant]) => `${grant}plain;`)
+      await sql(server.url, text + grants.join(''))
     }
     const openHere = async () => new Queue('postgres://', await open({ connectionString: url }, { name, keepMs }))
     return {

@@ -281,6 +281,19 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     )
   })
 
+  t.test('a burst of cancellations shares statements, and each gets its own answer', async (t) => {
+    const tap = await newSchema().open(t)
+    const sizes = Array.from({ length: 500 }, (_, n) => (n < 8 ? 200_000 + n : n))
+    await Promise.all(sizes.map((size) => tap.engine.add(job(`j${size}`, { bytes: Buffer.alloc(size) }))))
+    const before = tap.statements
+    const found = await Promise.all([...sizes, 8, 0].map((size) => tap.engine.control.cancel(`j${size}`, failure)))
+    t.strictSame(
+      found.map((bytes) => bytes?.length),
+      [...sizes, undefined, undefined],
+    )
+    t.ok(tap.statements - before < 100, `${tap.statements - before} statements`)
+  })
+
   t.test('a burst of blobs does not hold up a value', async (t) => {
     const { engine } = await newSchema().open(t)
     let stored = 0

@@ -1,8 +1,10 @@
 /** What users ask and change about jobs, besides enqueuing them. */
-import { bytesMax, clock, entry, has, isIn, isPaged, nextPage, rowsMax } from './define.js'
+import { bytesMax, clock, entry, has, isIn, isPaged, linkBytes, nextPage, rowsMax } from './define.js'
 
 /** Most jobs of one state that a statement counts. */
 const countedMax = 20_000
+/** Most jobs that a statement cancels. */
+const abortedMax = 200
 
 /** Takes a list of tokens. Returns those that the queue knows. */
 const hasJobs = entry(
@@ -31,9 +33,31 @@ begin
   if not found or (job.state = 'dead') <> (args->'is_dead')::boolean then return; end if;
   update jobs set state = 'failed', outcome = payload, bytes = null, due = now_ms + (args->'keep')::bigint
   where token = job.token;
-  return next json_build_array('aborted', job.bytes, job.holder is not null);
+  return next json_build_array('aborted', job.bytes, job.holder is not null, args->'at');
   return next json_build_array('settled', job.token);
   return query select * from nudge#(array[job.token]);
+end`,
+)
+
+/** Calls `abort` for the first items of a list, at least one. Each gets the event `tried`. */
+const abortSome = entry(
+  'abort_some',
+  `
+declare
+  given record;
+begin
+  for given in with sized as materialized (
+    select it, at - 1 as at, coalesce((select length(bytes) from jobs where token = it->>'token'),
+      (select length(bytes) + ${linkBytes} * coalesce(cardinality(predecessors), 0) from inbox
+        where token = it->>'token' limit 1), 0) as size
+    from jsonb_array_elements(args) with ordinality list(it, at) where at <= ${abortedMax})
+    select it, at from (select *, sum(size) over (order by at) - size as earlier from sized) summed
+    where earlier < ${bytesMax} order by it->>'token' collate "C", at
+  loop
+    return next json_build_array('tried', given.at);
+    return query select * from abort#(given.it || jsonb_build_object('at', given.at),
+      (given.it->>'outcome')::bytea);
+  end loop;
 end`,
 )
 
@@ -184,4 +208,4 @@ begin
 end`,
 )
 
-export const steeringFunctions = [hasJobs, abort, revive, rules, setRule, refund, emptyInbox, depths, list]
+export const steeringFunctions = [hasJobs, abort, abortSome, revive, rules, setRule, refund, emptyInbox, depths, list]
