@@ -389,7 +389,7 @@ t.test('the cache answers 503 for a failure, and finishes requests at a stop', {
   t.match(client.text, 'content-type: text/plain')
   client.socket.write('GET /tea HTTP/1.1\r\nhost: localhost\r\n\r\n')
   await until(() => client.socket.closed)
-  t.match(client.text, 'connection: close', 'a busy connection ends with an answer')
+  t.match(client.text, /connection: close/i, 'a busy connection ends with an answer')
   t.notMatch(client.text, 'HTTP/1.1 503')
   t.equal(await script.ended, 0)
 })

@@ -1,3 +1,4 @@
+import { outsideRequest } from '../common/async/context.js'
 import { deferred } from '../common/async/wait.js'
 import { afterLong, awaited, type Clock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
@@ -106,7 +107,8 @@ export class Departure {
         await value
       }
     }
-    void run().finally(() => this.endWait())
+    // the steps must not end with the handler that has called `stop()`
+    void outsideRequest(run).finally(() => this.endWait())
     return (this.#stopped = awaited(clock, waited.promise).then(() => {
       this.endWait()
       return stopped

@@ -89,6 +89,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     this.#positions = new Positions(this.uid, hub.clock, recovers)
     this.#channel = new RecoveryChannel(hub, this.#server, this.#positions)
     if (recovers) this.#recovery = new Recovery(this, this.uid, hub.clock, this.#positions, this.#channel)
+    if (this.#recovery !== undefined) this.#recovery.recorder.onClosed = (count) => hub.reportGap(count)
   }
 
   override init(): void {

@@ -147,6 +147,17 @@ export class AdapterHub implements PeerObserver {
     return this.#discovery.search(group, this.#remotes.values(), searcher)
   }
 
+  /** A server has missed packets, and has disconnected so many clients to show them that. */
+  reportGap(clients: number): void {
+    this.#port.reporter.report({
+      code: 'ERR_PEER_LOST',
+      subject: 'Socket.IO gap',
+      cause: `a Socket.IO server has missed packets of another, and has disconnected ${clients} clients`,
+      remedy: 'look for a peer that was cut off, stood still or crashed',
+      lost: 'packets',
+    })
+  }
+
   isClosed({ uid }: LocalServer): boolean {
     return !this.#local.has(uid)
   }

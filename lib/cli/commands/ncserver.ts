@@ -24,6 +24,8 @@ async function run(path: string | undefined): Promise<void> {
   await server.start()
   process.stdout.write(`${status(server)}\n`)
   await asked
+  // the errors of a stop are messages that did not arrive
+  server.on('error', () => (process.exitCode = 1))
   await server.stop()
 }
 

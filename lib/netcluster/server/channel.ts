@@ -1,10 +1,10 @@
 import { createServer, type Server } from 'node:net'
 import { createDebug } from '../../common/debug.js'
-import { TelepathineError } from '../../common/errors.js'
 import { AgentConnection, type AgentConnectionHandlers } from '../agent/agent-connection.js'
 import { listenAt } from '../folder.js'
 import type { MessageBatch } from './message-batch.js'
 import { socketPath } from '../names.js'
+import { lost } from './losses.js'
 
 const log = createDebug('telepathine:netcluster')
 
@@ -90,7 +90,7 @@ export class Channel {
       if (owed === 0) continue
       const agent = `the agent of process ${pid} on channel ${this.name}`
       const message = `up to ${owed} messages were lost: ${agent} did not read them within ${closeMs} ms of the stop`
-      this.#failed(new TelepathineError('ERR_TIMEOUT', message))
+      this.#failed(lost('ERR_TIMEOUT', owed, message))
     }
   }
 }

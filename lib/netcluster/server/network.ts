@@ -4,7 +4,6 @@ import { aliveTimers } from '../../common/async/timers.js'
 import { within } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
-import { TelepathineError } from '../../common/errors.js'
 import { formatAddress, parseAddress } from '../../net/address/address.js'
 import { FrameDecoder } from '../../net/tcp/frame.js'
 import { Telepathine } from '../../index.js'
@@ -13,6 +12,7 @@ import { Discovery } from './discovery.js'
 import type { BatchTarget, MessageBatch } from './message-batch.js'
 import { frameBytesMax, messageParts } from '../packet.js'
 import { isSession, RemoteServer, type Session } from './remote-server.js'
+import { lost } from './losses.js'
 
 const log = createDebug('telepathine:netcluster')
 
@@ -97,7 +97,7 @@ export class ServerNetwork implements BatchTarget {
     this.#peer.on('events:missed', (name, count) => {
       if (this.#servers.get(name)?.session.counts === true) return
       const message = `${count} batches of one or more messages of the server ${name} were missed`
-      handlers.failed(new TelepathineError('ERR_OVERLOAD', message))
+      handlers.failed(lost('ERR_OVERLOAD', count, message))
     })
     this.#peer.know(sessionKey, (name, session) => this.#welcome(name, session))
     this.#peer.know(sentKey, (name, count) => this.#receiveCount(name, count))
@@ -233,9 +233,10 @@ export class ServerNetwork implements BatchTarget {
 
   #reportLost(): void {
     if (this.#lost === 0) return
-    const message = `${this.#lost} messages were not sent to the network`
+    const count = this.#lost
+    const message = `${count} messages were not sent to the network`
     this.#lost = 0
-    this.#handlers.failed(new TelepathineError('ERR_OVERLOAD', message, { cause: this.#lossCause }))
+    this.#handlers.failed(lost('ERR_OVERLOAD', count, message, this.#lossCause))
   }
 
   #receiveWelcome(name: string, id: string, sent: number | undefined): void {
@@ -250,7 +251,7 @@ export class ServerNetwork implements BatchTarget {
     const server = this.#servers.get(name)
     const missed = isCount(count) && count[0] === server?.session.id ? server.missedOf(count[1]) : 0
     if (missed === 0) return
-    this.#handlers.failed(new TelepathineError('ERR_OVERLOAD', `${missed} messages of the server ${name} were missed`))
+    this.#handlers.failed(lost('ERR_OVERLOAD', missed, `${missed} messages of the server ${name} were missed`))
   }
 
   #receiveBatch(name: string, batch: Uint8Array): void {

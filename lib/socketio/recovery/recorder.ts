@@ -37,6 +37,8 @@ export class Recorder {
   readonly #positions: Positions
   readonly #sessions: SessionTable
   readonly #transfers: Transfers
+  /** Called when a gap has closed connections. */
+  onClosed: (count: number) => void = () => undefined
   #count = 0
 
   constructor(
@@ -136,15 +138,19 @@ export class Recorder {
   }
 
   #gap({ uid, number, at, isFirstContact }: Gap): void {
+    let closed = 0
     const apply = (session: ClientSession): void => {
       if (!session.needs(uid, number, at)) return
       this.#sessions.delete(session)
       // Only a new connection shows a client that it has missed packets. A server that was alone at first is no reason,
       // unless it has promised a recovered client all packets.
       const socket = this.#adapter.nsp.sockets.get(session.sid)
-      if (!isFirstContact || socket?.recovered) socket?.conn.close()
+      if (socket === undefined || (isFirstContact && !socket.recovered)) return
+      closed++
+      socket.conn.close()
     }
     this.#sessions.all().forEach(apply)
+    if (closed > 0) this.onClosed(closed)
     this.#transfers.note(apply)
   }
 }

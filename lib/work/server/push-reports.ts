@@ -30,8 +30,11 @@ export class PushReports {
     const name = JSON.stringify(service.name)
     const isInvalid = isInvalidInput(thrown)
     const mend = isInvalid ? 'correct the sender' : 'catch errors in the handler'
-    this.#port.problems.report({
-      kind: 'push',
+    this.#port.reporter.report({
+      code: isInvalid ? 'ERR_VALUE' : 'ERR_HANDLER',
+      lost: 'pushes',
+      // the handler is the program's own code
+      isHeard: true,
       subject: service.name,
       cause: isInvalid
         ? `${name} refused the input of a push from ${session.name}`

@@ -187,6 +187,7 @@ t.test('a server that has lost packets ends the sessions and connections that ne
   await cluster.sim.run(1_000)
   t.equal(outcome(await cluster.connect(a, away)), false)
   t.notOk(staying.isOpen)
+  t.match([...portOf(a.peer).problems.losses.values()], [{ what: 'packets', code: 'ERR_PEER_LOST' }])
   t.equal(outcome(await cluster.connect(a, staying)), false)
   t.strictSame(outcome(await cluster.connect(a, other)), [0, 1], 'another holder has the packet')
 })

@@ -1,0 +1,9 @@
+import { TelepathineError } from '../../common/errors.js'
+import { reportToAll } from '../../common/warnings.js'
+
+/** Reports lost messages, and returns the error for the server's event `error`. */
+export function lost(code: 'ERR_TIMEOUT' | 'ERR_OVERLOAD', count: number, message: string, cause?: unknown): Error {
+  const remedy = 'send less, or look for a slow agent or server'
+  reportToAll({ code, subject: 'netcluster server', cause: message, remedy, lost: 'messages', count, isHeard: true })
+  return new TelepathineError(code, message, cause === undefined ? undefined : { cause })
+}
