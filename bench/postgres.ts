@@ -197,8 +197,8 @@ report(
       ...measured('batched'),
       note: 'the rivals by their calls for batches; ours by calls in one turn. Graphile Worker keeps no outcome',
       reason:
-        'the server writes each of our jobs three times, row by row: stored, taken, and with its outcome. ' +
-        'That takes more of its CPU time than both processes need together',
+        'the server writes each of our jobs three times: stored, taken, and with its outcome. ' +
+        'Each process also passes each job through a thread',
     },
     {
       name: 'from the call to the handler',

@@ -12,6 +12,7 @@ export type LostThing =
   | 'pushes'
   | 'jobs'
   | 'dead_letters'
+  | 'predecessors'
   | 'leaders'
   | 'states'
   | 'packets'

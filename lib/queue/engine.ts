@@ -296,7 +296,7 @@ export interface QueueNotice {
   /** Whether a transaction of this process may have added jobs. It is not sent to other peers. */
   readonly hasStaged?: boolean
   /** Jobs of users' transactions that this process has stored despite an unknown predecessor. Not sent either. */
-  readonly orphans?: readonly { readonly service: string; readonly unknown: string }[]
+  readonly orphans?: readonly { readonly service: string; readonly token: string; readonly unknown: string }[]
 }
 
 /** For an engine whose server reports no changes. The peers carry its notices: `lib/work/queues/queue-notices.ts`. */

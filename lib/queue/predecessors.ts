@@ -1,17 +1,19 @@
 /** What the engines share about jobs that wait for others. */
 import { describe } from '../common/arguments.js'
-import { warnOnce } from '../common/warnings.js'
+import { reportToAll } from '../common/warnings.js'
 
 /** `open`: it waits or runs. `unknown` counts as done. */
 export type Fate = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
 
-/** Reports a job that will run although its predecessor may have failed. */
-export function warnOfUnknown(service: string, token: string): void {
-  const why = 'it is of another queue, or its outcome is older than keep'
-  warnOnce(
-    `after ${service} ${token}`,
-    `after of ${describe(service)} has the unknown job ${token}, which counts as done: ${why}`,
-  )
+/** Reports a job that will run although its predecessor may have failed. As a loss, each such job is counted. */
+export function warnOfUnknown(service: string, token: string, unknown: string): void {
+  reportToAll({
+    code: 'ERR_OPTION',
+    lost: 'predecessors',
+    subject: `after ${service} ${unknown}`,
+    cause: `after of ${describe(service)} has the unknown job ${unknown}, which counts as done for the job ${token}`,
+    remedy: 'name only jobs of this queue whose outcomes are younger than keep',
+  })
 }
 
 /** Shortest and longest time until a waiting job's predecessors are looked at again. */

@@ -364,7 +364,7 @@ export class PostgresEngine implements Engine {
       locks: freed.map(([name]) => textOf(name)),
       hasCancelled: aborted.some(([, wasHeld]) => wasHeld),
       ...(orphans.length > 0 && {
-        orphans: orphans.map(([, , service, unknown]) => ({ service: textOf(service), unknown })),
+        orphans: orphans.map(([token, , service, unknown]) => ({ service: textOf(service), token, unknown })),
       }),
     }
     if (ready.length + settled.length + freed.length + orphans.length > 0)

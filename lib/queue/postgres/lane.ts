@@ -151,7 +151,10 @@ export class Lane {
     const connecting = new Promise<PoolClient>((resolve, reject) => {
       this.#pool.connect((error, client) => (client ? resolve(client.on('error', ignore)) : reject(error)))
     })
-    const client = await within(aliveTimers, limitMs, connecting)
+    // the pool may have a timer of the same length, whose message names no time
+    const client = await within(aliveTimers, limitMs, connecting).catch((error: unknown) => {
+      if (!/connection timeout|when trying to connect|timeout expired/.test(messageOf(error))) throw error
+    })
     if (client !== undefined) return client
     connecting.then((late) => late.off('error', ignore).release(), ignore)
     throw new Error(`connection timeout after ${limitMs} ms`)

@@ -21,7 +21,9 @@ export async function openPostgres(source: string | DatabasePool, settings: Engi
       `of 1.2.0: let its owner run the SQL that "telepathine sql ${settings.name}" prints, and restart`
     warnOnce(`upgrade ${installed.schema}`, message, 'ERR_QUEUE')
   }
-  notices.listen(({ orphans = [] }) => orphans.forEach(({ service, unknown }) => warnOfUnknown(service, unknown)))
+  notices.listen(({ orphans = [] }) =>
+    orphans.forEach(({ service, token, unknown }) => warnOfUnknown(service, token, unknown)),
+  )
   return Object.assign(engine, { transactions: transactionsOf(installed, notices) })
 }
 

@@ -62,7 +62,7 @@ export class Producer {
     // keep the blob after an error, as the job may be stored all the same
     const result = await this.#store.engine.add(job)
     if (result === 'dropped') this.#store.dropBlob(input)
-    else if (typeof result === 'object') warnOfUnknown(service, result.unknown)
+    else if (typeof result === 'object') warnOfUnknown(service, job.token, result.unknown)
     return job.token
   }
 
@@ -84,7 +84,7 @@ export class Producer {
       warnOnce(`client ${service}`, `${cause}: ${remedy}`)
     }
     // the job is added, so a queue that fails only costs the warning
-    if (unknown.length > 0) this.#warnOfUnknown(service, unknown).catch(() => undefined)
+    if (unknown.length > 0) this.#warnOfUnknown(job, unknown).catch(() => undefined)
     return job.token
   }
 
@@ -104,10 +104,10 @@ export class Producer {
     }
   }
 
-  async #warnOfUnknown(service: string, tokens: readonly string[]): Promise<void> {
+  async #warnOfUnknown(job: NewJob, tokens: readonly string[]): Promise<void> {
     const control = need(this.#store.engine, 'control', 'after')
     const known = await Promise.all(tokens.map((token) => control.has(token)))
     const unknown = tokens.find((_, at) => known[at] === false)
-    if (unknown !== undefined) warnOfUnknown(service, unknown)
+    if (unknown !== undefined) warnOfUnknown(job.service, job.token, unknown)
   }
 }

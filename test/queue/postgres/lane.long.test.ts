@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
@@ -7,7 +8,7 @@ import { noPgbouncer, noPostgres, password, pgbouncer, postgres, sql } from '../
 import { job, receiving, success, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(120_000)
-t.jobs = 4
+t.jobs = 5
 
 const backends = `select pid from pg_stat_activity where strpos(query, '/* telepathine') = 1`
 
@@ -70,6 +71,23 @@ t.test(
     relay.forget()
     await until(async () => !(await pids()).some((pid) => forgotten.includes(pid)))
     t.strictSame([forgotten.length, await engine.add(job('b'))], [2, 'stored'])
+  },
+)
+
+t.test(
+  'forgotten connections that fill a connection limit end by themselves',
+  { skip: noPostgres ?? false },
+  async (t) => {
+    const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
+    relay.target = server.port
+    await sql(server.url, `create role few login password '${password}' connection limit 2`)
+    await sql(server.url, 'grant create on database postgres to few')
+    const connectionString = `postgres://few:${password}@127.0.0.1:${relay.port}/postgres`
+    const engine = await open({ connectionString }, { name: 'q', keepMs: 60_000 })
+    t.teardown(() => engine.close().then(() => server.remove()))
+    relay.forget()
+    await t.rejects(engine.add(job('a')), { code: 'ERR_QUEUE' })
+    await t.resolves(until(() => engine.add(job('b')).then(Boolean, () => sleep(250, false)), 60_000))
   },
 )
 

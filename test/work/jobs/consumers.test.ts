@@ -173,6 +173,6 @@ t.test('a cancelled predecessor that expires in the step of its waiter causes a 
   )
   t.match(
     warned,
-    cancelled.map((token) => `unknown job ${token}`),
+    cancelled.map((token) => new RegExp(`unknown job ${token}, which counts as done for the job [\\w-]{24}`)),
   )
 })

@@ -29,8 +29,11 @@ begin
   with moved as (delete from inbox where token = args->>'token' returning inbox)
   select array_agg(inbox) into staged from moved;
   if staged is not null then return query select * from admit#(staged, now_ms); end if;
-  select * into job from jobs where token = args->>'token' and not ${isIn('done', 'failed')} for update;
-  if not found or (job.state = 'dead') <> (args->'is_dead')::boolean then return; end if;
+  -- the lock is a write, so a repeated call also waits for the standby
+  select * into job from jobs where token = args->>'token' for update;
+  if not found or job.state in ('done', 'failed') or (job.state = 'dead') <> (args->'is_dead')::boolean then
+    return;
+  end if;
   update jobs set state = 'failed', outcome = payload, bytes = null, due = now_ms + (args->'keep')::bigint
   where token = job.token;
   return next json_build_array('aborted', job.bytes, job.holder is not null, args->'at');
@@ -65,6 +68,7 @@ const revive = entry(
   'revive',
   `
 begin
+  perform from jobs where token = args->>'token' for update;
   return query with revived as (
     update jobs set state = 'ready', attempt = 1, outcome = null
     where token = args->>'token' and ${isIn('dead')} returning service)
