@@ -27,10 +27,10 @@ const { Worker } = require('node:worker_threads')
 
 /** An app without a handler or listener counts as started after this time. */
 const settleMs = 1_000
-/** A module that listens may await for ever at its top level. It receives tasks after this time. */
-const evaluateMs = 10_000
-/** Time that an app whose code has a listener gets to add it, before its export counts as the handler. */
-const listenMs = 50_000
+/** Longest wait for a listener that the app's code has, and for the top level of a module that listens. */
+const startUpMs = 50_000
+/** The same for a top level that has an endless loop, and so may never finish. */
+const loopingMs = 10_000
 /** Time for the app to end after its peer has closed the channel, or has died. */
 const endMs = 2_000
 /** Values that a generator may be ahead of its caller. */
@@ -81,7 +81,9 @@ function install() {
 
 /** Reports `ready` once the main module has run and the app takes tasks, and `started` if it takes none so far. */
 function startUp() {
-  const readyAt = performance.now() + evaluateMs
+  const file = process.mainModule?.filename ?? process.argv[1] ?? ''
+  const isLooping = /\b(while\s*\((true|1|!)|for\s*(\(\s*;\s*;|await))|Promise\(\(\)\s*=>/.test(codeOf(file))
+  const readyAt = performance.now() + (isLooping ? loopingMs : startUpMs)
   let hasLoaded = false
   const check = () => {
     if (!isListening()) return
@@ -90,7 +92,6 @@ function startUp() {
   }
   process.on('newListener', (name) => name === 'message' && current.run(undefined, () => setImmediate(check)))
   const serveExport = () => isListening() || serve(true)
-  const file = process.mainModule?.filename ?? process.argv[1] ?? ''
   const loading = process.mainModule ? Promise.resolve([process.mainModule.exports]) : importDefault(file)
   // a module that fails while it loads rejects, and its error ends the process
   loading.then(([exported]) => {
@@ -101,7 +102,7 @@ function startUp() {
     else if (!(loadedFiles() ?? [file]).some(mayListen)) serve(true)
     else {
       process.once('beforeExit', serveExport)
-      setTimeout(serveExport, listenMs).unref()
+      setTimeout(serveExport, startUpMs).unref()
     }
   }, ignore)
   setImmediate(check)
@@ -120,10 +121,16 @@ function isLoading() {
 
 /** An app may export a function for another purpose, and listen after its start-up. @param {string} file */
 function mayListen(file) {
+  const code = file.replace(process.cwd(), '').includes('node_modules') ? '' : codeOf(file)
+  const renames = /[=(,]\s*process\s*[,;)\n]|\b(?!process\b)\w+\s*(from|=\s*require\()\s*['"](node:)?process['"]/
+  const hasAlias = renames.test(code)
+  return (hasAlias ? /[(,]\s*['"`]message['"`]/ : /\bprocess\s*\??\.\s*\w+(\?\.)?\(\s*['"`]message['"`]/).test(code)
+}
+
+/** The text of a module without its comments. @param {string} file */
+function codeOf(file) {
   const { existsSync, readFileSync } = require('node:fs')
-  if (file === __filename || file.replace(process.cwd(), '').includes('node_modules') || !existsSync(file)) return false
-  const code = readFileSync(file, 'utf8').replace(/^[ \t]*(\/\/|\/?\*).*|[ \t]\/\/.*/gm, '')
-  return /\bprocess\s*\.\s*(on|once|addListener)\(\s*['"`]message\b/.test(code)
+  return existsSync(file) ? readFileSync(file, 'utf8').replace(/^[ \t]*(\/\/|\/?\*).*|[ \t]\/\/.*/gm, '') : ''
 }
 
 /** @param {boolean} isExported a listener keeps the process alive, but a handler does not */
@@ -480,7 +487,7 @@ function loadedFiles() {
     })
     session.post('Debugger.enable')
     session.disconnect()
-    return files
+    return files.filter((file) => file !== __filename)
   } catch {
     return undefined
   }

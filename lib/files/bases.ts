@@ -1,6 +1,6 @@
 import type { FileOnDisk, Permissions } from './folder.js'
 import { Ledger } from './ledger.js'
-import { ancestryOf, type FileVersion, hashOf, permissionsOf } from './record.js'
+import { ancestryOf, type FileRecord, type FileVersion, hashOf, permissionsOf, versionOf } from './record.js'
 
 /** The version of a file that was synced last. */
 export interface Base extends FileVersion {
@@ -46,11 +46,14 @@ export class Bases {
   }
 
   /** Completes an entry of 1.2.0. That release gave each synced file the time of its version. */
-  async upgrade(name: string, file: FileOnDisk): Promise<void> {
+  async upgrade(name: string, file: FileOnDisk | undefined, remote: () => FileRecord | undefined): Promise<void> {
     const base = this.get(name)
-    if (base?.hash !== unknown || base.time !== file.time) return
-    const onDisk = permissionsOf(file) as Permissions
-    await this.set(name, { time: file.time, hash: hashOf(file.data), ...onDisk, onDisk })
+    if (base?.hash !== unknown) return
+    const record = remote()
+    const onDisk = permissionsOf(file ?? {}) as Permissions
+    if (record?.time === base.time && 'data' in record) await this.set(name, { ...versionOf(record), onDisk })
+    else if (file?.time === base.time)
+      await this.set(name, { time: file.time, hash: hashOf(file.data), ...onDisk, onDisk })
   }
 
   /** Stores a version, or forgets the file. Never rejects. */

@@ -43,7 +43,8 @@ export class FolderModes {
       const { by } = first.mode === mode ? first : ({ by: 'changed' } as const)
       this.#known.set(path, { mode, by })
       if (before === undefined || by === 'changed') return mode
-      return (before[depth] ?? open) & (by === 'made' ? open : mode)
+      // each peer has a root of its own, so only a change of it travels
+      return (before[depth] ?? open) & (by === 'made' || depth === 0 ? open : mode)
     })
   }
 
@@ -52,6 +53,8 @@ export class FolderModes {
     if (process.platform === 'win32') return
     for (const [depth, path] of foldersAbove(this.#root, name).entries()) {
       const stats = lstatSync(path)
+      // two peers that cannot apply each other's change would otherwise repeat their own for ever
+      if (this.#known.get(path)?.by === 'changed') this.#known.set(path, { mode: modeOf(path), by: 'found' })
       const allowed = (wanted[depth] ?? open) | 0o700
       // a class of users that may not enter the original may not write to the copy either
       const writers = (allowed & 0o011) << 1

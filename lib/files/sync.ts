@@ -200,7 +200,7 @@ export class FileSync extends FileShare {
   async #look(name: string, folder: Folder, bases: Bases): Promise<Sighting | undefined> {
     const changedAt = await folder.changeTimeOf(name)
     const file = await folder.read(name)
-    if (file) await bases.upgrade(name, file)
+    await bases.upgrade(name, file, () => this.newestOf(this.peer.allPeers(), name))
     if (!file && this.#present.has(name)) {
       await this.#watch?.checkRoot()
       await folder.mustExist()
@@ -345,10 +345,10 @@ function newEditor(): string {
   return randomBytes(6).toString('hex')
 }
 
-/** Whether the permissions of a file or of its subfolders have changed. Each peer has a root of its own. */
+/** Whether the permissions of a file or of its folders have changed. */
 function hasOtherMode(file: FileOnDisk, above: readonly number[], { onDisk, folders = [] }: Base): boolean {
   if (file.executable !== onDisk?.executable || file.mode !== onDisk?.mode) return true
-  return above.some((mode, depth) => depth > 0 && mode !== (folders[depth] ?? 0o755))
+  return above.some((mode, depth) => mode !== (folders[depth] ?? 0o755))
 }
 
 /** Whether a file that was never synced has permissions that the remote version lacks. */

@@ -227,6 +227,11 @@ export class Watch {
           root.dev === before?.dev &&
           root.ino === before.ino &&
           !(isSuspect && root.birthtimeMs !== before.birthtimeMs)
+        if (isKnown && root.mode !== before.mode) {
+          // the mode of the root travels with its files
+          this.#root = root
+          for (const name of this.#settled.keys()) this.expect(name)
+        }
         if (isKnown && !mustScan) return
         if (!isKnown) {
           if (tree.base !== '') this.#handlers.replaced?.()

@@ -29,5 +29,7 @@ for (const [From, To] of [
       chmodSync(join(from, 'keys'), mode)
       await until(() => modeOf('keys') === mode)
     }
+    chmodSync(from, 0o750)
+    await until(() => modeOf('') === 0o750)
   })
 }

@@ -494,6 +494,23 @@ for (const { version, commit } of besideReleases) {
   })
 }
 
+for (const { commit } of besideReleases.filter(({ version }) => version === '1.2.0')) {
+  t.test('an edit during the upgrade from 1.2.0 is no conflict', { timeout: 60_000 }, async (t) => {
+    const file = join(await releasedPackage(commit), 'dist/lib/files/index.js')
+    const { FileSync: Earlier } = (await import(file)) as { FileSync: typeof FileSync }
+    const peers = new Peers()
+    const a = await side(t, peers, 'a', (folder) => writeFileSync(join(folder, 'x'), 'common'), {}, Earlier)
+    const old = await side(t, peers, 'b', undefined, {}, Earlier)
+    await allHave([a, old], { x: 'common' })
+    await old.sync.close()
+    writeFileSync(join(old.folder, 'x'), 'edited')
+    utimesSync(join(old.folder, 'x'), 1_000, 1_000)
+    const b = await begin(t, peers, 'b', old.folder)
+    await allHave([a, b], { x: 'edited' })
+    t.strictSame(b.errors, [])
+  })
+}
+
 t.test('a ledger inside the folder is neither shared nor overwritten', async (t) => {
   const peers = new Peers()
   const folder = await emptyFolder(t)

@@ -6,9 +6,13 @@ import { archiveLimits } from './manifest.js'
 /** Names that change while the app stays the same. */
 const ignored = /^\.(git|telepathine)$|\.log$/
 
-/** Whether one of the files outside a folder has changed or vanished since a time, unix ms. */
+/**
+ * Whether one of the files outside a folder may have changed since a time, unix ms. Only packages can be checked: any
+ * other file may have been reached through a link that has moved since.
+ */
 export async function hasChangedSince(files: readonly string[], folder: string, time: number): Promise<boolean> {
   const outside = [...new Set(files)].filter((file) => !file.startsWith(folder + sep))
+  if (outside.some((file) => !file.split(sep).includes('node_modules'))) return true
   const found = await Promise.all(outside.map((file) => stat(file).catch(() => undefined)))
   return found.some((entry) => entry === undefined || entry.ctimeMs > time)
 }

@@ -11,6 +11,9 @@ export const secretName = new RegExp(
 const derStart = Buffer.from('302e020100300506032b657004220420', 'hex')
 const inBase64 = /MC4CAQAwBQYDK2VwBCIEI[A-Za-z0-9+/]{43}/g
 
+/** A PEM in base64 once more, as in Kubernetes secrets and CI variables. */
+const wrapped = /LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0tLS0t[A-Za-z0-9+/\s]{90,200}/g
+
 /** Identifies a private key without revealing it. Empty for a text that is no key. */
 export function keyMark(pem: string): string {
   try {
@@ -20,12 +23,13 @@ export function keyMark(pem: string): string {
   }
 }
 
-/** The marks of the private Ed25519 keys in a file: as DER, or as PEM in UTF-8 or UTF-16, also within other text. */
+/** The marks of the private Ed25519 keys in a file: DER, or PEM as UTF-8, UTF-16 or base64, also in other text. */
 export function keysIn(data: Buffer): string[] {
   if (data.subarray(0, derStart.length).equals(derStart)) return [markOf(data)]
   const text = data.toString('latin1')
   const found = (text.includes('M\0C\u00004\0') ? text.replaceAll('\0', '') : text).match(inBase64) ?? []
-  return found.map((key) => markOf(Buffer.from(key, 'base64')))
+  const inner = (text.match(wrapped) ?? []).flatMap((pem) => keysIn(Buffer.from(pem, 'base64')))
+  return [...found.map((key) => markOf(Buffer.from(key, 'base64'))), ...inner]
 }
 
 function markOf(der: Buffer): string {

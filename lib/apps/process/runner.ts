@@ -183,7 +183,7 @@ export class AppRunner {
     return this.#until(() => this.#state === 'running')
   }
 
-  /** Whether a module that the process has loaded from outside its folder has changed since. True if unknown. */
+  /** Whether a module that the process has loaded from outside its folder may have changed since. */
   async isOutdated(): Promise<boolean> {
     if (!this.#child) return false
     const asked = new Promise<readonly string[] | undefined>((resolve) => (this.#sources = resolve))

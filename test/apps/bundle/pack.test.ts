@@ -80,10 +80,11 @@ t.test('never ships the signing key, in any file, and keeps other keys', async (
   )
   const folder = await tempFolder(t)
   await write(folder, { 'w.js': 'code', copy: privateKey, 'ci.json': JSON.stringify({ privateKey }), 'jwt.pem': other })
+  await writeFile(join(folder, 'b64'), btoa(privateKey).replaceAll(/.{76}/g, '$&\n'))
   await writeFile(join(folder, 'wide'), privateKey, 'utf16le')
   const signing = { app: 'zoo', version: 1, cluster: 'x', privateKey }
   await using told = await packApp(folder, { privateKey })
-  t.strictSame([told.files, told.leftOut], [2, ['ci.json', 'copy', 'wide']])
+  t.strictSame([told.files, told.leftOut], [2, ['b64', 'ci.json', 'copy', 'wide']])
   t.ok(deployApp(told, signing))
   await using untold = await packApp(folder)
   t.throws(() => deployApp(untold, signing), { code: 'ERR_DENIED', message: /must not contain its signing key/ })

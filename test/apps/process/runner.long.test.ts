@@ -76,7 +76,10 @@ for (const [when, listen] of [
 }
 
 t.test('a module that exports a function answers by a listener that another of its files adds later', async (t) => {
-  const others = { 'tasks.cjs': `setTimeout(() => process.on('message', () => process.send('listener')), 100)` }
+  const others = {
+    'tasks.cjs': `const channel = process
+    setTimeout(() => channel.on('message', () => channel.send('listener')), 100)`,
+  }
   const { ask } = await running(t, `import './tasks.cjs'; export default () => 'export'`, {}, 'w.mjs', others)
   t.equal(await ask(0), 'listener')
 })

@@ -1,6 +1,8 @@
 /** When a new version ends the old one. */
 import { once } from 'node:events'
+import { rm, symlink } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
+import { join } from 'node:path'
 import t from 'tap'
 import { handOverMs } from '../../../lib/apps/rollout/rollout.js'
 import { clock } from '../fixtures/clock.js'
@@ -53,13 +55,19 @@ t.test('an app that listens on a port is replaced', async (t) => {
 })
 
 for (const type of ['commonjs', 'module']) {
-  t.test(`a process of type ${type} is replaced only if a module outside its folder has changed`, async (t) => {
-    const head = type === 'module' ? "import tag from '../tag.js'" : "const tag = require('../tag.js')"
+  t.test(`a process of type ${type} is replaced only if a package above its folder has changed`, async (t) => {
+    const head = type === 'module' ? "import tag from 'tag/index.js'" : "const tag = require('tag')"
     const program = `${head}; process.on('message', () => process.send({ tag, pid: process.pid }))`
     const { slot, stands, ask, folder } = await slotFor(t, { own: program })
     const start = async (tag?: string) => {
       const text = `${type === 'module' ? 'export default' : 'module.exports ='} '${tag}'`
-      if (tag) await writeFiles(folder, { 'package.json': JSON.stringify({ type }), 'tag.js': text })
+      const settings = JSON.stringify({ type })
+      const files = {
+        'package.json': settings,
+        'node_modules/tag/package.json': settings,
+        'node_modules/tag/index.js': text,
+      }
+      if (tag) await writeFiles(folder, files)
       const want = order()
       slot.follow(want, true)
       await stands(running(want))
@@ -70,3 +78,17 @@ for (const type of ['commonjs', 'module']) {
     t.match(await start('new'), { tag: 'new' })
   })
 }
+
+t.test('a process is replaced when a link to its modules has moved', async (t) => {
+  const { slot, stands, ask, folder } = await slotFor(t, { own: "module.exports = require('../current/tag.js')" })
+  await writeFiles(folder, { 'a/tag.js': 'module.exports = () => ({ tag: "a" })' })
+  await writeFiles(folder, { 'b/tag.js': 'module.exports = () => ({ tag: "b" })' })
+  for (const tag of ['a', 'b']) {
+    await rm(join(folder, 'current'), { force: true })
+    await symlink(tag, join(folder, 'current'))
+    const want = order()
+    slot.follow(want, true)
+    await stands(running(want))
+    t.match(await ask(), { tag })
+  }
+})
