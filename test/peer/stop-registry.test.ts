@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import t from 'tap'
 import { defineEntity, Entities } from '../../lib/entities/index.js'
 import type { FailedJob, StopOptions, Telepathine } from '../../lib/index.js'
@@ -106,7 +107,7 @@ t.test('a grace that is too short reports what it aborts, and returns what has n
   t.equal(new Entities(work, stuck).stats.open, 0)
   work.lead('chief', never)
   work.serve('call', never, { concurrency: 2 })
-  work.serve('push', never, { concurrency: 1 })
+  work.serve('push', (_, { signal }) => once(signal, 'abort').then(() => signal.throwIfAborted()), { concurrency: 1 })
   work.serve('job', never, { durable: true, concurrency: 4 })
   await sim.run(500)
   const calls = Promise.allSettled([

@@ -1,5 +1,5 @@
 import type { Server, ServerResponse } from 'node:http'
-import type { Http2Stream } from 'node:http2'
+import type { Http2Stream, IncomingHttpHeaders } from 'node:http2'
 import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 
@@ -17,6 +17,8 @@ export class ServerRequests {
   /** Responses of the peer's own routes, which a stop does not wait for. */
   readonly #ofPeer = new WeakSet<ServerResponse>()
   readonly #streams = new Set<Http2Stream>()
+  /** The streams of `EventSource` clients. */
+  readonly #sources = new Set<Http2Stream>()
   #isClosing = false
 
   constructor(server: Server, isSecure: boolean) {
@@ -25,7 +27,7 @@ export class ServerRequests {
     server.emit = (name: string, ...values: unknown[]) => {
       if (requestEvents.has(name)) this.#addResponse(values[1] as ServerResponse)
       else if (name === connection) this.#addConnection(values[0] as Socket)
-      else if (name === 'stream') this.#addStream(values[0] as Http2Stream)
+      else if (name === 'stream') this.#addStream(values[0] as Http2Stream, values[1] as IncomingHttpHeaders)
       return emit(name, ...values)
     }
   }
@@ -55,6 +57,7 @@ export class ServerRequests {
     setImmediate(() =>
       setImmediate(() => {
         for (const socket of this.#responses.keys()) this.#closeIfIdle(socket)
+        for (const stream of this.#sources) stream.destroy()
       }),
     )
   }
@@ -79,7 +82,8 @@ export class ServerRequests {
     // test tools emit requests that have no connection
     const socket = (response as Partial<ServerResponse> | undefined)?.req?.socket
     const responses = socket && this.#responses.get(socket)
-    if (socket === undefined || responses === undefined || isOfEventSource(response)) return
+    if (socket === undefined || responses === undefined || isOfEventSource(response.req.method, response.req.headers))
+      return
     responses.add(response)
     if (this.#isClosing) announceClose(response)
     response.on('close', () => {
@@ -88,9 +92,10 @@ export class ServerRequests {
     })
   }
 
-  #addStream(stream: Http2Stream): void {
-    this.#streams.add(stream)
-    stream.once('close', () => this.#streams.delete(stream))
+  #addStream(stream: Http2Stream, headers: IncomingHttpHeaders): void {
+    const streams = isOfEventSource(headers[':method'], headers) ? this.#sources : this.#streams
+    streams.add(stream)
+    stream.once('close', () => streams.delete(stream))
   }
 
   #closeIfIdle(socket: Socket): void {
@@ -103,8 +108,8 @@ export class ServerRequests {
 }
 
 /** Such a response never ends, and its client reconnects by itself. So it counts as an upgraded connection. */
-function isOfEventSource({ req }: ServerResponse): boolean {
-  return req.method === 'GET' && req.headers.accept === 'text/event-stream'
+function isOfEventSource(method: string | undefined, { accept }: IncomingHttpHeaders): boolean {
+  return method === 'GET' && accept === 'text/event-stream'
 }
 
 /** Keeps the client from sending a further request on the connection. */

@@ -26,7 +26,9 @@ export class PushReports {
     this.#port.reporter.report({ code, subject, cause, remedy, lost: 'pushes' })
   }
 
-  threw({ service, session }: IncomingCall, thrown: unknown): void {
+  threw({ service, session, signal }: IncomingCall, thrown: unknown): void {
+    // an aborted push has been counted
+    if (signal.aborted) return
     const name = JSON.stringify(service.name)
     const isInvalid = isInvalidInput(thrown)
     const mend = isInvalid ? 'correct the sender' : 'catch errors in the handler'

@@ -6,8 +6,10 @@ import t, { type Test } from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
+import { certificatesOf } from '../../fixtures/tls.js'
 import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
+import { connect as connectHTTP2, createSecureServer } from 'node:http2'
 
 async function serve(t: Test, listener: RequestListener) {
   const lines: string[] = []
@@ -70,4 +72,17 @@ t.test('a stop cuts off and counts the requests that outlast its grace', async (
     Array.from({ length: 3 }, () => ({ reason: { code: 'ECONNRESET' } })),
   )
   t.match(lines, { length: 1, 0: /lost requests: 3\)$/ })
+})
+
+t.test('over HTTP/2, a stop ends the stream of an EventSource without a report', async (t) => {
+  const lines: string[] = []
+  const server = createSecureServer(certificatesOf('one'), (_, response) => response.write('data: 1\n\n'))
+  const peer = new Telepathine(0, [], { server, logger: { warn: (line) => lines.push(line), info() {} } })
+  await peer.start().ready()
+  const client = connectHTTP2(`https://${peer.name}`, { rejectUnauthorized: false })
+  t.teardown(() => client.destroy())
+  const source = client.request({ accept: 'text/event-stream' })
+  await once(source, 'data')
+  await Promise.all([peer.stop({ grace: 5_000 }), once(source.resume(), 'close')])
+  t.strictSame(lines, [])
 })
