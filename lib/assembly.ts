@@ -16,7 +16,7 @@ import { Certificates } from './net/auth/certificates.js'
 import { SocketTransport } from './net/sockets.js'
 import type { Transport } from './net/transport.js'
 import { Agenda } from './peer/agenda.js'
-import type { Departure } from './peer/departure.js'
+import { type Departure, reportUnshared } from './peer/departure.js'
 import { Diagnosis } from './peer/diagnosis/diagnosis.js'
 import { Delivery } from './peer/events/delivery.js'
 import { EarlyEvents } from './peer/events/early-events.js'
@@ -65,7 +65,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   readonly streams = new Streams()
   readonly announcer: Announcer
   readonly reporter: Reporter
-  readonly #refusals: SeedRefusals
+  readonly refusals: SeedRefusals
   /** The user's server that shares the port, with the option `server`. */
   readonly #server: UserServer | undefined
   /** HTTP server of this incarnation, with the option `http`. */
@@ -107,7 +107,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
         announcer.announceIn('peer', 'rejected', rejection)
       },
     )
-    this.#refusals = new SeedRefusals(gossip, clock, seeds)
+    this.refusals = new SeedRefusals(gossip, clock, seeds)
     this.counters = new Counters({ gossip, transport, clock, rejections: this.rejections })
     this.host = this.#createHost(transport)
     const state = (this.state = new ClusterState({
@@ -115,7 +115,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       clock,
       metadata,
       seeds,
-      refusals: this.#refusals,
+      refusals: this.refusals,
       rejected,
     }))
     this.delivery = new Delivery({
@@ -169,7 +169,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
 
   async open(signal: AbortSignal): Promise<void> {
     const { http, bind } = this.settings
-    this.#refusals.start()
+    this.refusals.start()
     // Visitors of a server come from everywhere, and through a proxy they look local.
     const isLocal = this.#server === undefined && isLoopback(bind)
     if (http) this.#http = await serveHTTP(this.peerPort, { ...http, isLocal })
@@ -215,7 +215,9 @@ export class Assembly implements LifecycleSteps, SharingPeer {
   async close(departure: Departure | undefined): Promise<void> {
     // HTTP answers with a refusal until the port is closed
     await this.#http?.close()
-    const unconfirmed = await this.host.stop(departure?.timeoutMs ?? 0)
+    const unconfirmed = await this.host.stop(departure?.timeoutMs ?? 0, this.#name, () =>
+      reportUnshared(this.#name, this.reporter),
+    )
     departure?.ended(this.#name, unconfirmed, this.reporter)
     this.reporter.stopped()
     this.#stopHearing?.()
@@ -243,6 +245,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       keepsLink: (peer) => this.peerPort.keepsLink(peer),
       drained: (peer) => this.peerPort.drained(peer),
       rejected: (from, reason) => this.#rejected(from, reason),
+      rejections: () => this.refusals.standing.length,
       failed: (error) => this.announcer.report(error),
       ...(http && { http: (socket, head) => (this.#http ? this.#http.accept(socket, head) : void socket.destroy()) }),
       server: this.#server,
@@ -274,7 +277,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
     if (channel.rejected.hasSubscribers) {
       channel.rejected.publish({ self: this.#name, address, reason, kind: kindOf(reason) })
     }
-    this.#refusals.add(address, reason)
+    this.refusals.add(address, reason)
     this.rejections.add(address, reason)
   }
 }

@@ -149,8 +149,9 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
 
   /**
    * Resolves once this peer holds what its cluster held when it came: all peers, with their keys. Handlers of `know`
-   * have been called for them. Resolves at once without seeds, and alone if no seed answers within 5 seconds. If a
-   * transfer stalls for 5 seconds, it resolves with what has arrived; {@link Telepathine.isComplete} is false then.
+   * have been called for them, and the peer that it has copied from knows it. A peer that finds no cluster founds one;
+   * see {@link Telepathine.isFounder}. If a transfer stalls for 5 seconds, or the seeds reject this peer, it resolves
+   * with what has arrived; {@link Telepathine.isComplete} is false then.
    *
    * Waits for `start()`, and rejects like {@link Telepathine.ready}.
    */
@@ -159,11 +160,20 @@ export class Telepathine<S extends Schema = Unchecked> extends Emitter {
   }
 
   /**
-   * Whether this peer holds what its cluster held when it came, or is alone. False while it joins, and after
-   * {@link Telepathine.joined} has given up with a part, until the rest has arrived.
+   * Whether this peer holds what its cluster held when it came, or has founded one. False while it joins, after
+   * {@link Telepathine.joined} has given up with a part, and while it has no cluster and its seeds reject it.
    */
   get isComplete(): boolean {
-    return this.#parts.lifecycle.isRunning && this.#parts.gossip.isComplete
+    const { lifecycle, gossip, refusals } = this.#parts
+    return lifecycle.isRunning && gossip.isComplete && !(gossip.isFounder && refusals.obstacle !== undefined)
+  }
+
+  /**
+   * Whether this peer has found no cluster to copy, and has founded one. It first waits up to 1.5 seconds for former
+   * members, unless it has port 0 and no seeds, and 5 seconds for seeds that do not answer. It keeps dialling those.
+   */
+  get isFounder(): boolean {
+    return this.isComplete && this.#parts.gossip.isFounder
   }
 
   /**

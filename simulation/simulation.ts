@@ -108,7 +108,7 @@ export class Simulation<S extends Schema = Unchecked> {
     this.#world = new World({ seed, conditions: { loss, latencyMs }, checks: standardChecks })
     this.#options = options
     this.#releaseOf = releaseOf
-    for (let i = 0; i < peers; i++) this.#add()
+    for (let i = 0; i < peers; i++) this.#add(peers)
   }
 
   /** The network: conditions of all links or of single ones. Its methods take the indices of peers. */
@@ -256,9 +256,10 @@ export class Simulation<S extends Schema = Unchecked> {
     return differences(this.#fullPeers.filter(({ isUp }) => isUp))
   }
 
-  #add(): Telepathine<S> {
+  /** A seed that does not exist would hold up the founding of a cluster of `size` for five seconds. */
+  #add(size = this.#fullPeers.length + 1): Telepathine<S> {
     const index = this.#fullPeers.length
-    const seeds = Array.from({ length: seedsMax }, (_, seed) => seed)
+    const seeds = Array.from({ length: Math.min(seedsMax, size) }, (_, seed) => seed)
     const others = seeds.filter((seed) => seed !== index).map(nameOf)
     const fullPeer = new FullPeer(this.#world, others, this.#options, this.#releaseOf)
     fullPeer.machine.beforeRun = () => {

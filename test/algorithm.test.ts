@@ -31,7 +31,7 @@ class Pair {
   now = 0
 
   constructor() {
-    this.a.start(names[0], began, this.now)
+    this.a.start(names[0], began, this.now, { hasNewPort: true })
     this.b.start(names[1], began + 1, this.now)
     this.b.join(names[0])
   }

@@ -15,8 +15,8 @@ export const ceilings: Readonly<Record<string, Readonly<Record<string, number>>>
   calls: { instructions: 1.05 },
   call: { instructions: 1.05 },
   idle: { instructions: 1.05 },
-  joining: { connections: 1.05, bytes: 1.05 },
-  forming: { connections: 1.05, bytes: 1.05 },
+  joining: { connections: 0.42, bytes: 0.4 },
+  forming: { connections: 0.35, bytes: 0.45 },
   resting: { wakeups: 1.05, bytes: 1.05 },
   job: { statements: 1.05 },
 }

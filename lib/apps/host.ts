@@ -183,6 +183,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     findShim()
     this.#peer = peer
     this.#port = portOf(peer)
+    this.#port.ownKeys('apps:')
     const { clock } = this.#port
     this.#keys = new OwnKeys(peer)
     this.#news = new News(peer, clock, (app, line) => this.emit('output', app, line))

@@ -74,6 +74,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     super()
     this.peer = peer
     this.keyPrefix = keyPrefix
+    for (const prefix of [keyPrefix, this.syncMark]) portOf(peer).ownKeys(prefix)
   }
 
   /**

@@ -2,7 +2,8 @@
 import type { Random } from '../common/pure/random.js'
 import type { GossipConfig } from './config.js'
 import type { EffectQueue } from './effect-queue.js'
-import { Joining } from './joining/joining.js'
+import { FormerMembers } from './joining/former-members.js'
+import { Joining, type Start } from './joining/joining.js'
 import { ListedSeeds } from './joining/listed-seeds.js'
 import { SeedDialler } from './joining/seed-dialler.js'
 import type { Seeds } from './joining/seeds.js'
@@ -41,8 +42,7 @@ interface Core {
   readonly store: TableStore
   readonly own: OwnLog
   readonly announce: Announce
-  /** When the peer last stopped; Infinity: never. */
-  readonly leftAt: number
+  readonly start: Start
   /** Called when a member has answered a request. */
   answered(member: Member): void
 }
@@ -64,6 +64,7 @@ export interface Components {
   readonly listedSeeds: ListedSeeds
   readonly joining: Joining
   readonly dialler: SeedDialler
+  readonly former: FormerMembers
   readonly tables: Replication
   readonly omissions: OmissionReports
 }
@@ -113,7 +114,7 @@ export function assemble(core: Core, incarnation: number, now: number): Componen
       isSigned: mesh.signatureProvider !== undefined,
       sentVersion: () => broadcast.sentVersion,
       isJoining: () => !joining.hasJoined,
-      awaitsSeeds: () => joining.awaitsSeeds,
+      awaitsSeeds: (at) => joining.awaitsSeeds(at),
       progressed: (at) => joining.progressed(at),
       pulled: (peer, at) => joining.pulled(peer, at),
       learned: (at) => {
@@ -128,8 +129,9 @@ export function assemble(core: Core, incarnation: number, now: number): Componen
   const requests = new Requests({ config, mesh, outbox, flow, random, watchlist, tables })
   const waking = new Waking(config, mesh, requests, now)
   const listedSeeds = new ListedSeeds(mesh, random)
-  const joining = new Joining({ config, mesh, effects, seeds, listedSeeds, requests, tables }, now - core.leftAt)
-  const dialler = new SeedDialler({ config, mesh, effects, seeds, listedSeeds, requests, joining })
+  const isCopying = (): boolean => joining.isCopying
+  const dialler = new SeedDialler({ config, mesh, effects, seeds, listedSeeds, requests, isCopying })
+  const joining: Joining = new Joining({ config, mesh, effects, dialler, requests, tables }, core.start, now)
 
   const differences = new Differences(config, mesh, flow, watchlist)
   const exchanges = new Exchanges({
@@ -170,6 +172,7 @@ export function assemble(core: Core, incarnation: number, now: number): Componen
     listedSeeds,
     joining,
     dialler,
+    former: new FormerMembers({ config, mesh, random, listedSeeds, requests }),
     tables,
     omissions,
   }

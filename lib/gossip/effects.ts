@@ -79,6 +79,8 @@ export type Notice =
   | { readonly kind: 'drain' }
   /** This peer has joined: it holds what the cluster held when it came, or is alone. */
   | { readonly kind: 'joined' }
+  /** This peer has found no cluster to copy. `unanswered` are the seeds that it has waited for in vain. */
+  | { readonly kind: 'founded'; readonly unanswered: readonly string[] }
   /** The peer `by` has left out entries of `owner`, which exceed its `limit`. One of the two is this peer. */
   | {
       readonly kind: 'incomplete'

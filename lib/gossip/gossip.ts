@@ -12,19 +12,21 @@ import type { Effects } from './effects.js'
 import { identify } from './identity.js'
 import { Inbox } from './inbox.js'
 import { Leaving } from './joining/leaving.js'
+import type { Start } from './joining/joining.js'
 import { Seeds } from './joining/seeds.js'
 import { Member } from './membership/member.js'
 import { encodeSubject, membershipEntryMs } from './membership/membership-entry.js'
 import { Mesh } from './membership/mesh.js'
 import { LogSignature } from './signing/log-signature.js'
 import type { SignatureProvider } from './signing/signature-provider.js'
-import { isLibrarys, isShared, Kind } from './state/entry.js'
+import { isLibrarys, isPresence, isShared, Kind } from './state/entry.js'
 import type { Entry } from './state/entry.js'
 import { Expiry } from './state/expiry.js'
 import { decodeFormer, encodeFormer, formerKey, HeardEvents } from './state/heard-events.js'
 import type { KeySpace, KeySpaceListener } from './state/keyspace.js'
 import { OwnKeySpace } from './state/own-keyspace.js'
 import { checkRoom, checkRoomOfRelease, checkSizes, fitsAsCopy } from './state/own-limits.js'
+import { startKey, startLifetimeMs } from './state/start-key.js'
 import { copyOfValue, valueOf } from './state/value-heap.js'
 import { censusOf, type GossipCensus, type GossipStats } from './stats.js'
 import { LogRecords } from './tables/log-records.js'
@@ -60,6 +62,8 @@ export class Gossip {
   readonly config: GossipConfig
   /** The shared tables. They survive `leave` and `start`. */
   readonly tables: TableStore
+  /** Beginnings of the keys and events that layers of the library write through the public methods. */
+  readonly layerPrefixes = new Set<string>()
   readonly #records: LogRecords
   readonly #random: Random
   readonly #signatureProvider: SignatureProvider | undefined
@@ -78,6 +82,9 @@ export class Gossip {
   #leftAt = Infinity
   /** Version of the user's last write in the own log; 0: there is none. */
   #writtenVersion = 0
+  /** The program's last write of any kind, while no peer is known to have got it. */
+  #lastWrite: { version: number; at: number } | undefined
+  #startedAt = 0
   /** Whether the own log has grown since the last tick. */
   #hasNewEntries = false
   #isExpiryPaused = false
@@ -151,8 +158,8 @@ export class Gossip {
    * Starts the peer and keeps its keys. `incarnation` is usually the time in milliseconds since 1970; it must be higher
    * than in any earlier start under this name.
    */
-  start(name: string, incarnation: number, now: number): void {
-    this.#now = now
+  start(name: string, incarnation: number, now: number, how: Partial<Omit<Start, 'stoppedMs'>> = {}): void {
+    this.#now = this.#startedAt = now
     const hasOtherSignatures = this.#signatureProvider !== undefined && name !== this.name
     this.#own.name = name
     this.tables.named(name)
@@ -169,7 +176,7 @@ export class Gossip {
         effects: this.#effects,
         seeds: this.#seeds,
         store: this.tables,
-        leftAt: this.#leftAt,
+        start: { hasNewPort: false, rejections: () => 0, ...how, stoppedMs: now - this.#leftAt },
         own: {
           maxValueBytes: config.maxValueBytes,
           copy: (key, record, deadline, at) => this.#copy(key, record, deadline, at),
@@ -187,7 +194,8 @@ export class Gossip {
     running.liveness.start(now)
     running.antiEntropy.start(now)
     this.#seeds.restart(now)
-    running.joining.start()
+    running.joining.start(now)
+    if (this.#own.get(startKey, now) !== undefined) this.publishStart(now)
     this.#nextForget = now + forgetCheckMs
   }
 
@@ -219,6 +227,7 @@ export class Gossip {
     // Heartbeats continue from the previous incarnation. A higher one refutes suspicions of it.
     self.beat = this.#beat
     if (this.#writtenVersion > 0) this.#writtenVersion = this.#own.maxVersion
+    if (this.#lastWrite !== undefined) this.#lastWrite.version = this.#own.maxVersion
     mesh.setSelf(self)
     for (const member of mesh.members()) if (member.contact.heldVersion > 0) member.editContact().heldVersion = 0
     this.#hasNewEntries = true
@@ -263,6 +272,22 @@ export class Gossip {
     return this.#leaving?.unconfirmed
   }
 
+  /** Whether the program's last write has reached no peer. */
+  get hasUnsharedWrites(): boolean {
+    return this.#lastWrite !== undefined && !this.#running?.mesh.members().some((member) => this.#gotLastWrite(member))
+  }
+
+  /** The other addresses that the seeds stand for; undefined while the peer does not run. */
+  get seedAddresses(): string[] | undefined {
+    return this.#running?.dialler.addresses()
+  }
+
+  /** A member that leaves at the same time confirms nothing any more. */
+  #gotLastWrite({ contact, state }: Member): boolean {
+    const { version = 0, at = 0 } = this.#lastWrite ?? {}
+    return contact.heldVersion >= version || (state === 'left' && contact.stoppedAt >= at)
+  }
+
   /** An event has reached no handler, because the peer stops. If it starts again in time, it hears the event then. */
   unheard(peer: string, sequence: number): void {
     const space = this.#running?.mesh.named(peer)?.space
@@ -280,7 +305,7 @@ export class Gossip {
     mesh.close(now)
     this.#own.sent(Infinity)
     this.#leftAt = now
-    this.#running = this.#leaving = undefined
+    this.#running = this.#leaving = this.#lastWrite = undefined
   }
 
   /**
@@ -288,9 +313,9 @@ export class Gossip {
    *
    * @param isAdded whether it may be contacted less often after a long silence
    */
-  join(address: string, isAdded = false): boolean {
+  join(address: string, isAdded = false, now = this.#now): boolean {
     const isNew = address !== this.name && this.#seeds.add(address, isAdded)
-    if (isNew && this.#running?.mesh.liveCount === 0) this.#running.joining.start()
+    if (isNew && this.#running?.mesh.liveCount === 0) this.#running.joining.start(now)
     return isNew
   }
 
@@ -304,7 +329,7 @@ export class Gossip {
     this.#running?.listedSeeds.set(seed, addresses, now)
   }
 
-  /** Whether host names of seeds are being looked up. */
+  /** Whether a host name or the seed function has yet to list its addresses. */
   set isLookingUp(isLookingUp: boolean) {
     if (this.#running !== undefined) this.#running.joining.isLookingUp = isLookingUp
   }
@@ -317,6 +342,24 @@ export class Gossip {
   /** Whether it has joined, and lacks nothing of what the cluster held. */
   get isComplete(): boolean {
     return this.#running?.joining.isComplete === true
+  }
+
+  /** Whether it has become complete without a cluster to copy. */
+  get isFounder(): boolean {
+    return this.#running?.joining.isFounder === true
+  }
+
+  /** Lets other peers find out when this incarnation started; see `state/start-key.ts`. */
+  publishStart(now: number): void {
+    const deadline = this.#startedAt + startLifetimeMs
+    if (this.#own.get(startKey, now)?.deadline !== deadline) this.#write(Kind.set, startKey, noBytes, deadline, now)
+  }
+
+  /** When a peer started, on the clock of `now`. Only for a peer that has not published it, the wall clocks decide. */
+  startOf(peer: string, now: number): number {
+    const published = this.#space(peer)?.get(startKey, now)
+    if (published !== undefined) return published.deadline - startLifetimeMs
+    return this.#startedAt + (this.#running?.mesh.named(peer)?.identity.incarnation ?? 0) - this.incarnation
   }
 
   /** Whether any seed was added. */
@@ -387,7 +430,8 @@ export class Gossip {
     this.#now = now
     const { mesh, liveness, links, transfers, broadcast, exchanges, dialler, joining } = this.#running
     this.#leaving?.changed(now)
-    if (how !== 'closed') joining.failed(peer, how, now)
+    if (how !== 'closed') this.#leaving?.failed(peer)
+    if (how !== 'closed') joining.failed(peer, now)
     transfers.stop(peer)
     exchanges.disconnected(peer)
     this.#running.tables.disconnected(peer)
@@ -448,6 +492,7 @@ export class Gossip {
     if (this.#leaving === undefined) this.#own.sent(mesh.liveCount === 0 ? Infinity : broadcast.sentVersion)
     requests.expire(now)
     dialler.tick(now)
+    if (this.#leaving === undefined) running.former.tick(now)
     antiEntropy.tick(now)
     joining.tick(now)
     tables.tick(now)
@@ -455,7 +500,7 @@ export class Gossip {
     this.#leaving?.tick(now)
     if (now >= this.#nextForget) {
       this.#nextForget = now + forgetCheckMs
-      this.#forget(mesh, now)
+      this.#forget(running, now)
     }
     // After the tables, which may have to keep the records that a task would drop.
     this.runTasks()
@@ -470,18 +515,21 @@ export class Gossip {
     if (!running.transfers.isIdle) return this.#now
     const { liveness, antiEntropy, broadcast, mesh, dialler, joining, waking, tables } = running
     const forget = mesh.stopped.size > 0 ? this.#nextForget : Infinity
-    const leaving = this.#leaving?.nextWake ?? Infinity
+    const departures = this.#leaving?.nextWake ?? running.former.nextWake
     const wake = Math.min(liveness.nextWake, antiEntropy.nextWake, broadcast.nextWake(this.#now), tables.nextWake)
     const expiry = this.#isExpiryPaused ? Infinity : this.#expiry.nextDue
-    return Math.min(wake, expiry, forget, dialler.nextWake, joining.nextWake, waking.nextWake, leaving)
+    return Math.min(wake, expiry, forget, dialler.nextWake, joining.nextWake, waking.nextWake, departures)
   }
 
-  #forget(mesh: Mesh, now: number): void {
+  #forget({ mesh, former }: Components, now: number): void {
     const { forgetAfterMs } = this.config
     for (const member of mesh.stopped) {
       // The summary excludes a dead member after half of `forgetAfterMs`.
       if (now >= member.lostAt + forgetAfterMs / 2) mesh.summary.touch(member)
-      if (now >= member.contact.stoppedAt + forgetAfterMs) mesh.forget(member, now)
+      if (now < member.contact.stoppedAt + forgetAfterMs) continue
+      if (this.#gotLastWrite(member)) this.#lastWrite = undefined
+      former.forgot(member)
+      mesh.forget(member, now)
     }
   }
 
@@ -564,6 +612,7 @@ export class Gossip {
     this.#backpressure.check(this.#running)
     // An event does not outlast its incarnation, so the caller keeps it for the next one.
     if (!this.isMember) return true
+    if (!forNewcomers) this.publishStart(now)
     this.#write(Kind.event, event, value, now + lifetimeMs, now, mayWait, forNewcomers)
     return this.#backpressure.hasRoom(this.#running)
   }
@@ -581,9 +630,22 @@ export class Gossip {
     const latest = deadline === Infinity ? Infinity : now + lifetimeMsMax
     const entry = this.#own.write(kind, key, value, Math.min(deadline, latest), now, forNewcomers)
     if (kind === Kind.event || (kind < Kind.event && !isLibrarys(key))) this.#writtenVersion = this.#own.maxVersion
+    if ((kind === Kind.set || kind === Kind.event) && this.#isProgramsWrite(key)) this.#noteWrite(now)
     this.#hasNewEntries = true
     this.#running?.broadcast.queue(key.length + value.length + 16, mayWait, now)
     return entry
+  }
+
+  /** Presence and the keys of layers describe a running peer, so its stop cannot lose them. */
+  #isProgramsWrite(key: string): boolean {
+    if (isLibrarys(key) || isPresence(key)) return false
+    return this.layerPrefixes.size === 0 || ![...this.layerPrefixes].some((prefix) => key.startsWith(prefix))
+  }
+
+  #noteWrite(now: number): void {
+    const write = (this.#lastWrite ??= { version: 0, at: 0 })
+    write.version = this.#own.maxVersion
+    write.at = now
   }
 
   /** Appends a suspect, dead or alive message to the own log. */
@@ -724,6 +786,7 @@ export class Gossip {
         if (owner?.space === space) this.#running?.mesh.setCapabilities(owner, copyOfValue(entry))
         return
       }
+      if (entry.key === startKey) return
       if (entry.key === formerKey) {
         const heard = this.#heard.latest(space.name, decodeFormer(valueOf(entry)))
         space.heardSequence = Math.max(space.heardSequence, heard)
@@ -750,7 +813,8 @@ export class Gossip {
     },
     event: (space, entry) => {
       if (entry.version <= space.pastVersion && !entry.isForNewcomers) {
-        if (this.understands(space.name, 'newcomers')) return
+        const isOlder = this.startOf(space.name, this.#now) < this.#startedAt
+        if (isOlder && this.understands(space.name, 'newcomers')) return
       }
       const { key: event, sequence } = entry
       this.#effects.notify({ kind: 'event', peer: space.name, event, value: valueOf(entry), sequence })

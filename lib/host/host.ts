@@ -53,6 +53,8 @@ export interface HostHandlers {
   keepsLink?(peer: string): boolean
   /** Data or a connection was refused, and counted. */
   rejected(from: string, reason: string): void
+  /** The number of seeds that reject this peer at present. */
+  rejections?(): number
   /** A socket, the snapshot file or the seed function failed, and the operator must act. */
   failed(error: Error): void
   /** A connection speaks HTTP; see {@link TransportHandlers.http}. */
@@ -119,7 +121,7 @@ export class Host {
     if (state === 'alive' || state === 'suspect') return false
     if (!this.#running) return true
     // A peer that has stopped may run again, and know no other.
-    const added = this.#parts.gossip.join(address, true)
+    const added = this.#parts.gossip.join(address, true, this.#parts.clock.now())
     this.kick()
     return added && state === undefined
   }
@@ -132,7 +134,7 @@ export class Host {
    * `ERR_STOPPED` if `signal` aborts
    */
   async start(port: number, signal: AbortSignal): Promise<string> {
-    const { gossip, transport, clock, addressMap, security } = this.#parts
+    const { gossip, transport, clock, owner, addressMap, security } = this.#parts
     if (this.#parts.findsAddress) this.#foundAddress ??= await this.#findAddress(port, signal)
     const address = this.#foundAddress ?? this.#parts.address
     const bind = this.#parts.bind === this.#parts.address ? address : this.#parts.bind
@@ -154,7 +156,10 @@ export class Host {
     const name = formatAddress(bound.host, bound.port)
     log('%s begins incarnation %d', name, this.#incarnation)
     this.#running = true
-    gossip.start(name, this.#incarnation, clock.now())
+    gossip.start(name, this.#incarnation, clock.now(), {
+      hasNewPort: port === 0,
+      rejections: () => owner.rejections?.() ?? 0,
+    })
     for (const seed of new Set([...this.#seeds.of(name), ...this.#knownPeers])) {
       gossip.join(seed, !this.#seeds.isGiven(seed))
     }
@@ -207,14 +212,24 @@ export class Host {
 
   /**
    * Leaves the cluster, waits at most `timeoutMs` until the live peers hold the own log, and closes everything.
-   * Resolves with the peers that may lack own writes.
+   * Resolves with the peers that may lack own writes. Calls `unshared` if the last write has reached no peer,
+   * although the seeds name another one than `name`.
    */
-  async stop(timeoutMs: number): Promise<readonly string[]> {
+  async stop(timeoutMs: number, name: string, unshared: () => void): Promise<readonly string[]> {
     const { gossip, transport, clock } = this.#parts
     // If a handler calls this, finish performing its batch of effects first.
     await Promise.resolve()
-    if (!this.#running) return []
+    const isUnshared = (): boolean =>
+      gossip.hasUnsharedWrites &&
+      (gossip.seedAddresses ?? this.#seeds.all()).some((seed) => !this.#seeds.isOwn(seed, name))
+    if (!this.#running) {
+      if (isUnshared()) unshared()
+      return []
+    }
     this.#knownPeers = this.#peersToRejoin()
+    // A peer that stops makes no look-up: the queue behind a seed function may be closed already.
+    this.#lookups?.finish()
+    this.#calls?.finish()
     gossip.beginLeave(clock.now(), clock.now() + timeoutMs)
     gossip.tick(clock.now())
     const left = deferred()
@@ -224,6 +239,7 @@ export class Host {
     // Events that wait must be delivered before the logs are dropped; see `Gossip.unheard`.
     if (gossip.hasTasks) await this.#finishTasks()
     const unconfirmed = gossip.unconfirmed ?? []
+    if (unconfirmed.length === 0 && isUnshared()) unshared()
     this.#hasLeft = undefined
     this.#knownPeers = this.#peersToRejoin()
     this.#incarnation = Math.max(this.#incarnation, gossip.incarnation)

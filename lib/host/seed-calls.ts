@@ -3,7 +3,7 @@ import type { Clock } from '../common/time/clock.js'
 import { describe } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import type { SeedAddresses } from './seed-addresses.js'
-import { lookEveryMs } from './seed-lookups.js'
+import { lookEveryMs, retryMs } from './seed-lookups.js'
 
 /** A call that has no result after this many further looks has failed. */
 const looksMax = 6
@@ -14,7 +14,7 @@ export interface SeedCallParts {
   readonly name: string
   readonly seeds: SeedAddresses
   readonly clock: Clock
-  /** Called when a call begins, and when it has ended. */
+  /** Reports whether the function has yet to list its addresses. */
   busy(isBusy: boolean): void
   /** Receives the present addresses, without the peer's own ones. */
   found(addresses: readonly string[]): void
@@ -30,6 +30,11 @@ export class SeedCalls {
   /** The call whose result counts, and the looks that it has held up. */
   #call: { looks: number; isOutdated: boolean } | undefined
   #hasFailed = false
+  #hasListed = false
+  #isFinishing = false
+  /** The pause before the next try, while there is no list. */
+  #retryMs = retryMs
+  #cancelRetry: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
 
   constructor(parts: SeedCallParts) {
@@ -46,24 +51,39 @@ export class SeedCalls {
 
   /** Calls the function now, or right after the call that is under way. */
   refresh(): void {
+    if (this.#isFinishing) return
     if (this.#call === undefined) void this.#look()
     else this.#call.isOutdated = true
   }
 
+  /** Begins no further call. One under way still counts. */
+  finish(): void {
+    this.#isFinishing = true
+    this.#cancelTimer?.()
+    this.#cancelRetry?.()
+    if (this.#call === undefined) this.#parts.busy(false)
+  }
+
   stop(): void {
     this.#call = undefined
-    this.#cancelTimer?.()
+    this.finish()
   }
 
   async #look(): Promise<void> {
-    const { name, seeds } = this.#parts
+    const { name, seeds, clock } = this.#parts
     const call = (this.#call = { looks: 0, isOutdated: false })
-    this.#parts.busy(true)
+    this.#cancelRetry?.()
+    this.#parts.busy(!this.#hasListed)
     const outcome = await seeds.call().catch((error: unknown) => ({ error }))
     if (this.#call !== call) return
     this.#call = undefined
-    this.#parts.busy(false)
-    if (call.isOutdated) void this.#look()
+    this.#hasListed ||= Array.isArray(outcome)
+    this.#parts.busy(!this.#hasListed && !this.#isFinishing)
+    if (call.isOutdated) this.refresh()
+    else if (!this.#hasListed && !this.#isFinishing && this.#retryMs < lookEveryMs / 2) {
+      this.#cancelRetry = clock.after(this.#retryMs, () => this.refresh())
+      this.#retryMs *= 2
+    }
     if (!Array.isArray(outcome)) return this.#fail(outcome.error)
     this.#hasFailed = false
     this.listed = outcome.filter((address) => !seeds.isOwn(address, name))

@@ -10,6 +10,8 @@ const log = createDebug('telepathine:host')
 
 /** Time between two look-ups of a host name, and between two calls of the seed function. */
 export const lookEveryMs = 5_000
+/** The first pause after a failure, while there is no list yet. It doubles, and ends with the next regular look. */
+export const retryMs = 100
 
 /** What {@link SeedLookups} use of their host. */
 export interface SeedLookupParts {
@@ -20,7 +22,7 @@ export interface SeedLookupParts {
   readonly clock: Clock
   /** Whether a name is that of a live peer. */
   isLive(name: string): boolean
-  /** Called when the first look-up begins, and when the last one has ended. */
+  /** Reports whether a name has yet to list its addresses. */
   busy(isBusy: boolean): void
   /** Receives the present addresses of a seed, with the peer's name in place of its own ones. */
   found(seed: string, addresses: readonly string[]): void
@@ -31,7 +33,12 @@ export class SeedLookups {
   readonly #parts: SeedLookupParts
   /** Seeds with a look-up in progress. */
   readonly #pending = new Set<string>()
+  /** Seeds that have listed an address. */
+  readonly #listed = new Set<string>()
+  /** The other seeds, each with the cancellation of its next try. */
+  readonly #unlisted = new Map<string, (() => void) | undefined>()
   #cancelTimer: (() => void) | undefined
+  #isFinishing = false
   #isStopped = false
 
   constructor(parts: SeedLookupParts) {
@@ -42,7 +49,7 @@ export class SeedLookups {
   follow(seed: string): void {
     const { name, seeds, transport, clock } = this.#parts
     const target = seeds.hostNameOf(seed)
-    if (target === undefined || transport.addressesOf === undefined) return
+    if (target === undefined || transport.addressesOf === undefined || this.#isFinishing) return
     this.#cancelTimer ??= clock.after(lookEveryMs, () => {
       this.#cancelTimer = undefined
       for (const each of seeds.of(name)) this.follow(each)
@@ -50,26 +57,48 @@ export class SeedLookups {
     if (!this.#pending.has(seed) && !this.#parts.isLive(seed)) void this.#lookUp(seed, target.host, target.port)
   }
 
-  stop(): void {
-    this.#isStopped = true
+  /** Begins no further look-up. Those under way still count. */
+  finish(): void {
+    this.#isFinishing = true
     this.#cancelTimer?.()
+    for (const cancel of this.#unlisted.values()) cancel?.()
+    this.#reportBusy()
   }
 
-  async #lookUp(seed: string, host: string, port: number): Promise<void> {
-    const { name, seeds, transport } = this.#parts
-    let addresses: string[]
+  stop(): void {
+    this.#isStopped = true
+    this.finish()
+  }
+
+  #reportBusy(): void {
+    const isAwaited = (seed: string): boolean => !this.#isFinishing || this.#pending.has(seed)
+    if (!this.#isStopped) this.#parts.busy([...this.#unlisted.keys()].some(isAwaited))
+  }
+
+  /** @param pauseMs before the next try, if this one fails and the name has never listed an address */
+  async #lookUp(seed: string, host: string, port: number, pauseMs = retryMs): Promise<void> {
+    const { name, seeds, transport, clock } = this.#parts
+    let addresses: string[] | undefined
+    const isFirst = !this.#listed.has(seed) && !this.#unlisted.has(seed)
+    if (isFirst) this.#unlisted.set(seed, undefined)
     this.#pending.add(seed)
-    this.#parts.busy(true)
+    this.#reportBusy()
     try {
       const hosts = (await transport.addressesOf?.(host)) ?? []
       addresses = hosts.map((each) => formatAddress(parseHost(each), port))
     } catch (error) {
       log('%s cannot look up %s: %s', name, host, error)
-      return
-    } finally {
-      this.#pending.delete(seed)
-      if (!this.#isStopped) this.#parts.busy(this.#pending.size > 0)
     }
+    this.#pending.delete(seed)
+    if (addresses?.length) {
+      this.#listed.add(seed)
+      this.#unlisted.delete(seed)
+    } else if ((isFirst || pauseMs > retryMs) && pauseMs < lookEveryMs / 2 && !this.#isFinishing) {
+      const again = (): void => void this.#lookUp(seed, host, port, 2 * pauseMs)
+      this.#unlisted.set(seed, clock.after(pauseMs, again))
+    }
+    this.#reportBusy()
+    if (addresses === undefined) return
     const listed = addresses.map((each) => (seeds.isOwn(each, name) ? name : each))
     // A peer with a host name does not know its own address, which may be any of several.
     if (listed.length > 1 && isIP(parseAddress(name).host) === 0) listed.push(name)

@@ -186,6 +186,21 @@ export class PeerPort {
     return this.#parts.gossip.isComplete
   }
 
+  /** Marks the keys and events with this prefix as a layer's. A stop does not report them as lost writes. */
+  ownKeys(prefix: string): void {
+    this.#parts.gossip.layerPrefixes.add(prefix)
+  }
+
+  /** Lets other peers read {@link PeerPort.startOf} of this one. Call it before the write that makes them ask. */
+  publishStart(): void {
+    this.#parts.gossip.publishStart(this.clock.now())
+  }
+
+  /** When another peer started, on the own clock. */
+  startOf(peer: string): number {
+    return this.#parts.gossip.startOf(peer, this.clock.now())
+  }
+
   /** Whether the peer has addresses to join through. */
   get hasSeeds(): boolean {
     return this.#parts.gossip.hasSeeds

@@ -14,7 +14,7 @@ export interface EarlyMessage {
 }
 
 interface KeptMessage extends EarlyMessage {
-  /** Unix time in milliseconds. */
+  /** On the peer's clock. */
   readonly at: number
   readonly bytes: number
 }
@@ -31,13 +31,13 @@ interface Search {
   readonly group: string
   /** Live peers that get the request and have not listed their servers. */
   readonly peers: Set<RemotePeer>
-  /** Unix time of the request, if the join may find further peers. */
+  /** Time of the request, if the join may find further peers. */
   at: number | undefined
 }
 
 /**
  * Covers the time in which the servers of other peers are unknown: while this peer joins, and until each of the others
- * has sent its list. A peer that started after a message does not get it; its incarnation is the time of its start.
+ * has sent its list. A peer that started after a message does not get it.
  */
 export class Discovery {
   readonly #port: PeerPort
@@ -60,7 +60,7 @@ export class Discovery {
   }
 
   keep(message: EarlyMessage): void {
-    const at = this.#port.clock.wall()
+    const at = this.#port.clock.now()
     const bytes = message.parts.reduce((sum, { length }) => sum + length, 0)
     this.#messages.add({ ...message, at, bytes })
     this.#bytes += bytes
@@ -78,8 +78,9 @@ export class Discovery {
 
   /** A peer with servers was found. Returns the messages for it. */
   found(peer: RemotePeer): EarlyMessage[] {
-    for (const { at, peers } of this.#searches) if (at !== undefined && peer.incarnation <= at) peers.add(peer)
-    const since = Math.max(peer.incarnation, this.#port.clock.wall() - keepMs)
+    const startedAt = this.#port.startOf(peer.name)
+    for (const { at, peers } of this.#searches) if (at !== undefined && startedAt <= at) peers.add(peer)
+    const since = Math.max(startedAt, this.#port.clock.now() - keepMs)
     return [...this.#messages].filter(({ at }) => at >= since)
   }
 
@@ -107,7 +108,7 @@ export class Discovery {
   /** Begins a search, and returns a function that cancels it. Returns undefined if all servers are known. */
   search(group: string, remotes: Iterable<RemotePeer>, searcher: Searcher): (() => void) | undefined {
     const peers = new Set([...remotes].filter(({ isAlive, isListed }) => isAlive && !isListed))
-    const at = this.#port.isRunning && this.isJoining ? this.#port.clock.wall() : undefined
+    const at = this.#port.isRunning && this.isJoining ? this.#port.clock.now() : undefined
     if (peers.size === 0 && at === undefined) return undefined
     const search = { searcher, group, peers, at }
     this.#searches.add(search)

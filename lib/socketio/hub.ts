@@ -486,6 +486,7 @@ export class AdapterHub implements PeerObserver {
   #check(): void {
     if (!this.#port.isRunning) return
     const isHidden = !this.#isAdvertised && this.#local.size > 0
+    if (isHidden) this.#port.publishStart()
     if (isHidden) this.#isAdvertised = this.#port.advertise(advertName, Uint8Array.of(version))
     let isAnyLeft = isHidden && !this.#isAdvertised
     for (const peer of this.#remotes.values()) {

@@ -53,6 +53,30 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
   'slow-handler-loses-its-result': 'callSurvives',
   /** Chunks that are lost with a connection leave a gap, and the stream goes on. */
   'stream-has-gap': 'streamWhole',
+  /** A restarted seed does not wait for the members that dial it. It is complete and empty, and a deploy loses all. */
+  'restarted-seed-is-empty': steps((step, _, plan) => {
+    if (step.op !== 'start' || step.seeds === 'name') return step
+    const later = plan.steps.slice(plan.steps.findIndex(({ op }) => op === 'settle'))
+    if (!later.some((each) => (each.op === 'start' || each.op === 'cycle') && each.machine === step.machine))
+      return step
+    const diallers = plan.steps.flatMap((each) =>
+      each.op === 'start' && each.seeds !== 'name' && each.seeds.includes(step.machine) ? each.machine : [],
+    )
+    return { ...step, seeds: [...new Set([...step.seeds, ...diallers])] }
+  }),
+  /** A program cannot tell a peer that has found no cluster from one that has copied it. */
+  'founding-is-no-result': 'founding',
+  /** A peer that its seeds reject is complete after five seconds. */
+  'rejected-peer-is-complete': 'rejected',
+  /** `joined()` resolves before any other peer knows the newcomer. */
+  'donor-lacks-newcomer': 'donorKnows',
+  /** `stop()` without a live peer drops the writes without a warning. */
+  'lone-stop-is-silent': 'lastStop',
+  /** A newcomer whose clock is behind hears earlier events that are not for newcomers. Seed 6067 of 1.2.0 found it. */
+  'slow-clock-hears-old-event': when(
+    does((command) => command.op === 'say' && !command.newcomers),
+    steps((step) => (step.op === 'skew' ? [] : step)),
+  ),
 }
 
 /** Faults of 1.0.0 and 1.1.0 alone. */

@@ -83,7 +83,7 @@ t.test('a failed call changes nothing, and the first of a row is reported', asyn
     answer = fail
     await world.run(35_000)
     dials.length = 0
-    await world.run(5_000)
+    await world.run(1_000)
     t.strictSame(dials, ['127.0.0.1:7000'])
     t.equal(errors.length, 1)
     t.match(errors[0], message)
@@ -91,6 +91,17 @@ t.test('a failed call changes nothing, and the first of a row is reported', asyn
     answer = () => [':7001']
     await world.until(() => peer.livePeers().length === 1, 30_000)
   }
+})
+
+t.test('a function that fails at first is called again soon, and an empty list ends the wait', async (t) => {
+  const world = new World()
+  let calls = 0
+  const { peer } = watched(world, () => (++calls < 3 ? Promise.reject(new Error('no registry')) : []))
+  await world.run(1_000)
+  t.strictSame([calls, peer.isComplete], [3, false])
+  await world.run(500)
+  t.strictSame([peer.isComplete, peer.isFounder], [true, true])
+  await world.stop()
 })
 
 t.test('the function is called every five seconds while the peer runs', async (t) => {

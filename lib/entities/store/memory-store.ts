@@ -13,7 +13,7 @@ import { TransferLimit } from './transfer-limit.js'
 const askMs = 5_000
 /** Time in which hosts that begin together learn of each other. */
 const settleMs = 100
-/** How long the last host waits for a successor, whose `joined()` can resolve before any peer knows it. */
+/** How long the last host waits for a successor, which may announce the type only after its `joined()`. */
 const successorMs = 500
 /** The states of a shard are sent in parts of about this size. */
 const partBytesMax = 256 << 10

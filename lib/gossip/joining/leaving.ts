@@ -4,7 +4,9 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import type { Exchanges } from '../spread/exchanges.js'
 import type { Requests } from '../spread/requests.js'
 import type { Replication } from '../tables/replication.js'
+import type { FormerMembers } from './former-members.js'
 import type { Joining } from './joining.js'
+import type { SeedDialler } from './seed-dialler.js'
 
 /** A peer is asked again after this time. It doubles up to `askAgainMsMax`. */
 const askAgainMs = 20
@@ -13,6 +15,8 @@ const askAgainMsMax = 250
 const silentMs = 100
 /** Time for a peer that lacks nothing but the leave message. */
 const leaveMs = 1_000
+/** Most addresses that are dialled for the last copy. */
+const triedMax = 64
 
 interface Question {
   firstAt: number
@@ -30,6 +34,8 @@ interface Parts {
   readonly exchanges: Exchanges
   readonly tables: Replication
   readonly joining: Joining
+  readonly dialler: SeedDialler
+  readonly former: FormerMembers
 }
 
 /** What the peer held when it began to leave. */
@@ -45,6 +51,7 @@ interface Holdings {
  * that no other peer has.
  *
  * A peer that falls silent meanwhile is not waited for if another one has confirmed: it gets the log from that one.
+ * Before it discards the last copy, it dials the addresses that it knows: a peer may just have started at one.
  */
 export class Leaving {
   readonly #parts: Parts
@@ -53,6 +60,8 @@ export class Leaving {
   readonly #until: number
   /** The members that have not confirmed everything. */
   readonly #questions = new Map<Member, Question>()
+  /** The addresses that were dialled for the last copy and have not failed, and until when they may answer. */
+  #tried: { readonly addresses: Set<string>; readonly until: number } | undefined
   #nextCheck = -Infinity
   /** The peers that may lack writes; undefined while this peer waits. */
   #unconfirmed: readonly string[] | undefined
@@ -82,8 +91,14 @@ export class Leaving {
     return this.#nextCheck
   }
 
+  /** An address cannot be reached. */
+  failed(address: string): void {
+    this.#tried?.addresses.delete(address)
+  }
+
   /** A member has reported how much it holds. */
   answered(member: Member): void {
+    this.#tried?.addresses.delete(member.name)
     const question = this.#questions.get(member)
     if (question !== undefined) question.hasAnswered = true
   }
@@ -109,12 +124,25 @@ export class Leaving {
     const politeUntil = this.#since + leaveMs
     const lacking = [...this.#questions.keys()].filter((each) => this.#lacksWrites(each) && (each.isLive || !isKept))
     const isAwaited = lacking.some((each) => this.#questions.get(each)?.wasLive === true || now < politeUntil)
-    const isSeeking = !isKept && mesh.liveCount === 0 && this.#parts.joining.awaitsSeeds
+    const isSeeking = !isKept && mesh.liveCount === 0 && this.#seeksHeir(now)
     const isPolite = (this.isUnheard || this.#parts.exchanges.awaitsStrangers) && now < politeUntil
     if (now >= this.#until || (!isAwaited && !isSeeking && !isPolite)) {
       this.#unconfirmed = lacking.map(({ name }) => name)
       this.#nextCheck = Infinity
     } else this.#nextCheck = Math.min(this.#until, this.#ask(now), now < politeUntil ? politeUntil : Infinity)
+  }
+
+  /** Dials the known addresses once. Returns whether a peer may still answer. */
+  #seeksHeir(now: number): boolean {
+    const { dialler, former, requests, joining } = this.#parts
+    if (this.#tried === undefined) {
+      this.#tried = {
+        addresses: new Set([...former.addresses(), ...dialler.addresses()].slice(0, triedMax)),
+        until: now + leaveMs,
+      }
+      for (const address of this.#tried.addresses) requests.dial(address, now)
+    }
+    return (this.#tried.addresses.size > 0 && now < this.#tried.until) || joining.awaitsSeeds(now)
   }
 
   #add(member: Member, now: number): void {

@@ -1,9 +1,11 @@
 import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
+import { dropOldest } from '../../common/pure/bounded.js'
+import { thresholds } from '../../common/pure/thresholds.js'
 import { type Random, shuffle } from '../../common/pure/random.js'
 
-/** Pause between two dials of one address. */
-const redialMs = 5_000
+/** Pause between two dials of one address. A peer that restarts there waits only a little longer for a dial. */
+const redialMs = 1_000
 /** Addresses are dialled a few at a time: one answer usually makes members of many others. */
 const roundMs = 250
 const roundDialsMax = 3
@@ -31,6 +33,10 @@ export class ListedSeeds {
   #addresses = new Map<string, ListedAddress>()
   #nextRound = Infinity
   #dialsMax = roundDialsMax
+  /** Whether all addresses were live members in the latest round. The next round then needs no timer of its own. */
+  #isJoined = false
+  /** Addresses that a list has dropped, the latest last. At most `forgottenMax`. */
+  readonly dropped = new Set<string>()
 
   constructor(mesh: Mesh, random: Random) {
     this.#mesh = mesh
@@ -50,9 +56,12 @@ export class ListedSeeds {
     this.#addresses = new Map()
     for (const address of [...added, ...former.keys()]) {
       const by = listed.get(address)
-      if (by === undefined) continue
-      this.#addresses.set(address, { peer: undefined, dueAt: now, ...former.get(address), seed: by })
+      if (by === undefined) this.dropped.add(former.get(address)?.peer?.name ?? address)
+      else this.#addresses.set(address, { peer: undefined, dueAt: now, ...former.get(address), seed: by })
+      if (by !== undefined) this.dropped.delete(address)
+      dropOldest(this.dropped, thresholds.forgottenMax)
     }
+    this.#isJoined &&= added.length === 0
     // The seed itself is contacted first. Each further peer that answers a newcomer would send it all logs again.
     if (added.length > 0) this.#nextRound = Math.min(this.#nextRound, now + roundMs)
     // A function cannot be contacted, so one of its addresses goes first.
@@ -65,6 +74,11 @@ export class ListedSeeds {
   /** All addresses, except those of a seed that is the name of a peer. */
   addresses(): string[] {
     return [...this.#addresses].filter(([, { seed }]) => this.#mesh.named(seed) === undefined).map(([each]) => each)
+  }
+
+  /** Whether a seed stands for its listed addresses, and not for the peer of that name. */
+  standsForList(seed: string): boolean {
+    return (this.#lists.get(seed)?.length ?? 0) > 0 && this.#mesh.named(seed) === undefined
   }
 
   has(address: string): boolean {
@@ -89,7 +103,7 @@ export class ListedSeeds {
   }
 
   get nextWake(): number {
-    return this.#nextRound
+    return this.#isJoined && this.#mesh.stopped.size === 0 ? Infinity : this.#nextRound
   }
 
   /** The addresses to contact now. None while `isReceiving`: the peer gets the logs of a cluster for the first time. */
@@ -97,8 +111,10 @@ export class ListedSeeds {
     const due: string[] = []
     if (now < this.#nextRound) return due
     let next = isReceiving ? now : now + redialMs
+    this.#isJoined = !isReceiving
     for (const [address, listed] of isReceiving ? [] : this.#addresses) {
       if (this.#isMember(address, listed)) continue
+      this.#isJoined = false
       if (listed.dueAt <= now && due.length < this.#dialsMax) due.push(address)
       else next = Math.min(next, listed.dueAt)
     }

@@ -1,13 +1,14 @@
 import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
 import { readEntries, writeEntries, type DigestEntry } from '../wire/digest.js'
 import type { Member } from '../membership/member.js'
+import { isName } from '../identity.js'
 import { readName } from '../wire/message.js'
 
 /**
  * How far the sender of a list has come with joining, as numbered on the wire.
  *
  * - `complete`: it holds what its cluster holds. Releases that send no state count as that.
- * - `seeking`: it waits for answers of its own seeds.
+ * - `seeking`: it waits for answers of its own seeds, or for former members.
  * - `gathering`: those have answered, and none of them is complete.
  * - `receiving`: a complete peer has answered it, and is its only source.
  */
@@ -18,13 +19,13 @@ export type JoinState = (typeof joinStates)[number]
 /** Most sources in a list. */
 export const sourcesMax = 16
 
-/** How far a peer has come with joining, and whom a newcomer should ask: those that answered it, or may. */
+/** How far a peer has come with joining, and whom a newcomer should ask: its donors, or else its seeds. */
 export interface JoinProgress {
   readonly state: JoinState
   readonly sources: readonly string[]
 }
 
-/** The answer to a newcomer: all logs that the sender holds. */
+/** The answer to a newcomer: all logs that the sender holds. A datagram names no logs and no sources. */
 export interface LogList extends JoinProgress {
   readonly logs: readonly DigestEntry[]
   /** The deep sum of its shared tables; 0: they are empty, or in the logs. */
@@ -41,7 +42,7 @@ export function writeLogList(
 ): void {
   writeEntries(writer, members, now)
   if (progress.state === 'complete' && tableSum === 0) return
-  const sources = progress.sources.slice(0, sourcesMax)
+  const sources = progress.sources.filter(isName).slice(0, sourcesMax)
   writer.u8(joinStates.indexOf(progress.state))
   writer.varint(sources.length)
   for (const name of sources) writer.text(name)

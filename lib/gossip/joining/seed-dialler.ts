@@ -6,7 +6,6 @@ import type { Send } from '../effects.js'
 import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
 import type { Requests } from '../spread/requests.js'
-import type { Joining } from './joining.js'
 import type { ListedSeeds } from './listed-seeds.js'
 import type { Seeds } from './seeds.js'
 
@@ -17,7 +16,8 @@ interface Parts {
   readonly seeds: Seeds
   readonly listedSeeds: ListedSeeds
   readonly requests: Requests
-  readonly joining: Joining
+  /** Whether the peer receives the logs of a cluster for the first time. */
+  isCopying(): boolean
 }
 
 /**
@@ -28,6 +28,8 @@ export class SeedDialler {
   readonly #parts: Parts
   /** Seeds that answered a probe since their last connection. A seed that is just starting may answer one probe. */
   readonly #probed = new Set<string>()
+  /** Seeds whose latest dial has neither failed nor connected. */
+  readonly #dialling = new Set<string>()
 
   constructor(parts: Parts) {
     this.#parts = parts
@@ -39,14 +41,41 @@ export class SeedDialler {
   }
 
   tick(now: number): void {
-    const { mesh, seeds, listedSeeds, requests, joining } = this.#parts
-    for (const seed of seeds.due(mesh, now)) requests.dial(seed, now)
-    const isReceiving = !joining.hasJoined && mesh.liveCount > 0
-    for (const address of listedSeeds.due(now, isReceiving)) requests.dial(address, now)
+    const { config, mesh, seeds, listedSeeds, requests } = this.#parts
+    const listed = listedSeeds.due(now, this.#parts.isCopying())
+    for (const address of [...seeds.due(mesh, now), ...listed]) {
+      // A dial of a silent host hangs for seconds. A peer that starts there would found a cluster meanwhile.
+      if (this.#dialling.has(address) && config.udp) requests.sendFullDigest(address, 'knock', now)
+      this.#dialling.add(address)
+      dropOldest(this.#dialling, thresholds.exchangesMax)
+      requests.dial(address, now)
+    }
+  }
+
+  get hasSeeds(): boolean {
+    return this.#parts.seeds.size > 0
+  }
+
+  /** The other addresses that the seeds stand for at present. */
+  addresses(): string[] {
+    const { mesh, seeds, listedSeeds } = this.#parts
+    const given = seeds.addresses().filter((seed) => !listedSeeds.standsForList(seed))
+    return [...given, ...listedSeeds.addresses()].filter((address) => address !== mesh.self.name)
+  }
+
+  /** Whether an address is a seed, or a seed lists it. */
+  has(address: string): boolean {
+    return this.#parts.seeds.has(address) || this.#parts.listedSeeds.has(address)
+  }
+
+  /** Whether an address is dialled from here, because it is a seed and no live member. */
+  dials(address: string): boolean {
+    return this.has(address) && !this.isJoined(address)
   }
 
   /** Records that `peer` answered at `address`. */
   answered(address: string, peer: Member): void {
+    this.#dialling.delete(address)
     this.#parts.seeds.answered(address, peer.name)
     this.#parts.listedSeeds.answered(address, peer)
   }
@@ -62,11 +91,13 @@ export class SeedDialler {
   /** A connection to an address is open. */
   connected(address: string): void {
     this.#probed.delete(address)
+    this.#dialling.delete(address)
   }
 
   /** A connection to an address could not be opened. If it is a missing seed, tests whether it answers datagrams. */
   failed(address: string, now: number): void {
     const { config, mesh, seeds, listedSeeds, requests } = this.#parts
+    this.#dialling.delete(address)
     const seed = listedSeeds.blamedFor(address)
     if (seed === undefined || !config.udp) return
     const isMissed = seeds.has(seed) ? !seeds.isJoined(mesh, seed) : listedSeeds.isMissed(seed)
@@ -80,9 +111,11 @@ export class SeedDialler {
   takeProbeAnswer(token: number, sender: Member | undefined, via: Send['via']): boolean {
     const { requests, listedSeeds, effects } = this.#parts
     const request = requests.get(token)
-    if (request?.purpose !== 'probe' || via === 'stream' || sender !== undefined) return false
+    if ((request?.purpose !== 'probe' && request?.purpose !== 'knock') || via === 'stream' || sender !== undefined)
+      return false
     requests.close(token)
     const address = request.partner
+    if (request.purpose === 'knock') return true
     if (this.#probed.has(address)) {
       effects.reject(listedSeeds.blamedFor(address) ?? address, 'answers datagrams, but TCP does not get through')
     }

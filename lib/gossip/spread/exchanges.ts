@@ -33,8 +33,8 @@ interface Partner {
 interface Delta {
   /** Token of the exchange; 0: the receiver has no open request for it. */
   readonly token: number
-  /** A `request` must be answered. A `list` is an answer that adds the versions of all logs. */
-  readonly kind: 'request' | 'answer' | 'list'
+  /** A `request` must be answered. A `list` adds the versions of all logs; a `state` only what follows them. */
+  readonly kind: 'request' | 'answer' | 'list' | 'state'
   /** The logs to send, and the ids of those to request. */
   readonly needs: readonly Need[]
   readonly wants: readonly number[]
@@ -121,12 +121,17 @@ export class Exchanges {
       for (const entry of readEntries(reader)) entries.push(entry)
     }
     if (isAnswer && sender !== undefined) this.#answered(token, sender, via, now)
+    const joins = (flags & digestFlags.joins) !== 0
+    if (joins && via === 'datagram') {
+      if (token === 0) return joining.called(header.name, now)
+      const asker = { name: header.name, incarnation: header.incarnation, member: undefined, via }
+      return this.#sendDelta(asker, { token, kind: 'state', needs: [], wants: [] }, now)
+    }
     if ((flags & (digestFlags.joins | digestFlags.tables)) === digestFlags.joins) tables.copyToLog(now)
     const { needs, wants } = this.#compare(entries, range, header, sender, now)
     const differs = summary !== mesh.summaryValue(now)
     if (reader.left >= 4 && sender !== undefined) tables.compare(sender, reader.u32(), !differs, now)
     const isWhole = range !== undefined && range.from === range.until
-    if (isWhole && sender === undefined && via === 'stream') joining.met(header.name, now)
     if (!differs && sender !== undefined) sender.editContact().heldVersion = mesh.self.maxVersion
     const asksReceipt = (flags & digestFlags.receipt) !== 0
     if (asksReceipt && wants.length === 0) wants.push(identify(header.name, header.incarnation).id)
@@ -137,8 +142,9 @@ export class Exchanges {
       if (isAnswer) return
       if (differs && !isWhole) return this.#send(partner, requests.writeCounterDigest(token, now))
     }
-    const kind = (flags & digestFlags.joins) !== 0 && via === 'stream' ? 'list' : 'answer'
+    const kind = joins ? 'list' : 'answer'
     this.#sendDelta(partner, { token: isAnswer ? 0 : token, kind, needs, wants }, now)
+    if (isWhole && sender === undefined && (via === 'stream' || !joining.hasJoined)) joining.met(header.name, now)
   }
 
   /** Finds the logs that the partner lacks, unknown and longest ones first, and those that this peer lacks. */
@@ -228,6 +234,8 @@ export class Exchanges {
       // The partner is not sent the logs of its earlier incarnations, so these are left out.
       const listed = mesh.sharedMembers(now).filter(({ name }) => name !== partner.name)
       writeLogList(writer, listed, joining.progress(now), tables.deepSum, now)
+    } else if (delta.kind === 'state') {
+      writeLogList(writer, [], { state: joining.progress(now).state, sources: [] }, tables.deepSum, now)
     }
     this.#send(partner, writer.take())
     if (!fits) transfers.start(partner.name, needs, now, partner.incarnation)
@@ -250,7 +258,7 @@ export class Exchanges {
     flow.readRates(reader, now)
     const hasEntries = this.#readSections(reader, name, via, now)
     const wanted = readEntries(reader)
-    if (mesh.isJoining && !asks) this.#readList(reader, token, name, now)
+    if (mesh.isJoining && !asks) this.#readList(reader, token, header, via, now)
     // An unknown sender may have introduced itself in this delta.
     const from = sender ?? mesh.named(name)
     const member = from?.identity.incarnation === incarnation ? from : undefined
@@ -294,12 +302,14 @@ export class Exchanges {
     return hasNew || hasRepeats
   }
 
-  /** Reads the list of logs that ends the answer to a newcomer. The first release sends none. */
-  #readList(reader: Reader, token: number, name: string, now: number): void {
+  /** Reads the list of logs that ends the answer to a newcomer. Earlier releases may send none. */
+  #readList(reader: Reader, token: number, sender: Header, via: Send['via'], now: number): void {
     const { requests, joining } = this.#parts
     const request = requests.get(token)
-    if (reader.left > 0) joining.answered(request?.partner ?? name, name, readLogList(reader), now)
-    else if (request?.purpose === 'join') joining.answered(request.partner, name, undefined, now)
+    const list = reader.left > 0 ? readLogList(reader) : undefined
+    if (list !== undefined || request?.purpose === 'join') {
+      joining.answered(request?.partner ?? sender.name, sender, list, via, now)
+    }
   }
 
   /** Closes the request that a message answers, if it is still open, and returns its purpose. */

@@ -26,9 +26,10 @@ export const digestFlags = { answer: 1, range: 2, joins: 4, receipt: 8, tables: 
 
 /**
  * Why an exchange was begun. `repair`: because of a difference. `join`: for a list of all logs. `probe`: to test
- * whether datagrams get through to a peer that no connection reaches.
+ * whether datagrams get through to a peer that no connection reaches. `knock`: to make this peer known to one that a
+ * pending dial has not reached.
  */
-export type Purpose = 'regular' | 'repair' | 'join' | 'probe'
+export type Purpose = 'regular' | 'repair' | 'join' | 'probe' | 'knock'
 
 /** A request that waits for its answer. */
 export interface OpenRequest {
@@ -117,19 +118,27 @@ export class Requests {
   }
 
   /** Compares all logs with a peer that is not known yet, by datagram if they fit one. */
-  sendFullDigest(address: string, purpose: 'regular' | 'probe', now: number): void {
+  sendFullDigest(address: string, purpose: 'regular' | 'probe' | 'knock', now: number): void {
     const { config, outbox } = this.#parts
     const bytes = this.#writeDigest(this.open(address, purpose, now), 0, 'all', now)
     if (config.udp && bytes.length <= outbox.datagramBytesMax) outbox.datagram('repair', address, [bytes])
     else outbox.stream('repair', address, [bytes])
   }
 
-  /** Requests a list of all logs. A partner that can do so sends nothing else. */
-  askForList(address: string, now: number): void {
+  /** Requests a list of all logs, or by datagram the state that ends it. Only early releases send the logs too. */
+  askForList(address: string, via: Send['via'], now: number): void {
     const { mesh, outbox } = this.#parts
-    if (mesh.named(address)?.capabilities?.additions.has('receipts') !== true) return this.dial(address, now)
-    const token = this.open(address, 'join', now)
-    outbox.stream('repair', address, [this.#writeQuestion(token, digestFlags.joins | digestFlags.tables, now)])
+    const understands = mesh.named(address)?.capabilities?.additions.has('receipts') === true
+    if (!understands && via === 'stream') return this.dial(address, now)
+    const question = this.#writeQuestion(this.open(address, 'join', now), digestFlags.joins | digestFlags.tables, now)
+    outbox[via]('repair', address, [question])
+  }
+
+  /** Invites a peer that may have restarted at an address: a question by datagram, without a token. */
+  call(address: string, now: number): void {
+    this.#parts.outbox.datagram('repair', address, [
+      this.#writeQuestion(0, digestFlags.joins | digestFlags.tables, now),
+    ])
   }
 
   /** Asks a partner how much it holds of the own log. Its answer also requests the rest. */

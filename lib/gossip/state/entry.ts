@@ -75,6 +75,11 @@ export function isLibrarys(key: string): boolean {
   return key === '' || (key.charCodeAt(0) === 0 && !isShared(key) && key[1] !== '\0' && key[1] !== 'p')
 }
 
+/** Whether a key is that of a presence entry. */
+export function isPresence(key: string): boolean {
+  return key.charCodeAt(0) === 0 && key[1] === 'p'
+}
+
 /** Block of memory with the encoded values of many entries, end to end. */
 export interface ValueChunk {
   readonly bytes: Uint8Array

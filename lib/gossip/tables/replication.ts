@@ -34,7 +34,7 @@ export interface ReplicationParts {
   /** Whether the peer still waits for the state of its cluster. It then chooses its sources itself. */
   isJoining(): boolean
   /** Whether it is joining, and a seed may still turn out to be a peer. */
-  awaitsSeeds(): boolean
+  awaitsSeeds(now: number): boolean
   /** Entries have arrived from a source. */
   progressed(now: number): void
   /** This peer holds all that a source held when it was asked. */
@@ -143,9 +143,9 @@ export class Replication {
     if (!this.#areRecordsKept) finish(own.dropShared(own.maxVersion))
   }
 
-  /** A peer that still looks for its seeds is not: they will read its log, which must keep the order of its writes. */
+  /** A peer that waits for seeds is not alone: they will read its log, which must keep the order of its writes. */
   get #isAlone(): boolean {
-    return this.#parts.mesh.liveCount === 0 && !this.#parts.awaitsSeeds()
+    return this.#parts.mesh.liveCount === 0 && !this.#parts.awaitsSeeds(this.#now)
   }
 
   #reviewIfDue(now: number): void {

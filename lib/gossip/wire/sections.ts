@@ -156,7 +156,7 @@ export class Sections {
     if (!section.isVerified && from === 0 && !section.isFromOwner) this.#mesh.addPast(identify(name, incarnation).id)
     // A new member must come with the beginning of its log, which holds its metadata.
     if (!section.isVerified || !(isKnown || section.startsWithMetadata())) return this.#ignore(section, known)
-    const pastVersion = !isKnown && this.#isFromThePast(section, known) ? section.peek() : undefined
+    const pastVersion = !isKnown && this.#isFoundInJoin(section, known) ? section.peek() : undefined
     // Nothing may throw between adding a member and applying its metadata.
     const member = this.#mesh.getOrAdd(name, incarnation, section.provenBeat, section.provenStop, now)
     if (member === undefined || member === self) return this.#ignore(section, known)
@@ -171,9 +171,9 @@ export class Sections {
     )
   }
 
-  /** Whether this peer joins, and started later than a new member: all that its log holds is from before that. */
-  #isFromThePast({ name, incarnation }: ReceivedSection, known: Member | undefined): boolean {
-    if (!this.#mesh.isJoining || incarnation >= this.#mesh.self.identity.incarnation) return false
+  /** Whether this peer joins, and has never known a new member: what its log holds may be from before this peer. */
+  #isFoundInJoin({ name, incarnation }: ReceivedSection, known: Member | undefined): boolean {
+    if (!this.#mesh.isJoining) return false
     const isReturning = known === undefined && this.#mesh.isPast(identify(name, incarnation).id)
     return !isReturning
   }

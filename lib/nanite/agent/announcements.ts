@@ -35,6 +35,7 @@ export class Announcements {
 
   private constructor(peer: Telepathine) {
     this.#peer = peer
+    portOf(peer).ownKeys('nanite:')
   }
 
   /** Publishes a value. Subscribers on this peer are called directly, since a peer gets no events for its own keys. */

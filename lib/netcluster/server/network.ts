@@ -7,6 +7,7 @@ import { dropOldest } from '../../common/pure/bounded.js'
 import { formatAddress, parseAddress } from '../../net/address/address.js'
 import { FrameDecoder } from '../../net/tcp/frame.js'
 import { Telepathine } from '../../index.js'
+import { portOf } from '../../peer/port.js'
 import type { ServerSettings } from '../config.js'
 import { Discovery } from './discovery.js'
 import type { BatchTarget, MessageBatch } from './message-batch.js'
@@ -92,6 +93,7 @@ export class ServerNetwork implements BatchTarget {
       maxValueBytes: batchBytesMax,
       ...(settings.network === undefined ? {} : { network: settings.network }),
     })
+    portOf(this.#peer).ownKeys('netcluster:')
     this.#peer.on('drain', () => this.#retained.splice(0).forEach((batch) => batch.release()))
     this.#peer.on('peer:forgotten', (name) => this.#forget(name))
     this.#peer.on('events:missed', (name, count) => {
@@ -155,6 +157,7 @@ export class ServerNetwork implements BatchTarget {
     const { seeds, addr, port, cluster, network } = this.#settings
     await this.#peer.start().ready()
     this.#peer.on('error', (error) => this.#handlers.failed(error))
+    portOf(this.#peer).publishStart()
     this.#peer.set(sessionKey, this.#session)
     const own = parseAddress(this.#peer.name)
     const beacon = { cluster, port: own.port, session: this.#session.id }
@@ -180,7 +183,9 @@ export class ServerNetwork implements BatchTarget {
   /** Welcomes a new session of another server. */
   #welcome(name: string, session: unknown): void {
     if (!isSession(session) || this.#servers.get(name)?.session.id === session.id) return
-    this.#servers.set(name, this.#forgotten.get(session.id) ?? new RemoteServer(session, this.#session))
+    const port = portOf(this.#peer)
+    const isYounger = port.startOf(name) > port.startOf(this.#peer.name)
+    this.#servers.set(name, this.#forgotten.get(session.id) ?? new RemoteServer(session, isYounger))
     this.#forgotten.delete(session.id)
     this.#welcomes.set(name, [session.id, this.#sent])
     this.#sendWelcomes()

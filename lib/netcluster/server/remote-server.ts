@@ -1,7 +1,7 @@
 /** A run of a server, from start to stop. */
 export interface Session {
   readonly id: string
-  /** Start in unix time, ms. */
+  /** Start in unix time, ms. Releases up to 1.2.0 compare it with their own. */
   readonly since: number
   /** Whether the server publishes the number of its messages. Releases up to 1.1.0 do not. */
   readonly counts?: boolean
@@ -21,10 +21,10 @@ export class RemoteServer {
   #counted: number | undefined
   readonly #isYounger: boolean
 
-  /** @param own the session of this server */
-  constructor(session: Session, own: Session) {
+  /** @param isYounger whether it started after this server */
+  constructor(session: Session, isYounger: boolean) {
     this.session = session
-    this.#isYounger = session.since > own.since
+    this.#isYounger = isYounger
     if (this.#isYounger) this.#counted = 0
   }
 

@@ -81,6 +81,7 @@ export class Diagnosis {
       this.#reports.take(notice)
       if (notice.kind === 'peer:start') this.#checks?.seeds.met(notice.peer)
       else if (notice.kind === 'peer:stop') this.#checks?.seeds.lost(notice.peer, notice.reason)
+      else if (notice.kind === 'founded') this.#checks?.seeds.founded(notice.unanswered)
       else if (notice.kind === 'missed') this.#checks?.limits.missed(notice.peer)
     }
   }

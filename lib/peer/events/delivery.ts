@@ -131,6 +131,8 @@ export class Delivery {
         return void announcer.announce('drain')
       case 'joined':
         return this.#parts.lifecycle.hasJoined()
+      case 'founded':
+        return
       case 'incomplete':
         return this.#deliverIncomplete(notice)
       case 'omitted':

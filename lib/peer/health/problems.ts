@@ -7,7 +7,7 @@ import { countOf, type Report, type ReportSink, textOf, warnOnce } from '../../c
 export interface Logger {
   /** A problem has begun, or something was lost. The line names cause and remedy. */
   warn(line: string): unknown
-  /** A problem is over. */
+  /** A problem is over, or the peer has founded a cluster. */
   info(line: string): unknown
 }
 
@@ -114,6 +114,11 @@ export class Problems implements ReportSink {
   /** Writes the line of a loss or a warning, also after a stop. */
   log(report: Report): void {
     this.#log('warn', `${lineOf(report)} ${countOf(report)}`)
+  }
+
+  /** Writes a line about something that is no problem. */
+  inform(text: string): void {
+    this.#log('info', oneLine(text))
   }
 
   /** Returns whether the problem is new. */

@@ -16,6 +16,8 @@ const remedies: Partial<Record<RejectionKind, string>> = {
   blocked: 'open its port for TCP and UDP, both ways',
 }
 
+type SeedStates = Pick<Gossip, 'isJoined' | 'peers' | 'seedAddresses'>
+
 /** A seed that refuses this peer. */
 export interface SeedRefusal {
   /** The seed as the user wrote it. */
@@ -31,7 +33,7 @@ export interface SeedRefusal {
  * it, the peer is not ready. A rolling upgrade stops then instead of splitting the cluster.
  */
 export class SeedRefusals {
-  readonly #gossip: Pick<Gossip, 'isJoined' | 'peers'>
+  readonly #gossip: SeedStates
   readonly #clock: Pick<Clock, 'now'>
   /** Seeds, without this peer's own address. */
   readonly #seeds: () => readonly string[]
@@ -39,7 +41,7 @@ export class SeedRefusals {
   readonly #refusals = new Map<string, { readonly refusal: SeedRefusal; lastAt: number }>()
   #startedAt = 0
 
-  constructor(gossip: Pick<Gossip, 'isJoined' | 'peers'>, clock: Pick<Clock, 'now'>, seeds: () => readonly string[]) {
+  constructor(gossip: SeedStates, clock: Pick<Clock, 'now'>, seeds: () => readonly string[]) {
     this.#gossip = gossip
     this.#clock = clock
     this.#seeds = seeds
@@ -51,9 +53,10 @@ export class SeedRefusals {
     this.#startedAt = this.#clock.now()
   }
 
-  /** Notes a refusal at either end of a connection to an address. Only seeds count. */
+  /** Notes a refusal at either end of a connection to an address. Only seeds and their addresses count. */
   add(address: string, reason: string): void {
-    if (remedies[kindOf(reason)] === undefined || !this.#seeds().includes(address)) return
+    if (remedies[kindOf(reason)] === undefined) return
+    if (!this.#seeds().includes(address) && this.#gossip.seedAddresses?.includes(address) !== true) return
     const now = this.#clock.now()
     const since = this.#refusals.get(address)?.refusal.since ?? now
     this.#refusals.set(address, { refusal: { address, reason, since }, lastAt: now })
@@ -76,7 +79,9 @@ export class SeedRefusals {
     const [first] = standing
     if (first === undefined) return undefined
     const live = this.#gossip.peers('live').length
-    const early = standing.filter(({ since }) => since < this.#startedAt + earlyMs)
+    const early = standing.filter(
+      ({ address, since }) => since < this.#startedAt + earlyMs && this.#seeds().includes(address),
+    )
     if (live > 0 && early.length < live) return undefined
     const who = standing.length === 1 ? `the seed ${first.address} refuses` : `${standing.length} seeds refuse`
     return `${who} this peer (${first.reason}); ${remedies[kindOf(first.reason)]}`

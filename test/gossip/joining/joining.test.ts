@@ -18,17 +18,103 @@ function untilJoined(cluster: Cluster, peer: Peer, withinMs = 5_100): number {
 
 /** Number of keys that a peer holds of the others. */
 function keysOf(peer: Peer, others: readonly Peer[]): number {
-  return others.reduce((sum, other) => sum + peer.keys(other).length, 0)
+  return others.reduce((sum, other) => sum + peer.keys(other).filter((key) => key.startsWith('key')).length, 0)
 }
 
-t.test('a peer without seeds has joined at once, and one without an answer after 5 seconds', async (t) => {
+t.test(
+  'a lone peer founds a cluster: at once on a new port, after its grace, or after 5 seconds of silence',
+  async (t) => {
+    const cluster = new Cluster()
+    const first = cluster.add()
+    first.gossip.start(first.name, 1, cluster.now, { hasNewPort: true })
+    first.up = true
+    first.perform()
+    t.equal(untilJoined(cluster, first), 1)
+    const known = cluster.add().start(1)
+    const graceMs = untilJoined(cluster, known)
+    t.ok(graceMs > 1_100 && graceMs < 1_500, `${graceMs} ms`)
+    const alone = cluster.add().start(1, [cluster.add()])
+    t.ok(untilJoined(cluster, alone) >= 5_000)
+    const silent = cluster.add()
+    silent.silent = true
+    const unanswered = cluster.add().start(1, [silent])
+    t.ok(untilJoined(cluster, unanswered) >= 5_000)
+    for (const { gossip } of [first, known, alone, unanswered]) t.ok(gossip.isFounder && gossip.isComplete)
+    t.strictSame(unanswered.reported('founded'), [{ kind: 'founded', unanswered: [silent.name] }])
+  },
+)
+
+t.test('a restarted seed copies from the members that dial it, however long it was away', async (t) => {
+  for (const awayMs of [0, 300, 777, 5_000, 120_000]) {
+    const cluster = Cluster.formed(2)
+    const [seed, member] = cluster.peers as [Peer, Peer]
+    member.set('key', 'value')
+    seed.leave()
+    cluster.run(awayMs)
+    const again = cluster.again(seed).start(cluster.now)
+    untilJoined(cluster, again, 1_500)
+    t.strictSame([again.keys(member), again.gossip.isFounder], [['key'], false], `${awayMs} ms`)
+    t.strictSame(member.live(), [again.name], 'its donor knows it')
+  }
+})
+
+t.test('a restarted peer that is no seed copies from its former cluster, also over a slow link', async (t) => {
+  for (const awayMs of [0, 700, 60_000]) {
+    const cluster = Cluster.formed(3)
+    const [seed, other, holder] = cluster.peers as [Peer, Peer, Peer]
+    holder.set('key', 'value')
+    seed.leave()
+    other.leave()
+    cluster.run(100 + awayMs)
+    cluster.delay = () => 400
+    const again = cluster.again(other).start(cluster.now)
+    untilJoined(cluster, again)
+    t.strictSame([again.keys(holder), again.gossip.isFounder], [['key'], false], `${awayMs} ms`)
+  }
+})
+
+t.test('a peer that its seeds reject stops waiting, and is not complete until that ends', async (t) => {
   const cluster = new Cluster()
-  t.equal(untilJoined(cluster, cluster.add().start(1)), 1)
-  const alone = cluster.add().start(1, [cluster.add()])
-  t.ok(untilJoined(cluster, alone) >= 5_000)
-  const silent = cluster.add()
-  silent.silent = true
-  t.ok(untilJoined(cluster, cluster.add().start(1, [silent])) >= 5_000)
+  const peer = cluster.add()
+  let rejections = 1
+  peer.gossip.start(peer.name, 1, cluster.now, { rejections: () => rejections })
+  peer.gossip.join(cluster.add().name)
+  peer.up = true
+  peer.perform()
+  untilJoined(cluster, peer)
+  cluster.run(60_000)
+  t.notOk(peer.gossip.isComplete)
+  rejections = 0
+  cluster.run(100)
+  t.ok(peer.gossip.isComplete)
+})
+
+t.test('the sides of a long partition find each other again without a seed', async (t) => {
+  const cluster = Cluster.formed(3, { forgetAfterMs: 20_000 })
+  const [seed, a, b] = cluster.peers as [Peer, Peer, Peer]
+  seed.leave()
+  cluster.cut(a, b)
+  cluster.run(120_000)
+  t.strictSame(a.gossip.peers('all'), [])
+  cluster.cut(a, b, false)
+  cluster.until(() => cluster.isWhole(), 20_000)
+})
+
+t.test('a forgotten address is not tried when its seed list has dropped it', async (t) => {
+  const cluster = Cluster.formed(3, { forgetAfterMs: 20_000 })
+  const [seed, a, b] = cluster.peers as [Peer, Peer, Peer]
+  seed.leave()
+  for (const [peer, other] of [
+    [a, b],
+    [b, a],
+  ] as const)
+    peer.gossip.listSeed('peers:9000', [other.name], cluster.now)
+  cluster.cut(a, b)
+  for (const peer of [a, b]) peer.gossip.listSeed('peers:9000', [], cluster.now)
+  cluster.run(120_000)
+  cluster.cut(a, b, false)
+  cluster.run(120_000)
+  t.strictSame(a.live(), [])
 })
 
 t.test('a new peer has joined when it holds all keys, however slow its connection', async (t) => {
@@ -62,13 +148,15 @@ t.test('a seed that is alone does not hide the cluster of another one', async (t
 t.test('a peer whose seeds are down has joined when another one finds it', async (t) => {
   const cluster = new Cluster()
   const [first, down, late] = [cluster.add(), cluster.add(), cluster.add()]
-  first.start(1, [down, late])
-  cluster.run(1_000)
+  late.start(1)
   late.set('key', 'value')
-  late.start(cluster.now, [first])
-  t.ok(untilJoined(cluster, first) < 100)
+  cluster.run(2_000)
+  first.start(cluster.now, [down])
+  cluster.run(2_000)
+  late.gossip.join(first.name, true, cluster.now)
+  late.perform()
+  untilJoined(cluster, first)
   t.strictSame(first.keys(late), ['key'])
-  t.ok(untilJoined(cluster, late) < 20)
 })
 
 t.test('peers that do not answer cost at most a second, and none once they count as failed', async (t) => {
@@ -186,15 +274,16 @@ t.test('a peer that joins through newcomers holds what their cluster holds', asy
   }
 })
 
-t.test('newcomers that have only each other as seeds join at once', async (t) => {
+t.test('of newcomers that have only each other as seeds, one founds the cluster', async (t) => {
   const cluster = new Cluster()
   const peers = Array.from({ length: 5 }, () => cluster.add())
   peers.forEach((peer, i) => peer.set('key', `${i}`))
   peers.forEach((peer, i) => peer.start(1, [peers[(i + 1) % 5] as Peer]))
   for (const peer of peers) {
-    untilJoined(cluster, peer, 1_000)
+    untilJoined(cluster, peer, 1_500)
     t.equal(keysOf(peer, peers), 5)
   }
+  t.equal(peers.filter(({ gossip }) => gossip.isFounder).length, 1)
 })
 
 t.test('a restarted seed does not wait for its own former log', async (t) => {

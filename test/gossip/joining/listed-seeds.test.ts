@@ -23,17 +23,17 @@ function dials(seeds: ListedSeeds, end: number, isReceiving = false): [number, s
   return found
 }
 
-t.test('an address is due every five seconds while it is not a live member', async (t) => {
+t.test('an address is due every second while it is not a live member', async (t) => {
   const { home, seeds, meet } = setting()
   const member = meet(1)
   seeds.set('peers:9000', [nameOf(0), nameOf(1), nameOf(2)], 0)
-  t.strictSame(dials(seeds, 6_000), [
+  t.strictSame(dials(seeds, 2_000), [
     [250, nameOf(2)],
-    [5_250, nameOf(2)],
+    [1_250, nameOf(2)],
   ])
   meet(2)
-  home.mesh.stop(member, 'dead', 6_000)
-  t.strictSame(dials(seeds, 11_000), [[10_250, nameOf(1)]])
+  home.mesh.stop(member, 'dead', 2_000)
+  t.strictSame(dials(seeds, 3_000), [[2_250, nameOf(1)]])
 })
 
 t.test('all addresses have their turn before one has a second, three at a time', async (t) => {
@@ -67,7 +67,7 @@ t.test('an address counts as a member while the incarnation lives that answered 
   seeds.answered('192.0.2.1:9000', meet(1))
   t.strictSame(dials(seeds, 10_000), [])
   meet(1, 2)
-  t.strictSame(dials(seeds, 11_000), [[10_250, '192.0.2.1:9000']])
+  t.strictSame(seeds.due(10_000, false), ['192.0.2.1:9000'])
 })
 
 t.test('a seed that is the name of a live peer has no other addresses', async (t) => {

@@ -77,7 +77,7 @@ t.test('peers that joined at the same time hear each other, also before they hav
   for (let seed = 1; seed <= 20; seed++) {
     const cluster = new Cluster({}, seed)
     const first = cluster.add().start(cluster.now)
-    cluster.run(1_000)
+    cluster.run(2_000)
     const [b, c] = [0, 1].map(() => {
       const peer = join(cluster, first)
       cluster.run(1 + cluster.random.below(10))
@@ -87,6 +87,23 @@ t.test('peers that joined at the same time hear each other, also before they hav
     for (const peer of [b, c]) sayToPresent(peer, peer.name)
     cluster.run(3_000)
     t.strictSame([heard(b), heard(c)], [[c.name], [b.name]], `seed ${seed}`)
+  }
+})
+
+t.test('the order of two starts decides which peer is the newcomer, whatever their clocks show', async (t) => {
+  for (const skewMs of [-3_600_000, 3_600_000]) {
+    const cluster = Cluster.formed(3)
+    const [seed] = cluster.peers as [Peer]
+    const start = (incarnation: number): Peer => cluster.add().start(incarnation, [seed])
+    const older = start(10_000_000)
+    cluster.run(100)
+    sayToPresent(older, 'before')
+    cluster.run(100)
+    const late = start(10_000_000 + skewMs)
+    cluster.run(1)
+    sayToPresent(start(10_000_000), 'after')
+    cluster.run(1_000)
+    t.strictSame(heard(late), ['after'], `${skewMs} ms`)
   }
 })
 
@@ -123,7 +140,7 @@ t.test('a peer hears what was said while it was cut off, also when it has to res
   cluster.cut(a, b, false)
   cluster.run(3_000)
   t.strictSame(heard(b), ['cut'])
-  t.equal(b.keys(a).length, 5)
+  t.equal(b.keys(a).filter((key) => key.startsWith('key')).length, 5)
 })
 
 t.test('a peer that was found by an older one is the newcomer', async (t) => {

@@ -54,7 +54,7 @@ function member(world: World, port: number, seeds: readonly string[] = [], optio
   return { log, transport, peer: world.peer(port, seeds, { logger: log, transport, ...options }).start() }
 }
 
-t.test('a cluster that starts, loses datagrams, deploys and stops logs nothing', async (t) => {
+t.test('a cluster that starts, loses datagrams, deploys and stops logs only its founding', async (t) => {
   const { log, sim, peer } = await simulated(6, {}, 0.05)
   await sim.run(30_000)
   for (let i = 0; i < 6; i++) {
@@ -67,6 +67,7 @@ t.test('a cluster that starts, loses datagrams, deploys and stops logs nothing',
   for (let i = 0; i < 5; i++) await peer(i).stop()
   await sim.run(30_000)
   t.strictSame([log.warnings, log.infos], [[], []])
+  t.match([log.foundings.length, ...log.foundings], [1, /has founded a cluster: no peer holds an earlier state/])
 })
 
 t.test('a peer reports seeds that do not answer, until one does', async (t) => {
@@ -81,6 +82,7 @@ t.test('a peer reports seeds that do not answer, until one does', async (t) => {
   t.match(unknown.log.warnings, [/app.internal:9000 \(the name has no address in DNS\)/])
   t.match(empty.log.warnings, [/the seed function has listed no address, or has failed: see the event error/])
   t.strictSame(single.log.warnings, [], 'a name that lists only this peer is a cluster of one')
+  t.match(log.foundings, [/has founded a cluster: no answer from 127.0.0.1:9000, which it keeps trying/])
   member(world, 9_000)
   await world.run(6_000)
   t.match([log.warnings.length, log.infos], [1, [/over, .* no seed answers/]])

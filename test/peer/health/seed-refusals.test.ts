@@ -155,6 +155,6 @@ t.test('a seed that starts right after a connection was refused is not reported'
 t.test('a seed of the same cluster refuses nobody', async (t) => {
   const a = await served(t)
   const b = await served(t, {}, [a.name])
-  if (b.livePeers().length === 0) await once(b as never, 'peer:start')
+  await b.joined()
   t.match(await ask(b, '/readyz'), { status: 200 })
 })

@@ -88,7 +88,7 @@ t.test('a connection can carry requests for both, and outlasts the peer', async 
   t.equal(await statusOf('/'), 200)
   t.equal(await statusOf('/cluster/readyz'), 503)
   t.equal(ports.size, 1)
-  await peer.start().ready()
+  await peer.start().joined()
   t.equal(await statusOf('/cluster/readyz'), 200)
 })
 

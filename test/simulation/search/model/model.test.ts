@@ -54,10 +54,7 @@ const steps: Step[] = [
 
 const right: Fact[] = []
 const { unchecked } = applySwitches({ world, steps }, switchesFor(false))
-// The results of joined() are corrected for the open faults: a founder says so, and a newcomer waits for its donor.
-const corrected = (fact: Fact): Fact =>
-  fact.is === 'joined' ? { ...fact, isFounder: fact.by === 1, at: fact.at + (fact.by === 1 ? 0 : 5) } : fact
-await run({ world, steps }, { unchecked, trace: (fact) => right.push(corrected(fact)) })
+await run({ world, steps }, { unchecked, trace: (fact) => right.push(fact) })
 right.sort((a, b) => a.at - b.at)
 
 type Plant = (facts: Fact[]) => Fact[]
@@ -151,7 +148,10 @@ const planted: Record<Rule, Plant[]> = {
     ),
   ),
   patience: [edit('started', (fact) => [{ ...fact, seeds: ['10.0.0.9:9000'] }])],
-  rejected: [edit('started', beside({ is: 'turned away' }))],
+  rejected: [
+    (facts) =>
+      edit('started', beside({ is: 'turned away' }))(facts).filter((fact) => fact.by !== 1 || fact.is !== 'peer:new'),
+  ],
   donorKnows: [(facts) => facts.filter((fact) => fact.is !== 'peer:new' || fact.peer !== '10.0.0.4:9000')],
   lastStop: [
     (facts) =>

@@ -1,0 +1,75 @@
+import { dropOldest } from '../../common/pure/bounded.js'
+import { happens, type Random } from '../../common/pure/random.js'
+import type { GossipConfig } from '../config.js'
+import type { Member } from '../membership/member.js'
+import type { Mesh } from '../membership/mesh.js'
+import type { Requests } from '../spread/requests.js'
+import type { ListedSeeds } from './listed-seeds.js'
+
+/** So many of the latest stopped members are tried, and so many forgotten ones. */
+const formerMax = 16
+/** A stopped member gets about `callers` calls in each pause, from all peers together. */
+const callPauseMs = 500
+const callers = 6
+/** The forgotten members take turns, with one dial after each pause. */
+const dialPauseMs = 15_000
+
+interface Parts {
+  readonly config: GossipConfig
+  readonly mesh: Mesh
+  readonly random: Random
+  readonly listedSeeds: ListedSeeds
+  readonly requests: Requests
+}
+
+/**
+ * Keeps trying the addresses of former members. A peer that restarts at one would otherwise found an empty cluster if
+ * none of its seeds runs. A forgotten member may be on the other side of a long partition.
+ */
+export class FormerMembers {
+  readonly #parts: Parts
+  /** Names of members that failed and were forgotten, the next to dial first. */
+  readonly #forgotten = new Set<string>()
+  #nextCall = -Infinity
+  #nextDial = -Infinity
+
+  constructor(parts: Parts) {
+    this.#parts = parts
+  }
+
+  get nextWake(): number {
+    return this.#parts.mesh.stopped.size > 0 ? this.#nextCall : Infinity
+  }
+
+  tick(now: number): void {
+    const { config, mesh, random, requests } = this.#parts
+    if (now >= this.nextWake) {
+      this.#nextCall = now + callPauseMs
+      const share = callers / (mesh.liveCount + 1)
+      for (const name of config.udp ? this.#stopped() : [])
+        if (share >= 1 || happens(random, share)) requests.call(name, now)
+    }
+    if (this.#forgotten.size === 0 || now < this.#nextDial) return
+    this.#nextDial = now + dialPauseMs
+    for (const name of this.#forgotten) {
+      this.#forgotten.delete(name)
+      if (mesh.named(name) !== undefined || this.#parts.listedSeeds.dropped.has(name)) continue
+      this.#forgotten.add(name)
+      return requests.dial(name, now)
+    }
+  }
+
+  forgot({ name, state }: Member): void {
+    if (state === 'dead') this.#forgotten.add(name)
+    dropOldest(this.#forgotten, formerMax)
+  }
+
+  /** The addresses at which a former member may run again. */
+  addresses(): string[] {
+    return [...this.#stopped(), ...[...this.#forgotten].filter((name) => !this.#parts.listedSeeds.dropped.has(name))]
+  }
+
+  #stopped(): string[] {
+    return [...this.#parts.mesh.stopped].slice(-formerMax).map(({ name }) => name)
+  }
+}

@@ -1,0 +1,192 @@
+import type { GossipConfig } from '../config.js'
+import type { Send } from '../effects.js'
+import type { Mesh } from '../membership/mesh.js'
+import type { Requests } from '../spread/requests.js'
+import type { Replication } from '../tables/replication.js'
+import type { Header } from '../wire/message.js'
+import type { JoinState, LogList } from './log-list.js'
+
+/** A source is asked again after this time. It doubles up to `askAgainMsMax`. */
+const askAgainMs = 5
+const askAgainMsMax = 160
+/** Datagrams without an answer for this long may be blocked, so the question takes a connection. */
+const datagramsMs = 500
+/** A connection loses nothing, so its question is repeated only after this time. */
+const connectionMs = 2_000
+/** Release 1.0.0 sends no list. In its place, the logs count that begin to arrive within this time. */
+const unlistedMs = 1_000
+
+/** An address that a newcomer has asked for the state of its cluster, and the latest answer. */
+export class Source {
+  readonly address: string
+  /** Undefined before an answer. `alias`: a peer with another name has answered at this address. */
+  state: JoinState | 'alias' | undefined
+  incarnation = 0
+  /** Whether it is a seed, or another source has named it. Otherwise it has contacted the newcomer, or is a member. */
+  isSeed = false
+  /** Whether the latest dial has failed. */
+  hasFailed = false
+  /** Versions still to be reached, by id of the log. Undefined until it has listed its logs in its present state. */
+  missing: Map<number, number> | undefined
+  /** The sum of its shared tables while they are still to be fetched; otherwise 0. */
+  tableSum = 0
+  /** Until when a source of release 1.0.0 may name further logs. */
+  unlistedUntil: number | undefined
+  /** Whether it answers a datagram with its state. Releases up to 1.2.0 do not. */
+  takesDatagrams = true
+  answeredAt = -Infinity
+  unansweredSince = Infinity
+  nextQuestionAt = -Infinity
+  pauseMs = askAgainMs
+
+  constructor(address: string) {
+    this.address = address
+  }
+
+  /** Whether it is complete, and has listed what it holds. */
+  get isDonor(): boolean {
+    return this.state === 'complete' && this.missing !== undefined
+  }
+
+  /** Whether its first answer may still come. */
+  get isAwaited(): boolean {
+    return this.state === undefined && !this.hasFailed
+  }
+
+  /** Whether it holds something that has not arrived. */
+  get owes(): boolean {
+    return this.tableSum !== 0 || this.unlistedUntil !== undefined || (this.missing?.size ?? 0) > 0
+  }
+}
+
+interface Parts {
+  readonly config: GossipConfig
+  readonly mesh: Mesh
+  readonly requests: Requests
+  readonly tables: Replication
+}
+
+/** Asks sources what they hold, and counts what has yet to arrive. `joining.ts` decides whom to ask. */
+export class Sources {
+  readonly #parts: Parts
+  readonly #sources = new Map<string, Source>()
+  /** Sums of shared tables that this peer has held whole. A source with one of them has nothing to add. */
+  readonly #heldSums = new Set<number>()
+
+  constructor(parts: Parts) {
+    this.#parts = parts
+  }
+
+  all(): Source[] {
+    return [...this.#sources.values()]
+  }
+
+  get(address: string): Source | undefined {
+    return this.#sources.get(address)
+  }
+
+  at(address: string): Source {
+    const source = this.#sources.get(address) ?? new Source(address)
+    this.#sources.set(address, source)
+    return source
+  }
+
+  /** Whether the incarnation that answered has stopped, or cannot be reached. */
+  isLost({ address, incarnation, hasFailed }: Source): boolean {
+    const member = this.#parts.mesh.named(address)
+    const known = member?.identity.incarnation ?? -1
+    return hasFailed || known > incarnation || (known === incarnation && member?.isLive === false)
+  }
+
+  /** The donors that were lost before all that they hold had arrived. */
+  lostDonors(): Source[] {
+    return this.all().filter((source) => source.isDonor && source.owes && this.isLost(source))
+  }
+
+  /** Records an answer. A datagram lists no logs. `list` is undefined from a release that cannot answer so. */
+  answered(sender: Header, list: LogList | undefined, via: Send['via'], now: number): Source {
+    const { name, incarnation } = sender
+    const source = this.at(name)
+    const lost = this.lostDonors()
+    source.hasFailed = false
+    source.unansweredSince = Infinity
+    source.nextQuestionAt = now + source.pauseMs
+    if (via === 'datagram' && list === undefined) return Object.assign(source, { takesDatagrams: false })
+    const state = list?.state ?? 'complete'
+    const isSame = source.state === state && source.incarnation === incarnation
+    // A new incarnation answers for a lost donor. The debt stands, under another key, until a donor has answered.
+    if (lost.includes(source) && (state !== 'complete' || via === 'datagram') && !isSame) {
+      this.#sources.delete(name)
+      this.#sources.set(`${name} ${source.incarnation}`, Object.assign(source, { hasFailed: true }))
+      return this.answered(sender, list, via, now)
+    }
+    // What a source has received since its first list is not from before this peer came.
+    const first = isSame && lost.length === 0 ? source.missing : undefined
+    if (!isSame) Object.assign(source, { state, incarnation, missing: undefined, nextQuestionAt: now })
+    source.answeredAt = now
+    if (first === undefined || source.tableSum !== 0) source.tableSum = list?.tableSum ?? 0
+    if (via === 'datagram') return source
+    if (list === undefined && first === undefined) source.unlistedUntil ??= now + unlistedMs
+    const logs = list?.logs.map(({ id, max }) => [id, first ? Math.min(max, first.get(id) ?? 0) : max] as const)
+    source.missing = new Map(logs ?? first)
+    if (source.isDonor) for (const each of lost) if (each !== source) this.#forgive(each)
+    return source
+  }
+
+  /** This peer holds the shared tables of a source. */
+  pulled(peer: string): void {
+    const source = this.#sources.get(peer)
+    if (source !== undefined) this.#holdTables(source)
+  }
+
+  #holdTables(source: Source): void {
+    this.#heldSums.add(source.tableSum)
+    source.tableSum = 0
+  }
+
+  /** Strikes out what has arrived, and returns the number of versions that are still missing. */
+  review(now: number): number {
+    const { config, mesh, tables } = this.#parts
+    let left = 0
+    for (const source of this.#sources.values()) {
+      if (source.tableSum === tables.deepSum || this.#heldSums.has(source.tableSum)) this.#holdTables(source)
+      if (now >= (source.unlistedUntil ?? Infinity)) {
+        source.unlistedUntil = undefined
+        source.missing = new Map(mesh.members().map((each) => [each.identity.id, each.space?.highestReported ?? 0]))
+      }
+      for (const [id, version] of source.missing ?? []) {
+        const held = mesh.withId(id)?.maxVersion ?? (mesh.isPast(id) ? version : 0)
+        if (held >= version) source.missing?.delete(id)
+        else left += version - held
+      }
+      if (source.owes && this.isLost(source) && now >= source.answeredAt + config.forgetAfterMs) this.#forgive(source)
+    }
+    return left
+  }
+
+  #forgive(source: Source): void {
+    Object.assign(source, { state: undefined, missing: undefined, tableSum: 0, unlistedUntil: undefined })
+  }
+
+  /**
+   * Asks a source, unless its pause lasts: for its `state` and the sum of its tables, for the `list` of its logs too,
+   * or for the `logs` themselves.
+   */
+  ask(address: string, what: 'state' | 'list' | 'logs', now: number): void {
+    const { config, mesh, requests } = this.#parts
+    const source = this.at(address)
+    if (now < source.nextQuestionAt) return
+    source.unansweredSince = Math.min(source.unansweredSince, now)
+    source.pauseMs = Math.min(askAgainMsMax, 2 * source.pauseMs)
+    const isReached = config.udp && source.takesDatagrams && now < source.unansweredSince + datagramsMs
+    const byDatagram = what === 'state' && isReached && mesh.named(address)?.isLive === true
+    source.nextQuestionAt = now + (byDatagram ? askAgainMsMax : connectionMs)
+    if (what === 'logs') requests.dial(address, now)
+    else requests.askForList(address, byDatagram ? 'datagram' : 'stream', now)
+  }
+
+  /** A dial has failed. It is repeated soon, because a peer may be about to start there. */
+  failed(address: string, now: number): void {
+    Object.assign(this.at(address), { hasFailed: true, nextQuestionAt: now + datagramsMs })
+  }
+}
