@@ -114,7 +114,12 @@ export class PostgresEngine implements Engine {
   static async open(pools: Pools, settings: EngineSettings): Promise<PostgresEngine> {
     try {
       const { forLeases, forSteps, forOthers } = pools
-      const lanes = { forLeases: new Lane(forLeases), forSteps: new Lane(forSteps), forOthers: new Lane(forOthers) }
+      const all: Lane[] = []
+      const lanes = {
+        forLeases: new Lane(forLeases, all),
+        forSteps: new Lane(forSteps, all),
+        forOthers: new Lane(forOthers, all),
+      }
       const [installed, isStrict] = await lanes.forSteps.use('setup', 2 * statementMs, (query) =>
         setUp(query, settings.name),
       )

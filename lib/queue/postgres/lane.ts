@@ -19,6 +19,7 @@ const endingMs = 20
 const abandonedMax = 16
 
 export const insufficientPrivilege = '42501'
+const tooManyConnections = '53300'
 
 const ignore = (): void => undefined
 
@@ -33,6 +34,7 @@ export type Query = (text: string, values?: unknown[]) => Promise<(string | null
  */
 export class Lane {
   readonly #pool: Pool
+  readonly #siblings: Lane[]
   /** Begins each statement, so that the server's list of processes shows those of this lane, also behind a pooler. */
   readonly #mark = `/* telepathine ${randomUUID()} */ `
   /** Statements that wait for the connection, by kind. Bounded by what the callers request at a time. */
@@ -41,8 +43,11 @@ export class Lane {
   #abandoned: number[] = []
   #isBusy = false
 
-  constructor(pool: Pool) {
+  /** @param siblings the lanes of one engine, which this one joins */
+  constructor(pool: Pool, siblings: Lane[]) {
     this.#pool = pool
+    this.#siblings = siblings
+    siblings.push(this)
   }
 
   localAddress(): Promise<string | undefined> {
@@ -69,6 +74,7 @@ export class Lane {
     try {
       return await this.#lend(await this.#connect(), limitMs, act)
     } catch (cause) {
+      if (codeOf(cause) === tooManyConnections && this.#abandoned.length > 0) await this.#makeRoom()
       const error = queueError(cause)
       if (performance.now() - beganAt > slowFailureMs) {
         for (const { reject } of [...this.#waiting.values()].flat()) reject(error)
@@ -129,20 +135,33 @@ export class Lane {
     }
   }
 
-  /** An idle process counts only if it is the abandoned one itself. Behind a pooler, it serves other clients now. */
+  /** The abandoned process may fill a connection limit. Then a free sibling ends it, the lane of the leases last. */
+  async #makeRoom(): Promise<void> {
+    const sibling = this.#siblings.findLast((lane) => !lane.#isBusy && lane.#abandoned.length === 0)
+    await sibling
+      ?.use('room', statementMs, (query) => this.#terminate(query))
+      .catch((error: unknown) => log('%O', error))
+  }
+
   async #endAbandoned(query: Query): Promise<void> {
+    while ((await this.#terminate(query)).length > 0) await sleep(aliveTimers, endingMs)
+    this.#abandoned = []
+  }
+
+  /**
+   * Tells the abandoned processes to end, and resolves to a row for each. An idle process counts only if it is the
+   * abandoned one itself. Behind a pooler, it serves other clients now.
+   */
+  #terminate(query: Query): ReturnType<Query> {
     const own = `from pg_catalog.pg_stat_activity where pid <> pg_backend_pid() and starts_with(query, '${this.#mark}')`
     const isAbandoned = `state <> 'idle' or pid in (${this.#abandoned.join()})`
     const end = `select pg_terminate_backend(pid)::text ${own} and (${isAbandoned})`
     // only the role that has logged in sees its processes
-    const remaining = (): ReturnType<Query> =>
-      query(`set local role none; ${end}`).catch((error: unknown) => {
-        if (codeOf(error) !== insufficientPrivilege) throw error
-        log('%O', error)
-        return query(`select pid::text ${own} and state <> 'idle'`)
-      })
-    while ((await remaining()).length > 0) await sleep(aliveTimers, endingMs)
-    this.#abandoned = []
+    return query(`set local role none; ${end}`).catch((error: unknown) => {
+      if (codeOf(error) !== insufficientPrivilege) throw error
+      log('%O', error)
+      return query(`select pid::text ${own} and state <> 'idle'`)
+    })
   }
 
   /** A lent connection that breaks emits an error, perhaps before a promise could resolve. */

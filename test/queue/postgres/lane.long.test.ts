@@ -1,5 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import pg from 'pg'
 import t from 'tap'
+import { Lane } from '../../../lib/queue/postgres/lane.js'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { Relay } from '../../fixtures/relay.js'
@@ -88,6 +90,30 @@ t.test(
     relay.forget()
     await t.rejects(engine.add(job('a')), { code: 'ERR_QUEUE' })
     await t.resolves(until(() => engine.add(job('b')).then(Boolean, () => sleep(250, false)), 60_000))
+  },
+)
+
+t.test(
+  'another lane ends an abandoned process that fills a connection limit',
+  { skip: noPostgres ?? false },
+  async (t) => {
+    const server = await postgres()
+    await sql(server.url, `create role few login password '${password}' connection limit 2`)
+    const connectionString = server.url.replace('//telepathine:', '//few:')
+    const pools = [1, 2].map(() =>
+      new pg.Pool({ connectionString, max: 1, idleTimeoutMillis: 0 }).on('error', () => undefined),
+    )
+    t.teardown(() => Promise.all(pools.map((pool) => pool.end())).then(() => server.remove()))
+    const all: Lane[] = []
+    const [healthy, stuck] = pools.map((pool) => new Lane(pool, all)) as [Lane, Lane]
+    const ask = (lane: Lane) => lane.use('ask', 30_000, (query) => query(`select 'here'`))
+    await Promise.all([ask(healthy), ask(stuck)])
+    await t.rejects(
+      stuck.use('sleep', 1, (query) => query('select pg_sleep(600)')),
+      { message: /no answer/ },
+    )
+    await t.rejects(ask(stuck), { message: /too many connections/ })
+    await t.resolves(until(() => ask(stuck).then(Boolean, () => false)))
   },
 )
 
