@@ -54,6 +54,8 @@ const emit = process.emit
 let handler
 /** The uncaught error that was reported last. @type {unknown} */
 let reported
+/** Whether the app has started a thread, whose modules are not known here. */
+let hasThreads = false
 
 function install() {
   /** @param {any} name @param {any[]} values */
@@ -76,6 +78,8 @@ function install() {
     news: { value: sender((value, rest) => publish({ value, isEnd: false }, rest)) },
     forTask: { value: forTask },
   })
+  // the event of the shim's own thread comes first
+  process.nextTick(() => process.once('worker', () => (hasThreads = true)))
   setImmediate(startUp)
 }
 
@@ -99,7 +103,7 @@ function startUp() {
     setTimeout(() => post('started'), settleMs).unref()
     handler = [exported, exported?.default].find((each) => typeof each === 'function' && !/^class\b/.test(`${each}`))
     if (isListening() || !handler) check()
-    else if (!(loadedFiles() ?? [file]).some(mayListen)) serve(true)
+    else if (!callsItself(file, handler.name) && !(loadedFiles() ?? [file]).some(mayListen)) serve(true)
     else {
       process.once('beforeExit', serveExport)
       setTimeout(serveExport, startUpMs).unref()
@@ -124,7 +128,13 @@ function mayListen(file) {
   const code = file.replace(process.cwd(), '').includes('node_modules') ? '' : codeOf(file)
   const renames = /[=(,]\s*process\s*[,;)\n]|\b(?!process\b)\w+\s*(from|=\s*require\()\s*['"](node:)?process['"]/
   const hasAlias = renames.test(code)
+  if (/\bprocess\.(on|once|addListener)\(\s*\w/.test(code) && /['"`]message['"`]/.test(code)) return true
   return (hasAlias ? /[(,]\s*['"`]message['"`]/ : /\bprocess\s*\??\.\s*\w+(\?\.)?\(\s*['"`]message['"`]/).test(code)
+}
+
+/** A module that calls its export without a task is a program. @param {string} file @param {string} name */
+function callsItself(file, name) {
+  return /^\w+$/.test(name) && new RegExp(`(?<!function[\\s*]*|[.\\w])${name}\\(\\)(?!\\s*\\{)`).test(codeOf(file))
 }
 
 /** The text of a module without its comments. @param {string} file */
@@ -149,7 +159,7 @@ function receive(order) {
   const { $telepathine: kind, id } = order
   if (kind === 'task') return isListening() || !handler || hasTracking ? deliver(order) : void call(handler, order)
   if (kind === 'flush') return post('flushed')
-  if (kind === 'sources') return post('sources', { files: loadedFiles() })
+  if (kind === 'sources') return post('sources', { files: hasThreads ? undefined : loadedFiles() })
   const running = calls.get(id)
   if (kind === 'more') return running?.more()
   if (!running) return cancel(id, kind === 'forget')

@@ -69,12 +69,23 @@ export class Tree {
     return this.#folders.get(parentOf(name))?.device
   }
 
-  /** Whether the nearest subfolder above a missing name is on another file system than the name was. */
+  /** Whether the nearest subfolder above a missing name has become a link, or is on another file system. */
   isUnmounted(name: string, device: number | undefined): boolean {
     const parent = parentOf(name)
     if (parent === '' || device === undefined) return false
+    if (this.#isBehindLink(parent)) return true
     const now = this.#deviceOf(parent)
     return now === undefined ? this.isUnmounted(parent, device) : now !== device
+  }
+
+  #isBehindLink(folder: string): boolean {
+    if (folder === '' || this.#folders.has(folder)) return false
+    if (this.#isBehindLink(parentOf(folder))) return true
+    try {
+      return lstatSync(join(this.base, folder)).isSymbolicLink()
+    } catch {
+      return false
+    }
   }
 
   #deviceOf(folder: string): number | undefined {

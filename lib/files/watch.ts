@@ -121,7 +121,10 @@ export class Watch {
   /** @throws TelepathineError `ERR_DENIED` for a missing file that has vanished with the volume of a subfolder */
   mustBeMounted(name: string): void {
     if (!this.#unmounted.has(name)) return
-    throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not deleted: its volume is not mounted`)
+    throw new TelepathineError(
+      'ERR_DENIED',
+      `${JSON.stringify(name)} is not deleted: its folder is unmounted, or is a link`,
+    )
   }
 
   /** The reported files below a name; none unless it is a folder. */

@@ -313,3 +313,14 @@ t.test('a folder that vanishes as a whole deletes nothing until it shows a file'
   rmSync(folder, { recursive: true })
   await shares(peer, {})
 })
+
+t.test('a subfolder that becomes a link deletes nothing, and is reported', async (t) => {
+  const [folder, elsewhere] = [await emptyFolder(t), await emptyFolder(t)]
+  mkdirSync(join(folder, 'sub/deep'), { recursive: true })
+  writeFileSync(join(folder, 'sub/deep/x'), 'x')
+  const { peer, errors } = await sharing(t, folder)
+  renameSync(join(folder, 'sub'), join(elsewhere, 'sub'))
+  symlinkSync(join(elsewhere, 'sub'), join(folder, 'sub'))
+  await until(() => errors.includes('ERR_DENIED'))
+  t.strictSame(peer.keys(), ['file:sub/deep/x'])
+})

@@ -84,6 +84,22 @@ t.test('a module that exports a function answers by a listener that another of i
   t.equal(await ask(0), 'listener')
 })
 
+t.test('a program that calls its own export answers by the listener of a package', async (t) => {
+  const others = { 'node_modules/kit/index.js': `process.on('message', () => process.send('listener'))` }
+  const program = `module.exports = main; function main() { setTimeout(() => require('kit'), 100) }; main()`
+  t.equal(await (await running(t, program, {}, 'w.cjs', others)).ask(0), 'listener')
+})
+
+t.test('an app with a thread counts as outdated, because its modules are not known', async (t) => {
+  const { ask, runner } = await running(
+    t,
+    `module.exports = () => void new (require('worker_threads').Worker)('', { eval: true })`,
+  )
+  t.notOk(await runner.isOutdated())
+  await ask(0)
+  t.ok(await runner.isOutdated())
+})
+
 t.test('a listener receives tasks only after its module has finished', async (t) => {
   const program = `let state = 'early'
     process.on('message', () => process.send(state))
