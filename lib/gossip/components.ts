@@ -4,9 +4,7 @@ import type { GossipConfig } from './config.js'
 import type { EffectQueue } from './effect-queue.js'
 import { FormerMembers } from './joining/former-members.js'
 import { Joining, type Start } from './joining/joining.js'
-import { ListedSeeds } from './joining/listed-seeds.js'
-import { SeedDialler } from './joining/seed-dialler.js'
-import type { Seeds } from './joining/seeds.js'
+import { Seeds } from './joining/seeds.js'
 import { Heartbeats } from './membership/heartbeats.js'
 import { Links } from './membership/links.js'
 import { Liveness } from './membership/liveness.js'
@@ -38,7 +36,6 @@ interface Core {
   readonly random: Random
   readonly effects: EffectQueue
   readonly mesh: Mesh
-  readonly seeds: Seeds
   readonly store: TableStore
   readonly own: OwnLog
   readonly announce: Announce
@@ -61,16 +58,15 @@ export interface Components {
   readonly differences: Differences
   readonly exchanges: Exchanges
   readonly antiEntropy: AntiEntropy
-  readonly listedSeeds: ListedSeeds
   readonly joining: Joining
-  readonly dialler: SeedDialler
+  readonly seeds: Seeds
   readonly former: FormerMembers
   readonly tables: Replication
   readonly omissions: OmissionReports
 }
 
 export function assemble(core: Core, incarnation: number, now: number): Components {
-  const { config, random, effects, mesh, seeds, store, own, announce } = core
+  const { config, random, effects, mesh, store, own, announce } = core
   const outbox = new Outbox(config, mesh, effects)
 
   const turns = new Turns(config)
@@ -128,10 +124,9 @@ export function assemble(core: Core, incarnation: number, now: number): Componen
 
   const requests = new Requests({ config, mesh, outbox, flow, random, watchlist, tables })
   const waking = new Waking(config, mesh, requests, now)
-  const listedSeeds = new ListedSeeds(mesh, random)
-  const isCopying = (): boolean => joining.isCopying
-  const dialler = new SeedDialler({ config, mesh, effects, seeds, listedSeeds, requests, isCopying })
-  const joining: Joining = new Joining({ config, mesh, effects, dialler, requests, tables }, core.start, now)
+  const joinParts = { config, mesh, random, effects, requests, tables }
+  const seeds: Seeds = new Seeds({ ...joinParts, isCopying: () => joining.isCopying })
+  const joining: Joining = new Joining({ ...joinParts, seeds }, core.start, now)
 
   const differences = new Differences(config, mesh, flow, watchlist)
   const exchanges = new Exchanges({
@@ -146,7 +141,7 @@ export function assemble(core: Core, incarnation: number, now: number): Componen
     requests,
     differences,
     joining,
-    dialler,
+    seeds,
     answered: (member, askedAt, at) => {
       waking.answered(member, askedAt, at)
       core.answered(member)
@@ -169,10 +164,9 @@ export function assemble(core: Core, incarnation: number, now: number): Componen
     differences,
     exchanges,
     antiEntropy,
-    listedSeeds,
     joining,
-    dialler,
-    former: new FormerMembers({ config, mesh, random, listedSeeds, requests }),
+    seeds,
+    former: new FormerMembers({ ...joinParts, seeds }),
     tables,
     omissions,
   }

@@ -13,7 +13,7 @@ import { identify } from './identity.js'
 import { Inbox } from './inbox.js'
 import { Leaving } from './joining/leaving.js'
 import type { Start } from './joining/joining.js'
-import { Seeds } from './joining/seeds.js'
+import type { SeedKind } from './joining/seeds.js'
 import { Member } from './membership/member.js'
 import { encodeSubject, membershipEntryMs } from './membership/membership-entry.js'
 import { Mesh } from './membership/mesh.js'
@@ -71,7 +71,9 @@ export class Gossip {
   readonly #expiry = new Expiry()
   readonly #inbox: Inbox
   readonly #backpressure: Backpressure
-  readonly #seeds: Seeds
+  /** The seeds survive `leave` and `start`. */
+  readonly #seeds = new Map<string, SeedKind>()
+  #hasSeedFunction = false
   /** The own log. It survives `leave` and `start`. */
   readonly #own: OwnKeySpace
   readonly #heard: HeardEvents
@@ -113,7 +115,6 @@ export class Gossip {
     this.#random = random
     this.#signatureProvider = provider
     this.#own = new OwnKeySpace('', config, this.#expiry, this.#listener, provider !== undefined)
-    this.#seeds = new Seeds(config.forgetAfterMs)
   }
 
   /** Own name; empty before the first start. */
@@ -158,7 +159,12 @@ export class Gossip {
    * Starts the peer and keeps its keys. `incarnation` is usually the time in milliseconds since 1970; it must be higher
    * than in any earlier start under this name.
    */
-  start(name: string, incarnation: number, now: number, how: Partial<Omit<Start, 'stoppedMs'>> = {}): void {
+  start(
+    name: string,
+    incarnation: number,
+    now: number,
+    how: Partial<Pick<Start, 'hasNewPort' | 'rejections'>> = {},
+  ): void {
     this.#now = this.#startedAt = now
     const hasOtherSignatures = this.#signatureProvider !== undefined && name !== this.name
     this.#own.name = name
@@ -174,9 +180,14 @@ export class Gossip {
         mesh,
         random: this.#random,
         effects: this.#effects,
-        seeds: this.#seeds,
         store: this.tables,
-        start: { hasNewPort: false, rejections: () => 0, ...how, stoppedMs: now - this.#leftAt },
+        start: {
+          hasNewPort: false,
+          rejections: () => 0,
+          ...how,
+          hasSeeds: () => this.hasSeeds,
+          stoppedMs: now - this.#leftAt,
+        },
         own: {
           maxValueBytes: config.maxValueBytes,
           copy: (key, record, deadline, at) => this.#copy(key, record, deadline, at),
@@ -193,7 +204,7 @@ export class Gossip {
     this.#startIncarnation(incarnation)
     running.liveness.start(now)
     running.antiEntropy.start(now)
-    this.#seeds.restart(now)
+    for (const [seed, kind] of this.#seeds) running.seeds.add(seed, kind)
     running.joining.start(now)
     if (this.#own.get(startKey, now) !== undefined) this.publishStart(now)
     this.#nextForget = now + forgetCheckMs
@@ -279,7 +290,7 @@ export class Gossip {
 
   /** The other addresses that the seeds stand for; undefined while the peer does not run. */
   get seedAddresses(): string[] | undefined {
-    return this.#running?.dialler.addresses()
+    return this.#running?.seeds.addresses()
   }
 
   /** A member that leaves at the same time confirms nothing any more. */
@@ -314,19 +325,23 @@ export class Gossip {
    * @param isAdded whether it may be contacted less often after a long silence
    */
   join(address: string, isAdded = false, now = this.#now): boolean {
-    const isNew = address !== this.name && this.#seeds.add(address, isAdded)
+    if (address === this.name) return false
+    const isNew = !this.#seeds.has(address)
+    const kind = this.#seeds.get(address) ?? (isAdded ? 'added' : 'given')
+    this.#seeds.set(address, kind)
+    this.#running?.seeds.add(address, kind)
     if (isNew && this.#running?.mesh.liveCount === 0) this.#running.joining.start(now)
     return isNew
   }
 
   /** Announces, before the start, that {@link Gossip.listSeed} will bring the addresses of a function. */
   expectSeedFunction(): void {
-    this.#seeds.hasFunction = true
+    this.#hasSeedFunction = true
   }
 
   /** Sets the addresses that a seed stands for, until `leave`. Those that are not live members are contacted. */
   listSeed(seed: string, addresses: readonly string[], now: number): void {
-    this.#running?.listedSeeds.set(seed, addresses, now)
+    this.#running?.seeds.list(seed, addresses, now)
   }
 
   /** Whether a host name or the seed function has yet to list its addresses. */
@@ -364,12 +379,12 @@ export class Gossip {
 
   /** Whether any seed was added. */
   get hasSeeds(): boolean {
-    return this.#seeds.size > 0
+    return this.#seeds.size > 0 || this.#hasSeedFunction
   }
 
   /** Whether the peer behind a seed is known and alive. */
   isJoined(address: string): boolean {
-    return this.#running?.dialler.isJoined(address) === true
+    return this.#running?.seeds.isJoined(address) === true
   }
 
   // ---- input
@@ -420,7 +435,7 @@ export class Gossip {
   /** A connection to a peer is open. */
   linkUp(peer: string, now: number): void {
     this.#running?.links.replaced(peer)
-    this.#running?.dialler.connected(peer)
+    this.#running?.seeds.connected(peer)
     this.backlog(peer, 0, now)
   }
 
@@ -428,7 +443,7 @@ export class Gossip {
   linkDown(peer: string, how: 'closed' | 'refused' | 'unreachable', now: number): void {
     if (this.#running === undefined) return
     this.#now = now
-    const { mesh, liveness, links, transfers, broadcast, exchanges, dialler, joining } = this.#running
+    const { mesh, liveness, links, transfers, broadcast, exchanges, seeds, joining } = this.#running
     this.#leaving?.changed(now)
     if (how !== 'closed') this.#leaving?.failed(peer)
     if (how !== 'closed') joining.failed(peer, now)
@@ -436,7 +451,7 @@ export class Gossip {
     exchanges.disconnected(peer)
     this.#running.tables.disconnected(peer)
     links.replaced(peer)
-    if (how !== 'closed') dialler.failed(peer, now)
+    if (how !== 'closed') seeds.failed(peer, now)
     const member = mesh.named(peer)
     if (member === undefined) return
     const contact = member.editContact()
@@ -478,7 +493,7 @@ export class Gossip {
     const running = this.#running
     if (running === undefined) return
     this.#now = now
-    const { mesh, broadcast, liveness, requests, dialler, antiEntropy, joining, waking, tables } = running
+    const { mesh, broadcast, liveness, requests, seeds, antiEntropy, joining, waking, tables } = running
     waking.notice(now)
     if (!this.#isExpiryPaused) this.#expiry.run(now)
     if (this.#hasNewEntries) {
@@ -491,7 +506,7 @@ export class Gossip {
     // A peer that leaves keeps what it may have to send again.
     if (this.#leaving === undefined) this.#own.sent(mesh.liveCount === 0 ? Infinity : broadcast.sentVersion)
     requests.expire(now)
-    dialler.tick(now)
+    seeds.tick(now)
     if (this.#leaving === undefined) running.former.tick(now)
     antiEntropy.tick(now)
     joining.tick(now)
@@ -513,12 +528,12 @@ export class Gossip {
     if (running === undefined) return Infinity
     if (this.#hasNewEntries || !this.#effects.isEmpty || !this.#expiry.slices.isIdle) return this.#now
     if (!running.transfers.isIdle) return this.#now
-    const { liveness, antiEntropy, broadcast, mesh, dialler, joining, waking, tables } = running
+    const { liveness, antiEntropy, broadcast, mesh, seeds, joining, waking, tables } = running
     const forget = mesh.stopped.size > 0 ? this.#nextForget : Infinity
     const departures = this.#leaving?.nextWake ?? running.former.nextWake
     const wake = Math.min(liveness.nextWake, antiEntropy.nextWake, broadcast.nextWake(this.#now), tables.nextWake)
     const expiry = this.#isExpiryPaused ? Infinity : this.#expiry.nextDue
-    return Math.min(wake, expiry, forget, dialler.nextWake, joining.nextWake, waking.nextWake, departures)
+    return Math.min(wake, expiry, forget, seeds.nextWake, joining.nextWake, waking.nextWake, departures)
   }
 
   #forget({ mesh, former }: Components, now: number): void {
@@ -760,12 +775,12 @@ export class Gossip {
 
   /** Whether a function lists seeds. */
   get hasSeedFunction(): boolean {
-    return this.#seeds.hasFunction
+    return this.#hasSeedFunction
   }
 
   /** The addresses that the seeds stand for, with this peer's name in place of its own. */
   get listedAddresses(): string[] {
-    return this.#running?.listedSeeds.addresses() ?? []
+    return this.#running?.seeds.listed() ?? []
   }
 
   /** Takes time in proportion to the number of peers. */

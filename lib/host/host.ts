@@ -6,7 +6,7 @@ import { channels } from '../diagnostics.js'
 import type { Notice, Send } from '../gossip/effects.js'
 import { TelepathineError } from '../common/errors.js'
 import type { Gossip } from '../gossip/gossip.js'
-import { functionSeed } from '../gossip/joining/listed-seeds.js'
+import { functionSeed } from '../gossip/joining/seeds.js'
 import { isGossip, kindName } from '../gossip/wire/message.js'
 import { formatAddress } from '../net/address/address.js'
 import { Certificates } from '../net/auth/certificates.js'
@@ -186,7 +186,7 @@ export class Host {
       }
     const found = (seed: string, addresses: readonly string[]): void => {
       gossip.listSeed(seed, addresses, clock.now())
-      this.#arm()
+      this.kick()
     }
     this.#lookups = new SeedLookups({
       name,

@@ -1,4 +1,4 @@
-/** Checks and stores the seeds that the user gives. `gossip/joining/seed-dialler.ts` dials them. */
+/** Checks and stores the seeds that the user gives. `gossip/joining/seeds.ts` dials them. */
 import { refuse } from '../common/arguments.js'
 import {
   type Address,

@@ -1,4 +1,4 @@
-/** Gets addresses from the user's seed function. `gossip/joining/seed-dialler.ts` dials them. */
+/** Gets addresses from the user's seed function. `gossip/joining/seeds.ts` dials them. */
 import type { Clock } from '../common/time/clock.js'
 import { describe } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'

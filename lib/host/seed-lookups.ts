@@ -1,4 +1,4 @@
-/** Resolves the host names among the seeds. `gossip/joining/seed-dialler.ts` dials their addresses. */
+/** Resolves the host names among the seeds. `gossip/joining/seeds.ts` dials their addresses. */
 import { isIP } from 'node:net'
 import type { Clock } from '../common/time/clock.js'
 import { createDebug } from '../common/debug.js'

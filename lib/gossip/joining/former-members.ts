@@ -1,10 +1,8 @@
 import { dropOldest } from '../../common/pure/bounded.js'
-import { happens, type Random } from '../../common/pure/random.js'
-import type { GossipConfig } from '../config.js'
+import { happens } from '../../common/pure/random.js'
 import type { Member } from '../membership/member.js'
-import type { Mesh } from '../membership/mesh.js'
-import type { Requests } from '../spread/requests.js'
-import type { ListedSeeds } from './listed-seeds.js'
+import type { Seeds } from './seeds.js'
+import type { JoinParts } from './parts.js'
 
 /** So many of the latest stopped members are tried, and so many forgotten ones. */
 const formerMax = 16
@@ -14,13 +12,7 @@ const callers = 6
 /** The forgotten members take turns, with one dial after each pause. */
 const dialPauseMs = 15_000
 
-interface Parts {
-  readonly config: GossipConfig
-  readonly mesh: Mesh
-  readonly random: Random
-  readonly listedSeeds: ListedSeeds
-  readonly requests: Requests
-}
+type Parts = JoinParts & { readonly seeds: Seeds }
 
 /**
  * Keeps trying the addresses of former members. A peer that restarts at one would otherwise found an empty cluster if
@@ -53,7 +45,7 @@ export class FormerMembers {
     this.#nextDial = now + dialPauseMs
     for (const name of this.#forgotten) {
       this.#forgotten.delete(name)
-      if (mesh.named(name) !== undefined || this.#parts.listedSeeds.dropped.has(name)) continue
+      if (mesh.named(name) !== undefined || this.#parts.seeds.dropped.has(name)) continue
       this.#forgotten.add(name)
       return requests.dial(name, now)
     }
@@ -66,7 +58,7 @@ export class FormerMembers {
 
   /** The addresses at which a former member may run again. */
   addresses(): string[] {
-    return [...this.#stopped(), ...[...this.#forgotten].filter((name) => !this.#parts.listedSeeds.dropped.has(name))]
+    return [...this.#stopped(), ...[...this.#forgotten].filter((name) => !this.#parts.seeds.dropped.has(name))]
   }
 
   #stopped(): string[] {

@@ -1,14 +1,9 @@
-import { dropOldest } from '../../common/pure/bounded.js'
-import type { GossipConfig } from '../config.js'
-import type { EffectQueue } from '../effect-queue.js'
 import type { Send } from '../effects.js'
-import type { Mesh } from '../membership/mesh.js'
-import type { Requests } from '../spread/requests.js'
-import type { Replication } from '../tables/replication.js'
 import type { Header } from '../wire/message.js'
 import { sourcesMax, type JoinProgress, type LogList } from './log-list.js'
-import type { SeedDialler } from './seed-dialler.js'
+import type { Seeds } from './seeds.js'
 import { Sources, type Source } from './sources.js'
+import type { JoinParts } from './parts.js'
 
 /** Members contact a missing seed or a former member at least once a second. A peer gives them this long after its start. */
 const graceMs = 1_200
@@ -21,14 +16,7 @@ const pauseMs = { busy: 5, idle: 50 }
 /** Such an address means something else on another machine. */
 const loopback = /^(?:127\.|\[::1\]|localhost:)/
 
-interface Parts {
-  readonly config: GossipConfig
-  readonly mesh: Mesh
-  readonly effects: EffectQueue
-  readonly dialler: SeedDialler
-  readonly requests: Requests
-  readonly tables: Replication
-}
+type Parts = JoinParts & { readonly seeds: Seeds }
 
 /** How an incarnation begins. */
 export interface Start {
@@ -36,6 +24,7 @@ export interface Start {
   readonly stoppedMs: number
   /** Whether the system has chosen its port, so that no former member can be dialling it. */
   readonly hasNewPort: boolean
+  hasSeeds(): boolean
   /** The number of seeds that reject it at present. */
   rejections(): number
 }
@@ -63,8 +52,6 @@ export class Joining {
   #sources: Sources
   /** Set in `checking`: since when, and the members that are asked. */
   #check: { since: number; readonly members: readonly string[] } | undefined
-  /** Peers that have made contact first. At most `sourcesMax`. */
-  readonly #visitors = new Set<string>()
   #nextTick = Infinity
   #graceUntil: number
   #patientUntil = 0
@@ -121,7 +108,7 @@ export class Joining {
 
   /** `seeking`: waits for all that may lead to a donor. */
   #seek(now: number): boolean {
-    const { mesh, dialler } = this.#parts
+    const { mesh, seeds } = this.#parts
     const sources = this.#sources
     const answered = sources.all().filter((source) => source.state !== undefined && !sources.isLost(source))
     const complete = answered.find(({ state }) => state === 'complete')
@@ -134,7 +121,10 @@ export class Joining {
       return state === 'receiving'
     })
     const open = this.#openSeeds(now)
-    const asked = [...open.filter((address) => !dialler.dials(address)), ...awaited.map(({ address }) => address)]
+    const asked = [
+      ...open.filter((address) => !seeds.has(address) || seeds.isJoined(address)),
+      ...awaited.map(({ address }) => address),
+    ]
     for (const address of asked.slice(0, sourcesMax)) sources.ask(address, 'state', now)
     if (now >= this.#patientUntil + 2 * graceMs) this.#announce()
     return complete !== undefined || awaited.length > 0 || this.#isSeeking(open, now)
@@ -193,7 +183,7 @@ export class Joining {
     if (isFounder && !this.isComplete) {
       this.isFounder = true
       const isSilent = (seed: string): boolean => !mesh.named(seed) && this.#sources.get(seed)?.state === undefined
-      const unanswered = this.#parts.dialler.addresses().filter(isSilent)
+      const unanswered = this.#parts.seeds.addresses().filter(isSilent)
       effects.notify({ kind: 'founded', unanswered: this.isLookingUp ? ['the look-up', ...unanswered] : unanswered })
     }
     this.#nextTick = Infinity
@@ -215,23 +205,22 @@ export class Joining {
   // ---- whom the peer waits for
 
   #isInGrace(now: number): boolean {
-    return now < this.#graceUntil && (!this.#start.hasNewPort || this.#parts.dialler.hasSeeds)
+    return now < this.#graceUntil && (!this.#start.hasNewPort || this.#start.hasSeeds())
   }
 
   #isSeeking(open: readonly string[], now: number): boolean {
     if (open.length > 0 || this.#isInGrace(now)) return true
-    const isDue = (name: string): boolean => this.#sources.get(name)?.isAwaited === true
-    return now < this.#patientUntil && (this.isLookingUp || [...this.#visitors].some(isDue))
+    return now < this.#patientUntil && (this.isLookingUp || this.#sources.all().some(({ isAwaited }) => isAwaited))
   }
 
   /** The seeds, and the seeds of those, that may still answer. Of the live members among them `sourcesMax` suffice. */
   #openSeeds(now: number): string[] {
     if (now >= this.#patientUntil) return []
-    const { mesh, dialler } = this.#parts
+    const { mesh, seeds } = this.#parts
     const sources = this.#sources
-    const seeds = sources.all().filter(({ isSeed }) => isSeed)
-    const hasEnough = seeds.filter(({ state }) => state !== undefined).length >= sourcesMax
-    return [...new Set([...dialler.addresses(), ...seeds.map(({ address }) => address)])].filter((address) => {
+    const named = sources.all().filter(({ isSeed }) => isSeed)
+    const hasEnough = named.filter(({ state }) => state !== undefined).length >= sourcesMax
+    return [...new Set([...seeds.addresses(), ...named.map(({ address }) => address)])].filter((address) => {
       const source = sources.get(address)
       if (source?.state !== undefined) return sources.isLost(source)
       return !(hasEnough && mesh.named(address)?.isLive === true)
@@ -277,23 +266,23 @@ export class Joining {
     const donors = reachable.filter(({ state }) => state === 'complete').map(({ address }) => address)
     if (donors.length > 0) return { state: 'receiving', sources: donors }
     const open = this.#openSeeds(now)
-    const seeds = reachable.filter(({ isSeed, state }) => isSeed && state !== undefined && state !== 'alias')
+    const named = reachable.filter(({ isSeed, state }) => isSeed && state !== undefined && state !== 'alias')
     const isOnLoopback = loopback.test(this.#parts.mesh.self.name)
     const leads = open.filter((address) => isOnLoopback || !loopback.test(address))
     const state = this.#isSeeking(open, now) ? 'seeking' : 'gathering'
-    return { state, sources: [...leads, ...seeds.map(({ address }) => address)] }
+    return { state, sources: [...leads, ...named.map(({ address }) => address)] }
   }
 
   // ---- input
 
   /** A question to `address` has got an answer. */
   answered(address: string, sender: Header, list: LogList | undefined, via: Send['via'], now: number): void {
-    const { mesh, dialler } = this.#parts
+    const { mesh, seeds } = this.#parts
     const sources = this.#sources
     const wasDonor = sources.get(sender.name)?.isDonor === true
     const owed = sources.all().some(({ owes }) => owes)
     const source = sources.answered(sender, list, via, now)
-    source.isSeed ||= sources.get(address)?.isSeed === true || dialler.has(address) || dialler.has(sender.name)
+    source.isSeed ||= sources.get(address)?.isSeed === true || seeds.has(address) || seeds.has(sender.name)
     // No incarnation of an alias can be lost: its peer has a source of its own.
     if (address !== sender.name) Object.assign(sources.at(address), { state: 'alias', incarnation: Infinity })
     for (const lead of source.isSeed || source.state === 'receiving' ? (list?.sources ?? []) : []) {
@@ -307,8 +296,7 @@ export class Joining {
   met(name: string, now: number): void {
     if (!this.#parts.mesh.isJoining || this.isCopying) return
     this.#sources.ask(name, 'logs', now)
-    if (!this.hasJoined) this.#visitors.add(name)
-    dropOldest(this.#visitors, sourcesMax)
+    this.#sources.at(name).isVisitor = !this.hasJoined
   }
 
   /** A cluster calls for the member that had this address. A peer on a new port is not that member. */
@@ -318,7 +306,7 @@ export class Joining {
 
   /** An address cannot be reached. */
   failed(address: string, now: number): void {
-    const isAsked = this.#sources.get(address) !== undefined || this.#parts.dialler.has(address)
+    const isAsked = this.#sources.get(address) !== undefined || this.#parts.seeds.has(address)
     if (!isAsked || this.#nextTick === Infinity) return
     if (this.#sources.get(address)?.state !== 'alias') this.#sources.failed(address, now)
     this.#nextTick = Math.min(this.#nextTick, now)

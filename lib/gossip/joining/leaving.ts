@@ -1,12 +1,10 @@
 import type { Member } from '../membership/member.js'
-import type { Mesh } from '../membership/mesh.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import type { Exchanges } from '../spread/exchanges.js'
-import type { Requests } from '../spread/requests.js'
-import type { Replication } from '../tables/replication.js'
 import type { FormerMembers } from './former-members.js'
 import type { Joining } from './joining.js'
-import type { SeedDialler } from './seed-dialler.js'
+import type { Seeds } from './seeds.js'
+import type { JoinParts } from './parts.js'
 
 /** A peer is asked again after this time. It doubles up to `askAgainMsMax`. */
 const askAgainMs = 20
@@ -28,15 +26,8 @@ interface Question {
   wasLive: boolean
 }
 
-interface Parts {
-  readonly mesh: Mesh
-  readonly requests: Requests
-  readonly exchanges: Exchanges
-  readonly tables: Replication
-  readonly joining: Joining
-  readonly dialler: SeedDialler
-  readonly former: FormerMembers
-}
+type Parts = Pick<JoinParts, 'mesh' | 'requests' | 'tables'> &
+  Readonly<{ exchanges: Exchanges; joining: Joining; seeds: Seeds; former: FormerMembers }>
 
 /** What the peer held when it began to leave. */
 interface Holdings {
@@ -134,12 +125,10 @@ export class Leaving {
 
   /** Dials the known addresses once. Returns whether a peer may still answer. */
   #seeksHeir(now: number): boolean {
-    const { dialler, former, requests, joining } = this.#parts
+    const { seeds, former, requests, joining } = this.#parts
     if (this.#tried === undefined) {
-      this.#tried = {
-        addresses: new Set([...former.addresses(), ...dialler.addresses()].slice(0, triedMax)),
-        until: now + leaveMs,
-      }
+      const addresses = new Set([...former.addresses(), ...seeds.addresses()].slice(0, triedMax))
+      this.#tried = { addresses, until: now + leaveMs }
       for (const address of this.#tried.addresses) requests.dial(address, now)
     }
     return (this.#tried.addresses.size > 0 && now < this.#tried.until) || joining.awaitsSeeds(now)

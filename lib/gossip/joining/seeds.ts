@@ -1,137 +1,205 @@
-import type { Mesh } from '../membership/mesh.js'
+import { dropOldest } from '../../common/pure/bounded.js'
+import { shuffle } from '../../common/pure/random.js'
+import { thresholds } from '../../common/pure/thresholds.js'
+import type { Send } from '../effects.js'
+import type { Member } from '../membership/member.js'
+import type { JoinParts } from './parts.js'
 
+/** The pause between two dials of an address doubles up to `retryMsMax`. */
 const retryMsMin = 50
 const retryMsMax = 1_000
 /** An added seed that has been silent for this long, or for `forgetAfterMs`, has departed. */
 const departedMs = 60_000
+/** Listed addresses are dialled a few at a time: one answer usually makes members of many others. */
+const roundMs = 250
+const roundDialsMax = 3
 
-interface Seed {
-  readonly address: string
-  /** Name of the peer that answered at this address. */
-  peer: string | undefined
-  nextAt: number
-  pauseMs: number
-  /** Whether it was added later, or comes from a former incarnation. Such seeds pile up as peers come and go. */
-  readonly isAdded: boolean
-  /** The first dial without an answer since; Infinity if there is none. */
-  silentSince: number
+/** The seed that lists the addresses of a function. It is no address, and is never dialled. */
+export const functionSeed = 'the seed function'
+
+/** `added`: by `addPeer` or a former incarnation; such seeds pile up as peers come and go. */
+export type SeedKind = 'given' | 'added'
+
+class Address {
+  kind: SeedKind | 'listed' = 'listed'
+  /** The seed that lists it. */
+  seed: string | undefined
+  /** The incarnation that answered there. Its name can be another one than the address. */
+  peer: Member | undefined
+  dueAt = -Infinity
+  pauseMs = retryMsMin
+  silentSince = Infinity
+  /** Whether its latest dial has neither failed nor connected. */
+  isDialling = false
+  /** Whether it has answered a probe since its last connection. A seed that is just starting may answer one. */
+  wasProbed = false
 }
 
+/** `isCopying`: the peer receives the logs of a cluster. Each further partner would send them again. */
+type Parts = JoinParts & { isCopying(): boolean }
+
 /**
- * Addresses to join through. A seed is contacted until it answers, with growing pauses. It is contacted again when its
- * peer has stopped. Added seeds that have departed take turns, so that together they cost as much as one.
- * `seed-dialler.ts` dials the seeds that are due.
+ * The addresses to join through: the seeds, and those that a host name or function lists. Each is dialled for as long
+ * as it is no live member, because an answer from one says nothing about the others.
  */
 export class Seeds {
-  readonly #seeds = new Map<string, Seed>()
-  /** When the next seed is due, or Infinity. */
-  #nextDue = Infinity
-  /** Whether the peers of all seeds were alive at the last check. Then nothing is due until a member stops. */
+  /** Addresses that a list has dropped. At most `forgottenMax`. */
+  readonly dropped = new Set<string>()
+  readonly #parts: Parts
+  readonly #lists = new Map<string, readonly string[]>()
+  /** The longest waiting first. */
+  readonly #addresses = new Map<string, Address>()
+  #nextTick = Infinity
+  /** Whether all addresses were live members at the last tick. The next one then needs no timer of its own. */
   #isJoined = false
-  readonly #departedMs: number
-  /** When the next departed seed has its turn. */
-  #nextTurn = -Infinity
-  /** Whether a function lists further addresses. It counts as one seed. */
-  hasFunction = false
+  /** When listed addresses, and departed seeds, have their next turn. */
+  readonly #turns = { listed: -Infinity, departed: -Infinity }
 
-  constructor(forgetAfterMs = Infinity) {
-    this.#departedMs = Math.min(departedMs, forgetAfterMs)
+  constructor(parts: Parts) {
+    this.#parts = parts
   }
 
-  /** Returns false for a known seed. If that has departed, it is contacted once a second again. */
-  add(address: string, isAdded = false): boolean {
-    const known = this.#seeds.get(address)
-    if (known !== undefined) {
-      known.silentSince = Infinity
-      return false
+  /** Adds a seed. One that has departed is dialled once a second again. */
+  add(seed: string, kind: SeedKind): void {
+    Object.assign(this.#at(seed), { kind, silentSince: Infinity })
+  }
+
+  /** Replaces the addresses that a seed stands for. */
+  list(seed: string, addresses: readonly string[], now: number): void {
+    const isFirst = this.#addresses.size === 0
+    this.#lists.set(seed, addresses)
+    const listed = new Map([...this.#lists].flatMap(([each, list]) => list.map((address) => [address, each] as const)))
+    for (const [name, { kind, peer }] of this.#addresses) {
+      if (kind !== 'listed' || listed.has(name)) continue
+      this.#addresses.delete(name)
+      this.dropped.add(peer?.name ?? name)
+      dropOldest(this.dropped, thresholds.forgottenMax)
     }
-    this.#seeds.set(address, {
-      address,
-      peer: undefined,
-      nextAt: -Infinity,
-      pauseMs: retryMsMin,
-      isAdded,
-      silentSince: Infinity,
-    })
-    this.#nextDue = -Infinity
-    this.#isJoined = false
-    return true
+    // The order is random, so that the peers do not all dial the same address.
+    const names = shuffle(this.#parts.random, [...listed.keys()])
+    for (const name of names) this.#at(name).seed = listed.get(name)
+    // One dial goes first: that of the host name, or that of one address of a function.
+    if (this.#turns.listed === -Infinity) this.#turns.listed = now + roundMs
+    const first = names.find((name) => name !== this.#parts.mesh.self.name)
+    if (isFirst && first !== undefined) this.#dial(first, now)
   }
 
-  /** Called at the start of an incarnation: all seeds are due again. */
-  restart(now: number): void {
-    for (const seed of this.#seeds.values()) {
-      seed.peer = undefined
-      seed.nextAt = now
-      seed.pauseMs = retryMsMin
-      seed.silentSince = Infinity
+  #at(name: string): Address {
+    const address = this.#addresses.get(name) ?? new Address()
+    this.#addresses.set(name, address)
+    this.dropped.delete(name)
+    this.#nextTick = -Infinity
+    this.#isJoined = false
+    return address
+  }
+
+  get nextWake(): number {
+    return this.#isJoined && this.#parts.mesh.stopped.size === 0 ? Infinity : this.#nextTick
+  }
+
+  tick(now: number): void {
+    if (now < this.#nextTick) return
+    const departedAt = now - Math.min(departedMs, this.#parts.config.forgetAfterMs)
+    const turns = this.#turns
+    const room = {
+      listed: now < turns.listed || this.#parts.isCopying() ? 0 : roundDialsMax,
+      departed: Number(now >= turns.departed),
     }
-    if (this.#seeds.size > 0) this.#nextDue = now
-    this.#isJoined = false
-  }
-
-  addresses(): string[] {
-    return [...this.#seeds.keys()]
-  }
-
-  get size(): number {
-    return this.#seeds.size + Number(this.hasFunction)
-  }
-
-  nextWake(mesh: Mesh): number {
-    return this.#isJoined && mesh.stopped.size === 0 ? Infinity : this.#nextDue
-  }
-
-  /** The seeds to contact now. */
-  due(mesh: Mesh, now: number): string[] {
-    const due: string[] = []
-    if (now < this.nextWake(mesh)) return due
-    this.#nextDue = Infinity
+    this.#nextTick = now + retryMsMax
     this.#isJoined = true
-    let longestWaiting: Seed | undefined
-    for (const seed of this.#seeds.values()) {
-      const isLive = isLiveIn(mesh, seed.peer ?? seed.address)
-      this.#isJoined &&= isLive
-      seed.silentSince = isLive ? Infinity : Math.min(seed.silentSince, now)
-      if (seed.isAdded && now >= seed.silentSince + this.#departedMs) {
-        if (seed.nextAt < (longestWaiting?.nextAt ?? Infinity)) longestWaiting = seed
-        continue
+    for (const [name, address] of Array.from(this.#addresses)) {
+      const isLive = this.isJoined(name)
+      address.silentSince = isLive ? Infinity : Math.min(address.silentSince, now)
+      if (isLive) continue
+      this.#isJoined = false
+      const hasDeparted = address.kind === 'added' && address.silentSince <= departedAt
+      const turn = address.kind === 'listed' ? 'listed' : hasDeparted ? 'departed' : undefined
+      if (now >= address.dueAt && (turn === undefined || room[turn]-- > 0)) {
+        if (turn !== undefined) turns[turn] = now + (hasDeparted ? retryMsMax : roundMs)
+        this.#dial(name, now)
       }
-      if (now >= seed.nextAt) {
-        seed.nextAt = now + seed.pauseMs
-        seed.pauseMs = Math.min(retryMsMax, seed.pauseMs * 2)
-        if (!isLive) due.push(seed.address)
-      }
-      this.#nextDue = Math.min(this.#nextDue, seed.nextAt)
+      const dueAt = Math.max(address.dueAt, turn === undefined ? now : turns[turn])
+      this.#nextTick = Math.min(this.#nextTick, dueAt > now ? dueAt : now + retryMsMin)
     }
-    if (longestWaiting === undefined) return due
-    if (now >= this.#nextTurn) {
-      this.#nextTurn = longestWaiting.nextAt = now + retryMsMax
-      due.push(longestWaiting.address)
-    }
-    this.#nextDue = Math.min(this.#nextDue, this.#nextTurn)
-    return due
   }
 
-  has(address: string): boolean {
-    return this.#seeds.has(address)
+  #dial(name: string, now: number): void {
+    const { config, requests } = this.#parts
+    const address = this.#addresses.get(name) as Address
+    // A dial of a silent host hangs for seconds. A peer that starts there would found a cluster meanwhile.
+    if (address.isDialling && config.udp) requests.call(name, now)
+    requests.dial(name, now)
+    Object.assign(address, { isDialling: true, dueAt: now + address.pauseMs })
+    address.pauseMs = Math.min(retryMsMax, 2 * address.pauseMs)
+    this.#addresses.delete(name)
+    this.#addresses.set(name, address)
+  }
+
+  /** The other addresses that the seeds stand for at present. A seed that is a peer's name stands for that alone. */
+  addresses(): string[] {
+    const { mesh } = this.#parts
+    const isList = (name: string): boolean => Boolean(this.#lists.get(name)?.length) && mesh.named(name) === undefined
+    const own = [...this.#addresses].filter(([name, { kind, seed = '' }]) =>
+      kind === 'listed' ? isList(seed) : !isList(name),
+    )
+    return own.map(([name]) => name).filter((name) => name !== mesh.self.name)
+  }
+
+  /** The addresses of all lists, with the own name. */
+  listed(): string[] {
+    return [...this.#lists].flatMap(([seed, list]) => (this.#parts.mesh.named(seed) === undefined ? list : []))
+  }
+
+  has(name: string): boolean {
+    return this.#addresses.has(name)
   }
 
   /** Whether the peer behind an address is known and alive. */
-  isJoined(mesh: Mesh, address: string): boolean {
-    return isLiveIn(mesh, this.#seeds.get(address)?.peer ?? address)
+  isJoined(name: string): boolean {
+    const { mesh } = this.#parts
+    const { peer, seed = name } = this.#addresses.get(name) ?? {}
+    return [peer, mesh.named(name), mesh.named(seed)].some((member) => member?.isLive === true)
   }
 
-  /** Records that `peer` answered at `address`. */
-  answered(address: string, peer: string): void {
-    const seed = this.#seeds.get(address)
-    if (seed === undefined) return
-    seed.peer = peer
-    seed.pauseMs = retryMsMax
-    seed.silentSince = Infinity
+  /** A peer has answered at an address. */
+  answered(name: string, peer: Member): void {
+    Object.assign(this.#addresses.get(name) ?? {}, { peer, isDialling: false, pauseMs: retryMsMax })
   }
-}
 
-function isLiveIn(mesh: Mesh, name: string): boolean {
-  return name === mesh.self.name || mesh.named(name)?.isLive === true
+  connected(name: string): void {
+    Object.assign(this.#addresses.get(name) ?? {}, { isDialling: false, wasProbed: false })
+  }
+
+  /** A connection could not be opened. For a missing seed, a datagram then tests whether it runs. */
+  failed(name: string, now: number): void {
+    const address = this.#addresses.get(name)
+    if (address === undefined) return
+    address.isDialling = false
+    const seed = this.#blamedFor(name)
+    if (seed && this.#parts.config.udp && !this.isJoined(seed)) this.#parts.requests.sendFullDigest(name, 'probe', now)
+  }
+
+  /** The seed that a failed dial counts against. One that lists this peer fails whenever the peer reaches itself. */
+  #blamedFor(name: string): string | undefined {
+    const listsSelf = (seed = ''): boolean => this.#lists.get(seed)?.includes(this.#parts.mesh.self.name) === true
+    const { kind, seed } = this.#addresses.get(name) ?? {}
+    if (kind === 'listed' && seed !== functionSeed) return listsSelf(seed) ? seed : undefined
+    return listsSelf(name) ? undefined : name
+  }
+
+  /**
+   * Returns whether a message answers a probe: the peer runs, but no connection reaches it. It cannot be joined,
+   * because large messages would never arrive. The second answer reports it as blocked.
+   */
+  takeProbeAnswer(token: number, sender: Member | undefined, via: Send['via']): boolean {
+    const { requests, effects } = this.#parts
+    const { purpose, partner = '' } = requests.get(token) ?? {}
+    if (purpose !== 'probe' || via === 'stream' || sender !== undefined) return false
+    requests.close(token)
+    const address = this.#addresses.get(partner) ?? new Address()
+    if (address.wasProbed)
+      effects.reject(this.#blamedFor(partner) ?? partner, 'answers datagrams, but TCP does not get through')
+    address.wasProbed = true
+    return true
+  }
 }

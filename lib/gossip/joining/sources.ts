@@ -1,10 +1,7 @@
-import type { GossipConfig } from '../config.js'
 import type { Send } from '../effects.js'
-import type { Mesh } from '../membership/mesh.js'
-import type { Requests } from '../spread/requests.js'
-import type { Replication } from '../tables/replication.js'
 import type { Header } from '../wire/message.js'
 import type { JoinState, LogList } from './log-list.js'
+import type { JoinParts } from './parts.js'
 
 /** A source is asked again after this time. It doubles up to `askAgainMsMax`. */
 const askAgainMs = 5
@@ -22,8 +19,9 @@ export class Source {
   /** Undefined before an answer. `alias`: a peer with another name has answered at this address. */
   state: JoinState | 'alias' | undefined
   incarnation = 0
-  /** Whether it is a seed, or another source has named it. Otherwise it has contacted the newcomer, or is a member. */
+  /** Whether it is a seed, or another source has named it. A visitor has contacted the newcomer first. */
   isSeed = false
+  isVisitor = false
   /** Whether the latest dial has failed. */
   hasFailed = false
   /** Versions still to be reached, by id of the log. Undefined until it has listed its logs in its present state. */
@@ -48,9 +46,9 @@ export class Source {
     return this.state === 'complete' && this.missing !== undefined
   }
 
-  /** Whether its first answer may still come. */
+  /** Whether it has made contact, and its first answer may still come. */
   get isAwaited(): boolean {
-    return this.state === undefined && !this.hasFailed
+    return this.isVisitor && this.state === undefined && !this.hasFailed
   }
 
   /** Whether it holds something that has not arrived. */
@@ -59,21 +57,14 @@ export class Source {
   }
 }
 
-interface Parts {
-  readonly config: GossipConfig
-  readonly mesh: Mesh
-  readonly requests: Requests
-  readonly tables: Replication
-}
-
 /** Asks sources what they hold, and counts what has yet to arrive. `joining.ts` decides whom to ask. */
 export class Sources {
-  readonly #parts: Parts
+  readonly #parts: JoinParts
   readonly #sources = new Map<string, Source>()
   /** Sums of shared tables that this peer has held whole. A source with one of them has nothing to add. */
   readonly #heldSums = new Set<number>()
 
-  constructor(parts: Parts) {
+  constructor(parts: JoinParts) {
     this.#parts = parts
   }
 

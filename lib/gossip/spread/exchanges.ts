@@ -5,7 +5,7 @@ import type { Send } from '../effects.js'
 import { identify } from '../identity.js'
 import type { Joining } from '../joining/joining.js'
 import { readLogList, writeLogList } from '../joining/log-list.js'
-import type { SeedDialler } from '../joining/seed-dialler.js'
+import type { Seeds } from '../joining/seeds.js'
 import type { Member } from '../membership/member.js'
 import type { Mesh } from '../membership/mesh.js'
 import { canAdvance, needsResync } from '../state/resync.js'
@@ -58,7 +58,7 @@ interface Parts {
   readonly requests: Requests
   readonly differences: Differences
   readonly joining: Joining
-  readonly dialler: SeedDialler
+  readonly seeds: Seeds
   /** Called when a member has answered a request. */
   answered(member: Member, askedAt: number, now: number): void
 }
@@ -107,12 +107,12 @@ export class Exchanges {
   // ---- digests
 
   onDigest(reader: Reader, header: Header, sender: Member | undefined, via: Send['via'], now: number): void {
-    const { mesh, flow, tables, requests, joining, dialler } = this.#parts
+    const { mesh, flow, tables, requests, joining, seeds } = this.#parts
     const token = reader.varint()
     const flags = reader.u8()
     const summary = reader.u48()
     const isAnswer = (flags & digestFlags.answer) !== 0
-    if (isAnswer && dialler.takeProbeAnswer(token, sender, via)) return
+    if (isAnswer && seeds.takeProbeAnswer(token, sender, via)) return
     flow.readRates(reader, now)
     const entries = readEntries(reader)
     let range: Range | undefined
@@ -249,11 +249,11 @@ export class Exchanges {
   }
 
   onDelta(reader: Reader, header: Header, sender: Member | undefined, via: Send['via'], now: number): void {
-    const { mesh, flow, requests, differences, dialler } = this.#parts
+    const { mesh, flow, requests, differences, seeds } = this.#parts
     const { name, incarnation } = header
     const token = reader.varint()
     const asks = reader.u8() === 1
-    if (!asks && dialler.takeProbeAnswer(token, sender, via)) return
+    if (!asks && seeds.takeProbeAnswer(token, sender, via)) return
     if (!asks && requests.get(token)?.partner === name) mesh.admit(name, incarnation)
     flow.readRates(reader, now)
     const hasEntries = this.#readSections(reader, name, via, now)
@@ -314,12 +314,12 @@ export class Exchanges {
 
   /** Closes the request that a message answers, if it is still open, and returns its purpose. */
   #answered(token: number, from: Member, via: Send['via'], now: number): Purpose | undefined {
-    const { requests, outbox, dialler } = this.#parts
+    const { requests, outbox, seeds } = this.#parts
     const request = requests.get(token)
     if (request === undefined) return undefined
     requests.close(token)
     if (via === 'datagram') outbox.answered(from, now)
-    dialler.answered(request.partner, from)
+    seeds.answered(request.partner, from)
     this.#parts.answered(from, request.at, now)
     return request.purpose
   }

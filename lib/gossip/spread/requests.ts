@@ -26,10 +26,9 @@ export const digestFlags = { answer: 1, range: 2, joins: 4, receipt: 8, tables: 
 
 /**
  * Why an exchange was begun. `repair`: because of a difference. `join`: for a list of all logs. `probe`: to test
- * whether datagrams get through to a peer that no connection reaches. `knock`: to make this peer known to one that a
- * pending dial has not reached.
+ * whether datagrams get through to a peer that no connection reaches.
  */
-export type Purpose = 'regular' | 'repair' | 'join' | 'probe' | 'knock'
+export type Purpose = 'regular' | 'repair' | 'join' | 'probe'
 
 /** A request that waits for its answer. */
 export interface OpenRequest {
@@ -118,7 +117,7 @@ export class Requests {
   }
 
   /** Compares all logs with a peer that is not known yet, by datagram if they fit one. */
-  sendFullDigest(address: string, purpose: 'regular' | 'probe' | 'knock', now: number): void {
+  sendFullDigest(address: string, purpose: 'regular' | 'probe', now: number): void {
     const { config, outbox } = this.#parts
     const bytes = this.#writeDigest(this.open(address, purpose, now), 0, 'all', now)
     if (config.udp && bytes.length <= outbox.datagramBytesMax) outbox.datagram('repair', address, [bytes])

@@ -1,102 +1,115 @@
 import t from 'tap'
+import { seededRandom } from '../../../lib/common/pure/random.js'
+import { defaultConfig } from '../../../lib/gossip/config.js'
+import { EffectQueue } from '../../../lib/gossip/effect-queue.js'
+import { functionSeed, Seeds } from '../../../lib/gossip/joining/seeds.js'
 import type { Member } from '../../../lib/gossip/membership/member.js'
-import { Seeds } from '../../../lib/gossip/joining/seeds.js'
+import type { Requests } from '../../../lib/gossip/spread/requests.js'
 import { bytesOf, Home, nameOf } from '../fixtures/members.js'
 
-const setting = (): { home: Home; seeds: Seeds; meet: (i: number) => Member } => {
-  const home = new Home()
-  const meet = (i: number): Member => {
-    const member = home.mesh.getOrAdd(nameOf(i), 1, 0, undefined, 0) as Member
-    home.mesh.introduce(member, bytesOf(''))
+function setting() {
+  const { mesh } = new Home()
+  const world = { now: 0, isCopying: false }
+  const dialled: [number, string][] = []
+  const called: string[] = []
+  const requests = {
+    dial: (address: string, now: number) => dialled.push([now, address]),
+    call: (address: string) => called.push(address),
+  } as unknown as Requests
+  const parts = { config: defaultConfig, mesh, random: seededRandom(1), effects: new EffectQueue(), requests }
+  const seeds = new Seeds({ ...parts, tables: undefined as never, isCopying: () => world.isCopying })
+  const meet = (i: number, incarnation = 1): Member => {
+    const member = mesh.getOrAdd(nameOf(i), incarnation, 0, undefined, 0) as Member
+    mesh.introduce(member, bytesOf(''))
     return member
   }
-  return { home, seeds: new Seeds(), meet }
+  /** The dials before `end`, with their times. */
+  const dials = (end: number): [number, string][] => {
+    for (; world.now < end; world.now += 50) seeds.tick(world.now)
+    return dialled.splice(0)
+  }
+  const names = (end: number): string[] => dials(end).map(([, name]) => name)
+  return { mesh, world, seeds, meet, dials, names, called }
 }
 
-/** Times until `end` at which a seed is due. */
-const asked = (home: Home, seeds: Seeds, end: number, start = 0): number[] => {
-  const times: number[] = []
-  for (let now = start; now <= end; now++) if (seeds.due(home.mesh, now).length > 0) times.push(now)
-  return times
-}
-
-t.test('a new seed is due at once, then after growing pauses of up to a second', async (t) => {
-  const { home, seeds } = setting()
-  t.equal(seeds.nextWake(home.mesh), Infinity)
-  t.ok(seeds.add('elsewhere:9000'))
-  t.ok(seeds.nextWake(home.mesh) <= 0)
-  t.same(asked(home, seeds, 5_000), [0, 50, 150, 350, 750, 1_550, 2_550, 3_550, 4_550])
-  t.equal(seeds.nextWake(home.mesh), 5_550)
+t.test('a seed is dialled at once, then after growing pauses of up to a second', async (t) => {
+  const { seeds, dials, called } = setting()
+  t.equal(seeds.nextWake, Infinity)
+  seeds.add('elsewhere:9000', 'given')
+  t.strictSame(
+    dials(5_000).map(([at]) => at),
+    [0, 50, 150, 350, 750, 1_550, 2_550, 3_550, 4_550],
+  )
+  t.equal(seeds.nextWake, 5_550)
+  t.equal(called.length, 8, 'beside each dial that finds the one before still pending')
 })
 
 t.test('added seeds that have been silent for a minute share one dial a second', async (t) => {
-  const { home, seeds } = setting()
+  const { seeds, names } = setting()
   const added = Array.from({ length: 20 }, (_, i) => nameOf(i + 1))
-  for (const address of added) seeds.add(address, true)
-  seeds.add('given:9000')
-  const dials = (start: number, end: number): string[] => {
-    const all: string[] = []
-    for (let now = start; now < end; now = seeds.nextWake(home.mesh)) all.push(...seeds.due(home.mesh, now))
-    return all
-  }
-  dials(0, 70_000)
-  const late = dials(seeds.nextWake(home.mesh), 90_000)
+  for (const address of added) seeds.add(address, 'added')
+  seeds.add('given:9000', 'given')
+  names(70_000)
+  const late = names(90_000)
   t.strictSame(late.filter((each) => each !== 'given:9000').sort(), added.toSorted())
   t.equal(late.length, 40, 'the given seed keeps its pace')
-  seeds.add(nameOf(1), true)
-  t.ok(
-    dials(seeds.nextWake(home.mesh), 95_000).filter((each) => each === nameOf(1)).length >= 4,
-    'one that is added again',
+  seeds.add(nameOf(1), 'added')
+  t.ok(names(95_000).filter((each) => each === nameOf(1)).length >= 4, 'one that is added again')
+})
+
+t.test('a seed is not dialled while the incarnation lives that has answered there, or has its name', async (t) => {
+  const { mesh, seeds, meet, names } = setting()
+  for (const seed of ['seed.example.com:9000', nameOf(0), nameOf(2)]) seeds.add(seed, 'given')
+  const named = meet(2)
+  seeds.answered('seed.example.com:9000', meet(1))
+  t.strictSame([names(10_000), seeds.nextWake], [[], Infinity])
+  meet(1, 2)
+  mesh.stop(named, 'dead', 10_000)
+  t.strictSame(new Set(names(11_000)), new Set(['seed.example.com:9000', nameOf(2)]))
+})
+
+t.test('all listed addresses have their turn before one has a second, three at a time', async (t) => {
+  const { seeds, dials } = setting()
+  const addresses = Array.from({ length: 91 }, (_, i) => nameOf(i + 1))
+  seeds.list(functionSeed, addresses, 0)
+  const early = dials(5_000)
+  seeds.list(functionSeed, addresses, 5_000)
+  const all = [...early, ...dials(7_550)]
+  t.strictSame(all.map(([, address]) => address).sort(), addresses.toSorted())
+  t.strictSame(
+    all.slice(0, 5).map(([at]) => at),
+    [0, 250, 250, 250, 500],
   )
 })
 
-t.test('a seed is added once', async (t) => {
-  const { home, seeds } = setting()
-  t.ok(seeds.add('elsewhere:9000'))
-  t.notOk(seeds.add('elsewhere:9000'))
-  t.same(seeds.due(home.mesh, 0), ['elsewhere:9000'])
+t.test('an address is no longer dialled when no seed lists it', async (t) => {
+  const { seeds, names } = setting()
+  seeds.list('a:9000', [nameOf(1), nameOf(2)], 0)
+  seeds.list('b:9000', [nameOf(2)], 0)
+  seeds.list('a:9000', [], 0)
+  names(50)
+  t.strictSame(new Set(names(2_000)), new Set([nameOf(2)]))
+  seeds.list('b:9000', [], 2_000)
+  t.strictSame([names(60_000), seeds.nextWake], [[], Infinity])
+  t.strictSame(seeds.dropped, new Set([nameOf(1), nameOf(2)]))
 })
 
-t.test('a seed is not due while its peer is alive, and due again after it stops', async (t) => {
-  const { home, seeds, meet } = setting()
-  seeds.add('seed.example.com:9000')
-  seeds.due(home.mesh, 0)
-  const member = meet(1)
-  seeds.answered('seed.example.com:9000', nameOf(1))
-  t.same(asked(home, seeds, 10_000, 1), [])
-  home.mesh.stop(member, 'dead', 10_000)
-  const [first = Infinity, second] = asked(home, seeds, 12_100, 10_001)
-  t.ok(first <= 11_000)
-  t.equal(second, first + 1_000)
-})
-
-t.test('a seed whose address is the name of a live member is not due', async (t) => {
-  const { home, seeds, meet } = setting()
+t.test('a host name stands for its addresses, unless it is the name of a peer', async (t) => {
+  const { seeds, meet, names } = setting()
+  seeds.add(nameOf(1), 'given')
+  seeds.list(nameOf(1), ['192.0.2.1:9000', nameOf(0)], 0)
+  t.strictSame(seeds.addresses(), ['192.0.2.1:9000'])
   meet(1)
-  seeds.add(nameOf(1))
-  t.same(asked(home, seeds, 3_000), [])
+  t.strictSame([seeds.addresses(), names(10_000)], [[nameOf(1)], []])
 })
 
-t.test('the local peer is not contacted as a seed', async (t) => {
-  const { home, seeds } = setting()
-  seeds.add(nameOf(0))
-  seeds.add('alias.example.com:9000')
-  seeds.answered('alias.example.com:9000', nameOf(0))
-  t.same(asked(home, seeds, 3_000), [])
-})
-
-t.test('a restart makes all seeds due again', async (t) => {
-  const { home, seeds, meet } = setting()
-  seeds.add('seed.example.com:9000')
-  meet(1)
-  seeds.answered('seed.example.com:9000', nameOf(1))
-  t.same(asked(home, seeds, 3_000), [])
-  seeds.restart(3_001)
-  t.same(asked(home, seeds, 3_100, 3_001), [3_001, 3_051])
-})
-
-t.test('an answer from an address that is not a seed is ignored', async (t) => {
-  const { home, seeds } = setting()
-  seeds.answered('elsewhere:9000', nameOf(1))
-  t.equal(seeds.nextWake(home.mesh), Infinity)
+t.test('listed addresses wait while the peer copies its cluster', async (t) => {
+  const { world, seeds, meet, names } = setting()
+  seeds.add('peers:9000', 'given')
+  seeds.answered('peers:9000', meet(2))
+  seeds.list('peers:9000', [nameOf(1)], 0)
+  world.isCopying = true
+  t.strictSame(names(1_000), [])
+  world.isCopying = false
+  t.strictSame(names(1_100), [nameOf(1)])
 })
