@@ -5,7 +5,7 @@ import type { Seeds } from './seeds.js'
 import { Sources, type Source } from './sources.js'
 import type { JoinParts } from './parts.js'
 
-/** Members contact a missing seed or a former member at least once a second. A peer gives them this long after its start. */
+/** Members dial or call a missing peer at least once a second. It gives them this long after its start. */
 const graceMs = 1_200
 /** How long a peer waits for a seed that does not answer, and for a copy that makes no progress. */
 const patienceMs = 5_000
