@@ -25,6 +25,7 @@ import { warnOnce } from '../common/warnings.js'
 import { checkDuration, tolerateDuration } from '../common/time/times.js'
 import { addressLookup, familyOf, isLoopback, isUnspecified, parseHost } from '../net/address/address.js'
 import { type CertificateOptions, Certificates } from '../net/auth/certificates.js'
+import { trialHandshake } from '../net/auth/trial-handshake.js'
 import { Keyring } from '../net/auth/keyring.js'
 import { localAddresses } from '../net/address/local-addresses.js'
 import { sealBytes } from '../net/auth/seal.js'
@@ -291,10 +292,15 @@ export function checkCertificates<T>(tls: unknown, use: (options: CertificateOpt
 
 /** Only warns, because other peers may have another `ca` or another time. TLS uses the clock of the system. */
 export function warnOfDefect(certificates: Certificates, peer: string): void {
+  const warn = (defect: string): void => {
+    const message = `rekey: ${defect}. Peers will refuse new connections of ${peer}; call rekey with valid certificates`
+    warnOnce(message, message)
+  }
   const defect = certificates.defect(Date.now())
-  if (defect === undefined) return
-  const message = `rekey: ${defect}. Peers will refuse new connections of ${peer}; call rekey with valid certificates`
-  warnOnce(message, message)
+  if (defect !== undefined) return warn(defect)
+  void trialHandshake(certificates.context).then(
+    (reason) => reason && warn(`cert must pass a handshake, got ${reason}`),
+  )
 }
 
 /** @param address undefined if the peer finds it at its start */

@@ -1,6 +1,8 @@
+import { once } from 'node:events'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
+import { trialHandshake } from '../../lib/net/auth/trial-handshake.js'
 import { authority, certificate, dayMs, type Issued, noOpenssl } from '../fixtures/issuer.js'
 import { besideReleases, releasedPackage } from '../fixtures/release.js'
 import { until } from '../fixtures/until.js'
@@ -130,7 +132,10 @@ t.test('rekey warns of each certificate that peers refuse, and of no other', opt
     [certificate(root, undefined, 'extendedKeyUsage=serverAuth'), /cert must allow serverAuth and clientAuth/],
   ]
   for (const [tls, warning] of defective) t.match(await warningsOf(() => peer.rekey(tls)), [warning])
+  peer.rekey(certificate(root, undefined, '1.2.3.4=critical,ASN1:NULL'))
+  t.match(await once(process, 'warning'), [{ message: /cert must pass a handshake, got .*critical extension/ }])
   const sound = [through(middle), { ...below, ca: middle.cert + root.cert }, { ...plain, ca: expired.cert + root.cert }]
   for (const tls of sound) t.strictSame(await warningsOf(() => peer.rekey(tls)), [])
+  for (const tls of sound) t.equal(await trialHandshake(tls), undefined)
   await t.resolves(allConverse(peer, await start(t, plain, peer)), 'a sound certificate ends the trouble')
 })

@@ -1,0 +1,19 @@
+import { duplexPair } from 'node:stream'
+import { connect, createServer, type SecureContextOptions } from 'node:tls'
+
+/**
+ * Lets a certificate meet itself in a handshake in memory, as server and as client. Resolves with the reason if TLS
+ * refuses it. That covers the rules which `node:crypto` does not show, such as key usages and critical extensions.
+ */
+export function trialHandshake(context: SecureContextOptions): Promise<string | undefined> {
+  const [near, far] = duplexPair()
+  return new Promise<string | undefined>((resolve) => {
+    const failed = ({ message }: Error): void => resolve(message)
+    const server = createServer({ ...context, requestCert: true, rejectUnauthorized: false }, (socket) => {
+      socket.on('error', failed)
+      resolve(socket.authorized ? undefined : String(socket.authorizationError))
+    })
+    server.on('tlsClientError', failed).emit('connection', far)
+    connect({ ...context, socket: near, checkServerIdentity: () => undefined }).on('error', failed)
+  }).finally(() => [near, far].forEach((end) => end.destroy()))
+}
