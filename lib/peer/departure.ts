@@ -132,7 +132,7 @@ export class Departure {
     const others = unconfirmed.length > namedMax ? ` and ${unconfirmed.length - namedMax} others` : ''
     const peers = unconfirmed.slice(0, namedMax).join(', ') + others
     const cause = `${name} has stopped, but ${peers} did not confirm its last writes in time: they may lack some`
-    const remedy = 'raise the option timeoutMS of stop()'
+    const remedy = 'raise the option timeoutMS of stop(), or check the network if they count as dead'
     const code = 'ERR_TIMEOUT'
     this.#error = new TelepathineError(code, `${cause}; ${remedy}`)
     const count = unconfirmed.length

@@ -118,7 +118,7 @@ export class Joining {
       if (state === 'seeking') return isSeed && now < this.#patientUntil + graceMs
       // Of seeds that have only each other, the lowest name founds the cluster.
       if (state === 'gathering') return isSeed && address < mesh.self.name && now < this.#patientUntil
-      return state === 'receiving'
+      return state === 'receiving' || (state === 'rejected' && isSeed)
     })
     const open = this.#openSeeds(now)
     const asked = [
@@ -269,7 +269,7 @@ export class Joining {
     const named = reachable.filter(({ isSeed, state }) => isSeed && state !== undefined && state !== 'alias')
     const isOnLoopback = loopback.test(this.#parts.mesh.self.name)
     const leads = open.filter((address) => isOnLoopback || !loopback.test(address))
-    const state = this.#isSeeking(open, now) ? 'seeking' : 'gathering'
+    const state = this.#start.rejections() > 0 ? 'rejected' : this.#isSeeking(open, now) ? 'seeking' : 'gathering'
     return { state, sources: [...leads, ...named.map(({ address }) => address)] }
   }
 

@@ -11,8 +11,9 @@ import { readName } from '../wire/message.js'
  * - `seeking`: it waits for answers of its own seeds, or for former members.
  * - `gathering`: those have answered, and none of them is complete.
  * - `receiving`: a complete peer has answered it, and is its only source.
+ * - `rejected`: a seed rejects it. Earlier releases read that as `gathering`.
  */
-export const joinStates = ['complete', 'seeking', 'gathering', 'receiving'] as const
+export const joinStates = ['complete', 'seeking', 'gathering', 'receiving', 'rejected'] as const
 
 export type JoinState = (typeof joinStates)[number]
 

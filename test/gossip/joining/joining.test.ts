@@ -73,7 +73,7 @@ t.test('a restarted peer that is no seed copies from its former cluster, also ov
   }
 })
 
-t.test('a peer that its seeds reject stops waiting, and is not complete until that ends', async (t) => {
+t.test('a rejected peer, and those that join through it, are not complete until the rejection ends', async (t) => {
   const cluster = new Cluster()
   const peer = cluster.add()
   let rejections = 1
@@ -82,11 +82,14 @@ t.test('a peer that its seeds reject stops waiting, and is not complete until th
   peer.up = true
   peer.perform()
   untilJoined(cluster, peer)
+  const second = join(cluster, peer)
+  cluster.run(10_000)
+  const chain = [peer, second, join(cluster, second)]
   cluster.run(60_000)
-  t.notOk(peer.gossip.isComplete)
+  for (const { gossip } of chain) t.strictSame([gossip.hasJoined, gossip.isComplete], [true, false])
   rejections = 0
-  cluster.run(100)
-  t.ok(peer.gossip.isComplete)
+  cluster.run(1_000)
+  for (const { gossip } of chain) t.ok(gossip.isComplete)
 })
 
 t.test('the sides of a long partition find each other again without a seed', async (t) => {
