@@ -1,6 +1,8 @@
 import { EventEmitter } from 'node:events'
 import { join, resolve } from 'node:path'
 import { outsideRequest } from '../common/async/context.js'
+import { afterLong } from '../common/time/clock.js'
+import type { AppChild } from './process/child.js'
 import { every } from '../common/async/timers.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../common/errors.js'
@@ -147,6 +149,8 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   /** Number of failures of each app on this peer. Bounded by the slots. */
   readonly #failures = new Map<string, number>()
   readonly #states = new Map<string, Standing['state']>()
+  /** The processes of all apps, also those that start or end. */
+  readonly #children = new Set<AppChild>()
   readonly #owner: SlotOwner
   readonly #maxApps: number
   readonly #legacy: boolean
@@ -191,8 +195,13 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     this.#legacy = legacy ?? false
     this.#graceMs = graceMs(grace === undefined ? {} : { grace })
     this.#work = new Dispatcher(peer)
-    // the dispatcher finishes the tasks, so the processes end without a grace
-    this.#offs.push(this.#port.stops.add({ handOver: () => this.stop({ grace: 0 }) }))
+    this.#offs.push(
+      this.#port.stops.add({
+        abort: () => this.#abandon(),
+        handOver: (limitMs) => this.#stopWithin(limitMs),
+        kill: () => this.#kill(),
+      }),
+    )
     const verifier = new ManifestVerifier(deployKeys, peer.cluster)
     this.#orders = new Orders(join(resolve(data), 'orders.json'), clock)
     this.#store = new Store(resolve(data), verifier, (sha256) => this.#runs(sha256), {
@@ -213,6 +222,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
       work: this.#work,
       catalog: this.#catalog,
       variables: [...env],
+      children: this.#children,
       clock,
       graceMs: this.#graceMs,
       waitForTurn: (app, want, signal) => this.#waitForTurn(app, want, signal),
@@ -270,7 +280,7 @@ export class AppHost extends EventEmitter<AppHostEvents> {
   stop(options: WithdrawOptions = {}): Promise<void> {
     const { grace } = stopOptions.read(options ?? {})
     const ms = grace === undefined ? this.#graceMs : graceMs({ grace })
-    if (this.#stopped && ms === 0) void Promise.all([...this.#slots.values()].map((slot) => slot.abandon()))
+    if (this.#stopped && ms === 0) this.#abandon()
     return (this.#stopped ??= this.#stop(ms))
   }
 
@@ -528,6 +538,21 @@ export class AppHost extends EventEmitter<AppHostEvents> {
     log('refused: %s', error.message)
     this.#news.refused({ app, reason: error.message })
     outsideRequest(() => this.emit('refused', { app, reason: error.message }))
+  }
+
+  #abandon(): void {
+    void Promise.all([...this.#slots.values()].map((slot) => slot.abandon()))
+  }
+
+  /** The dispatcher has finished the tasks. A blocked app gets half the time, because other layers still flush. */
+  #stopWithin(limitMs: number): Promise<void> {
+    const cancel = afterLong(this.#port.clock, limitMs / 2, () => void this.#kill())
+    return this.stop({ grace: 0 }).finally(cancel)
+  }
+
+  #kill(): Promise<unknown> {
+    for (const child of this.#children) child.kill('its peer stops')
+    return Promise.all([...this.#children].map(({ exited }) => exited))
   }
 
   async #stop(ms: number): Promise<void> {

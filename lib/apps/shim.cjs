@@ -6,6 +6,7 @@
 'use strict'
 
 const { AsyncLocalStorage, AsyncResource, createHook } = require('node:async_hooks')
+const { existsSync, readFileSync } = require('node:fs')
 const { fileURLToPath, pathToFileURL } = require('node:url')
 const { Worker } = require('node:worker_threads')
 
@@ -44,7 +45,7 @@ const singleUse = /^(PROMISE|TickObject|Microtask|FSREQCALLBACK|(?!HTTP).*REQUES
 /** Service managers send these to all processes at once. The app receives them only after its tasks. */
 const heldSignals = ['SIGTERM', 'SIGINT']
 
-/** @type {{ peer: number, isSerial: boolean, isJSON: boolean }} */
+/** @type {{ peer: number, isSerial: boolean, isJSON: boolean, stopFile: string }} */
 const settings = JSON.parse(process.env['TELEPATHINE_SHIM'] ?? '{}')
 const sendRaw = /** @type {(...values: any[]) => boolean} */ (process.send?.bind(process))
 /** @type {AsyncLocalStorage<Origin | undefined>} */
@@ -139,7 +140,6 @@ function callsItself(file, name) {
 
 /** The text of a module without its comments. @param {string} file */
 function codeOf(file) {
-  const { existsSync, readFileSync } = require('node:fs')
   return existsSync(file) ? readFileSync(file, 'utf8').replace(/^[ \t]*(\/\/|\/?\*).*|[ \t]\/\/.*/gm, '') : ''
 }
 
@@ -147,7 +147,12 @@ function codeOf(file) {
 function serve(isExported) {
   if (isExported) process.channel?.ref()
   post('ready')
-  for (const order of unheard.values()) deliver(order)
+  for (const order of unheard.values()) if (!isStopped()) deliver(order)
+}
+
+/** The peer creates this file to stop the app. An order would wait in the channel behind the tasks that it must stop. */
+function isStopped() {
+  return process.permission?.has('fs.read', settings.stopFile) !== false && existsSync(settings.stopFile)
 }
 
 function isListening() {
@@ -157,6 +162,7 @@ function isListening() {
 /** @param {Order} order */
 function receive(order) {
   const { $telepathine: kind, id } = order
+  if (kind === 'task' && isStopped()) return undefined
   if (kind === 'task') return isListening() || !handler || hasTracking ? deliver(order) : void call(handler, order)
   if (kind === 'flush') return post('flushed')
   if (kind === 'sources') return post('sources', { files: hasThreads ? undefined : loadedFiles() })

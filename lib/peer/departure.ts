@@ -93,7 +93,8 @@ export class Departure {
       // the remaining steps run without their waits
       if (!isInStep) void Promise.all(waits)
       this.#spentMs = spentMs()
-      stopped = stop()
+      const exits = flushed === undefined ? layers.kill() : []
+      stopped = exits.length === 0 ? stop() : Promise.all([stop(), ...exits]).then(() => undefined)
       waited.resolve()
     }
     const run = async (): Promise<void> => {

@@ -22,6 +22,8 @@ export interface StopSteps {
   flush?(limitMs: number): Promise<unknown> | undefined
   /** Ends the layer for good. */
   close?(): Promise<unknown> | undefined
+  /** The time of the layers is over: kills its processes. The stop waits for their exits, which follow at once. */
+  kill?(): Promise<unknown> | undefined
 }
 
 /** A layer that is built on another one, whose own stop ends it too. */
@@ -93,6 +95,11 @@ export class StopRegistry {
     yield Promise.allSettled(this.#each((layer) => layer.handOver?.(leftMs())))
     yield Promise.allSettled(this.flush(leftMs()))
     yield Promise.allSettled(this.#each((layer) => layer.close?.()))
+  }
+
+  /** Returns the promises of the exits. */
+  kill(): Promise<unknown>[] {
+    return this.#each((layer) => layer.kill?.())
   }
 
   #needsCalls(): boolean {

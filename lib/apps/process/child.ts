@@ -1,5 +1,10 @@
 import { fork, spawn, type ChildProcess, type SpawnOptions } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
+import { rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { deferred } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { packagedProgram } from '../../common/packaged.js'
@@ -96,6 +101,10 @@ export class AppChild {
   readonly #clock: Clock
   readonly #owner: ChildOwner
   readonly #memory: MemoryWatch | undefined
+  readonly #exit = deferred()
+  /** The shim begins no task while this file exists. */
+  readonly #stopFile = resolve(tmpdir(), `telepathine-stop-${randomUUID()}`)
+  #hasStopFile = false
   /** How the process ended. */
   #ending: string | undefined
   /** Why this peer killed the process. */
@@ -109,7 +118,12 @@ export class AppChild {
     const names = [...environment, ...variables]
     const env = Object.fromEntries(names.flatMap((name) => (name in process.env ? [[name, process.env[name]]] : [])))
     const { concurrency, serialization } = spec.config
-    const settings = { peer: process.pid, isSerial: concurrency === 1, isJSON: serialization === 'json' }
+    const settings = {
+      peer: process.pid,
+      isSerial: concurrency === 1,
+      isJSON: serialization === 'json',
+      stopFile: this.#stopFile,
+    }
     // the peer's own arguments may contain a debugger's port or a loader
     const execArgv = ['--require', findShim(), `--max-old-space-size=${spec.config.memoryMB}`]
     const options: SpawnOptions = {
@@ -148,6 +162,11 @@ export class AppChild {
     return this.#process.pid
   }
 
+  /** Resolves when the process no longer exists. */
+  get exited(): Promise<void> {
+    return this.#exit.promise
+  }
+
   get hasExited(): boolean {
     return this.#ending !== undefined
   }
@@ -162,13 +181,23 @@ export class AppChild {
     else failed(new Error('its process has ended'))
   }
 
+  /** Keeps the tasks that the process has received from beginning, even while it computes. */
+  stopTasks(): void {
+    if (this.hasExited || this.#hasStopFile) return
+    try {
+      writeFileSync(this.#stopFile, '', { flag: 'wx' })
+      this.#hasStopFile = true
+    } catch (error) {
+      this.kill(`it could not be stopped otherwise: ${(error as Error).message}`)
+    }
+  }
+
   /** Reads the messages that are under way, and closes the channel. Kills the process group after `graceMs`. */
   async stop(graceMs: number): Promise<void> {
     if (this.#ending || this.pid === undefined) return
-    const gone = new Promise<void>((resolve) => this.#process.once('exit', () => resolve()))
     const cancel = this.#clock.after(graceMs, () => this.#kill())
     if (this.#process.connected) this.#process.send(flush, () => undefined)
-    await gone
+    await this.exited
     cancel()
   }
 
@@ -190,6 +219,8 @@ export class AppChild {
     this.#ending = this.#killReason ?? how
     this.#memory?.stop()
     this.#kill()
+    this.#removeStopFile()
+    this.#exit.resolve()
     // a process of the app that left its group may keep the channel and the pipes open
     const giveUp = (): void => {
       this.#report()
@@ -199,6 +230,14 @@ export class AppChild {
     // if this process was held up, the timer fires before it reads its input: soon() reads first
     this.#clock.after(drainMs, () => this.#clock.soon(giveUp))
     if (!this.#process.connected) this.#report()
+  }
+
+  #removeStopFile(): void {
+    try {
+      if (this.#hasStopFile) rmSync(this.#stopFile)
+    } catch (error) {
+      log('%s', error)
+    }
   }
 
   #report(): void {

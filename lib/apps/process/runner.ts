@@ -53,6 +53,8 @@ export interface RunnerOptions {
   /** Names of environment variables that the app receives, in addition to the harmless ones. */
   readonly variables: readonly string[]
   readonly clock: Clock
+  /** Holds each process for as long as it exists. */
+  readonly children?: Set<AppChild>
 }
 
 /**
@@ -90,6 +92,7 @@ export class AppRunner {
   readonly #owner: RunnerOwner
   readonly #variables: readonly string[]
   readonly #clock: Clock
+  readonly #children: Set<AppChild> | undefined
   readonly #tasks: Tasks
   readonly #backoff = new RestartBackoff()
   #state: RunnerState = 'stopped'
@@ -134,6 +137,7 @@ export class AppRunner {
     this.spec = spec
     this.#variables = options.variables
     this.#clock = options.clock
+    this.#children = options.children
     this.#owner = owner
     this.#tasks = new Tasks(options.clock, spec.config.idleMS, (id, isIdle) => this.#cancel(id, isIdle))
   }
@@ -244,12 +248,13 @@ export class AppRunner {
     await this.stop()
   }
 
-  /** Ends the process together with its children. Running tasks fail. */
+  /** Ends the process together with its children. Running tasks fail, and no further one begins. */
   stop(): Promise<void> {
     return (this.#stopped ??= this.#stop())
   }
 
   async #stop(): Promise<void> {
+    if (this.#tasks.isBusy || this.#unacknowledged.size > 0) this.#child?.stopTasks()
     this.#cancelTimer?.()
     this.#clearUnacknowledged()
     this.#change('stopped')
@@ -275,6 +280,8 @@ export class AppRunner {
       ended: (how) => this.#ended(how),
     })
     this.#child = child
+    this.#children?.add(child)
+    void child.exited.then(() => this.#children?.delete(child))
   }
 
   #started(): void {
