@@ -1,6 +1,8 @@
 import type { Command } from 'commander'
+import { codeOf } from '../../common/thrown.js'
 import type { NCServer } from '../../netcluster/index.js'
 import { reasonOf, warn } from '../common/output.js'
+import { exit } from '../common/shutdown.js'
 
 /** Adds the command `ncserver`: runs the channel server of this machine. */
 export function ncserver(program: Command): void {
@@ -26,7 +28,10 @@ async function run(path: string | undefined): Promise<void> {
   await asked
   // the errors of a stop are messages that did not arrive
   server.on('error', () => (process.exitCode = 1))
+  // the server's peer warns if other servers have not confirmed the last messages
+  process.on('warning', (warning) => codeOf(warning) === 'ERR_TIMEOUT' && (process.exitCode = 1))
   await server.stop()
+  await exit()
 }
 
 async function reload(server: NCServer, path: string): Promise<void> {

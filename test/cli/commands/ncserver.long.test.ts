@@ -2,9 +2,13 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { NCAgent } from '../../../lib/netcluster/index.js'
-import { Script } from '../../fixtures/script.js'
+import { freePorts, Script, scriptFile, sourceOf, tsx } from '../../fixtures/script.js'
 import { until } from '../../fixtures/until.js'
 import { socketFolder } from '../../netcluster/fixtures/channels.js'
+
+t.setTimeout(180_000)
+
+const onLoopback = { listen: '127.0.0.1:0', addr: '239.255.44.54' }
 
 function command(t: Test, ...args: string[]): Script {
   return new Script(t, 'lib/cli/main.ts', ['ncserver', ...args])
@@ -33,6 +37,60 @@ t.test('it serves until it is asked to stop, and says what', { timeout: 50_000 }
   script.child.kill('SIGTERM')
   t.equal(await script.ended, 0)
   t.equal(script.stderr, '')
+})
+
+t.test('it exits although a timer runs', { timeout: 50_000 }, async (t) => {
+  const { path } = await configured(t)
+  const loader = [...tsx, '--import', 'data:text/javascript,setInterval(() => {}, 1000)']
+  const script = new Script(t, 'lib/cli/main.ts', ['ncserver', path], {}, [], loader)
+  t.ok(await script.prints((lines) => lines.length === 1, 20_000))
+  script.child.kill('SIGTERM')
+  t.equal(await script.ended, 0)
+})
+
+t.test('it exits with 1 if an agent has not read its messages', { timeout: 50_000 }, async (t) => {
+  const { path, socketdir } = await configured(t)
+  const script = command(t, path)
+  t.ok(await script.prints((lines) => lines.length === 1, 20_000))
+  const program = `
+    import { NCAgent } from '${sourceOf('telepathine/netcluster')}'
+    await new NCAgent({ socketdir: process.argv[2] }).connect('A')
+    console.log('connected')`
+  const reader = new Script(t, await scriptFile(t, program), [socketdir])
+  t.ok(await reader.prints((lines) => lines.length === 1, 20_000), reader.stderr)
+  reader.child.kill('SIGSTOP')
+  const [sender, witness] = [new NCAgent({ socketdir }), new NCAgent({ socketdir })]
+  await Promise.all([sender.connect('A'), witness.connect('A')])
+  const arrived = new Promise((resolve) => witness.on('last', resolve))
+  for (let i = 0; i < 100; i++) sender.emit('text', 'x'.repeat(10_000))
+  sender.emit('last')
+  await arrived
+  await Promise.all([sender.disconnect(), witness.disconnect()])
+  script.child.kill('SIGTERM')
+  t.equal(await script.ended, 1)
+  t.match(script.stderr, /^telepathine: up to \d+ messages were lost/)
+})
+
+t.test('it exits with 1 if another server has not confirmed its messages', { timeout: 50_000 }, async (t) => {
+  const start = async (seeds: string[]) => {
+    const socketdir = await socketFolder(t)
+    const path = join(socketdir, 'config.json')
+    const channels = { control: {}, A: { propagatetonet: true } }
+    await writeFile(path, JSON.stringify({ socketdir, channels, seeds, port: await freePorts(1), ...onLoopback }))
+    const script = command(t, path)
+    t.ok(await script.prints((lines) => lines.length === 1, 20_000), script.stderr)
+    return { script, socketdir, address: script.lines[0]!.split(' ').at(-1)! }
+  }
+  const frozen = await start([])
+  const { script, socketdir } = await start([frozen.address])
+  frozen.script.child.kill('SIGSTOP')
+  const sender = new NCAgent({ socketdir })
+  await sender.connect('A')
+  sender.emit('last')
+  await sender.disconnect()
+  script.child.kill('SIGTERM')
+  t.equal(await script.ended, 1, script.stderr)
+  t.match(script.stderr, /did not confirm its last writes/)
 })
 
 t.test('SIGHUP reads the configuration again; a bad one changes nothing', { timeout: 50_000 }, async (t) => {
