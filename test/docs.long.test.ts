@@ -36,6 +36,8 @@ t.test('the code in README.md runs as shown', { timeout: 180_000 }, async (t) =>
 
 /** Gives a sample the imports and peers that it leaves out. Its comments `// → …` are the expected output. */
 function asProgram(block: Block): Block {
+  // without a queue, the stop below would report the states of entities as lost
+  const options = block.code.includes('new Entities') ? "{ queue: await openQueue('memory:') }" : '{}'
   const code = `
     import { Server } from 'socket.io'
     import { Telepathine } from 'telepathine'
@@ -45,7 +47,7 @@ function asProgram(block: Block): Block {
     import { Dispatcher, openQueue } from 'telepathine/work'
     const peer = await new Telepathine(0).start().ready()
     const other = await new Telepathine(0, [peer.name]).start().joined()
-    ${block.code.includes('new Dispatcher') ? '' : 'const work = new Dispatcher(peer)'}
+    ${block.code.includes('new Dispatcher') ? '' : `const work = new Dispatcher(peer, ${options})`}
     ${block.code}
     await peer.stop()
     await other.stop()

@@ -171,7 +171,7 @@ export class FileSync extends FileShare {
     return !record || !('deleted' in record)
   }
 
-  /** Looks at a file, and does what {@link decide} says. */
+  /** Looks at a file, and does what `decide` says. */
   protected async update(name: string): Promise<void> {
     if (this.#isReplaced) {
       this.#isReplaced = false

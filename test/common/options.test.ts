@@ -83,7 +83,7 @@ t.test('a peer takes Ms and MS alike in all its options', async (t) => {
 })
 
 t.test('stop takes a finite timeoutMS, and the name of a signal', async (t) => {
-  t.strictSame(checkStopOptions(undefined), { drainMS: 0, timeoutMS: 10_000, isTimeoutGiven: false })
+  t.strictSame(checkStopOptions(undefined), { drainMS: 0, grace: undefined, timeoutMS: 10_000, isTimeoutGiven: false })
   t.equal(checkStopOptions({ timeoutMs: 0 } as object).timeoutMS, 0)
   for (const timeoutMS of [Infinity, -1, NaN, '5']) {
     t.throws(() => checkStopOptions({ timeoutMS } as object), { code: 'ERR_OPTION', message: /^option timeoutMS must/ })
