@@ -644,22 +644,19 @@ export class Gossip {
     this.#now = now
     const latest = deadline === Infinity ? Infinity : now + lifetimeMsMax
     const entry = this.#own.write(kind, key, value, Math.min(deadline, latest), now, forNewcomers)
-    if (kind === Kind.event || (kind < Kind.event && !isLibrarys(key))) this.#writtenVersion = this.#own.maxVersion
-    if ((kind === Kind.set || kind === Kind.event) && this.#isProgramsWrite(key)) this.#noteWrite(now)
+    if (kind === Kind.event || (kind < Kind.event && !isLibrarys(key))) this.#noteWrite(kind, key, now)
     this.#hasNewEntries = true
     this.#running?.broadcast.queue(key.length + value.length + 16, mayWait, now)
     return entry
   }
 
-  /** Presence and the keys of layers describe a running peer, so its stop cannot lose them. */
-  #isProgramsWrite(key: string): boolean {
-    if (isLibrarys(key) || isPresence(key)) return false
-    return this.layerPrefixes.size === 0 || ![...this.layerPrefixes].some((prefix) => key.startsWith(prefix))
-  }
-
-  #noteWrite(now: number): void {
+  #noteWrite(kind: Kind, key: string, now: number): void {
+    const version = (this.#writtenVersion = this.#own.maxVersion)
+    // Presence and the keys of layers describe a running peer, so its stop cannot lose them.
+    if (kind === Kind.tombstone || isPresence(key)) return
+    if (this.layerPrefixes.size > 0) for (const prefix of this.layerPrefixes) if (key.startsWith(prefix)) return
     const write = (this.#lastWrite ??= { version: 0, at: 0 })
-    write.version = this.#own.maxVersion
+    write.version = version
     write.at = now
   }
 
