@@ -71,7 +71,10 @@ export class Keys implements Part {
     const seen = `know of ${observer.label} reports ${key} of ${peer} as ${id}`
     const write = this.#written(peer, key, id, () => seen)
     if (write === undefined) return
-    this.#check('keyOrder', id > reports.lastId, () => `${seen}, after value ${reports.lastId}`)
+    // a key that was left out for lack of room arrives when there is room again, after later keys
+    const mayBeRefilled = observer.omissions.own.has('maxStateBytes') && id > before
+    if (mayBeRefilled && id < reports.lastId) this.#check.excuse('keyOrder')
+    else this.#check('keyOrder', id > reports.lastId, () => `${seen}, after value ${reports.lastId}`)
     this.#check('keyReturns', id >= Math.abs(before) && id !== -before, () => `${seen}, which it knew to be gone`)
     // A peer that missed a deletion passes the value on, but only while the owner runs or is remembered.
     const forgetMs = Math.max(...truth.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
