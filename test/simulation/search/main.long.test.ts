@@ -14,7 +14,7 @@ async function search(t: Test, ...args: string[]): Promise<{ code: number | null
 
 /** How often the fixed seeds must check a rule. Those that are listed count only rare errors, reports and waits. */
 const checksMin = 20
-const rareChecksMin: Partial<Record<Rule, number>> = { crash: 1, rejection: 1, refusal: 5, patience: 5 }
+const rareChecksMin: Partial<Record<Rule, number>> = { crash: 1, rejection: 1, refusal: 5, patience: 5, rejected: 3 }
 
 t.test('fixed seeds break no rule, and the report counts what they hit', async (t) => {
   const { code, output } = await search(t, '--seed', '1', '--count', '80')
