@@ -37,7 +37,9 @@ export function narrowings(before: string, now: string): string[] {
         continue
       }
       const compared = compare(what, declaration, other, oldUses.get(declaration) ?? new Set())
-      const demanded = demands(declaration, other, presentUses.get(other)?.has('taken') ?? false)
+      // No function takes the map of events as a value: arguments only look names up in it.
+      const isTaken = name !== 'TelepathineEvents' && presentUses.get(other)?.has('taken') === true
+      const demanded = demands(declaration, other, isTaken)
       found.push(...compared.found, ...demanded.map((key) => `${what}.${key} must now be given`))
       questions.push(...compared.questions.map((question) => ({ ...question, module })))
     }
