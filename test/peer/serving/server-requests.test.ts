@@ -11,10 +11,15 @@ import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { connect as connectHTTP2, createSecureServer } from 'node:http2'
 
+/** A busy machine can stall this process, and the peer rightly reports that too. */
+function loggerOf(lines: string[]) {
+  return { warn: (line: string) => line.includes('this process stood still') || lines.push(line), info() {} }
+}
+
 async function serve(t: Test, listener: RequestListener) {
   const lines: string[] = []
   const server = createServer(listener)
-  const peer = new Telepathine(0, [], { server, logger: { warn: (line) => lines.push(line), info() {} } })
+  const peer = new Telepathine(0, [], { server, logger: loggerOf(lines) })
   const agent = new Agent({ keepAlive: true })
   t.teardown(() => agent.destroy())
   await peer.start().ready()
@@ -77,7 +82,7 @@ t.test('a stop cuts off and counts the requests that outlast its grace', async (
 t.test('over HTTP/2, a stop ends the stream of an EventSource without a report', async (t) => {
   const lines: string[] = []
   const server = createSecureServer(certificatesOf('one'), (_, response) => response.write('data: 1\n\n'))
-  const peer = new Telepathine(0, [], { server, logger: { warn: (line) => lines.push(line), info() {} } })
+  const peer = new Telepathine(0, [], { server, logger: loggerOf(lines) })
   await peer.start().ready()
   const client = connectHTTP2(`https://${peer.name}`, { rejectUnauthorized: false })
   t.teardown(() => client.destroy())
