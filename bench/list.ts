@@ -10,7 +10,6 @@ export interface Entry {
 export const list: readonly Entry[] = [
   { name: 'spread', about: 'until all know each other, and what one of them sets', seconds: [300, 560] },
   { name: 'shared', about: 'a value that all can change, until the last knows it', seconds: [350, 400] },
-  { name: 'entries', about: 'shared maps beside release 1.1.0', seconds: [240, 240] },
   { name: 'death', about: 'until a killed or silent process is noticed', seconds: [140, 400] },
   { name: 'idle', about: 'what peers cost that have nothing to say', seconds: [130, 420] },
   { name: 'steady', about: 'whether busy peers take each other for dead', seconds: [70, 70] },

@@ -101,12 +101,6 @@ if (!values.compare && !values.keep) {
     const ns = timings[name] ?? []
     return { name: `${name} (${parts[name]})`, unit: 'µs', ours: sample(ns.map((each) => each / 1_000)) }
   })
-  report('micro', figures, {
-    json: values.json,
-    quick: values.quick,
-    repetitions,
-    minutes: undefined,
-    wants: (side) => side === 'ours',
-  })
+  report('micro', figures, values)
 }
 process.exit()

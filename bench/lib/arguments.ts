@@ -13,13 +13,15 @@ export interface Arguments {
   /** Number of repetitions; undefined: the default of the script. */
   repetitions: number | undefined
   minutes: number | undefined
+  /** Whether to measure this part of the script. Without a part on the command line, all are measured. */
+  runs(part: string): boolean
   /** Whether to measure this side. Rivals must be installed, and need `--rivals` or `--only`. */
   wants(side: Side): boolean
 }
 
 /** Parses the command line, which all scripts have in common. */
-export function readArguments(): Arguments {
-  const { values } = parseArgs({
+export function readArguments(parts: readonly string[] = []): Arguments {
+  const { values, positionals } = parseArgs({
     options: {
       json: { type: 'boolean', default: false },
       rivals: { type: 'boolean', default: false },
@@ -29,7 +31,10 @@ export function readArguments(): Arguments {
       only: { type: 'string', multiple: true },
       profile: { type: 'string' },
     },
+    allowPositionals: true,
   })
+  const stray = positionals.find((part) => !parts.includes(part))
+  if (stray !== undefined) throw new Error(`the parts are ${parts.join(', ') || 'none'}, got ${stray}`)
   const { json, quick, only, profile } = values
   const all = ['ours', 'floor', ...rivalNames]
   const unknown = only?.find((side) => !all.includes(side))
@@ -43,6 +48,7 @@ export function readArguments(): Arguments {
     quick,
     repetitions: values.repetitions === undefined ? (quick ? 2 : undefined) : Number(values.repetitions),
     minutes: values.minutes === undefined ? undefined : Number(values.minutes),
+    runs: (part) => positionals.length === 0 || positionals.includes(part),
     wants: (side) =>
       (only === undefined || only.includes(side)) && (!isRival(side) || (rivals && !('missing' in presence(side)))),
   }

@@ -39,7 +39,7 @@ async function bundle(): Promise<void> {
     chunkFileNames: ({ name }) => (name === 'bench' ? 'bench/lib/[name].js' : 'lib/common/[name].js'),
     codeSplitting: {
       groups: [
-        { name: 'bench', test: /[\\/]bench[\\/]lib[\\/]/, priority: 2 },
+        { name: 'bench', test: (id) => id.startsWith(join(benchFolder, 'lib')), priority: 2 },
         { name: 'peer', test: /[\\/]lib[\\/]index\.ts$/, priority: 1 },
       ],
     },

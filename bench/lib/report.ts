@@ -6,7 +6,7 @@ export { readArguments, type Arguments, type Side } from './arguments.js'
 export type { Figure } from './figure.js'
 
 /** Prints figures as JSON lines, or as a table of median (min–max). */
-export function report(title: string, figures: readonly Figure[], { json }: Arguments): void {
+export function report(title: string, figures: readonly Figure[], { json }: Pick<Arguments, 'json'>): void {
   if (json) {
     for (const figure of figures) process.stdout.write(`${JSON.stringify({ bench: title, ...figure })}\n`)
     return

@@ -1,0 +1,115 @@
+/** One of two peers of a built package, for the workloads of `cpu.ts`. It uses only the public interface. */
+import type * as Root from '../../lib/index.js'
+import type * as Work from '../../lib/work/index.js'
+import { keyName, payload } from '../lib/payload.js'
+import { serve } from '../lib/serve.js'
+import { cpuMs } from '../lib/time.js'
+
+/** What the sender writes. */
+export type Write = 'event' | 'key' | 'entry'
+
+const burstSize = 500
+const replacedKeys = 2_000
+const callsAtOnce = 64
+/** Their number is prime, so that a write changes the value of its key. */
+const texts = Array.from({ length: 997 }, (_, n) => Buffer.from(payload(n)).toString())
+const text = (n: number): string => texts[n % texts.length] as string
+
+let library: typeof Root & typeof Work
+let peer: Root.Telepathine
+let work: Work.Dispatcher
+let written = 0
+
+function writerOf(write: Write): (n: number) => unknown {
+  if (write === 'event') return (n) => peer.say('tick', text(n))
+  if (write === 'key') return (n) => peer.set(keyName(n % replacedKeys), text(n))
+  const [map, marks] = [peer.map('bench'), peer.map('marks')]
+  return (n) => {
+    map.set(keyName(n % replacedKeys), text(n))
+    if ((n + 1) % burstSize === 0) marks.set('last', n)
+  }
+}
+
+const commands = {
+  async load(entries: string[]): Promise<void> {
+    library = Object.assign({}, ...(await Promise.all(entries.map((entry) => import(entry))))) as typeof library
+  },
+
+  async start(seeds: string[]): Promise<string> {
+    peer = await new library.Telepathine(0, seeds, { maxStateBytes: 1 << 30 }).start().joined()
+    return peer.name
+  },
+
+  /** Confirms each burst of writes. The entries have no listener: a second map marks the end of their burst. */
+  receive(write: Write): void {
+    let count = 0
+    const confirm = (): void => void peer.say('arrived', null)
+    const countOne = (): void => void (++count % burstSize === 0 && confirm())
+    if (write === 'event') peer.hear('tick', countOne)
+    else if (write === 'key') peer.know('key:*', countOne)
+    else {
+      const map = peer.map('bench')
+      peer.map('marks').on('change', (_key, last) => {
+        const n = Number(last)
+        if (map.get(keyName(n % replacedKeys)) !== text(n)) throw new Error(`entry ${n} has not arrived`)
+        confirm()
+      })
+    }
+  },
+
+  /** Waits for each burst to arrive. Otherwise a later write could replace an earlier one before it is sent. */
+  async send(write: Write, count: number): Promise<void> {
+    const writeOne = writerOf(write)
+    for (const end = written + count; written < end;) {
+      const arrived = new Promise((resolve) => peer.hearOnce('arrived', resolve))
+      for (let i = 0; i < burstSize; i++) writeOne(written++)
+      await arrived
+    }
+  },
+
+  async fill(count: number): Promise<void> {
+    for (let n = 0; n < count; n++) {
+      if (!peer.set(keyName(n), text(n))) await new Promise((resolve) => peer.once('drain', resolve))
+    }
+  },
+
+  /** Fails unless the last key of `fill` has arrived. Keys arrive in their order. */
+  has(owner: string, count: number): void {
+    if (peer.getRemote(owner, keyName(count - 1)) !== text(count - 1)) throw new Error('the last key has not arrived')
+  },
+
+  /** Lists the keys of a peer so many times, and fails unless they are `count`. */
+  list(owner: string, count: number, times: number): void {
+    for (let i = 0; i < times; i++) {
+      const { length } = peer.getRemoteKeys(owner)
+      if (length !== count) throw new Error(`${owner} must have ${count} keys, got ${length}`)
+    }
+  },
+
+  serveEcho(): void {
+    new library.Dispatcher(peer).serve('echo', (value) => value, { concurrency: 256 })
+  },
+
+  async findEcho(): Promise<void> {
+    work = new library.Dispatcher(peer)
+    await work.waitFor('echo')
+  },
+
+  async callEcho(count: number): Promise<void> {
+    let next = 0
+    const lane = async (): Promise<void> => {
+      while (next < count) {
+        const input = text(next++)
+        if ((await work.request('echo', input)) !== input) throw new Error('echo must return its input')
+      }
+    }
+    await Promise.all(Array.from({ length: callsAtOnce }, lane))
+  },
+
+  cpuMs,
+}
+
+/** Commands for the parent process. */
+export type CpuCommands = typeof commands
+
+serve(commands)
