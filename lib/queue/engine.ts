@@ -212,6 +212,15 @@ export interface EngineValues {
   replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined>
   /** The values of a group by key, as current as {@link EngineValues.get}. Other groups do not slow it down. */
   all(group: string): Promise<Map<string, EngineValue>>
+  /**
+   * The first `limit` keys of a group behind `after`, in an order of the engine's own. They are as current as
+   * {@link EngineValues.get}.
+   *
+   * @param after an empty text for the first page
+   */
+  keys(group: string, after: string, limit: number): Promise<string[]>
+  /** Differs between a database and its copies, and changes when it moves. Empty if the server does not show that. */
+  place?(): Promise<string>
 }
 
 /** Whether a group of values has leases. On PostgreSQL, their reads and writes never wait behind other work. */

@@ -1,19 +1,56 @@
 import { TelepathineError } from '../../common/errors.js'
-import type { Timers } from '../../common/async/timers.js'
-import type { EngineValues } from '../../queue/engine.js'
+import type { Clock } from '../../common/time/clock.js'
+import { type EngineValues, isLeaseGroup } from '../../queue/engine.js'
 
-/** Values whose calls reject after `ms` without an answer. Like any call that rejects, they may still take effect. */
-export function timelyValues(values: EngineValues, timers: Timers, ms: number): EngineValues {
-  const limited = <T>(call: Promise<T>): Promise<T> =>
-    new Promise((resolve, reject) => {
-      const cancel = timers.after(ms, () => {
-        reject(new TelepathineError('ERR_QUEUE', `the queue did not answer within ${ms} ms`))
-      })
-      call.then(resolve, reject).then(cancel, cancel)
-    })
+/**
+ * Values whose calls reject when the engine has not answered the oldest one for `ms`. Like any call that rejects, they
+ * may still take effect.
+ *
+ * The wait behind earlier calls does not count. A slow engine would get each call again while it still has the first,
+ * and would never catch up.
+ */
+export function timelyValues(values: EngineValues, clock: Clock, ms: number): Required<EngineValues> {
+  const [ofLeases, ofOthers] = [limitOf(clock, ms), limitOf(clock, ms)]
+  const limit = <T>(group: string, call: Promise<T>): Promise<T> => (isLeaseGroup(group) ? ofLeases : ofOthers)(call)
   return {
-    get: async (group, key) => limited(values.get(group, key)),
-    replace: async (group, key, revision, bytes) => limited(values.replace(group, key, revision, bytes)),
-    all: async (group) => limited(values.all(group)),
+    get: async (group, key) => limit(group, values.get(group, key)),
+    replace: async (group, key, revision, bytes) => limit(group, values.replace(group, key, revision, bytes)),
+    all: async (group) => ofOthers(values.all(group)),
+    keys: async (group, after, count) => ofOthers(values.keys(group, after, count)),
+    place: async () => (values.place === undefined ? '' : ofOthers(values.place())),
   }
+}
+
+function limitOf(clock: Clock, ms: number): <T>(call: Promise<T>) => Promise<T> {
+  /** By serial, from `oldest` up to `next`. */
+  const unanswered = new Map<number, { readonly sentAt: number; readonly reject: (error: Error) => void }>()
+  let [oldest, next, oldestSince] = [0, 0, 0]
+  let isWatching = false
+
+  const remove = (serial: number): void => {
+    unanswered.delete(serial)
+    if (serial === oldest) oldestSince = clock.now()
+    while (oldest < next && !unanswered.has(oldest)) oldest++
+  }
+  const watch = (): void => {
+    const now = clock.now()
+    if (now - oldestSince >= ms) {
+      for (const [serial, { sentAt, reject }] of unanswered) {
+        if (now - sentAt < ms) break
+        remove(serial)
+        reject(new TelepathineError('ERR_QUEUE', `the queue did not answer within ${ms} ms`))
+      }
+      oldestSince = unanswered.get(oldest)?.sentAt ?? now
+    }
+    isWatching = unanswered.size > 0
+    if (isWatching) clock.after(Math.ceil(oldestSince + ms - now), watch)
+  }
+  return (call) =>
+    new Promise((resolve, reject) => {
+      const [serial, sentAt] = [next++, clock.now()]
+      if (serial === oldest) oldestSince = sentAt
+      unanswered.set(serial, { sentAt, reject })
+      if (!isWatching) watch()
+      void call.then(resolve, reject).then(() => remove(serial))
+    })
 }

@@ -85,6 +85,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     get: async (group, key) => this.#read(() => this.#values.get(group, key)),
     replace: (...args) => this.#writer.write(() => this.#values.replace(...args)),
     all: async (group) => this.#read(() => this.#values.all(group)),
+    keys: async (...args) => this.#read(() => this.#values.keys(...args)),
   }
   readonly control: EngineControl = {
     has: async (token) => this.#read(() => this.#ledger.has(token)),

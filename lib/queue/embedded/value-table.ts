@@ -24,6 +24,12 @@ export class ValueTable {
     return new Map(entries.map(({ key: [, , key], value }) => [decode(key), valueOf(value)]))
   }
 
+  keys(group: string, after: string, limit: number): string[] {
+    const entries = this.#table.scan(['value', encode(group), encode(after)], ['value', encode(group)], limit + 1)
+    const keys = Array.from(entries, ({ key: [, , key] }) => decode(key))
+    return keys.filter((key) => key !== after).slice(0, limit)
+  }
+
   /** Returns the new revision, which is 0 after a removal; undefined if the value has another one than expected. */
   replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): number | undefined {
     const place: ['value', string, string] = ['value', encode(group), encode(key)]

@@ -4,7 +4,7 @@ import { codeOf } from '../../common/thrown.js'
 import type { EngineValue, EngineValues } from '../engine.js'
 import { ServerCode } from './codes.js'
 import { afterOf, type CurrentMessage, type Messages } from './messages.js'
-import { inBatches, RequestSlots } from './requests.js'
+import { inBatches, RequestSlots, requestsMax } from './requests.js'
 import { decodeName, encodeName, type Streams } from './streams.js'
 
 /** A message has one byte for the version, one that is 1 for a removal, a random id, and then the value. */
@@ -39,9 +39,25 @@ export class StreamValues implements EngineValues {
       const values = new Map<string, EngineValue>()
       await inBatches(await this.#messages.subjects('values', this.#subject(group, '*')), async (subject) => {
         const value = valueOf(await this.#current(subject))
-        if (value !== undefined) values.set(decodeName(subject.split('.').at(-1) as string), value)
+        if (value !== undefined) values.set(keyOf(subject), value)
       })
       return values
+    })
+  }
+
+  /** The server has no ranges of subjects, so each page asks for all of the group. Removed values have subjects too. */
+  keys(group: string, after: string, limit: number): Promise<string[]> {
+    return this.#call(async () => {
+      const start = this.#subject(group, encodeName(after))
+      const all = await this.#messages.subjects('values', this.#subject(group, '*'))
+      const subjects = all.filter((subject) => after === '' || subject > start).sort()
+      const keys: string[] = []
+      for (let at = 0; at < subjects.length && keys.length < limit; at += requestsMax) {
+        const batch = subjects.slice(at, at + requestsMax)
+        const values = await Promise.all(batch.map(async (subject) => valueOf(await this.#current(subject))))
+        keys.push(...batch.filter((_, i) => values[i] !== undefined).map(keyOf))
+      }
+      return keys.slice(0, limit)
     })
   }
 
@@ -100,6 +116,10 @@ export class StreamValues implements EngineValues {
   #subject(group: string, token: string): string {
     return this.#messages.subject('value', encodeName(group), token)
   }
+}
+
+function keyOf(subject: string): string {
+  return decodeName(subject.split('.').at(-1) as string)
 }
 
 function messageOf(bytes: Uint8Array | undefined): Buffer {

@@ -162,7 +162,12 @@ export class MemoryConnection implements EmbeddedHost {
         changes: reads(records.changes),
         replace: writes(records.replace),
       },
-      values: { get: reads(values.get), replace: writes(values.replace), all: reads(values.all) },
+      values: {
+        get: reads(values.get),
+        replace: writes(values.replace),
+        all: reads(values.all),
+        keys: reads(values.keys),
+      },
       control: {
         has: reads(control.has),
         cancel: writes(control.cancel),

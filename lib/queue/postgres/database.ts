@@ -25,6 +25,8 @@ interface NextPage {
 export interface Functions {
   readonly call: Database['call']
   readonly pages: Database['pages']
+  readonly select: Database['select']
+  readonly version: number
 }
 
 /** Calls the functions of the schema on one lane. Every failure is `ERR_QUEUE`. */
@@ -38,6 +40,16 @@ export class Database {
     this.#lane = lane
     this.#installed = installed
     this.#isStrict = isStrict
+  }
+
+  /** Of the functions that this process calls. */
+  get version(): number {
+    return this.#installed.version
+  }
+
+  /** Runs a query that locks no row, so it needs no function, and works in each version. `@` stands for the schema. */
+  select(kind: string, text: string): ReturnType<Query> {
+    return this.#lane.use(kind, statementMs, (query) => query(text.replaceAll('@', this.#installed.schema)))
   }
 
   /** Resolves to the rows of a function. */

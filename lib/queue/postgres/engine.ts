@@ -416,6 +416,8 @@ export class PostgresEngine implements Engine {
     return {
       call: (name, args, payload) => follow(() => database.call(name, args, payload)),
       pages: (name, args) => follow(() => database.pages(name, args)),
+      select: (kind, text) => follow(() => database.select(kind, text)),
+      version: database.version,
     }
   }
 

@@ -15,6 +15,40 @@ interface Replacement extends Place {
   readonly jobs: readonly JobArgument[] | undefined
 }
 
+interface KeyRange {
+  readonly group: string
+  readonly after: string
+  readonly limit: number
+}
+
+/** What a key counts towards the size of a statement. */
+const keyBytes = 64
+
+/** Lists keys. Calls that overlap share a statement, as a host of entities lists a thousand groups when it starts. */
+function keysOf({ select }: Functions): EngineValues['keys'] {
+  const literal = (text: string): string => `decode('${Buffer.from(text).toString('hex')}', 'hex')`
+  const list = batched(async (ranges: KeyRange[]) => {
+    const given = ranges.map(({ group, after, limit }, at) => `(${at}, ${literal(group)}, ${literal(after)}, ${limit})`)
+    // whatever the statistics say, only the index keeps the work within the limit
+    const rows = await select(
+      'keys',
+      `set local enable_sort = off; set local enable_seqscan = off; set local jit = off;
+      select at::text, array_to_string(array(select encode(key, 'hex') from @.entries
+        where grp = given.grp and key > given.start order by key limit given.most), ' ')
+      from (values ${given.join()}) given(at, grp, start, most)`,
+    )
+    const lists = new Map(rows.map(([at, keys]) => [Number(at), keys ? keys.split(' ') : []]))
+    return ranges.map((_, at) => lists.get(at)?.map((hex) => Buffer.from(hex, 'hex').toString()) ?? [])
+  })
+  return (group, after, limit) => list({ group, after, limit }, limit * keyBytes)
+}
+
+/** Without the server's identifier, roles with and without the right to read it would disagree. */
+async function placeOf({ call, version }: Functions): Promise<string> {
+  const [place = ''] = version === 1 ? [] : await call<string>('place', {})
+  return /^-?\d{15,} /.test(place) ? place : ''
+}
+
 /** Reads and writes single entries. Calls that overlap share a statement. */
 function accessOf({ call }: Functions, staged: () => void) {
   const read = batched(async (places: Place[]) => {
@@ -59,7 +93,7 @@ export function entriesOf(
   }
 
   return {
-    values: { get, replace, all },
+    values: { get, replace, all, keys: keysOf(functions), place: () => placeOf(functions) },
     records: {
       all: async () => [...(await all(''))].map(([name, value]) => ({ name, ...value })),
       get: (name) => get('', name).then((value) => value && { name, ...value }),

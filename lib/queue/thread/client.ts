@@ -377,6 +377,8 @@ export class ThreadEngine implements Engine {
         replace: (group, key, revision, bytes) =>
           this.#request('values.replace', group, key, revision, bytes && detached(bytes)),
         all: (group) => this.#request('values.all', group),
+        keys: (group, after, limit) => this.#request('values.keys', group, after, limit),
+        place: () => this.#request('values.place'),
       }
     }
     if (capabilities.includes('lists')) {

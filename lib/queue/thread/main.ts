@@ -155,6 +155,8 @@ function answersOf(engine: Engine): Answers {
     'values.get': (args) => values().get(...args),
     'values.replace': (args) => values().replace(...args),
     'values.all': (args) => values().all(...args),
+    'values.keys': (args) => values().keys(...args),
+    'values.place': async () => (await values().place?.()) ?? '',
 
     'lists.page': (args) => lists().page(...args),
     'lists.held': (args) => lists().held(...args),

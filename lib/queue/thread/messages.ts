@@ -44,7 +44,7 @@ interface CallbackMethods {
 /** All calls that the thread answers. A new method of an engine does not compile until both sides have it. */
 type ThreadCalls = CallsOf<Omit<Engine, Capability | keyof CallbackMethods | 'priorityMax' | 'random' | 'setup'>> &
   CallsOf<CallbackMethods> &
-  CallsOf<EngineValues, 'values.'> &
+  CallsOf<Required<EngineValues>, 'values.'> &
   CallsOf<Required<EngineRecords>, 'records.'> &
   CallsOf<EngineLists, 'lists.'> &
   CallsOf<EngineDirectory, 'directory.'> &
