@@ -92,7 +92,9 @@ export function refusalError(why: Refusal, service: string, peer: string, retryA
     case Refusal.malformed:
       return new CallError('ERR_VALUE', `${refused}: the input cannot be decoded`, { peer })
     case Refusal.expired:
-      return new CallError('ERR_TIMEOUT', `${refused}: the deadline passed before it was begun`, { peer })
+      return new CallError('ERR_TIMEOUT', `${refused}: it waited too long for its deadline, and was not begun`, {
+        peer,
+      })
     default:
       return noWorker(service)
   }

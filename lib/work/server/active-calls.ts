@@ -7,6 +7,8 @@ import type { IncomingCall, LocalService } from './incoming.js'
 import type { PushReports } from './push-reports.js'
 import { timeoutMsDefault } from '../options.js'
 import type { Replies } from './replies.js'
+import { JobTurn } from './service.js'
+import { Shedder } from './shedder.js'
 
 /** Counters of the calls to this peer, and current numbers. */
 export interface ServerCounts {
@@ -133,6 +135,24 @@ export class ActiveCalls {
     if (state === 'waiting' || state === 'starting') this.#parts.counts.inflight--
     if (hasSlot) this.#parts.freeSlot(service, state === 'running' ? call.tookMs : undefined)
     if (call.isOver && service.calls.delete(call) && service.calls.size === 0) service.onEmpty()
+  }
+
+  /** A handler has finished. Refuses the next calls of its service if they would only expire while they run. */
+  shed(call: IncomingCall, hasFailed: boolean): void {
+    const { service } = call
+    const now = call.beganAt + call.tookMs
+    // a stream may be meant to last until its deadline
+    if (!call.isStream) {
+      if (Shedder.hasExpired(call, hasFailed, now)) service.shedder ??= new Shedder()
+      service.shedder?.ended(call, hasFailed, now)
+    }
+    if (service.shedder === undefined) return
+    for (const next of service.slots.queue) {
+      if (next instanceof JobTurn || next.isPush || next.isStream || next.hasFollowers) break
+      if (!service.shedder.isHopeless(next.dueAt, now)) break
+      this.#expire(next)
+    }
+    if (service.slots.waiting === 0) service.shedder = undefined
   }
 
   /** The caller notices by its own clock that the deadline has passed. */

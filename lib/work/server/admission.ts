@@ -29,6 +29,11 @@ export class AdmissionQueue<T> {
     return this.#queue.size
   }
 
+  /** The waiting items, the oldest first. */
+  get queue(): Iterable<T> {
+    return this.#queue
+  }
+
   get isEmpty(): boolean {
     return this.running === 0 && this.#queue.size === 0
   }

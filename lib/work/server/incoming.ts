@@ -66,6 +66,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   /** The caller's encoded trace context. */
   readonly traceBytes: Uint8Array | undefined
   trace: ServeTrace | undefined
+  readonly arrivedAt: number
   dueAt: number
   /** Whether it is a push without a timeout. Its deadline is set when the handler begins. */
   readonly hasDefaultDeadline: boolean
@@ -129,6 +130,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     this.attempt = head.attempt
     this.key = head.key
     this.traceBytes = head.trace
+    this.arrivedAt = now
     this.hasDefaultDeadline = head.budgetMs === defaultBudget && this.isPush
     this.dueAt = head.budgetMs === 0 || this.hasDefaultDeadline ? Infinity : now + head.budgetMs
     this.#parts = parts

@@ -204,6 +204,8 @@ export class HandlerRunner {
     call.tookMs = port.clock.now() - call.beganAt
     service.stats.finished(call.tookMs, code !== undefined)
     this.outcomes?.add(service.name, code, call.tookMs)
+    if (service.slots.waiting > 0) this.#parts.calls.shed(call, call.isOver || code !== undefined)
+    else service.shedder = undefined
     call.trace?.ended(thrown)
     if (code === undefined) return
     const push = [call, ...(call.followers ?? [])].find(({ isPush }) => isPush)

@@ -4,6 +4,7 @@ import { StatsWindow } from '../stats.js'
 import type { Handler, ServeOptions } from '../types.js'
 import { validated } from './validation.js'
 import { AdmissionQueue } from './admission.js'
+import type { Shedder } from './shedder.js'
 import type { Filled } from '../../common/options.js'
 import { type Indexed, UnorderedList } from './unordered-list.js'
 
@@ -20,6 +21,8 @@ export class Service<C extends Indexed = Indexed> {
   readonly settings: ServiceSettings
   /** Shared by calls and durable jobs. */
   readonly slots: AdmissionQueue<C | JobTurn>
+  /** Exists from the first call that expires while others wait, until none waits. */
+  shedder: Shedder | undefined
   readonly idempotent = new IdempotencyCache<C>()
   readonly stats = new StatsWindow()
   /** Calls that are not over, or whose handlers still run. Bounded by concurrency, queue and the sessions. */

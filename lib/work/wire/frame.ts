@@ -83,7 +83,7 @@ export const Refusal = {
   tooLarge: 6,
   /** The input is not an encoded value. */
   malformed: 7,
-  /** The deadline passed before the call was begun. */
+  /** The call was not begun: its deadline has passed, or is too near. */
   expired: 8,
   /** The worker has no record of the call, or lost part of it. It may have been executed. */
   lost: 9,

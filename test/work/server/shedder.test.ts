@@ -1,0 +1,75 @@
+import t from 'tap'
+import { Crew, type Watched } from '../fixtures/crew.js'
+
+/** A worker whose handler takes the milliseconds that `msOf` returns. Only finished work counts. */
+async function worker(
+  concurrency: number,
+  heeds: boolean,
+  msOf: (input: number) => number,
+  done = (): void => undefined,
+) {
+  const crew = await Crew.of(2)
+  crew.work(1).serve(
+    'work',
+    async (input: number, { signal }) => {
+      const aborted = new Promise((resolve) => heeds && signal.addEventListener('abort', resolve))
+      await Promise.race([crew.sleep(1, msOf(input)), aborted])
+      if (!signal.aborted) done()
+    },
+    { concurrency },
+  )
+  await crew.sim.run(100)
+  const call = (input: number, timeout = 1_000) => crew.watch(crew.work(0).request('work', input, { timeout }))
+  const load = async (count: number, everyMs: number, input = 0): Promise<Watched<unknown>[]> => {
+    const calls = []
+    for (let i = 0; i < count; i++, await crew.sim.run(everyMs)) calls.push(call(input))
+    return calls
+  }
+  return { crew, call, load }
+}
+
+const successes = (calls: Watched<unknown>[]): number => calls.filter((it) => it.isSettled && !it.error).length
+
+for (const heeds of [true, false]) {
+  t.test(`a backlog ends within two deadlines of its cause (the handler heeds its signal: ${heeds})`, async (t) => {
+    let [isDown, isCached] = [true, false]
+    const msOf = (): number => (isDown ? 1_500 : isCached ? 0 : 300)
+    const { crew, load } = await worker(1, heeds, msOf, () => (isCached = !isDown))
+    const during = await load(60, 25)
+    isDown = false
+    during.push(...(await load(80, 25)))
+    const after = await load(40, 25)
+    await crew.sim.run(1_000)
+    t.equal(successes(after), after.length)
+    const shed = during.filter(({ error, tookMs }) => error !== undefined && tookMs < 900)
+    t.strictSame(
+      new Set(shed.map(({ error }) => `${error?.code} ${error?.maybeExecuted}`)),
+      new Set(['ERR_TIMEOUT false']),
+    )
+  })
+
+  t.test(`a worker with twice its load keeps finishing calls (the handler heeds its signal: ${heeds})`, async (t) => {
+    const { crew, load } = await worker(4, heeds, () => 200)
+    await load(160, 25)
+    const calls = await load(160, 25)
+    await crew.sim.run(1_000)
+    t.ok(successes(calls) >= 70, `${successes(calls)} of a possible 80`)
+  })
+}
+
+t.test('calls that expire together do not cost the others of their burst', async (t) => {
+  const { crew, call, load } = await worker(4, true, (ms) => ms)
+  for (let i = 0; i < 4; i++) call(5_000)
+  await crew.sim.run(200)
+  const calls = await load(50, 1, 10)
+  await crew.sim.run(1_000)
+  t.equal(successes(calls), 50)
+})
+
+t.test('a call with more time than the expired ones ever had is not shed', async (t) => {
+  const { crew, call, load } = await worker(1, false, (ms) => ms)
+  await load(100, 25, 1_100)
+  const patient = [call(10, 4_000), call(10, 0)]
+  await crew.sim.run(4_000)
+  t.equal(successes(patient), 2)
+})
