@@ -20,7 +20,9 @@ export class Additions implements StepPart {
   contribute(args: StepArguments): (events: StepEvents) => void {
     this.#sent = this.#jobs.take(({ token }) => token)
     args.jobs = this.#sent.map(({ item }) => jobArgument(item))
-    return ({ dropped = [], orphan = [], added: [[firstId] = [Infinity]] = [] }) => {
+    args.may_postpone = true
+    return ({ dropped = [], orphan = [], added: [[firstId] = [Infinity]] = [], postponed }) => {
+      if (postponed !== undefined) return this.#jobs.putBack(this.#sent)
       const results = new Map<string, AddResult>()
       for (const [token, id] of dropped) if (id >= firstId) results.set(token, 'dropped')
       for (const [token, id, , unknown] of orphan) if (id >= firstId) results.set(token, { unknown })

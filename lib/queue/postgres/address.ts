@@ -91,7 +91,9 @@ export function loadedDriver(): Driver | undefined {
 
 /** The defaults of `pg` for another thread; undefined if they include a function. */
 export function defaultsOf({ defaults }: Driver): object | undefined {
-  return copyOf([...resolvedOptions, 'options', 'application_name'].map((name) => [name, defaults[name]]))
+  return copyOf(
+    [...resolvedOptions, 'options', 'application_name', 'sslnegotiation'].map((name) => [name, defaults[name]]),
+  )
 }
 
 function copyOf(options: readonly unknown[][]): object | undefined {

@@ -62,7 +62,7 @@ export function firstOf<Item>(items: Iterable<Item>, count: number): Item[] {
 /**
  * Makes a function whose calls share statements, one statement at a time.
  *
- * @param run resolves to the results of the first items, at least one
+ * @param run resolves to the results of the first items. The others go into the next statement
  */
 export function batched<Item, Result>(
   run: (items: Item[]) => Promise<Result[]>,

@@ -3,6 +3,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { systemClock } from '../../common/time/clock.js'
 import type { CancelListener, Delivery, EngineConsumer, Readiness } from '../engine.js'
 import { type Call, Calls } from './calls.js'
+import type { Holder, Holders } from './holders.js'
 import { linkBytes, rowsMax } from './sql/define.js'
 import { lookMs, type StepPart, type Steps } from './steps.js'
 import { bytesOf, type Change, type DeliveryKey, type Hex, type StepArguments, type StepEvents, toHex } from './wire.js'
@@ -29,6 +30,7 @@ interface HeldJob {
   /** Of the delivery. */
   readonly id: number
   readonly key: DeliveryKey
+  readonly holder: Holder
   consumer: Consumer
   isPaced: boolean
 }
@@ -45,6 +47,7 @@ type Answer = Readiness | undefined
 export class Consumers implements StepPart {
   readonly cancelListeners = new Set<CancelListener>()
   readonly #steps: Steps
+  readonly #holders: Holders
   readonly #byService = new Map<Hex, Set<Consumer>>()
   /** Consumers for which the database may have jobs. */
   readonly #woken = new Set<Consumer>()
@@ -56,7 +59,8 @@ export class Consumers implements StepPart {
   #taking = deferred()
   #ids = 0
 
-  constructor(steps: Steps) {
+  constructor(steps: Steps, holders: Holders) {
+    this.#holders = holders
     this.#steps = steps
     this.#taking.resolve()
   }
@@ -119,10 +123,7 @@ export class Consumers implements StepPart {
   contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void {
     const sent = (this.#sent = this.#changes.take(({ job }) => job.key.token))
     if (sent.length > 0) args.changes = sent.map(({ item: { job, change } }) => ({ ...job.key, ...change }))
-    if (isLook) {
-      const [divisor, remainder] = (args.held_share = this.#steps.shareOf(this.#held.size))
-      args.held = [...this.#held.values()].flatMap(({ key }) => (key.id % divisor === remainder ? key.token : []))
-    }
+    if (isLook) Object.assign(args, this.#holders.toCompare())
 
     const freed = new Map<Consumer, number>()
     for (const { job, change } of sent.map(({ item }) => item)) {
@@ -131,7 +132,9 @@ export class Consumers implements StepPart {
     const countOf = (consumer: Consumer): number => roomOf(consumer) + (freed.get(consumer) ?? 0)
     const takers = [...this.#woken].filter((consumer) => countOf(consumer) > 0).slice(0, rowsMax)
     for (const consumer of takers) this.#woken.delete(consumer)
+    const holder = this.#holders.withRoom()
     if (takers.length > 0) {
+      args.taker = holder.id
       const now = systemClock.now()
       args.wants = takers.map((consumer, at) => {
         const { service, shortcut } = consumer
@@ -146,7 +149,7 @@ export class Consumers implements StepPart {
     }
     return (events) => {
       this.#answer(events)
-      this.#deliver(takers, events)
+      this.#deliver(takers, holder, events)
       this.#taking.resolve()
       this.#reportCancelled(events)
     }
@@ -165,8 +168,11 @@ export class Consumers implements StepPart {
       const given = answers.get(job.key.token)
       const isOver =
         isEnding(change) || (change.kind !== 'park' && change.kind !== 'begin' && (given ?? 'waits') === 'waits')
-      if (isOver) this.#held.delete(job.id)
-      if (isOver) job.consumer.held.delete(job)
+      if (isOver) {
+        this.#held.delete(job.id)
+        job.consumer.held.delete(job)
+        job.holder.keys.delete(job.key)
+      }
       if (change.kind !== 'park') job.consumer.pacedParked.delete(job)
       // the dispatcher must not remove the blob of a dead letter
       if (given === 'dead') reject(new TelepathineError('ERR_PEER_LOST', `${job.key.token} has become a dead letter`))
@@ -174,7 +180,11 @@ export class Consumers implements StepPart {
     }
   }
 
-  #deliver(takers: readonly Consumer[], { job: jobs = [], later = [], ready = [], floors = [] }: StepEvents): void {
+  #deliver(
+    takers: readonly Consumer[],
+    holder: Holder,
+    { job: jobs = [], later = [], ready = [], floors = [] }: StepEvents,
+  ): void {
     // the takers have looked after all that this step made ready
     const served = new Set(takers)
     for (const [service] of ready) {
@@ -200,7 +210,8 @@ export class Consumers implements StepPart {
     }
     for (const [at, token, id, turn, attempt, isDoubtful, isPaced, hex] of jobs) {
       const consumer = takers[at] as Consumer
-      const job = { id: ++this.#ids, key: { token, id, turn }, consumer, isPaced }
+      const job = { id: ++this.#ids, key: { token, id, turn, holder: holder.id }, holder, consumer, isPaced }
+      holder.keys.add(job.key)
       this.#held.set(job.id, job)
       consumer.held.add(job)
       consumer.deliver({ id: job.id, token, service: consumer.name, bytes: bytesOf(hex), attempt, isDoubtful, isPaced })

@@ -1,6 +1,7 @@
 import { createDebug } from '../../common/debug.js'
 import { codeOf } from '../../common/thrown.js'
-import { type Lane, type Query, statementMs } from './lane.js'
+import { type Query, statementMs } from './connection.js'
+import type { Lane } from './lane.js'
 import { renewal } from './sql/leasing.js'
 import type { Installed } from './wire.js'
 
@@ -49,7 +50,7 @@ export class Database {
 
   /** Runs a query that locks no row, so it needs no function, and works in each version. `@` stands for the schema. */
   select(kind: string, text: string): ReturnType<Query> {
-    return this.#lane.use(kind, statementMs, (query) => query(text.replaceAll('@', this.#installed.schema)))
+    return this.#lane.use(kind, statementMs, ({ query }) => query(text.replaceAll('@', this.#installed.schema)))
   }
 
   /** Resolves to the rows of a function. */
@@ -86,7 +87,7 @@ export class Database {
       }
     }
     const sendingMs = (json.length + (payload?.length ?? 0)) / bytesPerMs
-    return JSON.parse(await this.#lane.use(name, limitMs + sendingMs, run)) as Row[]
+    return JSON.parse(await this.#lane.use(name, limitMs + sendingMs, ({ query }) => run(query))) as Row[]
   }
 
   /** The schema of release 1.2.0 has no procedure that sets the isolation, and no function that only renews. */

@@ -4,11 +4,10 @@
  * - `schema.ts` and `sql/` have the tables and the functions that change them; `wire.ts` has their arguments
  * - `steps.ts` sends the work of `additions.ts`, `consumers.ts`, `outcomes.ts` and `locks.ts` in one statement
  * - `lease.ts` renews the lease of this process
- * - `database.ts` calls a function, and `lane.ts` has the connection for that
- * - `entries.ts` has values and records, `lists.ts` the lists and counts
+ * - `database.ts` calls a function, `lane.ts` gives it a turn, and `seats.ts` a `connection.ts`
+ * - `entries.ts` has values and records, `blobs.ts` large values, `lists.ts` the lists and counts
  * - `open.ts` chooses the thread, and `transactions.ts` adds jobs in the user's transactions
  */
-import type { Pool } from 'pg'
 import { aliveTimers } from '../../common/async/timers.js'
 import { settledWithin } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
@@ -42,30 +41,25 @@ import type {
 import { isSuccess } from '../predecessors.js'
 import { startWatch } from '../watch.js'
 import { Additions } from './additions.js'
+import { piecesOf, readBlob } from './blobs.js'
 import { batched } from './calls.js'
+import { statementMs } from './connection.js'
 import { Consumers } from './consumers.js'
 import { Database, type Functions } from './database.js'
 import { entriesOf } from './entries.js'
-import { Lane, statementMs } from './lane.js'
+import { Holders } from './holders.js'
+import { Lane } from './lane.js'
 import { Lease } from './lease.js'
 import { depthsOf, listsOf } from './lists.js'
 import { Locks } from './locks.js'
 import { Outcomes } from './outcomes.js'
+import { Seats, type Source } from './seats.js'
 import { setUp } from './setup.js'
+import { comparedMax } from './sql/define.js'
 import { Steps } from './steps.js'
 import { bytesOf, eventsOf, type Hex, type Installed, priorityMax, type StepEvents, textOf, toHex } from './wire.js'
 
 const log = createDebug('telepathine:queue')
-
-/** Each lane takes one connection at a time from its pool. */
-export interface Pools {
-  readonly forLeases: Pool
-  readonly forSteps: Pool
-  readonly forOthers: Pool
-  end(): Promise<void>
-}
-
-type Lanes = Readonly<Record<'forLeases' | 'forSteps' | 'forOthers', Lane>>
 
 export class PostgresEngine implements Engine {
   readonly priorityMax = priorityMax
@@ -91,14 +85,14 @@ export class PostgresEngine implements Engine {
   readonly directory: EngineDirectory = {
     announce: (peer) => this.#announce(peer),
     peers: () => this.#call('peers', {}),
-    localAddress: async () => this.#ifOpen(this.#lanes).forOthers.localAddress(),
+    localAddress: async () => this.#ifOpen(this.#lane).use('address', statementMs, async (it) => it.localAddress),
   }
   readonly notices: EngineNotices
-  readonly #pools: Pools
+  readonly #seats: Seats
   readonly #keepMs: number
-  readonly #lanes: Lanes
+  readonly #lane: Lane
   readonly #functions: Functions
-  readonly #stepDatabase: Database
+  readonly #database: Database
   readonly #lease: Lease
   readonly #steps: Steps
   readonly #additions = new Additions()
@@ -111,19 +105,12 @@ export class PostgresEngine implements Engine {
   readonly #joined = new Set<string>()
   #closed: Promise<void> | undefined
 
-  static async open(pools: Pools, settings: EngineSettings): Promise<PostgresEngine> {
+  static async open(source: Source, settings: EngineSettings): Promise<PostgresEngine> {
+    const seats = new Seats(source)
     try {
-      const { forLeases, forSteps, forOthers } = pools
-      const all: Lane[] = []
-      const lanes = {
-        forLeases: new Lane(forLeases, all),
-        forSteps: new Lane(forSteps, all),
-        forOthers: new Lane(forOthers, all),
-      }
-      const [installed, isStrict] = await lanes.forSteps.use('setup', 2 * statementMs, (query) =>
-        setUp(query, settings.name),
-      )
-      const engine = new PostgresEngine(pools, lanes, installed, isStrict, settings.keepMs)
+      const lane = new Lane(seats.forWork)
+      const [installed, isStrict] = await lane.use('setup', 2 * statementMs, ({ query }) => setUp(query, settings.name))
+      const engine = new PostgresEngine(seats, lane, installed, isStrict, settings.keepMs)
       await engine.#lease.renew().catch(async (error: unknown) => {
         await engine.#lease.close()
         throw error
@@ -131,20 +118,19 @@ export class PostgresEngine implements Engine {
       engine.#steps.start()
       return engine
     } catch (error) {
-      await pools.end()
+      await seats.close()
       throw error
     }
   }
 
-  private constructor(pools: Pools, lanes: Lanes, installed: Installed, isStrict: boolean, keepMs: number) {
-    const forLeases = new Database(lanes.forLeases, installed, isStrict)
-    const forSteps = new Database(lanes.forSteps, installed, isStrict)
+  private constructor(seats: Seats, lane: Lane, installed: Installed, isStrict: boolean, keepMs: number) {
+    const forLeases = new Database(new Lane(seats.forLeases), installed, isStrict)
+    const database = new Database(lane, installed, isStrict)
     const lease = new Lease(forLeases, () => this.#locks.loseAll('the lease of the lock could not be renewed'))
     const steps = new Steps({
-      database: forSteps,
+      database,
       lease,
       keepMs,
-      hasShares: installed.version > 1,
       tick: () => {
         this.#consumers.wakeAll()
         this.#outcomes.wakeAll()
@@ -152,17 +138,17 @@ export class PostgresEngine implements Engine {
       stepped: (events) => this.#publish(events),
       expired: (process) => this.#evict(process, 'expired'),
     })
-    this.#pools = pools
+    this.#seats = seats
     this.#keepMs = keepMs
     this.setup = installed
-    this.#lanes = lanes
-    this.#functions = this.#functionsOf(new Database(lanes.forOthers, installed, isStrict))
+    this.#lane = lane
+    this.#functions = this.#functionsOf(database)
     this.#lease = lease
-    this.#stepDatabase = forSteps
+    this.#database = database
     this.#steps = steps
-    this.#consumers = new Consumers(steps)
+    this.#consumers = new Consumers(steps, new Holders(lease.process, installed.version > 1 ? comparedMax : Infinity))
     this.#outcomes = new Outcomes(steps)
-    this.#locks = new Locks(steps, lease)
+    this.#locks = new Locks(steps, lease, installed.version > 1 ? comparedMax : Infinity)
     steps.parts.push(this.#additions, this.#consumers, this.#outcomes, this.#locks)
     const { records, values } = entriesOf(this.#functions, this.#functionsOf(forLeases), () => steps.request())
     this.records = records
@@ -249,12 +235,13 @@ export class PostgresEngine implements Engine {
   }
 
   async putBlob(id: string, payload: Uint8Array, expires: boolean): Promise<void> {
-    await this.#call('put_blob', { id, keep: expires ? this.#keepMs : undefined }, payload)
+    const keep = expires ? this.#keepMs : undefined
+    for (const [place, bytes] of piecesOf(this.setup, payload))
+      await this.#call('put_blob', { id, keep, ...place }, bytes)
   }
 
-  async blob(id: string): Promise<Uint8Array | undefined> {
-    const pieces = await this.#functions.pages<Hex | null>('blob', { id })
-    return pieces.length > 0 && pieces.every((piece) => piece !== null) ? Buffer.concat(pieces.map(bytesOf)) : undefined
+  blob(id: string): Promise<Uint8Array | undefined> {
+    return readBlob(this.#functions, id)
   }
 
   async dropBlob(id: string): Promise<void> {
@@ -275,11 +262,11 @@ export class PostgresEngine implements Engine {
     await Promise.all([this.#steps.close(closedError()), settledWithin(aliveTimers, statementMs, [...this.#calls])])
     await this.#lease.close()
     // if this fails, the end of the lease does the same
-    await this.#stepDatabase.pages('evict', { process: this.#lease.process, why: 'closed' }).then(
+    await this.#database.pages('evict', { process: this.#lease.process, why: 'closed' }).then(
       (rows) => this.#publish(eventsOf(rows)),
       (error: unknown) => log('%O', error),
     )
-    await this.#pools.end()
+    await this.#seats.close()
   }
 
   // ---- control
@@ -310,7 +297,7 @@ export class PostgresEngine implements Engine {
   })
 
   async #rules(): Promise<Rules> {
-    const rows = await this.#call<[service: Hex, isPaused: boolean, perSecond: number | null]>('rules', {})
+    const rows = await this.#functions.pages<[service: Hex, isPaused: boolean, perSecond: number | null]>('rules', {})
     return {
       paused: new Set(rows.flatMap(([service, isPaused]) => (isPaused ? [textOf(service)] : []))),
       limits: new Map(

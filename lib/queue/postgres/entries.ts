@@ -73,7 +73,7 @@ export function entriesOf(
   forLeases: Functions,
   staged: () => void,
 ): { readonly values: EngineValues; readonly records: EngineRecords } {
-  const { call, pages } = functions
+  const { pages } = functions
   const [plain, urgent] = [accessOf(functions, staged), accessOf(forLeases, staged)]
   const accessTo = (group: string): typeof plain => (isLeaseGroup(group) ? urgent : plain)
 
@@ -99,8 +99,9 @@ export function entriesOf(
       get: (name) => get('', name).then((value) => value && { name, ...value }),
       replace: ({ name, revision, bytes }, jobs) => replace('', name, revision, bytes, jobs),
       changes: async (given) => {
-        const [[mark, names] = ['']] = await call<[string, Hex[] | null]>('record_changes', { mark: given })
-        return { mark, names: names?.map(textOf) }
+        const rows = await pages<[string, Hex[] | null]>('record_changes', { mark: given })
+        const [mark = '', first] = rows[0] ?? []
+        return { mark, names: first ? rows.flatMap(([, names]) => names ?? []).map(textOf) : undefined }
       },
     },
   }

@@ -1,8 +1,8 @@
-import { randomUUID } from 'node:crypto'
 import { createDebug } from '../../common/debug.js'
 import { systemClock } from '../../common/time/clock.js'
 import { batched } from './calls.js'
 import type { Database } from './database.js'
+import { newProcessId } from './holders.js'
 import { leaseMs } from './sql/define.js'
 
 const log = createDebug('telepathine:queue')
@@ -16,7 +16,7 @@ const holdMs = leaseMs - 2_000
 /** The lease of this process, with the names of its peers. Renewals have a lane that carries no other work. */
 export class Lease {
   /** The id of this process in the database. */
-  readonly process = randomUUID()
+  readonly process = newProcessId()
   readonly peers = new Set<string>()
   readonly #database: Database
   readonly #endangered: () => void

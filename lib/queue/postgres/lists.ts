@@ -12,7 +12,12 @@ export function listsOf(pages: Database['pages']): EngineLists {
       const rows = await pages<ListedRow>('list', args)
       return { jobs: rows.slice(0, limit).map(jobOf), next: rows.length > limit ? rows[limit - 1]?.[2] : undefined }
     },
-    held: async (service) => (await pages<ListedRow>('list', { service: toHex(service), state: 'held' })).map(jobOf),
+    held: async (service) => {
+      const rows = await pages<ListedRow>('list', { service: toHex(service), state: 'held' })
+      // pages go by holder, and a job may change its holder between two
+      const byToken = new Map(rows.map((row) => [row[0], row]))
+      return [...byToken.values()].sort(([, , one = 0], [, , other = 0]) => Number(one) - Number(other)).map(jobOf)
+    },
   }
 }
 

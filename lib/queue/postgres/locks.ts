@@ -30,6 +30,7 @@ interface Waiter {
 export class Locks implements StepPart {
   readonly #steps: Steps
   readonly #lease: Lease
+  readonly #comparedMax: number
   /** By id. */
   readonly #waiters = new Map<number, Waiter>()
   /** The waiters for each lock, oldest first. */
@@ -43,8 +44,12 @@ export class Locks implements StepPart {
   /** Why the last step has failed. */
   #failure: unknown
   #ids = 0
+  /** The lowest id that the next look compares. */
+  #comparedFrom = 0
 
-  constructor(steps: Steps, lease: Lease) {
+  /** @param comparedMax most requests that a look compares */
+  constructor(steps: Steps, lease: Lease, comparedMax: number) {
+    this.#comparedMax = comparedMax
     this.#steps = steps
     this.#lease = lease
   }
@@ -97,8 +102,11 @@ export class Locks implements StepPart {
     if (isLook) {
       const inLine = [...this.#waiters.values()].flatMap(({ id, isTried }) => (isTried ? id : []))
       const known = [...this.#held.keys(), ...inLine, ...this.#ended.keys()]
-      const [divisor, remainder] = (args.locks_share = this.#steps.shareOf(known.length))
-      args.known_locks = known.filter((id) => id % divisor === remainder)
+      const next = known.filter((id) => id >= this.#comparedFrom).sort((one, other) => one - other)
+      args.known_locks = next.slice(0, this.#comparedMax)
+      args.locks_from = this.#comparedFrom
+      args.locks_below = next[this.#comparedMax]
+      this.#comparedFrom = args.locks_below ?? 0
     }
     const { term } = this.#lease
     const tries = tried.map(({ id, name, request }) => ({ id, name, is_once: request.signal.aborted }))

@@ -4,6 +4,7 @@ import type { Engine, EngineNotices, EngineSettings } from '../engine.js'
 import { warnOfUnknown } from '../predecessors.js'
 import { openThread } from '../thread/client.js'
 import { configOf, type DatabasePool, defaultsOf, loadedDriver } from './address.js'
+import { connectionsMax } from './seats.js'
 import { transactionsOf } from './transactions.js'
 import type { Installed } from './wire.js'
 
@@ -33,7 +34,7 @@ function openUrl(connectionString: string, settings: EngineSettings): Promise<En
   if (driver === undefined || defaults !== undefined) {
     return openThread({ kind: 'postgres', config: { connectionString, defaults }, settings })
   }
-  const pool = new driver.Pool({ connectionString, max: 3, allowExitOnIdle: true }) as Pool
+  const pool = new driver.Pool({ connectionString, max: connectionsMax, allowExitOnIdle: true }) as Pool
   return openHere(pool, settings, () => void pool.end())
 }
 
@@ -47,7 +48,7 @@ async function openHere(pool: Pool, settings: EngineSettings, end: () => void): 
   const { PostgresEngine } = await import('./engine.js')
   // without a listener, an idle connection of the queue that breaks would end the process
   pool.on('error', ignore)
-  return PostgresEngine.open({ forLeases: pool, forSteps: pool, forOthers: pool, end: async () => end() }, settings)
+  return PostgresEngine.open({ pool, isBorrowed: true, end: async () => end() }, settings)
 }
 
 function ignore(): void {

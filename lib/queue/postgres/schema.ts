@@ -8,11 +8,13 @@
  *   So a new schema needs no old code: `forwarders` gives the present functions their earlier names.
  * - **To add a table or an index**, append to `tableChanges` in `sql/tables.ts`, and raise `functionsVersion`. Earlier
  *   functions insert without naming columns, so prefer a new table to a new column. That also takes no lock.
- * - **If earlier functions would do harm**, raise the format `database`. Earlier releases then refuse the queue.
+ * - **If an earlier function would do harm**, add it to `outdatedEntries`: a forwarder then takes its place. If that
+ *   does not help, raise the format `database`. Earlier releases then refuse the queue.
  *
  * The catalog shows what is installed. Rows cannot, as a truncation removes them.
  */
 import { addingFunctions } from './sql/adding.js'
+import { blobFunctions } from './sql/blobs.js'
 import { callingFunctions } from './sql/calling.js'
 import { holdingFunctions } from './sql/holding.js'
 import { leasingFunctions } from './sql/leasing.js'
@@ -26,6 +28,7 @@ import { functionsVersion, schemaOf } from './wire.js'
 
 const logic = [
   ...restoringFunctions,
+  ...blobFunctions,
   ...waitFunctions,
   ...addingFunctions,
   ...holdingFunctions,
@@ -40,11 +43,17 @@ const entries = [...logic.matchAll(/(\w+)#\(args jsonb, payload bytea\)/g)].map(
 const firstEntries = `step evict peers stage has abort revive rules set_rule refund depths list read read_group replace
   record_changes put_blob blob`.split(/\s+/)
 
-const forwarders = firstEntries.map(
-  (name) => `
-create function @.${name}(args jsonb, payload bytea) returns setof json language sql
+/** Those of them that would miss the pieces of a blob, or the further holders of a process. */
+const outdatedEntries = ['evict', 'put_blob', 'blob']
+
+const forwarders = (names: readonly string[]): string =>
+  names
+    .map(
+      (name) => `
+create or replace function @.${name}(args jsonb, payload bytea) returns setof json language sql
 as $$select * from @.${name}#(args, payload)$$;`,
-)
+    )
+    .join('')
 
 const inSchema = (catalog: 'class' | 'proc', prefix: string): string =>
   `pg_catalog.pg_${catalog} where ${prefix}namespace = schema_id`
@@ -114,7 +123,8 @@ if exists(select from ${routines} and proname = 'call#') then return; end if;
 is_new := not exists(select from ${relations} and relname = 'format');
 earlier := array(select oid from ${relations} union all select oid from ${routines});
 ${changes.join('')}${logic}${callingFunctions(entries).join('')}
-if is_new then${forwarders.join('')}${firstRows}end if;
+${forwarders(outdatedEntries)}
+if is_new then${forwarders(firstEntries.filter((it) => !outdatedEntries.includes(it)))}${firstRows}end if;
 ${copyRights}end
 $migration$;
 `

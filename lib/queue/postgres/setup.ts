@@ -1,7 +1,7 @@
 import { formatFault } from '../../common/disk/stored.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
-import { insufficientPrivilege, type Query } from './lane.js'
+import { insufficientPrivilege, type Query } from './connection.js'
 import { schemaSql } from './schema.js'
 import { firstRows } from './sql/restoring.js'
 import { functionsVersion, type Installed, schemaOf } from './wire.js'

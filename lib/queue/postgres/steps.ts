@@ -3,7 +3,7 @@ import { systemClock } from '../../common/time/clock.js'
 import type { Database } from './database.js'
 import type { Lease } from './lease.js'
 import { leaseMs } from './sql/define.js'
-import { eventsOf, type Share, type StepArguments, type StepEvents } from './wire.js'
+import { eventsOf, type StepArguments, type StepEvents } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -11,9 +11,6 @@ const log = createDebug('telepathine:queue')
 export const lookMs = 1_000
 /** Pause after a failed step, unless a call comes. */
 const againMs = 250
-
-/** A look compares about this many jobs and as many locks. If the process holds more, the looks take turns. */
-const comparedMax = 10_000
 
 /** A part of the engine that works by steps. It receives the end of each step. */
 export interface StepPart {
@@ -29,8 +26,6 @@ export interface StepsParts {
   readonly database: Database
   readonly lease: Lease
   readonly keepMs: number
-  /** Whether the functions can compare a {@link Share}. */
-  readonly hasShares: boolean
   /** Called once a second, before a look. */
   readonly tick: () => void
   /** Called after the parts have received the events of a step. */
@@ -44,13 +39,13 @@ export interface StepsParts {
  * one: new jobs, outcomes, wanted jobs, locks. So the cost of a job falls as the load rises.
  *
  * A look is a step that also finds ended leases, and compares what this process holds with the database. It runs once a
- * second and after each failure, so a lost answer or a lost notice only causes a delay.
+ * second and after each failure, so a lost answer or a lost notice only causes a delay. If the process holds very
+ * many jobs or locks, each look compares another part of them.
  */
 export class Steps {
   readonly parts: StepPart[] = []
   readonly #given: StepsParts
   #number = 0
-  #looks = 0
   #running: Promise<void> | undefined
   #isDue = false
   #isLookDue = true
@@ -63,12 +58,6 @@ export class Steps {
 
   constructor(given: StepsParts) {
     this.#given = given
-  }
-
-  /** The part of so many jobs or locks that the present look compares. */
-  shareOf(count: number): Share {
-    const divisor = this.#given.hasShares ? Math.max(1, Math.ceil(count / comparedMax)) : 1
-    return [divisor, this.#looks % divisor]
   }
 
   start(): void {
@@ -128,10 +117,7 @@ export class Steps {
       for (const part of this.parts) part.failed(error)
       return false
     }
-    if (isLook) {
-      this.#looks++
-      this.#heedLeases(events)
-    }
+    if (isLook) this.#heedLeases(events)
     this.#isSweepDue ||= events.unswept !== undefined
     this.#isDue ||= this.#isSweepDue
     for (const receive of receivers) receive(events)

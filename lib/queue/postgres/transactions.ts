@@ -2,7 +2,8 @@ import { refuse } from '../../common/arguments.js'
 import { systemClock } from '../../common/time/clock.js'
 import type { EngineNotices, EngineTransactions } from '../engine.js'
 import { isPool } from './address.js'
-import { queueError } from './lane.js'
+import { piecesOf } from './blobs.js'
+import { queueError } from './connection.js'
 import { type Installed, jobArgument, type Staged } from './wire.js'
 
 /** Nothing reports the user's commit. So steps follow a job at doubling intervals, up to the next look. */
@@ -15,7 +16,8 @@ const lastStepMs = 640
  * The statement suits any driver. `$1` and `$2` appear once and in order, so an adapter can put its own placeholders
  * there. The JSON travels as text, as some drivers would encode it a second time.
  */
-export function transactionsOf({ schema, version, place }: Installed, notices: EngineNotices): EngineTransactions {
+export function transactionsOf(installed: Installed, notices: EngineNotices): EngineTransactions {
+  const { schema, version, place } = installed
   const statement =
     version === 1
       ? `select json_build_object('isInTransaction', true, 'unknown',
@@ -41,11 +43,13 @@ export function transactionsOf({ schema, version, place }: Installed, notices: E
           'what runs the transaction, with query(text, values), such as pool.connect() gives',
         )
       }
-      const args = JSON.stringify({ process: notices.process, place, jobs: [jobArgument(job, blob?.id)] })
-      const payload =
-        blob === undefined ? null : Buffer.from(blob.bytes.buffer, blob.bytes.byteOffset, blob.bytes.length)
+      const args = { process: notices.process, place, jobs: [jobArgument(job, blob?.id)] }
       try {
-        const result = await client.query(statement, [args, payload])
+        let result: unknown
+        for (const [piece, bytes] of blob === undefined ? [[]] : piecesOf(installed, blob.bytes)) {
+          const payload = bytes === undefined ? null : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+          result = await client.query(statement, [JSON.stringify({ ...args, ...piece }), payload])
+        }
         if (pauseMs > firstStepMs) stepIn(firstStepMs)
         return stagedIn(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
       } catch (error) {

@@ -91,6 +91,8 @@ export interface DeliveryKey {
   readonly token: string
   readonly id: number
   readonly turn: number
+  /** Undefined stands for the id of the process. */
+  readonly holder: string | undefined
 }
 
 /** A consumer with room for `count` jobs. Events name it by `at`. */
@@ -102,19 +104,23 @@ export interface Want {
   readonly floors?: readonly number[] | undefined
 }
 
-/** The ids that a look compares: those that leave this remainder. */
-export type Share = readonly [divisor: number, remainder: number]
-
 /** What the parts of the engine add to the arguments of a step. Only a look has `held` and `known_locks`. */
 export interface StepArguments {
   jobs?: readonly JobArgument[]
+  /** Whether the sender heeds the event `postponed`. */
+  may_postpone?: boolean
   changes?: readonly (Change & DeliveryKey)[]
   held?: readonly string[]
-  held_share?: Share
+  /** The holders whose jobs `held` lists. */
+  compared?: readonly [first: string, last: string]
+  /** The holder of the jobs that `wants` gets. */
+  taker?: string | undefined
   wants?: readonly Want[]
   reads?: readonly string[]
   known_locks?: readonly number[]
-  locks_share?: Share
+  /** The range of ids in which `known_locks` is complete. */
+  locks_from?: number
+  locks_below?: number | undefined
   ended_locks?: readonly number[]
   tried_locks?: readonly { readonly id: number; readonly name: Hex; readonly is_once: boolean }[]
 }
@@ -125,6 +131,8 @@ interface EventFields {
   ready: [service: Hex]
   /** Jobs from the inbox have lower ids than the step's own. */
   added: [firstId: number]
+  /** No job was stored, as an expired one with the same key is still being removed. */
+  postponed: []
   dropped: [token: string, id: number]
   /** A job was stored although a predecessor is unknown. */
   orphan: [token: string, id: number, service: Hex, predecessor: string]

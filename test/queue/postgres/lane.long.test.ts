@@ -1,7 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import pg from 'pg'
-import t from 'tap'
-import { Lane } from '../../../lib/queue/postgres/lane.js'
+import t, { type Test } from 'tap'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { Relay } from '../../fixtures/relay.js'
@@ -10,7 +8,7 @@ import { noPgbouncer, noPostgres, password, pgbouncer, postgres, sql } from '../
 import { job, receiving, success, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(120_000)
-t.jobs = 5
+t.jobs = 6
 
 const backends = `select pid from pg_stat_activity where strpos(query, '/* telepathine') = 1`
 
@@ -58,23 +56,51 @@ for (const route of ['directly', 'through PgBouncer']) {
   })
 }
 
-t.test(
-  'connections that a firewall has forgotten are replaced, and ended',
-  { skip: noPostgres ?? false },
-  async (t) => {
-    const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
-    relay.target = server.port
-    const connectionString = server.url.replace(`:${server.port}/`, `:${relay.port}/`)
-    const engine = await open({ connectionString }, { name: 'q', keepMs: 60_000 })
-    t.teardown(() => engine.close().then(() => server.remove()))
-    await engine.add(job('a'))
-    const pids = async (): Promise<number[]> => (await sql<{ pid: number }>(server.url, backends)).map(({ pid }) => pid)
+/** A role whose fourth connection the server refuses, and an engine that reaches the server through a relay. */
+async function limitedToThree(t: Test) {
+  const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
+  relay.target = server.port
+  await sql(server.url, `create role few login password '${password}' connection limit 3`)
+  await sql(server.url, 'grant create on database postgres to few')
+  const connectionString = `postgres://few:${password}@127.0.0.1:${relay.port}/postgres`
+  const engine = await open({ connectionString }, { name: 'q', keepMs: 60_000 })
+  t.teardown(() => engine.close().then(() => server.remove()))
+  const pids = async (): Promise<number[]> => (await sql<{ pid: number }>(server.url, backends)).map(({ pid }) => pid)
+  return { server, relay, engine, pids }
+}
+
+t.test('forgotten connections are replaced within a limit of three', { skip: noPostgres ?? false }, async (t) => {
+  const { relay, engine, pids } = await limitedToThree(t)
+  await Promise.all([engine.add(job('a')), engine.depths(), engine.values.get('g', 'k')])
+  for (const round of [1, 2]) {
+    await until(async () => (await pids()).length === 2)
     const forgotten = await pids()
     relay.forget()
-    await until(async () => !(await pids()).some((pid) => forgotten.includes(pid)))
-    t.strictSame([forgotten.length, await engine.add(job('b'))], [2, 'stored'])
-  },
-)
+    const added = engine.add(job(`lost ${round}`)).catch((error: unknown) => error)
+    const lease = (key: string) => engine.values.replace('entities/t/leases', key, 0, success)
+    const first = await lease(`first ${round}`).catch(String)
+    t.match(String(first), /^\d+$|fallen silent/, 'a lease does not wait for the time limit')
+    t.ok(await lease(`second ${round}`))
+    t.match(await added, { code: 'ERR_QUEUE', message: /no answer/ })
+    t.equal(await engine.add(job(`next ${round}`)), 'stored')
+    t.strictSame(
+      (await pids()).filter((pid) => forgotten.includes(pid)),
+      [],
+    )
+  }
+})
+
+t.test('a slow statement about a lease keeps its connection', { skip: noPostgres ?? false }, async (t) => {
+  const { server, relay, engine, pids } = await limitedToThree(t)
+  await sql(
+    server.url,
+    `create function slow() returns trigger language plpgsql as $$begin perform pg_sleep(2); return null; end$$;
+    create trigger slow after insert on telepathine_q.entries execute function slow()`,
+  )
+  t.ok(await engine.values.replace('entities/t/leases', 'id', 0, success))
+  t.ok(relay.connections > 2, 'the spare has asked the server')
+  await t.resolves(until(async () => (await pids()).length === 2))
+})
 
 t.test(
   'forgotten connections that fill a connection limit end by themselves',
@@ -90,30 +116,6 @@ t.test(
     relay.forget()
     await t.rejects(engine.add(job('a')), { code: 'ERR_QUEUE' })
     await t.resolves(until(() => engine.add(job('b')).then(Boolean, () => sleep(250, false)), 60_000))
-  },
-)
-
-t.test(
-  'another lane ends an abandoned process that fills a connection limit',
-  { skip: noPostgres ?? false },
-  async (t) => {
-    const server = await postgres()
-    await sql(server.url, `create role few login password '${password}' connection limit 2`)
-    const connectionString = server.url.replace('//telepathine:', '//few:')
-    const pools = [1, 2].map(() =>
-      new pg.Pool({ connectionString, max: 1, idleTimeoutMillis: 0 }).on('error', () => undefined),
-    )
-    t.teardown(() => Promise.all(pools.map((pool) => pool.end())).then(() => server.remove()))
-    const all: Lane[] = []
-    const [healthy, stuck] = pools.map((pool) => new Lane(pool, all)) as [Lane, Lane]
-    const ask = (lane: Lane) => lane.use('ask', 30_000, (query) => query(`select 'here'`))
-    await Promise.all([ask(healthy), ask(stuck)])
-    await t.rejects(
-      stuck.use('sleep', 1, (query) => query('select pg_sleep(600)')),
-      { message: /no answer/ },
-    )
-    await t.rejects(ask(stuck), { message: /too many connections/ })
-    await t.resolves(until(() => ask(stuck).then(Boolean, () => false)))
   },
 )
 

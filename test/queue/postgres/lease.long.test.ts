@@ -10,20 +10,17 @@ t.test('a lease', { skip: noPostgres ?? false }, async (t) => {
   t.teardown(() => server.remove())
   t.jobs = 3
 
-  t.test('is renewed while a step and a value wait for rows, and so is that of an entity', async (t) => {
+  t.test('is renewed while a step waits for a row, and so is that of an entity', async (t) => {
     const schema = new TestSchema(server.url)
     const { engine } = await schema.open(t)
-    const revision = (await engine.values.replace('states', 'k', 0, success)) as number
     const client = await schema.connect()
     t.teardown(() => client.end())
-    await client.query(schema.expand(`begin; select from @.counters, @.entries where name = 'lock token' for update`))
+    await client.query(schema.expand(`begin; select from @.counters where name = 'lock token' for update`))
     let ended = 0
-    const stuck = [
-      engine.locks.lock({ name: 'l', signal: new AbortController().signal, lost: () => undefined }),
-      engine.values.replace('states', 'k', revision, success),
-    ].map((call) => call.finally(() => ended++))
+    const request = { name: 'l', signal: new AbortController().signal, lost: () => undefined }
+    const stuck = engine.locks.lock(request).finally(() => ended++)
     const waiting = `select from pg_stat_activity where wait_event_type = 'Lock' and strpos(query, '@"') > 0`
-    await until(async () => (await schema.sql(waiting)).length === 2)
+    await until(async () => (await schema.sql(waiting)).length === 1)
     const expiry = async () => (await schema.sql<{ expires: string }>('select expires from @.processes'))[0]?.expires
     const before = Number(await expiry())
     await engine.directory.announce('peer')
@@ -31,7 +28,7 @@ t.test('a lease', { skip: noPostgres ?? false }, async (t) => {
     t.ok(await engine.values.get('entities/t/leases', 'id'))
     t.strictSame([Number(await expiry()) > before, ended], [true, 0])
     await client.query('rollback')
-    await Promise.all(stuck)
+    await stuck
   })
 
   t.test('ends with all row locks of a process that stops reading an answer', async (t) => {
@@ -61,7 +58,7 @@ t.test('a lease', { skip: noPostgres ?? false }, async (t) => {
     released.resolve()
   })
 
-  t.test('that 1.2.0 has removed during a step leaves no job held', async (t) => {
+  t.test('whose row is gone leaves no job held', async (t) => {
     const schema = new TestSchema(server.url)
     const [gone, heir] = await schema.pair(t)
     const taken = deferred<unknown>()

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import t, { type Test } from 'tap'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
@@ -53,6 +54,19 @@ t.test('the schema of a queue', { skip: noPostgres ?? false }, async (t) => {
     await until(async () => (await engines[0]?.outcome('a')) !== undefined)
     await runChain(engines[0] as Engine, await openAs(t, released.open, schema), 'to old')
     await runChain(old, engines[1] as Engine, 'to new')
+  })
+
+  await t.test('shares large blobs with 1.2.0 after an upgrade', async (t) => {
+    const schema = new TestSchema(server.url)
+    const [old, blob] = [await openAs(t, released.open, schema), randomBytes(2 ** 22 + 1)]
+    await old.putBlob('whole', blob, false)
+    const present = await openAs(t, open, schema)
+    await present.putBlob('pieces', blob, false)
+    for (const id of ['whole', 'pieces']) {
+      for (const engine of [old, present]) t.ok(blob.equals((await engine.blob(id)) as Uint8Array), id)
+      await old.dropBlob(id)
+    }
+    await until(async () => (await schema.sql('select from @.blobs')).length === 0)
   })
 
   await t.test('serves 1.2.0 if this release has created it', async (t) => {

@@ -3,6 +3,7 @@ import { setMaxListeners } from 'node:events'
 import t from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
+import { bytesMax, linksMax } from '../../../lib/queue/postgres/sql/define.js'
 import { jobArgument } from '../../../lib/queue/postgres/wire.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
@@ -229,7 +230,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.strictSame(await engine.add(job('late', after('heir', 'cancelled'))), { unknown: 'cancelled' })
   })
 
-  t.test('counts, lists, groups, blobs and evictions go on beyond a page', async (t) => {
+  t.test('counts, lists, groups, rules, changes and evictions go on beyond a page', async (t) => {
     const schema = newSchema()
     const { engine } = await schema.open(t)
     const gone = '00000000-0000-4000-8000-000000000000'
@@ -247,38 +248,123 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
       [1_500, 1_500],
     )
     t.equal((await engine.values.all('g')).size, 2_001)
-    const blob = randomBytes(2 ** 22 + 1)
-    await engine.putBlob('blob', blob, false)
-    t.ok(blob.equals((await engine.blob('blob')) as Uint8Array))
+    const { mark } = (await engine.records.changes?.(undefined)) ?? {}
+    await schema.sql(`insert into @.rules select n::text::bytea, true from generate_series(1, 10001) n;
+      insert into @.entries select '', service, 1, txid_current(), '' from @.rules`)
+    t.equal((await engine.control.rules()).paused.size, 10_001)
+    t.equal(new Set((await engine.records.changes?.(mark))?.names).size, 10_001)
     engine.notices.refused(gone)
     await until(async () => (await sorted())[0]?.waiting === 8_500)
   })
 
-  t.test('looks take turns over very many held jobs, and free only those that the process forgot', async (t) => {
+  t.test('very many held jobs are compared, counted, listed and evicted by holder', async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const insert = `insert into @.jobs (token, id, due, rank, state, service, bytes, holder)
-      select $1::text || n, nextval('@.serials'), 0, 10, $1, 's', '', $3 from generate_series(1, $2) n`
+      select $1::text || n, nextval('@.serials'), 0, 10, $2, 's', '', $4 from generate_series(1, $3) n`
     const received = await receiving(tap.engine, Infinity)
-    await schema.sql(insert, ['ready', 10_001, null])
-    await until(() => received.length === 10_001)
+    await schema.sql(insert, ['j', 'ready', 12_000, null])
+    await until(() => received.length === 12_000)
+    const holders = await schema.sql<{ holder: string; count: number }>(
+      'select holder, count(*)::integer from @.jobs group by holder order by holder',
+    )
+    t.match(holders, { length: 2, 0: { holder: tap.engine.notices.process, count: 10_000 } })
+    t.match(await tap.engine.depths(), [{ running: 12_000 }])
+    t.equal(
+      (await tap.engine.lists.held('s')).map(({ token }) => token).join(),
+      received.map(({ token }) => token).join(),
+    )
+    t.equal(await tap.engine.isCurrent(received.at(-1) as Delivery), true)
+
     let most = 0
     tap.intercept = (args, send) => {
-      if (args.includes('"held"')) most = Math.max(most, (JSON.parse(args) as { held: string[] }).held.length)
+      if (args.includes('"held":[')) most = Math.max(most, (JSON.parse(args) as { held: string[] }).held.length)
       return send()
     }
-    await schema.sql(insert, ['held', 2, tap.engine.notices.process])
-    await until(() => received.length >= 10_003)
-    t.strictSame(
-      [
-        received
-          .slice(10_001)
-          .map(({ token }) => token)
-          .sort(),
-        most < 10_000,
-      ],
-      [['held1', 'held2'], true],
-    )
+    for (const [at, { holder }] of holders.entries()) await schema.sql(insert, [`stray ${at} `, 'held', 1, holder])
+    await until(() => received.length >= 12_002)
+    const again = received.slice(12_000).map(({ token }) => token)
+    t.strictSame([again.sort(), most], [['stray 0 1', 'stray 1 1'], 10_000])
+    await tap.engine.close()
+    t.strictSame(await schema.sql(`select from @.jobs where state <> 'ready'`), [])
+  })
+
+  t.test('a look frees forgotten locks only in the range that it compares', async (t) => {
+    const schema = newSchema()
+    const tap = await schema.open(t)
+    const { process } = tap.engine.notices
+    await tap.engine.close()
+    await schema.sql(`insert into @.locks select $1, n, n::text::bytea, n, n from generate_series(1, 6) n`, [process])
+    const look = { process, number: 1, is_look: true, known_locks: [2, 4], locks_from: 2, locks_below: 5 }
+    await schema.sql('select @.step($1, null)', [look])
+    t.strictSame(await schema.sql('select array_agg(id::integer order by id) ids from @.locks'), [
+      { ids: [1, 2, 4, 5, 6] },
+    ])
+  })
+
+  for (const [fate, way] of [
+    ['done', 'directly'],
+    ['failed', 'directly'],
+    ['failed', 'through the inbox'],
+  ] as const) {
+    t.test(`the key of a ${fate} job with very many links is used again ${way}, in several statements`, async (t) => {
+      const schema = newSchema()
+      const tap = await schema.open(t)
+      await schema.sql(`create table @.touched (by bigint);
+        create function @.touch() returns trigger language plpgsql
+          as $$begin insert into @.touched values (txid_current()); return null; end$$;
+        create trigger touch after update or delete on @.links for each row execute function @.touch();
+        insert into @.links select 'w' || n, 'k' from generate_series(1, 6000) n;
+        insert into @.jobs (token, id, due, since, rank, state, service, bytes)
+        select 'w' || n, n, 4e12, 0, 10, 'blocked', 'w', '' from generate_series(1, 6000) n;
+        insert into @.jobs (token, id, due, rank, state, service)
+        values ('k', 0, extract(epoch from clock_timestamp()) * 1000 - 1, 10, '${fate}', 's')`)
+      const keyed = job('k', { isKeyed: true })
+      if (way === 'directly') {
+        t.strictSame(await Promise.all([keyed, job('heir', after('k'))].map((it) => tap.engine.add(it))), [
+          'stored',
+          'stored',
+        ])
+        t.strictSame(await schema.sql(`select state from @.jobs where token = 'heir'`), [{ state: 'blocked' }])
+      } else {
+        await schema.sql('select @.stage($1, null)', [
+          { process: tap.engine.notices.process, jobs: [jobArgument(keyed)] },
+        ])
+        t.ok(await tap.engine.control.cancel('k', failure))
+      }
+      const [{ most } = { most: Infinity }] = await schema.sql<{ most: number }>(
+        'select count(*)::integer as most from @.touched group by by order by 1 desc',
+      )
+      t.ok(most <= 2 * linksMax, `${most} links in one statement`)
+      const left = await schema.sql(
+        `select is_failed, count(*)::integer from @.links where waiter <> 'heir' group by 1`,
+      )
+      t.strictSame(left, fate === 'done' ? [] : [{ is_failed: true, count: 6_000 }])
+      await until(async () => (await tap.engine.depths()).some(({ waiting }) => waiting === 6_000))
+    })
+  }
+
+  t.test('a large blob is written in pieces, shows only when it is whole, and leaves no piece', async (t) => {
+    const schema = newSchema()
+    const tap = await schema.open(t)
+    const { engine } = tap
+    const blob = randomBytes(3 * bytesMax + 1)
+    const sizes = async () =>
+      (await schema.sql<{ length: number }>('select length(bytes) from @.blobs order by id')).map(
+        ({ length }) => length,
+      )
+    tap.loseAnswer('"piece":2')
+    await t.rejects(engine.putBlob('b', blob, false), { code: 'ERR_QUEUE' })
+    t.equal(await engine.blob('b'), undefined)
+    await engine.putBlob('b', blob, false)
+    t.strictSame(await sizes(), [bytesMax, bytesMax, bytesMax, 1])
+    t.strictSame(await schema.sql('select from @.blobs where expires is not null'), [])
+    t.ok(blob.equals((await engine.blob('b')) as Uint8Array))
+    await engine.putBlob('b', blob.subarray(1), false)
+    t.ok(blob.subarray(1).equals((await engine.blob('b')) as Uint8Array))
+    await engine.dropBlob('b')
+    t.equal(await engine.blob('b'), undefined)
+    await until(async () => (await sizes()).length === 0)
   })
 
   t.test('a burst of cancellations shares statements, and each gets its own answer', async (t) => {

@@ -1,5 +1,5 @@
 /** New jobs. */
-import { bytesMax, clock, entry, helper, isIn, linkBytes, rowsMax } from './define.js'
+import { bytesMax, clock, entry, has, helper, isIn, linkBytes, linksMax, rowsMax } from './define.js'
 import { recheckMsMin } from './waits.js'
 
 /** Turns a list of `JobArgument` into rows of the inbox, numbered in their order. */
@@ -67,22 +67,36 @@ begin
 end`,
 )
 
-/** Stores jobs. The first one of each token wins, also if it is still in the inbox. */
+const expiredOf = (tokens: string): string =>
+  `array(select token from jobs where token = any(${tokens}) and ${isIn('done', 'failed')} and due + 0 <= now_ms)`
+
+/**
+ * Stores jobs from the inbox, and new ones. The first one of each token wins, also if it is still in the inbox.
+ *
+ * The links of an expired job must go before its key is used again. If they are too many for one statement, and with
+ * `may_postpone`, no job is stored yet: the staged ones return to the inbox, and the caller sends the others again.
+ */
 const admit = helper(
-  'admit(batch @.inbox[], now_ms bigint)',
+  'admit(staged @.inbox[], added @.inbox[], may_postpone boolean, now_ms bigint)',
   'setof json',
   `
 declare
+  batch @.inbox[] := staged || added;
   job @.inbox;
   expired text[];
   stored bigint[];
 begin
-  expired := array(select token from jobs where token = any(array(select token from unnest(batch) where is_keyed))
-    and ${isIn('done', 'failed')} and due + 0 <= now_ms);
+  expired := ${expiredOf('array(select token from unnest(batch) where is_keyed)')};
   if cardinality(expired) > 0 then
     perform from counters where name = 'sweep' for update;
-    perform forget#(array(select token from jobs where token = any(expired)
-      and ${isIn('done', 'failed')} and due + 0 <= now_ms));
+    return query select * from forget#(${expiredOf('expired')},
+      case when may_postpone then ${linksMax} else ${2 ** 31 - 1} end, now_ms);
+    if may_postpone and cardinality(${expiredOf('expired')}) > 0 then
+      insert into inbox select * from unnest(staged);
+      return next '["postponed"]';
+      return next '["again"]';
+      return;
+    end if;
   end if;
 
   with inserted as (
@@ -97,7 +111,7 @@ begin
 
   if cardinality(stored) < cardinality(batch) then
     for job in select * from unnest(batch) where id <> all(stored) loop
-      delete from blobs where id = job.blob;
+      if job.blob is not null then perform expire_blob#(job.blob); end if;
       return next json_build_array('dropped', job.token, job.id);
     end loop;
   end if;
@@ -124,8 +138,8 @@ end`,
 )
 
 /**
- * Adds a job and its blob in the user's transaction, and locks no other row. Returns the predecessors that it does not
- * see. It keeps the final outcomes that it sees, as they may expire before the commit.
+ * Adds a job or a `Piece` of its blob in the user's transaction, and locks no other row. Returns the predecessors that
+ * it does not see. It keeps the final outcomes that it sees, as they may expire before the commit.
  *
  * A paused process has lost its row, and a moved database has another place. So either one proves the right database.
  */
@@ -142,6 +156,8 @@ begin
         || current_database();
     end if;
   end if;
+  if payload is not null then perform write_blob#(args->'jobs'->0->>'blob', args, payload, null); end if;
+  if ${has('piece')} then return; end if;
   perform raise_serials#();
   job := (parse#(args->'jobs', ${clock}))[1];
   if job.predecessors is not null then
@@ -156,7 +172,6 @@ begin
     into job.predecessors, job.staged_predecessors, unknown;
   end if;
   insert into inbox select (job).*;
-  if payload is not null then insert into blobs (id, bytes) values (job.blob, payload); end if;
   return query select to_json(other) from unnest(unknown) other;
 end`,
 )

@@ -11,6 +11,8 @@
 export const leaseMs = 10_000
 /** Most rows that one part of a statement handles. */
 export const rowsMax = 1_000
+/** Most rows that one part of a statement only compares or counts. */
+export const comparedMax = 10_000
 /** A statement returns no further jobs, outcomes or values after this many bytes, so a slow link is in time. */
 export const bytesMax = 1 << 20
 /** A link to a predecessor costs the server about as much as this many bytes of a job. */
@@ -56,9 +58,9 @@ export function isIn(...states: readonly string[]): string {
   return `state || '' in (${states.map((state) => `'${state}'`).join(', ')})`
 }
 
-/** Whether `id` is in the `Share` with this JSON. Without one, all ids are. */
-export function isInShare(share: string): string {
-  return `coalesce(mod(id, (${share}->0)::bigint) = (${share}->1)::bigint, true)`
+/** Whether `holder` is one of the process with this id; see `../holders.ts`. */
+export function isHolderOf(process: string): string {
+  return `holder between ${process} and (left(${process}::text, -4) || 'ffff')::uuid`
 }
 
 /** Whether the arguments have a field. Migration tools take the operator for that for a placeholder. */

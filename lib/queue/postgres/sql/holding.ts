@@ -1,7 +1,7 @@
 /** Jobs that a process takes, holds and settles. */
 import { slackMs } from '../../pace.js'
 import { priorityMax } from '../wire.js'
-import { bytesMax, helper, isIn, isInShare, rowsMax } from './define.js'
+import { bytesMax, comparedMax, helper, isIn, rowsMax } from './define.js'
 import { recheckMsMin } from './waits.js'
 
 /** Pause before a rate limit is read again that another process has locked. */
@@ -49,7 +49,7 @@ end`,
  * the rule again, so a job that was added after a pause or a limit heeds it.
  */
 const take = helper(
-  'take(me uuid, wants jsonb, now_ms bigint)',
+  'take(me uuid, taker uuid, wants jsonb, now_ms bigint)',
   'setof json',
   `
 declare
@@ -123,7 +123,7 @@ begin
     end loop;
     taken := cardinality(places);
     return query with held as (
-      update jobs set state = 'held', holder = me, turn = turn + 1, is_parked = false where ctid = any(places)
+      update jobs set state = 'held', holder = taker, turn = turn + 1, is_parked = false where ctid = any(places)
       returning rank, id, token, turn, attempt, is_doubtful, bytes)
     select json_build_array('job', want.at, token, id, turn, attempt, is_doubtful, gap is not null, bytes)
     from held order by rank, id;
@@ -169,11 +169,11 @@ begin
 
   if cardinality(finished) = jsonb_array_length(changes) then changes := '[]'; end if;
   for given in select * from jsonb_to_recordset(changes) as change(token text, id bigint, turn integer, kind text,
-    outcome bytea, attempt integer, delay bigint, is_paced boolean)
+    outcome bytea, attempt integer, delay bigint, is_paced boolean, holder uuid)
     where kind <> 'finish' order by token collate "C"
   loop
     select state, service into job from jobs where token = given.token and id + 0 = given.id and turn = given.turn
-      and holder = me and ${isIn('held', 'ready')} for update;
+      and holder = coalesce(given.holder, me) and ${isIn('held', 'ready')} for update;
     continue when not found;
     if given.kind = 'bury' then
       update jobs set state = 'dead', outcome = given.outcome, holder = null where token = given.token;
@@ -204,18 +204,19 @@ begin
 end`,
 )
 
-/** Compares the jobs that a process knows with those that it holds. They differ when the answer to a step was lost. */
+/** Compares the jobs that a process knows with those of some holders. They differ after a lost answer to a step. */
 const reconcile = helper(
-  'reconcile(me uuid, known text[], share jsonb)',
+  'reconcile(lowest uuid, highest uuid, known text[])',
   'setof json',
   `
 declare
-  strays text[] := array(select token from jobs where holder = me and state = 'held' and ${isInShare('share')}
-    except select unnest(known));
+  strays text[] := array((select token from jobs where holder between lowest and highest and state = 'held'
+    limit cardinality(known) + ${comparedMax}) except select unnest(known));
 begin
   return query with freed as (
     update jobs set state = 'ready', holder = null where token = any(array(
-      select token from jobs where token = any(strays) and ${isIn('held')} and holder = me for update skip locked))
+      select token from jobs where token = any(strays) and ${isIn('held')}
+        and holder between lowest and highest for update skip locked))
     returning service)
   select json_build_array('ready', service) from freed group by service;
   return query select json_build_array('cancelled', token, id) from jobs

@@ -1,5 +1,5 @@
 /** The leases of processes, and what happens at their end. */
-import { clock, entry, isIn, isPaged, leaseMs, nextPage, rowsMax } from './define.js'
+import { clock, entry, isHolderOf, isIn, isPaged, leaseMs, nextPage, rowsMax } from './define.js'
 
 /** Prolongs or creates a lease, from the JSON `args`. Without `peers` the listed ones stay. */
 export function renewal(args: string): string {
@@ -35,7 +35,7 @@ begin
   perform from fences where process = gone for update;
   update processes set peers = '{}' where id = gone and (why <> 'expired' or expires <= ${clock});
   if not found and exists(select from processes where id = gone) then return; end if;
-  held := array(select token from jobs where holder = gone and state = 'held' limit most);
+  held := array(select token from jobs where ${isHolderOf('gone')} and state = 'held' limit most);
   return query with freed as (
     update jobs set state = 'ready', is_doubtful = is_doubtful or why = 'expired',
       attempt = attempt + (why <> 'closed' and not is_parked)::integer
@@ -43,14 +43,17 @@ begin
       select token from jobs where token = any(held) and ${isIn('held')} order by token for update))
     returning service)
   select json_build_array('ready', service) from freed group by service;
-  requests := array(select id from locks where process = gone and (why <> 'refused' or token is null) limit most);
+  requests := array(select id from locks where process = gone and id > coalesce((args->'from')::bigint, 0)
+    order by process, id limit most);
   if cardinality(requests) > 0 then
     perform from counters where name = 'lock token' for update;
-    return query with freed as (delete from locks where process = gone and id = any(requests) returning name)
+    return query with freed as (
+      delete from locks where process = gone and id = any(requests) and (why <> 'refused' or token is null)
+      returning name)
     select json_build_array('freed', name) from freed group by name;
   end if;
   if most in (cardinality(held), cardinality(requests)) then
-    return next ${nextPage('')};
+    return next ${nextPage("'from', coalesce(requests[cardinality(requests)], (args->'from')::bigint, 0)")};
   elsif why <> 'refused' then
     delete from processes where id = gone;
     delete from fences where process = gone;

@@ -1,5 +1,17 @@
 /** What users ask and change about jobs, besides enqueuing them. */
-import { bytesMax, clock, entry, has, isIn, isPaged, linkBytes, nextPage, rowsMax } from './define.js'
+import {
+  bytesMax,
+  clock,
+  comparedMax,
+  entry,
+  has,
+  helper,
+  isIn,
+  isPaged,
+  linkBytes,
+  nextPage,
+  rowsMax,
+} from './define.js'
 
 /** Most jobs of one state that a statement counts. */
 const countedMax = 20_000
@@ -16,6 +28,20 @@ begin
 end`,
 )
 
+/** Removes the jobs with these tokens from the inbox. Null if there are none. */
+const unstageTokens = helper(
+  'unstage_tokens(tokens text[])',
+  '@.inbox[]',
+  `
+declare
+  staged @.inbox[];
+begin
+  with moved as (delete from inbox where token = any(tokens) returning inbox)
+  select array_agg(inbox order by (inbox).id) into staged from moved;
+  return staged;
+end`,
+)
+
 /** Cancels a job, or discards a dead letter. The holder stays in the row, which shows it that the job was cancelled. */
 const abort = entry(
   'abort',
@@ -26,9 +52,8 @@ declare
   job @.jobs;
 begin
   perform restore#();
-  with moved as (delete from inbox where token = args->>'token' returning inbox)
-  select array_agg(inbox) into staged from moved;
-  if staged is not null then return query select * from admit#(staged, now_ms); end if;
+  staged := unstage_tokens#(array[args->>'token']);
+  if staged is not null then return query select * from admit#(staged, '{}', false, now_ms); end if;
   -- the lock is a write, so a repeated call also waits for the standby
   select * into job from jobs where token = args->>'token' for update;
   if not found or job.state in ('done', 'failed') or (job.state = 'dead') <> (args->'is_dead')::boolean then
@@ -42,24 +67,32 @@ begin
 end`,
 )
 
-/** Calls `abort` for the first items of a list, at least one. Each gets the event `tried`. */
+/** Calls `abort` for the first items of a list. Each gets the event `tried`; none does if `admit` postpones them. */
 const abortSome = entry(
   'abort_some',
   `
 declare
-  given record;
+  chosen jsonb[];
+  given jsonb;
+  staged @.inbox[];
 begin
-  for given in with sized as materialized (
-    select it, at - 1 as at, coalesce((select length(bytes) from jobs where token = it->>'token'),
-      (select length(bytes) + ${linkBytes} * coalesce(cardinality(predecessors), 0) from inbox
-        where token = it->>'token' limit 1), 0) as size
+  chosen := array(with sized as materialized (
+    select it, at - 1 as at, coalesce((select length(bytes) + ${linkBytes} * coalesce(cardinality(predecessors), 0)
+      from inbox where token = it->>'token' limit 1),
+      (select length(bytes) from jobs where token = it->>'token'), 0) as size
     from jsonb_array_elements(args) with ordinality list(it, at) where at <= ${abortedMax})
-    select it, at from (select *, sum(size) over (order by at) - size as earlier from sized) summed
-    where earlier < ${bytesMax} order by it->>'token' collate "C", at
-  loop
-    return next json_build_array('tried', given.at);
-    return query select * from abort#(given.it || jsonb_build_object('at', given.at),
-      (given.it->>'outcome')::bytea);
+    select it || jsonb_build_object('at', at)
+    from (select *, sum(size) over (order by at) - size as earlier from sized) summed
+    where earlier < ${bytesMax} order by it->>'token' collate "C", at);
+  perform restore#();
+  staged := unstage_tokens#(array(select it->>'token' from unnest(chosen) it));
+  if staged is not null then
+    return query select * from admit#(staged, '{}', true, ${clock});
+    if exists(select from inbox where id = staged[1].id) then return; end if;
+  end if;
+  foreach given in array chosen loop
+    return next json_build_array('tried', given->'at');
+    return query select * from abort#(given, (given->>'outcome')::bytea);
   end loop;
 end`,
 )
@@ -80,7 +113,10 @@ const rules = entry(
   'rules',
   `
 begin
-  return query select json_build_array(service, is_paused, per_second) from rules;
+  return query select case when ${isPaged} and row_number() over (order by service) > ${comparedMax}
+    then ${nextPage("'from', service")} else json_build_array(service, is_paused, per_second) end
+  from rules where service >= coalesce((args->>'from')::bytea, '')
+  order by service limit case when ${isPaged} then ${comparedMax + 1} end;
 end`,
 )
 
@@ -117,12 +153,20 @@ const emptyInbox = entry(
 declare
   staged @.inbox[] := (unstage#()).staged;
 begin
-  if cardinality(staged) > 0 then return query select * from admit#(staged, ${clock}); end if;
+  if cardinality(staged) > 0 then return query select * from admit#(staged, '{}', true, ${clock}); end if;
 end`,
 )
 
 /** Release 1.2.0 does not call `empty_inbox` itself. */
 const emptyInboxOnce = `if not ${isPaged} then perform from empty_inbox#(null, null); end if;`
+
+const [noHolder, lastHolder] = ['0', 'f'].map((digit) => `'${digit.repeat(32)}'`)
+
+/** The holder with whose jobs a page of held jobs ends; null if all others fit. No holder has very many. */
+function holderAfter(previous: string): string {
+  return `(select holder from jobs where state = 'held' and holder > ${previous} and ${isPaged}
+    order by holder offset ${comparedMax - 1} limit 1)`
+}
 
 /** The next jobs in the index of a state, behind the position `from.<name>`. A missing position ends that part. */
 function counted(name: string, filter: string, columns: string, types: readonly string[]): string {
@@ -138,7 +182,10 @@ const depths = entry(
 declare
   most bigint := case when ${isPaged} then ${countedMax} else 2 ^ 62 end;
   from_all jsonb := coalesce(args->'from',
-    '{"ready": ["", -1, -1], "later": ["", -1, -1], "dead": ["", -1], "inbox": -1}');
+    '{"ready": ["", -1, -1], "later": ["", -1, -1], "dead": ["", -1], "inbox": -1}'::jsonb
+      || jsonb_build_object('held', ${noHolder}));
+  held_above uuid := from_all->>'held';
+  held_up_to uuid := ${holderAfter('held_above')};
 begin
   ${emptyInboxOnce}
   return query with
@@ -151,11 +198,13 @@ begin
     'ready', (select jsonb_build_array(service, rank, id) from ready offset most - 1),
     'later', (select jsonb_build_array(service, due, id) from later offset most - 1),
     'dead', (select jsonb_build_array(service, id) from dead offset most - 1),
+    'held', held_up_to,
     'inbox', (select id from staged offset most - 1))) as positions)
   select json_build_array(service, sum(waiting), sum(delayed), sum(running), sum(dead)) from (
     select service, count(*), 0, 0, 0 from ready group by service
     union all select service, 0, count(*), 0, 0 from later group by service
-    union all select service, 0, 0, count(*), 0 from jobs where state = 'held' and not ${has('from')} group by service
+    union all select service, 0, 0, count(*), 0 from jobs
+      where state = 'held' and holder > held_above and holder <= coalesce(held_up_to, ${lastHolder}) group by service
     union all select service, 0, 0, 0, count(*) from dead group by service
     union all select service, is_ready, 1 - is_ready, 0, 0 from staged
   ) counts(service, waiting, delayed, running, dead) group by service
@@ -172,6 +221,8 @@ declare
   most integer := args->>'limit';
   from_first bigint := coalesce((args->'from'->0)::bigint, -1);
   from_second bigint := coalesce((args->'from'->1)::bigint, -1);
+  held_above uuid := coalesce(args->>'above', ${noHolder});
+  held_up_to uuid;
   listed refcursor;
   job record;
   sent integer := 0;
@@ -193,8 +244,11 @@ begin
       jsonb_build_array(id) as place from jobs
     where service = name and state = 'dead' and id > from_first order by id limit most;
   else
-    open listed for select json_build_array(token, bytes) as it, jsonb_build_array(id) as place from (
-      select token, bytes, id from jobs where state = 'held' and service = name and id > from_first
+    held_up_to := coalesce((args->>'up_to')::uuid, ${holderAfter('held_above')}, ${lastHolder});
+    args := args || jsonb_build_object('up_to', held_up_to);
+    open listed for select json_build_array(token, bytes, id::text) as it, jsonb_build_array(id) as place from (
+      select token, bytes, id from jobs where state = 'held' and holder > held_above and holder <= held_up_to
+        and service = name and id > from_first
       order by id offset 0) held;
   end case;
   loop
@@ -205,11 +259,28 @@ begin
     bytes_left := greatest(bytes_left - octet_length(job.it::text) / 2, 0);
     if ${isPaged} and (sent = ${rowsMax} or bytes_left = 0) then
       return next ${nextPage("'from', job.place, 'limit', most - sent")};
-      exit;
+      close listed;
+      return;
     end if;
   end loop;
   close listed;
+  if held_up_to < ${lastHolder} then
+    args := args - 'from' - 'up_to';
+    return next ${nextPage("'above', held_up_to")};
+  end if;
 end`,
 )
 
-export const steeringFunctions = [hasJobs, abort, abortSome, revive, rules, setRule, refund, emptyInbox, depths, list]
+export const steeringFunctions = [
+  hasJobs,
+  unstageTokens,
+  abort,
+  abortSome,
+  revive,
+  rules,
+  setRule,
+  refund,
+  emptyInbox,
+  depths,
+  list,
+]

@@ -1,10 +1,9 @@
 /** The statement by which a process does its work. */
-import { bytesMax, clock, entry, has, helper, isInShare, leaseMs, rowsMax } from './define.js'
+import { bytesMax, clock, comparedMax, entry, has, helper, leaseMs, linksMax, rowsMax } from './define.js'
 
 /** Outcomes stay this much longer than `keep`, so that a process that only looks once a second finds them. */
 const lingerMs = 1_500
 const sweptMax = 2_000
-const sweptBlobsMax = 20
 /** The counter `serials` follows the sequence at this distance, so that its row changes rarely. */
 const serialsLag = 1_000
 
@@ -16,21 +15,19 @@ const sweep = helper(
 declare
   expired text[];
   overdue text[];
-  blobs_removed integer;
+  has_blobs boolean;
 begin
   perform from counters where name = 'sweep' for update skip locked;
   if not found then return; end if;
   update counters set value = nextval('serials') where name = 'serials' and value < nextval('serials') - ${serialsLag};
   expired := array(select token from jobs where state in ('done', 'failed') and due <= now_ms - ${lingerMs}
     order by due limit ${sweptMax} for update skip locked);
-  if cardinality(expired) > 0 then return query select * from forget_some#(expired); end if;
-  delete from blobs where id = any(array(select id from blobs where expires <= now_ms - 2 * ${lingerMs}
-    order by expires limit ${sweptBlobsMax} for update skip locked));
-  get diagnostics blobs_removed = row_count;
+  if cardinality(expired) > 0 then return query select * from forget#(expired, ${linksMax}, now_ms); end if;
+  has_blobs := sweep_blobs#(now_ms - 2 * ${lingerMs});
   overdue := array(select token from jobs where state in ('delayed', 'blocked') and due <= now_ms
     order by due limit ${rowsMax} for update skip locked);
   if cardinality(overdue) > 0 then return query select * from promote#(overdue, true, now_ms); end if;
-  if cardinality(expired) = ${sweptMax} or blobs_removed = ${sweptBlobsMax} or cardinality(overdue) = ${rowsMax} then
+  if cardinality(expired) = ${sweptMax} or has_blobs or cardinality(overdue) = ${rowsMax} then
     return next '["unswept"]';
   end if;
 end`,
@@ -47,6 +44,7 @@ const lock = helper(
 declare
   request record;
   head @.locks;
+  room integer := ${rowsMax};
 begin
   if cardinality(ended) > 0 then
     perform from counters where name = 'lock token' for update;
@@ -64,7 +62,12 @@ begin
     loop
       select * into head from locks where name = request.name order by turn limit 1;
       exit when head.process = me or (select expires from processes where id = head.process) > now_ms;
-      delete from locks where name = request.name and process || '' = head.process || '';
+      if room = 0 then
+        return next json_build_array('freed', request.name);
+        exit;
+      end if;
+      delete from locks where process = head.process and id = head.id;
+      room := room - 1;
     end loop;
     if head.process = me and head.token is null then
       update counters set value = greatest(value + 1, now_ms) where name = 'lock token' returning value into head.token;
@@ -89,7 +92,6 @@ declare
   now_ms bigint;
   fence bigint;
   unstaged record;
-  staged @.inbox[];
   added @.inbox[];
   watched record;
   bytes_left integer := ${bytesMax};
@@ -120,19 +122,20 @@ begin
   now_ms := ${clock};
 
   unstaged := unstage#();
-  staged := unstaged.staged;
   if unstaged.has_more then return next '["again"]'; end if;
   added := parse#(args->'jobs', now_ms);
   if cardinality(added) > 0 then return next json_build_array('added', added[1].id); end if;
-  staged := staged || added;
-  if cardinality(staged) > 0 then return query select * from admit#(staged, now_ms); end if;
+  if cardinality(unstaged.staged) + cardinality(added) > 0 then
+    -- release 1.2.0 would not send its jobs again
+    return query select * from admit#(unstaged.staged, added, ${has('may_postpone')} or cardinality(added) = 0, now_ms);
+  end if;
   if ${has('changes')} then
     return query select * from change#(me, args->'changes', (args->'keep')::bigint, now_ms);
   end if;
 
   if is_look then
-    return query select * from reconcile#(me, array(select jsonb_array_elements_text(args->'held')),
-      args->'held_share');
+    return query select * from reconcile#(coalesce((args->'compared'->>0)::uuid, me),
+      coalesce((args->'compared'->>1)::uuid, me), array(select jsonb_array_elements_text(args->'held')));
     -- after a restart of the server, all processes have a lease's time to come back
     return query select json_build_array('lease', id, expires - now_ms) from processes
     where expires < now_ms + ${leaseMs / 5} and pg_postmaster_start_time() < now() - interval '${leaseMs} ms';
@@ -142,7 +145,9 @@ begin
   end if;
   if ${has('sweeps')} then return query select * from sweep#(now_ms); end if;
   return query select * from follow_nudges#(now_ms);
-  if ${has('wants')} then return query select * from take#(me, args->'wants', now_ms); end if;
+  if ${has('wants')} then
+    return query select * from take#(me, coalesce((args->>'taker')::uuid, me), args->'wants', now_ms);
+  end if;
 
   bytes_left := ${bytesMax};
   for watched in select token, outcome from jobs
@@ -154,9 +159,13 @@ begin
 
   if is_look then
     known := array(select jsonb_array_elements_text(args->'known_locks')::bigint);
-    owned := array(select id from locks where process = me and ${isInShare("args->'locks_share'")});
+    owned := array(select id from locks where process = me and id >= coalesce((args->'locks_from')::bigint, 0)
+      and id < coalesce((args->'locks_below')::bigint, ${Number.MAX_SAFE_INTEGER})
+      order by process, id limit cardinality(known) + ${comparedMax});
     ended := ended || array(select unnest(owned) except select unnest(known));
-    return query select json_build_array('unknown', id) from (select unnest(known) except select unnest(owned)) it(id);
+    return query select json_build_array('unknown', request)
+    from (select unnest(known) except select unnest(owned)) it(request)
+    where (select true from locks where process = me and id = request) is null;
   end if;
   if cardinality(ended) > 0 or ${has('tried_locks')} then
     return query select * from lock#(me, ended, args->'tried_locks', now_ms);

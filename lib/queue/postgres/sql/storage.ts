@@ -1,8 +1,5 @@
-/** Values, records and blobs. */
-import { bytesMax, clock, entry, has, isPaged, nextPage, rowsMax } from './define.js'
-
-/** Most bytes of a blob that one statement returns. */
-const blobPageBytes = 2 * bytesMax
+/** Values and records. */
+import { bytesMax, clock, comparedMax, entry, isPaged, nextPage, rowsMax } from './define.js'
 
 /** Takes a list of groups and keys. Returns the revision and bytes of each, until it has returned many bytes. */
 const read = entry(
@@ -87,50 +84,34 @@ end`,
 /**
  * Returns a new mark, and the records whose transactions the snapshot of the given mark did not see. A mark is a
  * snapshot and an era. A removed record and a new server both begin another era, in which any record may differ.
+ * Further pages compare with the mark of the first.
  */
 const recordChanges = entry(
   'record_changes',
   `
-begin
-  return query select json_build_array(era || '/' || snapshot, case when era = split_part(args->>'mark', '/', 1) then
-    array(select key from entries where grp = '' and txid_visible_in_snapshot(made_by, snapshot)
-      and not txid_visible_in_snapshot(made_by, split_part(args->>'mark', '/', 2)::txid_snapshot)) end)
-  from (select value || ' ' || extract(epoch from pg_postmaster_start_time()), txid_current_snapshot()
-    from counters where name = 'removed records') present(era, snapshot);
-end`,
-)
-
-/** Stores a blob, or removes it if there is no payload. */
-const putBlob = entry(
-  'put_blob',
-  `
-begin
-  if payload is null then
-    delete from blobs where id = args->>'id';
-  else
-    insert into blobs values (args->>'id', ${clock} + (args->'keep')::bigint, payload)
-    on conflict (id) do update set expires = excluded.expires, bytes = excluded.bytes;
-  end if;
-end`,
-)
-
-/** Returns a blob in pieces, as the text of a large one would exceed the longest string. Null: it is gone. */
-const blob = entry(
-  'blob',
-  `
 declare
-  size integer := (select greatest(length(bytes), 1) from blobs where id = args->>'id');
-  first_byte integer := coalesce((args->'from')::integer, 1);
-  last_byte integer := case when ${isPaged} then least(first_byte + ${blobPageBytes - 1}, size) else size end;
+  first_key bytea := coalesce(args->>'from', '');
+  next_key bytea;
+  mark text := coalesce(args->>'new_mark', (select value || ' ' || extract(epoch from pg_postmaster_start_time())
+    || '/' || txid_current_snapshot() from counters where name = 'removed records'));
+  seen txid_snapshot;
+  present txid_snapshot := split_part(mark, '/', 2);
 begin
-  return query select to_json(substr(bytes, start, ${bytesMax}))
-  from blobs, generate_series(first_byte, last_byte, ${bytesMax}) start where id = args->>'id' and size is not null;
-  if not found then
-    if ${has('from')} then return next 'null'; end if;
-  elsif last_byte < size then
-    return next ${nextPage("'from', last_byte + 1")};
+  if mark is null then return; end if;
+  if split_part(mark, '/', 1) is distinct from split_part(args->>'mark', '/', 1) then
+    return next json_build_array(mark, null);
+    return;
   end if;
+  seen := split_part(args->>'mark', '/', 2);
+  if ${isPaged} then
+    next_key := (select key from entries where grp = '' and key >= first_key order by grp, key
+      offset ${comparedMax} limit 1);
+  end if;
+  return next json_build_array(mark, array(select key from entries
+    where grp = '' and key >= first_key and key < coalesce(next_key, decode('ff', 'hex'))
+      and txid_visible_in_snapshot(made_by, present) and not txid_visible_in_snapshot(made_by, seen)));
+  if next_key is not null then return next ${nextPage("'from', next_key, 'new_mark', mark")}; end if;
 end`,
 )
 
-export const storageFunctions = [read, readGroup, replace, recordChanges, putBlob, blob]
+export const storageFunctions = [read, readGroup, replace, recordChanges]

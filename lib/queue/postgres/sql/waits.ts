@@ -103,6 +103,25 @@ begin
 end`,
 )
 
+/** Ends the waits of locked jobs: those with a failed predecessor, and those whose last one may have succeeded. */
+const release = helper(
+  'release(doomed text[], relieved text[], now_ms bigint)',
+  'setof json',
+  `
+begin
+  if cardinality(doomed) > 0 then
+    -- the worker that takes such a job makes it a dead letter
+    return query with promoted as (
+      update jobs set state = 'ready' where token = any(doomed) and ${isIn('blocked')} returning service)
+    select json_build_array('ready', service) from promoted group by service;
+  end if;
+  if cardinality(relieved) > 0 then
+    return query select * from promote#(
+      array(select token from jobs where token = any(relieved) and ${isIn('blocked')}), false, now_ms);
+  end if;
+end`,
+)
+
 /** Passes committed outcomes on to their waiters. Predecessors that finish together do not see each other before. */
 const followNudges = helper(
   'follow_nudges(now_ms bigint)',
@@ -150,66 +169,72 @@ begin
       exit;
     end if;
   end loop;
-  if cardinality(doomed) > 0 then
-    -- the worker that takes such a job makes it a dead letter
-    return query with promoted as (
-      update jobs set state = 'ready' where token = any(doomed) and ${isIn('blocked')} returning service)
-    select json_build_array('ready', service) from promoted group by service;
-  end if;
-  if cardinality(relieved) > 0 then
-    return query select * from promote#(
-      array(select token from jobs where token = any(relieved) and ${isIn('blocked')}), false, now_ms);
+  if cardinality(doomed) + cardinality(relieved) > 0 then
+    return query select * from release#(doomed, relieved, now_ms);
   end if;
 end`,
 )
 
+const isUntold = `predecessor = job.token
+          and waiter between waiters[1] and waiters[cardinality(waiters)] and not is_failed`
+
 /**
- * Removes jobs whose outcomes have expired. Their waiters keep a failure. The caller MUST have locked the counter
- * `sweep`, as two callers could otherwise wait for each other's links.
+ * Removes jobs whose outcomes have expired, and handles about `room` links for that. Their waiters keep a failure.
+ * A job with further links stays, and its `bytes` name the last waiter that is dealt with.
+ *
+ * The caller MUST have locked the counter `sweep`, as two callers could otherwise wait for each other's links.
  */
 const forget = helper(
-  'forget(tokens text[])',
-  'void',
-  `
-declare
-  job record;
-begin
-  for job in delete from jobs where token = any(tokens) returning token, state, since,
-    (select true from links where predecessor = token and not is_failed order by waiter limit 1) as has_waiters
-  loop
-    if job.since is not null then delete from links where waiter = job.token; end if;
-    if job.has_waiters and job.state = 'done' then
-      delete from links where predecessor = job.token and not is_failed;
-    elsif job.has_waiters then
-      update links set is_failed = true where predecessor = job.token and not is_failed;
-    end if;
-  end loop;
-end`,
-)
-
-/**
- * Forgets those of these jobs that cost little, and brings the others closer to that. An outcome stays until nudges
- * have passed it on to all waiters.
- */
-const forgetSome = helper(
-  'forget_some(tokens text[])',
+  'forget(tokens text[], room integer, now_ms bigint)',
   'setof json',
   `
 declare
-  needed text[] := array(select job from unnest(tokens) job
-    where (select true from links where predecessor = job and not is_failed order by waiter limit 1));
+  job record;
   removed integer;
+  waiters text[];
+  told text[];
+  kept text[] := '{}';
+  relieved text[] := '{}';
+  doomed text[] := '{}';
 begin
-  if cardinality(needed) > 0 and not exists(select from nudges) then return query select * from nudge#(needed); end if;
-  delete from links where ctid = any(array(select link.ctid from unnest(tokens) job,
-    lateral (select ctid from links where waiter = job order by predecessor offset 0) link limit ${linksMax}));
-  get diagnostics removed = row_count;
-  if removed = ${linksMax} then
+  for job in select token, state, since, coalesce(convert_from(bytes, 'utf8'), '') as last_waiter
+    from jobs where token = any(tokens)
+      and (since is not null or (select true from links where predecessor = token order by waiter limit 1))
+  loop
+    if room > 0 and job.since is not null then
+      delete from links where waiter = job.token;
+      get diagnostics removed = row_count;
+      room := room - removed;
+    end if;
+    if room > 0 then
+      waiters := array(select waiter from links where predecessor = job.token and waiter > job.last_waiter
+        order by waiter limit room);
+      continue when cardinality(waiters) = 0;
+      room := room - cardinality(waiters);
+      if job.state = 'done' then
+        with it as (delete from links where ${isUntold} returning waiter) select array_agg(waiter) into told from it;
+        relieved := relieved || told;
+      else
+        with it as (update links set is_failed = true where ${isUntold} returning waiter)
+        select array_agg(waiter) into told from it;
+        doomed := doomed || told;
+      end if;
+      continue when room > 0;
+      update jobs set bytes = convert_to(waiters[cardinality(waiters)], 'utf8') where token = job.token;
+    end if;
+    kept := array_append(kept, job.token::text);
+  end loop;
+  if cardinality(kept) > 0 then
+    tokens := array(select unnest(tokens) except select unnest(kept));
     return next '["unswept"]';
-  else
-    delete from jobs where token = any(array(select unnest(tokens) except select unnest(needed)));
+  end if;
+  delete from jobs where token = any(tokens);
+  if cardinality(doomed) + cardinality(relieved) > 0 then
+    return query select * from release#(
+      array(select token from jobs where token = any(doomed) for update skip locked),
+      array(select token from jobs where token = any(relieved) for update skip locked), now_ms);
   end if;
 end`,
 )
 
-export const waitFunctions = [examine, promote, nudge, followNudges, forget, forgetSome]
+export const waitFunctions = [examine, promote, nudge, release, followNudges, forget]

@@ -1,0 +1,107 @@
+import type { Socket } from 'node:net'
+import type { Pool, PoolClient } from 'pg'
+import { aliveTimers } from '../../common/async/timers.js'
+import { within } from '../../common/async/wait.js'
+import { TelepathineError } from '../../common/errors.js'
+import { messageOf } from '../../common/thrown.js'
+
+/** Time that a statement has. A connection has as long to open, unless its pool sets another time. */
+export const statementMs = 5_000
+/** Time that the server has to confirm the end of a connection. */
+const closingMs = 1_000
+
+export const insufficientPrivilege = '42501'
+
+const ignore = (): void => undefined
+
+/** Runs a statement. Resolves to its rows, whose columns MUST be text: users may change how `pg` parses other types. */
+export type Query = (text: string, values?: unknown[]) => Promise<(string | null)[][]>
+
+/** A client of `pg` from the moment that its pool lends it. */
+export class Connection {
+  readonly #client: PoolClient
+  readonly #mark: string
+  readonly #broke: () => void
+  #isUnreplicated = false
+  #isOver = false
+
+  /**
+   * @param mark a comment that begins each statement
+   * @param broke called if the server or the network ends the connection
+   */
+  static async open(pool: Pool, mark: string, broke: (connection: Connection) => void): Promise<Connection> {
+    const limitMs = connectMsOf(pool.options)
+    // a lent client that breaks emits an error, perhaps before a promise could resolve
+    const opening = new Promise<Connection>((resolve, reject) => {
+      pool.connect((error, client) => (client ? resolve(new Connection(client, mark, broke)) : reject(error)))
+    })
+    // the pool may have a timer of the same length, whose message names no time
+    const connection = await within(aliveTimers, limitMs, opening).catch((error: unknown) => {
+      if (!/connection timeout|when trying to connect|timeout expired/.test(messageOf(error))) throw error
+    })
+    if (connection !== undefined) return connection
+    opening.then((late) => late.close(), ignore)
+    throw new Error(`connection timeout after ${limitMs} ms`)
+  }
+
+  private constructor(client: PoolClient, mark: string, broke: (connection: Connection) => void) {
+    this.#client = client
+    this.#mark = mark
+    this.#broke = () => broke(this)
+    client.on('error', this.#broke).on('notice', this.#heed)
+  }
+
+  /** The id of the server process. A pooler makes one up. */
+  get pid(): number {
+    return Math.trunc(Number((this.#client as { readonly processID?: number | null }).processID)) || 0
+  }
+
+  get localAddress(): string | undefined {
+    const { connection } = this.#client as unknown as { readonly connection?: { readonly stream: Partial<Socket> } }
+    return connection?.stream.localAddress
+  }
+
+  readonly query: Query = async (text, values = []) => {
+    if (this.#isOver) throw new Error('the connection was closed')
+    const results = await this.#client.query<string[]>({ text: this.#mark + text, values, rowMode: 'array' })
+    if (this.#isUnreplicated) {
+      throw new Error('the wait for a synchronous standby was cancelled, so the commit may be lost')
+    }
+    // a text with several statements has a result for each
+    return [results].flat().at(-1)?.rows ?? []
+  }
+
+  /** Returns the client to its pool. */
+  release(): void {
+    if (this.#isOver) return
+    this.#isOver = true
+    this.#client.off('error', this.#broke).off('notice', this.#heed).release()
+  }
+
+  /** PostgreSQL closes the socket of an idle connection when its process has ended. Resolves then, or soon. */
+  async close(): Promise<void> {
+    if (this.#isOver) return
+    this.#isOver = true
+    const ended = new Promise((resolve) => this.#client.once('end', resolve))
+    this.#client.release(true)
+    await within(aliveTimers, closingMs, ended)
+  }
+
+  /** The text of a warning depends on the server's language. */
+  readonly #heed = ({ routine }: { readonly routine?: string | undefined }): void => {
+    this.#isUnreplicated ||= routine === 'SyncRepWaitForLSN'
+  }
+}
+
+/** The time that a connection has to open. `connect_timeout` in a URL is in seconds, as for `psql`. */
+export function connectMsOf(options: Pick<Pool['options'], 'connectionString' | 'connectionTimeoutMillis'>): number {
+  const seconds = /[?&]connect_timeout=(\d+)/.exec(options.connectionString ?? '')?.[1]
+  return Number(options.connectionTimeoutMillis) || Number(seconds) * 1_000 || statementMs
+}
+
+/** The error of a failed statement. A host with several addresses fails with an error for each, and no message. */
+export function queueError(cause: unknown): TelepathineError {
+  if (cause instanceof TelepathineError) return cause
+  const message = cause instanceof AggregateError ? cause.errors.map(messageOf).join(', ') : messageOf(cause)
+  return new TelepathineError('ERR_QUEUE', `PostgreSQL: ${message}`, { cause })
+}

@@ -1,0 +1,56 @@
+/**
+ * The database finds held jobs only by their holder, so a statement that looks for them reads all of that holder. A
+ * process therefore spreads very many jobs over several holders, whose ids differ from its own in the last four digits.
+ */
+import { randomUUID } from 'node:crypto'
+import type { DeliveryKey, StepArguments } from './wire.js'
+
+export interface Holder {
+  /** Undefined for the first, which has the id of the process. */
+  readonly id: string | undefined
+  readonly keys: Set<DeliveryKey>
+}
+
+function holderId(process: string, number: number): string {
+  return process.slice(0, -4) + number.toString(16).padStart(4, '0')
+}
+
+export function newProcessId(): string {
+  return holderId(randomUUID(), 0)
+}
+
+/** The holders of one process. An empty one stays, as the database may have jobs of it that this process lacks. */
+export class Holders {
+  readonly #process: string
+  readonly #jobsMax: number
+  readonly #all: Holder[] = [{ id: undefined, keys: new Set() }]
+  #nextCompared = 0
+
+  /** @param jobsMax a holder with so many jobs takes no more */
+  constructor(process: string, jobsMax: number) {
+    this.#process = process
+    this.#jobsMax = jobsMax
+  }
+
+  withRoom(): Holder {
+    const found = this.#all.find(({ keys }) => keys.size < this.#jobsMax)
+    if (found !== undefined) return found
+    const holder: Holder = { id: holderId(this.#process, this.#all.length), keys: new Set() }
+    this.#all.push(holder)
+    return holder
+  }
+
+  /** The next holders, as many as one look compares, and the tokens of their jobs. */
+  toCompare(): Pick<Required<StepArguments>, 'compared' | 'held'> {
+    const first = this.#nextCompared
+    const held: string[] = []
+    let end = first
+    for (const { keys } of this.#all.slice(first)) {
+      if (end > first && held.length + keys.size > this.#jobsMax) break
+      for (const { token } of keys) held.push(token)
+      end++
+    }
+    this.#nextCompared = end % this.#all.length
+    return { compared: [holderId(this.#process, first), holderId(this.#process, end - 1)], held }
+  }
+}

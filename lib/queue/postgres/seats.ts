@@ -1,0 +1,220 @@
+/**
+ * The only code that opens connections, so it owns their number: one for each of two seats, and one spare.
+ *
+ * A server process outlives its closed connection while it waits for a standby, a disk or a lost client. So it keeps
+ * its seat until the server lists it no more. Meanwhile a new connection is the spare, of which there is one at a time.
+ * The spare only inspects and ends processes, so it cannot get stuck like them.
+ */
+import { randomUUID } from 'node:crypto'
+import type { Pool } from 'pg'
+import { aliveTimers } from '../../common/async/timers.js'
+import { deferred, settledWithin, sleep, within } from '../../common/async/wait.js'
+import { createDebug } from '../../common/debug.js'
+import { codeOf } from '../../common/thrown.js'
+import { Connection, connectMsOf, insufficientPrivilege, type Query, statementMs } from './connection.js'
+
+const log = createDebug('telepathine:queue')
+
+export const connectionsMax = 3
+
+/** After this time without an answer about a lease, the spare asks whether the server is working on one. */
+const doubtMs = 1_000
+/** Pause before another look at a server process that was told to end. */
+const endingMs = 20
+/** Most ids of abandoned server processes that are remembered. */
+const abandonedMax = 16
+
+/**
+ * Lets the server end a connection whose client is gone, for the case that no spare can open. PostgreSQL 13 lacks the
+ * first setting, which also does not apply within a statement. The shared sessions behind a pooler stay as they are.
+ */
+const limitSilence = `select set_config(name, wanted, false) from pg_catalog.pg_settings join (values
+  ('idle_session_timeout', '15s'), ('tcp_keepalives_idle', '10'), ('tcp_keepalives_interval', '1')) it(name, wanted)
+  using (name) where source = 'default' and pg_backend_pid() = $1`
+
+/** Where connections come from. */
+export interface Source {
+  readonly pool: Pool
+  /** Whether the pool has other users. It then gets each connection back after one statement, unchanged. */
+  readonly isBorrowed: boolean
+  end(): Promise<void>
+}
+
+/** The failure of a statement whose connection has fallen silent, while the server answers on another. */
+export class DroppedError extends Error {}
+
+/** Runs a function once the spare is free. The function MUST seat or close its connection before it settles. */
+type WithSpare = (act: () => Promise<void>) => Promise<void>
+
+export class Seats {
+  readonly forLeases: Seat
+  readonly forWork: Seat
+  readonly #source: Source
+  #spareFreed: Promise<unknown> = Promise.resolve()
+
+  constructor(source: Source) {
+    const withSpare: WithSpare = (act) => {
+      const done = this.#spareFreed.then(act)
+      this.#spareFreed = done.catch(() => undefined)
+      return done
+    }
+    this.#source = source
+    this.forLeases = new Seat(source, withSpare, doubtMs)
+    this.forWork = new Seat(source, withSpare, undefined)
+  }
+
+  async close(): Promise<void> {
+    this.forLeases.close()
+    this.forWork.close()
+    await settledWithin(aliveTimers, statementMs, [this.#source.end()])
+  }
+}
+
+/** The right to one server process, for one statement at a time. */
+export class Seat {
+  readonly #source: Source
+  readonly #withSpare: WithSpare
+  readonly #doubtMs: number | undefined
+  /** Begins each statement, so that the server's list of processes shows those of this seat, also behind a pooler. */
+  readonly #mark = `/* telepathine ${randomUUID()} */ `
+  #seated: Connection | undefined
+  #opening: Promise<void> | undefined
+  /** The process ids of connections that were closed after a failure. */
+  #abandoned: number[] = []
+  #isInUse = false
+  #isClosed = false
+
+  constructor(source: Source, withSpare: WithSpare, doubtAfterMs: number | undefined) {
+    this.#source = source
+    this.#withSpare = withSpare
+    this.#doubtMs = doubtAfterMs
+  }
+
+  /** Any failure closes the connection: after a failover, only a new one finds the new primary. */
+  async use<T>(limitMs: number, act: (connection: Connection) => Promise<T>): Promise<T> {
+    this.#isInUse = true
+    try {
+      const connection = this.#seated ?? (await this.#connect())
+      return await inTime(limitMs, this.#watched(connection, act(connection))).catch((error: unknown) => {
+        void this.#abandon(connection)
+        throw error
+      })
+    } finally {
+      this.#isInUse = false
+      this.#releaseUnused()
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#releaseUnused()
+  }
+
+  async #connect(): Promise<Connection> {
+    const limitMs = Math.max(connectMsOf(this.#source.pool.options), statementMs)
+    const endsAt = performance.now() + limitMs
+    while (this.#seated === undefined) {
+      if (this.#isClosed) throw new Error('the queue was closed')
+      const opened = (this.#opening ?? this.#open()).then(() => true)
+      if (!(await within(aliveTimers, endsAt - performance.now(), opened))) {
+        throw new Error(`connection timeout after ${limitMs} ms`)
+      }
+    }
+    return this.#seated
+  }
+
+  /** Settles like the answer, or rejects once the spare has found that none will come. */
+  #watched<T>(connection: Connection, answer: Promise<T>): Promise<T> {
+    if (this.#doubtMs === undefined) return answer
+    const { promise, resolve, reject } = deferred<T>()
+    let isAnswered = false
+    const inspect = async (query: Query): Promise<void> => {
+      if (isAnswered || (await this.#isWorking(query)) || isAnswered) return
+      reject(new DroppedError('the connection has fallen silent'))
+      void this.#abandon(connection)
+    }
+    const cancelTimer = aliveTimers.after(this.#doubtMs, () => {
+      if (this.#opening === undefined) this.#open(inspect).catch((error: unknown) => log('%O', error))
+    })
+    void answer.then(resolve, reject).then(() => {
+      isAnswered = true
+      cancelTimer()
+    })
+    return promise
+  }
+
+  /** Opens a connection, and seats it if the seat is free or can be freed. */
+  #open(inspect?: (query: Query) => Promise<void>): Promise<void> {
+    const { pool, isBorrowed } = this.#source
+    const prepare = async ({ query, pid }: Connection): Promise<void> => {
+      if (!isBorrowed) await query(limitSilence, [pid])
+      await inspect?.(query)
+      if (this.#seated === undefined && this.#abandoned.length > 0) await this.#endAbandoned(query)
+    }
+    const open = async (): Promise<void> => {
+      if (this.#isClosed) return
+      const connection = await Connection.open(pool, this.#mark, (broken) => void this.#abandon(broken))
+      await inTime(statementMs, prepare(connection)).catch(async (error: unknown) => {
+        await this.#abandon(connection)
+        throw error
+      })
+      if (this.#seated !== undefined || this.#abandoned.length > 0) return connection.close()
+      this.#seated = connection
+      this.#releaseUnused()
+    }
+    const isFree = this.#seated === undefined && this.#abandoned.length === 0
+    this.#opening = (isFree ? open() : this.#withSpare(open)).finally(() => (this.#opening = undefined))
+    return this.#opening
+  }
+
+  #releaseUnused(): void {
+    if (this.#isInUse || !(this.#source.isBorrowed || this.#isClosed)) return
+    this.#seated?.release()
+    this.#seated = undefined
+  }
+
+  #abandon(connection: Connection): Promise<void> {
+    if (this.#seated === connection) this.#seated = undefined
+    // the oldest is the one that has had the seat
+    if (!this.#abandoned.includes(connection.pid)) this.#abandoned.push(connection.pid)
+    if (this.#abandoned.length > abandonedMax) this.#abandoned.splice(1, 1)
+    return connection.close()
+  }
+
+  /** Whether the server is busy with a statement of this seat, or cannot say. */
+  async #isWorking(query: Query): Promise<boolean> {
+    const rows = await query(`${asLogin} select '' where current_setting('track_activities') = 'off'
+      or exists(select ${this.#processes} and state = 'active' and wait_event_type is distinct from 'Client')`)
+    return rows.length > 0
+  }
+
+  /** An idle process counts only if it is the abandoned one itself. Behind a pooler, it serves other clients now. */
+  async #endAbandoned(query: Query): Promise<void> {
+    const isAbandoned = `state <> 'idle' or pid in (${this.#abandoned.join()})`
+    const end = `${asLogin} select pg_terminate_backend(pid)::text ${this.#processes} and (${isAbandoned})`
+    const orWait = (error: unknown): ReturnType<Query> => {
+      if (codeOf(error) !== insufficientPrivilege) throw error
+      log('%O', error)
+      return query(`select pid::text ${this.#processes} and state <> 'idle'`)
+    }
+    while ((await query(end).catch(orWait)).length > 0) await sleep(aliveTimers, endingMs)
+    this.#abandoned = []
+  }
+
+  get #processes(): string {
+    return `from pg_catalog.pg_stat_activity where pid <> pg_backend_pid() and starts_with(query, '${this.#mark}')`
+  }
+}
+
+/** Only the role that has logged in sees its processes. */
+const asLogin = 'set local role none;'
+
+async function inTime<T>(limitMs: number, answer: Promise<T>): Promise<T> {
+  const boxed = await within(
+    aliveTimers,
+    limitMs,
+    answer.then((value) => ({ value })),
+  )
+  if (boxed === undefined) throw new Error(`no answer within ${Math.round(limitMs / 1_000)} s`)
+  return boxed.value
+}

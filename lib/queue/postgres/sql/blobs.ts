@@ -1,0 +1,109 @@
+/**
+ * Blobs. The row with a blob's id has its first bytes. Further pieces are rows with that id, a space and a number.
+ * They are written before the first row and expire after it, so a blob with its first row is whole. Release 1.2.0
+ * writes all bytes into the first row.
+ */
+import { bytesMax, clock, entry, has, helper, isPaged, nextPage } from './define.js'
+
+/** Most pieces that one statement returns. */
+const pagePieces = 2
+/** The pieces of an upload that was broken off stay this long. */
+const unfinishedMs = 86_400_000
+const sweptMax = 200
+const sweptBytesMax = 8 * bytesMax
+
+const pieceId = (number: string): string => `name || ' ' || lpad((${number})::text, 6, '0')`
+const isPiece = `id > name and id < name || '!'`
+
+/** Writes a `Piece` of a blob. */
+const write = helper(
+  'write_blob(name text, args jsonb, payload bytea, expiry bigint)',
+  'void',
+  `
+declare
+  pieces integer := coalesce((args->'pieces')::integer, 0);
+  kept integer;
+begin
+  if ${has('piece')} then
+    insert into blobs values (${pieceId("args->>'piece'")}, ${clock} + ${unfinishedMs}, payload)
+    on conflict (id) do update set bytes = excluded.bytes;
+    return;
+  end if;
+  insert into blobs values (name, expiry, payload) on conflict do nothing;
+  if not found then
+    update blobs set expires = expiry, bytes = payload where id = name;
+    delete from blobs where ${isPiece} and id > ${pieceId('pieces')};
+  end if;
+  if pieces = 0 then return; end if;
+  update blobs set expires = expiry + 1 where ${isPiece};
+  get diagnostics kept = row_count;
+  if kept <> pieces then raise using message = 'the blob ' || name || ' has expired during its upload'; end if;
+end`,
+)
+
+/** Leaves a blob to the sweep, as a removal costs by the bytes. */
+const expire = helper(
+  'expire_blob(name text)',
+  'void',
+  `
+begin
+  update blobs set expires = (id <> name)::integer where id >= name and id < name || '!';
+end`,
+)
+
+/** Returns whether more may have expired. */
+const sweep = helper(
+  'sweep_blobs(before_ms bigint)',
+  'boolean',
+  `
+declare
+  expired record;
+  ids text[] := '{}';
+  bytes_left bigint := ${sweptBytesMax};
+begin
+  for expired in select id, length(bytes) as size from blobs where expires <= before_ms
+    order by expires limit ${sweptMax} for update skip locked
+  loop
+    ids := array_append(ids, expired.id::text);
+    bytes_left := bytes_left - expired.size;
+    exit when bytes_left <= 0;
+  end loop;
+  if found then delete from blobs where id = any(ids); end if;
+  return cardinality(ids) = ${sweptMax} or bytes_left <= 0;
+end`,
+)
+
+/** Stores a piece of a blob, or removes the blob if there is no payload. */
+const put = entry(
+  'put_blob',
+  `
+begin
+  if payload is null then
+    delete from blobs where id = args->>'id';
+    perform expire_blob#(args->>'id');
+  else
+    perform write_blob#(args->>'id', args, payload, ${clock} + (args->'keep')::bigint);
+  end if;
+end`,
+)
+
+/** Returns a blob in pieces, as the text of a large one would exceed the longest string. Null: it is gone. */
+const read = entry(
+  'blob',
+  `
+declare
+  name text := args->>'id';
+  sent integer := coalesce((args->'from')::integer, 0);
+  most integer := case when ${isPaged} then ${pagePieces} else 2 ^ 30 end;
+begin
+  return query select case when at <= sent + most then to_json(substr(bytes, start, ${bytesMax}))
+    else ${nextPage("'from', at - 1")} end
+  from (select bytes, start, row_number() over (order by id, start) as at
+    from blobs, generate_series(1, greatest(length(bytes), 1), ${bytesMax}) start
+    where id >= name and id < name || '!' and exists(select from blobs where id = name)) pieces
+  where at > sent and at <= sent + most + 1 order by at;
+  if not found and sent > 0 then return next 'null'; end if;
+end`,
+)
+
+export const blobFunctions = [write, expire, sweep, put, read]
