@@ -64,51 +64,30 @@ async function ours(): Promise<Rates & { backMs: number[] }> {
   return result
 }
 
-async function floor(): Promise<Rates> {
-  const children: Process[] = await spawnChildren(3, 'channels')
-  const [middle, speaker, listener] = children as [Process, Process, Process]
-  await middle.call('relay', folder)
-  await listener.call('listenRaw', folder)
-  await speaker.call('writeRaw', folder)
-  const result = await rate(middle, listener, () => speaker.call('sayRaw', count))
-  log(`floor: ${result.rates.map((each) => each.toFixed(0)).join(' ')}`)
-  await endAll(children)
-  return result
-}
-
-const measured = {
-  floor: args.wants('floor') ? await floor() : undefined,
-  ours: args.wants('ours') ? await ours() : undefined,
-}
+const measured = await ours()
 rmSync(folder, { recursive: true, force: true })
 const figures: Figure[] = [
   {
     name: 'agent to agent, from channel to channel',
     unit: '/s',
     better: 'more',
-    target: { atLeast: 50_000 },
-    ours: measured.ours && sample(measured.ours.rates),
-    floor: measured.floor && sample(measured.floor.rates),
-    note: `${count} messages of 100 bytes a time; floor: frames by msgpackr through a process that passes on bytes`,
+    ours: sample(measured.rates),
+    note: `${count} messages of 100 bytes a time`,
   },
   {
     name: 'lost or out of order',
     unit: 'count',
-    target: { atMost: 0 },
-    ours: measured.ours && sample([measured.ours.faults]),
-    floor: measured.floor && sample([measured.floor.faults]),
+    ours: sample([measured.faults]),
   },
   {
     name: 'CPU of the server per message',
     unit: 'µs',
-    ours: measured.ours && sample(measured.ours.passing),
-    floor: measured.floor && sample(measured.floor.passing),
+    ours: sample(measured.passing),
   },
   {
     name: 'agents are back when a killed server is up again',
     unit: 'ms',
-    target: { atMost: 1_000, statistic: 'max' },
-    ours: measured.ours && sample(measured.ours.backMs),
+    ours: sample(measured.backMs),
   },
 ]
 

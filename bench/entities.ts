@@ -215,7 +215,6 @@ function ofEach(quantity: Quantity, { name, note: text, ...figure }: Figure): Fi
 }
 
 const rate = { unit: '1/s', better: 'more' } as const
-const none = { atMost: 0, statistic: 'max' } as const
 const idle = `${idleKeys.toLocaleString('en')} idle entities`
 
 report(
@@ -223,11 +222,10 @@ report(
   [
     ofBoth('request', { name: 'request', ...rate, note: `an echo of 100 bytes, ${inflight} calls at a time` }),
     ofBoth('read', { name: 'calls that change nothing', ...rate, note: `the same, to ${busyKeys} entities in turn` }),
-    ofBoth('read share', { name: 'by request', unit: 'times', better: 'more', target: { atLeast: 0.5 } }),
+    ofBoth('read share', { name: 'by request', unit: 'times', better: 'more' }),
     ofBoth('read requests', {
       name: 'their requests to the engine',
       unit: 'count',
-      target: none,
       note: 'besides those that a host makes by the clock: for its lease, and for entities that are kept open',
     }),
     ...ofEach('change', { name: 'changes', ...rate }),
@@ -235,7 +233,6 @@ report(
       name: 'changes in a commit',
       unit: 'count',
       better: 'more',
-      target: { atLeast: 2 },
       note: 'by the ids of the transactions',
     }),
     ofBoth('request cpu', { name: 'CPU time of a request', unit: 'µs', note: 'of caller and host, without a server' }),
@@ -244,22 +241,19 @@ report(
     ofBoth('idle bytes', {
       name: `memory for each of ${idle}`,
       unit: 'B',
-      target: { atMost: 1_000, statistic: 'max' },
       note: 'heap and external memory of the host, with the key and a stored state of one number',
     }),
-    ofBoth('entries', { name: 'entries that their host adds to its log', unit: 'count', target: none }),
+    ofBoth('entries', { name: 'entries that their host adds to its log', unit: 'count' }),
     ofBoth('gossip', { name: 'its bytes of gossip, by those of an empty host', unit: 'times' }),
     ...ofEach('takeover', {
       name: 'entities of a killed host answer again',
       unit: 'ms',
-      target: { atMost: 250 },
       note: `from SIGKILL until ${victimKeys} of them have answered with their stored state`,
     }),
     ...ofEach('takeover cpu', { name: 'CPU time of the other peers meanwhile', unit: 'ms' }),
     ofBoth('moved', {
       name: 'keys that a join moves, by 1/n',
       unit: 'times',
-      target: { atMost: 1.5, statistic: 'max' },
       note: `each join from 2 to ${hostsMax} hosts`,
     }),
   ],

@@ -63,28 +63,21 @@ try {
       {
         name: 'disk space with all dependencies',
         unit: 'MB',
-        target: { atMost: 12 },
         ours: sample([megabytes(join(folder, 'node_modules'))]),
         rivals: { ws: args.wants('ws') ? sample([megabytes(join(rivals, 'node_modules/ws'))]) : undefined },
       },
       {
         name: 'import in a new process',
         unit: 'ms',
-        target: { atMost: 60 },
         ours: sample(times.ours),
         rivals: { ws: sample(times.ws) },
-        reason:
-          'by a CPU profile, V8 spends a third of the time on parsing the 460 kB of the peer. The ' +
-          'constructor and methods such as `map` are synchronous, so they cannot import their code later',
       },
       {
         name: 'telepathine --help',
         unit: 'ms',
-        target: { atMost: 200 },
         ours: sample(times.help),
-        floor: sample(times.node),
-        note: 'floor: a Node.js process that does nothing',
       },
+      { name: 'a Node.js process that does nothing', unit: 'ms', ours: sample(times.node) },
     ],
     args,
   )

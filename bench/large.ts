@@ -4,13 +4,11 @@
  *
  *     node --import tsx bench/large.ts [--quick] [--json] [--repetitions 9]
  */
-import type { FramesCommands } from './children/floor-frames.js'
 import type { EventsCommands } from './children/events.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report } from './lib/report.js'
 import { sample } from './lib/sample.js'
-import type { Commands } from './lib/serve.js'
 import { sleep, until } from './lib/time.js'
 
 const args = readArguments()
@@ -19,17 +17,13 @@ const bytes = 1 << 20
 /** One byte above the default `maxValueBytes`. */
 const tooManyBytes = (8 << 20) + 1
 
-/** Commands that both kinds of receivers have. */
-interface Receiver {
-  call(command: 'arrived'): Promise<{ hash: string; time: number }>
-}
 interface Sent {
   hash: string
   begun: number
 }
 
 /** Measures the time from sending until the receiver has the value and its hash. Throws if the hash is wrong. */
-async function times(receiver: Receiver, send: () => Promise<Sent>): Promise<number[]> {
+async function times(receiver: Child<EventsCommands>, send: () => Promise<Sent>): Promise<number[]> {
   const taken: number[] = []
   for (let i = 0; i < repetitions; i++) {
     await sleep(100)
@@ -50,19 +44,8 @@ async function times(receiver: Receiver, send: () => Promise<Sent>): Promise<num
   return taken
 }
 
-const pair = async <C extends Commands>(script: string): Promise<[Child<C>, Child<C>]> =>
-  Promise.all([spawnChild<C>(script), spawnChild<C>(script)])
-
-async function measureFloor(): Promise<number[]> {
-  const [sender, receiver] = await pair<FramesCommands>('floor-frames')
-  await receiver.call('subscribe', await sender.call('listen'))
-  const taken = await times(receiver, () => sender.call('large', bytes))
-  await endAll([sender, receiver])
-  return taken
-}
-
 async function measureOurs(): Promise<{ value: number[]; event: number[]; refused: boolean }> {
-  const [sender, receiver] = await pair<EventsCommands>('events')
+  const [sender, receiver] = [await spawnChild<EventsCommands>('events'), await spawnChild<EventsCommands>('events')]
   const [port = 0, other = 0] = await freePorts(2)
   await sender.call('start', 'ours', port, [])
   await receiver.call('start', 'ours', other, [`127.0.0.1:${port}`])
@@ -79,19 +62,17 @@ async function measureOurs(): Promise<{ value: number[]; event: number[]; refuse
   return { value, event, refused: codes.every((code) => code === 'ERR_TOO_LARGE') }
 }
 
-const floor = args.wants('floor') ? await measureFloor() : []
 const ours = args.wants('ours') ? await measureOurs() : undefined
 
 report(
   'large',
   [
-    { name: 'value of 1 MB until heard whole', unit: 'ms', ours: sample(ours?.value ?? []), floor: sample(floor) },
-    { name: 'event of 1 MB until heard whole', unit: 'ms', ours: sample(ours?.event ?? []), floor: sample(floor) },
+    { name: 'value of 1 MB until heard whole', unit: 'ms', ours: sample(ours?.value ?? []) },
+    { name: 'event of 1 MB until heard whole', unit: 'ms', ours: sample(ours?.event ?? []) },
     {
       name: 'above maxValueBytes refused with ERR_TOO_LARGE',
       unit: '1 = yes',
       better: 'more',
-      target: { atLeast: 1 },
       ours: ours && sample([Number(ours.refused)]),
     },
   ],

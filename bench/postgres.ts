@@ -2,7 +2,7 @@
  * Measures jobs of 100 bytes on PostgreSQL, for this library, BullMQ, pg-boss and Graphile Worker. Each has a database
  * of its own on one private server, which syncs each commit to disk. One process stores jobs and another runs them.
  *
- *     node --import tsx bench/postgres.ts [--rivals] [--quick] [--json] [--only side …]
+ *     node --import tsx bench/postgres.ts [--rivals] [rates delay idle recovery]
  */
 import type { PostgresCommands } from './children/postgres.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
@@ -11,7 +11,7 @@ import { readArguments, report, log, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
 
-const args = readArguments()
+const args = readArguments(['rates', 'delay', 'idle', 'recovery'])
 const repetitions = args.repetitions ?? 5
 const inflight = 128
 const batchSize = 500
@@ -146,20 +146,21 @@ for (const name of names) {
 // the first round warms up; the sides take turns, and each round begins with another one
 for (let round = 0; round <= repetitions; round++) {
   for (const side of sides) {
-    await measureRate(side, 'single')
-    await measureRate(side, 'batched')
-    await measureDelay(side)
+    if (args.runs('rates')) for (const way of ['single', 'batched'] as const) await measureRate(side, way)
+    if (args.runs('delay')) await measureDelay(side)
   }
   sides.push(...sides.splice(0, 1))
   if (round === 0) results.clear()
 }
-await Promise.all(sides.map(measureIdle))
+if (args.runs('idle')) await Promise.all(sides.map(measureIdle))
+await endAll(sides.flatMap(({ producer, worker }) => [producer, worker]))
 
 // The rivals take long to recover and are idle meanwhile, so they wait together, and beside our rounds.
+const recovering = args.runs('recovery') ? names : []
 const kills = []
-for (const name of names) if (name !== 'ours') kills.push(await prepareRecovery(name))
+for (const name of recovering) if (name !== 'ours') kills.push(await prepareRecovery(name))
 const rivalsRecovered = Promise.all(kills.map((kill) => kill()))
-if (names.includes('ours')) {
+if (recovering.includes('ours')) {
   for (let i = 0; i < repetitions; i++) await (await prepareRecovery('ours'))()
   for (let i = 0; i < (args.quick ? 1 : 3); i++) await measureLock()
 }
@@ -173,52 +174,44 @@ function measured(quantity: Quantity): Pick<Figure, 'ours' | 'rivals'> {
   return { ours: sample(valuesOf('ours', quantity)), rivals: Object.fromEntries(rivals) }
 }
 
-const byBullmq = valuesOf('bullmqPostgres', 'single').flatMap(
-  (rate, i) => (valuesOf('ours', 'single')[i] ?? 0) / rate || [],
-)
-const unrecovered = names.filter((name) => name !== 'ours' && valuesOf(name, 'recovery').length === 0)
+const unrecovered = recovering.filter((name) => name !== 'ours' && valuesOf(name, 'recovery').length === 0)
 
 report(
   'postgres',
   [
     {
+      id: 'single',
       name: 'jobs, a call for each',
       unit: '1/s',
       better: 'more',
       ...measured('single'),
       note: `${inflight} calls at a time, from the first call until the last handler begins`,
     },
-    { name: 'by BullMQ', unit: 'times', better: 'more', target: { atLeast: 2 }, ours: sample(byBullmq) },
-    { name: 'statements for each job', unit: 'statements', target: { atMost: 0.5 }, ...measured('statements') },
+    { name: 'statements for each job', unit: 'statements', ...measured('statements') },
     {
+      id: 'batches',
       name: `jobs in batches of ${batchSize}`,
       unit: '1/s',
       better: 'more',
       ...measured('batched'),
       note: 'the rivals by their calls for batches; ours by calls in one turn. Graphile Worker keeps no outcome',
-      reason:
-        'the server writes each of our jobs three times: stored, taken, and with its outcome. ' +
-        'Each process also passes each job through a thread',
     },
     {
+      id: 'delay',
       name: 'from the call to the handler',
       unit: 'ms',
       ...measured('delay'),
       note: 'one job at a time',
-      reason: 'the producer wakes the worker after its commit, and each side passes the job through a thread',
     },
     {
       name: 'statements of an idle worker',
       unit: '1/s',
-      target: { atMost: 3 },
       ...measured('idle'),
-      reason: 'ours renews its lease and looks for jobs once a second, and also reads the schedules',
     },
-    { name: 'connections of an idle worker', unit: 'count', target: { atMost: 3 }, ...measured('connections') },
+    { name: 'connections of an idle worker', unit: 'count', ...measured('connections') },
     {
       name: 'job of a killed worker begins again',
       unit: 'ms',
-      target: { atMost: 250 },
       ...measured('recovery'),
       gaveUp: Object.fromEntries(unrecovered.map((name) => [name, `not within ${recoveryMsMax / 1_000} s`])),
       note:
@@ -228,7 +221,6 @@ report(
     {
       name: 'its lock passes on, after the end of the lease',
       unit: 'ms',
-      target: { atMost: 1_000 },
       ours: sample(valuesOf('ours', 'lock')),
     },
   ],

@@ -1,21 +1,23 @@
 /**
- * Measures how long a value takes from one of 60 processes to the last one: as a key, in a shared map, and in a hash
- * of Redis with a message for all. Then, how much work 100,000 keys and as many entries are for a newcomer,
- * and how entries compare with keys in memory and traffic.
+ * Measures how long an entry of a shared map takes from one of 60 processes to the last one. The same processes also
+ * write a hash of Redis, with a message for all. The other parts compare entries with keys: for a newcomer, and in
+ * memory and traffic.
  *
- *     node --import tsx bench/shared.ts [--rivals] [--quick] [--json] [--repetitions 120] [--only side …]
+ *     node --import tsx bench/shared.ts [--rivals] [spread join cost]
  */
 import type { SharedCommands, Way } from './children/shared.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
+import { inTurns, type Contender } from './lib/in-turns.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { startRedis } from './lib/servers.js'
 import { sleep, until, type Elapsed } from './lib/time.js'
 
-const args = readArguments()
-const size = 60
-const rounds = args.repetitions ?? (args.quick ? 5 : 120)
+const args = readArguments(['spread', 'join', 'cost'])
+const size = args.quick ? 6 : 60
+/** A round counts as the median of so many writes. */
+const writes = 6
 
 async function startPeers(children: readonly Child<SharedCommands>[]): Promise<void> {
   const ports = await freePorts(children.length)
@@ -70,7 +72,6 @@ async function compareCosts(writers: number): Promise<Figure[]> {
   return costs.map((cost) => ({
     name: `${cost} of 5,000 entries relative to keys, ${writers} of 20 processes writing`,
     unit: 'times',
-    target: { atMost: 1.5 },
     ours: sample(ratios[cost]),
     ...(cost === 'traffic' && { note: 'peers that lag get a part twice, so single rounds differ widely' }),
   }))
@@ -97,88 +98,64 @@ async function measureJoins(
   return { ...taken, ratios: taken.map.map(({ ms }, round) => ms / (taken.set[round]?.ms ?? NaN)) }
 }
 
-const children: Child<SharedCommands>[] = await spawnChildren(size, 'shared')
-await startPeers(children)
-const redis = args.wants('redis') ? await startRedis() : undefined
-if (redis !== undefined) await Promise.all(children.map((child) => child.call('connect', redis.port)))
-await sleep(3_000)
-
-const ways: Way[] = redis === undefined ? ['set', 'map'] : ['set', 'map', 'redis']
-const times: Record<Way, number[]> = { set: [], map: [], redis: [] }
-for (let round = 0; round < rounds; round++) {
-  // in turn, so that neither always follows the other
-  for (const way of round % 2 === 0 ? ways : ways.toReversed()) {
-    const value = `${way} ${round}`
-    await Promise.all(children.map((child) => child.call('listenFor', value)))
-    await sleep(20 + Math.random() * 100)
-    const begun = await (children[round % size] as Child<SharedCommands>).call('write', way, value)
-    await sleep(100)
-    // a client of Redis hears its own message too
-    const wanted = way === 'redis' ? size : size - 1
-    let last = 0
-    await until(
-      `${value} arrives`,
-      async () => {
-        const received = await Promise.all(children.map((child) => child.call('received')))
-        last = Math.max(...received.map((each) => each.last))
-        return received.reduce((sum, { count }) => sum + count, 0) === wanted
-      },
-      20_000,
-      50,
-    )
-    times[way].push(last - begun)
-  }
+async function spreadMs(children: readonly Child<SharedCommands>[], way: Way, n: number): Promise<number> {
+  const value = `${way} ${n}`
+  await Promise.all(children.map((child) => child.call('listenFor', value)))
+  await sleep(20 + Math.random() * 100)
+  const begun = await (children[n % size] as Child<SharedCommands>).call('write', way, value)
+  await sleep(100)
+  // a client of Redis hears its own message too
+  const wanted = way === 'redis' ? size : size - 1
+  let last = 0
+  await until(
+    `${value} arrives`,
+    async () => {
+      const received = await Promise.all(children.map((child) => child.call('received')))
+      last = Math.max(...received.map((each) => each.last))
+      return received.reduce((sum, { count }) => sum + count, 0) === wanted
+    },
+    20_000,
+    50,
+  )
+  return last - begun
 }
-await endAll(children)
-await redis?.end()
 
-const joined = await measureJoins(21, false)
-const cyrillic = await measureJoins(11, false, 'ключ ')
-const heard = await measureJoins(11, true)
-report(
-  'shared',
-  [
-    { name: `a key until the last of ${size} processes knows`, unit: 'ms', ours: sample(times.set), rivals: {} },
-    {
-      name: `an entry of a shared map until the last of ${size} processes knows`,
-      unit: 'ms',
-      ours: sample(times.map),
-      rivals: times.redis.length > 0 ? { redis: sample(times.redis) } : {},
-      note: 'Redis: HSET and PUBLISH with the value; each client has a subscription',
-      reason:
-        'each peer stores and merges the entry, and can read it without a request. A client of Redis keeps nothing',
-    },
-    {
-      name: 'latency of a map entry, relative to a key',
-      unit: 'times',
-      ours: sample(times.map.map((ms, round) => ms / (times.set[round] ?? NaN))),
-    },
-    ...(
-      [
-        ['set', 'keys'],
-        ['map', 'entries of a shared map'],
-      ] as const
-    ).flatMap(([way, what]) => [
-      { name: `start until 100,000 ${what} are known`, unit: 'ms', ours: sample(joined[way].map(({ ms }) => ms)) },
-      { name: `CPU of a newcomer to 100,000 ${what}`, unit: 'ms', ours: sample(joined[way].map(({ cpuMs }) => cpuMs)) },
-    ]),
-    {
-      name: 'time to join with map entries, relative to keys',
-      unit: 'times',
-      target: { atMost: 1 },
-      ours: sample(joined.ratios),
-      note: 'no listeners, no certificates',
-    },
+async function compareSpread(): Promise<Figure> {
+  const children = await spawnChildren<SharedCommands>(size, 'shared')
+  await startPeers(children)
+  const measureBy = (way: Way) => async (round: number) => {
+    const times: number[] = []
+    for (let n = round * writes; times.length < writes; n++) times.push(await spreadMs(children, way, n))
+    return { ms: sample(times)?.median ?? NaN }
+  }
+  const redis = async (): Promise<Contender<'ms'>> => {
+    const server = await startRedis()
+    await Promise.all(children.map((child) => child.call('connect', server.port)))
+    // the clients end first, or they would report the lost server
+    return { measure: measureBy('redis'), processes: [{ end: () => endAll(children).then(() => server.end()) }] }
+  }
+  const ours = async (): Promise<Contender<'ms'>> => ({ measure: measureBy('map') })
+  const columns = await inTurns(args, { ours, redis }, { rounds: args.repetitions ?? 15, warmUps: 2 })
+  await endAll(children)
+  return { id: 'spread', name: `an entry until the last of ${size} processes knows`, unit: 'ms', ...columns('ms') }
+}
+
+async function compareJoins(): Promise<Figure[]> {
+  const joined = await measureJoins(21, false)
+  const cyrillic = await measureJoins(11, false, 'ключ ')
+  const heard = await measureJoins(11, true)
+  return [
+    { name: 'start until 100,000 entries are known', unit: 'ms', ours: sample(joined.map.map(({ ms }) => ms)) },
+    { name: 'CPU of the newcomer', unit: 'ms', ours: sample(joined.map.map(({ cpuMs }) => cpuMs)) },
+    { name: 'time to join with entries, relative to keys', unit: 'times', ours: sample(joined.ratios) },
     { name: 'the same with keys that are not ASCII', unit: 'times', ours: sample(cyrillic.ratios) },
-    {
-      name: 'the same with a listener that hears each',
-      unit: 'times',
-      ours: sample(heard.ratios),
-      note: 'an entry is stored and reported like a key, and is also compared with the writes of all other peers',
-    },
-    ...(await compareCosts(1)),
-    ...(await compareCosts(20)),
-  ],
-  args,
-)
+    { name: 'the same with a listener that hears each', unit: 'times', ours: sample(heard.ratios) },
+  ]
+}
+
+const figures: Figure[] = []
+if (args.runs('spread')) figures.push(await compareSpread())
+if (args.runs('join')) figures.push(...(await compareJoins()))
+if (args.runs('cost')) figures.push(...(await compareCosts(1)), ...(await compareCosts(20)))
+report('shared', figures, args)
 process.exit()

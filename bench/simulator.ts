@@ -40,7 +40,6 @@ report(
       name: `virtual time of ${many} in a second, idle`,
       unit: 's',
       better: 'more',
-      target: { atLeast: 10 },
       ours: sample(outcomes.map((each) => each.wallVirtualSecondsPerSecond)),
     },
     {

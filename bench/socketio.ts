@@ -1,103 +1,96 @@
 /**
  * Measures three Socket.IO servers, with this library's adapter and with that of Redis: how many broadcasts one of them
  * sends to the clients of all, how long one takes, and what happens when a server dies or stands still.
- * Release 1.1.0 runs in turns with both.
  *
- *     node --import tsx bench/socketio.ts [--rivals] [--quick] [--json] [--only side …]
+ *     node --import tsx bench/socketio.ts [--rivals] [flood delay death stall]
  */
 import type { SocketIOCommands } from './children/socketio.js'
-import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
-import { entryOf, releaseFolder } from './lib/release.js'
-import { readArguments, report, log, type Figure } from './lib/report.js'
+import { endAll, spawnChild, type Child } from './lib/child.js'
+import { inTurns, type Columns, type Contender, type Values } from './lib/in-turns.js'
+import { readArguments, report, type Figure } from './lib/report.js'
 import { sample } from './lib/sample.js'
 import { startRedis, type Server } from './lib/servers.js'
 import { sleep, until } from './lib/time.js'
 
-const args = readArguments()
-const repetitions = args.repetitions ?? (args.quick ? 2 : 5)
+const args = readArguments(['flood', 'delay', 'death', 'stall'])
 const packets = args.quick ? 5_000 : 30_000
 const ticks = args.quick ? 50 : 200
 const stallMs = 2_000
 
 type Process = Child<SocketIOCommands>
-interface Measured {
-  rates: number[]
-  delays: number[]
-  cpu: number[]
-  fetches: number[]
-  failed: number
-  missed: number
-  old: number
-}
-interface Side {
-  readonly name: string
-  readonly measured: Measured
+interface Site {
   readonly clients: Process
   readonly servers: Process[]
-  ports: number[]
-  /** Starts a server that joins the others. */
-  add(): Promise<{ server: Process; port: number }>
+  /** Starts a server that joins the others, and returns its port. */
+  add(): Promise<number>
 }
+type Measure<Quantity extends string> = (site: Site) => Promise<Values<Quantity>>
 
-const ends: (() => Promise<void>)[] = []
-
-async function addSide(name: string, start: (server: Process) => Promise<{ port: number }>): Promise<Side> {
+async function startSite<Quantity extends string>(
+  start: (server: Process) => Promise<{ port: number }>,
+  measure: Measure<Quantity>,
+  ...others: Server[]
+): Promise<Contender<Quantity>> {
   const clients = await spawnChild<SocketIOCommands>('socketio')
   const servers: Process[] = []
-  const ports: number[] = []
-  const side: Side = {
-    name,
-    clients,
-    servers,
-    ports,
-    measured: { rates: [], delays: [], cpu: [], fetches: [], failed: 0, missed: 0, old: 0 },
-    async add() {
-      const [server] = await spawnChildren<SocketIOCommands>(1, 'socketio')
-      const { port } = await start(server!)
-      servers.push(server!)
-      ports.push(port)
-      await Promise.all(servers.map((each) => each.call('knows', servers.length)))
-      return { server: server!, port }
-    },
+  const add = async (): Promise<number> => {
+    const server = await spawnChild<SocketIOCommands>('socketio')
+    const { port } = await start(server)
+    servers.push(server)
+    await Promise.all(servers.map((each) => each.call('knows', servers.length)))
+    return port
   }
-  for (let i = 0; i < 3; i++) await side.add()
-  await clients.call('connect', ports, 1)
-  ends.push(() => endAll([clients, ...servers]))
-  return side
+  await clients.call('connect', [await add(), await add(), await add()], 1)
+  return {
+    measure: () => clients.call('clear').then(() => measure({ clients, servers, add })),
+    processes: [clients, ...servers, ...others],
+  }
+}
+
+function compare<Quantity extends string>(measure: Measure<Quantity>, rounds: number): Promise<Columns<Quantity>> {
+  const seeds: string[] = []
+  const startOurs = async (server: Process): Promise<{ port: number }> => {
+    const started = await server.call('ours', seeds)
+    seeds.push(started.name)
+    return started
+  }
+  const redisAdapter = async (): Promise<Contender<Quantity>> => {
+    const redis = await startRedis()
+    return startSite((server) => server.call('redis', redis.port), measure, redis)
+  }
+  const sides = { ours: () => startSite(startOurs, measure), redisAdapter }
+  return inTurns(args, sides, { rounds: args.repetitions ?? rounds, warmUps: 1 })
 }
 
 /** Broadcasts by one server until the clients of all have everything. */
-async function flood({ name, measured, clients, servers }: Side): Promise<void> {
-  await clients.call('clear')
-  const cpu = async (): Promise<number> => {
-    return (await Promise.all(servers.map((server) => server.call('cpuMs')))).reduce((sum, ms) => sum + ms, 0)
-  }
-  const before = await cpu()
+async function flood({ clients, servers }: Site): Promise<Values<'rate' | 'cpu'>> {
+  const cpuMs = async (): Promise<number> =>
+    (await Promise.all(servers.map((server) => server.call('cpuMs')))).reduce((sum, ms) => sum + ms, 0)
+  const before = await cpuMs()
   const { begun } = await servers[0]!.call('flood', packets)
-  const haveAll = async (): Promise<boolean> => {
-    return (await clients.call('received')).every(({ count }) => count >= packets)
-  }
-  await until('all arrives', haveAll, 60_000)
+  await until(
+    'all arrives',
+    async () => (await clients.call('received')).every(({ count }) => count >= packets),
+    60_000,
+  )
   const received = await clients.call('received')
-  measured.rates.push((packets / (Math.max(...received.map(({ last }) => last)) - begun)) * 1_000)
-  measured.cpu.push((((await cpu()) - before) / packets) * 1_000)
-  measured.missed += received.reduce((sum, { outOfOrder }) => sum + outOfOrder, 0)
-  log(`${name}: ${measured.rates.at(-1)?.toFixed(0)}/s, ${measured.cpu.at(-1)?.toFixed(1)} µs of CPU each`)
+  if (received.some(({ outOfOrder }) => outOfOrder > 0)) throw new Error('packets were out of order')
+  return {
+    rate: (packets / (Math.max(...received.map(({ last }) => last)) - begun)) * 1_000,
+    cpu: (((await cpuMs()) - before) / packets) * 1_000,
+  }
 }
 
 /** The delay of single packets to the clients of the other servers. */
-async function tick({ name, measured, clients, servers }: Side): Promise<void> {
-  await clients.call('clear')
+async function tick({ clients, servers }: Site): Promise<Values<'ms'>> {
   await servers[0]!.call('tick', ticks)
   await sleep(100)
   const delays = (await clients.call('received')).slice(1).flatMap((each) => each.delays)
-  measured.delays.push(sample(delays)!.median)
-  log(`${name}: ${measured.delays.at(-1)?.toFixed(2)} ms`)
+  return { ms: sample(delays)!.median }
 }
 
 /** One server stands still while another broadcasts. */
-async function stall({ name, measured, clients, servers }: Side): Promise<void> {
-  await clients.call('clear')
+async function stall({ clients, servers }: Site): Promise<Values<'missed'>> {
   servers[2]!.signal('SIGSTOP')
   const done = servers[0]!.call('tick', stallMs / 5)
   await sleep(stallMs)
@@ -105,126 +98,53 @@ async function stall({ name, measured, clients, servers }: Side): Promise<void> 
   await done
   await sleep(1_000)
   const [here, , there] = await clients.call('received')
-  measured.missed += here!.count - there!.count + there!.outOfOrder
-  log(`${name}: ${here!.count} sent, ${there!.count} received after a standstill`)
+  return { missed: here!.count - there!.count + there!.outOfOrder }
 }
 
-/** A server joins, its client gets nothing old; then it dies, and another one asks for all sockets at once. */
-async function die({ name, measured, clients, servers, ports, add }: Side): Promise<void> {
+/** A server joins, and its client gets nothing old. Then it dies, and another one asks for all sockets at once. */
+async function die({ servers, add }: Site): Promise<Values<'old' | 'ms' | 'failed'>> {
   await servers[0]!.call('tick', 20)
-  const { server, port } = await add()
   const client = await spawnChild<SocketIOCommands>('socketio')
-  await client.call('connect', [port], 1)
+  await client.call('connect', [await add()], 1)
   await sleep(200)
-  measured.old += (await client.call('received'))[0]!.count
-  server.signal('SIGKILL')
+  const old = (await client.call('received'))[0]!.count
+  const victim = servers.pop()!
+  victim.signal('SIGKILL')
   const { ms, sockets } = await servers[0]!.call('fetch')
-  measured.fetches.push(ms)
-  if (sockets < 0) measured.failed++
-  log(`${name}: ${ms.toFixed(1)} ms for ${sockets} sockets after a SIGKILL`)
-  servers.pop()
-  ports.pop()
-  await endAll([client, server])
+  await endAll([client, victim])
   await Promise.all(servers.map((each) => each.call('knows', servers.length)))
-  await clients.call('clear')
+  return sockets < 0 ? { old, failed: 1 } : { old, failed: 0, ms }
 }
 
-/** @param entries the modules of an earlier release; none for these sources */
-function addOurs(name: string, entries: string[] = []): Promise<Side> {
-  const seeds: string[] = []
-  return addSide(name, async (server) => {
-    const started = await server.call('ours', seeds, entries)
-    seeds.push(started.name)
-    return started
-  })
-}
-
-const sides: Side[] = []
-let redis: Server | undefined
-if (args.wants('ours')) {
-  const release = releaseFolder('1.1.0')
-  sides.push(await addOurs('ours'), await addOurs('1.1.0', [entryOf(release, '.'), entryOf(release, './socket.io')]))
-}
-if (args.wants('redisAdapter')) {
-  redis = await startRedis()
-  ends.push(() => redis!.end())
-  sides.push(await addSide('Redis', (server) => server.call('redis', redis!.port)))
-}
-
-// the first round warms up; the sides take turns, so that other load affects them alike
-for (const side of sides) await flood(side)
-for (const { measured } of sides) measured.rates.length = measured.cpu.length = 0
-for (let i = 0; i < repetitions; i++) {
-  for (const side of sides) await flood(side)
-  for (const side of sides) await tick(side)
-  for (const side of sides) await die(side)
-}
-for (const side of sides) await stall(side)
-for (const end of ends.toReversed()) await end()
-
-const of = (name: string): Measured | undefined => sides.find((side) => side.name === name)?.measured
-const [ours, released, theirs] = [of('ours'), of('1.1.0'), of('Redis')]
-const count = (value: number | undefined) => (value === undefined ? undefined : sample([value]))
-
-/** A figure divided by that of the release in the same round. */
-function byRelease(name: string, figure: 'rates' | 'cpu' | 'delays'): Figure {
-  const ratios = ours?.[figure].flatMap((value, i) => value / (released?.[figure][i] ?? NaN) || []) ?? []
-  const row = { name: `${name} by 1.1.0`, unit: 'times', ours: sample(ratios) } as const
-  return figure === 'rates' ? { ...row, better: 'more', target: { atLeast: 1 } } : { ...row, target: { atMost: 1 } }
-}
-
-report(
-  'socketio',
-  [
+const figures: Figure[] = []
+if (args.runs('flood')) {
+  const columns = await compare(flood, 9)
+  figures.push(
     {
+      id: 'flood',
       name: 'broadcasts to the clients of three servers',
       unit: '1/s',
       better: 'more',
-      ours: sample(ours?.rates ?? []),
-      rivals: { redisAdapter: sample(theirs?.rates ?? []) },
-      note: `${packets} packets of 100 bytes from one server; one client at each`,
+      ...columns('rate'),
     },
-    {
-      name: 'CPU of the three servers for each',
-      unit: 'µs',
-      note: 'without that of Redis',
-      ours: sample(ours?.cpu ?? []),
-      rivals: { redisAdapter: sample(theirs?.cpu ?? []) },
-    },
-    {
-      name: 'one broadcast to a client of another server',
-      unit: 'ms',
-      ours: sample(ours?.delays ?? []),
-      rivals: { redisAdapter: sample(theirs?.delays ?? []) },
-    },
-    {
-      name: 'fetchSockets right after a SIGKILL of another server',
-      unit: 'ms',
-      target: { atMost: 100, statistic: 'max' },
-      ours: sample(ours?.fetches ?? []),
-      ...(theirs?.failed
-        ? { gaveUp: { redisAdapter: `fails after ${Math.round(Math.min(...theirs.fetches))} ms` } }
-        : { rivals: { redisAdapter: sample(theirs?.fetches ?? []) } }),
-    },
-    {
-      name: 'packets that were missed or out of order',
-      unit: 'count',
-      target: { atMost: 0 },
-      ours: count(ours?.missed),
-      rivals: { redisAdapter: count(theirs?.missed) },
-      note: `also while a server stood still for ${stallMs / 1_000} s`,
-    },
-    {
-      name: 'old packets at a new server',
-      unit: 'count',
-      target: { atMost: 0 },
-      ours: count(ours?.old),
-      rivals: { redisAdapter: count(theirs?.old) },
-    },
-    byRelease('broadcasts', 'rates'),
-    byRelease('CPU for each', 'cpu'),
-    byRelease('delay of one broadcast', 'delays'),
-  ],
-  args,
-)
+    { name: 'CPU of the three servers for each', unit: 'µs', ...columns('cpu'), note: 'without that of Redis' },
+  )
+}
+if (args.runs('delay')) {
+  const columns = await compare(tick, 5)
+  figures.push({ name: 'one broadcast to a client of another server', unit: 'ms', ...columns('ms') })
+}
+if (args.runs('death')) {
+  const columns = await compare(die, 5)
+  figures.push(
+    { name: 'fetchSockets right after a SIGKILL of another server', unit: 'ms', ...columns('ms') },
+    { name: 'failures of that call, in each round', unit: 'count', ...columns('failed') },
+    { name: 'old packets at a new server', unit: 'count', ...columns('old') },
+  )
+}
+if (args.runs('stall')) {
+  const name = `packets missed or out of order, when a server stood still for ${stallMs / 1_000} s`
+  figures.push({ name, unit: 'count', ...(await compare(stall, 1))('missed') })
+}
+report('socketio', figures, args)
 process.exit()

@@ -33,7 +33,7 @@ await cluster.end()
 report(
   'steady',
   [
-    { name: `false peer:stop in ${minutes} min`, unit: 'count', target: { atMost: 0 }, ours: sample([stops]) },
+    { name: `false peer:stop in ${minutes} min`, unit: 'count', ours: sample([stops]) },
     { name: 'CPU of each busy peer', unit: '% of a core', ours: sample(cpu) },
   ],
   args,

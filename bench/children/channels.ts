@@ -1,10 +1,6 @@
-/** A channel server, or an agent that sends or receives. For the floor: a relay of plain bytes, or one of its ends. */
+/** A channel server, or an agent that sends or receives. */
 import { once } from 'node:events'
-import { connect, createServer, type Socket } from 'node:net'
-import { join } from 'node:path'
-import { pack, unpack } from 'msgpackr'
 import { NCAgent, NCServer } from '../../lib/netcluster/index.js'
-import { FrameWriter, readFrames } from '../lib/frames.js'
 import { numberOf, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now } from '../lib/time.js'
@@ -12,7 +8,6 @@ import type { Reception } from './events.js'
 
 let received: Reception = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
 let agent: NCAgent
-let writer: FrameWriter
 
 function hear(text: string): void {
   const n = numberOf(text)
@@ -49,36 +44,6 @@ const commands = {
   async say(count: number): Promise<{ begun: number }> {
     const begun = now()
     for (let n = 0; n < count; n++) if (!agent.emit('tick', payload(n))) await once(agent.events, 'drain')
-    return { begun }
-  },
-
-  /** Copies all bytes from clients of one socket to clients of another. */
-  async relay(folder: string): Promise<void> {
-    const outs: Socket[] = []
-    const out = createServer((socket) => void outs.push(socket)).listen(join(folder, 'out'))
-    const into = createServer((socket) => outs.forEach((each) => socket.pipe(each))).listen(join(folder, 'in'))
-    await Promise.all([out, into].map((server) => once(server, 'listening')))
-  },
-
-  async listenRaw(folder: string): Promise<void> {
-    const socket = connect(join(folder, 'out'))
-    readFrames(socket, (message) => hear(unpack(message) as string))
-    await once(socket, 'connect')
-  },
-
-  async writeRaw(folder: string): Promise<void> {
-    const socket = connect(join(folder, 'in'))
-    writer = new FrameWriter([socket])
-    await once(socket, 'connect')
-  },
-
-  async sayRaw(count: number): Promise<{ begun: number }> {
-    const begun = now()
-    for (let n = 0; n < count; n++) {
-      const full = writer.write(pack(payload(n)))
-      if (full !== undefined) await full
-    }
-    await writer.flush()
     return { begun }
   },
 

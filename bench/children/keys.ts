@@ -1,7 +1,9 @@
 /** A peer with many keys, or a new peer that receives them. */
+import type { Telepathine } from '../../lib/index.js'
 import { loadPeer, type BenchPeer } from '../lib/peers.js'
 import { keyName, numberOf, payload } from '../lib/payload.js'
 import { connectRedis } from '../lib/redis.js'
+import { requireRival } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 import { now, stopwatch, type Elapsed } from '../lib/time.js'
 import { usageOf } from '../lib/usage.js'
@@ -12,23 +14,13 @@ let peer: BenchPeer
 const commands = {
   /** Starts the owner with `count` keys. */
   async own(kind: 'ours' | 'original', port: number, count: number): Promise<void> {
-    const Peer = await loadPeer(kind)
-    peer = new Peer(port, [], options)
-    await new Promise((resolve) => {
-      peer.once('start', resolve)
-      peer.start()
-    })
+    await startAlone(kind, port)
     await setAll(peer, count)
-  },
-
-  /** Loads the class, so that `join` measures joining alone. */
-  async load(kind: 'ours' | 'original'): Promise<void> {
-    await loadPeer(kind)
   },
 
   /**
    * Starts a new peer, and returns the time until it has all keys of the owner. With `listening`, a `set` handler gets
-   * every value; otherwise only the last one.
+   * every value; otherwise `joined()` ends the wait.
    */
   async join(
     kind: 'ours' | 'original',
@@ -40,15 +32,13 @@ const commands = {
     const Peer = await loadPeer(kind)
     peer = new Peer(port, [owner], options)
     const watch = stopwatch()
-    const last = keyName(count - 1)
     let received = 0
-    await new Promise<void>((resolve) => {
-      if (listening)
-        peer.on('set', (_peer: string, _key: string, value: string) => {
-          if (numberOf(value) >= 0 && ++received === count) resolve()
-        })
-      else peer.on(`set:${last}`, () => resolve())
+    await new Promise<unknown>((resolve) => {
       peer.start()
+      if (!listening) return resolve((peer as Telepathine).joined())
+      peer.on('set', (_peer: string, _key: string, value: string) => {
+        if (numberOf(value) >= 0 && ++received === count) resolve(undefined)
+      })
     })
     const taken = watch()
     // the original has one more key, for its heartbeat
@@ -78,6 +68,8 @@ const commands = {
 
   /** Reads all keys of the Redis hash. Returns the duration, including the connection. */
   async joinRedis(port: number, count: number): Promise<Elapsed> {
+    // a peer's time leaves out the loading of its package too
+    requireRival('ioredis')
     const watch = stopwatch()
     const redis = await connectRedis(port)
     const keys = await redis.hgetall('keys')
@@ -86,32 +78,23 @@ const commands = {
     return taken
   },
 
-  /** Sets `count` keys in a single peer or a Map. Returns the time and the memory. */
-  async fill(kind: 'ours' | 'original' | 'map', port: number, count: number): Promise<Filled> {
+  /** Sets `count` keys in a single peer. Returns the time and the memory. */
+  async fill(kind: 'ours' | 'original', port: number, count: number): Promise<Filled> {
     const collect = globalThis.gc
     if (collect === undefined) throw new Error('needs --expose-gc')
-    const set = kind === 'map' ? await mapSetter() : undefined
-    if (kind !== 'map') {
-      const Peer = await loadPeer(kind)
-      peer = new Peer(port, [], options)
-      await new Promise((resolve) => {
-        peer.once('start', resolve)
-        peer.start()
-      })
-    }
+    await startAlone(kind, port)
     collect()
     collect()
     const before = process.memoryUsage()
     const begun = now()
-    if (set !== undefined) for (let n = 0; n < count; n++) set(keyName(n), payload(n))
-    else await setAll(peer, count)
+    await setAll(peer, count)
     const takenMs = now() - begun
     // the original has a pending timer with a closure per key
     await new Promise((resolve) => setTimeout(resolve, 2_000))
     collect()
     collect()
     const after = process.memoryUsage()
-    if (set === undefined && peer.get(keyName(count - 1)) !== payload(count - 1)) throw new Error('a key is missing')
+    if (peer.get(keyName(count - 1)) !== payload(count - 1)) throw new Error('a key is missing')
     return {
       takenMs,
       // `external` includes `arrayBuffers`
@@ -131,6 +114,15 @@ export interface Filled {
 /** Commands for the parent process. */
 export type KeysCommands = typeof commands
 
+async function startAlone(kind: 'ours' | 'original', port: number): Promise<void> {
+  const Peer = await loadPeer(kind)
+  peer = new Peer(port, [], options)
+  await new Promise((resolve) => {
+    peer.once('start', resolve)
+    peer.start()
+  })
+}
+
 /** Sets all keys as fast as possible, and waits for `drain` whenever `set` returns false. */
 async function setAll(owner: BenchPeer, count: number): Promise<void> {
   for (let n = 0; n < count; n++) {
@@ -145,14 +137,6 @@ async function setInRedis(set: (key: string, value: string) => Promise<unknown>,
     for (; batch.length < 2_000 && n < count; n++) batch.push(set(keyName(n), payload(n)))
     await Promise.all(batch)
   }
-}
-
-/** Floor for memory: a Map of encoded values. */
-async function mapSetter(): Promise<(key: string, value: string) => void> {
-  const { pack } = await import('msgpackr')
-  const map = new Map<string, Uint8Array>()
-  Object.assign(globalThis, { kept: map })
-  return (key, value) => void map.set(key, pack(value))
 }
 
 serve(commands)

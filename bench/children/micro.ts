@@ -53,18 +53,6 @@ const written = (write: (writer: Writer) => void): Uint8Array => {
 }
 
 const parts: Record<PartName, () => Work> = {
-  // fixed work that shows the current speed of the machine
-  yardstick() {
-    const bytes = randomBytes(1_024)
-    const map = new Map<string, number>()
-    return (n) => {
-      let sum = n
-      for (const byte of bytes) sum = Math.imul(sum ^ byte, 0x0100_0193)
-      const key = `k${sum & 1_023}`
-      map.set(key, (map.get(key) ?? 0) + 1)
-      return sum
-    }
-  },
   'codec: write': () => {
     const writer = new Writer()
     const tag = clusterTag('telepathine')

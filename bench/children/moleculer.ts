@@ -4,7 +4,6 @@ import { numberOf, payload } from '../lib/payload.js'
 import { requireRival } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now } from '../lib/time.js'
-import { countTraffic, type Sent } from '../lib/traffic.js'
 import type { Change } from './peers.js'
 import type { Reception } from './events.js'
 
@@ -28,7 +27,6 @@ const stops: Change[] = []
 let BrokerClass: BrokerClass
 let lastChange = 0
 let received: Reception = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
-const sent: Sent = countTraffic()
 
 const commands = {
   /** Loads the package, so that `start` does not include that time. */
@@ -83,8 +81,8 @@ const commands = {
 
   received: (): Reception => ({ ...received, cpuMs: cpuMs() }),
 
-  /** Returns the traffic and CPU time of this process so far. */
-  usage: () => ({ ...sent, streamBytes: sent.streamBytes, cpuMs: cpuMs(), time: now() }),
+  /** Returns the CPU time of this process so far. */
+  usage: () => ({ cpuMs: cpuMs(), time: now() }),
 }
 
 /** Commands for the parent process. */

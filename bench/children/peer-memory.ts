@@ -1,6 +1,5 @@
 /** Many peers in one process, to measure the memory of each. */
 import { loadPeer, type BenchPeer } from '../lib/peers.js'
-import { plainPeer } from '../lib/plain-peer.js'
 import { requireRival } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 import { sleep, until } from '../lib/time.js'
@@ -20,11 +19,9 @@ const kept: unknown[] = []
 
 const commands = {
   /** Starts a cluster with a peer on each port. Returns the memory per peer once all know each other. */
-  async gather(kind: 'ours' | 'original' | 'moleculerTcp' | 'floor', ports: readonly number[]): Promise<number> {
+  async gather(kind: 'ours' | 'original' | 'moleculerTcp', ports: readonly number[]): Promise<number> {
     const before = await usedBytes()
-    if (kind === 'floor') {
-      for (const peer of await Promise.all(ports.map((port) => plainPeer(port, ports)))) await peer.join()
-    } else await join(kind === 'moleculerTcp' ? moleculerStarter(ports) : await peerStarter(kind, ports), ports.length)
+    await join(kind === 'moleculerTcp' ? moleculerStarter(ports) : await peerStarter(kind, ports), ports.length)
     await sleep(5_000)
     return ((await usedBytes()) - before) / ports.length
   },

@@ -1,5 +1,4 @@
 /** Several peers in one process, for joining, setting keys and failure detection. */
-import { countTraffic, type Sent } from '../lib/traffic.js'
 import { loadPeer, type BenchPeer, type Kind } from '../lib/peers.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now } from '../lib/time.js'
@@ -24,7 +23,6 @@ const starts: Change[] = []
 let received = { value: '', count: 0, last: 0 }
 /** Time of the last `peer:start` or `peer:stop` at any peer here. */
 let lastChange = 0
-const sent: Sent = countTraffic()
 
 const commands = {
   /** Loads the class, so that `start` does not include that time. */
@@ -46,11 +44,6 @@ const commands = {
       peer.start()
     }
     return begun
-  },
-
-  /** Stops all peers. */
-  async stop(): Promise<void> {
-    await Promise.all(members.splice(0).map(({ peer }) => peer.stop()))
   },
 
   /** Returns the lowest number of live peers that a peer here knows, and the time of the last change. */
@@ -95,10 +88,8 @@ const commands = {
     }, everyMs)
   },
 
-  /** Returns the traffic and CPU time of this process so far. */
-  usage(): Sent & { cpuMs: number; time: number } {
-    return { ...sent, streamBytes: sent.streamBytes, cpuMs: cpuMs(), time: now() }
-  },
+  /** Returns the CPU time of this process so far. */
+  usage: () => ({ cpuMs: cpuMs(), time: now() }),
 }
 
 /** Commands for the parent process. */

@@ -38,13 +38,10 @@ let call: (n: number) => Promise<unknown>
 let done = 0
 
 const commands = {
-  /** @param entries the modules of an earlier release; none for these sources */
-  async ours(url: string, seeds: string[], isWorker: boolean, entries: string[]): Promise<string> {
-    const used = { Telepathine, Dispatcher, openQueue }
-    for (const entry of entries) Object.assign(used, await import(entry))
-    const queue = await used.openQueue(url)
-    const peer = await new used.Telepathine(0, seeds).start().ready()
-    const work = new used.Dispatcher(peer, { queue })
+  async ours(url: string, seeds: string[], isWorker: boolean): Promise<string> {
+    const queue = await openQueue(url)
+    const peer = await new Telepathine(0, seeds).start().ready()
+    const work = new Dispatcher(peer, { queue })
     const echo = (text: string): string => {
       done++
       return text

@@ -1,5 +1,5 @@
 /** A process that shares data: a peer with keys and maps, and a client of Redis. */
-import { loadPeer, type BenchPeer, type PeerClass } from '../lib/peers.js'
+import { loadPeer, type BenchPeer } from '../lib/peers.js'
 import { connectRedis, type Redis } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
 import { keyName, payload } from '../lib/payload.js'
@@ -7,8 +7,8 @@ import { now, stopwatch, type Elapsed } from '../lib/time.js'
 import { countTraffic, type Sent } from '../lib/traffic.js'
 import { usedBytes } from '../lib/usage.js'
 
-/** How a value is shared: as a key of its writer, in a shared map, or in a hash of Redis with a message for all. */
-export type Way = 'set' | 'map' | 'redis'
+/** How a value is shared: in a shared map, or in a hash of Redis with a message for all. */
+export type Way = 'map' | 'redis'
 
 /** The part of a peer that only this release has. */
 interface Sharing extends BenchPeer {
@@ -25,7 +25,6 @@ const roomy = { maxStateBytes: 1 << 30 }
 let peer: Sharing
 let client: Redis | undefined
 let sent: Sent | undefined
-let packageUrl: string | undefined
 let received = { value: '', count: 0, last: 0 }
 
 function note(value: unknown): void {
@@ -34,27 +33,15 @@ function note(value: unknown): void {
   received.last = now()
 }
 
-/** The peer of a built package, if `use` has named one. */
-async function load(): Promise<PeerClass> {
-  if (packageUrl === undefined) return loadPeer('ours')
-  return ((await import(packageUrl)) as { Telepathine: PeerClass }).Telepathine
-}
-
 const commands = {
-  /** Takes the peers from the main file of a package. */
-  use(url: string): void {
-    packageUrl = url
-  },
-
   async start(port: number, seeds: string[]): Promise<void> {
-    const Peer = await load()
+    const Peer = await loadPeer('ours')
     const name = `127.0.0.1:${port}`
     peer = new Peer(
       port,
       seeds.filter((seed) => seed !== name),
       {},
     ) as Sharing
-    peer.on('set', (_owner: string, _key: string, value: unknown) => note(value))
     peer.map('bench').on('change', (_key, value, by) => by === name || note(value))
     peer.start()
   },
@@ -69,7 +56,7 @@ const commands = {
 
   /** Starts a peer that shares many values. Their keys begin with `prefix`. */
   async own(way: 'set' | 'map', port: number, count: number, prefix: string): Promise<void> {
-    const Peer = await load()
+    const Peer = await loadPeer('ours')
     peer = new Peer(port, [], roomy) as Sharing
     await new Promise((resolve) => {
       peer.once('start', resolve)
@@ -100,7 +87,7 @@ const commands = {
 
   /** Starts a peer that receives them, with or without a listener for each. Returns how long that took. */
   async join(way: 'set' | 'map', port: number, owner: string, count: number, listens: boolean): Promise<Elapsed> {
-    const Peer = await load()
+    const Peer = await loadPeer('ours')
     peer = new Peer(port, [owner], roomy) as Sharing
     const map = peer.map('bench')
     let heard = 0
@@ -124,8 +111,7 @@ const commands = {
   /** Shares a value. Returns the time before it did. */
   write(way: Way, value: string): number {
     const begun = now()
-    if (way === 'set') peer.set('bench', value)
-    else if (way === 'map') peer.map('bench').set('bench', value)
+    if (way === 'map') peer.map('bench').set('bench', value)
     else {
       void client?.hset('bench', 'bench', value)
       void client?.publish('bench', value)

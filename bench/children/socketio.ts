@@ -40,12 +40,9 @@ async function listen(adapter: ServerOptions['adapter']): Promise<number> {
 }
 
 const commands = {
-  /** @param entries the modules of an earlier release; none for these sources */
-  async ours(seeds: string[], entries: string[]): Promise<{ port: number; name: string }> {
-    const used = { Telepathine, createAdapter }
-    for (const entry of entries) Object.assign(used, await import(entry))
-    peer = await new used.Telepathine(0, seeds).start().ready()
-    return { port: await listen(used.createAdapter(peer)), name: peer.name }
+  async ours(seeds: string[]): Promise<{ port: number; name: string }> {
+    peer = await new Telepathine(0, seeds).start().ready()
+    return { port: await listen(createAdapter(peer)), name: peer.name }
   },
 
   async redis(redisPort: number): Promise<{ port: number; name: string }> {

@@ -1,9 +1,11 @@
 import { parseArgs } from 'node:util'
-import { childFlags } from './child.js'
 import { installRivals, presence, rivalNames, type RivalName } from './rivals.js'
 
-/** A measured system: this library, plain sockets or a Map (the floor), or a rival. */
-export type Side = 'ours' | 'floor' | RivalName
+/** A measured system: this library or a rival. */
+export type Side = 'ours' | RivalName
+
+/** Node.js flags for all children, such as `--cpu-prof`. */
+export const childFlags: string[] = []
 
 /** Command line options of a benchmark script. */
 export interface Arguments {
@@ -36,7 +38,7 @@ export function readArguments(parts: readonly string[] = []): Arguments {
   const stray = positionals.find((part) => !parts.includes(part))
   if (stray !== undefined) throw new Error(`the parts are ${parts.join(', ') || 'none'}, got ${stray}`)
   const { json, quick, only, profile } = values
-  const all = ['ours', 'floor', ...rivalNames]
+  const all = ['ours', ...rivalNames]
   const unknown = only?.find((side) => !all.includes(side))
   if (unknown !== undefined) throw new Error(`--only ${unknown}: one of ${all.join(', ')}`)
   const isRival = (side: string): side is RivalName => (rivalNames as string[]).includes(side)
@@ -46,7 +48,7 @@ export function readArguments(parts: readonly string[] = []): Arguments {
   return {
     json,
     quick,
-    repetitions: values.repetitions === undefined ? (quick ? 2 : undefined) : Number(values.repetitions),
+    repetitions: values.repetitions === undefined ? (quick ? 1 : undefined) : Number(values.repetitions),
     minutes: values.minutes === undefined ? undefined : Number(values.minutes),
     runs: (part) => positionals.length === 0 || positionals.includes(part),
     wants: (side) =>

@@ -1,5 +1,6 @@
 import { fork, type ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
+import { childFlags } from './arguments.js'
 import { build } from './build.js'
 import { childrenFolder } from './folders.js'
 import type { Answer, Commands, Question } from './serve.js'
@@ -21,9 +22,6 @@ export interface ChildOptions {
 
 const running = new Set<ChildProcess>()
 const callTimeoutMs = 180_000
-
-/** Node.js flags for all children, such as `--cpu-prof`. */
-export const childFlags: string[] = []
 
 // SIGKILL, because a process stopped by SIGSTOP does not react to the closed channel.
 process.on('exit', () => {

@@ -1,5 +1,5 @@
 import type { PeersCommands } from '../children/peers.js'
-import { endAll, spawnChild, spawnChildren, type Child } from './child.js'
+import { endAll, spawnChildren, type Child } from './child.js'
 import { freePorts, type Kind } from './peers.js'
 import { until } from './time.js'
 
@@ -9,7 +9,7 @@ export interface Member {
   child: Child<PeersCommands>
 }
 
-/** A cluster of peers with one process each. Peers can be removed and added. */
+/** A cluster of peers with one process each. Peers can be removed. */
 export class Cluster {
   readonly members: Member[] = []
   readonly kind: Kind
@@ -28,13 +28,6 @@ export class Cluster {
     await Promise.all(children.map((child, i) => cluster.#add(child, ports[i] ?? 0, `127.0.0.1:${ports[0]}`)))
     await cluster.allKnow()
     return cluster
-  }
-
-  /** Adds a peer and waits until all know each other. */
-  async grow(): Promise<void> {
-    const [port = 0] = await freePorts(1)
-    await this.#add(await spawnChild<PeersCommands>('peers'), port, this.members[0]?.name ?? '')
-    await this.allKnow()
   }
 
   /** Removes a member from the list and returns it. The caller ends its process. */

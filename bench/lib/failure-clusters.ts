@@ -1,10 +1,10 @@
-/** Clusters of rivals with one process per member, to measure how long the others take to detect its failure. */
+/** Clusters with one process per member, to measure how long the others take to detect its failure. */
 import type { MoleculerCommands } from '../children/moleculer.js'
 import { endAll, spawnChildren, type Child } from './child.js'
 import { Cluster } from './cluster.js'
 import { freePorts } from './peers.js'
 import { startSerfs } from './serf.js'
-import { startNats } from './servers.js'
+import { startNats, type Server } from './servers.js'
 import { now, sleep, until } from './time.js'
 
 /** Kind of failure: the process is killed, or stopped and silent. */
@@ -13,42 +13,47 @@ export type Signal = 'SIGKILL' | 'SIGSTOP'
 /** A cluster whose members know each other. */
 export interface FailureCluster {
   readonly pids: readonly number[]
-  /** Sends the signal to a member. Returns when the last of the others detected it; undefined: not within `msMax`. */
-  lose(index: number, signal: Signal, msMax: number): Promise<number | undefined>
+  /** Sends the signal to a member. Resolves to the milliseconds until the last of the others detected it. */
+  lose(index: number, signal: Signal): Promise<number>
   end(): Promise<void>
 }
 
 /** Returns for each of the others the time at which it detected the failure; undefined: not yet. */
 type Ask = () => Promise<(number | undefined)[]>
 
-async function lastOf(ask: Ask, msMax: number): Promise<number | undefined> {
-  for (const end = now() + msMax; now() < end; await sleep(50)) {
-    const times = await ask()
-    if (times.every((time) => time !== undefined)) return Math.max(...times)
+const detectionMsMax = 30_000
+
+/** Sends the signal, and returns the time until all others have detected the failure. Then it kills the victim. */
+async function detectionMs(victim: Pick<Server, 'signal'>, signal: Signal, ask: Ask): Promise<number> {
+  const begun = now()
+  victim.signal(signal)
+  try {
+    // the first question waits, because the survivors need the cores to detect a crash
+    for (await sleep(250); now() < begun + detectionMsMax; await sleep(50)) {
+      const times = await ask()
+      if (times.every((time) => time !== undefined)) return Math.max(...times) - begun
+    }
+    throw new Error(`not within ${detectionMsMax / 1_000} s`)
+  } finally {
+    victim.signal('SIGKILL')
   }
-  return undefined
 }
 
 /** Peers of this library or of the original. */
 export function failureCluster(cluster: Cluster): FailureCluster {
   return {
     pids: cluster.members.map(({ child }) => child.pid),
-    async lose(index, signal, msMax) {
+    async lose(index, signal) {
       await cluster.all((child) => child.call('changes'))
       const victim = cluster.take(index)
       const times = new Map<number, number>()
-      victim.child.signal(signal)
-      const noticed = await lastOf(
-        () =>
-          cluster.all(async (child, i) => {
-            const stop = (await child.call('changes')).stops.find(({ peer }) => peer === victim.name)
-            if (stop !== undefined && !times.has(i)) times.set(i, stop.time)
-            return times.get(i)
-          }),
-        msMax,
+      return detectionMs(victim.child, signal, () =>
+        cluster.all(async (child, i) => {
+          const stop = (await child.call('changes')).stops.find(({ peer }) => peer === victim.name)
+          if (stop !== undefined && !times.has(i)) times.set(i, stop.time)
+          return times.get(i)
+        }),
       )
-      victim.child.signal('SIGKILL')
-      return noticed
     },
     end: () => cluster.end(),
   }
@@ -70,23 +75,19 @@ async function moleculer(count: number, isOverNats: boolean): Promise<FailureClu
   )
   return {
     pids: [...children.map(({ pid }) => pid), ...(server === undefined ? [] : [server.pid])],
-    async lose(index, signal, msMax) {
+    async lose(index, signal) {
       const others = children.filter((_, i) => i !== index)
+      await Promise.all(others.map((child) => child.call('stops')))
       const times = new Map<number, number>()
-      children[index]?.signal(signal)
-      const noticed = await lastOf(
-        () =>
-          Promise.all(
-            others.map(async (child, i) => {
-              const stop = (await child.call('stops')).find(({ peer }) => peer === `node-${index}`)
-              if (stop !== undefined && !times.has(i)) times.set(i, stop.time)
-              return times.get(i)
-            }),
-          ),
-        msMax,
+      return detectionMs(children[index]!, signal, () =>
+        Promise.all(
+          others.map(async (child, i) => {
+            const stop = (await child.call('stops')).find(({ peer }) => peer === `node-${index}`)
+            if (stop !== undefined && !times.has(i)) times.set(i, stop.time)
+            return times.get(i)
+          }),
+        ),
       )
-      children[index]?.signal('SIGKILL')
-      return noticed
     },
     end: () => endAll(server === undefined ? children : [...children, server]),
   }
@@ -103,30 +104,26 @@ async function serf(count: number): Promise<FailureCluster> {
   )
   return {
     pids: agents.map(({ pid }) => pid),
-    async lose(index, signal, msMax) {
+    async lose(index, signal) {
       const victim = agents[index]?.name ?? ''
       const others = agents.filter((_, i) => i !== index)
       const times = new Map<number, number>()
-      agents[index]?.signal(signal)
-      const noticed = await lastOf(
-        () =>
-          Promise.all(
-            others.map(async (agent, i) => {
-              if (!times.has(i) && (await agent.failed(victim))) times.set(i, now())
-              return times.get(i)
-            }),
-          ),
-        msMax,
+      return detectionMs(agents[index]!, signal, () =>
+        Promise.all(
+          others.map(async (agent, i) => {
+            if (!times.has(i) && (await agent.failed(victim))) times.set(i, now())
+            return times.get(i)
+          }),
+        ),
       )
-      agents[index]?.signal('SIGKILL')
-      return noticed
     },
     end: () => endAll(agents),
   }
 }
 
-/** Starts a cluster with `count` members, by rival. */
+/** Starts a cluster with `count` members, by side. */
 export const failureClusters = {
+  ours: (count: number): Promise<FailureCluster> => Cluster.start('ours', count).then(failureCluster),
   original: (count: number): Promise<FailureCluster> => Cluster.start('original', count).then(failureCluster),
   serf,
   moleculerTcp: (count: number): Promise<FailureCluster> => moleculer(count, false),

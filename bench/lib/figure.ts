@@ -1,47 +1,40 @@
 import { rivals, rivalNames, type RivalName } from './rivals.js'
 import type { Sample } from './sample.js'
 
-/** One measured quantity, for this library (`ours`), the rivals, and plain sockets or a Map (`floor`). */
+/** One measured quantity, for this library (`ours`) and the rivals. */
 export interface Figure {
+  /** The name by which a row of bench/RESULTS.md finds it. */
+  id?: string
   name: string
   unit: string
   /** Whether higher values are better. By default, lower ones are. */
   better?: 'more'
-  /** Target for `ours`. It applies to `statistic`, by default the median. */
-  target?: { atMost?: number; atLeast?: number; statistic?: 'median' | 'max' | 'min' }
+  /** Limit for the median of `ours`. Only `growth` and `stalls` have one, because other load hardly moves them. */
+  target?: { atMost: number }
   ours?: Sample | undefined
-  floor?: Sample | undefined
   rivals?: Partial<Record<RivalName, Sample | undefined>>
   /** Rivals that failed, with the reason, such as `not within 30 s`. */
   gaveUp?: Partial<Record<RivalName, string | undefined>>
   /** Details of the measurement, printed below the table. */
   note?: string
-  /** What keeps ours from its target or behind a rival, and which measurement shows that. */
-  reason?: string
 }
 
 /** Medians that differ by more than this factor are not level. Otherwise one outlier could hide any difference. */
 export const levelTimesMax = 1.2
 
-/** The figure's reason, if ours misses its target or a rival wins. */
-export function reasonOf(figure: Figure): string | undefined {
-  const isBehind = meetsTarget(figure) === false || compareWithRivals(figure)?.result === 'behind'
-  return isBehind ? figure.reason : undefined
-}
-
 /** Whether ours meets the target; undefined: there is no target or no value. */
 export function meetsTarget({ target, ours }: Figure): boolean | undefined {
   if (target === undefined || ours === undefined) return undefined
-  const value = ours[target.statistic ?? 'median']
-  return value <= (target.atMost ?? Infinity) && value >= (target.atLeast ?? -Infinity)
+  return ours.median <= target.atMost
 }
 
 /** Comparison of ours with the best rival. `times` is the factor between the better and the worse median. */
 export interface RivalComparison {
   rival: string
   result: 'ahead' | 'level' | 'behind'
+  /** Whether the median of ours is the better one, also if both are level. */
+  isAhead: boolean
   times: number
-  theirs: Sample
 }
 
 /**
@@ -65,7 +58,7 @@ export function compareWithRivals({ unit, better, ours, rivals: theirs = {} }: F
   return {
     rival: rivals[name].title,
     result: isLevel ? 'level' : isAhead ? 'ahead' : 'behind',
+    isAhead,
     times,
-    theirs: measured,
   }
 }

@@ -1,3 +1,5 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 /** The folder bench/. Built children run in bench/dist/bench, so this file can be in either place. */
@@ -5,3 +7,10 @@ export const benchFolder = join(import.meta.dirname.replace(/[/\\]dist[/\\]bench
 
 /** Folder of the built child scripts. */
 export const childrenFolder = join(benchFolder, 'dist', 'bench', 'children')
+
+/** Makes a temporary folder, which is removed when this process ends. */
+export function scratchFolder(): string {
+  const folder = mkdtempSync(join(tmpdir(), 'bench-'))
+  process.on('exit', () => rmSync(folder, { recursive: true, force: true, maxRetries: 10 }))
+  return folder
+}

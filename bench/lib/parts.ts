@@ -19,7 +19,6 @@ export const parts = {
   merkle: 'hash tree of 64 leaves',
   'seal: close': 'datagram of 1,000 bytes',
   'seal: close and open': 'datagram of 1,000 bytes',
-  yardstick: 'fixed piece of JavaScript, by which machines are compared',
 } as const
 
 /** Name of a part. */

@@ -6,12 +6,6 @@ import { benchFolder } from './folders.js'
 
 const top = join(benchFolder, '..')
 
-/** Builds this project as a package, and returns its folder. */
-export function presentFolder(): string {
-  execFileSync('npm', ['run', '--silent', 'build'], { cwd: top, stdio: ['ignore', 'ignore', 'inherit'] })
-  return top
-}
-
 /** The folder of an earlier release as a package, which is built on first use. */
 export function releaseFolder(version: string): string {
   const command = ['--import', 'tsx', 'test/fixtures/release.ts', version]

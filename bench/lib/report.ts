@@ -1,23 +1,23 @@
 import type { Arguments } from './arguments.js'
-import { reasonOf, type Figure } from './figure.js'
+import { meetsTarget, type Figure } from './figure.js'
 import { plain } from './table.js'
 
 export { readArguments, type Arguments, type Side } from './arguments.js'
 export type { Figure } from './figure.js'
 
-/** Prints figures as JSON lines, or as a table of median (min–max). */
-export function report(title: string, figures: readonly Figure[], { json }: Pick<Arguments, 'json'>): void {
-  if (json) {
-    for (const figure of figures) process.stdout.write(`${JSON.stringify({ bench: title, ...figure })}\n`)
-    return
-  }
-  const notes = figures.flatMap((figure) => {
-    const reason = reasonOf(figure)
-    return [figure.note, reason && `why it is behind: ${reason}`].flatMap((text) =>
-      text ? `  ${figure.name}: ${text}` : [],
-    )
-  })
-  process.stdout.write(`${[`${title}   median (min–max)`, ...plain(figures), ...notes].join('\n')}\n\n`)
+/** Prints figures as JSON lines, or as a table of median (min–max). A missed target sets the exit code. */
+export function report(title: string, all: readonly Figure[], { json }: Pick<Arguments, 'json'>): void {
+  const figures = all.filter(isMeasured)
+  if (figures.some((figure) => meetsTarget(figure) === false)) process.exitCode = 1
+  const notes = figures.flatMap(({ name, note }) => (note === undefined ? [] : `  ${name}: ${note}`))
+  const lines = json
+    ? figures.map((figure) => JSON.stringify({ bench: title, ...figure }))
+    : [`${title}   median (min–max)`, ...plain(figures), ...notes]
+  process.stdout.write(`${lines.join('\n')}\n`)
+}
+
+function isMeasured({ ours, rivals, gaveUp }: Figure): boolean {
+  return [ours, ...Object.values({ ...rivals }), ...Object.values({ ...gaveUp })].some((cell) => cell !== undefined)
 }
 
 /** Prints a progress message to stderr. */

@@ -25,11 +25,11 @@ export const rivals = {
     how: 'gossip and heartbeat interval 200 ms, where its defaults are 2,500 and 2,500',
   },
   moleculerTcp: {
-    title: 'moleculer TCP',
+    title: 'Moleculer TCP',
     packages: ['moleculer'],
-    how: 'every node is given the addresses of all; no UDP discovery',
+    how: 'each node gets the addresses of all, without UDP discovery',
   },
-  moleculerNats: { title: 'moleculer NATS', packages: ['moleculer', 'nats'], program: natsServer },
+  moleculerNats: { title: 'Moleculer NATS', packages: ['moleculer', 'nats'], program: natsServer },
   nats: { title: 'NATS', packages: ['@nats-io/transport-node'], program: natsServer, how: 'core NATS, one server' },
   redis: {
     title: 'Redis',
@@ -118,7 +118,7 @@ export function installRivals(): void {
 }
 
 /** Versions of a rival's packages and program; or the missing one, and how to install it. */
-export type Presence = { readonly versions: Readonly<Record<string, string>> } | { readonly missing: string }
+export type Presence = { readonly versions: string } | { readonly missing: string }
 
 const found = new Map<RivalName, Presence>()
 
@@ -132,16 +132,17 @@ export function presence(name: RivalName): Presence {
 }
 
 function look({ packages, program }: Rival): Presence {
-  const versions: Record<string, string> = {}
+  const versions: string[] = []
   for (const each of packages) {
     const version = installedVersion(each)
-    if (version === undefined) return { missing: `npm package ${each}: run with --rivals` }
-    versions[each] = version
+    if (version === undefined) return { missing: `the package ${each} is missing: npm install --prefix bench/rivals` }
+    versions.push(`${each} ${version}`)
   }
   if (program !== undefined) {
     const { status, stdout, stderr } = spawnSync(program.name, [program.version], { encoding: 'utf8' })
-    if (status !== 0) return { missing: `program ${program.name}: apt-get install ${program.from}` }
-    versions[program.name] = /\bv?=?v?(\d+\.\d+\.\d+[\w.-]*)/.exec(`${stdout}${stderr}`)?.[1] ?? 'unknown'
+    if (status !== 0) return { missing: `${program.name} is missing: apt-get install ${program.from}` }
+    const version = /\bv?=?v?(\d+\.\d+\.\d+[\w.-]*)/.exec(`${stdout}${stderr}`)?.[1] ?? 'unknown'
+    versions.push(`${program.name} ${version}`)
   }
-  return { versions }
+  return { versions: versions.join(', ') }
 }

@@ -4,8 +4,6 @@ export interface Sample {
   min: number
   max: number
   count: number
-  /** The single measurements, in their order. */
-  values: readonly number[]
 }
 
 /** Computes the statistics of some measurements, or undefined. */
@@ -17,7 +15,6 @@ export function sample(values: readonly number[]): Sample | undefined {
     min: sorted[0] ?? NaN,
     max: sorted.at(-1) ?? NaN,
     count: sorted.length,
-    values: values.map((value) => Number(value.toPrecision(5))),
   }
 }
 

@@ -2,7 +2,6 @@
  * Clusters of this library and its rivals behind one interface, to measure how long all members take to discover each
  * other, and to receive a message.
  */
-import type { DatagramCommands } from '../children/floor-datagrams.js'
 import type { MoleculerCommands } from '../children/moleculer.js'
 import type { PeersCommands } from '../children/peers.js'
 import { endAll, spawnChildren, type Child } from './child.js'
@@ -20,7 +19,7 @@ export interface SpreadCluster {
   joinedAt(): Promise<number | undefined>
   /** Prepares the members to receive the message of this round. */
   prepare(round: number): Promise<unknown>
-  /** One member publishes 100 bytes as a key or an event. Returns the time before that. */
+  /** The first member publishes 100 bytes as a key or an event. Returns the time before that. */
   publish(round: number): Promise<number>
   /** Time at which the last of the others received it; undefined: not yet. */
   receivedAt(round: number): Promise<number | undefined>
@@ -29,18 +28,13 @@ export interface SpreadCluster {
   end(): Promise<void>
 }
 
-/** A cluster that can join again in the same processes. */
-interface PeerCluster extends SpreadCluster {
-  leave(): Promise<unknown>
-}
-
 /** Number of processes for the members of a cluster, except for serf. */
-export const processes = 4
+const processes = 4
 
-/** Peers of this library or of the original. `size` must be a multiple of `count`, that of processes. */
-export async function peerCluster(kind: Kind, size: number, count = processes): Promise<PeerCluster> {
-  const each = size / count
-  const children: Child<PeersCommands>[] = await spawnChildren(count, 'peers')
+/** Peers of this library or of the original. The message is a key. */
+export async function peerCluster(kind: Kind, size: number): Promise<SpreadCluster> {
+  const each = size / processes
+  const children: Child<PeersCommands>[] = await spawnChildren(processes, 'peers')
   await Promise.all(children.map((child) => child.call('load', kind)))
   const ports = await freePorts(size)
   const value = (round: number): string => `value ${round} `.padEnd(100, '.')
@@ -55,37 +49,10 @@ export async function peerCluster(kind: Kind, size: number, count = processes): 
         )),
       ),
     joinedAt: async () => allKnow(await Promise.all(children.map((child) => child.call('known'))), size),
-    leave: () => Promise.all(children.map((child) => child.call('stop'))),
     prepare: (round) => Promise.all(children.map((child) => child.call('listenFor', value(round)))),
-    publish: (round) =>
-      (children[round % count] as Child<PeersCommands>).call(
-        'set',
-        Math.floor(Math.random() * each),
-        `key${round}`,
-        value(round),
-      ),
+    publish: (round) => (children[0] as Child<PeersCommands>).call('set', 0, `key${round}`, value(round)),
     receivedAt: async () => lastOf(await Promise.all(children.map((child) => child.call('received'))), size),
     cpuMs: () => computed(children),
-    end: () => endAll(children),
-  }
-}
-
-/** The floor: UDP sockets, of which one sends a datagram to each of the others. `count` is that of processes. */
-export async function datagramCluster(size: number, count = processes): Promise<SpreadCluster> {
-  const children: Child<DatagramCommands>[] = await spawnChildren(count, 'floor-datagrams')
-  const ports = await Promise.all(children.map((child) => child.call('open', size / count)))
-  return {
-    size,
-    join: async () => now(),
-    joinedAt: async () => now(),
-    prepare: () => Promise.all(children.map((child) => child.call('clear'))),
-    publish: (round) =>
-      (children[round % count] as Child<DatagramCommands>).call(
-        'send',
-        ports.flat().filter((port) => port !== ports[round % count]?.[0]),
-      ),
-    receivedAt: async () => lastOf(await Promise.all(children.map((child) => child.call('received'))), size),
-    cpuMs: async () => children.reduce((sum, { pid }) => sum + usageOf(pid).cpuMs, 0),
     end: () => endAll(children),
   }
 }
@@ -112,7 +79,6 @@ export async function moleculerCluster(size: number): Promise<SpreadCluster> {
       ),
     joinedAt: async () => allKnow(await Promise.all(children.map((child) => child.call('known'))), size),
     prepare: () => Promise.all(children.map((child) => child.call('clear'))),
-    // the first node is the only one without a listener, so it sends
     publish: (round) => (children[0] as Child<MoleculerCommands>).call('sayOnce', 0, round),
     receivedAt: async () => lastOf(await Promise.all(children.map((child) => child.call('received'))), size),
     cpuMs: () => computed(children),
@@ -136,8 +102,7 @@ export async function serfCluster(size: number): Promise<SpreadCluster> {
     joinedAt: async () =>
       (await Promise.all(agents.map((agent) => agent.alive()))).every((alive) => alive === size) ? now() : undefined,
     prepare: async () => {},
-    publish: (round) =>
-      agents[round % size]?.say(`e${round}`, text) ?? Promise.reject(new Error('no agent is running')),
+    publish: (round) => agents[0]?.say(`e${round}`, text) ?? Promise.reject(new Error('no agent is running')),
     async receivedAt(round) {
       const times = agents.map((agent) => agent.received(`e${round}`))
       return times.every((time) => time > 0) ? Math.max(...times) : undefined

@@ -3,7 +3,7 @@ import { rivalNames, rivals } from './rivals.js'
 import type { Sample } from './sample.js'
 
 /** Formats figures as a table, without empty columns. */
-export function table(figures: readonly Figure[]): { head: string[]; rows: string[][] } {
+function table(figures: readonly Figure[]): { head: string[]; rows: string[][] } {
   const columns: [title: string, cell: (figure: Figure) => string][] = [
     ['figure', ({ name }) => name],
     ['unit', ({ unit }) => unit],
@@ -12,19 +12,11 @@ export function table(figures: readonly Figure[]): { head: string[]; rows: strin
       rivals[name].title,
       (figure) => figure.gaveUp?.[name] ?? writeSample(figure.rivals?.[name]),
     ]),
-    ['beside the best rival', writeComparison],
-    ['floor', ({ floor }) => writeSample(floor)],
-    ['by the floor', writeByFloor],
+    ['better', writeComparison],
     ['target', writeTarget],
   ]
   const used = columns.filter(([, cell], i) => i < 3 || figures.some((figure) => cell(figure) !== ''))
   return { head: used.map(([title]) => title), rows: figures.map((figure) => used.map(([, cell]) => cell(figure))) }
-}
-
-/** Formats figures as a Markdown table. */
-export function markdown(figures: readonly Figure[]): string[] {
-  const { head, rows } = table(figures)
-  return [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`)
 }
 
 /** Formats figures as a table for a terminal. */
@@ -40,30 +32,18 @@ export function plain(figures: readonly Figure[]): string[] {
   )
 }
 
-/** Formats the comparison with the best rival: `2.3× NATS` means that ours is 2.3 times better. */
+/** Names the better of ours and the best rival, and the factor between their medians. */
 export function writeComparison(figure: Figure): string {
   const stands = compareWithRivals(figure)
-  if (stands === undefined) {
-    const gaveUp = Object.values(figure.gaveUp ?? {}).some((what) => what !== undefined)
-    return gaveUp && figure.ours !== undefined ? 'ours alone' : ''
-  }
-  const times = Number.isFinite(stands.times) ? `${writeNumber(stands.times)}×` : ''
-  if (stands.result === 'level') return `level with ${stands.rival}`
-  return stands.result === 'ahead' ? `${times} ${stands.rival}` : `**${stands.rival} wins${times && `: ${times}`}**`
-}
-
-function writeByFloor({ ours, floor, unit }: Figure): string {
-  if (ours === undefined || floor === undefined || unit === 'count' || floor.median === 0) return ''
-  return writeNumber(ours.median / floor.median)
+  if (stands === undefined) return ''
+  const times = Number.isFinite(stands.times) ? `, ${writeNumber(stands.times)}×` : ''
+  const better = `${stands.isAhead ? 'telepathine' : stands.rival}${times}`
+  return { ahead: better, level: `level (${better})`, behind: `**${better}**` }[stands.result]
 }
 
 function writeTarget(figure: Figure): string {
   if (figure.target === undefined) return ''
-  const { atLeast = NaN, atMost, statistic } = figure.target
-  const bound = atMost === undefined ? `≥ ${writeNumber(atLeast)}` : `≤ ${writeNumber(atMost)}`
-  const met = meetsTarget(figure)
-  const verdict = met === undefined ? '' : met ? ', met' : ', **missed**'
-  return `${statistic === undefined ? '' : `${statistic} `}${bound}${verdict}`
+  return `≤ ${writeNumber(figure.target.atMost)}, ${meetsTarget(figure) === true ? 'met' : 'MISSED'}`
 }
 
 /** Formats a sample as median (min–max). */

@@ -11,7 +11,7 @@ export function cpuMs(): number {
 }
 
 /** Duration of an operation: elapsed time, and CPU time of this process. */
-export interface Elapsed {
+export type Elapsed = {
   ms: number
   cpuMs: number
 }

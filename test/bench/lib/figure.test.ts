@@ -1,5 +1,5 @@
 import t from 'tap'
-import { compareWithRivals, reasonOf, type Figure } from '../../../bench/lib/figure.js'
+import { compareWithRivals, meetsTarget, type Figure } from '../../../bench/lib/figure.js'
 import { sample } from '../../../bench/lib/sample.js'
 
 const figure = (ours: number[], redis: number[]): Figure => ({
@@ -7,7 +7,6 @@ const figure = (ours: number[], redis: number[]): Figure => ({
   unit: 'ms',
   ours: sample(ours),
   rivals: { redis: sample(redis) },
-  reason: 'it stores more',
 })
 
 t.test('one outlier does not make a benchmark level', async (t) => {
@@ -16,8 +15,8 @@ t.test('one outlier does not make a benchmark level', async (t) => {
   t.equal(compareWithRivals(figure([3, 4, 5], [3, 3.8, 9]))?.result, 'level')
 })
 
-t.test('a figure gives its reason only if a rival wins or its target is missed', async (t) => {
-  t.equal(reasonOf(figure([1], [2])), undefined)
-  t.equal(reasonOf(figure([2], [1])), 'it stores more')
-  t.equal(reasonOf({ ...figure([1], [2]), target: { atMost: 0.5 } }), 'it stores more')
+t.test('a target applies to the median', async (t) => {
+  t.equal(meetsTarget(figure([1, 2, 9], [])), undefined)
+  t.equal(meetsTarget({ ...figure([1, 2, 9], []), target: { atMost: 2 } }), true)
+  t.equal(meetsTarget({ ...figure([1, 3, 9], []), target: { atMost: 2 } }), false)
 })

@@ -1,0 +1,83 @@
+import { spawn, spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+import type { Figure } from '../lib/figure.js'
+import { benchFolder } from '../lib/folders.js'
+import { presence } from '../lib/rivals.js'
+import { describeMachine, withLoad } from './machine.js'
+import type { Row } from './rows.js'
+import type { Result, Results } from './stored.js'
+
+/** The slowest script takes about three minutes on two idle cores. */
+const scriptMsMax = 480_000
+
+/** Rows that one run of a script measures. */
+export type Group = readonly [Row, ...Row[]]
+
+/** Each rival of a script gets a run of its own, so that its failure costs no other row. */
+export function groupsOf(rows: readonly Row[]): Group[] {
+  const groups = new Map<string, Group>()
+  for (const row of rows) {
+    const key = [row.script, row.part, row.rival].join()
+    const known = groups.get(key)
+    groups.set(key, known === undefined ? [row] : [...known, row])
+  }
+  return [...groups.values()]
+}
+
+/** Measures rows beside their rival. A failure becomes their result. */
+export async function measureGroup(group: Group, commit: string, flags: readonly string[]): Promise<Results> {
+  const [{ script, part, rival }] = group
+  const there = presence(rival)
+  const begun = new Date()
+  const [figures, load] = await withLoad(async () =>
+    'missing' in there ? there.missing : runScript(script, [part, '--only', 'ours', '--only', rival, ...flags]),
+  )
+  const origin = {
+    date: begun.toISOString(),
+    seconds: Math.round((Date.now() - begun.getTime()) / 1_000),
+    commit,
+    machine: describeMachine(),
+    load,
+    versions: 'missing' in there ? '' : there.versions,
+  }
+  return Object.fromEntries(group.map((row) => [row.id, { ...origin, ...outcomeOf(row, figures) }]))
+}
+
+/** Picks the figure of a row from the output of its script, or from the reason why there is none. */
+export function outcomeOf(row: Row, output: readonly Figure[] | string): Pick<Result, 'figure' | 'failure'> {
+  if (typeof output === 'string') return { failure: output }
+  const figure = output.find(({ id }) => id === (row.figureId ?? row.part))
+  if (figure?.ours === undefined) return { failure: 'the script has no such figure' }
+  const theirs = figure.rivals?.[row.rival]
+  if (theirs === undefined) return { failure: `the rival: ${figure.gaveUp?.[row.rival] ?? 'no figure'}` }
+  const { name, unit, better, ours } = figure
+  return { figure: { name, unit, ...(better && { better }), ours, rivals: { [row.rival]: theirs } } }
+}
+
+/** Resolves to the figures of a script, or to the reason of its failure. The script ends with this process. */
+async function runScript(script: string, words: readonly string[]): Promise<Figure[] | string> {
+  const child = spawn(process.execPath, ['--import', 'tsx', `bench/${script}.ts`, '--json', ...words], {
+    cwd: join(benchFolder, '..'),
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
+  const end = (): void => void child.kill('SIGTERM')
+  const timer = setTimeout(end, scriptMsMax)
+  process.once('exit', end)
+  let output = ''
+  child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text))
+  const code = await new Promise<number | null>((resolve) => child.once('close', resolve))
+  clearTimeout(timer)
+  process.off('exit', end)
+  if (child.killed) return `no result within ${scriptMsMax / 60_000} minutes`
+  if (code !== 0) return `bench/${script}.ts ended with ${code ?? child.signalCode}`
+  // the packages of rivals can print lines too
+  const lines = output.split('\n').filter((line) => line.startsWith('{"bench":'))
+  return lines.map((line) => JSON.parse(line) as Figure)
+}
+
+/** The commit of the sources, and whether the library differs from it. */
+export function presentCommit(): string {
+  const git = (...words: string[]) => spawnSync('git', words, { cwd: benchFolder, encoding: 'utf8' }).stdout.trim()
+  const changes = git('status', '--porcelain', '--', '../lib') === '' ? '' : ' with changes'
+  return `${git('rev-parse', '--short', 'HEAD') || 'none'}${changes}`
+}
