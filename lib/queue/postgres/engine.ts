@@ -106,11 +106,12 @@ export class PostgresEngine implements Engine {
   #closed: Promise<void> | undefined
 
   static async open(source: Source, settings: EngineSettings): Promise<PostgresEngine> {
+    const { isBorrowed } = source
     const seats = new Seats(source)
     try {
       const lane = new Lane(seats.forWork)
       const [installed, isStrict] = await lane.use('setup', 2 * statementMs, ({ query }) => setUp(query, settings.name))
-      const engine = new PostgresEngine(seats, lane, installed, isStrict, settings.keepMs)
+      const engine = new PostgresEngine(seats, lane, { ...installed, isBorrowed }, isStrict, settings.keepMs)
       await engine.#lease.renew().catch(async (error: unknown) => {
         await engine.#lease.close()
         throw error

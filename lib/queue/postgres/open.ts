@@ -25,7 +25,7 @@ export async function openPostgres(source: string | DatabasePool, settings: Engi
   notices.listen(({ orphans = [] }) =>
     orphans.forEach(({ service, token, unknown }) => warnOfUnknown(service, token, unknown)),
   )
-  return Object.assign(engine, { transactions: transactionsOf(installed, notices) })
+  return Object.assign(engine, { transactions: transactionsOf(engine, installed, notices) })
 }
 
 function openUrl(connectionString: string, settings: EngineSettings): Promise<Engine> {

@@ -1,6 +1,7 @@
+import { randomUUID } from 'node:crypto'
 import { refuse } from '../../common/arguments.js'
 import { systemClock } from '../../common/time/clock.js'
-import type { EngineNotices, EngineTransactions } from '../engine.js'
+import type { Engine, EngineNotices, EngineTransactions } from '../engine.js'
 import { isPool } from './address.js'
 import { piecesOf } from './blobs.js'
 import { queueError } from './connection.js'
@@ -16,8 +17,8 @@ const lastStepMs = 640
  * The statement suits any driver. `$1` and `$2` appear once and in order, so an adapter can put its own placeholders
  * there. The JSON travels as text, as some drivers would encode it a second time.
  */
-export function transactionsOf(installed: Installed, notices: EngineNotices): EngineTransactions {
-  const { schema, version, place } = installed
+export function transactionsOf(engine: Engine, installed: Installed, notices: EngineNotices): EngineTransactions {
+  const { schema, version, place, isBorrowed } = installed
   const statement =
     version === 1
       ? `select json_build_object('isInTransaction', true, 'unknown',
@@ -51,7 +52,11 @@ export function transactionsOf(installed: Installed, notices: EngineNotices): En
           result = await client.query(statement, [JSON.stringify({ ...args, ...piece }), payload])
         }
         if (pauseMs > firstStepMs) stepIn(firstStepMs)
-        return stagedIn(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
+        const staged = stagedIn(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
+        // A client hides that the wait for a standby was cancelled. A standby that has a later commit has the job too.
+        // A borrowed pool may have no connection for that commit while its callers wait here.
+        if (!staged.isInTransaction && !isBorrowed) await engine.putBlob(randomUUID(), new Uint8Array(1), true)
+        return staged
       } catch (error) {
         throw queueError(error)
       }

@@ -19,6 +19,8 @@ export interface Installed {
   readonly version: number
   /** Why that is not {@link functionsVersion}. */
   readonly obstacle?: string
+  /** Whether the queue borrows its connections from the user's pool. */
+  readonly isBorrowed?: boolean
   /** Identifies the database; see `place` in `sql/adding.ts`. */
   readonly place?: string | undefined
 }

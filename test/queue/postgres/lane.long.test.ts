@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import t, { type Test } from 'tap'
+import t from 'tap'
+import { openPostgres } from '../../../lib/queue/postgres/open.js'
 import { open } from '../../../lib/queue/postgres/own-pools.js'
 import type { Delivery } from '../../../lib/queue/engine.js'
 import { Relay } from '../../fixtures/relay.js'
@@ -8,7 +9,7 @@ import { noPgbouncer, noPostgres, password, pgbouncer, postgres, sql } from '../
 import { job, receiving, success, TestSchema } from './fixtures/engines.js'
 
 t.setTimeout(120_000)
-t.jobs = 6
+t.jobs = 5
 
 const backends = `select pid from pg_stat_activity where strpos(query, '/* telepathine') = 1`
 
@@ -56,50 +57,58 @@ for (const route of ['directly', 'through PgBouncer']) {
   })
 }
 
-/** A role whose fourth connection the server refuses, and an engine that reaches the server through a relay. */
-async function limitedToThree(t: Test) {
-  const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
-  relay.target = server.port
-  await sql(server.url, `create role few login password '${password}' connection limit 3`)
-  await sql(server.url, 'grant create on database postgres to few')
-  const connectionString = `postgres://few:${password}@127.0.0.1:${relay.port}/postgres`
-  const engine = await open({ connectionString }, { name: 'q', keepMs: 60_000 })
-  t.teardown(() => engine.close().then(() => server.remove()))
-  const pids = async (): Promise<number[]> => (await sql<{ pid: number }>(server.url, backends)).map(({ pid }) => pid)
-  return { server, relay, engine, pids }
-}
-
-t.test('forgotten connections are replaced within a limit of three', { skip: noPostgres ?? false }, async (t) => {
-  const { relay, engine, pids } = await limitedToThree(t)
-  await Promise.all([engine.add(job('a')), engine.depths(), engine.values.get('g', 'k')])
-  for (const round of [1, 2]) {
-    await until(async () => (await pids()).length === 2)
-    const forgotten = await pids()
-    relay.forget()
-    const added = engine.add(job(`lost ${round}`)).catch((error: unknown) => error)
-    const lease = (key: string) => engine.values.replace('entities/t/leases', key, 0, success)
-    const first = await lease(`first ${round}`).catch(String)
-    t.match(String(first), /^\d+$|fallen silent/, 'a lease does not wait for the time limit')
-    t.ok(await lease(`second ${round}`))
-    t.match(await added, { code: 'ERR_QUEUE', message: /no answer/ })
-    t.equal(await engine.add(job(`next ${round}`)), 'stored')
-    t.strictSame(
-      (await pids()).filter((pid) => forgotten.includes(pid)),
-      [],
-    )
-  }
+t.test('a client in no transaction does not hide a cancelled commit', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  const schema = new TestSchema(server.url)
+  const engine = await openPostgres(server.url, { name: schema.name, keepMs: 60_000 })
+  const [client, admin] = [await schema.connect(), await schema.connect()]
+  t.teardown(() => Promise.all([engine.close(), client.end(), admin.end()]).then(() => server.remove()))
+  const alter = (how: string) => admin.query(`alter system ${how}`).then(() => admin.query('select pg_reload_conf()'))
+  const cancel = () => admin.query(`select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'`)
+  await alter(`set synchronous_standby_names = 'standby'`)
+  await until(async () => (await cancel()).rows.length > 0)
+  let result: unknown
+  const settle = (value: unknown): void => void (result = value)
+  void engine.transactions?.add(client, job('a'), undefined).then(settle, settle)
+  await until(() => cancel().then(() => result !== undefined))
+  t.match(result, { code: 'ERR_QUEUE', message: /standby was cancelled/ })
+  await alter('reset synchronous_standby_names')
 })
 
-t.test('a slow statement about a lease keeps its connection', { skip: noPostgres ?? false }, async (t) => {
-  const { server, relay, engine, pids } = await limitedToThree(t)
-  await sql(
-    server.url,
-    `create function slow() returns trigger language plpgsql as $$begin perform pg_sleep(2); return null; end$$;
-    create trigger slow after insert on telepathine_q.entries execute function slow()`,
-  )
-  t.ok(await engine.values.replace('entities/t/leases', 'id', 0, success))
-  t.ok(relay.connections > 2, 'the spare has asked the server')
-  await t.resolves(until(async () => (await pids()).length === 2))
+t.test('an engine with a limit of three connections', { skip: noPostgres ?? false }, async (t) => {
+  t.setTimeout(120_000)
+  const [server, relay] = await Promise.all([postgres(), Relay.open(t)])
+  relay.target = server.port
+  const admin = await new TestSchema(server.url).connect()
+  await admin.query(`create role few login password '${password}' connection limit 3`)
+  await admin.query('grant create on database postgres to few')
+  const connectionString = `postgres://few:${password}@127.0.0.1:${relay.port}/postgres`
+  const engine = await open({ connectionString }, { name: 'q', keepMs: 60_000 })
+  t.teardown(() => Promise.all([engine.close(), admin.end()]).then(() => server.remove()))
+  const pids = async (): Promise<number[]> => (await admin.query<{ pid: number }>(backends)).rows.map(({ pid }) => pid)
+  const lease = (key: string) => engine.values.replace('entities/t/leases', key, 0, success)
+
+  await t.test('replaces forgotten connections, and that of the leases before its time limit', async (t) => {
+    await Promise.all([engine.add(job('a')), engine.depths(), engine.values.get('g', 'k')])
+    const forgotten = await pids()
+    relay.forget()
+    const added = engine.add(job('lost')).catch((error: unknown) => error)
+    // a renewal may have met the silence first
+    t.match(await lease('first').then(String, String), /^\d+$|fallen silent/)
+    t.ok(await lease('second'))
+    t.match(await added, { code: 'ERR_QUEUE', message: /no answer/ })
+    t.equal(await engine.add(job('next')), 'stored')
+    t.strictSame([forgotten.length, (await pids()).filter((pid) => forgotten.includes(pid))], [2, []])
+  })
+
+  await t.test('keeps the connection of a slow statement about a lease', async (t) => {
+    await admin.query(`create function slow() returns trigger language plpgsql
+      as $$begin perform pg_sleep(2); return null; end$$;
+      create trigger slow after insert on telepathine_q.entries execute function slow()`)
+    const before = relay.connections
+    t.ok(await lease('slow'))
+    await until(async () => relay.connections > before && (await pids()).length === 2)
+  })
 })
 
 t.test(
@@ -120,6 +129,7 @@ t.test(
 )
 
 t.test('a database that fails', { skip: noPostgres ?? false }, async (t) => {
+  t.setTimeout(120_000)
   const server = await postgres()
   await sql(server.url, `create role app login password '${password}'; grant create on database postgres to app`)
   const schema = new TestSchema(server.url)
