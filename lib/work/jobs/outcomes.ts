@@ -38,7 +38,8 @@ export class Outcomes {
           () => resolve(stored),
         )
     }
-    const giveUp = (): void => reject(new CallError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason }))
+    let fail = reject
+    const giveUp = (): void => fail(new CallError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason }))
     if (signal?.aborted === true) giveUp()
     onAbort(signal, giveUp)
     const cancelTimer = afterLong(this.#clock, timeoutMs, () => {
@@ -59,7 +60,12 @@ export class Outcomes {
           () => undefined,
         )
       watching.catch(reject)
-      return await this.#store.result(await promise.catch(maybeExecuted), token)
+      const stored = await promise.catch(maybeExecuted)
+      // the job has ended in time, so only the signal ends the reading of a large result
+      return await new Promise((resolveResult, rejectResult) => {
+        fail = rejectResult
+        this.#store.result(stored, token).then(resolveResult, rejectResult)
+      })
     } finally {
       isOver = true
       this.#waits.delete(reject)

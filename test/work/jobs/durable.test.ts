@@ -364,6 +364,15 @@ t.test('a queue that is being closed cannot be used', async (t) => {
   t.equal(await crew.value(next.outcome(await next.enqueue('second'))), 'ok')
 })
 
+t.test('a signal ends the wait for an outcome while a large result is read', async (t) => {
+  const queue = await openQueue('memory:')
+  const { peer, work } = await peerWith(t, queue)
+  const reading = new AbortController()
+  work.serve('large', () => 'x'.repeat(300_000), { durable: true })
+  queue.of(peer).engine.blob = () => new Promise(() => reading.abort())
+  await t.rejects(work.outcome(await work.enqueue('large'), { signal: reading.signal }), { code: 'ERR_ABORTED' })
+})
+
 t.test('invalid options are refused with the name, the rule and the value', async (t) => {
   const { peer, work } = await peerWith(t, await openQueue('memory:'))
   const bad: [object, RegExp][] = [
