@@ -14,7 +14,7 @@ export class Additions implements StepPart {
   }
 
   add(job: NewJob): Promise<AddResult> {
-    return this.#jobs.add(job, job.bytes.length + linkBytes * (job.after?.tokens.length ?? 0))
+    return this.#jobs.add(job, job.bytes.length + job.service.length + linkBytes * (job.after?.tokens.length ?? 0))
   }
 
   contribute(args: StepArguments): (events: StepEvents) => void {

@@ -1,6 +1,6 @@
 /** Large values, which travel in pieces so that no statement grows with them; see `sql/blobs.ts`. */
 import type { Functions } from './database.js'
-import { bytesMax } from './sql/define.js'
+import { sentBytesMax } from './sql/define.js'
 import { bytesOf, type Hex, type Installed } from './wire.js'
 
 /** What a statement adds to the arguments of a blob: the number of a further piece, or how many of those it has. */
@@ -10,10 +10,10 @@ export type Piece = readonly [place: { readonly piece: number } | { readonly pie
 export function piecesOf({ version }: Installed, bytes: Uint8Array): Piece[] {
   if (version === 1) return [[{ pieces: 0 }, bytes]]
   const pieces: Piece[] = []
-  for (let piece = 1; piece * bytesMax < bytes.length; piece++) {
-    pieces.push([{ piece }, bytes.subarray(piece * bytesMax, (piece + 1) * bytesMax)])
+  for (let piece = 1; piece * sentBytesMax < bytes.length; piece++) {
+    pieces.push([{ piece }, bytes.subarray(piece * sentBytesMax, (piece + 1) * sentBytesMax)])
   }
-  return [...pieces, [{ pieces: pieces.length }, bytes.subarray(0, bytesMax)]]
+  return [...pieces, [{ pieces: pieces.length }, bytes.subarray(0, sentBytesMax)]]
 }
 
 export async function readBlob({ pages }: Functions, id: string): Promise<Uint8Array | undefined> {

@@ -1,8 +1,12 @@
-import { bytesMax, rowsMax } from './sql/define.js'
+import { rowsMax, sentBytesMax } from './sql/define.js'
+
+/** About the JSON around the bytes of an item. */
+const itemBytes = 128
 
 /** A call of the engine that waits for its statement. */
 export interface Call<Item, Result> {
   readonly item: Item
+  /** What it adds to a statement. */
   readonly bytes: number
   readonly resolve: (result: Result) => void
   readonly reject: (error: unknown) => void
@@ -16,7 +20,9 @@ export class Calls<Item, Result> {
     return this.#waiting.length === 0
   }
 
-  add(item: Item, bytes = 0): Promise<Result> {
+  /** @param size the bytes in the item, which travel as hex */
+  add(item: Item, size = 0): Promise<Result> {
+    const bytes = itemBytes + 2 * size
     return new Promise((resolve, reject) => this.#waiting.push({ item, bytes, resolve, reject }))
   }
 
@@ -31,7 +37,7 @@ export class Calls<Item, Result> {
     const keys = new Set<string | undefined>()
     let bytes = 0
     for (const call of this.#waiting) {
-      if (taken.length + skipped.length === rowsMax || bytes >= bytesMax) break
+      if (taken.length + skipped.length === rowsMax || (bytes > 0 && bytes + call.bytes > sentBytesMax)) break
       const isRepeated = keyOf !== undefined && keys.size === keys.add(keyOf(call.item)).size
       if (isRepeated) skipped.push(call)
       else taken.push(call)
@@ -66,7 +72,7 @@ export function firstOf<Item>(items: Iterable<Item>, count: number): Item[] {
  */
 export function batched<Item, Result>(
   run: (items: Item[]) => Promise<Result[]>,
-): (item: Item, bytes?: number) => Promise<Result> {
+): (item: Item, size?: number) => Promise<Result> {
   const calls = new Calls<Item, Result>()
   let isRunning = false
   const runAll = async (): Promise<void> => {
@@ -82,9 +88,9 @@ export function batched<Item, Result>(
     }
     isRunning = false
   }
-  return (item, bytes) => {
+  return (item, size) => {
     if (!isRunning) setImmediate(() => void runAll())
     isRunning = true
-    return calls.add(item, bytes)
+    return calls.add(item, size)
   }
 }

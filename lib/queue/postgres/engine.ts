@@ -286,7 +286,7 @@ export class PostgresEngine implements Engine {
   async #abort(token: string, outcome: Uint8Array, isDead: boolean): Promise<Uint8Array | undefined> {
     const args = { token, is_dead: isDead, keep: this.#keepMs }
     const bytes = await (this.setup.version > 1
-      ? this.#abortWithOthers({ ...args, outcome: toHex(outcome) })
+      ? this.#abortWithOthers({ ...args, outcome: toHex(outcome) }, outcome.length)
       : this.#change('abort', args, outcome).then(({ aborted }) => aborted?.[0]?.[0]))
     return bytes === undefined ? undefined : bytesOf(bytes)
   }

@@ -22,7 +22,7 @@ interface KeyRange {
 }
 
 /** What a key counts towards the size of a statement. */
-const keyBytes = 64
+const keyBytes = 16
 
 /** Lists keys. Calls that overlap share a statement, as a host of entities lists a thousand groups when it starts. */
 function keysOf({ select }: Functions): EngineValues['keys'] {
@@ -78,9 +78,9 @@ export function entriesOf(
   const accessTo = (group: string): typeof plain => (isLeaseGroup(group) ? urgent : plain)
 
   const get = (group: string, key: string): Promise<EngineValue | undefined> =>
-    accessTo(group).read({ grp: toHex(group), key: toHex(key) })
+    accessTo(group).read({ grp: toHex(group), key: toHex(key) }, group.length + key.length)
   const replace = (group: string, key: string, revision: number, bytes?: Uint8Array, jobs: readonly NewJob[] = []) => {
-    const size = jobs.reduce((sum, job) => sum + job.bytes.length, bytes?.length ?? 0)
+    const size = jobs.reduce((sum, job) => sum + job.bytes.length, group.length + key.length + (bytes?.length ?? 0))
     const added = jobs.length === 0 ? undefined : jobs.map((job) => jobArgument(job))
     return accessTo(group).write(
       { grp: toHex(group), key: toHex(key), revision, bytes: bytes && toHex(bytes), jobs: added },

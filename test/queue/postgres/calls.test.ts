@@ -6,7 +6,7 @@ t.test('a statement takes one call for each key, and a bounded number of calls a
   const take = (): string[] => calls.take((item) => item.charAt(0)).map(({ item }) => item)
   for (const item of ['a1', 'a2', 'b1', 'a3']) void calls.add(item)
   t.strictSame([take(), take(), take(), take()], [['a1', 'b1'], ['a2'], ['a3'], []])
-  for (const item of ['a', 'b', 'c']) void calls.add(item, 600_000)
+  for (const item of ['a', 'b', 'c']) void calls.add(item, 100_000)
   t.strictSame([take(), take()], [['a', 'b'], ['c']])
   for (let n = 0; n < 1_001; n++) void calls.add('a')
   t.strictSame([calls.take().length, calls.take().length], [1_000, 1])

@@ -3,7 +3,7 @@ import { setMaxListeners } from 'node:events'
 import t from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
-import { bytesMax, linksMax } from '../../../lib/queue/postgres/sql/define.js'
+import { linksMax, sentBytesMax } from '../../../lib/queue/postgres/sql/define.js'
 import { jobArgument } from '../../../lib/queue/postgres/wire.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
@@ -197,7 +197,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     let mostSums = 0
     tap.intercept = (args, send) => ((mostSums = Math.max(mostSums, args.split('"sum ').length - 1)), send())
     await Promise.all([1, 2, 3, 4, 5, 6].map((n) => engine.add(job(`sum ${n}`, { service: 'w', ...after(...parts) }))))
-    t.equal(mostSums, 3)
+    t.equal(mostSums, 1)
 
     tap.cut()
     const client = await schema.connect()
@@ -348,7 +348,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const { engine } = tap
-    const blob = randomBytes(3 * bytesMax + 1)
+    const blob = randomBytes(3 * sentBytesMax + 1)
     const sizes = async () =>
       (await schema.sql<{ length: number }>('select length(bytes) from @.blobs order by id')).map(
         ({ length }) => length,
@@ -357,7 +357,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     await t.rejects(engine.putBlob('b', blob, false), { code: 'ERR_QUEUE' })
     t.equal(await engine.blob('b'), undefined)
     await engine.putBlob('b', blob, false)
-    t.strictSame(await sizes(), [bytesMax, bytesMax, bytesMax, 1])
+    t.strictSame(await sizes(), [sentBytesMax, sentBytesMax, sentBytesMax, 1])
     t.strictSame(await schema.sql('select from @.blobs where expires is not null'), [])
     t.ok(blob.equals((await engine.blob('b')) as Uint8Array))
     await engine.putBlob('b', blob.subarray(1), false)
@@ -378,6 +378,24 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
       [...sizes, undefined, undefined],
     )
     t.ok(tap.statements - before < 100, `${tap.statements - before} statements`)
+  })
+
+  t.test('no statement uploads much more than half a megabyte, whatever comes at once', async (t) => {
+    const tap = await newSchema().open(t)
+    const { engine } = tap
+    let most = 0
+    tap.intercept = (args, send, { values }) => {
+      most = Math.max(most, args.length + ((values?.[1] as Buffer | undefined)?.length ?? 0))
+      return send()
+    }
+    const sizes = [...Array.from({ length: 1_000 }, () => 1_000), 200_000, 200_000, 200_000]
+    await Promise.all(sizes.map((size, n) => engine.add(job(`j${n}`, { bytes: Buffer.alloc(size) }))))
+    const received = await receiving(engine, Infinity)
+    await until(() => received.length === sizes.length)
+    await Promise.all(received.map((delivery) => engine.finish(delivery, delivery.bytes)))
+    await Promise.all(sizes.map((size, n) => engine.values.replace('g', `k${n}`, 0, Buffer.alloc(size))))
+    await engine.putBlob('b', Buffer.alloc(2_000_000), false)
+    t.ok(most < 600_000, `${most} bytes`)
   })
 
   t.test('a burst of blobs does not hold up a value', async (t) => {

@@ -3,7 +3,7 @@
  * They are written before the first row and expire after it, so a blob with its first row is whole. Release 1.2.0
  * writes all bytes into the first row.
  */
-import { bytesMax, clock, entry, has, helper, isPaged, nextPage } from './define.js'
+import { bytesMax, clock, entry, has, helper, isPaged, nextPage, sentBytesMax } from './define.js'
 
 /** Most pieces that one statement returns. */
 const pagePieces = 2
@@ -96,10 +96,10 @@ declare
   sent integer := coalesce((args->'from')::integer, 0);
   most integer := case when ${isPaged} then ${pagePieces} else 2 ^ 30 end;
 begin
-  return query select case when at <= sent + most then to_json(substr(bytes, start, ${bytesMax}))
+  return query select case when at <= sent + most then to_json(substr(bytes, start, ${sentBytesMax}))
     else ${nextPage("'from', at - 1")} end
   from (select bytes, start, row_number() over (order by id, start) as at
-    from blobs, generate_series(1, greatest(length(bytes), 1), ${bytesMax}) start
+    from blobs, generate_series(1, greatest(length(bytes), 1), ${sentBytesMax}) start
     where id >= name and id < name || '!' and exists(select from blobs where id = name)) pieces
   where at > sent and at <= sent + most + 1 order by at;
   if not found and sent > 0 then return next 'null'; end if;

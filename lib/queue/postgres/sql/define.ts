@@ -15,6 +15,11 @@ export const rowsMax = 1_000
 export const comparedMax = 10_000
 /** A statement returns no further jobs, outcomes or values after this many bytes, so a slow link is in time. */
 export const bytesMax = 1 << 20
+/**
+ * Most bytes, as they travel, of one kind of argument; only a single item may have more. The server counts the upload
+ * of arguments against its `statement_timeout`.
+ */
+export const sentBytesMax = 1 << 19
 /** A link to a predecessor costs the server about as much as this many bytes of a job. */
 export const linkBytes = 400
 /** One part of a statement begins with no further job after this many links. */
