@@ -136,6 +136,7 @@ export class Assembly implements LifecycleSteps, SharingPeer {
       clock,
       random,
       isReal: settings.clock === undefined,
+      bind: settings.bind,
       state,
       counters: this.counters,
       problems,

@@ -4,6 +4,7 @@ import { agent } from './commands/agent.js'
 import { backup } from './commands/backup.js'
 import { completion } from './commands/completion.js'
 import { demo } from './commands/demo.js'
+import { entities } from './commands/entities.js'
 import { get } from './commands/get.js'
 import { hear } from './commands/hear.js'
 import { keygen } from './commands/keygen.js'
@@ -34,6 +35,7 @@ const commands: readonly ((program: Command) => void)[] = [
   send,
   queue,
   schedules,
+  entities,
   backup,
   sql,
   members,

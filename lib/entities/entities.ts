@@ -10,21 +10,26 @@ import { outsideHandler } from '../work/server/handler.js'
 import type { WithdrawOptions } from '../work/types.js'
 import type { EntityStats } from '../work/routing/entity-stats.js'
 import { Calls } from './client/calls.js'
-import { Listener, type ListenerParts } from './client/listener.js'
+import { Listener, type ClientParts } from './client/listener.js'
 import { Routes } from './client/routes.js'
+import { callOwner, listKeys } from './client/stored-states.js'
 import { type Definition, definitionOf } from './definition.js'
 import { EntityHost, type HostSetup } from './host/host.js'
-import { callLimits, checkKey, entitiesSettings, listenSettings } from './options.js'
+import { callLimits, checkKey, entitiesSettings, keysSettings, listenSettings } from './options.js'
 import { Placement } from './placement.js'
 import type {
   EntitiesOptions,
   EntityCallOptions,
   EntityEvents,
+  EntityKeys,
+  EntityKeysOptions,
   EntityMethods,
   EntityStub,
   EntityType,
   ListenOptions,
+  StoredEntity,
 } from './types.js'
+import { OwnMethod } from './wire.js'
 
 const noStats: EntityStats = Object.freeze({ open: 0, waiting: 0, listeners: 0, shards: 0 })
 
@@ -40,7 +45,7 @@ const noStats: EntityStats = Object.freeze({ open: 0, waiting: 0, listeners: 0, 
 export class Entities<Methods = EntityMethods, Event = unknown> {
   readonly #work: DispatcherParts
   readonly #definition: Definition
-  readonly #client: ListenerParts
+  readonly #client: ClientParts
   readonly #unregister: () => void
   readonly #unobserve: () => void
   /** Undefined while the peer does not run. */
@@ -76,7 +81,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     const calls = new Calls({ work: parts, caller, routes, placement, type: name, newId: () => ids.next() })
     this.#work = parts
     this.#definition = definition
-    this.#client = { clock: port.clock, caller, calls, routes, listeners: new Set() }
+    this.#client = { clock: port.clock, caller, calls, routes, placement, listeners: new Set() }
     this.#isHosting = settings.isHost
     this.#unregister = port.stops.add({
       base: lifecycle,
@@ -132,6 +137,35 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     const settings = listenSettings(options)
     this.#client.calls.checkRunning()
     return new Listener(this.#client, key, settings)
+  }
+
+  /**
+   * Resolves to a page of the keys that have a stored state, in no particular order. A key that is stored during all
+   * pages is in exactly one.
+   *
+   * @throws TelepathineError by rejection: `ERR_OPTION`, `ERR_QUEUE`, `ERR_TIMEOUT` without a host, `ERR_STOPPED`
+   */
+  async keys(options: EntityKeysOptions = {}): Promise<EntityKeys> {
+    const { after, limit } = keysSettings(options)
+    return listKeys(this.#client, after, limit)
+  }
+
+  /**
+   * Resolves to the stored state of a key; to undefined if it has none. It neither opens the entity nor waits for its
+   * calls, and it does not migrate the state. It rejects as a call does.
+   */
+  async read(key: string, options?: EntityCallOptions): Promise<StoredEntity | undefined> {
+    return (await callOwner(this.#client, checkKey(key), OwnMethod.read, callLimits(options))) as
+      | StoredEntity
+      | undefined
+  }
+
+  /**
+   * Closes the entity after its earlier calls, and then deletes its state. Resolves to whether it had one. It does not
+   * open the entity, so it also removes a state that `open` or `migrate` cannot handle. It rejects as a call does.
+   */
+  async delete(key: string, options?: EntityCallOptions): Promise<boolean> {
+    return (await callOwner(this.#client, checkKey(key), OwnMethod.delete, callLimits(options))) as boolean
   }
 
   /** The entities of this type on this peer. */

@@ -14,8 +14,11 @@ export type {
   EntityCallOptions,
   EntityDefinition,
   EntityEvents,
+  EntityKeys,
+  EntityKeysOptions,
   EntityMethods,
   EntityStub,
   EntityType,
   ListenOptions,
+  StoredEntity,
 } from './types.js'

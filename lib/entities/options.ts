@@ -3,9 +3,10 @@ import { refuse } from '../common/arguments.js'
 import { checkFlag, checkInteger, checkSignal, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import { timeoutMsDefault } from '../work/options.js'
-import type { EntitiesOptions, EntityCallOptions, ListenOptions } from './types.js'
+import type { EntitiesOptions, EntityCallOptions, EntityKeysOptions, ListenOptions } from './types.js'
 
 const keyBytesMax = 512
+export const pageKeysMax = 1_000
 /** A value of an engine has up to 768 KiB. */
 const stateBytesMax = 760 << 10
 
@@ -19,6 +20,7 @@ const entitiesOptions = new OptionReader<EntitiesOptions>([
   'maxMemoryBytes',
 ])
 const callOptions = new OptionReader<EntityCallOptions>(['timeout', 'signal', 'detached'])
+const keysOptions = new OptionReader<EntityKeysOptions>(['limit', 'from'])
 const listenOptions = new OptionReader<ListenOptions>(['signal', 'onMissed'])
 
 export type EntitiesSettings = ReturnType<typeof entitiesSettings>
@@ -59,6 +61,15 @@ export function listenSettings(given: ListenOptions): ListenOptions {
   const { signal, onMissed } = listenOptions.read(given)
   if (onMissed !== undefined && typeof onMissed !== 'function') throw refuse('onMissed', onMissed, 'a function')
   return { signal: checkSignal(signal), onMissed }
+}
+
+export function keysSettings(given: EntityKeysOptions): { readonly after: string; readonly limit: number } {
+  const { limit = 100, from } = keysOptions.read(given)
+  const after = typeof from === 'string' ? Buffer.from(from, 'base64url').toString() : ''
+  const isPage =
+    after !== '' && Buffer.byteLength(after) <= keyBytesMax && Buffer.from(after).toString('base64url') === from
+  if (from !== undefined && !isPage) throw refuse('from', from, 'the next of another page of keys')
+  return { after, limit: checkInteger('limit', limit, 1, pageKeysMax) }
 }
 
 export function checkKey(key: unknown): string {

@@ -9,6 +9,11 @@ export function shardOf(key: string): number {
   return hash32(key, 0) % shardCount
 }
 
+/** The order in which hosts without a queue list their keys. */
+export function compareKeys(a: string, b: string): number {
+  return shardOf(a) - shardOf(b) || Number(a > b) - Number(a < b)
+}
+
 /** What a host without a queue advertises as its store. */
 export const noQueue = ''
 
@@ -21,6 +26,7 @@ export const standingBy = Number.MAX_SAFE_INTEGER
  * Hosts with different stores would show different states. So only the hosts of one store count: the queue that has
  * been in use for the longest time without a break. A host without a lease gets no shards, but its queue counts.
  * A queue whose hosts stand by is not in use, so it cannot outrank the successor of a host that has just stopped.
+ * The copy of a database is another store, if its hosts and those of the original know their places.
  */
 export class Placement {
   /** While this peer finishes its work: its name. It keeps the shards if no other host takes them. */
@@ -32,6 +38,7 @@ export class Placement {
   /** The hash of each host's name. */
   #hosts = new Map<string, number>()
   #store = noQueue
+  #place = ''
   #proposed: (string | undefined)[] = []
 
   constructor(roster: Roster, type: string) {
@@ -62,9 +69,15 @@ export class Placement {
     return this.#hosts.size > 0
   }
 
-  /** The earliest time that a live host of a store advertises; Infinity without one. */
-  since(store: string): number {
-    return Math.min(...this.endpoints.filter((each) => storeOf(each) === store).map(sinceOf))
+  /** The earliest time that a live host of that store advertises; Infinity without one. */
+  get since(): number {
+    const adverts = this.endpoints.map(advertOf)
+    return Math.min(...adverts.filter((each) => this.counts(each)).map(({ since }) => since))
+  }
+
+  /** Whether a host has the store whose hosts get the shards. */
+  counts({ store, place }: HostAdvert): boolean {
+    return store === this.store && (place === '' || this.#place === '' || place === this.#place)
   }
 
   /** Whether a peer advertises a store, whichever that is. */
@@ -98,9 +111,11 @@ export class Placement {
     const { endpoints } = this
     if (endpoints === this.#endpoints) return
     this.#endpoints = endpoints
-    const [oldest] = endpoints.filter((each) => storeOf(each) !== noQueue).sort((a, b) => sinceOf(a) - sinceOf(b))
-    this.#store = oldest === undefined ? noQueue : storeOf(oldest)
-    const hosts = endpoints.filter((each) => storeOf(each) === this.#store && isReady(each))
+    const adverts = endpoints.map(advertOf)
+    const byAge = adverts.filter(({ store }) => store !== noQueue).sort((a, b) => a.since - b.since)
+    this.#store = byAge[0]?.store ?? noQueue
+    this.#place = byAge.find(({ store, place }) => store === this.#store && place !== '')?.place ?? ''
+    const hosts = adverts.filter((each) => this.counts(each) && each.isReady && each.since !== standingBy)
     this.#hosts = new Map(hosts.map(({ peer }) => [peer, hash32(peer, this.#seed)]))
     this.#proposed = Array.from({ length: shardCount }, () => undefined)
   }
@@ -108,24 +123,19 @@ export class Placement {
 
 export interface HostAdvert {
   readonly store: string
+  /** Differs between the copies of a database. Empty if it is unknown, as in release 1.2.0. */
+  readonly place: string
   /** Since when the store is in use, in Unix time. A host adopts it from earlier hosts, so it outlasts a deploy. */
   readonly since: number
   /** Whether the host accepts shards. */
   readonly isReady: boolean
 }
 
-export function hostTags(advert: HostAdvert): string[] {
-  return [advert.store, String(advert.since), advert.isReady ? '+' : '-']
+export function hostTags({ store, since, isReady, place }: HostAdvert): string[] {
+  return [store, String(since), isReady ? '+' : '-', place]
 }
 
-function isReady(endpoint: Endpoint): boolean {
-  return endpoint.offer.tags[2] === '+' && sinceOf(endpoint) !== standingBy
-}
-
-function storeOf({ offer }: Endpoint): string {
-  return offer.tags[0] ?? noQueue
-}
-
-function sinceOf({ offer }: Endpoint): number {
-  return Number(offer.tags[1])
+function advertOf({ peer, offer }: Endpoint): HostAdvert & { readonly peer: string } {
+  const [store = noQueue, since, readiness, place = ''] = offer.tags
+  return { peer, store, place, since: Number(since), isReady: readiness === '+' }
 }

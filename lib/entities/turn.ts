@@ -1,51 +1,58 @@
 import { outsideRequest } from '../common/async/context.js'
 import type { HandlerContext } from '../work/server/handler.js'
+import type { CallTimes } from '../work/server/shedder.js'
 import type { Call } from '../work/types.js'
+import type { Act } from './definition.js'
 import type { EntityCall } from './types.js'
 
-/** What a turn has done to its entity. It takes effect when the turn succeeds. */
-export interface Changes {
-  /** The turn's copy of the state, once it has asked for one. */
+const none: readonly never[] = []
+
+/**
+ * One use of an entity, from its arrival: a method or a hook, the opening of a kept entity, or an operator's deletion.
+ * The calls that it makes are nested in it. Its changes take effect when it succeeds.
+ */
+export class Turn implements HandlerContext, CallTimes {
+  readonly act: Act | 'keep' | 'delete'
+  /** The ids of the turns that wait for this one. */
+  readonly chain: readonly string[]
+  args: readonly unknown[] = none
+  /** Size of the encoded arguments. */
+  bytes = 0
+  arrivedAt = 0
+  beganAt = 0
+  dueAt = Infinity
+  /** Whether its code has run and ended. */
+  isFinished = false
+  hasThrown = false
+  isAborted = false
+  nestedCalls: HandlerContext['nestedCalls']
+  /** Set when the turn makes its first call to an entity. */
+  id: string | undefined
+  /** Ends the step that the turn waits for. */
+  onAbort: (() => void) | undefined
+  /** Called when the stored state has been read for it. */
+  onLoad: (() => void) | undefined
+  /** Its copy of the state, once it has asked for one. */
   copy: { value: unknown } | undefined
-  /** The encoded initial state, once the turn has deleted the stored one. */
+  /** The copy that code outside its async context has got meanwhile. */
+  strayCopy: { readonly value: unknown } | undefined
+  /** The encoded initial state, once it has deleted the stored one. */
   initial: Uint8Array | undefined
   /** Undefined: as before. */
   isKept: boolean | undefined
   events: Uint8Array[] | undefined
-  eventBytes: number
-}
-
-const noChain: readonly string[] = []
-
-/** One run of a method or a hook, from its arrival. The calls that it makes are nested in it. */
-export class Turn implements HandlerContext, Changes {
-  readonly dueAt: number
-  /** The ids of the turns that wait for this one. */
-  readonly chain: readonly string[]
-  isFinished = false
-  nestedCalls: HandlerContext['nestedCalls']
-  /** Set when the turn makes its first call to an entity. */
-  id: string | undefined
-  isAborted = false
-  /** Ends the step that the turn waits for. */
-  onAbort: (() => void) | undefined
-  copy: Changes['copy']
-  initial: Changes['initial']
-  isKept: Changes['isKept']
-  events: Changes['events']
   eventBytes = 0
   readonly #served: Call | undefined
   #controller: AbortController | undefined
   #reason: unknown
 
-  /** @param served undefined for a hook */
-  constructor(chain = noChain, dueAt = Infinity, served?: Call) {
+  /** @param served undefined if no caller waits for it */
+  constructor(act: Turn['act'], chain: readonly string[] = none, served?: Call) {
+    this.act = act
     this.chain = chain
-    this.dueAt = dueAt
     this.#served = served
   }
 
-  /** False for a hook. */
   get isCall(): boolean {
     return this.#served !== undefined
   }
@@ -57,12 +64,10 @@ export class Turn implements HandlerContext, Changes {
     return { from: this.#served.from, deadline: this.#served.deadline, signal: this.#controller.signal }
   }
 
-  /** Ends the turn, and moves its changes out: a timer that was set in its async context keeps the turn in memory. */
-  finish(): Changes {
-    const { copy, initial, isKept, events, eventBytes } = this
-    this.isFinished = true
-    this.copy = this.initial = this.events = undefined
-    return { copy, initial, isKept, events, eventBytes }
+  /** Drops its arguments and changes: a timer that was set in its async context keeps the turn in memory. */
+  clear(): void {
+    this.args = none
+    this.copy = this.strayCopy = this.initial = this.events = undefined
   }
 
   abort(reason: unknown): void {

@@ -14,7 +14,7 @@ export interface Entity<State = unknown, Event = unknown> {
   readonly key: string
   /**
    * Each method and hook gets a copy of its own, which is stored when it returns. Other code, such as a timer, gets a
-   * frozen copy, and changes the state by a call.
+   * copy that it must not change: that throws, or fails the running method. It changes the state by a call.
    */
   state: State
   /** Aborts when the entity closes, or when this peer may have lost it. */
@@ -122,6 +122,32 @@ export interface EntityCallOptions {
   detached?: boolean | undefined
   /** Cancels the calls when it aborts. */
   signal?: AbortSignal | undefined
+}
+
+/** Options of {@link Entities.keys}. */
+export interface EntityKeysOptions {
+  /** Most keys of the page, 1 to 1,000; default 100. */
+  limit?: number | undefined
+  /** The `next` of the page before; default: the first page. */
+  from?: string | undefined
+}
+
+/** A page of {@link Entities.keys}. */
+export interface EntityKeys {
+  /** Keys that have a stored state. */
+  readonly keys: string[]
+  /** The `from` of the next page; undefined on the last one. */
+  readonly next: string | undefined
+}
+
+/** The result of {@link Entities.read}. */
+export interface StoredEntity {
+  /** The state as it was stored. */
+  readonly state: unknown
+  /** The version of the definition that has stored it. */
+  readonly version: number
+  /** Whether {@link Entity.keepOpen} is in effect. */
+  readonly isKept: boolean
 }
 
 /** Options of {@link Entities.listen}. */

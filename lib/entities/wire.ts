@@ -11,7 +11,10 @@ export function servicesOf(type: string): { readonly calls: string; readonly hos
   return { calls: entityServicePrefix + type, hosts: `\0entity-host ${type}` }
 }
 
-export const Ask = { call: 0, locate: 1, listen: 2, isFree: 3, transfer: 4 } as const
+export const Ask = { call: 0, locate: 1, listen: 2, isFree: 3, transfer: 4, keys: 5 } as const
+
+/** The methods that each type has for operators. Hosts of 1.2.0 answer that they lack them. */
+export const OwnMethod = { read: '\0read', delete: '\0delete' } as const
 
 /** A state on its way to another host: key, version, whether it is kept open, and the encoded state. */
 export type MovedState = readonly [string, number, boolean, Uint8Array]
@@ -39,6 +42,8 @@ export type Request =
   | readonly [kind: typeof Ask.isFree, shard: number, view: number]
   /** Without a queue: the states of a shard from index `at` on. Answered by whether they were accepted. */
   | readonly [kind: typeof Ask.transfer, shard: number, token: number, at: number, total: number, states: MovedState[]]
+  /** Answered by a `Reply` with the next stored keys; with none if the host has the other kind of store. */
+  | readonly [kind: typeof Ask.keys, after: string, limit: number, isInMemory: boolean]
 
 export const Answer = { result: 0, moved: 1, threw: 2, failed: 3 } as const
 

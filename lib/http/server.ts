@@ -21,6 +21,7 @@ import { Gateway, type UpgradeHandler } from './gateway.js'
 import { Guard, type GuardOptions } from './guard.js'
 import { LiveFeed } from './live/feed.js'
 import { routesOf } from './routes.js'
+import { entityRoutes } from './routes/entities.js'
 import { eventRoutes } from './routes/events.js'
 import { jobRoutes } from './routes/jobs.js'
 import { legacyRoutes } from './routes/legacy.js'
@@ -87,6 +88,7 @@ export class HTTPServer implements HTTPService {
         ...jobRoutes(this.#work, (service, target) => this.#isAway(port, service, target), this.#closing.signal),
         ...queueRoutes(this.#work),
         ...scheduleRoutes(this.#work, (request) => ownGuard.mayWrite(request)),
+        ...entityRoutes(this.#work),
         ...this.#feed.routes,
         ...metricRoutes(familiesOf(port), options.processMetrics),
         ...openapiRoutes(routes),

@@ -75,6 +75,7 @@ export interface PortParts {
   readonly clock: Clock
   readonly random: Random
   readonly isReal: boolean
+  readonly bind: string
   readonly state: ClusterState
   readonly counters: Counters
   readonly problems: Problems
@@ -127,6 +128,8 @@ export class PeerPort {
   readonly random: Random
   /** Whether the clock is the machine's own, so that figures of the machine may show. */
   readonly isReal: boolean
+  /** The host that the peer listens on; `auto` if that is the address which it finds. */
+  readonly bind: string
   /** What this peer knows of its cluster. */
   readonly state: ClusterState
   readonly counters: Counters
@@ -152,6 +155,7 @@ export class PeerPort {
     this.clock = parts.clock
     this.random = parts.random
     this.isReal = parts.isReal
+    this.bind = parts.bind
     this.state = parts.state
     this.counters = parts.counters
     this.problems = parts.problems

@@ -17,7 +17,7 @@ t.test('a join moves at most 1.5/n of the shards, and only to the new host', asy
     roster.offer(peer, servicesOf('room').hosts, {
       version: undefined,
       concurrency: 1,
-      tags: hostTags({ store: 'q', since: n, isReady: true }),
+      tags: hostTags({ store: 'q', place: '', since: n, isReady: true }),
       durable: false,
     })
     const moved = owners().filter((owner, shard) => owner !== before[shard])

@@ -6,6 +6,7 @@ import { currentHandler } from '../../work/server/handler.js'
 import { readRecord } from '../../work/wire/error-record.js'
 import { pieceBytesMax } from '../../work/wire/frame.js'
 import { EncodedValue } from '../../work/wire/payload.js'
+import { KeyLimit } from '../key-limit.js'
 import type { CallLimits } from '../options.js'
 import { pauseMs } from '../pause.js'
 import { Turn } from '../turn.js'
@@ -32,16 +33,17 @@ export class Calls {
   readonly #parts: CallsParts
   /** By key, the calls under way that are large, or were made behind one of these. */
   readonly #ordered = new Map<string, number>()
-  #pending = 0
+  readonly #pending: KeyLimit
   #serial = 0
 
   constructor(parts: CallsParts) {
     this.service = servicesOf(parts.type).calls
     this.#parts = parts
+    this.#pending = new KeyLimit(parts.work.settings.maxPending)
   }
 
   get pending(): number {
-    return this.#pending
+    return this.#pending.total
   }
 
   nextSerial(): number {
@@ -80,8 +82,8 @@ export class Calls {
     ) {
       throw new CallError('ERR_STOPPED', `${placement.lastResort} stops, and no other peer hosts ${this.#parts.type}`)
     }
-    if (this.#pending >= maxPending) {
-      throw new TelepathineError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.#pending} calls under way`)
+    if (!this.#pending.hasRoom(key, 1)) {
+      throw new TelepathineError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.pending} calls under way`)
     }
     const parent = detached ? undefined : currentHandler()
     const chain = parent instanceof Turn ? [...parent.chain, (parent.id ??= this.#parts.newId())] : undefined
@@ -98,7 +100,7 @@ export class Calls {
     const isLarge = request instanceof EncodedValue && request.bytes.length > smallBytesMax
     const select = isLarge || (this.#ordered.size > 0 && this.#ordered.has(key)) ? { key } : undefined
     if (select !== undefined) this.#countOrdered(key, 1)
-    this.#pending++
+    this.#pending.add(key, 1)
     try {
       for (let attempt = 1, delayMs = 0; ; attempt++) {
         let now = beganAt
@@ -135,7 +137,7 @@ export class Calls {
         if (attempt > 1) delayMs = pauseMs(clock.now() - beganAt)
       }
     } finally {
-      this.#pending--
+      this.#pending.add(key, -1)
       if (select !== undefined) this.#countOrdered(key, -1)
     }
   }
@@ -150,7 +152,10 @@ export class Calls {
   #named(error: unknown, key: string, method: string): unknown {
     const service = JSON.stringify(this.service)
     if (!(error instanceof CallError) || !error.message.includes(service)) return error
-    const message = error.message.replace(service, () => `${method} of ${labelOf(this.#parts.type, key)}`)
+    const message = error.message.replace(
+      service,
+      () => `${method.replace('\0', '')} of ${labelOf(this.#parts.type, key)}`,
+    )
     return new CallError(error.code, message, error)
   }
 }
@@ -166,12 +171,12 @@ function arePlain(args: readonly unknown[]): boolean {
 }
 
 /** Whether a request has failed because its host is gone, without being begun. */
-function isUnreached(error: unknown): boolean {
+export function isUnreached(error: unknown): boolean {
   if (!(error instanceof CallError) || error.maybeExecuted) return false
   return error.code === 'ERR_NO_WORKER' || error.code === 'ERR_DRAINING' || error.code === 'ERR_PEER_LOST'
 }
 
-function errorOf(reply: Reply & { 0: typeof Answer.threw | typeof Answer.failed }, peer: string): CallError {
+export function errorOf(reply: Reply & { 0: typeof Answer.threw | typeof Answer.failed }, peer: string): CallError {
   if (reply[0] === Answer.failed) return new CallError(reply[1], reply[2], { peer, maybeExecuted: reply[3] })
   const cause = new RemoteError(readRecord(reply[1]), peer)
   return new CallError('ERR_HANDLER', cause.message, { peer, maybeExecuted: true, cause })

@@ -8,16 +8,18 @@ import { CallError } from '../../work/errors.js'
 import { outsideHandler } from '../../work/server/handler.js'
 import type { ValueStream } from '../../work/types.js'
 import { pauseMs } from '../pause.js'
+import type { Placement } from '../placement.js'
 import type { EntityEvents, ListenOptions } from '../types.js'
 import { Ask, type Request } from '../wire.js'
 import type { Calls } from './calls.js'
 import { laneOf, type Routes } from './routes.js'
 
-export interface ListenerParts {
+export interface ClientParts {
   readonly clock: Clock
   readonly caller: Caller
   readonly calls: Calls
   readonly routes: Routes
+  readonly placement: Placement
   /** Functions that end the listeners that have not ended. */
   readonly listeners: Set<() => void>
 }
@@ -25,7 +27,7 @@ export interface ListenerParts {
 /** The events of one entity: one stream from each owner in turn. The reader's pace holds the owner back. */
 export class Listener<Event> implements EntityEvents<Event> {
   readonly ready: Promise<void>
-  readonly #parts: ListenerParts
+  readonly #parts: ClientParts
   readonly #key: string
   readonly #options: ListenOptions
   readonly #ended = new AbortController()
@@ -33,7 +35,7 @@ export class Listener<Event> implements EntityEvents<Event> {
   /** Why the next read fails. */
   #error: CallError | undefined
 
-  constructor(parts: ListenerParts, key: string, options: ListenOptions) {
+  constructor(parts: ClientParts, key: string, options: ListenOptions) {
     this.#parts = parts
     this.#key = key
     this.#options = options

@@ -1,3 +1,4 @@
+import { every } from '../../common/async/timers.js'
 import { sleep, within } from '../../common/async/wait.js'
 import { afterLong } from '../../common/time/clock.js'
 import type { EngineValues } from '../../queue/engine.js'
@@ -11,6 +12,7 @@ import { Service } from '../../work/server/service.js'
 import type { Handler } from '../../work/types.js'
 import type { Switchboard } from '../../work/wire/switchboard.js'
 import type { Definition } from '../definition.js'
+import { KeyLimit } from '../key-limit.js'
 import type { EntitiesSettings } from '../options.js'
 import { type HostAdvert, hostTags, noQueue, type Placement, standingBy } from '../placement.js'
 import { EngineStore } from '../store/engine-store.js'
@@ -22,9 +24,10 @@ import { Idlers } from './idlers.js'
 import { Keeper } from './keeper.js'
 import { Pacer } from './pacer.js'
 import { graceMsDefault, type HostParts } from './parts.js'
-import { Requests } from './requests.js'
-import { Shards } from './shards.js'
+import { answer } from './requests.js'
+import { Shard } from './shard.js'
 import { reportAborted } from '../../peer/health/aborted.js'
+import { eventLastsMs } from '../../peer/health/problems.js'
 import { finished } from '../../peer/stop-registry.js'
 
 /** How long a stop waits for hooks and for the hand-over, after the grace of the running calls. */
@@ -50,14 +53,22 @@ export interface HostSetup {
 
 class RetiredHosts extends Set<EntityHost> {}
 
-/** Hosts the entities of one type from one start of the peer to its stop: connects the parts, and advertises them. */
+/**
+ * Hosts the entities of one type from one start of the peer to its stop. It claims a proposed shard on demand,
+ * and releases those of other hosts. A `Shard` has an `Instance` for each open key, and that has a `State`.
+ */
 export class EntityHost {
   readonly #setup: HostSetup
   readonly #board: Switchboard
   readonly #clock: HostClock
   readonly #parts: HostParts
   readonly #store: Store
-  readonly #shards: Shards
+  /** Also those that close. */
+  readonly #shards = new Map<number, Shard>()
+  readonly #claims = new Map<number, Promise<string | undefined>>()
+  readonly #releases = new Set<Promise<void>>()
+  /** How long the methods of a shard may run once it is released. */
+  #graceMs = graceMsDefault
   readonly #keeper: Keeper
   readonly #calls: LocalService
   /** Undefined until the store is ready for the first time, and from the stop on. */
@@ -81,7 +92,7 @@ export class EntityHost {
     const pacer = new Pacer(clock)
     const idlers = new Idlers(clock, pacer, definition.idleMs)
     const aborted = (): void => reportAborted(port, 'calls', type, 1)
-    const counts = { open: 0, waiting: 0, waitingBytes: 0, listeners: 0 }
+    const counts = { open: 0, waiting: 0, listeners: 0 }
     const host = {
       clock,
       definition,
@@ -90,10 +101,13 @@ export class EntityHost {
       maxHeldBytes,
       stacks,
       counts,
+      heldBytes: new KeyLimit(maxHeldBytes),
       idlers,
       pacer,
+      pause: () => board.server.runner.pause(),
       report,
       aborted,
+      keptClosed: () => this.#keeper.wake(),
     }
     const events = this.#storeEvents()
     const bytesMax = settings.memoryBytesMax
@@ -107,10 +121,11 @@ export class EntityHost {
     this.#clock = clock
     this.#parts = host
     this.#store = store
-    this.#shards = new Shards({ port, host, placement, store, keptChanged: () => this.#keeper.wake() })
-    this.#keeper = new Keeper(clock, store, this.#shards)
-    const requests = new Requests(host, this.#shards, store instanceof MemoryStore ? store : undefined)
-    this.#calls = this.#offer(servicesOf(type).calls, (request: Request, call) => requests.answer(request, call))
+    const locate = (index: number, isNested = false) => this.#locate(index, isNested)
+    this.#keeper = new Keeper({ clock, store, locate, isProposed: (index) => this.#isProposed(index) })
+    const parts = { store, shards: this.#shards, locate }
+    this.#calls = this.#offer(servicesOf(type).calls, (request: Request, call) => answer(parts, request, call))
+    every(clock, eventLastsMs / 2, () => this.#reportOtherQueue())
     board.rosterListeners.add(this.#rosterChanged)
     store.start()
   }
@@ -120,32 +135,32 @@ export class EntityHost {
     return { open, waiting, listeners, shards: this.#shards.size }
   }
 
-  /** Whether a method runs, or a call waits for one. */
+  /** Whether a method runs, or a call waits for one or for its write. */
   get isBusy(): boolean {
-    return this.#parts.counts.waiting > 0 || this.#shards.isBusy
+    return this.#parts.counts.waiting > 0 || [...this.#shards.values()].some(({ isBusy }) => isBusy)
   }
 
   /** Passes the shards to other hosts as their methods finish. Without any, it keeps them for the work of this peer. */
   retire(): void {
     if (this.#isRetired) return
     const { placement } = this.#setup
-    const isHosting = this.#advert?.store === placement.store && this.#advert.since !== standingBy
+    const isHosting = this.#advert !== undefined && placement.counts(this.#advert) && this.#advert.since !== standingBy
     this.#isRetired = true
     if (isHosting) placement.lastResort = this.#board.port.name
     this.#retired.add(this)
     outsideHandler(() => {
       this.#keeper.end()
-      this.#shards.graceMs = Infinity
+      this.#graceMs = Infinity
       this.#withdrawAdvert()
-      this.#shards.rebalance()
+      this.#releaseForeign()
     })
   }
 
   /** Gives up the methods that run. The shards close first, so that no waiting call begins. */
   abort(): void {
     this.#setup.placement.lastResort = undefined
-    this.#shards.rebalance()
-    this.#shards.abortMethods()
+    this.#releaseForeign()
+    for (const shard of this.#shards.values()) shard.abortMethods()
   }
 
   /**
@@ -157,9 +172,9 @@ export class EntityHost {
     this.retire()
     return outsideHandler(() => {
       this.#graceEndsAt = Math.min(this.#graceEndsAt, this.#clock.now() + graceMs)
-      this.#shards.limit(graceMs)
+      this.#limit(graceMs)
       // a shard leaves only when all its entities have closed, and without a queue its states would be lost
-      afterLong(this.#clock, graceMs + hooksMs, () => void this.#shards.releaseAll(0))
+      afterLong(this.#clock, graceMs + hooksMs, () => void this.#releaseAll(0))
       return (this.#stopped ??= this.#stop(storeMs))
     })
   }
@@ -192,7 +207,7 @@ export class EntityHost {
     if (signal.aborted) return
     placement.lastResort = undefined
     const graceMs = leftMs()
-    await within(this.#clock, graceMs + storeMs, this.#shards.releaseAll(graceMs), signal)
+    await within(this.#clock, graceMs + storeMs, this.#releaseAll(graceMs), signal)
     if (this.#setup.values === undefined && hadShards) await sleep(this.#clock, lingerMs, signal)
     if (signal.aborted) return
     await within(this.#clock, partingMs, Promise.all([this.#giveUp(), server.drain(this.#calls, partingMs)]), signal)
@@ -206,7 +221,7 @@ export class EntityHost {
     this.#withdrawAdvert()
     if (!this.#calls.isDraining) this.#board.withdraw(this.#calls)
     const ended = this.#store.end()
-    void this.#shards.loseAll(0, true)
+    void this.#loseAll(0, true)
     return ended
   }
 
@@ -227,26 +242,91 @@ export class EntityHost {
 
   #storeEvents(): StoreEvents {
     return {
-      ready: (store) => {
+      ready: (store, place) => {
         if (this.#isRetired) return
-        this.#advertise({ store, since: this.#advert?.since ?? Math.floor(this.#clock.wall()), isReady: true })
+        this.#advertise({ store, place, since: this.#advert?.since ?? Math.floor(this.#clock.wall()), isReady: true })
       },
       lost: () => {
-        const closed = this.#shards.loseAll(this.#setup.settings.leaseMs, false)
+        const closed = this.#loseAll(this.#setup.settings.leaseMs, false)
         if (this.#advert !== undefined) this.#advertise({ ...this.#advert, isReady: false })
         return closed
       },
-      acquired: (shard, ownership) => {
-        this.#shards.acquired(shard, ownership)
+      acquired: (index, ownership) => {
+        const shard = new Shard(this.#parts, ownership)
+        this.#shards.set(index, shard)
+        this.#releaseIfForeign(index, shard)
         if (this.#setup.values === undefined) this.#keeper.wake()
       },
-      outdated: (shard, ownership) => this.#shards.outdated(shard, ownership),
+      outdated: (index, ownership) => {
+        const shard = this.#shards.get(index)
+        if (shard?.ownership === ownership) void shard.lose(graceMsDefault).then(() => this.#forget(index, shard))
+      },
       merged: (shard, key) => {
         this.#shards.get(shard)?.reload(key)
         this.#keeper.wake()
       },
     }
   }
+
+  // ---- shards
+
+  #isProposed(index: number): boolean {
+    return this.#setup.placement.proposed(index) === this.#board.port.name
+  }
+
+  /** Resolves to the shard if this host owns it, or gets it now; otherwise to a peer that may own it. */
+  async #locate(index: number, isNested: boolean): Promise<Shard | string | undefined> {
+    let other = this.#setup.placement.proposed(index)
+    if (!this.#shards.has(index) && this.#isProposed(index)) {
+      const claim = this.#claims.get(index) ?? this.#store.claim(index).finally(() => this.#claims.delete(index))
+      this.#claims.set(index, claim)
+      other = await claim
+    }
+    const shard = this.#shards.get(index)
+    return shard?.isOpen(isNested) === true ? shard : other
+  }
+
+  #releaseForeign(): void {
+    for (const [index, shard] of this.#shards) this.#releaseIfForeign(index, shard)
+  }
+
+  #releaseIfForeign(index: number, shard: Shard): void {
+    if (shard.isClosing || this.#isProposed(index)) return
+    const release = async (): Promise<void> => {
+      await shard.close(this.#graceMs)
+      await shard.ownership.release()
+      this.#releases.delete(released)
+      this.#forget(index, shard)
+    }
+    const released = release()
+    this.#releases.add(released)
+  }
+
+  /** Sets the grace, also for the shards that close already. */
+  #limit(graceMs: number): void {
+    this.#graceMs = graceMs
+    for (const shard of this.#shards.values()) if (shard.isClosing) void shard.close(graceMs)
+  }
+
+  /** Releases all shards, after this peer has withdrawn as a host. */
+  async #releaseAll(graceMs: number): Promise<void> {
+    this.#limit(graceMs)
+    this.#releaseForeign()
+    while (this.#releases.size + this.#claims.size > 0) await Promise.all([...this.#releases, ...this.#claims.values()])
+  }
+
+  /** Resolves when all entities have closed. */
+  async #loseAll(graceMs: number, isAtOnce: boolean): Promise<void> {
+    const lose = ([index, shard]: [number, Shard]) =>
+      shard.lose(graceMs, isAtOnce).then(() => this.#forget(index, shard))
+    await Promise.all([...this.#shards].map(lose))
+  }
+
+  #forget(index: number, shard: Shard): void {
+    if (this.#shards.get(index) === shard) this.#shards.delete(index)
+  }
+
+  // ---- adverts
 
   /** The entities have limits of their own, so the service admits all calls. */
   #offer(name: string, handler: Handler, tags: string[] = []): LocalService {
@@ -279,25 +359,27 @@ export class EntityHost {
   }
 
   #rebalance(): void {
-    const { placement, definition } = this.#setup
-    const { name } = this.#board.port
     this.#isRebalancing = false
-    this.#shards.rebalance()
+    this.#releaseForeign()
     this.#keeper.wake()
-    const advert = this.#advert
-    if (advert === undefined) return
-    if (advert.store !== noQueue) this.#rank(advert)
-    if (advert.store === placement.store) return
-    const cause = `${name} hosts no entities of ${definition.name}, because their other hosts have another queue`
-    const remedy = 'restart it with their queue, or with { host: false }'
-    this.#board.port.reporter.report({ code: 'ERR_QUEUE', subject: cause, cause, remedy })
+    if (this.#advert !== undefined && this.#advert.store !== noQueue) this.#rank(this.#advert)
+    this.#reportOtherQueue()
   }
 
   /** Adopts the age of its queue, or stands by. It never takes over by itself, because it has other states. */
   #rank(advert: HostAdvert): void {
     const { placement } = this.#setup
-    const { store } = advert
-    const since = store === placement.store ? Math.min(advert.since, placement.since(store)) : standingBy
+    const since = placement.counts(advert) ? Math.min(advert.since, placement.since) : standingBy
     if (since !== advert.since) this.#advertise({ ...advert, since })
+  }
+
+  #reportOtherQueue(): void {
+    const { placement, definition } = this.#setup
+    const { name, reporter } = this.#board.port
+    if (this.#advert === undefined || placement.counts(this.#advert)) return
+    const other = this.#advert.store === placement.store ? 'another copy of its database' : 'another queue'
+    const cause = `${name} hosts no entities of ${definition.name}, because their other hosts have ${other}`
+    const remedy = 'restart it with their queue, or with { host: false }'
+    reporter.report({ code: 'ERR_QUEUE', subject: cause, cause, remedy })
   }
 }

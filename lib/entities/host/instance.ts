@@ -1,323 +1,409 @@
 import { outsideRequest } from '../../common/async/context.js'
 import { isThenable } from '../../common/arguments.js'
-import { deferred, type Deferred, sleep } from '../../common/async/wait.js'
+import { sleep } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import { runHandler } from '../../work/server/handler.js'
+import { Shedder } from '../../work/server/shedder.js'
 import type { Act } from '../definition.js'
 import { pauseMs } from '../pause.js'
 import type { Loaded } from '../store/store.js'
-import { type Changes, Turn } from '../turn.js'
-import type { CloseReason } from '../types.js'
-import { Answer, labelOf, moved, refused, type Reply } from '../wire.js'
-import { Cell } from './cell.js'
+import { Turn } from '../turn.js'
+import { Answer, failed, labelOf, moved, refused, type Reply } from '../wire.js'
 import type { Idler } from './idlers.js'
-import { Line } from './line.js'
-import { type EntityOwner, OpenEntity } from './open-entity.js'
 import { graceMsDefault, type Home } from './parts.js'
 import { errorReply, noResult, type Outcome, resultReply } from './replies.js'
+import { lostError, State } from './state.js'
 
-/** A call of a method. */
-export interface Invocation {
-  readonly turn: Turn
-  readonly act: Act
-  readonly args: readonly unknown[]
-  /** Size of the encoded arguments. */
-  readonly bytes: number
-  /** Receives what the method or the `open` hook throws, if no caller does. */
-  readonly report?: (thrown: unknown) => void
-}
+/** Ends the wait of a turn: it has the entity (true), is refused, or must ask the next instance (undefined). */
+type Admit = (answer: true | Reply | undefined) => void
 
-/** One entity from its opening to its closing. It runs one turn at a time. */
-export class Instance implements Idler, EntityOwner {
+/** Holds an entity while it closes. */
+const closing = Object.assign(new Turn(() => undefined), { isFinished: true })
+
+/** A key that is in use. It runs one turn at a time, and opens and closes the entity for them. */
+export class Instance implements Idler {
   idleGroup: Idler['idleGroup']
-  running: Turn | undefined
   readonly #home: Home
   readonly #key: string
-  /** Both undefined until it is open. */
-  #cell: Cell | undefined
-  #entity: OpenEntity | undefined
-  /** Whether it has got as far as running calls. */
+  /** Undefined while the entity is closed. */
+  #state: State | undefined
+  /** Whether the `open` hook has returned, and the `close` hook has yet to run. */
   #isOpen = false
-  /** The turn that has the entity, also while a state is loaded or stored for it. */
+  /** The turn that has the entity, also while a state is loaded for it. */
   #holder: Turn | undefined
-  #line: Line | undefined
-  #usedAt = 0
-  #controller: AbortController | undefined
+  /** The waiting turns, oldest first, and by method what is known of their chances. Both end with the backlog. */
+  #line: Map<Turn, Admit> | undefined
+  #shedders: Map<Turn['act'], Shedder> | undefined
+  /** Undefined until the entity has opened. */
+  #usedAt: number | undefined
   /** Ends the wait for the running turn. */
   #giveUp: (() => void) | undefined
-  /** Set once it must close. */
-  #closed: Deferred<void> | undefined
-  /** Why the signal has aborted. */
-  #ending: CloseReason | undefined
+  #mustClose = false
 
   constructor(home: Home, key: string) {
     this.#home = home
     this.#key = key
   }
 
+  /** The turn whose code runs or awaits. */
+  get running(): Turn | undefined {
+    return this.#state?.running
+  }
+
   get isKept(): boolean {
-    return this.#cell?.isKept === true
+    return this.#state?.isKept === true
   }
 
-  /** Whether a call has it, also while its state is loaded or stored. */
-  get hasCall(): boolean {
-    return this.#holder?.isCall === true
+  /** Whether a call has it, or a change is being stored. */
+  get isBusy(): boolean {
+    return this.#holder?.isCall === true || this.#state?.written !== undefined
   }
 
-  get signal(): AbortSignal {
-    this.#controller ??= new AbortController()
-    if (this.#ending !== undefined) this.#controller.abort(this.#reason())
-    return this.#controller.signal
+  get #label(): string {
+    return labelOf(this.#home.host.definition.name, this.#key)
   }
 
-  /** Runs a call in its turn. Undefined means that the instance has closed before, and the call was not begun. */
-  call(invocation: Invocation): Outcome | Promise<Outcome | undefined> {
-    if (this.#holder !== undefined) return this.#refusal(invocation) ?? this.#callInLine(invocation)
-    this.#holder = invocation.turn
-    const outcome = this.#cell === undefined ? this.#openAndRun(invocation) : this.#run(invocation)
-    return outcome instanceof Promise ? outcome.then((late) => this.#leave(late)) : this.#leave(outcome)
+  /** Runs a turn after the earlier ones. Undefined means that it was not begun, because the shard closes. */
+  call(turn: Turn): Outcome | Promise<Outcome | undefined> {
+    if (this.#holder !== undefined) return this.#refusal(turn) ?? this.#callInLine(turn)
+    this.#holder = turn
+    return this.#take(turn)
   }
 
-  /** Closes after the present turn. Resolves when it has closed. */
-  close(): Promise<void> {
-    if (this.#home.isClosing) this.#line?.dismiss()
-    if (this.#closed === undefined) {
-      this.#closed = deferred()
-      if (this.#holder === undefined) void this.#close()
-    }
-    return this.#closed.promise
+  /** Closes the entity after the present turn. */
+  close(): void {
+    if (this.#home.isClosing) this.#dismissLine()
+    this.#mustClose = true
+    if (this.#holder === undefined) void this.#close()
   }
 
-  /** The entity may have another owner: aborts the present turn, stores nothing more, and closes. */
-  lose(): Promise<void> {
-    if (this.#cell !== undefined) this.#cell.isLost = true
-    this.#end('lost')
-    ;(this.running ?? this.#holder)?.abort(this.#reason())
-    return this.close()
+  /** The entity may have another owner: aborts the present turn, takes no further change, and closes. */
+  lose(): void {
+    this.#state?.end('lost')
+    ;(this.running ?? this.#holder)?.abort(lostError(this.#label))
+    this.close()
   }
 
   /** Like {@link Instance.lose}, and does not wait for the running code. */
   abandon(): void {
-    void this.lose()
+    this.lose()
     this.#giveUp?.()
   }
 
   closeIfIdle(): void {
-    const { clock, definition } = this.#home.host
-    if (this.#holder !== undefined || this.#closed !== undefined || this.isKept) return
-    if (clock.now() >= this.#usedAt + definition.idleMs) void this.close()
-    else this.#watchIdle()
+    const { clock, definition, idlers } = this.#home.host
+    const usedAt = this.#usedAt ?? 0
+    if (this.#holder !== undefined || this.isBusy || this.isKept) return
+    if (clock.now() >= usedAt + definition.idleMs) this.close()
+    else idlers.watch(this, usedAt)
   }
 
   // ---- the line
 
-  #refusal({ turn, bytes }: Invocation): Reply | undefined {
-    const { definition, settings, counts, maxHeldBytes } = this.#home.host
-    const label = (): string => labelOf(definition.name, this.#key)
-    if (this.running?.id !== undefined && turn.chain.includes(this.running.id)) {
-      return refused('ERR_DENIED', `the calls form a cycle: ${label()} runs the call that has led to this one`)
+  #refusal({ chain, bytes }: Turn): Reply | undefined {
+    const { definition, settings, heldBytes, maxHeldBytes } = this.#home.host
+    if (this.running?.id !== undefined && chain.includes(this.running.id)) {
+      const remedy = 'if that method does not await this call, as in a timer, pass { detached: true } to get()'
+      return refused(
+        'ERR_DENIED',
+        `the calls form a cycle: ${this.#label} runs the call that has led to this one; ${remedy}`,
+      )
     }
-    if ((this.#line?.length ?? 0) >= settings.waitingMax) {
-      return refused('ERR_BUSY', `maxWaiting is ${settings.waitingMax}, and so many calls wait for ${label()}`)
+    if ((this.#line?.size ?? 0) >= settings.waitingMax) {
+      return refused('ERR_BUSY', `maxWaiting is ${settings.waitingMax}, and so many calls wait for ${this.#label}`)
     }
-    if (counts.waitingBytes + bytes <= maxHeldBytes) return undefined
+    if (heldBytes.hasRoom(this.#key, bytes)) return undefined
     return refused('ERR_BUSY', `maxHeldBytes is ${maxHeldBytes}, and the waiting calls of ${definition.name} fill it`)
   }
 
-  async #callInLine(invocation: Invocation): Promise<Outcome | undefined> {
-    this.#line ??= new Line(this.#home.host.counts)
-    if (!(await this.#line.wait(invocation.turn, invocation.bytes))) return undefined
-    return this.#leave(await (this.#cell === undefined ? this.#openAndRun(invocation) : this.#run(invocation)))
+  /** Each turn goes on in its own async context. */
+  async #callInLine(turn: Turn): Promise<Outcome | undefined> {
+    const { counts, heldBytes } = this.#home.host
+    const line = (this.#line ??= new Map())
+    const answer = await new Promise<Parameters<Admit>[0]>((resolve) => {
+      const admit: Admit = (given) => {
+        line.delete(turn)
+        turn.onAbort = undefined
+        counts.waiting--
+        heldBytes.add(this.#key, -turn.bytes)
+        resolve(given)
+      }
+      line.set(turn, admit)
+      turn.onAbort = () => admit(moved)
+      counts.waiting++
+      heldBytes.add(this.#key, turn.bytes)
+    })
+    return answer === true ? this.#take(turn) : answer
   }
 
-  /** Passes the entity on. */
-  #leave(outcome: Outcome): Outcome {
-    if (this.#cell?.isLost === true) this.#end('lost')
-    if (this.#ending !== undefined || this.#home.isClosing) this.#closed ??= deferred()
-    this.#holder = this.#closed === undefined ? this.#line?.admit() : undefined
-    if (this.#holder !== undefined) return outcome
-    if (this.#closed !== undefined || this.#cell === undefined) {
-      void this.#close()
-    } else {
-      this.#line = undefined
-      this.#usedAt = this.#home.host.clock.now()
-      this.#watchIdle()
+  #dismissLine(): void {
+    for (const admit of this.#line?.values() ?? []) admit(undefined)
+  }
+
+  #take(turn: Turn): Outcome | Promise<Outcome> {
+    let outcome: Outcome | Promise<Outcome>
+    if (turn.act === 'delete') outcome = this.#delete(turn)
+    else if (turn.act === 'keep') outcome = this.#keep(turn)
+    else outcome = this.#state === undefined ? this.#openAndRun(turn) : this.#run(turn)
+    return outcome instanceof Promise ? outcome.then((late) => this.#leave(turn, late)) : this.#leave(turn, outcome)
+  }
+
+  /** Passes the entity on. The outcome waits until the state that the turn has seen is stored. */
+  #leave(turn: Turn, outcome: Outcome): Outcome | Promise<Outcome> {
+    const stored = turn.isFinished ? (this.#state as State).whenStored(outcome) : outcome
+    if (turn.isFinished && this.#line !== undefined) this.#measure(turn)
+    this.#passOn()
+    return stored instanceof Promise ? stored.finally(() => this.#used()) : stored
+  }
+
+  #measure(turn: Turn): void {
+    const now = this.#home.host.clock.now()
+    const hasFailed = turn.isAborted || turn.hasThrown
+    if (Shedder.hasExpired(turn, hasFailed, now) && this.#shedders?.has(turn.act) !== true) {
+      ;(this.#shedders ??= new Map()).set(turn.act, new Shedder())
     }
-    return outcome
+    this.#shedders?.get(turn.act)?.ended(turn, hasFailed, now)
   }
 
-  #watchIdle(): void {
-    if (!this.isKept) this.#home.host.idlers.watch(this, this.#usedAt)
+  #passOn(): void {
+    const { clock, pause } = this.#home.host
+    if (this.#mustClose || this.#home.isClosing || this.#state?.ending !== undefined) return void this.#close()
+    const wait = this.#state?.room ?? (this.#line === undefined ? undefined : pause())
+    if (wait !== undefined) return void wait.then(() => this.#passOn())
+    if (this.#line !== undefined) {
+      const now = clock.now()
+      for (const [turn, admit] of this.#line) {
+        if (turn.dueAt > now && this.#shedders?.get(turn.act)?.isHopeless(turn.dueAt, now) !== true) {
+          this.#holder = turn
+          turn.beganAt = now
+          return admit(true)
+        }
+        admit(refused('ERR_TIMEOUT', `the call waited too long for its deadline at ${this.#label}, and was not begun`))
+      }
+    }
+    this.#holder = this.#line = this.#shedders = undefined
+    if (this.#state === undefined) void this.#close()
+    else this.#used()
+  }
+
+  #used(): void {
+    const { clock, idlers } = this.#home.host
+    if (!this.#isOpen || this.#mustClose) return
+    this.#usedAt = clock.now()
+    if (!this.isKept) idlers.watch(this, this.#usedAt)
   }
 
   // ---- opening and closing
 
-  async #openAndRun(invocation: Invocation): Promise<Outcome> {
-    const { host } = this.#home
-    const { version, open, name } = host.definition
-    let cell: Cell
-    const loaded = await this.#load(invocation.turn)
-    if (!('revision' in loaded)) return loaded
-    if (loaded.state !== undefined && loaded.state.version > version) {
-      const what = `the state of ${labelOf(name, this.#key)} has version ${loaded.state.version}`
-      return refused('ERR_VALUE', `${what}, and its host has version ${version}: deploy the later one there`)
-    }
-    try {
-      cell = new Cell(this.#home, this.#key, loaded)
-    } catch (error) {
-      invocation.report?.(error)
-      return errorReply(host, error)
-    }
-    this.#cell = cell
-    this.#entity = new OpenEntity(this, cell)
-    const turn = new Turn(invocation.turn.chain)
-    let hasOpened = false
-    const act: Act = async (entity) => {
-      await cell.migrate(turn)
-      // an async migrate may have been given up
-      if (turn.isFinished) return
-      await open?.(entity)
-      hasOpened = true
-    }
-    const isNeeded = open !== undefined || (loaded.state?.version ?? version) !== version
-    const outcome = isNeeded ? await this.#runHook(turn, act, invocation.report) : undefined
-    this.#isOpen = outcome === undefined
-    if (outcome === undefined) return this.#run(invocation)
-    if (!hasOpened) this.#entity = undefined
-    const isLost = !cell.isValid()
-    this.#end('lost')
-    cell.isLost = true
-    return isLost ? moved : outcome
+  async #openAndRun(turn: Turn): Promise<Outcome> {
+    const loaded = await this.#load(turn)
+    return 'revision' in loaded ? ((await this.#open(turn, loaded)) ?? this.#run(turn)) : loaded
   }
 
-  /** Tries as long as the caller waits. */
+  /** Opens an entity that the stored list has as kept. If its state says otherwise, corrects the list. */
+  async #keep(turn: Turn): Promise<Outcome> {
+    if (this.#state === undefined) {
+      const loaded = await this.#load(turn)
+      turn.onLoad?.()
+      if (!('revision' in loaded)) return loaded
+      if (loaded.state?.isKept === true) return (await this.#open(turn, loaded)) ?? noResult
+    }
+    await this.#state?.written
+    if (this.#state?.isValid() === false) return moved
+    if (this.isKept) return noResult
+    return this.#home.ownership.unlist(this.#key).then(
+      () => noResult,
+      () => moved,
+    )
+  }
+
+  /** Removes the state after the `close` hook, which could store it again. Opens nothing: the state may be bad. */
+  async #delete(turn: Turn): Promise<Outcome> {
+    const { ownership, listeners } = this.#home
+    if (turn.isAborted || this.#mustClose) return moved
+    const existed = this.#state?.exists === true
+    await this.#shut()
+    const loaded = await this.#load(turn)
+    if (!('revision' in loaded)) return loaded
+    if (loaded.state === undefined) return existed
+    try {
+      if ((await ownership.save(this.#key, loaded, undefined)) !== undefined) return true
+      return failed('ERR_PEER_LOST', `${this.#label} was lost by its host, and may be deleted`)
+    } catch (error) {
+      return failed('ERR_QUEUE', `${this.#label} may not be deleted: ${messageOf(error)}`)
+    } finally {
+      if (loaded.state.isKept) this.#home.needsKeeper = true
+      listeners.end(this.#key)
+    }
+  }
+
+  /** Tries as long as a caller waits. The keeper has one try, and comes again. */
   async #load(turn: Turn): Promise<Loaded | Reply> {
     const { ownership, host } = this.#home
     const beganAt = host.clock.now()
-    const isWanted = (): boolean => !turn.isAborted && this.#closed === undefined && ownership.isValid()
+    const isWanted = (): boolean => !turn.isAborted && !this.#mustClose && ownership.isValid()
     while (isWanted()) {
       try {
         const loaded = await ownership.load(this.#key)
         if (loaded !== undefined) return isWanted() ? loaded : moved
       } catch (error) {
         if (codeOf(error) === 'ERR_VALUE') return refused('ERR_VALUE', messageOf(error))
+        if (!turn.isCall) break
       }
       await sleep(host.clock, pauseMs(host.clock.now() - beganAt))
     }
     return moved
   }
 
-  async #close(): Promise<void> {
-    const { definition, idlers, report } = this.#home.host
-    const closed = (this.#closed ??= deferred())
-    const turn = new Turn()
-    this.#holder = turn
-    idlers.remove(this)
-    if (this.#cell?.isValid() === false) this.#end('lost')
-    const reason = this.#end(this.#home.isClosing ? 'moving' : 'idle')
+  /** Resolves to the failure, if there is one. */
+  async #open({ chain, isCall }: Turn, loaded: Loaded): Promise<Outcome | undefined> {
+    const { host } = this.#home
+    const { version, open } = host.definition
+    const storedVersion = loaded.state?.version ?? version
+    if (storedVersion > version) {
+      const what = `the state of ${this.#label} has version ${storedVersion}`
+      return refused('ERR_VALUE', `${what}, and its host has version ${version}: deploy the later one there`)
+    }
+    let state: State
+    try {
+      state = this.#state = new State(this.#home, this.#key, loaded, this)
+    } catch (error) {
+      return errorReply(host, error)
+    }
+    const hasHook = open !== undefined || storedVersion !== version
+    const hook: Turn = new Turn(async (entity) => {
+      await state.migrate(hook)
+      // an async migrate may have been given up
+      if (hook.isFinished) return
+      await open?.(entity)
+      if (state.running === hook) this.#isOpen = true
+    }, chain)
+    const failure = hasHook ? await this.#runHook(hook, !isCall) : undefined
+    if (failure === undefined) {
+      this.#isOpen = true
+      this.#usedAt = host.clock.now()
+      return undefined
+    }
+    const wasLost = !state.isValid()
+    state.end('lost')
+    return wasLost ? moved : failure
+  }
+
+  /** Waits for the writes, and runs the `close` hook. */
+  async #shut(): Promise<void> {
+    const { definition, report } = this.#home.host
     const { close } = definition
-    if (close !== undefined && this.#entity !== undefined) {
-      const failure = await this.#runHook(turn, async (entity) => void (await close(entity, reason)), report)
-      if (Array.isArray(failure) && failure[0] === Answer.failed && failure[3] && this.#cell?.isValid() === true) {
+    const state = this.#state
+    if (state === undefined) return
+    if (state.written !== undefined) await state.written
+    const reason = state.end(state.isValid() ? (this.#home.isClosing ? 'moving' : 'idle') : 'lost')
+    const wasOpen = this.#isOpen
+    this.#isOpen = false
+    if (close !== undefined && wasOpen) {
+      const failure = await this.#runHook(new Turn(async (entity) => void (await close(entity, reason))), true)
+      if (Array.isArray(failure) && failure[0] === Answer.failed && failure[3] && state.isValid()) {
         report(new TelepathineError(failure[1], failure[2]))
       }
     }
-    if (this.#cell !== undefined) this.#cell.isLost = true
-    this.#home.closed(this.#key, this.isKept, this.#isOpen)
-    this.#line?.dismiss()
-    closed.resolve()
+    state.isLost = true
   }
 
-  /** Aborts the signal. The first reason counts. */
-  #end(ending: CloseReason): CloseReason {
-    this.#ending ??= ending
-    if (this.#controller !== undefined) outsideRequest(() => this.#controller?.abort(this.#reason()))
-    return this.#ending
+  /** The turns that still wait open the entity again. */
+  async #close(): Promise<void> {
+    const home = this.#home
+    this.#holder = closing
+    home.host.idlers.remove(this)
+    if (this.#state !== undefined) await this.#shut()
+    if (this.isKept && !home.isClosing) {
+      home.needsKeeper = true
+      // one that cannot open is tried at the next regular look
+      if (this.#usedAt !== undefined) home.host.keptClosed()
+    }
+    this.#state = this.#usedAt = undefined
+    this.#mustClose = false
+    if (!home.isClosing && (this.#line?.size ?? 0) > 0) return this.#passOn()
+    home.closed(this.#key)
+    this.#dismissLine()
   }
 
-  #reason(): TelepathineError {
-    const label = labelOf(this.#home.host.definition.name, this.#key)
-    if (this.#ending !== 'lost') return new TelepathineError('ERR_STOPPED', `${label} closes`)
-    return new TelepathineError('ERR_PEER_LOST', `${label} may have another owner`)
+  // ---- the user's code
+
+  #run(turn: Turn): Outcome | Promise<Outcome> {
+    if (turn.isAborted || this.#mustClose || this.#state?.isValid() !== true) return moved
+    return this.#execute(turn, false)
   }
 
-  // ---- turns
-
-  #run(invocation: Invocation): Outcome | Promise<Outcome> {
-    if (invocation.turn.isAborted || this.#closed !== undefined || this.#cell?.isValid() !== true) return moved
-    return this.#execute(invocation)
-  }
-
-  /** Resolves to the failure, if there is one. */
-  async #runHook(turn: Turn, act: Act, report: Invocation['report']): Promise<Outcome | undefined> {
+  /** Resolves to the failure, if there is one, once the changes of the hook are stored. */
+  async #runHook(hook: Turn, reports: boolean): Promise<Outcome | undefined> {
     const cancel = this.#home.host.clock.after(graceMsDefault, () => this.abandon())
     // A hook belongs to the entity, and its timers outlast the call that opens or closes it.
-    const outcome = await outsideRequest(() =>
-      this.#execute({ turn, act, args: [], bytes: 0, ...(report && { report }) }),
-    )
+    const outcome = await outsideRequest(() => this.#execute(hook, reports))
     cancel()
-    return outcome === noResult ? undefined : outcome
+    const stored = await (this.#state as State).whenStored(outcome)
+    return stored === noResult ? undefined : stored
   }
 
-  #execute(invocation: Invocation): Outcome | Promise<Outcome> {
-    const { turn, act, args } = invocation
-    this.running = turn
+  /** @param reports whether no caller gets what it throws */
+  #execute(turn: Turn, reports: boolean): Outcome | Promise<Outcome> {
+    const state = this.#state as State
+    state.running = turn
     let returned: unknown
     try {
-      returned = runHandler(turn, () => act(this.#entity as OpenEntity, ...args))
-      if (isThenable(returned)) return this.#await(invocation, returned)
+      returned = runHandler(turn, () => (turn.act as Act)(state.entity, ...turn.args))
+      if (isThenable(returned)) return this.#await(turn, returned, reports)
     } catch (error) {
-      return this.#threw(invocation, error)
+      return this.#threw(turn, error, reports)
     }
-    return this.#returned(invocation, returned)
+    return this.#returned(turn, returned, reports)
   }
 
-  #await(invocation: Invocation, promise: PromiseLike<unknown>): Promise<Outcome> {
-    const { turn } = invocation
+  #await(turn: Turn, promise: PromiseLike<unknown>, reports: boolean): Promise<Outcome> {
     return new Promise((resolve) => {
       let cancelTimer: (() => void) | undefined
-      const settle = (conclude: () => Outcome | Promise<Outcome>): void => {
+      const settle = (conclude: () => Outcome): void => {
         if (turn.isFinished) return
         cancelTimer?.()
         this.#giveUp = turn.onAbort = undefined
         resolve(conclude())
       }
-      this.#giveUp = () => settle(() => this.#returned(invocation, undefined))
+      this.#giveUp = () => settle(() => this.#returned(turn, undefined, reports))
       turn.onAbort = () => (cancelTimer = this.#home.host.clock.after(graceMsDefault, () => this.abandon()))
       Promise.resolve(promise).then(
-        (result) => settle(() => this.#returned(invocation, result)),
-        (error) => settle(() => this.#threw(invocation, error)),
+        (result) => settle(() => this.#returned(turn, result, reports)),
+        (error) => settle(() => this.#threw(turn, error, reports)),
       )
     })
   }
 
-  #returned(invocation: Invocation, result: unknown): Outcome | Promise<Outcome> {
-    const { turn } = invocation
-    const cell = this.#cell as Cell
-    const changes = this.#finish(turn)
-    // the caller of an aborted turn is gone, unless the entity was lost
-    if (turn.isAborted) return cell.lostReply()
-    let reply: Outcome
+  #returned(turn: Turn, result: unknown, reports: boolean): Outcome {
+    const state = this.#finish(turn)
     try {
-      reply = resultReply(this.#home.host, result)
+      // the caller of an aborted turn is gone, unless the entity was lost
+      if (turn.isAborted) return state.lostReply()
+      state.checkStrayCopy(turn)
+      const reply = resultReply(this.#home.host, result)
+      return state.apply(turn) ?? reply
     } catch (error) {
-      return this.#threw(invocation, error)
+      return this.#threw(turn, error, reports)
+    } finally {
+      turn.clear()
     }
-    const failure = cell.commit(changes)
-    return failure instanceof Promise ? failure.then((late) => late ?? reply) : (failure ?? reply)
   }
 
-  #threw({ turn, report }: Invocation, thrown: unknown): Outcome {
-    const cell = this.#cell as Cell
-    this.#finish(turn)
-    report?.(thrown)
+  #threw(turn: Turn, thrown: unknown, reports: boolean): Outcome {
+    const state = this.#finish(turn)
+    turn.hasThrown = true
+    turn.clear()
+    if (reports) this.#home.host.report(thrown)
     // an error shows the state as a result does
-    return cell.isValid() ? errorReply(this.#home.host, thrown) : cell.lostReply()
+    return state.isValid() ? errorReply(this.#home.host, thrown) : state.lostReply()
   }
 
-  #finish(turn: Turn): Changes {
-    this.running = undefined
-    return turn.finish()
+  #finish(turn: Turn): State {
+    const state = this.#state as State
+    state.running = undefined
+    turn.isFinished = true
+    return state
   }
 }

@@ -1,33 +1,46 @@
 import type { Clock } from '../../common/time/clock.js'
-import { pauseMs } from '../pause.js'
 import type { Store } from '../store/store.js'
-import type { Shards } from './shards.js'
+import { TransferLimit } from '../store/transfer-limit.js'
+import { Turn } from '../turn.js'
+import { noResult } from './replies.js'
+import type { Shard } from './shard.js'
 
-/** Time between two looks when nothing has happened. It also repeats openings that have failed. */
+/** Longest time between two looks. It also repeats openings that have failed. */
 const intervalMs = 5_000
 /** Lets changes that come together share one look. */
 const gatherMs = 10
+/** Most steps that use the store at a time: enough to share requests, and few enough for calls to get in between. */
+const stepsMax = 128
+/** Entities of one shard that open at a time. */
+const openingsMax = 4
 
-/** Opens the entities that are kept open, without a call: claims their shards, and has each shard open them. */
+export interface KeeperParts {
+  readonly clock: Clock
+  readonly store: Store
+  readonly isProposed: (shard: number) => boolean
+  /** Resolves to the shard if this host owns it, or gets it now. */
+  readonly locate: (shard: number) => Promise<Shard | string | undefined>
+}
+
+/** Opens the entities that are kept open, without a call. Removes the marks of keys and shards that need it no more. */
 export class Keeper {
-  readonly #clock: Clock
-  readonly #store: Store
-  readonly #shards: Shards
+  readonly #parts: KeeperParts
+  readonly #steps = new TransferLimit(stepsMax)
+  /** The shards whose entities it is opening. */
+  readonly #visited = new Set<Shard>()
   #dueAt = Infinity
   #wokenAt = 0
   #cancelTimer: (() => void) | undefined
   #isLooking = false
   #isEnded = false
 
-  constructor(clock: Clock, store: Store, shards: Shards) {
-    this.#clock = clock
-    this.#store = store
-    this.#shards = shards
+  constructor(parts: KeeperParts) {
+    this.#parts = parts
   }
 
   /** The hosts have changed, or a kept entity has closed. */
   wake(): void {
-    this.#wokenAt = this.#clock.now()
+    this.#wokenAt = this.#parts.clock.now()
     this.#schedule(gatherMs)
   }
 
@@ -37,34 +50,74 @@ export class Keeper {
   }
 
   #schedule(ms: number): void {
-    const dueAt = this.#clock.now() + ms
+    const { clock } = this.#parts
+    const dueAt = clock.now() + ms
     if (this.#isEnded || dueAt >= this.#dueAt) return
     this.#cancelTimer?.()
     this.#dueAt = dueAt
-    this.#cancelTimer = this.#clock.after(ms, () => {
+    this.#cancelTimer = clock.after(ms, () => {
       this.#dueAt = Infinity
-      if (this.#isLooking) this.#schedule(pauseMs(this.#clock.now() - this.#wokenAt))
+      if (this.#isLooking) this.#retry()
       else void this.#look()
     })
+  }
+
+  /** Adds a tenth to the wait at most. */
+  #retry(): void {
+    this.#schedule(Math.min(Math.max(gatherMs, (this.#parts.clock.now() - this.#wokenAt) / 10), intervalMs))
   }
 
   async #look(): Promise<void> {
     this.#isLooking = true
     const isDone = await this.#claimAll().catch(() => false)
     this.#isLooking = false
-    this.#schedule(isDone ? intervalMs : pauseMs(this.#clock.now() - this.#wokenAt))
+    if (isDone) this.#schedule(intervalMs)
+    else this.#retry()
   }
 
   /** Resolves to whether this host owns all that it should. */
   async #claimAll(): Promise<boolean> {
-    const shards = this.#shards
+    const { store, isProposed, locate } = this.#parts
     const claim = async (index: number): Promise<boolean> => {
-      if (typeof (await shards.locate(index)) !== 'number') return false
-      const shard = shards.get(index)
-      if (shard?.mayLackKept === true) void shard.openKept()
+      const shard = await this.#step(() => locate(index))
+      if (typeof shard !== 'object') return false
+      if (shard.needsKeeper && !this.#visited.has(shard)) void this.#visit(shard)
       return true
     }
-    const proposed = (await this.#store.keptShards()).filter((index) => shards.isProposed(index))
-    return (await Promise.all(proposed.map(claim))).every(Boolean)
+    return (await Promise.all((await store.keptShards()).filter(isProposed).map(claim))).every(Boolean)
+  }
+
+  async #visit(shard: Shard): Promise<void> {
+    shard.needsKeeper = false
+    this.#visited.add(shard)
+    const keys = await this.#step(async () => (shard.isOpen() ? shard.ownership.keptKeys() : [])).catch(() => {
+      shard.needsKeeper = true
+      return []
+    })
+    const openAll = async (): Promise<void> => {
+      for (let key; !shard.isClosing && (key = keys.pop()) !== undefined;) await this.#open(shard, key)
+    }
+    await Promise.all(Array.from({ length: openingsMax }, openAll))
+    this.#visited.delete(shard)
+  }
+
+  /** Only the read of the state counts as a step, so a slow `open` hook holds up no other shard. */
+  async #open(shard: Shard, key: string): Promise<void> {
+    if (shard.instances.get(key)?.isKept === true) return
+    await new Promise<void>((resolve) => shard.host.pacer.add(resolve))
+    const turn = new Turn('keep')
+    const [outcome] = await this.#step(async () => {
+      const isInUse = shard.instances.has(key)
+      const loaded = new Promise<void>((resolve) => (turn.onLoad = resolve))
+      const opened = shard.call(key, turn)
+      if (!isInUse) await Promise.race([loaded, opened])
+      return [opened]
+    })
+    // an entity that is not kept may have been the last one in the list
+    if ((await outcome) !== noResult || shard.instances.get(key)?.isKept !== true) shard.needsKeeper = true
+  }
+
+  #step<T>(act: () => Promise<T>): Promise<T> {
+    return this.#steps.run('store', 1, act)
   }
 }

@@ -1,13 +1,12 @@
 import type { Call } from '../../work/types.js'
-import type { HostParts } from './parts.js'
 
 /** The listeners to the keys of one shard. Each is a stream, which ends where events may be missing. */
 export class Listeners {
-  readonly #counts: HostParts['counts']
+  readonly #counts: { listeners: number }
   /** By key, with the functions that end their streams. */
   readonly #streams = new Map<string, Map<Call, () => void>>()
 
-  constructor(counts: HostParts['counts']) {
+  constructor(counts: { listeners: number }) {
     this.#counts = counts
   }
 

@@ -1,8 +1,10 @@
 import type { Clock } from '../../common/time/clock.js'
 import type { Definition } from '../definition.js'
+import type { KeyLimit } from '../key-limit.js'
 import type { EntitiesSettings } from '../options.js'
 import type { Ownership } from '../store/store.js'
 import type { Idlers } from './idlers.js'
+import type { Listeners } from './listeners.js'
 import type { Pacer } from './pacer.js'
 
 /** How long a method may go on after its abort, and how long a move or a hook may take. */
@@ -17,23 +19,29 @@ export interface HostParts {
   readonly maxHeldBytes: number
   /** Whether callers receive the stacks of errors. */
   readonly stacks: boolean
-  readonly counts: { open: number; waiting: number; waitingBytes: number; listeners: number }
+  readonly counts: { open: number; waiting: number; listeners: number }
+  /** The arguments of the waiting calls. */
+  readonly heldBytes: KeyLimit
   readonly idlers: Idlers
   readonly pacer: Pacer
+  /** If methods have blocked the event loop: resolves when it has turned. */
+  readonly pause: () => Promise<void> | undefined
   /** Receives errors of hooks that no caller gets. */
   readonly report: (thrown: unknown) => void
   /** A method or hook was given up because its shard had to leave. */
   readonly aborted: () => void
+  /** An entity that is kept open has closed. */
+  readonly keptClosed: () => void
 }
 
 /** A shard, as its entities see it. */
 export interface Home {
   readonly host: HostParts
   readonly ownership: Ownership
+  readonly listeners: Listeners
   /** Whether the shard is given up, so that each entity closes after its present call. */
   readonly isClosing: boolean
-  publish(key: string, event: Uint8Array): void
-  /** Events of a key may be lost. */
-  interrupt(key: string): void
-  closed(key: string, isKept: boolean, wasOpen: boolean): void
+  /** Whether the keeper must compare the open entities with the stored list of the kept ones. */
+  needsKeeper: boolean
+  closed(key: string): void
 }

@@ -1,4 +1,4 @@
-/** Copies and compares decoded values of plain objects, arrays and primitives, much faster than the codec would. */
+/** Copies, compares and freezes decoded values. Those of plain objects, arrays and primitives need no codec for it. */
 
 type Fields = Record<string, unknown>
 
@@ -31,4 +31,15 @@ export function isSame(plain: unknown, value: unknown): boolean {
 
 function isPlainObject(value: object): value is Fields {
   return Object.getPrototypeOf(value) === Object.prototype
+}
+
+/** Freezes any decoded value with all that it contains, so that a change throws instead of getting lost. */
+export function frozen(value: unknown, refuse: () => never): unknown {
+  if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) return value
+  const isCollection = value instanceof Map || value instanceof Set
+  for (const part of isCollection ? value.values() : Object.values(value)) frozen(part, refuse)
+  if (isCollection) {
+    for (const name of ['set', 'add', 'delete', 'clear']) Object.defineProperty(value, name, { value: refuse })
+  }
+  return Object.freeze(value)
 }

@@ -1,72 +1,82 @@
 import { describe } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 import { checkInteger } from '../../common/options.js'
+import { messageOf } from '../../common/thrown.js'
 import { currentHandler, outsideHandler } from '../../work/server/handler.js'
 import type { IncomingCall } from '../../work/server/incoming.js'
 import type { Call } from '../../work/types.js'
-import { checkKey } from '../options.js'
+import { checkKey, pageKeysMax } from '../options.js'
 import { shardCount, shardOf } from '../placement.js'
-import type { MemoryStore } from '../store/memory-store.js'
+import { MemoryStore } from '../store/memory-store.js'
+import type { Store } from '../store/store.js'
 import { Turn } from '../turn.js'
-import { Ask, type CallRequest, moved, refused, type Request } from '../wire.js'
-import type { HostParts } from './parts.js'
+import { Answer, Ask, type CallRequest, moved, OwnMethod, refused, type Reply, type Request } from '../wire.js'
 import type { Outcome } from './replies.js'
-import type { Shards } from './shards.js'
+import type { Shard } from './shard.js'
 
-/** Answers the messages of `wire.ts`. */
-export class Requests {
-  readonly #host: HostParts
-  readonly #shards: Shards
-  /** Undefined with a queue. */
-  readonly #memory: MemoryStore | undefined
+export interface RequestParts {
+  readonly store: Store
+  readonly shards: ReadonlyMap<number, Shard>
+  /** Resolves to the shard if this host owns it, or gets it now; otherwise to a peer that may own it. */
+  readonly locate: (shard: number, isNested: boolean) => Promise<Shard | string | undefined>
+}
 
-  constructor(host: HostParts, shards: Shards, memory: MemoryStore | undefined) {
-    this.#host = host
-    this.#shards = shards
-    this.#memory = memory
-  }
-
-  answer(request: Request, call: Call): unknown {
-    switch (request[0]) {
-      case Ask.call:
-        return this.#call(request, call)
-      case Ask.locate:
-        // other callers share the claim, so it must outlast this one
-        return outsideHandler(() => this.#shards.locate(checkShard(request[1]), request[2]))
-      case Ask.listen: {
-        const [, key, token] = request
-        const shard = this.#shards.get(shardOf(checkKey(key)))
-        return shard?.ownership.token === token ? shard.listen(key, call) : undefined
-      }
-      case Ask.isFree:
-        // a host with a queue objects, also before it has reached that queue
-        return this.#memory?.isFree(checkShard(request[1]), call.from, request[2]) ?? false
-      case Ask.transfer: {
-        const [, shard, token, at, total, states] = request
-        const id = `${call.from} ${token}`
-        return outsideHandler(() => this.#memory?.receive(checkShard(shard), id, at, total, states) ?? false)
-      }
-      default:
-        throw new TelepathineError('ERR_VALUE', `unknown request of entities: ${describe(request[0])}`)
+/** Answers a message of `wire.ts`. */
+export function answer({ store, shards, locate }: RequestParts, request: Request, call: Call): unknown {
+  if (request[0] === Ask.call) return answerCall(shards.get(shardOf(request[2])), request, call)
+  const memory = store instanceof MemoryStore ? store : undefined
+  switch (request[0]) {
+    case Ask.locate:
+      // other callers share the claim, so it must outlast this one
+      return outsideHandler(() => locate(checkShard(request[1]), request[2])).then((found) =>
+        typeof found === 'object' ? found.ownership.token : found,
+      )
+    case Ask.listen: {
+      const [, key, token] = request
+      const shard = shards.get(shardOf(checkKey(key)))
+      return shard?.ownership.token === token ? shard.listen(key, call) : undefined
     }
-  }
-
-  #call(request: CallRequest, call: Call): Outcome | Promise<Outcome> {
-    // by index, as a pattern for arrays would run an iterator for each call
-    const { 1: token, 2: key, 3: method, 4: chain } = request
-    const shard = this.#shards.get(shardOf(key))
-    if (shard?.ownership.token !== token) return moved
-    const { methods, name } = this.#host.definition
-    const act = methods.get(method)
-    if (act === undefined) {
-      return refused('ERR_NO_WORKER', `${name} has no method ${describe(method)} on its host: deploy it there first`)
+    case Ask.isFree:
+      // a host with a queue objects, also before it has reached that queue
+      return memory?.isFree(checkShard(request[1]), call.from, request[2]) ?? false
+    case Ask.transfer: {
+      const [, shard, token, at, total, states] = request
+      const id = `${call.from} ${token}`
+      return outsideHandler(() => memory?.receive(checkShard(shard), id, at, total, states) ?? false)
     }
-    const handler = currentHandler() as IncomingCall
-    const turn = new Turn(chain, handler.dueAt, call)
-    const outcome = shard.call(key, { turn, act, args: request.slice(5), bytes: handler.inputBytes })
-    if (outcome instanceof Promise) (handler.nestedCalls ??= new Set()).add(turn)
-    return outcome
+    case Ask.keys: {
+      const [, after, limit, isInMemory] = request
+      if (isInMemory !== (memory !== undefined)) return [Answer.result, []] satisfies Reply
+      return store.keys(after && checkKey(after), checkInteger('limit', limit, 1, pageKeysMax + 1)).then(
+        (keys): Reply => [Answer.result, keys],
+        (error) => refused('ERR_QUEUE', messageOf(error)),
+      )
+    }
+    default:
+      throw new TelepathineError('ERR_VALUE', `unknown request of entities: ${describe(request[0])}`)
   }
+}
+
+function answerCall(shard: Shard | undefined, request: CallRequest, call: Call): Outcome | Promise<Outcome> {
+  // by index, as a pattern for arrays would run an iterator for each call
+  const { 1: token, 2: key, 3: method, 4: chain } = request
+  if (shard?.ownership.token !== token) return moved
+  const { methods, name } = shard.host.definition
+  const act = methods.get(method) ?? (method === OwnMethod.delete ? 'delete' : undefined)
+  if (act === undefined) {
+    if (method === OwnMethod.read) return shard.read(key)
+    return refused('ERR_NO_WORKER', `${name} has no method ${describe(method)} on its host: deploy it there first`)
+  }
+  const handler = currentHandler() as IncomingCall
+  const turn = new Turn(act, chain, call)
+  turn.args = request.slice(5)
+  turn.bytes = handler.inputBytes
+  turn.arrivedAt = handler.arrivedAt
+  turn.beganAt = handler.beganAt
+  turn.dueAt = handler.dueAt
+  const outcome = shard.call(key, turn)
+  if (outcome instanceof Promise) (handler.nestedCalls ??= new Set()).add(turn)
+  return outcome
 }
 
 function checkShard(shard: unknown): number {

@@ -1,39 +1,41 @@
 import { afterLong } from '../../common/time/clock.js'
 import { deferred, type Deferred } from '../../common/async/wait.js'
+import { decodeValue } from '../../common/codec/values.js'
+import { codeOf, messageOf } from '../../common/thrown.js'
 import type { Call } from '../../work/types.js'
 import { checkKey } from '../options.js'
-import type { Ownership } from '../store/store.js'
-import { Turn } from '../turn.js'
+import type { Ownership, StoredState } from '../store/store.js'
+import type { Turn } from '../turn.js'
 import { moved, refused } from '../wire.js'
-import { Instance, type Invocation } from './instance.js'
+import { Instance } from './instance.js'
 import { Listeners } from './listeners.js'
 import type { Home, HostParts } from './parts.js'
-import { noResult, type Outcome } from './replies.js'
-
-/** Kept entities of one shard that open at a time. */
-const openingsMax = 4
+import { type Outcome, resultReply } from './replies.js'
 
 /** A shard that this host owns: its open entities and their listeners. */
 export class Shard implements Home {
   readonly host: HostParts
   readonly ownership: Ownership
   readonly listeners: Listeners
-  /** Whether entities that are kept open may be closed. */
-  mayLackKept = true
-  readonly #instances = new Map<string, Instance>()
-  readonly #onKeptClosed: () => void
+  readonly instances = new Map<string, Instance>()
+  needsKeeper = true
   #closed: Deferred<void> | undefined
   readonly #cancelTimers: (() => void)[] = []
 
-  constructor(host: HostParts, ownership: Ownership, onKeptClosed: () => void) {
+  constructor(host: HostParts, ownership: Ownership) {
     this.host = host
     this.ownership = ownership
     this.listeners = new Listeners(host.counts)
-    this.#onKeptClosed = onKeptClosed
   }
 
   get isClosing(): boolean {
     return this.#closed !== undefined
+  }
+
+  /** Whether a call has an entity, or a change is being stored. */
+  get isBusy(): boolean {
+    for (const instance of this.instances.values()) if (instance.isBusy) return true
+    return false
   }
 
   /**
@@ -43,7 +45,7 @@ export class Shard implements Home {
   isOpen(isNested = false): boolean {
     if (!this.ownership.isValid()) return false
     if (!this.isClosing) return true
-    return isNested && [...this.#instances.values()].some(({ running }) => (running?.nestedCalls?.size ?? 0) > 0)
+    return isNested && [...this.instances.values()].some(({ running }) => (running?.nestedCalls?.size ?? 0) > 0)
   }
 
   /** Resolves when the stream ends. An earlier owner is fenced first, as its changes would reach no listener here. */
@@ -52,74 +54,53 @@ export class Shard implements Home {
     if (isFenced && this.isOpen() && !call.signal.aborted) await this.listeners.add(key, call)
   }
 
-  call(key: string, invocation: Invocation): Outcome | Promise<Outcome> {
-    const { turn } = invocation
+  call(key: string, turn: Turn): Outcome | Promise<Outcome> {
     if (turn.isAborted || (this.isClosing && !this.isOpen(turn.chain.length > 0))) return moved
-    let instance = this.#instances.get(key)
+    let instance = this.instances.get(key)
     if (instance === undefined) {
       const { counts, settings, definition } = this.host
-      if (counts.open >= settings.openMax) {
+      if (counts.open >= settings.openMax && turn.act !== 'delete') {
         const remedy = 'lower idleMS, add hosts, or raise it'
         return refused(
           'ERR_OVERLOAD',
           `maxOpen is ${settings.openMax}, and so many of ${definition.name} are open: ${remedy}`,
         )
       }
-      this.#instances.set(checkKey(key), (instance = new Instance(this, key)))
+      this.instances.set(checkKey(key), (instance = new Instance(this, key)))
       counts.open++
     }
-    const outcome = instance.call(invocation)
+    const outcome = instance.call(turn)
     return outcome instanceof Promise
-      ? outcome.then((late) => (late === undefined ? this.call(key, invocation) : late))
+      ? outcome.then((late) => (late === undefined ? this.call(key, turn) : late))
       : outcome
   }
 
-  /** Opens the entities that are kept open. Never rejects. */
-  async openKept(): Promise<void> {
-    this.mayLackKept = false
-    const open = async (key: string): Promise<void> => {
-      await new Promise<void>((resolve) => this.host.pacer.add(resolve))
-      const act = async (): Promise<void> => {
-        if (this.#instances.get(key)?.isKept === false) await this.ownership.unlist(key).catch(() => undefined)
-      }
-      const outcome = await this.call(key, { turn: new Turn(), act, args: [], bytes: 0, report: this.host.report })
-      if (outcome !== noResult) this.mayLackKept = true
-    }
+  /** The stored state, for an operator. It waits for no turn, as the entity may be stuck. */
+  async read(key: string): Promise<Outcome> {
+    let stored: StoredState | undefined
     try {
-      const keys = (await this.ownership.keptKeys()).filter((key) => this.#instances.get(key)?.isKept !== true)
-      const openAll = async (): Promise<void> => {
-        for (let key; !this.isClosing && (key = keys.pop()) !== undefined;) await open(key)
-      }
-      await Promise.all(Array.from({ length: openingsMax }, openAll))
-    } catch {
-      this.mayLackKept = true
+      if (this.isOpen()) stored = await this.ownership.read(checkKey(key))
+    } catch (error) {
+      return refused(codeOf(error) === 'ERR_VALUE' ? 'ERR_VALUE' : 'ERR_QUEUE', messageOf(error))
     }
-  }
-
-  /** Whether a call has an entity. */
-  get isBusy(): boolean {
-    for (const instance of this.#instances.values()) if (instance.hasCall) return true
-    return false
+    if (!this.isOpen()) return moved
+    const found = stored && { state: decodeValue(stored.bytes), version: stored.version, isKept: stored.isKept }
+    return resultReply(this.host, found)
   }
 
   /** Gives up the methods that run. Hooks and writes go on. */
   abortMethods(): void {
-    for (const instance of this.#instances.values()) if (instance.running?.isCall === true) this.#abandon(instance)
-  }
-
-  #abandon(instance: Instance): void {
-    if (instance.running !== undefined) this.host.aborted()
-    instance.abandon()
+    for (const instance of this.instances.values()) if (instance.running?.isCall === true) this.#abandon(instance)
   }
 
   /** Closes all entities, and gives up those that still run after `graceMs`. Resolves when they have closed. */
   close(graceMs: number): Promise<void> {
     if (this.#closed === undefined) {
       this.#closed = deferred()
-      this.#forEach((instance) => void instance.close())
+      this.#forEach((instance) => instance.close())
     }
     const abandon = (): void => this.#forEach((instance) => this.#abandon(instance))
-    if (this.#instances.size === 0) this.#finish()
+    if (this.instances.size === 0) this.#finish()
     else this.#cancelTimers.push(afterLong(this.host.clock, graceMs, abandon))
     return this.#closed.promise
   }
@@ -127,37 +108,28 @@ export class Shard implements Home {
   /** The ownership has ended. The peer's timers may have ended too, if `isAtOnce`. */
   lose(graceMs: number, isAtOnce = false): Promise<void> {
     this.listeners.endAll()
-    if (!isAtOnce) this.#forEach((instance) => void instance.lose())
+    if (!isAtOnce) this.#forEach((instance) => instance.lose())
     const closed = this.close(graceMs)
-    if (isAtOnce) for (const instance of this.#instances.values()) this.#abandon(instance)
+    if (isAtOnce) for (const instance of this.instances.values()) this.#abandon(instance)
     return closed
   }
 
   /** The stored state of a key has changed from outside. */
   reload(key: string): void {
-    this.mayLackKept = true
-    this.interrupt(key)
-    void this.#instances.get(key)?.lose()
-  }
-
-  publish(key: string, event: Uint8Array): void {
-    this.listeners.publish(key, event)
-  }
-
-  interrupt(key: string): void {
+    this.needsKeeper = true
     this.listeners.end(key)
+    this.instances.get(key)?.lose()
   }
 
-  closed(key: string, isKept: boolean, wasOpen: boolean): void {
-    this.#instances.delete(key)
+  closed(key: string): void {
+    this.instances.delete(key)
     this.host.counts.open--
-    if (this.isClosing) {
-      if (this.#instances.size === 0) this.#finish()
-    } else if (isKept) {
-      this.mayLackKept = true
-      // one that cannot open is tried at the next regular look
-      if (wasOpen) this.#onKeptClosed()
-    }
+    if (this.isClosing && this.instances.size === 0) this.#finish()
+  }
+
+  #abandon(instance: Instance): void {
+    if (instance.running !== undefined) this.host.aborted()
+    instance.abandon()
   }
 
   #finish(): void {
@@ -167,6 +139,6 @@ export class Shard implements Home {
   }
 
   #forEach(act: (instance: Instance) => void): void {
-    this.host.pacer.addEach(this.#instances.values(), act)
+    this.host.pacer.addEach(this.instances.values(), act)
   }
 }

@@ -18,13 +18,16 @@ export interface EngineParts {
   readonly failed: (error: unknown) => void
 }
 
+const pageKeys = 100
+
 const noState: Loaded = { revision: 0, state: undefined }
 
 /**
  * A shard that the engine lists as this host's. Once a later owner has loaded a state, this one cannot change it,
  * whatever it believes of its lease:
  *
- * - Loading rewrites the value, so a write with an earlier revision fails.
+ * - Loading rewrites the value of another owner, so a write with an earlier revision fails. It rewrites this owner's
+ *   value only after a write of unknown outcome, which may still arrive.
  * - The value has its writer's token, so an earlier owner that loads late notices the later one.
  * - A key without a value has neither. So the first state is written over a placeholder, after a look at the shard's
  *   owner. A later owner either came before that look, or finds the placeholder.
@@ -37,7 +40,10 @@ export class EngineOwnership implements Ownership {
   /** Of the value that names the owner. */
   readonly #revision: number
   #isEnded = false
-  #isListed = false
+  /** Keys whose last write may still arrive. Bounded by the states of the shard. */
+  readonly #inDoubt = new Set<string>()
+  /** The write of the shard's mark, which all keys share that are listed until the next look at the list. */
+  #marked: Promise<void> | undefined
 
   constructor(parts: EngineParts, lease: Lease, shard: number, token: number, revision: number) {
     this.token = token
@@ -54,11 +60,22 @@ export class EngineOwnership implements Ownership {
   async load(key: string): Promise<Loaded | undefined> {
     const { values, groups } = this.#parts
     const found = await values.get(groups.states, key)
-    if (found === undefined) return noState
+    if (found === undefined) {
+      this.#inDoubt.delete(key)
+      return noState
+    }
     const { token, state } = decodeState(found.bytes)
+    if (token === this.token && state !== undefined && !this.#inDoubt.has(key))
+      return { revision: found.revision, state }
     if (token > this.token && !(await this.#isOwner())) return undefined
     const revision = await this.#write(key, found.revision, state)
     return revision === undefined ? undefined : { revision, state }
+  }
+
+  async read(key: string): Promise<StoredState | undefined> {
+    const { values, groups } = this.#parts
+    const found = await values.get(groups.states, key)
+    return found && decodeState(found.bytes).state
   }
 
   async fence(key: string): Promise<boolean> {
@@ -82,9 +99,21 @@ export class EngineOwnership implements Ownership {
     return revision
   }
 
+  /** A key that is listed too late for this look rewrites the shard's mark afterwards, so that the mark stays. */
   async keptKeys(): Promise<string[]> {
     const { values, groups } = this.#parts
-    return [...(await values.all(groups.kept(this.#shard))).keys()]
+    const mark = await values.get(groups.keptShards, String(this.#shard))
+    this.#marked = undefined
+    let keys: string[] = []
+    for (let limit = pageKeys, isFull = true; isFull; limit = 10 * pageKeys) {
+      const page = await values.keys(groups.kept(this.#shard), keys.at(-1) ?? '', limit)
+      keys = keys.concat(page)
+      isFull = page.length === limit
+    }
+    if (keys.length === 0 && mark !== undefined && (await this.#isOwner()) && this.isValid()) {
+      await values.replace(groups.keptShards, String(this.#shard), mark.revision, undefined)
+    }
+    return keys
   }
 
   async unlist(key: string): Promise<void> {
@@ -112,7 +141,15 @@ export class EngineOwnership implements Ownership {
     const { values, groups, writes } = this.#parts
     return writes.run('queue', key.length + (state?.bytes.length ?? 0), async () => {
       if (!this.#lease.isValid()) return undefined
-      return values.replace(groups.states, key, expected, state && encodeState({ token: this.token, state }))
+      const bytes = state && encodeState({ token: this.token, state })
+      try {
+        const revision = await values.replace(groups.states, key, expected, bytes)
+        if (revision !== undefined) this.#inDoubt.delete(key)
+        return revision
+      } catch (error) {
+        this.#inDoubt.add(key)
+        throw error
+      }
     })
   }
 
@@ -133,12 +170,18 @@ export class EngineOwnership implements Ownership {
     return undefined
   }
 
-  /** Always writes the mark of the key, so that a removal that is still under way fails. */
   async #list(key: string): Promise<void> {
-    const { values, groups } = this.#parts
-    if (!this.#isListed) await values.replace(groups.keptShards, String(this.#shard), 0, encodeText())
-    this.#isListed = true
-    const group = groups.kept(this.#shard)
+    const { groups } = this.#parts
+    await this.#mark(groups.kept(this.#shard), key)
+    await (this.#marked ??= this.#mark(groups.keptShards, String(this.#shard)).catch((error: unknown) => {
+      this.#marked = undefined
+      throw error
+    }))
+  }
+
+  /** Always writes, so that a removal that is still under way fails. */
+  async #mark(group: string, key: string): Promise<void> {
+    const { values } = this.#parts
     let revision = 0
     while ((await values.replace(group, key, revision, encodeText())) === undefined) {
       revision = (await values.get(group, key))?.revision ?? 0

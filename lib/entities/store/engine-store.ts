@@ -1,12 +1,13 @@
-import { every } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
 import { hash32 } from '../../common/pure/hash.js'
 import type { Clock } from '../../common/time/clock.js'
 import { shortMessageOf } from '../../peer/health/problems.js'
+import { siteOf } from '../../peer/site.js'
 import type { EngineValues } from '../../queue/engine.js'
 import type { Switchboard } from '../../work/wire/switchboard.js'
 import type { EntitiesSettings } from '../options.js'
 import { pauseMs } from '../pause.js'
+import { shardCount } from '../placement.js'
 import { EngineOwnership, type EngineParts } from './engine-ownership.js'
 import { decodeOwner, decodeText, encodeOwner, encodeText, groupsOf, type LeaseValue } from './formats.js'
 import { Lease } from './lease.js'
@@ -36,10 +37,14 @@ export class EngineStore implements Store {
   readonly #others: OtherLeases
   readonly #ended = new AbortController()
   #lease: Lease | undefined
+  /** As the hosts advertise them. */
+  #identity = ''
+  #place = ''
   #isSweeping = false
+  #cancelSweep: (() => void) | undefined
 
   constructor({ board, clock, type, hostId, settings, events }: EngineStoreParts, engineValues: EngineValues) {
-    const { name, problems } = board.port
+    const { name, incarnation, problems } = board.port
     const { leaseMs, waitsForLease } = settings
     const values = timelyValues(engineValues, clock, leaseMs)
     const groups = groupsOf(type)
@@ -56,8 +61,9 @@ export class EngineStore implements Store {
     const writes = board.port.own(TransferLimit, () => new TransferLimit(writingBytesMax))
     this.#board = board
     this.#parts = { clock, values, writes, groups, events, failed }
-    this.#own = { peer: name, host: hostId, leaseMs, waitsForLease, place: board.durable?.place ?? '' }
-    this.#others = new OtherLeases({ board, values, group: groups.leases, own: this.#own })
+    const [place, site] = [board.durable?.place ?? '', siteOf(board.port)]
+    this.#own = { peer: name, host: hostId, leaseMs, waitsForLease, place, site, incarnation }
+    this.#others = new OtherLeases({ board, type, values, group: groups.leases, own: this.#own })
   }
 
   start(): void {
@@ -71,7 +77,6 @@ export class EngineStore implements Store {
       },
     })
     this.#ended.signal.addEventListener('abort', unobserve)
-    every(this.#parts.clock, 2 * this.#own.leaseMs, () => this.#sweep())
     void this.#holdLeases()
   }
 
@@ -95,7 +100,12 @@ export class EngineStore implements Store {
 
   async keptShards(): Promise<number[]> {
     const { values, groups } = this.#parts
-    return [...(await values.all(groups.keptShards)).keys()].map(Number)
+    return (await values.keys(groups.keptShards, '', shardCount)).map(Number)
+  }
+
+  keys(after: string, limit: number): Promise<string[]> {
+    const { values, groups } = this.#parts
+    return values.keys(groups.states, after, limit)
   }
 
   async end(): Promise<void> {
@@ -132,16 +142,24 @@ export class EngineStore implements Store {
   async #holdLeases(): Promise<void> {
     const { clock, values, groups, events, failed } = this.#parts
     const { signal } = this.#ended
+    // a host of 1.2.0 revokes a lease in its own name, unless the lease forbids it
+    const value = (): LeaseValue => ({
+      ...this.#own,
+      waitsForLease: this.#own.waitsForLease || this.#others.hasNamesake,
+      incarnation: this.#board.port.incarnation,
+    })
     let heldAt = clock.now()
     for (let count = 0; !signal.aborted; count++) {
-      const lease = new Lease({ clock, values, group: groups.leases, failed }, `${this.#own.host} ${count}`, this.#own)
+      const lease = new Lease({ clock, values, group: groups.leases, failed }, `${this.#own.host} ${count}`, value)
       this.#lease = lease
       try {
-        const identity = await this.#identity()
+        const [identity, place] = await Promise.all([this.#readIdentity(), this.#readPlace()])
         if (!signal.aborted) await lease.begin()
         if (lease.isValid()) {
+          this.#identity = identity
+          this.#place = place
           this.#sweep()
-          events.ready(identity)
+          events.ready(identity, place)
           await lease.keep()
           heldAt = clock.now()
           if (signal.aborted) return
@@ -158,7 +176,7 @@ export class EngineStore implements Store {
   }
 
   /** A copy of a folder has the same stored identity, but its own states. */
-  async #identity(): Promise<string> {
+  async #readIdentity(): Promise<string> {
     const { values, groups } = this.#parts
     for (;;) {
       const found = await values.get(groups.identity, 'identity')
@@ -167,12 +185,28 @@ export class EngineStore implements Store {
     }
   }
 
+  async #readPlace(): Promise<string> {
+    const place = (await this.#parts.values.place?.()) ?? ''
+    return place && String(hash32(place, 0))
+  }
+
+  /** Looks at the other leases, and at the place: a database may move behind its address while its hosts run. */
   #sweep(): void {
-    if (this.#isSweeping || this.#lease?.isValid() !== true) return
+    const { clock, events, failed } = this.#parts
+    const lease = this.#lease
+    if (this.#isSweeping || lease?.isValid() !== true) return
+    const sweep = async (): Promise<void> => {
+      await this.#others.sweep(lease.id)
+      const place = await this.#readPlace()
+      if (place !== this.#place && lease.isValid()) events.ready(this.#identity, (this.#place = place))
+    }
     this.#isSweeping = true
-    void this.#others
-      .sweep(this.#lease.id)
-      .catch(this.#parts.failed)
-      .finally(() => (this.#isSweeping = false))
+    this.#cancelSweep?.()
+    void sweep()
+      .catch(failed)
+      .finally(() => {
+        this.#isSweeping = false
+        this.#cancelSweep = clock.after(this.#own.leaseMs * (this.#others.hasNamesake ? 0.5 : 2), () => this.#sweep())
+      })
   }
 }

@@ -16,7 +16,7 @@ export function groupsOf(type: string) {
     owners: `entities/${type}/owners`,
     /** By key. */
     states: `entities/${type}/states`,
-    /** By shard: marks those that have had a key in `kept`. */
+    /** By shard: marks at least those that have a key in `kept`. */
     keptShards: `entities/${type}/kept`,
     /** By key: marks at least the entities that are kept open. */
     kept: (shard: number) => `entities/${type}/kept/${shard}`,
@@ -31,6 +31,10 @@ export interface LeaseValue {
   readonly waitsForLease: boolean
   /** Differs between copies of a queue's folder; see `lib/queue/place.ts`. */
   readonly place: string
+  /** Where the holder listens; see `lib/peer/site.ts`. Empty in release 1.2.0. */
+  readonly site: string
+  /** Of the holder's peer. */
+  readonly incarnation: number
 }
 
 export interface OwnerValue {
@@ -54,13 +58,15 @@ export function decodeText(bytes: Uint8Array): string {
   return decode<[string]>(bytes)[0]
 }
 
-export function encodeLease({ peer, host, leaseMs, waitsForLease, place }: LeaseValue): Uint8Array {
-  return encode(peer, host, leaseMs, waitsForLease, place)
+export function encodeLease({ peer, host, leaseMs, waitsForLease, place, site, incarnation }: LeaseValue): Uint8Array {
+  return encode(peer, host, leaseMs, waitsForLease, place, site, incarnation)
 }
 
+/** Release 1.2.0 has the incarnation only in the id of the host, behind the name. */
 export function decodeLease(bytes: Uint8Array): LeaseValue {
-  const [peer, host, leaseMs, waitsForLease, place = ''] = decode<[string, string, number, boolean, string?]>(bytes)
-  return { peer, host, leaseMs, waitsForLease, place }
+  const [peer, host, leaseMs, waitsForLease, place = '', site = '', incarnation = Number(host.split(' ')[1])] =
+    decode<[string, string, number, boolean, string?, string?, number?]>(bytes)
+  return { peer, host, leaseMs, waitsForLease, place, site, incarnation }
 }
 
 export function encodeOwner({ token, lease }: OwnerValue): Uint8Array {

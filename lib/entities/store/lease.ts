@@ -24,17 +24,17 @@ export class Lease {
   readonly id: string
   readonly #parts: LeaseParts
   readonly #leaseMs: number
-  readonly #bytes: Uint8Array
+  readonly #value: () => LeaseValue
   readonly #ended = new AbortController()
   #revision = 0
   #validUntil = -Infinity
   #cancelTimer: (() => void) | undefined
 
-  constructor(parts: LeaseParts, id: string, value: LeaseValue) {
+  constructor(parts: LeaseParts, id: string, value: () => LeaseValue) {
     this.id = id
     this.#parts = parts
-    this.#leaseMs = value.leaseMs
-    this.#bytes = encodeLease(value)
+    this.#leaseMs = value().leaseMs
+    this.#value = value
   }
 
   isValid(): boolean {
@@ -100,7 +100,7 @@ export class Lease {
     const { clock, values, group } = this.#parts
     const isFirst = this.#revision === 0
     const validUntil = clock.now() + this.#leaseMs * trustedShare
-    const revision = await values.replace(group, this.id, this.#revision, this.#bytes)
+    const revision = await values.replace(group, this.id, this.#revision, encodeLease(this.#value()))
     if (revision === undefined || this.#ended.signal.aborted || !(isFirst || this.isValid())) return false
     this.#revision = revision
     this.#validUntil = validUntil

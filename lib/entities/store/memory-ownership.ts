@@ -33,12 +33,16 @@ export class MemoryOwnership implements Ownership {
     return { revision: state === undefined ? 0 : 1, state }
   }
 
+  async read(key: string): Promise<StoredState | undefined> {
+    return this.states.get(key)
+  }
+
   async fence(): Promise<boolean> {
     return true
   }
 
-  async save(key: string, before: Loaded, state: StoredState | undefined): Promise<number | undefined> {
-    if (this.isEnded || this.states.has(key) !== (before.revision !== 0)) return undefined
+  save(key: string, before: Loaded, state: StoredState | undefined): number | Promise<undefined> {
+    if (this.isEnded || this.states.has(key) !== (before.revision !== 0)) return Promise.resolve(undefined)
     const { bytes, bytesMax } = this.#use
     const growth = sizeOf(key, state) - sizeOf(key, this.states.get(key))
     if (growth > 0 && bytes + growth > bytesMax) {

@@ -4,7 +4,7 @@ import type { Clock } from '../../common/time/clock.js'
 import type { Caller } from '../../work/client/caller.js'
 import type { Switchboard } from '../../work/wire/switchboard.js'
 import { pauseMs } from '../pause.js'
-import { noQueue, type Placement } from '../placement.js'
+import { noQueue, type Placement, shardCount, shardOf } from '../placement.js'
 import { Ask, type MovedState, type Request, servicesOf } from '../wire.js'
 import { MemoryOwnership, type MemoryUse } from './memory-ownership.js'
 import type { Store, StoreEvents } from './store.js'
@@ -65,7 +65,7 @@ export class MemoryStore implements Store {
   }
 
   start(): void {
-    this.#parts.events.ready(noQueue)
+    this.#parts.events.ready(noQueue, '')
   }
 
   async claim(shard: number): Promise<string | undefined> {
@@ -86,6 +86,17 @@ export class MemoryStore implements Store {
       return false
     }
     return [...this.#shards].filter(([, ownership]) => hasKept(ownership)).map(([shard]) => shard)
+  }
+
+  /** In the order of `compareKeys`. */
+  async keys(after: string, limit: number): Promise<string[]> {
+    const first = after === '' ? 0 : shardOf(after)
+    let keys: string[] = []
+    for (let shard = first; shard < shardCount && keys.length < limit; shard++) {
+      const own = [...(this.#shards.get(shard)?.states.keys() ?? [])]
+      keys = keys.concat(own.filter((key) => shard > first || key > after).sort())
+    }
+    return keys.slice(0, limit)
   }
 
   async end(): Promise<void> {

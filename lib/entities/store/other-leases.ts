@@ -1,3 +1,4 @@
+import { dialsElsewhere, stackOf } from '../../peer/site.js'
 import type { EngineValue, EngineValues } from '../../queue/engine.js'
 import type { Switchboard } from '../../work/wire/switchboard.js'
 import { decodeLease, type LeaseValue } from './formats.js'
@@ -19,6 +20,7 @@ interface Sighting {
 
 export interface OtherLeasesParts {
   readonly board: Switchboard
+  readonly type: string
   readonly values: EngineValues
   readonly group: string
   /** What this host writes into its own leases. */
@@ -26,8 +28,8 @@ export interface OtherLeasesParts {
 }
 
 /**
- * Revokes the leases of hosts that are gone: those that kept one revision for their whole time, and those whose port
- * refuses. A revocation is a compare-and-set, so it fails if the holder has renewed meanwhile.
+ * Revokes the leases of hosts that are gone: those that kept one revision for their whole time, and those whose own
+ * port is closed. A revocation is a compare-and-set, so it fails if the holder has renewed meanwhile.
  */
 export class OtherLeases {
   readonly #parts: OtherLeasesParts
@@ -40,6 +42,11 @@ export class OtherLeases {
 
   constructor(parts: OtherLeasesParts) {
     this.#parts = parts
+  }
+
+  /** Whether a process elsewhere has a lease in the name of this peer. It may have ended. */
+  get hasNamesake(): boolean {
+    return [...this.#sightings.values()].some(({ lease }) => this.#isNamesake(lease))
   }
 
   /**
@@ -79,6 +86,7 @@ export class OtherLeases {
     let sighting = this.#sightings.get(id)
     if (sighting === undefined || sighting.revision < value.revision) {
       const lease = decodeLease(value.bytes)
+      if (sighting !== undefined && this.#isNamesake(lease)) this.#reportNamesake()
       sighting = { lease, revision: value.revision, seenAt: now, isRefused: false, dialledAt: -Infinity }
       this.#sightings.set(id, sighting)
     }
@@ -103,15 +111,29 @@ export class OtherLeases {
     return place === own.place && (place !== '' || board.port.state.standing(peer) !== undefined)
   }
 
+  #isNamesake({ peer, site }: LeaseValue): boolean {
+    return peer === this.#parts.own.peer && site !== this.#parts.own.site
+  }
+
+  #reportNamesake(): void {
+    const { board, type, own } = this.#parts
+    const namesake = `another running host of ${type} on this queue is also named ${own.peer}`
+    const cause = `${namesake}, so calls for its entities time out here`
+    const remedy = "give each peer an address that the others can reach, such as address: 'auto', and seeds"
+    board.port.reporter.report({ code: 'ERR_ADDRESS', subject: cause, cause, remedy })
+  }
+
   /** Dials the holder if that may show it. */
   #isProcessGone(sighting: Sighting, now: number): boolean {
     const { board, own } = this.#parts
-    const { peer, host, waitsForLease } = sighting.lease
+    const { peer, host, waitsForLease, site, incarnation } = sighting.lease
     if (waitsForLease || own.waitsForLease || host === own.host || this.#revoked.has(host)) return false
-    // this process has the port now
-    if (peer === own.peer) return true
-    if (board.roster.isAlive(peer)) return false
-    if (!this.#mayReach(sighting.lease)) return false
+    // this process has the holder's very socket now
+    if (peer === own.peer) return site === own.site
+    if (board.roster.isAlive(peer) || !this.#mayReach(sighting.lease)) return false
+    // the port of this name is the holder's if it listened on this stack, or was the member that this peer has known
+    const isMember = incarnation === board.port.state.standing(peer)?.incarnation
+    if (site !== stackOf(board.port) && (!isMember || dialsElsewhere(board.port, peer, site))) return false
     if (!sighting.isRefused && now - sighting.dialledAt >= dialMs) {
       sighting.dialledAt = now
       board.dial(peer)

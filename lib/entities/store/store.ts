@@ -24,18 +24,21 @@ export interface Ownership {
    * @throws TelepathineError by rejection: `ERR_VALUE` for a state that this release cannot read, `ERR_QUEUE`
    */
   load(key: string): Promise<Loaded | undefined>
+  /** Reads a state, and changes nothing. */
+  read(key: string): Promise<StoredState | undefined>
   /**
    * Like {@link Ownership.load}, for a key that may be open: a state that this owner has loaded keeps its revision.
    * Resolves to false if it must be tried again.
    */
   fence(key: string): Promise<boolean>
   /**
-   * Replaces or removes a state. Resolves to the new revision; to undefined if the state may have another owner.
+   * Replaces or removes a state. Gives the new revision, in memory at once; undefined if the state may have another
+   * owner. After a rejection, the state may be stored.
    *
-   * @throws TelepathineError by rejection: `ERR_OVERLOAD` if nothing has changed; otherwise the state may be stored
+   * @throws TelepathineError `ERR_OVERLOAD`, and nothing has changed
    */
-  save(key: string, before: Loaded, state: StoredState | undefined): Promise<number | undefined>
-  /** At least the keys that are kept open. */
+  save(key: string, before: Loaded, state: StoredState | undefined): number | Promise<number | undefined>
+  /** At least the keys that are kept open. If there are none, the shard leaves {@link Store.keptShards}. */
   keptKeys(): Promise<string[]>
   /** Removes a key from {@link Ownership.keptKeys}. Only in a turn of an entity that is not kept. */
   unlist(key: string): Promise<void>
@@ -53,14 +56,16 @@ export interface Store {
   claim(shard: number): Promise<string | undefined>
   /** At least the shards with entities that are kept open. */
   keptShards(): Promise<number[]>
+  /** The first stored keys behind `after`: all that the queue has, or those in this host's memory. */
+  keys(after: string, limit: number): Promise<string[]>
   /** Ends all ownerships. Never rejects. */
   end(): Promise<void>
 }
 
 /** What a store reports to its host. */
 export interface StoreEvents {
-  /** Shards can be claimed. Hosts with the same `identity` share their states. */
-  ready(identity: string): void
+  /** Shards can be claimed. Hosts share their states if they have the same `identity`, and no different `place`. */
+  ready(identity: string, place: string): void
   /** All ownerships have ended. Resolves when their entities have closed. */
   lost(): Promise<void>
   acquired(shard: number, ownership: Ownership): void

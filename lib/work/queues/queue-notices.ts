@@ -3,13 +3,15 @@
  *
  *     services, tokens, locks, whether a held job was cancelled
  *
- * Frames go only to peers with the advert `wn`, which has the id of their engine's process. Earlier releases have none.
+ * Frames go only to peers with the advert `wn`, which has the id of their engine's process, and their site. Releases
+ * before 1.2.0 have none.
  */
 import { decodeValue, encodeValue, ownBytes } from '../../common/codec/values.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
 import { systemKey } from '../../peer/names.js'
 import { highWaterBytes, type PeerObserver, type PeerPort } from '../../peer/port.js'
+import { dialsElsewhere, siteOf } from '../../peer/site.js'
 import type { EngineNotices, QueueNotice } from '../../queue/engine.js'
 import { readAdvert } from '../routing/adverts.js'
 
@@ -28,7 +30,7 @@ export class QueueNotices implements PeerObserver {
   readonly frameByte = frameByte
   readonly #port: PeerPort
   /** The processes of other peers, by peer. Bounded by the members, as the following. */
-  readonly #processes = new Map<string, string>()
+  readonly #processes = new Map<string, { readonly id: string; readonly site: string }>()
   readonly #live = new Set<string>()
   /** Peers that have failed and whose ports have not refused yet, with their processes. */
   readonly #failed = new Map<string, string>()
@@ -81,8 +83,9 @@ export class QueueNotices implements PeerObserver {
         this.#failed.delete(notice.peer)
         this.#processes.delete(notice.peer)
       } else if ((notice.kind === 'set' || notice.kind === 'delete') && notice.key === advertKey) {
-        const [id] = (notice.kind === 'set' ? readAdvert(notice.value) : undefined) ?? []
-        if (typeof id === 'string' && notice.peer !== this.#port.name) this.#processes.set(notice.peer, id)
+        const [id, site = ''] = (notice.kind === 'set' ? readAdvert(notice.value) : undefined) ?? []
+        if (typeof id === 'string' && notice.peer !== this.#port.name)
+          this.#processes.set(notice.peer, { id, site: typeof site === 'string' ? site : '' })
         else this.#processes.delete(notice.peer)
       }
     }
@@ -103,9 +106,9 @@ export class QueueNotices implements PeerObserver {
 
   /** A peer also counts as failed when its event loop is blocked. Only a new connection shows whether it has ended. */
   #probe(peer: string): void {
-    const id = this.#processes.get(peer)
-    if (id === undefined || this.#engine === undefined) return
-    this.#failed.set(peer, id)
+    const found = this.#processes.get(peer)
+    if (found === undefined || this.#engine === undefined || dialsElsewhere(this.#port, peer, found.site)) return
+    this.#failed.set(peer, found.id)
     this.#port.send(peer, frameOf([[], [], [], false]))
   }
 
@@ -142,7 +145,7 @@ export class QueueNotices implements PeerObserver {
     const id = this.#engine?.process
     if (id === this.#advertised || !this.#port.isRunning) return
     try {
-      const advert = id === undefined ? undefined : ownBytes(encodeValue([id], frameBytesMax))
+      const advert = id === undefined ? undefined : ownBytes(encodeValue([id, siteOf(this.#port)], frameBytesMax))
       if (this.#port.advertise(advertName, advert)) this.#advertised = id
     } catch {
       // the peer's state is full; the next notice tries it again

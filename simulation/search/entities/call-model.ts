@@ -41,15 +41,21 @@ function checkEnd(allowances: Allowances, call: EntityCall, check: Check): void 
     check('lease', isOwner || allowances.replacedSince(run.instance, run.to) < run.to, run.to, text)
   }
   if (from >= history.healedAt) check('healed', answer !== undefined, from, text)
+  if (step.surge !== undefined) {
+    const { key, endsAt, slowMs } = step.surge
+    if (from >= endsAt + 2 * step.timeout) check('recovers', answer !== undefined, from, text)
+    if (step.key !== key && slowMs > 0) check('apart', answer !== undefined, from, text)
+  }
   if (error === undefined) return
   const hasThrown = step.method === 'throw' || step.heeds
-  check('errors', expectedCodes.test(error.code) && (error.code !== 'ERR_HANDLER' || hasThrown), to, text)
+  const isExpected = expectedCodes.test(error.code) || (error.code === 'ERR_OVERLOAD' && step.surge !== undefined)
+  check('errors', isExpected && (error.code !== 'ERR_HANDLER' || hasThrown), to, text)
   if (allowances.isOrderly) check('orderly', hasOwnCause(allowances, call), to, text)
 }
 
 /** Whether a call would have failed without any move, or met a method that a move cannot wait for. */
 function hasOwnCause({ world, history }: Allowances, { step, by, from, to, error }: EntityCall): boolean {
-  if (by.leavesAt < to || step.abortMs !== undefined || step.timeout < 10_000) return true
+  if (by.leavesAt < to || step.abortMs !== undefined || step.timeout < 10_000 || step.surge !== undefined) return true
   if (error?.code === 'ERR_HANDLER' && step.method === 'throw') return true
   if (error?.code === 'ERR_BUSY') return world.maxWaiting < 100
   const runs = history.runs.filter((run) => run.from < to && run.to > from)

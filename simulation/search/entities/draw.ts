@@ -33,10 +33,35 @@ export function draw(seed: number): Plan {
     nests: happens(seededRandom(seed).fork('nests'), 0.3),
     skewMs: oneOf(0, 0, -4_000, 86_400_000),
   }
+  if (happens(seededRandom(seed).fork('surge'), 0.15)) return drawSurges(world, random)
   const chosen = shuffle(random, [...features]).slice(0, oneOf(0, 1, 2, 3, features.length))
   const some = shuffle<FaultKind>(random, [...faults, 'deploy']).slice(0, oneOf(1, 1, 2, 2, 3, 4, faults.length + 1))
   const script = new EntityScript(world, chosen, isOrderly ? ['deploy'] : some, random.fork('steps'))
   return { world, steps: isDuel ? script.writeDuels(oneOf(2, 5)) : script.write(oneOf(10, 20, 40)) }
+}
+
+/** One key is overloaded, by slow methods or a slow queue, until the cause ends. No other fault hides the recovery. */
+function drawSurges(drawn: World, random: Random): Plan {
+  const oneOf = <T>(...items: T[]): T => pick(random, items) as T
+  const world = { ...drawn, keys: 3, nests: false, maxWaiting: 10_000, maxPending: oneOf(30, 10_000) }
+  // hosts without a queue wait for their seeds
+  const steps: Step[] = [{ op: 'wait', ms: 6_000 }]
+  for (let left = oneOf(1, 2); left > 0; left--) {
+    const isQueue = world.hasQueue && happens(random, 0.5)
+    const timeout = isQueue ? Math.max(world.leaseMS, oneOf(2_000, 5_000)) : oneOf(2_000, 5_000, 30_000)
+    let ms = timeout * oneOf(1, 2.5)
+    if (isQueue) {
+      const byMs = oneOf(150, 400, 3_000)
+      for (let machine = 0; machine < world.machines; machine++) steps.push({ op: 'slow', machine, ms, byMs })
+      // an answer that is on its way stays slow
+      ms += 2 * byMs
+    }
+    const [slowMs, takesMs] = [isQueue ? 0 : timeout * oneOf(0.15, 0.6, 3), timeout * oneOf(0, 0.05, 0.3)]
+    const [machine, key, everyMs] = [random.below(world.machines), random.below(2), timeout / oneOf(10, 40)]
+    steps.push({ op: 'surge', machine, key, ms, slowMs, takesMs, heeds: happens(random, 0.5), timeout, everyMs })
+    steps.push({ op: 'wait', ms: ms + 4 * timeout })
+  }
+  return { world, steps }
 }
 
 class EntityScript {

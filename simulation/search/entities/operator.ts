@@ -97,7 +97,7 @@ class EntityOperator {
       program.ended(true)
       return this.#sim.crash(machine, { silent: step.isSilent })
     }
-    if (step.op === 'call' || step.op === 'load' || step.op === 'listen' || step.op === 'stop') {
+    if (step.op === 'call' || step.op === 'load' || step.op === 'surge' || step.op === 'listen' || step.op === 'stop') {
       // a stalled process does nothing
       if (this.#endings.has(`stall ${machine}`)) return
       if (step.op !== 'stop') return program.perform(step)

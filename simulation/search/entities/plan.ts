@@ -15,6 +15,7 @@ export interface World {
   readonly waitForLease: boolean
   readonly idleMS: number
   readonly maxWaiting: number
+  readonly maxPending?: number
   /** Time that `open` and `close` take. */
   readonly hookMs: number
   /** Whether they change a part of the state that the methods ignore. */
@@ -36,11 +37,29 @@ export interface CallStep {
   readonly timeout: number
   /** The caller aborts after this time. */
   readonly abortMs?: number
+  /** The overload that it is a part of. */
+  readonly surge?: { readonly key: number; readonly endsAt: number; readonly slowMs: number }
+}
+
+/**
+ * Steady writes of one key, and a few of the next, until three deadlines after `ms`. For `ms`, those of the first key
+ * take `slowMs`. Then they take `takesMs` until one is stored, and no time from then on, as in a cache.
+ */
+export interface Surge {
+  readonly op: 'surge'
+  readonly key: number
+  readonly ms: number
+  readonly slowMs: number
+  readonly takesMs: number
+  readonly heeds: boolean
+  readonly timeout: number
+  readonly everyMs: number
 }
 
 /** What a program does. */
 export type Command =
   | CallStep
+  | Surge
   /** Calls random keys for `ms`, without waiting for the answers. */
   | {
       readonly op: 'load'

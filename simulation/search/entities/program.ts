@@ -1,3 +1,4 @@
+import { setMaxListeners } from 'node:events'
 import { sleep } from '../../../lib/common/async/wait.js'
 import { TelepathineError } from '../../../lib/common/errors.js'
 import { pick, type Random } from '../../../lib/common/pure/random.js'
@@ -7,7 +8,7 @@ import { portOf } from '../../../lib/peer/port.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { CallError, Dispatcher, type MemoryQueue } from '../../../lib/work/index.js'
 import type { EntityCall, EntityHistory, Instance, Listener, Process, Run, Seen } from './history.js'
-import type { CallStep, Command, Method, World } from './plan.js'
+import type { CallStep, Command, Method, Surge, World } from './plan.js'
 
 /** What the programs of a run have in common. */
 export interface EntitySetting {
@@ -57,14 +58,14 @@ export class EntityProgram {
 
   constructor(setting: EntitySetting, machine: number, peer: Telepathine) {
     const { world, history, queue, now } = setting
-    const { leaseMS, waitForLease, maxWaiting } = world
+    const { leaseMS, waitForLease, maxWaiting, maxPending } = world
     this.process = { machine, from: now(), to: Infinity, leavesAt: Infinity, wasKilled: false, grace: Infinity }
     history.processes.push(this.process)
     this.#setting = setting
     this.#peer = peer.on('error', (error: unknown) => this.#unexpected(error))
     this.#clock = portOf(peer).clock.simulated?.clock as Clock
     this.queue = queue?.of(peer)
-    this.#work = new Dispatcher(peer, { queue })
+    this.#work = new Dispatcher(peer, { queue, maxPending })
     const register = registerOf(world, {
       hook: (entity, what) => this.#hook(entity, what),
       act: (entity, id) => this.#track(this.#act(entity, id)),
@@ -85,6 +86,7 @@ export class EntityProgram {
   perform(command: Command): void {
     if (command.op === 'call') this.call(command)
     else if (command.op === 'load') void this.#track(this.#load(command))
+    else if (command.op === 'surge') void this.#track(this.#surge(command))
     else void this.#listen(command.key, command.ms)
   }
 
@@ -108,8 +110,10 @@ export class EntityProgram {
     this.#track(entity.act(call.id)).then(
       (answer) => ended({ answer }),
       (error: unknown) => {
-        if (!(error instanceof CallError)) return this.#unexpected(error)
-        ended({ error: { code: error.code, maybeExecuted: error.maybeExecuted, message: error.message } })
+        const isFull = step.surge !== undefined && error instanceof TelepathineError && error.code === 'ERR_OVERLOAD'
+        if (!(error instanceof CallError || isFull)) return this.#unexpected(error)
+        const { code, message } = error
+        ended({ error: { code, maybeExecuted: error instanceof CallError && error.maybeExecuted, message } })
       },
     )
     return call
@@ -121,6 +125,24 @@ export class EntityProgram {
       const method = pick(random, methods) as Method
       this.call({ op: 'call', key: random.below(world.keys), method, takesMs, heeds: false, timeout: 10_000 })
     }
+  }
+
+  async #surge({ key, ms, slowMs, takesMs, heeds, timeout, everyMs }: Surge): Promise<void> {
+    const { now } = this.#setting
+    const surge = { key, endsAt: now() + ms, slowMs }
+    const step = { op: 'call', method: 'write', heeds, timeout, surge } as const
+    for (let count = 0; now() < surge.endsAt + 3 * timeout && this.isRunning; await sleep(this.#clock, everyMs)) {
+      this.call({ ...step, key, takesMs })
+      if (count++ % 8 === 0) this.call({ ...step, key: key + 1, takesMs: 0 })
+    }
+  }
+
+  /** How long a method takes that finds the change of the call `last`. */
+  #timeOf({ key, takesMs, surge }: CallStep, last: number): number {
+    const { history, now } = this.#setting
+    if (surge?.key !== key) return takesMs
+    if (now() < surge.endsAt) return Math.min(surge.slowMs, surge.endsAt - now())
+    return (history.calls[last - 1]?.runs[0]?.from ?? 0) < surge.endsAt ? takesMs : 0
   }
 
   async #listen(key: number, ms: number | undefined): Promise<void> {
@@ -151,6 +173,8 @@ export class EntityProgram {
       const instance: Instance = { key, by: this.process, token: entity.token, from: now(), to: Infinity }
       this.#instances.set(entity, instance)
       if (this.#isAlive) history.instances.push(instance)
+      // each method that heeds it leaves a listener
+      setMaxListeners(0, entity.signal)
       onAbort(entity.signal, () => (instance.to = Math.min(instance.to, now())))
     }
     const run = this.#begin(entity, what)
@@ -162,8 +186,9 @@ export class EntityProgram {
   async #act(entity: Register, id: number): Promise<Seen> {
     const { world, history, now } = this.#setting
     const { step, runs } = history.calls[id - 1] as EntityCall
-    const { method, takesMs, heeds } = step
+    const { method, heeds } = step
     const { state } = entity
+    const takesMs = this.#timeOf(step, state.last)
     const seen: Seen = { last: state.last, isKept: state.isKept }
     const run = this.#begin(entity, id)
     if (this.#isAlive) runs.push(run)

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
-import { Cluster } from '../fixtures/cluster.js'
+import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
 
 const list = () =>
   defineEntity('list', {
@@ -41,4 +41,13 @@ t.test('a detached call may lead back to its entity, and outlasts the deadline o
   const callBack = (): Promise<unknown> => cluster.at(0).get('a', { detached: true }).slow()
   await cluster.until(cluster.at(0).get('a', { timeout: 1_000 }).begin())
   t.equal(await cluster.until(later!), 'done')
+})
+
+t.test('a key may use all of maxPending, and leaves room for other keys', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1, work: { maxPending: 30 } })
+  const entities = cluster.at(0)
+  const full = Promise.all(keysOf(30).map(() => entities.get('full').add(100)))
+  await t.rejects(entities.get('full').add(), { code: 'ERR_OVERLOAD' })
+  t.equal((await cluster.until(Promise.all(keysOf(10).map(() => entities.get('other').add())))).at(-1), 10)
+  await cluster.until(full)
 })

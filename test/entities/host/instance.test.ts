@@ -1,8 +1,9 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
-import type { Changes } from '../../../lib/entities/turn.js'
+import type { Turn } from '../../../lib/entities/turn.js'
 import { TelepathineError } from '../../../lib/index.js'
 import { currentHandler } from '../../../lib/work/server/handler.js'
+import type { CallError } from '../../../lib/work/index.js'
 import { Cluster, counter, keysOf } from '../fixtures/cluster.js'
 
 function rootOf(error: Error): NodeJS.ErrnoException {
@@ -61,7 +62,7 @@ t.test('a cycle in one chain fails at once; two chains that wait for each other 
   const entities = cluster.at(0)
   for (const path of [['a'], ['b', 'c', 'a']]) {
     const error = await cluster.failure(entities.get('a').relay(path))
-    t.match(error, { code: 'ERR_HANDLER', message: /cycle: counter "a"/ })
+    t.match(error, { code: 'ERR_HANDLER', message: /cycle: counter "a".*detached: true/ })
     t.equal(rootOf(error).code, 'ERR_DENIED')
   }
   const crossed = [
@@ -157,6 +158,77 @@ t.test('the async context of a finished method, which timers keep, holds neither
   const cluster = await Cluster.of(define, { peers: 1 })
   const tea = cluster.at(0).get('tea')
   await cluster.until(Promise.allSettled([tea.change(false), tea.change(true)]))
-  const held = (contexts as Changes[]).map(({ copy, initial, events }) => copy ?? initial ?? events)
+  const held = (contexts as Turn[]).map(({ copy, initial, events }) => copy ?? initial ?? events)
   t.strictSame(held, [undefined, undefined])
+})
+
+t.test('a backlog of calls that expire is shed as not begun, and other methods keep their places', async (t) => {
+  let [isDown, runs] = [true, 0]
+  const cluster = await Cluster.of(
+    ({ sleep }) =>
+      defineEntity('cache', {
+        state: () => '',
+        methods: {
+          read: async (entry) => (runs++, (entry.state ||= await sleep(300).then(() => (isDown ? '' : 'value')))),
+          peek: () => true,
+        },
+      }),
+    { peers: 1 },
+  )
+  const stub = cluster.at(0).get('a', { timeout: 1_000 })
+  const load = async (count: number) => {
+    const calls = []
+    for (let i = 0; i < count; i++, await cluster.sim.run(25))
+      calls.push(Promise.allSettled([stub.read(), stub.peek()]))
+    return calls
+  }
+  const calls = await load(100)
+  isDown = false
+  calls.push(...(await load(80)))
+  const late = await load(20)
+  const outcomes = await cluster.until(Promise.all([...calls, ...late]))
+  t.ok(outcomes.slice(-20).every(([read, peek]) => read.status === 'fulfilled' && peek.status === 'fulfilled'))
+  const errorsOf = (at: 0 | 1) =>
+    outcomes.flatMap((pair) => (pair[at].status === 'rejected' ? (pair[at].reason as CallError) : []))
+  const isShed = ({ message }: CallError): boolean => message.includes('waited too long for its deadline at cache "a"')
+  const shed = errorsOf(0).filter(isShed)
+  t.ok(shed.length > 20 && shed.every(({ code, maybeExecuted }) => code === 'ERR_TIMEOUT' && !maybeExecuted))
+  t.ok(runs + shed.length <= outcomes.length)
+  t.ok(errorsOf(1).filter(isShed).length < 5, 'a call of another method is refused only at its deadline')
+})
+
+t.test('one call that expires costs the others of its burst nothing', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  const stub = cluster.at(0).get('a', { timeout: 1_000 })
+  const slow = Promise.allSettled([stub.add(1_200)])
+  await cluster.sim.run(400)
+  t.equal((await cluster.until(Promise.all(keysOf(100).map(() => stub.add(1))))).at(-1), 100)
+  t.match(await slow, [{ reason: { code: 'ERR_TIMEOUT' } }])
+})
+
+t.test('a key whose arguments fill the host leaves room for the calls of other keys', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1, work: { maxHeldBytes: 100_000 } })
+  const burst = (key: string, count: number) => {
+    const add = cluster.at(0).get(key).add as (ms: number, load: string) => Promise<number>
+    return Promise.allSettled(keysOf(count).map(() => add(100, 'x'.repeat(9_000))))
+  }
+  const full = burst('full', 20)
+  await cluster.sim.run(50)
+  t.match(await cluster.until(burst('other', 3)), [{ value: 1 }, { value: 2 }, { value: 3 }])
+  t.match((await cluster.until(full)).slice(11, 13), [{ value: 12 }, { reason: { code: 'ERR_BUSY' } }])
+})
+
+t.test('calls wait in one line while each fails to open its entity, and each opening has its own signal', async (t) => {
+  const signals: AbortSignal[] = []
+  const define = () =>
+    defineEntity('broken', {
+      open({ signal }) {
+        if (signals.push(signal) <= 2_000) throw new Error('not yet')
+      },
+      methods: { touch: () => signals.length },
+    })
+  const cluster = await Cluster.of(define, { peers: 1, hasQueue: false })
+  const outcomes = await cluster.until(Promise.allSettled(keysOf(2_002).map(() => cluster.at(0).get('a').touch())))
+  t.match(outcomes.slice(-3), [{ reason: { message: 'not yet' } }, { value: 2_001 }, { value: 2_001 }])
+  t.equal(signals.filter(({ aborted }) => aborted).length, 2_000)
 })

@@ -78,3 +78,33 @@ t.test('a placeholder that is left over neither stays nor blocks the owner', asy
   await leave()
   t.ok(await owner.save('key', loaded, stateOf(1)))
 })
+
+t.test('an owner reads its own state without a write, unless an earlier write may still arrive', async (t) => {
+  const { values, take, stored } = await shard()
+  const owner = await take()
+  const revision = (await write(owner, stateOf(1)))!
+  t.equal((await owner.load('key'))?.revision, revision)
+  const replace = values.replace.bind(values)
+  let arrive = (): Promise<unknown> => Promise.resolve('never sent')
+  values.replace = (...args) => {
+    values.replace = replace
+    arrive = () => replace(...args)
+    return Promise.reject(new Error('no answer'))
+  }
+  await t.rejects(write(owner, stateOf(2)))
+  const loaded = await owner.load('key')
+  t.strictSame([await arrive(), await stored()], [undefined, 1])
+  t.equal((await owner.load('key'))?.revision, loaded?.revision)
+})
+
+t.test('the mark of a shard stays if a key is listed while the empty list is cleared', async (t) => {
+  const { values, take } = await shard()
+  const owner = await take()
+  const kept = { ...stateOf(1), isKept: true }
+  await write(owner, kept)
+  await write(owner, stateOf(1))
+  const keys = values.keys.bind(values)
+  values.keys = (...args) => keys(...args).finally(() => write(owner, kept))
+  t.strictSame(await owner.keptKeys(), [])
+  t.ok(await values.get(groups.keptShards, '0'))
+})

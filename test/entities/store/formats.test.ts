@@ -12,7 +12,10 @@ t.test('values of the first format stay readable', async (t) => {
     leaseMs: 5_000,
     waitsForLease: false,
     place: '',
+    site: '',
+    incarnation: NaN,
   })
+  t.equal(decodeLease(bytesOf('9501a170a770203720732031cd1388c2')).incarnation, 7, 'from the id of the host')
   t.strictSame(decodeOwner(bytesOf('930107a16c')), { token: 7, lease: 'l' })
   t.strictSame(decodeState(bytesOf('920107')), { token: 7, state: undefined })
   const state = { version: 2, isKept: true, bytes: Uint8Array.of(5) }

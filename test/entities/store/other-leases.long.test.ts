@@ -1,22 +1,36 @@
-/** A backup has the leases of the hosts that ran at that moment, with their addresses. */
+/** Leases whose holders are elsewhere: those in a backup, and those of containers, whose loopback is their own. */
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { deferred } from '../../../lib/common/async/wait.js'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
-import { Telepathine } from '../../../lib/index.js'
+import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
 import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
+import { until } from '../../fixtures/until.js'
+import { noPostgres, postgres, sql } from '../../queue/fixtures/postgres.js'
+
+t.setTimeout(120_000)
+t.jobs = 4
 
 const Counter = defineEntity('counter', { state: () => ({ n: 0 }), methods: { add: (entity) => ++entity.state.n } })
 
-async function host(t: Test, where: string | Queue, timeout = 25_000) {
+/** @param options `bind` stands for the network of a container */
+async function host(
+  t: Test,
+  where: string | Queue,
+  timeout = 25_000,
+  port = 0,
+  options: TelepathineOptions = {},
+  seeds: string[] = [],
+) {
   const queue = typeof where === 'string' ? await openQueue(`file:${where}`) : where
-  const peer = await new Telepathine(0).start().ready()
+  const peer = await new Telepathine(port, seeds, options).start().joined()
   const work = new Dispatcher(peer, { queue })
   t.teardown(async () => {
     await work.stop()
     await queue.close()
     await peer.stop()
   })
-  return { queue, peer, tea: new Entities(work, Counter).get('tea', { timeout }) }
+  return { queue, peer, work, tea: new Entities(work, Counter).get('tea', { timeout }) }
 }
 
 t.test('a host of a backup uses the copied states, and leaves the hosts of the original alone', async (t) => {
@@ -39,4 +53,77 @@ t.test('a host on a server does not connect to an unknown holder, as the queue m
   await t.rejects(stranger.tea.add(), { code: 'ERR_TIMEOUT', maybeExecuted: false })
   t.strictSame(stranger.peer.livePeers(), [])
   t.equal(await original.tea.add(), 2)
+})
+
+/** Options that collect the problems of a peer. */
+function logging(lines: string[]): TelepathineOptions {
+  return { logger: { warn: (line) => lines.push(line), info: () => undefined } }
+}
+
+const container = { address: '127.0.0.1', bind: '127.0.0.2' }
+
+t.test('a host leaves the lease of a running namesake alone, reports it, and takes over when that stops', async (t) => {
+  const queue = await openQueue('memory:')
+  const lines: string[] = []
+  const old = await host(t, queue)
+  await old.tea.add()
+  const next = await host(t, queue, 2_000, old.peer.port, { ...container, ...logging(lines) })
+  await t.rejects(next.tea.add(), { code: 'ERR_TIMEOUT', maybeExecuted: false })
+  await until(() => lines.some((line) => line.includes(`is also named ${old.peer.name}`)), 20_000)
+  t.equal(await old.tea.add(), 2)
+  await old.peer.stop()
+  t.equal(await next.tea.add(), 3)
+})
+
+t.test('a port that refuses in this container does not end the lease of a host in another', async (t) => {
+  const folder = t.testdir()
+  const old = await host(t, folder, 25_000, 0, container)
+  await old.tea.add()
+  const next = await host(t, old.queue, 2_000)
+  await t.rejects(next.tea.add(), { code: 'ERR_TIMEOUT', maybeExecuted: false })
+  t.equal(await old.tea.add(), 2)
+})
+
+t.test('on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+
+  await t.test('a host on a copy of the database stands by, and reports that', async (t) => {
+    const url = await server.fresh()
+    const first = await host(t, await openQueue(url))
+    await first.tea.add()
+    await first.peer.stop()
+    await first.queue.close()
+    await sql(server.url, `create database copy template ${new URL(url).pathname.slice(1)}`)
+    const original = await host(t, await openQueue(url))
+    t.equal(await original.tea.add(), 2)
+    const lines: string[] = []
+    const copyUrl = Object.assign(new URL(url), { pathname: '/copy' }).href
+    const copy = await host(t, await openQueue(copyUrl), 25_000, 0, logging(lines), [original.peer.name])
+    await until(() => lines.some((line) => line.includes('another copy of its database')), 20_000)
+    t.equal(await copy.tea.add(), 3)
+  })
+
+  await t.test('a namesake takes neither the job nor the lock of a running process', async (t) => {
+    const url = await server.fresh()
+    const old = await host(t, await openQueue(url))
+    const { promise: released, resolve: release } = deferred()
+    const runs: string[] = []
+    const serve = ({ work }: typeof old, name: string) =>
+      work.serve('job', (waits: boolean) => (runs.push(name), waits && released), { durable: true, concurrency: 1 })
+    serve(old, 'old')
+    const token = await old.work.enqueue('job', true)
+    const held = old.queue.lock('lock', () => (runs.push('lock'), released))
+    await until(() => runs.length === 2, 20_000)
+    const next = await host(t, await openQueue(url), 25_000, old.peer.port, container)
+    serve(next, 'next')
+    await next.work.outcome(await next.work.enqueue('job', false))
+    await t.rejects(
+      next.queue.lock('lock', () => undefined, { wait: 2_000 }),
+      { code: 'ERR_BUSY' },
+    )
+    release()
+    await Promise.all([held, old.work.outcome(token)])
+    t.strictSame(runs.toSorted(), ['lock', 'next', 'old'])
+  })
 })

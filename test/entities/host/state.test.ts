@@ -1,7 +1,9 @@
+import { AsyncResource } from 'node:async_hooks'
+import { compileFunction } from 'node:vm'
 import t from 'tap'
 import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
-import { Cluster } from '../fixtures/cluster.js'
+import { Cluster, counter } from '../fixtures/cluster.js'
 
 interface Box {
   value: unknown
@@ -128,4 +130,82 @@ t.test('migrate may be async, and the methods get the type of a state that is ma
   const entities = new Entities(new Dispatcher(cluster.sim.restart(0), { queue: cluster.queue }), later)
   await cluster.sim.run(20)
   t.equal(await cluster.until<string>(entities.get('a').get()), 'old')
+})
+
+t.test('waiting changes share their writes, and keep their order', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  const heard = await cluster.listen(0, 'tea')
+  const writes = cluster.writesOf(0)
+  cluster.queue.setFaults({ latencyMs: [10, 10] })
+  const numbers = Array.from({ length: 1_000 }, (_, at) => at + 1)
+  t.strictSame(await cluster.until(Promise.all(numbers.map(() => cluster.at(0).get('tea').add()))), numbers)
+  await cluster.sim.run(100)
+  t.strictSame(heard, numbers)
+  t.ok(writes.length < 5, `${writes.length} writes`)
+  t.match(await cluster.until(cluster.at(0).read('tea')), { state: { n: 1_000 } })
+})
+
+t.test('results, errors and events wait for the write of the state that they saw, and fail with it', async (t) => {
+  const cluster = await Cluster.of(counter, { peers: 1 })
+  const tea = cluster.at(0).get('tea')
+  await cluster.until(tea.add())
+  const heard = await cluster.listen(0, 'tea')
+  const values = cluster.valuesOf(0)
+  const replace = values.replace.bind(values)
+  let fail: (error: Error) => void = () => undefined
+  values.replace = (group, ...rest) => {
+    if (!group.endsWith('/states')) return replace(group, ...rest)
+    values.replace = replace
+    return new Promise((_, reject) => (fail = reject))
+  }
+  const calls = [tea.add(), tea.read(), tea.fail(), tea.add(), tea.add(500), tea.read()]
+  let settled = 0
+  for (const call of calls) void Promise.allSettled([call]).then(() => settled++)
+  await cluster.sim.run(100)
+  t.strictSame([settled, heard], [0, []])
+  fail(new Error('no disk'))
+  const failure = { reason: { code: 'ERR_QUEUE', maybeExecuted: true } }
+  t.match(await cluster.until(Promise.allSettled(calls)), [failure, failure, failure, failure, failure, { value: 1 }])
+  t.strictSame(heard, ['missed'])
+})
+
+t.test('the results that wait for one write are bounded', async (t) => {
+  let runs = 0
+  const define = () =>
+    defineEntity('large', {
+      state: () => 0,
+      methods: { add: (entity) => (runs++, entity.state++, Buffer.alloc(500_000)) },
+    })
+  const cluster = await Cluster.of(define, { peers: 1 })
+  const stub = cluster.at(0).get('a')
+  await cluster.until(stub.add())
+  cluster.queue.setFaults({ latencyMs: [200, 200] })
+  const calls = Promise.all(Array.from({ length: 30 }, () => stub.add()))
+  await cluster.sim.run(300)
+  t.ok(runs > 2 && runs < 15, `${runs} runs`)
+  await cluster.until(calls)
+})
+
+t.test('a change in a callback that the method awaits fails the call, also in non-strict code', async (t) => {
+  const connection = new AsyncResource('connection')
+  const initial = () => ({ n: 1, list: [1], at: new Date(5), bytes: Buffer.from('a'), map: new Map([[1, { n: 1 }]]) })
+  const define = () =>
+    defineEntity('account', {
+      state: initial,
+      methods: {
+        async run(entity, code: string) {
+          await Promise.resolve()
+          const callback = compileFunction(code, ['entity']) as (entity: unknown) => unknown
+          return connection.runInAsyncScope(callback, undefined, entity)
+        },
+      },
+    })
+  const cluster = await Cluster.of(define, { peers: 1 })
+  const stub = cluster.at(0).get('a')
+  const paths = ['n++', 'more = 1', 'list[1] = 2', 'list.length = 0', 'at.setTime(9)', 'bytes[0] = 0', 'map.get(1).n++']
+  for (const code of [...paths.map((path) => `entity.state.${path}`), 'delete entity.state.n', 'entity.state = 1']) {
+    const error = { code: 'ERR_HANDLER', message: /account "a".*callback/, cause: { code: 'ERR_OPTION' } }
+    t.match(await cluster.failure(stub.run(code)), error, code)
+  }
+  t.strictSame(await cluster.until(stub.run('structuredClone(entity.state); return entity.state')), initial())
 })

@@ -1,0 +1,77 @@
+/** What an operator can do with the stored states of a type. The hosts do it, so the caller needs no queue. */
+import { CallError } from '../../work/errors.js'
+import { timeoutMsDefault } from '../../work/options.js'
+import type { CallLimits } from '../options.js'
+import { compareKeys, noQueue } from '../placement.js'
+import type { EntityKeys } from '../types.js'
+import { Answer, Ask, type OwnMethod, type Reply, type Request } from '../wire.js'
+import { errorOf, isUnreached } from './calls.js'
+import type { ClientParts } from './listener.js'
+
+/** Resolves to a page of keys. Its `next` is its last key in base64url, which any URL or shell can carry. */
+export async function listKeys(parts: ClientParts, after: string, limit: number): Promise<EntityKeys> {
+  const { clock, calls, routes, placement } = parts
+  const traveller = { serial: calls.nextSerial(), dueAt: clock.now() + timeoutMsDefault, signal: undefined, delayMs: 0 }
+  for (let isFirst = true; ; isFirst = false) {
+    calls.checkRunning()
+    if (!isFirst || !placement.hasHost) await routes.find(0, { ...traveller, delayMs: isFirst ? 0 : 50 })
+    const isInMemory = placement.store === noQueue
+    const request: Request = [Ask.keys, after, limit + 1, isInMemory]
+    const found = await (isInMemory ? fromAllHosts : fromOneHost)(parts, request)
+    if (found === undefined) continue
+    const keys = found.slice(0, limit)
+    return { keys, next: found.length > limit ? Buffer.from(keys.at(-1) as string).toString('base64url') : undefined }
+  }
+}
+
+/** Resolves to undefined if no host was reached. */
+async function fromOneHost(parts: ClientParts, request: Request): Promise<string[] | undefined> {
+  const { placement } = parts
+  let failure: unknown
+  for (const { peer } of placement.servers.filter((each) => placement.isHost(each.peer))) {
+    const keys = await ask(parts, peer, request).catch((error: unknown) => void (failure = error))
+    if (keys !== undefined) return keys
+  }
+  if (failure !== undefined) throw failure as Error
+  return undefined
+}
+
+/** Asks twice: a shard that moves may reach its host after that one's answer, and leave the other before its answer. */
+async function fromAllHosts(parts: ClientParts, request: Request): Promise<string[] | undefined> {
+  const askAll = () => Promise.all(parts.placement.servers.map(({ peer }) => ask(parts, peer, request)))
+  const [first, second] = [await askAll(), await askAll()]
+  if (second.length === 0 || second.includes(undefined)) return undefined
+  return [...new Set([...first, ...second].flatMap((keys) => keys ?? []))].sort(compareKeys)
+}
+
+async function ask({ caller, calls }: ClientParts, target: string, request: Request): Promise<string[] | undefined> {
+  let reply: Reply
+  try {
+    reply = await caller.request<Reply>(calls.service, request, { target })
+  } catch (error) {
+    if (isUnreached(error) || (error instanceof CallError && error.code === 'ERR_PEER_LOST')) return undefined
+    throw error instanceof CallError && error.message.includes('unknown request') ? tooOld(target) : error
+  }
+  if (reply[0] === Answer.result) return reply[1] as string[]
+  if (reply[0] === Answer.moved) return undefined
+  throw errorOf(reply, target)
+}
+
+/** Reads or deletes a state through its owner. */
+export async function callOwner(
+  { calls }: ClientParts,
+  key: string,
+  method: (typeof OwnMethod)[keyof typeof OwnMethod],
+  limits: CallLimits,
+): Promise<unknown> {
+  try {
+    return await calls.call(key, method, [], limits)
+  } catch (error) {
+    throw error instanceof CallError && error.code === 'ERR_NO_WORKER' ? tooOld(error.peer) : error
+  }
+}
+
+function tooOld(peer: string | undefined): CallError {
+  const message = `${peer} has release 1.2.0, whose hosts cannot list, read or delete states: upgrade it`
+  return new CallError('ERR_NO_WORKER', message, { peer })
+}

@@ -1,0 +1,348 @@
+import { outsideRequest } from '../../common/async/context.js'
+import { deferred, type Deferred } from '../../common/async/wait.js'
+import { decodeValue, encodeValue, ownBytes } from '../../common/codec/values.js'
+import { forOneCall } from '../../common/pure/borrowed.js'
+import { TelepathineError } from '../../common/errors.js'
+import { checkFlag } from '../../common/options.js'
+import { codeOf, messageOf } from '../../common/thrown.js'
+import { currentHandler } from '../../work/server/handler.js'
+import type { Loaded, StoredState } from '../store/store.js'
+import type { Turn } from '../turn.js'
+import type { CloseReason, Entity, EntityCall } from '../types.js'
+import { failed, labelOf, type Reply } from '../wire.js'
+import type { Home } from './parts.js'
+import { copyOf, frozen, isPlain, isSame } from './plain.js'
+import { type Outcome, sizeOf } from './replies.js'
+
+const readsUntilDecoded = 3
+const eventBytesMax = 8 << 20
+/** Of the results and events that wait for one write. Then the next call waits too. */
+const commitBytesMax = 4 << 20
+/** What a call that waits for a write takes in memory, besides its result. */
+const callBytes = 1_024
+
+const strayRemedy =
+  'in a callback that the method awaits, use a reference from the method or a promise; ' +
+  'in a timer, call the entity with { detached: true }'
+
+/** One write of a state, with all that must not leave before it. */
+interface Commit {
+  readonly events: Uint8Array[]
+  bytes: number
+  /** Resolves to the failure, if there is one. */
+  readonly done: Deferred<Reply | undefined>
+}
+
+/**
+ * The state of an open entity. It is kept encoded, and each turn decodes a copy. So neither a failed turn nor a kept
+ * reference can change it, and it reads the same before and after a move.
+ *
+ * Turns go on while a write is under way, and share the next one. Results and events wait for the write of the state
+ * that they have seen. A failed write fails them all, and the state is not used again.
+ */
+export class State {
+  readonly key: string
+  readonly home: Home
+  readonly entity: Entity = new EntityView(this)
+  /** The turn whose code runs or awaits. */
+  running: Turn | undefined
+  /** Whether it takes no further changes. */
+  isLost = false
+  /** Why the signal has aborted. */
+  ending: CloseReason | undefined
+  readonly #instance: { lose(): void }
+  #controller: AbortController | undefined
+  /** After the last turn; undefined for the initial state. */
+  #latest: StoredState | undefined
+  #bytes: Uint8Array
+  #stored: Loaded
+  #writing: Commit | undefined
+  #next: Commit | undefined
+  #failure: Reply | undefined
+  /** Reads since the last change. */
+  #reads = 0
+  /** The decoded state, if it is plain and is read again and again. Only copies of it leave this class. */
+  #plain: unknown
+
+  /** @throws what `state()` throws */
+  constructor(home: Home, key: string, loaded: Loaded, instance: { lose(): void }) {
+    this.key = key
+    this.home = home
+    this.#instance = instance
+    this.#stored = loaded
+    this.#latest = loaded.state
+    this.#bytes = loaded.state?.bytes ?? this.initial()
+  }
+
+  get label(): string {
+    return labelOf(this.home.host.definition.name, this.key)
+  }
+
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController()
+    if (this.ending !== undefined) this.#controller.abort(this.#reason())
+    return this.#controller.signal
+  }
+
+  /** False for the initial state. */
+  get exists(): boolean {
+    return this.#latest !== undefined
+  }
+
+  get isKept(): boolean {
+    return this.#latest?.isKept === true || this.#stored.state?.isKept === true
+  }
+
+  /** Resolves when all changes so far are stored, or have failed. Undefined if no write is under way. */
+  get written(): Promise<unknown> | undefined {
+    return (this.#next ?? this.#writing)?.done.promise
+  }
+
+  /** While too much waits for a write: resolves when there may be room for another turn. */
+  get room(): Promise<unknown> | undefined {
+    return ((this.#next ?? this.#writing)?.bytes ?? 0) < commitBytesMax ? undefined : this.#writing?.done.promise
+  }
+
+  isValid(): boolean {
+    return !this.isLost && this.home.ownership.isValid()
+  }
+
+  /** Aborts the signal. The first reason counts. */
+  end(ending: CloseReason): CloseReason {
+    if (ending === 'lost') this.isLost = true
+    this.ending ??= ending
+    if (this.#controller !== undefined) outsideRequest(() => this.#controller?.abort(this.#reason()))
+    return this.ending
+  }
+
+  /** Returns a copy of the state. */
+  read(): unknown {
+    if (this.#plain !== undefined) return copyOf(this.#plain)
+    const value = decodeValue(this.#bytes)
+    if (++this.#reads === readsUntilDecoded && isPlain(value)) this.#plain = copyOf(value)
+    return value
+  }
+
+  initial(): Uint8Array {
+    return this.#encode(this.home.host.definition.state(this.key))
+  }
+
+  /** Converts a state of an earlier version, as a change of a turn. */
+  async migrate(turn: Turn): Promise<void> {
+    const { version, migrate } = this.home.host.definition
+    const from = this.#latest?.version ?? version
+    if (from === version) return
+    const value = await migrate?.(decodeValue(this.#bytes), from)
+    if (value === undefined) throw new TelepathineError('ERR_VALUE', 'migrate must return the state, got undefined')
+    turn.copy = { value }
+  }
+
+  /** @throws TelepathineError `ERR_OPTION` if a callback has changed its copy, as that change would be lost */
+  checkStrayCopy({ strayCopy }: Turn): void {
+    if (strayCopy === undefined || this.#isUnchanged(strayCopy.value)) return
+    const what = `a callback outside the async context of the running method has changed the state of ${this.label}`
+    throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${strayRemedy}`)
+  }
+
+  /** Takes the changes and events of a turn, and begins to store them. Returns the failure if it refuses them. */
+  apply({ copy, initial, isKept = this.#latest?.isKept === true, events }: Turn): Reply | undefined {
+    const { version } = this.home.host.definition
+    const base = initial ?? this.#bytes
+    let bytes: Uint8Array
+    try {
+      const isKnown = copy === undefined || (base === this.#bytes && this.#isPlainly(copy.value))
+      bytes = isKnown ? base : this.#encode(copy.value, base)
+    } catch (error) {
+      const code = codeOf(error) === 'ERR_TOO_LARGE' ? 'ERR_TOO_LARGE' : 'ERR_VALUE'
+      const what = code === 'ERR_VALUE' ? 'cannot be encoded' : 'exceeds maxStateBytes'
+      return failed(code, `the state of ${this.label} ${what}, and is unchanged: ${messageOf(error)}`)
+    }
+    if (!this.isValid()) return this.lostReply()
+    let state = this.#latest
+    if (bytes === initial && !isKept) state = undefined
+    else if (bytes !== this.#bytes || isKept !== (state?.isKept ?? false) || version !== (state?.version ?? version)) {
+      state = { version, isKept, bytes }
+    }
+    if (state !== this.#latest) {
+      try {
+        if (this.#writing === undefined) this.#save(state, undefined)
+        else this.#next ??= newCommit()
+      } catch (error) {
+        return failed('ERR_OVERLOAD', messageOf(error))
+      }
+      this.#latest = state
+    }
+    if (bytes !== this.#bytes) [this.#bytes, this.#plain, this.#reads] = [bytes, undefined, 0]
+    if (events !== undefined) for (const event of events) this.publish(event)
+    return undefined
+  }
+
+  /** Sends an event once the present state is stored. */
+  publish(event: Uint8Array): void {
+    const commit = this.#next ?? this.#writing
+    if (commit === undefined) return this.home.listeners.publish(this.key, event)
+    commit.events.push(event)
+    commit.bytes += event.length
+  }
+
+  /** The outcome of a turn that has just ended, once the present state is stored; or the failure of the write. */
+  whenStored(outcome: Outcome): Outcome | Promise<Outcome> {
+    const commit = this.#next ?? this.#writing
+    if (commit === undefined) return this.#failure ?? outcome
+    commit.bytes += callBytes + sizeOf(outcome)
+    return commit.done.promise.then((failure) => failure ?? outcome)
+  }
+
+  lostReply(): Reply {
+    return failed('ERR_PEER_LOST', `${this.label} was lost by its host; the call may have been executed`)
+  }
+
+  /** @throws TelepathineError `ERR_OVERLOAD` */
+  #save(state: StoredState | undefined, commit: Commit | undefined): void {
+    const { ownership } = this.home
+    const saved = ownership.save(this.key, this.#stored, state)
+    if (typeof saved === 'number') return this.#saved({ revision: saved, state })
+    this.#writing = commit ?? newCommit()
+    saved.then(
+      (revision) => {
+        if (revision !== undefined && ownership.isValid()) this.#saved({ revision, state })
+        else this.#fail(this.lostReply())
+      },
+      (error) => this.#fail(failed('ERR_QUEUE', `the state of ${this.label} may not be stored: ${messageOf(error)}`)),
+    )
+  }
+
+  #saved(stored: Loaded): void {
+    const [commit, next] = [this.#writing, this.#next]
+    if (this.#stored.state?.isKept === true && stored.state?.isKept !== true) this.home.needsKeeper = true
+    this.#stored = stored
+    if (commit === undefined) return
+    this.#writing = this.#next = undefined
+    for (const event of commit.events) this.home.listeners.publish(this.key, event)
+    commit.done.resolve(undefined)
+    if (next !== undefined) this.#save(this.#latest, next)
+  }
+
+  #fail(failure: Reply): void {
+    this.#failure = failure
+    this.#writing?.done.resolve(failure)
+    this.#next?.done.resolve(failure)
+    this.#writing = this.#next = undefined
+    this.home.needsKeeper = true
+    this.home.listeners.end(this.key)
+    this.#instance.lose()
+  }
+
+  #reason(): TelepathineError {
+    return this.ending === 'lost' ? lostError(this.label) : new TelepathineError('ERR_STOPPED', `${this.label} closes`)
+  }
+
+  #isPlainly(value: unknown): boolean {
+    return this.#plain !== undefined && isSame(this.#plain, value)
+  }
+
+  /** Compares with a fresh copy, as decoding and encoding need not give the same bytes. */
+  #isUnchanged(value: unknown): boolean {
+    if (this.#isPlainly(value)) return true
+    const fresh = ownBytes(encodeValue(this.read(), Infinity))
+    try {
+      return this.#encode(value, fresh) === fresh
+    } catch {
+      return false
+    }
+  }
+
+  /** Returns `known` if that has the same bytes. A copy has memory of its own, as a pooled one would hold its pool. */
+  #encode(value: unknown, known?: Uint8Array): Uint8Array {
+    // a state that was stored under a higher limit stays readable
+    const bytesMax = Math.max(this.home.host.settings.stateBytesMax, known?.length ?? 0)
+    const bytes = forOneCall(encodeValue(value, bytesMax))
+    return known !== undefined && Buffer.compare(bytes, known) === 0 ? known : new Uint8Array(bytes)
+  }
+}
+
+export function lostError(label: string): TelepathineError {
+  return new TelepathineError('ERR_PEER_LOST', `${label} may have another owner`)
+}
+
+function newCommit(): Commit {
+  return { events: [], bytes: 0, done: deferred() }
+}
+
+/** A state as methods and hooks see it. Code belongs to the running turn if it has that turn's async context. */
+class EntityView implements Entity {
+  readonly #state: State
+
+  constructor(state: State) {
+    this.#state = state
+  }
+
+  get key(): string {
+    return this.#state.key
+  }
+
+  get state(): unknown {
+    const { running } = this.#state
+    if (running === undefined) return frozen(this.#state.read(), () => this.#outside('change the state'))
+    // The method may await this callback. A frozen copy would drop a change of non-strict code without an error.
+    if (running !== currentHandler()) return (running.strayCopy ??= { value: this.#state.read() }).value
+    running.copy ??= { value: running.initial === undefined ? this.#state.read() : decodeValue(running.initial) }
+    return running.copy.value
+  }
+
+  set state(value: unknown) {
+    const turn = this.#turn() ?? this.#outside('change the state')
+    turn.copy = { value }
+  }
+
+  get signal(): AbortSignal {
+    return this.#state.signal
+  }
+
+  get token(): number {
+    return this.#state.home.ownership.token
+  }
+
+  get call(): EntityCall | undefined {
+    return this.#turn()?.call
+  }
+
+  emit(event: unknown): void {
+    // an event is sent as bytes, which take five more
+    const bytes = ownBytes(encodeValue(event, Math.min(eventBytesMax, this.#state.home.host.maxPayloadBytes - 5)))
+    const turn = this.#turn()
+    if (turn === undefined) {
+      if (this.#state.isValid()) this.#state.publish(bytes)
+      return
+    }
+    const total = turn.eventBytes + bytes.length
+    if (total > eventBytesMax) {
+      const message = `the events of one call must have at most ${eventBytesMax} bytes, got ${total}`
+      throw new TelepathineError('ERR_TOO_LARGE', message)
+    }
+    turn.eventBytes = total
+    ;(turn.events ??= []).push(bytes)
+  }
+
+  keepOpen(isKept = true): void {
+    const turn = this.#turn() ?? this.#outside('call keepOpen()')
+    turn.isKept = checkFlag('the argument of keepOpen()', isKept)
+  }
+
+  delete(): void {
+    const turn = this.#turn() ?? this.#outside('call delete()')
+    turn.initial = this.#state.initial()
+    turn.copy = undefined
+    turn.isKept = false
+  }
+
+  #turn(): Turn | undefined {
+    const { running } = this.#state
+    return running === currentHandler() ? running : undefined
+  }
+
+  #outside(what: string): never {
+    const rule = `only a running method or hook may ${what} of ${this.#state.label}`
+    throw new TelepathineError('ERR_OPTION', `${rule}: ${strayRemedy}`)
+  }
+}

@@ -1,0 +1,29 @@
+/**
+ * A limit that the keys of a type share, and that no key can close to the others. Up to the limit, any key gets what it
+ * asks for. Beyond it, a key gets an equal share of what is left of a reserve of the same size.
+ */
+export class KeyLimit {
+  total = 0
+  readonly #limit: number
+  /** Only amounts above 0. */
+  readonly #amounts = new Map<string, number>()
+
+  constructor(limit: number) {
+    this.#limit = limit
+  }
+
+  hasRoom(key: string, amount: number): boolean {
+    if (this.total + amount <= this.#limit) return true
+    const own = this.#amounts.get(key) ?? 0
+    const keys = this.#amounts.size + (own === 0 ? 1 : 0)
+    return (own + amount) * keys <= Math.min(this.#limit, 2 * this.#limit - this.total)
+  }
+
+  /** @param amount negative to give it back */
+  add(key: string, amount: number): void {
+    const own = (this.#amounts.get(key) ?? 0) + amount
+    this.total += amount
+    if (own === 0) this.#amounts.delete(key)
+    else this.#amounts.set(key, own)
+  }
+}

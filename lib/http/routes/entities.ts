@@ -1,0 +1,66 @@
+import type { Entities } from '../../entities/index.js'
+import { partsOf } from '../../work/dispatcher.js'
+import type { Dispatcher } from '../../work/index.js'
+import { entityServicePrefix } from '../../work/routing/entity-stats.js'
+import { Refusal } from '../errors.js'
+import { type Exchange, integer } from '../exchange.js'
+import type { Route } from '../routes.js'
+
+/** Routes for the stored states of entities. Keys and states may be secrets, so reading needs the token too. */
+export function entityRoutes(work: Dispatcher): Route[] {
+  /** The hosts do the work, so this peer needs neither the definition nor the queue. */
+  const use = async <T>(exchange: Exchange, act: (entities: Entities<object>) => Promise<T>): Promise<T> => {
+    const name = exchange.parameter('type')
+    const { defineEntity, Entities } = await import('../../entities/index.js')
+    const type = defineEntity(name, { methods: { none: () => undefined } })
+    if (partsOf(work).board.roster.endpoints(entityServicePrefix + name).length === 0) {
+      throw new Refusal(404, 'ERR_NO_WORKER', `no live peer hosts entities of the type ${name}`)
+    }
+    await using entities = new Entities(work, type, { host: false })
+    return await act(entities)
+  }
+  return [
+    {
+      method: 'GET',
+      path: '/entities/:type',
+      writes: true,
+      summary:
+        'A page of the stored keys of a type of entities: { keys, next }. ?from= takes the next of the page before, ' +
+        'and ?limit= the number of keys, 100 by default.',
+      query: ['limit', 'from'],
+      answer: async (exchange) => {
+        const limit = integer('limit', exchange.query('limit') ?? '100', 1, 1_000)
+        exchange.json(200, await use(exchange, (entities) => entities.keys({ limit, from: exchange.query('from') })))
+      },
+    },
+    {
+      method: 'GET',
+      path: '/entities/:type/:key*',
+      writes: true,
+      summary: 'The stored state of an entity: { state, version, isKept }. The entity does not open.',
+      answer: async (exchange) => {
+        const { signal } = exchange
+        const found = await use(exchange, (entities) => entities.read(exchange.parameter('key'), { signal }))
+        if (found === undefined) throw unknown()
+        exchange.json(200, found)
+      },
+    },
+    {
+      method: 'DELETE',
+      path: '/entities/:type/:key*',
+      writes: true,
+      summary: 'Closes an entity after its earlier calls, and deletes its state.',
+      gives: { 204: null },
+      answer: async (exchange) => {
+        const { signal } = exchange
+        if (!(await use(exchange, (entities) => entities.delete(exchange.parameter('key'), { signal }))))
+          throw unknown()
+        exchange.empty(204)
+      },
+    },
+  ]
+}
+
+function unknown(): Refusal {
+  return new Refusal(404, 'ERR_KEY', 'this key has no stored state')
+}

@@ -1,0 +1,50 @@
+import { createHash } from 'node:crypto'
+import { readFileSync, readlinkSync } from 'node:fs'
+import { hostname, networkInterfaces } from 'node:os'
+import { isLoopback, isUnspecified, parseAddress } from '../net/address/address.js'
+import type { PeerPort } from './port.js'
+
+let ownStack: string | undefined
+
+/**
+ * Identifies the network stack of this process. An address such as `127.0.0.1:1111` is another socket in each
+ * container, so a name alone does not show whose port a peer holds or dials.
+ */
+export function stackOf({ isReal }: PeerPort): string {
+  return isReal ? (ownStack ??= hashOf(readStack())) : 'simulated'
+}
+
+/** Where a peer listens: its stack if it listens on the address in its name, and otherwise a place of its own. */
+export function siteOf(port: PeerPort): string {
+  const { bind, name, isReal } = port
+  const isAtName = !isReal || bind === 'auto' || isUnspecified(bind) || bind === parseAddress(name).host
+  return isAtName ? stackOf(port) : hashOf(`${stackOf(port)} ${bind}`)
+}
+
+/**
+ * Whether this peer would dial another socket than that of a member, so that a refusal proves nothing about it.
+ *
+ * @param site of the member; empty if it is unknown
+ */
+export function dialsElsewhere(port: PeerPort, name: string, site: string): boolean {
+  return site !== '' && site !== stackOf(port) && isLoopback(parseAddress(name).host)
+}
+
+/** The number of a namespace is used again only after its last process has ended. */
+function readStack(): string {
+  const read = (act: () => string): string | undefined => {
+    try {
+      return act()
+    } catch {
+      return undefined
+    }
+  }
+  const ofLinux = () =>
+    `${readFileSync('/proc/sys/kernel/random/boot_id', 'utf8')} ${readlinkSync('/proc/self/ns/net')}`
+  const ofOthers = () => String(Object.values(networkInterfaces()).map((addresses) => addresses?.[0]?.mac))
+  return `${read(hostname)} ${read(ofLinux) ?? read(ofOthers)}`
+}
+
+function hashOf(text: string): string {
+  return createHash('sha256').update(text).digest('base64url').slice(0, 16)
+}

@@ -1,0 +1,37 @@
+import fc from 'fast-check'
+import t from 'tap'
+import { KeyLimit } from '../../lib/entities/key-limit.js'
+import { holds } from '../fixtures/holds.js'
+
+/** Adds one at a time until the key is refused. Returns how many it has got. */
+function fill(limit: KeyLimit, key: string, most = Infinity): number {
+  let count = 0
+  for (; count < most && limit.hasRoom(key, 1); count++) limit.add(key, 1)
+  return count
+}
+
+t.test('fifty full keys leave room for a further one', async (t) => {
+  const limit = new KeyLimit(10_000)
+  const counts = Array.from({ length: 51 }, (_, key) => fill(limit, String(key)))
+  t.strictSame(counts.slice(0, 2), [10_000, 3_333])
+  t.ok(counts.every((count) => count > 0))
+})
+
+t.test('keys with one call each get the limit and no more', async (t) => {
+  const limit = new KeyLimit(100)
+  for (let key = 0; key < 200; key++) fill(limit, String(key), 1)
+  t.equal(limit.total, 100)
+})
+
+t.test('all that fits the limit is accepted, and twice the limit is never exceeded', async () => {
+  holds(
+    fc.property(fc.array(fc.tuple(fc.nat(9), fc.nat(60)), { maxLength: 100 }), (steps) => {
+      const limit = new KeyLimit(100)
+      return steps.every(([key, amount]) => {
+        if (!limit.hasRoom(String(key), amount)) return limit.total + amount > 100
+        limit.add(String(key), amount)
+        return limit.total <= 200
+      })
+    }),
+  )
+})
