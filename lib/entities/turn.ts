@@ -3,6 +3,7 @@ import type { HandlerContext } from '../work/server/handler.js'
 import type { CallTimes } from '../work/server/shedder.js'
 import type { Call } from '../work/types.js'
 import type { Act } from './definition.js'
+import type { StrayCopy } from './stray-copy.js'
 import type { EntityCall } from './types.js'
 
 const none: readonly never[] = []
@@ -35,7 +36,7 @@ export class Turn implements HandlerContext, CallTimes {
   /** Its copy of the state, once it has asked for one. */
   copy: { value: unknown } | undefined
   /** The copy that code outside its async context has got meanwhile. */
-  strayCopy: { readonly value: unknown } | undefined
+  strayCopy: StrayCopy | undefined
   /** The encoded initial state, once it has deleted the stored one. */
   initial: Uint8Array | undefined
   /** Undefined: as before. */

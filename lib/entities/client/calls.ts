@@ -83,7 +83,8 @@ export class Calls {
       throw new CallError('ERR_STOPPED', `${placement.lastResort} stops, and no other peer hosts ${this.#parts.type}`)
     }
     if (!this.#pending.hasRoom(key, 1)) {
-      throw new TelepathineError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.pending} calls under way`)
+      const share = `${this.#pending.amountOf(key)} of them for ${labelOf(this.#parts.type, key)}`
+      throw new CallError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.pending} calls under way, ${share}`)
     }
     const parent = detached ? undefined : currentHandler()
     const chain = parent instanceof Turn ? [...parent.chain, (parent.id ??= this.#parts.newId())] : undefined

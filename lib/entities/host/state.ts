@@ -7,6 +7,7 @@ import { checkFlag } from '../../common/options.js'
 import { codeOf, messageOf } from '../../common/thrown.js'
 import { currentHandler } from '../../work/server/handler.js'
 import type { Loaded, StoredState } from '../store/store.js'
+import { StrayCopy } from '../stray-copy.js'
 import type { Turn } from '../turn.js'
 import type { CloseReason, Entity, EntityCall } from '../types.js'
 import { failed, labelOf, type Reply } from '../wire.js'
@@ -22,8 +23,7 @@ const commitBytesMax = 4 << 20
 const callBytes = 1_024
 
 const strayRemedy =
-  'in a callback that the method awaits, use a reference from the method or a promise; ' +
-  'in a timer, call the entity with { detached: true }'
+  'wrap a callback that the method awaits in AsyncResource.bind(); in a timer, call the entity with { detached: true }'
 
 /** One write of a state, with all that must not leave before it. */
 interface Commit {
@@ -139,7 +139,7 @@ export class State {
 
   /** @throws TelepathineError `ERR_OPTION` if a callback has changed its copy, as that change would be lost */
   checkStrayCopy({ strayCopy }: Turn): void {
-    if (strayCopy === undefined || this.#isUnchanged(strayCopy.value)) return
+    if (strayCopy === undefined || (!strayCopy.isWritten && this.#isUnchanged(strayCopy.value))) return
     const what = `a callback outside the async context of the running method has changed the state of ${this.label}`
     throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${strayRemedy}`)
   }
@@ -284,10 +284,11 @@ class EntityView implements Entity {
   get state(): unknown {
     const { running } = this.#state
     if (running === undefined) return frozen(this.#state.read(), () => this.#outside('change the state'))
-    // The method may await this callback. A frozen copy would drop a change of non-strict code without an error.
-    if (running !== currentHandler()) return (running.strayCopy ??= { value: this.#state.read() }).value
-    running.copy ??= { value: running.initial === undefined ? this.#state.read() : decodeValue(running.initial) }
-    return running.copy.value
+    if (running.initial !== undefined) running.copy ??= { value: decodeValue(running.initial) }
+    if (running === currentHandler()) return (running.copy ??= { value: this.#state.read() }).value
+    running.strayCopy ??= new StrayCopy(this.#state.read())
+    if (running.copy !== undefined) running.strayCopy.watch(running.copy.value)
+    return running.strayCopy.value
   }
 
   set state(value: unknown) {

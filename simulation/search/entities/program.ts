@@ -110,10 +110,8 @@ export class EntityProgram {
     this.#track(entity.act(call.id)).then(
       (answer) => ended({ answer }),
       (error: unknown) => {
-        const isFull = step.surge !== undefined && error instanceof TelepathineError && error.code === 'ERR_OVERLOAD'
-        if (!(error instanceof CallError || isFull)) return this.#unexpected(error)
-        const { code, message } = error
-        ended({ error: { code, maybeExecuted: error instanceof CallError && error.maybeExecuted, message } })
+        if (!(error instanceof CallError)) return this.#unexpected(error)
+        ended({ error: { code: error.code, maybeExecuted: error.maybeExecuted, message: error.message } })
       },
     )
     return call

@@ -47,7 +47,11 @@ t.test('a key may use all of maxPending, and leaves room for other keys', async 
   const cluster = await Cluster.of(counter, { peers: 1, work: { maxPending: 30 } })
   const entities = cluster.at(0)
   const full = Promise.all(keysOf(30).map(() => entities.get('full').add(100)))
-  await t.rejects(entities.get('full').add(), { code: 'ERR_OVERLOAD' })
+  await t.rejects(entities.get('full').add(), {
+    code: 'ERR_OVERLOAD',
+    maybeExecuted: false,
+    message: /30 of them for counter "full"/,
+  })
   t.equal((await cluster.until(Promise.all(keysOf(10).map(() => entities.get('other').add())))).at(-1), 10)
   await cluster.until(full)
 })

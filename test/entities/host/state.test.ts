@@ -186,26 +186,60 @@ t.test('the results that wait for one write are bounded', async (t) => {
   await cluster.until(calls)
 })
 
-t.test('a change in a callback that the method awaits fails the call, also in non-strict code', async (t) => {
+/** An entity whose method changes its state by `own`, and then awaits `code` as the callback of an older connection. */
+async function withCallback() {
   const connection = new AsyncResource('connection')
-  const initial = () => ({ n: 1, list: [1], at: new Date(5), bytes: Buffer.from('a'), map: new Map([[1, { n: 1 }]]) })
+  const compiled = (code: string) => compileFunction(code, ['entity']) as (entity: unknown) => unknown
   const define = () =>
     defineEntity('account', {
-      state: initial,
+      state: account,
       methods: {
-        async run(entity, code: string) {
+        async run(entity, code: string, own = '', binds = false) {
+          compiled(own)(entity)
           await Promise.resolve()
-          const callback = compileFunction(code, ['entity']) as (entity: unknown) => unknown
-          return connection.runInAsyncScope(callback, undefined, entity)
+          const callback = compiled(code)
+          return connection.runInAsyncScope(binds ? AsyncResource.bind(callback) : callback, undefined, entity)
         },
       },
     })
   const cluster = await Cluster.of(define, { peers: 1 })
-  const stub = cluster.at(0).get('a')
+  return { cluster, stub: cluster.at(0).get('a') }
+}
+
+function account() {
+  return { n: 1, list: [1], none: [], at: new Date(5), bytes: Buffer.from('a'), map: new Map([[1, { n: 1 }]]) }
+}
+
+const strayError = { code: 'ERR_HANDLER', message: /account "a".*AsyncResource/, cause: { code: 'ERR_OPTION' } }
+
+t.test('a change in a callback that the method awaits fails the call, also in non-strict code', async (t) => {
+  const { cluster, stub } = await withCallback()
   const paths = ['n++', 'more = 1', 'list[1] = 2', 'list.length = 0', 'at.setTime(9)', 'bytes[0] = 0', 'map.get(1).n++']
   for (const code of [...paths.map((path) => `entity.state.${path}`), 'delete entity.state.n', 'entity.state = 1']) {
-    const error = { code: 'ERR_HANDLER', message: /account "a".*callback/, cause: { code: 'ERR_OPTION' } }
-    t.match(await cluster.failure(stub.run(code)), error, code)
+    t.match(await cluster.failure(stub.run(code)), strayError, code)
   }
-  t.strictSame(await cluster.until(stub.run('structuredClone(entity.state); return entity.state')), initial())
+})
+
+t.test('a callback that undoes a change of its method fails the call too', async (t) => {
+  const { cluster, stub } = await withCallback()
+  for (const [own, code] of [
+    ['n = 5', 'n = 1'],
+    ['busy = true', 'busy = undefined'],
+    ['none.push(1)', 'none.pop()'],
+    ['list[0] = 2', 'list[0] = 1'],
+    ['map.set(2, 2)', 'map.delete(2)'],
+    ['map.get(1).n = 2', 'map.get(1).n = 1'],
+    ['at.setTime(9)', 'at.setTime(5)'],
+  ]) {
+    t.match(await cluster.failure(stub.run(`entity.state.${code}`, `entity.state.${own}`)), strayError, code)
+  }
+  t.match(await cluster.failure(stub.run('delete entity.state.busy', 'entity.state.busy = true')), strayError)
+})
+
+t.test('a callback reads and clones the state without the changes of the method, unless it is bound', async (t) => {
+  const { cluster, stub } = await withCallback()
+  const own = 'entity.state.n++, entity.state.more = 1, entity.state.list.push(2), entity.state.map.get(1).n++'
+  t.strictSame(await cluster.until(stub.run('structuredClone(entity.state); return entity.state', own)), account())
+  t.equal(await cluster.until(stub.run('return ++entity.state.n', 'entity.state.n++', true)), 4)
+  t.match(await cluster.until(cluster.at(0).read('a')), { state: { n: 4, more: 1 } })
 })
