@@ -9,6 +9,7 @@ const providers: Readonly<Record<Capability, string>> = {
   locks: allButRabbit,
   records: allButRabbit,
   values: allButRabbit,
+  stores: `${postgres}, in a folder (file:) or in memory (memory:)`,
   control: allButRabbit,
   lists: `${postgres} or in a folder (file:)`,
   backup: 'a queue in a folder (file:)',

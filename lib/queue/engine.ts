@@ -228,6 +228,53 @@ export function isLeaseGroup(group: string): boolean {
   return group.endsWith('/leases')
 }
 
+/** The value of a key in a store. */
+export interface ItemValue {
+  readonly bytes: Uint8Array
+  /** Whole unix milliseconds, by the engine's clock; Infinity for never. */
+  readonly expiresAt: number
+}
+
+/** A stored value. Its revision is above 0, and differs from all earlier ones of its key. */
+export interface Item extends ItemValue {
+  readonly revision: number
+}
+
+/** `value` is undefined for a removal. */
+export interface ItemChange {
+  readonly value: ItemValue | undefined
+  /** The revision that the key must have, with 0 for no value. Undefined accepts each. */
+  readonly revision?: number
+}
+
+/** A change is not done if the key has another revision, or no value to remove. `found` is what the key has then. */
+export type ItemResult = { readonly isDone: true } | { readonly isDone: false; readonly found: Item | undefined }
+
+/** The keys of a store that begin with a prefix. */
+export interface ItemRange {
+  readonly store: string
+  readonly prefix: string
+  /** The first key of the page: the prefix, or the `next` of the page before. */
+  readonly from: string
+}
+
+/**
+ * The items of `queue.store()`. Unlike {@link EngineValues} they expire: an expired item counts as missing, and the
+ * engine removes it. Each call sees all changes that were confirmed before it, in any process. Calls that overlap share
+ * a request or a commit. The caller MUST NOT overlap two calls for one key.
+ */
+export interface EngineStores {
+  get(store: string, key: string): Promise<Item | undefined>
+  /** The engine MUST NOT apply a change twice, nor refuse it because of its own earlier try. */
+  change(store: string, key: string, change: ItemChange): Promise<ItemResult>
+  /** Calls `decide` within a transaction, so its change cannot conflict. The last call counts. */
+  changeInPlace?(store: string, key: string, decide: (found: Item | undefined) => ItemChange | undefined): Promise<void>
+  /** One page of keys, in the order of their UTF-8. A page may be empty although others follow. */
+  keys(range: ItemRange): Promise<{ readonly keys: readonly string[]; readonly next: string | undefined }>
+  /** Removes one page. Resolves to the first key of the next one. */
+  clear(range: ItemRange): Promise<string | undefined>
+}
+
 /**
  * Cancellations, pauses, rate limits and dependencies. The engine stores them, and applies them itself: it delivers no
  * job of a paused service, none beyond a limit, and none that is known to wait for others.
@@ -343,6 +390,7 @@ export interface Capabilities {
   readonly locks?: EngineLocks
   readonly records?: EngineRecords
   readonly values?: EngineValues
+  readonly stores?: EngineStores
   readonly control?: EngineControl
   readonly lists?: EngineLists
   readonly backup?: EngineBackup

@@ -10,6 +10,8 @@ import type { Engine, EngineSettings } from './engine.js'
 import { type LockHold, type LockOptions, Locks } from './locks.js'
 import { brokerPlace, folderPlace } from './place.js'
 import { type DatabasePool, isPool, poolUrl, shownUrl } from './postgres/address.js'
+import { KeyLines } from './stores/key-lines.js'
+import { Store } from './stores/store.js'
 
 /** Options of {@link openQueue}. */
 export interface QueueOptions {
@@ -80,6 +82,7 @@ export class Queue {
   /** @internal See `place.ts`. */
   place = ''
 
+  readonly #keyLines: KeyLines
   /** Called when the queue ends. */
   readonly #listeners = new Set<(why: TelepathineError) => void>()
   /** Set once the queue has ended. */
@@ -90,6 +93,18 @@ export class Queue {
     this.url = url
     this.engine = engine
     this.locks = new Locks(engine, clock)
+    this.#keyLines = new KeyLines(engine, clock)
+  }
+
+  /**
+   * Values by key that all processes of this queue share. A read sees each write that has resolved, in any process.
+   * A store needs no peer, and no step that creates it.
+   *
+   * @param name 1 to 200 bytes
+   * @throws TelepathineError `ERR_KEY` for an invalid name; `ERR_OPTION` on NATS and RabbitMQ, which have no stores
+   */
+  store<V = unknown>(name: string): Store<V> {
+    return new Store(name, this.#keyLines)
   }
 
   /**
@@ -149,11 +164,12 @@ export class Queue {
 
   /**
    * Closes the queue, and returns the jobs that are held here to it. Stop its dispatchers first. Functions that hold
-   * locks are aborted, and have five seconds to end.
+   * locks are aborted, and have five seconds to end. So have the operations of stores that are under way.
    */
   async close(): Promise<void> {
     try {
       await this.locks.end('the queue was closed')
+      if (!this.#keyLines.isIdle) await this.#keyLines.end()
       await this.engine.close()
     } finally {
       this.#end(new TelepathineError('ERR_QUEUE', 'the queue was closed'))

@@ -41,7 +41,7 @@ const slowInGate = ['test/queue/', 'test/simulation/', 'test/work/', 'test/clust
  */
 const groups: Readonly<Record<string, readonly string[]>> = {
   sockets: ['net', 'http', 'files', 'apps', 'netcluster'],
-  calls: ['queue', 'work', 'entities', 'servent', 'nanite', 'socketio'],
+  calls: ['queue', 'work', 'entities', 'stores', 'servent', 'nanite', 'socketio'],
   protocol: ['gossip', 'simulation', 'host', 'peer', 'maps', 'cluster', 'fuzz'],
 }
 

@@ -8,6 +8,7 @@
  * - `local-consumers.ts` takes jobs for this process, by the pauses and limits in `lib/queue/rules.ts`
  * - `lock-table.ts` has the locks, and `local-locks.ts` the requests of this process for them
  * - `record-table.ts` has the schedules, and `value-table.ts` the values
+ * - `item-table.ts` has the items of stores, and `local-stores.ts` the access of this process to them
  */
 import type { Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
@@ -34,9 +35,11 @@ import type {
   Predecessors,
   Readiness,
 } from '../engine.js'
+import { ItemTable } from './item-table.js'
 import { Ledger, priorityMax } from './ledger.js'
 import { LocalConsumers } from './local-consumers.js'
 import { LocalLocks } from './local-locks.js'
+import { LocalStores } from './local-stores.js'
 import { LockTable } from './lock-table.js'
 import { lookLine, type NeighboursListener } from './notices.js'
 import { RecordTable } from './record-table.js'
@@ -105,6 +108,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     page: (...args) => this.#page(...args),
     held: async (service) => this.#read(() => this.#ledger.held(service)),
   }
+  readonly stores: LocalStores
   readonly #host: EmbeddedHost
   readonly #ledger: Ledger
   readonly #writer: Writer
@@ -142,6 +146,12 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
       clock,
       read: (read) => this.#read(read),
     })
+    this.stores = new LocalStores({
+      table: new ItemTable(table),
+      clock,
+      read: (read) => this.#read(read),
+      write: (step) => this.#writer.write((_, now) => step(now)),
+    })
     this.#locks = new LocalLocks({
       table: new LockTable(table),
       process,
@@ -156,6 +166,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   async enter(): Promise<string[]> {
     this.#read(() => this.#ledger.check())
     await this.#writer.write((ledger) => ledger.enter(this.#host.process))
+    this.stores.look()
     return this.#read(() => this.#ledger.processes())
   }
 
@@ -308,6 +319,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
 
   async #close(): Promise<void> {
     this.#consumers.stopAll()
+    this.stores.close()
     // if this fails, the neighbours return the held jobs to the queue once this process is gone
     await this.#writer
       .write((ledger, now, notices) => {
@@ -386,6 +398,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     this.#consumers.checkCancelled()
     this.#consumers.look()
     this.#locks.look()
+    this.stores.look()
     for (const listeners of this.#watches.values()) for (const listener of listeners) listener()
   }
 

@@ -85,6 +85,17 @@ interface Schema {
   value: [[group: string, key: string], readonly [version: number, revision: number, bytes: Uint8Array]]
   /** The last revision. */
   values: [[], number]
+
+  // item-table.ts
+  /** Store and key are in hex. */
+  item: [
+    [store: string, key: string],
+    readonly [version: number, revision: number, expiresAt: number, bytes: Uint8Array],
+  ]
+  /** An item that expires. */
+  lapse: [[expiresAt: number, store: string, key: string], number]
+  /** The last revision. */
+  items: [[], number]
 }
 
 type Kind = keyof Schema

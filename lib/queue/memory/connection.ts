@@ -149,7 +149,7 @@ export class MemoryConnection implements EmbeddedHost {
         await this.#travel()
         return result
       }
-    const { locks, records, values, control, lists } = engine
+    const { locks, records, values, stores, control, lists } = engine
     return {
       priorityMax: engine.priorityMax,
       get random() {
@@ -167,6 +167,13 @@ export class MemoryConnection implements EmbeddedHost {
         replace: writes(values.replace),
         all: reads(values.all),
         keys: reads(values.keys),
+      },
+      stores: {
+        get: reads(stores.get),
+        change: writes(stores.change),
+        changeInPlace: writes(stores.changeInPlace),
+        keys: reads(stores.keys),
+        clear: writes(stores.clear),
       },
       control: {
         has: reads(control.has),

@@ -5,7 +5,7 @@
  * - `steps.ts` sends the work of `additions.ts`, `consumers.ts`, `outcomes.ts` and `locks.ts` in one statement
  * - `lease.ts` renews the lease of this process
  * - `database.ts` calls a function, `lane.ts` gives it a turn, and `seats.ts` a `connection.ts`
- * - `entries.ts` has values and records, `blobs.ts` large values, `lists.ts` the lists and counts
+ * - `entries.ts` has values and records, `stores.ts` the stores, `blobs.ts` large values, `lists.ts` lists and counts
  * - `open.ts` chooses the thread, and `transactions.ts` adds jobs in the user's transactions
  */
 import { aliveTimers } from '../../common/async/timers.js'
@@ -29,6 +29,7 @@ import type {
   EngineNotices,
   EngineRecords,
   EngineSettings,
+  EngineStores,
   EngineValues,
   NewJob,
   OutcomeListener,
@@ -57,6 +58,7 @@ import { Seats, type Source } from './seats.js'
 import { setUp } from './setup.js'
 import { comparedMax } from './sql/define.js'
 import { Steps } from './steps.js'
+import { storesOf } from './stores.js'
 import { bytesOf, eventsOf, type Hex, type Installed, priorityMax, type StepEvents, textOf, toHex } from './wire.js'
 
 const log = createDebug('telepathine:queue')
@@ -67,6 +69,7 @@ export class PostgresEngine implements Engine {
   readonly locks: EngineLocks = { lock: async (request) => this.#ifOpen(this.#locks).lock(request) }
   readonly records: EngineRecords
   readonly values: EngineValues
+  readonly stores: EngineStores
   readonly lists: EngineLists
   readonly control: EngineControl = {
     has: (token) => this.#has(token),
@@ -154,6 +157,7 @@ export class PostgresEngine implements Engine {
     const { records, values } = entriesOf(this.#functions, this.#functionsOf(forLeases), () => steps.request())
     this.records = records
     this.values = values
+    this.stores = storesOf(this.#functions, installed)
     this.lists = listsOf(this.#jobPages)
     this.notices = {
       process: lease.process,

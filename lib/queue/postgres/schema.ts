@@ -17,6 +17,7 @@ import { addingFunctions } from './sql/adding.js'
 import { blobFunctions } from './sql/blobs.js'
 import { callingFunctions } from './sql/calling.js'
 import { holdingFunctions } from './sql/holding.js'
+import { itemFunctions } from './sql/items.js'
 import { leasingFunctions } from './sql/leasing.js'
 import { firstRows, restoringFunctions } from './sql/restoring.js'
 import { steeringFunctions } from './sql/steering.js'
@@ -36,6 +37,7 @@ const logic = [
   ...stepFunctions,
   ...steeringFunctions,
   ...storageFunctions,
+  ...itemFunctions,
 ].join('')
 const entries = [...logic.matchAll(/(\w+)#\(args jsonb, payload bytea\)/g)].map(([, name]) => name as string)
 

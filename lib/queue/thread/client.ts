@@ -24,6 +24,7 @@ import type {
   EngineNotices,
   EngineRecord,
   EngineRecords,
+  EngineStores,
   EngineValues,
   LockRequest,
   NewJob,
@@ -107,6 +108,7 @@ export class ThreadEngine implements Engine {
   locks?: EngineLocks
   records?: EngineRecords
   values?: EngineValues
+  stores?: EngineStores
   control?: EngineControl
   lists?: EngineLists
   directory?: EngineDirectory
@@ -379,6 +381,18 @@ export class ThreadEngine implements Engine {
         all: (group) => this.#request('values.all', group),
         keys: (group, after, limit) => this.#request('values.keys', group, after, limit),
         place: () => this.#request('values.place'),
+      }
+    }
+    if (capabilities.includes('stores')) {
+      this.stores = {
+        get: (store, key) => this.#request('stores.get', store, key),
+        change: (store, key, { value, ...rest }) =>
+          this.#request('stores.change', store, key, {
+            ...rest,
+            value: value && { ...value, bytes: detached(value.bytes) },
+          }),
+        keys: (range) => this.#request('stores.keys', range),
+        clear: (range) => this.#request('stores.clear', range),
       }
     }
     if (capabilities.includes('lists')) {

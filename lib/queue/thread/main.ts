@@ -12,6 +12,7 @@ import type {
   EngineLists,
   EngineLock,
   EngineRecords,
+  EngineStores,
   EngineValues,
 } from '../engine.js'
 import {
@@ -98,6 +99,7 @@ type Answers = {
 function answersOf(engine: Engine): Answers {
   const records = (): EngineRecords => need(engine, 'records', 'the request')
   const values = (): EngineValues => need(engine, 'values', 'the request')
+  const stores = (): EngineStores => need(engine, 'stores', 'the request')
   const lists = (): EngineLists => need(engine, 'lists', 'the request')
   const directory = (): EngineDirectory => need(engine, 'directory', 'the request')
   const control = (): EngineControl => need(engine, 'control', 'the request')
@@ -157,6 +159,11 @@ function answersOf(engine: Engine): Answers {
     'values.all': (args) => values().all(...args),
     'values.keys': (args) => values().keys(...args),
     'values.place': async () => (await values().place?.()) ?? '',
+
+    'stores.get': (args) => stores().get(...args),
+    'stores.change': (args) => stores().change(...args),
+    'stores.keys': (args) => stores().keys(...args),
+    'stores.clear': (args) => stores().clear(...args),
 
     'lists.page': (args) => lists().page(...args),
     'lists.held': (args) => lists().held(...args),

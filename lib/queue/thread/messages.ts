@@ -10,6 +10,7 @@ import type {
   EngineNotices,
   EngineRecords,
   EngineSettings,
+  EngineStores,
   EngineValues,
   QueueNotice,
 } from '../engine.js'
@@ -46,6 +47,7 @@ type ThreadCalls = CallsOf<Omit<Engine, Capability | keyof CallbackMethods | 'pr
   CallsOf<CallbackMethods> &
   CallsOf<Required<EngineValues>, 'values.'> &
   CallsOf<Required<EngineRecords>, 'records.'> &
+  CallsOf<Omit<EngineStores, 'changeInPlace'>, 'stores.'> &
   CallsOf<EngineLists, 'lists.'> &
   CallsOf<EngineDirectory, 'directory.'> &
   CallsOf<Pick<EngineNotices, 'receive' | 'refused'>, 'notices.'> &

@@ -6,6 +6,7 @@ import type * as nanite from 'telepathine/nanite'
 import type * as netcluster from 'telepathine/netcluster'
 import type * as servent from 'telepathine/servent'
 import type * as simulation from 'telepathine/simulation'
+import type * as stores from 'telepathine/stores'
 import type * as work from 'telepathine/work'
 
 /** The optional fields that refuse `undefined`. */
@@ -30,7 +31,7 @@ takesUndefined<peer.SayOptions | peer.StopOptions | peer.StreamOptions | peer.Sh
 takesUndefined<work.DispatcherOptions | work.ServeOptions | work.WithdrawOptions | work.CallErrorDetails>()
 takesUndefined<work.CallOptions | work.GatherOptions | work.TagChoice | work.WaitOptions>()
 takesUndefined<work.EnqueueOptions | work.ScheduleOptions | work.OutcomeOptions | work.JobsOptions | work.DeadOptions>()
-takesUndefined<work.QueueOptions | work.QueueFaults | work.LockOptions>()
+takesUndefined<work.QueueOptions | work.QueueFaults | work.LockOptions | stores.SessionStoreOptions>()
 takesUndefined<nanite.AgentOptions | nanite.MapperOptions | nanite.MapperCallbacks | nanite.RequestOptions>()
 takesUndefined<nanite.BroadcastOptions | nanite.StopOptions | servent.ServentOptions>()
 takesUndefined<entities.EntitiesOptions | entities.EntityCallOptions | entities.ListenOptions>()

@@ -24,6 +24,7 @@ begin
     order by due limit ${sweptMax} for update skip locked);
   if cardinality(expired) > 0 then return query select * from forget#(expired, ${linksMax}, now_ms); end if;
   has_blobs := sweep_blobs#(now_ms - 2 * ${lingerMs});
+  if sweep_items#(now_ms) then return next '["unswept"]'; end if;
   overdue := array(select token from jobs where state in ('delayed', 'blocked') and due <= now_ms
     order by due limit ${rowsMax} for update skip locked);
   if cardinality(overdue) > 0 then return query select * from promote#(overdue, true, now_ms); end if;

@@ -117,6 +117,19 @@ const fences = `
 create table @.fences (process uuid primary key, number bigint not null) with (fillfactor = 50);
 `
 
+const items = `
+-- The values of stores. A revision is the id of the transaction that wrote the value.
+create table @.items (
+  store bytea,
+  key bytea,
+  revision bigint not null,
+  expires bigint,
+  bytes bytea not null,
+  primary key (store, key)
+) ${vacuumed};
+create index items_expiry on @.items (expires) where expires is not null;
+`
+
 /** A change of the tables. It runs unless the table or index exists that it creates. */
 export interface TableChange {
   readonly creates: string
@@ -127,4 +140,5 @@ export interface TableChange {
 export const tableChanges: readonly TableChange[] = [
   { creates: 'format', sql: firstTables },
   { creates: 'fences', sql: fences },
+  { creates: 'items', sql: items },
 ]

@@ -1,0 +1,115 @@
+/** The items of stores, in the same table as the jobs of the embedded queue. */
+import { TelepathineError } from '../../common/errors.js'
+import type { Item, ItemChange, ItemRange, ItemResult } from '../engine.js'
+import { type Row, type Table, type TableEntry, TypedTable } from './table.js'
+
+const version = 1
+/** A page ends after this many items or bytes, so that it holds up neither the event loop nor other writers. */
+const pageMax = 1_000
+const pageBytesMax = 16 << 20
+
+type Place = ['item', store: string, key: string]
+
+export class ItemTable {
+  readonly #table: TypedTable
+
+  constructor(table: Table) {
+    this.#table = new TypedTable(table)
+  }
+
+  /** @throws TelepathineError `ERR_QUEUE` if a later release stored it */
+  get(store: string, key: string, now: number): Item | undefined {
+    return itemOf(this.#table.get(['item', encode(store), encode(key)]), now)
+  }
+
+  /** @throws TelepathineError `ERR_QUEUE` if a later release stored the item */
+  change(store: string, key: string, { value, revision }: ItemChange, now: number): ItemResult {
+    const place: Place = ['item', encode(store), encode(key)]
+    const row = this.#table.get(place)
+    const found = itemOf(row, now)
+    const isOutdated = revision !== undefined && revision !== (found?.revision ?? 0)
+    if (isOutdated || (value ?? found) === undefined) return { isDone: false, found }
+    if (row !== undefined) this.#removeLapse(place, row)
+    if (value === undefined) {
+      this.#table.remove(place)
+      return { isDone: true }
+    }
+    const { bytes, expiresAt } = value
+    const next = (this.#table.get(['items']) ?? 0) + 1
+    this.#table.put(['items'], next)
+    this.#table.put(place, [version, next, expiresAt, bytes])
+    if (expiresAt !== Infinity) this.#table.put(['lapse', expiresAt, place[1], place[2]], bytes.length)
+    return { isDone: true }
+  }
+
+  keys(range: ItemRange, now: number): { keys: string[]; next: string | undefined } {
+    const { entries, next } = this.#page(range)
+    return { keys: entries.filter(({ value }) => itemOf(value, now)).map(({ key }) => decode(key[2])), next }
+  }
+
+  /** Removes one page. Returns the first key of the next one. */
+  clear(range: ItemRange): string | undefined {
+    const { entries, next } = this.#page(range)
+    for (const { key, value } of entries) {
+      this.#removeLapse(key, value)
+      this.#table.remove(key)
+    }
+    return next
+  }
+
+  /** When the next item expires; Infinity if none does. */
+  firstExpiry(): number {
+    return this.#table.all(['lapse'], 1)[0]?.key[1] ?? Infinity
+  }
+
+  /** Removes one page of expired items, which `further` makes longer. */
+  sweep(now: number, further: number): void {
+    let bytesLeft = pageBytesMax * (1 + further / pageMax)
+    for (const { key, value } of Array.from(this.#table.scan(['lapse'], ['lapse', now], pageMax + further))) {
+      this.#table.remove(['item', key[2], key[3]])
+      this.#table.remove(key)
+      if ((bytesLeft -= value) <= 0) return
+    }
+  }
+
+  #page({ store, prefix, from }: ItemRange): { entries: TableEntry<'item'>[]; next: string | undefined } {
+    const entries: TableEntry<'item'>[] = []
+    const name = encode(store)
+    let bytes = 0
+    // `g` sorts behind each hex digit
+    for (const entry of this.#table.scan(['item', name, encode(from)], ['item', name, `${encode(prefix)}g`])) {
+      if (entries.length === pageMax || bytes >= pageBytesMax) return { entries, next: decode(entry.key[2]) }
+      entries.push(entry)
+      bytes += checked(entry.value)[3].length
+    }
+    return { entries, next: undefined }
+  }
+
+  #removeLapse([, store, key]: Place, [, , expiresAt]: Row<'item'>): void {
+    if (expiresAt !== Infinity) this.#table.remove(['lapse', expiresAt, store, key])
+  }
+}
+
+/** Undefined if the row has expired. */
+function itemOf(row: Row<'item'> | undefined, now: number): Item | undefined {
+  if (row === undefined) return undefined
+  const [, revision, expiresAt, bytes] = checked(row)
+  return expiresAt > now ? { revision, expiresAt, bytes } : undefined
+}
+
+function checked(row: Row<'item'>): Row<'item'> {
+  if (row[0] === version) return row
+  throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
+}
+
+/**
+ * Users' text cannot be a part of a key; see `value-table.ts`. Hex keeps its order and its prefixes. The longest name
+ * and key take 1,424 of the 1,978 bytes that a key may have.
+ */
+function encode(text: string): string {
+  return Buffer.from(text).toString('hex')
+}
+
+function decode(part: string): string {
+  return Buffer.from(part, 'hex').toString()
+}

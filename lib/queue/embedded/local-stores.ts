@@ -1,0 +1,112 @@
+import { createDebug } from '../../common/debug.js'
+import { afterLong, type Clock } from '../../common/time/clock.js'
+import type { EngineStores, ItemChange, ItemResult } from '../engine.js'
+import type { ItemTable } from './item-table.js'
+
+const log = createDebug('telepathine:queue')
+
+/** A sweep comes this long after an expiry, so that many items share its commit. */
+const lingerMs = 1_000
+
+export interface LocalStoresParts {
+  readonly table: ItemTable
+  readonly clock: Clock
+  readonly read: <T>(read: () => T) => T
+  readonly write: <T>(step: (now: number) => T) => Promise<T>
+}
+
+/**
+ * The stores as this process uses them. It plans a sweep for each expiry that it writes. It also looks for the first
+ * one when it opens the queue and when another process leaves, so each item has a process that will remove it.
+ */
+export class LocalStores implements Required<EngineStores> {
+  readonly #parts: LocalStoresParts
+  /** The expiry for which a sweep is planned. */
+  #plannedFor = Infinity
+  #cancel: (() => void) | undefined
+  /** Items with an expiry that were written during the last page of a sweep. The next page is that much longer. */
+  #written = 0
+  #isSweeping = false
+  #isClosed = false
+
+  constructor(parts: LocalStoresParts) {
+    this.#parts = parts
+  }
+
+  readonly get: EngineStores['get'] = async (store, key) => {
+    const { read, table, clock } = this.#parts
+    return read(() => table.get(store, key, clock.wall()))
+  }
+
+  readonly change: EngineStores['change'] = (store, key, change) =>
+    this.#parts.write((now) => this.#change(store, key, change, now))
+
+  readonly changeInPlace: Required<EngineStores>['changeInPlace'] = (store, key, decide) =>
+    this.#parts.write((now) => {
+      const change = decide(this.#parts.table.get(store, key, now))
+      if (change !== undefined) this.#change(store, key, change, now)
+    })
+
+  readonly keys: EngineStores['keys'] = async (range) => {
+    const { read, table, clock } = this.#parts
+    // a long listing must leave turns to the event loop
+    if (clock.simulated === undefined) await new Promise((resolve) => setImmediate(resolve))
+    return read(() => table.keys(range, clock.wall()))
+  }
+
+  readonly clear: EngineStores['clear'] = (range) => this.#parts.write(() => this.#parts.table.clear(range))
+
+  /** Plans a sweep for the first expiry of any process. */
+  look(): void {
+    const { read, table, clock } = this.#parts
+    try {
+      this.#plan(read(() => table.firstExpiry()))
+    } catch (error) {
+      log('%O', error)
+      this.#plan(clock.wall())
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#cancel?.()
+  }
+
+  #change(store: string, key: string, change: ItemChange, now: number): ItemResult {
+    const expiresAt = change.value?.expiresAt ?? Infinity
+    if (expiresAt !== Infinity) this.#written++
+    this.#plan(expiresAt)
+    return this.#parts.table.change(store, key, change, now)
+  }
+
+  #plan(expiresAt: number): void {
+    if (expiresAt >= this.#plannedFor || this.#isClosed) return
+    const { clock } = this.#parts
+    this.#plannedFor = expiresAt
+    this.#cancel?.()
+    this.#cancel = afterLong(clock, Math.max(0, expiresAt - clock.wall()) + lingerMs, () => void this.#sweep())
+  }
+
+  async #sweep(): Promise<void> {
+    const { write, table, clock } = this.#parts
+    const beganAt = Math.floor(clock.wall())
+    this.#plannedFor = Infinity
+    if (this.#isSweeping) return this.#plan(beganAt)
+    this.#isSweeping = true
+    this.#written = 0
+    try {
+      // always a transaction: a read would miss the items of one that is being committed
+      for (let isBehind = true; isBehind;) {
+        isBehind = await write((now) => {
+          table.sweep(now, this.#written)
+          this.#written = 0
+          return table.firstExpiry() <= Math.min(now, beganAt)
+        })
+      }
+    } catch (error) {
+      log('%O', error)
+    }
+    this.#isSweeping = false
+    this.look()
+  }
+}

@@ -1,0 +1,121 @@
+/** The items of stores. These functions wait for items only by store and key, and lock no other row. */
+import { bytesMax, clock, entry, helper, rowsMax } from './define.js'
+
+/** A statement removes no further items after this many bytes. */
+const removedBytesMax = 16 * bytesMax
+/** More than a statement can write, so that the sweep keeps up. */
+const sweptMax = 2 * rowsMax
+
+/** The clock is read for each row, as the statement may have waited for the one before. */
+const isLive = `case when items.expires is null then true else items.expires > ${clock} end`
+const isGiven = 'store = given.store and key = given.key'
+
+/**
+ * Takes a list of `ItemRequest`, and returns an `ItemAnswer` for each of the first ones. The reads go first, and end
+ * the list when they have returned many bytes.
+ */
+const useItems = entry(
+  'use_items',
+  `
+declare
+  given record;
+  stored record;
+  bytes_left integer := ${bytesMax};
+  answered integer := jsonb_array_length(args);
+begin
+  for given in select * from jsonb_to_recordset(args) as request(at integer, store bytea, key bytea, is_change boolean)
+    where is_change is null
+  loop
+    select revision, expires, bytes into stored from items where ${isGiven} and ${isLive};
+    return next json_build_array(given.at, 'found', stored.revision, stored.expires, stored.bytes);
+    bytes_left := bytes_left - coalesce(length(stored.bytes), 0);
+    if bytes_left <= 0 then
+      answered := given.at + 1;
+      exit;
+    end if;
+  end loop;
+
+  for given in select * from jsonb_to_recordset(args) as request(at integer, store bytea, key bytea, is_change boolean,
+    revision bigint, expires bigint, bytes bytea) where is_change and at < answered order by store, key
+  loop
+    if given.bytes is null then
+      delete from items where ${isGiven} and revision = coalesce(given.revision, revision) and ${isLive};
+    elsif given.revision > 0 then
+      update items set revision = txid_current(), expires = given.expires, bytes = given.bytes
+      where ${isGiven} and revision = given.revision and ${isLive};
+    else
+      insert into items values (given.store, given.key, txid_current(), given.expires, given.bytes)
+      on conflict (store, key) do update
+      set revision = excluded.revision, expires = excluded.expires, bytes = excluded.bytes
+      where given.revision is null or not ${isLive};
+    end if;
+    if found then
+      return next json_build_array(given.at, 'done');
+    elsif bytes_left <= 0 then
+      return next json_build_array(given.at, 'unread');
+    else
+      select revision, expires, bytes into stored from items where ${isGiven} and ${isLive};
+      return next json_build_array(given.at, 'found', stored.revision, stored.expires, stored.bytes);
+      bytes_left := bytes_left - coalesce(length(stored.bytes), 0);
+    end if;
+  end loop;
+end`,
+)
+
+/** Lists or removes one page. Returns the first key of the next page, and the keys. No UTF-8 has the byte ff. */
+const pageItems = entry(
+  'page_items',
+  `
+declare
+  name bytea := args->>'store';
+  first_key bytea := args->>'from';
+  end_key bytea := (args->>'prefix')::bytea || decode('ff', 'hex');
+  clears boolean := args->'clears';
+  stored record;
+  listed bytea[] := '{}';
+  next_key bytea;
+  room integer := ${rowsMax};
+  bytes_left integer := ${removedBytesMax};
+begin
+  for stored in select key, length(bytes) as size, ${isLive} as is_live from items
+    where store = name and key >= first_key and key < end_key order by store, key
+  loop
+    if room = 0 or bytes_left <= 0 then
+      next_key := stored.key;
+      exit;
+    end if;
+    room := room - 1;
+    if clears then
+      delete from items where store = name and key = stored.key;
+      bytes_left := bytes_left - stored.size;
+    elsif stored.is_live then
+      listed := listed || stored.key;
+    end if;
+  end loop;
+  return next json_build_array(next_key, listed);
+end`,
+)
+
+/** Removes expired items, and waits for none. Returns whether more may be left. */
+const sweepItems = helper(
+  'sweep_items(now_ms bigint)',
+  'boolean',
+  `
+declare
+  stored record;
+  room integer := ${sweptMax};
+  bytes_left integer := ${removedBytesMax};
+begin
+  for stored in select store, key, length(bytes) as size from items where expires <= now_ms
+    order by expires for update skip locked
+  loop
+    delete from items where store = stored.store and key = stored.key;
+    room := room - 1;
+    bytes_left := bytes_left - stored.size;
+    if room = 0 or bytes_left <= 0 then return true; end if;
+  end loop;
+  return false;
+end`,
+)
+
+export const itemFunctions = [useItems, pageItems, sweepItems]

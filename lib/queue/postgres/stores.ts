@@ -1,0 +1,71 @@
+/** The items of stores. Reads and changes that overlap share a statement. */
+import { TelepathineError } from '../../common/errors.js'
+import type { EngineStores, Item, ItemRange } from '../engine.js'
+import { batched } from './calls.js'
+import type { Functions } from './database.js'
+import { bytesOf, type Hex, type Installed, textOf, toHex } from './wire.js'
+
+/** A read, or a change. A change without bytes is a removal. */
+interface ItemRequest {
+  at?: number
+  readonly store: Hex
+  readonly key: Hex
+  readonly is_change?: true
+  readonly revision?: number | undefined
+  readonly expires?: number | undefined
+  readonly bytes?: Hex | undefined
+}
+
+/** `found` answers a read, or a change that was not done. `unread` is such a change whose item did not fit. */
+type ItemAnswer = [
+  at: number,
+  kind: 'done' | 'found' | 'unread',
+  revision?: number | null,
+  expires?: number | null,
+  bytes?: Hex | null,
+]
+
+export function storesOf(functions: Functions, { schema, version, obstacle }: Installed): EngineStores {
+  const call = async <Row>(name: string, args: unknown): Promise<Row[]> => {
+    if (version > 1) return functions.call<Row>(name, args)
+    const remedy = 'let its owner run the SQL that "telepathine sql" prints for this queue, and restart'
+    throw new TelepathineError('ERR_QUEUE', `stores need an upgrade of the schema ${schema} (${obstacle}): ${remedy}`)
+  }
+  const send = batched(async (requests: ItemRequest[]) => {
+    requests.forEach((request, at) => (request.at = at))
+    return (await call<ItemAnswer>('use_items', requests)).sort(([one], [other]) => one - other)
+  })
+  const page = async ({ store, prefix, from }: ItemRange, clears: boolean) => {
+    const args = { store: toHex(store), prefix: toHex(prefix), from: toHex(from), clears }
+    const [[next, keys] = [null, []]] = await call<[Hex | null, Hex[]]>('page_items', args)
+    return { keys: keys.map(textOf), next: next === null ? undefined : textOf(next) }
+  }
+  const get: EngineStores['get'] = async (store, key) =>
+    itemOf(await send({ store: toHex(store), key: toHex(key) }, key.length))
+
+  return {
+    get,
+    change: async (store, key, { value, revision }) => {
+      const expires = value?.expiresAt === Infinity ? undefined : value?.expiresAt
+      const answer = await send(
+        {
+          store: toHex(store),
+          key: toHex(key),
+          is_change: true,
+          revision,
+          expires,
+          bytes: value && toHex(value.bytes),
+        },
+        key.length + (value?.bytes.length ?? 0),
+      )
+      if (answer[1] === 'done') return { isDone: true }
+      return { isDone: false, found: answer[1] === 'found' ? itemOf(answer) : await get(store, key) }
+    },
+    keys: (range) => page(range, false),
+    clear: async (range) => (await page(range, true)).next,
+  }
+}
+
+function itemOf([, , revision, expires, bytes]: ItemAnswer): Item | undefined {
+  return revision && bytes ? { revision, expiresAt: expires ?? Infinity, bytes: bytesOf(bytes) } : undefined
+}

@@ -1,0 +1,156 @@
+import { describe } from '../../common/arguments.js'
+import { TelepathineError } from '../../common/errors.js'
+import type { EngineStores, Item, ItemChange, ItemValue } from '../engine.js'
+
+/** One commit takes no further operations after this many, or these bytes, so that the event loop stays free. */
+const sharedMax = 1_000
+const sharedBytesMax = 4 << 20
+const conflictsMax = 1_000
+
+/** `get` resolves to the value, `delete` to whether there was one, and `update` to the second result of `apply`. */
+export type Operation =
+  | { readonly kind: 'get' | 'delete' }
+  | { readonly kind: 'set'; readonly value: ItemValue | undefined }
+  | {
+      readonly kind: 'update'
+      readonly apply: (old: ItemValue | undefined) => readonly [ItemValue | undefined, unknown]
+    }
+
+interface Waiting {
+  readonly operation: Operation
+  readonly resolve: (result: unknown) => void
+  readonly reject: (error: unknown) => void
+}
+
+type Outcome = { readonly result: unknown } | { readonly error: unknown }
+
+/** What the first operations of a line make of a value. It counts once the engine has confirmed it. */
+interface Draft {
+  readonly value: ItemValue | undefined
+  readonly outcomes: readonly Outcome[]
+}
+
+/**
+ * The operations of this process on one key. They go in rounds: a round applies the waiting operations to the value in
+ * their order, and stores only the last result. All of them take effect at the moment of that write, or of the read if
+ * nothing changes. So an operation never joins a round that has begun: it could get a value from before its call.
+ */
+export class KeyLine {
+  /** Of the latest operation. */
+  last: Promise<unknown> = Promise.resolve()
+  readonly #engine: EngineStores
+  readonly #store: string
+  readonly #key: string
+  readonly #waiting: Waiting[] = []
+  /** How many of the waiting operations are in the present round. */
+  #count = 0
+
+  /** @param ended called when no operation is left. The line takes no more then. */
+  constructor(engine: EngineStores, store: string, key: string, ended: () => void) {
+    this.#engine = engine
+    this.#store = store
+    this.#key = key
+    void this.last.then(() => this.#run(ended))
+  }
+
+  add(operation: Operation): Promise<unknown> {
+    return (this.last = new Promise((resolve, reject) => this.#waiting.push({ operation, resolve, reject })))
+  }
+
+  async #run(ended: () => void): Promise<void> {
+    while (this.#waiting.length > 0) {
+      this.#count = this.#waiting.length
+      try {
+        await this.#round()
+      } catch (error) {
+        for (const { reject } of this.#waiting.splice(0, this.#count)) reject(error)
+      }
+    }
+    ended()
+  }
+
+  async #round(): Promise<void> {
+    const { kind } = (this.#waiting[0] as Waiting).operation
+    if (kind === 'set') {
+      const { value, outcomes } = this.#draft(undefined)
+      await this.#change({ value })
+      this.#settle(outcomes)
+    } else if (kind === 'delete' && this.#count === 1) {
+      this.#settle([{ result: (await this.#change({ value: undefined })).isDone }])
+    } else {
+      const found = await this.#engine.get(this.#store, this.#key)
+      // the first reads need not wait for the writes behind them
+      let reads = 0
+      while (reads < this.#count && this.#waiting[reads]?.operation.kind === 'get') reads++
+      for (const { resolve } of this.#waiting.splice(0, reads)) resolve(found)
+      this.#count -= reads
+      if (this.#count > 0 && this.#waiting[0]?.operation.kind !== 'set') await this.#compareAndSet(found)
+    }
+  }
+
+  async #compareAndSet(first: Item | undefined): Promise<void> {
+    for (let found = first, conflicts = 0; conflicts < conflictsMax; conflicts++) {
+      const { value, outcomes } = this.#draft(found)
+      if (isSame(value, found)) return this.#settle(outcomes)
+      // the answer to a conflict is a read that begins now, so later operations may use it
+      this.#count = this.#waiting.length
+      const result = await this.#change({ value, revision: found?.revision ?? 0 })
+      if (result.isDone) return this.#settle(outcomes)
+      if (this.#engine.changeInPlace !== undefined) return this.#changeInPlace()
+      found = result.found
+    }
+    const message = `other processes changed the key ${describe(this.#key)} first, ${conflictsMax} times in a row`
+    throw new TelepathineError('ERR_BUSY', `${message}: spread the updates over more keys`)
+  }
+
+  /** Writers of a folder take turns. A busy process would change the key during each wait of this one. */
+  async #changeInPlace(): Promise<void> {
+    let outcomes: readonly Outcome[] = []
+    this.#count = this.#waiting.length
+    await this.#engine.changeInPlace?.(this.#store, this.#key, (found) => {
+      const draft = this.#draft(found)
+      outcomes = draft.outcomes
+      return isSame(draft.value, found) ? undefined : { value: draft.value }
+    })
+    this.#settle(outcomes)
+  }
+
+  #change(change: ItemChange): ReturnType<EngineStores['change']> {
+    return this.#engine.change(this.#store, this.#key, change)
+  }
+
+  #draft(found: ItemValue | undefined): Draft {
+    const outcomes: Outcome[] = []
+    let value = found
+    let bytes = 0
+    for (const { operation } of this.#waiting.slice(0, Math.min(this.#count, sharedMax))) {
+      if (operation.kind === 'update') {
+        try {
+          const [next, result] = operation.apply(value)
+          value = next
+          outcomes.push({ result })
+        } catch (error) {
+          outcomes.push({ error })
+        }
+      } else {
+        outcomes.push({ result: operation.kind === 'delete' ? value !== undefined : value })
+        if (operation.kind !== 'get') value = operation.kind === 'set' ? operation.value : undefined
+      }
+      if ((bytes += value?.bytes.length ?? 0) >= sharedBytesMax) break
+    }
+    return { value, outcomes }
+  }
+
+  #settle(outcomes: readonly Outcome[]): void {
+    this.#waiting.splice(0, outcomes.length).forEach(({ resolve, reject }, at) => {
+      const outcome = outcomes[at] as Outcome
+      if ('error' in outcome) reject(outcome.error)
+      else resolve(outcome.result)
+    })
+  }
+}
+
+function isSame(one: ItemValue | undefined, other: ItemValue | undefined): boolean {
+  if (one === undefined || other === undefined) return one === other
+  return one.expiresAt === other.expiresAt && Buffer.compare(one.bytes, other.bytes) === 0
+}

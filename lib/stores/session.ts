@@ -1,0 +1,114 @@
+import { refuse } from '../common/arguments.js'
+import { OptionReader } from '../common/options.js'
+import { checkDuration } from '../common/time/times.js'
+import type { Store } from '../queue/stores/store.js'
+import { checkStore } from './check.js'
+
+/** Options of {@link sessionStore}. */
+export interface SessionStoreOptions {
+  /** How long a session stays after its last request if its cookie has no `maxAge`, milliseconds; default one day. */
+  lifetimeMS?: number | undefined
+}
+
+interface Session {
+  readonly cookie?: { readonly expires?: Date | string | false | null }
+}
+
+type Callback<T> = (error: unknown, result?: T) => void
+
+/** The base class that express-session exports. */
+type BaseStore = new () => { createSession(request: unknown, data: unknown): Session }
+
+const sessionOptions = new OptionReader<SessionStoreOptions>(['lifetimeMS'])
+
+/**
+ * A store for express-session. A request that is under way during a logout does not bring the session back, even if it
+ * saves it. The values in the store are JSON texts, by session id.
+ *
+ * ```ts
+ * app.use(session({ store: sessionStore(session, queue.store('sessions')), secret }))
+ * ```
+ *
+ * @param session the package express-session, whose class `Store` the result extends
+ * @throws TelepathineError `ERR_OPTION`
+ */
+export function sessionStore<Base>(
+  session: { readonly Store: abstract new () => Base },
+  store: Store,
+  options: SessionStoreOptions = {},
+): Base {
+  if (typeof session?.Store !== 'function') {
+    throw refuse('the first argument of sessionStore', session, 'the package express-session')
+  }
+  const texts = checkStore<string>('sessionStore', store)
+  const { lifetimeMS = 86_400_000 } = sessionOptions.read(options)
+  if (checkDuration('lifetimeMS', lifetimeMS, 'ERR_OPTION') === 0) throw refuse('lifetimeMS', 0, 'above 0')
+  /** Sessions that were stored, with their ids. If the store lacks one of them, it has ended. */
+  const stored = new WeakMap<Session, unknown>()
+
+  const expiryOf = ({ cookie }: Session): number =>
+    // a cookie that ends in 1970 is a common way to end a session
+    cookie?.expires ? Math.max(new Date(cookie.expires).getTime(), Date.now()) : Date.now() + lifetimeMS
+  const read = async (id: string): Promise<Session | null> => JSON.parse((await texts.get(id)) ?? 'null') as Session
+  const ids = async (): Promise<string[]> => {
+    const all: string[] = []
+    for await (const id of texts.keys()) all.push(id)
+    return all
+  }
+
+  class TelepathineSessionStore extends (session.Store as unknown as BaseStore) {
+    override createSession(request: { readonly sessionID?: string }, data: unknown): Session {
+      const loaded = super.createSession(request, data)
+      stored.set(loaded, request.sessionID)
+      return loaded
+    }
+
+    get(id: string, done: Callback<Session | null>): void {
+      answer(done, () => read(id))
+    }
+
+    set(id: string, data: Session, done?: Callback<void>): void {
+      answer(done, async () => {
+        const text = JSON.stringify(data)
+        if (stored.get(data) === id) await texts.update(id, (old) => old && text, expiryOf(data))
+        else await texts.set(id, text, expiryOf(data))
+        // a plain object is the user's own, who may set it again
+        if ('req' in data) stored.set(data, id)
+      })
+    }
+
+    touch(id: string, data: Session, done?: Callback<void>): void {
+      const renew = (old?: string) => old && JSON.stringify({ ...(JSON.parse(old) as Session), cookie: data.cookie })
+      answer(done, async () => void (await texts.update(id, renew, expiryOf(data))))
+    }
+
+    destroy(id: string, done?: Callback<void>): void {
+      answer(done, async () => void (await texts.delete(id)))
+    }
+
+    clear(done?: Callback<void>): void {
+      answer(done, () => texts.clear())
+    }
+
+    length(done: Callback<number>): void {
+      answer(done, async () => (await ids()).length)
+    }
+
+    /** By id, as the `MemoryStore` of express-session returns them. */
+    all(done: Callback<Record<string, Session | null>>): void {
+      answer(done, async () => {
+        const entries = await Promise.all((await ids()).map(async (id) => [id, await read(id)] as const))
+        return Object.fromEntries(entries.filter(([, data]) => data !== null))
+      })
+    }
+  }
+  return new TelepathineSessionStore() as Base
+}
+
+/** The callback runs outside the promise, so that an error in it is not taken for one of the store. */
+function answer<T>(done: Callback<T> | undefined, act: () => Promise<T>): void {
+  act().then(
+    (result) => done && process.nextTick(done, null, result),
+    (error: unknown) => done && process.nextTick(done, error),
+  )
+}

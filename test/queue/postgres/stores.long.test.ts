@@ -1,0 +1,69 @@
+import t from 'tap'
+import { Queue } from '../../../lib/queue/queue.js'
+import { openQueue } from '../../../lib/work/index.js'
+import { until } from '../../fixtures/until.js'
+import { noPostgres, password, postgres, sql } from '../fixtures/postgres.js'
+import { storeContract, times } from '../fixtures/store-contract.js'
+import { earlier, job, receiving, TestSchema } from './fixtures/engines.js'
+
+const add = (old = 0): number => old + 1
+
+t.setTimeout(300_000)
+
+t.test('stores on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
+  const server = await postgres()
+  t.teardown(() => server.remove())
+
+  await t.test('they keep the contract through the thread', (t) => storeContract(t, () => openQueue(server.url)))
+
+  await t.test('the operations of one turn share a statement', async (t) => {
+    const tapped = await new TestSchema(server.url).open(t)
+    const store = new Queue('postgres://', tapped.engine).store<number>('s')
+    let statements = 0
+    tapped.intercept = (args, send) => {
+      if (args.includes('"store"')) statements++
+      return send()
+    }
+    await Promise.all(times(64, (at) => [store.get(`a${at}`), store.set(`b${at}`, 1), store.delete(`c${at}`)]).flat())
+    t.equal(statements, 1)
+    await Promise.all(times(500, (at) => store.update(`b${at % 5}`, add)))
+    t.same([statements, await store.get('b0')], [3, 101])
+  })
+
+  await t.test('an update whose answer is lost rejects, and is not applied again', async (t) => {
+    const tapped = await new TestSchema(server.url).open(t)
+    const store = new Queue('postgres://', tapped.engine).store<number>('s')
+    tapped.loseAnswer('is_change')
+    await t.rejects(store.update('k', add), { code: 'ERR_QUEUE' })
+    t.equal(await store.get('k'), 1)
+  })
+
+  await t.test('expired rows vanish unread', async (t) => {
+    const schema = new TestSchema(server.url)
+    const { engine } = await schema.open(t)
+    await new Queue('postgres://', engine).store('s').set('stays', 1, Date.now() + 3_600_000)
+    await schema.sql(`insert into @.items select 's', n::text::bytea, 1, 1, 'x' from generate_series(1, 4500) n`)
+    await until(async () => (await schema.sql('select from @.items limit 2')).length === 1)
+    t.same(await schema.sql(`select encode(key, 'escape') as key from @.items`), [{ key: 'stays' }])
+  })
+
+  await t.test('a role that may not upgrade gets the remedy, and 1.2.0 works beside the stores', async (t) => {
+    const released = await earlier()
+    const text = released.schemaSql('old')
+    const grants = [...text.matchAll(/^-- +(grant .*)<role>;$/gm)].map(([, grant]) => `${grant}plain;`)
+    await sql(server.url, `create role plain login password '${password}'; ${text}${grants.join('')}`)
+    const url = server.url.replace('//telepathine:', '//plain:')
+    const old = await released.open({ connectionString: url }, { name: 'old', keepMs: 60_000 })
+    t.teardown(() => old.close())
+    await using limited = await openQueue(url, { name: 'old' })
+    await t.rejects(limited.store('s').get('k'), { code: 'ERR_QUEUE', message: /upgrade.*"telepathine sql/ })
+    t.equal(await limited.engine.add(job('a')), 'stored')
+
+    await using owner = await openQueue(server.url, { name: 'old' })
+    await owner.store('s').set('k', 1)
+    await using restarted = await openQueue(url, { name: 'old' })
+    t.equal(await restarted.store<number>('s').update('k', add), 2)
+    const received = await receiving(old)
+    await until(() => received.length === 1)
+  })
+})

@@ -1,0 +1,106 @@
+import t from 'tap'
+import type { Engine, EngineStores } from '../../../lib/queue/engine.js'
+import { Queue } from '../../../lib/queue/queue.js'
+import { openQueue } from '../../../lib/work/index.js'
+import { keysOf, times } from '../fixtures/store-contract.js'
+
+const add = (old = 0): number => old + 1
+
+/** A queue whose engine has these methods in place of its own, and changes nothing in place. */
+function withStores(queue: Queue, replace: (own: EngineStores) => Partial<EngineStores>): Queue {
+  const own = queue.engine.stores as EngineStores
+  const stores = { get: own.get, change: own.change, keys: own.keys, clear: own.clear, ...replace(own) }
+  return new Queue('memory:', { ...queue.engine, stores })
+}
+
+t.test('a store refuses bad arguments with a code, and changes nothing', async (t) => {
+  await using queue = await openQueue('memory:')
+  const store = queue.store('s')
+  await store.set('k', 1)
+  for (const name of ['', 'a'.repeat(201), '\ud800', 5])
+    t.throws(() => queue.store(name as string), { code: 'ERR_KEY' })
+  for (const key of ['', 'ü'.repeat(257), '\ud800', 5, undefined] as string[]) {
+    for (const call of [
+      () => store.get(key),
+      () => store.set(key, 1),
+      () => store.delete(key),
+      () => store.update(key, () => 1),
+    ]) {
+      await t.rejects(call, { code: 'ERR_KEY', message: /1 to 512 bytes/ })
+    }
+  }
+  await t.rejects(store.clear(null as never), { code: 'ERR_KEY' })
+  await t.rejects(keysOf(store, /a/ as never), { code: 'ERR_KEY' })
+  for (const expiresAt of [60_000, Number.NaN, new Date(), { ttl: 5 }] as number[]) {
+    await t.rejects(store.set('k', 2, expiresAt), { code: 'ERR_VALUE', message: /Date\.now\(\) \+/ })
+    await t.rejects(
+      store.update('k', () => 2, expiresAt),
+      { code: 'ERR_VALUE' },
+    )
+  }
+  await t.rejects(store.set('k', add), { code: 'ERR_VALUE' })
+  await t.rejects(store.set('k', Buffer.alloc(1 << 20)), { code: 'ERR_TOO_LARGE' })
+  await t.rejects(
+    store.update('k', () => Buffer.alloc(1 << 20)),
+    { code: 'ERR_TOO_LARGE' },
+  )
+  await t.rejects(store.update('k', 2 as never), { code: 'ERR_OPTION' })
+  await t.rejects(
+    store.update('k', () => Promise.reject(new Error('own'))),
+    { code: 'ERR_VALUE', message: /async/ },
+  )
+  t.equal(await store.get('k'), 1)
+})
+
+t.test('an engine without stores names those that have them', async (t) => {
+  const message = /postgres:.*file:.*memory:/
+  t.throws(() => new Queue('nats://', {} as Engine).store('s'), { code: 'ERR_OPTION', message })
+})
+
+t.test('updates of one key share a commit, and one that changes nothing needs none', async (t) => {
+  await using queue = await openQueue('memory:')
+  let changes = 0
+  const store = withStores(queue, (own) => ({
+    change: (...args) => {
+      changes++
+      return own.change(...args)
+    },
+  })).store<number>('s')
+  t.same(await Promise.all(times(1_500, () => store.update('k', add))), times(1_500, add))
+  await Promise.all(['k', 'missing'].map((key) => store.update(key, (old) => old)))
+  t.equal(changes, 2)
+})
+
+t.test('a read never gets the answer to a request from before its call', async (t) => {
+  await using queue = await openQueue('memory:')
+  let late: Promise<unknown> | undefined
+  const store: ReturnType<Queue['store']> = withStores(queue, (own) => ({
+    get: async (...args) => {
+      const found = await own.get(...args)
+      await queue.store('s').set('k', 'new')
+      late ??= store.get('k')
+      return found
+    },
+  })).store('s')
+  t.same([await store.get('k'), await late], [undefined, 'new'])
+})
+
+t.test('an update that always loses gives up without an effect', async (t) => {
+  await using queue = await openQueue('memory:')
+  const store = withStores(queue, () => ({ change: async () => ({ isDone: false, found: undefined }) })).store('s')
+  await t.rejects(
+    store.update('k', () => 1),
+    { code: 'ERR_BUSY' },
+  )
+  t.equal(await store.get('k'), undefined)
+})
+
+t.test('a key works again after an outage', async (t) => {
+  await using queue = await openQueue('memory:')
+  const store = queue.store<number>('s')
+  queue.setFaults({ isAway: true })
+  const calls = [store.set('k', 1), store.update('k', add), store.get('k'), store.clear(), keysOf(store)]
+  await Promise.all(calls.map((call) => t.rejects(call, { code: 'ERR_QUEUE' })))
+  queue.setFaults({})
+  t.equal(await store.update('k', add), 1)
+})

@@ -1,0 +1,64 @@
+import { promisify } from 'node:util'
+import type { Request } from 'express'
+import session, { type SessionData } from 'express-session'
+import t, { type Test } from 'tap'
+import { sessionStore } from '../../lib/stores/index.js'
+import { openQueue } from '../../lib/work/index.js'
+
+async function setUp(t: Test) {
+  const queue = await openQueue('memory:')
+  t.teardown(() => queue.close())
+  const store = sessionStore(session, queue.store('s'), { lifetimeMS: 60_000 }) as Required<session.Store>
+  return {
+    store,
+    get: promisify(store.get.bind(store)),
+    set: promisify(store.set.bind(store)),
+    touch: promisify(store.touch.bind(store)),
+    destroy: promisify(store.destroy.bind(store)),
+    leftMs: async (id: string) => ((await queue.engine.stores?.get('s', id))?.expiresAt ?? 0) - Date.now(),
+  }
+}
+
+const dataOf = (user: string, expires?: Date) => ({ user, cookie: { expires } }) as unknown as SessionData
+
+t.test('a request that began before a logout does not bring the session back', async (t) => {
+  const { store, get, set, touch, destroy } = await setUp(t)
+  await set('id', dataOf('anna'))
+  const loaded = store.createSession({ sessionID: 'id' } as Request, (await get('id')) as SessionData)
+  await set('id', Object.assign(loaded, { user: 'ben' }))
+  t.match(await get('id'), { user: 'ben' })
+  await destroy('id')
+  await touch('id', loaded)
+  await set('id', loaded)
+  t.equal(await get('id'), null)
+})
+
+t.test('a session lasts as long as its cookie, and a renewal keeps its data', async (t) => {
+  const { get, set, touch, leftMs } = await setUp(t)
+  await set('id', dataOf('anna'))
+  t.equal(Math.ceil((await leftMs('id')) / 60_000), 1)
+  const expires = new Date(Date.now() + 3_600_000)
+  await touch('id', dataOf('outdated', expires))
+  t.strictSame(await get('id'), { user: 'anna', cookie: { expires: expires.toJSON() } })
+  t.ok((await leftMs('id')) > 3_000_000)
+  await set('id', dataOf('anna', new Date(0)))
+  t.equal(await get('id'), null)
+})
+
+t.test('the store lists, counts and clears its sessions', async (t) => {
+  const { store, set } = await setUp(t)
+  for (const user of ['anna', 'ben']) await set(user, dataOf(user))
+  t.match(await promisify(store.all.bind(store))(), { anna: { user: 'anna' }, ben: { user: 'ben' } })
+  t.equal(await promisify(store.length.bind(store))(), 2)
+  await promisify(store.clear.bind(store))()
+  t.equal(await promisify(store.length.bind(store))(), 0)
+})
+
+t.test('the adapter refuses a missing package and bad options', async (t) => {
+  await using queue = await openQueue('memory:')
+  const store = queue.store('s')
+  t.throws(() => sessionStore(store as never, store), { code: 'ERR_OPTION', message: /express-session/ })
+  for (const lifetimeMS of [0, -1, '1d']) {
+    t.throws(() => sessionStore(session, store, { lifetimeMS } as never), { code: 'ERR_OPTION' })
+  }
+})
