@@ -21,8 +21,9 @@ const writes = 6
 
 async function startPeers(children: readonly Child<SharedCommands>[]): Promise<void> {
   const ports = await freePorts(children.length)
-  const seeds = ports.slice(0, 3).map((port) => `127.0.0.1:${port}`)
-  await Promise.all(children.map((child, i) => child.call('start', ports[i] as number, seeds)))
+  const seeds = [`127.0.0.1:${ports[0]}`]
+  // one after the other, because 60 joins at once can starve each other on a small, busy machine
+  for (const [i, child] of children.entries()) await child.call('start', ports[i] as number, seeds)
   await until(
     'all peers know each other',
     async () => {
@@ -30,7 +31,7 @@ async function startPeers(children: readonly Child<SharedCommands>[]): Promise<v
       return Math.min(...known) === ports.length - 1
     },
     60_000,
-    200,
+    1_000,
   )
 }
 

@@ -44,6 +44,7 @@ const commands = {
     ) as Sharing
     peer.map('bench').on('change', (_key, value, by) => by === name || note(value))
     peer.start()
+    await peer.joined()
   },
 
   /** Connects to a Redis server: once for a subscription, and once for commands. */
