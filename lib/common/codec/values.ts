@@ -44,7 +44,27 @@ const reservedBytesMax = 0xff
  * @throws TelepathineError `ERR_VALUE` names the part that cannot be encoded; `ERR_TOO_LARGE` above `bytesMax`
  */
 export function encodeValue(value: unknown, bytesMax: number, headBytes = 0): BorrowedBytes {
-  return pack(prepare(value, bytesMax), bytesMax, headBytes)
+  const isText = typeof value === 'string' && value.length <= textLengthMax && headBytes <= reservedBytesMax
+  return isText ? packText(value, bytesMax, headBytes) : pack(prepare(value, bytesMax), bytesMax, headBytes)
+}
+
+/** Longest text that {@link packText} takes, and where its characters begin: behind the free bytes and its head. */
+const textLengthMax = 4_096
+const textAt = reservedBytesMax + 3
+const textMemory = new ArrayBuffer(textAt + 3 * textLengthMax)
+const textScratch = Buffer.from(textMemory)
+
+/** Gives the encoder's bytes for a value that is only a text, in a third of its time. */
+function packText(text: string, bytesMax: number, headBytes: number): BorrowedBytes {
+  // This also replaces lone surrogates.
+  const size = textScratch.write(text, textAt)
+  const start = textAt - (size < 0x20 ? 1 : size < 0x100 ? 2 : 3)
+  const bytes = textAt - start + size
+  if (bytes > bytesMax) throw tooLarge(bytes, bytesMax)
+  textScratch[textAt - 2] = size >> 8
+  textScratch[textAt - 1] = size
+  textScratch[start] = size < 0x20 ? 0xa0 | size : size < 0x100 ? 0xd9 : 0xda
+  return lend(new Uint8Array(textMemory, start - headBytes, headBytes + bytes))
 }
 
 /** A value that {@link encodeFields} encodes as it is. */
@@ -86,7 +106,8 @@ function lend(bytes: Uint8Array): BorrowedBytes {
 /** A result of {@link encodeValue} that stays valid: a copy, unless the encoder has released its buffer. */
 export function ownBytes(borrowed: BorrowedBytes): Uint8Array {
   const bytes = forOneCall(borrowed)
-  const isReleased = bytes.buffer.byteLength > thresholds.scratchBytesMax && !lender.hasLent(bytes)
+  const { buffer } = bytes
+  const isReleased = buffer !== textMemory && buffer.byteLength > thresholds.scratchBytesMax && !lender.hasLent(bytes)
   return isReleased ? bytes : Buffer.from(bytes)
 }
 
@@ -108,12 +129,28 @@ function viewOf(bytes: Uint8Array, start: number, end: number): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset + start, Math.max(0, end - start))
 }
 
+/** `toString` without a Buffer, which costs as much as decoding a short text. No runtime documents it. */
+const { utf8Slice } = Buffer.prototype as { utf8Slice?: (this: Uint8Array, start: number, end: number) => string }
+const slicesArrays = worksOnArrays()
+
+function worksOnArrays(): boolean {
+  try {
+    return utf8Slice?.call(Uint8Array.of(0, 0, 0xc3, 0xa4, 0).subarray(1), 1, 3) === 'ä'
+  } catch {
+    return false
+  }
+}
+
+function textOf(bytes: Uint8Array, start: number, end: number): string {
+  return slicesArrays && utf8Slice ? utf8Slice.call(bytes, start, end) : viewOf(bytes, start, end).toString()
+}
+
 function unpack(decoder: Packr, bytes: Uint8Array, start: number, end: number): unknown {
   let cause: unknown
   try {
     // `unpack` takes several times as long for a value that is only a text.
     const at = textStart(bytes, start, end)
-    if (at > 0) return Buffer.isBuffer(bytes) ? bytes.toString('utf8', at, end) : viewOf(bytes, at, end).toString()
+    if (at > 0) return textOf(bytes, at, end)
     const source = viewOf(bytes, start, end)
     if (isWellFormed(source)) return decoder.unpack(source)
   } catch (error) {

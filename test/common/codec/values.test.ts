@@ -77,6 +77,17 @@ t.test('a text of any length and characters has the bytes of MessagePack', async
   t.equal(encodeValue('x'.repeat(100), 102).length, 102)
 })
 
+t.test('a text has the same bytes alone and in a list, at each border of its size', async (t) => {
+  for (const border of [0x20, 0x100, 4_096, 0x1_0000]) {
+    for (const letter of ['a', 'ä', '€', '😀', '\ud800']) {
+      const counts = [border, Math.floor(border / Buffer.byteLength(letter))].flatMap((n) => [n - 1, n, n + 1])
+      const texts = counts.map((count) => letter.repeat(count))
+      const bytesOf = (value: unknown): string => Buffer.from(forOneCall(encodeValue(value, bytesMax))).toString('hex')
+      t.ok(texts.every((text) => `91${bytesOf(text)}` === bytesOf([text])))
+    }
+  }
+})
+
 t.test('a text among other bytes is decoded only from its exact range', async (t) => {
   for (const text of ['', 'é', 'x'.repeat(100), '語'.repeat(100)]) {
     const encoded = Uint8Array.from(encodeValue(text, bytesMax))
